@@ -3,20 +3,20 @@
 use std::time::Duration;
 
 use crate::cluster::{Cluster, LATENCY_MS};
-use crate::dice::Dice;
+use crate::rng::Rng;
 
 /// A fault that lasts until it is healed.
 #[derive(Debug)]
-pub(super) enum Harm {
+pub(super) enum ActiveFault {
     /// A fault of the links between these pairs of hosts.
-    Links(Vec<(String, String)>, Line),
+    Links(Vec<(String, String)>, LinkFault),
     /// A fault of a host.
-    Host(String, Ailment),
+    Host(String, HostFault),
 }
 
 /// A link fault.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Line {
+pub(super) enum LinkFault {
     /// Drops all traffic. The simulator does not retransmit, so open connections go silent.
     Cut,
     /// Drops all traffic in one direction.
@@ -32,7 +32,7 @@ pub(super) enum Line {
 
 /// A host fault.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Ailment {
+pub(super) enum HostFault {
     /// The process has exited or is about to, and must be restarted.
     Down,
     /// The node was removed from the cluster and will rejoin as a new node.
@@ -49,7 +49,7 @@ pub(super) enum Ailment {
     WallClock(i64),
 }
 
-impl Harm {
+impl ActiveFault {
     pub(super) fn begin(&self, cluster: &Cluster) {
         match self {
             Self::Links(links, line) => links.iter().for_each(|(a, b)| line.begin(a, b, cluster)),
@@ -57,15 +57,15 @@ impl Harm {
         }
     }
 
-    pub(super) fn end(&self, cluster: &mut Cluster, dice: &mut Dice) {
+    pub(super) fn end(&self, cluster: &mut Cluster, rng: &mut Rng) {
         match self {
             Self::Links(links, line) => links.iter().for_each(|(a, b)| line.end(a, b, cluster)),
-            Self::Host(host, ailment) => ailment.end(host, cluster, dice),
+            Self::Host(host, ailment) => ailment.end(host, cluster, rng),
         }
     }
 }
 
-impl Line {
+impl LinkFault {
     fn begin(self, a: &str, b: &str, Cluster { sim, machines, .. }: &Cluster) {
         match self {
             Self::Cut => sim.partition(a, b),
@@ -92,7 +92,7 @@ impl Line {
     }
 }
 
-impl Ailment {
+impl HostFault {
     fn begin(self, host: &str, Cluster { machines, keepers, .. }: &Cluster) {
         match self {
             Self::Down | Self::Removed => {}
@@ -104,11 +104,11 @@ impl Ailment {
         }
     }
 
-    fn end(self, host: &str, cluster: &mut Cluster, dice: &mut Dice) {
+    fn end(self, host: &str, cluster: &mut Cluster, rng: &mut Rng) {
         match self {
             Self::Down => cluster.start(host),
             Self::Removed => cluster.replace(host),
-            Self::Paused(_) => cluster.machines.cpu(host).resume(dice),
+            Self::Paused(_) => cluster.machines.cpu(host).resume(rng),
             Self::KeepersPaused => cluster.keepers.set_stopped(host, false),
             Self::SlowDisk(_) => Self::SlowDisk(Duration::ZERO).begin(host, cluster),
             Self::FullDisk(_) => cluster.machines.set_room(host, None),

@@ -4,18 +4,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, UNIX_EPOCH};
 
-use quorate::internal::worker::{Profile, Seeds, Worker, WorkerOptions};
+use quorate::internal::worker::{Profile, SeedServers, Worker, WorkerOptions};
 use quorate_model::workflow::Resources;
 use quorate_raft::ClusterId;
 use turmoil::Sim;
 
-use crate::dice::Dice;
 use crate::disk::SimDisk;
 use crate::keeper::{self, Keepers};
 use crate::machines::Machines;
-use crate::master::{Masters, PORT};
 use crate::oracle::Oracle;
 use crate::processes::Processes;
+use crate::rng::Rng;
+use crate::server::{PORT, Servers};
 
 /// Possible tick lengths in milliseconds. A tick sets how often hosts are scheduled and the
 /// network's time resolution; each host's own timers are exact within it. Idle ticks dominate the
@@ -45,7 +45,7 @@ const SHUTDOWN_POLL_EVERY: Duration = Duration::from_millis(50);
 pub(super) struct Cluster {
     pub(super) sim: Sim<'static>,
     pub(super) machines: Machines,
-    pub(super) masters: Masters,
+    pub(super) servers: Servers,
     pub(super) processes: Processes,
     pub(super) oracle: Oracle,
     pub(super) worker_names: Vec<String>,
@@ -72,50 +72,50 @@ impl Departures {
 
 impl Cluster {
     /// Sets up a random number of servers and workers.
-    pub(super) fn new(seed: u64, machines: Machines, dice: &mut Dice) -> Self {
+    pub(super) fn new(seed: u64, machines: Machines, rng: &mut Rng) -> Self {
         let master_names: Vec<String> =
-            (1..=dice.pick(&[1, 3, 3, 3, 5])).map(|n| format!("m{n}")).collect();
-        let worker_names: Vec<String> = (1..=dice.within(1..=5)).map(|n| format!("w{n}")).collect();
+            (1..=rng.pick(&[1, 3, 3, 3, 5])).map(|n| format!("m{n}")).collect();
+        let worker_names: Vec<String> = (1..=rng.within(1..=5)).map(|n| format!("w{n}")).collect();
         let mut sim = turmoil::Builder::new()
             .epoch(UNIX_EPOCH)
             .rng_seed(seed)
-            .tick_duration(Duration::from_millis(dice.pick(&TICK_MS)))
+            .tick_duration(Duration::from_millis(rng.pick(&TICK_MS)))
             .simulation_duration(Duration::MAX)
             .min_message_latency(Duration::from_millis(LATENCY_MS[0]))
             .max_message_latency(Duration::from_millis(LATENCY_MS[1]))
             .tcp_capacity(SEGMENTS_MAX)
             .enable_tokio_io()
             .build();
-        let oracle = Oracle::new(dice.roll());
-        let lease = dice.ms(1_500..=6_000);
+        let oracle = Oracle::new(rng.roll());
+        let lease = rng.ms(1_500..=6_000);
         let processes = Processes::default();
-        let masters = Masters::new(
+        let servers = Servers::new(
             machines.clone(),
             oracle.clone(),
             processes.clone(),
             lease,
             master_names.clone(),
-            dice.roll(),
+            rng.roll(),
         );
         let keepers = Keepers::install(processes.clone());
         let departures = Departures::default();
         for name in master_names {
             machines.add(&name, 0);
-            let (machines, masters) = (machines.clone(), masters.clone());
+            let (machines, servers) = (machines.clone(), servers.clone());
             sim.host(name.clone(), move || {
-                machines.clone().run(name.clone(), masters.clone().run(name.clone()))
+                machines.clone().run(name.clone(), servers.clone().run(name.clone()))
             });
         }
         let seeds: Vec<String> =
-            masters.names.iter().map(|name| format!("{name}:{PORT}")).collect();
+            servers.names.iter().map(|name| format!("{name}:{PORT}")).collect();
         for (number, name) in worker_names.iter().enumerate() {
-            let is_faulty = number > 0 && dice.percent(20);
+            let is_faulty = number > 0 && rng.percent(20);
             let drift_max = if is_faulty { DRIFT_PPM_MAX } else { DRIFT_ALLOWED_PPM };
-            let ppm = i64::try_from(dice.within(0..=2 * drift_max)).expect("the value fits");
+            let ppm = i64::try_from(rng.within(0..=2 * drift_max)).expect("the value fits");
             machines.add(name, ppm - i64::try_from(drift_max).expect("the value fits"));
             let worker = Host {
                 name: name.clone(),
-                slots: u32::try_from(dice.within(2..=6)).expect("the value fits"),
+                slots: u32::try_from(rng.within(2..=6)).expect("the value fits"),
                 seeds: seeds.clone(),
                 departures: departures.clone(),
             };
@@ -124,12 +124,12 @@ impl Cluster {
                 machines.clone().run(worker.name.clone(), worker.clone().run())
             });
         }
-        Self { sim, machines, masters, processes, oracle, worker_names, departures, keepers }
+        Self { sim, machines, servers, processes, oracle, worker_names, departures, keepers }
     }
 
     /// Returns the names of all hosts.
     pub(super) fn hosts(&self) -> Vec<String> {
-        self.masters.names.iter().chain(&self.worker_names).cloned().collect()
+        self.servers.names.iter().chain(&self.worker_names).cloned().collect()
     }
 
     /// Advances all hosts and their kernels by one tick.
@@ -145,7 +145,7 @@ impl Cluster {
     /// Kills a host's process. With `power`, also simulates a power failure.
     pub(super) fn crash(&mut self, host: &str, power: bool) {
         tracing::info!(host, power, "crash");
-        self.masters.forget(host);
+        self.servers.forget(host);
         self.departures.is_asked(host, true);
         self.sim.crash(host);
         if power {
@@ -215,7 +215,7 @@ impl Host {
         let name = self.name.parse().expect("the name is valid");
         let (labels, resources) = (BTreeMap::new(), Resources::default());
         let profile = Profile { name, labels, slots: self.slots, resources };
-        let seeds = Arc::new(Seeds::new(self.seeds, ClusterId::NONE.into()));
+        let seeds = Arc::new(SeedServers::new(self.seeds, ClusterId::NONE.into()));
         let mut options = WorkerOptions::new(self.name.clone(), profile, seeds);
         options.keeper.connector = Some(keeper::connect);
         let worker = Worker::start(options)?;

@@ -8,7 +8,7 @@ use std::task::{Context, Poll, Waker};
 
 use quorate_raft::machine::Turns;
 
-use crate::dice::Dice;
+use crate::rng::Rng;
 
 /// A simulated CPU. Clones share the same state.
 #[derive(Clone, Debug, Default)]
@@ -30,11 +30,11 @@ impl Cpu {
     }
 
     /// Resumes the process.
-    pub(super) fn resume(&self, dice: &mut Dice) {
+    pub(super) fn resume(&self, rng: &mut Rng) {
         let mut inner = self.lock();
         inner.stops_in = None;
         while !inner.waiting.is_empty() {
-            let next = dice.index(inner.waiting.len());
+            let next = rng.index(inner.waiting.len());
             inner.waiting.swap_remove(next).wake();
         }
     }

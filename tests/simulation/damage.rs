@@ -3,8 +3,8 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use crate::dice::Dice;
 use crate::disk::{Image, SimDisk};
+use crate::rng::Rng;
 
 /// The corruption that a node finds at its next start.
 #[derive(Clone, Copy, Debug)]
@@ -36,12 +36,12 @@ impl Damage {
         dir: &Path,
         log: SimDisk,
         old: Image,
-        dice: &mut Dice,
-    ) -> Option<Remedy> {
+        rng: &mut Rng,
+    ) -> Option<RepairGuard> {
         match self {
-            Self::LogBit => log.flip(dice).map(Remedy::new),
-            Self::SnapshotBit => newest_snapshot(dir).map(|file| flip(file, dice)),
-            Self::IdentityBit => Some(flip(dir.join("identity"), dice)),
+            Self::LogBit => log.flip(rng).map(RepairGuard::new),
+            Self::SnapshotBit => newest_snapshot(dir).map(|file| flip(file, rng)),
+            Self::IdentityBit => Some(flip(dir.join("identity"), rng)),
             Self::LogWiped => Some(swap(log, Image::default())),
             Self::LogRolledBack => Some(swap(log, old)),
         }
@@ -49,9 +49,9 @@ impl Damage {
 }
 
 /// Undoes a corruption on drop, which also covers a node that is killed during startup.
-pub(super) struct Remedy(Option<Box<dyn FnOnce()>>);
+pub(super) struct RepairGuard(Option<Box<dyn FnOnce()>>);
 
-impl Remedy {
+impl RepairGuard {
     fn new(undo: impl FnOnce() + 'static) -> Self {
         Self(Some(Box::new(undo)))
     }
@@ -62,7 +62,7 @@ impl Remedy {
     }
 }
 
-impl Drop for Remedy {
+impl Drop for RepairGuard {
     fn drop(&mut self) {
         if let Some(undo) = self.0.take() {
             undo();
@@ -75,16 +75,16 @@ fn newest_snapshot(dir: &Path) -> Option<PathBuf> {
     files.filter(|file| file.extension().is_some_and(|kind| kind == "snapshot")).max()
 }
 
-fn flip(file: PathBuf, dice: &mut Dice) -> Remedy {
+fn flip(file: PathBuf, rng: &mut Rng) -> RepairGuard {
     let original = fs::read(&file).expect("the file is there");
     let mut flipped = original.clone();
-    flipped[dice.index(original.len())] ^= 1 << dice.index(8);
+    flipped[rng.index(original.len())] ^= 1 << rng.index(8);
     fs::write(&file, flipped).expect("the file is writable");
-    Remedy::new(move || fs::write(file, original).expect("the file is writable"))
+    RepairGuard::new(move || fs::write(file, original).expect("the file is writable"))
 }
 
-fn swap(log: SimDisk, other: Image) -> Remedy {
+fn swap(log: SimDisk, other: Image) -> RepairGuard {
     let original = log.image();
     log.restore(other);
-    Remedy::new(move || log.restore(original))
+    RepairGuard::new(move || log.restore(original))
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use quorate_raft::wal::disk::{Disk, DiskFile};
 
-use crate::dice::Dice;
+use crate::rng::Rng;
 
 /// The unit of atomic writes. It is small so that even small frames get torn.
 const SECTOR_BYTES: usize = 64;
@@ -25,7 +25,7 @@ pub(super) struct SimDisk(Arc<Mutex<Inner>>);
 
 #[derive(Debug)]
 struct Inner {
-    dice: Dice,
+    rng: Rng,
     files: BTreeMap<String, Arc<Mutex<Bytes>>>,
     /// Unsynced directory changes, in order: each name with the file that it referred to before.
     unsynced: Vec<(String, Option<Arc<Mutex<Bytes>>>)>,
@@ -73,7 +73,7 @@ impl Change {
 impl SimDisk {
     pub(super) fn new(seed: u64) -> Self {
         Self(Arc::new(Mutex::new(Inner {
-            dice: Dice::new(seed),
+            rng: Rng::new(seed),
             files: BTreeMap::new(),
             unsynced: Vec::new(),
             slowness: Duration::ZERO,
@@ -109,10 +109,10 @@ impl SimDisk {
     /// Simulates a power failure, losing a random part of the unsynced data. No file may be open.
     pub(super) fn cut_power(&self) {
         let mut inner = self.lock();
-        let Inner { dice, files, unsynced, fails_in, .. } = &mut *inner;
+        let Inner { rng, files, unsynced, fails_in, .. } = &mut *inner;
         *fails_in = None;
         // File systems keep directory changes in order, so only a suffix is lost.
-        let kept = dice.index(unsynced.len() + 1);
+        let kept = rng.index(unsynced.len() + 1);
         for (name, before) in unsynced.drain(..).skip(kept).rev() {
             let undone = match before {
                 Some(bytes) => files.insert(name, bytes),
@@ -121,7 +121,7 @@ impl SimDisk {
             drop(undone);
         }
         for bytes in files.values() {
-            bytes.lock().unwrap_or_else(PoisonError::into_inner).tear(dice);
+            bytes.lock().unwrap_or_else(PoisonError::into_inner).tear(rng);
         }
     }
 
@@ -140,11 +140,11 @@ impl SimDisk {
 
     /// Flips a bit and returns a function that restores it. Spares a file's last write, where
     /// corruption is indistinguishable from a torn write.
-    pub(super) fn flip(&self, dice: &mut Dice) -> Option<impl Fn() + use<>> {
+    pub(super) fn flip(&self, rng: &mut Rng) -> Option<impl Fn() + use<>> {
         let inner = self.lock();
-        let file = Arc::clone(inner.files.values().nth(dice.index(inner.files.len()))?);
+        let file = Arc::clone(inner.files.values().nth(rng.index(inner.files.len()))?);
         let settled = file.lock().unwrap_or_else(PoisonError::into_inner).synced_at;
-        let (at, bit) = ((settled > 0).then(|| dice.index(settled))?, 1 << dice.index(8));
+        let (at, bit) = ((settled > 0).then(|| rng.index(settled))?, 1 << rng.index(8));
         let flip = move || {
             let mut bytes = file.lock().unwrap_or_else(PoisonError::into_inner);
             bytes.now[at] ^= bit;
@@ -169,10 +169,10 @@ impl Bytes {
         self.pending.push(change);
     }
 
-    fn tear(&mut self, dice: &mut Dice) {
-        let survival_percent = dice.pick(&[0, 50, 90, 100]);
+    fn tear(&mut self, rng: &mut Rng) {
+        let survival_percent = rng.pick(&[0, 50, 90, 100]);
         for change in std::mem::take(&mut self.pending) {
-            if dice.percent(survival_percent) {
+            if rng.percent(survival_percent) {
                 change.apply(&mut self.durable);
             }
         }
@@ -242,7 +242,7 @@ impl Disk for SimDisk {
 
     fn sync_time(&self) -> Option<Duration> {
         let mut inner = self.lock();
-        let usual = Duration::from_micros(inner.dice.within(SYNC_US));
+        let usual = Duration::from_micros(inner.rng.within(SYNC_US));
         Some(usual + inner.slowness)
     }
 }

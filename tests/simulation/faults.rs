@@ -3,11 +3,11 @@
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
+use crate::active_fault::{ActiveFault, HostFault, LinkFault};
 use crate::cluster::Cluster;
 use crate::damage::Damage;
-use crate::dice::Dice;
-use crate::harm::{Ailment, Harm, Line};
-use crate::master::Order;
+use crate::rng::Rng;
+use crate::server::Order;
 
 /// The interval between the starts of two faults, in milliseconds.
 const PAUSE_MS: RangeInclusive<u64> = 200..=3_000;
@@ -16,15 +16,15 @@ const PAUSE_MS: RangeInclusive<u64> = 200..=3_000;
 const LASTS_MS: [u64; 6] = [100, 400, 1_000, 2_500, 5_000, 12_000];
 
 /// The on and off durations of an intermittent fault, in milliseconds.
-type Rhythm = [RangeInclusive<u64>; 2];
+type DutyCycle = [RangeInclusive<u64>; 2];
 
-const FLAPPING: Rhythm = [20..=800, 20..=800];
+const FLAPPING: DutyCycle = [20..=800, 20..=800];
 /// Short enough to hit single segments.
-const BLINKING: Rhythm = [1..=2, 10..=300];
+const BLINKING: DutyCycle = [1..=2, 10..=300];
 /// On for about one TCP retransmission timeout.
-const RETRANSMITTING: Rhythm = [200..=600, 10..=300];
+const RETRANSMITTING: DutyCycle = [200..=600, 10..=300];
 /// A CPU quota of 10%.
-const QUOTA: Rhythm = [90..=90, 10..=10];
+const QUOTA: DutyCycle = [90..=90, 10..=10];
 
 /// The number of steps before a process pauses, which spans a few requests.
 const STEPS: RangeInclusive<u64> = 0..=200;
@@ -39,27 +39,27 @@ const CLOCK_JUMPS_S: [i64; 4] = [-3_600, -60, 60, 3_600];
 /// A fault that has not been healed yet.
 #[derive(Debug)]
 struct Fault {
-    harm: Harm,
+    harm: ActiveFault,
     until: Duration,
     is_active: bool,
     /// For an intermittent fault, its rhythm and the time of its next toggle.
-    rhythm: Option<(Rhythm, Duration)>,
+    rhythm: Option<(DutyCycle, Duration)>,
 }
 
 /// The fault injector.
 pub(super) struct Nemesis {
-    dice: Dice,
+    rng: Rng,
     next: Duration,
     faults: Vec<Fault>,
     /// The faults to choose from. Each seed omits some kinds and repeats others (swarm testing).
-    menu: Vec<(Kind, Option<Rhythm>)>,
+    menu: Vec<(Kind, Option<DutyCycle>)>,
     /// At most one node loses its history, so that the others can still restore it.
     has_lost_a_history: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
 enum Kind {
-    Network(Shape, Line),
+    Network(Shape, LinkFault),
     Master(ServerFault),
     Worker(WorkerFault),
 }
@@ -112,22 +112,22 @@ enum WorkerFault {
     FullDisk,
 }
 
-const MENU: &[(Kind, Option<Rhythm>)] = &[
-    (Kind::Network(Shape::Halves, Line::Cut), None),
-    (Kind::Network(Shape::Bridge, Line::Cut), None),
-    (Kind::Network(Shape::Ring, Line::Cut), None),
-    (Kind::Network(Shape::LeaderAndPeers, Line::Cut), None),
-    (Kind::Network(Shape::LeaderAndWorkers, Line::Cut), None),
-    (Kind::Network(Shape::Outward, Line::OneWay), None),
-    (Kind::Network(Shape::Inward, Line::OneWay), None),
-    (Kind::Network(Shape::Halves, Line::Cut), Some(FLAPPING)),
-    (Kind::Network(Shape::Halves, Line::Cut), Some(BLINKING)),
-    (Kind::Network(Shape::Halves, Line::Held), None),
-    (Kind::Network(Shape::Halves, Line::Held), Some(RETRANSMITTING)),
-    (Kind::Network(Shape::Halves, Line::Slow(Duration::from_millis(100))), None),
-    (Kind::Network(Shape::Halves, Line::Slow(Duration::from_millis(800))), None),
-    (Kind::Network(Shape::Halves, Line::Throttled), None),
-    (Kind::Network(Shape::Halves, Line::Reset), Some(BLINKING)),
+const MENU: &[(Kind, Option<DutyCycle>)] = &[
+    (Kind::Network(Shape::Halves, LinkFault::Cut), None),
+    (Kind::Network(Shape::Bridge, LinkFault::Cut), None),
+    (Kind::Network(Shape::Ring, LinkFault::Cut), None),
+    (Kind::Network(Shape::LeaderAndPeers, LinkFault::Cut), None),
+    (Kind::Network(Shape::LeaderAndWorkers, LinkFault::Cut), None),
+    (Kind::Network(Shape::Outward, LinkFault::OneWay), None),
+    (Kind::Network(Shape::Inward, LinkFault::OneWay), None),
+    (Kind::Network(Shape::Halves, LinkFault::Cut), Some(FLAPPING)),
+    (Kind::Network(Shape::Halves, LinkFault::Cut), Some(BLINKING)),
+    (Kind::Network(Shape::Halves, LinkFault::Held), None),
+    (Kind::Network(Shape::Halves, LinkFault::Held), Some(RETRANSMITTING)),
+    (Kind::Network(Shape::Halves, LinkFault::Slow(Duration::from_millis(100))), None),
+    (Kind::Network(Shape::Halves, LinkFault::Slow(Duration::from_millis(800))), None),
+    (Kind::Network(Shape::Halves, LinkFault::Throttled), None),
+    (Kind::Network(Shape::Halves, LinkFault::Reset), Some(BLINKING)),
     (Kind::Master(ServerFault::Crash), None),
     (Kind::Master(ServerFault::CrashAll), None),
     (Kind::Master(ServerFault::Pause), None),
@@ -152,30 +152,30 @@ const MENU: &[(Kind, Option<Rhythm>)] = &[
 ];
 
 impl Nemesis {
-    pub(super) fn new(mut dice: Dice, begin: Duration) -> Self {
-        let often = |kind| std::iter::repeat_n(kind, dice.pick(&[0, 1, 1, 4]));
+    pub(super) fn new(mut rng: Rng, begin: Duration) -> Self {
+        let often = |kind| std::iter::repeat_n(kind, rng.pick(&[0, 1, 1, 4]));
         let menu = MENU.iter().cloned().flat_map(often).collect();
-        Self { dice, next: begin, faults: Vec::new(), menu, has_lost_a_history: false }
+        Self { rng, next: begin, faults: Vec::new(), menu, has_lost_a_history: false }
     }
 
     /// Heals and injects the faults that are due.
     pub(super) fn step(&mut self, cluster: &mut Cluster) {
         let now = cluster.sim.elapsed();
         self.heal_due(cluster, now);
-        for name in cluster.masters.removed() {
+        for name in cluster.servers.removed() {
             // Two actions may have removed the same node. Wiping it twice would lose a voter.
             let is_known = |fault: &Fault| {
-                let Harm::Host(host, Ailment::Removed) = &fault.harm else { return false };
+                let ActiveFault::Host(host, HostFault::Removed) = &fault.harm else { return false };
                 *host == name
             };
             if !self.faults.iter().any(is_known) {
-                let until = now + self.dice.ms(100..=3_000);
-                let harm = Harm::Host(name, Ailment::Removed);
+                let until = now + self.rng.ms(100..=3_000);
+                let harm = ActiveFault::Host(name, HostFault::Removed);
                 self.faults.push(Fault { harm, until, is_active: true, rhythm: None });
             }
         }
         if now >= self.next {
-            self.next = now + self.dice.ms(PAUSE_MS);
+            self.next = now + self.rng.ms(PAUSE_MS);
             self.inject(cluster, now);
         }
     }
@@ -186,7 +186,7 @@ impl Nemesis {
         cluster.stop_what_fails();
         self.faults.iter_mut().for_each(|fault| fault.until = now);
         self.heal_due(cluster, now);
-        cluster.masters.removed().iter().for_each(|host| cluster.replace(host));
+        cluster.servers.removed().iter().for_each(|host| cluster.replace(host));
         for host in cluster.hosts() {
             cluster.start(&host);
         }
@@ -195,21 +195,21 @@ impl Nemesis {
     /// Injects permanent faults that a cluster must tolerate. Up to a minority of the servers, and
     /// up to all workers but one, are dead or cut off in one direction.
     pub(super) fn cripple(&mut self, cluster: &mut Cluster) {
-        let mut masters = cluster.masters.names.clone();
+        let mut servers = cluster.servers.names.clone();
         // Spare the first worker: its clock is accurate, so it can always start tasks.
         let mut workers = cluster.worker_names[1..].to_vec();
-        let minority = if cluster.masters.are_all_voters() { (masters.len() - 1) / 2 } else { 0 };
+        let minority = if cluster.servers.are_all_voters() { (servers.len() - 1) / 2 } else { 0 };
         let mut lost = Vec::new();
         let workers_max = workers.len();
-        for (names, limit) in [(&mut masters, minority), (&mut workers, workers_max)] {
-            for _ in 0..self.dice.within(0..=limit as u64) {
-                lost.push(names.remove(self.dice.index(names.len())));
+        for (names, limit) in [(&mut servers, minority), (&mut workers, workers_max)] {
+            for _ in 0..self.rng.within(0..=limit as u64) {
+                lost.push(names.remove(self.rng.index(names.len())));
             }
         }
         for host in lost {
-            let state = self.dice.pick(&["dead", "deaf", "mute"]);
+            let state = self.rng.pick(&["dead", "deaf", "mute"]);
             tracing::info!(host, state, "permanent fault");
-            cluster.masters.give_up(&host);
+            cluster.servers.give_up(&host);
             for other in cluster.hosts().iter().filter(|other| **other != host) {
                 match state {
                     "deaf" => cluster.sim.partition_oneway(other.as_str(), host.as_str()),
@@ -227,7 +227,7 @@ impl Nemesis {
     fn heal_due(&mut self, cluster: &mut Cluster, now: Duration) {
         let mut has_changed = false;
         for fault in self.faults.extract_if(.., |fault| fault.until <= now) {
-            fault.harm.end(cluster, &mut self.dice);
+            fault.harm.end(cluster, &mut self.rng);
             has_changed = true;
         }
         for Fault { harm, is_active, rhythm, .. } in &mut self.faults {
@@ -236,10 +236,10 @@ impl Nemesis {
                 continue;
             };
             if *is_active {
-                harm.end(cluster, &mut self.dice);
+                harm.end(cluster, &mut self.rng);
             }
             (*is_active, has_changed) = (!*is_active, true);
-            *next = now + self.dice.ms(if *is_active { active.clone() } else { inactive.clone() });
+            *next = now + self.rng.ms(if *is_active { active.clone() } else { inactive.clone() });
         }
         // Reapply all active faults, because healing one may have repaired a link that another cut.
         if has_changed {
@@ -249,116 +249,117 @@ impl Nemesis {
     }
 
     fn inject(&mut self, cluster: &mut Cluster, now: Duration) {
-        let (kind, rhythm) = self.menu[self.dice.index(self.menu.len())].clone();
-        let until = now + Duration::from_millis(self.dice.pick(&LASTS_MS));
+        let (kind, rhythm) = self.menu[self.rng.index(self.menu.len())].clone();
+        let until = now + Duration::from_millis(self.rng.pick(&LASTS_MS));
         let harms = match kind {
-            Kind::Network(shape, line) => vec![Harm::Links(self.links(shape, cluster), line)],
+            Kind::Network(shape, line) => {
+                vec![ActiveFault::Links(self.links(shape, cluster), line)]
+            }
             Kind::Master(fault) => self.hit_master(fault, cluster),
             Kind::Worker(fault) => self.hit_worker(fault, cluster).into_iter().collect(),
         };
         tracing::info!(?kind, ?rhythm, ?harms, until = until.as_secs_f64(), "fault");
         for harm in harms {
             harm.begin(cluster);
-            let rhythm = rhythm
-                .clone()
-                .map(|rhythm| (rhythm.clone(), now + self.dice.ms(rhythm[0].clone())));
+            let rhythm =
+                rhythm.clone().map(|rhythm| (rhythm.clone(), now + self.rng.ms(rhythm[0].clone())));
             self.faults.push(Fault { harm, until, is_active: true, rhythm });
         }
     }
 
-    fn hit_master(&mut self, fault: ServerFault, cluster: &mut Cluster) -> Vec<Harm> {
-        let names = cluster.masters.names.clone();
-        let leader = cluster.masters.leader().filter(|_| self.dice.percent(40));
-        let master = leader.unwrap_or_else(|| self.one_of(&names));
-        let mut ailment = Ailment::Down;
+    fn hit_master(&mut self, fault: ServerFault, cluster: &mut Cluster) -> Vec<ActiveFault> {
+        let names = cluster.servers.names.clone();
+        let leader = cluster.servers.leader().filter(|_| self.rng.percent(40));
+        let server = leader.unwrap_or_else(|| self.one_of(&names));
+        let mut ailment = HostFault::Down;
         match fault {
-            ServerFault::Crash => cluster.crash(&master, self.dice.percent(60)),
+            ServerFault::Crash => cluster.crash(&server, self.rng.percent(60)),
             ServerFault::CrashAll => {
-                names.iter().for_each(|name| cluster.crash(name, self.dice.percent(80)));
-                return names.into_iter().map(|name| Harm::Host(name, ailment)).collect();
+                names.iter().for_each(|name| cluster.crash(name, self.rng.percent(80)));
+                return names.into_iter().map(|name| ActiveFault::Host(name, ailment)).collect();
             }
-            ServerFault::Pause => ailment = Ailment::Paused(self.dice.within(STEPS)),
-            ServerFault::Starve => ailment = Ailment::Paused(0),
-            ServerFault::SlowDisk => ailment = Ailment::SlowDisk(self.dice.ms(10..=2_000)),
-            ServerFault::FullDisk => ailment = Ailment::FullDisk(self.dice.pick(&BYTES_LEFT)),
-            ServerFault::WallClock => ailment = Ailment::WallClock(self.dice.pick(&CLOCK_JUMPS_S)),
+            ServerFault::Pause => ailment = HostFault::Paused(self.rng.within(STEPS)),
+            ServerFault::Starve => ailment = HostFault::Paused(0),
+            ServerFault::SlowDisk => ailment = HostFault::SlowDisk(self.rng.ms(10..=2_000)),
+            ServerFault::FullDisk => ailment = HostFault::FullDisk(self.rng.pick(&BYTES_LEFT)),
+            ServerFault::WallClock => ailment = HostFault::WallClock(self.rng.pick(&CLOCK_JUMPS_S)),
             ServerFault::BrokenDisk => {
-                let after = self.dice.within(0..=20);
-                cluster.machines.disks(&master).iter().for_each(|disk| disk.fail_after(after));
+                let after = self.rng.within(0..=20);
+                cluster.machines.disks(&server).iter().for_each(|disk| disk.fail_after(after));
             }
-            ServerFault::Damage if cluster.masters.nodes().contains_key(&master) => {
-                cluster.crash(&master, true);
-                cluster.masters.damage(&master, self.dice.pick(&Damage::ALL));
+            ServerFault::Damage if cluster.servers.nodes().contains_key(&server) => {
+                cluster.crash(&server, true);
+                cluster.servers.damage(&server, self.rng.pick(&Damage::ALL));
             }
             ServerFault::LostHistory if self.may_lose_a_history(cluster) => {
-                cluster.crash(&master, true);
-                cluster.machines.lose_history(&master);
+                cluster.crash(&server, true);
+                cluster.machines.lose_history(&server);
                 self.has_lost_a_history = true;
             }
             ServerFault::Damage | ServerFault::LostHistory => return Vec::new(),
-            ServerFault::Shutdown => cluster.masters.order(&master, Order::Shutdown),
+            ServerFault::Shutdown => cluster.servers.order(&server, Order::Shutdown),
             ServerFault::Transfer => {
-                cluster.masters.order(&master, Order::Transfer);
+                cluster.servers.order(&server, Order::Transfer);
                 return Vec::new();
             }
             ServerFault::Remove => {
                 let other = self.one_of(&names);
-                if other != master {
-                    cluster.masters.order(&master, Order::Remove(other));
+                if other != server {
+                    cluster.servers.order(&server, Order::Remove(other));
                 }
                 return Vec::new();
             }
         }
-        vec![Harm::Host(master, ailment)]
+        vec![ActiveFault::Host(server, ailment)]
     }
 
-    fn may_lose_a_history(&self, Cluster { masters, .. }: &Cluster) -> bool {
-        !self.has_lost_a_history && masters.names.len() > 1 && masters.are_all_voters()
+    fn may_lose_a_history(&self, Cluster { servers, .. }: &Cluster) -> bool {
+        !self.has_lost_a_history && servers.names.len() > 1 && servers.are_all_voters()
     }
 
-    fn hit_worker(&mut self, fault: WorkerFault, cluster: &mut Cluster) -> Option<Harm> {
+    fn hit_worker(&mut self, fault: WorkerFault, cluster: &mut Cluster) -> Option<ActiveFault> {
         let worker = self.one_of(&cluster.worker_names);
-        let mut ailment = Ailment::Down;
+        let mut ailment = HostFault::Down;
         match fault {
-            WorkerFault::Crash => cluster.crash(&worker, self.dice.percent(50)),
+            WorkerFault::Crash => cluster.crash(&worker, self.rng.percent(50)),
             WorkerFault::KillKeepers => {
-                let which: &[bool] = self.dice.pick(&[&[false][..], &[true], &[false, true]]);
+                let which: &[bool] = self.rng.pick(&[&[false][..], &[true], &[false, true]]);
                 cluster.kill_keepers(&worker, which);
                 // Either the agent notices, or it is killed too and finds the survivors on restart.
-                if self.dice.percent(50) {
+                if self.rng.percent(50) {
                     return None;
                 }
                 cluster.crash(&worker, false);
             }
             WorkerFault::Leave => cluster.departures.ask(&worker),
             // An agent takes far fewer steps than a node.
-            WorkerFault::PauseAgent => ailment = Ailment::Paused(self.dice.within(STEPS) / 10),
-            WorkerFault::PauseKeepers => ailment = Ailment::KeepersPaused,
-            WorkerFault::Starve => ailment = Ailment::Paused(0),
-            WorkerFault::FullDisk => ailment = Ailment::FullDisk(self.dice.pick(&BYTES_LEFT)),
+            WorkerFault::PauseAgent => ailment = HostFault::Paused(self.rng.within(STEPS) / 10),
+            WorkerFault::PauseKeepers => ailment = HostFault::KeepersPaused,
+            WorkerFault::Starve => ailment = HostFault::Paused(0),
+            WorkerFault::FullDisk => ailment = HostFault::FullDisk(self.rng.pick(&BYTES_LEFT)),
         }
-        Some(Harm::Host(worker, ailment))
+        Some(ActiveFault::Host(worker, ailment))
     }
 
     fn one_of(&mut self, hosts: &[String]) -> String {
-        hosts[self.dice.index(hosts.len())].clone()
+        hosts[self.rng.index(hosts.len())].clone()
     }
 
     fn links(&mut self, shape: Shape, cluster: &Cluster) -> Vec<(String, String)> {
         let hosts = cluster.hosts();
-        let group = self.dice.some(&(0..hosts.len()).collect::<Vec<_>>());
-        let one = self.dice.index(hosts.len());
-        let (masters, leader) = (cluster.masters.names.len(), cluster.masters.leader());
+        let group = self.rng.some(&(0..hosts.len()).collect::<Vec<_>>());
+        let one = self.rng.index(hosts.len());
+        let (servers, leader) = (cluster.servers.names.len(), cluster.servers.leader());
         let leads = |a: usize| leader.as_ref() == Some(&hosts[a]);
         let are_apart = |a: usize, b: usize| a < b && group.contains(&a) != group.contains(&b);
         let is_affected = |a: usize, b: usize| match shape {
             Shape::Halves => are_apart(a, b),
             Shape::Bridge => a != one && b != one && are_apart(a, b),
-            Shape::Ring => a < b && b < masters && b - a > 1 && b - a < masters - 1,
+            Shape::Ring => a < b && b < servers && b - a > 1 && b - a < servers - 1,
             Shape::Outward => a == one && group.contains(&b),
             Shape::Inward => b == one && group.contains(&a),
-            Shape::LeaderAndPeers => leads(a) && b < masters,
-            Shape::LeaderAndWorkers => leads(a) && b >= masters,
+            Shape::LeaderAndPeers => leads(a) && b < servers,
+            Shape::LeaderAndWorkers => leads(a) && b >= servers,
         };
         let pairs = (0..hosts.len()).flat_map(|a| (0..hosts.len()).map(move |b| (a, b)));
         let pairs = pairs.filter(|&(a, b)| a != b && is_affected(a, b));

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use quorate_model::{Dispatch, State};
 use quorate_raft::Node;
 
+use crate::background;
 use crate::cluster::Cluster;
-use crate::routine;
 
 /// The number of ticks between expensive checks.
 const CHECK_EVERY: u64 = 10;
@@ -36,9 +36,9 @@ impl Invariants {
     /// Checks all invariants.
     pub(super) fn check(&mut self, cluster: &Cluster) -> Result<(), String> {
         self.ticks += 1;
-        let nodes = cluster.masters.nodes();
+        let nodes = cluster.servers.nodes();
         for (name, node) in &nodes {
-            let process = cluster.masters.process(name);
+            let process = cluster.servers.process(name);
             self.check_leader(name, node)?;
             self.check_state(name, node, process, cluster)?;
             if self.ticks.is_multiple_of(CHECK_EVERY) {
@@ -57,7 +57,7 @@ impl Invariants {
         }
         let mut violations = cluster.processes.violations();
         violations.extend(cluster.oracle.violations());
-        violations.extend(cluster.masters.violations());
+        violations.extend(cluster.servers.violations());
         violations.into_iter().next().map_or(Ok(()), Err)
     }
 
@@ -104,7 +104,7 @@ impl Invariants {
                 }
                 None => {}
             }
-            if let Some((begun, decided)) = routine::instants(state) {
+            if let Some((begun, decided)) = background::instants(state) {
                 let (known, most) = *self.instants.get_or_insert((begun, decided));
                 if begun != known {
                     return Err(format!(

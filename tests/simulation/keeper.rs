@@ -1,8 +1,7 @@
-//! The keeper of a simulated machine: the same words over the same kind of socket, by the same
-//! rules, over processes that are entries in a table.
+//! A simulated keeper. It uses the real protocol, socket type and lease rules, but its processes
+//! are entries in a table.
 //!
-//! It lives outside of the host whose agent it serves, as a real one does: the agent may die
-//! and come back.
+//! Like a real keeper, it lives outside the host of its agent, so the agent can die and restart.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -14,8 +13,8 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use quorate::internal::keeper::{
-    BootNs, Cause, Exit, Key, LASTING, LEAD, LOCK, MESSAGE_BYTES_MAX, Memo, Note, Order, Spawn,
-    Status, Term, VERSION, decode, dispatch_of, encode,
+    BootNs, Cause, Exit, KeeperEvent, KeeperRequest, Key, LASTING, LEAD, LOCK, LeaseGrant,
+    MESSAGE_BYTES_MAX, Memo, Spawn, Status, VERSION, decode, dispatch_of, encode,
 };
 use quorate::internal::sys;
 use quorate_model::{Containment, DurationMs, Usage};
@@ -26,16 +25,16 @@ thread_local! {
     static KEEPERS: RefCell<Option<Keepers>> = const { RefCell::new(None) };
 }
 
-/// The keepers of all machines. Clones are the same ones.
+/// The keepers of all machines. Clones share the same state.
 #[derive(Clone, Debug)]
 pub(crate) struct Keepers(Rc<RefCell<Inner>>);
 
 #[derive(Debug)]
 struct Inner {
     processes: Processes,
-    /// By machine, and whether what they hold goes on when the lease ends.
+    /// Keyed by machine and by whether the keeper is lasting.
     keepers: BTreeMap<(String, bool), Keeper>,
-    /// For what the agents say. Kept: at every tick of every machine somebody listens.
+    /// The receive buffer. It is reused, because every keeper polls on every tick.
     buffer: Vec<u8>,
 }
 
@@ -43,20 +42,20 @@ struct Inner {
 struct Keeper {
     host: String,
     is_lasting: bool,
-    /// Whether it stands still, and its tasks with it.
+    /// Whether the keeper and its tasks are suspended.
     is_stopped: bool,
     agent: Option<OwnedFd>,
-    /// The lease, and whether it is over.
-    term: Option<(Term, bool)>,
+    /// The lease, and whether it has expired.
+    term: Option<(LeaseGrant, bool)>,
     held: BTreeMap<Key, Held>,
 }
 
 #[derive(Debug)]
 struct Held {
     memo: Memo,
-    /// The ends to read.
+    /// The read ends.
     pipes: Vec<OwnedFd>,
-    /// While it runs.
+    /// Present while the task runs.
     task: Option<Task>,
     exit: Option<Exit>,
 }
@@ -64,11 +63,11 @@ struct Held {
 #[derive(Debug)]
 struct Task {
     _running: Running,
-    /// The ends to write.
+    /// The write ends.
     _pipes: Vec<OwnedFd>,
     ends_at: Duration,
     end: (Status, Cause),
-    /// Whether it ends at once when it is asked to.
+    /// Whether the task exits immediately on SIGTERM.
     is_polite: bool,
 }
 
@@ -78,8 +77,8 @@ pub(crate) fn connect(dir: &Path) -> io::Result<OwnedFd> {
     let is_lasting = dir.ends_with(LASTING);
     let machine = if is_lasting { dir.parent().expect("a worker directory") } else { dir };
     let host = machine.file_name().expect("a host name").to_string_lossy().into_owned();
-    // By its lock an agent knows that there was one.
-    fs::write(dir.join(LOCK), "").expect("the directory is there");
+    // The lock file shows an agent that a keeper has run here.
+    fs::write(dir.join(LOCK), "").expect("the directory exists");
     sys::message_pair().map(|(ours, theirs)| {
         let mut inner = keepers.0.borrow_mut();
         let keeper = inner.keepers.entry((host.clone(), is_lasting)).or_insert_with(|| Keeper {
@@ -96,7 +95,7 @@ pub(crate) fn connect(dir: &Path) -> io::Result<OwnedFd> {
 }
 
 impl Keepers {
-    /// From now on agents in this thread find these keepers.
+    /// Makes these the keepers that agents on this thread connect to.
     pub(crate) fn install(processes: Processes) -> Self {
         let (keepers, buffer) = (BTreeMap::new(), vec![0; MESSAGE_BYTES_MAX]);
         let this = Self(Rc::new(RefCell::new(Inner { processes, keepers, buffer })));
@@ -104,23 +103,22 @@ impl Keepers {
         this
     }
 
-    /// Kills keepers of a machine, and with them all that they hold: those that are lasting or not,
-    /// as `which` wants.
+    /// Kills a machine's keepers and their tasks. `which` lists the `is_lasting` values to kill.
     pub(crate) fn kill(&self, host: &str, which: &[bool]) {
         let is_spared =
             |(machine, lasting): &(String, bool)| machine != host || !which.contains(lasting);
         self.0.borrow_mut().keepers.retain(|keeper, _| is_spared(keeper));
     }
 
-    /// Stops the keepers of a machine and their tasks, or lets them go on.
+    /// Suspends or resumes a machine's keepers and their tasks.
     pub(crate) fn set_stopped(&self, host: &str, is_stopped: bool) {
         let mut inner = self.0.borrow_mut();
         let there = inner.keepers.values_mut().filter(|keeper| keeper.host == host);
         there.for_each(|keeper| keeper.is_stopped = is_stopped);
     }
 
-    /// Lets every keeper do what is due. `elapsed` is the time of the simulation, `boottime`
-    /// what the clock of a machine shows.
+    /// Advances every keeper. `elapsed` is the simulated time, and `boottime` reads a machine's
+    /// clock.
     pub(crate) fn step(&self, elapsed: Duration, boottime: impl Fn(&str) -> Duration) {
         let mut inner = self.0.borrow_mut();
         let Inner { processes, keepers, buffer } = &mut *inner;
@@ -130,16 +128,16 @@ impl Keepers {
             if keeper.is_stopped {
                 return !keeper.is_killed_by_its_timer(now);
             }
-            keeper.obey(buffer, processes, elapsed, now);
+            keeper.handle_requests(buffer, processes, elapsed, now);
             keeper.tick(elapsed, now);
-            // One that was told to end, or that nobody needs, does.
+            // A keeper exits when it is asked to, or is no longer needed.
             keeper.is_needed()
         });
     }
 }
 
 impl Keeper {
-    /// R8: that takes nothing but the kernel.
+    /// R8: the kernel timer works even while the keeper is suspended.
     fn is_killed_by_its_timer(&self, now: BootNs) -> bool {
         let is_due = self.term.is_some_and(|(term, is_over)| !is_over && term.deadline <= now);
         let is_killed = is_due && !self.is_lasting;
@@ -156,58 +154,64 @@ impl Keeper {
     }
 
     fn welcome(&mut self, agent: OwnedFd) {
-        // The agent waits for these words in the only thread that there is.
+        // The agent waits for this response on the only thread, so the keeper must resume.
         self.is_stopped = false;
         let (version, containment) = (VERSION, Containment::Pidns);
         let term = self.term.filter(|(_, is_over)| !is_over).map(|(term, _)| term);
-        say(&agent, &Note::Welcome { version, containment, term }, &[]);
+        say(&agent, &KeeperEvent::Welcome { version, containment, term }, &[]);
         for (&key, held) in &self.held {
             let (memo, exit) = (held.memo.clone(), held.exit);
-            say(&agent, &Note::Held { key, memo, exit }, &held.pipes);
+            say(&agent, &KeeperEvent::Held { key, memo, exit }, &held.pipes);
         }
-        say(&agent, &Note::Ready, &[]);
+        say(&agent, &KeeperEvent::Ready, &[]);
         self.agent = Some(agent);
     }
 
-    fn obey(&mut self, buffer: &mut [u8], processes: &Processes, elapsed: Duration, now: BootNs) {
+    fn handle_requests(
+        &mut self,
+        buffer: &mut [u8],
+        processes: &Processes,
+        elapsed: Duration,
+        now: BootNs,
+    ) {
         while let Some(agent) = &self.agent {
             match sys::receive(agent.as_fd(), buffer) {
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => return,
                 Ok((0, _)) | Err(_) => self.agent = None,
                 Ok((size, fds)) => {
-                    let order = decode(&buffer[..size]).expect("both speak the same");
-                    self.carry_out(order, fds, processes, elapsed, now);
+                    let request = decode(&buffer[..size]).expect("both speak the same");
+                    self.handle_request(request, fds, processes, elapsed, now);
                 }
             }
         }
     }
 
-    fn carry_out(
+    fn handle_request(
         &mut self,
-        order: Order,
+        request: KeeperRequest,
         fds: Vec<OwnedFd>,
         processes: &Processes,
         elapsed: Duration,
         now: BootNs,
     ) {
-        match order {
-            Order::Lease(new) if self.is_lasting => {
+        match request {
+            KeeperRequest::Lease(new) if self.is_lasting => {
                 if over_at(&new) > now {
                     self.term = Some((new, false));
                 }
             }
-            Order::Lease(new) => {
-                let is_over = |(old, is_over): (Term, bool)| is_over || over_at(&old) <= now;
+            KeeperRequest::Lease(new) => {
+                let is_over = |(old, is_over): (LeaseGrant, bool)| is_over || over_at(&old) <= now;
                 let is_revival =
                     self.term.is_some_and(|old| old.0.epoch == new.epoch && is_over(old));
                 if !is_revival && over_at(&new) > now {
                     self.term = Some((new, false));
                 } else if let Some(agent) = &self.agent {
-                    say(agent, &Note::Over { epoch: new.epoch }, &[]);
+                    say(agent, &KeeperEvent::Over { epoch: new.epoch }, &[]);
                 }
             }
-            Order::Start(spawn) => self.start(spawn, fds, processes, elapsed, now),
-            Order::Stop { key, grace } => {
+            KeeperRequest::Start(spawn) => self.start(spawn, fds, processes, elapsed, now),
+            KeeperRequest::Stop { key, grace } => {
                 let task = self.held.get_mut(&key).and_then(|held| held.task.as_mut());
                 if let Some(task) = task {
                     let grace = if task.is_polite { DurationMs(1) } else { grace };
@@ -218,8 +222,8 @@ impl Keeper {
                     }
                 }
             }
-            Order::KillAll => self.kill_all(elapsed),
-            Order::Revoke => {
+            KeeperRequest::KillAll => self.kill_all(elapsed),
+            KeeperRequest::Revoke => {
                 if !self.is_lasting {
                     self.kill_all(elapsed);
                 }
@@ -227,8 +231,8 @@ impl Keeper {
                     *is_over = true;
                 }
             }
-            Order::Forget(keys) => keys.iter().for_each(|key| drop(self.held.remove(key))),
-            Order::End => {
+            KeeperRequest::Forget(keys) => keys.iter().for_each(|key| drop(self.held.remove(key))),
+            KeeperRequest::End => {
                 self.held.clear();
                 (self.term, self.agent) = (None, None);
             }
@@ -245,10 +249,11 @@ impl Keeper {
     ) {
         let Spawn { key, epoch, program, memo, forget } = spawn;
         forget.iter().for_each(|key| drop(self.held.remove(key)));
-        let holds =
-            |(term, is_over): (Term, bool)| term.epoch == epoch && !is_over && now < over_at(&term);
+        let holds = |(term, is_over): (LeaseGrant, bool)| {
+            term.epoch == epoch && !is_over && now < over_at(&term)
+        };
         if !self.term.is_some_and(holds) {
-            return self.tell(&Note::Late { key });
+            return self.send(&KeeperEvent::Late { key });
         }
         let number = |name: &str| -> u64 {
             let found = program.env.iter().find(|(known, _)| known == name);
@@ -292,7 +297,7 @@ impl Keeper {
                 Some(exit)
             })
             .collect();
-        exits.into_iter().for_each(|exit| self.tell(&Note::Exited(exit)));
+        exits.into_iter().for_each(|exit| self.send(&KeeperEvent::Exited(exit)));
     }
 
     fn kill_all(&mut self, elapsed: Duration) {
@@ -302,20 +307,20 @@ impl Keeper {
         }
     }
 
-    fn tell(&self, note: &Note) {
+    fn send(&self, event: &KeeperEvent) {
         if let Some(agent) = &self.agent {
-            say(agent, note, &[]);
+            say(agent, event, &[]);
         }
     }
 }
 
-/// When a keeper that is well kills what runs: a little before the kernel would.
-fn over_at(term: &Term) -> BootNs {
+/// Returns when a healthy keeper kills its tasks: shortly before the kernel timer would.
+fn over_at(term: &LeaseGrant) -> BootNs {
     term.deadline.before(LEAD)
 }
 
-fn say(agent: &OwnedFd, note: &Note, pipes: &[OwnedFd]) {
+fn say(agent: &OwnedFd, event: &KeeperEvent, pipes: &[OwnedFd]) {
     let pipes: Vec<_> = pipes.iter().map(AsFd::as_fd).collect();
-    // It may be gone; that is noticed where it is listened to.
-    let _ = sys::send(agent.as_fd(), &encode(note).expect("a note has an encoding"), &pipes);
+    // If the agent is gone, the next receive detects that.
+    let _ = sys::send(agent.as_fd(), &encode(event).expect("an event is serializable"), &pipes);
 }

@@ -12,10 +12,10 @@ use quorate_raft::{Store, Usage};
 use tokio::runtime::{Handle, Id};
 
 use crate::cpu::Cpu;
-use crate::dice::Dice;
 use crate::disk::SimDisk;
+use crate::network::Wire;
+use crate::rng::Rng;
 use crate::store::SimStore;
-use crate::wire::Wire;
 
 /// The simulation's start time since the Unix epoch: 1 January 2026.
 const EPOCH: Duration = Duration::from_secs(1_767_225_600);
@@ -32,7 +32,7 @@ pub(super) struct Machines(Arc<Mutex<Inner>>);
 
 #[derive(Debug)]
 struct Inner {
-    dice: Dice,
+    rng: Rng,
     hosts: BTreeMap<String, Hardware>,
     /// Keyed by the sorted pair of host names.
     wires: BTreeMap<[String; 2], Wire>,
@@ -60,7 +60,7 @@ struct Hardware {
 impl Machines {
     pub(super) fn new(seed: u64) -> Self {
         Self(Arc::new(Mutex::new(Inner {
-            dice: Dice::new(seed),
+            rng: Rng::new(seed),
             hosts: BTreeMap::new(),
             wires: BTreeMap::new(),
             runtimes: HashMap::new(),
@@ -71,7 +71,7 @@ impl Machines {
     /// Adds a machine whose clock gains `ppm` parts per million.
     pub(super) fn add(&self, host: &str, ppm: i64) {
         let mut inner = self.lock();
-        let boottime = inner.dice.ms(1_000..=100_000_000);
+        let boottime = inner.rng.ms(1_000..=100_000_000);
         let rate = 1_000_000_000_u64.saturating_add_signed(ppm * 1_000);
         let (cpu, disks, stores) = Default::default();
         let hardware = Hardware {
@@ -139,10 +139,10 @@ impl Machines {
     /// Simulates a power failure on all of a machine's disks.
     pub(super) fn cut_power(&self, host: &str) {
         let mut inner = self.lock();
-        let Inner { dice, hosts, .. } = &mut *inner;
+        let Inner { rng, hosts, .. } = &mut *inner;
         let hardware = &hosts[host];
         hardware.disks.values().for_each(SimDisk::cut_power);
-        hardware.stores.values().for_each(|store| store.cut_power(dice));
+        hardware.stores.values().for_each(|store| store.cut_power(rng));
     }
 
     /// Deletes a machine's history of finished runs, as when a node sets a corrupt history aside.
@@ -198,7 +198,7 @@ impl Machine for Machines {
     }
 
     fn random(&self) -> u64 {
-        self.lock().dice.roll()
+        self.lock().rng.roll()
     }
 
     fn turns(&self) -> Turns {

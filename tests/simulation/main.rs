@@ -9,22 +9,22 @@
 
 #![expect(clippy::unwrap_used, reason = "a panic fails the test")]
 
+mod active_fault;
+mod background;
 mod cluster;
 mod cpu;
 mod damage;
-mod dice;
 mod disk;
 mod faults;
-mod harm;
 mod invariants;
 mod keeper;
 mod machines;
-mod master;
+mod network;
 mod oracle;
 mod processes;
-mod routine;
+mod rng;
+mod server;
 mod store;
 mod tests;
 mod trace;
 mod verdict;
-mod wire;

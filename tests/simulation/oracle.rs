@@ -18,8 +18,8 @@ use quorate_raft::{Committed, ProposeError};
 use serde_json::json;
 use uuid::Uuid;
 
-use crate::dice::Dice;
-use crate::routine::{is_metronome, pool};
+use crate::background::{is_metronome, pool};
+use crate::rng::Rng;
 
 /// The number of tasks in a run.
 const TASKS: std::ops::RangeInclusive<u64> = 1..=4;
@@ -36,7 +36,7 @@ pub(super) struct Oracle(Arc<Mutex<Inner>>);
 
 #[derive(Debug)]
 struct Inner {
-    dice: Dice,
+    rng: Rng,
     runs: BTreeMap<RunId, Known>,
     violations: Vec<String>,
     counts: Counts,
@@ -66,14 +66,14 @@ struct Known {
 
 /// A submission in flight. Dropping it without a response makes its outcome permanently unknown.
 #[derive(Debug)]
-pub(super) struct Question {
+pub(super) struct PendingRequest {
     oracle: Oracle,
     run: RunId,
     pub(super) request: Request,
     is_answered: bool,
 }
 
-impl Drop for Question {
+impl Drop for PendingRequest {
     fn drop(&mut self) {
         if !self.is_answered {
             self.oracle.settle(self.run, |known| known.is_in_doubt = true);
@@ -84,7 +84,7 @@ impl Drop for Question {
 impl Oracle {
     pub(super) fn new(seed: u64) -> Self {
         Self(Arc::new(Mutex::new(Inner {
-            dice: Dice::new(seed),
+            rng: Rng::new(seed),
             runs: BTreeMap::new(),
             violations: Vec::new(),
             counts: Counts::default(),
@@ -92,23 +92,23 @@ impl Oracle {
     }
 
     /// Returns a client's next submission: usually a new run, and sometimes a retry.
-    pub(super) fn ask(&self) -> Question {
+    pub(super) fn ask(&self) -> PendingRequest {
         let mut inner = self.lock();
-        let Inner { dice, runs, .. } = &mut *inner;
+        let Inner { rng, runs, .. } = &mut *inner;
         let doubtful = |known: &Known| known.acknowledged.is_none() && known.asking == 0;
         let retryable: Vec<RunId> = if runs.len() >= RUNS_MAX {
             runs.keys().copied().collect()
-        } else if dice.percent(50) {
+        } else if rng.percent(50) {
             runs.iter().filter(|(_, known)| doubtful(known)).map(|(&run, _)| run).collect()
-        } else if dice.percent(20) {
+        } else if rng.percent(20) {
             runs.keys().copied().collect()
         } else {
             Vec::new()
         };
         let run = if retryable.is_empty() {
-            let bits = u128::from(dice.roll()) << 64 | u128::from(dice.roll());
+            let bits = u128::from(rng.roll()) << 64 | u128::from(rng.roll());
             let run = RunId(Uuid::from_u128(bits));
-            let request = start_run(run, dice);
+            let request = start_run(run, rng);
             let known = Known {
                 request,
                 asking: 0,
@@ -119,25 +119,25 @@ impl Oracle {
             runs.insert(run, known);
             run
         } else {
-            dice.pick(&retryable)
+            rng.pick(&retryable)
         };
         let known = runs.get_mut(&run).expect("the run is known");
         known.asking += 1;
         let request = known.request.clone();
-        Question { oracle: self.clone(), run, request, is_answered: false }
+        PendingRequest { oracle: self.clone(), run, request, is_answered: false }
     }
 
     /// Occasionally returns a request to cancel an acknowledged run.
     pub(super) fn cancel(&self) -> Option<Request> {
         let mut inner = self.lock();
-        let Inner { dice, runs, counts, .. } = &mut *inner;
+        let Inner { rng, runs, counts, .. } = &mut *inner;
         let known = runs.iter().filter(|(_, known)| known.acknowledged.is_some());
         let known: Vec<RunId> = known.map(|(&run, _)| run).rev().take(20).collect();
-        if known.is_empty() || !dice.percent(10) {
+        if known.is_empty() || !rng.percent(10) {
             return None;
         }
         counts.cancels += 1;
-        let run = dice.pick(&known);
+        let run = rng.pick(&known);
         Some(
             Command::CancelRun(CancelRun {
                 run,
@@ -211,7 +211,7 @@ impl Oracle {
     }
 }
 
-impl Question {
+impl PendingRequest {
     /// Records the response.
     pub(super) fn answered(mut self, answer: Result<Committed, ProposeError>) {
         self.is_answered = true;
@@ -243,44 +243,44 @@ impl Question {
 }
 
 /// Builds a request that starts a random inline workflow.
-fn start_run(run: RunId, dice: &mut Dice) -> Request {
+fn start_run(run: RunId, rng: &mut Rng) -> Request {
     let name = "simulated".parse().expect("the name is valid");
-    let count = u32::try_from(dice.within(TASKS)).expect("the count fits");
-    let tasks = (0..count).map(|index| task(index, dice)).collect();
+    let count = u32::try_from(rng.within(TASKS)).expect("the count fits");
+    let tasks = (0..count).map(|index| task(index, rng)).collect();
     let definition = Definition {
-        timeout: dice.percent(5).then(|| DurationMs(dice.within(2_000..=20_000))),
+        timeout: rng.percent(5).then(|| DurationMs(rng.within(2_000..=20_000))),
         tasks,
         ..Definition::default()
     };
     let source = WorkflowSource::Inline { name, definition };
     // Some runs are preemptible.
-    let priority = dice.percent(25).then_some(-PRIORITY_MAX);
+    let priority = rng.percent(25).then_some(-PRIORITY_MAX);
     let start = StartRun { priority, ..StartRun::new(run, source) };
     let key = IdempotencyKey { key: run.to_string(), request_hash: 1 };
     Request { key: Some(key), ..Command::StartRun(Box::new(start)).into() }
 }
 
-fn task(index: u32, dice: &mut Dice) -> TaskDefinition {
-    let needs: Vec<u32> = (0..index).filter(|_| dice.percent(40)).collect();
+fn task(index: u32, rng: &mut Rng) -> TaskDefinition {
+    let needs: Vec<u32> = (0..index).filter(|_| rng.percent(40)).collect();
     // The task's duration, its number of failing attempts, and whether it exits when asked to.
-    let fails: u64 = dice.pick(&[0, 0, 0, 1, 9]);
-    let polite: u64 = dice.within(0..=1);
-    let env = [("MS", dice.pick(&TASK_MS)), ("FAILS", fails), ("POLITE", polite)];
+    let fails: u64 = rng.pick(&[0, 0, 0, 1, 9]);
+    let polite: u64 = rng.within(0..=1);
+    let env = [("MS", rng.pick(&TASK_MS)), ("FAILS", fails), ("POLITE", polite)];
     let env = env.map(|(name, value)| (name.to_owned(), value.to_string()));
-    let limit = u32::try_from(dice.within(0..=3)).expect("the value fits");
+    let limit = u32::try_from(rng.within(0..=3)).expect("the value fits");
     let params = Json::new(&json!({ "run": "true" }));
     let action = Action::Work { kind: "run".parse().expect("the name is valid"), params };
     let id = format!("t{index}").parse().expect("the name is valid");
-    let pool = dice.percent(15).then(|| PoolShare { name: pool(), slots: 1 });
+    let pool = rng.percent(15).then(|| PoolShare { name: pool(), slots: 1 });
     TaskDefinition {
         demand: Demand { pool, ..Demand::default() },
         needs,
-        trigger_rule: dice.pick(&[TriggerRule::AllSuccess, TriggerRule::AllDone]),
+        trigger_rule: rng.pick(&[TriggerRule::AllSuccess, TriggerRule::AllDone]),
         env: BTreeMap::from(env),
-        retry: Retry { limit, delay: DurationMs(dice.within(0..=2_000)), ..Retry::default() },
-        on_lost: dice.pick(&[OnLost::Retry, OnLost::Retry, OnLost::Fail, OnLost::Hold]),
-        on_master_loss: if dice.percent(20) { OnMasterLoss::Continue } else { OnMasterLoss::Stop },
-        timeout: dice.percent(10).then(|| DurationMs(dice.within(500..=8_000))),
+        retry: Retry { limit, delay: DurationMs(rng.within(0..=2_000)), ..Retry::default() },
+        on_lost: rng.pick(&[OnLost::Retry, OnLost::Retry, OnLost::Fail, OnLost::Hold]),
+        on_master_loss: if rng.percent(20) { OnMasterLoss::Continue } else { OnMasterLoss::Stop },
+        timeout: rng.percent(10).then(|| DurationMs(rng.within(500..=8_000))),
         ..TaskDefinition::new(id, action)
     }
 }

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 /// SplitMix64, which is good enough here and needs no dependency.
 #[derive(Clone, Debug)]
-pub(super) struct Dice(u64);
+pub(super) struct Rng(u64);
 
-impl Dice {
+impl Rng {
     pub(super) fn new(seed: u64) -> Self {
         Self(seed)
     }

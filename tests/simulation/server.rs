@@ -14,13 +14,13 @@ use quorate_raft::{Node, OpenError, Options, Start, ask_to_join, machine};
 use tokio_util::sync::CancellationToken;
 use turmoil::net::{TcpListener, TcpStream};
 
+use crate::background;
 use crate::damage::Damage;
-use crate::dice::Dice;
 use crate::disk::{Image, SimDisk};
 use crate::machines::Machines;
 use crate::oracle::Oracle;
 use crate::processes::Processes;
-use crate::routine;
+use crate::rng::Rng;
 
 /// The port that every server listens on.
 pub(super) const PORT: u16 = 7400;
@@ -55,7 +55,7 @@ const SEGMENT_BYTES: u64 = 32 * 1024;
 
 /// The state shared by all servers and the test harness.
 #[derive(Clone, Debug)]
-pub(super) struct Masters {
+pub(super) struct Servers {
     pub(super) machines: Machines,
     pub(super) oracle: Oracle,
     /// The task processes on the workers, which operators can inspect.
@@ -73,12 +73,12 @@ struct Running {
     /// The number of each host's latest process, and the total number of processes started.
     processes: BTreeMap<String, u64>,
     begun: u64,
-    dice: Dice,
+    rng: Rng,
     /// Whether clients still submit new work.
     is_open: bool,
     /// Whether the first server has bootstrapped the cluster, which happens only once.
     is_founded: bool,
-    orders: BTreeMap<String, Order>,
+    orders: BTreeMap<String, OperatorAction>,
     /// The corruption to inject at each node's next start.
     damages: BTreeMap<String, Damage>,
     /// Each node's log as it was before its last start.
@@ -96,7 +96,7 @@ struct Running {
 
 /// An operator action.
 #[derive(Clone, Debug)]
-pub(super) enum Order {
+pub(super) enum OperatorAction {
     /// Transfers leadership to another node.
     Transfer,
     /// Removes the node of a host from the cluster.
@@ -105,7 +105,7 @@ pub(super) enum Order {
     Shutdown,
 }
 
-impl Masters {
+impl Servers {
     pub(super) fn new(
         machines: Machines,
         oracle: Oracle,
@@ -118,7 +118,7 @@ impl Masters {
             nodes: BTreeMap::new(),
             processes: BTreeMap::new(),
             begun: 0,
-            dice: Dice::new(seed),
+            rng: Rng::new(seed),
             is_open: true,
             is_founded: false,
             orders: BTreeMap::new(),
@@ -208,7 +208,7 @@ impl Masters {
     }
 
     /// Queues an operator action at host `name`, if it is running.
-    pub(super) fn order(&self, name: &str, order: Order) {
+    pub(super) fn order(&self, name: &str, order: OperatorAction) {
         let mut inner = self.lock();
         if inner.nodes.contains_key(name) {
             inner.orders.insert(name.to_owned(), order);
@@ -238,8 +238,8 @@ impl Masters {
         self.lock().violations.push(what);
     }
 
-    fn roll<T>(&self, roll: impl FnOnce(&mut Dice) -> T) -> T {
-        roll(&mut self.lock().dice)
+    fn roll<T>(&self, roll: impl FnOnce(&mut Rng) -> T) -> T {
+        roll(&mut self.lock().rng)
     }
 
     fn lock(&self) -> MutexGuard<'_, Running> {
@@ -288,7 +288,7 @@ impl Masters {
         let damage = self.lock().damages.remove(name);
         let inflicted = damage.and_then(|damage| {
             let (log, old) = (self.machines.disks(name).pop()?, self.lock().old_logs.remove(name)?);
-            Some((damage, self.roll(|dice| damage.inflict(name.as_ref(), log, old, dice))?))
+            Some((damage, self.roll(|rng| damage.inflict(name.as_ref(), log, old, rng))?))
         });
         if let Some((damage, remedy)) = inflicted {
             if let Ok(node) = self.open(name).await {
@@ -317,14 +317,14 @@ impl Masters {
             self.join(&address).await
         };
         let mut options = Options::new(dir, address, start);
-        options.snapshot_after_entries = self.roll(|dice| dice.pick(&SNAPSHOT_AFTER));
+        options.snapshot_after_entries = self.roll(|rng| rng.pick(&SNAPSHOT_AFTER));
         options.wal_segment_bytes = SEGMENT_BYTES;
         Node::open(options).await
     }
 
     async fn join(&self, address: &str) -> Start {
         loop {
-            let seed = self.roll(|dice| self.names[dice.index(self.names.len())].clone());
+            let seed = self.roll(|rng| self.names[rng.index(self.names.len())].clone());
             let seed = format!("{seed}:{PORT}");
             match ask_to_join(&seed, None, address, true, JOIN_DEADLINE).await {
                 Ok(joined) => {
@@ -342,17 +342,17 @@ impl Masters {
             tokio::time::sleep(OPERATE_EVERY).await;
             let Some(order) = self.take_order(&name) else { continue };
             match order {
-                Order::Transfer => {
+                OperatorAction::Transfer => {
                     drop(node.transfer_leadership(None, OPERATE_DEADLINE).await);
                 }
-                Order::Remove(other) => self.remove(&node, other).await,
-                Order::Shutdown => node.shutdown().await,
+                OperatorAction::Remove(other) => self.remove(&node, other).await,
+                OperatorAction::Shutdown => node.shutdown().await,
             }
             self.lock().operating.remove(&name);
         }
     }
 
-    fn take_order(&self, name: &str) -> Option<Order> {
+    fn take_order(&self, name: &str) -> Option<OperatorAction> {
         let mut inner = self.lock();
         let order = inner.orders.remove(name)?;
         inner.operating.insert(name.to_owned());
@@ -376,11 +376,11 @@ impl Masters {
     /// runs on it.
     fn operator_requests(&self, node: &Node, is_open: bool) -> Vec<Request> {
         const VERDICTS: [Verdict; 3] = [Verdict::Retry, Verdict::Failed, Verdict::Succeeded];
-        let (drains, undrains) = self.roll(|dice| (dice.percent(5), dice.percent(30)));
+        let (drains, undrains) = self.roll(|rng| (rng.percent(5), rng.percent(30)));
         let given_up = self.lock().given_up.clone();
         let alive: BTreeSet<TaskId> =
             self.processes.alive().iter().map(|(_, dispatch)| dispatch.task).collect();
-        let (verdict, nth) = self.roll(|dice| (dice.pick(&VERDICTS), dice.index(5)));
+        let (verdict, nth) = self.roll(|rng| (rng.pick(&VERDICTS), rng.index(5)));
         node.with_state(|state| {
             let held = state.runs().iter().flat_map(|(&run, found)| {
                 let held = |task: &Task| task.status == TaskStatus::Held;
@@ -388,7 +388,7 @@ impl Masters {
                 held.map(move |(index, _)| TaskId { run, index })
             });
             let mut requests: Vec<Request> = held.map(|task| decide(task, verdict)).collect();
-            requests.extend(routine::missing(state));
+            requests.extend(background::missing(state));
             let workers = state.workers();
             let is_abandoned = |worker: &Worker| {
                 let is_away = !worker.is_live() && !worker.running.is_empty();
@@ -410,7 +410,7 @@ impl Masters {
     /// A client of this server, which submits requests and reports their outcomes to the oracle.
     async fn submit(self, node: Node) {
         loop {
-            let pause = self.roll(|dice| dice.ms(500..=4_000));
+            let pause = self.roll(|rng| rng.ms(500..=4_000));
             tokio::time::sleep(pause).await;
             let is_open = self.lock().is_open;
             for request in self.operator_requests(&node, is_open) {
@@ -482,7 +482,7 @@ async fn serve_connection(
     let (connection, hello) = codec::accept(stream, node.cluster(), GREETING_MAX).await?;
     match hello.service {
         Service::Raft | Service::Forward => node.serve(connection, hello).await,
-        Service::Worker => sessions.serve(protocol::over(connection)).await,
+        Service::Worker => sessions.serve(protocol::from_connection(connection)).await,
         Service::Files => {}
     }
     Ok(())

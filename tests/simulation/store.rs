@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use quorate_raft::{HistoryError, Pair, Range, Store, Tree};
 
-use crate::dice::Dice;
+use crate::rng::Rng;
 
 type Maps = BTreeMap<String, BTreeMap<Vec<u8>, Vec<u8>>>;
 
@@ -21,9 +21,9 @@ struct Inner {
 
 impl SimStore {
     /// Simulates a power failure, which keeps either everything or only the synced data.
-    pub(super) fn cut_power(&self, dice: &mut Dice) {
+    pub(super) fn cut_power(&self, rng: &mut Rng) {
         let mut inner = self.lock();
-        if dice.percent(50) {
+        if rng.percent(50) {
             inner.now = inner.durable.clone();
         } else {
             inner.durable = inner.now.clone();

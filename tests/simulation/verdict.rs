@@ -8,12 +8,12 @@ use std::time::{Duration, Instant};
 use quorate_model::RunId;
 use quorate_raft::machine;
 
+use crate::background;
 use crate::cluster::Cluster;
-use crate::dice::Dice;
 use crate::faults::Nemesis;
 use crate::invariants::Invariants;
 use crate::machines::Machines;
-use crate::routine;
+use crate::rng::Rng;
 use crate::trace::Trace;
 
 /// The length of the fault phase, in milliseconds.
@@ -46,17 +46,17 @@ pub(super) struct Verdict {
 pub(super) fn judge(seed: u64, dir: &Path) -> Verdict {
     std::env::set_current_dir(dir).expect("the directory is there");
     let begun = Instant::now();
-    let mut dice = Dice::new(seed);
-    let machines = Machines::new(dice.roll());
+    let mut rng = Rng::new(seed);
+    let machines = Machines::new(rng.roll());
     let (trace, _guard) = Trace::start(&machines);
     machine::simulate(Rc::new(machines.clone()));
-    let mut cluster = Cluster::new(dice.roll(), machines, &mut dice);
+    let mut cluster = Cluster::new(rng.roll(), machines, &mut rng);
     let mut run = Run { invariants: Invariants::default(), nemesis: None };
-    let outcome = run.go(&mut cluster, &mut dice);
+    let outcome = run.go(&mut cluster, &mut rng);
     let (hash, lines) = trace.hash();
     let mut counts = trace.counts();
     let submissions = cluster.oracle.counts();
-    counts.extend(cluster.masters.steered());
+    counts.extend(cluster.servers.steered());
     counts.extend([
         ("terms", run.invariants.terms() as u64),
         ("instants decided", run.invariants.instants()),
@@ -83,33 +83,35 @@ struct Run {
 }
 
 impl Run {
-    fn go(&mut self, cluster: &mut Cluster, dice: &mut Dice) -> Result<(), String> {
-        let end = cluster.sim.elapsed() + dice.ms(FAULT_PHASE_MS);
-        let begin = dice.ms(0..=4_000);
-        self.nemesis = Some(Nemesis::new(Dice::new(dice.roll()), begin));
+    fn go(&mut self, cluster: &mut Cluster, rng: &mut Rng) -> Result<(), String> {
+        let end = cluster.sim.elapsed() + rng.ms(FAULT_PHASE_MS);
+        let begin = rng.ms(0..=4_000);
+        self.nemesis = Some(Nemesis::new(Rng::new(rng.roll()), begin));
         while cluster.sim.elapsed() < end {
             self.step(cluster)?;
         }
-        cluster.masters.close();
+        cluster.servers.close();
         let mut nemesis = self.nemesis.take().expect("it was set above");
         nemesis.heal(cluster);
         self.wait(cluster, ORDERS_MAX, "the end of the last operator action", |cluster| {
-            cluster.masters.are_left_alone()
+            cluster.servers.are_left_alone()
         })?;
         // Heal again, because an operator action in progress may have stopped or removed a node.
         nemesis.heal(cluster);
         tracing::info!("all faults are healed");
-        self.wait(cluster, LEADER_MAX, "a leader", |cluster| cluster.masters.leader().is_some())?;
+        self.wait(cluster, LEADER_MAX, "a leader", |cluster| cluster.servers.leader().is_some())?;
         self.wait(cluster, STALL_MAX, "every run on every node", |cluster| {
-            let (runs, nodes) = (cluster.oracle.acknowledged(), cluster.masters.members());
+            let (runs, nodes) = (cluster.oracle.acknowledged(), cluster.servers.members());
             nodes.iter().all(|node| runs.iter().all(|&run| has_run(node, run)))
         })?;
         let due = cluster.machines.true_time();
         self.wait(cluster, STALL_MAX, "a decision for every scheduled time", |cluster| {
-            let nodes = cluster.masters.members();
+            let nodes = cluster.servers.members();
             // A node accepts a corrected clock only after several minutes.
             nodes.iter().any(|node| node.clock_leap().is_some())
-                || nodes.iter().any(|node| node.with_state(|state| routine::is_up_to(state, due)))
+                || nodes
+                    .iter()
+                    .any(|node| node.with_state(|state| background::is_up_to(state, due)))
         })?;
         nemesis.cripple(cluster);
         let mut left = cluster.oracle.acknowledged();
@@ -117,7 +119,7 @@ impl Run {
             let before = (left.len(), cluster.processes.begun());
             let what = format!("the end of one of {} runs", left.len());
             self.wait(cluster, STALL_MAX, &what, |cluster| {
-                let nodes = cluster.masters.nodes();
+                let nodes = cluster.servers.nodes();
                 let ended = |&run: &RunId| nodes.values().any(|node| has_ended(node, run));
                 left.retain(|run| !ended(run));
                 (left.len(), cluster.processes.begun()) != before
