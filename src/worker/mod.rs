@@ -153,7 +153,7 @@ pub enum StartError {
 pub struct Worker;
 
 /// A running worker. Dropping the handle kills its tasks. [`stop`](Self::stop) shuts down
-/// gracefully, and [`detach`](Self::detach) leaves the tasks running.
+/// gracefully, and `detach` leaves the tasks running.
 #[derive(Debug)]
 pub struct WorkerHandle {
     commands: mpsc::Sender<AgentCommand>,

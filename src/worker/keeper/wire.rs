@@ -98,7 +98,7 @@ impl fmt::Debug for Memo {
 pub struct Invocation {
     /// The program, by absolute path, and its arguments.
     pub argv: Vec<String>,
-    /// The complete environment, including [`MARKER`].
+    /// The complete environment, including `MARKER`.
     pub env: Vec<(String, String)>,
     /// The working directory.
     pub directory: String,

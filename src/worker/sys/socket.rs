@@ -18,6 +18,10 @@ const FD_BYTES: u32 = 4;
 const _: () = assert!(size_of::<RawFd>() == 4);
 
 /// Creates a non-blocking pair of message sockets.
+///
+/// # Errors
+///
+/// If the system call fails.
 #[allow(unsafe_code, reason = "std has stream and datagram pairs only")]
 pub fn message_pair() -> io::Result<(OwnedFd, OwnedFd)> {
     let mut fds: [RawFd; 2] = [-1; 2];
@@ -42,6 +46,14 @@ const CONTROL_BYTES: usize = {
 };
 
 /// Sends one whole message with copies of `fds`.
+///
+/// # Errors
+///
+/// If the socket is full or closed.
+///
+/// # Panics
+///
+/// If `fds` has more descriptors than one task's pipes.
 #[allow(unsafe_code, reason = "std cannot pass descriptors")]
 pub fn send(socket: BorrowedFd<'_>, bytes: &[u8], fds: &[BorrowedFd<'_>]) -> io::Result<()> {
     let fds_count = u32::try_from(fds.len()).unwrap_or(u32::MAX);
@@ -73,6 +85,10 @@ pub fn send(socket: BorrowedFd<'_>, bytes: &[u8], fds: &[BorrowedFd<'_>]) -> io:
 }
 
 /// Receives one whole message and its descriptors. A size of zero means end of file.
+///
+/// # Errors
+///
+/// If no message is waiting, or it cannot be received whole.
 #[allow(unsafe_code, reason = "std cannot receive descriptors")]
 pub fn receive(socket: BorrowedFd<'_>, buffer: &mut [u8]) -> io::Result<(usize, Vec<OwnedFd>)> {
     let mut part = libc::iovec { iov_base: buffer.as_mut_ptr().cast(), iov_len: buffer.len() };
