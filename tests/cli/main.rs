@@ -5,14 +5,10 @@
 mod access;
 mod alerts;
 mod backup;
-mod book;
 mod control;
 mod documents;
 mod examples;
 mod files;
-#[allow(dead_code, reason = "these tests use only part of the module")]
-#[path = "../cluster/harness/gate.rs"]
-mod gate;
 mod interface;
 mod limits;
 #[path = "../api/mask.rs"]
@@ -21,8 +17,6 @@ mod monitoring;
 mod output;
 mod schedules;
 mod settings;
-#[path = "../kinds/site.rs"]
-mod site;
 mod transcript;
 mod user;
 mod workers;
@@ -33,6 +27,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use gate::Gate;
+use quorate_test_support::{book, gate, site};
 use user::{Running, Server, User, until};
 
 /// Compares with a file in `tests/cli`. `UPDATE_GOLDENFILES=1` writes it; read the diff.

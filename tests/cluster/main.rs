@@ -8,8 +8,6 @@
 mod alerts;
 mod bad_data;
 mod bad_input;
-#[path = "../cli/book.rs"]
-mod book;
 mod chaos;
 mod conformance;
 mod deposed_leader;
@@ -31,10 +29,10 @@ mod restart;
 mod runbooks;
 mod scheduled_times;
 mod schedules;
-#[path = "../kinds/site.rs"]
-mod site;
 mod slow_clients;
 mod submit;
 mod tasks;
 mod verdict;
 mod verify;
+
+use quorate_test_support::{book, site};

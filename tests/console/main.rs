@@ -7,9 +7,6 @@
 mod browser;
 mod buttons;
 #[allow(dead_code, reason = "these tests use only part of the module")]
-#[path = "../cluster/harness/gate.rs"]
-mod gate;
-#[allow(dead_code, reason = "these tests use only part of the module")]
 #[path = "../cli/user.rs"]
 mod user;
 
@@ -18,6 +15,7 @@ use std::path::{Path, PathBuf};
 
 use browser::{Browser, ENTER, TAB};
 use gate::Gate;
+use quorate_test_support::gate;
 use regex::Regex;
 use serde_json::json;
 use user::{Running, Server, User, signal};

@@ -5,12 +5,8 @@
 
 mod database;
 mod fence;
-#[allow(dead_code, reason = "these tests use only part of the module")]
-#[path = "../cluster/harness/gate.rs"]
-mod gate;
 mod http;
 mod job;
-mod site;
 #[cfg(feature = "sql")]
 mod sql;
 mod tls;
@@ -20,3 +16,5 @@ mod user;
 mod whole;
 #[cfg(not(feature = "sql"))]
 mod without;
+
+use quorate_test_support::{gate, site};

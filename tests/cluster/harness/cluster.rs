@@ -8,8 +8,8 @@ use std::time::Duration;
 use serde_json::Value;
 use tempfile::TempDir;
 
+use super::Gate;
 use super::client::{Client, SOON};
-use super::gate::Gate;
 use super::http::{Request, Response};
 use super::ledger::Ledger;
 use super::network::Network;

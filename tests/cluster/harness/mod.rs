@@ -6,7 +6,6 @@
 pub(crate) mod client;
 pub(crate) mod cluster;
 pub(crate) mod disk;
-pub(crate) mod gate;
 pub(crate) mod http;
 pub(crate) mod ledger;
 pub(crate) mod network;
@@ -19,8 +18,8 @@ pub(crate) mod wait;
 
 pub(crate) use client::SOON;
 pub(crate) use cluster::{Cluster, LONG_LEASE, Options};
-pub(crate) use gate::Gate;
 pub(crate) use http::{NoResponse, Request, Response};
+pub(crate) use quorate_test_support::gate::Gate;
 pub(crate) use wait::until;
 
 /// If set, a test that cannot run fails instead of being skipped.

@@ -24,34 +24,34 @@ static CHANGED: Condvar = Condvar::new();
 
 /// A permit to use a share of the machine. Released on drop.
 #[derive(Debug)]
-pub(crate) struct Gate {
+pub struct Gate {
     /// The thread and its shares, if it took any.
     taken: Option<(ThreadId, usize)>,
 }
 
 impl Gate {
     /// Takes no share, for tests that mostly sleep and that load cannot fail.
-    pub(crate) fn idle() -> Self {
+    pub fn idle() -> Self {
         Self { taken: None }
     }
 
     /// Waits for room for a single node, or for a cluster that mostly sleeps.
-    pub(crate) fn light() -> Self {
+    pub fn light() -> Self {
         Self::take(1)
     }
 
     /// Waits until one more cluster may run.
-    pub(crate) fn one() -> Self {
+    pub fn one() -> Self {
         Self::take(2)
     }
 
     /// Waits for room for a cluster under constant load. Only one of these runs at a time.
-    pub(crate) fn heavy() -> Self {
+    pub fn heavy() -> Self {
         Self::take(3)
     }
 
     /// Waits until only idle tests run.
-    pub(crate) fn alone() -> Self {
+    pub fn alone() -> Self {
         Self::take(SHARES)
     }
 

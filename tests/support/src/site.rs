@@ -8,32 +8,42 @@ use std::thread;
 
 /// A recorded request.
 #[derive(Clone, Debug)]
-pub(crate) struct RecordedRequest {
-    pub(crate) method: String,
+pub struct RecordedRequest {
+    /// The HTTP method.
+    pub method: String,
     /// Includes the query string.
-    pub(crate) path: String,
+    pub path: String,
     /// Names in lower case.
-    pub(crate) headers: BTreeMap<String, String>,
-    pub(crate) body: String,
+    pub headers: BTreeMap<String, String>,
+    /// The request body.
+    pub body: String,
 }
 
 /// A status, headers and a body.
-pub(crate) type MockResponse = (u16, Vec<(&'static str, String)>, String);
+pub type MockResponse = (u16, Vec<(&'static str, String)>, String);
 
 type Handler = dyn Fn(&RecordedRequest) -> MockResponse + Send + Sync;
 
 /// A 200 response with this body.
-pub(crate) fn ok(body: &str) -> MockResponse {
+pub fn ok(body: &str) -> MockResponse {
     (200, Vec::new(), body.to_owned())
 }
 
-pub(crate) struct Site {
-    pub(crate) address: SocketAddr,
+/// A mock HTTP server on a free loopback port.
+#[derive(Debug)]
+pub struct Site {
+    /// The address that it listens on.
+    pub address: SocketAddr,
     requests: Arc<Mutex<Vec<RecordedRequest>>>,
 }
 
 impl Site {
-    pub(crate) fn start(
+    /// Starts a server that responds through `handler`.
+    ///
+    /// # Panics
+    ///
+    /// If no port is free.
+    pub fn start(
         handler: impl Fn(&RecordedRequest) -> MockResponse + Send + Sync + 'static,
     ) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
@@ -50,18 +60,20 @@ impl Site {
         Self { address, requests }
     }
 
-    pub(crate) fn requests(&self) -> Vec<RecordedRequest> {
+    /// The requests received so far, oldest first.
+    pub fn requests(&self) -> Vec<RecordedRequest> {
         self.requests.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     /// The number of requests with this method and path.
-    pub(crate) fn count(&self, method: &str, path: &str) -> usize {
+    pub fn count(&self, method: &str, path: &str) -> usize {
         let is_match =
             |request: &&RecordedRequest| request.method == method && request.path == path;
         self.requests().iter().filter(is_match).count()
     }
 
-    pub(crate) fn url(&self, path: &str) -> String {
+    /// The URL of a path on this server.
+    pub fn url(&self, path: &str) -> String {
         format!("http://{}{path}", self.address)
     }
 }
