@@ -62,11 +62,11 @@ impl Backend for SnapshotBackend {
     }
 
     fn courses(&self, workflow: &Name, since: UnixMs) -> Result<Vec<Course>, StoreError> {
-        courses(&self.then.history, workflow, since)
+        run_summaries(&self.then.history, workflow, since)
     }
 
     fn deeds(&self, before: Option<u64>, limit: usize) -> Result<Vec<Deed>, StoreError> {
-        deeds(&self.then.history, before, limit)
+        audit_records(&self.then.history, before, limit)
     }
 
     fn cluster(&self) -> Cluster {

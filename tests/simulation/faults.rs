@@ -7,7 +7,7 @@ use crate::active_fault::{ActiveFault, HostFault, LinkFault};
 use crate::cluster::Cluster;
 use crate::damage::Damage;
 use crate::rng::Rng;
-use crate::server::Order;
+use crate::server::OperatorAction;
 
 /// The interval between the starts of two faults, in milliseconds.
 const PAUSE_MS: RangeInclusive<u64> = 200..=3_000;
@@ -297,15 +297,15 @@ impl Nemesis {
                 self.has_lost_a_history = true;
             }
             ServerFault::Damage | ServerFault::LostHistory => return Vec::new(),
-            ServerFault::Shutdown => cluster.servers.order(&server, Order::Shutdown),
+            ServerFault::Shutdown => cluster.servers.order(&server, OperatorAction::Shutdown),
             ServerFault::Transfer => {
-                cluster.servers.order(&server, Order::Transfer);
+                cluster.servers.order(&server, OperatorAction::Transfer);
                 return Vec::new();
             }
             ServerFault::Remove => {
                 let other = self.one_of(&names);
                 if other != server {
-                    cluster.servers.order(&server, Order::Remove(other));
+                    cluster.servers.order(&server, OperatorAction::Remove(other));
                 }
                 return Vec::new();
             }

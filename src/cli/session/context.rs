@@ -11,6 +11,7 @@ use std::sync::OnceLock;
 use anyhow::Context as _;
 use serde::Deserialize;
 
+use super::connect;
 use super::exit::{Exit, Failure};
 
 /// The contents of `$XDG_CONFIG_HOME/quorate/config.toml`, by default under `~/.config`.

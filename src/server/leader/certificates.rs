@@ -52,7 +52,7 @@ pub(super) async fn run(node: Node, notifier: Arc<Notifier>, term: u64, stop: Ca
 async fn check_channel(node: &Node, notifier: &Notifier, term: u64, channel: &Name) {
     let Some(to) = node.with_state(|state| Destination::find(state, channel)) else { return };
     let now = node.log_time();
-    let end = match notifier.lapse(&to, now.after(WARN_BEFORE)).await {
+    let end = match notifier.certificate_expiry(&to, now.after(WARN_BEFORE)).await {
         Ok(Some(end)) => end,
         Ok(None) => return,
         // The next delivery to this channel reports the error.

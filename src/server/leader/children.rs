@@ -60,9 +60,7 @@ pub(super) async fn reuse_finished_tasks(node: &Node, planned: Vec<Command>) -> 
             return command;
         };
         match find_run(&node, begun.run) {
-            Ok(Some(earlier)) => {
-                start.work = plan::reuse_finished_tasks(start.work, begun, &earlier)
-            }
+            Ok(Some(earlier)) => start.work = plan::go_on(start.work, begun, &earlier),
             Ok(None) => {}
             Err(error) => {
                 warn!(

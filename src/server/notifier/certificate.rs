@@ -3,10 +3,10 @@
 
 use std::collections::BTreeMap;
 
-use quorate_api::channel::{Kind, RequestOptions as By};
+use quorate_api::channel::{Kind, Way as By};
 use quorate_model::UnixMs;
 
-use super::mail::{Guard, Server, start_tls};
+use super::mail::{Server, TlsMode, start_tls};
 use super::{Destination, Notifier, TIMEOUT};
 use crate::http::{RequestOptions, TlsOptions, address};
 
@@ -39,10 +39,10 @@ impl Notifier {
             By::Http(_) => (kind.url(options).transpose()?.unwrap_or_default(), false),
             By::Mail => {
                 let Server { host, port, guard } = Server::of(options)?;
-                if guard == Guard::None {
+                if guard == TlsMode::None {
                     return Ok(None);
                 }
-                (format!("https://{host}:{port}"), guard == Guard::StartTls)
+                (format!("https://{host}:{port}"), guard == TlsMode::StartTls)
             }
             By::Script | By::Log => return Ok(None),
         };

@@ -16,7 +16,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use hyper::header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
 use hyper::{Method, StatusCode};
-use quorate_api::channel::{Kind, Letter, RequestOptions as By, SIGNATURE, Telling, secrets_of};
+use quorate_api::channel::{Kind, Letter, SIGNATURE, Telling, Way as By, secrets_of};
 use quorate_expression::{Piece, evaluate_condition, pieces};
 use quorate_model::{Channel, Name, Notice, Sealed, State};
 use quorate_raft::machine;

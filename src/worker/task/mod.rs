@@ -19,7 +19,7 @@ use serde_json::Value;
 
 use super::attempt::{Printed, Workspace};
 use crate::http::Network;
-use child::{Failure, Outputs, Told};
+use child::{AttemptIdentity, Failure, Outputs};
 
 pub(crate) use child::{SPEC, run as run_child};
 
@@ -77,7 +77,7 @@ impl Invocation {
 }
 
 /// Runs a built-in task in its child process.
-async fn execute(kind: &str, spec: Value, told: &Told) -> Result<Outputs, Failure> {
+async fn execute(kind: &str, spec: Value, told: &AttemptIdentity) -> Result<Outputs, Failure> {
     match kind {
         "http" => http::execute(spec, told).await,
         "file" => file::execute(&spec),

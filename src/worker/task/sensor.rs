@@ -15,7 +15,7 @@ use futures_util::stream::FuturesUnordered;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::child::{Failure, Outputs, Told};
+use super::child::{AttemptIdentity, Failure, Outputs};
 use super::{Context, Invocation, Kinds, Settings, TaskKind};
 
 #[derive(Debug, Deserialize)]
@@ -99,13 +99,13 @@ enum ConditionState {
 }
 
 /// Runs all checks concurrently until the condition is decided.
-pub(super) async fn execute(spec: Value, told: &Told) -> Result<Outputs, Failure> {
+pub(super) async fn execute(spec: Value, told: &AttemptIdentity) -> Result<Outputs, Failure> {
     let Spec { looks, condition } =
         Spec::deserialize(spec).map_err(|error| Failure::permanent(error.to_string()))?;
     let mut found: Vec<Option<Result<Outputs, Failure>>> = vec![None; looks.len()];
     let looks = looks.into_iter().enumerate().map(async |(at, (kind, spec))| {
         // Give each check its own idempotency key, so that a server can tell them apart.
-        let told = Told { key: format!("{}#{at}", told.key), token: told.token.clone() };
+        let told = AttemptIdentity { key: format!("{}#{at}", told.key), token: told.token.clone() };
         // Boxed because the call is recursive, although workflow files cannot nest sensors.
         (at, Box::pin(super::execute(&kind, spec, &told)).await)
     });
@@ -201,7 +201,7 @@ mod tests {
             let looks = ["a", "b", "c"];
             let looks = looks.map(|name| json!(["file", {"path": path(name)}]));
             let spec = json!({"looks": looks, "condition": condition});
-            let found = execute(spec, &Told::default()).await;
+            let found = execute(spec, &AttemptIdentity::default()).await;
             found.map(|found| found["path"].clone()).map_err(|failure| failure.message().to_owned())
         };
         let lacks = |name: &str| format!("no file matches {}", path(name));

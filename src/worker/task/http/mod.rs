@@ -24,7 +24,7 @@ use quorate_expression::Context as Known;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::child::{Failure, Outputs, Told, evaluate, log_line};
+use super::child::{AttemptIdentity, Failure, Outputs, evaluate, log_line};
 use super::{Context, Invocation, TaskKind};
 use crate::http::{HttpRequest, Network, RequestOptions, Response, TlsOptions, address};
 
@@ -132,7 +132,7 @@ impl TaskKind for Http {
 }
 
 /// Sends the request, checks the response and returns the outputs.
-pub(super) async fn execute(spec: Value, told: &Told) -> Result<Outputs, Failure> {
+pub(super) async fn execute(spec: Value, told: &AttemptIdentity) -> Result<Outputs, Failure> {
     let Spec { params, allowed } =
         Spec::deserialize(spec).map_err(|error| Failure::permanent(error.to_string()))?;
     let way = RequestOptions {
@@ -157,7 +157,7 @@ pub(super) async fn execute(spec: Value, told: &Told) -> Result<Outputs, Failure
 /// Sends an attempt's requests, adding its identifying headers and logging each response.
 struct Requester<'a> {
     way: RequestOptions<'a>,
-    told: &'a Told,
+    told: &'a AttemptIdentity,
 }
 
 impl Requester<'_> {
