@@ -1,40 +1,7 @@
-//! The `quorate` binary: the server, the worker and the command-line client.
-
-mod arrivals;
-mod backend;
-mod capacity;
-mod cli;
-mod cluster_key;
-#[cfg(test)]
-mod compat_tests;
-mod config;
-mod copies;
-mod courier;
-mod failure;
-#[cfg(test)]
-mod fuzz;
-mod http;
-mod keyring;
-mod leader;
-mod link;
-mod past;
-mod protocol;
-mod range;
-mod retention;
-mod secret;
-mod seeds;
-mod server;
-#[cfg(test)]
-mod simulation;
-mod tally;
-mod telemetry;
-mod tokens;
-mod vigil;
-mod vitals;
-mod worker;
+//! The `quorate` executable. All code is in the library, so that tests and benchmarks can use it.
 
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
-    cli::main()
+    quorate::main()
 }

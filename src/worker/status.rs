@@ -8,11 +8,12 @@ use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::Registry;
 use tokio::sync::watch;
 
+use super::lease_handle::LeaseHandle;
 use super::logs::Logs;
 use super::outbox::Outbox;
-use super::room::Lack;
-use super::standing::Standing;
+use super::pressure::Shortage;
 use super::sys;
+use crate::protocol::status::{WorkerProbe, WorkerStatus};
 
 /// Metrics that the agent updates.
 #[derive(Debug)]
@@ -60,51 +61,30 @@ impl Counters {
 /// Reads the status of a worker in this process.
 #[derive(Clone, Debug)]
 pub(crate) struct Probe {
-    pub(super) standing: Arc<Standing>,
+    pub(super) lease_handle: Arc<LeaseHandle>,
     pub(super) outbox: Arc<Outbox>,
     pub(super) counters: Arc<Counters>,
     pub(super) slots: u32,
-    pub(super) lack: watch::Receiver<Option<Lack>>,
+    pub(super) shortage: watch::Receiver<Option<Shortage>>,
     pub(super) logs: Arc<Logs>,
 }
 
-impl Probe {
-    /// Registers the metrics that are updated on events instead of being sampled.
-    pub(crate) fn register(&self, registry: &mut Registry) {
+impl WorkerProbe for Probe {
+    fn register(&self, registry: &mut Registry) {
         let help = "Time this worker took to prepare an attempt for starting";
         registry.register("worker_start_seconds", help, self.counters.took.clone());
     }
 
-    /// Returns the current status.
-    pub(crate) fn read(&self) -> WorkerStatus {
+    fn read(&self) -> WorkerStatus {
         let now = sys::boottime();
         WorkerStatus {
-            lease_left: self.standing.held(now).map(|held| held.deadline.since(now)),
+            lease_left: self.lease_handle.held(now).map(|held| held.deadline.since(now)),
             slots: self.slots,
             running: self.counters.running(),
             started_total: self.counters.started_total(),
             reports_pending: self.outbox.len(),
-            is_disk_full: *self.lack.borrow() == Some(Lack::Disk),
+            is_disk_full: *self.shortage.borrow() == Some(Shortage::Disk),
             copies_pending: self.logs.uncopied.len(),
         }
     }
-}
-
-/// A snapshot of a worker's status.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct WorkerStatus {
-    /// Remaining lease time, if the worker holds a lease.
-    pub(crate) lease_left: Option<Duration>,
-    /// Maximum number of concurrent attempts.
-    pub(crate) slots: u32,
-    /// Number of running attempts.
-    pub(crate) running: usize,
-    /// Attempts started since the worker started.
-    pub(crate) started_total: u64,
-    /// Reports that are not committed yet.
-    pub(crate) reports_pending: usize,
-    /// Whether the disk is full, which blocks new attempts.
-    pub(crate) is_disk_full: bool,
-    /// Attempts whose logs and artifacts are not replicated to another node yet.
-    pub(crate) copies_pending: usize,
 }

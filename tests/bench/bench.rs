@@ -12,15 +12,9 @@ mod browser;
 mod logs;
 mod pages;
 mod paints;
-#[path = "../../src/protocol.rs"]
-#[allow(dead_code, unreachable_pub, reason = "the benchmark uses only part of the protocol")]
-mod protocol;
 mod recovery;
 mod report;
 mod schedules;
-#[path = "../../src/secret.rs"]
-#[allow(dead_code, unreachable_pub, unused_imports, reason = "the benchmark sends no secrets")]
-mod secret;
 mod servers;
 mod transitions;
 mod user;

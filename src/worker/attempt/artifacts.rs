@@ -6,9 +6,9 @@ use std::path::{Component, Path, PathBuf};
 
 use quorate_api::backend::READ_BYTES_MAX;
 
-use super::pattern;
-use super::place::Place;
+use super::directory::AttemptDir;
 use super::workspace::{Workspace, remove_all};
+use crate::glob;
 
 /// Maximum number of artifacts per attempt. More files belong in an archive.
 const ARTIFACTS_MAX: usize = 1_000;
@@ -22,7 +22,11 @@ const ARTIFACTS_MAX: usize = 1_000;
 ///
 /// A human-readable reason if an artifact is missing or is not a regular file inside the working
 /// directory.
-pub(super) fn keep(workspace: &Workspace, place: &Place, paths: &[String]) -> Result<(), String> {
+pub(super) fn keep(
+    workspace: &Workspace,
+    place: &AttemptDir,
+    paths: &[String],
+) -> Result<(), String> {
     let kept = place.artifacts();
     let is_done = fs::symlink_metadata(&kept).is_ok_and(|kept| kept.is_dir());
     if paths.is_empty() || is_done {
@@ -50,7 +54,7 @@ fn put_back(new: &Path, work: &Path) -> io::Result<()> {
     for entry in fs::read_dir(new)? {
         let entry = entry?;
         let (from, to) = (entry.path(), work.join(entry.file_name()));
-        let is_list = entry.file_name().to_str().is_some_and(pattern::is_pattern);
+        let is_list = entry.file_name().to_str().is_some_and(glob::is_pattern);
         if entry.file_type()?.is_dir() {
             put_back(&from, &to)?;
         } else if !is_list && fs::symlink_metadata(&to).is_err() {
@@ -68,11 +72,11 @@ fn put_back(new: &Path, work: &Path) -> io::Result<()> {
 fn gather(work: &Path, kept: &Path, paths: &[String]) -> Result<(), String> {
     let (mut files, mut lists) = (Vec::new(), Vec::new());
     for path in paths {
-        if !pattern::is_pattern(path) {
+        if !glob::is_pattern(path) {
             files.push(path.clone());
             continue;
         }
-        let found = pattern::find(work, path, ARTIFACTS_MAX)?;
+        let found = glob::find(work, path, ARTIFACTS_MAX)?;
         files.extend_from_slice(&found);
         lists.push((PathBuf::from(path), found));
     }
@@ -126,11 +130,11 @@ fn share(from: &Path, to: &Path) -> io::Result<()> {
 }
 
 /// Saves whichever artifacts a failed attempt produced, since they may explain the failure.
-pub(super) fn keep_what_is_there(workspace: &Workspace, place: &Place, paths: &[String]) {
+pub(super) fn save_existing(workspace: &Workspace, place: &AttemptDir, paths: &[String]) {
     let work = workspace.work();
     let is_there = |path: &&String| {
-        if pattern::is_pattern(path) {
-            pattern::find(&work, path, ARTIFACTS_MAX).is_ok()
+        if glob::is_pattern(path) {
+            glob::find(&work, path, ARTIFACTS_MAX).is_ok()
         } else {
             find(&work, path).is_ok()
         }
@@ -195,8 +199,8 @@ mod tests {
     use super::super::workspace::Workspaces;
     use super::*;
 
-    fn place(dir: &tempfile::TempDir) -> (Workspace, Place) {
-        let place = Place::of(dir.path(), TaskId::default(), Attempt(1));
+    fn place(dir: &tempfile::TempDir) -> (Workspace, AttemptDir) {
+        let place = AttemptDir::of(dir.path(), TaskId::default(), Attempt(1));
         let workspaces = Arc::new(Workspaces::new(dir.path().to_owned()));
         let workspace = workspaces.take(OnMasterLoss::Stop).unwrap();
         fs::write(dir.path().join("secret"), "s").unwrap();
@@ -246,7 +250,7 @@ mod tests {
         fs::rename(work.join("a.csv"), new.join("a.csv")).unwrap();
         fs::write(new.join("away/planted"), "x").unwrap();
         symlink(dir.path(), work.join("away")).unwrap();
-        keep_what_is_there(&workspace, &place, &["a.csv".to_owned()]);
+        save_existing(&workspace, &place, &["a.csv".to_owned()]);
         assert_eq!(fs::read(place.artifacts().join("a.csv")).unwrap(), b"a");
         assert!(!dir.path().join("planted").exists());
     }
@@ -256,7 +260,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let (workspace, place) = place(&dir);
         let paths = ["missing", "a.csv", "*.txt", "sub/*.csv", "link"].map(str::to_owned);
-        keep_what_is_there(&workspace, &place, &paths);
+        save_existing(&workspace, &place, &paths);
         assert_eq!(fs::read(place.artifacts().join("a.csv")).unwrap(), b"a");
         assert_eq!(fs::read(place.artifacts().join("sub/b.csv")).unwrap(), b"b");
         assert!(!place.artifacts().join("link").exists());

@@ -1,4 +1,4 @@
-//! The agent's end of its keeper.
+//! The agent's side of the connection to a keeper.
 
 use std::ffi::OsString;
 use std::io;
@@ -17,59 +17,61 @@ use quorate_model::Containment;
 
 use super::super::sys;
 use super::SOCKET;
-use super::peer::is_passing;
-use super::wire::{MESSAGE_BYTES_MAX, Note, Order, decode, encode};
+use super::peer::is_retryable;
+use super::wire::{KeeperEvent, KeeperRequest, MESSAGE_BYTES_MAX, decode, encode};
 
 /// How to start a keeper.
 #[derive(Clone, Debug)]
-pub(crate) struct Program {
+pub struct Program {
     /// The executable.
     pub(crate) path: PathBuf,
-    /// Its arguments; directory and containment are told by `--dir` and `--containment` after
-    /// them.
+    /// Its arguments. `--dir` and `--containment` are appended.
     pub(crate) arguments: Vec<OsString>,
-    /// How it is to hold the processes of a task together, if that can be had.
+    /// The preferred containment mode.
     pub(crate) containment: Containment,
-    /// Whether what it holds goes on when the lease ends.
+    /// Whether its tasks continue after the lease expires.
     pub(crate) is_lasting: bool,
+    /// Connects to the keeper of a directory instead of starting a process. Only the simulation
+    /// sets this.
+    pub connector: Option<fn(&Path) -> io::Result<OwnedFd>>,
 }
 
 impl Default for Program {
-    /// This very executable, also after its file was replaced, and the strongest containment.
+    /// The running executable, even if its file was replaced, with the strongest containment.
     fn default() -> Self {
         Self {
             path: "/proc/self/exe".into(),
             arguments: vec!["keeper".into()],
             containment: Containment::Pidns,
             is_lasting: false,
+            connector: None,
         }
     }
 }
 
-/// A keeper, as long as this agent is connected to it. When this is dropped it goes on: until the
-/// lease is over, or a lasting one until somebody has heard how its tasks ended.
+/// A connection to a keeper. Dropping it leaves the keeper running until the lease expires. A
+/// lasting keeper runs until an agent has received the exits of its tasks.
 #[derive(Debug)]
 pub(crate) struct Keeper {
-    /// No stream: it keeps the bounds of messages, and is read and written by [`sys`] only.
+    /// Despite its type, this socket preserves message boundaries. Use it only through [`sys`].
     socket: Arc<UnixStream>,
     buffer: Vec<u8>,
 }
 
-/// Whether nobody listens, rather than that somebody cannot be reached for the moment.
+/// Returns whether no keeper is listening, as opposed to a temporary failure to connect.
 fn is_absence(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::ConnectionRefused)
 }
 
-/// What a keeper said, and the descriptors that came along.
-pub(crate) type Said = (Note, Vec<OwnedFd>);
+/// An event from a keeper and its attached descriptors.
+pub(crate) type Received = (KeeperEvent, Vec<OwnedFd>);
 
 impl Keeper {
-    /// Connects to the one that an earlier agent left in `dir`, or starts one there. It can be
-    /// used once it says [`Note::Ready`].
+    /// Connects to the keeper that an earlier agent left in `dir`, or starts a new one. The keeper
+    /// is usable once it sends [`KeeperEvent::Ready`].
     pub(crate) fn find_or_start(program: &Program, dir: &Path) -> io::Result<Self> {
-        #[cfg(test)]
-        if let Some(socket) = super::simulated::connect(dir) {
-            return Self::over(socket?);
+        if let Some(connect) = program.connector {
+            return Self::over(connect(dir)?);
         }
         match sys::connect(dir, SOCKET) {
             Ok(socket) => {
@@ -81,7 +83,7 @@ impl Keeper {
         }
     }
 
-    /// Starts one.
+    /// Starts a keeper process.
     pub(crate) fn start(program: &Program, dir: &Path) -> io::Result<Self> {
         let (ours, theirs) = sys::message_pair()?;
         let mut command = Command::new(&program.path);
@@ -93,7 +95,7 @@ impl Keeper {
         command.stdin(theirs).stdout(Stdio::null());
         let mut child = command.spawn()?;
         tracing::debug!(pid = child.id(), "started a keeper");
-        // It may outlive this process; if not, somebody has to reap it, and nobody waits for that.
+        // The keeper may outlive this process. If it exits first, a detached thread reaps it.
         if let Err(error) = thread::Builder::new().spawn(move || child.wait()) {
             tracing::warn!(%error, "cannot wait for the keeper; it will leave a zombie process");
         }
@@ -105,19 +107,23 @@ impl Keeper {
         Ok(Self { socket, buffer: vec![0; MESSAGE_BYTES_MAX] })
     }
 
-    /// A line to it for orders that must not wait.
-    pub(crate) fn line(&self) -> Line {
-        Line(vec![Arc::downgrade(&self.socket)])
+    /// Returns a sender for requests that must not wait.
+    pub(crate) fn sender(&self) -> KeeperSender {
+        KeeperSender(vec![Arc::downgrade(&self.socket)])
     }
 
-    /// Gives an order, and descriptors with it.
+    /// Sends a request with attached descriptors.
     ///
     /// # Errors
     ///
-    /// If the order is too large, or the keeper is gone.
-    pub(crate) async fn send(&self, order: &Order, fds: &[BorrowedFd<'_>]) -> io::Result<()> {
-        let message = encode(order)?;
-        // Nearly always there is room, and no need to ask for readiness first.
+    /// If the request is too large, or the keeper is gone.
+    pub(crate) async fn send(
+        &self,
+        request: &KeeperRequest,
+        fds: &[BorrowedFd<'_>],
+    ) -> io::Result<()> {
+        let message = encode(request)?;
+        // The socket buffer nearly always has space, so try before waiting for readiness.
         match sys::send(self.socket.as_fd(), &message, fds) {
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
             sent => return sent,
@@ -126,17 +132,17 @@ impl Keeper {
         self.socket.async_io(Interest::WRITABLE, again).await
     }
 
-    /// What it says next; `None` when it is gone. May be dropped and called again.
+    /// Receives the next event, or `None` if the keeper is gone. This method is cancel safe.
     ///
     /// # Errors
     ///
-    /// If what it says makes no sense, or cannot be received.
-    pub(crate) async fn next(&mut self) -> io::Result<Option<Said>> {
+    /// If the event cannot be received or decoded.
+    pub(crate) async fn next(&mut self) -> io::Result<Option<Received>> {
         let Self { socket, buffer, .. } = self;
         let receive = || loop {
             match sys::receive(socket.as_fd(), &mut *buffer) {
-                // Should it be gone, what it said last is still there to be heard.
-                Err(error) if is_passing(&error) => {}
+                // The last events of a dead keeper can still be read.
+                Err(error) if is_retryable(&error) => {}
                 received => break received,
             }
         };
@@ -146,7 +152,7 @@ impl Keeper {
         }
     }
 
-    /// Kills it, and with it what it holds. It must be one that an earlier agent had started.
+    /// Kills the keeper and its tasks. The keeper must have been started by an earlier agent.
     pub(super) fn kill(&self) -> io::Result<()> {
         let pid = self.socket.peer_cred()?.pid().and_then(|pid| u32::try_from(pid).ok());
         let pid = pid.filter(|pid| *pid > 1 && *pid != std::process::id());
@@ -154,33 +160,33 @@ impl Keeper {
         sys::signal_process(pid, libc::SIGKILL).map(drop)
     }
 
-    /// Has it kill everything and end, and returns when it has.
+    /// Asks the keeper to kill all tasks and exit, and waits until it has.
     pub(crate) async fn end(mut self) {
-        if let Err(error) = self.send(&Order::End, &[]).await {
+        if let Err(error) = self.send(&KeeperRequest::End, &[]).await {
             tracing::debug!(%error, "the keeper exited before the shutdown request");
         }
         while let Ok(Some(_)) = self.next().await {}
     }
 }
 
-/// Gives orders to keepers from any thread, without waiting.
+/// Sends requests to keepers from any thread, without blocking.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Line(Vec<Weak<UnixStream>>);
+pub(crate) struct KeeperSender(Vec<Weak<UnixStream>>);
 
-impl Line {
-    /// A line to all that both lead to.
+impl KeeperSender {
+    /// Combines two senders.
     pub(super) fn and(mut self, other: Self) -> Self {
         self.0.extend(other.0);
         self
     }
 
-    /// Gives an order now, or not at all, to each that this agent is still connected to.
+    /// Sends a request to each connected keeper, without waiting or retrying.
     ///
     /// # Errors
     ///
-    /// If one of them is gone, or has been stopped and takes nothing more.
-    pub(crate) fn send(&self, order: &Order) -> io::Result<()> {
-        let message = encode(order)?;
+    /// If a keeper is gone, or is stopped and its socket buffer is full.
+    pub(crate) fn send(&self, request: &KeeperRequest) -> io::Result<()> {
+        let message = encode(request)?;
         let connected = self.0.iter().filter_map(Weak::upgrade);
         let sent = connected.map(|socket| sys::send(socket.as_fd(), &message, &[]));
         sent.fold(Ok(()), io::Result::and)

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use quorate_model::{DurationMs, Epoch, Outcome, WorkerId};
 
 use super::fixture::*;
-use crate::protocol::{FromWorker, ToWorker};
+use crate::protocol::messages::{FromWorker, ToWorker};
 use crate::worker::lease::BootNs;
 use crate::worker::sys;
 

@@ -28,9 +28,9 @@ use serde::{Deserialize, Serialize};
 use tokio::net::unix::pipe;
 
 use super::{Capture, LINE_BYTES_MAX, READ, Stream};
-use crate::worker::attempt::{Place, open_plain};
+use crate::worker::attempt::{AttemptDir, open_plain};
 use crate::worker::logs::Follow;
-use crate::worker::logs::mask::{Masked, Masks};
+use crate::protocol::mask::{Masked, Masks};
 use crate::worker::sys;
 
 /// The file has two slots that are written in turn, because SIGKILL can cut a write short. A slot
@@ -164,7 +164,7 @@ impl Capture {
     pub(crate) fn recover(
         stdout: pipe::Receiver,
         stderr: pipe::Receiver,
-        place: Place,
+        place: AttemptDir,
         follow: Arc<Follow>,
         mut checkpoints: Checkpoints,
     ) -> Self {
@@ -271,7 +271,7 @@ mod tests {
     use quorate_model::{Attempt, Epoch, FencingToken, TaskId, WorkerId};
 
     use super::*;
-    use crate::secret::Secret;
+    use crate::protocol::secret::Secret;
     use crate::worker::logs::capture::READ_BYTES;
 
     /// The number of points in one read at which a kill is simulated.
@@ -292,8 +292,8 @@ mod tests {
         capture: Capture,
     }
 
-    fn place(dir: &Path) -> Place {
-        Place::of(dir, TaskId::default(), Attempt(1))
+    fn place(dir: &Path) -> AttemptDir {
+        AttemptDir::of(dir, TaskId::default(), Attempt(1))
     }
 
     fn checkpoints(dir: &Path, token: u64) -> Checkpoints {

@@ -1,0 +1,243 @@
+//! `secret`: manages secrets and their encryption keys.
+
+use std::ffi::OsString;
+use std::io::{self, Read as _, Write as _};
+use std::path::PathBuf;
+
+use clap::error::ErrorKind;
+use console::Term;
+use quorate_api::view::{Secret, SecretKeyView, SettingView};
+use serde::Serialize;
+
+use super::setting::{self, RmArgs, version};
+use crate::cli::block_on;
+use crate::cli::commands::help::usage;
+use crate::cli::render::output::{Cell, Item, OutputArgs, print_id, print_list};
+use crate::cli::render::rows::age;
+use crate::cli::render::stdio::{eprint_line, stdout};
+use crate::cli::session::connect::{self, now_ms};
+use crate::cli::session::exit::{Exit, Failure};
+use crate::cli::session::options::Global;
+use crate::server::keyring;
+
+const VALUE_HINT: &str = "the value is never an argument: run `quorate secret set NAME` and enter \
+                          it at the prompt, or pass it on standard input";
+
+/// Subcommands of `quorate secret`.
+#[derive(Clone, Debug, clap::Subcommand)]
+pub(crate) enum SecretVerb {
+    /// Set a secret from standard input or a hidden prompt
+    Set(SetArgs),
+    /// List secrets, without their values
+    Ls(OutputArgs),
+    /// Delete secrets
+    Rm(RmArgs),
+    /// Add a new encryption key to a key file for `quorate server --secret-keys`
+    NewKey(NewKeyArgs),
+    /// Re-encrypt all secrets with the newest key of the contacted node
+    Rotate(OutputArgs),
+    /// Show which nodes have the current encryption key
+    Keys(OutputArgs),
+}
+
+/// Arguments of `quorate secret set`.
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct SetArgs {
+    /// Secret name, which is also its environment variable in tasks, such as PG_URL
+    name: String,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+/// Arguments of `quorate secret new-key`.
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct NewKeyArgs {
+    /// Key file; if missing, it is created readable only by its owner
+    file: PathBuf,
+}
+
+/// Replaces a parse error of `quorate secret` that could quote a secret value.
+///
+/// clap repeats the offending argument in its message and its tips, and stderr often ends up in
+/// CI logs.
+pub(crate) fn redact(error: clap::Error, words: &[OsString]) -> clap::Error {
+    let quotes_nothing =
+        [ErrorKind::MissingRequiredArgument, ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand];
+    if !error.use_stderr() || quotes_nothing.contains(&error.kind()) || !may_hold_value(words) {
+        return error;
+    }
+    let message =
+        "invalid arguments for `quorate secret` (not shown, as they may contain a secret)";
+    clap::Error::raw(error.kind(), format!("{message}\nhint: {VALUE_HINT}\n"))
+}
+
+/// Whether the command is `secret`, followed by `set` or by something like `NAME=VALUE`.
+fn may_hold_value(words: &[OsString]) -> bool {
+    let root = usage::command();
+    let takes_value = |word: &str| {
+        let mut options = root.get_arguments().filter(|arg| arg.get_action().takes_values());
+        options.any(|arg| arg.get_long() == word.strip_prefix("--"))
+    };
+    let mut words = words.iter().skip(1).map(|word| word.to_string_lossy());
+    while let Some(word) = words.next() {
+        if takes_value(&word) {
+            words.next();
+        } else if let Some(command) = root.find_subcommand(&*word) {
+            let is_risky = words.any(|word| word == "set" || word.contains('='));
+            return command.get_name() == "secret" && is_risky;
+        }
+    }
+    false
+}
+
+/// Rejects an invalid name without quoting it or sending it to the server: it may be the value.
+fn check_name(name: &str) -> Result<(), Failure> {
+    let is_variable = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_')
+        && !name.starts_with(|first: char| first.is_ascii_digit());
+    if is_variable && name.parse::<quorate_model::Name>().is_ok() {
+        return Ok(());
+    }
+    let message = "invalid secret name: use 1 to 128 letters, digits or '_', and do not start \
+                   with a digit";
+    Err(Failure::new(Exit::Usage, message).hint(VALUE_HINT))
+}
+
+/// Runs a `secret` subcommand.
+///
+/// # Errors
+///
+/// If the secret does not exist, or the cluster has no encryption key.
+pub(crate) fn secret(global: &Global, verb: SecretVerb) -> anyhow::Result<Exit> {
+    match verb {
+        SecretVerb::NewKey(args) => {
+            let id = keyring::add_key(&args.file)?;
+            eprint_line(format_args!("added key {id} to {}", args.file.display()));
+            eprint_line(
+                "copy the file to every node; if secrets exist, then run `quorate secret rotate`",
+            );
+            Ok(Exit::Done)
+        }
+        SecretVerb::Set(args) => {
+            check_name(&args.name)?;
+            // Prompt before connecting, so that no timeout runs while the user types.
+            let (name, command) = (&args.name, format!("secret set {}", args.name));
+            let value = ask(&format!("value for {name}"), &command)?;
+            block_on(async {
+                let client = connect::client(global).await?;
+                let put = client.put_secret(&args.name, &value, None).await?;
+                print_id(&mut stdout(), &args.output, "secret", &args.name, &put)?;
+                Ok(Exit::Done)
+            })
+        }
+        SecretVerb::Ls(output) => block_on(async {
+            setting::ls::<Secret>(&connect::client(global).await?, &output).await
+        }),
+        SecretVerb::Rm(args) => {
+            block_on(async { setting::rm::<Secret>(&connect::client(global).await?, &args).await })
+        }
+        SecretVerb::Rotate(output) => block_on(async {
+            let SecretKeyView { id, held } =
+                connect::client(global).await?.rotate_secret_key().await?;
+            print_id(&mut stdout(), &output, "key", &id, &SecretKeyView { id: id.clone(), held })?;
+            Ok(Exit::Done)
+        }),
+        SecretVerb::Keys(output) => block_on(keys(global, output)),
+    }
+}
+
+/// Reads a sensitive value from a hidden prompt or stdin. Arguments are not an option, because
+/// other users can see them. `command` is the command to suggest in the hint.
+///
+/// # Errors
+///
+/// If the value is empty or cannot be read.
+pub(crate) fn ask(what: &str, command: &str) -> anyhow::Result<String> {
+    let terminal = Term::stderr();
+    let mut value = String::new();
+    if io::IsTerminal::is_terminal(&io::stdin()) && terminal.is_term() {
+        write!(&terminal, "Enter {what} (hidden): ")?;
+        value = terminal.read_secure_line()?;
+    } else {
+        io::stdin().read_to_string(&mut value)?;
+        // Strip the trailing newline that `echo` adds.
+        let line = value.strip_suffix('\n').map(|line| line.strip_suffix('\r').unwrap_or(line));
+        value = line.unwrap_or(&value).to_owned();
+    }
+    if value.is_empty() {
+        let failure = Failure::new(Exit::Usage, format!("missing {what}"));
+        let hint = format!("pass it on standard input: `quorate {command} < FILE`");
+        return Err(failure.hint(hint).into());
+    }
+    Ok(value)
+}
+
+/// Whether a node has the key that decrypts the secrets.
+#[derive(Clone, Debug, Serialize)]
+struct NodeKey {
+    node: u64,
+    address: String,
+    key: String,
+    state: &'static str,
+}
+
+/// Asks every node, because each knows only its own keys.
+async fn keys(global: &Global, output: OutputArgs) -> anyhow::Result<Exit> {
+    let client = connect::client(global).await?;
+    let mut found = Vec::new();
+    for member in client.members().await? {
+        let node = connect::client_for(global, vec![member.address.clone()])?;
+        let view = node.with_deadline(NODE_DEADLINE).cluster().await;
+        let (key, state) = match view.map(|view| view.secret_key) {
+            Ok(Some(SecretKeyView { id, held: true })) => (id, "held"),
+            Ok(Some(SecretKeyView { id, held: false })) => (id, "missing"),
+            Ok(None) => (String::new(), "no secrets"),
+            Err(_) => (String::new(), "no answer"),
+        };
+        found.push(NodeKey { node: member.id, address: member.address, key, state });
+    }
+    let mut out = stdout();
+    print_list(&mut out, &output, &found, &found, now_ms())?;
+    out.flush()?;
+    if found.iter().any(|node| node.state == "missing") {
+        let failure = Failure::new(Exit::Error, "some nodes do not have the encryption key");
+        return Err(failure.hint("restart them with the other nodes' --secret-keys file").into());
+    }
+    Ok(Exit::Done)
+}
+
+/// Timeout for each node.
+const NODE_DEADLINE: std::time::Duration = std::time::Duration::from_secs(3);
+
+impl Item for NodeKey {
+    const KIND: &'static str = "node";
+    const HEADINGS: &'static [&'static str] = &["NODE", "ADDRESS", "KEY", "STATE"];
+    const WIDE: usize = 0;
+
+    fn id(&self) -> String {
+        self.node.to_string()
+    }
+
+    fn cells(&self, _: u64) -> Vec<Cell> {
+        vec![
+            self.id().into(),
+            self.address.clone().into(),
+            self.key.clone().into(),
+            self.state.into(),
+        ]
+    }
+}
+
+impl Item for SettingView<Secret> {
+    const KIND: &'static str = "secret";
+    const HEADINGS: &'static [&'static str] = &["SECRET", "VERSION", "UPDATED", "KEY"];
+    const WIDE: usize = 1;
+
+    fn id(&self) -> String {
+        self.name.to_string()
+    }
+
+    fn cells(&self, now_ms: u64) -> Vec<Cell> {
+        let key = self.content.key.clone();
+        vec![self.id().into(), version(self), age(self.updated_at, now_ms), key.into()]
+    }
+}

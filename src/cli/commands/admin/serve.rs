@@ -1,0 +1,298 @@
+//! The long-running commands: `server`, `worker` and the hidden `keeper`.
+
+use std::collections::BTreeMap;
+use std::io::Write as _;
+use std::path::PathBuf;
+use std::process::ExitCode;
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_model::Containment;
+use quorate_raft::ClusterId;
+use quorate_raft::codec::Credentials;
+
+use super::worker;
+use crate::cli::render::stdio::{eprint_line, stdout};
+use crate::cli::session::connect;
+use crate::cli::session::exit::{Exit, Failure};
+use crate::cli::session::options::{Global, key_value};
+use crate::cli::session::signals::{Stop, Stops};
+use crate::daemon::config::{Config, Overrides, Span};
+use crate::daemon::{Server, ShutdownMode, StartError, cluster_key};
+use crate::http::Network;
+use crate::worker::capacity::{self, Cores, Memory};
+use crate::worker::discovery::{self, SeedServers};
+use crate::worker::{Worker, WorkerOptions};
+
+/// The grace period for running tasks when a worker stops. Matches the Kubernetes default.
+const PATIENCE: Duration = Duration::from_secs(30);
+
+/// Arguments of `quorate server`.
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct ServerArgs {
+    /// Start a single-node development cluster, with data in ./quorate-data
+    #[arg(long)]
+    dev: bool,
+    /// Read settings from a TOML file
+    #[arg(long, value_name = "FILE")]
+    config: Option<PathBuf>,
+    /// Data directory
+    #[arg(long, value_name = "DIR")]
+    data: Option<PathBuf>,
+    /// Address to listen on; port 0 picks a free port [default: 127.0.0.1:8780]
+    #[arg(long, value_name = "HOST:PORT")]
+    listen: Option<String>,
+    /// Address that others use to reach this node [default: the listen address]
+    #[arg(long, value_name = "HOST:PORT")]
+    advertise: Option<String>,
+    /// Addresses of existing nodes to join on first start
+    #[arg(long, value_name = "HOST:PORT", value_delimiter = ',')]
+    join: Vec<String>,
+    #[command(flatten)]
+    worker: WorkerSettings,
+    /// Directory of programs that `script` channels may run while this node is the leader
+    #[arg(long, value_name = "DIR")]
+    alert_scripts: Option<PathBuf>,
+    /// Key file of the cluster to join: cluster.key in the data directory of any of its nodes
+    #[arg(long, value_name = "FILE")]
+    cluster_key: Option<PathBuf>,
+    /// File with the keys that encrypt secrets; must be the same on every node
+    #[arg(long, value_name = "FILE")]
+    secret_keys: Option<PathBuf>,
+    /// Disable authentication; anyone who can reach this node has full access
+    #[arg(long)]
+    no_tokens: bool,
+    /// Allow a non-loopback listen address; traffic is not encrypted, so use a trusted network
+    #[arg(long)]
+    insecure: bool,
+    /// Join as a non-voting replica; `quorate cluster promote` makes it a voter
+    #[arg(long)]
+    learner: bool,
+    /// Do not run tasks on this node
+    #[arg(long)]
+    no_worker: bool,
+    /// Worker lease: how long a worker may be unreachable before its tasks are reassigned [default:
+    /// 10s]
+    #[arg(long, value_name = "DURATION")]
+    lease: Option<Span>,
+    /// Maximum time a follower waits for the leader before starting an election [default: 300ms]
+    #[arg(long, value_name = "DURATION")]
+    election_timeout: Option<Span>,
+    /// Log entries between snapshots; also roughly how far back `quorate at` can go [default:
+    /// 200000]
+    #[arg(long, value_name = "ENTRIES")]
+    snapshot_after: Option<u64>,
+}
+
+/// Arguments of `quorate worker`.
+#[derive(Clone, Debug, clap::Args)]
+#[command(args_conflicts_with_subcommands = true)]
+pub(crate) struct WorkerArgs {
+    #[command(subcommand)]
+    pub(crate) verb: Option<worker::WorkerVerb>,
+    /// Server addresses; one is enough if the others are reachable from here [default: from
+    /// --address or the current context]
+    #[arg(long, value_name = "HOST:PORT", value_delimiter = ',')]
+    server: Vec<String>,
+    /// Data directory for attempts and for results that are not yet recorded
+    #[arg(long, value_name = "DIR", default_value = "quorate-worker")]
+    data: PathBuf,
+    /// Cluster key file: cluster.key in the data directory of any node
+    #[arg(long, value_name = "FILE", env = "QUORATE_CLUSTER_KEY")]
+    cluster_key: Option<PathBuf>,
+    #[command(flatten)]
+    worker: WorkerSettings,
+}
+
+/// Arguments of `quorate keeper`, passed by a worker.
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct KeeperArgs {
+    /// Data directory of the worker
+    #[arg(long)]
+    dir: PathBuf,
+    /// Preferred containment for task processes
+    #[arg(long)]
+    containment: Containment,
+    /// Supervise tasks that outlive the lease
+    #[arg(long)]
+    lasting: bool,
+}
+
+/// Arguments of `quorate task`, passed by a keeper.
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct TaskArgs {
+    /// Task kind
+    kind: String,
+    /// File with the task specification
+    spec: PathBuf,
+}
+
+/// Runs a task of a built-in kind, one that needs no external program.
+pub(crate) fn task(args: &TaskArgs) -> ExitCode {
+    crate::worker::run_child(&args.kind, &args.spec)
+}
+
+/// Runs the keeper, the single-threaded process that starts and kills a worker's tasks.
+pub(crate) fn keeper(args: &KeeperArgs) -> Exit {
+    crate::logging::init("info");
+    match crate::worker::keeper::run(&args.dir, args.containment, args.lasting) {
+        ExitCode::SUCCESS => Exit::Done,
+        _ => Exit::Error,
+    }
+}
+
+/// Settings of a worker, standalone or embedded in a server.
+#[derive(Clone, Debug, clap::Args)]
+struct WorkerSettings {
+    /// Worker name [default: the hostname]
+    #[arg(long)]
+    name: Option<String>,
+    /// Set a label that tasks can select with `runs_on` (repeatable)
+    #[arg(long = "label", value_name = "KEY=VALUE", value_parser = key_value)]
+    labels: Vec<(String, String)>,
+    /// Worker group that tasks can select with `group`; short for --label group=NAME
+    #[arg(long, value_name = "NAME")]
+    group: Option<String>,
+    /// Maximum number of concurrent tasks [default: based on the number of cores]
+    #[arg(long)]
+    slots: Option<u32>,
+    /// CPU available to tasks with resource requests, such as 4 or 500m [default: all]
+    #[arg(long, value_name = "CORES")]
+    cpu: Option<Cores>,
+    /// Memory available to tasks with resource requests, such as 8Gi [default: all]
+    #[arg(long, value_name = "BYTES")]
+    memory: Option<Memory>,
+    /// Preferred containment for task processes: pidns, cgroup or pgroup [default: pidns]
+    #[arg(long, value_name = "MODE")]
+    containment: Option<Containment>,
+    /// Allow `http` tasks to reach addresses blocked by default, such as 127.0.0.1 or 127.0.0.0/8
+    #[arg(long, value_name = "ADDRESS", value_delimiter = ',')]
+    http_allow: Vec<Network>,
+}
+
+fn all_labels(labels: Vec<(String, String)>, group: Option<String>) -> BTreeMap<String, String> {
+    let group = group.map(|group| ("group".to_owned(), group));
+    labels.into_iter().chain(group).collect()
+}
+
+impl From<ServerArgs> for Overrides {
+    fn from(args: ServerArgs) -> Self {
+        let labels = all_labels(args.worker.labels, args.worker.group);
+        let join: Vec<_> = args.join.iter().map(|seed| connect::host_and_port(seed)).collect();
+        Self {
+            dev: args.dev.then_some(true),
+            data: args.data,
+            listen: args.listen,
+            advertise: args.advertise,
+            join: (!join.is_empty()).then_some(join),
+            name: args.worker.name,
+            labels: (!labels.is_empty()).then_some(labels),
+            slots: args.worker.slots,
+            cpu: args.worker.cpu,
+            memory: args.worker.memory,
+            containment: args.worker.containment,
+            http_allow: (!args.worker.http_allow.is_empty()).then_some(args.worker.http_allow),
+            alert_scripts: args.alert_scripts,
+            cluster_key: args.cluster_key,
+            secret_keys: args.secret_keys,
+            secret_key: None,
+            tokens: args.no_tokens.then_some(false),
+            insecure: args.insecure.then_some(true),
+            learner: args.learner.then_some(true),
+            worker: args.no_worker.then_some(false),
+            lease: args.lease,
+            election_timeout: args.election_timeout,
+            snapshot_after: args.snapshot_after,
+        }
+    }
+}
+
+/// Runs a node until it receives a stop signal or fails.
+///
+/// # Errors
+///
+/// Fails if the node does not start or its storage fails.
+pub(crate) async fn server(args: ServerArgs) -> anyhow::Result<Exit> {
+    crate::logging::init("info");
+    let file = args.config.clone();
+    let config = Config::load(file.as_deref(), args.into())?;
+    let is_dev = config.dev;
+    let key = cluster_key::file_in(&config.data);
+    let mut stops = Stops::new()?;
+    let server = tokio::select! {
+        server = Server::start(config) => server.map_err(not_started)?,
+        _ = stops.next() => return Ok(Exit::Done),
+    };
+    let mut out = stdout();
+    writeln!(out, "listening on {}", server.url())?;
+    if let Some(token) = server.first_token() {
+        writeln!(out, "export QUORATE_TOKEN={}", token.reveal())?;
+        // Flush so that the token appears before the explanation on stderr.
+        out.flush()?;
+        eprint_line("This is the admin token. Save it now: it will not be shown again.");
+        eprint_line(format_args!("To add nodes, start them with --cluster-key {}", key.display()));
+    }
+    out.flush()?;
+    let stop = tokio::select! {
+        reason = server.stopped() => {
+            let message = format!("the node has stopped: {reason}");
+            return Err(Failure::new(Exit::StorageFailed, message).into());
+        }
+        stop = stops.next() => stop,
+    };
+    let mode = match stop {
+        Stop::Terminate if !is_dev => ShutdownMode::Return,
+        Stop::Terminate | Stop::Interrupt => ShutdownMode::Leave,
+    };
+    tokio::select! {
+        () = server.shutdown(mode) => Ok(Exit::Done),
+        // A second signal exits at once, without handing over leadership or tasks.
+        _ = stops.next() => Ok(Exit::Interrupted),
+    }
+}
+
+/// Maps a startup error caused by the data on disk to its own exit code.
+fn not_started(error: StartError) -> anyhow::Error {
+    if let StartError::Open(refused) = &error
+        && refused.is_of_storage()
+    {
+        return Failure::new(Exit::StorageFailed, refused.to_string()).into();
+    }
+    error.into()
+}
+
+/// Runs a worker until it receives a stop signal.
+///
+/// # Errors
+///
+/// Fails if the worker does not start.
+pub(crate) async fn worker(global: &Global, args: WorkerArgs) -> anyhow::Result<Exit> {
+    crate::logging::init("info");
+    #[rustfmt::skip]
+    let WorkerSettings {
+        name, labels, group, slots, cpu, memory, containment, http_allow,
+    } = args.worker;
+    let (labels, resources) = (all_labels(labels, group), capacity::offered(cpu, memory));
+    let profile = discovery::profile(name.as_deref(), &labels, slots, resources)?;
+    let servers = if args.server.is_empty() { connect::addresses(global)? } else { args.server };
+    let servers = servers.iter().map(|server| connect::host_and_port(server)).collect();
+    let key = args.cluster_key.as_deref().map(cluster_key::read).transpose()?;
+    let own = Credentials { cluster: ClusterId::NONE, key };
+    let servers = Arc::new(SeedServers::new(servers, own));
+    let mut stops = Stops::new()?;
+    let mut options = WorkerOptions::new(args.data, profile, servers);
+    options.keeper.containment = containment.unwrap_or(options.keeper.containment);
+    options.kinds.http_allow = http_allow;
+    let worker = Worker::start(options)?;
+    let stop = stops.next().await;
+    let leave = async {
+        match stop {
+            Stop::Terminate => worker.detach().await,
+            Stop::Interrupt => worker.stop(PATIENCE).await,
+        }
+    };
+    tokio::select! {
+        () = leave => Ok(Exit::Done),
+        _ = stops.next() => Ok(Exit::Interrupted),
+    }
+}

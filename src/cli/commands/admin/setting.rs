@@ -1,0 +1,236 @@
+//! `variable` and `environment`: named settings shared by all workflows.
+
+use std::io::Write as _;
+
+use anyhow::Context as _;
+use quorate_api::client::{Client, Error};
+use quorate_api::page::Page;
+use quorate_api::view::{Content, Environment, SettingView, Variable};
+use quorate_model::{LogIndex, VersionTag};
+use serde::Serialize;
+use serde_json::Value;
+
+use crate::cli::commands::runs::describe::plain;
+use crate::cli::render::output::{Cell, Format, Item, OutputArgs, print_id, print_list, print_one};
+use crate::cli::render::rows::age;
+use crate::cli::render::stdio::stdout;
+use crate::cli::session::connect::{self, now_ms};
+use crate::cli::session::exit::{Exit, Failure};
+use crate::cli::session::options::{Global, key_value};
+
+/// Subcommands of `quorate variable`.
+#[derive(Clone, Debug, clap::Subcommand)]
+pub(crate) enum VariableVerb {
+    /// Set a variable, available to templates as vars.NAME
+    Set(SetVariableArgs),
+    /// Print the value of a variable
+    Get(GetArgs),
+    /// List variables
+    Ls(OutputArgs),
+    /// Delete variables
+    Rm(RmArgs),
+}
+
+/// Subcommands of `quorate environment`.
+#[derive(Clone, Debug, clap::Subcommand)]
+pub(crate) enum EnvironmentVerb {
+    /// Set variables in an environment, keeping its other variables
+    Set(SetEnvironmentArgs),
+    /// Print the variables of an environment
+    Get(GetArgs),
+    /// List environments
+    Ls(OutputArgs),
+    /// Delete environments
+    Rm(RmArgs),
+}
+
+/// Arguments of `quorate variable set`.
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct SetVariableArgs {
+    /// Variable name: letters, digits and '_'
+    name: String,
+    /// Value, or @FILE to read it from a file
+    value: String,
+    /// Parse the value as JSON, such as 3, true or '["eu", "us"]', instead of as a string
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+/// Arguments of `quorate environment set`.
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct SetEnvironmentArgs {
+    /// Environment name; a workflow or a task selects it with `environment: NAME`
+    name: String,
+    /// Variables to set; values can be templates
+    #[arg(value_name = "NAME=VALUE", value_parser = key_value)]
+    env: Vec<(String, String)>,
+    /// Remove a variable (repeatable)
+    #[arg(long, value_name = "NAME")]
+    unset: Vec<String>,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+/// Arguments of a `get` subcommand.
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct GetArgs {
+    /// Name to look up
+    pub(crate) name: String,
+    #[command(flatten)]
+    pub(crate) output: OutputArgs,
+}
+
+/// Arguments of an `rm` subcommand.
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct RmArgs {
+    /// Names to delete
+    #[arg(required = true)]
+    names: Vec<String>,
+}
+
+/// Runs a `variable` subcommand.
+///
+/// # Errors
+///
+/// If the variable does not exist, or the cluster rejects the value.
+pub(crate) async fn variable(global: &Global, verb: VariableVerb) -> anyhow::Result<Exit> {
+    let client = connect::client(global).await?;
+    match verb {
+        VariableVerb::Set(args) => set_variable(&client, args).await,
+        VariableVerb::Get(args) => {
+            let found = client.setting::<Variable>(&args.name).await?;
+            let text = format!("{}\n", plain(&found.content.value));
+            print(&args.output, &found, &text)
+        }
+        VariableVerb::Ls(output) => ls::<Variable>(&client, &output).await,
+        VariableVerb::Rm(args) => rm::<Variable>(&client, &args).await,
+    }
+}
+
+/// Runs an `environment` subcommand.
+///
+/// # Errors
+///
+/// If the environment does not exist, or the cluster rejects the change.
+pub(crate) async fn environment(global: &Global, verb: EnvironmentVerb) -> anyhow::Result<Exit> {
+    let client = connect::client(global).await?;
+    match verb {
+        EnvironmentVerb::Set(args) => set_environment(&client, args).await,
+        EnvironmentVerb::Get(args) => {
+            let found = client.setting::<Environment>(&args.name).await?;
+            let lines = found.content.env.iter().map(|(name, value)| format!("{name}={value}\n"));
+            print(&args.output, &found, &lines.collect::<String>())
+        }
+        EnvironmentVerb::Ls(output) => ls::<Environment>(&client, &output).await,
+        EnvironmentVerb::Rm(args) => rm::<Environment>(&client, &args).await,
+    }
+}
+
+async fn set_variable(client: &Client, args: SetVariableArgs) -> anyhow::Result<Exit> {
+    let SetVariableArgs { name, value, json, output } = args;
+    let text = match value.strip_prefix('@') {
+        Some(file) => {
+            std::fs::read_to_string(file).with_context(|| format!("could not read {file}"))?
+        }
+        None => value,
+    };
+    let value = if json {
+        serde_json::from_str(&text).map_err(|error| {
+            let failure =
+                Failure::new(Exit::Usage, format!("the value is not valid JSON: {error}"));
+            failure.hint("omit --json to store it as a string")
+        })?
+    } else {
+        Value::String(text)
+    };
+    let put = client.put_variable(&name, &value, None).await?;
+    print_id(&mut stdout(), &output, "variable", &name, &put)?;
+    Ok(Exit::Done)
+}
+
+/// Updates an environment. Fails if another client changes it between our read and our write.
+async fn set_environment(client: &Client, args: SetEnvironmentArgs) -> anyhow::Result<Exit> {
+    let SetEnvironmentArgs { name, env, unset, output } = args;
+    let (mut now, seen) = match client.setting::<Environment>(&name).await {
+        Ok(found) => (found.content.env, VersionTag::new(found.version, LogIndex(found.index))),
+        Err(Error::Problem(problem)) if problem.code == "no-such-setting" => Default::default(),
+        Err(error) => return Err(error.into()),
+    };
+    now.extend(env);
+    now.retain(|name, _| !unset.contains(name));
+    let put = client.put_environment(&name, &now, Some(seen)).await?;
+    print_id(&mut stdout(), &output, "environment", &name, &put)?;
+    Ok(Exit::Done)
+}
+
+/// Prints a setting, using `text` in place of the default table.
+pub(crate) fn print<T>(
+    output: &OutputArgs,
+    found: &SettingView<T>,
+    text: &str,
+) -> anyhow::Result<Exit>
+where
+    SettingView<T>: Item + Serialize,
+{
+    let mut out = stdout();
+    if !output.quiet && output.format == Format::Table {
+        out.write_all(text.as_bytes())?;
+    } else {
+        print_one(&mut out, output, found, now_ms())?;
+    }
+    out.flush()?;
+    Ok(Exit::Done)
+}
+
+pub(crate) async fn ls<T: Content>(client: &Client, output: &OutputArgs) -> anyhow::Result<Exit>
+where
+    SettingView<T>: Item,
+{
+    let (mut out, page) = (stdout(), Page::whole(client.settings::<T>().await?));
+    print_list(&mut out, output, &page.items, &page, now_ms())?;
+    out.flush()?;
+    Ok(Exit::Done)
+}
+
+pub(crate) async fn rm<T: Content>(client: &Client, args: &RmArgs) -> anyhow::Result<Exit> {
+    for name in &args.names {
+        client.delete_setting::<T>(name).await?;
+    }
+    Ok(Exit::Done)
+}
+
+impl Item for SettingView<Variable> {
+    const KIND: &'static str = "variable";
+    const HEADINGS: &'static [&'static str] = &["VARIABLE", "VALUE", "VERSION", "UPDATED"];
+    const WIDE: usize = 0;
+
+    fn id(&self) -> String {
+        self.name.to_string()
+    }
+
+    fn cells(&self, now_ms: u64) -> Vec<Cell> {
+        let value = self.content.value.to_string();
+        vec![self.id().into(), value.into(), version(self), age(self.updated_at, now_ms)]
+    }
+}
+
+impl Item for SettingView<Environment> {
+    const KIND: &'static str = "environment";
+    const HEADINGS: &'static [&'static str] = &["ENVIRONMENT", "VARIABLES", "VERSION", "UPDATED"];
+    const WIDE: usize = 0;
+
+    fn id(&self) -> String {
+        self.name.to_string()
+    }
+
+    fn cells(&self, now_ms: u64) -> Vec<Cell> {
+        let names: Vec<&str> = self.content.env.keys().map(String::as_str).collect();
+        vec![self.id().into(), names.join(" ").into(), version(self), age(self.updated_at, now_ms)]
+    }
+}
+
+pub(crate) fn version<T>(setting: &SettingView<T>) -> Cell {
+    format!("v{}", setting.version).into()
+}

@@ -1,0 +1,115 @@
+//! `token`: manages API tokens.
+
+use std::io::Write as _;
+
+use quorate_api::client::TokenWish;
+use quorate_api::page::Page;
+use quorate_api::view::TokenView;
+use quorate_model::{Name, Role, WorkflowPattern};
+
+use crate::cli::render::local_time;
+use crate::cli::render::output::{Cell, Item, OutputArgs, print_done, print_id, print_list};
+use crate::cli::render::rows::age;
+use crate::cli::render::stdio::stdout;
+use crate::cli::session::connect::{self, now_ms};
+use crate::cli::session::exit::Exit;
+use crate::cli::session::options::Global;
+
+/// Subcommands of `quorate token`.
+#[derive(Clone, Debug, clap::Subcommand)]
+pub(crate) enum TokenVerb {
+    /// Create a token and print it; it is shown only once
+    Create(CreateArgs),
+    /// List tokens and when each was last used
+    Ls(OutputArgs),
+    /// Revoke tokens immediately
+    Revoke(RevokeArgs),
+}
+
+/// Arguments of `quorate token create`.
+#[derive(Clone, Debug, clap::Args)]
+#[command(after_help = "Roles (each includes the permissions of those above it):\n  \
+                        viewer    read everything except tokens and the audit trail\n  \
+                        operator  start, stop and manage runs; drain workers; resize pools\n  \
+                        author    edit workflows, variables and secrets (can run any code)\n  \
+                        admin     manage tokens and the cluster")]
+pub(crate) struct CreateArgs {
+    /// Token name, shown in lists and in the audit trail
+    name: Name,
+    /// Role: viewer, operator, author or admin
+    #[arg(long)]
+    role: Role,
+    /// Restrict changes to a workflow name or a prefix such as 'sales-*' (repeatable)
+    #[arg(long = "workflow", value_name = "PATTERN")]
+    workflows: Vec<WorkflowPattern>,
+    /// Token lifetime, such as 90d or 12h [default: valid until revoked]
+    #[arg(long, value_name = "DURATION")]
+    expires: Option<String>,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+/// Arguments of `quorate token revoke`.
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct RevokeArgs {
+    /// Token names
+    #[arg(required = true)]
+    names: Vec<String>,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+/// Runs a `token` subcommand.
+///
+/// # Errors
+///
+/// Fails if the token does not exist, its name is already taken, or the caller lacks permission.
+pub(crate) async fn token(global: &Global, verb: TokenVerb) -> anyhow::Result<Exit> {
+    let client = connect::client(global).await?;
+    let mut out = stdout();
+    match verb {
+        TokenVerb::Create(CreateArgs { name, role, workflows, expires, output }) => {
+            let wish = TokenWish { name, role, workflows, expires_in: expires };
+            let made = client.create_token(&wish).await?;
+            print_id(&mut out, &output, "token", &made.token, &made)?;
+        }
+        TokenVerb::Ls(output) => {
+            let page = Page::whole(client.tokens().await?);
+            print_list(&mut out, &output, &page.items, &page, now_ms())?;
+        }
+        TokenVerb::Revoke(RevokeArgs { names, output }) => {
+            for name in names {
+                client.revoke_token(&name).await?;
+                print_done(&mut out, &output, "token", &name)?;
+            }
+        }
+    }
+    out.flush()?;
+    Ok(Exit::Done)
+}
+
+impl Item for TokenView {
+    const KIND: &'static str = "token";
+    const HEADINGS: &'static [&'static str] =
+        &["TOKEN", "ROLE", "WORKFLOWS", "USED", "CREATED", "EXPIRES"];
+    const WIDE: usize = 0;
+
+    fn id(&self) -> String {
+        self.name.to_string()
+    }
+
+    fn cells(&self, now_ms: u64) -> Vec<Cell> {
+        let patterns: Vec<String> = self.workflows.iter().map(ToString::to_string).collect();
+        let workflows = if patterns.is_empty() { "all".to_owned() } else { patterns.join(",") };
+        let expires_at = self.expires_at.map(local_time::show);
+        let expires = if self.expired { Cell::from("expired") } else { Cell::maybe(expires_at) };
+        vec![
+            self.id().into(),
+            self.role.text().into(),
+            workflows.into(),
+            self.used_at.map_or_else(|| "never".into(), |at| age(at, now_ms)),
+            age(self.created_at, now_ms),
+            expires,
+        ]
+    }
+}

@@ -1,0 +1,189 @@
+//! `quorate cluster upgrade`: the progress of a rolling upgrade, its hold and its end.
+
+use std::io::Write;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use quorate_api::client::{Client, Error};
+use quorate_api::error::Code;
+use quorate_api::view::{MemberVersionView, MemberView, UpgradeView};
+use quorate_model::FormatVersion;
+
+use crate::cli::render::output::{Cell, Item, OutputArgs, print_id, print_list};
+use crate::cli::session::connect::{self, now_ms};
+use crate::cli::session::exit::{Exit, Failure};
+use crate::cli::session::options::Global;
+
+/// How long a member may take to report its release.
+const ASK_DEADLINE: Duration = Duration::from_secs(2);
+
+/// Subcommands of `quorate cluster upgrade`.
+#[derive(Clone, Debug, clap::Subcommand)]
+pub(crate) enum UpgradeVerb {
+    /// Show the cluster version and the release of each node
+    Status(OutputArgs),
+    /// Keep the cluster version unchanged, so that nodes can be rolled back
+    Hold(OutputArgs),
+    /// Raise the cluster version and remove the hold; this cannot be undone
+    Finalize(OutputArgs),
+}
+
+/// Runs a subcommand and prints the resulting status.
+///
+/// # Errors
+///
+/// If the cluster does not respond, or a node is too old to finalize.
+pub(crate) async fn run(
+    out: &mut dyn Write,
+    global: &Global,
+    client: &Client,
+    verb: UpgradeVerb,
+) -> anyhow::Result<()> {
+    let (view, args) = match verb {
+        UpgradeVerb::Status(args) => (status(global, client).await?, args),
+        UpgradeVerb::Hold(args) => (complete(global, client.hold_upgrade().await?).await, args),
+        UpgradeVerb::Finalize(args) => (finalize(global, client).await?, args),
+    };
+    if !args.is_human_readable() {
+        return Ok(print_id(out, &args, "cluster-version", &view.cluster_version, &view)?);
+    }
+    writeln!(out, "Cluster version {}\n", summary(&view))?;
+    Ok(print_list(out, &args, &view.members, &view.members, now_ms())?)
+}
+
+/// Gets the cluster version and the release of each member, also from an old server.
+///
+/// # Errors
+///
+/// If the cluster does not respond.
+pub(crate) async fn status(global: &Global, client: &Client) -> Result<UpgradeView, Error> {
+    Ok(complete(global, client.upgrade_status().await?).await)
+}
+
+/// A server of release 0.1.0 does not know what the other members run, so this asks them.
+async fn complete(global: &Global, mut view: UpgradeView) -> UpgradeView {
+    if view.supported_version == 1 {
+        let unknown = view.members.iter_mut().filter(|member| member.version.is_none());
+        join_all(unknown.map(|member| ask_release(global, member))).await;
+    }
+    view
+}
+
+async fn ask_release(global: &Global, member: &mut MemberVersionView) {
+    let Ok(client) = connect::client_for(global, vec![member.address.clone()]) else { return };
+    let Ok(reported) = client.with_deadline(ASK_DEADLINE).version().await else { return };
+    member.supported_version = match reported.version.as_str() {
+        "0.1.0" => Some(1),
+        env!("CARGO_PKG_VERSION") => Some(FormatVersion::LATEST.0.into()),
+        _ => None,
+    };
+    member.version = Some(reported.version);
+}
+
+async fn finalize(global: &Global, client: &Client) -> anyhow::Result<UpgradeView> {
+    match client.finalize_upgrade().await {
+        Err(error) if error.code() == Some(Code::NoSuchRoute.text()) => {
+            let old =
+                behind(&status(global, client).await?.members, FormatVersion::LATEST.0.into());
+            let failure = Failure::new(Exit::Error, format!("cannot finalize: waiting for {old}"));
+            Err(failure.hint("upgrade or remove these nodes first").into())
+        }
+        finalized => Ok(finalized?),
+    }
+}
+
+/// The cluster version, and what happens to it next.
+pub(crate) fn summary(view: &UpgradeView) -> String {
+    let UpgradeView { cluster_version: current, supported_version, held, members } = view;
+    let newest = members.iter().filter_map(|member| member.supported_version);
+    let newest = newest.fold(*supported_version, u32::max);
+    let behind = behind(members, newest);
+    if *held {
+        format!("{current} (held until `quorate cluster upgrade finalize`)")
+    } else if newest <= *current {
+        current.to_string()
+    } else if behind.is_empty() {
+        format!("{current} (rises to {newest} within a minute)")
+    } else {
+        format!("{current} (version {newest} is waiting for {behind})")
+    }
+}
+
+/// Names the members that are not known to support a cluster version.
+fn behind(members: &[MemberVersionView], version: u32) -> String {
+    let behind = members.iter().filter(|member| member.supported_version < Some(version));
+    behind.map(|member| format!("node {}", member.id)).collect::<Vec<_>>().join(", ")
+}
+
+impl Item for MemberVersionView {
+    const KIND: &'static str = "member";
+    const HEADINGS: &'static [&'static str] = &["NODE", "ADDRESS", "VERSION", "SUPPORTS"];
+    const WIDE: usize = 0;
+
+    fn id(&self) -> String {
+        self.id.to_string()
+    }
+
+    fn cells(&self, _: u64) -> Vec<Cell> {
+        let supports = Cell::maybe(self.supported_version.map(|version| version.to_string()));
+        vec![self.id().into(), self.address.clone().into(), version(Some(self)), supports]
+    }
+}
+
+/// A row of `cluster status`: a member and its release.
+#[derive(serde::Serialize)]
+pub(crate) struct VersionedMember<'a>(&'a MemberView, Option<&'a MemberVersionView>);
+
+/// Pairs each member with its release.
+pub(crate) fn with_versions<'a>(
+    members: &'a [MemberView],
+    versions: &'a UpgradeView,
+) -> Vec<VersionedMember<'a>> {
+    let release = |id| versions.members.iter().find(|known| known.id == id);
+    members.iter().map(|member| VersionedMember(member, release(member.id))).collect()
+}
+
+impl Item for VersionedMember<'_> {
+    const KIND: &'static str = "member";
+    const HEADINGS: &'static [&'static str] = &["NODE", "ADDRESS", "ROLE", "MATCHED", "VERSION"];
+    const WIDE: usize = 0;
+
+    fn id(&self) -> String {
+        self.0.id()
+    }
+
+    fn cells(&self, now_ms: u64) -> Vec<Cell> {
+        self.0.cells(now_ms).into_iter().chain([version(self.1)]).collect()
+    }
+}
+
+fn version(member: Option<&MemberVersionView>) -> Cell {
+    member.and_then(|member| member.version.as_deref()).unwrap_or("unknown").into()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn summary_of(cluster_version: u32, held: bool, supported: &[Option<u32>]) -> String {
+        let members = (1..).zip(supported).map(|(id, &supported_version)| MemberVersionView {
+            id,
+            address: String::new(),
+            version: None,
+            supported_version,
+        });
+        let members = members.collect();
+        summary(&UpgradeView { cluster_version, supported_version: 2, held, members })
+    }
+
+    #[test]
+    fn summary_explains_what_the_upgrade_waits_for() {
+        assert_eq!(summary_of(2, false, &[Some(2), None]), "2");
+        assert_eq!(summary_of(1, false, &[Some(2)]), "1 (rises to 2 within a minute)");
+        assert_eq!(
+            summary_of(1, false, &[Some(2), Some(1), None]),
+            "1 (version 2 is waiting for node 2, node 3)"
+        );
+        assert!(summary_of(1, true, &[Some(2)]).starts_with("1 (held until"));
+    }
+}

@@ -1,0 +1,123 @@
+//! `worker drain`, `eligible` and `forget`: manage registered workers.
+
+use std::io::Write as _;
+
+use anyhow::bail;
+use quorate_api::client::Client;
+use quorate_api::view::WorkerState;
+use quorate_model::WorkerId;
+
+use crate::cli::render::output::{OutputArgs, counted, print_done, print_id};
+use crate::cli::render::stdio::{eprint_line, stdout};
+use crate::cli::render::worker_names::WorkerNames;
+use crate::cli::session::connect;
+use crate::cli::session::exit::{Exit, Failure};
+use crate::cli::session::options::{Global, user};
+
+/// Subcommands of `quorate worker`.
+#[derive(Clone, Debug, clap::Subcommand)]
+pub(crate) enum WorkerVerb {
+    /// Stop assigning tasks to a worker; running tasks finish
+    Drain(DrainArgs),
+    /// Resume assigning tasks to a drained worker
+    Eligible(EligibleArgs),
+    /// Remove gone workers now instead of after a day; tasks still on them count as lost
+    Forget(ForgetArgs),
+}
+
+/// Arguments of `quorate worker drain`.
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct DrainArgs {
+    /// Worker name or ID
+    worker: String,
+    /// Reason to record
+    #[arg(long, default_value = "", hide_default_value = true)]
+    reason: String,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+/// Arguments of `quorate worker eligible`.
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct EligibleArgs {
+    /// Worker name or ID
+    worker: String,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+/// Arguments of `quorate worker forget`.
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct ForgetArgs {
+    /// Worker names or IDs
+    #[arg(value_name = "WORKER", required = true)]
+    workers: Vec<String>,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+/// Runs a `worker` subcommand.
+///
+/// # Errors
+///
+/// If the worker does not exist, or the cluster is unreachable.
+pub(crate) async fn worker(global: &Global, verb: WorkerVerb) -> anyhow::Result<Exit> {
+    let client = connect::client(global).await?;
+    let (by, names) = (user(), WorkerNames::fetch(&client).await);
+    let mut out = stdout();
+    match verb {
+        WorkerVerb::Drain(DrainArgs { worker, reason, output }) => {
+            let id = find(&client, &worker).await?;
+            let accepted = client.drain(id, &by, &reason).await?;
+            print_id(&mut out, &output, "worker", &id, &accepted)?;
+            let running = counted(client.worker(id).await?.running, "task");
+            eprint_line(format_args!("draining worker {}: {running} still running", names.of(id)));
+        }
+        WorkerVerb::Eligible(EligibleArgs { worker, output }) => {
+            let id = find(&client, &worker).await?;
+            let accepted = client.make_eligible(id, &by).await?;
+            print_id(&mut out, &output, "worker", &id, &accepted)?;
+            let view = client.worker(id).await?;
+            if let Some(why) = view.ineligible {
+                eprint_line(format_args!(
+                    "warning: worker {} is still ineligible: {why}",
+                    names.of(id)
+                ));
+            }
+        }
+        WorkerVerb::Forget(ForgetArgs { workers, output }) => {
+            for worker in &workers {
+                let id = find(&client, worker).await?;
+                client.forget(id).await?;
+                eprint_line(format_args!("removed worker {}", names.of(id)));
+                print_done(&mut out, &output, "worker", &id)?;
+            }
+        }
+    }
+    out.flush()?;
+    Ok(Exit::Done)
+}
+
+/// Resolves a worker ID or name. If several workers share the name, live ones take precedence.
+///
+/// # Errors
+///
+/// If no worker matches, or several do.
+pub(crate) async fn find(client: &Client, text: &str) -> anyhow::Result<WorkerId> {
+    // Accept the output of `-o name`.
+    let text = text.strip_prefix("worker/").unwrap_or(text);
+    if let Ok(id) = text.parse() {
+        return Ok(id);
+    }
+    let mut named = client.workers().await?;
+    named.retain(|worker| worker.name.as_str() == text);
+    if named.iter().any(|worker| worker.state == WorkerState::Live) {
+        named.retain(|worker| worker.state == WorkerState::Live);
+    }
+    let message = match &named[..] {
+        [worker] => return Ok(worker.id),
+        [] => format!("worker {text:?} not found"),
+        several => format!("{} workers are named {text:?}; use an ID", several.len()),
+    };
+    bail!(Failure::new(Exit::NotFound, message).hint("list workers with `quorate ls workers`"))
+}

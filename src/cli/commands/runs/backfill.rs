@@ -1,0 +1,255 @@
+//! `backfill`: runs a workflow for past scheduled times.
+
+use std::io::Write as _;
+
+use quorate_api::client::{BackfillWish, Order};
+use quorate_api::view::{BackfillView, InstantView};
+use quorate_model::{BackfillId, ScheduleId};
+use serde::Serialize;
+use serde_json::Value;
+
+use super::control::ReasonArgs;
+use crate::cli::commands::workflows::schedule::{print_page, widened};
+use crate::cli::render::local_time;
+use crate::cli::render::output::{
+    Cell, Item, OutputArgs, counted, print_id, print_list, print_one,
+};
+use crate::cli::render::stdio::{eprint_line, stdout};
+use crate::cli::session::connect;
+use crate::cli::session::exit::Exit;
+use crate::cli::session::options::{Global, key_value};
+
+/// Arguments of `quorate backfill`.
+#[derive(Clone, Debug, clap::Args)]
+#[command(args_conflicts_with_subcommands = true)]
+pub(crate) struct BackfillArgs {
+    #[command(subcommand)]
+    verb: Option<BackfillVerb>,
+    #[command(flatten)]
+    start: StartArgs,
+}
+
+/// Subcommands for existing backfills.
+#[derive(Clone, Debug, clap::Subcommand)]
+enum BackfillVerb {
+    /// List backfills, newest first
+    #[command(visible_alias = "list")]
+    Ls(LsArgs),
+    /// Show a backfill
+    Get(OneArgs),
+    /// Pause a backfill; its active runs continue
+    Pause(SteerArgs),
+    /// Resume a paused backfill
+    Resume(SteerArgs),
+    /// Cancel a backfill and its active runs
+    Cancel(SteerArgs),
+}
+
+#[derive(Clone, Debug, clap::Args)]
+struct LsArgs {
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+#[derive(Clone, Debug, clap::Args)]
+struct OneArgs {
+    /// Backfill ID
+    backfill: BackfillId,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+#[derive(Clone, Debug, clap::Args)]
+struct SteerArgs {
+    /// Backfill ID
+    backfill: BackfillId,
+    #[command(flatten)]
+    why: ReasonArgs,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+#[derive(Clone, Debug, clap::Args)]
+struct StartArgs {
+    /// Schedule to backfill: WORKFLOW or WORKFLOW:NAME
+    #[arg(required_unless_present = "failed_of")]
+    schedule: Option<ScheduleId>,
+    /// Start of the range in the schedule's time zone, such as 2026-11-01 or 2026-11-01T09:30
+    #[arg(long, value_name = "TIME", required_unless_present_any = ["at", "failed_of"])]
+    from: Option<String>,
+    /// End of the range; a date includes the whole day [default: now]
+    #[arg(long, value_name = "TIME", requires = "from")]
+    to: Option<String>,
+    /// One scheduled time, or all scheduled times of a date (repeatable)
+    #[arg(long, value_name = "TIME", conflicts_with = "from")]
+    at: Vec<String>,
+    /// Rerun the logical dates that did not succeed in this backfill
+    #[arg(long, value_name = "ID", conflicts_with_all = ["schedule", "from", "at"])]
+    failed_of: Option<BackfillId>,
+    /// Maximum number of concurrent runs
+    #[arg(
+        long,
+        alias = "max-parallel",
+        value_name = "N",
+        default_value_t = 1,
+        value_parser = clap::value_parser!(u32).range(1..)
+    )]
+    parallel: u32,
+    /// Then backfill the workflows that depend on this one, each on its own schedule
+    #[arg(long)]
+    dependents: bool,
+    /// Run the latest logical date first
+    #[arg(long)]
+    descending: bool,
+    /// Set a parameter for every run (repeatable)
+    #[arg(short = 'p', long = "param", value_name = "NAME=VALUE", value_parser = key_value)]
+    params: Vec<(String, String)>,
+    /// List the logical dates without starting any runs
+    #[arg(long)]
+    dry_run: bool,
+    #[command(flatten)]
+    why: ReasonArgs,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+/// Starts a backfill, or runs a subcommand.
+///
+/// # Errors
+///
+/// If the schedule or backfill does not exist, or the cluster is unreachable.
+pub(crate) async fn backfill(global: &Global, args: BackfillArgs) -> anyhow::Result<Exit> {
+    let (verb, SteerArgs { backfill, why, output }) = match args.verb {
+        None => return start(global, args.start).await,
+        Some(BackfillVerb::Ls(LsArgs { output })) => {
+            return print_page(&output, &connect::client(global).await?.backfills().await?);
+        }
+        Some(BackfillVerb::Get(OneArgs { backfill, output })) => {
+            let found = connect::client(global).await?.backfill_of(backfill).await?;
+            let mut out = stdout();
+            print_one(&mut out, &output, &found, connect::now_ms())?;
+            out.flush()?;
+            if output.is_human_readable() {
+                report_failed_dates(&found);
+            }
+            return Ok(Exit::Done);
+        }
+        Some(BackfillVerb::Pause(args)) => ("pause", args),
+        Some(BackfillVerb::Resume(args)) => ("resume", args),
+        Some(BackfillVerb::Cancel(args)) => ("cancel", args),
+    };
+    let client = connect::client(global).await?;
+    let accepted = client.steer_backfill(backfill, verb, &why.words()).await?;
+    let mut out = stdout();
+    print_id(&mut out, &output, "backfill", &backfill, &accepted)?;
+    out.flush()?;
+    Ok(Exit::Done)
+}
+
+async fn start(global: &Global, args: StartArgs) -> anyhow::Result<Exit> {
+    let words = args.why.words();
+    let params = args.params.into_iter().map(|(name, value)| (name, Value::String(value)));
+    let wish = BackfillWish {
+        schedule: args.schedule,
+        from: args.from,
+        to: args.to,
+        instants: args.at,
+        failed_of: args.failed_of,
+        order: if args.descending { Order::Descending } else { Order::Ascending },
+        parallel: Some(args.parallel),
+        dependents: args.dependents,
+        params: params.collect(),
+        by: words.by,
+        reason: words.reason,
+    };
+    let client = connect::client(global).await?;
+    if args.dry_run {
+        let (mut out, page) = (stdout(), client.plan_backfill(&wish).await?);
+        let rows: Vec<Planned<'_>> = page.items.iter().map(Planned).collect();
+        print_list(&mut out, &widened(&args.output, &page), &rows, &page, connect::now_ms())?;
+        out.flush()?;
+        return Ok(Exit::Done);
+    }
+    let accepted = client.backfill(&wish).await?;
+    let mut out = stdout();
+    print_id(&mut out, &args.output, "backfill", &accepted.id, &accepted)?;
+    out.flush()?;
+    // The backfill has started, so failing to read it back must not fail the command.
+    if args.output.is_human_readable()
+        && let Ok(view) = client.backfill_of(accepted.id).await
+    {
+        let (first, last) = (local_time::show(view.first), local_time::show(view.last));
+        let dates = if view.instants == 1 { first } else { format!("{first} to {last}") };
+        let count = counted(view.instants, "logical date");
+        eprint_line(format_args!("backfilling {} for {count}: {dates}", view.schedule));
+    }
+    Ok(Exit::Done)
+}
+
+fn report_failed_dates(view: &BackfillView) {
+    for &date in &view.failed_instants {
+        eprint_line(format_args!("failed logical date: {}", local_time::show(date)));
+    }
+    // The API returns only the first few.
+    if let more @ 1.. = view.failed.saturating_sub(view.failed_instants.len()) {
+        eprint_line(format_args!("and {more} more"));
+    }
+}
+
+/// A run that a backfill would start.
+#[derive(Debug, Serialize)]
+struct Planned<'a>(&'a InstantView);
+
+impl Item for Planned<'_> {
+    const KIND: &'static str = InstantView::KIND;
+    const HEADINGS: &'static [&'static str] = &["SCHEDULED TIME", "LOGICAL DATE", "SCHEDULE"];
+    const WIDE: usize = InstantView::WIDE;
+
+    fn id(&self) -> String {
+        self.0.id()
+    }
+
+    fn cells(&self, now_ms: u64) -> Vec<Cell> {
+        self.0.cells(now_ms)
+    }
+}
+
+impl Item for BackfillView {
+    const KIND: &'static str = "backfill";
+    const HEADINGS: &'static [&'static str] = &[
+        "BACKFILL",
+        "SCHEDULE",
+        "STATE",
+        "SUCCEEDED",
+        "FAILED",
+        "ACTIVE",
+        "TOTAL",
+        "FIRST LOGICAL DATE",
+        "LAST LOGICAL DATE",
+        "PARALLEL",
+        "BY",
+        "REASON",
+    ];
+    const WIDE: usize = 3;
+
+    fn id(&self) -> String {
+        self.id.to_string()
+    }
+
+    fn cells(&self, _: u64) -> Vec<Cell> {
+        vec![
+            self.id.to_string().into(),
+            self.schedule.to_string().into(),
+            Cell::state(&self.state),
+            self.succeeded.to_string().into(),
+            self.failed.to_string().into(),
+            self.live.to_string().into(),
+            self.instants.to_string().into(),
+            local_time::show(self.first).into(),
+            local_time::show(self.last).into(),
+            self.parallel.to_string().into(),
+            self.by.clone().into(),
+            self.refusal.clone().unwrap_or_else(|| self.reason.clone()).into(),
+        ]
+    }
+}

@@ -1,0 +1,141 @@
+//! `cancel`, `pause` and `resume`: manual control of runs and workflows.
+
+use std::io::Write as _;
+
+use quorate_api::client::Words;
+use quorate_api::time::Span;
+
+use crate::cli::commands::workflows::schedule::report_backlogs;
+use crate::cli::render::output::{OutputArgs, print_id};
+use crate::cli::render::stdio::{eprint_line, stdout};
+use crate::cli::session::connect;
+use crate::cli::session::exit::Exit;
+use crate::cli::session::options::{Global, user};
+
+/// Arguments of `quorate cancel`.
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct CancelArgs {
+    /// Run IDs, unique parts of IDs, or @last
+    #[arg(required = true)]
+    runs: Vec<String>,
+    /// Kill running tasks with no grace period, even if the run is already stopping
+    #[arg(long, conflicts_with = "grace")]
+    force: bool,
+    /// Grace period before running tasks are killed, such as 30s [default: the worker's grace
+    /// period, 5s]
+    #[arg(long, value_name = "TIME")]
+    grace: Option<Span>,
+    #[command(flatten)]
+    why: ReasonArgs,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+/// Arguments of `quorate pause`.
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct PauseArgs {
+    /// Run IDs, unique parts of IDs, @last, or workflow/NAME for all runs of a workflow
+    #[arg(value_name = "TARGET", required = true)]
+    what: Vec<String>,
+    #[command(flatten)]
+    why: ReasonArgs,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+/// Arguments of `quorate resume`.
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct ResumeArgs {
+    #[command(flatten)]
+    paused: PauseArgs,
+    /// Show what the workflow's schedules would catch up on, without resuming
+    #[arg(long)]
+    dry_run: bool,
+}
+
+/// The `--reason` flag.
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct ReasonArgs {
+    /// Reason to record with the action
+    #[arg(long, default_value = "", hide_default_value = true)]
+    reason: String,
+}
+
+impl ReasonArgs {
+    /// Returns the current user and the reason.
+    pub(crate) fn words(self) -> Words {
+        Words { by: user(), reason: self.reason }
+    }
+}
+
+/// Cancels runs. Their tasks are killed asynchronously; `quorate wait` blocks until they stop.
+///
+/// # Errors
+///
+/// Fails if a run does not exist or has already finished.
+pub(crate) async fn cancel(global: &Global, args: CancelArgs) -> anyhow::Result<Exit> {
+    let client = connect::client(global).await?;
+    let (mut out, words) = (stdout(), args.why.words());
+    let grace = if args.force { Some(Span::default()) } else { args.grace };
+    for run in &args.runs {
+        let id = connect::find_run(&client, run).await?;
+        let accepted = client.cancel(id, &words, grace).await?;
+        print_id(&mut out, &args.output, "run", &id, &accepted)?;
+        out.flush()?;
+    }
+    Ok(Exit::Done)
+}
+
+/// Pauses runs, or all runs of a workflow, so that they start no new tasks.
+///
+/// # Errors
+///
+/// Fails if a run or workflow does not exist, or a run has already finished.
+pub(crate) async fn pause(global: &Global, args: PauseArgs) -> anyhow::Result<Exit> {
+    let client = connect::client(global).await?;
+    let (mut out, words) = (stdout(), args.why.words());
+    for what in &args.what {
+        if let Some(name) = what.strip_prefix("workflow/") {
+            let accepted = client.pause_workflow(name, &words).await?;
+            print_id(&mut out, &args.output, "workflow", &name, &accepted)?;
+        } else {
+            let id = connect::find_run(&client, what).await?;
+            let accepted = client.pause(id, &words).await?;
+            print_id(&mut out, &args.output, "run", &id, &accepted)?;
+        }
+        out.flush()?;
+    }
+    Ok(Exit::Done)
+}
+
+/// Resumes paused runs or workflows. For a workflow, first prints what its schedules will catch up
+/// on.
+///
+/// # Errors
+///
+/// Fails if a run or workflow does not exist, or a run has already finished.
+pub(crate) async fn resume(global: &Global, args: ResumeArgs) -> anyhow::Result<Exit> {
+    let ResumeArgs { paused: args, dry_run } = args;
+    let client = connect::client(global).await?;
+    let (mut out, words) = (stdout(), args.why.words());
+    for what in &args.what {
+        if let Some(name) = what.strip_prefix("workflow/") {
+            report_backlogs(&client, name).await?;
+            if dry_run {
+                continue;
+            }
+            let accepted = client.resume_workflow(name).await?;
+            print_id(&mut out, &args.output, "workflow", &name, &accepted)?;
+        } else {
+            let id = connect::find_run(&client, what).await?;
+            if dry_run {
+                eprint_line(format_args!("would resume run {id}"));
+                continue;
+            }
+            let accepted = client.resume(id, &words).await?;
+            print_id(&mut out, &args.output, "run", &id, &accepted)?;
+        }
+        out.flush()?;
+    }
+    Ok(Exit::Done)
+}

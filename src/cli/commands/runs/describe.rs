@@ -1,0 +1,387 @@
+//! `describe`: shows the details of a run, a workflow or a worker.
+
+use std::io::{self, Write};
+
+use quorate_api::client::{Client, Error, RunQuery};
+use quorate_api::time::Time;
+use quorate_api::view::{
+    AlertView, ArtifactView, InterventionView, ParamView, ParentView, RetryOfView, RunView,
+    TaskView, WorkerView, WorkflowView,
+};
+use quorate_model::{AlertRule, BackfillId, Name};
+use serde_json::Value;
+
+use super::submit;
+use crate::cli::commands::admin::worker;
+use crate::cli::render::output::{
+    BOLD, Cell, OutputArgs, PLAIN, Table, paint, print_list, print_one,
+};
+use crate::cli::render::progress::why;
+use crate::cli::render::rows::{TaskRow, state_of};
+use crate::cli::render::stdio::stdout;
+use crate::cli::render::worker_names::WorkerNames;
+use crate::cli::render::{duration, local_time};
+use crate::cli::session::connect::{self, now_ms};
+use crate::cli::session::exit::{Exit, Failure};
+use crate::cli::session::options::Global;
+
+/// Arguments of `quorate describe`.
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct DescribeArgs {
+    /// Run ID (or a unique part of it), @last, workflow/NAME or worker/NAME
+    #[arg(value_name = "RESOURCE", default_value = "@last")]
+    what: String,
+    /// Name or ID, if the first argument is a kind: run, workflow or worker
+    name: Option<String>,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+/// Shows the details of a run, a workflow or a worker.
+///
+/// # Errors
+///
+/// If the resource does not exist, the cluster is unreachable, or stdout cannot be written.
+pub(crate) async fn describe(global: &Global, mut args: DescribeArgs) -> anyhow::Result<Exit> {
+    if let Some(name) = args.name.take() {
+        args.what = format!("{}/{name}", args.what.trim_end_matches('s'));
+    }
+    let client = connect::client(global).await?;
+    if args.what.starts_with("worker/") {
+        return describe_worker(&client, &args).await;
+    }
+    if let Some(name) = args.what.strip_prefix("workflow/") {
+        return describe_workflow(&client, name, &args).await;
+    }
+    let way_out = elsewhere(&args.what);
+    let id = match (connect::find_run(&client, &args.what).await, way_out) {
+        (Err(error), Some(way_out)) if args.what.contains('/') || is_no_run(&error) => {
+            let failure = Failure::new(Exit::Usage, format!("{} is not a run", args.what));
+            return Err(failure.hint(way_out).into());
+        }
+        (found, _) => found?,
+    };
+    let run = client.run(id).await?;
+    let mut out = stdout();
+    if !args.output.is_human_readable() {
+        print_one(&mut out, &args.output, &run, now_ms())?;
+        out.flush()?;
+        return Ok(Exit::Done);
+    }
+    let tasks = client.tasks(id).await?;
+    let children = if tasks.iter().any(|task| !task.runs.is_empty()) {
+        client.runs(&RunQuery { parent: Some(id), ..RunQuery::default() }).await?.items
+    } else {
+        Vec::new()
+    };
+    // Artifacts are unavailable while their worker is down. Show the rest anyway.
+    let artifacts = client.artifacts(id).await.unwrap_or_default();
+    let query = RunQuery { retry_of: Some(id), ..RunQuery::default() };
+    let again = client.runs(&query).await?.items;
+    let zone = client.version_of(run.workflow.as_str(), run.version).await.map(|one| one.timezone);
+    print_run(&mut out, &run, zone.ok().as_deref(), &again, now_ms())?;
+    let names = WorkerNames::for_tasks(&client, &tasks).await;
+    print_tasks(&mut out, &args.output, &tasks, &names, &artifacts, now_ms())?;
+    if !children.is_empty() {
+        writeln!(out)?;
+        print_list(&mut out, &args.output, &children, &children, now_ms())?;
+    }
+    out.flush()?;
+    submit::hint_at_logs(&client, &run).await;
+    Ok(Exit::Done)
+}
+
+/// Whether the run does not exist, or the text is not a valid run ID.
+fn is_no_run(error: &anyhow::Error) -> bool {
+    match error.downcast_ref() {
+        Some(Error::NoSuchRun(_)) => true,
+        Some(Error::Problem(problem)) => problem.status == 400,
+        Some(_) | None => false,
+    }
+}
+
+/// Suggests the right command for a resource that `describe` does not support.
+fn elsewhere(what: &str) -> Option<String> {
+    if let Some(name) = what.strip_prefix("schedule/") {
+        let workflow = name.split(':').next().unwrap_or(name);
+        return Some(format!(
+            "use `quorate schedule ls {workflow}` or `quorate schedule history {name}`"
+        ));
+    }
+    let id: BackfillId = what.strip_prefix("backfill/").unwrap_or(what).parse().ok()?;
+    what.starts_with('b').then(|| format!("use `quorate backfill get {id}`"))
+}
+
+async fn describe_workflow(
+    client: &Client,
+    name: &str,
+    args: &DescribeArgs,
+) -> anyhow::Result<Exit> {
+    let view = client.workflow(name).await?;
+    let mut out = stdout();
+    if !args.output.is_human_readable() {
+        print_one(&mut out, &args.output, &view, now_ms())?;
+    } else {
+        print_workflow(&mut out, &view)?;
+    }
+    out.flush()?;
+    Ok(Exit::Done)
+}
+
+fn print_workflow(out: &mut dyn Write, view: &WorkflowView) -> io::Result<()> {
+    let mut field = |name: &str, value: String| writeln!(out, "{BOLD}{name:<13}{PLAIN}{value}");
+    field("Workflow", format!("{} v{}", view.name, view.version))?;
+    if !view.description.is_empty() {
+        field("Description", view.description.clone())?;
+    }
+    for (name, value) in &view.labels {
+        field("Label", format!("{name}={value}"))?;
+    }
+    field("Time zone", view.timezone.clone())?;
+    if let Some(said) = &view.concurrency {
+        let word = serde_json::to_value(said.on_conflict).unwrap_or_default();
+        let key = said.key.as_ref().map(|key| format!(" per {key}")).unwrap_or_default();
+        field("Concurrency", format!("{}{key}; on conflict: {}", said.limit, plain(&word)))?;
+    }
+    for said in &view.schedules {
+        let every = said.every.as_ref().map(|every| format!("every {every}"));
+        let at = || said.at.iter().map(|&at| local_time::show(at)).collect::<Vec<_>>().join(", ");
+        let when = said.cron.clone().or(every).unwrap_or_else(at);
+        let days = said.calendar.as_ref().map(|days| format!(", calendar {days}"));
+        let zone =
+            if said.at.is_empty() { format!(" in {}", said.timezone) } else { String::new() };
+        field("Schedule", format!("{}: {when}{zone}{}", said.name, days.unwrap_or_default()))?;
+    }
+    for trigger in &view.triggers {
+        let refusal =
+            trigger.refusal.as_ref().map(|reason| format!("; last event started no run: {reason}"));
+        field("Trigger", format!("{}{}", trigger.when, refusal.unwrap_or_default()))?;
+    }
+    for AlertRule { when, to } in &view.alerts {
+        let when: Vec<&str> = when.iter().map(|kind| kind.text()).collect();
+        let to: Vec<&str> = to.iter().map(Name::as_str).collect();
+        let to = if to.is_empty() { "no channels".to_owned() } else { to.join(", ") };
+        field("Alerts", format!("{}: {to}", when.join(", ")))?;
+    }
+    for (name, param) in &view.params {
+        field("Parameter", format!("{name}: {}", takes(param)))?;
+    }
+    for task in &view.tasks {
+        let needs: Vec<String> = task.needs.iter().map(ToString::to_string).collect();
+        let after =
+            if needs.is_empty() { String::new() } else { format!(", after {}", needs.join(", ")) };
+        field("Task", format!("{}: {}{after}", task.id, task.kind))?;
+    }
+    for (name, text) in &view.outputs {
+        field("Output", format!("{name}={text}"))?;
+    }
+    Ok(())
+}
+
+/// Describes the type and constraints of a parameter.
+fn takes(param: &ParamView) -> String {
+    let ParamView {
+        kind,
+        default,
+        choices,
+        pattern,
+        min,
+        max,
+        min_length,
+        max_length,
+        description,
+    } = param;
+    let kind = serde_json::to_value(kind).unwrap_or_default();
+    let choices: Vec<String> = choices.iter().map(plain).collect();
+    let words = [
+        Some(plain(&kind)),
+        (!choices.is_empty()).then(|| format!("one of {}", choices.join(", "))),
+        pattern.as_ref().map(|pattern| format!("matches {pattern}")),
+        min.as_ref().map(|min| format!("min {}", plain(min))),
+        max.as_ref().map(|max| format!("max {}", plain(max))),
+        min_length.map(|min| format!("min length {min}")),
+        max_length.map(|max| format!("max length {max}")),
+        Some(match default {
+            Some(default) => format!("default {}", plain(default)),
+            None => "required".to_owned(),
+        }),
+        Some(description.clone()).filter(|text| !text.is_empty()),
+    ];
+    words.into_iter().flatten().collect::<Vec<_>>().join("; ")
+}
+
+async fn describe_worker(client: &Client, args: &DescribeArgs) -> anyhow::Result<Exit> {
+    let view = client.worker(worker::find(client, &args.what).await?).await?;
+    let (mut out, now_ms) = (stdout(), now_ms());
+    if !args.output.is_human_readable() {
+        print_one(&mut out, &args.output, &view, now_ms)?;
+    } else {
+        print_worker(&mut out, &view, now_ms)?;
+    }
+    out.flush()?;
+    Ok(Exit::Done)
+}
+
+/// Formats a time together with its age.
+fn time_and_age(at: Time, now_ms: u64) -> String {
+    format!("{} ({} ago)", local_time::show(at), duration::show(now_ms.saturating_sub(at.0.0)))
+}
+
+fn print_worker(out: &mut dyn Write, view: &WorkerView, now_ms: u64) -> io::Result<()> {
+    let ago = |at: Time| time_and_age(at, now_ms);
+    let mut field = |name: &str, value: String| writeln!(out, "{BOLD}{name:<13}{PLAIN}{value}");
+    field("Worker", view.name.to_string())?;
+    field("ID", view.id.to_string())?;
+    let state = state_of(view);
+    field("State", format!("{}{state}{PLAIN}", paint(state)))?;
+    if let Some(why) = &view.ineligible {
+        field("Ineligible", why.clone())?;
+    }
+    if let Some(drain) = view.drain.as_ref().filter(|drain| !drain.by.is_empty()) {
+        field("Drained by", format!("{}, {}", drain.by, ago(drain.at)))?;
+    }
+    if let Some(found) = view.quarantine {
+        field("Quarantined", ago(found.at))?;
+    }
+    field("Containment", view.containment.text().to_owned())?;
+    field("Running", format!("{} of {} slots", view.running, view.slots))?;
+    field("Reserved", format!("{} of {}", view.taken, view.resources))?;
+    for run in &view.runs {
+        field("Run", run.to_string())?;
+    }
+    for (name, value) in &view.labels {
+        field("Label", format!("{name}={value}"))?;
+    }
+    field("Lease", view.lease.clone())?;
+    field("Registered", format!("{}, epoch {}", ago(view.registered_at), view.epoch))?;
+    view.gone_at.map_or(Ok(()), |at| field("Gone", ago(at)))
+}
+
+fn print_tasks(
+    out: &mut dyn Write,
+    args: &OutputArgs,
+    tasks: &[TaskView],
+    names: &WorkerNames,
+    artifacts: &[ArtifactView],
+    now_ms: u64,
+) -> io::Result<()> {
+    writeln!(out)?;
+    print_list(out, args, &TaskRow::all(tasks, names), &tasks, now_ms)?;
+    print_attempts(out, tasks, names)?;
+    if !artifacts.is_empty() {
+        writeln!(out)?;
+        print_list(out, args, artifacts, &artifacts, now_ms)?;
+    }
+    Ok(())
+}
+
+/// Formats the logical date. Templates evaluate it in the workflow's zone, where it may fall on
+/// another day, so that time is shown too if it differs.
+fn logical_date(run: &RunView, workflow_zone: Option<&str>) -> String {
+    let local = local_time::show(run.logical_time);
+    match workflow_zone.and_then(|zone| local_time::in_other_zone(run.logical_time, zone)) {
+        Some(there) => format!("{local} (workflow time: {there})"),
+        None => local,
+    }
+}
+
+fn print_run(
+    out: &mut dyn Write,
+    run: &RunView,
+    workflow_zone: Option<&str>,
+    again: &[RunView],
+    now_ms: u64,
+) -> io::Result<()> {
+    let mut field = |name: &str, value: String| writeln!(out, "{BOLD}{name:<14}{PLAIN}{value}");
+    field("Run", run.id.to_string())?;
+    field("Workflow", format!("{} v{}", run.workflow, run.version))?;
+    let state = run.state.text();
+    field("State", format!("{}{state}{PLAIN}", paint(state)))?;
+    if let Some(what) = &run.waits_for {
+        field("Waiting for", what.clone())?;
+    }
+    if let Some(reason) = &run.reason {
+        field("Reason", reason.clone())?;
+    }
+    if let Some(RetryOfView { of, by, reason }) = &run.retry {
+        let by = if by.is_empty() { String::new() } else { format!(" by {by}") };
+        field("Retry of", format!("{of}{by} {reason}").trim_end().to_owned())?;
+    }
+    for later in again {
+        field("Retried as", format!("{} {}", later.id, later.state))?;
+    }
+    if let Some(ParentView { run, task, .. }) = &run.parent {
+        field("Parent run", format!("{run}, task {task}"))?;
+    }
+    for InterventionView { act, by, reason, at, .. } in &run.interventions {
+        let by = if by.is_empty() { String::new() } else { format!(" by {by}") };
+        let reason = if reason.is_empty() { String::new() } else { format!(": {reason}") };
+        field("Action", format!("{act}{by} at {}{reason}", local_time::show(*at)))?;
+    }
+    for AlertView { event, at, channel, pending } in &run.alerts {
+        let (at, pending) = (local_time::show(*at), if *pending { " (pending)" } else { "" });
+        field("Alert", format!("{} at {at} to {channel}{pending}", event.text()))?;
+    }
+    field("Logical date", logical_date(run, workflow_zone))?;
+    if let Some(since) = run.data_since {
+        field("Data since", local_time::show(since))?;
+    }
+    let created = time_and_age(run.created_at, now_ms);
+    field("Created", format!("{created}, log entry @{}", run.created_index))?;
+    if let Some(event) = &run.event {
+        field("Trigger", format!("{}: {}", event.trigger, event.id))?;
+    }
+    if let Some(schedule) = &run.schedule {
+        field("Schedule", schedule.to_string())?;
+    }
+    if let Some(took_ms) = run.duration_ms {
+        field("Duration", duration::show(took_ms))?;
+    }
+    if run.priority != 0 {
+        field("Priority", run.priority.to_string())?;
+    }
+    for (name, value) in &run.labels {
+        field("Label", format!("{name}={value}"))?;
+    }
+    for (name, value) in &run.vars {
+        field("Variable", format!("{name}={}", plain(value)))?;
+    }
+    for (heading, values) in [("Parameter", &run.params), ("Output", &run.outputs)] {
+        for (name, value) in values.iter().filter_map(Value::as_object).flatten() {
+            field(heading, format!("{name}={}", plain(value)))?;
+        }
+    }
+    for (name, why) in &run.missing_outputs {
+        field("No output", format!("{name}: {why}"))?;
+    }
+    Ok(())
+}
+
+/// Formats a JSON value, without quotes if it is a string.
+pub(crate) fn plain(value: &Value) -> String {
+    value.as_str().map_or_else(|| value.to_string(), str::to_owned)
+}
+
+/// Lists every attempt of the tasks that had more than one.
+fn print_attempts(out: &mut dyn Write, tasks: &[TaskView], names: &WorkerNames) -> io::Result<()> {
+    let mut table =
+        Table::new(&["ATTEMPT", "STATE", "WORKER", "ASSIGNED", "ENDED", "REASON"], true);
+    let tried_again: Vec<_> = tasks.iter().filter(|task| task.attempts_begun > 1).collect();
+    if tried_again.is_empty() {
+        return Ok(());
+    }
+    for task in tried_again {
+        for attempt in &task.attempts {
+            table.push(vec![
+                format!("{} #{}", task.id, attempt.attempt).into(),
+                Cell::state(attempt.state.text()),
+                names.of(attempt.worker).into(),
+                format!("@{}", attempt.token).into(),
+                Cell::maybe(attempt.ended_index.map(|index| format!("@{index}"))),
+                why(attempt).unwrap_or_default().into(),
+            ]);
+        }
+    }
+    writeln!(out)?;
+    table.print(out)
+}

@@ -1,0 +1,244 @@
+//! `ls`: lists resources.
+
+use std::time::Duration;
+
+use quorate_api::client::{Client, Error, RunQuery};
+use quorate_api::page::{PAGE_LIMIT_DEFAULT, PAGE_LIMIT_MAX, Page};
+use quorate_api::time::Time;
+use quorate_api::view::{Calendar, Content, Environment, RunState, Secret, SettingView, Variable};
+use quorate_model::UnixMs;
+use serde::Serialize;
+
+use crate::cli::render::output::{Format, Item, OutputArgs};
+use crate::cli::render::rows::TaskRow;
+use crate::cli::render::worker_names::WorkerNames;
+use crate::cli::render::{duration, workflow_status};
+use crate::cli::session::connect::{self, now_ms};
+use crate::cli::session::exit::{Exit, Failure};
+use crate::cli::session::live_list;
+use crate::cli::session::options::{Global, key_value};
+
+/// Arguments of `quorate ls`.
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct LsArgs {
+    /// Kind of resource to list
+    #[arg(value_enum, default_value_t)]
+    pub(crate) kind: Kind,
+    /// Run whose tasks to list
+    #[arg(required_if_eq("kind", "tasks"))]
+    pub(crate) run: Option<String>,
+    #[command(flatten)]
+    pub(crate) options: ListOptions,
+    #[command(flatten)]
+    pub(crate) output: OutputArgs,
+}
+
+/// List options shared by `ls` and `get`.
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct ListOptions {
+    /// List only runs of this workflow (repeatable)
+    #[arg(short = 'W', long = "workflow", value_name = "NAME")]
+    workflows: Vec<String>,
+    /// List only runs in this state (repeatable)
+    #[arg(short, long = "state", value_name = "STATE")]
+    states: Vec<RunState>,
+    /// List only runs with this label (repeatable)
+    #[arg(short, long = "label", value_name = "KEY=VALUE", value_parser = key_value)]
+    labels: Vec<(String, String)>,
+    /// List only runs that are waiting for a person
+    #[arg(long)]
+    asking: bool,
+    /// List the child runs that the tasks of this run started
+    #[arg(long, value_name = "RUN")]
+    of: Option<String>,
+    /// Include child runs that a parent task waits for
+    #[arg(long)]
+    children: bool,
+    /// List only runs created within this duration, such as 12h
+    #[arg(long, value_name = "DURATION", value_parser = duration::parse)]
+    since: Option<Duration>,
+    /// Maximum number of results
+    #[arg(
+        short = 'n',
+        long,
+        default_value_t = PAGE_LIMIT_DEFAULT,
+        value_parser = limit
+    )]
+    limit: usize,
+    /// Refresh the list on every change; without a terminal, print only changed rows
+    #[arg(short, long)]
+    pub(crate) watch: bool,
+}
+
+impl ListOptions {
+    /// Whether any run filter is set.
+    pub(crate) fn is_filtered(&self) -> bool {
+        let Self { workflows, states, labels, asking, of, children, since, .. } = self;
+        let is_whole = workflows.is_empty() && states.is_empty() && labels.is_empty();
+        !is_whole || *asking || *children || of.is_some() || since.is_some()
+    }
+}
+
+/// A kind of resource.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
+pub(crate) enum Kind {
+    /// Runs, newest first
+    #[default]
+    #[value(alias = "run")]
+    Runs,
+    /// Stored workflows
+    #[value(alias = "workflow")]
+    Workflows,
+    /// Registered workers
+    #[value(alias = "worker")]
+    Workers,
+    /// Tasks of a run
+    #[value(alias = "task")]
+    Tasks,
+    /// Queued tasks, in dispatch order
+    Queue,
+    /// Schedules of all workflows
+    #[value(alias = "schedule")]
+    Schedules,
+    /// Backfills, newest first
+    #[value(alias = "backfill")]
+    Backfills,
+    /// API tokens
+    #[value(alias = "token")]
+    Tokens,
+    /// Pools and their slots
+    #[value(alias = "pool")]
+    Pools,
+    /// Notification channels
+    #[value(alias = "channel")]
+    Channels,
+    /// Variables shared by all workflows
+    #[value(alias = "variable")]
+    Variables,
+    /// Named sets of environment variables
+    #[value(alias = "environment")]
+    Environments,
+    /// Secrets, without their values
+    #[value(alias = "secret")]
+    Secrets,
+    /// Calendars for schedules
+    #[value(alias = "calendar")]
+    Calendars,
+    /// Cluster members
+    #[value(aliases = ["node", "members"])]
+    Nodes,
+}
+
+pub(crate) fn limit(text: &str) -> Result<usize, String> {
+    match text.parse() {
+        Ok(limit @ 1..=PAGE_LIMIT_MAX) => Ok(limit),
+        Ok(_) | Err(_) => Err(format!("expected a number from 1 to {PAGE_LIMIT_MAX}")),
+    }
+}
+
+/// Prints a list, and keeps refreshing it with `--watch`.
+///
+/// # Errors
+///
+/// If the cluster is unreachable, or stdout cannot be written.
+pub(crate) async fn ls(global: &Global, args: LsArgs) -> anyhow::Result<Exit> {
+    check(&args)?;
+    let (client, limit) = (&connect::client(global).await?, args.options.limit);
+    match args.kind {
+        Kind::Runs => {
+            let parent = match &args.options.of {
+                Some(run) => Some(connect::find_run(client, run).await?),
+                None => None,
+            };
+            let query = || RunQuery { parent, ..query(&args.options, now_ms()) };
+            show(client, &args, async || client.runs(&query()).await).await
+        }
+        // The wide table has columns that the API's workflow list lacks.
+        Kind::Workflows
+            if args.output.is_human_readable() && args.output.format == Format::Wide =>
+        {
+            show(client, &args, async || workflow_status::fetch(client, limit).await).await
+        }
+        Kind::Workflows => show(client, &args, async || client.workflows(None, limit).await).await,
+        Kind::Workers => whole(client, &args, async || client.workers().await).await,
+        Kind::Queue => show(client, &args, async || client.queue(limit).await).await,
+        Kind::Schedules => whole(client, &args, async || client.schedules(None).await).await,
+        Kind::Backfills => show(client, &args, async || client.backfills().await).await,
+        Kind::Tokens => whole(client, &args, async || client.tokens().await).await,
+        Kind::Pools => whole(client, &args, async || client.pools().await).await,
+        Kind::Channels => whole(client, &args, async || client.channels().await).await,
+        Kind::Nodes => whole(client, &args, async || client.members().await).await,
+        Kind::Variables => settings::<Variable>(client, &args).await,
+        Kind::Environments => settings::<Environment>(client, &args).await,
+        Kind::Secrets => settings::<Secret>(client, &args).await,
+        Kind::Calendars => settings::<Calendar>(client, &args).await,
+        Kind::Tasks => {
+            let run = args.run.as_deref().expect("`check` requires a run for tasks");
+            let id = connect::find_run(client, run).await?;
+            let rows = async || {
+                let tasks = client.tasks(id).await?;
+                Ok(TaskRow::all(&tasks, &WorkerNames::for_tasks(client, &tasks).await))
+            };
+            whole(client, &args, rows).await
+        }
+    }
+}
+
+/// Rejects arguments that do not apply to the kind. Ignoring a filter would be dangerous, because
+/// a script may delete everything that the list returns.
+fn check(args: &LsArgs) -> Result<(), Failure> {
+    if args.options.is_filtered() && args.kind != Kind::Runs {
+        return Err(Failure::new(Exit::Usage, "filters apply only to a list of runs"));
+    }
+    let message = match (&args.run, args.kind == Kind::Tasks) {
+        (Some(name), false) => format!("unexpected argument {name:?}"),
+        (None, true) => "listing tasks requires a run".to_owned(),
+        (Some(_), true) | (None, false) => return Ok(()),
+    };
+    Err(Failure::new(Exit::Usage, message).hint("list a run's tasks with `quorate ls tasks RUN`"))
+}
+
+async fn settings<T: Content>(client: &Client, args: &LsArgs) -> anyhow::Result<Exit>
+where
+    SettingView<T>: Item,
+{
+    whole(client, args, async || client.settings::<T>().await).await
+}
+
+/// Shows a list that is not paginated.
+async fn whole<T: Item + Serialize>(
+    client: &Client,
+    args: &LsArgs,
+    mut look: impl AsyncFnMut() -> Result<Vec<T>, Error>,
+) -> anyhow::Result<Exit> {
+    show(client, args, async || look().await.map(Page::whole)).await
+}
+
+async fn show<T: Item + Serialize>(
+    client: &Client,
+    args: &LsArgs,
+    look: impl AsyncFnMut() -> Result<Page<T>, Error>,
+) -> anyhow::Result<Exit> {
+    if args.options.watch {
+        live_list::watch(client, &args.output, look).await
+    } else {
+        live_list::print(&args.output, look).await
+    }
+}
+
+fn query(args: &ListOptions, now_ms: u64) -> RunQuery {
+    let since = |span: Duration| {
+        let span_ms = u64::try_from(span.as_millis()).unwrap_or(u64::MAX);
+        Time(UnixMs(now_ms.saturating_sub(span_ms)))
+    };
+    RunQuery {
+        workflows: args.workflows.clone(),
+        states: args.states.clone(),
+        labels: args.labels.clone(),
+        asking: args.asking,
+        created_after: args.since.map(since),
+        children: args.children,
+        limit: args.limit,
+        ..RunQuery::default()
+    }
+}

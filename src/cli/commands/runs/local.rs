@@ -1,0 +1,255 @@
+//! `run`: runs a workflow file locally, on a temporary in-process node.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::Write as _;
+use std::path::{Path, PathBuf};
+
+use anyhow::Context as _;
+use futures_util::StreamExt as _;
+use quorate_api::client::{Client, Start, What, Words};
+use quorate_api::view::{ArtifactView, RunView};
+use quorate_expression::secrets;
+use quorate_model::Name;
+use quorate_model::workflow::{Action, Definition, ParamKind, TaskDefinition, Term};
+use serde_json::{Map, Value};
+
+use super::describe::plain;
+use super::logs;
+use super::submit::{ParamArgs, exit_as};
+use crate::cli::render::display::{self, Display};
+use crate::cli::render::output::{OutputArgs, print_list, print_one};
+use crate::cli::render::stdio::{eprint_line, stdout};
+use crate::cli::session::connect::now_ms;
+use crate::cli::session::document;
+use crate::cli::session::exit::{Exit, ExitCodeOf};
+use crate::cli::session::follow::Follow;
+use crate::cli::session::options::{key_value, user};
+use crate::cli::session::scratch::Scratch;
+use crate::cli::session::signals::Interrupts;
+use crate::daemon::config::Overrides;
+use crate::daemon::{Server, ShutdownMode};
+
+/// How many log lines to show for a failed task.
+const LOG_LINES_SHOWN: u64 = 10;
+
+/// Arguments of `quorate run`.
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct RunArgs {
+    /// Workflow file, or - for standard input
+    file: String,
+    #[command(flatten)]
+    params: ParamArgs,
+    /// Additional parameters, the same as -p
+    #[arg(last = true, value_name = "NAME=VALUE", value_parser = key_value)]
+    more_params: Vec<(String, String)>,
+    /// Save the run's artifacts to this directory
+    #[arg(long, value_name = "DIR")]
+    artifacts: Option<PathBuf>,
+    /// Source of the exit code when the run fails
+    #[arg(long, value_name = "SOURCE", value_enum, default_value_t)]
+    exit_code: ExitCodeOf,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+/// Runs a workflow file and streams its task logs. The exit code reflects the run's result.
+///
+/// # Errors
+///
+/// Fails if the workflow is invalid or the node does not start.
+pub(crate) async fn run(args: RunArgs) -> anyhow::Result<Exit> {
+    let document = document::read(&args.file)?;
+    let parsed = document.parse()?;
+    let params = args.params.read(&args.more_params, &parsed.definition)?;
+    let (source, name) = (document.source, parsed.name.to_string());
+    let logical_time = args.params.logical_time.clone();
+    let vars = args.params.vars();
+    let start = Start { params, vars, logical_time, ..Start::of(What::Inline { source, name }) };
+
+    // Install the signal handler before creating anything that needs cleanup.
+    let mut interrupts = Interrupts::new()?;
+    crate::logging::init("error");
+    let scratch = Scratch::new("quorate-run-")?;
+    let server = Server::start(config(scratch.path())?).await?;
+    let client = Client::new([server.url()])?;
+    let outcome = async {
+        make_pools(&client, &parsed.definition).await?;
+        make_channels(&client, &parsed.definition).await?;
+        set_secrets(&client, &parsed.definition, &start.params).await?;
+        Box::pin(on_node(&client, &start, &args, &mut interrupts)).await
+    };
+    let outcome = outcome.await;
+    // Shut down on errors too, so that no task is left running.
+    server.shutdown(ShutdownMode::Leave).await;
+    outcome
+}
+
+/// Sets each secret that the workflow references from the environment variable of the same name, if
+/// there is one.
+async fn set_secrets(
+    client: &Client,
+    definition: &Definition,
+    given: &Map<String, Value>,
+) -> anyhow::Result<()> {
+    let looked_for = |term: &Term| match term {
+        Term::Look { params, .. } => params.value().to_string(),
+        Term::For(_) | Term::Until(_) | Term::Runs(_) => String::new(),
+    };
+    let of_task = |task: &TaskDefinition| {
+        let params = match &task.action {
+            Action::Work { params, .. } => params.value().to_string(),
+            Action::Wait(wait) => wait.terms().map(looked_for).collect(),
+            Action::Noop | Action::Switch(_) | Action::Approval(_) | Action::Workflow(_) => {
+                String::new()
+            }
+        };
+        task.env.values().cloned().chain([params]).collect::<Vec<_>>()
+    };
+    let texts = definition.env.values().cloned().chain(definition.tasks.iter().flat_map(of_task));
+    let mut names: BTreeSet<String> =
+        texts.flat_map(|text| secrets(&text).map(str::to_owned).collect::<Vec<_>>()).collect();
+    let named = definition.params.iter().filter(|(_, param)| param.kind == ParamKind::Secret);
+    names.extend(named.filter_map(|(name, param)| {
+        let given = given.get(name.as_str()).cloned();
+        given.or_else(|| Some(param.default.as_ref()?.value()))?.as_str().map(str::to_owned)
+    }));
+    for name in names {
+        if let Ok(value) = std::env::var(&name) {
+            client.put_secret(&name, &value, None).await?;
+        }
+    }
+    Ok(())
+}
+
+fn config(dir: &Path) -> anyhow::Result<crate::daemon::config::Config> {
+    let settings = Overrides {
+        dev: Some(true),
+        data: Some(dir.to_owned()),
+        listen: Some("127.0.0.1:0".to_owned()),
+        name: Some("local".to_owned()),
+        ..Overrides::default()
+    };
+    // Ignore the environment, whose settings are meant for real servers.
+    Ok(settings.complete()?)
+}
+
+/// Creates the pools that tasks use, each sized to the largest single request. The real pool sizes
+/// are unknown here, so this is the smallest size at which every task can run.
+async fn make_pools(client: &Client, definition: &Definition) -> anyhow::Result<()> {
+    let shares = definition.tasks.iter().filter_map(|task| task.demand.pool.as_ref());
+    let mut pools: BTreeMap<&Name, u32> = BTreeMap::new();
+    for share in shares {
+        pools
+            .entry(&share.name)
+            .and_modify(|most| *most = share.slots.max(*most))
+            .or_insert(share.slots);
+    }
+    for (name, slots) in pools {
+        client.set_pool(name.as_str(), slots).await?;
+    }
+    Ok(())
+}
+
+/// Creates the workflow's channels with kind `log`, so that a local run notifies no one.
+async fn make_channels(client: &Client, definition: &Definition) -> anyhow::Result<()> {
+    let named = definition.alerts.iter().flatten().flat_map(|rule| &rule.to);
+    for name in named.collect::<BTreeSet<_>>() {
+        client.put_channel(name.as_str(), "log", &BTreeMap::new(), None, None).await?;
+    }
+    Ok(())
+}
+
+async fn on_node(
+    client: &Client,
+    start: &Start,
+    args: &RunArgs,
+    interrupts: &mut Interrupts,
+) -> anyhow::Result<Exit> {
+    let started = client.start(start).await?;
+    // With machine-readable output, keep task logs off stdout.
+    let shows_logs = args.output.is_human_readable();
+    let mut display = if shows_logs { Display::of_lines() } else { Display::new() };
+    let mut follow = Follow::begin(client, started.id, &mut display).await?;
+    let mut logs = std::pin::pin!(logs::follow_run(client, started.id));
+    let (mut cancelled, mut is_told) = (false, !shows_logs);
+    while !(follow.has_ended() && is_told) {
+        tokio::select! {
+            told = &mut logs, if !is_told => is_told = told.map(|_| true)?,
+            step = follow.step(&mut display), if !follow.has_ended() => step?,
+            () = interrupts.next() => {
+                if cancelled {
+                    return Ok(Exit::Interrupted);
+                }
+                display.note("cancelling; press Ctrl-C again to exit without waiting");
+                let reason = "interrupted".to_owned();
+                let words = Words { by: user(), reason };
+                client.cancel(started.id, &words, None).await?;
+                cancelled = true;
+            }
+        }
+    }
+    display.clear();
+    let run = follow.run();
+    eprint_line(display::summary(run));
+    if !shows_logs {
+        tell_why(client, run).await?;
+    }
+    let artifacts = client.artifacts(run.id).await?;
+    if let Some(dir) = &args.artifacts {
+        save(client, run, &artifacts, dir).await?;
+    }
+    print(args, run, &artifacts)?;
+    exit_as(client, run, args.exit_code).await
+}
+
+/// Prints the log tail of each failed task, because the logs are deleted with the temporary node.
+async fn tell_why(client: &Client, run: &RunView) -> anyhow::Result<()> {
+    use quorate_api::client::LogQuery;
+    for name in &run.failed_tasks {
+        let task = client.task(run.id, name.as_str()).await?;
+        let Some(latest) = task.attempts.last() else { continue };
+        let query = LogQuery { tail: Some(LOG_LINES_SHOWN), ..LogQuery::default() };
+        let lines = client.log(run.id, name.as_str(), latest.attempt, query);
+        let mut lines = std::pin::pin!(lines);
+        while let Some(line) = lines.next().await {
+            eprint_line(format_args!("  {name} | {}", line?.line));
+        }
+    }
+    Ok(())
+}
+
+fn print(args: &RunArgs, run: &RunView, artifacts: &[ArtifactView]) -> std::io::Result<()> {
+    let mut out = stdout();
+    if args.output.is_machine_readable() {
+        print_one(&mut out, &args.output, run, now_ms())?;
+        return out.flush();
+    }
+    for (name, value) in run.outputs.iter().filter_map(Value::as_object).flatten() {
+        writeln!(out, "{name}={}", plain(value))?;
+    }
+    if !artifacts.is_empty() && !args.output.quiet {
+        print_list(&mut out, &args.output, artifacts, &artifacts, now_ms())?;
+    }
+    out.flush()
+}
+
+async fn save(
+    client: &Client,
+    run: &RunView,
+    artifacts: &[ArtifactView],
+    dir: &Path,
+) -> anyhow::Result<()> {
+    for artifact in artifacts {
+        // One directory per task, since two tasks may use the same artifact name.
+        let path = dir.join(artifact.task.as_str()).join(&artifact.path);
+        let parent = path.parent().context("the artifact path has no parent directory")?;
+        std::fs::create_dir_all(parent)?;
+        let mut file = std::fs::File::create(&path)?;
+        let bytes = client.artifact(run.id, &artifact.path, Some(artifact.task.as_str())).await?;
+        let mut bytes = std::pin::pin!(bytes);
+        while let Some(chunk) = bytes.next().await {
+            file.write_all(&chunk?)?;
+        }
+    }
+    Ok(())
+}

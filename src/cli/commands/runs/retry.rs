@@ -1,0 +1,123 @@
+//! `retry`: reruns all or part of a finished run, or retries a task in an active run.
+
+use quorate_api::client::{Error, Part, Retry};
+use serde_json::{Map, Value};
+
+use super::control::ReasonArgs;
+use super::decision;
+use super::submit::{FollowArgs, param_value, show_preview, start_and_follow};
+use crate::cli::render::output::OutputArgs;
+use crate::cli::session::connect;
+use crate::cli::session::exit::{Exit, Failure};
+use crate::cli::session::options::{Global, key_value};
+
+/// Arguments of `quorate retry`.
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct RetryArgs {
+    /// Run ID, a unique part of it, or @last
+    run: String,
+    /// Failed task to retry in an active run; for a finished run, use --only
+    #[arg(conflicts_with_all = ["PartArgs", "params", "wait", "idempotency_key"])]
+    task: Option<String>,
+    #[command(flatten)]
+    part: PartArgs,
+    /// Override a parameter (repeatable); @FILE reads the value from a file. Tasks that are not
+    /// rerun keep their earlier results
+    #[arg(
+        short = 'p',
+        long = "param",
+        value_name = "NAME=VALUE",
+        value_parser = key_value
+    )]
+    params: Vec<(String, String)>,
+    #[command(flatten)]
+    follow_args: FollowArgs,
+    #[command(flatten)]
+    why: ReasonArgs,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+#[derive(Clone, Debug, clap::Args)]
+#[group(multiple = false)]
+struct PartArgs {
+    /// Rerun failed and cancelled tasks and their downstream tasks (default)
+    #[arg(long)]
+    failed: bool,
+    /// Rerun every task
+    #[arg(long)]
+    all: bool,
+    /// Rerun this task and its downstream tasks, whatever the upstream results
+    #[arg(long, value_name = "TASK")]
+    from: Option<String>,
+    /// Rerun only this task, whatever the upstream results
+    #[arg(long, value_name = "TASK")]
+    only: Option<String>,
+}
+
+impl PartArgs {
+    fn part(self) -> Part {
+        match self {
+            Self { all: true, .. } => Part::All,
+            Self { from: Some(task), .. } => Part::From(task),
+            Self { only: Some(task), .. } => Part::Only(task),
+            Self { failed: _, .. } => Part::Failed,
+        }
+    }
+}
+
+/// Starts a new run that repeats part of a finished run, or retries a task in an active run.
+///
+/// # Errors
+///
+/// If the run does not exist, or there is nothing to retry.
+pub(crate) async fn retry(global: &Global, args: RetryArgs) -> anyhow::Result<Exit> {
+    let RetryArgs { run, task, part, params, follow_args: how, why, output } = args;
+    if let Some(task) = task {
+        if how.dry_run {
+            let message = "--dry-run cannot preview a retry within an active run";
+            let hint =
+                format!("preview a new run with `quorate retry {run} --only {task} --dry-run`");
+            return Err(Failure::new(Exit::Usage, message).hint(hint).into());
+        }
+        let retried =
+            decision::retry(global, run.clone(), task.clone(), why.words().reason, output);
+        return match retried.await {
+            Err(error) => {
+                Err(finished(global, &run, &task, &error).await.map_or(error, Into::into))
+            }
+            done => done,
+        };
+    }
+    let value = |(name, text): (String, String)| {
+        let text = param_value(&name, &text)?;
+        anyhow::Ok((name, Value::String(text)))
+    };
+    let params: Map<String, Value> = params.into_iter().map(value).collect::<Result<_, _>>()?;
+    let client = connect::client(global).await?;
+    let id = connect::find_run(&client, &run).await?;
+    let (words, key) = (why.words(), how.idempotency_key.clone());
+    let retry = Retry { part: part.part(), params, words, key };
+    if how.dry_run {
+        return show_preview(&output, &client.preview_retry(id, &retry).await?);
+    }
+    start_and_follow(global, &client, client.retry(id, &retry), async |_| (), &how, &output).await
+}
+
+/// Returns a clearer error if a task retry was rejected because its run has finished.
+///
+/// The error code does not tell: the server may report the task as ended rather than the run.
+async fn finished(
+    global: &Global,
+    run: &str,
+    task: &str,
+    error: &anyhow::Error,
+) -> Option<Failure> {
+    error.downcast_ref::<Error>().filter(|error| error.status() == Some(409))?;
+    let client = connect::client(global).await.ok()?;
+    let id = connect::find_run(&client, run).await.ok()?;
+    client.run(id).await.ok()?.state.is_final().then(|| {
+        Failure::new(Exit::Conflict, format!("cannot retry task {task}: run {id} has finished"))
+            .hint(format!("rerun the task in a new run with `quorate retry {id} --only {task}`"))
+    })
+}

@@ -1,0 +1,490 @@
+//! `submit` and `wait`: start a run and follow it until it finishes.
+
+use std::io::Write as _;
+use std::str::FromStr;
+use std::time::Duration;
+
+use anyhow::Context as _;
+use quorate_api::client::{self, Client, Start, What, Words};
+use quorate_api::error::Fault;
+use quorate_api::spec::{self, Diagnostic, Parsed};
+use quorate_api::view::{Preview, RunState, RunView, Started};
+use quorate_model::RunId;
+use quorate_model::workflow::Definition;
+use serde_json::{Map, Value};
+
+use super::logs;
+use crate::cli::commands::workflows::{schedule, workflow};
+use crate::cli::render::display::{self, Display};
+use crate::cli::render::output::{OutputArgs, print_id, print_list, print_one};
+use crate::cli::render::rows::TaskRow;
+use crate::cli::render::stdio::{eprint_line, stdout};
+use crate::cli::render::worker_names::WorkerNames;
+use crate::cli::session::connect::{self, now_ms};
+use crate::cli::session::exit::{Exit, ExitCodeOf, Failure};
+use crate::cli::session::follow::Follow;
+use crate::cli::session::options::{Global, key_value, user};
+use crate::cli::session::signals::Interrupts;
+use crate::cli::session::{document, last_run};
+
+/// A second Ctrl-C within this time cancels the run.
+const CANCEL_WINDOW: Duration = Duration::from_secs(2);
+
+/// How long one long poll waits for a run to change.
+const LOOK_WAIT: Duration = Duration::from_secs(10);
+
+/// Arguments of `quorate submit`.
+#[derive(Clone, Debug, clap::Args)]
+#[command(after_help = "To start a run later, add `schedule: {at: 2026-12-24T18:00}` to the file \
+                        and use `quorate apply`.")]
+pub(crate) struct SubmitArgs {
+    /// Name of a stored workflow, or a file (- for standard input)
+    workflow: String,
+    #[command(flatten)]
+    params: ParamArgs,
+    /// Version of the stored workflow [default: the newest]
+    #[arg(long, value_name = "N")]
+    version: Option<u32>,
+    /// Add a label to the run (repeatable)
+    #[arg(short, long = "label", value_name = "KEY=VALUE", value_parser = key_value)]
+    labels: Vec<(String, String)>,
+    /// Priority from -1000 to 1000; higher is dispatched first [default: the workflow's priority]
+    #[arg(long, value_name = "N", allow_negative_numbers = true)]
+    priority: Option<i32>,
+    /// Note to record with the run
+    #[arg(short = 'm', long, value_name = "TEXT", default_value = "", hide_default_value = true)]
+    note: String,
+    /// Run only this task and its downstream tasks; treat the others as disabled
+    #[arg(long, value_name = "TASK")]
+    from: Option<String>,
+    /// Run only this task and its upstream tasks
+    #[arg(long, value_name = "TASK")]
+    until: Option<String>,
+    #[command(flatten)]
+    follow_args: FollowArgs,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+/// Options for previewing or following a new run.
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct FollowArgs {
+    /// Validate and preview the run without starting it
+    #[arg(long, conflicts_with = "wait")]
+    pub(crate) dry_run: bool,
+    /// Show progress until the run finishes, and exit with its result
+    #[arg(short, long)]
+    wait: bool,
+    /// Like --wait, but stream the task logs
+    #[arg(long, conflicts_with_all = ["dry_run", "wait"])]
+    watch: bool,
+    /// With --wait or --watch, where the exit code of a failed run comes from
+    #[arg(long, value_name = "SOURCE", value_enum, default_value_t)]
+    exit_code: ExitCodeOf,
+    /// Key that makes the command safe to repeat for 24 hours
+    #[arg(long, value_name = "KEY")]
+    pub(crate) idempotency_key: Option<String>,
+}
+
+/// The parameters of a run.
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct ParamArgs {
+    /// Set a parameter (repeatable); @FILE reads the value from a file
+    #[arg(
+        short = 'p',
+        long = "param",
+        value_name = "NAME=VALUE",
+        value_parser = key_value
+    )]
+    params: Vec<(String, String)>,
+    /// Set a variable for this run only, available as vars.NAME (repeatable)
+    #[arg(long = "var", value_name = "NAME=VALUE", value_parser = key_value)]
+    vars: Vec<(String, String)>,
+    /// Logical date of the run, such as 2026-11-20 or 2026-11-20T09:30 [default: now]
+    #[arg(long, value_name = "TIME")]
+    pub(crate) logical_time: Option<String>,
+}
+
+impl ParamArgs {
+    /// Returns the variables. All values are strings.
+    pub(crate) fn vars(&self) -> Map<String, Value> {
+        let vars = self.vars.iter().cloned();
+        vars.map(|(name, text)| (name, Value::String(text))).collect()
+    }
+
+    /// Converts the parameter values to the types that the workflow declares.
+    ///
+    /// # Errors
+    ///
+    /// If a value has the wrong type, a parameter is not declared, or a file cannot be read.
+    pub(crate) fn read(
+        &self,
+        more: &[(String, String)],
+        definition: &Definition,
+    ) -> anyhow::Result<Map<String, Value>> {
+        let given = self.params.iter().chain(more);
+        let given = given.map(|(name, text)| Ok((name.clone(), param_value(name, text)?)));
+        let given: Vec<(String, String)> = given.collect::<anyhow::Result<_>>()?;
+        let read = spec::coerce_all(definition, &given);
+        read.map_err(|mut found| {
+            if let [only] = &mut found[..] {
+                let failure = Failure::new(Exit::Usage, std::mem::take(&mut only.message));
+                return only.help.take().into_iter().fold(failure, Failure::hint).into();
+            }
+            let told = found.into_iter().map(|Diagnostic { message, help, .. }| match help {
+                Some(help) => format!("\n  {message}: {help}"),
+                None => format!("\n  {message}"),
+            });
+            let told: String = told.collect();
+            Failure::new(Exit::Usage, format!("invalid parameters:{told}")).into()
+        })
+    }
+}
+
+/// Returns a parameter's value, reading it from a file for `@FILE`.
+pub(crate) fn param_value(name: &str, text: &str) -> anyhow::Result<String> {
+    match text.strip_prefix('@') {
+        Some(file) => std::fs::read_to_string(file)
+            .with_context(|| format!("could not read {file} for -p {name}")),
+        None => Ok(text.to_owned()),
+    }
+}
+
+/// Starts a run.
+///
+/// # Errors
+///
+/// If the run cannot be started or, with `--wait`, followed.
+pub(crate) async fn submit(global: &Global, args: SubmitArgs) -> anyhow::Result<Exit> {
+    let client = connect::client(global).await?;
+    let (start, file) = start(&client, &args).await?;
+    let before = match &file {
+        Some(parsed) => workflow::find(&client, &parsed.name).await?,
+        None => None,
+    };
+    // A changed file becomes a new version, and its schedules take effect.
+    let is_new = |version| before.as_ref().is_none_or(|before| before.version != version);
+    if args.follow_args.dry_run {
+        let preview = client.preview(&start).await?;
+        if let Some(parsed) = file.as_ref().filter(|_| is_new(preview.run.version)) {
+            schedule::report_next_times(&client, parsed, before.as_ref()).await?;
+        }
+        return show_preview(&args.output, &preview);
+    }
+    let on_started = async |started: &Started| {
+        if let Some(parsed) = file.as_ref().filter(|_| is_new(started.version)) {
+            // The run has started, so a failure to print these notes must not fail the command.
+            schedule::report_next_times(&client, parsed, before.as_ref()).await.ok();
+            schedule::report_pending_catch_up(&client, &parsed.name).await.ok();
+        }
+    };
+    start_and_follow(
+        global,
+        &client,
+        client.start(&start),
+        on_started,
+        &args.follow_args,
+        &args.output,
+    )
+    .await
+}
+
+/// Prints the result of a dry run.
+pub(crate) fn show_preview(output: &OutputArgs, preview: &Preview) -> anyhow::Result<Exit> {
+    let Preview { run, tasks, warnings } = preview;
+    let mut out = stdout();
+    print_list(&mut out, output, &TaskRow::all(tasks, &WorkerNames::default()), preview, now_ms())?;
+    out.flush()?;
+    warn(warnings);
+    let (all, left) = (run.tasks.total, run.tasks.total - run.tasks.ended());
+    let (workflow, version) = (&run.workflow, run.version);
+    eprint_line(format_args!("dry run: {workflow} v{version} would run {left} of {all} tasks"));
+    Ok(Exit::Done)
+}
+
+/// Skips warnings that have a file position, because parsing the file already printed them.
+fn warn(warnings: &[Fault]) {
+    for Fault { message, help, .. } in warnings.iter().filter(|fault| fault.line.is_none()) {
+        eprint_line(format_args!("warning: {message}"));
+        if let Some(help) = help {
+            eprint_line(format_args!("hint: {help}"));
+        }
+    }
+}
+
+/// Starts a run, calls `on_started` to print notes about it, and follows it if requested.
+pub(crate) async fn start_and_follow(
+    global: &Global,
+    client: &Client,
+    start: impl Future<Output = Result<Started, client::Error>>,
+    on_started: impl AsyncFnOnce(&Started),
+    args: &FollowArgs,
+    output: &OutputArgs,
+) -> anyhow::Result<Exit> {
+    // Catch Ctrl-C before starting, or the run could continue without the user seeing its ID.
+    let mut interrupts = args.wait.then(Interrupts::new).transpose()?;
+    let started = start.await?;
+    last_run::remember(client, started.id).await;
+    warn(&started.warnings);
+    if !(args.watch || args.wait && output.is_machine_readable()) {
+        let mut out = stdout();
+        print_id(&mut out, output, "run", &started.id, &started)?;
+        out.flush()?;
+    }
+    on_started(&started).await;
+    if args.watch {
+        let time = global.timeout.unwrap_or(Duration::MAX);
+        let ended = tokio::time::timeout(time, logs::follow_run(client, started.id)).await;
+        let run = ended.map_err(|_| still_runs(started.id))??;
+        eprint_line(display::summary(&run));
+        hint_at_logs(client, &run).await;
+        return exit_as(client, &run, args.exit_code).await;
+    }
+    let Some(interrupts) = &mut interrupts else {
+        let Started { id, workflow, version, .. } = started;
+        eprint_line(format_args!(
+            "submitted {workflow} v{version}; follow it with `quorate wait {id}`"
+        ));
+        return Ok(Exit::Done);
+    };
+    let Some(run) = follow(client, started.id, global.timeout, interrupts).await? else {
+        return Ok(Exit::Interrupted);
+    };
+    if output.is_machine_readable() {
+        let mut out = stdout();
+        print_one(&mut out, output, &run, now_ms())?;
+        out.flush()?;
+    }
+    exit_as(client, &run, args.exit_code).await
+}
+
+/// Builds the start request. Also returns the parsed workflow if it came from a file.
+async fn start(client: &Client, args: &SubmitArgs) -> anyhow::Result<(Start, Option<Parsed>)> {
+    let (what, parsed) = if document::is_file(&args.workflow) {
+        let document = document::read(&args.workflow)?;
+        let parsed = document.parse()?;
+        let (source, name) = (document.source, parsed.name.to_string());
+        (What::Inline { source, name }, parsed)
+    } else {
+        let name = args.workflow.clone();
+        let stored = match args.version {
+            Some(version) => client.version_of(&name, version).await?,
+            None => client.workflow(&name).await?,
+        };
+        let parsed = spec::parse(&stored.source, Some(&name)).map_err(|_| {
+            let text = format!("this client cannot parse the stored workflow {name}");
+            let hint = format!(
+                "upgrade the client, or check the source with `quorate get workflow/{name} -o yaml`"
+            );
+            Failure::new(Exit::Error, text).hint(hint)
+        })?;
+        (What::Stored { name, version: args.version }, parsed)
+    };
+    let is_file = matches!(what, What::Inline { .. });
+    let start = Start {
+        what,
+        params: args.params.read(&[], &parsed.definition)?,
+        vars: args.params.vars(),
+        labels: args.labels.iter().cloned().collect(),
+        priority: args.priority,
+        note: Words { by: user(), reason: args.note.clone() },
+        logical_time: args.params.logical_time.clone(),
+        from: args.from.clone(),
+        until: args.until.clone(),
+        run_id: None,
+        key: args.follow_args.idempotency_key.clone(),
+    };
+    Ok((start, is_file.then_some(parsed)))
+}
+
+/// Shows live progress until a run finishes. Returns `None` if the user detaches.
+///
+/// # Errors
+///
+/// If the cluster stays unreachable, or the timeout expires.
+async fn follow(
+    client: &Client,
+    id: RunId,
+    timeout: Option<Duration>,
+    interrupts: &mut Interrupts,
+) -> anyhow::Result<Option<RunView>> {
+    let (client, mut display) = (&connect::with_follow_timeout(client), Display::new());
+    let mut follow = Follow::begin(client, id, &mut display).await?;
+    let time_is_up = tokio::time::sleep(timeout.unwrap_or(Duration::MAX));
+    tokio::pin!(time_is_up);
+    let mut is_cancelled = false;
+    while !follow.has_ended() {
+        tokio::select! {
+            step = follow.step(&mut display) => step?,
+            () = &mut time_is_up => return Err(still_runs(id).into()),
+            () = interrupts.next() => {
+                if is_cancelled || !let_go(client, id, &display, interrupts).await? {
+                    return Ok(None);
+                }
+                is_cancelled = true;
+            }
+        }
+    }
+    display.clear();
+    eprint_line(display::summary(follow.run()));
+    if let Some(address) = client.addresses().first() {
+        eprint_line(format_args!("  http://{}/runs/{id}", connect::host_and_port(address)));
+    }
+    hint_at_logs(client, follow.run()).await;
+    Ok(Some(follow.run().clone()))
+}
+
+/// Handles the first Ctrl-C. Returns whether a second one cancelled the run and the user is still
+/// waiting for it.
+async fn let_go(
+    client: &Client,
+    id: RunId,
+    display: &Display,
+    interrupts: &mut Interrupts,
+) -> anyhow::Result<bool> {
+    display.note(&format!("the run continues; reattach with `quorate wait {id}`"));
+    display.note("press Ctrl-C again now to cancel it");
+    if tokio::time::timeout(CANCEL_WINDOW, interrupts.next()).await.is_err() {
+        return Ok(false);
+    }
+    let reason = "cancelled with Ctrl-C".to_owned();
+    let words = Words { by: user(), reason };
+    tokio::select! {
+        cancelled = client.cancel(id, &words, None) => { cancelled?; }
+        () = interrupts.next() => return Ok(false),
+    }
+    display.note("cancellation requested; press Ctrl-C again to stop waiting");
+    Ok(true)
+}
+
+fn still_runs(id: RunId) -> Failure {
+    let failure = Failure::new(Exit::TimedOut, format!("timed out waiting for run {id}"));
+    failure.hint(format!("keep waiting with `quorate wait {id}`, or `quorate cancel {id}`"))
+}
+
+/// Suggests commands to investigate and retry a failed run.
+pub(crate) async fn hint_at_logs(client: &Client, run: &RunView) {
+    for name in &run.failed_tasks {
+        let task = client.task(run.id, name.as_str()).await;
+        // A task that never started has no log.
+        let has_begun = task.is_ok_and(|task| !task.attempts.is_empty() || !task.runs.is_empty());
+        let id = run.id;
+        if has_begun {
+            eprint_line(format_args!("  see why {name} failed: quorate logs {id} {name}"));
+        } else {
+            eprint_line(format_args!("  see why {name} failed: quorate why {id}/{name}"));
+        }
+    }
+    if run.state == RunState::Failed {
+        eprint_line(format_args!("  rerun the failed tasks: quorate retry {}", run.id));
+    }
+}
+
+/// Returns the exit code for a finished run, honouring `--exit-code`.
+pub(crate) async fn exit_as(
+    client: &Client,
+    run: &RunView,
+    of: ExitCodeOf,
+) -> anyhow::Result<Exit> {
+    if let (ExitCodeOf::Task, Some(failed)) = (of, run.failed_tasks.first()) {
+        let task = client.task(run.id, failed.as_str()).await?;
+        let code = task.attempts.last().and_then(|attempt| attempt.exit_code);
+        if let Some(code) = code.and_then(|code| u8::try_from(code).ok()) {
+            return Ok(Exit::OfTask(code));
+        }
+    }
+    Ok(exit_of(run))
+}
+
+/// Maps a run's state to an exit code.
+pub(crate) fn exit_of(run: &RunView) -> Exit {
+    match run.state {
+        RunState::Succeeded => Exit::Done,
+        RunState::Failed => Exit::RunFailed,
+        RunState::Cancelled => Exit::RunCancelled,
+        RunState::TimedOut => Exit::TimedOut,
+        // The user stopped waiting before the run finished.
+        RunState::Queued | RunState::Running | RunState::Paused => Exit::Interrupted,
+    }
+}
+
+/// Arguments of `quorate wait`.
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct WaitArgs {
+    /// Run IDs, unique parts of them, or @last
+    #[arg(required = true)]
+    runs: Vec<String>,
+    /// Also stop waiting when a run reaches this state, such as running or paused
+    #[arg(long = "for", value_name = "STATE", value_parser = state)]
+    state: Option<RunState>,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+/// Parses `running` or `state=running`.
+fn state(text: &str) -> Result<RunState, <RunState as FromStr>::Err> {
+    text.strip_prefix("state=").unwrap_or(text).parse()
+}
+
+/// Waits until a run reaches `state` or finishes. Returns `None` if the user interrupts.
+async fn reach(
+    client: &Client,
+    id: RunId,
+    state: RunState,
+    timeout: Option<Duration>,
+    interrupts: &mut Interrupts,
+) -> anyhow::Result<Option<RunView>> {
+    let client = connect::with_follow_timeout(client);
+    let look = async {
+        let mut run = client.run(id).await?;
+        while run.state != state && !run.state.is_final() {
+            run = client.run_after(id, run.index, LOOK_WAIT).await?;
+        }
+        Ok::<_, client::Error>(run)
+    };
+    tokio::select! {
+        seen = tokio::time::timeout(timeout.unwrap_or(Duration::MAX), look) => {
+            Ok(Some(seen.map_err(|_| still_runs(id))??))
+        }
+        () = interrupts.next() => Ok(None),
+    }
+}
+
+/// Waits for runs to finish. The first unsuccessful run determines the exit code.
+///
+/// # Errors
+///
+/// If a run does not exist, the timeout expires, or the cluster is unreachable.
+pub(crate) async fn wait(global: &Global, args: WaitArgs) -> anyhow::Result<Exit> {
+    let client = connect::client(global).await?;
+    let mut interrupts = Interrupts::new()?;
+    let mut ids = Vec::new();
+    for run in &args.runs {
+        ids.push(connect::find_run(&client, run).await?);
+    }
+    let mut ended = Vec::new();
+    let deadline = global.timeout.map(|timeout| tokio::time::Instant::now() + timeout);
+    for id in ids {
+        let left = deadline
+            .map(|deadline| deadline.saturating_duration_since(tokio::time::Instant::now()));
+        let seen = match args.state {
+            Some(state) => reach(&client, id, state, left, &mut interrupts).await?,
+            None => follow(&client, id, left, &mut interrupts).await?,
+        };
+        match seen {
+            Some(run) => ended.push(run),
+            None => return Ok(Exit::Interrupted),
+        }
+    }
+    let mut out = stdout();
+    match &ended[..] {
+        [run] => print_one(&mut out, &args.output, run, now_ms())?,
+        runs => print_list(&mut out, &args.output, runs, &runs, now_ms())?,
+    }
+    out.flush()?;
+    let exits = ended.iter().map(|run| match args.state {
+        Some(state) if run.state == state => Exit::Done,
+        Some(_) | None => exit_of(run),
+    });
+    Ok(exits.into_iter().find(|&exit| exit != Exit::Done).unwrap_or(Exit::Done))
+}

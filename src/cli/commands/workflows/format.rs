@@ -1,0 +1,86 @@
+//! `fmt`: rewrites workflow files in canonical form.
+
+use std::io::Write as _;
+use std::path::Path;
+
+use anyhow::Context as _;
+use quorate_api::spec;
+
+use crate::cli::render::stdio::{eprint_line, stdout};
+use crate::cli::session::document::{self, Document};
+use crate::cli::session::exit::Exit;
+
+/// Arguments of `quorate fmt`.
+#[derive(Clone, Debug, clap::Args)]
+#[command(
+    after_help = "Formatting replaces key aliases from other tools with Quorate's names, sorts \
+                  keys into the standard order, indents by two spaces, indents lists under their \
+                  key, and collapses repeated blank lines.\n\nComments, {} and [] collections, \
+                  quoting, long lines and script bodies are preserved. Keys are not reordered in \
+                  a file with anchors. A file is left unchanged if it is not a valid workflow, or \
+                  if formatting would change its meaning or drop a comment."
+)]
+pub(crate) struct FmtArgs {
+    /// Files or directories; - reads standard input and writes to standard output
+    #[arg(required = true, value_name = "FILE")]
+    files: Vec<String>,
+    /// List unformatted files without changing them; exit with 1 if there are any
+    #[arg(long)]
+    check: bool,
+}
+
+/// Formats files and prints the names of those that changed.
+///
+/// # Errors
+///
+/// Fails if a file cannot be read or written, or if stdout cannot be written.
+pub(crate) fn fmt(args: &FmtArgs) -> anyhow::Result<Exit> {
+    let mut out = stdout();
+    let mut exit = Exit::Done;
+    for document in document::read_all(&args.files)? {
+        let Ok(formatted) = document.format() else {
+            exit = Exit::Error;
+            continue;
+        };
+        let is_in_form = formatted == document.source;
+        if args.check {
+            if !is_in_form {
+                writeln!(out, "{}", document.file)?;
+                exit = Exit::Error;
+            }
+        } else if document.is_stdin {
+            out.write_all(formatted.as_bytes())?;
+        } else if !is_in_form {
+            replace(&document.file, &formatted)?;
+            writeln!(out, "{}", document.file)?;
+        }
+    }
+    out.flush()?;
+    Ok(exit)
+}
+
+impl Document {
+    /// Returns the canonical form. Prints diagnostics to stderr on failure.
+    fn format(&self) -> Result<String, ()> {
+        let name = spec::name_of_file(&self.file);
+        spec::format(&self.source, name.as_deref()).map_err(|found| {
+            self.print_diagnostics(&found);
+            eprint_line(format_args!("{}: left unchanged", self.file));
+        })
+    }
+}
+
+/// Replaces a file atomically, so that readers never see a partial file and a full disk does not
+/// destroy the original.
+fn replace(file: &str, text: &str) -> anyhow::Result<()> {
+    let context = || format!("could not write {file}");
+    // Write to the target of a symlink instead of replacing the link.
+    let path = std::fs::canonicalize(file).with_context(context)?;
+    let folder = path.parent().unwrap_or_else(|| Path::new("."));
+    let mut written = tempfile::NamedTempFile::new_in(folder).with_context(context)?;
+    written.write_all(text.as_bytes()).with_context(context)?;
+    let permissions = std::fs::metadata(&path).with_context(context)?.permissions();
+    written.as_file().set_permissions(permissions).with_context(context)?;
+    written.persist(&path).map_err(|error| error.error).with_context(context)?;
+    Ok(())
+}

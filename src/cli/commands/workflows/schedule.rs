@@ -1,0 +1,555 @@
+//! `schedule`: lists, previews and controls schedules.
+
+use std::collections::BTreeSet;
+use std::fmt::Display;
+use std::io::Write as _;
+
+use quorate_api::client::{Client, Error};
+use quorate_api::page::Page;
+use quorate_api::spec::{self, Diagnostic, Parsed, Severity};
+use quorate_api::time::Time;
+use quorate_api::view::{
+    BackfilledView, Backlog, InstantView, ScheduleView, Secret, TickView, WorkflowView, forecast,
+    next_instants,
+};
+use quorate_expression::Zone;
+use quorate_model::workflow::{Action, Dependency, EventSource};
+use quorate_model::{Name, PauseScope, ScheduleId, Settings, UnixMs};
+use serde_json::json;
+
+use super::calendar;
+use crate::cli::commands::runs::control::ReasonArgs;
+use crate::cli::render::local_time;
+use crate::cli::render::output::{
+    self, BOLD, Cell, Format, Item, OutputArgs, PLAIN, paint, print_id, print_list,
+};
+use crate::cli::render::stdio::{eprint_line, stdout};
+use crate::cli::session::connect::{self, now_ms};
+use crate::cli::session::exit::{Exit, Failure};
+use crate::cli::session::options::Global;
+use crate::cli::session::{document, last_run};
+
+/// Subcommands of `quorate schedule`.
+#[derive(Clone, Debug, clap::Subcommand)]
+pub(crate) enum ScheduleVerb {
+    /// List schedules
+    #[command(visible_alias = "list")]
+    Ls(LsArgs),
+    /// Show the next scheduled times of a schedule, a workflow file or a cron expression
+    Next(NextArgs),
+    /// Pause a schedule
+    Pause(PauseArgs),
+    /// Resume a schedule and report its catch-up runs
+    Resume(ResumeArgs),
+    /// Start a run now, with the schedule's parameters and the current time as logical date
+    Trigger(OneArgs),
+    /// Show the outcome of recent scheduled times
+    History(OneArgs),
+}
+
+/// Arguments of `quorate schedule ls`.
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct LsArgs {
+    /// List only the schedules of this workflow
+    workflow: Option<String>,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+/// Arguments of `quorate schedule next`.
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct NextArgs {
+    /// WORKFLOW, WORKFLOW:NAME, or a workflow file
+    #[arg(required_unless_present = "cron", conflicts_with = "cron")]
+    schedule: Option<String>,
+    /// Cron expression, such as `0 2 * * *`; needs no server
+    #[arg(long, value_name = "PATTERN")]
+    cron: Option<String>,
+    /// Workflow name that determines the value of H in the cron expression
+    #[arg(long, value_name = "NAME", requires = "cron")]
+    workflow: Option<String>,
+    /// Time zone of the cron expression
+    #[arg(long, value_name = "ZONE", requires = "cron")]
+    timezone: Option<String>,
+    /// Cron dialect: posix or quartz
+    #[arg(long, requires = "cron")]
+    dialect: Option<String>,
+    /// How to treat times that daylight saving skips or repeats: shift, skip, first, last, both
+    #[arg(long, value_name = "WORD", value_delimiter = ',', requires = "cron")]
+    dst: Vec<String>,
+    /// Start time, such as 2027-03-27 or 2027-03-27T09:30 [default: now]
+    #[arg(long, value_name = "TIME")]
+    from: Option<String>,
+    /// Calendar for the workflow file, as printed by `quorate calendar get NAME -o json`
+    /// (repeatable) [default: the cluster's calendars]
+    #[arg(long, value_name = "FILE", conflicts_with = "cron")]
+    calendar: Vec<String>,
+    /// Number of times to show
+    #[arg(long, value_name = "N", default_value_t = 10, value_parser = clap::value_parser!(u16).range(1..=1000))]
+    count: u16,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+/// Arguments of `quorate schedule pause`.
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct PauseArgs {
+    /// WORKFLOW or WORKFLOW:NAME
+    schedule: ScheduleId,
+    #[command(flatten)]
+    why: ReasonArgs,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+/// Arguments of `quorate schedule resume`.
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct ResumeArgs {
+    /// WORKFLOW or WORKFLOW:NAME
+    schedule: ScheduleId,
+    /// Report the catch-up runs without resuming
+    #[arg(long)]
+    dry_run: bool,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+/// Arguments of the subcommands that take only a schedule.
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct OneArgs {
+    /// WORKFLOW or WORKFLOW:NAME
+    schedule: ScheduleId,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+/// Runs a `schedule` subcommand.
+///
+/// # Errors
+///
+/// If the schedule does not exist, or the cluster is unreachable.
+pub(crate) async fn schedule(global: &Global, verb: ScheduleVerb) -> anyhow::Result<Exit> {
+    match verb {
+        ScheduleVerb::Ls(args) => {
+            let found = connect::client(global).await?.schedules(args.workflow.as_deref()).await?;
+            print_page(&args.output, &Page::whole(found))
+        }
+        ScheduleVerb::Next(args) => next(global, args).await,
+        ScheduleVerb::Pause(PauseArgs { schedule, why, output }) => {
+            let client = connect::client(global).await?;
+            let accepted = client.pause_schedule(&schedule, &why.words()).await?;
+            answer(&output, "schedule", &schedule, &accepted)
+        }
+        ScheduleVerb::Resume(args) => resume(global, args).await,
+        ScheduleVerb::Trigger(OneArgs { schedule, output }) => {
+            let client = connect::client(global).await?;
+            let started = client.trigger_schedule(&schedule).await?;
+            last_run::remember(&client, started.id).await;
+            answer(&output, "run", &started.id, &started)
+        }
+        ScheduleVerb::History(OneArgs { schedule, output }) => {
+            print_page(&output, &connect::client(global).await?.ticks(&schedule).await?)
+        }
+    }
+}
+
+pub(crate) fn print_page<T: Item + serde::Serialize>(
+    output: &OutputArgs,
+    page: &Page<T>,
+) -> anyhow::Result<Exit> {
+    let mut out = stdout();
+    print_list(&mut out, output, &page.items, page, now_ms())?;
+    out.flush()?;
+    Ok(Exit::Done)
+}
+
+fn answer(
+    output: &OutputArgs,
+    kind: &str,
+    id: &dyn Display,
+    body: &impl serde::Serialize,
+) -> anyhow::Result<Exit> {
+    let mut out = stdout();
+    print_id(&mut out, output, kind, id, body)?;
+    out.flush()?;
+    Ok(Exit::Done)
+}
+
+/// Reports a schedule's catch-up runs, then resumes it.
+async fn resume(global: &Global, args: ResumeArgs) -> anyhow::Result<Exit> {
+    let ResumeArgs { schedule, dry_run, output } = args;
+    let client = connect::client(global).await?;
+    let view = client.schedule(&schedule).await?;
+    let is_held = client.workflow(schedule.workflow.as_str()).await?.pause.is_some();
+    let first = is_held.then(|| format!("quorate resume workflow/{}", schedule.workflow));
+    tell_backlog(&view, first.as_deref());
+    if dry_run {
+        return Ok(Exit::Done);
+    }
+    let accepted = client.resume_schedule(&schedule).await?;
+    answer(&output, "schedule", &schedule, &accepted)
+}
+
+/// Reports the catch-up runs that resuming a workflow starts.
+pub(crate) async fn report_backlogs(client: &Client, workflow: &str) -> Result<(), Error> {
+    for found in client.schedules(Some(workflow)).await? {
+        let view = client.schedule(&found.id).await?;
+        let own = view.pause.as_ref().filter(|pause| pause.scope == PauseScope::Schedule);
+        let first = own.map(|_| format!("quorate schedule resume {}", view.id));
+        tell_backlog(&view, first.as_deref());
+    }
+    Ok(())
+}
+
+/// Returns the command that undoes a pause of this scope.
+fn way_out(id: &ScheduleId, paused: PauseScope) -> String {
+    match paused {
+        PauseScope::Schedule => format!("quorate schedule resume {id}"),
+        PauseScope::Run | PauseScope::Workflow | PauseScope::Parent => {
+            format!("quorate resume workflow/{}", id.workflow)
+        }
+    }
+}
+
+/// Reports the catch-up of a paused schedule. `first` is a command that must run before it starts.
+fn tell_backlog(view: &ScheduleView, first: Option<&str>) {
+    let (id, Some(backlog)) = (&view.id, view.backlog) else { return };
+    let Backlog { starts, leaves_out, more } = backlog;
+    // The server stops counting when the backlog is very long.
+    let count = |count: u64| if more { format!("at least {count}") } else { count.to_string() };
+    let (starts, leaves_out) = (count(starts), count(leaves_out));
+    match first {
+        None => eprint_line(format_args!(
+            "{id} catch-up on resume: {starts} to start, {leaves_out} to skip"
+        )),
+        Some(first) => eprint_line(format_args!(
+            "{id} stays paused until you run `{first}`; catch-up then: {starts} to start, \
+             {leaves_out} to skip"
+        )),
+    }
+}
+
+async fn next(global: &Global, args: NextArgs) -> anyhow::Result<Exit> {
+    let count = usize::from(args.count);
+    let instants = match (&args.cron, &args.schedule) {
+        (Some(cron), _) => coming(&pattern(cron, &args)?, &Settings::default(), &args)?,
+        (None, Some(file)) if document::is_file(file) => {
+            let parsed = document::read(file)?.parse()?;
+            if parsed.definition.schedules.is_empty() {
+                let failure = Failure::new(Exit::NotFound, format!("{file} has no schedule"));
+                return Err(failure.hint("add one, such as `schedule: \"0 2 * * *\"`").into());
+            }
+            let calendars = calendar::named(global, &parsed.definition, &args.calendar).await?;
+            coming(&parsed, &calendars, &args)?
+        }
+        (None, Some(name)) if !args.calendar.is_empty() => {
+            let text = format!("--calendar requires a workflow file, but {name} is not a file");
+            return Err(Failure::new(Exit::Usage, text).into());
+        }
+        (None, name) => {
+            let id: ScheduleId = name.as_deref().unwrap_or_default().parse()?;
+            let client = connect::client(global).await?;
+            let view = client.schedule(&id).await?;
+            if let Some(pause) = view.pause {
+                let resume = way_out(&id, pause.scope);
+                eprint_line(format_args!("warning: {id} is paused; resume it with `{resume}`"));
+            }
+            let from = from(&args, Some(&view.timezone))?.map(Time);
+            client.next_instants(&id, from, count).await?.items
+        }
+    };
+    let page = Page::whole(instants);
+    print_page(&widened(&args.output, &page), &page)
+}
+
+/// Returns a file's next scheduled times, labelled with their schedule if it has several.
+fn coming(
+    parsed: &Parsed,
+    calendars: &Settings,
+    args: &NextArgs,
+) -> anyhow::Result<Vec<InstantView>> {
+    let (schedules, count) = (&parsed.definition.schedules, usize::from(args.count));
+    let mut instants = Vec::new();
+    for said in schedules {
+        let from = from(args, said.timezone.as_deref())?.unwrap_or_else(|| UnixMs(now_ms()));
+        let after = UnixMs(from.0.saturating_sub(1));
+        let id = ScheduleId { workflow: parsed.name.clone(), name: said.name.clone() };
+        let schedule = Some(id).filter(|_| schedules.len() > 1);
+        let next = next_instants(said, calendars, after, count).into_iter();
+        instants.extend(next.map(|next| InstantView { schedule: schedule.clone(), ..next }));
+    }
+    instants.sort_by_key(|instant| instant.at);
+    instants.truncate(count);
+    Ok(instants)
+}
+
+/// Parses `--from` in the schedule's time zone.
+fn from(args: &NextArgs, timezone: Option<&str>) -> anyhow::Result<Option<UnixMs>> {
+    let Some(text) = &args.from else { return Ok(None) };
+    let zone = timezone.and_then(Zone::named).unwrap_or_default();
+    let Some(from) = zone.unix_ms(text) else {
+        let failure = Failure::new(Exit::Usage, format!("invalid time {text:?} for --from"));
+        let hint = "use 2026-11-20, 2026-11-20T09:30 or 2026-11-20T09:30:00Z";
+        return Err(failure.hint(hint).into());
+    };
+    Ok(Some(UnixMs(from)))
+}
+
+/// Switches to the wide table, which names the schedule, if the times belong to several.
+pub(crate) fn widened(output: &OutputArgs, page: &Page<InstantView>) -> OutputArgs {
+    let mut output = output.clone();
+    if output.format == Format::Table && page.items.iter().any(|one| one.schedule.is_some()) {
+        output.format = Format::Wide;
+    }
+    output
+}
+
+/// Wraps a cron expression in a minimal workflow, so that it is parsed exactly as in a file.
+fn pattern(cron: &str, args: &NextArgs) -> anyhow::Result<Parsed> {
+    let is_hashed = cron.split(|c: char| !c.is_alphanumeric()).any(|word| word == "H");
+    if is_hashed && args.workflow.is_none() {
+        let failure = Failure::new(Exit::Usage, "the value of H depends on the workflow name");
+        return Err(failure.hint("add --workflow NAME").into());
+    }
+    let mut schedule = json!({"cron": cron});
+    let words = [("timezone", &args.timezone), ("dialect", &args.dialect)];
+    for (key, word) in words {
+        if let Some(word) = word {
+            schedule[key] = word.as_str().into();
+        }
+    }
+    if !args.dst.is_empty() {
+        schedule["dst"] = args.dst.clone().into();
+    }
+    let document = json!({"schedule": schedule, "run": "true"}).to_string();
+    let name = args.workflow.as_deref().unwrap_or("pattern");
+    spec::parse(&document, Some(name)).map_err(|found| {
+        let first = found.into_iter().find(|found| found.severity == Severity::Error);
+        let Diagnostic { message, help, .. } = first.expect("a rejected file has an error");
+        Failure::new(Exit::Usage, message).hint(help.unwrap_or_default()).into()
+    })
+}
+
+/// After storing a version, reports the pending catch-up of its paused schedules.
+pub(crate) async fn report_pending_catch_up(client: &Client, workflow: &Name) -> Result<(), Error> {
+    for found in client.schedules(Some(workflow.as_str())).await? {
+        let Some(pause) = found.pause else { continue };
+        let view = client.schedule(&found.id).await?;
+        if view.backlog.is_some_and(|left| left.starts + left.leaves_out > 0) {
+            tell_backlog(&view, Some(&way_out(&found.id, pause.scope)));
+        }
+    }
+    Ok(())
+}
+
+/// Reports on stderr when a file's schedules run next, which stored schedules it removes, and
+/// which of its references are missing.
+pub(crate) async fn report_next_times(
+    client: &Client,
+    parsed: &Parsed,
+    before: Option<&WorkflowView>,
+) -> Result<(), Error> {
+    let is_said = |name: &Name| parsed.definition.schedules.iter().any(|said| said.name == *name);
+    for gone in before.iter().flat_map(|before| &before.schedules) {
+        if !is_said(&gone.name) {
+            let id = ScheduleId { workflow: parsed.name.clone(), name: gone.name.clone() };
+            eprint_line(format_args!(
+                "warning: this file removes schedule {id}, which it does not define"
+            ));
+        }
+    }
+    tell_missing_secrets(client, parsed).await?;
+    tell_missing_tasks(client, parsed).await?;
+    if parsed.definition.schedules.is_empty() {
+        return Ok(());
+    }
+    let there = client.schedules(Some(parsed.name.as_str())).await?;
+    let paused = there.iter().filter(|found| found.pause.is_some());
+    let paused: BTreeSet<&ScheduleId> = paused.map(|found| &found.id).collect();
+    let is_held = before.is_some_and(|before| before.pause.is_some());
+    let goes_by_one = parsed.definition.schedules.iter().any(|said| said.calendar.is_some());
+    let calendars =
+        if goes_by_one { calendar::fetch_all(client).await? } else { Settings::default() };
+    for coming in forecast(&parsed.definition, &calendars, UnixMs(now_ms()), 1) {
+        let id = ScheduleId { workflow: parsed.name.clone(), name: coming.schedule };
+        if let Some(name) = coming.but_for {
+            eprint_line(format_args!(
+                "warning: {id} uses missing calendar {name}; run `quorate calendar set {name}`"
+            ));
+            continue;
+        }
+        match coming.next.first() {
+            Some(next) => {
+                let is_paused = is_held || paused.contains(&id);
+                let state = if is_paused { "is paused; it would next run" } else { "next runs" };
+                eprint_line(format_args!("{id} {state} at {}", local_time::show(next.at)));
+            }
+            None => eprint_line(format_args!("warning: {id} has no future scheduled times")),
+        }
+    }
+    Ok(())
+}
+
+/// Warns about webhook triggers whose signing secret is not set.
+async fn tell_missing_secrets(client: &Client, parsed: &Parsed) -> Result<(), Error> {
+    for said in &parsed.definition.triggers {
+        let EventSource::Webhook { secret } = &said.source else { continue };
+        match client.setting::<Secret>(secret.as_str()).await {
+            Ok(_) => {}
+            Err(Error::Problem(problem)) if problem.code == "no-such-setting" => {
+                eprint_line(format_args!(
+                    "warning: trigger {} rejects all requests until you run `quorate secret set \
+                 {secret}`",
+                    said.name
+                ))
+            }
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(())
+}
+
+/// Warns about tasks that wait for a task that the other workflow does not have.
+async fn tell_missing_tasks(client: &Client, parsed: &Parsed) -> Result<(), Error> {
+    for task in &parsed.definition.tasks {
+        let Action::Wait(wait) = &task.action else { continue };
+        for Dependency { workflow, task: awaited, .. } in wait.dependencies() {
+            let Some(awaited) = awaited else { continue };
+            let found = match client.workflow(workflow.as_str()).await {
+                Ok(found) => found,
+                Err(Error::Problem(problem)) if problem.code == "no-such-workflow" => continue,
+                Err(error) => return Err(error),
+            };
+            if found.tasks.iter().all(|one| one.id != *awaited) {
+                eprint_line(format_args!(
+                    "warning: task {} waits for task {awaited} of {workflow}, which does not exist",
+                    task.id
+                ));
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Explains the outcome of one scheduled time.
+///
+/// # Errors
+///
+/// If it is not a scheduled time of the schedule, or the cluster is unreachable.
+pub(crate) async fn why(global: &Global, what: &str, output: &OutputArgs) -> anyhow::Result<Exit> {
+    let Some((schedule, instant)) = what.split_once('@') else {
+        let failure = Failure::new(Exit::Usage, format!("missing scheduled time in {what:?}"));
+        return Err(failure.hint("use SCHEDULE@TIME, such as etl@2026-12-24T18:00").into());
+    };
+    let id: ScheduleId = schedule.parse()?;
+    let tick = connect::client(global).await?.tick(&id, instant).await?;
+    let mut out = stdout();
+    if !output.is_human_readable() {
+        print_id(&mut out, output, "instant", &what, &tick)?;
+        out.flush()?;
+        return Ok(Exit::Done);
+    }
+    let TickView { outcome, reason, run, decided_at, .. } = &tick;
+    writeln!(out, "{BOLD}{id}@{instant}{PLAIN} {}{outcome}{PLAIN}", colour(outcome))?;
+    for (name, value) in [
+        ("Run", run.map(|run| run.to_string())),
+        ("Reason", reason.clone()),
+        ("Decided", decided_at.map(local_time::show)),
+        ("Entry", tick.index.map(|index| format!("@{index}"))),
+    ] {
+        if let Some(value) = value {
+            writeln!(out, "{BOLD}{name:<10}{PLAIN}{value}")?;
+        }
+    }
+    for BackfilledView { backfill, state, run } in &tick.backfills {
+        let run = run.map(|run| format!(": run {run}")).unwrap_or_default();
+        writeln!(out, "{BOLD}{:<10}{PLAIN}{backfill} {state}{run}", "Backfill")?;
+    }
+    out.flush()?;
+    Ok(Exit::Done)
+}
+
+/// Colours an outcome like the equivalent run state.
+fn colour(outcome: &str) -> output::Paint {
+    paint(match outcome {
+        "fired" | "backfilled" => "succeeded",
+        "missed" => "failed",
+        other => other,
+    })
+}
+
+impl Item for ScheduleView {
+    const KIND: &'static str = "schedule";
+    const HEADINGS: &'static [&'static str] = &[
+        "SCHEDULE",
+        "STATE",
+        "WHEN",
+        "ZONE",
+        "NEXT",
+        "FIRED",
+        "SKIPPED",
+        "MISSED",
+        "CATCHUP",
+        "EVALUATED UNTIL",
+    ];
+    const WIDE: usize = 2;
+
+    fn id(&self) -> String {
+        self.id.to_string()
+    }
+
+    fn cells(&self, _: u64) -> Vec<Cell> {
+        let catchup = serde_json::to_value(self.catchup).unwrap_or_default();
+        vec![
+            self.id.to_string().into(),
+            Cell::state(&self.state),
+            self.when.clone().into(),
+            self.timezone.clone().into(),
+            Cell::maybe(self.next.as_ref().map(|next| local_time::show(next.at))),
+            self.fired.to_string().into(),
+            self.skipped.to_string().into(),
+            self.missed.to_string().into(),
+            catchup.as_str().unwrap_or_default().into(),
+            local_time::show(self.decided_to).into(),
+        ]
+    }
+}
+
+impl Item for InstantView {
+    const KIND: &'static str = "instant";
+    const HEADINGS: &'static [&'static str] = &["SCHEDULED TIME", "LOCAL TIME", "SCHEDULE"];
+    const WIDE: usize = 1;
+
+    fn id(&self) -> String {
+        self.local.clone()
+    }
+
+    fn cells(&self, _: u64) -> Vec<Cell> {
+        let schedule = self.schedule.as_ref();
+        vec![self.local.clone().into(), local_time::show(self.at).into(), Cell::maybe(schedule)]
+    }
+}
+
+impl Item for TickView {
+    const KIND: &'static str = "instant";
+    const HEADINGS: &'static [&'static str] =
+        &["SCHEDULED TIME", "UNTIL", "COUNT", "OUTCOME", "RUN", "REASON", "DECIDED", "ENTRY"];
+    const WIDE: usize = 2;
+
+    fn id(&self) -> String {
+        self.at.local.clone()
+    }
+
+    fn cells(&self, _: u64) -> Vec<Cell> {
+        vec![
+            local_time::show(self.at.at).into(),
+            Cell::maybe(self.to.as_ref().map(|to| local_time::show(to.at))),
+            self.count.to_string().into(),
+            self.outcome.clone().into(),
+            Cell::maybe(self.run),
+            self.reason.clone().unwrap_or_default().into(),
+            Cell::maybe(self.decided_at.map(local_time::show)),
+            Cell::maybe(self.index.map(|index| format!("@{index}"))),
+        ]
+    }
+}

@@ -1,0 +1,230 @@
+//! Selects and connects to a cluster, and resolves run arguments.
+
+use std::path::PathBuf;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use anyhow::Context as _;
+use quorate_api::client::{self, Client};
+use quorate_model::RunId;
+
+use super::context::{Cluster, Contexts};
+use super::exit::{Exit, Failure};
+use super::last_run;
+use super::options::Global;
+use crate::logging;
+
+/// The default server address.
+pub(crate) const ADDRESS_DEFAULT: &str = "http://127.0.0.1:8780";
+
+/// Refers to the run that this user last started on the cluster.
+const LAST: &str = "@last";
+
+/// Default timeout of a call, including retries. It covers several elections, but is short enough
+/// that the command does not seem to hang.
+const CALL_MAX: Duration = Duration::from_secs(10);
+
+/// Timeout of a call while following a run. It outlasts a node restart or a brief loss of quorum.
+const FOLLOW_MAX: Duration = Duration::from_secs(60);
+
+/// Timeout for opening a TCP connection.
+const CONNECT_MAX: Duration = Duration::from_secs(3);
+
+/// Returns a client for the selected cluster.
+///
+/// # Errors
+///
+/// If an address is invalid, or no server is listening. Later calls retry, but a missing server
+/// is reported immediately.
+pub(crate) async fn client(global: &Global) -> anyhow::Result<Client> {
+    let client =
+        client_for(global, addresses(global)?)?.with_deadline(global.timeout.unwrap_or(CALL_MAX));
+    let client = client.with_stale(global.stale);
+    let mut reason = String::new();
+    for address in client.addresses() {
+        match knock(address).await {
+            Ok(()) => return Ok(client),
+            Err(error) => reason = error.to_string(),
+        }
+    }
+    let addresses = client.addresses().join(", ");
+    Err(client::Error::Unreachable { addresses, reason }.into())
+}
+
+/// Returns the addresses from the flags, the environment, the current context or the default.
+///
+/// # Errors
+///
+/// If the named context does not exist, or the config file cannot be read.
+pub(crate) fn addresses(global: &Global) -> anyhow::Result<Vec<String>> {
+    Ok(selected(global)?.1.address)
+}
+
+/// Returns the selected cluster, and its context name if a context selected it.
+///
+/// # Errors
+///
+/// As [`addresses`].
+pub(crate) fn selected(global: &Global) -> anyhow::Result<(Option<String>, Cluster)> {
+    let said = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
+    choose(global, &said, Contexts::read)
+}
+
+fn choose(
+    global: &Global,
+    said: &dyn Fn(&str) -> Option<String>,
+    contexts: impl FnOnce() -> anyhow::Result<Contexts>,
+) -> anyhow::Result<(Option<String>, Cluster)> {
+    // A context's token must only be sent to that context's addresses.
+    let at = |address| (None, Cluster::at(address));
+    if !global.address.is_empty() {
+        return Ok(at(global.address.clone()));
+    }
+    if let (None, Some(addresses)) = (&global.context, said("QUORATE_ADDR")) {
+        return Ok(at(addresses.split(',').map(|address| address.trim().to_owned()).collect()));
+    }
+    let contexts = contexts()?;
+    let name = global.context.clone().or_else(|| said("QUORATE_CONTEXT"));
+    match name.or_else(|| contexts.context.clone()) {
+        Some(name) => {
+            let cluster = contexts.find(&name)?.clone();
+            Ok((Some(name), cluster))
+        }
+        None => Ok(at(vec![ADDRESS_DEFAULT.to_owned()])),
+    }
+}
+
+/// Returns a client for these addresses, with the token from the flags or the selected context.
+///
+/// # Errors
+///
+/// If an address or the token is invalid, or the token file cannot be read.
+pub(crate) fn client_for(global: &Global, addresses: Vec<String>) -> anyhow::Result<Client> {
+    logging::log_requests(global.verbose);
+    let client = Client::new(addresses)?;
+    let said = match &global.token {
+        Some(said) => Some(said.clone()),
+        None => selected(global)?.1.resolve_token()?,
+    };
+    let Some(said) = said else { return Ok(client) };
+    let token = match said.strip_prefix('@') {
+        Some(file) => {
+            std::fs::read_to_string(file).with_context(|| format!("could not read {file}"))?
+        }
+        None => said,
+    };
+    Ok(client.with_token(token.trim())?)
+}
+
+/// Returns a copy of the client with the longer timeout for following a run.
+pub(crate) fn with_follow_timeout(client: &Client) -> Client {
+    client.clone().with_deadline(FOLLOW_MAX)
+}
+
+async fn knock(address: &str) -> std::io::Result<()> {
+    let connect = tokio::net::TcpStream::connect(host_and_port(address));
+    tokio::time::timeout(CONNECT_MAX, connect).await??;
+    Ok(())
+}
+
+/// Extracts `HOST:PORT` from an address, with or without a scheme and a path.
+pub(crate) fn host_and_port(address: &str) -> String {
+    let host = address.split("://").last().unwrap_or(address);
+    let host = host.split('/').next().unwrap_or(host);
+    match host.rsplit_once(':') {
+        Some((_, port)) if port.parse::<u16>().is_ok() => host.to_owned(),
+        // The default HTTP port.
+        Some(_) | None => format!("{host}:80"),
+    }
+}
+
+/// Resolves a run ID, a unique part of one, or `@last`.
+///
+/// # Errors
+///
+/// If no run matches, or several do.
+pub(crate) async fn find_run(client: &Client, text: &str) -> anyhow::Result<RunId> {
+    // Accept the output of `-o name`.
+    let text = text.strip_prefix("run/").unwrap_or(text);
+    if text == LAST {
+        return last_run::find(client).await;
+    }
+    if let Some((kind, name)) = text.split_once('/') {
+        let failure = Failure::new(Exit::Usage, format!("{kind}/{name} is not a run"));
+        let hint = match kind {
+            "workflow" | "worker" => format!("use `quorate get {kind}/{name}`"),
+            _ => "if the command takes a task, pass it separately: RUN TASK".to_owned(),
+        };
+        return Err(failure.hint(hint).into());
+    }
+    Ok(client.find_run(text).await?)
+}
+
+/// Whether an argument that could also be a file or a workflow refers to a run.
+pub(crate) fn is_run(word: &str) -> bool {
+    let is_id = |id: &str| id.bytes().all(|byte| byte.is_ascii_hexdigit() || byte == b'-');
+    word == LAST || word.strip_prefix("run/").is_some_and(is_id) || word.parse::<RunId>().is_ok()
+}
+
+/// Returns Quorate's directory under `$variable`, or under `$HOME/otherwise` if that is unset.
+pub(crate) fn home(variable: &str, otherwise: &str) -> Option<PathBuf> {
+    let set = |name| std::env::var_os(name).filter(|value| !value.is_empty());
+    let folder = set(variable).map(PathBuf::from);
+    let folder = folder.or_else(|| Some(PathBuf::from(set("HOME")?).join(otherwise)))?;
+    Some(folder.join("quorate"))
+}
+
+/// Returns the current time in milliseconds since the Unix epoch.
+pub(crate) fn now_ms() -> u64 {
+    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn flags_override_environment_and_current_context() {
+        let contexts = || {
+            let text = "context = 'lab'\n[contexts.lab]\naddress = ['l:1']\n\
+                        [contexts.prod]\naddress = ['p:1', 'p:2']";
+            Ok(toml::from_str(text)?)
+        };
+        let asked = |address: &[&str], context: Option<&str>, env: &[(&str, &str)]| {
+            let address = address.iter().map(|&address| address.to_owned()).collect();
+            let context = context.map(str::to_owned);
+            let global = Global { address, context, ..Global::default() };
+            let said = |name: &str| {
+                env.iter().find(|(known, _)| *known == name).map(|(_, value)| (*value).to_owned())
+            };
+            choose(&global, &said, contexts).unwrap().1.address
+        };
+        let (addr, prod) = (("QUORATE_ADDR", "e:1, e:2"), ("QUORATE_CONTEXT", "prod"));
+        assert_eq!(asked(&["f:1"], None, &[addr, prod]), ["f:1"]);
+        assert_eq!(asked(&[], Some("prod"), &[addr]), ["p:1", "p:2"]);
+        assert_eq!(asked(&[], None, &[addr, prod]), ["e:1", "e:2"]);
+        assert_eq!(asked(&[], None, &[prod]), ["p:1", "p:2"]);
+        assert_eq!(asked(&[], None, &[]), ["l:1"]);
+        let none = choose(&Global::default(), &|_| None, || Ok(Contexts::default()));
+        assert_eq!(none.unwrap().1.address, [ADDRESS_DEFAULT]);
+    }
+
+    #[test]
+    fn extracts_host_and_port() {
+        assert_eq!(host_and_port("http://10.0.0.1:8780/"), "10.0.0.1:8780");
+        assert_eq!(host_and_port("node-1:8780"), "node-1:8780");
+        assert_eq!(host_and_port("http://quorate.example/base"), "quorate.example:80");
+        assert_eq!(host_and_port("http://[::1]"), "[::1]:80");
+        assert_eq!(host_and_port("[::1]:8780"), "[::1]:8780");
+    }
+
+    #[test]
+    fn distinguishes_runs_from_files_and_workflows() {
+        for run in ["@last", "run/0192", "01a20976-1faa-7267-8deb-ce8eccaa7308"] {
+            assert!(is_run(run), "{run}");
+        }
+        for other in ["run/etl.yaml", "etl@3", "feed", "-"] {
+            assert!(!is_run(other), "{other}");
+        }
+    }
+}

@@ -1,0 +1,447 @@
+//! Node configuration. Precedence, highest first: flags, environment, file, defaults.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use quorate_model::Containment;
+use quorate_raft::SNAPSHOT_AFTER_DEFAULT;
+use serde::Deserialize;
+
+use crate::http::{LOOPBACK, Network};
+use crate::protocol::secret::Secret;
+use crate::server::keyring::KeySource;
+use crate::worker::capacity::{Cores, Memory};
+
+/// A sample file with every server setting, at its default value where there is one.
+pub(crate) const SETTINGS: &str = include_str!("config.toml");
+
+/// The default listen address. It is loopback, because access to a node allows running code.
+pub(crate) const LISTEN_DEFAULT: &str = "127.0.0.1:8780";
+
+/// The default worker lease. A shorter lease detects dead workers sooner. A longer one survives
+/// longer leader outages without killing tasks.
+const LEASE_DEFAULT: Duration = Duration::from_secs(10);
+
+/// Below this, ordinary pauses on a busy machine would expire leases.
+const LEASE_MIN: Duration = Duration::from_millis(500);
+
+/// The longest time a follower waits for its leader before it starts an election.
+const ELECTION_TIMEOUT_DEFAULT: Duration = Duration::from_millis(300);
+
+/// Below this, a slow disk would cause leader elections.
+const ELECTION_TIMEOUT_MIN: Duration = Duration::from_millis(100);
+
+/// Below this, a node would spend most of its time taking snapshots.
+const SNAPSHOT_AFTER_MIN: u64 = 100;
+
+/// The complete configuration of a node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Config {
+    /// Development mode: bootstraps a single-node cluster on first start.
+    pub(crate) dev: bool,
+    /// The data directory.
+    pub(crate) data: PathBuf,
+    /// The `HOST:PORT` to listen on, for clients, nodes and workers.
+    pub(crate) listen: String,
+    /// The `HOST:PORT` that others use to reach this node, if it differs from `listen`.
+    pub(crate) advertise: Option<String>,
+    /// Nodes to join on first start. Empty to bootstrap a new cluster.
+    pub(crate) join: Vec<String>,
+    /// The worker's name. Defaults to the hostname.
+    pub(crate) name: Option<String>,
+    /// The worker's labels.
+    pub(crate) labels: BTreeMap<String, String>,
+    /// The worker's maximum number of concurrent tasks. The default depends on the core count.
+    pub(crate) slots: Option<u32>,
+    /// CPU available to tasks with resource requests. Defaults to all cores.
+    pub(crate) cpu: Option<Cores>,
+    /// Memory available to tasks with resource requests. Defaults to all memory.
+    pub(crate) memory: Option<Memory>,
+    /// The preferred containment for task processes, used if the machine supports it.
+    pub(crate) containment: Containment,
+    /// Extra networks that `http` tasks may reach. By default they may reach only other machines,
+    /// excluding cloud metadata services. `--dev` adds loopback.
+    pub(crate) http_allow: Vec<Network>,
+    /// The directory of programs that channels may run. If unset, they may run none.
+    pub(crate) alert_scripts: Option<PathBuf>,
+    /// The file with the key that authenticates nodes and workers. The key is stored on first
+    /// start.
+    pub(crate) cluster_key: Option<PathBuf>,
+    /// The keys that encrypt secrets. `--dev` generates one in the data directory.
+    pub(crate) secret_keys: KeySource,
+    /// Whether clients need a token. Defaults to true, except in development mode on loopback.
+    pub(crate) tokens: Option<bool>,
+    /// Whether the node may listen on a non-loopback address without encryption.
+    pub(crate) insecure: bool,
+    /// Whether the node joins as a learner and stays one until promoted.
+    pub(crate) learner: bool,
+    /// Whether the node runs tasks.
+    pub(crate) worker: bool,
+    /// How long a worker may be unreachable before its tasks are reassigned.
+    pub(crate) lease: Duration,
+    /// The longest time a follower waits for its leader before it starts an election.
+    pub(crate) election_timeout: Duration,
+    /// Log entries between snapshots. This is also roughly how far back past state can be read.
+    pub(crate) snapshot_after: u64,
+}
+
+/// A partial configuration from one source. Also the format of the configuration file.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(crate) struct Overrides {
+    /// See [`Config::dev`].
+    pub(crate) dev: Option<bool>,
+    /// See [`Config::data`].
+    pub(crate) data: Option<PathBuf>,
+    /// See [`Config::listen`].
+    pub(crate) listen: Option<String>,
+    /// See [`Config::advertise`].
+    pub(crate) advertise: Option<String>,
+    /// See [`Config::join`].
+    pub(crate) join: Option<Vec<String>>,
+    /// See [`Config::name`].
+    pub(crate) name: Option<String>,
+    /// See [`Config::labels`].
+    pub(crate) labels: Option<BTreeMap<String, String>>,
+    /// See [`Config::slots`].
+    pub(crate) slots: Option<u32>,
+    /// See [`Config::cpu`]: a number of cores, as `4` or `500m`.
+    pub(crate) cpu: Option<Cores>,
+    /// See [`Config::memory`]: with a unit, as `8Gi`.
+    pub(crate) memory: Option<Memory>,
+    /// See [`Config::containment`].
+    pub(crate) containment: Option<Containment>,
+    /// See [`Config::http_allow`]: addresses, or networks such as `10.0.0.0/8`.
+    pub(crate) http_allow: Option<Vec<Network>>,
+    /// See [`Config::alert_scripts`].
+    pub(crate) alert_scripts: Option<PathBuf>,
+    /// See [`Config::cluster_key`]: a file that only its owner can read.
+    pub(crate) cluster_key: Option<PathBuf>,
+    /// See [`Config::secret_keys`]: a file that only its owner can read.
+    pub(crate) secret_keys: Option<PathBuf>,
+    /// The secret keys themselves, separated by commas. Read only from the environment.
+    #[serde(skip)]
+    pub(crate) secret_key: Option<Secret>,
+    /// See [`Config::tokens`].
+    pub(crate) tokens: Option<bool>,
+    /// See [`Config::insecure`].
+    pub(crate) insecure: Option<bool>,
+    /// See [`Config::learner`].
+    pub(crate) learner: Option<bool>,
+    /// See [`Config::worker`].
+    pub(crate) worker: Option<bool>,
+    /// See [`Config::lease`]: a duration with a unit, such as `10s`.
+    pub(crate) lease: Option<Span>,
+    /// See [`Config::election_timeout`]: a duration with a unit, such as `300ms`.
+    pub(crate) election_timeout: Option<Span>,
+    /// See [`Config::snapshot_after`]: a number of entries.
+    pub(crate) snapshot_after: Option<u64>,
+}
+
+/// A human-readable duration: `300ms`, `10s`, `1m 30s`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[serde(try_from = "String")]
+pub(crate) struct Span(pub Duration);
+
+impl std::str::FromStr for Span {
+    type Err = ConfigError;
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let bad = || ConfigError::BadSpan { text: text.to_owned() };
+        let span: jiff::SignedDuration = text.trim().parse().map_err(|_| bad())?;
+        Duration::try_from(span).map(Self).map_err(|_| bad())
+    }
+}
+
+impl TryFrom<String> for Span {
+    type Error = ConfigError;
+    fn try_from(text: String) -> Result<Self, Self::Error> {
+        text.parse()
+    }
+}
+
+/// A configuration error.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ConfigError {
+    /// The file cannot be read.
+    #[error("could not read {path}")]
+    Read {
+        /// The file.
+        path: PathBuf,
+        /// The I/O error.
+        #[source]
+        source: std::io::Error,
+    },
+    /// The file is not a valid configuration.
+    #[error("invalid configuration file {path}: {reason}")]
+    Parse {
+        /// The file.
+        path: PathBuf,
+        /// The position and cause of the error.
+        reason: String,
+    },
+    /// An environment variable has an invalid value.
+    #[error("invalid environment variable {name}={value}: {reason}")]
+    Variable {
+        /// The variable's name.
+        name: String,
+        /// The variable's value.
+        value: String,
+        /// Why the value is invalid.
+        reason: String,
+    },
+    /// A duration cannot be parsed.
+    #[error("invalid duration {text:?}; expected a value such as 300ms, 10s or 5m")]
+    BadSpan {
+        /// The rejected input.
+        text: String,
+    },
+    /// A setting is out of range.
+    #[error("{0}")]
+    Range(String),
+}
+
+impl Config {
+    /// Merges `flags`, the environment, the file and the defaults, in that order of precedence.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the file or a variable cannot be parsed, or a value is out of range.
+    pub(crate) fn load(file: Option<&Path>, flags: Overrides) -> Result<Self, ConfigError> {
+        let from_file = file.map(read).transpose()?.unwrap_or_default();
+        let variables = std::env::vars().filter(|(name, _)| name.starts_with("QUORATE_"));
+        let from_env = Overrides::from_env(variables)?;
+        flags.or(from_env).or(from_file).complete()
+    }
+
+    /// Returns whether clients need a token, and nodes and workers need the cluster key.
+    pub(crate) fn requires_tokens(&self, is_loopback: bool) -> bool {
+        self.tokens.unwrap_or(!(self.dev && is_loopback))
+    }
+}
+
+fn read(path: &Path) -> Result<Overrides, ConfigError> {
+    let text = std::fs::read_to_string(path)
+        .map_err(|source| ConfigError::Read { path: path.to_owned(), source })?;
+    toml::from_str(&text)
+        .map_err(|error| ConfigError::Parse { path: path.to_owned(), reason: error.to_string() })
+}
+
+impl Overrides {
+    /// Reads `QUORATE_*` variables. Ignores those meant for the client or for tasks.
+    fn from_env(variables: impl Iterator<Item = (String, String)>) -> Result<Self, ConfigError> {
+        let mut overrides = Self::default();
+        for (name, value) in variables {
+            overrides.set(&name, &value).map_err(|reason| ConfigError::Variable {
+                name: name.clone(),
+                value: value.clone(),
+                reason,
+            })?;
+        }
+        Ok(overrides)
+    }
+
+    fn set(&mut self, name: &str, value: &str) -> Result<(), String> {
+        let list = || value.split(',').map(str::trim).filter(|item| !item.is_empty());
+        match name {
+            "QUORATE_DEV" => self.dev = Some(parse(value)?),
+            "QUORATE_DATA" => self.data = Some(value.into()),
+            "QUORATE_LISTEN" => self.listen = Some(value.to_owned()),
+            "QUORATE_ADVERTISE" => self.advertise = Some(value.to_owned()),
+            "QUORATE_JOIN" => self.join = Some(list().map(str::to_owned).collect()),
+            "QUORATE_NAME" => self.name = Some(value.to_owned()),
+            "QUORATE_LABELS" => self.labels = Some(list().map(label).collect::<Result<_, _>>()?),
+            "QUORATE_SLOTS" => self.slots = Some(parse(value)?),
+            "QUORATE_CPU" => self.cpu = Some(parse(value)?),
+            "QUORATE_MEMORY" => self.memory = Some(parse(value)?),
+            "QUORATE_CONTAINMENT" => self.containment = Some(parse(value)?),
+            "QUORATE_HTTP_ALLOW" => {
+                self.http_allow = Some(list().map(parse).collect::<Result<_, _>>()?);
+            }
+            "QUORATE_ALERT_SCRIPTS" => self.alert_scripts = Some(value.into()),
+            "QUORATE_CLUSTER_KEY" => self.cluster_key = Some(value.into()),
+            "QUORATE_SECRET_KEYS" => self.secret_keys = Some(value.into()),
+            "QUORATE_SECRET_KEY" => self.secret_key = Some(Secret::new(value)),
+            "QUORATE_TOKENS" => self.tokens = Some(parse(value)?),
+            "QUORATE_INSECURE" => self.insecure = Some(parse(value)?),
+            "QUORATE_LEARNER" => self.learner = Some(parse(value)?),
+            "QUORATE_WORKER" => self.worker = Some(parse(value)?),
+            "QUORATE_LEASE" => self.lease = Some(parse(value)?),
+            "QUORATE_ELECTION_TIMEOUT" => self.election_timeout = Some(parse(value)?),
+            "QUORATE_SNAPSHOT_AFTER" => self.snapshot_after = Some(parse(value)?),
+            _ => {}
+        }
+        Ok(())
+    }
+
+    /// Fills in unset values from `other`.
+    fn or(self, other: Self) -> Self {
+        Self {
+            dev: self.dev.or(other.dev),
+            data: self.data.or(other.data),
+            listen: self.listen.or(other.listen),
+            advertise: self.advertise.or(other.advertise),
+            join: self.join.or(other.join),
+            name: self.name.or(other.name),
+            labels: self.labels.or(other.labels),
+            slots: self.slots.or(other.slots),
+            cpu: self.cpu.or(other.cpu),
+            memory: self.memory.or(other.memory),
+            containment: self.containment.or(other.containment),
+            http_allow: self.http_allow.or(other.http_allow),
+            alert_scripts: self.alert_scripts.or(other.alert_scripts),
+            cluster_key: self.cluster_key.or(other.cluster_key),
+            secret_keys: self.secret_keys.or(other.secret_keys),
+            secret_key: self.secret_key.or(other.secret_key),
+            tokens: self.tokens.or(other.tokens),
+            insecure: self.insecure.or(other.insecure),
+            learner: self.learner.or(other.learner),
+            worker: self.worker.or(other.worker),
+            lease: self.lease.or(other.lease),
+            election_timeout: self.election_timeout.or(other.election_timeout),
+            snapshot_after: self.snapshot_after.or(other.snapshot_after),
+        }
+    }
+
+    /// Fills in the defaults and checks ranges.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a value is out of range.
+    pub(crate) fn complete(self) -> Result<Config, ConfigError> {
+        let is_dev = self.dev.unwrap_or(false);
+        // In development, the services that tasks call usually run on the same machine.
+        let http_allow = self.http_allow.into_iter().flatten();
+        let http_allow = http_allow.chain(LOOPBACK.into_iter().filter(|_| is_dev)).collect();
+        let folder = self.data.unwrap_or_else(|| "quorate-data".into());
+        let secret_keys = match (self.secret_keys, self.secret_key) {
+            (Some(file), _) => KeySource::File(file),
+            (None, Some(keys)) => KeySource::Given(keys),
+            (None, None) if is_dev => KeySource::Own(folder.join("secret.key")),
+            (None, None) => KeySource::None,
+        };
+        let config = Config {
+            dev: is_dev,
+            data: folder,
+            listen: self.listen.unwrap_or_else(|| LISTEN_DEFAULT.to_owned()),
+            advertise: self.advertise,
+            join: self.join.unwrap_or_default(),
+            name: self.name,
+            labels: self.labels.unwrap_or_default(),
+            slots: self.slots,
+            cpu: self.cpu,
+            memory: self.memory,
+            containment: self.containment.unwrap_or(Containment::Pidns),
+            http_allow,
+            alert_scripts: self.alert_scripts,
+            cluster_key: self.cluster_key,
+            secret_keys,
+            tokens: self.tokens,
+            insecure: self.insecure.unwrap_or(false),
+            learner: self.learner.unwrap_or(false),
+            worker: self.worker.unwrap_or(true),
+            lease: self.lease.map_or(LEASE_DEFAULT, |span| span.0),
+            election_timeout: self.election_timeout.map_or(ELECTION_TIMEOUT_DEFAULT, |span| span.0),
+            snapshot_after: self.snapshot_after.unwrap_or(SNAPSHOT_AFTER_DEFAULT),
+        };
+        config.check()?;
+        Ok(config)
+    }
+}
+
+impl Config {
+    /// Checks that every value is in range.
+    fn check(&self) -> Result<(), ConfigError> {
+        let range = |text: String| Err(ConfigError::Range(text));
+        if self.lease < LEASE_MIN {
+            let lease = self.lease;
+            return range(format!("lease {lease:?} is too short; the minimum is {LEASE_MIN:?}"));
+        }
+        if self.election_timeout < ELECTION_TIMEOUT_MIN {
+            return range(format!(
+                "election timeout {:?} is too short; the minimum is {ELECTION_TIMEOUT_MIN:?}",
+                self.election_timeout
+            ));
+        }
+        if self.snapshot_after < SNAPSHOT_AFTER_MIN {
+            return range(format!(
+                "snapshot interval of {} entries is too small; the minimum is {SNAPSHOT_AFTER_MIN}",
+                self.snapshot_after
+            ));
+        }
+        if self.dev && !self.join.is_empty() {
+            let text = "--dev starts a single-node cluster and cannot be used with --join";
+            return range(text.to_owned());
+        }
+        Ok(())
+    }
+}
+
+fn parse<T: std::str::FromStr<Err: std::fmt::Display>>(value: &str) -> Result<T, String> {
+    value.parse().map_err(|error: T::Err| error.to_string())
+}
+
+/// Splits `name=value`.
+///
+/// # Errors
+///
+/// Fails if there is no `=`.
+pub(crate) fn label(text: &str) -> Result<(String, String), String> {
+    let (name, value) =
+        text.split_once('=').ok_or_else(|| format!("expected NAME=VALUE, got {text:?}"))?;
+    Ok((name.to_owned(), value.to_owned()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn flags_win_over_environment_over_file() {
+        let file: Overrides =
+            toml::from_str("listen = 'file:1'\nslots = 1\nlease = '4s'").expect("it is TOML");
+        let variables = [("QUORATE_LISTEN", "env:1"), ("QUORATE_SLOTS", "2")];
+        let variables = variables.map(|(name, value)| (name.to_owned(), value.to_owned()));
+        let env = Overrides::from_env(variables.into_iter()).expect("the values are valid");
+        let flags = Overrides { listen: Some("flag:1".to_owned()), ..Overrides::default() };
+        let config = flags.or(env).or(file).complete().expect("it is in range");
+        assert_eq!(config.listen, "flag:1");
+        assert_eq!(config.slots, Some(2));
+        assert_eq!(config.lease, Duration::from_secs(4));
+    }
+
+    #[test]
+    fn sample_config_lists_every_setting_with_its_default() {
+        let table: toml::Table = toml::from_str(SETTINGS).expect("it is TOML");
+        let named =
+            |line: &str| Some(line.trim_start_matches("# ").split_once(" = ")?.0.to_owned());
+        let keys: std::collections::BTreeSet<String> = SETTINGS.lines().filter_map(named).collect();
+        // The error for an unknown key lists all valid keys.
+        let refused = toml::from_str::<Overrides>("none = 1").expect_err("there is no such key");
+        let refused = refused.to_string();
+        let known =
+            refused.split_once("expected one of").expect("the error lists the valid keys").1;
+        let known: Vec<&str> = known.split('`').skip(1).step_by(2).collect();
+        assert!(known.len() > 10, "{refused}");
+        for key in known {
+            assert!(keys.contains(key), "{key} is not in the sample");
+        }
+        assert!(!table.is_empty());
+        let file: Overrides = toml::from_str(SETTINGS).expect("its keys are known");
+        assert_eq!(file.complete().ok(), Overrides::default().complete().ok());
+    }
+
+    #[test]
+    fn rejects_unknown_keys_and_durations_without_a_unit() {
+        assert!(toml::from_str::<Overrides>("liste = 'a'").is_err());
+        let error = toml::from_str::<Overrides>("lease = '10'").expect_err("no unit");
+        assert!(error.to_string().contains("10s"), "{error}");
+    }
+
+    #[test]
+    fn rejects_a_lease_below_the_minimum() {
+        let short =
+            Overrides { lease: Some(Span(Duration::from_millis(10))), ..Overrides::default() };
+        assert!(short.complete().is_err());
+    }
+}

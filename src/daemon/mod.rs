@@ -1,0 +1,355 @@
+//! The server process: its configuration, startup and shutdown.
+//!
+//! This module opens the Raft node, starts the [`server`](crate::server) services on it, and starts
+//! the embedded [`worker`]. It is the only place that connects the two, and the embedded worker
+//! uses the node's port like any other worker. Signals and the terminal are left to the CLI.
+
+mod bootstrap_tokens;
+pub(crate) mod cluster_key;
+pub(crate) mod config;
+#[cfg(test)]
+mod tests;
+
+use std::io;
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future;
+use quorate_api::backend::Backend;
+use quorate_raft::codec::{self, ClusterKey, Service};
+use quorate_raft::identity::Identity;
+use quorate_raft::{ClusterId, Node, Options, Start, Timing};
+use tokio::net::TcpListener;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+use tracing::{info, warn};
+
+use crate::output::replicas::ReplicaStore;
+use crate::output::retention::{Retention, enforce_retention};
+use crate::protocol::secret::Secret;
+use crate::server::acceptor::{Acceptor, FIRST_BYTES_MAX};
+use crate::server::backend::NodeBackend;
+use crate::server::file_triggers;
+use crate::server::health_monitor;
+use crate::server::keyring::{KeyError, Keyring};
+use crate::server::leader::{self, Sessions};
+use crate::server::metrics_history::MetricsHistory;
+use crate::server::notifier::Notifier;
+use crate::worker::capacity;
+use crate::worker::discovery::{self, SeedServers};
+use crate::worker::{self, Worker, WorkerHandle, WorkerOptions};
+use bootstrap_tokens::Tokens;
+use config::Config;
+
+/// The subdirectory of the data directory that holds replicas of task logs and artifacts.
+const COPIES: &str = "copies";
+
+/// How long an existing node waits for the `--join` nodes to report their cluster id. It is short
+/// because the node can start without them.
+const ASK_MAX: Duration = Duration::from_secs(1);
+
+/// Timeout of a join request, after which the next node is tried.
+const JOIN_DEADLINE: Duration = Duration::from_secs(20);
+
+/// The grace period for running tasks on shutdown. It is zero because they are rerun elsewhere.
+/// Attempts that have just finished are still reported.
+const DRAIN: Duration = Duration::ZERO;
+
+/// How many times each `--join` node is tried before startup fails.
+const JOIN_ROUNDS_MAX: u32 = 10;
+
+/// A startup error.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum StartError {
+    /// The address is in use or does not belong to this machine.
+    #[error("could not listen on {address}; choose another address with --listen")]
+    Listen {
+        /// The configured address.
+        address: String,
+        /// The I/O error.
+        #[source]
+        source: io::Error,
+    },
+    /// Traffic to the address would cross the network unencrypted.
+    #[error(
+        "traffic to {0} is not encrypted, including tokens and secrets: listen on loopback, or \
+         pass --insecure on a trusted network"
+    )]
+    Insecure(SocketAddr),
+    /// The node's own token or the cluster's first token could not be stored.
+    #[error("could not create a token: {0}")]
+    Token(String),
+    /// The listen address is a wildcard, which others cannot connect to.
+    #[error("other machines cannot connect to {0}; pass --advertise HOST:PORT")]
+    Advertise(SocketAddr),
+    /// No `--join` node accepted the join request.
+    #[error("could not join a cluster: {0}")]
+    Join(String),
+    /// The node belongs to one cluster, but `--join` points to another.
+    #[error(
+        "{folder} contains a node of cluster {own}, but {seed} belongs to another cluster: omit \
+         --join to start that node, or join with an empty data directory (--data)"
+    )]
+    OtherCluster {
+        /// The data directory.
+        folder: PathBuf,
+        /// The cluster that the node belongs to.
+        own: ClusterId,
+        /// The `--join` address.
+        seed: String,
+    },
+    /// The storage could not be opened.
+    #[error(transparent)]
+    Open(#[from] quorate_raft::OpenError),
+    /// The worker's name or a label is invalid.
+    #[error(transparent)]
+    Name(#[from] quorate_model::NameError),
+    /// The directory for replicas of logs and artifacts is unusable.
+    #[error("cannot use the directory {0}")]
+    Copies(PathBuf, #[source] io::Error),
+    /// The cluster key or the secret keys are unusable.
+    #[error(transparent)]
+    Keys(#[from] KeyError),
+    /// The worker failed to start.
+    #[error(transparent)]
+    Worker(#[from] worker::StartError),
+}
+
+/// A running server.
+#[derive(Debug)]
+pub(crate) struct Server {
+    address: SocketAddr,
+    node: Node,
+    tokens: Tokens,
+    worker: Option<WorkerHandle>,
+    stop: CancellationToken,
+    tasks: TaskTracker,
+}
+
+impl Server {
+    /// Starts a node and waits until it serves.
+    ///
+    /// If the data directory already holds a node, that node resumes. `join` may still point to
+    /// its cluster.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the server cannot listen, join the cluster or open its storage.
+    pub(crate) async fn start(config: Config) -> Result<Self, StartError> {
+        let resident = resident(&config).await?;
+        let keyring = Arc::new(Keyring::new(config.secret_keys.clone())?);
+        let listen = |source| StartError::Listen { address: config.listen.clone(), source };
+        let listener = TcpListener::bind(&config.listen).await.map_err(listen)?;
+        let address = listener.local_addr().map_err(listen)?;
+        if !address.ip().is_loopback() && !config.insecure {
+            return Err(StartError::Insecure(address));
+        }
+        let advertised = advertised(&config, address)?;
+        let stop = CancellationToken::new();
+        let is_first = config.join.is_empty() && resident.is_none();
+        let requires_auth = config.requires_tokens(address.ip().is_loopback());
+        let key = cluster_key::of_node(&config, requires_auth, is_first)?;
+        let node = open(&config, resident, key, &advertised).await?;
+        let sessions = Sessions::new(node.clone(), Arc::clone(&keyring), config.lease);
+        let sessions = Arc::new(sessions);
+        // The worker connects before this node accepts; the connection waits in the listen backlog.
+        let worker = if config.worker {
+            Some(Worker::start(worker_options(&config, &node, &advertised)?)?)
+        } else {
+            None
+        };
+        let probe = worker.as_ref().map(WorkerHandle::probe);
+        let copies = config.data.join(COPIES);
+        let copies = ReplicaStore::open(copies.clone())
+            .map_err(|error| StartError::Copies(copies, error))?;
+        let copies = Arc::new(copies);
+        tokio::spawn(enforce_retention(Arc::downgrade(&copies), Retention::default()));
+        let notifier = Arc::new(notifier(&config, &node, &advertised, Arc::clone(&keyring)));
+        let vitals = MetricsHistory::default();
+        let backend = Arc::new(NodeBackend::new(
+            node.clone(),
+            Arc::clone(&sessions),
+            keyring,
+            Arc::clone(&notifier),
+            probe,
+            copies,
+            vitals.clone(),
+        ));
+
+        let tasks = TaskTracker::new();
+        let api_backend: Arc<dyn Backend> = backend.clone();
+        let tokens = Tokens::make(&config, address, &node, is_first).await;
+        let tokens = tokens.map_err(StartError::Token)?;
+        let app = quorate_api::router(api_backend, tokens.gate());
+        let acceptor = Acceptor::new(node.clone(), Arc::clone(&sessions), backend, app);
+        tasks.spawn(Arc::new(acceptor).accept(listener, stop.clone()));
+        tasks.spawn(vitals.watch(node.clone(), Arc::clone(&sessions), stop.clone()));
+        tasks.spawn(file_triggers::watch(node.clone(), stop.clone()));
+        tasks.spawn(leader::run(node.clone(), sessions, Arc::clone(&notifier), stop.clone()));
+        tasks.spawn(health_monitor::run(
+            node.clone(),
+            notifier,
+            config.election_timeout,
+            stop.clone(),
+        ));
+        tasks.close();
+        info!(%address, node = node.id(), "serving");
+        Ok(Self { address, node, tokens, worker, stop, tasks })
+    }
+
+    /// Returns the API's base URL.
+    #[must_use]
+    pub(crate) fn url(&self) -> String {
+        format!("http://{}", self.address)
+    }
+
+    /// Returns the cluster's first token, if this start created it. It cannot be retrieved later.
+    pub(crate) fn first_token(&self) -> Option<&Secret> {
+        self.tokens.first.as_ref()
+    }
+
+    /// Waits until the node stops on its own after a storage failure, and returns the reason.
+    pub(crate) async fn stopped(&self) -> String {
+        self.node.stopped().await
+    }
+
+    /// Shuts down in order: the worker detaches or releases its lease, the node transfers
+    /// leadership, and the remaining tasks stop.
+    pub(crate) async fn shutdown(self, mode: ShutdownMode) {
+        match (self.worker, mode) {
+            (Some(worker), ShutdownMode::Leave) => worker.stop(DRAIN).await,
+            (Some(worker), ShutdownMode::Return) => worker.detach().await,
+            (None, _) => {}
+        }
+        self.node.shutdown().await;
+        self.stop.cancel();
+        self.tasks.wait().await;
+    }
+}
+
+/// Returns the address that others use to reach this node.
+fn advertised(config: &Config, address: SocketAddr) -> Result<String, StartError> {
+    match &config.advertise {
+        Some(advertise) => Ok(advertise.clone()),
+        None if address.ip().is_unspecified() => Err(StartError::Advertise(address)),
+        None => Ok(address.to_string()),
+    }
+}
+
+/// Locks the data directory and returns the identity of its existing node, if any. Fails without
+/// modifying the directory if another process uses it or `--join` points to another cluster.
+async fn resident(config: &Config) -> Result<Option<Identity>, StartError> {
+    let Some(resident) = quorate_raft::resident(&config.data)? else { return Ok(None) };
+    let own = resident.cluster();
+    let probes = config.join.iter().map(|seed| async move {
+        // No key is needed, because the cluster id is checked before the key.
+        let handshake = codec::connect(seed, own, Service::Forward, ASK_MAX).await;
+        matches!(handshake, Err(codec::FrameError::OtherCluster { .. })).then_some(seed)
+    });
+    match future::join_all(probes).await.into_iter().flatten().next() {
+        Some(seed) => {
+            let (folder, seed) = (config.data.clone(), seed.clone());
+            Err(StartError::OtherCluster { folder, own, seed })
+        }
+        None => Ok(Some(resident)),
+    }
+}
+
+async fn open(
+    config: &Config,
+    resident: Option<Identity>,
+    key: Option<ClusterKey>,
+    advertised: &str,
+) -> Result<Node, StartError> {
+    let is_known = resident.is_some();
+    let start = if is_known {
+        Start::Resume
+    } else if config.join.is_empty() {
+        Start::Bootstrap
+    } else {
+        join(config, key, advertised).await?
+    };
+    cluster_key::keep(config)?;
+    // Release the lock, because the node locks the directory itself.
+    drop(resident);
+    let max = config.election_timeout;
+    let mut options = Options::new(&config.data, advertised, start);
+    options.cluster_key = key;
+    options.snapshot_after_entries = config.snapshot_after;
+    options.timing = Timing { heartbeat: max / 6, election_min: max / 2, election_max: max };
+    let node = Node::open(options).await?;
+    if is_known {
+        tokio::spawn(warn_on_refused_handshakes(config.join.clone(), node.credentials()));
+    }
+    Ok(node)
+}
+
+/// Warns if a `--join` node refuses the handshake, for example because its key differs. Otherwise
+/// this node would only appear to be waiting for its peers.
+async fn warn_on_refused_handshakes(seeds: Vec<String>, own: codec::Credentials) {
+    for seed in seeds {
+        let handshake = codec::connect(&seed, own, Service::Forward, FIRST_BYTES_MAX).await;
+        if let Err(codec::FrameError::Refused(reason)) = handshake {
+            warn!(%seed, %reason, "handshake with a node given in --join was refused");
+        }
+    }
+}
+
+async fn join(
+    config: &Config,
+    key: Option<ClusterKey>,
+    advertised: &str,
+) -> Result<Start, StartError> {
+    let mut refusal = String::new();
+    for _ in 0..JOIN_ROUNDS_MAX {
+        for seed in &config.join {
+            match quorate_raft::ask_to_join(seed, key, advertised, !config.learner, JOIN_DEADLINE)
+                .await
+            {
+                Ok(joined) => {
+                    let (node_id, cluster_id) = (joined.node, joined.cluster);
+                    return Ok(Start::Join { node_id, cluster_id });
+                }
+                Err(error) => refusal = format!("{seed}: {error}"),
+            }
+        }
+        tokio::time::sleep(config.election_timeout).await;
+    }
+    Err(StartError::Join(refusal))
+}
+
+/// The shutdown mode.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ShutdownMode {
+    /// A long absence: tasks are stopped and rerun elsewhere.
+    Leave,
+    /// A restart, such as an upgrade: tasks keep running, and the next process adopts them if it
+    /// starts before the lease expires.
+    Return,
+}
+
+/// Creates this node's alert sender.
+fn notifier(config: &Config, node: &Node, advertised: &str, keyring: Arc<Keyring>) -> Notifier {
+    let (allowed, scripts) = (config.http_allow.clone(), config.alert_scripts.clone());
+    let cluster = node.cluster().to_string();
+    Notifier::new(keyring, allowed, scripts, cluster, format!("http://{advertised}"))
+}
+
+/// Configures the embedded worker. Its only seed is this node, which knows the leader.
+fn worker_options(
+    config: &Config,
+    node: &Node,
+    advertised: &str,
+) -> Result<WorkerOptions, StartError> {
+    let resources = capacity::offered(config.cpu, config.memory);
+    let (name, labels) = (config.name.as_deref(), &config.labels);
+    let profile = discovery::profile(name, labels, config.slots, resources)?;
+    let servers = SeedServers::new(vec![advertised.to_owned()], node.credentials());
+    let mut options = WorkerOptions::new(config.data.join("worker"), profile, Arc::new(servers));
+    options.node = Some(node.id());
+    options.keeper.containment = config.containment;
+    options.kinds.http_allow.clone_from(&config.http_allow);
+    Ok(options)
+}

@@ -1,0 +1,359 @@
+//! Replicas of attempt logs and artifacts, stored on a node other than the worker's.
+//!
+//! ```text
+//! copies/<run>/<task index>-<attempt>   a [pack] of the log and the artifacts
+//!              nothing                  attempts with neither: task index and attempt, u32 LE
+//! ```
+//! A worker pushes a copy when an attempt ends, regardless of the run's state. Like the originals,
+//! copies are not fsynced. A copy damaged by a power failure is treated as missing.
+
+pub(crate) mod pack;
+
+use std::fs::{self, File};
+use std::io::{self, Write as _};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_api::backend::{Chunk, Read};
+use quorate_model::{Attempt, RunId, TaskId, WorkerId};
+use quorate_raft::codec::{self, Connection, Credentials, FrameError, Service};
+use quorate_raft::{Room, Usage, machine};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use tempfile::NamedTempFile;
+
+use super::range;
+use super::retention::RunDirectories;
+use pack::{Pack, Piece};
+
+/// The connect timeout. It is short so that a down node does not delay trying others.
+const CONNECT_MAX: Duration = Duration::from_secs(2);
+
+/// The file that lists a run's attempts with no log and no artifacts.
+const NOTHING: &str = "nothing";
+
+/// A request of [`Service::Files`]. Each gets one response, of the type named on its variant.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) enum FileRequest {
+    /// Asks the leader to read from the worker that has the file. `Result<Chunk, ReadError>`.
+    Original {
+        /// The worker that ran the attempt.
+        worker: WorkerId,
+        /// The file and range to read.
+        read: Read,
+    },
+    /// Reads from a copy on the receiving node. `Option<Chunk>`.
+    Copy(Read),
+    /// Lists the nodes, so that a worker can pick one for a copy. `Vec<Neighbour>`.
+    Neighbours,
+    /// Stores the next piece of a copy. `Result<(), String>`.
+    Keep {
+        /// The task.
+        task: TaskId,
+        /// The attempt.
+        attempt: Attempt,
+        /// The piece, which follows the earlier ones on this connection.
+        piece: Piece,
+    },
+    /// Records that these attempts produced no log and no artifacts. `Result<(), String>`.
+    KeepNothing {
+        /// The run.
+        run: RunId,
+        /// Pairs of task index and attempt.
+        attempts: Vec<(u32, Attempt)>,
+    },
+}
+
+/// A node that can store copies.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Peer {
+    /// The node id.
+    pub(crate) node: u64,
+    /// The node's address.
+    pub(crate) address: String,
+}
+
+/// A connection to a node's file service.
+pub(crate) type FileConnection = Connection<Box<dyn machine::Stream>>;
+
+/// Connects to a node's file service.
+///
+/// # Errors
+///
+/// Fails if the connection times out or is refused.
+pub(crate) async fn connect(address: &str, own: Credentials) -> Result<FileConnection, FrameError> {
+    codec::connect(address, own, Service::Files, CONNECT_MAX).await
+}
+
+/// Sends a request and waits up to `timeout` for the response.
+///
+/// # Errors
+///
+/// Fails if no response arrives in time. The connection must then be discarded.
+pub(crate) async fn ask<T: DeserializeOwned>(
+    connection: &mut FileConnection,
+    request: &FileRequest,
+    timeout: Duration,
+) -> Result<T, FrameError> {
+    let exchange = async {
+        connection.writer.send(request).await?;
+        connection.reader.next().await?.ok_or(FrameError::Torn)
+    };
+    tokio::time::timeout(timeout, exchange).await.map_err(|_| FrameError::Late(timeout))?
+}
+
+/// The copies stored on this node.
+#[derive(Debug)]
+pub(crate) struct ReplicaStore {
+    folder: PathBuf,
+}
+
+impl RunDirectories for ReplicaStore {
+    fn folder(&self) -> &Path {
+        &self.folder
+    }
+
+    /// No check is needed: an incoming copy makes its run the most recently changed.
+    fn is_in_use(&self, _run: RunId) -> bool {
+        false
+    }
+}
+
+/// A partly received copy. Dropping it deletes the partial file.
+#[derive(Debug)]
+pub(crate) struct Incoming {
+    task: TaskId,
+    attempt: Attempt,
+    file: NamedTempFile,
+}
+
+impl ReplicaStore {
+    /// Opens the store in `folder`, creating the directory if needed.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the directory cannot be created.
+    pub(crate) fn open(folder: PathBuf) -> io::Result<Self> {
+        fs::create_dir_all(&folder)?;
+        Ok(Self { folder })
+    }
+
+    fn run(&self, run: RunId) -> PathBuf {
+        self.folder.join(run.to_string())
+    }
+
+    fn pack(&self, task: TaskId, attempt: Attempt) -> PathBuf {
+        self.run(task.run).join(format!("{}-{}", task.index, attempt.0))
+    }
+
+    /// Stores a piece of a copy. `incoming` holds what this connection has sent so far.
+    ///
+    /// # Errors
+    ///
+    /// Returns a human-readable reason. The sender must then restart the copy, here or elsewhere.
+    pub(crate) async fn keep(
+        self: &Arc<Self>,
+        incoming: &mut Option<Incoming>,
+        task: TaskId,
+        attempt: Attempt,
+        piece: Piece,
+    ) -> Result<(), String> {
+        let (copies, begun) = (Arc::clone(self), incoming.take());
+        let begun = begun.filter(|begun| (begun.task, begun.attempt) == (task, attempt));
+        let kept = machine::blocking(move || copies.append(begun, task, attempt, &piece)).await;
+        *incoming = kept.map_err(|error| error.to_string())??;
+        Ok(())
+    }
+
+    /// Appends a piece. Returns the partial copy if more pieces are expected.
+    fn append(
+        &self,
+        begun: Option<Incoming>,
+        task: TaskId,
+        attempt: Attempt,
+        piece: &Piece,
+    ) -> Result<Option<Incoming>, String> {
+        self.check_disk_space()?;
+        let append = || -> io::Result<Option<Incoming>> {
+            let mut incoming = match begun {
+                Some(begun) => begun,
+                None => {
+                    let run = self.run(task.run);
+                    fs::create_dir_all(&run)?;
+                    Incoming { task, attempt, file: NamedTempFile::new_in(run)? }
+                }
+            };
+            incoming.file.write_all(&piece.bytes)?;
+            if !piece.is_last {
+                return Ok(Some(incoming));
+            }
+            Pack::open(incoming.file.reopen()?)?;
+            incoming.file.persist(self.pack(task, attempt))?;
+            Ok(None)
+        };
+        append().map_err(|error| format!("could not write the copy: {error}"))
+    }
+
+    /// Refuses copies as soon as disk space is low, since they are the least important data.
+    fn check_disk_space(&self) -> Result<(), String> {
+        let usage = Usage::of(&self.folder).map_err(|error| error.to_string())?;
+        match usage.room(Room::Ample) {
+            Room::Ample => Ok(()),
+            Room::Low | Room::Full => Err("this node is low on disk space".to_owned()),
+        }
+    }
+
+    /// Records attempts that produced no log and no artifacts.
+    ///
+    /// # Errors
+    ///
+    /// Returns a human-readable reason.
+    pub(crate) async fn record_empty(
+        self: &Arc<Self>,
+        run: RunId,
+        attempts: Vec<(u32, Attempt)>,
+    ) -> Result<(), String> {
+        let copies = Arc::clone(self);
+        let note = move || -> io::Result<()> {
+            let folder = copies.run(run);
+            fs::create_dir_all(&folder)?;
+            let records: Vec<u8> =
+                attempts.into_iter().flat_map(|(index, attempt)| record(index, attempt)).collect();
+            let path = folder.join(NOTHING);
+            File::options().append(true).create(true).open(path)?.write_all(&records)
+        };
+        self.check_disk_space()?;
+        let noted = machine::blocking(note).await.map_err(|error| error.to_string())?;
+        noted.map_err(|error| error.to_string())
+    }
+
+    /// Reads a range of a copy. Returns `None` if this node has no readable copy.
+    pub(crate) async fn read(self: &Arc<Self>, read: Read) -> Option<Chunk> {
+        let copies = Arc::clone(self);
+        let found = machine::blocking(move || {
+            copies.find(&read).unwrap_or_else(|error| {
+                tracing::warn!(
+                    task = %read.task, %error,
+                    "could not read the copy of a task's log or artifact"
+                );
+                None
+            })
+        });
+        found.await.ok().flatten()
+    }
+
+    fn find(&self, read: &Read) -> io::Result<Option<Chunk>> {
+        let file = match File::open(self.pack(read.task, read.attempt)) {
+            Ok(file) => file,
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                let is_known = read.artifact.is_none() && self.is_recorded_empty(read)?;
+                return Ok(is_known.then(|| range::empty(true)));
+            }
+            Err(error) => return Err(error),
+        };
+        let pack = Pack::open(file)?;
+        match pack.find(read.artifact.as_deref()) {
+            Some(found) => range::read(&found, read.from, read.bytes_max, true).map(Some),
+            // The attempt produced artifacts but no log.
+            None => Ok(read.artifact.is_none().then(|| range::empty(true))),
+        }
+    }
+
+    fn is_recorded_empty(&self, read: &Read) -> io::Result<bool> {
+        match fs::read(self.run(read.task.run).join(NOTHING)) {
+            Ok(records) => {
+                let wanted = record(read.task.index, read.attempt);
+                Ok(records.chunks_exact(wanted.len()).any(|one| one == wanted))
+            }
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
+            Err(error) => Err(error),
+        }
+    }
+}
+
+fn record(index: u32, attempt: Attempt) -> [u8; 8] {
+    let [i0, i1, i2, i3] = index.to_le_bytes();
+    let [a0, a1, a2, a3] = attempt.0.to_le_bytes();
+    [i0, i1, i2, i3, a0, a1, a2, a3]
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_api::backend::ReadFrom;
+    use quorate_model::DurationMs;
+    use uuid::Uuid;
+
+    use super::pack::Packer;
+    use super::*;
+
+    fn task(index: u32) -> TaskId {
+        TaskId { run: RunId(Uuid::from_u128(7)), index }
+    }
+
+    fn read(task: TaskId, artifact: Option<&str>) -> Read {
+        let (attempt, artifact) = (Attempt(1), artifact.map(str::to_owned));
+        let (from, bytes_max, wait) = (ReadFrom::Offset(0), 1_000, DurationMs(0));
+        Read { task, attempt, artifact, from, bytes_max, wait }
+    }
+
+    fn store() -> (tempfile::TempDir, Arc<ReplicaStore>) {
+        let dir = tempfile::tempdir().unwrap();
+        let copies = Arc::new(ReplicaStore::open(dir.path().join("copies")).unwrap());
+        (dir, copies)
+    }
+
+    /// Builds a single-piece pack with a log or an artifact.
+    fn piece(dir: &Path, path: Option<&str>, text: &str) -> Piece {
+        let file = dir.join("file");
+        fs::write(&file, text).unwrap();
+        let files = vec![(path.map(str::to_owned), file)];
+        Packer::new(files, |path| File::open(path)).next().unwrap()
+    }
+
+    #[tokio::test]
+    async fn reads_only_the_copies_that_were_stored() {
+        let (dir, copies) = store();
+        let (log, file) = (piece(dir.path(), None, "log"), piece(dir.path(), Some("a.csv"), "1,2"));
+        copies.keep(&mut None, task(1), Attempt(1), log).await.unwrap();
+        copies.keep(&mut None, task(2), Attempt(1), file).await.unwrap();
+        copies.record_empty(task(3).run, vec![(3, Attempt(1)), (4, Attempt(2))]).await.unwrap();
+        let found = async |task, artifact| {
+            let chunk = copies.read(read(task, artifact)).await?;
+            assert!(chunk.complete);
+            Some(String::from_utf8(chunk.bytes).unwrap())
+        };
+        assert_eq!(found(task(1), None).await.as_deref(), Some("log"));
+        assert_eq!(found(task(1), Some("a.csv")).await, None);
+        assert_eq!(found(task(2), Some("a.csv")).await.as_deref(), Some("1,2"));
+        for silent in [task(2), task(3)] {
+            assert_eq!(found(silent, None).await.as_deref(), Some(""), "{silent}");
+        }
+        assert_eq!(found(task(3), Some("a.csv")).await, None);
+        assert_eq!(
+            found(task(4), None).await,
+            None,
+            "only attempt 2 of this task was recorded as empty"
+        );
+    }
+
+    #[tokio::test]
+    async fn copy_is_visible_only_when_complete() {
+        let (dir, copies) = store();
+        let Piece { bytes, .. } = piece(dir.path(), None, "log");
+        let half = bytes.len() / 2;
+        let first = Piece { bytes: bytes.slice(..half), is_last: false };
+        let rest = Piece { bytes: bytes.slice(half..), is_last: true };
+        let (mut incoming, attempt) = (None, Attempt(1));
+        copies.keep(&mut incoming, task(1), attempt, first.clone()).await.unwrap();
+        assert_eq!(copies.read(read(task(1), None)).await, None);
+        // A piece without the start of its pack is rejected and leaves no file behind.
+        let refusal = copies.keep(&mut None, task(1), attempt, rest.clone()).await.unwrap_err();
+        assert!(refusal.contains("damaged"), "{refusal}");
+        copies.keep(&mut incoming, task(1), attempt, rest).await.unwrap();
+        assert!(copies.read(read(task(1), None)).await.is_some());
+        copies.keep(&mut incoming, task(2), attempt, first).await.unwrap();
+        drop(incoming);
+        assert_eq!(fs::read_dir(copies.run(task(1).run)).unwrap().count(), 1);
+    }
+}

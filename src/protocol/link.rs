@@ -1,0 +1,74 @@
+//! A bidirectional message link made of two channels, backed by a connection or an in-memory peer.
+
+use quorate_model::FormatVersion;
+use quorate_raft::codec::Connection;
+use quorate_raft::machine;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::sync::mpsc;
+use tracing::debug;
+
+/// The maximum number of queued messages per direction. A peer that falls further behind is
+/// disconnected, and resynchronizes when it reconnects.
+pub(crate) const LINK_QUEUE_MAX: usize = 4_096;
+
+/// One end of a link, which receives `I` and sends `O`. Closing both channels ends the connection.
+#[derive(Debug)]
+pub struct Link<I, O> {
+    /// Messages from the peer.
+    pub(crate) incoming: mpsc::Receiver<I>,
+    /// Messages to the peer.
+    pub(crate) outgoing: mpsc::Sender<O>,
+    /// The newest format that both ends support.
+    pub(crate) format: FormatVersion,
+}
+
+impl<I, O> Link<I, O> {
+    /// Creates two ends that are connected in memory.
+    #[must_use]
+    pub(crate) fn pair() -> (Self, Link<O, I>) {
+        let (outgoing, theirs) = mpsc::channel(LINK_QUEUE_MAX);
+        let (their_outgoing, incoming) = mpsc::channel(LINK_QUEUE_MAX);
+        let format = FormatVersion::LATEST;
+        (
+            Self { incoming, outgoing, format },
+            Link { incoming: theirs, outgoing: their_outgoing, format },
+        )
+    }
+}
+
+/// Creates a link over a connection, with one frame per message.
+#[must_use]
+pub fn from_connection<I, O, S>(connection: Connection<S>) -> Link<I, O>
+where
+    I: DeserializeOwned + Send + 'static,
+    O: Serialize + Send + Sync + 'static,
+    S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
+{
+    let (mut ours, mut theirs) = Link::<I, O>::pair();
+    ours.format = connection.format();
+    let (mut reader, mut writer) = connection.split();
+    machine::spawn(async move {
+        while let Some(message) = theirs.incoming.recv().await {
+            if let Err(error) = writer.send(&message).await {
+                debug!(%error, "connection lost");
+                return;
+            }
+        }
+    });
+    machine::spawn(async move {
+        loop {
+            let next = tokio::select! {
+                () = theirs.outgoing.closed() => return,
+                next = reader.next() => next,
+            };
+            match next {
+                Ok(Some(message)) => drop(theirs.outgoing.send(message).await),
+                Ok(None) => return,
+                Err(error) => return debug!(%error, "connection lost"),
+            }
+        }
+    });
+    ours
+}

@@ -1,0 +1,171 @@
+//! The protocol between a worker and the leader: framed messages on one connection.
+//!
+//! The worker opens the connection, so it needs no port of its own. This protocol is the only
+//! interface between the two, both on a single node and across machines.
+
+use std::collections::BTreeMap;
+
+use quorate_api::backend::{Chunk, Read, ReadError};
+use quorate_model::command::ReportTask;
+use quorate_model::workflow::{OnMasterLoss, Resources};
+use quorate_model::{
+    Containment, Dispatch, DurationMs, Epoch, Json, Name, Registration, StopReason, WorkerId,
+};
+use serde::{Deserialize, Serialize};
+
+use super::secret::Secrets;
+
+/// A message from a worker to the leader.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum FromWorker {
+    /// Requests a registration. All previously assigned attempts have stopped, except those that
+    /// are allowed to continue without a leader.
+    Register {
+        /// An idempotency key, which distinguishes a retry from a new request.
+        key: String,
+        /// The worker's previous registration, if any.
+        last: Option<Registration>,
+        /// A human-readable name.
+        name: Name,
+        /// Matched against the labels that tasks require.
+        labels: BTreeMap<Name, String>,
+        /// The maximum number of concurrent tasks.
+        slots: u32,
+        /// The capacity available to tasks with resource requests.
+        resources: Resources,
+        /// How the worker contains a task's processes.
+        containment: Containment,
+    },
+    /// Resumes a registration with an unexpired lease, after a leader change or a reconnect.
+    Resume {
+        /// The worker's id.
+        worker: WorkerId,
+        /// The registration's epoch.
+        epoch: Epoch,
+    },
+    /// Requests a lease renewal.
+    Renew {
+        /// The send time on the worker's clock. The response echoes it.
+        sent_at: u64,
+        /// The latest response, if one arrived since the previous renewal.
+        heard: Option<RenewalReceipt>,
+    },
+    /// Reports an attempt's outcome. It is resent, on any connection, until it is recorded.
+    Report {
+        /// Identifies the report in the response.
+        sequence: u64,
+        /// The command to propose.
+        report: ReportTask,
+    },
+    /// The worker is draining: it finishes its attempts and accepts no more. A `Start` that is
+    /// already in flight is reported as [`Returned`](quorate_model::Outcome::Returned). This
+    /// message is repeated in every session.
+    Leaving,
+    /// The worker is stopping and runs nothing, so its lease can end immediately.
+    Release,
+    /// Whether the worker is short of a resource, such as disk space, and must get no new tasks.
+    /// Sent on every change, and at the start of a session if true.
+    Lacking(bool),
+    /// The response to [`ToWorker::Read`].
+    ReadDone {
+        /// The request's id.
+        request: u64,
+        /// The data, or the error.
+        result: Result<Chunk, ReadError>,
+    },
+}
+
+/// The timestamps of a renewal's round trip. The leader uses them to measure clock drift.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RenewalReceipt {
+    /// When the renewal was sent, on the worker's clock.
+    pub sent_at: u64,
+    /// When the response arrived, on the same clock.
+    pub at: u64,
+}
+
+/// A message from the leader to a worker.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ToWorker {
+    /// This node is not the leader. Ends the connection.
+    NotLeader {
+        /// The leader's address, if known.
+        leader: Option<String>,
+    },
+    /// The response to [`FromWorker::Register`] and [`FromWorker::Resume`].
+    Registered {
+        /// The worker's id.
+        worker: WorkerId,
+        /// The registration's epoch.
+        epoch: Epoch,
+        /// The lease duration, measured from when a renewal was sent.
+        lease: DurationMs,
+    },
+    /// The registration is invalid or was denied. The worker kills the attempts that run under it
+    /// and registers again. Ends the connection.
+    Refused {
+        /// A human-readable reason.
+        reason: String,
+        /// The id is unknown, so the worker must register without one.
+        forget_id: bool,
+    },
+    /// The response to a duplicate [`FromWorker::Register`], with the registration that the
+    /// original created. That registration may have ended, or the worker may already hold it if
+    /// this message is late. A worker that is still waiting registers again and passes it as
+    /// `last`. Ends the connection.
+    Known {
+        /// The worker's id.
+        worker: WorkerId,
+        /// The epoch of the original registration.
+        epoch: Epoch,
+    },
+    /// The lease was renewed.
+    Renewed {
+        /// Echoed from the request.
+        sent_at: u64,
+    },
+    /// Starts an attempt, unless it was already started.
+    Start(Box<StartTask>),
+    /// Kills an attempt or prevents it from starting. The worker then reports the outcome.
+    Stop {
+        /// The attempt to stop.
+        dispatch: Dispatch,
+        /// Why it is stopped.
+        reason: StopReason,
+    },
+    /// The report is in the log or will never be accepted, so the worker can discard it.
+    Recorded {
+        /// Echoed from the report.
+        sequence: u64,
+    },
+    /// Requests part of an attempt's log or artifact.
+    Read {
+        /// Identifies the request in the response.
+        request: u64,
+        /// The file and range to read.
+        read: Read,
+    },
+}
+
+/// Everything that a worker needs to run an attempt.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StartTask {
+    /// The attempt, its fencing token and the registration that it is assigned to.
+    pub dispatch: Dispatch,
+    /// The workflow's name.
+    pub workflow: Name,
+    /// The id of the task in the workflow.
+    pub id: Name,
+    /// The task kind.
+    pub kind: Name,
+    /// The parameters of the task kind, with templates rendered.
+    pub params: Json,
+    /// The environment variables, with templates rendered.
+    pub env: BTreeMap<String, String>,
+    /// Files to keep.
+    pub artifacts: Vec<String>,
+    /// What happens to the attempt when the lease expires.
+    pub on_master_loss: OnMasterLoss,
+    /// The secrets for `params` and `env`, or why they are unavailable. Only this worker gets them.
+    pub secrets: Result<Secrets, String>,
+}

@@ -1,0 +1,367 @@
+//! The API server's backend. Requests are served by this node or forwarded to the leader.
+
+mod files;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use async_trait::async_trait;
+use quorate_api::backend::{
+    Agreement, Attendance, Backend, Chunk, Cluster, Committed, FinishedQuery, Join, Joined,
+    KeyError, Logged, Member, MemberVersion, PastError, Pieces, ProposeError, Read, ReadError,
+    Storage, StoreError, Vital,
+};
+use quorate_api::encoding::base64;
+use quorate_model::command::RewrapSecrets;
+use quorate_model::{
+    AlertKind, Course, Deed, Event, KeyId, LogIndex, Name, Notice, Request, Retired, RunId, Sealed,
+    SettingKind, SettingValue, State, Subject, UnixMs, WorkerId,
+};
+use quorate_raft::{History, HistoryQuery, MemberRelease, Node, Release};
+use ring::hmac;
+use tokio::sync::broadcast;
+
+use super::keyring::{self, Keyring};
+use super::leader::Sessions;
+use super::metrics;
+use super::metrics_history::MetricsHistory;
+use super::notifier::{Batch, Destination, Notifier};
+use super::run_metrics::RunMetrics;
+use crate::output::replicas::ReplicaStore;
+use crate::protocol::secret::Secret;
+use crate::protocol::status::WorkerProbe;
+
+/// Timeout of a write or a linearizable read. It is longer than an election and shorter than the
+/// client's timeout.
+const DEADLINE: Duration = Duration::from_secs(5);
+
+/// Timeout of a membership change.
+const MEMBERSHIP_DEADLINE: Duration = Duration::from_secs(20);
+
+/// Implements the API's [`Backend`] on top of this node.
+#[derive(Debug)]
+pub(crate) struct NodeBackend {
+    node: Node,
+    sessions: Arc<Sessions>,
+    keyring: Arc<Keyring>,
+    notifier: Arc<Notifier>,
+    /// The worker of this process, if it has one.
+    worker: Option<Box<dyn WorkerProbe>>,
+    copies: Arc<ReplicaStore>,
+    run_metrics: RunMetrics,
+    vitals: MetricsHistory,
+}
+
+impl NodeBackend {
+    /// Creates the backend of `node`, whose workers are connected to `sessions`.
+    #[must_use]
+    pub(crate) fn new(
+        node: Node,
+        sessions: Arc<Sessions>,
+        keyring: Arc<Keyring>,
+        notifier: Arc<Notifier>,
+        worker: Option<Box<dyn WorkerProbe>>,
+        copies: Arc<ReplicaStore>,
+        vitals: MetricsHistory,
+    ) -> Self {
+        let run_metrics = RunMetrics::begin(&node);
+        Self { node, sessions, keyring, notifier, worker, copies, run_metrics, vitals }
+    }
+}
+
+#[async_trait]
+impl Backend for NodeBackend {
+    async fn propose(&self, request: Request) -> Result<Committed, ProposeError> {
+        let committed = self.node.propose(request, DEADLINE).await.map_err(propose_error)?;
+        Ok(Committed { index: committed.index, answer: committed.answer })
+    }
+
+    async fn catch_up(&self) -> Result<LogIndex, ProposeError> {
+        self.node.catch_up(DEADLINE).await.map_err(propose_error)
+    }
+
+    fn with_state(&self, read: &mut dyn FnMut(&State)) {
+        self.node.with_state(read);
+    }
+
+    fn events(&self) -> broadcast::Receiver<(LogIndex, Event)> {
+        self.node.events()
+    }
+
+    fn finished_run(&self, run: RunId) -> Result<Option<Retired>, StoreError> {
+        self.node.history().get(run).map_err(|error| StoreError(error.to_string()))
+    }
+
+    fn finished_runs(&self, query: &FinishedQuery) -> Result<Vec<Retired>, StoreError> {
+        finished_runs(self.node.history(), query)
+    }
+
+    fn courses(&self, workflow: &Name, since: UnixMs) -> Result<Vec<Course>, StoreError> {
+        run_summaries(self.node.history(), workflow, since)
+    }
+
+    fn deeds(&self, before: Option<u64>, limit: usize) -> Result<Vec<Deed>, StoreError> {
+        audit_records(self.node.history(), before, limit)
+    }
+
+    fn cluster(&self) -> Cluster {
+        let status = self.node.status();
+        Cluster {
+            id: status.cluster.to_string(),
+            node: status.node,
+            leader: status.leader,
+            term: status.term,
+            last_index: status.last_index,
+            committed_index: status.committed_index,
+            applied_index: status.applied_index,
+            snapshot_index: status.snapshot_index,
+            snapshot_at: self.node.snapshot_written_at().and_then(unix_ms),
+            last_contact_ms: status.last_contact.map(milliseconds),
+            quorate: status.quorate,
+            members: status.members.into_iter().map(member).collect(),
+            storage: storage(status.storage),
+            agreement: agreement(status.agreement),
+        }
+    }
+
+    async fn member_versions(&self) -> Vec<MemberVersion> {
+        let version = |MemberRelease { id, address, release }| {
+            let release = release.map(|Release { version, format }| (version, format));
+            MemberVersion { id, address, release }
+        };
+        self.node.member_releases().await.into_iter().map(version).collect()
+    }
+
+    async fn add_member(&self, join: Join) -> Result<Joined, ProposeError> {
+        let joined = self.node.announce(&join.address, join.voter, MEMBERSHIP_DEADLINE).await;
+        let joined = joined.map_err(propose_error)?;
+        Ok(Joined { node: joined.node, cluster: joined.cluster.to_string() })
+    }
+
+    async fn promote_member(&self, node: u64) -> Result<(), ProposeError> {
+        self.node.promote(node, MEMBERSHIP_DEADLINE).await.map_err(propose_error)
+    }
+
+    async fn remove_member(&self, node: u64) -> Result<(), ProposeError> {
+        self.node.remove(node, MEMBERSHIP_DEADLINE).await.map_err(propose_error)
+    }
+
+    async fn transfer_leadership(&self, to: Option<u64>) -> Result<(), ProposeError> {
+        self.node.transfer_leadership(to, MEMBERSHIP_DEADLINE).await.map_err(propose_error)
+    }
+
+    async fn backup(&self, at: Option<LogIndex>) -> Result<Pieces, PastError> {
+        self.node.backup(at, DEADLINE).await.map_err(past_error)
+    }
+
+    async fn entries(
+        &self,
+        from: Option<LogIndex>,
+        limit: usize,
+    ) -> Result<Vec<Logged>, PastError> {
+        let entries = self.node.entries(from, limit).await.map_err(past_error)?;
+        let logged = |entry: quorate_raft::Logged| {
+            let quorate_raft::Logged { index, term, leader, entry } = entry;
+            Logged { index, term, leader, entry }
+        };
+        Ok(entries.into_iter().map(logged).collect())
+    }
+
+    async fn read(&self, read: Read) -> Result<Chunk, ReadError> {
+        self.find(read).await
+    }
+
+    fn seal(&self, name: &Name, value: &str) -> Result<Sealed, KeyError> {
+        let key = self.node.with_state(State::secret_key);
+        let key =
+            key.map_or_else(|| self.keyring.newest(), Ok).map_err(|error| key_error(&error))?;
+        self.keyring.seal(key, name, &Secret::new(value)).map_err(|error| key_error(&error))
+    }
+
+    fn signs(&self, secret: &Name, message: &[u8], tag: &[u8]) -> Result<bool, KeyError> {
+        let sealed = self.node.with_state(|state| state.secret(secret.as_str()).cloned());
+        let sealed = sealed.ok_or_else(|| {
+            KeyError(format!(
+                "secret {secret} does not exist; set it with `quorate secret set {secret}`"
+            ))
+        })?;
+        let opened = self.keyring.open(secret, &sealed).map_err(|error| key_error(&error))?;
+        Ok(verify_hmac(opened.reveal(), message, tag))
+    }
+
+    fn rewrap(&self) -> Result<RewrapSecrets, KeyError> {
+        let key = self.keyring.newest().map_err(|error| key_error(&error))?;
+        let mut wrapped = BTreeMap::new();
+        for (name, setting) in
+            self.node.with_state(|state| state.settings(SettingKind::Secret)).iter()
+        {
+            if let SettingValue::Secret(sealed) = &setting.value {
+                let data_key =
+                    self.keyring.rewrap(key, name, sealed).map_err(|error| key_error(&error))?;
+                wrapped.insert(name.clone(), (setting.changed.index, data_key));
+            }
+        }
+        Ok(RewrapSecrets { key, wrapped })
+    }
+
+    fn has_key(&self, key: KeyId) -> bool {
+        self.keyring.has(key)
+    }
+
+    async fn try_channel(&self, name: &Name) -> Result<(), String> {
+        let to = self.node.with_state(|state| Destination::find(state, name));
+        let to = to.ok_or_else(|| "the channel no longer exists".to_owned())?;
+        let at = self.node.log_time();
+        let about = Subject::Node(self.node.id());
+        let notices = [Notice { kind: AlertKind::Test, at, about, detail: String::new() }];
+        let key = self.notifier.key(format_args!("test-{at}"));
+        let batch = Batch { key: &key, notices: &notices, count: 1 };
+        let delivered = tokio::time::timeout(DEADLINE, self.notifier.deliver(&to, batch)).await;
+        delivered.unwrap_or_else(|_| Err(format!("delivery timed out after {DEADLINE:?}")))
+    }
+
+    fn metrics(&self) -> String {
+        metrics::metrics(&self.node, &self.sessions, self.worker.as_deref(), &self.run_metrics)
+    }
+
+    fn vitals(&self) -> Vec<Vital> {
+        self.vitals.read()
+    }
+
+    fn attendance(&self) -> BTreeMap<WorkerId, Attendance> {
+        self.sessions.attendance()
+    }
+}
+
+fn unix_ms(time: SystemTime) -> Option<UnixMs> {
+    let since = time.duration_since(SystemTime::UNIX_EPOCH).ok()?;
+    u64::try_from(since.as_millis()).ok().map(UnixMs)
+}
+
+/// Lists finished runs from the history.
+///
+/// # Errors
+///
+/// Fails if the history cannot be read.
+pub(crate) fn finished_runs(
+    history: &History,
+    query: &FinishedQuery,
+) -> Result<Vec<Retired>, StoreError> {
+    let FinishedQuery { before, workflows, ends, children, limit } = query.clone();
+    let query = HistoryQuery { before, workflows, ends, children, limit };
+    history.list(&query).map_err(|error| StoreError(error.to_string()))
+}
+
+/// Lists the summaries of a workflow's finished runs from the history.
+///
+/// # Errors
+///
+/// Fails if the history cannot be read.
+pub(crate) fn run_summaries(
+    history: &History,
+    workflow: &Name,
+    since: UnixMs,
+) -> Result<Vec<Course>, StoreError> {
+    history.courses(workflow.as_str(), since).map_err(|error| StoreError(error.to_string()))
+}
+
+/// Lists audit records from the history.
+///
+/// # Errors
+///
+/// Fails if the history cannot be read.
+pub(crate) fn audit_records(
+    history: &History,
+    before: Option<u64>,
+    limit: usize,
+) -> Result<Vec<Deed>, StoreError> {
+    history.deeds(before, limit).map_err(|error| StoreError(error.to_string()))
+}
+
+fn storage(status: quorate_raft::StorageStatus) -> Storage {
+    let longest = status.syncs.longest.as_millis();
+    Storage {
+        state: status.state.as_str().to_owned(),
+        bytes_total: status.usage.bytes_total,
+        bytes_free: status.usage.bytes_free,
+        sync_max_ms: u64::try_from(longest).unwrap_or(u64::MAX),
+    }
+}
+
+fn milliseconds(span: Duration) -> u64 {
+    u64::try_from(span.as_millis()).unwrap_or(u64::MAX)
+}
+
+fn agreement(agreement: quorate_raft::Agreement) -> Agreement {
+    let quorate_raft::Agreement { index, difference } = agreement;
+    let different_at = difference.as_ref().map(|difference| difference.index);
+    let different = difference.map(|difference| difference.nodes).unwrap_or_default();
+    Agreement { index, different, different_at }
+}
+
+fn member(member: quorate_raft::Member) -> Member {
+    Member {
+        id: member.id,
+        address: member.address,
+        voter: member.voter,
+        matched_index: member.matched_index,
+        last_contact_ms: member.last_contact.map(milliseconds),
+    }
+}
+
+fn key_error(error: &keyring::KeyError) -> KeyError {
+    KeyError(error.to_string())
+}
+
+fn past_error(error: quorate_raft::PastError) -> PastError {
+    use quorate_raft::PastError as Refused;
+    let reason = error.to_string();
+    match error {
+        Refused::NotKept { .. } => PastError::NotKept(reason),
+        Refused::Propose(error) => propose_error(error).into(),
+        Refused::Refilling | Refused::Storage(_) => StoreError(reason).into(),
+    }
+}
+
+fn propose_error(error: quorate_raft::ProposeError) -> ProposeError {
+    use quorate_raft::ProposeError as Refused;
+    let reason = error.to_string();
+    match error {
+        Refused::DiskFull { .. } => ProposeError::DiskFull(reason),
+        Refused::NoLeader { .. } => ProposeError::NoLeader,
+        Refused::Unknown => ProposeError::Unknown,
+        Refused::Overloaded => ProposeError::Overloaded,
+        Refused::TooLarge { bytes, bytes_max } => ProposeError::TooLarge { bytes, bytes_max },
+        Refused::Membership(reason) => ProposeError::Membership(reason),
+        Refused::UpgradeRequired(reason) => ProposeError::UpgradeRequired(reason),
+        Refused::Stopping => ProposeError::Stopping,
+    }
+}
+
+/// Whether `tag` is the HMAC-SHA256 of a message.
+fn verify_hmac(secret: &str, message: &[u8], tag: &[u8]) -> bool {
+    // In Standard Webhooks, a `whsec_` secret is the base64 encoding of the key.
+    let encoded = secret.strip_prefix("whsec_").and_then(base64);
+    let bytes = encoded.unwrap_or_else(|| secret.as_bytes().to_vec());
+    hmac::verify(&hmac::Key::new(hmac::HMAC_SHA256, &bytes), message, tag).is_ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_api::encoding::hex;
+
+    use super::*;
+
+    /// Uses the examples from the Standard Webhooks and GitHub documentation.
+    #[test]
+    fn verifies_standard_webhooks_and_github_signatures() {
+        let message = br#"msg_p5jXN8AQM9LWM0D4loKWxJek.1614265330.{"test": 2432232314}"#;
+        let tag = base64("g0hM9SsE+OTPJTGt/tmIKtSyZlE3uFJELVlNIOLJ1OE=").unwrap();
+        assert!(verify_hmac("whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw", message, &tag));
+        assert!(!verify_hmac("whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSx", message, &tag));
+        let tag = "757107ea0eb2509fc211221cce984b8a37570b6d7586c22c46f4379c8b043e17";
+        let secret = "It's a Secret to Everybody";
+        assert!(verify_hmac(secret, b"Hello, World!", &hex(tag).unwrap()));
+    }
+}

@@ -1,0 +1,117 @@
+//! Resolves the parameters of sub-workflow runs against their workflow's declarations.
+//!
+//! The plan contains the parameters that the parent task passes. This module validates them and
+//! adds defaults before they enter the log, by the same rules as the API uses for a submitted run.
+
+use quorate_api::spec;
+use quorate_expression::{RunFacts, Zone};
+use quorate_model::command::{ChildWork, FailTask, Given, StartChild};
+use quorate_model::plan::{self, Begun, Variables};
+use quorate_model::workflow::Action;
+use quorate_model::{Command, Json, SettingKind, State, Trigger};
+use quorate_raft::{Node, machine};
+use serde_json::{Map, Value};
+use tracing::warn;
+
+use super::find_run;
+
+/// Completes a command for proposal. Invalid sub-workflow parameters fail the parent task instead.
+pub(super) fn complete(state: &State, command: Command) -> Command {
+    let Command::StartChild(mut start) = command else { return command };
+    let completed = match &start.work {
+        ChildWork::Workflow { version, params, .. } => {
+            resolve_params(state, &start, *version, params)
+        }
+        ChildWork::Items(_) | ChildWork::Rest { .. } => None,
+    };
+    match completed {
+        Some(Ok(given)) => {
+            if let ChildWork::Workflow { params, concurrency_key, .. } = &mut start.work {
+                *params = given.params;
+                *concurrency_key = given.concurrency_key;
+            }
+        }
+        Some(Err(errors)) => {
+            let reason = format!("workflow.params: {errors}");
+            return Command::FailTask(FailTask { task: start.task, reason });
+        }
+        None => {}
+    }
+    Command::StartChild(start)
+}
+
+/// Skips the work that an earlier run completed. If that run is no longer stored, all work reruns.
+pub(super) async fn reuse_finished_tasks(node: &Node, planned: Vec<Command>) -> Vec<Command> {
+    if !planned.iter().any(|command| matches!(command, Command::StartChild(_))) {
+        return planned;
+    }
+    let begun_by = |state: &State, command: &Command| {
+        let Command::StartChild(start) = command else { return None };
+        plan::begun_by(state, start)
+    };
+    let earlier: Vec<Option<Begun>> =
+        node.with_state(|state| planned.iter().map(|command| begun_by(state, command)).collect());
+    if earlier.iter().all(Option::is_none) {
+        return planned;
+    }
+    let node = node.clone();
+    let skip_completed = move |(command, begun): (Command, Option<Begun>)| {
+        let (Command::StartChild(mut start), Some(begun)) = (command.clone(), begun) else {
+            return command;
+        };
+        match find_run(&node, begun.run) {
+            Ok(Some(earlier)) => start.work = plan::go_on(start.work, begun, &earlier),
+            Ok(None) => {}
+            Err(error) => {
+                warn!(
+                    %error,
+                    "could not read the previous sub-workflow run; rerunning all its tasks"
+                )
+            }
+        }
+        Command::StartChild(start)
+    };
+    let done =
+        machine::blocking(move || planned.into_iter().zip(earlier).map(skip_completed).collect());
+    done.await.unwrap_or_default()
+}
+
+/// Returns a run's resolved parameters or the validation error. Returns `None` if the workflow
+/// does not exist, which apply reports.
+fn resolve_params(
+    state: &State,
+    start: &StartChild,
+    version: u32,
+    params: &Json,
+) -> Option<Result<Given, String>> {
+    let Action::Workflow(call) = &state.task_definition(start.task).ok()?.action else {
+        return None;
+    };
+    let pinned = state.workflows().get(&call.workflow)?.versions.get(&version)?;
+    let definition = state.definition(pinned.definition);
+    let mut given: Map<String, Value> = serde_json::from_str(params.as_str()).unwrap_or_default();
+    for (name, value) in &mut given {
+        // Task outputs are always strings, so coerce them to the declared type.
+        let read = value.as_str().map(|text| spec::coerce(definition, name, text));
+        if let Some(Ok(read)) = read {
+            *value = read;
+        }
+    }
+    let parent = state.runs().get(&start.task.run)?;
+    let trigger = Trigger::Task { since: parent.data_since() };
+    let facts = RunFacts {
+        id: start.run.to_string(),
+        trigger: trigger.to_string(),
+        logical_time_ms: parent.logical_time.0,
+        data_since_ms: parent.data_since().0,
+        zone: definition.timezone.as_deref().and_then(Zone::named).unwrap_or_default(),
+    };
+    let global_vars = state.settings(SettingKind::Variable);
+    // Use the variables that the child's tasks will see.
+    let parent_vars = call.is_awaited.then(|| plan::vars_given(state, parent));
+    let vars = Variables::new(global_vars, definition, &parent_vars.unwrap_or_default());
+    Some(spec::given_to_run(&call.workflow, definition, &given, &facts, vars).map_err(|found| {
+        let errors: Vec<String> = found.into_iter().map(|found| found.message).collect();
+        errors.join("; ")
+    }))
+}

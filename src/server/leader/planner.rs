@@ -1,0 +1,75 @@
+//! The planner: evaluates task conditions and assigns ready tasks to workers with free slots.
+
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use quorate_model::plan::Draft;
+use quorate_model::{FormatVersion, Request, RunId, State, WorkerId};
+use quorate_raft::{Node, machine};
+use tokio_util::sync::CancellationToken;
+
+use super::{Sessions, children, propose, waits};
+
+/// Plans whenever an entry is applied or a worker becomes available, until the term ends.
+///
+/// Only one plan is in flight at a time. Each starts from a state that includes the previous one,
+/// so no task is assigned twice. Apply rejects a plan that has become stale.
+pub(super) async fn run(node: Node, sessions: Arc<Sessions>, term: u64, stop: CancellationToken) {
+    let mut applied = node.applied();
+    let mut arrivals = sessions.arrivals();
+    loop {
+        applied.borrow_and_update();
+        arrivals.borrow_and_update();
+        let (available, outdated) = (sessions.with_queue_space(), sessions.outdated());
+        let draft = node.with_state(|state| draft(state, &available, &outdated));
+        let planned = evaluate(draft).await;
+        let commands = waits::add_history(&node, planned).await;
+        let commands = children::reuse_finished_tasks(&node, commands).await;
+        if commands.is_empty() {
+            tokio::select! {
+                () = stop.cancelled() => return,
+                changed = applied.changed() => if changed.is_err() { return },
+                changed = arrivals.changed() => if changed.is_err() { return },
+            }
+            continue;
+        }
+        let requests: Vec<Request> = commands.into_iter().map(Request::from).collect();
+        #[cfg(mutant)]
+        if quorate_model::mutant::is("M7") {
+            sessions.anticipate(&requests);
+        }
+        propose(&node, term, &requests).await;
+        if stop.is_cancelled() {
+            return;
+        }
+    }
+}
+
+/// Plans a pass. An `outdated` worker gets no workflow that uses a field of a newer format.
+fn draft(
+    state: &State,
+    available: &BTreeSet<WorkerId>,
+    outdated: &BTreeMap<WorkerId, FormatVersion>,
+) -> Draft {
+    let required = RefCell::new(BTreeMap::new());
+    let can_run = |worker: WorkerId, run: RunId| {
+        // No stored definition is newer than the cluster.
+        let format = outdated.get(&worker).filter(|&&format| format < state.cluster_version());
+        let (Some(&format), Some(run)) = (format, state.runs().get(&run)) else { return true };
+        let of_run = || FormatVersion::required_by(state.definition(run.definition));
+        *required.borrow_mut().entry(run.definition).or_insert_with(of_run) <= format
+    };
+    Draft::for_mixed_workers(state, available, &can_run)
+}
+
+/// Evaluates the templates of a draft on a blocking thread, where they delay no heartbeat.
+async fn evaluate(draft: Draft) -> Vec<waits::Planned> {
+    let has_templates = draft.has_templates();
+    let evaluate = move || {
+        draft.evaluate(|state, command| {
+            waits::with_condition(state, children::complete(state, command))
+        })
+    };
+    if has_templates { machine::blocking(evaluate).await.unwrap_or_default() } else { evaluate() }
+}

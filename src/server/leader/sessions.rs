@@ -1,0 +1,410 @@
+//! The leader's side of worker sessions.
+//!
+//! A follower redirects workers to the leader. The leader admits a worker once its registration
+//! is committed, sends it start and stop orders, and proposes its reports. It renews a lease only
+//! after a quorum has confirmed that it is still the leader (R2).
+
+mod orders;
+mod reads;
+mod renewals;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use quorate_api::backend::{Attendance, Chunk, ReadError};
+use quorate_model::command::{RegisterWorker, ReportTask};
+use quorate_model::{
+    Answer, Command, DurationMs, Epoch, FormatVersion, IdempotencyKey, Rejection, Reply, Request,
+    State, WorkerId, mutant,
+};
+use quorate_raft::{Node, machine};
+use tokio::sync::{mpsc, oneshot, watch};
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+use tracing::{debug, info, warn};
+
+use super::DEADLINE;
+use super::drift::Clocks;
+use super::leases::Leases;
+use crate::protocol::link::Link;
+use crate::protocol::messages::{FromWorker, ToWorker};
+use crate::server::keyring::Keyring;
+use renewals::Renewal;
+
+/// How long a worker may take to send its first message.
+const GREETING_MAX: Duration = Duration::from_secs(5);
+
+type WorkerLink = Link<FromWorker, ToWorker>;
+
+/// The workers that are connected to this node.
+#[derive(Debug)]
+pub struct Sessions {
+    node: Node,
+    /// Decrypts the secrets that tasks reference.
+    keyring: Arc<Keyring>,
+    /// The lease duration of new registrations.
+    lease: DurationMs,
+    open: Mutex<Open>,
+    /// Incremented when a worker connects or its ability to start tasks changes.
+    arrivals: watch::Sender<u64>,
+}
+
+#[derive(Debug, Default)]
+struct Open {
+    term: Option<Term>,
+    sessions: BTreeMap<WorkerId, Session>,
+    leases: Leases,
+    clocks: Clocks,
+    reads: BTreeMap<u64, oneshot::Sender<Result<Chunk, ReadError>>>,
+    /// The last id given to a session or a read.
+    serial: u64,
+}
+
+#[derive(Clone, Debug)]
+struct Term {
+    number: u64,
+    end: CancellationToken,
+}
+
+#[derive(Clone, Debug)]
+struct Session {
+    serial: u64,
+    epoch: Epoch,
+    outgoing: mpsc::Sender<ToWorker>,
+    /// The newest format that the worker supports.
+    format: FormatVersion,
+    /// The worker cannot start tasks, so it gets none.
+    is_lacking: bool,
+    /// The worker is draining, so it gets no new tasks.
+    is_leaving: bool,
+    /// Cancelled when a newer session replaces this one.
+    end: CancellationToken,
+}
+
+/// A worker that has registered or resumed.
+#[derive(Clone, Copy, Debug)]
+struct Admitted {
+    worker: WorkerId,
+    epoch: Epoch,
+    lease: DurationMs,
+}
+
+impl Sessions {
+    /// Creates an empty session table. `lease` is the lease duration of new registrations.
+    #[must_use]
+    pub fn new(node: Node, keyring: Arc<Keyring>, lease: Duration) -> Self {
+        let lease = DurationMs(u64::try_from(lease.as_millis()).unwrap_or(u64::MAX));
+        Self { node, keyring, lease, open: Mutex::default(), arrivals: watch::Sender::new(0) }
+    }
+
+    /// Returns the workers connected to this node.
+    pub(crate) fn connected(&self) -> BTreeSet<WorkerId> {
+        self.open().sessions.keys().copied().collect()
+    }
+
+    /// Returns the remaining lease and the resource pressure of each connected worker.
+    pub(crate) fn attendance(&self) -> BTreeMap<WorkerId, Attendance> {
+        let (open, now) = (self.open(), Instant::now());
+        let of = |(&worker, session): (&WorkerId, &Session)| {
+            let lease_left = open.leases.end_of(worker)?.saturating_duration_since(now);
+            Some((worker, Attendance { lease_left, is_lacking: session.is_lacking }))
+        };
+        open.sessions.iter().filter_map(of).collect()
+    }
+
+    /// Returns the shortest remaining lease, if this node is the leader and has a worker.
+    pub(crate) fn lease_left(&self) -> Option<Duration> {
+        let end = self.open().leases.next_end()?;
+        Some(end.saturating_duration_since(Instant::now()))
+    }
+
+    /// Returns the connected workers that accept new tasks.
+    pub(super) fn with_queue_space(&self) -> BTreeSet<WorkerId> {
+        let open = self.open();
+        let takes_more = |session: &Session| !session.is_lacking && !session.is_leaving;
+        let with_room = open.sessions.iter().filter(|(_, session)| takes_more(session));
+        with_room.map(|(&worker, _)| worker).collect()
+    }
+
+    /// The connected workers that run an older release, with the newest format of each.
+    pub(super) fn outdated(&self) -> BTreeMap<WorkerId, FormatVersion> {
+        let open = self.open();
+        let formats = open.sessions.iter().map(|(&worker, session)| (worker, session.format));
+        formats.filter(|&(_, format)| format < FormatVersion::LATEST).collect()
+    }
+
+    /// Returns a receiver that is notified when a worker connects or can start tasks again.
+    pub(super) fn arrivals(&self) -> watch::Receiver<u64> {
+        self.arrivals.subscribe()
+    }
+
+    pub(super) fn begin_term(&self, number: u64, end: CancellationToken) {
+        self.keyring.warn_if_unreadable(self.node.with_state(State::secret_key));
+        // Leases from an earlier term are stale, because other leaders may have renewed them.
+        self.open().leases.clear();
+        self.take_over_leases();
+        self.open().term = Some(Term { number, end });
+    }
+
+    pub(super) fn end_term(&self) {
+        let mut open = self.open();
+        open.term = None;
+        open.sessions.clear();
+        open.leases.clear();
+        open.clocks.clear();
+        open.reads.clear();
+    }
+
+    fn open(&self) -> MutexGuard<'_, Open> {
+        self.open.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Serves one connection of a worker until either side ends it.
+    pub async fn serve(self: Arc<Self>, mut link: WorkerLink) {
+        let Some(term) = self.open().term.clone() else {
+            return self.redirect_to_leader(&link).await;
+        };
+        let greeting = loop {
+            let message = tokio::time::timeout(GREETING_MAX, link.incoming.recv()).await;
+            let Ok(Some(message)) = message else { return };
+            // A report needs no session: the state machine checks its token and epoch (I9).
+            let FromWorker::Report { sequence, report } = message else { break message };
+            self.record(term.number, &link.outgoing, sequence, report).await;
+        };
+        let admitted = tokio::select! {
+            () = term.end.cancelled() => return self.redirect_to_leader(&link).await,
+            admitted = self.admit(term.number, greeting) => admitted,
+        };
+        match admitted {
+            Ok(admitted) => self.run_session(&term, admitted, link).await,
+            // The worker reads the refusal and disconnects. A send error means it already has.
+            Err(refusal) => drop(link.outgoing.send(refusal).await),
+        }
+    }
+
+    /// Redirects a worker to the leader.
+    async fn redirect_to_leader(&self, link: &WorkerLink) {
+        let leader = self.node.leadership().borrow().leader.clone();
+        let refusal = ToWorker::NotLeader { leader: leader.map(|(_, address)| address) };
+        drop(link.outgoing.send(refusal).await);
+    }
+
+    async fn admit(&self, term: u64, greeting: FromWorker) -> Result<Admitted, ToWorker> {
+        match greeting {
+            FromWorker::Register { key, last, name, labels, slots, resources, containment } => {
+                let (lease, key) = (self.lease, IdempotencyKey { key, request_hash: 0 });
+                #[rustfmt::skip]
+                let register = RegisterWorker {
+                    last, name, labels, slots, resources, containment, lease,
+                };
+                self.register(term, key, register).await
+            }
+            FromWorker::Resume { worker, epoch } => self.resume(term, worker, epoch).await,
+            FromWorker::Renew { .. }
+            | FromWorker::Report { .. }
+            | FromWorker::Leaving
+            | FromWorker::Release
+            | FromWorker::Lacking(_)
+            | FromWorker::ReadDone { .. } => Err(ToWorker::Refused {
+                reason: "a worker must register or resume first".to_owned(),
+                forget_id: false,
+            }),
+        }
+    }
+
+    async fn register(
+        &self,
+        term: u64,
+        key: IdempotencyKey,
+        command: RegisterWorker,
+    ) -> Result<Admitted, ToWorker> {
+        let lease = command.lease;
+        let request = Request { key: Some(key), ..Command::RegisterWorker(command).into() };
+        let committed = self.node.propose_as(term, &[request], DEADLINE).await;
+        let answer = committed.ok().and_then(|mut committed| committed.pop()).map(|one| one.answer);
+        let Some(Answer { reply, replayed }) = answer else {
+            return Err(ToWorker::NotLeader { leader: None });
+        };
+        match reply {
+            Ok(Reply::Registered { worker, epoch }) if replayed => {
+                Err(ToWorker::Known { worker, epoch })
+            }
+            Ok(Reply::Registered { worker, epoch }) => {
+                self.open().leases.begin(worker, epoch, lease, Instant::now());
+                info!(%worker, %epoch, "worker registered");
+                Ok(Admitted { worker, epoch, lease })
+            }
+            Err(rejection) => {
+                // The id was removed, or another process now holds its registration. The worker can
+                // register at once under a new id. The old id's attempts wait for the lease to
+                // expire, or for an operator.
+                let forget_id = matches!(
+                    rejection,
+                    Rejection::NoSuchWorker { .. } | Rejection::StaleEpoch { .. }
+                );
+                Err(ToWorker::Refused { reason: rejection.to_string(), forget_id })
+            }
+            Ok(_) => Err(ToWorker::NotLeader { leader: None }),
+        }
+    }
+
+    async fn resume(
+        &self,
+        term: u64,
+        worker: WorkerId,
+        epoch: Epoch,
+    ) -> Result<Admitted, ToWorker> {
+        // A resuming worker may have forgotten what it ran, so no attempt may be started from a
+        // state older than its request (R10). That rules out a deposed leader, and a new leader
+        // that has not yet applied its whole log.
+        if !mutant::is("M22") {
+            let confirmed = self.node.confirm_leadership(term, DEADLINE).await;
+            confirmed.map_err(|_| ToWorker::NotLeader { leader: None })?;
+        }
+        let held = self.node.with_state(|state| {
+            let found = state.workers().get(&worker);
+            found.filter(|found| found.is_live() && found.epoch == epoch).map(|found| found.lease)
+        });
+        held.map(|lease| Admitted { worker, epoch, lease }).ok_or_else(|| ToWorker::Refused {
+            reason: format!("{worker} no longer holds {epoch}"),
+            forget_id: false,
+        })
+    }
+
+    async fn run_session(self: Arc<Self>, term: &Term, admitted: Admitted, mut link: WorkerLink) {
+        let Admitted { worker, epoch, lease } = admitted;
+        // Send this before entering the session, so that it precedes every order.
+        if link.outgoing.send(ToWorker::Registered { worker, epoch, lease }).await.is_err() {
+            return;
+        }
+        let Some(session) = self.enter(term, worker, epoch, &link) else {
+            return self.redirect_to_leader(&link).await;
+        };
+        let outstanding = self.node.with_state(|state| state.outstanding_of(worker));
+        outstanding.iter().for_each(|effect| self.order(effect));
+        self.arrivals.send_modify(|count| *count += 1);
+        loop {
+            tokio::select! {
+                () = session.end.cancelled() => break,
+                () = term.end.cancelled() => {
+                    self.redirect_to_leader(&link).await;
+                    break;
+                }
+                said = link.incoming.recv() => match said {
+                    Some(said) => self.handle_message(term.number, admitted, &link.outgoing, said),
+                    None => break,
+                }
+            }
+        }
+        self.leave(worker, session.serial);
+        debug!(%worker, "worker session ended");
+    }
+
+    /// Makes this the worker's only session. Returns `None` if the term has ended.
+    fn enter(
+        &self,
+        term: &Term,
+        worker: WorkerId,
+        epoch: Epoch,
+        link: &WorkerLink,
+    ) -> Option<Session> {
+        let mut open = self.open();
+        if open.term.as_ref().map(|now| now.number) != Some(term.number) {
+            return None;
+        }
+        open.serial += 1;
+        let (serial, end) = (open.serial, term.end.child_token());
+        let (outgoing, is_lacking, is_leaving) = (link.outgoing.clone(), false, false);
+        let format = link.format;
+        let session = Session { serial, epoch, outgoing, format, is_lacking, is_leaving, end };
+        if let Some(old) = open.sessions.insert(worker, session.clone()) {
+            old.end.cancel();
+        }
+        Some(session)
+    }
+
+    fn leave(&self, worker: WorkerId, serial: u64) {
+        let mut open = self.open();
+        if open.sessions.get(&worker).is_some_and(|session| session.serial == serial) {
+            open.sessions.remove(&worker);
+        }
+    }
+
+    /// Handles a worker's message. Slow work is spawned, so that a report waiting for its commit
+    /// never delays a renewal.
+    fn handle_message(
+        self: &Arc<Self>,
+        term: u64,
+        from: Admitted,
+        outgoing: &mpsc::Sender<ToWorker>,
+        message: FromWorker,
+    ) {
+        let (sessions, outgoing) = (Arc::clone(self), outgoing.clone());
+        match message {
+            FromWorker::Renew { sent_at, heard } => {
+                let renewal = Renewal { sent_at, heard, received_at: Instant::now() };
+                machine::spawn(async move {
+                    sessions.renew(term, from, &outgoing, renewal).await;
+                });
+            }
+            FromWorker::Report { sequence, report } => {
+                machine::spawn(async move {
+                    sessions.record(term, &outgoing, sequence, report).await;
+                });
+            }
+            FromWorker::Leaving => {
+                // The planner skips the worker from now on, and the log entry makes that durable.
+                if let Some(session) = self.open().sessions.get_mut(&from.worker) {
+                    session.is_leaving = true;
+                }
+                machine::spawn(async move { sessions.begin_shutdown(term, from).await });
+            }
+            FromWorker::Release => {
+                machine::spawn(async move { sessions.release(term, from).await });
+            }
+            FromWorker::Lacking(is_lacking) => self.set_lacking(from, is_lacking),
+            FromWorker::ReadDone { request, result } => {
+                let waiting = self.open().reads.remove(&request);
+                if let Some(waiting) = waiting {
+                    // The send fails only if the client has disconnected.
+                    drop(waiting.send(result));
+                }
+            }
+            FromWorker::Register { .. } | FromWorker::Resume { .. } => {
+                warn!(worker = %from.worker, "worker sent a second handshake in one session");
+            }
+        }
+    }
+
+    /// Records whether a worker is unable to start tasks.
+    fn set_lacking(&self, from: Admitted, is_lacking: bool) {
+        warn!(worker = %from.worker, is_lacking, "worker's ability to start tasks changed");
+        if let Some(session) = self.open().sessions.get_mut(&from.worker) {
+            session.is_lacking = is_lacking;
+        }
+        self.arrivals.send_modify(|count| *count += 1);
+    }
+
+    async fn record(
+        &self,
+        term: u64,
+        outgoing: &mpsc::Sender<ToWorker>,
+        sequence: u64,
+        report: ReportTask,
+    ) {
+        let task = report.task;
+        let request = Command::ReportTask(report).into();
+        match self.node.propose_as(term, &[request], DEADLINE).await {
+            Ok(committed) => {
+                let refused = committed.iter().find_map(|one| one.answer.reply.as_ref().err());
+                if let Some(rejection) = refused {
+                    debug!(%task, %rejection, "report refused");
+                }
+                drop(outgoing.send(ToWorker::Recorded { sequence }).await);
+            }
+            // Without an acknowledgement, the worker resends the report to this or the next leader.
+            Err(error) => debug!(%task, %error, "report not recorded"),
+        }
+    }
+}

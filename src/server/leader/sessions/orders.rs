@@ -1,0 +1,151 @@
+//! Turns the effects of applied entries into start and stop orders for workers.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use quorate_model::workflow::Action;
+use quorate_model::{Dispatch, Effect, Name, Sealed, SecretSlot, State};
+use quorate_raft::Effects;
+use tokio::sync::broadcast;
+use tokio::sync::broadcast::error::RecvError;
+use tokio_util::sync::CancellationToken;
+use tracing::warn;
+
+use super::Sessions;
+use crate::protocol::messages::{StartTask, ToWorker};
+use crate::protocol::secret::Secrets;
+
+impl Sessions {
+    /// Sends each effect to its worker, until the term ends.
+    pub(in crate::server::leader) async fn dispatch_effects(
+        self: Arc<Self>,
+        mut effects: broadcast::Receiver<Arc<Effects>>,
+        stop: CancellationToken,
+    ) {
+        loop {
+            let next = tokio::select! {
+                () = stop.cancelled() => return,
+                next = effects.recv() => next,
+            };
+            match next {
+                Ok(next) => next.effects.iter().for_each(|effect| self.order(effect)),
+                // The state still lists the missed effects as outstanding.
+                Err(RecvError::Lagged(_)) => {
+                    let all = self.node.with_state(State::outstanding);
+                    all.iter().for_each(|effect| self.order(effect));
+                }
+                Err(RecvError::Closed) => return,
+            }
+        }
+    }
+
+    /// Sends a start or stop order if the worker is connected. Otherwise the worker gets the order
+    /// when it reconnects, or loses its lease.
+    pub(super) fn order(&self, effect: &Effect) {
+        self.order_by(effect, |dispatch| self.node.with_state(|state| start_task(state, dispatch)));
+    }
+
+    /// Like `order`, but with a caller-supplied lookup of the attempt to start.
+    fn order_by(&self, effect: &Effect, lookup: impl FnOnce(Dispatch) -> Option<SealedStart>) {
+        let (Effect::Start(dispatch) | Effect::Stop(dispatch, _)) = *effect;
+        let session = self.open().sessions.get(&dispatch.worker).cloned();
+        // An attempt that continues without a leader may belong to an earlier registration.
+        let Some(session) = session.filter(|session| session.epoch >= dispatch.epoch) else {
+            return;
+        };
+        let order = match *effect {
+            Effect::Stop(dispatch, reason) => Some(ToWorker::Stop { dispatch, reason }),
+            Effect::Start(dispatch) => {
+                lookup(dispatch).map(|SealedStart { mut task, slots, sealed }| {
+                    task.secrets = self.open_secrets(slots, sealed);
+                    ToWorker::Start(Box::new(task))
+                })
+            }
+        };
+        let Some(order) = order else { return };
+        if session.outgoing.try_send(order).is_err() {
+            warn!(
+                worker = %dispatch.worker,
+                "worker is too far behind; disconnecting it to resynchronize"
+            );
+            session.end.cancel();
+        }
+    }
+
+    /// Decrypts an attempt's secrets for its worker.
+    fn open_secrets(
+        &self,
+        slots: Vec<SecretSlot>,
+        sealed: BTreeMap<Name, Option<Sealed>>,
+    ) -> Result<Secrets, String> {
+        let open = |(name, sealed): (Name, Option<Sealed>)| {
+            let gone =
+                || format!("secret {name} was deleted; set it with `quorate secret set {name}`");
+            let opened = self.keyring.open(&name, &sealed.ok_or_else(gone)?);
+            let value = opened.map_err(|error| {
+                format!("cannot read secret {name} on node {}: {error}", self.node.id())
+            })?;
+            Ok((name, value))
+        };
+        let values: Result<_, String> = sealed.into_iter().map(open).collect();
+        Ok(Secrets { values: values?, slots })
+    }
+
+    /// Injected fault: sends a plan's orders before the plan is committed.
+    #[cfg(mutant)]
+    pub(in crate::server::leader) fn anticipate(&self, requests: &[quorate_model::Request]) {
+        let mut guess = self.node.with_state(State::clone);
+        let (proposed_at, requests) = (guess.now(), requests.to_vec());
+        let index = quorate_model::LogIndex(guess.applied().0 + 1);
+        let applied = guess.apply(index, quorate_model::Entry { proposed_at, requests });
+        for effect in &applied.effects {
+            self.order_by(effect, |dispatch| start_task(&guess, dispatch));
+        }
+    }
+}
+
+/// A start order whose secrets are still encrypted.
+struct SealedStart {
+    task: StartTask,
+    slots: Vec<SecretSlot>,
+    /// `None` for a secret that was deleted after the task was assigned.
+    sealed: BTreeMap<Name, Option<Sealed>>,
+}
+
+/// Builds the start order, unless the attempt was superseded or is being stopped.
+fn start_task(state: &State, dispatch: Dispatch) -> Option<SealedStart> {
+    let run = state.runs().get(&dispatch.task.run)?;
+    let flight = state.task(dispatch.task).ok()?.flight()?;
+    if flight.token != dispatch.token || flight.stop.is_some() {
+        return None;
+    }
+    let workflow = state.definition(run.definition);
+    let task = workflow.tasks.get(dispatch.task.position())?;
+    let (params, env) = match (&flight.rendered, &task.action) {
+        (Some(rendered), _) => (rendered.params.clone(), rendered.env.clone()),
+        (None, Action::Work { params, .. }) => {
+            let mut env = workflow.env.clone();
+            env.extend(task.env.clone());
+            (params.clone(), env)
+        }
+        // A sensor's parameters depend on the conditions already met, so they are always rendered.
+        (None, _) => return None,
+    };
+    let slots = flight.rendered.as_ref().map(|rendered| rendered.secrets.clone());
+    let slots = slots.unwrap_or_default();
+    let secret =
+        |slot: &SecretSlot| (slot.secret.clone(), state.secret(slot.secret.as_str()).cloned());
+    let sealed = slots.iter().map(secret).collect();
+    let task = StartTask {
+        dispatch,
+        workflow: run.workflow.clone(),
+        id: task.id.clone(),
+        kind: task.action.work_kind()?,
+        params,
+        env,
+        artifacts: task.artifacts.clone(),
+        on_master_loss: task.on_master_loss,
+        secrets: Ok(Secrets::default()),
+    };
+    Some(SealedStart { task, slots, sealed })
+}

@@ -1,0 +1,359 @@
+//! Prometheus metrics.
+
+use std::time::{Duration, UNIX_EPOCH};
+
+use prometheus_client::collector::Collector;
+use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric, MetricEncoder, NoLabelSet};
+use prometheus_client::metrics::MetricType;
+use prometheus_client::registry::Registry;
+use quorate_model::{Containment, Mailbox, RunStatus, State, UnixMs};
+use quorate_raft::{Node, SYNC_BOUNDS, Status, StorageState, SyncTimes};
+
+use super::leader::Sessions;
+use super::run_metrics::RunMetrics;
+use crate::protocol::status::{WorkerProbe, WorkerStatus};
+
+/// Renders all metrics of a node in the OpenMetrics text format.
+#[must_use]
+pub(crate) fn metrics(
+    node: &Node,
+    sessions: &Sessions,
+    worker: Option<&dyn WorkerProbe>,
+    run_metrics: &RunMetrics,
+) -> String {
+    let mut registry = Registry::with_prefix("quorate");
+    run_metrics.register(&mut registry);
+    worker.inspect(|worker| worker.register(&mut registry));
+    let mut readings = read(node, sessions);
+    readings.extend(worker.into_iter().flat_map(|worker| read_worker(worker.read())));
+    registry.register_collector(Box::new(Syncs(node.status().storage.syncs)));
+    registry.register_collector(Box::new(Readings(readings)));
+    let mut text = String::new();
+    // Writing to a string fails only if a metric's encoder has a bug.
+    match prometheus_client::encoding::text::encode(&mut text, &registry) {
+        Ok(()) => text,
+        Err(error) => format!("# {error}\n# EOF\n"),
+    }
+}
+
+/// A metric and its current value.
+#[derive(Clone, Copy, Debug)]
+struct Reading {
+    name: &'static str,
+    help: &'static str,
+    kind: MetricType,
+    /// Distinguishes the series of one metric. Readings with the same name must be adjacent.
+    label: Option<(&'static str, &'static str)>,
+    value: f64,
+}
+
+#[derive(Debug)]
+struct Readings(Vec<Reading>);
+
+impl Collector for Readings {
+    fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), std::fmt::Error> {
+        for family in self.0.chunk_by(|one, next| one.name == next.name) {
+            let [Reading { name, help, kind, label: first, value }, ..] = family else { continue };
+            let mut metric = encoder.encode_descriptor(name, help, None, *kind)?;
+            if first.is_none() {
+                // Avoid empty braces on a metric without labels.
+                Sample { kind: *kind, value: *value }.encode(metric)?;
+                continue;
+            }
+            for &Reading { kind, label, value, .. } in family {
+                let labels: Vec<_> = label.into_iter().collect();
+                Sample { kind, value }.encode(metric.encode_family(&labels)?)?;
+            }
+        }
+        Ok(())
+    }
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Sample {
+    kind: MetricType,
+    value: f64,
+}
+
+impl EncodeMetric for Sample {
+    fn encode(&self, mut encoder: MetricEncoder<'_>) -> Result<(), std::fmt::Error> {
+        match self.kind {
+            MetricType::Counter => {
+                encoder.encode_counter::<NoLabelSet, f64, u64>(&self.value, None)
+            }
+            MetricType::Gauge | MetricType::Histogram | MetricType::Info | MetricType::Unknown => {
+                encoder.encode_gauge(&self.value)
+            }
+        }
+    }
+
+    fn metric_type(&self) -> MetricType {
+        self.kind
+    }
+}
+
+/// The histogram of Raft log fsync durations.
+#[derive(Debug)]
+struct Syncs(SyncTimes);
+
+impl Collector for Syncs {
+    fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), std::fmt::Error> {
+        let Self(SyncTimes { counts, total, .. }) = self;
+        let bounds = SYNC_BOUNDS.iter().map(Duration::as_secs_f64).chain([f64::MAX]);
+        let buckets: Vec<(f64, u64)> = bounds.zip(counts.iter().copied()).collect();
+        let (name, help) = ("log_sync_seconds", "Duration of Raft log fsyncs");
+        encoder
+            .encode_descriptor(name, help, None, MetricType::Histogram)?
+            .encode_histogram::<NoLabelSet>(
+                total.as_secs_f64(),
+                counts.iter().sum(),
+                &buckets,
+                None,
+            )
+    }
+}
+
+fn read(node: &Node, sessions: &Sessions) -> Vec<Reading> {
+    let mut readings = read_log(node.status());
+    readings.extend(read_work(node.with_state(count)));
+    let left = sessions.lease_left().unwrap_or_default().as_secs_f64();
+    let shortest = "Shortest remaining worker lease granted by this node; 0 if there is none";
+    readings.extend([
+        gauge(
+            "workers_connected",
+            "Workers connected to this node",
+            length(sessions.connected().len()),
+        ),
+        gauge("leases_seconds_min", shortest, left),
+    ]);
+    readings.extend(node.bytes_stored().into_iter().map(|(part, bytes)| Reading {
+        label: Some(("part", part)),
+        ..gauge("storage_bytes", "Disk space used by this node", number(bytes))
+    }));
+    readings
+}
+
+fn read_log(status: Status) -> Vec<Reading> {
+    let usage = status.storage.usage;
+    vec![
+        gauge("raft_term", "Current Raft term of this node", number(status.term)),
+        gauge("raft_leads", "1 if this node is the leader", f64::from(u8::from(status.leads))),
+        gauge("raft_quorate", "1 if a quorum is reachable", f64::from(u8::from(status.quorate))),
+        gauge("raft_last_index", "Index of the last log entry", number(status.last_index)),
+        gauge(
+            "raft_committed_index",
+            "Index of the last committed entry",
+            number(status.committed_index),
+        ),
+        gauge(
+            "raft_applied_index",
+            "Index of the last applied entry",
+            number(status.applied_index),
+        ),
+        gauge("raft_snapshot_index", "Index of the latest snapshot", number(status.snapshot_index)),
+        gauge(
+            "state_equal_index",
+            "Last log index at which a quorum confirmed this node's state hash",
+            number(status.agreement.index),
+        ),
+        gauge(
+            "state_different_voters",
+            "Voters whose state hash differs at the same log index",
+            length(status.agreement.difference.map_or(0, |found| found.nodes.len())),
+        ),
+        gauge("raft_members", "Nodes in the cluster", length(status.members.len())),
+        gauge("raft_purged_index", "Index of the last purged entry", number(status.purged_index)),
+        gauge(
+            "proposals_queued",
+            "Write requests waiting in the queue",
+            number(status.proposals.queued),
+        ),
+        counter(
+            "proposals_accepted",
+            "Write requests accepted into the queue",
+            status.proposals.accepted,
+        ),
+        counter(
+            "proposals_overloaded",
+            "Write requests rejected because of overload",
+            status.proposals.overloaded,
+        ),
+        counter("proposals_committed", "Write requests committed", status.proposals.committed),
+        counter(
+            "proposals_unknown",
+            "Write requests with an unknown outcome",
+            status.proposals.unknown,
+        ),
+        counter("proposals_entries", "Log entries proposed", status.proposals.entries),
+        gauge("disk_bytes", "Total size of the data disk", number(usage.bytes_total)),
+        gauge("disk_free_bytes", "Free space on the data disk", number(usage.bytes_free)),
+        gauge(
+            "storage_state",
+            "Storage state: 0 ok, 1 low, 2 full, 3 failed",
+            level(status.storage.state),
+        ),
+        gauge(
+            "log_sync_seconds_max",
+            "Longest Raft log fsync in the last one to two minutes",
+            status.storage.syncs.longest.as_secs_f64(),
+        ),
+    ]
+}
+
+fn read_work(counted: StateCounts) -> Vec<Reading> {
+    let mut readings = vec![
+        gauge("runs_live", "Runs held in memory", length(counted.runs)),
+        gauge("runs_open", "Runs that have not finished", length(counted.open)),
+        gauge("tasks_ready", "Tasks waiting for a worker", length(counted.ready)),
+        gauge("tasks_ready_seconds_max", "Longest current wait for a worker", counted.wait),
+        gauge("tasks_running", "Tasks assigned to a worker", length(counted.running)),
+        gauge("schedules_late_seconds_max", "Delay of the most overdue schedule", counted.overdue),
+        gauge("workers_live", "Workers that hold a lease", length(counted.workers)),
+        gauge(
+            "workers_ineligible",
+            "Live workers that receive no new tasks",
+            length(counted.ineligible),
+        ),
+        gauge(
+            "workers_quarantined",
+            "Live workers quarantined for clock drift",
+            length(counted.quarantined),
+        ),
+        gauge("slots_total", "Total slots of live workers", length(counted.slots)),
+        counter("alerts_sent", "Alert messages delivered", counted.alerts_sent),
+        counter("alerts_failed", "Failed alert delivery attempts", counted.alerts_failed),
+        gauge("alerts_pending", "Alerts waiting for delivery", number(counted.alerts_pending)),
+        gauge("channels_failing", "Channels whose last delivery failed", length(counted.failing)),
+    ];
+    let contained = Containment::ALL.iter().zip(counted.contained);
+    readings.extend(contained.map(|(containment, workers)| Reading {
+        label: Some(("containment", containment.text())),
+        ..gauge("worker_containment", "Live workers, by containment mode", length(workers))
+    }));
+    readings
+}
+
+fn read_worker(status: WorkerStatus) -> Vec<Reading> {
+    let WorkerStatus {
+        lease_left,
+        slots,
+        running,
+        started_total,
+        reports_pending,
+        is_disk_full,
+        copies_pending,
+    } = status;
+    let left = lease_left.unwrap_or_default().as_secs_f64();
+    vec![
+        gauge("worker_lease_seconds", "Remaining lease of this worker", left),
+        gauge("worker_slots", "Slots of this worker", f64::from(slots)),
+        gauge("worker_running", "Attempts running on this worker", length(running)),
+        counter("worker_started", "Attempts started by this worker", started_total),
+        gauge(
+            "worker_disk_full",
+            "1 if this worker starts no tasks because its disk is full",
+            f64::from(is_disk_full),
+        ),
+        gauge(
+            "worker_reports_pending",
+            "Attempt results not yet recorded",
+            length(reports_pending),
+        ),
+        gauge(
+            "worker_copies_pending",
+            "Attempts whose logs and artifacts are not yet copied to another node",
+            length(copies_pending),
+        ),
+    ]
+}
+
+fn gauge(name: &'static str, help: &'static str, value: f64) -> Reading {
+    Reading { name, help, kind: MetricType::Gauge, label: None, value }
+}
+
+fn counter(name: &'static str, help: &'static str, value: u64) -> Reading {
+    Reading { name, help, kind: MetricType::Counter, label: None, value: number(value) }
+}
+
+fn level(state: StorageState) -> f64 {
+    match state {
+        StorageState::Ok => 0.0,
+        StorageState::Low => 1.0,
+        StorageState::Full => 2.0,
+        StorageState::Failed => 3.0,
+    }
+}
+
+#[derive(Clone, Copy, Debug)]
+struct StateCounts {
+    runs: usize,
+    open: usize,
+    ready: usize,
+    /// The longest current wait of a ready task, in seconds.
+    wait: f64,
+    /// The delay of the most overdue schedule, in seconds.
+    overdue: f64,
+    running: usize,
+    workers: usize,
+    ineligible: usize,
+    quarantined: usize,
+    slots: usize,
+    alerts_sent: u64,
+    alerts_failed: u64,
+    alerts_pending: u64,
+    /// Channels whose last delivery failed.
+    failing: usize,
+    /// Workers, in the order of [`Containment::ALL`].
+    contained: [usize; 3],
+}
+
+fn count(state: &State) -> StateCounts {
+    let live = || state.workers().values().filter(|worker| worker.is_live());
+    let mailboxes = || state.mailboxes().values();
+    let is_open = |status: &RunStatus| !matches!(status, RunStatus::Ended { .. });
+    StateCounts {
+        runs: state.runs().len(),
+        open: state.runs().values().filter(|run| is_open(&run.status)).count(),
+        ready: state.ready_count(),
+        wait: longest_wait(state).as_secs_f64(),
+        overdue: overdue(state).as_secs_f64(),
+        running: live().map(|worker| worker.running.len()).sum(),
+        workers: live().count(),
+        ineligible: live().filter(|worker| !worker.is_eligible()).count(),
+        quarantined: live().filter(|worker| worker.quarantine.is_some()).count(),
+        slots: live().map(|worker| worker.slots as usize).sum(),
+        alerts_sent: mailboxes().map(|found| found.sent).sum(),
+        alerts_failed: mailboxes().map(|found| found.failed).sum(),
+        alerts_pending: mailboxes().flat_map(Mailbox::messages).map(|one| one.count).sum(),
+        failing: mailboxes().filter(|found| found.trouble.is_some()).count(),
+        contained: Containment::ALL
+            .map(|one| live().filter(|worker| worker.containment == one).count()),
+    }
+}
+
+/// Returns the longest current wait of a task for a worker.
+pub(crate) fn longest_wait(state: &State) -> Duration {
+    state.ready_since().map(since).unwrap_or_default()
+}
+
+/// Returns the delay of the most overdue schedule.
+pub(crate) fn overdue(state: &State) -> Duration {
+    // A new schedule is due at time 0 until its first scheduled time is computed.
+    let due = state.next_schedule().filter(|&due| due > UnixMs(0));
+    due.map(since).unwrap_or_default()
+}
+
+/// Returns the time since a leader's timestamp, on this node's clock. Zero if it is in the future.
+fn since(instant: UnixMs) -> Duration {
+    let instant = UNIX_EPOCH + Duration::from_millis(instant.0);
+    instant.elapsed().unwrap_or_default()
+}
+
+#[expect(clippy::cast_precision_loss, reason = "a metric need not be exact beyond 2^53")]
+fn number(value: u64) -> f64 {
+    value as f64
+}
+
+fn length(value: usize) -> f64 {
+    number(value as u64)
+}

@@ -1,0 +1,68 @@
+//! Checks the certificate expiry of notification servers. Once a certificate has expired, no alert
+//! can be delivered there, including an alert about the expiry.
+
+use std::collections::BTreeMap;
+
+use quorate_api::channel::{Kind, Way as By};
+use quorate_model::UnixMs;
+
+use super::mail::{Server, TlsMode, start_tls};
+use super::{Destination, Notifier, TIMEOUT};
+use crate::http::{RequestOptions, TlsOptions, address};
+
+impl Notifier {
+    /// Returns when the certificate of a channel's server expires, if that is before `before`.
+    /// Returns `None` for a channel without TLS.
+    ///
+    /// # Errors
+    ///
+    /// Returns a human-readable reason, with secrets masked.
+    pub(crate) async fn certificate_expiry(
+        &self,
+        to: &Destination,
+        before: UnixMs,
+    ) -> Result<Option<UnixMs>, String> {
+        let (options, masks) = self.open(to)?;
+        let expiry = tokio::time::timeout(TIMEOUT, self.fetch_expiry(to, &options, before)).await;
+        let expiry = expiry.unwrap_or_else(|_| Err(format!("no response within {TIMEOUT:?}")));
+        expiry.map_err(|reason| masks.text(&reason))
+    }
+
+    async fn fetch_expiry(
+        &self,
+        to: &Destination,
+        options: &BTreeMap<String, String>,
+        before: UnixMs,
+    ) -> Result<Option<UnixMs>, String> {
+        let kind = Kind::named(to.channel.kind.as_str())?;
+        let (url, uses_starttls) = match kind.way {
+            By::Http(_) => (kind.url(options).transpose()?.unwrap_or_default(), false),
+            By::Mail => {
+                let Server { host, port, guard } = Server::of(options)?;
+                if guard == TlsMode::None {
+                    return Ok(None);
+                }
+                (format!("https://{host}:{port}"), guard == TlsMode::StartTls)
+            }
+            By::Script | By::Log => return Ok(None),
+        };
+        let url = address(&url).map_err(|failure| failure.message().to_owned())?;
+        if url.scheme() != "https" {
+            return Ok(None);
+        }
+        let trust = TlsOptions::default();
+        let way = RequestOptions {
+            allowed: &self.allowed,
+            trust: &trust,
+            redirects_max: 0,
+            timeout: TIMEOUT,
+        };
+        let connected = way.connect(&url).await;
+        let mut stream = connected.map_err(|failure| failure.message().to_owned())?;
+        if uses_starttls {
+            start_tls(&mut stream).await.map_err(|error| error.to_string())?;
+        }
+        let lapse = way.certificate_expiry(&url, stream, before).await;
+        lapse.map_err(|failure| failure.message().to_owned())
+    }
+}

@@ -1,0 +1,33 @@
+//! Commands from the session to the agent.
+
+use std::time::Duration;
+
+use quorate_model::{Dispatch, StopReason};
+use tokio::sync::oneshot;
+
+use crate::protocol::messages::StartTask;
+
+/// See the [module](self).
+#[derive(Debug)]
+pub(crate) enum AgentCommand {
+    /// As in [`ToWorker::Start`](crate::protocol::messages::ToWorker::Start).
+    Start(Box<StartTask>),
+    /// As in [`ToWorker::Stop`](crate::protocol::messages::ToWorker::Stop).
+    Stop(Dispatch, StopReason),
+    /// Kill the tasks that must not outlive the registration, without reporting them.
+    Quiesce {
+        /// Also kill `on_master_loss: continue` tasks, because no later registration will own them.
+        all: bool,
+        /// Notified when the tasks are gone.
+        done: oneshot::Sender<()>,
+    },
+    /// Exit and leave running tasks for the next agent to adopt.
+    Detach,
+    /// Start no more tasks, and stop those that are still running after `patience`.
+    Drain {
+        /// How long tasks may keep running.
+        patience: Duration,
+        /// Notified when no task is running.
+        done: oneshot::Sender<()>,
+    },
+}

@@ -1,0 +1,79 @@
+//! The seed servers through which this process's worker finds the leader, and the worker's profile.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use quorate_model::Name;
+use quorate_model::workflow::Resources;
+use quorate_raft::codec::{self, Credentials, Service};
+
+use crate::output::replicas::{self, FileConnection};
+use crate::protocol::link;
+use crate::worker::{Link, Profile, Servers, default_slots};
+
+/// The connect timeout, after which the next server is tried.
+const CONNECT_MAX: Duration = Duration::from_secs(2);
+
+/// The servers known at startup. Each of them can redirect to the leader.
+#[derive(Clone, Debug)]
+pub struct SeedServers {
+    addresses: Vec<String>,
+    credentials: Credentials,
+}
+
+impl SeedServers {
+    /// Creates a seed list with the credentials for connecting to it.
+    pub fn new(addresses: Vec<String>, credentials: Credentials) -> Self {
+        Self { addresses, credentials }
+    }
+}
+
+#[async_trait]
+impl Servers for SeedServers {
+    fn addresses(&self) -> Vec<String> {
+        self.addresses.clone()
+    }
+
+    async fn connect(&self, address: &str) -> io::Result<Link> {
+        let connection = codec::connect(address, self.credentials, Service::Worker, CONNECT_MAX)
+            .await
+            .map_err(io::Error::other)?;
+        let link = link::from_connection(connection);
+        Ok(Link { to_leader: link.outgoing, from_leader: link.incoming })
+    }
+
+    async fn files(&self, address: &str) -> io::Result<FileConnection> {
+        replicas::connect(address, self.credentials).await.map_err(io::Error::other)
+    }
+}
+
+/// Builds a worker's profile. The name defaults to the hostname, and the default number of slots
+/// depends on the core count.
+///
+/// # Errors
+///
+/// Fails if the name or a label key is not a valid [`Name`].
+pub(crate) fn profile(
+    name: Option<&str>,
+    labels: &BTreeMap<String, String>,
+    slots: Option<u32>,
+    resources: Resources,
+) -> Result<Profile, quorate_model::NameError> {
+    let name = match name {
+        Some(name) => name.parse()?,
+        None => host_name(),
+    };
+    let label = |(name, value): (&String, &String)| Ok((name.parse::<Name>()?, value.clone()));
+    let labels = labels.iter().map(label).collect::<Result<_, _>>()?;
+    let slots = slots.unwrap_or_else(default_slots);
+    Ok(Profile { name, labels, slots, resources })
+}
+
+/// Returns the hostname, or `worker` if it is not a valid name.
+fn host_name() -> Name {
+    let text = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
+    let found = text.trim().parse().ok();
+    found.unwrap_or_else(|| "worker".parse().expect("the default name is valid"))
+}

@@ -1,0 +1,249 @@
+//! A sandbox: the process that is the ancestor and reaper of all processes of a task.
+//!
+//! A sandbox is forked from the keeper and runs one task at a time. It reports a task's exit once
+//! all of the task's processes are gone.
+//!
+//! In a PID namespace the sandbox is PID 1: no process can escape it, and the kernel kills the rest
+//! when it dies. Otherwise the sandbox is a subreaper, which inherits orphans and kills them. If
+//! the sandbox itself dies, the keeper inherits them.
+
+use std::fs::{self, File};
+use std::io;
+use std::os::fd::{AsFd, OwnedFd};
+use std::os::unix::process::{CommandExt, ExitStatusExt};
+use std::process::{Command, ExitStatus, Stdio};
+
+use quorate_model::{Containment, DurationMs, Usage};
+use serde::{Deserialize, Serialize};
+
+use super::super::lease::BootNs;
+use super::super::sys::{self, Children, Poll, Reaped};
+use super::drain;
+use super::peer::is_retryable;
+use super::wire::{Invocation, MESSAGE_BYTES_MAX, Status, decode, encode, is_shortage};
+
+/// A message from the keeper to a sandbox.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) enum ToSandbox {
+    /// Start a task in an idle sandbox. The write ends of its stdout and stderr are attached.
+    Start(Invocation),
+    /// Send SIGTERM to every process of the task.
+    Stop,
+}
+
+/// A message from a sandbox to the keeper.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) enum FromSandbox {
+    /// Setup is complete. This is the first message, and is sent once.
+    Open {
+        /// The error of a non-essential setup step, if one failed.
+        flaw: Option<String>,
+    },
+    /// The task could not be started.
+    Failed {
+        /// Human-readable reason.
+        reason: String,
+        /// Whether the cause is a resource shortage that would affect any task.
+        is_shortage: bool,
+    },
+    /// The task has exited and all its processes are gone.
+    Ended {
+        /// The exit status of the main process.
+        status: Status,
+        /// The task's resource usage.
+        usage: Usage,
+    },
+}
+
+/// The state of the sandbox process.
+struct Sandbox {
+    socket: OwnedFd,
+    /// Readable once a child has exited.
+    children: File,
+    containment: Containment,
+    task: Option<Task>,
+}
+
+struct Task {
+    pid: u32,
+    started: BootNs,
+    is_stopping: bool,
+    /// Set once the main process has exited.
+    left: Option<(Status, Usage)>,
+}
+
+/// The keeper has died or has closed this sandbox.
+struct Disconnected;
+
+/// Runs the sandbox until the keeper disconnects, then kills any remaining processes.
+pub(super) fn live(
+    socket: OwnedFd,
+    containment: Containment,
+    flaw: Option<String>,
+) -> io::Result<()> {
+    let children = File::from(sys::child_fd()?);
+    let mut sandbox = Sandbox { socket, children, containment, task: None };
+    let mut buffer = vec![0; MESSAGE_BYTES_MAX];
+    let mut is_open = sandbox.send_or_queue(&FromSandbox::Open { flaw });
+    while is_open.is_ok() {
+        let wanted =
+            [Poll::readable(sandbox.socket.as_fd()), Poll::readable(sandbox.children.as_fd())];
+        let ready = sys::poll(&wanted, -1);
+        if ready[1] {
+            is_open = sandbox.reap();
+        }
+        if ready[0] && is_open.is_ok() {
+            is_open = sandbox.obey(&mut buffer);
+        }
+    }
+    sandbox.kill_all();
+    Ok(())
+}
+
+impl Sandbox {
+    fn obey(&mut self, buffer: &mut [u8]) -> Result<(), Disconnected> {
+        let (size, pipes) = match sys::receive(self.socket.as_fd(), buffer) {
+            Ok((0, _)) => return Err(Disconnected),
+            Ok(received) => received,
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Ok(()),
+            Err(error) if is_retryable(&error) => return Ok(()),
+            Err(_) => return Err(Disconnected),
+        };
+        match decode(&buffer[..size]) {
+            Ok(ToSandbox::Start(program)) => match start(program, pipes) {
+                Ok(task) => self.task = Some(task),
+                Err(error) => {
+                    let (reason, is_shortage) = (error.to_string(), is_shortage(&error));
+                    return self.send_or_queue(&FromSandbox::Failed { reason, is_shortage });
+                }
+            },
+            Ok(ToSandbox::Stop) => {
+                if let Some(task) = &mut self.task {
+                    task.is_stopping = true;
+                    self.signal_all(libc::SIGTERM);
+                }
+            }
+            Err(_) => return Err(Disconnected),
+        }
+        Ok(())
+    }
+
+    /// Reaps all exited children.
+    fn reap(&mut self) -> Result<(), Disconnected> {
+        drain(&mut self.children);
+        loop {
+            match sys::reap() {
+                Children::Reaped(child) => self.note(child),
+                Children::Alive if self.is_left_over() => self.kill_all(),
+                Children::Alive => return Ok(()),
+                Children::None => return self.settle(),
+            }
+        }
+    }
+
+    /// Returns whether the remaining processes must be killed because the main process exited by
+    /// itself. After a stop request, they may use the rest of the grace period instead.
+    fn is_left_over(&self) -> bool {
+        self.task.as_ref().is_none_or(|task| task.left.is_some() && !task.is_stopping)
+    }
+
+    fn note(&mut self, child: Reaped) {
+        let Some(task) = self.task.as_mut().filter(|task| task.pid == child.pid) else { return };
+        let status = ExitStatus::from_raw(child.status);
+        let status = match (status.signal(), status.code()) {
+            (Some(signal), _) => Status::Signal(signal),
+            (None, code) => Status::Code(code.expect("a reaped process has a signal or a code")),
+        };
+        task.left = Some((status, usage(&child, task.started)));
+    }
+
+    /// Reports the task's exit once no child remains.
+    fn settle(&mut self) -> Result<(), Disconnected> {
+        match self.task.take().and_then(|task| task.left) {
+            Some((status, usage)) => self.send_or_queue(&FromSandbox::Ended { status, usage }),
+            None => Ok(()),
+        }
+    }
+
+    /// Kills all processes of the task and waits until they are gone.
+    fn kill_all(&mut self) {
+        loop {
+            self.signal_all(libc::SIGKILL);
+            match sys::wait_and_reap() {
+                Some(child) => self.note(child),
+                None => return,
+            }
+        }
+    }
+
+    /// Signals every process of the task.
+    fn signal_all(&self, signal: i32) {
+        match self.containment {
+            Containment::Pidns => sys::signal_namespace(signal),
+            Containment::Cgroup | Containment::Pgroup => signal_below(std::process::id(), signal),
+        }
+    }
+
+    fn send_or_queue(&self, event: &FromSandbox) -> Result<(), Disconnected> {
+        let message = encode(event).expect("a sandbox message is small and serializable");
+        // The keeper reads each message before it sends the next order, so the socket has space.
+        sys::send(self.socket.as_fd(), &message, &[]).map_err(|_| Disconnected)
+    }
+}
+
+fn start(program: Invocation, pipes: Vec<OwnedFd>) -> io::Result<Task> {
+    let Invocation { argv, env, directory } = program;
+    let invalid = |what| io::Error::new(io::ErrorKind::InvalidInput, what);
+    let Ok([stdout, stderr]) = <[OwnedFd; 2]>::try_from(pipes) else {
+        return Err(invalid("expected two pipe descriptors"));
+    };
+    let [program, arguments @ ..] = argv.as_slice() else {
+        return Err(invalid("the command is empty"));
+    };
+    let mut command = Command::new(program);
+    command.args(arguments).env_clear().envs(env).current_dir(directory);
+    // Use a new process group, so that a script that signals its group does not hit the sandbox.
+    // Avoid pre_exec and user changes: they make std use fork instead of posix_spawn.
+    command.stdin(Stdio::null()).stdout(stdout).stderr(stderr).process_group(0);
+    let started = sys::boottime();
+    let pid = command.spawn()?.id();
+    Ok(Task { pid, started, is_stopping: false, left: None })
+}
+
+/// Returns the resource usage of a task that started at `started`, from its reaped process.
+pub(super) fn usage(child: &Reaped, started: BootNs) -> Usage {
+    let wall = sys::boottime().since(started).as_millis();
+    Usage {
+        wall: DurationMs(u64::try_from(wall).unwrap_or(u64::MAX)),
+        user_us: child.user_us,
+        system_us: child.system_us,
+        memory_kib_max: child.memory_kib_max,
+    }
+}
+
+/// Signals all descendants of a process. A process forked during the scan may be missed, so repeat
+/// the call to be sure.
+fn signal_below(pid: u32, signal: i32) {
+    // Children before their parent, without recursion: a task decides how deep its tree is.
+    let mut path = vec![(pid, children(pid).into_iter())];
+    while let Some((parent, left)) = path.last_mut() {
+        if let Some(child) = left.next() {
+            path.push((child, children(child).into_iter()));
+            continue;
+        }
+        if *parent != pid {
+            // This fails if the process is gone or belongs to another user.
+            let _ = sys::signal_process(*parent, signal);
+        }
+        path.pop();
+    }
+}
+
+/// The children of a process, zombies included.
+pub(super) fn children(pid: u32) -> Vec<u32> {
+    let threads = fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten();
+    let children =
+        threads.filter_map(|thread| fs::read_to_string(thread.path().join("children")).ok());
+    let children = children.collect::<Vec<_>>().join(" ");
+    children.split_ascii_whitespace().filter_map(|pid| pid.parse().ok()).collect()
+}

@@ -1,0 +1,379 @@
+//! The tasks that a keeper holds, and the sandboxes that they run in.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::os::fd::{AsFd as _, BorrowedFd, OwnedFd};
+use std::path::Path;
+
+use quorate_model::{Containment, DurationMs, Usage};
+
+use super::super::lease::BootNs;
+use super::super::sys::{self, FileLimit, Reaped};
+use super::containment::{Opened, SandboxSettings};
+use super::peer::is_retryable;
+use super::sandbox::{FromSandbox, ToSandbox, children, usage};
+use super::survivors::{self, SandboxRegistry, Slot};
+use super::wire::{
+    Cause, Exit, Invocation, Key, MESSAGE_BYTES_MAX, Memo, Spawn, Status, decode, encode,
+};
+
+/// Maximum number of idle sandboxes kept for reuse. Opening a sandbox costs as much as starting a
+/// program in it. Most machines run fewer tasks at once, so more would only waste memory.
+const IDLE_MAX: usize = 16;
+
+/// Poll interval for killed processes whose exit the kernel does not signal.
+const RECHECK: DurationMs = DurationMs(20);
+
+/// All sandboxes and tasks.
+#[derive(Debug)]
+pub(super) struct Sandboxes {
+    settings: SandboxSettings,
+    sandboxes: BTreeMap<u32, Sandbox>,
+    held: BTreeMap<Key, Held>,
+    /// Tasks whose sandbox was killed. Their orphans may have been reparented to this process.
+    dying: Vec<Exit>,
+    registry: SandboxRegistry,
+    buffer: Vec<u8>,
+}
+
+/// The keeper's view of a sandbox.
+#[derive(Debug)]
+struct Sandbox {
+    /// `None` once the sandbox is closing.
+    socket: Option<OwnedFd>,
+    /// The task in the sandbox.
+    task: Option<Task>,
+    /// User and system CPU time of the sandbox's finished tasks, in microseconds.
+    spent_us: (u64, u64),
+    slot: Slot,
+}
+
+/// A running task.
+///
+/// ```text
+/// started ──────────────── main process exits ──► the rest is killed ──► empty: Exited
+///    └─ asked to stop ──── main process exits ──► the others may use the rest
+///         (SIGTERM)   └──► timeout: sandbox killed   of the grace period ──► empty: Exited
+/// ```
+#[derive(Debug)]
+struct Task {
+    key: Key,
+    started: BootNs,
+    /// Set once the task was asked to stop: the cause, and the end of the grace period.
+    stop: Option<(Cause, BootNs)>,
+    /// Its sandbox was killed.
+    is_killed: bool,
+}
+
+/// The state of a task that the next agent needs to adopt it.
+#[derive(Debug)]
+pub(super) struct Held {
+    pub(super) memo: Memo,
+    /// The read ends of the task's stdout and stderr.
+    pub(super) pipes: [OwnedFd; 2],
+    /// Set once the task has exited.
+    pub(super) exit: Option<Exit>,
+}
+
+/// An event from a sandbox.
+pub(super) enum SandboxEvent {
+    /// The task could not be started.
+    Refused {
+        key: Key,
+        /// Human-readable reason.
+        reason: String,
+        /// Whether the cause is a resource shortage that would affect any task.
+        is_shortage: bool,
+    },
+    /// The task has exited.
+    Exited(Exit),
+}
+
+impl Sandboxes {
+    /// Selects the containment mode and opens the first sandbox.
+    pub(super) fn new(dir: &Path, wanted: Containment, files: FileLimit) -> io::Result<Self> {
+        let registry = SandboxRegistry::create(dir)?;
+        let (settings, first) = SandboxSettings::find(wanted, files)?;
+        if let Some(group) = settings.group() {
+            survivors::note_group(dir, group)?;
+        }
+        let (sandboxes, held) = (BTreeMap::new(), BTreeMap::new());
+        let buffer = vec![0; MESSAGE_BYTES_MAX];
+        let mut new = Self { settings, sandboxes, held, dying: Vec::new(), registry, buffer };
+        new.insert(first);
+        Ok(new)
+    }
+
+    pub(super) fn containment(&self) -> Containment {
+        self.settings.containment()
+    }
+
+    /// Whether no task runs.
+    pub(super) fn are_idle(&self) -> bool {
+        self.dying.is_empty() && self.sandboxes.values().all(|sandbox| sandbox.task.is_none())
+    }
+
+    /// Returns whether all sandboxes and their orphans are gone. Kills any orphans that remain.
+    pub(super) fn are_gone(&self) -> bool {
+        self.sandboxes.is_empty() && !self.kill_strays()
+    }
+
+    /// Returns the tasks that a new agent must learn about.
+    pub(super) fn held(&self) -> impl Iterator<Item = (Key, &Held)> {
+        self.held.iter().map(|(key, held)| (*key, held))
+    }
+
+    /// Drops the records of these tasks if they have exited.
+    pub(super) fn forget(&mut self, keys: &[Key]) {
+        for key in keys {
+            if self.held.get(key).is_some_and(|held| held.exit.is_some()) {
+                self.held.remove(key);
+            }
+        }
+    }
+
+    /// Returns the sockets of all open sandboxes.
+    pub(super) fn sockets(&self) -> impl Iterator<Item = (u32, BorrowedFd<'_>)> {
+        let open = self
+            .sandboxes
+            .iter()
+            .filter_map(|(pid, sandbox)| Some((pid, sandbox.socket.as_ref()?)));
+        open.map(|(pid, socket)| (*pid, socket.as_fd()))
+    }
+
+    /// Starts a task.
+    pub(super) fn start(&mut self, spawn: Spawn, pipes: Vec<OwnedFd>) -> io::Result<()> {
+        let Spawn { key, epoch: _, program, memo, forget: _ } = spawn;
+        let Ok([stdout, stderr, read_out, read_err]) = <[OwnedFd; 4]>::try_from(pipes) else {
+            return Err(io::Error::new(
+                io::ErrorKind::InvalidInput,
+                "expected four pipe descriptors",
+            ));
+        };
+        let started = sys::boottime();
+        self.put_in_sandbox(
+            program,
+            &[stdout, stderr],
+            Task { key, started, stop: None, is_killed: false },
+        )?;
+        self.held.insert(key, Held { memo, pipes: [read_out, read_err], exit: None });
+        Ok(())
+    }
+
+    fn put_in_sandbox(
+        &mut self,
+        program: Invocation,
+        pipes: &[OwnedFd; 2],
+        task: Task,
+    ) -> io::Result<()> {
+        let request = encode(&ToSandbox::Start(program))?;
+        let idle =
+            |(_, sandbox): &(&u32, &Sandbox)| sandbox.socket.is_some() && sandbox.task.is_none();
+        let pid = match self.sandboxes.iter().find(idle) {
+            Some((&pid, _)) => pid,
+            None => {
+                let opened = self.settings.open()?;
+                self.insert(opened)
+            }
+        };
+        let sandbox = self.sandboxes.get_mut(&pid).expect("the sandbox was just found or inserted");
+        let socket = sandbox.socket.as_ref().expect("the sandbox is open");
+        sys::send(socket.as_fd(), &request, &pipes.each_ref().map(|pipe| pipe.as_fd()))?;
+        sandbox.task = Some(task);
+        Ok(())
+    }
+
+    fn insert(&mut self, opened: Opened) -> u32 {
+        let Opened { pid, socket } = opened;
+        let slot = self.registry.note(pid, sys::boottime());
+        let sandbox = Sandbox { socket: Some(socket), task: None, spent_us: (0, 0), slot };
+        self.sandboxes.insert(pid, sandbox);
+        pid
+    }
+
+    /// Asks a task to stop, and kills it after `grace`.
+    pub(super) fn stop(&mut self, key: Key, grace: DurationMs, now: BootNs) {
+        for sandbox in self.sandboxes.values_mut() {
+            if sandbox.task.as_ref().is_some_and(|task| task.key == key) {
+                sandbox.ask(Cause::Stopped, now.after(grace));
+            }
+        }
+    }
+
+    /// Asks every task to stop by `deadline`.
+    pub(super) fn stop_all(&mut self, deadline: BootNs) {
+        self.sandboxes.values_mut().for_each(|sandbox| sandbox.ask(Cause::LeaseOver, deadline));
+    }
+
+    /// Kills every task.
+    pub(super) fn kill_all(&mut self) {
+        if self.are_idle() {
+            return;
+        }
+        if self.settings.tear_down() {
+            // This killed the idle sandboxes too, so no task may be started in them.
+            self.sandboxes.values_mut().for_each(|sandbox| sandbox.socket = None);
+        }
+        for (&pid, sandbox) in &mut self.sandboxes {
+            sandbox.kill(pid, Cause::LeaseOver);
+        }
+        self.kill_strays();
+    }
+
+    /// Kills all tasks and closes all sandboxes.
+    pub(super) fn close_all(&mut self) {
+        self.kill_all();
+        self.sandboxes.values_mut().for_each(|sandbox| sandbox.socket = None);
+    }
+
+    /// Reads and handles one message from a sandbox.
+    pub(super) fn handle_message(&mut self, pid: u32) -> Option<SandboxEvent> {
+        let idle = self.idle_count();
+        let sandbox = self.sandboxes.get_mut(&pid)?;
+        let socket = sandbox.socket.as_ref()?;
+        let said = match sys::receive(socket.as_fd(), &mut self.buffer) {
+            Ok((0, _)) => None,
+            Ok((size, _)) => decode::<FromSandbox>(&self.buffer[..size]).ok(),
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => return None,
+            Err(error) if is_retryable(&error) => return None,
+            Err(_) => None,
+        };
+        let (status, usage) = match said {
+            Some(FromSandbox::Open { .. }) => return None,
+            Some(FromSandbox::Ended { status, usage }) => (status, usage),
+            Some(FromSandbox::Failed { reason, is_shortage }) => {
+                let task = sandbox.task.take()?;
+                if task.is_killed {
+                    sandbox.socket = None;
+                }
+                let key = task.key;
+                self.held.remove(&key);
+                return Some(SandboxEvent::Refused { key, reason, is_shortage });
+            }
+            // The sandbox is exiting or sent garbage. Its task is reported when the sandbox is
+            // reaped.
+            None => {
+                sandbox.socket = None;
+                let _ = sys::signal_process(pid, libc::SIGKILL);
+                return None;
+            }
+        };
+        let task = sandbox.task.take()?;
+        sandbox.spent_us.0 += usage.user_us;
+        sandbox.spent_us.1 += usage.system_us;
+        // A killed sandbox may have sent this just before it died. It must not get another task.
+        if idle >= IDLE_MAX || task.is_killed {
+            sandbox.socket = None;
+        }
+        Some(SandboxEvent::Exited(self.ended(&task, status, usage)))
+    }
+
+    fn idle_count(&self) -> usize {
+        self.sandboxes.values().filter(|sandbox| sandbox.task.is_none()).count()
+    }
+
+    fn ended(&mut self, task: &Task, status: Status, usage: Usage) -> Exit {
+        let cause = task.stop.map_or(Cause::Itself, |(cause, _)| cause);
+        let exit = Exit { key: task.key, status, cause, usage };
+        if let Some(held) = self.held.get_mut(&task.key) {
+            held.exit = Some(exit);
+        }
+        exit
+    }
+
+    /// Handles a reaped child. If the child was a sandbox with a task, that task has ended too.
+    ///
+    /// # Errors
+    ///
+    /// If the child was the cgroup watcher. Tasks would then survive if this process were killed.
+    pub(super) fn reaped(&mut self, child: Reaped) -> io::Result<()> {
+        if self.settings.watcher() == Some(child.pid) {
+            return Err(io::Error::other("the keeper's cgroup watcher process was killed"));
+        }
+        let Some(sandbox) = self.sandboxes.remove(&child.pid) else { return Ok(()) };
+        self.registry.clear_record(sandbox.slot);
+        if let Some(task) = sandbox.task {
+            let (user_us, system_us) = sandbox.spent_us;
+            let mut usage = usage(&child, task.started);
+            usage.user_us = usage.user_us.saturating_sub(user_us);
+            usage.system_us = usage.system_us.saturating_sub(system_us);
+            let exit = self.ended(&task, Status::Signal(libc::SIGKILL), usage);
+            if !task.is_killed {
+                tracing::error!(
+                    pid = child.pid,
+                    "a task sandbox was killed together with its task"
+                );
+            }
+            self.dying.push(exit);
+        }
+        Ok(())
+    }
+
+    /// Kills tasks whose grace period is over. Returns the exits of killed tasks whose processes
+    /// are all gone.
+    pub(super) fn tick(&mut self, now: BootNs) -> Vec<Exit> {
+        for (&pid, sandbox) in &mut self.sandboxes {
+            let due = sandbox.task.as_ref().and_then(|task| task.stop);
+            if let Some((cause, until)) = due
+                && until <= now
+            {
+                sandbox.kill(pid, cause);
+            }
+        }
+        if self.dying.is_empty() || self.kill_strays() {
+            return Vec::new();
+        }
+        std::mem::take(&mut self.dying)
+    }
+
+    /// When [`tick`](Self::tick) has something to do.
+    pub(super) fn due(&self, now: BootNs) -> Option<BootNs> {
+        let tasks = self.sandboxes.values().filter_map(|sandbox| sandbox.task.as_ref());
+        let stops = tasks.filter(|task| !task.is_killed).filter_map(|task| task.stop);
+        let stops = stops.map(|(_, until)| until);
+        let dying = (!self.dying.is_empty()).then(|| now.after(RECHECK));
+        stops.chain(dying).min()
+    }
+
+    /// Kills orphans that were reparented to this process when their sandbox died. Returns whether
+    /// there were any.
+    pub(super) fn kill_strays(&self) -> bool {
+        if self.containment() == Containment::Pidns {
+            return false; // They died with their namespace.
+        }
+        let known: BTreeSet<u32> =
+            self.sandboxes.keys().copied().chain(self.settings.watcher()).collect();
+        let strays = children(std::process::id()).into_iter().filter(|pid| !known.contains(pid));
+        let mut any = false;
+        for pid in strays {
+            // An unreaped child keeps its pid, so this cannot hit another process.
+            let _ = sys::signal_process(pid, libc::SIGKILL);
+            any = true;
+        }
+        any
+    }
+}
+
+impl Sandbox {
+    fn ask(&mut self, cause: Cause, until: BootNs) {
+        let (Some(task), Some(socket)) = (&mut self.task, &self.socket) else { return };
+        // On a repeated request, the earlier deadline and the first cause apply.
+        let (cause, until) = task.stop.map_or((cause, until), |(c, u)| (c, u.min(until)));
+        if task.stop.replace((cause, until)).is_some() {
+            return;
+        }
+        let request = encode(&ToSandbox::Stop).expect("the order is below the size limit");
+        // A sandbox that misses the order is killed when the grace period ends.
+        let _ = sys::send(socket.as_fd(), &request, &[]);
+    }
+
+    /// Kills the sandbox if it has a task.
+    fn kill(&mut self, pid: u32, cause: Cause) {
+        let Some(task) = &mut self.task else { return };
+        task.stop.get_or_insert((cause, BootNs(0)));
+        if !std::mem::replace(&mut task.is_killed, true) {
+            // An unreaped child keeps its pid, so this cannot hit another process.
+            let _ = sys::signal_process(pid, libc::SIGKILL);
+        }
+    }
+}

@@ -1,0 +1,135 @@
+//! The worker's registration and lease, shared by the session, the agent and the keeper.
+
+use std::io;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use quorate_model::{Dispatch, Epoch, mutant};
+
+use super::keeper::{KeeperRequest, KeeperSender, LeaseGrant};
+use super::lease::{BootNs, Lease, Refusal};
+use super::sys;
+
+/// The lease, if there is one, and the keeper that enforces it.
+///
+/// The keeper receives each lease change before any order that depends on it, because both are sent
+/// in order on the same socket.
+#[derive(Debug, Default)]
+pub(crate) struct LeaseHandle {
+    inner: Mutex<Inner>,
+}
+
+#[derive(Debug, Default)]
+struct Inner {
+    lease: Option<Lease>,
+    keeper: Option<KeeperSender>,
+}
+
+impl LeaseHandle {
+    /// Returns the lease, even if it has expired.
+    pub(crate) fn lease(&self) -> Option<Lease> {
+        self.lock().lease
+    }
+
+    /// Returns the lease if it is still valid.
+    pub(crate) fn held(&self, now: BootNs) -> Option<Lease> {
+        self.lease().filter(|lease| lease.holds(now))
+    }
+
+    /// Installs the lease of a new registration.
+    pub(crate) fn grant(&self, lease: Lease) {
+        let mut inner = self.lock();
+        inner.lease = Some(lease);
+        inner.tell_keeper();
+    }
+
+    /// Adopts the registration under which an earlier agent started the running tasks, unless this
+    /// agent already has one.
+    pub(crate) fn inherit(&self, term: LeaseGrant) {
+        let LeaseGrant { worker, epoch, span, warning: _, deadline } = term;
+        self.lock().lease.get_or_insert(Lease { worker, epoch, span, deadline });
+    }
+
+    /// Drops an [inherited](Self::inherit) registration.
+    pub(crate) fn drop_inherited(&self) {
+        self.lock().lease = None;
+    }
+
+    /// Applies the response to a renewal that was sent at `sent_at`.
+    pub(crate) fn renew(&self, sent_at: BootNs) {
+        let mut inner = self.lock();
+        let now = sys::boottime();
+        if inner.lease.as_mut().is_some_and(|lease| lease.renew(sent_at, now)) {
+            inner.tell_keeper();
+        }
+    }
+
+    /// Gives up the registration, for later agents too. The keeper receives this before anyone whom
+    /// the caller notifies afterwards.
+    ///
+    /// # Errors
+    ///
+    /// If the order cannot be sent to the keeper.
+    pub(crate) fn revoke(&self) -> io::Result<()> {
+        let mut inner = self.lock();
+        inner.lease = None;
+        if mutant::is("M23") {
+            return Ok(());
+        }
+        inner.keeper.as_ref().map_or(Ok(()), |keeper| keeper.send(&KeeperRequest::Revoke))
+    }
+
+    /// Whether an attempt may start now.
+    pub(crate) fn admits(&self, dispatch: &Dispatch) -> Result<(), Refusal> {
+        let lease = self.lock().lease.ok_or(Refusal::OtherEpoch)?;
+        lease.admits(dispatch, sys::boottime())
+    }
+
+    /// Makes this keeper enforce the lease. If there is no lease, revokes the one that the keeper
+    /// holds, so that its leased tasks are killed.
+    pub(crate) fn attach(&self, keeper: KeeperSender) {
+        let mut inner = self.lock();
+        if inner.lease.is_none()
+            && let Err(error) = keeper.send(&KeeperRequest::Revoke)
+        {
+            tracing::warn!(%error, "cannot tell the keeper that there is no lease");
+        }
+        inner.keeper = Some(keeper);
+        inner.tell_keeper();
+    }
+
+    /// Drops the lease of `epoch` after the keeper has killed the tasks that ran under it.
+    pub(crate) fn expire(&self, epoch: Epoch) {
+        let mut inner = self.lock();
+        inner.lease.take_if(|lease| lease.epoch == epoch);
+    }
+
+    /// Disconnects from the keeper.
+    pub(crate) fn detach(&self) {
+        self.lock().keeper = None;
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Inner> {
+        // Every change is one assignment, so a panic cannot leave the state inconsistent.
+        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Inner {
+    fn tell_keeper(&self) {
+        let (Some(lease), Some(keeper)) = (self.lease, &self.keeper) else { return };
+        let Lease { worker, epoch, span, deadline } = lease;
+        let request = KeeperRequest::Lease(LeaseGrant {
+            worker,
+            epoch,
+            span,
+            warning: lease.warning(),
+            deadline,
+        });
+        if let Err(error) = keeper.send(&request) {
+            tracing::warn!(
+                %error,
+                "cannot send the lease to a keeper; its tasks may be killed at expiry"
+            );
+        }
+    }
+}

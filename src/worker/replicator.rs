@@ -1,0 +1,550 @@
+//! Replicates the logs and artifacts of finished attempts to another node, so that they survive the
+//! loss of this worker.
+//!
+//! Attempts are copied one at a time in the background, outside the Raft log. The files on disk are
+//! the queue: any attempt without a `copied` marker is copied, even after an agent restart, until
+//! retention removes it. For an attempt without files, only its id is sent.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::fs::File;
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
+use std::io;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use quorate_model::{Attempt, Containment, RunId, TaskId};
+use quorate_raft::machine;
+use tokio::sync::{Notify, watch};
+
+use super::attempt::directory::{AttemptDir, Named, open_to_read};
+use super::logs::Logs;
+use super::session::Servers;
+use crate::output::replicas::pack::Packer;
+use crate::output::replicas::{FileConnection, FileRequest, Peer, ask};
+
+/// Maximum number of attempts queued in memory, about 0.5 MB. Any others are found on disk once the
+/// queue is empty.
+const WAITING_MAX: usize = 16_384;
+
+/// Delay after an attempt finishes, so that attempts that finish soon after join the same batch.
+const GATHER: Duration = Duration::from_millis(300);
+
+/// Initial backoff after a failed round. It doubles after each failure.
+const PAUSE_MIN: Duration = Duration::from_secs(1);
+
+/// Maximum backoff. It bounds how long it takes to notice a recovered cluster or a new node.
+const PAUSE_MAX: Duration = Duration::from_secs(60);
+
+/// Response timeout. The receiving node writes each chunk to disk before it responds.
+const ANSWER_MAX: Duration = Duration::from_secs(10);
+
+/// Maximum bytes replicated per attempt. Larger data belongs in external storage, and would evict
+/// the copies of many other attempts.
+const COPY_BYTES_MAX: u64 = 2 << 30;
+
+/// Finished attempts that are not replicated yet.
+#[derive(Debug, Default)]
+pub(crate) struct ReplicationQueue {
+    inner: Mutex<Inner>,
+    more: Notify,
+}
+
+#[derive(Debug, Default)]
+struct Inner {
+    /// Attempts with files, in the order in which they finished.
+    left: VecDeque<(TaskId, Attempt)>,
+    /// Attempts without files.
+    nothing: Vec<(TaskId, Attempt)>,
+    /// Every attempt on disk without a marker is in `left` or still running.
+    is_complete: bool,
+}
+
+impl ReplicationQueue {
+    /// Queues a finished attempt. `has_left` says whether it has any files.
+    pub(super) fn add(&self, task: TaskId, attempt: Attempt, has_left: bool) {
+        let mut inner = self.lock();
+        let Inner { left, nothing, is_complete } = &mut *inner;
+        if has_left && left.len() < WAITING_MAX {
+            left.push_back((task, attempt));
+        } else if has_left {
+            *is_complete = false;
+        } else if nothing.len() < WAITING_MAX {
+            nothing.push((task, attempt));
+        }
+        drop(inner);
+        self.more.notify_one();
+    }
+
+    /// Returns the number of queued attempts whose files exist only on this worker.
+    pub(super) fn len(&self) -> usize {
+        self.lock().left.len()
+    }
+
+    /// Waits until there may be something to do.
+    async fn more(&self) {
+        loop {
+            let more = self.more.notified();
+            let is_idle = {
+                let inner = self.lock();
+                inner.is_complete && inner.left.is_empty() && inner.nothing.is_empty()
+            };
+            if !is_idle {
+                return;
+            }
+            more.await;
+        }
+    }
+
+    /// Removes and returns one run's attempts without files.
+    fn take_nothing(&self) -> Option<(RunId, Vec<(u32, Attempt)>)> {
+        let nothing = &mut self.lock().nothing;
+        let run = nothing.last()?.0.run;
+        let taken = nothing.extract_if(.., |(task, _)| task.run == run);
+        Some((run, taken.map(|(task, attempt)| (task.index, attempt)).collect()))
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Inner> {
+        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// See the [module](self).
+pub(crate) struct Replicator {
+    /// The logs and artifacts to replicate.
+    pub(crate) logs: Arc<Logs>,
+    /// Where to ask for other nodes.
+    pub(crate) servers: Arc<dyn Servers>,
+    /// The node in this process, if any. It shares this disk, so it receives no copies.
+    pub(crate) node: Option<u64>,
+    /// Set once the keeper has listed its tasks. Until then, it is unknown which files are
+    /// complete.
+    pub(crate) containment: watch::Receiver<Option<Containment>>,
+}
+
+impl Replicator {
+    /// Replicates finished attempts until the task is aborted.
+    pub(crate) async fn run(mut self) {
+        if machine::simulated().is_some() {
+            // Simulated tasks print nothing, and simulated servers store no copies.
+            return;
+        }
+        if self.containment.wait_for(Option::is_some).await.is_err() {
+            return;
+        }
+        let mut pause = PAUSE_MIN;
+        loop {
+            self.logs.uncopied.more().await;
+            tokio::time::sleep(GATHER).await;
+            match self.round().await {
+                Ok(()) => pause = PAUSE_MIN,
+                Err(reason) => {
+                    tracing::debug!(reason, "cannot replicate task output; will retry");
+                    tokio::time::sleep(pause).await;
+                    pause = (2 * pause).min(PAUSE_MAX);
+                }
+            }
+        }
+    }
+
+    /// Replicates all queued attempts.
+    async fn round(&self) -> Result<(), String> {
+        let mut others = self.others().await?;
+        let waiting = &self.logs.uncopied;
+        self.look_at_disk().await;
+        loop {
+            let next = waiting.lock().left.front().copied();
+            let Some((task, attempt)) = next else { break };
+            self.copy(&mut others, task, attempt).await?;
+            waiting.lock().left.pop_front();
+        }
+        while let Some((run, attempts)) = waiting.take_nothing() {
+            let question = FileRequest::KeepNothing { run, attempts: attempts.clone() };
+            if let Err(reason) = others.tell_first(run, &question).await {
+                let back = attempts.into_iter();
+                let back = back.map(|(index, attempt)| (TaskId { run, index }, attempt));
+                waiting.lock().nothing.extend(back);
+                return Err(reason);
+            }
+        }
+        Ok(())
+    }
+
+    /// Gets the other nodes of the cluster from the first server that responds.
+    async fn others(&self) -> Result<PeerSet<'_>, String> {
+        let mut reason = "no server address is known".to_owned();
+        for address in self.servers.addresses() {
+            let asked = async {
+                let mut line = self.servers.files(&address).await?;
+                let answer = ask(&mut line, &FileRequest::Neighbours, ANSWER_MAX).await;
+                answer.map_err(io::Error::other)
+            };
+            match asked.await {
+                Ok(found) => {
+                    let mut nodes: Vec<Peer> = found;
+                    nodes.retain(|neighbour| Some(neighbour.node) != self.node);
+                    if nodes.is_empty() {
+                        return Err("there is no other node".to_owned());
+                    }
+                    return Ok(PeerSet { servers: &*self.servers, nodes, lines: BTreeMap::new() });
+                }
+                Err(error) => reason = format!("{address}: {error}"),
+            }
+        }
+        Err(reason)
+    }
+
+    /// Scans the disk for attempts that an earlier agent did not copy or that overflowed the queue.
+    async fn look_at_disk(&self) {
+        // Set the flag before the scan. Attempts that finish from now on are queued directly.
+        if std::mem::replace(&mut self.logs.uncopied.lock().is_complete, true) {
+            return;
+        }
+        let logs = Arc::clone(&self.logs);
+        let found = machine::blocking(move || logs.uncopied_on_disk(WAITING_MAX)).await;
+        match found {
+            Ok(Ok(found)) => {
+                let mut inner = self.logs.uncopied.lock();
+                inner.is_complete &= found.len() < WAITING_MAX;
+                inner.left.extend(found);
+            }
+            Ok(Err(error)) => tracing::warn!(%error, "cannot list earlier attempts to replicate"),
+            // The runtime is shutting down.
+            Err(_) => {}
+        }
+    }
+
+    /// Copies an attempt to the first node that accepts it, and marks it as copied.
+    async fn copy(
+        &self,
+        others: &mut PeerSet<'_>,
+        task: TaskId,
+        attempt: Attempt,
+    ) -> Result<(), String> {
+        let place = self.logs.place(task, attempt);
+        match others.deliver(task, attempt, place.clone()).await {
+            Ok(()) => {}
+            Err(ReplicationError::Refused(reason)) => return Err(reason),
+            Err(ReplicationError::Unreadable(error)) => {
+                // Missing files were removed by retention.
+                if error.kind() != io::ErrorKind::NotFound {
+                    tracing::warn!(
+                        %task, %attempt, %error,
+                        "cannot read task output to replicate it"
+                    );
+                }
+                return Ok(());
+            }
+        }
+        let marked = machine::blocking(move || File::create(place.copied())).await;
+        if let Ok(Err(error)) = marked {
+            tracing::debug!(
+                %task, %error,
+                "cannot mark task output as replicated; it will be copied again"
+            );
+        }
+        Ok(())
+    }
+}
+
+/// Why an attempt was not copied.
+#[derive(Debug)]
+enum ReplicationError {
+    /// The local files cannot be read, and a retry would not help.
+    Unreadable(io::Error),
+    /// No node accepted the copy. Holds the last node's reason.
+    Refused(String),
+}
+
+/// The other nodes during one round.
+struct PeerSet<'a> {
+    servers: &'a dyn Servers,
+    nodes: Vec<Peer>,
+    /// Connections by node id. `None` marks a node that has failed in this round.
+    lines: BTreeMap<u64, Option<FileConnection>>,
+}
+
+impl PeerSet<'_> {
+    /// Orders the nodes by rendezvous hashing, which keeps one run's copies together and spreads
+    /// runs evenly. Readers query all nodes, so the order may change at any time.
+    fn ranked(&self, run: RunId) -> Vec<Peer> {
+        let mut nodes = self.nodes.clone();
+        nodes.sort_by_cached_key(|neighbour| {
+            let mut hasher = DefaultHasher::new();
+            (run.0.as_bytes(), neighbour.node).hash(&mut hasher);
+            hasher.finish()
+        });
+        nodes
+    }
+
+    /// Sends an attempt to the first node that accepts all of it. An attempt that is already copied
+    /// or is too large counts as done.
+    async fn deliver(
+        &mut self,
+        task: TaskId,
+        attempt: Attempt,
+        place: AttemptDir,
+    ) -> Result<(), ReplicationError> {
+        let listed = machine::blocking(move || Ok((place.copied().exists(), place.files()?))).await;
+        let listed = listed.map_err(|error| ReplicationError::Refused(error.to_string()))?;
+        let (is_copied, (files, bytes)) = listed.map_err(ReplicationError::Unreadable)?;
+        if is_copied {
+            return Ok(());
+        }
+        if bytes > COPY_BYTES_MAX {
+            tracing::warn!(
+                %task, %attempt, bytes, COPY_BYTES_MAX,
+                "task output is too large to replicate"
+            );
+            return Ok(());
+        }
+        let mut refusal = String::new();
+        for to in self.ranked(task.run) {
+            match self.deliver_to(&to, task, attempt, files.to_vec()).await {
+                Err(ReplicationError::Refused(reason)) => refusal = reason,
+                settled => return settled,
+            }
+        }
+        Err(ReplicationError::Refused(refusal))
+    }
+
+    async fn deliver_to(
+        &mut self,
+        to: &Peer,
+        task: TaskId,
+        attempt: Attempt,
+        files: Vec<Named>,
+    ) -> Result<(), ReplicationError> {
+        let mut packer = Packer::new(files, open_to_read);
+        loop {
+            let packed = machine::blocking(move || (packer.next(), packer)).await;
+            let (piece, rest) =
+                packed.map_err(|error| ReplicationError::Refused(error.to_string()))?;
+            let piece = piece.map_err(ReplicationError::Unreadable)?;
+            let is_last = piece.is_last;
+            let question = FileRequest::Keep { task, attempt, piece };
+            self.tell(to, &question).await.map_err(ReplicationError::Refused)?;
+            if is_last {
+                return Ok(());
+            }
+            packer = rest;
+        }
+    }
+
+    /// Sends a request to each node in turn until one accepts it.
+    async fn tell_first(&mut self, run: RunId, question: &FileRequest) -> Result<(), String> {
+        let mut refusal = String::new();
+        for to in self.ranked(run) {
+            match self.tell(&to, question).await {
+                Ok(()) => return Ok(()),
+                Err(reason) => refusal = reason,
+            }
+        }
+        Err(refusal)
+    }
+
+    /// Sends a request to one node. A node that fails is skipped for the rest of the round.
+    async fn tell(&mut self, to: &Peer, question: &FileRequest) -> Result<(), String> {
+        let line = match self.lines.remove(&to.node) {
+            Some(known) => known,
+            None => self.servers.files(&to.address).await.ok(),
+        };
+        self.lines.insert(to.node, None);
+        let mut line = line.ok_or_else(|| format!("{} is unavailable", to.address))?;
+        let answer = ask::<Result<(), String>>(&mut line, question, ANSWER_MAX).await;
+        answer
+            .map_err(|error| error.to_string())?
+            .map_err(|why| format!("{}: {why}", to.address))?;
+        self.lines.insert(to.node, Some(line));
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+    use std::sync::atomic::{AtomicBool, Ordering};
+
+    use async_trait::async_trait;
+    use quorate_api::backend::{Read, ReadFrom};
+    use quorate_model::DurationMs;
+    use quorate_raft::ClusterId;
+    use quorate_raft::codec;
+    use tokio::net::{TcpListener, TcpStream};
+    use uuid::Uuid;
+
+    use super::*;
+    use crate::output::replicas::{self, ReplicaStore};
+    use crate::worker::session::Link;
+
+    /// Fake nodes that only store copies. Each can be set to reject them.
+    #[derive(Default)]
+    struct Nodes {
+        known: Vec<Peer>,
+        copies: Vec<Arc<ReplicaStore>>,
+        refuse: Vec<Arc<AtomicBool>>,
+    }
+
+    #[async_trait]
+    impl Servers for Nodes {
+        fn addresses(&self) -> Vec<String> {
+            self.known.iter().map(|node| node.address.clone()).collect()
+        }
+
+        async fn connect(&self, _address: &str) -> io::Result<Link> {
+            Err(io::ErrorKind::ConnectionRefused.into())
+        }
+
+        async fn files(&self, address: &str) -> io::Result<FileConnection> {
+            replicas::connect(address, ClusterId::NONE.into()).await.map_err(io::Error::other)
+        }
+    }
+
+    /// Serves one connection to a fake node.
+    async fn serve(
+        stream: TcpStream,
+        known: Vec<Peer>,
+        copies: Arc<ReplicaStore>,
+        refuses: Arc<AtomicBool>,
+    ) {
+        let accepted = codec::accept(stream, ClusterId::NONE, ANSWER_MAX).await;
+        let (mut reader, mut writer) = accepted.unwrap().0.split();
+        let mut incoming = None;
+        while let Ok(Some(question)) = reader.next().await {
+            let kept = match question {
+                FileRequest::Neighbours => {
+                    writer.send(&known).await.unwrap();
+                    continue;
+                }
+                _ if refuses.load(Ordering::Relaxed) => Err("no room".to_owned()),
+                FileRequest::Keep { task, attempt, piece } => {
+                    copies.keep(&mut incoming, task, attempt, piece).await
+                }
+                FileRequest::KeepNothing { run, attempts } => {
+                    copies.record_empty(run, attempts).await
+                }
+                FileRequest::Copy(_) | FileRequest::Original { .. } => panic!("{question:?}"),
+            };
+            writer.send(&kept).await.unwrap();
+        }
+    }
+
+    async fn nodes(dir: &std::path::Path, count: u64) -> Arc<Nodes> {
+        let mut nodes = Nodes::default();
+        let mut listeners = Vec::new();
+        for node in 1..=count {
+            let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+            let address = listener.local_addr().unwrap().to_string();
+            nodes.known.push(Peer { node, address });
+            nodes.copies.push(Arc::new(ReplicaStore::open(dir.join(node.to_string())).unwrap()));
+            nodes.refuse.push(Arc::default());
+            listeners.push(listener);
+        }
+        for (at, listener) in listeners.into_iter().enumerate() {
+            let (copies, refuses) = (nodes.copies[at].clone(), nodes.refuse[at].clone());
+            let known = nodes.known.clone();
+            tokio::spawn(async move {
+                while let Ok((stream, _)) = listener.accept().await {
+                    let (known, copies, refuses) = (known.clone(), copies.clone(), refuses.clone());
+                    tokio::spawn(serve(stream, known, copies, refuses));
+                }
+            });
+        }
+        Arc::new(nodes)
+    }
+
+    /// The replicator of the worker on node 1.
+    fn replicator(dir: &std::path::Path, nodes: &Arc<Nodes>) -> Replicator {
+        let (_, containment) = watch::channel(None);
+        let logs = Arc::new(Logs::new(dir.join("attempts")));
+        fs::create_dir_all(dir.join("attempts")).unwrap();
+        Replicator { logs, servers: nodes.clone(), node: Some(1), containment }
+    }
+
+    fn task(index: u32) -> TaskId {
+        TaskId { run: RunId(Uuid::from_u128(7)), index }
+    }
+
+    /// Finishes an attempt with this log, or with no log if it is empty.
+    fn end(replicator: &Replicator, task: TaskId, log: &str) {
+        replicator.logs.begin(task, Attempt(1));
+        if !log.is_empty() {
+            write(replicator, task, log);
+        }
+        replicator.logs.end(task, Attempt(1));
+    }
+
+    fn write(replicator: &Replicator, task: TaskId, log: &str) {
+        let place = replicator.logs.place(task, Attempt(1));
+        place.create().unwrap();
+        fs::write(place.log(), log).unwrap();
+    }
+
+    /// Returns each node's copy of a log, in node order.
+    async fn kept(nodes: &Nodes, task: TaskId) -> Vec<Option<String>> {
+        let (from, wait) = (ReadFrom::Offset(0), DurationMs(0));
+        let mut kept = Vec::new();
+        for copies in &nodes.copies {
+            let read =
+                Read { task, attempt: Attempt(1), artifact: None, from, bytes_max: 100, wait };
+            let chunk = copies.read(read).await;
+            kept.push(chunk.map(|chunk| String::from_utf8(chunk.bytes).unwrap()));
+        }
+        kept
+    }
+
+    #[tokio::test]
+    async fn replicates_finished_attempts_to_another_node() {
+        let dir = tempfile::tempdir().unwrap();
+        let nodes = nodes(dir.path(), 2).await;
+        let replicator = replicator(dir.path(), &nodes);
+        end(&replicator, task(1), "one");
+        end(&replicator, task(2), "");
+        replicator.round().await.unwrap();
+        assert_eq!(kept(&nodes, task(1)).await, [None, Some("one".to_owned())]);
+        assert_eq!(kept(&nodes, task(2)).await, [None, Some(String::new())]);
+        assert_eq!(replicator.logs.uncopied.len(), 0);
+    }
+
+    #[tokio::test]
+    async fn skips_a_rejecting_node_and_retries_if_all_reject() {
+        let dir = tempfile::tempdir().unwrap();
+        let nodes = nodes(dir.path(), 3).await;
+        let replicator = replicator(dir.path(), &nodes);
+        let refuse = |at: usize, refuses| nodes.refuse[at].store(refuses, Ordering::Relaxed);
+        refuse(1, true);
+        refuse(2, true);
+        end(&replicator, task(1), "one");
+        end(&replicator, task(2), "");
+        let reason = replicator.round().await.unwrap_err();
+        assert!(reason.contains("no room") || reason.contains("is unavailable"), "{reason}");
+        assert_eq!(kept(&nodes, task(1)).await, [None, None, None]);
+        refuse(2, false);
+        replicator.round().await.unwrap();
+        assert_eq!(kept(&nodes, task(1)).await, [None, None, Some("one".to_owned())]);
+        assert_eq!(kept(&nodes, task(2)).await, [None, None, Some(String::new())]);
+    }
+
+    #[tokio::test]
+    async fn next_agent_replicates_the_backlog() {
+        let dir = tempfile::tempdir().unwrap();
+        let alone = nodes(&dir.path().join("alone"), 1).await;
+        let before = replicator(dir.path(), &alone);
+        end(&before, task(1), "one");
+        assert!(before.round().await.unwrap_err().contains("no other node"));
+        drop(before);
+
+        let nodes = nodes(&dir.path().join("more"), 2).await;
+        let replicator = replicator(dir.path(), &nodes);
+        // An adopted attempt is still writing.
+        replicator.logs.begin(task(2), Attempt(1));
+        write(&replicator, task(2), "tw");
+        replicator.round().await.unwrap();
+        assert_eq!(kept(&nodes, task(1)).await, [None, Some("one".to_owned())]);
+        assert_eq!(kept(&nodes, task(2)).await, [None, None]);
+        write(&replicator, task(2), "two");
+        replicator.logs.end(task(2), Attempt(1));
+        replicator.round().await.unwrap();
+        assert_eq!(kept(&nodes, task(2)).await, [None, Some("two".to_owned())]);
+        assert_eq!(replicator.logs.uncopied_on_disk(9).unwrap(), [], "each is marked");
+    }
+}

@@ -1,0 +1,118 @@
+//! Temporary faults of links and hosts, and how each is injected and healed.
+
+use std::time::Duration;
+
+use crate::cluster::{Cluster, LATENCY_MS};
+use crate::rng::Rng;
+
+/// A fault that lasts until it is healed.
+#[derive(Debug)]
+pub(super) enum ActiveFault {
+    /// A fault of the links between these pairs of hosts.
+    Links(Vec<(String, String)>, LinkFault),
+    /// A fault of a host.
+    Host(String, HostFault),
+}
+
+/// A link fault.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum LinkFault {
+    /// Drops all traffic. The simulator does not retransmit, so open connections go silent.
+    Cut,
+    /// Drops all traffic in one direction.
+    OneWay,
+    /// Holds traffic and later delivers it all at once, like TCP retransmission after packet loss.
+    Held,
+    /// Delays messages by up to this long, which also reorders them.
+    Slow(Duration),
+    Throttled,
+    /// Resets the open connections.
+    Reset,
+}
+
+/// A host fault.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum HostFault {
+    /// The process has exited or is about to, and must be restarted.
+    Down,
+    /// The node was removed from the cluster and will rejoin as a new node.
+    Removed,
+    /// The process freezes after this many steps.
+    Paused(u64),
+    /// The keepers and their tasks freeze.
+    KeepersPaused,
+    /// Syncs take this much longer.
+    SlowDisk(Duration),
+    /// Only this many bytes are free.
+    FullDisk(u64),
+    /// The wall clock is this many seconds ahead.
+    WallClock(i64),
+}
+
+impl ActiveFault {
+    pub(super) fn begin(&self, cluster: &Cluster) {
+        match self {
+            Self::Links(links, line) => links.iter().for_each(|(a, b)| line.begin(a, b, cluster)),
+            Self::Host(host, ailment) => ailment.begin(host, cluster),
+        }
+    }
+
+    pub(super) fn end(&self, cluster: &mut Cluster, rng: &mut Rng) {
+        match self {
+            Self::Links(links, line) => links.iter().for_each(|(a, b)| line.end(a, b, cluster)),
+            Self::Host(host, ailment) => ailment.end(host, cluster, rng),
+        }
+    }
+}
+
+impl LinkFault {
+    fn begin(self, a: &str, b: &str, Cluster { sim, machines, .. }: &Cluster) {
+        match self {
+            Self::Cut => sim.partition(a, b),
+            Self::OneWay => sim.partition_oneway(a, b),
+            Self::Held => sim.hold(a, b),
+            Self::Slow(latency_max) => sim.set_link_max_message_latency(a, b, latency_max),
+            Self::Throttled => machines.wire(a, b).set_throttled(true),
+            Self::Reset => machines.wire(a, b).reset(),
+        }
+    }
+
+    fn end(self, a: &str, b: &str, Cluster { sim, machines, .. }: &Cluster) {
+        match self {
+            Self::Cut | Self::OneWay | Self::Held => {
+                sim.release(a, b);
+                sim.repair(a, b);
+            }
+            Self::Slow(_) => {
+                sim.set_link_max_message_latency(a, b, Duration::from_millis(LATENCY_MS[1]));
+            }
+            Self::Throttled => machines.wire(a, b).set_throttled(false),
+            Self::Reset => {}
+        }
+    }
+}
+
+impl HostFault {
+    fn begin(self, host: &str, Cluster { machines, keepers, .. }: &Cluster) {
+        match self {
+            Self::Down | Self::Removed => {}
+            Self::Paused(steps) => machines.cpu(host).stop_after(steps),
+            Self::KeepersPaused => keepers.set_stopped(host, true),
+            Self::SlowDisk(by) => machines.disks(host).iter().for_each(|disk| disk.slow_down(by)),
+            Self::FullDisk(bytes_left) => machines.set_room(host, Some(bytes_left)),
+            Self::WallClock(ahead_s) => machines.set_wall_clock(host, ahead_s),
+        }
+    }
+
+    fn end(self, host: &str, cluster: &mut Cluster, rng: &mut Rng) {
+        match self {
+            Self::Down => cluster.start(host),
+            Self::Removed => cluster.replace(host),
+            Self::Paused(_) => cluster.machines.cpu(host).resume(rng),
+            Self::KeepersPaused => cluster.keepers.set_stopped(host, false),
+            Self::SlowDisk(_) => Self::SlowDisk(Duration::ZERO).begin(host, cluster),
+            Self::FullDisk(_) => cluster.machines.set_room(host, None),
+            Self::WallClock(_) => cluster.machines.set_wall_clock(host, 0),
+        }
+    }
+}

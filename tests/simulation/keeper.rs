@@ -1,0 +1,326 @@
+//! A simulated keeper. It uses the real protocol, socket type and lease rules, but its processes
+//! are entries in a table.
+//!
+//! Like a real keeper, it lives outside the host of its agent, so the agent can die and restart.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::fs;
+use std::io;
+use std::os::fd::{AsFd, OwnedFd};
+use std::path::Path;
+use std::rc::Rc;
+use std::time::Duration;
+
+use quorate::internal::keeper::{
+    BootNs, Cause, Exit, KeeperEvent, KeeperRequest, Key, LASTING, LEAD, LOCK, LeaseGrant,
+    MESSAGE_BYTES_MAX, Memo, Spawn, Status, VERSION, decode, dispatch_of, encode,
+};
+use quorate::internal::sys;
+use quorate_model::{Containment, DurationMs, Usage};
+
+use crate::processes::{Processes, Running};
+
+thread_local! {
+    static KEEPERS: RefCell<Option<Keepers>> = const { RefCell::new(None) };
+}
+
+/// The keepers of all machines. Clones share the same state.
+#[derive(Clone, Debug)]
+pub(crate) struct Keepers(Rc<RefCell<Inner>>);
+
+#[derive(Debug)]
+struct Inner {
+    processes: Processes,
+    /// Keyed by machine and by whether the keeper is lasting.
+    keepers: BTreeMap<(String, bool), Keeper>,
+    /// The receive buffer. It is reused, because every keeper polls on every tick.
+    buffer: Vec<u8>,
+}
+
+#[derive(Debug)]
+struct Keeper {
+    host: String,
+    is_lasting: bool,
+    /// Whether the keeper and its tasks are suspended.
+    is_stopped: bool,
+    agent: Option<OwnedFd>,
+    /// The lease, and whether it has expired.
+    term: Option<(LeaseGrant, bool)>,
+    held: BTreeMap<Key, Held>,
+}
+
+#[derive(Debug)]
+struct Held {
+    memo: Memo,
+    /// The read ends.
+    pipes: Vec<OwnedFd>,
+    /// Present while the task runs.
+    task: Option<Task>,
+    exit: Option<Exit>,
+}
+
+#[derive(Debug)]
+struct Task {
+    _running: Running,
+    /// The write ends.
+    _pipes: Vec<OwnedFd>,
+    ends_at: Duration,
+    end: (Status, Cause),
+    /// Whether the task exits immediately on SIGTERM.
+    is_polite: bool,
+}
+
+/// Connects to the keeper of the worker in `dir`.
+pub(crate) fn connect(dir: &Path) -> io::Result<OwnedFd> {
+    let keepers = KEEPERS.with_borrow(Clone::clone).expect("the keepers are installed");
+    let is_lasting = dir.ends_with(LASTING);
+    let machine = if is_lasting { dir.parent().expect("a worker directory") } else { dir };
+    let host = machine.file_name().expect("a host name").to_string_lossy().into_owned();
+    // The lock file shows an agent that a keeper has run here.
+    fs::write(dir.join(LOCK), "").expect("the directory exists");
+    sys::message_pair().map(|(ours, theirs)| {
+        let mut inner = keepers.0.borrow_mut();
+        let keeper = inner.keepers.entry((host.clone(), is_lasting)).or_insert_with(|| Keeper {
+            host,
+            is_lasting,
+            is_stopped: false,
+            agent: None,
+            term: None,
+            held: BTreeMap::new(),
+        });
+        keeper.welcome(theirs);
+        ours
+    })
+}
+
+impl Keepers {
+    /// Makes these the keepers that agents on this thread connect to.
+    pub(crate) fn install(processes: Processes) -> Self {
+        let (keepers, buffer) = (BTreeMap::new(), vec![0; MESSAGE_BYTES_MAX]);
+        let this = Self(Rc::new(RefCell::new(Inner { processes, keepers, buffer })));
+        KEEPERS.set(Some(this.clone()));
+        this
+    }
+
+    /// Kills a machine's keepers and their tasks. `which` lists the `is_lasting` values to kill.
+    pub(crate) fn kill(&self, host: &str, which: &[bool]) {
+        let is_spared =
+            |(machine, lasting): &(String, bool)| machine != host || !which.contains(lasting);
+        self.0.borrow_mut().keepers.retain(|keeper, _| is_spared(keeper));
+    }
+
+    /// Suspends or resumes a machine's keepers and their tasks.
+    pub(crate) fn set_stopped(&self, host: &str, is_stopped: bool) {
+        let mut inner = self.0.borrow_mut();
+        let there = inner.keepers.values_mut().filter(|keeper| keeper.host == host);
+        there.for_each(|keeper| keeper.is_stopped = is_stopped);
+    }
+
+    /// Advances every keeper. `elapsed` is the simulated time, and `boottime` reads a machine's
+    /// clock.
+    pub(crate) fn step(&self, elapsed: Duration, boottime: impl Fn(&str) -> Duration) {
+        let mut inner = self.0.borrow_mut();
+        let Inner { processes, keepers, buffer } = &mut *inner;
+        keepers.retain(|(host, _), keeper| {
+            let nanos = boottime(host).as_nanos();
+            let now = BootNs(u64::try_from(nanos).expect("a simulation is short"));
+            if keeper.is_stopped {
+                return !keeper.is_killed_by_its_timer(now);
+            }
+            keeper.handle_requests(buffer, processes, elapsed, now);
+            keeper.tick(elapsed, now);
+            // A keeper exits when it is asked to, or is no longer needed.
+            keeper.is_needed()
+        });
+    }
+}
+
+impl Keeper {
+    /// R8: the kernel timer works even while the keeper is suspended.
+    fn is_killed_by_its_timer(&self, now: BootNs) -> bool {
+        let is_due = self.term.is_some_and(|(term, is_over)| !is_over && term.deadline <= now);
+        let is_killed = is_due && !self.is_lasting;
+        if is_killed {
+            tracing::info!(host = self.host, "the kernel kills a keeper");
+        }
+        is_killed
+    }
+
+    fn is_needed(&self) -> bool {
+        let holds = self.term.is_some_and(|(_, is_over)| !is_over);
+        let holds_on = |held: &Held| held.task.is_some() || self.is_lasting;
+        self.agent.is_some() || holds || self.held.values().any(holds_on)
+    }
+
+    fn welcome(&mut self, agent: OwnedFd) {
+        // The agent waits for this response on the only thread, so the keeper must resume.
+        self.is_stopped = false;
+        let (version, containment) = (VERSION, Containment::Pidns);
+        let term = self.term.filter(|(_, is_over)| !is_over).map(|(term, _)| term);
+        say(&agent, &KeeperEvent::Welcome { version, containment, term }, &[]);
+        for (&key, held) in &self.held {
+            let (memo, exit) = (held.memo.clone(), held.exit);
+            say(&agent, &KeeperEvent::Held { key, memo, exit }, &held.pipes);
+        }
+        say(&agent, &KeeperEvent::Ready, &[]);
+        self.agent = Some(agent);
+    }
+
+    fn handle_requests(
+        &mut self,
+        buffer: &mut [u8],
+        processes: &Processes,
+        elapsed: Duration,
+        now: BootNs,
+    ) {
+        while let Some(agent) = &self.agent {
+            match sys::receive(agent.as_fd(), buffer) {
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => return,
+                Ok((0, _)) | Err(_) => self.agent = None,
+                Ok((size, fds)) => {
+                    let request = decode(&buffer[..size]).expect("both speak the same");
+                    self.handle_request(request, fds, processes, elapsed, now);
+                }
+            }
+        }
+    }
+
+    fn handle_request(
+        &mut self,
+        request: KeeperRequest,
+        fds: Vec<OwnedFd>,
+        processes: &Processes,
+        elapsed: Duration,
+        now: BootNs,
+    ) {
+        match request {
+            KeeperRequest::Lease(new) if self.is_lasting => {
+                if over_at(&new) > now {
+                    self.term = Some((new, false));
+                }
+            }
+            KeeperRequest::Lease(new) => {
+                let is_over = |(old, is_over): (LeaseGrant, bool)| is_over || over_at(&old) <= now;
+                let is_revival =
+                    self.term.is_some_and(|old| old.0.epoch == new.epoch && is_over(old));
+                if !is_revival && over_at(&new) > now {
+                    self.term = Some((new, false));
+                } else if let Some(agent) = &self.agent {
+                    say(agent, &KeeperEvent::Over { epoch: new.epoch }, &[]);
+                }
+            }
+            KeeperRequest::Start(spawn) => self.start(spawn, fds, processes, elapsed, now),
+            KeeperRequest::Stop { key, grace } => {
+                let task = self.held.get_mut(&key).and_then(|held| held.task.as_mut());
+                if let Some(task) = task {
+                    let grace = if task.is_polite { DurationMs(1) } else { grace };
+                    let by = elapsed + Duration::from_millis(grace.0);
+                    if by < task.ends_at {
+                        (task.ends_at, task.end) =
+                            (by, (Status::Signal(libc::SIGTERM), Cause::Stopped));
+                    }
+                }
+            }
+            KeeperRequest::KillAll => self.kill_all(elapsed),
+            KeeperRequest::Revoke => {
+                if !self.is_lasting {
+                    self.kill_all(elapsed);
+                }
+                if let Some((_, is_over)) = &mut self.term {
+                    *is_over = true;
+                }
+            }
+            KeeperRequest::Forget(keys) => keys.iter().for_each(|key| drop(self.held.remove(key))),
+            KeeperRequest::End => {
+                self.held.clear();
+                (self.term, self.agent) = (None, None);
+            }
+        }
+    }
+
+    fn start(
+        &mut self,
+        spawn: Spawn,
+        mut fds: Vec<OwnedFd>,
+        processes: &Processes,
+        elapsed: Duration,
+        now: BootNs,
+    ) {
+        let Spawn { key, epoch, program, memo, forget } = spawn;
+        forget.iter().for_each(|key| drop(self.held.remove(key)));
+        let holds = |(term, is_over): (LeaseGrant, bool)| {
+            term.epoch == epoch && !is_over && now < over_at(&term)
+        };
+        if !self.term.is_some_and(holds) {
+            return self.send(&KeeperEvent::Late { key });
+        }
+        let number = |name: &str| -> u64 {
+            let found = program.env.iter().find(|(known, _)| known == name);
+            found.map_or(0, |(_, value)| value.parse().expect("it is a number"))
+        };
+        let dispatch = dispatch_of(&memo.0).expect("an agent wrote it");
+        if dispatch.attempt.0 > 1 {
+            tracing::info!(%dispatch, "not the first attempt");
+        }
+        let code = i32::from(u64::from(dispatch.attempt.0) <= number("FAILS"));
+        let pipes = fds.split_off(2);
+        let task = Task {
+            _running: processes.begin(&self.host, dispatch),
+            _pipes: fds,
+            ends_at: elapsed + Duration::from_millis(number("MS")),
+            end: (Status::Code(code), Cause::Itself),
+            is_polite: number("POLITE") == 1,
+        };
+        self.held.insert(key, Held { memo, pipes, task: Some(task), exit: None });
+    }
+
+    fn tick(&mut self, elapsed: Duration, now: BootNs) {
+        if let Some((term, is_over)) = &mut self.term
+            && !*is_over
+            && over_at(term) <= now
+        {
+            *is_over = true;
+            if !self.is_lasting {
+                self.kill_all(elapsed);
+            } else if self.held.values().any(|held| held.task.is_some()) {
+                tracing::info!(host = self.host, "goes on: the lease is over");
+            }
+        }
+        let is_due = |held: &Held| held.task.as_ref().is_some_and(|task| task.ends_at <= elapsed);
+        let due = self.held.iter_mut().filter(|(_, held)| is_due(held));
+        let exits: Vec<Exit> = due
+            .filter_map(|(&key, held)| {
+                let (status, cause) = held.task.take()?.end;
+                let exit = Exit { key, status, cause, usage: Usage::default() };
+                held.exit = Some(exit);
+                Some(exit)
+            })
+            .collect();
+        exits.into_iter().for_each(|exit| self.send(&KeeperEvent::Exited(exit)));
+    }
+
+    fn kill_all(&mut self, elapsed: Duration) {
+        for task in self.held.values_mut().filter_map(|held| held.task.as_mut()) {
+            tracing::info!(host = self.host, "killed: the lease is over");
+            (task.ends_at, task.end) = (elapsed, (Status::Signal(libc::SIGKILL), Cause::LeaseOver));
+        }
+    }
+
+    fn send(&self, event: &KeeperEvent) {
+        if let Some(agent) = &self.agent {
+            say(agent, event, &[]);
+        }
+    }
+}
+
+/// Returns when a healthy keeper kills its tasks: shortly before the kernel timer would.
+fn over_at(term: &LeaseGrant) -> BootNs {
+    term.deadline.before(LEAD)
+}
+
+fn say(agent: &OwnedFd, event: &KeeperEvent, pipes: &[OwnedFd]) {
+    let pipes: Vec<_> = pipes.iter().map(AsFd::as_fd).collect();
+    // If the agent is gone, the next receive detects that.
+    let _ = sys::send(agent.as_fd(), &encode(event).expect("an event is serializable"), &pipes);
+}

@@ -1,0 +1,236 @@
+//! Simulated machines, with drifting clocks and disks that lose unsynced data.
+
+use std::collections::{BTreeMap, HashMap};
+use std::io;
+use std::path::Path;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use quorate_raft::machine::{self, Connecting, Machine, Stream, Turns};
+use quorate_raft::wal::disk::Disk;
+use quorate_raft::{Store, Usage};
+use tokio::runtime::{Handle, Id};
+
+use crate::cpu::Cpu;
+use crate::disk::SimDisk;
+use crate::network::Wire;
+use crate::rng::Rng;
+use crate::store::SimStore;
+
+/// The simulation's start time since the Unix epoch: 1 January 2026.
+const EPOCH: Duration = Duration::from_secs(1_767_225_600);
+
+/// Clock rates are measured in parts per billion.
+const PPB: u128 = 1_000_000_000;
+
+/// The total disk size of a machine. It is small, so that the thresholds for small disks apply.
+const DISK_BYTES: u64 = 1 << 30;
+
+/// All machines. Clones share the same state.
+#[derive(Clone, Debug)]
+pub(super) struct Machines(Arc<Mutex<Inner>>);
+
+#[derive(Debug)]
+struct Inner {
+    rng: Rng,
+    hosts: BTreeMap<String, Hardware>,
+    /// Keyed by the sorted pair of host names.
+    wires: BTreeMap<[String; 2], Wire>,
+    /// The host of each Tokio runtime. A restarted host gets a new runtime.
+    runtimes: HashMap<Id, String>,
+    /// The elapsed simulated time, for callers outside any host.
+    elapsed: Duration,
+}
+
+#[derive(Debug)]
+struct Hardware {
+    /// The boot-time clock at the start of the simulation.
+    boottime: Duration,
+    /// How far the clock advances per second, in nanoseconds.
+    rate: u64,
+    /// How far the wall clock is ahead, in seconds.
+    wall_ahead_s: i64,
+    /// The free disk space.
+    bytes_free: u64,
+    cpu: Cpu,
+    disks: BTreeMap<String, SimDisk>,
+    stores: BTreeMap<String, SimStore>,
+}
+
+impl Machines {
+    pub(super) fn new(seed: u64) -> Self {
+        Self(Arc::new(Mutex::new(Inner {
+            rng: Rng::new(seed),
+            hosts: BTreeMap::new(),
+            wires: BTreeMap::new(),
+            runtimes: HashMap::new(),
+            elapsed: Duration::ZERO,
+        })))
+    }
+
+    /// Adds a machine whose clock gains `ppm` parts per million.
+    pub(super) fn add(&self, host: &str, ppm: i64) {
+        let mut inner = self.lock();
+        let boottime = inner.rng.ms(1_000..=100_000_000);
+        let rate = 1_000_000_000_u64.saturating_add_signed(ppm * 1_000);
+        let (cpu, disks, stores) = Default::default();
+        let hardware = Hardware {
+            boottime,
+            rate,
+            wall_ahead_s: 0,
+            bytes_free: DISK_BYTES,
+            cpu,
+            disks,
+            stores,
+        };
+        inner.hosts.insert(host.to_owned(), hardware);
+    }
+
+    /// Runs `main` as a new process on a machine. All tasks in this runtime belong to that process.
+    pub(super) async fn run<T>(self, host: String, main: impl Future<Output = T>) -> T {
+        self.with(&host, |hardware| hardware.cpu = Cpu::default());
+        self.lock().runtimes.insert(Handle::current().id(), host);
+        machine::task(main).await
+    }
+
+    /// Returns the CPU of a machine's current process.
+    pub(super) fn cpu(&self, host: &str) -> Cpu {
+        self.with(host, |hardware| hardware.cpu.clone())
+    }
+
+    /// Returns the link between two machines.
+    pub(super) fn wire(&self, a: &str, b: &str) -> Wire {
+        self.lock().wires.entry([a.min(b), a.max(b)].map(str::to_owned)).or_default().clone()
+    }
+
+    pub(super) fn set_elapsed(&self, elapsed: Duration) {
+        self.lock().elapsed = elapsed;
+    }
+
+    /// Returns the correct wall time since the Unix epoch.
+    pub(super) fn true_time(&self) -> Duration {
+        EPOCH + self.elapsed()
+    }
+
+    pub(super) fn elapsed(&self) -> Duration {
+        turmoil::sim_elapsed().unwrap_or_else(|| self.lock().elapsed)
+    }
+
+    /// Reads a machine's boot-time clock.
+    pub(super) fn boottime(&self, host: &str) -> Duration {
+        let elapsed = self.elapsed();
+        self.lock().hosts[host].boottime(elapsed)
+    }
+
+    pub(super) fn set_wall_clock(&self, host: &str, ahead_s: i64) {
+        self.with(host, |hardware| hardware.wall_ahead_s = ahead_s);
+    }
+
+    /// Sets a machine's free disk space. `None` frees the whole disk.
+    pub(super) fn set_room(&self, host: &str, bytes_free: Option<u64>) {
+        self.with(host, |hardware| hardware.bytes_free = bytes_free.unwrap_or(DISK_BYTES));
+    }
+
+    /// The disks of a machine.
+    pub(super) fn disks(&self, host: &str) -> Vec<SimDisk> {
+        self.lock().hosts[host].disks.values().cloned().collect()
+    }
+
+    /// Simulates a power failure on all of a machine's disks.
+    pub(super) fn cut_power(&self, host: &str) {
+        let mut inner = self.lock();
+        let Inner { rng, hosts, .. } = &mut *inner;
+        let hardware = &hosts[host];
+        hardware.disks.values().for_each(SimDisk::cut_power);
+        hardware.stores.values().for_each(|store| store.cut_power(rng));
+    }
+
+    /// Deletes a machine's history of finished runs, as when a node sets a corrupt history aside.
+    pub(super) fn lose_history(&self, host: &str) {
+        self.with(host, |hardware| hardware.stores.clear());
+    }
+
+    /// Replaces a machine's disks with empty ones.
+    pub(super) fn replace_disks(&self, host: &str) {
+        self.with(host, |hardware| {
+            hardware.disks.clear();
+            hardware.stores.clear();
+        });
+    }
+
+    fn with<T>(&self, host: &str, change: impl FnOnce(&mut Hardware) -> T) -> T {
+        change(self.lock().hosts.get_mut(host).expect("the machine was added"))
+    }
+
+    /// Returns the host on which the caller runs.
+    fn here(&self) -> String {
+        let host = self.lock().runtimes.get(&Handle::current().id()).cloned();
+        host.expect("every runtime runs on a machine")
+    }
+
+    fn on_this<T>(&self, access: impl FnOnce(&mut Hardware) -> T) -> T {
+        self.with(&self.here(), access)
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Inner> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Hardware {
+    fn boottime(&self, elapsed: Duration) -> Duration {
+        let passed = elapsed.as_nanos() * u128::from(self.rate) / PPB;
+        self.boottime + Duration::from_nanos(u64::try_from(passed).unwrap_or(u64::MAX))
+    }
+}
+
+impl Machine for Machines {
+    fn boottime(&self) -> Duration {
+        let elapsed = self.elapsed();
+        self.on_this(|hardware| hardware.boottime(elapsed))
+    }
+
+    fn wall_clock(&self) -> Duration {
+        let true_time = self.true_time();
+        let ahead_s = self.on_this(|hardware| hardware.wall_ahead_s);
+        Duration::from_secs(true_time.as_secs().saturating_add_signed(ahead_s))
+            + Duration::from_nanos(true_time.subsec_nanos().into())
+    }
+
+    fn random(&self) -> u64 {
+        self.lock().rng.roll()
+    }
+
+    fn turns(&self) -> Turns {
+        self.cpu(&self.here()).turns()
+    }
+
+    fn connect(&self, address: &str) -> Connecting {
+        let (this, address) = (self.clone(), address.to_owned());
+        Box::pin(async move {
+            let (host, port) = address.split_once(':').ok_or(io::ErrorKind::InvalidInput)?;
+            let port: u16 = port.parse().map_err(io::Error::other)?;
+            let stream = turmoil::net::TcpStream::connect((host, port)).await?;
+            Ok(Box::new(this.wire(&this.here(), host).carry(stream)) as Box<dyn Stream>)
+        })
+    }
+
+    fn disk(&self, dir: &Path) -> io::Result<Arc<dyn Disk>> {
+        let seed = self.random();
+        let name = dir.to_string_lossy().into_owned();
+        let disk = self.on_this(|hardware| {
+            hardware.disks.entry(name).or_insert_with(|| SimDisk::new(seed)).clone()
+        });
+        Ok(Arc::new(disk))
+    }
+
+    fn usage(&self) -> Usage {
+        let bytes_free = self.on_this(|hardware| hardware.bytes_free);
+        Usage { bytes_total: DISK_BYTES, bytes_free }
+    }
+
+    fn store(&self, dir: &Path) -> Arc<dyn Store> {
+        let name = dir.to_string_lossy().into_owned();
+        Arc::new(self.on_this(|hardware| hardware.stores.entry(name).or_default().clone()))
+    }
+}

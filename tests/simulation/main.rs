@@ -1,0 +1,30 @@
+//! Deterministic simulation testing: a whole cluster in one thread, with faults chosen by a seed.
+//!
+//! The real nodes, leader duties, sessions, leases and outboxes run. The network (turmoil), clocks,
+//! disks and task processes are simulated. In the safety phase any fault may occur, and the
+//! [invariants] are checked at every step. In the liveness phase all faults are healed, except for
+//! permanent ones that a cluster must tolerate, and every acknowledged run must finish.
+//!
+//! Each seed runs in its own process, because some counters are process-wide.
+
+#![expect(clippy::unwrap_used, reason = "a panic fails the test")]
+
+mod active_fault;
+mod background;
+mod cluster;
+mod cpu;
+mod damage;
+mod disk;
+mod faults;
+mod invariants;
+mod keeper;
+mod machines;
+mod network;
+mod oracle;
+mod processes;
+mod rng;
+mod server;
+mod store;
+mod tests;
+mod trace;
+mod verdict;

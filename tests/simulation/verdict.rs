@@ -1,0 +1,166 @@
+//! Runs one seed: injects faults, heals them, and checks that the cluster makes progress.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::rc::Rc;
+use std::time::{Duration, Instant};
+
+use quorate_model::RunId;
+use quorate_raft::machine;
+
+use crate::background;
+use crate::cluster::Cluster;
+use crate::faults::Nemesis;
+use crate::invariants::Invariants;
+use crate::machines::Machines;
+use crate::rng::Rng;
+use crate::trace::Trace;
+
+/// The length of the fault phase, in milliseconds.
+const FAULT_PHASE_MS: std::ops::RangeInclusive<u64> = 10_000..=40_000;
+
+/// The longest allowed time without progress after healing. It exceeds the sum of the longest task,
+/// retry delay and lease.
+const STALL_MAX: Duration = Duration::from_secs(30);
+
+/// The time allowed for the last operator action. It exceeds the timeout of such an action.
+const ORDERS_MAX: Duration = Duration::from_secs(10);
+
+/// How long a healed cluster may be without a leader.
+const LEADER_MAX: Duration = Duration::from_secs(15);
+
+/// The result of a seed.
+#[derive(Debug)]
+pub(super) struct Verdict {
+    /// The violated property, if any.
+    pub(super) violation: Option<String>,
+    /// The hash of the trace, which depends only on the seed.
+    pub(super) hash: u64,
+    pub(super) lines: u64,
+    pub(super) simulated: Duration,
+    pub(super) took: Duration,
+    pub(super) counts: BTreeMap<&'static str, u64>,
+}
+
+/// Runs a seed in the empty directory `dir`.
+pub(super) fn judge(seed: u64, dir: &Path) -> Verdict {
+    std::env::set_current_dir(dir).expect("the directory is there");
+    let begun = Instant::now();
+    let mut rng = Rng::new(seed);
+    let machines = Machines::new(rng.roll());
+    let (trace, _guard) = Trace::start(&machines);
+    machine::simulate(Rc::new(machines.clone()));
+    let mut cluster = Cluster::new(rng.roll(), machines, &mut rng);
+    let mut run = Run { invariants: Invariants::default(), nemesis: None };
+    let outcome = run.go(&mut cluster, &mut rng);
+    let (hash, lines) = trace.hash();
+    let mut counts = trace.counts();
+    let submissions = cluster.oracle.counts();
+    counts.extend(cluster.servers.steered());
+    counts.extend([
+        ("terms", run.invariants.terms() as u64),
+        ("instants decided", run.invariants.instants()),
+        ("processes", cluster.processes.begun()),
+        ("acknowledged", submissions.acknowledged),
+        ("unknown", submissions.unknown),
+        ("failed for certain", submissions.refused),
+        ("repeats answered", submissions.replayed),
+        ("cancels", submissions.cancels),
+    ]);
+    Verdict {
+        violation: outcome.err().map(|what| format!("{what} (at {:?})", cluster.sim.elapsed())),
+        hash,
+        lines,
+        simulated: cluster.sim.elapsed(),
+        took: begun.elapsed(),
+        counts,
+    }
+}
+
+struct Run {
+    invariants: Invariants,
+    nemesis: Option<Nemesis>,
+}
+
+impl Run {
+    fn go(&mut self, cluster: &mut Cluster, rng: &mut Rng) -> Result<(), String> {
+        let end = cluster.sim.elapsed() + rng.ms(FAULT_PHASE_MS);
+        let begin = rng.ms(0..=4_000);
+        self.nemesis = Some(Nemesis::new(Rng::new(rng.roll()), begin));
+        while cluster.sim.elapsed() < end {
+            self.step(cluster)?;
+        }
+        cluster.servers.close();
+        let mut nemesis = self.nemesis.take().expect("it was set above");
+        nemesis.heal(cluster);
+        self.wait(cluster, ORDERS_MAX, "the end of the last operator action", |cluster| {
+            cluster.servers.are_left_alone()
+        })?;
+        // Heal again, because an operator action in progress may have stopped or removed a node.
+        nemesis.heal(cluster);
+        tracing::info!("all faults are healed");
+        self.wait(cluster, LEADER_MAX, "a leader", |cluster| cluster.servers.leader().is_some())?;
+        self.wait(cluster, STALL_MAX, "every run on every node", |cluster| {
+            let (runs, nodes) = (cluster.oracle.acknowledged(), cluster.servers.members());
+            nodes.iter().all(|node| runs.iter().all(|&run| has_run(node, run)))
+        })?;
+        let due = cluster.machines.true_time();
+        self.wait(cluster, STALL_MAX, "a decision for every scheduled time", |cluster| {
+            let nodes = cluster.servers.members();
+            // A node accepts a corrected clock only after several minutes.
+            nodes.iter().any(|node| node.clock_leap().is_some())
+                || nodes
+                    .iter()
+                    .any(|node| node.with_state(|state| background::is_up_to(state, due)))
+        })?;
+        nemesis.cripple(cluster);
+        let mut left = cluster.oracle.acknowledged();
+        while !left.is_empty() {
+            let before = (left.len(), cluster.processes.begun());
+            let what = format!("the end of one of {} runs", left.len());
+            self.wait(cluster, STALL_MAX, &what, |cluster| {
+                let nodes = cluster.servers.nodes();
+                let ended = |&run: &RunId| nodes.values().any(|node| has_ended(node, run));
+                left.retain(|run| !ended(run));
+                (left.len(), cluster.processes.begun()) != before
+            })?;
+        }
+        Ok(())
+    }
+
+    fn step(&mut self, cluster: &mut Cluster) -> Result<(), String> {
+        cluster.step();
+        if let Some(nemesis) = &mut self.nemesis {
+            nemesis.step(cluster);
+        }
+        self.invariants.check(cluster)
+    }
+
+    fn wait(
+        &mut self,
+        cluster: &mut Cluster,
+        timeout: Duration,
+        what: &str,
+        mut condition: impl FnMut(&Cluster) -> bool,
+    ) -> Result<(), String> {
+        let deadline = cluster.sim.elapsed() + timeout;
+        let mut ticks: u64 = 0;
+        while !ticks.is_multiple_of(50) || !condition(cluster) {
+            if cluster.sim.elapsed() > deadline {
+                return Err(format!("timed out after {timeout:?} waiting for {what}"));
+            }
+            self.step(cluster)?;
+            ticks += 1;
+        }
+        Ok(())
+    }
+}
+
+fn has_run(node: &quorate_raft::Node, run: RunId) -> bool {
+    node.with_state(|state| state.runs().contains_key(&run)) || has_ended(node, run)
+}
+
+fn has_ended(node: &quorate_raft::Node, run: RunId) -> bool {
+    let live = node.with_state(|state| state.runs().get(&run).map(|run| run.has_ended()));
+    live.unwrap_or_else(|| node.history().get(run).is_ok_and(|found| found.is_some()))
+}
