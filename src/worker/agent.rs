@@ -124,7 +124,7 @@ impl Agent {
             tokio::select! {
                 command = commands.recv() => match command {
                     Some(AgentCommand::Detach) => break true,
-                    Some(command) => self.grant(command).await,
+                    Some(command) => self.handle_command(command).await,
                     None => break false,
                 },
                 said = self.setup.keepers.next() => self.heed(said).await,
@@ -152,7 +152,7 @@ impl Agent {
         }
     }
 
-    async fn grant(&mut self, command: AgentCommand) {
+    async fn handle_command(&mut self, command: AgentCommand) {
         match command {
             AgentCommand::Start(start) => {
                 let until = Instant::now() + WAIT_MAX;

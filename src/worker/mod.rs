@@ -178,14 +178,7 @@ impl Worker {
     pub fn start(options: WorkerOptions) -> Result<WorkerHandle, StartError> {
         let WorkerOptions { dir, profile, servers, keeper, kill_after, retention, kinds, node } =
             options;
-        let failed = |error| StartError::Directory(dir.clone(), error);
-        let attempts = dir.join(ATTEMPTS);
-        fs::create_dir_all(&attempts).map_err(failed)?;
-        // This worker's processes are identified by this path, so it must be canonical.
-        let dir = fs::canonicalize(&dir).map_err(failed)?;
-        if dir.to_str().is_none() {
-            return Err(StartError::NotUtf8(dir));
-        }
+        let dir = create_dir(&dir)?;
         let lock = lock(&dir)?;
         let failed = |error| StartError::Directory(dir.clone(), error);
         let attempts = dir.join(ATTEMPTS);
@@ -199,12 +192,16 @@ impl Worker {
         let host = Host { attempts, workspaces, env, kinds, logs: Arc::clone(&logs) };
         let (commands, command_receiver) = mpsc::channel(COMMANDS_MAX);
         let (ready, containment) = watch::channel(None);
-        machine::spawn(keep_logs_tidy(Arc::downgrade(&logs), retention, containment.clone()));
+        machine::spawn(enforce_log_retention(
+            Arc::downgrade(&logs),
+            retention,
+            containment.clone(),
+        ));
         let (leaving, is_leaving) = watch::channel(false);
-        let (release, is_farewell) = watch::channel(false);
-        let (told, shortage) = watch::channel(None);
+        let (release, is_released) = watch::channel(false);
+        let (shortage_sender, shortage) = watch::channel(None);
         let (failures, failed_starts) = mpsc::channel(1);
-        machine::spawn(pressure::watch(dir.clone(), failed_starts, told));
+        machine::spawn(pressure::watch(dir.clone(), failed_starts, shortage_sender));
         let slots = profile.slots;
         let agent = Agent::new(Setup {
             slots: slots as usize,
@@ -237,7 +234,7 @@ impl Worker {
             containment,
             shortage: shortage.clone(),
             leaving: is_leaving,
-            release: is_farewell,
+            release: is_released,
         };
         let (session, replicator) =
             (machine::spawn(session.run()), machine::spawn(replicator.run()));
@@ -258,7 +255,7 @@ impl Worker {
 
 /// Applies log retention once the keeper is ready. Until the keeper has listed the running tasks,
 /// the log of a quiet task looks like an old log.
-async fn keep_logs_tidy(
+async fn enforce_log_retention(
     logs: Weak<Logs>,
     retention: Retention,
     mut containment: watch::Receiver<Option<Containment>>,
@@ -320,6 +317,18 @@ impl Drop for WorkerHandle {
         self.session.abort();
         self.replicator.abort();
     }
+}
+
+/// Creates the worker directory and returns its canonical path, which identifies this worker's
+/// processes.
+fn create_dir(dir: &Path) -> Result<PathBuf, StartError> {
+    let failed = |error| StartError::Directory(dir.to_owned(), error);
+    fs::create_dir_all(dir.join(ATTEMPTS)).map_err(failed)?;
+    let dir = fs::canonicalize(dir).map_err(failed)?;
+    if dir.to_str().is_none() {
+        return Err(StartError::NotUtf8(dir));
+    }
+    Ok(dir)
 }
 
 /// Locks the directory against other workers until the returned file is dropped.

@@ -63,12 +63,12 @@ pub(super) fn execute(params: &Value) -> Result<Outputs, Failure> {
     let Some((first, about)) = found.first() else {
         return Err(Failure::transient(format!("no file matches {path}")));
     };
-    let told = [
+    let identity = [
         ("path", json!(first.to_string_lossy())),
         ("size", json!(about.len())),
         ("count", json!(found.len())),
     ];
-    Ok(told.map(|(name, value)| (name.to_owned(), value)).into_iter().collect())
+    Ok(identity.map(|(name, value)| (name.to_owned(), value)).into_iter().collect())
 }
 
 #[cfg(test)]

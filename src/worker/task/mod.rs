@@ -77,13 +77,13 @@ impl Invocation {
 }
 
 /// Runs a built-in task in its child process.
-async fn execute(kind: &str, spec: Value, told: &AttemptIdentity) -> Result<Outputs, Failure> {
+async fn execute(kind: &str, spec: Value, identity: &AttemptIdentity) -> Result<Outputs, Failure> {
     match kind {
-        "http" => http::execute(spec, told).await,
+        "http" => http::execute(spec, identity).await,
         "file" => file::execute(&spec),
-        "look" => sensor::execute(spec, told).await,
+        "look" => sensor::execute(spec, identity).await,
         #[cfg(feature = "sql")]
-        "sql" => sql::execute(spec, told).await,
+        "sql" => sql::execute(spec, identity).await,
         other => Err(Failure::permanent(format!("{other:?} is not a built-in task kind"))),
     }
 }

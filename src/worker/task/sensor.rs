@@ -99,15 +99,18 @@ enum ConditionState {
 }
 
 /// Runs all checks concurrently until the condition is decided.
-pub(super) async fn execute(spec: Value, told: &AttemptIdentity) -> Result<Outputs, Failure> {
+pub(super) async fn execute(spec: Value, identity: &AttemptIdentity) -> Result<Outputs, Failure> {
     let Spec { looks, condition } =
         Spec::deserialize(spec).map_err(|error| Failure::permanent(error.to_string()))?;
     let mut found: Vec<Option<Result<Outputs, Failure>>> = vec![None; looks.len()];
     let looks = looks.into_iter().enumerate().map(async |(at, (kind, spec))| {
         // Give each check its own idempotency key, so that a server can tell them apart.
-        let told = AttemptIdentity { key: format!("{}#{at}", told.key), token: told.token.clone() };
+        let identity = AttemptIdentity {
+            key: format!("{}#{at}", identity.key),
+            token: identity.token.clone(),
+        };
         // Boxed because the call is recursive, although workflow files cannot nest sensors.
-        (at, Box::pin(super::execute(&kind, spec, &told)).await)
+        (at, Box::pin(super::execute(&kind, spec, &identity)).await)
     });
     let mut looks: FuturesUnordered<_> = looks.collect();
     while let Some((at, one)) = looks.next().await {

@@ -132,7 +132,7 @@ impl TaskKind for Http {
 }
 
 /// Sends the request, checks the response and returns the outputs.
-pub(super) async fn execute(spec: Value, told: &AttemptIdentity) -> Result<Outputs, Failure> {
+pub(super) async fn execute(spec: Value, identity: &AttemptIdentity) -> Result<Outputs, Failure> {
     let Spec { params, allowed } =
         Spec::deserialize(spec).map_err(|error| Failure::permanent(error.to_string()))?;
     let way = RequestOptions {
@@ -141,7 +141,7 @@ pub(super) async fn execute(spec: Value, told: &AttemptIdentity) -> Result<Outpu
         redirects_max: params.redirects.unwrap_or(REDIRECTS_DEFAULT),
         timeout: Duration::from_millis(params.timeout_ms.unwrap_or(TIMEOUT_DEFAULT_MS)),
     };
-    let way = Requester { way, told };
+    let way = Requester { way, told: identity };
     let question = question(&params)?;
     let response = match &params.job {
         None => way.ask(question).await?,

@@ -37,7 +37,7 @@ use serde_json::{Map, Value, json};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use super::super::lease::WARNING_MAX;
-use super::child::{Failure, Outputs, TimestampFormat, evaluate, log_line};
+use super::child::{AttemptIdentity, Failure, Outputs, evaluate, log_line};
 use super::{Context, Invocation, TaskKind};
 use once::CompletionRecord;
 use session::{Session, StatementResult, Values, failure};
@@ -110,18 +110,18 @@ impl TaskKind for Sql {
 }
 
 /// Runs the statements and returns the outputs.
-pub(super) async fn execute(spec: Value, told: &TimestampFormat) -> Result<Outputs, Failure> {
+pub(super) async fn execute(spec: Value, identity: &AttemptIdentity) -> Result<Outputs, Failure> {
     let mut params =
         Params::deserialize(spec).map_err(|error| Failure::permanent(error.to_string()))?;
-    params.params.insert("quorate_fencing_token".to_owned(), json!(told.token));
-    params.params.insert("quorate_idempotency_key".to_owned(), json!(told.key));
+    params.params.insert("quorate_fencing_token".to_owned(), json!(identity.token));
+    params.params.insert("quorate_idempotency_key".to_owned(), json!(identity.key));
     let url = address(&params.connection)?;
     match url.split(':').next().unwrap_or_default() {
         "postgres" | "postgresql" => {
-            start_and_wait::<postgres::Postgres>(&url, &params, told).await
+            start_and_wait::<postgres::Postgres>(&url, &params, identity).await
         }
-        "mysql" | "mariadb" => start_and_wait::<mysql::MySql>(&url, &params, told).await,
-        "sqlite" => start_and_wait::<sqlite::Sqlite>(&url, &params, told).await,
+        "mysql" | "mariadb" => start_and_wait::<mysql::MySql>(&url, &params, identity).await,
+        "sqlite" => start_and_wait::<sqlite::Sqlite>(&url, &params, identity).await,
         // Do not echo the URL: even the part before the colon may be a password.
         _ => Err(Failure::permanent(
             "the database URL must start with postgres:, mysql: or sqlite:".to_owned(),
@@ -150,15 +150,15 @@ fn address(connection: &str) -> Result<String, Failure> {
 async fn start_and_wait<S: Session>(
     url: &str,
     params: &Params,
-    told: &TimestampFormat,
+    identity: &AttemptIdentity,
 ) -> Result<Outputs, Failure> {
     let mut stopped = signal(SignalKind::terminate()).map_err(|error| {
         Failure::transient(format!("cannot install the SIGTERM handler: {error}"))
     })?;
-    let mut session = S::open(url, told).await.map_err(|error| failure(&error))?;
+    let mut session = S::open(url, identity).await.map_err(|error| failure(&error))?;
     let done = tokio::select! {
-        done = work(&mut session, params, told) => done,
-        ended = end_when_stopped::<S>(&mut stopped, url, params, told) => ended.and_then(|()| {
+        done = work(&mut session, params, identity) => done,
+        ended = end_when_stopped::<S>(&mut stopped, url, params, identity) => ended.and_then(|()| {
             Err(Failure::transient("the task was stopped and its statement was cancelled"))
         }),
     };
@@ -173,25 +173,25 @@ async fn end_when_stopped<S: Session>(
     stopped: &mut Signal,
     url: &str,
     params: &Params,
-    told: &TimestampFormat,
+    identity: &AttemptIdentity,
 ) -> Result<(), Failure> {
     stopped.recv().await;
-    let mut other = S::open(url, told).await.map_err(|error| failure(&error))?;
+    let mut other = S::open(url, identity).await.map_err(|error| failure(&error))?;
     if params.once {
         log_line(
             "asked to stop; the statement will be cancelled unless the cause is a lease expiry",
         );
         tokio::time::sleep(Duration::from_millis(WARNING_MAX.0)).await;
     }
-    other.end_claimant(&told.key).await.map_err(|error| failure(&error))
+    other.end_claimant(&identity.key).await.map_err(|error| failure(&error))
 }
 
 async fn work<S: Session>(
     session: &mut S,
     params: &Params,
-    told: &TimestampFormat,
+    identity: &AttemptIdentity,
 ) -> Result<Outputs, Failure> {
-    claim(session, told).await?;
+    claim(session, identity).await?;
     if params.once {
         once::prepare(session).await?;
         if let Some(note) = once::find(session, &params.params).await? {
@@ -246,10 +246,10 @@ async fn hand_over<S: Session>(
 
 /// Ensures that no session of an earlier attempt is still active. Waits for work that the server
 /// runs on its own, and terminates any other session.
-async fn claim<S: Session>(session: &mut S, told: &TimestampFormat) -> Result<(), Failure> {
+async fn claim<S: Session>(session: &mut S, identity: &AttemptIdentity) -> Result<(), Failure> {
     let (mut ended, mut is_told) = (0, false);
-    while !session.claims(&told.key).await.map_err(|error| failure(&error))? {
-        if session.is_handed_over(&told.key).await.map_err(|error| failure(&error))? {
+    while !session.claims(&identity.key).await.map_err(|error| failure(&error))? {
+        if session.is_handed_over(&identity.key).await.map_err(|error| failure(&error))? {
             if !std::mem::replace(&mut is_told, true) {
                 log_line(
                     "the database is still running an earlier attempt; waiting for it to finish",
@@ -264,7 +264,7 @@ async fn claim<S: Session>(session: &mut S, told: &TimestampFormat) -> Result<()
             ));
         }
         log_line("terminating the database session of an earlier attempt");
-        session.end_claimant(&told.key).await.map_err(|error| failure(&error))?;
+        session.end_claimant(&identity.key).await.map_err(|error| failure(&error))?;
         ended += 1;
         tokio::time::sleep(CLAIM_EVERY).await;
     }

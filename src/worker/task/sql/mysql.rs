@@ -12,7 +12,7 @@ use sqlx::{
     SqlSafeStr as _, Statement as _, TypeInfo as _, ValueRef as _,
 };
 
-use super::super::child::{Failure, TimestampFormat};
+use super::super::child::{AttemptIdentity, Failure};
 use super::session::{Session, StatementResult, Values, bind, collect_rows, failure, text};
 use super::value::{decimal, float, hex};
 
@@ -43,15 +43,15 @@ pub(super) struct MySql(MySqlConnection);
 impl Session for MySql {
     const BEGIN: &'static str = "START TRANSACTION";
 
-    async fn open(url: &str, told: &TimestampFormat) -> Result<Self, Error> {
+    async fn open(url: &str, identity: &AttemptIdentity) -> Result<Self, Error> {
         // Keep the server's SQL mode, in which `||` may not mean concatenation.
         let options = MySqlConnectOptions::from_str(url)?
             .pipes_as_concat(false)
             .no_engine_substitution(false)
             .disable_statement_logging();
         let mut connection = options.connect().await?;
-        let token: Option<i64> = told.token.parse().ok();
-        sqlx::query(TELL).bind(token).bind(&told.key).execute(&mut connection).await?;
+        let token: Option<i64> = identity.token.parse().ok();
+        sqlx::query(TELL).bind(token).bind(&identity.key).execute(&mut connection).await?;
         Ok(Self(connection))
     }
 

@@ -11,9 +11,9 @@ use sqlx::{
     SqlSafeStr as _, Statement as _, TypeInfo as _, ValueRef as _,
 };
 
-use super::super::child::{Failure, TimestampFormat};
+use super::super::child::{AttemptIdentity, Failure};
 use super::session::{Session, StatementResult, Values, collect_rows, failure, text};
-use super::value::{self, decimal, float, hex, moment};
+use super::value::{self, decimal, float, format_timestamp, hex};
 
 /// Sets session variables that let triggers distinguish an older attempt from a newer one.
 const TELL: &str = "SELECT set_config('quorate.fencing_token', $1, false), \
@@ -78,12 +78,16 @@ pub(super) struct Postgres(PgConnection);
 impl Session for Postgres {
     const BEGIN: &'static str = "BEGIN";
 
-    async fn open(url: &str, told: &TimestampFormat) -> Result<Self, Error> {
+    async fn open(url: &str, identity: &AttemptIdentity) -> Result<Self, Error> {
         let options = PgConnectOptions::from_str(url)?
-            .application_name(&format!("quorate {}", told.key))
+            .application_name(&format!("quorate {}", identity.key))
             .disable_statement_logging();
         let mut connection = options.connect().await?;
-        sqlx::query(TELL).bind(&told.token).bind(&told.key).execute(&mut connection).await?;
+        sqlx::query(TELL)
+            .bind(&identity.token)
+            .bind(&identity.key)
+            .execute(&mut connection)
+            .await?;
         // The server rejects the setting on platforms that do not support the check.
         let _ = sqlx::query(WATCH).execute(&mut connection).await;
         Ok(Self(connection))
@@ -298,15 +302,17 @@ fn read(form: &WireFormat, bytes: &[u8]) -> Option<Value> {
         WireFormat::Date => match number()? {
             // The extreme values stand for positive and negative infinity.
             days if days.unsigned_abs() >= i32::MAX.unsigned_abs().into() => infinity(days),
-            days => moment(days * 86_400_000_000, value::TimestampFormat::Date)?,
+            days => format_timestamp(days * 86_400_000_000, value::TimestampFormat::Date)?,
         },
         WireFormat::DateTime | WireFormat::Instant => match (number()?, form) {
             (micros @ (i64::MIN | i64::MAX), _) => infinity(micros),
-            (micros, WireFormat::Instant) => moment(micros, value::TimestampFormat::Instant)?,
-            (micros, _) => moment(micros, value::TimestampFormat::DateTime)?,
+            (micros, WireFormat::Instant) => {
+                format_timestamp(micros, value::TimestampFormat::Instant)?
+            }
+            (micros, _) => format_timestamp(micros, value::TimestampFormat::DateTime)?,
         },
         WireFormat::Time => {
-            let since_midnight = moment(number()?, value::TimestampFormat::DateTime)?;
+            let since_midnight = format_timestamp(number()?, value::TimestampFormat::DateTime)?;
             since_midnight.as_str()?.split_once('T')?.1.into()
         }
         WireFormat::Uuid => uuid::Uuid::from_slice(bytes).ok()?.to_string().into(),

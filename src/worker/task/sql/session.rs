@@ -11,7 +11,7 @@ use sqlx::{
     Type, ValueRef as _,
 };
 
-use super::super::child::{Failure, TimestampFormat};
+use super::super::child::{AttemptIdentity, Failure};
 
 /// Approximate size limit for the rows of one statement, which are held in memory. A larger result
 /// belongs in a file.
@@ -34,7 +34,7 @@ pub(super) trait Session: Sized {
     const BEGIN: &'static str;
 
     /// Connects and identifies the attempt to the server.
-    async fn open(url: &str, told: &TimestampFormat) -> Result<Self, Error>;
+    async fn open(url: &str, told: &AttemptIdentity) -> Result<Self, Error>;
 
     /// Tries to take the task's lock for the rest of this session. Returns `false` if another
     /// session holds it.
@@ -158,15 +158,16 @@ where
 
 /// Converts a database error into a transient or permanent failure.
 pub(super) fn failure(error: &Error) -> Failure {
-    let told = error.as_database_error();
-    let may_pass = match told {
-        Some(told) => {
-            let number = told.try_downcast_ref::<MySqlDatabaseError>().map(|own| own.number());
-            is_transient(&told.code().unwrap_or_default(), number)
+    let identity = error.as_database_error();
+    let may_pass = match identity {
+        Some(identity) => {
+            let number = identity.try_downcast_ref::<MySqlDatabaseError>().map(|own| own.number());
+            is_transient(&identity.code().unwrap_or_default(), number)
         }
         None => matches!(error, Error::Io(_) | Error::Protocol(_) | Error::WorkerCrashed),
     };
-    let message = told.map_or_else(|| error.to_string(), |told| told.message().to_owned());
+    let message =
+        identity.map_or_else(|| error.to_string(), |identity| identity.message().to_owned());
     if may_pass { Failure::transient(message) } else { Failure::permanent(message) }
 }
 

@@ -10,7 +10,7 @@ use sqlx::{
     ValueRef as _,
 };
 
-use super::super::child::{Failure, TimestampFormat};
+use super::super::child::{AttemptIdentity, Failure};
 use super::session::{Session, StatementResult, Values, bind, collect_rows, failure, text};
 use super::value::{float, hex};
 
@@ -26,7 +26,7 @@ impl Session for Sqlite {
     /// Takes the write lock up front, so no writer can run between our read and our write.
     const BEGIN: &'static str = "BEGIN IMMEDIATE";
 
-    async fn open(url: &str, _told: &TimestampFormat) -> Result<Self, Error> {
+    async fn open(url: &str, _identity: &AttemptIdentity) -> Result<Self, Error> {
         let mut options = SqliteConnectOptions::from_str(url)?;
         if !url.contains("mode=") {
             options = options.create_if_missing(true);

@@ -39,12 +39,12 @@ pub(super) enum TimestampFormat {
 }
 
 /// Formats a timestamp given in microseconds since 2000, the PostgreSQL epoch.
-pub(super) fn moment(micros: i64, told: TimestampFormat) -> Option<Value> {
+pub(super) fn format_timestamp(micros: i64, format: TimestampFormat) -> Option<Value> {
     const EPOCH_SECONDS: i64 = 946_684_800;
     let epoch = Timestamp::from_second(EPOCH_SECONDS).ok()?;
     let at = epoch.checked_add(SignedDuration::from_micros(micros)).ok()?;
     let civil = Offset::UTC.to_datetime(at);
-    Some(match told {
+    Some(match format {
         TimestampFormat::Date => civil.date().to_string().into(),
         TimestampFormat::DateTime => civil.to_string().into(),
         TimestampFormat::Instant => at.to_string().into(),
@@ -70,15 +70,15 @@ mod tests {
     #[test]
     fn formats_timestamps_as_iso_strings() {
         let micros = 849_000_000_250_000;
-        assert_eq!(moment(micros, TimestampFormat::Date), Some(json!("2026-11-26")));
+        assert_eq!(format_timestamp(micros, TimestampFormat::Date), Some(json!("2026-11-26")));
         assert_eq!(
-            moment(micros, TimestampFormat::DateTime),
+            format_timestamp(micros, TimestampFormat::DateTime),
             Some(json!("2026-11-26T09:20:00.25"))
         );
         assert_eq!(
-            moment(micros, TimestampFormat::Instant),
+            format_timestamp(micros, TimestampFormat::Instant),
             Some(json!("2026-11-26T09:20:00.25Z"))
         );
-        assert_eq!(moment(i64::MAX, TimestampFormat::Date), None);
+        assert_eq!(format_timestamp(i64::MAX, TimestampFormat::Date), None);
     }
 }
