@@ -181,22 +181,17 @@ impl Worker {
         let dir = create_dir(&dir)?;
         let lock = lock(&dir)?;
         let failed = |error| StartError::Directory(dir.clone(), error);
-        let attempts = dir.join(ATTEMPTS);
         let identity = Identity::open(&dir).map_err(failed)?;
         let (outbox, journal) = Outbox::open(&dir).map_err(failed)?;
         let (lease_handle, outbox, counters) = (Arc::default(), Arc::new(outbox), Arc::default());
-        let logs = Arc::new(Logs::new(attempts.clone()));
+        let logs = Arc::new(Logs::new(dir.join(ATTEMPTS)));
         let env = BaseEnv::of_this_process();
         let kinds = task::Kinds::new(env.path(), kinds);
-        let workspaces = Arc::new(Workspaces::new(dir.clone()));
+        let (attempts, workspaces) = (dir.join(ATTEMPTS), Arc::new(Workspaces::new(dir.clone())));
         let host = Host { attempts, workspaces, env, kinds, logs: Arc::clone(&logs) };
         let (commands, command_receiver) = mpsc::channel(COMMANDS_MAX);
         let (ready, containment) = watch::channel(None);
-        machine::spawn(enforce_log_retention(
-            Arc::downgrade(&logs),
-            retention,
-            containment.clone(),
-        ));
+        machine::spawn(prune_logs(Arc::downgrade(&logs), retention, containment.clone()));
         let (leaving, is_leaving) = watch::channel(false);
         let (release, is_released) = watch::channel(false);
         let (shortage_sender, shortage) = watch::channel(None);
@@ -255,7 +250,7 @@ impl Worker {
 
 /// Applies log retention once the keeper is ready. Until the keeper has listed the running tasks,
 /// the log of a quiet task looks like an old log.
-async fn enforce_log_retention(
+async fn prune_logs(
     logs: Weak<Logs>,
     retention: Retention,
     mut containment: watch::Receiver<Option<Containment>>,
