@@ -7,8 +7,8 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use quorate_model::command::RewrapSecrets;
 use quorate_model::{
-    Answer, Attempt, Course, Deed, DurationMs, Event, KeyId, LogIndex, Name, Request, Retired,
-    RunEnd, RunId, Sealed, State, TaskId, UnixMs, WorkerId,
+    Answer, ArchivedRun, Attempt, AuditRecord, DurationMs, Event, KeyId, LogIndex, Name, Request,
+    RunEnd, RunId, RunSummary, Sealed, State, TaskId, UnixMs, WorkerId,
 };
 use serde::{Deserialize, Serialize};
 use tokio::sync::{broadcast, mpsc};
@@ -53,7 +53,7 @@ pub trait Backend: Send + Sync + 'static {
     /// # Errors
     ///
     /// If the history cannot be read.
-    fn finished_run(&self, run: RunId) -> Result<Option<Retired>, StoreError>;
+    fn finished_run(&self, run: RunId) -> Result<Option<ArchivedRun>, StoreError>;
 
     /// Lists runs from the history, newest first by `(created at, id)`. A result shorter than the
     /// limit means that there are no more.
@@ -61,7 +61,7 @@ pub trait Backend: Send + Sync + 'static {
     /// # Errors
     ///
     /// If the history cannot be read.
-    fn finished_runs(&self, query: &FinishedQuery) -> Result<Vec<Retired>, StoreError>;
+    fn finished_runs(&self, query: &FinishedQuery) -> Result<Vec<ArchivedRun>, StoreError>;
 
     /// Returns summaries of a workflow's runs in the history that were created since `since`, in
     /// any order. Sub-workflow runs that a parent task waited for are excluded.
@@ -69,7 +69,7 @@ pub trait Backend: Send + Sync + 'static {
     /// # Errors
     ///
     /// If the history cannot be read.
-    fn courses(&self, workflow: &Name, since: UnixMs) -> Result<Vec<Course>, StoreError>;
+    fn courses(&self, workflow: &Name, since: UnixMs) -> Result<Vec<RunSummary>, StoreError>;
 
     /// Lists audit records, newest first, optionally before the record numbered `before`. A result
     /// shorter than the limit means that there are no more.
@@ -77,7 +77,7 @@ pub trait Backend: Send + Sync + 'static {
     /// # Errors
     ///
     /// If the history cannot be read.
-    fn deeds(&self, before: Option<u64>, limit: usize) -> Result<Vec<Deed>, StoreError>;
+    fn deeds(&self, before: Option<u64>, limit: usize) -> Result<Vec<AuditRecord>, StoreError>;
 
     /// Returns this node's view of the cluster.
     fn cluster(&self) -> Cluster;

@@ -14,7 +14,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use quorate_api::spec::{Event, one_line, run_of_event};
 use quorate_model::command::RefuseEvent;
-use quorate_model::plan::FoundTrigger;
+use quorate_model::plan::ResolvedTrigger;
 use quorate_model::workflow::EventSource;
 use quorate_model::{
     Command, DurationMs, Rejection, Request, RunId, SettingKind, Settings, State, TriggerName,
@@ -66,10 +66,10 @@ pub(crate) async fn watch(node: Node, stop: CancellationToken) {
 }
 
 /// Returns the file triggers with their state, and the variables.
-fn triggers(state: &State) -> (Vec<(TriggerName, FoundTrigger, TriggerState)>, Settings) {
-    let found = state.watched().filter_map(|id| {
+fn triggers(state: &State) -> (Vec<(TriggerName, ResolvedTrigger, TriggerState)>, Settings) {
+    let found = state.file_triggers().filter_map(|id| {
         let known = state.workflows().get(&id.0)?.triggers.get(&id.1)?.clone();
-        Some((id.clone(), FoundTrigger::find(state, &id.0, &id.1)?, known))
+        Some((id.clone(), ResolvedTrigger::find(state, &id.0, &id.1)?, known))
     });
     (found.collect(), state.settings(SettingKind::Variable))
 }
@@ -77,13 +77,13 @@ fn triggers(state: &State) -> (Vec<(TriggerName, FoundTrigger, TriggerState)>, S
 /// Starts a run for each new file. Returns the delay until the next poll.
 async fn poll(
     node: &Node,
-    trigger: &FoundTrigger,
+    trigger: &ResolvedTrigger,
     known: &TriggerState,
     vars: &Settings,
     handled: &mut BTreeSet<String>,
 ) -> Duration {
     let Some(EventSource::File { path, unchanged_for, every }) =
-        trigger.said().map(|definition| definition.source.clone())
+        trigger.definition().map(|definition| definition.source.clone())
     else {
         return POLL_EVERY;
     };
@@ -92,7 +92,7 @@ async fn poll(
     };
     let now = unix_ms(SystemTime::now());
     let since = known.since.at;
-    let age_max = if known.has_forgotten() { AGE_MAX_UNKNOWN } else { AGE_MAX };
+    let age_max = if known.may_have_evicted() { AGE_MAX_UNKNOWN } else { AGE_MAX };
     let oldest = since.max(UnixMs(now.0.saturating_sub(age_max.0)));
     let (mut seen, mut late, mut blocked_keys) = (BTreeSet::new(), 0, BTreeSet::new());
     for (file, metadata) in files {
@@ -105,7 +105,7 @@ async fn poll(
         if changed < since || now.since(changed) < unchanged_for {
             continue;
         }
-        let has_started = handled.contains(&name) || known.has_begun(&name);
+        let has_started = handled.contains(&name) || known.has_started_run(&name);
         if has_started || changed < oldest {
             late += u32::from(!has_started);
             seen.insert(name);
@@ -138,7 +138,7 @@ async fn poll(
 /// per blocked key is proposed, because every proposal costs a log entry.
 async fn start(
     node: &Node,
-    trigger: &FoundTrigger,
+    trigger: &ResolvedTrigger,
     event: Event,
     vars: &Settings,
     blocked_keys: &mut BTreeSet<String>,
@@ -171,7 +171,7 @@ async fn start(
         blocked_keys.insert(concurrency_key);
     }
     let is_recorded =
-        record_refusal(node, trigger, rejection.to_string(), rejection.is_meant()).await;
+        record_refusal(node, trigger, rejection.to_string(), rejection.is_intended()).await;
     is_recorded && !is_retryable
 }
 
@@ -179,13 +179,13 @@ async fn start(
 /// `false` if the proposal fails.
 async fn record_refusal(
     node: &Node,
-    trigger: &FoundTrigger,
+    trigger: &ResolvedTrigger,
     reason: String,
     is_meant: bool,
 ) -> bool {
     let (workflow, name) = (trigger.workflow.clone(), trigger.name.clone());
     warn!(%workflow, trigger = %name, %reason, "file trigger did not start a run");
-    let is_recorded = node.with_state(|state| state.says_refusal(&workflow, &name, &reason));
+    let is_recorded = node.with_state(|state| state.has_recent_refusal(&workflow, &name, &reason));
     let refuse = RefuseEvent { workflow, trigger: name, reason, is_meant };
     is_recorded || node.propose(Command::RefuseEvent(refuse).into(), DEADLINE).await.is_ok()
 }

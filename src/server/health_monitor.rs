@@ -13,7 +13,7 @@ use futures_util::future::join_all;
 use quorate_api::time::Span;
 use quorate_model::command::RaiseAlert;
 use quorate_model::{
-    AlertKind, Command, IdempotencyKey, Notice, Request, SettingKind, SettingValue, Subject,
+    AlertKind, Command, IdempotencyKey, Notification, Request, SettingKind, SettingValue, Subject,
 };
 use quorate_raft::{BELIEVED_AFTER, Leap, Node, Status, StorageState};
 use tokio::task::{AbortHandle, JoinSet};
@@ -229,7 +229,7 @@ async fn raise_alert(node: Node, notifier: Arc<Notifier>, term: u64, found: Heal
     let at = node.log_time();
     let key = format!("alert-{}-{}-{at}", kind.text(), node.id());
     let key = Some(IdempotencyKey { key, request_hash: 0 });
-    let notice = Notice { kind, at, about: Subject::Node(node_id), detail };
+    let notice = Notification { kind, at, about: Subject::Node(node_id), detail };
     // A new leader starts a new term, so all nodes without a quorum now share this key.
     let batch_key = notifier.key(format_args!("{}-{term}", kind.text()));
     let batch = Batch { key: &batch_key, notices: std::slice::from_ref(&notice), count: 1 };
@@ -264,7 +264,7 @@ fn subscribed_channels(node: &Node, kind: AlertKind) -> Vec<Destination> {
     node.with_state(|state| {
         let channels = state.settings(SettingKind::Channel);
         let subscribes = |value: &SettingValue| match value {
-            SettingValue::Channel(channel) => kind.is_among(&channel.when),
+            SettingValue::Channel(channel) => kind.is_included_in(&channel.when),
             SettingValue::Variable(_)
             | SettingValue::Environment(_)
             | SettingValue::Secret(_)

@@ -6,7 +6,7 @@ use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric, MetricEncoder, NoLabelSet};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::registry::Registry;
-use quorate_model::{Containment, Mailbox, RunStatus, State, UnixMs};
+use quorate_model::{AlertOutbox, Containment, RunStatus, State, UnixMs};
 use quorate_raft::{Node, SYNC_BOUNDS, Status, StorageState, SyncTimes};
 
 use super::leader::Sessions;
@@ -309,7 +309,7 @@ struct StateCounts {
 
 fn count(state: &State) -> StateCounts {
     let live = || state.workers().values().filter(|worker| worker.is_live());
-    let mailboxes = || state.mailboxes().values();
+    let mailboxes = || state.outboxes().values();
     let is_open = |status: &RunStatus| !matches!(status, RunStatus::Ended { .. });
     StateCounts {
         runs: state.runs().len(),
@@ -324,7 +324,7 @@ fn count(state: &State) -> StateCounts {
         slots: live().map(|worker| worker.slots as usize).sum(),
         alerts_sent: mailboxes().map(|found| found.sent).sum(),
         alerts_failed: mailboxes().map(|found| found.failed).sum(),
-        alerts_pending: mailboxes().flat_map(Mailbox::messages).map(|one| one.count).sum(),
+        alerts_pending: mailboxes().flat_map(AlertOutbox::messages).map(|one| one.count).sum(),
         failing: mailboxes().filter(|found| found.trouble.is_some()).count(),
         contained: Containment::ALL
             .map(|one| live().filter(|worker| worker.containment == one).count()),

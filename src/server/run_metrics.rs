@@ -9,7 +9,7 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::Registry;
-use quorate_model::{Retired, Run, RunEnd, TaskEnd, Trigger, UnixMs};
+use quorate_model::{ArchivedRun, Run, RunEnd, TaskEnd, Trigger, UnixMs};
 use quorate_raft::{Node, machine};
 use tokio::sync::broadcast::Receiver;
 use tokio::sync::broadcast::error::RecvError;
@@ -60,7 +60,7 @@ impl RunMetrics {
         Self { runs, tasks, waits: seconds(), lateness: seconds(), begun }
     }
 
-    async fn count(self, mut retired: Receiver<Arc<Vec<Retired>>>) {
+    async fn count(self, mut retired: Receiver<Arc<Vec<ArchivedRun>>>) {
         loop {
             match retired.recv().await {
                 Ok(runs) => runs.iter().for_each(|retired| self.record(&retired.run)),

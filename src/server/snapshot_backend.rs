@@ -9,8 +9,8 @@ use quorate_api::backend::{
 };
 use quorate_model::command::RewrapSecrets;
 use quorate_model::{
-    Course, Deed, Event, KeyId, LogIndex, Name, Request, Retired, RunId, Sealed, State, UnixMs,
-    WorkerId,
+    ArchivedRun, AuditRecord, Event, KeyId, LogIndex, Name, Request, RunId, RunSummary, Sealed,
+    State, UnixMs, WorkerId,
 };
 use quorate_raft::Unpacked;
 use tokio::sync::broadcast;
@@ -53,19 +53,19 @@ impl Backend for SnapshotBackend {
         self.events.subscribe()
     }
 
-    fn finished_run(&self, run: RunId) -> Result<Option<Retired>, StoreError> {
+    fn finished_run(&self, run: RunId) -> Result<Option<ArchivedRun>, StoreError> {
         self.then.history.get(run).map_err(|error| StoreError(error.to_string()))
     }
 
-    fn finished_runs(&self, query: &FinishedQuery) -> Result<Vec<Retired>, StoreError> {
+    fn finished_runs(&self, query: &FinishedQuery) -> Result<Vec<ArchivedRun>, StoreError> {
         finished_runs(&self.then.history, query)
     }
 
-    fn courses(&self, workflow: &Name, since: UnixMs) -> Result<Vec<Course>, StoreError> {
+    fn courses(&self, workflow: &Name, since: UnixMs) -> Result<Vec<RunSummary>, StoreError> {
         run_summaries(&self.then.history, workflow, since)
     }
 
-    fn deeds(&self, before: Option<u64>, limit: usize) -> Result<Vec<Deed>, StoreError> {
+    fn deeds(&self, before: Option<u64>, limit: usize) -> Result<Vec<AuditRecord>, StoreError> {
         audit_records(&self.then.history, before, limit)
     }
 

@@ -23,7 +23,7 @@ pub(crate) struct Memory(u64);
 impl FromStr for Cores {
     type Err = String;
     fn from_str(text: &str) -> Result<Self, String> {
-        let millis = Resources::read_cpu(text).map(Self);
+        let millis = Resources::parse_cpu(text).map(Self);
         millis.ok_or_else(|| {
             format!("invalid number of cores {text:?}; expected a value such as 4, 0.5 or 500m")
         })
@@ -33,7 +33,7 @@ impl FromStr for Cores {
 impl FromStr for Memory {
     type Err = String;
     fn from_str(text: &str) -> Result<Self, String> {
-        let bytes = Resources::read_memory(text).map(Self);
+        let bytes = Resources::parse_memory(text).map(Self);
         bytes.ok_or_else(|| {
             format!("invalid amount of memory {text:?}; expected a value such as 512Mi or 8G")
         })

@@ -178,33 +178,25 @@ impl Worker {
     pub fn start(options: WorkerOptions) -> Result<WorkerHandle, StartError> {
         let WorkerOptions { dir, profile, servers, keeper, kill_after, retention, kinds, node } =
             options;
-        let failed = |error| StartError::Directory(dir.clone(), error);
-        let attempts = dir.join(ATTEMPTS);
-        fs::create_dir_all(&attempts).map_err(failed)?;
-        // This worker's processes are identified by this path, so it must be canonical.
-        let dir = fs::canonicalize(&dir).map_err(failed)?;
-        if dir.to_str().is_none() {
-            return Err(StartError::NotUtf8(dir));
-        }
+        let dir = create_dir(&dir)?;
         let lock = lock(&dir)?;
         let failed = |error| StartError::Directory(dir.clone(), error);
-        let attempts = dir.join(ATTEMPTS);
         let identity = Identity::open(&dir).map_err(failed)?;
         let (outbox, journal) = Outbox::open(&dir).map_err(failed)?;
         let (lease_handle, outbox, counters) = (Arc::default(), Arc::new(outbox), Arc::default());
-        let logs = Arc::new(Logs::new(attempts.clone()));
+        let logs = Arc::new(Logs::new(dir.join(ATTEMPTS)));
         let env = BaseEnv::of_this_process();
         let kinds = task::Kinds::new(env.path(), kinds);
-        let workspaces = Arc::new(Workspaces::new(dir.clone()));
+        let (attempts, workspaces) = (dir.join(ATTEMPTS), Arc::new(Workspaces::new(dir.clone())));
         let host = Host { attempts, workspaces, env, kinds, logs: Arc::clone(&logs) };
         let (commands, command_receiver) = mpsc::channel(COMMANDS_MAX);
         let (ready, containment) = watch::channel(None);
-        machine::spawn(keep_logs_tidy(Arc::downgrade(&logs), retention, containment.clone()));
+        machine::spawn(prune_logs(Arc::downgrade(&logs), retention, containment.clone()));
         let (leaving, is_leaving) = watch::channel(false);
-        let (release, is_farewell) = watch::channel(false);
-        let (told, shortage) = watch::channel(None);
+        let (release, is_released) = watch::channel(false);
+        let (shortage_sender, shortage) = watch::channel(None);
         let (failures, failed_starts) = mpsc::channel(1);
-        machine::spawn(pressure::watch(dir.clone(), failed_starts, told));
+        machine::spawn(pressure::watch(dir.clone(), failed_starts, shortage_sender));
         let slots = profile.slots;
         let agent = Agent::new(Setup {
             slots: slots as usize,
@@ -237,7 +229,7 @@ impl Worker {
             containment,
             shortage: shortage.clone(),
             leaving: is_leaving,
-            release: is_farewell,
+            release: is_released,
             is_early_report_refused: false,
         };
         let (session, replicator) =
@@ -259,7 +251,7 @@ impl Worker {
 
 /// Applies log retention once the keeper is ready. Until the keeper has listed the running tasks,
 /// the log of a quiet task looks like an old log.
-async fn keep_logs_tidy(
+async fn prune_logs(
     logs: Weak<Logs>,
     retention: Retention,
     mut containment: watch::Receiver<Option<Containment>>,
@@ -321,6 +313,18 @@ impl Drop for WorkerHandle {
         self.session.abort();
         self.replicator.abort();
     }
+}
+
+/// Creates the worker directory and returns its canonical path, which identifies this worker's
+/// processes.
+fn create_dir(dir: &Path) -> Result<PathBuf, StartError> {
+    let failed = |error| StartError::Directory(dir.to_owned(), error);
+    fs::create_dir_all(dir.join(ATTEMPTS)).map_err(failed)?;
+    let dir = fs::canonicalize(dir).map_err(failed)?;
+    if dir.to_str().is_none() {
+        return Err(StartError::NotUtf8(dir));
+    }
+    Ok(dir)
 }
 
 /// Locks the directory against other workers until the returned file is dropped.

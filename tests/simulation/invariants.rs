@@ -148,7 +148,7 @@ fn check_processes(state: &State, cluster: &Cluster) -> Result<(), String> {
         return Err(format!("several tasks run in a pool with one slot: {alive:?}"));
     }
     for (host, dispatch) in alive {
-        let flight = state.task(dispatch.task).ok().and_then(|task| task.flight());
+        let flight = state.task(dispatch.task).ok().and_then(|task| task.running_attempt());
         let is_in_flight = flight.is_some_and(|flight| flight.token == dispatch.token);
         // The fencing token is the index of the entry that assigned the attempt.
         if !is_in_flight && state.applied().0 >= dispatch.token.0 {

@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use quorate_model::command::{CancelRun, StartRun, WorkflowSource};
 use quorate_model::workflow::{
-    Action, Definition, Demand, OnLost, OnMasterLoss, PRIORITY_MAX, PoolShare, Retry,
+    Action, Definition, OnLost, OnMasterLoss, PRIORITY_MAX, PoolShare, Requirements, Retry,
     TaskDefinition, TriggerRule,
 };
 use quorate_model::{
@@ -273,7 +273,7 @@ fn task(index: u32, rng: &mut Rng) -> TaskDefinition {
     let id = format!("t{index}").parse().expect("the name is valid");
     let pool = rng.percent(15).then(|| PoolShare { name: pool(), slots: 1 });
     TaskDefinition {
-        demand: Demand { pool, ..Demand::default() },
+        demand: Requirements { pool, ..Requirements::default() },
         needs,
         trigger_rule: rng.pick(&[TriggerRule::AllSuccess, TriggerRule::AllDone]),
         env: BTreeMap::from(env),

@@ -8,7 +8,7 @@ use std::time::Duration;
 use quorate::internal::leader::{self, Sessions};
 use quorate::internal::protocol;
 use quorate_model::command::{DecideTask, ForgetWorker, SetEligibility};
-use quorate_model::{Command, Request, Task, TaskId, TaskStatus, Verdict, Worker, WorkerId};
+use quorate_model::{Command, ManualAction, Request, Task, TaskId, TaskStatus, Worker, WorkerId};
 use quorate_raft::codec::{self, Service};
 use quorate_raft::{Node, OpenError, Options, Start, ask_to_join, machine};
 use tokio_util::sync::CancellationToken;
@@ -375,7 +375,8 @@ impl Servers {
     /// (except in the liveness phase), and remove a permanently unreachable worker once nothing
     /// runs on it.
     fn operator_requests(&self, node: &Node, is_open: bool) -> Vec<Request> {
-        const VERDICTS: [Verdict; 3] = [Verdict::Retry, Verdict::Failed, Verdict::Succeeded];
+        const VERDICTS: [ManualAction; 3] =
+            [ManualAction::Retry, ManualAction::Failed, ManualAction::Succeeded];
         let (drains, undrains) = self.roll(|rng| (rng.percent(5), rng.percent(30)));
         let given_up = self.lock().given_up.clone();
         let alive: BTreeSet<TaskId> =
@@ -441,7 +442,7 @@ impl Servers {
     }
 }
 
-fn decide(task: TaskId, verdict: Verdict) -> Request {
+fn decide(task: TaskId, verdict: ManualAction) -> Request {
     let (by, comment, outputs) = (String::new(), String::new(), None);
     Command::DecideTask(DecideTask { task, verdict, only_held: true, outputs, by, comment }).into()
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::Stream;
-use quorate_model::{RunId, Verdict};
+use quorate_model::{ManualAction, RunId};
 use quorate_wire::page::{PAGE_LIMIT_DEFAULT, Page};
 use quorate_wire::request::{
     ApprovalInputs, ApprovalResponse, Attribution, InlineWorkflow, StartRunRequest,
@@ -93,14 +93,14 @@ pub enum WorkflowRef {
 #[derive(Clone, Debug, PartialEq)]
 pub struct TaskDecision {
     /// The action.
-    pub verdict: Verdict,
+    pub verdict: ManualAction,
     /// Acts only if the task is held or awaits approval, in case someone else acted first.
     pub only_held: bool,
     /// The operator's name.
     pub by: String,
     /// The operator's comment. May be empty.
     pub comment: String,
-    /// Outputs to record for the task. Only valid with [`Verdict::Succeeded`].
+    /// Outputs to record for the task. Only valid with [`ManualAction::Succeeded`].
     pub outputs: Option<Map<String, Value>>,
 }
 
@@ -308,11 +308,11 @@ impl Client {
     ) -> Result<Accepted, Error> {
         let TaskDecision { verdict, only_held, by, comment, outputs } = decision;
         let verb = match verdict {
-            Verdict::Retry => "retry",
-            Verdict::Succeeded => "mark-success",
-            Verdict::Failed => "mark-failed",
-            Verdict::Skipped => "skip",
-            Verdict::Killed => "kill",
+            ManualAction::Retry => "retry",
+            ManualAction::Succeeded => "mark-success",
+            ManualAction::Failed => "mark-failed",
+            ManualAction::Skipped => "skip",
+            ManualAction::Killed => "kill",
         };
         let body =
             TaskActionRequest { by: by.clone(), comment: comment.clone(), only_held: *only_held };

@@ -58,7 +58,7 @@ pub(crate) fn read<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> Option<Ve
 
 fn kind<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> Option<AlertKind> {
     let text = reader.fixed(item)?;
-    let known = || AlertKind::ALL.into_iter().filter(|kind| !kind.is_of_cluster());
+    let known = || AlertKind::ALL.into_iter().filter(|kind| !kind.is_cluster_alert());
     if let Some(found) = known().find(|kind| kind.text() == text) {
         return Some(found);
     }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use quorate_expression::{Context, RunFacts, Zone, evaluate, with_task_fuel};
-use quorate_model::command::Given;
+use quorate_model::command::ResolvedParams;
 use quorate_model::plan::{Variables, concurrency_key};
 use quorate_model::workflow::{Definition, Param, ParamKind};
 use quorate_model::{Json, Name};
@@ -28,7 +28,7 @@ pub fn given_to_run(
     given: &Map<String, Value>,
     facts: &RunFacts,
     vars: Variables,
-) -> Result<Given, Vec<Diagnostic>> {
+) -> Result<ResolvedParams, Vec<Diagnostic>> {
     let mut context = Context::default();
     context.set_run(facts);
     context.set_lookup("vars", Arc::new(vars));
@@ -38,7 +38,7 @@ pub fn given_to_run(
     let concurrency_key = concurrency_key(definition, &params, context).map_err(|error| {
         vec![Diagnostic::new(Severity::Error, Code::BadValue, error.to_string())]
     })?;
-    Ok(Given { params, concurrency_key })
+    Ok(ResolvedParams { params, concurrency_key })
 }
 
 /// Fills in defaults and checks types and constraints. Defaults are evaluated in the run's context.

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use quorate_expression::{RunFacts, Zone};
-use quorate_model::command::{Given, StartRun, WorkflowSource};
-use quorate_model::plan::{FoundTrigger, Variables};
+use quorate_model::command::{ResolvedParams, StartRun, WorkflowSource};
+use quorate_model::plan::{ResolvedTrigger, Variables};
 use quorate_model::workflow::ParamKind;
 use quorate_model::{IdempotencyKey, RunId, Settings, Trigger, UnixMs};
 use serde_json::Value;
@@ -33,8 +33,8 @@ impl Event {
     /// The idempotency key of the event. While the key is retained, the event starts one run of the
     /// workflow, no matter how often or by which server it is reported.
     #[must_use]
-    pub fn key(&self, found: &FoundTrigger) -> IdempotencyKey {
-        let FoundTrigger { workflow, name, .. } = found;
+    pub fn key(&self, found: &ResolvedTrigger) -> IdempotencyKey {
+        let ResolvedTrigger { workflow, name, .. } = found;
         let known = xxh3_128(format!("{workflow}\n{name}\n{}", self.id).as_bytes());
         IdempotencyKey { key: format!("event/{known:032x}"), request_hash: 0 }
     }
@@ -46,12 +46,12 @@ impl Event {
 ///
 /// Returns diagnostics if the parameters derived from the event are invalid.
 pub fn run_of_event(
-    found: &FoundTrigger,
+    found: &ResolvedTrigger,
     run: RunId,
     event: Event,
     vars: &Settings,
 ) -> Result<StartRun, Vec<Diagnostic>> {
-    let FoundTrigger { workflow, version, definition, name } = found;
+    let ResolvedTrigger { workflow, version, definition, name } = found;
     let Event { id, about, logical_time, since, depth } = event;
     let params = found.params(&about).map_err(|error| {
         vec![Diagnostic::new(Severity::Error, Code::BadValue, error.to_string())]
@@ -80,7 +80,7 @@ pub fn run_of_event(
     };
     let vars = Variables::new(Arc::clone(vars), definition, &BTreeMap::new());
     let values = given_to_run(workflow, definition, &given, &facts, vars)?;
-    let Given { params, concurrency_key } = values;
+    let ResolvedParams { params, concurrency_key } = values;
     let source = WorkflowSource::Stored { name: workflow.clone(), version: *version };
     let (labels, new) = (definition.labels.clone(), StartRun::new(run, source));
     Ok(StartRun { params, concurrency_key, labels, trigger, logical_time, ..new })

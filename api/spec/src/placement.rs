@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use quorate_model::Name;
-use quorate_model::workflow::{Demand, POOL_SLOTS_MAX, PRIORITY_MAX, PoolShare, Resources};
+use quorate_model::workflow::{POOL_SLOTS_MAX, PRIORITY_MAX, PoolShare, Requirements, Resources};
 
 use crate::diagnostic::Code;
 use crate::document::Value;
@@ -33,8 +33,8 @@ pub(crate) const POOL: Schema = Schema {
 pub(crate) fn demand<'n>(
     reader: &mut Reader<'n>,
     fields: &Fields<'n, '_>,
-    defaults: &Demand,
-) -> Demand {
+    defaults: &Requirements,
+) -> Requirements {
     let mut demand = defaults.clone();
     if let Some(item) = fields.get("runs_on") {
         demand.labels = labels(reader, item);
@@ -77,8 +77,8 @@ fn resources<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> Resources {
     let cpu = "number of cores; use 2, 0.5 or 500m";
     let memory = "amount of memory; use 512Mi or 2G";
     Resources {
-        cpu_millis: amount(reader, fields.get("cpu"), Resources::read_cpu, cpu),
-        memory_bytes: amount(reader, fields.get("memory"), Resources::read_memory, memory),
+        cpu_millis: amount(reader, fields.get("cpu"), Resources::parse_cpu, cpu),
+        memory_bytes: amount(reader, fields.get("memory"), Resources::parse_memory, memory),
     }
 }
 

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use quorate_model::workflow::{
-    Action, Demand, OnLost, OnMasterLoss, Retry, TaskDefinition, TriggerRule,
+    Action, OnLost, OnMasterLoss, Requirements, Retry, TaskDefinition, TriggerRule,
 };
 use quorate_model::{DurationMs, Json, Name};
 use serde_json::json;
@@ -157,7 +157,7 @@ pub(crate) struct Defaults {
     pub(crate) on_lost: OnLost,
     pub(crate) on_master_loss: OnMasterLoss,
     pub(crate) timeout: Option<DurationMs>,
-    pub(crate) demand: Demand,
+    pub(crate) demand: Requirements,
     pub(crate) priority: i32,
     pub(crate) dispatch_timeout: Option<DurationMs>,
     pub(crate) shell: serde_json::Value,
@@ -357,7 +357,7 @@ pub(crate) fn body<'n>(
     };
     if !works {
         // Defaults apply to this file's tasks, not to those of a sub-workflow.
-        let demand = placement::demand(reader, fields, &Demand::default());
+        let demand = placement::demand(reader, fields, &Requirements::default());
         return (TaskDefinition { demand, ..task }, targets);
     }
     let task = TaskDefinition {

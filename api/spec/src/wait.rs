@@ -5,7 +5,8 @@
 
 use quorate_expression::{WINDOWS, Window, Zone};
 use quorate_model::workflow::{
-    Action, Dependency, Node, OnOverdue, Poll, TERMS_MAX, TaskDefinition, Term, Wait, Wanted,
+    Action, Dependency, ExpectedResult, Node, OnWaitTimeout, Poll, TERMS_MAX, TaskDefinition, Term,
+    Wait,
 };
 use quorate_model::{DurationMs, Name};
 
@@ -108,7 +109,7 @@ pub(crate) fn read<'n>(
     let mut wait = Wait {
         condition: Vec::new(),
         timeout: None,
-        on_timeout: OnOverdue::default(),
+        on_timeout: OnWaitTimeout::default(),
         is_patient: false,
     };
     let Some(item) = task.get("wait") else { return (Action::Wait(wait), None) };
@@ -122,8 +123,8 @@ pub(crate) fn read<'n>(
     let kind = kind_of(reader, item, &fields);
     wait.timeout = fields.get("timeout").and_then(|item| reader.timeout(item));
     if let Some(item) = fields.get("on_timeout") {
-        const CHOICES: [(&str, OnOverdue); 2] =
-            [("fail", OnOverdue::Fail), ("skip", OnOverdue::Skip)];
+        const CHOICES: [(&str, OnWaitTimeout); 2] =
+            [("fail", OnWaitTimeout::Fail), ("skip", OnWaitTimeout::Skip)];
         wait.on_timeout = reader.one_of(item, &CHOICES, "value for `on_timeout`");
     }
     let outputs = task.get("outputs");
@@ -315,9 +316,12 @@ fn runs<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>, fields: &Fields<'n, '_>
 }
 
 /// Reads the state that the run or task must reach.
-pub(crate) fn state<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> Wanted {
-    const STATES: [(&str, Wanted); 3] =
-        [("succeeded", Wanted::Succeeded), ("failed", Wanted::Failed), ("ended", Wanted::Ended)];
+pub(crate) fn state<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> ExpectedResult {
+    const STATES: [(&str, ExpectedResult); 3] = [
+        ("succeeded", ExpectedResult::Succeeded),
+        ("failed", ExpectedResult::Failed),
+        ("ended", ExpectedResult::Ended),
+    ];
     reader.one_of(item, &STATES, "state to wait for")
 }
 

@@ -7,7 +7,7 @@ use quorate_expression::Zone;
 use quorate_model::Name;
 use quorate_model::workflow::validate::{ENV_BYTES_MAX, TASKS_MAX};
 use quorate_model::workflow::{
-    Definition, Demand, OnFailure, Param, ScheduleDefinition, TaskDefinition,
+    Definition, OnFailure, Param, Requirements, ScheduleDefinition, TaskDefinition,
 };
 
 use crate::diagnostic::{Code, Diagnostic, Severity};
@@ -321,7 +321,7 @@ fn defaults<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> Defaults {
             .map(|item| worker_loss::on_master_loss(reader, item))
             .unwrap_or_default(),
         timeout: fields.get("timeout").and_then(|item| reader.timeout(item)),
-        demand: placement::demand(reader, &fields, &Demand::default()),
+        demand: placement::demand(reader, &fields, &Requirements::default()),
         priority: fields.get("priority").map_or(0, |item| placement::priority(reader, item)),
         dispatch_timeout: fields.get("dispatch_timeout").and_then(|item| reader.timeout(item)),
         shell: fields

@@ -11,7 +11,7 @@ use std::fmt;
 
 use axum::http::Uri;
 use quorate_expression::{Context, Piece, is_template, pieces, references, secrets};
-use quorate_model::{NOTICES_MAX, Notice};
+use quorate_model::{NOTIFICATIONS_MAX, Notification};
 use serde_json::Value;
 
 pub use payload::AlertPayload;
@@ -98,7 +98,7 @@ const LETTER_ALERTS_MAX: u16 = 50;
 pub const KINDS: &[Kind] = &[
     // A generic webhook. `header.NAME` options set headers.
     http("webhook", URL, &["body"], "${{ channel.url }}",
-        "${{ message | json }}", None).with_batch_limit(NOTICES_MAX),
+        "${{ message | json }}", None).with_batch_limit(NOTIFICATIONS_MAX),
     // Slack treats `&`, `<` and `>` as markup, as in `<!channel>`.
     http("slack", URL, &[], "${{ channel.url }}",
         r#"{"text": ${{ message.text | replace("&", "&amp;") | replace("<", "&lt;") | replace(">", "&gt;") | json }}}"#, None),
@@ -117,9 +117,9 @@ pub const KINDS: &[Kind] = &[
         "${{ channel.url | default('https://events.pagerduty.com') }}/v2/enqueue",
         r#"{"routing_key": ${{ channel.key | json }}, "event_action": ${{ ("resolve" if message.is_over else "trigger") | json }}, "dedup_key": ${{ message.group | json }}, "payload": {"summary": ${{ message.title[:1000] | json }}, "source": "quorate", "severity": ${{ message.severity | json }}, "custom_details": ${{ message | json }}}}"#, None).by_group().with_batch_limit(100),
     http("alertmanager", URL, &[], "${{ channel.url }}/api/v2/alerts",
-        "${{ message.labelled | json }}", None).with_batch_limit(NOTICES_MAX),
+        "${{ message.labelled | json }}", None).with_batch_limit(NOTIFICATIONS_MAX),
     Kind { name: "email", needs: &["server", "from", "to"], takes: &["user", "password", "tls"], way: Transport::Mail, seal: None, is_by_group: false, notices_max: LETTER_ALERTS_MAX },
-    Kind { name: "script", needs: &["program"], takes: &[], way: Transport::Script, seal: None, is_by_group: false, notices_max: NOTICES_MAX },
+    Kind { name: "script", needs: &["program"], takes: &[], way: Transport::Script, seal: None, is_by_group: false, notices_max: NOTIFICATIONS_MAX },
     Kind { name: "log", needs: &[], takes: &[], way: Transport::Log, seal: None, is_by_group: false, notices_max: LETTER_ALERTS_MAX },
 ];
 
@@ -235,7 +235,7 @@ impl Kind {
         key: &str,
         cluster: &str,
         console: &str,
-        notices: &[Notice],
+        notices: &[Notification],
         count: u64,
     ) -> Vec<AlertPayload> {
         if self.is_by_group {
@@ -247,7 +247,7 @@ impl Kind {
         let more = count.saturating_sub(notices.len() as u64);
         let pieces = notices.chunks(LETTER_ALERTS_MAX.into()).enumerate();
         let last = pieces.len().saturating_sub(1);
-        let letter = |(at, piece): (usize, &[Notice])| {
+        let letter = |(at, piece): (usize, &[Notification])| {
             let key = if at == 0 { key.to_owned() } else { format!("{key}-{at}") };
             let more = if at == last { more } else { 0 };
             AlertPayload::new(&key, cluster, console, piece, piece.len() as u64 + more)

@@ -1,6 +1,6 @@
 //! Alert payloads: human-readable text and structured fields.
 
-use quorate_model::{AlertKind, DurationMs, Notice, ScheduleId, Subject};
+use quorate_model::{AlertKind, DurationMs, Notification, ScheduleId, Subject};
 use quorate_wire::time::Time;
 use serde_json::{Map, Value, json};
 
@@ -22,7 +22,13 @@ impl AlertPayload {
     /// Builds the payload for `count` alerts, of which `notices` are listed. Links point to
     /// `console`.
     #[must_use]
-    pub fn new(key: &str, cluster: &str, console: &str, notices: &[Notice], count: u64) -> Self {
+    pub fn new(
+        key: &str,
+        cluster: &str,
+        console: &str,
+        notices: &[Notification],
+        count: u64,
+    ) -> Self {
         let console = console.trim_end_matches('/');
         let alerts: Vec<Value> =
             notices.iter().map(|notice| alert(notice, cluster, console)).collect();
@@ -61,10 +67,10 @@ impl AlertPayload {
         key: &str,
         cluster: &str,
         console: &str,
-        notices: &[Notice],
+        notices: &[Notification],
         count: u64,
     ) -> Vec<Self> {
-        let mut groups: Vec<(String, Vec<Notice>)> = Vec::new();
+        let mut groups: Vec<(String, Vec<Notification>)> = Vec::new();
         for notice in notices {
             let name = group(notice, cluster);
             match groups.iter_mut().find(|(known, _)| *known == name) {
@@ -76,7 +82,7 @@ impl AlertPayload {
         let has_others = groups.len() == notices.len();
         let more = if has_others { count.saturating_sub(notices.len() as u64) } else { 0 };
         let last = groups.len().saturating_sub(1);
-        let letter = |(at, (_, notices)): (usize, &(String, Vec<Notice>))| {
+        let letter = |(at, (_, notices)): (usize, &(String, Vec<Notification>))| {
             let count = notices.len() as u64 + if at == last { more } else { 0 };
             Self::new(&format!("{key}-{at}"), cluster, console, notices, count)
         };
@@ -176,8 +182,8 @@ fn lines(alert: &Value, mark: &str) -> String {
     format!("{mark}{}{url}", text.unwrap_or_default())
 }
 
-fn alert(notice: &Notice, cluster: &str, console: &str) -> Value {
-    let Notice { kind, at, about, detail } = notice;
+fn alert(notice: &Notification, cluster: &str, console: &str) -> Value {
+    let Notification { kind, at, about, detail } = notice;
     let mut fields = Map::new();
     let mut set = |name: &str, value: Value| fields.insert(name.to_owned(), value);
     let path = match about {
@@ -235,8 +241,8 @@ fn alert(notice: &Notice, cluster: &str, console: &str) -> Value {
 }
 
 /// Returns the key shared by all alerts about one problem, including its resolution.
-fn group(notice: &Notice, cluster: &str) -> String {
-    format!("{cluster}/{}", notice.concern())
+fn group(notice: &Notification, cluster: &str) -> String {
+    format!("{cluster}/{}", notice.alert_key())
 }
 
 /// Converts an alert to the Prometheus format. A resolution gets the labels of its problem.
@@ -250,7 +256,7 @@ fn to_prometheus(kind: AlertKind, alert: &Value, cluster: &str) -> Value {
         let value = alert.get(name).map(|value| (name.to_owned(), value.clone()));
         labels.extend(value);
     }
-    if let Some(node) = alert.get("node").filter(|_| !problem.is_of_all_nodes()) {
+    if let Some(node) = alert.get("node").filter(|_| !problem.is_node_independent()) {
         labels.insert("node".to_owned(), json!(node.to_string()));
     }
     let mut converted = json!({
@@ -274,7 +280,7 @@ fn expires_at(kind: AlertKind, alert: &Value) -> Option<Time> {
     Some(Time(at.after(if has_end { DurationMs(30 * DAY.0) } else { DAY })))
 }
 
-fn sentence(notice: &Notice) -> String {
+fn sentence(notice: &Notification) -> String {
     let subject = match &notice.about {
         Subject::Run { workflow, task: None, .. } => workflow.to_string(),
         Subject::Run { workflow, task: Some(task), .. } => format!("task {task} of {workflow}"),
@@ -316,7 +322,12 @@ fn sentence(notice: &Notice) -> String {
     format!("{subject} {predicate}")
 }
 
-fn schedule_sentence(notice: &Notice, schedule: &ScheduleId, first: Time, count: u64) -> String {
+fn schedule_sentence(
+    notice: &Notification,
+    schedule: &ScheduleId,
+    first: Time,
+    count: u64,
+) -> String {
     if notice.kind == AlertKind::LateStart {
         let late = Time(notice.at).since(first);
         return format!("{schedule} started {late} late for {first}");

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_model::{LogIndex, Retired, RunId, State};
+use quorate_model::{ArchivedRun, LogIndex, RunId, State};
 use quorate_wire::error::Code;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
@@ -84,7 +84,7 @@ impl AppState {
     }
 
     /// Returns a live or finished run with its workflow definition.
-    pub(crate) fn run(&self, id: RunId) -> Result<Option<Retired>, ApiError> {
+    pub(crate) fn run(&self, id: RunId) -> Result<Option<ArchivedRun>, ApiError> {
         match self.with_state(|state| live_run(state, id)) {
             Some(found) => Ok(Some(found)),
             None => Ok(self.backend.finished_run(id)?),
@@ -108,10 +108,10 @@ impl AppState {
 }
 
 /// Returns a run from the live state, with its workflow definition.
-pub(crate) fn live_run(state: &State, id: RunId) -> Option<Retired> {
+pub(crate) fn live_run(state: &State, id: RunId) -> Option<ArchivedRun> {
     let run = state.runs().get(&id)?;
     let definition = Arc::clone(state.definition(run.definition));
-    Some(Retired { id, run: Arc::clone(run), definition })
+    Some(ArchivedRun { id, run: Arc::clone(run), definition })
 }
 
 fn permit(semaphore: &Arc<Semaphore>, max: usize) -> Result<OwnedSemaphorePermit, ApiError> {

@@ -5,8 +5,8 @@
 
 use std::sync::Arc;
 
-use quorate_model::command::{BeginDeed, EndDeed};
-use quorate_model::{Answer, Command, Gist, IdempotencyKey, Rejection, Reply, Request};
+use quorate_model::command::{BeginExternalOp, CompleteExternalOp};
+use quorate_model::{Answer, AuditAction, Command, IdempotencyKey, Rejection, Reply, Request};
 use quorate_wire::error::Code;
 
 use super::commit::Applied;
@@ -24,13 +24,13 @@ impl WriteRequest {
     /// same request was accepted earlier.
     pub(crate) async fn once(
         &self,
-        gist: Gist,
+        gist: AuditAction,
         fits: Result<(), ApiError>,
         deed: impl Future<Output = Outcome> + Send + 'static,
     ) -> Result<Applied, ApiError> {
         let claim = getrandom::u64().expect("the system random number generator works");
         let begun =
-            self.commit(fits.map(|()| Command::BeginDeed(BeginDeed { gist, claim }))).await?;
+            self.commit(fits.map(|()| Command::BeginDeed(BeginExternalOp { gist, claim }))).await?;
         let Reply::DeedBegun { claim: first, .. } = begun.reply else { return Ok(begun) };
         if first != claim {
             return Err(in_progress());
@@ -54,7 +54,7 @@ impl WriteRequest {
 /// Records an operation's result in the log. If that fails, a later retry runs the operation again.
 async fn record(app: &Arc<AppState>, key: String, claim: u64, outcome: &Outcome) {
     let answer = outcome.as_ref().ok().cloned();
-    let end = Command::EndDeed(EndDeed { key, claim, answer });
+    let end = Command::EndDeed(CompleteExternalOp { key, claim, answer });
     // A separate idempotency key lets the node retry the proposal, for example after a leader
     // change.
     let own = IdempotencyKey { key: format!("deed/{claim:016x}"), request_hash: 0 };

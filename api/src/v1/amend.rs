@@ -3,7 +3,7 @@
 use axum::Json;
 use axum::http::{StatusCode, header};
 use quorate_model::command::{AmendRun, DeleteRun, PauseWorkflow, ResumeWorkflow};
-use quorate_model::{Amendment, Command, Name, Retired, RunId};
+use quorate_model::{Amendment, ArchivedRun, Command, Name, RunId};
 use quorate_wire::request::{Attribution, UpdateRunRequest, UpdateWorkflowRequest};
 use quorate_wire::view::{Accepted, WorkflowAccepted};
 
@@ -15,7 +15,7 @@ use crate::server::request::{Path, WriteRequest, bad_header};
 use crate::server::response::ApiResult;
 
 /// Validates the change against the run.
-fn plan_update(body: UpdateRunRequest, found: &Retired) -> Result<AmendRun, ApiError> {
+fn plan_update(body: UpdateRunRequest, found: &ArchivedRun) -> Result<AmendRun, ApiError> {
     let UpdateRunRequest { note, labels, priority, by } = body;
     let mut all = found.run.labels.clone();
     for (name, value) in &labels {

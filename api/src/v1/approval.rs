@@ -3,7 +3,7 @@
 use quorate_expression::Context;
 use quorate_model::command::DecideTask;
 use quorate_model::workflow::{Action, Approval, Definition, ParamKind};
-use quorate_model::{Command, Json, Role, RunId, Verdict};
+use quorate_model::{Command, Json, ManualAction, Role, RunId};
 use quorate_spec::Diagnostic;
 use quorate_wire::error::Code;
 use quorate_wire::request::{ApprovalInputs, ApprovalResponse};
@@ -40,7 +40,7 @@ async fn answer(
     let app = &write.context.app;
     // The task name is resolved locally, so this node must be up to date.
     app.backend.catch_up().await?;
-    let verdict = if inputs.is_some() { Verdict::Succeeded } else { Verdict::Failed };
+    let verdict = if inputs.is_some() { ManualAction::Succeeded } else { ManualAction::Failed };
     let command = task::look_up(app, id, &name).and_then(|(task, spec)| {
         let Action::Approval(approval) = spec.action else {
             let detail = format!("task {name} of run {id} is not an approval task");

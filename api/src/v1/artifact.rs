@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use axum::http::HeaderValue;
 use futures_util::{StreamExt as _, future, stream};
-use quorate_model::{Attempt, DurationMs, Outcome, Retired, RunId, TaskId};
+use quorate_model::{ArchivedRun, Attempt, DurationMs, Outcome, RunId, TaskId};
 use quorate_wire::error::Code;
 use quorate_wire::page::Page;
 use quorate_wire::view::ArtifactView;
@@ -87,7 +87,7 @@ struct Artifact {
 }
 
 /// Lists all artifacts, or only those that may match `path`.
-async fn artifacts(run: &Retired, app: &AppState, path: Option<&str>) -> Vec<Artifact> {
+async fn artifacts(run: &ArchivedRun, app: &AppState, path: Option<&str>) -> Vec<Artifact> {
     let may_match =
         |file: &Artifact| file.is_pattern() || path.is_none_or(|path| file.path == path);
     let spec = declared(run).into_iter().filter(may_match).map(|file| file.found(run, app));
@@ -102,7 +102,7 @@ async fn artifacts(run: &Retired, app: &AppState, path: Option<&str>) -> Vec<Art
 
 /// Lists the artifacts that the workflow declares. A task that was manually marked as succeeded has
 /// none.
-fn declared(run: &Retired) -> Vec<Artifact> {
+fn declared(run: &ArchivedRun) -> Vec<Artifact> {
     let tasks = run.run.tasks.iter().zip(&run.definition.tasks).enumerate();
     let ended = tasks.filter_map(|(position, (task, declared))| {
         let last = task.attempts.last()?;
@@ -132,7 +132,7 @@ impl Artifact {
 
     /// Resolves a declared artifact to existing files. The matches of a pattern are in a list
     /// stored under the pattern's name. They are unknown while the worker is unreachable.
-    async fn found(self, run: &Retired, app: &AppState) -> Vec<Self> {
+    async fn found(self, run: &ArchivedRun, app: &AppState) -> Vec<Self> {
         let source = self.source(run);
         if !self.is_pattern() {
             let is_there = self.is_certain || source.size(app).await.is_ok();
@@ -144,12 +144,12 @@ impl Artifact {
         paths.lines().map(|path| Self { path: path.to_owned(), ..self }).collect()
     }
 
-    fn source(&self, run: &Retired) -> Source {
+    fn source(&self, run: &ArchivedRun) -> Source {
         let task = TaskId::new(run.id, self.position);
         Source { task, attempt: self.attempt, artifact: Some(self.path.clone()) }
     }
 
-    fn view(&self, run: &Retired, size: Option<u64>) -> Option<ArtifactView> {
+    fn view(&self, run: &ArchivedRun, size: Option<u64>) -> Option<ArtifactView> {
         let task = run.definition.tasks.get(self.position)?.id.clone();
         Some(ArtifactView { path: self.path.clone(), task, attempt: self.attempt.0, size })
     }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use quorate_model::{Deed, LogIndex, Name};
+use quorate_model::{AuditRecord, LogIndex, Name};
 use quorate_wire::error::Code;
 use quorate_wire::page::Page;
 use quorate_wire::time::Time;
@@ -73,8 +73,8 @@ impl Filter {
         })
     }
 
-    fn matches(&self, record: &Deed) -> bool {
-        let Deed { asker, gist, mark, .. } = record;
+    fn matches(&self, record: &AuditRecord) -> bool {
+        let AuditRecord { asker, gist, mark, .. } = record;
         let kind = gist.subject.split('/').next().unwrap_or_default();
         let workflow = gist.workflow.as_ref().map(Name::as_str);
         let is_match = |subject: &String| *subject == gist.subject || subject == kind;
@@ -113,8 +113,8 @@ fn page(
     filter: &Filter,
     mut before: Option<u64>,
     limit: usize,
-) -> Result<(Vec<Deed>, Option<u64>), ApiError> {
-    let mut found: Vec<Deed> = Vec::new();
+) -> Result<(Vec<AuditRecord>, Option<u64>), ApiError> {
+    let mut found: Vec<AuditRecord> = Vec::new();
     for _ in 0..READS_MAX {
         let read = app.backend.deeds(before, READ_AT_ONCE)?;
         let is_last = read.len() < READ_AT_ONCE;

@@ -7,10 +7,10 @@ use axum::Json;
 use axum::http::StatusCode;
 use axum::response::IntoResponse as _;
 use quorate_expression::{RunFacts, Zone};
-use quorate_model::command::{Portion, StartBackfill, SteerBackfill};
+use quorate_model::command::{BackfillSegment, SetBackfillStatus, StartBackfill};
 use quorate_model::plan::{DueSchedule, Ticks, Variables, dependent_workflows};
 use quorate_model::{
-    BACKFILL_INSTANTS_MAX, Backfill, BackfillId, BackfillStatus, Command, Name, PastInstant, Reply,
+    BACKFILL_TIMES_MAX, Backfill, BackfillId, BackfillStatus, BackfillTime, Command, Name, Reply,
     RunId, ScheduleId, SettingKind, UnixMs,
 };
 use quorate_wire::error::Code;
@@ -95,9 +95,9 @@ fn scheduled_times(app: &AppState, start: &StartBackfill) -> Vec<ScheduledTimeVi
     let times = portions.flat_map(|portion| {
         let id = &portion.schedule;
         let found = app.with_state(|state| DueSchedule::find(state, id));
-        let zone = found.and_then(|found| found.said().map(zone_of)).unwrap_or_default();
+        let zone = found.and_then(|found| found.definition().map(zone_of)).unwrap_or_default();
         let schedule = Some(id).filter(|_| !start.dependents.is_empty());
-        let view = |at: &PastInstant| ScheduledTimeView::of(at.at, &zone).of_schedule(schedule);
+        let view = |at: &BackfillTime| ScheduledTimeView::of(at.at, &zone).of_schedule(schedule);
         portion.instants.iter().map(view).collect::<Vec<_>>()
     });
     times.collect()
@@ -116,7 +116,7 @@ fn plan(app: &AppState, body: CreateBackfillRequest) -> Result<StartBackfill, Ap
     let found = app.with_state(|state| DueSchedule::find(state, &schedule));
     let missing = || app.with_state(|state| has_no_schedule(state, &schedule));
     let found = found.ok_or_else(missing)?;
-    let definition = found.said().ok_or_else(|| no_such_schedule(&schedule))?;
+    let definition = found.definition().ok_or_else(|| no_such_schedule(&schedule))?;
     let ticks = found.ticks().map_err(|reason| ApiError::new(Code::Conflict, reason))?;
     let is_descending = body.order == Order::Descending;
     let zone = zone_of(definition);
@@ -125,10 +125,10 @@ fn plan(app: &AppState, body: CreateBackfillRequest) -> Result<StartBackfill, Ap
         let at = |&position: &u32| earlier.instants.get(position as usize).copied();
         instants.extend(earlier.failed.iter().filter_map(at));
     } else if !body.instants.is_empty() {
-        if body.instants.len() > BACKFILL_INSTANTS_MAX {
+        if body.instants.len() > BACKFILL_TIMES_MAX {
             return Err(invalid(
                 "instants",
-                format!("at most {BACKFILL_INSTANTS_MAX} scheduled times are allowed"),
+                format!("at most {BACKFILL_TIMES_MAX} scheduled times are allowed"),
             ));
         }
         instants = parse_times(&body.instants, &ticks, &zone)?;
@@ -157,8 +157,8 @@ fn plan(app: &AppState, body: CreateBackfillRequest) -> Result<StartBackfill, Ap
         Vec::new()
     };
     let (version, params) = (found.version, quorate_model::Json::new(&params));
-    let first = Portion { schedule, version, instants, params };
-    let word = quorate_model::Word { by: body.by, reason: body.reason };
+    let first = BackfillSegment { schedule, version, instants, params };
+    let word = quorate_model::Attribution { by: body.by, reason: body.reason };
     Ok(StartBackfill { first, dependents, parallel: body.parallel.unwrap_or(1), word })
 }
 
@@ -186,7 +186,7 @@ fn dependents(
     of: &Name,
     spans: &[TimeRange],
     is_descending: bool,
-) -> Result<Vec<Portion>, ApiError> {
+) -> Result<Vec<BackfillSegment>, ApiError> {
     let found: Vec<DueSchedule> = app.with_state(|state| {
         let names = dependent_workflows(state, of).into_iter();
         let ids = names.flat_map(|workflow| {
@@ -198,7 +198,7 @@ fn dependents(
     });
     let mut portions = Vec::new();
     for one in &found {
-        let Some((definition, ticks)) = one.said().zip(one.ticks().ok()) else { continue };
+        let Some((definition, ticks)) = one.definition().zip(one.ticks().ok()) else { continue };
         let mut instants = Vec::new();
         for span in spans {
             instants.extend(span.instants(&ticks)?);
@@ -210,7 +210,7 @@ fn dependents(
         let Some(first) = instants.first().copied() else { continue };
         check(app, one, &definition.params.value(), first)?;
         let (schedule, version, params) = (one.id.clone(), one.version, definition.params.clone());
-        portions.push(Portion { schedule, version, instants, params });
+        portions.push(BackfillSegment { schedule, version, instants, params });
     }
     Ok(portions)
 }
@@ -220,7 +220,7 @@ fn check(
     app: &AppState,
     found: &DueSchedule,
     params: &Value,
-    first: PastInstant,
+    first: BackfillTime,
 ) -> Result<(), ApiError> {
     let definition = &found.definition;
     let facts = RunFacts {
@@ -242,7 +242,7 @@ fn parse_times(
     texts: &[String],
     ticks: &Ticks<'_>,
     zone: &Zone,
-) -> Result<Vec<PastInstant>, ApiError> {
+) -> Result<Vec<BackfillTime>, ApiError> {
     let mut named = Vec::new();
     for text in texts {
         let from = point("instants", text, zone.unix_ms(text))?;
@@ -270,8 +270,8 @@ fn parse_times(
     Ok(named.into_iter().map(|at| past(ticks, at)).collect())
 }
 
-fn past(ticks: &Ticks<'_>, at: UnixMs) -> PastInstant {
-    PastInstant { at, since: ticks.previous(at).unwrap_or(at) }
+fn past(ticks: &Ticks<'_>, at: UnixMs) -> BackfillTime {
+    BackfillTime { at, since: ticks.previous(at).unwrap_or(at) }
 }
 
 fn point(name: &str, text: &str, found: Option<u64>) -> Result<UnixMs, ApiError> {
@@ -299,15 +299,15 @@ impl TimeRange {
 
     /// Returns the range from one scheduled time up to the next.
     fn until_next(from: UnixMs, ticks: &Ticks<'_>) -> Self {
-        let next = ticks.next_kept(from).map(|next| UnixMs(next.0.saturating_sub(1)));
+        let next = ticks.next_included(from).map(|next| UnixMs(next.0.saturating_sub(1)));
         Self { from, to: next.map_or_else(now, |to| to.min(now())) }
     }
 
     /// Lists the scheduled times in this range, except those that the calendar excludes.
-    fn instants(self, ticks: &Ticks<'_>) -> Result<Vec<PastInstant>, ApiError> {
-        let next = |at: &UnixMs| ticks.next_kept(*at).filter(|at| *at <= self.to);
+    fn instants(self, ticks: &Ticks<'_>) -> Result<Vec<BackfillTime>, ApiError> {
+        let next = |at: &UnixMs| ticks.next_included(*at).filter(|at| *at <= self.to);
         let instants = std::iter::successors(next(&UnixMs(self.from.0.saturating_sub(1))), next);
-        let instants = instants.take(BACKFILL_INSTANTS_MAX + 1).map(|at| past(ticks, at));
+        let instants = instants.take(BACKFILL_TIMES_MAX + 1).map(|at| past(ticks, at));
         let instants: Vec<_> = instants.collect();
         at_most(instants.len())?;
         Ok(instants)
@@ -316,9 +316,9 @@ impl TimeRange {
 
 /// Enforces the limit on scheduled times per backfill.
 fn at_most(instants: usize) -> Result<(), ApiError> {
-    if instants > BACKFILL_INSTANTS_MAX {
+    if instants > BACKFILL_TIMES_MAX {
         let why = format!(
-            "the selection has more than {BACKFILL_INSTANTS_MAX} scheduled times; split it into \
+            "the selection has more than {BACKFILL_TIMES_MAX} scheduled times; split it into \
              several backfills"
         );
         return Err(invalid("to", why));
@@ -344,7 +344,8 @@ pub(super) async fn cancel(backfill: Path<u64>, write: WriteRequest) -> ApiResul
 async fn set_status(Path(id): Path<u64>, write: WriteRequest, to: BackfillStatus) -> ApiResult {
     let Attribution { by, reason } = write.read()?;
     let backfill = BackfillId(id);
-    let command = SteerBackfill { backfill, to, word: quorate_model::Word { by, reason } };
+    let command =
+        SetBackfillStatus { backfill, to, word: quorate_model::Attribution { by, reason } };
     let done = write.commit(Ok(Command::SteerBackfill(command))).await?;
     Ok(done.on(Json(BackfillAccepted { id: backfill })))
 }

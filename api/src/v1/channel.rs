@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use axum::Json;
 use quorate_model::{
-    AlertKind, Channel, DurationMs, Gist, Name, Rejection, Reply, Setting, SettingKind,
+    AlertKind, AuditAction, Channel, DurationMs, Name, Rejection, Reply, Setting, SettingKind,
     SettingValue, State,
 };
 use quorate_wire::error::Code;
@@ -49,7 +49,7 @@ pub(super) async fn list(context: RequestContext) -> ApiResult {
         let channels = state.settings(SettingKind::Channel);
         let mut rest = channels.range::<str, _>((after, Bound::Unbounded));
         let view = |(name, channel): (&Name, &Setting)| {
-            ChannelView::of(name, channel, state.mailboxes().get(name))
+            ChannelView::of(name, channel, state.outboxes().get(name))
         };
         let items: Vec<_> = rest.by_ref().take(limit).filter_map(view).collect();
         let last = items.last().filter(|_| rest.next().is_some());
@@ -74,7 +74,7 @@ pub(super) async fn get(Path(name): Path<Name>, context: RequestContext) -> ApiR
 
 fn view(state: &State, name: &Name) -> Option<ChannelView> {
     let channels = state.settings(SettingKind::Channel);
-    ChannelView::of(name, channels.get(name)?, state.mailboxes().get(name))
+    ChannelView::of(name, channels.get(name)?, state.outboxes().get(name))
 }
 
 fn no_such(name: &Name) -> ApiError {
@@ -88,7 +88,7 @@ pub(super) async fn put(Path(name): Path<Name>, write: WriteRequest) -> ApiResul
     let PutChannelRequest { kind, options, when, every } = write.read()?;
     let kind = Kind::named(&kind).map_err(|reason| invalid("kind", reason))?;
     kind.check(&options).map_err(|reason| invalid("options", reason))?;
-    let trouble = || AlertKind::ALL.into_iter().filter(|kind| kind.is_trouble()).collect();
+    let trouble = || AlertKind::ALL.into_iter().filter(|kind| kind.is_problem()).collect();
     let pace = match every {
         None => EVERY_DEFAULT,
         Some(text) => {
@@ -127,6 +127,6 @@ pub(super) async fn test(Path(name): Path<Name>, write: WriteRequest) -> ApiResu
         let refused = |reason| Rejection::ChannelRefused { reason: format!("{channel}: {reason}") };
         Ok(tried.map(|()| Reply::Done).map_err(refused))
     };
-    let done = write.once(Gist::new("test", "channel", &name), fits, send).await?;
+    let done = write.once(AuditAction::new("test", "channel", &name), fits, send).await?;
     Ok(done.on(Json(ChannelTested { channel: name })))
 }

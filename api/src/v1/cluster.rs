@@ -8,8 +8,8 @@ use std::sync::Arc;
 use axum::Json;
 use axum::http::StatusCode;
 use axum::response::IntoResponse;
-use quorate_model::command::NoteDeed;
-use quorate_model::{Command, Gist, LogIndex, Rejection, Reply, State};
+use quorate_model::command::RecordAudit;
+use quorate_model::{AuditAction, Command, LogIndex, Rejection, Reply, State};
 use quorate_wire::cluster::MetricsSample;
 use quorate_wire::error::Code;
 use quorate_wire::page::Page;
@@ -90,7 +90,7 @@ pub(super) async fn add(write: WriteRequest) -> ApiResult {
     if !has_port || address.len() > ADDRESS_BYTES_MAX {
         return Err(invalid("address", "expected HOST:PORT"));
     }
-    let (app, gist) = (Arc::clone(&write.context.app), Gist::new("add", "member", &address));
+    let (app, gist) = (Arc::clone(&write.context.app), AuditAction::new("add", "member", &address));
     let join = Join { address, voter: voter.unwrap_or(true) };
     let add = async move {
         let joined = app.backend.add_member(join).await;
@@ -108,8 +108,8 @@ pub(super) async fn remove(Path(member): Path<u64>, write: WriteRequest) -> ApiR
     let known = is_member(&write, member);
     let is_gone = known.is_err();
     // Write the audit record first, so that no removal goes unrecorded.
-    let gist = Gist::new("remove", "member", &member);
-    let noted = write.commit(known.map(|()| Command::NoteDeed(NoteDeed { gist }))).await?;
+    let gist = AuditAction::new("remove", "member", &member);
+    let noted = write.commit(known.map(|()| Command::NoteDeed(RecordAudit { gist }))).await?;
     if !is_gone {
         write.context.app.backend.remove_member(member).await?;
     }
@@ -122,7 +122,7 @@ pub(super) async fn promote(Path(member): Path<u64>, write: WriteRequest) -> Api
     let app = Arc::clone(&write.context.app);
     let promote =
         async move { outcome(app.backend.promote_member(member).await.map(|()| Reply::Done)) };
-    let gist = Gist::new("promote", "member", &member);
+    let gist = AuditAction::new("promote", "member", &member);
     let done = write.once(gist, is_member(&write, member), promote).await?;
     Ok(done.on(StatusCode::NO_CONTENT))
 }
@@ -137,7 +137,7 @@ pub(super) async fn transfer(write: WriteRequest) -> ApiResult {
     let app = Arc::clone(&write.context.app);
     let transfer =
         async move { outcome(app.backend.transfer_leadership(to).await.map(|()| Reply::Done)) };
-    let done = write.once(Gist::new("lead", "member", &successor), fits, transfer).await?;
+    let done = write.once(AuditAction::new("lead", "member", &successor), fits, transfer).await?;
     Ok(done.on(StatusCode::NO_CONTENT))
 }
 

@@ -3,7 +3,7 @@
 
 use quorate_model::command::DecideTask;
 use quorate_model::workflow::Action;
-use quorate_model::{Command, Json, RunId, TaskId, Verdict};
+use quorate_model::{Command, Json, ManualAction, RunId, TaskId};
 use quorate_wire::request::{Empty, TaskActionRequest, TaskOutputs};
 use quorate_wire::view::Accepted;
 use serde::de::DeserializeOwned;
@@ -19,33 +19,33 @@ type TaskPath = Path<(RunId, String)>;
 /// `POST /v1/runs/{run}/tasks/{task}/retry`: retry a task in an active run. If the task is waiting
 /// for an automatic retry, it is retried immediately.
 pub(super) async fn retry(place: TaskPath, write: WriteRequest) -> ApiResult {
-    decide::<Empty>(place, write, Verdict::Retry).await
+    decide::<Empty>(place, write, ManualAction::Retry).await
 }
 
 /// `POST /v1/runs/{run}/tasks/{task}/mark-success`: mark a task as succeeded.
 pub(super) async fn mark_success(place: TaskPath, write: WriteRequest) -> ApiResult {
-    decide::<TaskOutputs>(place, write, Verdict::Succeeded).await
+    decide::<TaskOutputs>(place, write, ManualAction::Succeeded).await
 }
 
 /// `POST /v1/runs/{run}/tasks/{task}/mark-failed`: mark a task as failed.
 pub(super) async fn mark_failed(place: TaskPath, write: WriteRequest) -> ApiResult {
-    decide::<Empty>(place, write, Verdict::Failed).await
+    decide::<Empty>(place, write, ManualAction::Failed).await
 }
 
 /// `POST /v1/runs/{run}/tasks/{task}/skip`: skip a task.
 pub(super) async fn skip(place: TaskPath, write: WriteRequest) -> ApiResult {
-    decide::<Empty>(place, write, Verdict::Skipped).await
+    decide::<Empty>(place, write, ManualAction::Skipped).await
 }
 
 /// `POST /v1/runs/{run}/tasks/{task}/kill`: kill a task.
 pub(super) async fn kill(place: TaskPath, write: WriteRequest) -> ApiResult {
-    decide::<Empty>(place, write, Verdict::Killed).await
+    decide::<Empty>(place, write, ManualAction::Killed).await
 }
 
 async fn decide<T: DeserializeOwned + Into<TaskOutputs>>(
     Path((id, name)): TaskPath,
     write: WriteRequest,
-    verdict: Verdict,
+    verdict: ManualAction,
 ) -> ApiResult {
     write.context.query(&[])?;
     let (TaskActionRequest { by, comment, only_held }, outputs): (_, T) = write.fields()?;
@@ -57,7 +57,10 @@ async fn decide<T: DeserializeOwned + Into<TaskOutputs>>(
     let task = task::look_up(app, id, &name).and_then(|(task, spec)| {
         // These actions also resolve an approval, so they require an approver.
         if let Action::Approval(approval) = &spec.action
-            && matches!(verdict, Verdict::Succeeded | Verdict::Skipped | Verdict::Failed)
+            && matches!(
+                verdict,
+                ManualAction::Succeeded | ManualAction::Skipped | ManualAction::Failed
+            )
         {
             approval::check_approver(approval, &write.context.caller)?;
         }

@@ -14,7 +14,7 @@ use axum::http::{HeaderName, HeaderValue, header};
 use axum::response::IntoResponse;
 use bytes::Bytes;
 use futures_util::stream;
-use quorate_model::{Event, LogIndex, Name, Retired, RunId, State, WorkerId};
+use quorate_model::{ArchivedRun, Event, LogIndex, Name, RunId, State, WorkerId};
 use quorate_wire::header::INDEX;
 use quorate_wire::view::{ChangeView, RunView, TaskView, WorkerView};
 use tokio::sync::{OwnedSemaphorePermit, watch};
@@ -139,7 +139,7 @@ impl Topics {
         self.is_everything() || !self.workflows.is_empty() || self.runs.contains(&run)
     }
 
-    fn matches_run(&self, found: &Retired) -> bool {
+    fn matches_run(&self, found: &ArchivedRun) -> bool {
         self.is_everything()
             || self.runs.contains(&found.id)
             || self.workflows.contains(&found.run.workflow)
@@ -315,7 +315,7 @@ impl EventStream {
 /// The objects that a batch of events refers to, read from the state.
 #[derive(Debug, Default)]
 struct Referenced {
-    runs: BTreeMap<RunId, Retired>,
+    runs: BTreeMap<RunId, ArchivedRun>,
     /// The workflows that each entry created or updated.
     workflows: BTreeMap<LogIndex, Vec<Name>>,
     workers: BTreeMap<WorkerId, WorkerView>,

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::Arc;
 
-use quorate_model::{Name, Retired, Run, RunId, State, Trigger, UnixMs};
+use quorate_model::{ArchivedRun, Name, Run, RunId, State, Trigger, UnixMs};
 use quorate_wire::error::Code;
 use quorate_wire::page::Page;
 use quorate_wire::time::Time;
@@ -98,7 +98,7 @@ async fn list(context: &RequestContext, query: Query<'_>, workflow: Option<Name>
 }
 
 /// Returns the newest runs whose ID starts or ends with `piece`, or none if `piece` is invalid.
-pub(super) async fn by_id(app: &Arc<AppState>, piece: &str, limit: usize) -> Vec<Retired> {
+pub(super) async fn by_id(app: &Arc<AppState>, piece: &str, limit: usize) -> Vec<ArchivedRun> {
     if let Ok(id) = Uuid::try_parse(piece) {
         return app.run(RunId(id)).ok().flatten().into_iter().collect();
     }
@@ -115,7 +115,7 @@ pub(super) async fn by_id(app: &Arc<AppState>, piece: &str, limit: usize) -> Vec
 struct SortKey(UnixMs, RunId);
 
 impl SortKey {
-    fn of(found: &Retired) -> Self {
+    fn of(found: &ArchivedRun) -> Self {
         Self(found.run.created.at, found.id)
     }
 
@@ -281,7 +281,10 @@ struct Listing<'a> {
 
 impl Listing<'_> {
     /// Returns the runs older than `before`, newest first, and the page's end if more follow.
-    fn page_of(self, before: Option<SortKey>) -> Result<(Vec<Retired>, Option<SortKey>), ApiError> {
+    fn page_of(
+        self,
+        before: Option<SortKey>,
+    ) -> Result<(Vec<ArchivedRun>, Option<SortKey>), ApiError> {
         match self.filter.parent {
             Some(parent) => self.children(parent, before),
             None => self.page(before),
@@ -293,7 +296,7 @@ impl Listing<'_> {
         self,
         parent: RunId,
         before: Option<SortKey>,
-    ) -> Result<(Vec<Retired>, Option<SortKey>), ApiError> {
+    ) -> Result<(Vec<ArchivedRun>, Option<SortKey>), ApiError> {
         let around = run::find(self.app, parent)?;
         let tasks = around.run.tasks.iter().flat_map(|task| &task.children);
         let mut places: Vec<SortKey> =
@@ -314,7 +317,10 @@ impl Listing<'_> {
         Ok((page, None))
     }
 
-    fn page(self, before: Option<SortKey>) -> Result<(Vec<Retired>, Option<SortKey>), ApiError> {
+    fn page(
+        self,
+        before: Option<SortKey>,
+    ) -> Result<(Vec<ArchivedRun>, Option<SortKey>), ApiError> {
         // Read live runs first. A run archived in between then appears in both, not in neither.
         let mut runs = self.live(before);
         let stopped =
@@ -322,7 +328,7 @@ impl Listing<'_> {
         if let Some(stopped) = stopped {
             runs.retain(|&place, _| place >= stopped);
         }
-        let mut page: Vec<Retired> = runs.into_values().rev().collect();
+        let mut page: Vec<ArchivedRun> = runs.into_values().rev().collect();
         let more = page.len() > self.limit;
         page.truncate(self.limit);
         let end = if more { page.last().map(SortKey::of) } else { stopped };
@@ -330,7 +336,7 @@ impl Listing<'_> {
     }
 
     /// Collects matching live runs, up to one more than the page size.
-    fn live(self, before: Option<SortKey>) -> BTreeMap<SortKey, Retired> {
+    fn live(self, before: Option<SortKey>) -> BTreeMap<SortKey, ArchivedRun> {
         let mut runs = BTreeMap::new();
         let mut from = Bound::Unbounded;
         loop {
@@ -348,7 +354,7 @@ impl Listing<'_> {
         state: &State,
         from: Bound<RunId>,
         before: Option<SortKey>,
-        runs: &mut BTreeMap<SortKey, Retired>,
+        runs: &mut BTreeMap<SortKey, ArchivedRun>,
     ) -> Option<RunId> {
         let mut last = None;
         let scanned = state.runs().range((from, Bound::Unbounded)).take(LIVE_SCANNED_MAX);
@@ -371,7 +377,7 @@ impl Listing<'_> {
     fn finished(
         self,
         before: Option<SortKey>,
-        runs: &mut BTreeMap<SortKey, Retired>,
+        runs: &mut BTreeMap<SortKey, ArchivedRun>,
     ) -> Result<Option<SortKey>, ApiError> {
         let mut before = self.newest(before);
         let mut found = 0;
@@ -395,11 +401,14 @@ impl Listing<'_> {
 
     /// Reads a batch from the history. Returns the matches, and the position reached unless the
     /// scan is complete.
-    fn read(self, before: Option<SortKey>) -> Result<(Vec<Retired>, Option<SortKey>), ApiError> {
+    fn read(
+        self,
+        before: Option<SortKey>,
+    ) -> Result<(Vec<ArchivedRun>, Option<SortKey>), ApiError> {
         let query = self.finished_query(before);
         let mut batch = self.app.backend.finished_runs(&query)?;
         let is_last = batch.len() < query.limit;
-        let is_too_old = |run: &Retired| {
+        let is_too_old = |run: &ArchivedRun| {
             self.filter.created_after.is_some_and(|Time(after)| run.run.created.at < after)
         };
         let last = batch.last().filter(|run| !is_last && !is_too_old(run)).map(SortKey::of);

@@ -1,6 +1,6 @@
 //! The queue of ready tasks, and what each is waiting for.
 
-use quorate_model::Place;
+use quorate_model::QueueKey;
 use quorate_wire::page::Page;
 use quorate_wire::view::QueuedView;
 
@@ -23,19 +23,19 @@ pub(super) async fn list(context: RequestContext) -> ApiResult {
     ])?;
     let (limit, position) = (query.limit()?, query.page_position()?);
     let only_stuck = query.flag("stuck")?;
-    let after: Option<Place> = position.and_then(|place| serde_json::from_slice(&place).ok());
+    let after: Option<QueueKey> = position.and_then(|place| serde_json::from_slice(&place).ok());
     // Worker changes also affect the result, so watch every topic.
     let index = context.refresh_list(query, Topic::All).await?;
     let page = context.app.with_state(|state| {
-        let view = |place: &Place| QueuedView::of(state, place.task);
-        let is_stuck = |place: &Place| view(place).is_some_and(|task| task.stuck);
-        let all: Vec<Place> = if only_stuck {
-            state.ready_fronts().into_iter().filter(is_stuck).collect()
+        let view = |place: &QueueKey| QueuedView::of(state, place.task);
+        let is_stuck = |place: &QueueKey| view(place).is_some_and(|task| task.stuck);
+        let all: Vec<QueueKey> = if only_stuck {
+            state.ready_heads().into_iter().filter(is_stuck).collect()
         } else {
-            state.ready_places()
+            state.ready_keys()
         };
         let mut rest = all.iter().skip_while(|place| Some(**place) <= after);
-        let places: Vec<&Place> = rest.by_ref().take(limit).collect();
+        let places: Vec<&QueueKey> = rest.by_ref().take(limit).collect();
         let last = places.last().filter(|_| rest.next().is_some());
         let end =
             last.map(|last| serde_json::to_vec(last).expect("a queue key contains only numbers"));

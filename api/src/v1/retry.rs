@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use quorate_model::command::StartRun;
-use quorate_model::plan::{self, Scope};
+use quorate_model::plan::{self, RerunScope};
 use quorate_model::workflow::{Definition, TaskDefinition};
-use quorate_model::{Json, Name, Retired, Run, RunId, TaskEnd, Trigger};
+use quorate_model::{ArchivedRun, Json, Name, Run, RunId, TaskEnd, Trigger};
 use quorate_wire::error::{Code, ValidationIssue};
 use quorate_wire::request::{Attribution, RetryRunRequest, RetryScope};
 use uuid::Uuid;
@@ -34,12 +34,12 @@ pub(super) async fn retry(Path(id): Path<RunId>, write: WriteRequest) -> ApiResu
 }
 
 /// Resolves the selected tasks.
-fn resolve_scope(body: &RetryRunRequest, definition: &Definition) -> Result<Scope, ApiError> {
+fn resolve_scope(body: &RetryRunRequest, definition: &Definition) -> Result<RerunScope, ApiError> {
     match (&body.scope, &body.from, &body.only) {
-        (None | Some(RetryScope::Failed), None, None) => Ok(Scope::Failed),
-        (Some(RetryScope::All), None, None) => Ok(Scope::All),
-        (None, Some(from), None) => start::position(definition, "from", from).map(Scope::From),
-        (None, None, Some(only)) => start::position(definition, "only", only).map(Scope::Only),
+        (None | Some(RetryScope::Failed), None, None) => Ok(RerunScope::Failed),
+        (Some(RetryScope::All), None, None) => Ok(RerunScope::All),
+        (None, Some(from), None) => start::position(definition, "from", from).map(RerunScope::From),
+        (None, None, Some(only)) => start::position(definition, "only", only).map(RerunScope::Only),
         _ => Err(invalid("scope", "set only one of scope, from and only")),
     }
 }
@@ -47,10 +47,10 @@ fn resolve_scope(body: &RetryRunRequest, definition: &Definition) -> Result<Scop
 fn plan_rerun(
     body: RetryRunRequest,
     app: &AppState,
-    earlier: &Retired,
+    earlier: &ArchivedRun,
     attribution: Attribution,
 ) -> Result<StartRun, ApiError> {
-    let Retired { id, run: past, definition } = earlier;
+    let ArchivedRun { id, run: past, definition } = earlier;
     let scope = resolve_scope(&body, definition)?;
     if !past.has_ended() {
         let detail = format!("run {id} has not finished; retry its tasks individually");
@@ -61,7 +61,7 @@ fn plan_rerun(
         let detail = format!("run {id} belongs to task {task} of run {of}; retry that run instead");
         return Err(ApiError::new(Code::Conflict, detail).of_run(of));
     }
-    let start = plan::repeat(RunId(Uuid::now_v7()), earlier, scope).ok_or_else(|| {
+    let start = plan::rerun(RunId(Uuid::now_v7()), earlier, scope).ok_or_else(|| {
         let detail = format!("run {id} has no failed tasks; use scope all to rerun every task");
         ApiError::new(Code::NothingFailed, detail).of_run(*id)
     })?;
@@ -91,8 +91,8 @@ fn vars_of(app: &AppState, past: &Run) -> BTreeMap<Name, Json> {
 }
 
 /// Warns about reused tasks that refer to a parameter whose value changed.
-fn outdated(earlier: &Retired, start: &StartRun) -> Vec<ValidationIssue> {
-    let Retired { run: past, definition, .. } = earlier;
+fn outdated(earlier: &ArchivedRun, start: &StartRun) -> Vec<ValidationIssue> {
+    let ArchivedRun { run: past, definition, .. } = earlier;
     let (then, now) = (past.params.value(), start.params.value());
     let names = definition.params.keys().map(Name::as_str);
     let changed: Vec<&str> = names.filter(|&name| then.get(name) != now.get(name)).collect();

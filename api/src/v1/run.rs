@@ -3,7 +3,7 @@
 use axum::Json;
 use axum::http::StatusCode;
 use quorate_model::command::CancelRun;
-use quorate_model::{Command, DurationMs, LogIndex, Retired, RunId};
+use quorate_model::{ArchivedRun, Command, DurationMs, LogIndex, RunId};
 use quorate_wire::error::Code;
 use quorate_wire::page::Page;
 use quorate_wire::request::{Attribution, CancelOptions, WAIT_DEFAULT, WAIT_MAX};
@@ -19,12 +19,12 @@ use crate::server::request::{Path, RequestContext, WriteRequest};
 use crate::server::response::{ApiResult, found};
 
 /// Returns a run, or a not-found error.
-pub(super) fn find(app: &AppState, id: RunId) -> Result<Retired, ApiError> {
+pub(super) fn find(app: &AppState, id: RunId) -> Result<ArchivedRun, ApiError> {
     app.run(id)?.ok_or_else(|| ApiError::no_such_run(id))
 }
 
 /// Returns a run with the index of its last change, or a not-found error.
-pub(super) fn find_indexed(app: &AppState, id: RunId) -> Result<(LogIndex, Retired), ApiError> {
+pub(super) fn find_indexed(app: &AppState, id: RunId) -> Result<(LogIndex, ArchivedRun), ApiError> {
     find(app, id).map(|found| (found.run.changed.index, found))
 }
 
@@ -37,7 +37,7 @@ pub(super) async fn get(Path(id): Path<RunId>, context: RequestContext) -> ApiRe
 }
 
 /// Builds the detailed view of a run, including the runs that it waits for.
-fn full(app: &AppState, run: &Retired) -> RunView {
+fn full(app: &AppState, run: &ArchivedRun) -> RunView {
     let view = RunView::full(run);
     app.with_state(|state| view.within(run, state))
 }
@@ -49,7 +49,7 @@ pub(super) async fn wait(Path(id): Path<RunId>, context: RequestContext) -> ApiR
     let timeout = query.span("timeout", WAIT_DEFAULT, WAIT_MAX)?;
     context.refresh(query).await?;
     let app = &context.app;
-    let has_ended = |seen: &(LogIndex, Retired)| seen.1.run.has_ended();
+    let has_ended = |seen: &(LogIndex, ArchivedRun)| seen.1.run.has_ended();
     let (index, run) =
         until(app, Topic::Run(id), timeout, || find_indexed(app, id), has_ended).await?;
     Ok(found(index, &full(app, &run)))

@@ -49,7 +49,7 @@ pub(super) async fn list(context: RequestContext) -> ApiResult {
     let index = context.refresh_list(query, Topic::Schedules).await?;
     let count = |state: &State| {
         if is_by_time {
-            let coming = state.coming_schedules();
+            let coming = state.upcoming_schedules();
             return coming.filter(|(_, id)| is_asked_for(&id.workflow)).count();
         }
         let workflows = state.workflows().iter();
@@ -90,7 +90,7 @@ fn by_time(
     count: usize,
 ) -> Vec<SortKey> {
     let mut found: BTreeSet<SortKey> = BTreeSet::new();
-    for (due, id) in state.coming_schedules() {
+    for (due, id) in state.upcoming_schedules() {
         if found.len() == count && found.last().is_some_and(|(last, _)| last < due) {
             break;
         }
@@ -98,7 +98,7 @@ fn by_time(
             continue;
         }
         let Some(one) = DueSchedule::find(state, id) else { continue };
-        let has_calendar = one.said().is_some_and(|definition| definition.calendar.is_some());
+        let has_calendar = one.definition().is_some_and(|definition| definition.calendar.is_some());
         let comes = if matches!(one.schedule.next, Next::At(_)) && !has_calendar {
             Some(*due)
         } else {
@@ -192,7 +192,7 @@ pub(super) async fn next(Path(id): Path<ScheduleId>, context: RequestContext) ->
         return Err(bad_query("count", format!("must be between 1 and {INSTANTS_MAX}")));
     }
     let from = query.time("from")?.map_or_else(now, |Time(from)| from);
-    let definition = schedule.said().ok_or_else(|| no_such_schedule(&id))?;
+    let definition = schedule.definition().ok_or_else(|| no_such_schedule(&id))?;
     let after = UnixMs(from.0.saturating_sub(1));
     let coming = next_instants(definition, &schedule.calendars, after, count);
     Ok(found(index, &Page::whole(coming)))
@@ -202,7 +202,7 @@ pub(super) async fn next(Path(id): Path<ScheduleId>, context: RequestContext) ->
 /// first.
 pub(super) async fn history(Path(id): Path<ScheduleId>, context: RequestContext) -> ApiResult {
     let (index, (schedule, _)) = one(&context, &id, &[]).await?;
-    let definition = schedule.said().ok_or_else(|| no_such_schedule(&id))?;
+    let definition = schedule.definition().ok_or_else(|| no_such_schedule(&id))?;
     let ticks =
         schedule.schedule.ticks.iter().rev().map(|tick| ScheduleOutcomeView::of(tick, definition));
     Ok(found(index, &Page::whole(ticks.collect())))
@@ -227,7 +227,7 @@ pub(super) async fn instant(
     context: RequestContext,
 ) -> ApiResult {
     let (index, (schedule, pause)) = one(&context, &id, &[]).await?;
-    let definition = schedule.said().ok_or_else(|| no_such_schedule(&id))?;
+    let definition = schedule.definition().ok_or_else(|| no_such_schedule(&id))?;
     let zone = definition.timezone.as_deref().and_then(Zone::named).unwrap_or_default();
     let at = zone.unix_ms(&text).map(UnixMs).ok_or_else(|| {
         let wanted = "use a format like 2026-11-20T09:30 or 2026-11-20T09:30:00Z";

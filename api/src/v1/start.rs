@@ -6,12 +6,12 @@ use std::sync::Arc;
 use axum::Json as Body;
 use axum::http::{HeaderValue, StatusCode, header};
 use quorate_expression::{RunFacts, Zone};
-use quorate_model::command::{Given, StartRun, WorkflowSource};
+use quorate_model::command::{ResolvedParams, StartRun, WorkflowSource};
 use quorate_model::plan::{self, Variables};
 use quorate_model::workflow::{Definition, PRIORITY_MAX};
 use quorate_model::{
-    Command, HeadStart, Json, Name, Reply, RunId, ScheduleId, SettingKind, State, Trigger, UnixMs,
-    Word,
+    Attribution, Command, Json, Name, Reply, ReusedTasks, RunId, ScheduleId, SettingKind, State,
+    Trigger, UnixMs,
 };
 use quorate_spec::Diagnostic;
 use quorate_wire::error::{Code, ValidationIssue};
@@ -204,7 +204,7 @@ async fn plan_run(
         })?,
         None => now(),
     };
-    let about = StartRun { note: Word { by, reason: note }, ..StartRun::new(run, source) };
+    let about = StartRun { note: Attribution { by, reason: note }, ..StartRun::new(run, source) };
     let vars = vars.iter().map(|(name, value)| (name.clone(), Json::new(value))).collect();
     let start =
         StartRun { vars, labels: all, priority, trigger, logical_time, head_start, ..about };
@@ -233,7 +233,7 @@ pub(super) fn with_params(
     };
     let of_all = app.with_state(|state| state.settings(SettingKind::Variable));
     let vars = Variables::new(of_all, definition, &start.vars);
-    let Given { params, concurrency_key } =
+    let ResolvedParams { params, concurrency_key } =
         quorate_spec::given_to_run(start.source.name(), definition, given, &facts, vars)?;
     Ok(StartRun { params, concurrency_key, ..start })
 }
@@ -243,10 +243,10 @@ fn part(
     definition: &Definition,
     from: Option<&str>,
     until: Option<&str>,
-) -> Result<HeadStart, ApiError> {
+) -> Result<ReusedTasks, ApiError> {
     let find = |field, id: Option<&str>| id.map(|id| position(definition, field, id)).transpose();
     let (first, last) = (find("from", from)?, find("until", until)?);
-    plan::part(definition, first, last).ok_or_else(|| {
+    plan::select_tasks(definition, first, last).ok_or_else(|| {
         let (from, until) = (from.unwrap_or_default(), until.unwrap_or_default());
         invalid("until", format!("task {until} is not downstream of {from}, so no task would run"))
     })

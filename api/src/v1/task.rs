@@ -4,7 +4,7 @@ use std::fmt;
 use std::str::FromStr;
 
 use quorate_model::workflow::TaskDefinition;
-use quorate_model::{Attempt, LogIndex, Retired, RunId, State, Task, TaskId, TaskStatus};
+use quorate_model::{ArchivedRun, Attempt, LogIndex, RunId, State, Task, TaskId, TaskStatus};
 use quorate_wire::error::Code;
 use quorate_wire::page::Page;
 use quorate_wire::view::{AttemptView, TaskState, TaskView};
@@ -137,7 +137,7 @@ pub(super) fn find_attempt(
 ) -> Result<(TaskId, Attempt), ApiError> {
     let (_, (found, position)) = find_indexed(app, run, task)?;
     let attempt = which.of(&found.run.tasks[position]);
-    let attempt = attempt.ok_or_else(|| match found.run.tasks[position].done_by() {
+    let attempt = attempt.ok_or_else(|| match found.run.tasks[position].reused_from() {
         Some(origin) => {
             let detail = format!(
                 "task {task} was reused from run {}; see that run for its attempts",
@@ -166,7 +166,7 @@ fn find_indexed(
     app: &AppState,
     run: RunId,
     task: &str,
-) -> Result<(LogIndex, (Retired, usize)), ApiError> {
+) -> Result<(LogIndex, (ArchivedRun, usize)), ApiError> {
     let (index, found) = run::find_indexed(app, run)?;
     if let Some(position) = position(&found, task) {
         return Ok((index, (found, position)));
@@ -188,7 +188,7 @@ fn topic(app: &AppState, run: RunId, task: &str) -> Topic {
     Topic::Run(find_indexed(app, run, task).map_or(run, |(_, (found, _))| found.id))
 }
 
-fn position(found: &Retired, task: &str) -> Option<usize> {
+fn position(found: &ArchivedRun, task: &str) -> Option<usize> {
     found.definition.position(task).filter(|&position| position < found.run.tasks.len())
 }
 

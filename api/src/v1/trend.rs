@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use quorate_expression::ZONE_DEFAULT;
-use quorate_model::{Course, DurationMs, Name, State, UnixMs};
+use quorate_model::{DurationMs, Name, RunSummary, State, UnixMs};
 use quorate_wire::error::Code;
 use quorate_wire::view::TrendView;
 
@@ -36,11 +36,11 @@ pub(super) async fn get(Path(name): Path<Name>, context: RequestContext) -> ApiR
 }
 
 /// Returns the workflow's time zone, and summaries of its finished runs that are not yet archived.
-fn live_summaries(state: &State, name: &Name, since: UnixMs) -> Option<(String, Vec<Course>)> {
+fn live_summaries(state: &State, name: &Name, since: UnixMs) -> Option<(String, Vec<RunSummary>)> {
     let (_, latest) = state.workflows().get(name)?.latest();
     let timezone = state.definition(latest.definition).timezone.clone();
     let runs = state.runs_of(name.as_str()).filter(|(_, run)| !run.is_awaited());
-    let courses = runs.filter_map(|(id, run)| Course::of(id, run));
+    let courses = runs.filter_map(|(id, run)| RunSummary::of(id, run));
     let courses = courses.filter(|course| course.created_at >= since).collect();
     Some((timezone.unwrap_or_else(|| ZONE_DEFAULT.to_owned()), courses))
 }

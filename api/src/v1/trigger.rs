@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use axum::http::HeaderName;
 use quorate_model::command::RefuseEvent;
-use quorate_model::plan::FoundTrigger;
+use quorate_model::plan::ResolvedTrigger;
 use quorate_model::workflow::EventSource;
 use quorate_model::{Command, Name, RunId, SettingKind};
 use quorate_spec::{Event, run_of_event};
@@ -52,8 +52,8 @@ pub(super) async fn fire(
     write.context.query(&[])?;
     let app = Arc::clone(&write.context.app);
     app.backend.catch_up().await?;
-    let found = app.with_state(|state| FoundTrigger::find(state, &name, &trigger));
-    let secret = found.as_ref().and_then(|found| match &found.said()?.source {
+    let found = app.with_state(|state| ResolvedTrigger::find(state, &name, &trigger));
+    let secret = found.as_ref().and_then(|found| match &found.definition()?.source {
         EventSource::Webhook { secret } => Some(secret.clone()),
         EventSource::Runs { .. } | EventSource::File { .. } => None,
     });
@@ -88,7 +88,8 @@ pub(super) async fn fire(
     {
         let is_meant = matches!(failure.code, Code::RunSkipped | Code::EventRepeated);
         let reason = failure.detail.clone();
-        let is_recorded = app.with_state(|state| state.says_refusal(&name, &trigger, &reason));
+        let is_recorded =
+            app.with_state(|state| state.has_recent_refusal(&name, &trigger, &reason));
         let refuse = RefuseEvent { workflow: name, trigger, reason, is_meant };
         if !is_recorded {
             // Best effort: the sender gets the error either way.

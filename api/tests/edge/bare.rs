@@ -12,9 +12,9 @@ use quorate_api::backend::{
 use quorate_model::command::{AdvanceClock, AssignTask, RegisterWorker, ReportTask, RewrapSecrets};
 use quorate_model::workflow::Resources;
 use quorate_model::{
-    Attempt, Command, Containment, Course, Deed, DurationMs, Entry, Epoch, Event, FencingToken,
-    Json, KeyId, LogIndex, MessageId, Name, Outcome, Reply, Request, Retired, RunId, Sealed,
-    SettingKind, State, TaskId, UnixMs, Usage, WorkerId, plan,
+    ArchivedRun, Attempt, AuditRecord, Command, Containment, DurationMs, Entry, Epoch, Event,
+    FencingToken, Json, KeyId, LogIndex, MessageId, Name, Outcome, Reply, Request, RunId,
+    RunSummary, Sealed, SettingKind, State, TaskId, UnixMs, Usage, WorkerId, plan,
 };
 use tokio::sync::{Notify, broadcast, mpsc};
 
@@ -37,9 +37,9 @@ struct Inner {
     /// The term and leader of each entry.
     led: Vec<(u64, u64)>,
     now: UnixMs,
-    history: BTreeMap<(UnixMs, RunId), Retired>,
+    history: BTreeMap<(UnixMs, RunId), ArchivedRun>,
     /// Oldest first.
-    deeds: Vec<Deed>,
+    deeds: Vec<AuditRecord>,
     files: HashMap<(TaskId, Attempt, Option<String>), File>,
     cluster: Cluster,
     /// Errors for the next proposals, which are not applied.
@@ -110,7 +110,7 @@ impl Bare {
     pub(crate) fn lead(&self) {
         let inner = self.inner();
         let (state, now) = (&inner.state, inner.now);
-        let mut commands = plan::turns(&plan::due_schedules(state, now), now, &|fire| {
+        let mut commands = plan::tick_decisions(&plan::due_schedules(state, now), now, &|fire| {
             Ok(fire.said.params.clone().into())
         });
         let steps = plan::steps(&plan::due_backfills(state), &|step| {
@@ -349,11 +349,11 @@ impl Backend for Bare {
         self.events.subscribe()
     }
 
-    fn finished_run(&self, run: RunId) -> Result<Option<Retired>, StoreError> {
+    fn finished_run(&self, run: RunId) -> Result<Option<ArchivedRun>, StoreError> {
         Ok(self.inner().history.values().find(|retired| retired.id == run).cloned())
     }
 
-    fn finished_runs(&self, query: &FinishedQuery) -> Result<Vec<Retired>, StoreError> {
+    fn finished_runs(&self, query: &FinishedQuery) -> Result<Vec<ArchivedRun>, StoreError> {
         let inner = self.inner();
         let newest_first = inner.history.iter().rev();
         let found = newest_first.filter(|(place, retired)| {
@@ -367,16 +367,16 @@ impl Backend for Bare {
         Ok(found.map(|(_, retired)| retired.clone()).take(query.limit).collect())
     }
 
-    fn courses(&self, workflow: &Name, since: UnixMs) -> Result<Vec<Course>, StoreError> {
+    fn courses(&self, workflow: &Name, since: UnixMs) -> Result<Vec<RunSummary>, StoreError> {
         let inner = self.inner();
         let of_it = inner.history.values().filter(|retired| {
             let run = &retired.run;
             run.workflow == *workflow && run.created.at >= since && !run.is_awaited()
         });
-        Ok(of_it.filter_map(|retired| Course::of(retired.id, &retired.run)).collect())
+        Ok(of_it.filter_map(|retired| RunSummary::of(retired.id, &retired.run)).collect())
     }
 
-    fn deeds(&self, before: Option<u64>, limit: usize) -> Result<Vec<Deed>, StoreError> {
+    fn deeds(&self, before: Option<u64>, limit: usize) -> Result<Vec<AuditRecord>, StoreError> {
         let inner = self.inner();
         let newest_first = inner.deeds.iter().rev();
         let found =

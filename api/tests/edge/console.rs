@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use axum::body::{Body, to_bytes};
 use axum::http::{Method, StatusCode};
 use quorate_api::backend::{ProposeError, Vital};
-use quorate_model::command::AskPerson;
+use quorate_model::command::RequestApproval;
 use quorate_model::{Command as Proposed, DurationMs, KeyId, Outcome, RunId, TaskId, UnixMs};
 use serde_json::json;
 
@@ -86,7 +86,7 @@ pub(crate) async fn failed(site: &Site) -> RunId {
 pub(crate) async fn asking(site: &Site) -> RunId {
     let run = site.start(APPROVAL).await;
     let (task, question) = (TaskId::new(run, 0), "Print <it>?".to_owned());
-    site.bare.commit(Proposed::AskPerson(AskPerson { task, question }));
+    site.bare.commit(Proposed::AskPerson(RequestApproval { task, question }));
     run
 }
 

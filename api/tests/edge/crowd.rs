@@ -1,6 +1,6 @@
 //! Console pages for very large runs and for queued runs.
 
-use quorate_model::command::AskPerson;
+use quorate_model::command::RequestApproval;
 use quorate_model::{Command as Proposed, TaskId};
 use serde_json::json;
 
@@ -14,7 +14,7 @@ async fn approval_after_a_thousand_tasks_is_shown() {
     let text = format!("name: large\ntasks:\n{tasks}  - {{id: last, approval: Ship it?}}\n");
     let run = site.start(&text).await;
     let (task, question) = (TaskId::new(run, 1_000), "Ship it?".to_owned());
-    site.bare.commit(Proposed::AskPerson(AskPerson { task, question }));
+    site.bare.commit(Proposed::AskPerson(RequestApproval { task, question }));
     for path in ["/approvals".to_owned(), format!("/runs/{run}")] {
         assert!(site.page(&path).await.contains("Ship it?"), "{path}");
     }

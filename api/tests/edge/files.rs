@@ -3,7 +3,7 @@
 use axum::body::Body;
 use axum::http::Method;
 use quorate_model::command::DecideTask;
-use quorate_model::{Command, Outcome, RunId, TaskId, Verdict};
+use quorate_model::{Command, ManualAction, Outcome, RunId, TaskId};
 use serde_json::{Value, json};
 
 use crate::site::{CHAIN, Site};
@@ -207,7 +207,7 @@ async fn task_marked_successful_has_no_artifacts() {
     let attempt = site.bare.assign(worker, task);
     site.bare.commit(Command::DecideTask(DecideTask {
         task,
-        verdict: Verdict::Succeeded,
+        verdict: ManualAction::Succeeded,
         only_held: false,
         outputs: None,
         by: String::new(),

@@ -3,17 +3,17 @@
 use std::collections::BTreeMap;
 
 use quorate_api::channel::{KINDS, Kind, Letter, secrets_of};
-use quorate_model::{AlertKind, MessageId, Notice, RunId, Subject, UnixMs};
+use quorate_model::{AlertKind, MessageId, Notification, RunId, Subject, UnixMs};
 use serde_json::{Value, json};
 
 fn letter(details: &[&str]) -> Letter {
-    let notice = |detail: &&str| Notice {
+    let notice = |detail: &&str| Notification {
         kind: AlertKind::Failure,
         at: UnixMs(1_800_000_000_000),
         about: Subject::Run { workflow: "etl".parse().unwrap(), run: RunId::default(), task: None },
         detail: (*detail).to_owned(),
     };
-    let notices: Vec<Notice> = details.iter().map(notice).collect();
+    let notices: Vec<Notification> = details.iter().map(notice).collect();
     let key = format!("c-{}", MessageId(7));
     Letter::new(&key, "c", "http://console/", &notices, details.len() as u64)
 }
@@ -57,13 +57,13 @@ fn webhook_uses_the_configured_body_and_headers() {
 /// Alertmanager tracks each problem, so it must receive every alert, even with long details.
 #[test]
 fn alertmanager_receives_a_thousand_alerts() {
-    let notice = |node| Notice {
+    let notice = |node| Notification {
         kind: AlertKind::Disk,
         at: UnixMs(0),
         about: Subject::Node(node),
         detail: "x".repeat(512),
     };
-    let notices: Vec<Notice> = (1..=1_000).map(notice).collect();
+    let notices: Vec<Notification> = (1..=1_000).map(notice).collect();
     let kind = Kind::named("alertmanager").unwrap();
     assert_eq!(usize::from(kind.notices_max), notices.len());
     let options = options(&[("url", "http://x")]);
@@ -78,7 +78,7 @@ fn alertmanager_receives_a_thousand_alerts() {
 /// `PagerDuty` keeps one incident per request. In a batch, the other problems would never resolve.
 #[test]
 fn pagerduty_gets_one_request_per_problem() {
-    let notice = |kind, node| Notice {
+    let notice = |kind, node| Notification {
         kind,
         at: UnixMs(0),
         about: Subject::Node(node),

@@ -150,7 +150,7 @@ impl NodeBackend {
 
 /// Returns the worker that ran the requested attempt.
 fn attempt_origin(task: &Task, read: &Read) -> Option<Origin> {
-    let in_flight = task.flight().filter(|flight| flight.attempt == read.attempt);
+    let in_flight = task.running_attempt().filter(|flight| flight.attempt == read.attempt);
     let ended = || task.attempts.iter().find(|one: &&AttemptRecord| one.attempt == read.attempt);
     let in_flight = in_flight.map(|flight| Origin { worker: flight.worker, has_ended: false });
     in_flight.or_else(|| ended().map(|one| Origin { worker: one.worker, has_ended: true }))

@@ -15,8 +15,8 @@ use quorate_api::backend::{
 use quorate_api::encoding::base64;
 use quorate_model::command::RewrapSecrets;
 use quorate_model::{
-    AlertKind, Course, Deed, Event, KeyId, LogIndex, Name, Notice, Request, Retired, RunId, Sealed,
-    SettingKind, SettingValue, State, Subject, UnixMs, WorkerId,
+    AlertKind, ArchivedRun, AuditRecord, Event, KeyId, LogIndex, Name, Notification, Request,
+    RunId, RunSummary, Sealed, SettingKind, SettingValue, State, Subject, UnixMs, WorkerId,
 };
 use quorate_raft::{History, HistoryQuery, MemberRelease, Node, Release};
 use ring::hmac;
@@ -89,19 +89,19 @@ impl Backend for NodeBackend {
         self.node.events()
     }
 
-    fn finished_run(&self, run: RunId) -> Result<Option<Retired>, StoreError> {
+    fn finished_run(&self, run: RunId) -> Result<Option<ArchivedRun>, StoreError> {
         self.node.history().get(run).map_err(|error| StoreError(error.to_string()))
     }
 
-    fn finished_runs(&self, query: &FinishedQuery) -> Result<Vec<Retired>, StoreError> {
+    fn finished_runs(&self, query: &FinishedQuery) -> Result<Vec<ArchivedRun>, StoreError> {
         finished_runs(self.node.history(), query)
     }
 
-    fn courses(&self, workflow: &Name, since: UnixMs) -> Result<Vec<Course>, StoreError> {
+    fn courses(&self, workflow: &Name, since: UnixMs) -> Result<Vec<RunSummary>, StoreError> {
         run_summaries(self.node.history(), workflow, since)
     }
 
-    fn deeds(&self, before: Option<u64>, limit: usize) -> Result<Vec<Deed>, StoreError> {
+    fn deeds(&self, before: Option<u64>, limit: usize) -> Result<Vec<AuditRecord>, StoreError> {
         audit_records(self.node.history(), before, limit)
     }
 
@@ -214,7 +214,7 @@ impl Backend for NodeBackend {
         let to = to.ok_or_else(|| "the channel no longer exists".to_owned())?;
         let at = self.node.log_time();
         let about = Subject::Node(self.node.id());
-        let notices = [Notice { kind: AlertKind::Test, at, about, detail: String::new() }];
+        let notices = [Notification { kind: AlertKind::Test, at, about, detail: String::new() }];
         let key = self.notifier.key(format_args!("test-{at}"));
         let batch = Batch { key: &key, notices: &notices, count: 1 };
         let delivered = tokio::time::timeout(DEADLINE, self.notifier.deliver(&to, batch)).await;
@@ -247,7 +247,7 @@ fn unix_ms(time: SystemTime) -> Option<UnixMs> {
 pub(crate) fn finished_runs(
     history: &History,
     query: &FinishedQuery,
-) -> Result<Vec<Retired>, StoreError> {
+) -> Result<Vec<ArchivedRun>, StoreError> {
     let FinishedQuery { before, workflows, ends, children, limit } = query.clone();
     let query = HistoryQuery { before, workflows, ends, children, limit };
     history.list(&query).map_err(|error| StoreError(error.to_string()))
@@ -262,7 +262,7 @@ pub(crate) fn run_summaries(
     history: &History,
     workflow: &Name,
     since: UnixMs,
-) -> Result<Vec<Course>, StoreError> {
+) -> Result<Vec<RunSummary>, StoreError> {
     history.courses(workflow.as_str(), since).map_err(|error| StoreError(error.to_string()))
 }
 
@@ -275,7 +275,7 @@ pub(crate) fn audit_records(
     history: &History,
     before: Option<u64>,
     limit: usize,
-) -> Result<Vec<Deed>, StoreError> {
+) -> Result<Vec<AuditRecord>, StoreError> {
     history.deeds(before, limit).map_err(|error| StoreError(error.to_string()))
 }
 

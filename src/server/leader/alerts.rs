@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use quorate_model::command::RecordDelivery;
-use quorate_model::{Command, Message, MessageId, Name};
+use quorate_model::{Command, MessageId, Name, NotificationBatch};
 use quorate_raft::{Node, machine};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
@@ -18,7 +18,7 @@ use crate::server::notifier::{Batch, Destination, Notifier};
 struct Delivery {
     channel: Name,
     to: Destination,
-    message: Message,
+    message: NotificationBatch,
 }
 
 /// Sends all outgoing messages until the term ends.
@@ -54,7 +54,7 @@ pub(super) async fn run(node: Node, notifier: Arc<Notifier>, term: u64, stop: Ca
 fn due(node: &Node, in_flight: &BTreeSet<MessageId>) -> Vec<Delivery> {
     node.with_state(|state| {
         let due = state.outgoing().filter(|(_, message)| !in_flight.contains(&message.id));
-        let delivery = |(channel, message): (&Name, &Message)| {
+        let delivery = |(channel, message): (&Name, &NotificationBatch)| {
             let to = Destination::find(state, channel)?;
             Some(Delivery { channel: channel.clone(), to, message: message.clone() })
         };
@@ -64,7 +64,7 @@ fn due(node: &Node, in_flight: &BTreeSet<MessageId>) -> Vec<Delivery> {
 
 /// Sends a message, then retries recording the result until it is committed or the term ends.
 async fn send(node: Node, notifier: Arc<Notifier>, term: u64, delivery: Delivery) -> MessageId {
-    let Delivery { channel, to, message: Message { id, notices, count, .. } } = delivery;
+    let Delivery { channel, to, message: NotificationBatch { id, notices, count, .. } } = delivery;
     let key = notifier.key(id);
     let failure = notifier.deliver(&to, Batch { key: &key, notices: &notices, count }).await.err();
     loop {

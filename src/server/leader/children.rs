@@ -5,8 +5,8 @@
 
 use quorate_api::spec;
 use quorate_expression::{RunFacts, Zone};
-use quorate_model::command::{ChildWork, FailTask, Given, StartChild};
-use quorate_model::plan::{self, Begun, Variables};
+use quorate_model::command::{ChildWork, FailTask, ResolvedParams, StartChild};
+use quorate_model::plan::{self, PartialRun, Variables};
 use quorate_model::workflow::Action;
 use quorate_model::{Command, Json, SettingKind, State, Trigger};
 use quorate_raft::{Node, machine};
@@ -47,20 +47,20 @@ pub(super) async fn reuse_finished_tasks(node: &Node, planned: Vec<Command>) -> 
     }
     let begun_by = |state: &State, command: &Command| {
         let Command::StartChild(start) = command else { return None };
-        plan::begun_by(state, start)
+        plan::partial_run(state, start)
     };
-    let earlier: Vec<Option<Begun>> =
+    let earlier: Vec<Option<PartialRun>> =
         node.with_state(|state| planned.iter().map(|command| begun_by(state, command)).collect());
     if earlier.iter().all(Option::is_none) {
         return planned;
     }
     let node = node.clone();
-    let skip_completed = move |(command, begun): (Command, Option<Begun>)| {
+    let skip_completed = move |(command, begun): (Command, Option<PartialRun>)| {
         let (Command::StartChild(mut start), Some(begun)) = (command.clone(), begun) else {
             return command;
         };
         match find_run(&node, begun.run) {
-            Ok(Some(earlier)) => start.work = plan::go_on(start.work, begun, &earlier),
+            Ok(Some(earlier)) => start.work = plan::reuse_results(start.work, begun, &earlier),
             Ok(None) => {}
             Err(error) => {
                 warn!(
@@ -83,7 +83,7 @@ fn resolve_params(
     start: &StartChild,
     version: u32,
     params: &Json,
-) -> Option<Result<Given, String>> {
+) -> Option<Result<ResolvedParams, String>> {
     let Action::Workflow(call) = &state.task_definition(start.task).ok()?.action else {
         return None;
     };
@@ -108,7 +108,7 @@ fn resolve_params(
     };
     let global_vars = state.settings(SettingKind::Variable);
     // Use the variables that the child's tasks will see.
-    let parent_vars = call.is_awaited.then(|| plan::vars_given(state, parent));
+    let parent_vars = call.is_awaited.then(|| plan::run_overrides(state, parent));
     let vars = Variables::new(global_vars, definition, &parent_vars.unwrap_or_default());
     Some(spec::given_to_run(&call.workflow, definition, &given, &facts, vars).map_err(|found| {
         let errors: Vec<String> = found.into_iter().map(|found| found.message).collect();

@@ -22,7 +22,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_model::command::{AssignTask, FailTask};
-use quorate_model::{Command, Request, Retired, RunId};
+use quorate_model::{ArchivedRun, Command, Request, RunId};
 use quorate_raft::{HistoryError, Node, ProposeError, machine};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -111,11 +111,11 @@ fn begin(
 }
 
 /// Finds a run in the live state or in the history.
-fn find_run(node: &Node, id: RunId) -> Result<Option<Retired>, HistoryError> {
+fn find_run(node: &Node, id: RunId) -> Result<Option<ArchivedRun>, HistoryError> {
     let live = node.with_state(|state| {
         let run = Arc::clone(state.runs().get(&id)?);
         let definition = Arc::clone(state.definition(run.definition));
-        Some(Retired { id, run, definition })
+        Some(ArchivedRun { id, run, definition })
     });
     if live.is_some() { Ok(live) } else { node.history().get(id) }
 }

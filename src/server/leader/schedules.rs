@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use quorate_api::spec;
 use quorate_expression::{RunFacts, Zone};
-use quorate_model::command::Given;
+use quorate_model::command::ResolvedParams;
 use quorate_model::plan::{
     Budget, Fire, Step, Variables, due_backfills, due_schedules, due_triggers, steps, turns,
 };
@@ -111,7 +111,7 @@ impl<'a> From<&'a Step<'a>> for Start<'a> {
 }
 
 /// Resolves a run's parameters and concurrency key.
-fn complete(start: &Start<'_>, global_vars: &Settings) -> Result<Given, String> {
+fn complete(start: &Start<'_>, global_vars: &Settings) -> Result<ResolvedParams, String> {
     let Start { workflow, definition, given, run, trigger, at, since } = start;
     let facts = RunFacts {
         id: run.to_string(),

@@ -2,7 +2,7 @@
 
 use quorate_api::spec::{Event, one_line, run_of_event};
 use quorate_model::command::{FireTrigger, StartRun};
-use quorate_model::plan::{FoundTrigger, event_of_run};
+use quorate_model::plan::{ResolvedTrigger, event_of_run};
 use quorate_model::{CHAIN_MAX, Command, Name, RunId, Settings, Trigger};
 use quorate_raft::Node;
 use uuid::Uuid;
@@ -10,7 +10,7 @@ use uuid::Uuid;
 use super::find_run;
 
 /// The finished run, the workflow and trigger names, and the trigger if it still exists.
-pub(super) type Due = (RunId, (Name, Name), Option<FoundTrigger>);
+pub(super) type Due = (RunId, (Name, Name), Option<ResolvedTrigger>);
 
 /// Builds the command that fires a trigger.
 pub(super) fn fire(node: &Node, due: Due, vars: &Settings) -> Command {
@@ -23,7 +23,7 @@ pub(super) fn fire(node: &Node, due: Due, vars: &Settings) -> Command {
 fn start_run(
     node: &Node,
     of: RunId,
-    found: &FoundTrigger,
+    found: &ResolvedTrigger,
     vars: &Settings,
 ) -> Result<StartRun, String> {
     let ended = find_run(node, of).map_err(|error| error.to_string())?;
@@ -51,6 +51,6 @@ fn start_run(
     };
     let start = run_of_event(found, RunId(Uuid::now_v7()), event, vars).map_err(one_line)?;
     // A run triggered by a preemptible run is preemptible too.
-    let priority = ended.run.gives_way().then_some(ended.run.priority);
+    let priority = ended.run.is_preemptible().then_some(ended.run.priority);
     Ok(StartRun { priority, ..start })
 }

@@ -75,7 +75,7 @@ fn search(
         })?;
         read += found.len();
         for retired in &found {
-            progress.take_in(wanted, retired.id, &retired.run, &retired.definition);
+            progress.observe_run(wanted, retired.id, &retired.run, &retired.definition);
         }
         let Progress::Runs(windows) = progress else { return Ok(read) };
         let is_seen = windows.iter().all(|window| window.latest.is_some());

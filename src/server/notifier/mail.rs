@@ -151,7 +151,7 @@ fn compose(from: &str, to: &str, letter: &Letter) -> Result<Message, String> {
 
 #[cfg(test)]
 mod tests {
-    use quorate_model::{AlertKind, Notice, Subject, UnixMs};
+    use quorate_model::{AlertKind, Notification, Subject, UnixMs};
     use tokio::net::TcpListener;
 
     use super::*;
@@ -194,7 +194,7 @@ mod tests {
         let options = options.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
         let detail = "\u{e4}rger\r\nBcc: eve@example.com".to_owned();
         let notice =
-            Notice { kind: AlertKind::Disk, at: UnixMs(0), about: Subject::Node(1), detail };
+            Notification { kind: AlertKind::Disk, at: UnixMs(0), about: Subject::Node(1), detail };
         let letter = Letter::new("c-m7", "c", "http://x", &[notice], 1);
         tokio::join!(send(&LOOPBACK, &options, &letter), mock_server(listener, is_open))
     }

@@ -18,7 +18,7 @@ use hyper::header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
 use hyper::{Method, StatusCode};
 use quorate_api::channel::{Kind, Letter, SIGNATURE, Telling, Way as By, secrets_of};
 use quorate_expression::{Piece, evaluate_condition, pieces};
-use quorate_model::{Channel, Name, Notice, Sealed, State};
+use quorate_model::{Channel, Name, Notification, Sealed, State};
 use quorate_raft::machine;
 use tracing::{info, warn};
 
@@ -78,7 +78,7 @@ pub(crate) struct Batch<'a> {
     /// The idempotency key, which is the same for every retry.
     pub(crate) key: &'a str,
     /// The first notifications of the batch.
-    pub(crate) notices: &'a [Notice],
+    pub(crate) notices: &'a [Notification],
     /// The total number of notifications in the batch.
     pub(crate) count: u64,
 }
@@ -259,7 +259,7 @@ mod tests {
         };
         let to = Destination { name: "ops".parse().unwrap(), channel, secrets: [].into() };
         let (kind, detail) = (AlertKind::Test, String::new());
-        let notices = [Notice { kind, at: UnixMs(0), about: Subject::Node(1), detail }];
+        let notices = [Notification { kind, at: UnixMs(0), about: Subject::Node(1), detail }];
         notifier.deliver(&to, Batch { key: "k", notices: &notices, count: 1 }).await
     }
 

@@ -12,10 +12,11 @@ use axum::http::header;
 use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
 use axum::routing::MethodRouter;
-use quorate_model::command::{NoteTokenUse, Portion};
+use quorate_model::command::{BackfillSegment, NoteTokenUse};
 use quorate_model::format::UPGRADE_HOLD;
 use quorate_model::{
-    Asker, Command, DurationMs, Gist, Name, Role, SettingKind, Token, TokenDigest, WorkflowPattern,
+    Actor, AuditAction, Command, DurationMs, Name, Role, SettingKind, Token, TokenDigest,
+    WorkflowPattern,
 };
 use quorate_wire::error::Code;
 use quorate_wire::time::now;
@@ -38,7 +39,7 @@ const LAST_USED_RESOLUTION: DurationMs = DurationMs(3_600_000);
 /// The caller's identity and permissions.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Caller {
-    pub(crate) asker: Asker,
+    pub(crate) asker: Actor,
     pub(crate) role: Role,
     /// Workflows that the caller may change. Empty means all.
     pub(crate) workflows: Vec<WorkflowPattern>,
@@ -67,7 +68,7 @@ async fn authorize(
     let caller = match role {
         Some(role) => Caller::of(&app, text, from).await.and_then(|caller| caller.with(role)),
         None => {
-            let asker = Asker { who: String::new(), from };
+            let asker = Actor { who: String::new(), from };
             Ok(Caller { asker, ..Caller::default() })
         }
     };
@@ -84,7 +85,7 @@ impl Caller {
     /// Authenticates the token `text`, sent from the address `from`.
     async fn of(app: &Arc<AppState>, text: Option<String>, from: String) -> Result<Self, ApiError> {
         let AuthMode::Tokens(own) = app.auth_mode else {
-            let asker = Asker { who: String::new(), from };
+            let asker = Actor { who: String::new(), from };
             return Ok(Self { asker, role: Role::Admin, workflows: Vec::new() });
         };
         let text = text.ok_or_else(|| {
@@ -94,7 +95,7 @@ impl Caller {
         })?;
         let digest = TokenDigest::of(&text);
         if digest == own {
-            let asker = Asker { who: NODE_CALLER.to_owned(), from };
+            let asker = Actor { who: NODE_CALLER.to_owned(), from };
             return Ok(Self { asker, role: Role::Admin, workflows: Vec::new() });
         }
         if !token::is_well_formed(&text) {
@@ -107,7 +108,7 @@ impl Caller {
             return Err(ApiError::new(Code::Unauthorized, detail));
         }
         record_use(app, &name, &token);
-        let asker = Asker { who: name.to_string(), from };
+        let asker = Actor { who: name.to_string(), from };
         Ok(Self { asker, role: token.role, workflows: token.workflows })
     }
 
@@ -166,7 +167,7 @@ fn changes_upgrade_hold(command: &Command) -> bool {
 }
 
 /// Lists the objects that a command changes, each with its workflow.
-fn affected_objects(app: &AppState, command: &Command) -> Result<Vec<Gist>, ApiError> {
+fn affected_objects(app: &AppState, command: &Command) -> Result<Vec<AuditAction>, ApiError> {
     let mut gist = app.with_state(|state| command.gist(state));
     if let Some(gist) = gist.as_mut().filter(|gist| gist.workflow.is_none()) {
         // The state does not know the workflow of a run that has moved to the history.
@@ -178,9 +179,9 @@ fn affected_objects(app: &AppState, command: &Command) -> Result<Vec<Gist>, ApiE
     }
     let start = if let Command::StartBackfill(start) = command { Some(start) } else { None };
     let dependents = start.map_or(&[][..], |start| &start.dependents);
-    let dependents = dependents.iter().map(|Portion { schedule, .. }| Gist {
+    let dependents = dependents.iter().map(|BackfillSegment { schedule, .. }| AuditAction {
         workflow: Some(schedule.workflow.clone()),
-        ..Gist::new("backfill", "schedule", schedule)
+        ..AuditAction::new("backfill", "schedule", schedule)
     });
     Ok(gist.into_iter().chain(dependents).collect())
 }

@@ -3,7 +3,7 @@
 use std::fmt;
 
 use quorate_model::{
-    AttemptRecord, DurationMs, Flight, Mark, Outcome, StopReason, Task, Usage, WorkerId,
+    AttemptRecord, DurationMs, LogStamp, Outcome, RunningAttempt, StopReason, Task, Usage, WorkerId,
 };
 use serde::{Deserialize, Serialize};
 
@@ -116,10 +116,10 @@ impl AttemptView {
     /// Returns the retained attempts, followed by the running one.
     pub fn all(task: &Task) -> Vec<Self> {
         let ended = task.attempts.iter().map(Self::ended);
-        ended.chain(task.flight().map(Self::in_flight)).collect()
+        ended.chain(task.running_attempt().map(Self::in_flight)).collect()
     }
 
-    fn in_flight(flight: &Flight) -> Self {
+    fn in_flight(flight: &RunningAttempt) -> Self {
         Self {
             attempt: flight.attempt.0,
             state: AttemptState::Running,
@@ -138,7 +138,7 @@ impl AttemptView {
     }
 
     pub(super) fn ended(record: &AttemptRecord) -> Self {
-        let Mark { index, at } = record.ended;
+        let LogStamp { index, at } = record.ended;
         let (state, exit_code, signal, reason) = match &record.outcome {
             Outcome::Succeeded { .. } => (AttemptState::Succeeded, Some(0), None, None),
             Outcome::Exited { code } => (AttemptState::Failed, Some(*code), None, None),

@@ -1,6 +1,6 @@
 //! Wire type for audit records.
 
-use quorate_model::{Asker, Deed, Gist, Name};
+use quorate_model::{Actor, AuditAction, AuditRecord, Name};
 use serde::{Deserialize, Serialize};
 
 use crate::time::Time;
@@ -27,10 +27,10 @@ pub struct AuditRecordView {
     pub workflow: Option<Name>,
 }
 
-impl From<Deed> for AuditRecordView {
-    fn from(record: Deed) -> Self {
-        let Deed { number, mark, asker: Asker { who, from }, gist } = record;
-        let Gist { verb, subject, workflow } = gist;
+impl From<AuditRecord> for AuditRecordView {
+    fn from(record: AuditRecord) -> Self {
+        let AuditRecord { number, mark, asker: Actor { who, from }, gist } = record;
+        let AuditAction { verb, subject, workflow } = gist;
         let (at, index) = (Time(mark.at), mark.index.0);
         Self { number, at, index, who, from, verb, subject, workflow }
     }

@@ -1,6 +1,8 @@
 //! Wire types for backfills.
 
-use quorate_model::{Backfill, BackfillId, BackfillStatus, RunId, ScheduleId, State, UnixMs, Word};
+use quorate_model::{
+    Attribution, Backfill, BackfillId, BackfillStatus, RunId, ScheduleId, State, UnixMs,
+};
 use serde::{Deserialize, Serialize};
 
 use crate::time::Time;
@@ -105,7 +107,7 @@ impl BackfillView {
             (true, _) => "failed",
         };
         let created = Time(found.created.at);
-        let Word { by, reason } = found.word.clone();
+        let Attribution { by, reason } = found.word.clone();
         let failed = found.failed.iter().take(FAILED_MAX);
         Self {
             id,

@@ -2,7 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_model::{Alert, AlertKind, Mailbox, Name, Setting, SettingKind, SettingValue, State};
+use quorate_model::{
+    Alert, AlertKind, AlertOutbox, Name, Setting, SettingKind, SettingValue, State,
+};
 use serde::{Deserialize, Serialize};
 
 use super::setting::{Content, SettingView};
@@ -62,7 +64,7 @@ pub struct ChannelView {
 
 impl ChannelView {
     /// Builds the view from the stored state.
-    pub fn of(name: &Name, setting: &Setting, mailbox: Option<&Mailbox>) -> Option<Self> {
+    pub fn of(name: &Name, setting: &Setting, mailbox: Option<&AlertOutbox>) -> Option<Self> {
         let trouble = mailbox.and_then(|found| found.trouble.as_ref());
         let last_sent = mailbox.and_then(|found| found.last_sent);
         Some(Self {
@@ -94,7 +96,7 @@ impl AlertView {
     /// Builds the view from the stored state.
     pub fn of(alert: &Alert, state: &State) -> Self {
         let Alert { kind, at, channel, message } = alert;
-        let mailbox = state.mailboxes().get(channel);
+        let mailbox = state.outboxes().get(channel);
         let pending = mailbox.is_some_and(|found| found.message(*message).is_some());
         Self { event: *kind, at: Time(*at), channel: channel.clone(), pending }
     }

@@ -1,6 +1,6 @@
 //! Wire types for manual actions on runs and workflows.
 
-use quorate_model::{Act, Intervention, Pause, PauseScope};
+use quorate_model::{Intervention, InterventionKind, Pause, PauseScope};
 use serde::{Deserialize, Serialize};
 
 use crate::time::Time;
@@ -32,7 +32,7 @@ impl PauseView {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct InterventionView {
     /// The action: `pause`, `resume`, `cancel` or `amend`.
-    pub act: Act,
+    pub act: InterventionKind,
     /// Name given by the requester. It is not verified.
     pub by: String,
     /// Reason for the action.

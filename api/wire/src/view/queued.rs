@@ -26,14 +26,14 @@ impl QueuedView {
     /// Builds the view from the stored state.
     pub fn of(state: &State, id: TaskId) -> Option<Self> {
         let spec = state.task_definition(id).ok()?;
-        let obstacle = state.obstacle(id)?;
+        let obstacle = state.blocked_reason(id)?;
         Some(Self {
             run: id.run,
             task: spec.id.clone(),
             workflow: state.runs().get(&id.run)?.workflow.clone(),
             queued_at: Time(state.task(id).ok()?.ready?.at),
             waits_for: obstacle.to_string(),
-            stuck: obstacle.is_lasting(),
+            stuck: obstacle.needs_operator(),
         })
     }
 }

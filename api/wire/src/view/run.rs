@@ -7,8 +7,8 @@ use std::str::FromStr;
 use quorate_model::plan::{missing_outputs, render_outputs};
 use quorate_model::workflow::Definition;
 use quorate_model::{
-    Ahead, Name, Retired, Run, RunEnd, RunId, RunStatus, RunStop, ScheduleId, State, Task, TaskEnd,
-    TaskStatus, Trigger,
+    ArchivedRun, Name, QueueBlockers, Run, RunEnd, RunId, RunStatus, RunStop, ScheduleId, State,
+    Task, TaskEnd, TaskStatus, Trigger,
 };
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -296,8 +296,8 @@ pub struct RunView {
 
 impl RunView {
     /// For lists and streams.
-    pub fn brief(found: &Retired) -> Self {
-        let Retired { id, run, definition } = found;
+    pub fn brief(found: &ArchivedRun) -> Self {
+        let ArchivedRun { id, run, definition } = found;
         let (stopping, reason) = stop(&run.status);
         let ended_at = run.ended_at().map(Time);
         let span = ended_at.map(|ended| ended.since(Time(run.created.at)));
@@ -341,15 +341,15 @@ impl RunView {
     }
 
     /// Like `brief`, with the state of each task.
-    pub fn with_tasks(found: &Retired) -> Self {
+    pub fn with_tasks(found: &ArchivedRun) -> Self {
         let tasks = found.run.tasks.iter().zip(&found.definition.tasks);
         let states = tasks.map(|(task, spec)| (spec.id.clone(), TaskState::from(&task.status)));
         Self { task_states: states.collect(), ..Self::brief(found) }
     }
 
     /// The detailed view.
-    pub fn full(found: &Retired) -> Self {
-        let Retired { id, run, definition } = found;
+    pub fn full(found: &ArchivedRun) -> Self {
+        let ArchivedRun { id, run, definition } = found;
         let outputs = || render_outputs(definition, *id, run).value();
         let missing = || missing_outputs(definition, *id, run);
         Self {
@@ -363,13 +363,13 @@ impl RunView {
     }
 
     /// Adds the runs that block a queued run, and the delivery status of alerts.
-    pub fn within(self, found: &Retired, state: &State) -> Self {
+    pub fn within(self, found: &ArchivedRun, state: &State) -> Self {
         let alerts = found.run.alerts.iter().map(|alert| AlertView::of(alert, state)).collect();
-        Self { alerts, ..self.with_blockers(state.ahead_of(found.id)) }
+        Self { alerts, ..self.with_blockers(state.queue_blockers(found.id)) }
     }
 
-    fn with_blockers(self, ahead: Option<Ahead>) -> Self {
-        let Some(Ahead { begun, queued }) = ahead else { return self };
+    fn with_blockers(self, ahead: Option<QueueBlockers>) -> Self {
+        let Some(QueueBlockers { begun, queued }) = ahead else { return self };
         let mut names: Vec<String> =
             begun.iter().take(AHEAD_MAX).map(ToString::to_string).collect();
         if begun.len() > AHEAD_MAX {
@@ -450,7 +450,7 @@ fn ending(status: &RunStatus) -> Option<RunState> {
 
 fn failed_tasks(run: &Run, definition: &Definition) -> Vec<Name> {
     let by_itself = |task: &Task| match task.end() {
-        _ if task.done_by().is_some() => false,
+        _ if task.reused_from().is_some() => false,
         Some(TaskEnd::Failed | TaskEnd::TimedOut | TaskEnd::Lost) => true,
         Some(
             TaskEnd::Succeeded

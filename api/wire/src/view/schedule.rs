@@ -1,14 +1,14 @@
 //! Wire types for schedules.
 
 use quorate_expression::{ZONE_DEFAULT, Zone};
-use quorate_model::command::{AdvanceSchedule, Turn};
+use quorate_model::command::{AdvanceSchedule, TickDecision};
 use quorate_model::plan::{DueSchedule, Ticks};
 use quorate_model::workflow::{
     CatchUp, CatchUpMode, ClockChange, Definition, RepeatedTime, ScheduleDefinition, SkippedTime,
     Timing,
 };
 use quorate_model::{
-    Json, Name, Next, Pass, RunId, ScheduleId, Settings, Tick, TickCounts, TickEnd, UnixMs,
+    Json, Name, Next, RunId, ScheduleId, Settings, SkipReason, Tick, TickCounts, TickEnd, UnixMs,
     calendar,
 };
 use serde::{Deserialize, Serialize};
@@ -203,7 +203,7 @@ pub fn next_instants(
     let zone = zone_of(spec);
     let by = spec.calendar.as_ref().and_then(|name| calendar(calendars, name.as_str()));
     let Ok(ticks) = Ticks::of(spec, by) else { return Vec::new() };
-    let next = |at: &UnixMs| ticks.next_kept(*at);
+    let next = |at: &UnixMs| ticks.next_included(*at);
     let instants = std::iter::successors(next(&after), next).take(count);
     instants.map(|at| ScheduledTimeView::of(at, &zone)).collect()
 }
@@ -211,7 +211,7 @@ pub fn next_instants(
 /// Returns the next scheduled time, ignoring any pause.
 #[must_use]
 pub fn next_of(found: &DueSchedule) -> Option<ScheduledTimeView> {
-    let spec = found.said()?;
+    let spec = found.definition()?;
     match found.schedule.next {
         Next::At(next) if spec.calendar.is_none() => {
             Some(ScheduledTimeView::of(next.at, &zone_of(spec)))
@@ -274,7 +274,7 @@ impl ScheduleView {
     /// `pause` is the schedule's own pause or that of its workflow.
     pub fn of(found: &DueSchedule, pause: Option<PauseView>) -> Option<Self> {
         let DueSchedule { id, schedule, version, .. } = found;
-        let spec = found.said()?;
+        let spec = found.definition()?;
         let TickCounts { fired, skipped, missed } = schedule.counts;
         let state = match schedule.next {
             _ if pause.is_some() => "paused",
@@ -336,18 +336,20 @@ fn catch_up_times(
 ) -> (Vec<ScheduleOutcomeView>, bool) {
     let mut found = found.clone();
     match since {
-        Some(since) => found.go_back(since),
-        None => found.end_rest(now),
+        Some(since) => found.simulate_outage(since),
+        None => found.simulate_resume(now),
     }
-    let Some(spec) = found.said() else { return (Vec::new(), false) };
+    let Some(spec) = found.definition() else { return (Vec::new(), false) };
     let nothing = Json::new(&serde_json::json!({}));
     let turns = found.turns(now, TICKS_MAX, COUNTED_MAX, &|_| Ok(nothing.clone().into()));
     let next = turns.last().and_then(|last| last.next);
     let has_more = next.is_some_and(|next| next.due <= now);
     let tick = |advance: AdvanceSchedule| match advance.turn {
-        Turn::Wait => None,
-        Turn::Fire { at, .. } => Some(ScheduleOutcomeView::without_record(at, spec, COMING)),
-        Turn::Pass { first, last, count, why } => {
+        TickDecision::Wait => None,
+        TickDecision::Fire { at, .. } => {
+            Some(ScheduleOutcomeView::without_record(at, spec, COMING))
+        }
+        TickDecision::Pass { first, last, count, why } => {
             Some(ScheduleOutcomeView::passed(first, last, count, &why, spec))
         }
     };
@@ -406,7 +408,7 @@ impl ScheduleOutcomeView {
         first: UnixMs,
         last: UnixMs,
         count: u64,
-        pass: &Pass,
+        pass: &SkipReason,
         spec: &ScheduleDefinition,
     ) -> Self {
         let (outcome, reason) = skip_reason(pass);
@@ -423,10 +425,10 @@ impl ScheduleOutcomeView {
         now: UnixMs,
     ) -> Self {
         if !is_paused {
-            let is_left_out = found.ticks().is_ok_and(|ticks| ticks.is_left_out(at));
+            let is_left_out = found.ticks().is_ok_and(|ticks| ticks.is_excluded(at));
             let calendar = spec.calendar.clone().filter(|_| is_left_out);
             return match calendar {
-                Some(calendar) => Self::passed(at, at, 1, &Pass::LeftOut { calendar }, spec),
+                Some(calendar) => Self::passed(at, at, 1, &SkipReason::LeftOut { calendar }, spec),
                 None => Self::without_record(at, spec, COMING),
             };
         }
@@ -461,17 +463,23 @@ impl ScheduleOutcomeView {
     }
 }
 
-fn skip_reason(pass: &Pass) -> (&'static str, String) {
+fn skip_reason(pass: &SkipReason) -> (&'static str, String) {
     match pass {
-        Pass::Missed => ("missed", "the cluster had no leader, and catchup is none".to_owned()),
-        Pass::Paused => ("skipped", "the schedule was paused, and catchup is none".to_owned()),
-        Pass::BeyondCatchUp => ("skipped", "it is outside the catch-up window or limit".to_owned()),
-        Pass::Refused { reason } => ("skipped", reason.clone()),
-        Pass::LeftOut { calendar } => ("skipped", format!("calendar {calendar} excludes it")),
-        Pass::Replaced => {
+        SkipReason::Missed => {
+            ("missed", "the cluster had no leader, and catchup is none".to_owned())
+        }
+        SkipReason::Paused => {
+            ("skipped", "the schedule was paused, and catchup is none".to_owned())
+        }
+        SkipReason::BeyondCatchUp => {
+            ("skipped", "it is outside the catch-up window or limit".to_owned())
+        }
+        SkipReason::Refused { reason } => ("skipped", reason.clone()),
+        SkipReason::LeftOut { calendar } => ("skipped", format!("calendar {calendar} excludes it")),
+        SkipReason::Replaced => {
             ("skipped", "a new workflow version removed this scheduled time".to_owned())
         }
-        Pass::MadeUpFor => (
+        SkipReason::MadeUpFor => (
             "skipped",
             "it was shifted from a day that already had its run before the calendar excluded it"
                 .to_owned(),

@@ -8,8 +8,8 @@ use quorate_model::workflow::{
     Action, Definition, Hook, OnLost, OnMasterLoss, Resources, TaskDefinition, TriggerRule,
 };
 use quorate_model::{
-    Attempt, Decision, Json, Name, Obstacle, Pause, PauseScope, Retired, Run, RunEnd, RunId,
-    RunStatus, State, Task, TaskEnd, TaskId, TaskStatus, UnixMs, Verdict, WorkerId,
+    ArchivedRun, Attempt, BlockedReason, Decision, Json, ManualAction, Name, Pause, PauseScope,
+    Run, RunEnd, RunId, RunStatus, State, Task, TaskEnd, TaskId, TaskStatus, UnixMs, WorkerId,
 };
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -288,8 +288,8 @@ impl AttemptView {
 
 impl TaskView {
     /// The task at a position, which must be within the run.
-    pub fn of(found: &Retired, position: usize) -> Option<Self> {
-        let Retired { run, definition, .. } = found;
+    pub fn of(found: &ArchivedRun, position: usize) -> Option<Self> {
+        let ArchivedRun { run, definition, .. } = found;
         let (task, spec) = (run.tasks.get(position)?, definition.tasks.get(position)?);
         let id = |&need: &u32| definition.tasks.get(need as usize).map(|need| need.id.clone());
         let first_look = task.ready.filter(|_| spec.poll.is_some() && !task.attempts.is_empty());
@@ -303,7 +303,7 @@ impl TaskView {
             title: if spec.title.is_empty() { spec.id.to_string() } else { spec.title.clone() },
             kind: spec.action.kind().to_owned(),
             state: TaskState::from(&task.status),
-            stopping: task.flight().is_some_and(|flight| flight.stop.is_some()),
+            stopping: task.running_attempt().is_some_and(|flight| flight.stop.is_some()),
             held: task.status == TaskStatus::Held,
             waits_for: waits_for(run, definition, task, spec),
             stuck: false,
@@ -321,8 +321,8 @@ impl TaskView {
             question: task.question.clone(),
             inputs: inputs(task, spec),
             decision: task.decision.as_ref().map(DecisionView::of),
-            done_by: task.done_by().map(|origin| origin.run),
-            worker: task.flight().map(|flight| flight.worker),
+            done_by: task.reused_from().map(|origin| origin.run),
+            worker: task.running_attempt().map(|flight| flight.worker),
             queued_at: task.ready.map(|mark| Time(mark.at)),
             started_at,
             late_at: task.late.map(|mark| Time(mark.at)),
@@ -360,8 +360,8 @@ impl TaskView {
         if !may_begin && !matches!(status, Ok(TaskStatus::Running(_))) {
             return self;
         }
-        let Some(obstacle) = state.obstacle(id) else { return self };
-        Self { waits_for: Some(obstacle.to_string()), stuck: obstacle.is_lasting(), ..self }
+        let Some(obstacle) = state.blocked_reason(id) else { return self };
+        Self { waits_for: Some(obstacle.to_string()), stuck: obstacle.needs_operator(), ..self }
     }
 }
 
@@ -369,7 +369,7 @@ impl TaskView {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DecisionView {
     /// The action taken.
-    pub verdict: Verdict,
+    pub verdict: ManualAction,
     /// Name given by the requester. It is not verified.
     pub by: String,
     /// Comment on the action.
@@ -389,7 +389,7 @@ impl DecisionView {
 
 /// Explains the result of a task that has no note of its own.
 fn default_note(task: &Task, spec: &TaskDefinition, definition: &Definition) -> Option<String> {
-    if let Some(origin) = task.done_by() {
+    if let Some(origin) = task.reused_from() {
         return Some(format!("reused from run {}", origin.run));
     }
     if task.end() == Some(TaskEnd::Disabled) {
@@ -415,13 +415,13 @@ fn default_note(task: &Task, spec: &TaskDefinition, definition: &Definition) -> 
 }
 
 /// Whether the task ended as the manual action requested. A running attempt may finish first.
-fn took_effect(verdict: Verdict, task: &Task) -> bool {
+fn took_effect(verdict: ManualAction, task: &Task) -> bool {
     match verdict {
-        Verdict::Retry => false,
-        Verdict::Succeeded => task.end() == Some(TaskEnd::Succeeded),
-        Verdict::Failed => task.end() == Some(TaskEnd::Failed),
-        Verdict::Skipped => task.end() == Some(TaskEnd::Skipped),
-        Verdict::Killed => task.end() == Some(TaskEnd::Cancelled),
+        ManualAction::Retry => false,
+        ManualAction::Succeeded => task.end() == Some(TaskEnd::Succeeded),
+        ManualAction::Failed => task.end() == Some(TaskEnd::Failed),
+        ManualAction::Skipped => task.end() == Some(TaskEnd::Skipped),
+        ManualAction::Killed => task.end() == Some(TaskEnd::Cancelled),
     }
 }
 
@@ -463,7 +463,7 @@ fn waits_for(
             Some("its preempted run to continue".to_owned())
         }
         TaskStatus::Deciding => Some("its condition to be evaluated".to_owned()),
-        TaskStatus::Ready => Some(Obstacle::full(&spec.demand).to_string()),
+        TaskStatus::Ready => Some(BlockedReason::full(&spec.demand).to_string()),
         TaskStatus::Delayed { at } if task.attempts_begun > Attempt(0) => {
             Some(format!("its sensor condition; next poll at {}", Time(*at)))
         }
@@ -511,7 +511,7 @@ fn open_needs(run: &Run, definition: &Definition, spec: &TaskDefinition) -> Stri
 pub(super) fn first_assigned_at(task: &Task) -> Option<UnixMs> {
     let ended = task.attempts.first().map(|record| record.assigned_at);
     let begun = || task.children.first().map(|child| child.begun.at);
-    ended.or_else(|| task.flight().map(|flight| flight.assigned_at)).or_else(begun)
+    ended.or_else(|| task.running_attempt().map(|flight| flight.assigned_at)).or_else(begun)
 }
 
 /// A file that a task produced and that is stored with the run.

@@ -1,8 +1,8 @@
 //! The events of a run, in log order.
 
 use quorate_model::{
-    Act, AttemptRecord, Child, Flight, Intervention, Mark, Name, Retired, RunId, Task, UnixMs,
-    WorkerId,
+    ArchivedRun, AttemptRecord, Child, Intervention, InterventionKind, LogStamp, Name, RunId,
+    RunningAttempt, Task, UnixMs, WorkerId,
 };
 use serde::{Deserialize, Serialize};
 
@@ -108,8 +108,8 @@ pub type TransitionKey = (u64, Transition, u32, u32);
 
 impl TransitionView {
     /// Returns all retained events of a run, in order.
-    pub fn all(found: &Retired) -> Vec<Self> {
-        let Retired { run, definition, .. } = found;
+    pub fn all(found: &ArchivedRun) -> Vec<Self> {
+        let ArchivedRun { run, definition, .. } = found;
         let retry = RetryOfView::of(&run.trigger);
         let mut all = vec![Self {
             by: retry.as_ref().map(|retry| retry.by.clone()),
@@ -137,10 +137,10 @@ impl TransitionView {
 
     fn of_intervention(made: &Intervention) -> Self {
         let event = match made.act {
-            Act::Pause => Transition::RunPaused,
-            Act::Resume => Transition::RunResumed,
-            Act::Cancel => Transition::RunCancelled,
-            Act::Amend => Transition::RunAmended,
+            InterventionKind::Pause => Transition::RunPaused,
+            InterventionKind::Resume => Transition::RunResumed,
+            InterventionKind::Cancel => Transition::RunCancelled,
+            InterventionKind::Amend => Transition::RunAmended,
         };
         let (by, comment) = (Some(made.by.clone()), Some(made.reason.clone()));
         Self { by, comment, ..Self::new(made.mark, event) }
@@ -149,8 +149,8 @@ impl TransitionView {
     fn of_task(task: &Task) -> impl Iterator<Item = Self> {
         let ready = task.ready.map(|mark| Self::new(mark, Transition::TaskReady));
         let records = task.attempts.iter().flat_map(Self::of_record);
-        let in_flight = task.flight().map(|flight| {
-            let Flight { attempt, worker, token, assigned_at, .. } = *flight;
+        let in_flight = task.running_attempt().map(|flight| {
+            let RunningAttempt { attempt, worker, token, assigned_at, .. } = *flight;
             Self::assigned(attempt.0, worker, token.0, assigned_at)
         });
         let ended = task.ended.map(|mark| {
@@ -202,7 +202,7 @@ impl TransitionView {
 
     fn assigned(attempt: u32, worker: WorkerId, token: u64, at: UnixMs) -> Self {
         // The token is the index of the entry that assigned it.
-        let mark = Mark { index: quorate_model::LogIndex(token), at };
+        let mark = LogStamp { index: quorate_model::LogIndex(token), at };
         Self {
             attempt: Some(attempt),
             worker: Some(worker),
@@ -211,7 +211,7 @@ impl TransitionView {
         }
     }
 
-    fn new(mark: Mark, event: Transition) -> Self {
+    fn new(mark: LogStamp, event: Transition) -> Self {
         Self {
             index: mark.index.0,
             at: Time(mark.at),

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use quorate_expression::Zone;
-use quorate_model::{Course, Name, RunEnd};
+use quorate_model::{Name, RunEnd, RunSummary};
 use serde::{Deserialize, Serialize};
 
 use crate::time::Time;
@@ -56,7 +56,7 @@ pub struct TrendBucketView {
 
 impl TrendView {
     /// Aggregates runs, given in any order, by the days of `timezone`.
-    pub fn of(workflow: Name, timezone: &str, mut courses: Vec<Course>) -> Self {
+    pub fn of(workflow: Name, timezone: &str, mut courses: Vec<RunSummary>) -> Self {
         let zone = Zone::named(timezone).unwrap_or_default();
         courses.sort_unstable_by_key(|course| (course.created_at, course.run));
         let mut days: BTreeMap<String, DayView> = BTreeMap::new();
@@ -80,7 +80,7 @@ impl TrendView {
 
 impl TrendBucketView {
     /// Aggregates sorted runs. Returns `None` if there are none.
-    fn of(courses: &[Course]) -> Option<Self> {
+    fn of(courses: &[RunSummary]) -> Option<Self> {
         let good = courses.iter().filter(|course| course.end == RunEnd::Succeeded);
         let mut took: Vec<u64> = good.map(|course| course.took.0).collect();
         if took.is_empty() {
@@ -98,11 +98,11 @@ impl TrendBucketView {
     }
 }
 
-fn is_bad(course: &Course) -> bool {
+fn is_bad(course: &RunSummary) -> bool {
     matches!(course.end, RunEnd::Failed | RunEnd::TimedOut)
 }
 
-fn count<'a>(courses: impl Iterator<Item = &'a Course>) -> u32 {
+fn count<'a>(courses: impl Iterator<Item = &'a RunSummary>) -> u32 {
     u32::try_from(courses.count()).unwrap_or(u32::MAX)
 }
 
@@ -120,13 +120,13 @@ mod tests {
 
     const HOUR_MS: u64 = 3_600_000;
 
-    fn course(hour: u64, took: u64, end: RunEnd) -> Course {
+    fn course(hour: u64, took: u64, end: RunEnd) -> RunSummary {
         let at = UnixMs(hour * HOUR_MS);
         let run = RunId(Uuid::from_u128(hour.into()));
-        Course { run, created_at: at, logical_time: at, end, took: DurationMs(took) }
+        RunSummary { run, created_at: at, logical_time: at, end, took: DurationMs(took) }
     }
 
-    fn trend(timezone: &str, courses: Vec<Course>) -> TrendView {
+    fn trend(timezone: &str, courses: Vec<RunSummary>) -> TrendView {
         TrendView::of("etl".parse().unwrap(), timezone, courses)
     }
 

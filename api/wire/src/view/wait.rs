@@ -1,7 +1,9 @@
 //! Wire types and descriptions for wait conditions and sensors.
 
-use quorate_model::workflow::{Action, Dependency, OnOverdue, Poll, TaskDefinition, Term, Wait};
-use quorate_model::{Awaited, DurationMs, Progress, Stretch};
+use quorate_model::workflow::{
+    Action, Dependency, OnWaitTimeout, Poll, TaskDefinition, Term, Wait,
+};
+use quorate_model::{DependencyWindow, DurationMs, Progress, WaitState};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -15,7 +17,7 @@ pub struct PollView {
     /// Maximum total time to poll.
     pub timeout: String,
     /// Action when the timeout is reached.
-    pub on_timeout: OnOverdue,
+    pub on_timeout: OnWaitTimeout,
 }
 
 impl PollView {
@@ -63,7 +65,7 @@ fn term(term: &Term) -> Value {
 }
 
 /// Describes the unmet parts of a wait condition.
-pub(super) fn open(spec: &TaskDefinition, awaited: &Awaited) -> Option<String> {
+pub(super) fn open(spec: &TaskDefinition, awaited: &WaitState) -> Option<String> {
     let Action::Wait(wait) = &spec.action else { return None };
     let terms = wait.terms().zip(&awaited.terms).map(|(term, progress)| match progress {
         // The task wakes at its next pending time, so earlier times have already passed.
@@ -92,9 +94,10 @@ fn looked_for(term: &Term) -> Option<String> {
 }
 
 /// Describes an unmet dependency on runs, such as `dw-refresh to succeed`.
-fn runs(term: &Term, stretches: &[Stretch]) -> Option<String> {
+fn runs(term: &Term, stretches: &[DependencyWindow]) -> Option<String> {
     let Term::Runs(Dependency { workflow, task, wanted, .. }) = term else { return None };
-    let holds = |stretch: &&Stretch| stretch.latest.is_some_and(|run| run.holds == Some(true));
+    let holds =
+        |stretch: &&DependencyWindow| stretch.latest.is_some_and(|run| run.holds == Some(true));
     let open = stretches.len() - stretches.iter().filter(holds).count();
     let task = task.as_ref().map(|task| format!("{task} in ")).unwrap_or_default();
     let verb = wanted.verb();

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use quorate_expression::ZONE_DEFAULT;
 use quorate_model::workflow::{
-    Action, Call, Concurrency, Definition, DefinitionId, Demand, ForEach, Hook, OnConflict,
-    OnFailure, OnLost, OnMasterLoss, Param, ParamKind, PoolShare, Resources, Retry, RetryCause,
+    Action, Call, Concurrency, Definition, DefinitionId, ForEach, Hook, OnConflict, OnFailure,
+    OnLost, OnMasterLoss, Param, ParamKind, PoolShare, Requirements, Resources, Retry, RetryCause,
     Switch, TaskDefinition, TriggerRule, Version, Workflow,
 };
 use quorate_model::{AlertKind, AlertRule, Json, LogIndex, Name, UnixMs};
@@ -224,7 +224,7 @@ fn rules(spec: &[AlertRule]) -> Vec<AlertRule> {
     if !spec.is_empty() {
         return spec.to_vec();
     }
-    let all = AlertKind::ALL.into_iter().filter(|kind| !kind.is_of_cluster());
+    let all = AlertKind::ALL.into_iter().filter(|kind| !kind.is_cluster_alert());
     vec![AlertRule { when: all.collect(), to: [].into() }]
 }
 
@@ -403,7 +403,7 @@ impl TaskDefinitionView {
             on_master_loss,
             timeout,
             deadline,
-            demand: Demand { labels, resources, pool },
+            demand: Requirements { labels, resources, pool },
             priority,
             dispatch_timeout,
             artifacts,

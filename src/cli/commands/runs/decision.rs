@@ -3,7 +3,7 @@
 use std::io::Write as _;
 
 use quorate_api::client::Decided;
-use quorate_model::Verdict;
+use quorate_model::ManualAction;
 use serde_json::{Map, Value};
 
 use crate::cli::render::output::{OutputArgs, print_id};
@@ -42,7 +42,7 @@ pub(crate) struct MarkArgs {
 ///
 /// Fails if the task does not exist or has already finished.
 pub(crate) async fn skip(global: &Global, args: TaskArgs) -> anyhow::Result<Exit> {
-    say_of(global, args, Verdict::Skipped, Vec::new(), false).await
+    say_of(global, args, ManualAction::Skipped, Vec::new(), false).await
 }
 
 /// Kills a task.
@@ -51,7 +51,7 @@ pub(crate) async fn skip(global: &Global, args: TaskArgs) -> anyhow::Result<Exit
 ///
 /// Same as [`skip`].
 pub(crate) async fn kill(global: &Global, args: TaskArgs) -> anyhow::Result<Exit> {
-    say_of(global, args, Verdict::Killed, Vec::new(), false).await
+    say_of(global, args, ManualAction::Killed, Vec::new(), false).await
 }
 
 /// Retries a failed task in an active run.
@@ -67,7 +67,7 @@ pub(crate) async fn retry(
     output: OutputArgs,
 ) -> anyhow::Result<Exit> {
     let args = TaskArgs { run, task, comment, output };
-    say_of(global, args, Verdict::Retry, Vec::new(), false).await
+    say_of(global, args, ManualAction::Retry, Vec::new(), false).await
 }
 
 /// Marks a task as succeeded.
@@ -76,13 +76,13 @@ pub(crate) async fn retry(
 ///
 /// Same as [`skip`].
 pub(crate) async fn mark_success(global: &Global, args: MarkArgs) -> anyhow::Result<Exit> {
-    say_of(global, args.task, Verdict::Succeeded, args.outputs, false).await
+    say_of(global, args.task, ManualAction::Succeeded, args.outputs, false).await
 }
 
 async fn say_of(
     global: &Global,
     args: TaskArgs,
-    verdict: Verdict,
+    verdict: ManualAction,
     outputs: Vec<(String, String)>,
     only_held: bool,
 ) -> anyhow::Result<Exit> {
@@ -137,11 +137,11 @@ enum VerdictArg {
 /// Fails if the task does not exist or is not held.
 pub(crate) async fn decide(global: &Global, args: DecideArgs) -> anyhow::Result<Exit> {
     let verdict = match args.verdict {
-        VerdictArg::Retry => Verdict::Retry,
-        VerdictArg::Succeeded => Verdict::Succeeded,
-        VerdictArg::Failed => Verdict::Failed,
+        VerdictArg::Retry => ManualAction::Retry,
+        VerdictArg::Succeeded => ManualAction::Succeeded,
+        VerdictArg::Failed => ManualAction::Failed,
     };
-    if verdict != Verdict::Succeeded && !args.outputs.is_empty() {
+    if verdict != ManualAction::Succeeded && !args.outputs.is_empty() {
         let failure = Failure::new(Exit::Usage, "--output-value requires the decision `succeeded`");
         return Err(failure.hint("remove --output-value, or decide `succeeded`").into());
     }

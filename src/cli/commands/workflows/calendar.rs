@@ -9,7 +9,7 @@ use quorate_api::client::{Client, Error};
 use quorate_api::view::{Calendar, SettingView};
 use quorate_expression::DaySet;
 use quorate_model::workflow::Definition;
-use quorate_model::{Mark, Name, Setting, SettingValue, Settings, Shift};
+use quorate_model::{LogStamp, Name, Setting, SettingValue, Settings, Shift};
 use serde::Deserialize;
 
 use crate::cli::commands::admin::setting::{GetArgs, RmArgs, ls, print, rm, version};
@@ -102,7 +102,7 @@ struct CalendarFile {
 fn setting(days: Calendar) -> Setting {
     let Calendar { include, exclude, shift } = days;
     let value = SettingValue::Calendar(quorate_model::Calendar { include, exclude, shift });
-    Setting { value, version: 1, changed: Mark::default() }
+    Setting { value, version: 1, changed: LogStamp::default() }
 }
 
 /// Fetches the cluster's calendars.

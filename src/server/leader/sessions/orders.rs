@@ -115,7 +115,7 @@ struct SealedStart {
 /// Builds the start order, unless the attempt was superseded or is being stopped.
 fn start_task(state: &State, dispatch: Dispatch) -> Option<SealedStart> {
     let run = state.runs().get(&dispatch.task.run)?;
-    let flight = state.task(dispatch.task).ok()?.flight()?;
+    let flight = state.task(dispatch.task).ok()?.running_attempt()?;
     if flight.token != dispatch.token || flight.stop.is_some() {
         return None;
     }

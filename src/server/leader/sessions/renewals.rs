@@ -3,7 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_model::command::{EndLease, JudgeClock, ReturnWorker, WithdrawWorker};
+use quorate_model::command::{
+    BeginWorkerShutdown, CancelWorkerShutdown, EndLease, RecordClockDrift,
+};
 use quorate_model::{Command, Epoch, LeaseEnd, Request, WorkerId, mutant};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
@@ -99,7 +101,7 @@ impl Sessions {
     /// Records a clock assessment in the log.
     async fn record_clock_drift(&self, term: u64, from: Admitted, drift_ppm: i32, is_sound: bool) {
         let Admitted { worker, epoch, .. } = from;
-        let judge = JudgeClock { worker, epoch, drift_ppm, is_sound };
+        let judge = RecordClockDrift { worker, epoch, drift_ppm, is_sound };
         let request = Command::JudgeClock(judge).into();
         match self.node.propose_as(term, &[request], DEADLINE).await {
             Ok(_) if is_sound => info!(%worker, drift_ppm, "worker clock is back to normal"),
@@ -114,7 +116,7 @@ impl Sessions {
     /// Records in the log that a worker is draining.
     pub(super) async fn begin_shutdown(&self, term: u64, from: Admitted) {
         let Admitted { worker, epoch, .. } = from;
-        let request = Command::WithdrawWorker(WithdrawWorker { worker, epoch }).into();
+        let request = Command::WithdrawWorker(BeginWorkerShutdown { worker, epoch }).into();
         match self.node.propose_as(term, &[request], DEADLINE).await {
             Ok(_) => info!(%worker, %epoch, "worker is stopping; assigning it no new tasks"),
             // The worker returns any task that it is assigned, and notifies the next leader.
@@ -126,7 +128,7 @@ impl Sessions {
     /// draining and its next agent resumed the registration.
     async fn cancel_shutdown(&self, term: u64, from: Admitted) {
         let Admitted { worker, epoch, .. } = from;
-        let request = Command::ReturnWorker(ReturnWorker { worker, epoch }).into();
+        let request = Command::ReturnWorker(CancelWorkerShutdown { worker, epoch }).into();
         match self.node.propose_as(term, &[request], DEADLINE).await {
             Ok(_) => info!(%worker, %epoch, "worker did not stop; assigning it tasks again"),
             // The next renewal retries this.

@@ -28,9 +28,9 @@ use serde::{Deserialize, Serialize};
 use tokio::net::unix::pipe;
 
 use super::{Capture, LINE_BYTES_MAX, READ, Stream};
+use crate::protocol::mask::{Masked, Masks};
 use crate::worker::attempt::{AttemptDir, open_plain};
 use crate::worker::logs::Follow;
-use crate::protocol::mask::{Masked, Masks};
 use crate::worker::sys;
 
 /// The file has two slots that are written in turn, because SIGKILL can cut a write short. A slot
