@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use quorate_model::{Course, Deed, Retired, RunId, UnixMs};
+use quorate_model::{ArchivedRun, AuditRecord, RunId, RunSummary, UnixMs};
 use tokio::sync::broadcast;
 
 use crate::error::{HistoryError, OpenError};
@@ -44,18 +44,22 @@ impl Node {
     }
 
     #[must_use]
-    pub fn retired(&self) -> broadcast::Receiver<Arc<Vec<Retired>>> {
+    pub fn retired(&self) -> broadcast::Receiver<Arc<Vec<ArchivedRun>>> {
         self.archived_runs()
     }
 }
 
 #[doc(hidden)]
 impl History {
-    pub fn courses(&self, workflow: &str, since: UnixMs) -> Result<Vec<Course>, HistoryError> {
+    pub fn courses(&self, workflow: &str, since: UnixMs) -> Result<Vec<RunSummary>, HistoryError> {
         self.run_summaries(workflow, since)
     }
 
-    pub fn deeds(&self, before: Option<u64>, limit: usize) -> Result<Vec<Deed>, HistoryError> {
+    pub fn deeds(
+        &self,
+        before: Option<u64>,
+        limit: usize,
+    ) -> Result<Vec<AuditRecord>, HistoryError> {
         self.audit_records(before, limit)
     }
 

@@ -29,7 +29,7 @@ pub(crate) mod upgrade;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use quorate_model::{Event, LogIndex, Request, Retired, State, UnixMs, mutant};
+use quorate_model::{ArchivedRun, Event, LogIndex, Request, State, UnixMs, mutant};
 use tokio::sync::{broadcast, watch};
 use tokio::time::Instant;
 
@@ -258,7 +258,7 @@ impl Node {
 
     /// Subscribes to runs as they are archived, a few seconds after they finish.
     #[must_use]
-    pub fn archived_runs(&self) -> broadcast::Receiver<Arc<Vec<Retired>>> {
+    pub fn archived_runs(&self) -> broadcast::Receiver<Arc<Vec<ArchivedRun>>> {
         self.inner.replica.retired.subscribe()
     }
 

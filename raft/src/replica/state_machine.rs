@@ -16,8 +16,8 @@ use openraft::alias::SnapshotOf;
 use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
 use quorate_model::{
-    Answer, Applied, Effect, Entry, Event, FormatVersion, LogIndex, Retired, RunId, State, UnixMs,
-    mutant,
+    Answer, Applied, ArchivedRun, Effect, Entry, Event, FormatVersion, LogIndex, RunId, State,
+    UnixMs, mutant,
 };
 use tokio::sync::{broadcast, watch};
 use tokio::time::Instant;
@@ -73,7 +73,7 @@ pub(crate) struct Replica {
     bytes_since_snapshot: AtomicU64,
     pub(crate) effects: broadcast::Sender<Arc<Effects>>,
     pub(crate) events: broadcast::Sender<(LogIndex, Event)>,
-    pub(crate) retired: broadcast::Sender<Arc<Vec<Retired>>>,
+    pub(crate) retired: broadcast::Sender<Arc<Vec<ArchivedRun>>>,
     /// State digests for divergence detection.
     pub(crate) digests: Arc<Digests>,
     /// Set when the current snapshot is found to be damaged. The node then writes a new one,

@@ -8,7 +8,7 @@ use quorate_model::command::{
     AdvanceClock, ChildWork, PruneHistory, StartChild, StartRun, WorkflowSource,
 };
 use quorate_model::workflow::{Action, Definition, ForEach, TaskDefinition};
-use quorate_model::{Attempt, Command, Json, Retired, RunEnd, RunId, TaskId, UnixMs};
+use quorate_model::{ArchivedRun, Attempt, Command, Json, RunEnd, RunId, TaskId, UnixMs};
 use quorate_raft::{HistoryQuery, LogReadError, Node, Options, Start};
 
 use crate::harness::{
@@ -360,7 +360,7 @@ async fn purge_log(node: &Node) {
     wait_for("a shorter log", || (node.status().purged_index > purged).then_some(())).await;
 }
 
-fn all(node: &Node) -> Vec<Retired> {
+fn all(node: &Node) -> Vec<ArchivedRun> {
     let query = HistoryQuery { limit: 1_000, ..HistoryQuery::default() };
     node.history().list(&query).unwrap_or_default()
 }

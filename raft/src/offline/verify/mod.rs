@@ -196,7 +196,7 @@ fn task_faults(task: &Task, is_finished: bool) -> Vec<String> {
             ));
         }
     }
-    if let (Some(last), Some(flight)) = (task.attempts.last(), task.flight())
+    if let (Some(last), Some(flight)) = (task.attempts.last(), task.running_attempt())
         && (flight.token.0 < last.ended.index.0 || flight.attempt <= last.attempt)
     {
         faults.push(format!(

@@ -244,7 +244,7 @@ fn assigned_attempts(task: &Task) -> u64 {
 
 /// The number of attempts that ended in a change that started `begun` attempts.
 fn ends(was: &Task, is: &Task, begun: u64) -> u64 {
-    let running = |task: &Task| u64::from(task.flight().is_some());
+    let running = |task: &Task| u64::from(task.running_attempt().is_some());
     (running(was) + begun).saturating_sub(running(is))
 }
 
@@ -271,9 +271,10 @@ fn change(was: &Task, is: &Task, may_reopen: bool) -> Option<String> {
     if let Some(record) = rewritten {
         return Some(format!("the record of {} changed", record.attempt));
     }
-    let flight = was.flight()?;
-    let same =
-        is.flight().is_some_and(|now| (now.attempt, now.token) == (flight.attempt, flight.token));
+    let flight = was.running_attempt()?;
+    let same = is
+        .running_attempt()
+        .is_some_and(|now| (now.attempt, now.token) == (flight.attempt, flight.token));
     let ended = is.attempts.iter().filter(|record| record.token == flight.token).count();
     (usize::from(same) + ended != 1).then(|| {
         format!(
@@ -294,8 +295,8 @@ mod tests {
     use quorate_model::command::{PauseRun, StartRun, WorkflowSource};
     use quorate_model::workflow::{Action, Definition, TaskDefinition};
     use quorate_model::{
-        Attempt, Epoch, FencingToken, Flight, Json, Mark, RunEnd, RunStatus, TaskStatus, UnixMs,
-        Usage, WorkerId,
+        Attempt, Epoch, FencingToken, Json, LogStamp, RunEnd, RunStatus, RunningAttempt,
+        TaskStatus, UnixMs, Usage, WorkerId,
     };
 
     use super::super::task_faults;
@@ -303,7 +304,7 @@ mod tests {
 
     /// A task on its second attempt, assigned by entry 20. The first attempt was lost.
     fn running() -> Task {
-        let flight = Flight {
+        let flight = RunningAttempt {
             attempt: Attempt(2),
             worker: WorkerId(1),
             epoch: Epoch(5),
@@ -323,7 +324,7 @@ mod tests {
             worker: WorkerId(1),
             token: FencingToken(token),
             assigned_at: UnixMs(1),
-            ended: Mark { index: LogIndex(token + 5), at: UnixMs(2) },
+            ended: LogStamp { index: LogIndex(token + 5), at: UnixMs(2) },
             outcome: Outcome::Lost,
             late: false,
             usage: Usage::default(),
@@ -355,7 +356,7 @@ mod tests {
         replay.compare(&base);
         assert_eq!((replay.report.snapshots, &replay.report.faults), (1, &Vec::new()));
         let before = Arc::make_mut(replay.runs.get_mut(&run).unwrap());
-        let mark = Mark { index: LogIndex(1), at: UnixMs(1) };
+        let mark = LogStamp { index: LogIndex(1), at: UnixMs(1) };
         before.status = RunStatus::Ended { end: RunEnd::Failed, mark, stop: None };
         replay.entry(LogIndex(2), entry(Command::PauseRun(pause)));
         replay.compare(&Base { index: 2, ..base });

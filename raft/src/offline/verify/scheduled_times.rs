@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate_model::command::{AdvanceSchedule, Turn};
+use quorate_model::command::{AdvanceSchedule, TickDecision};
 use quorate_model::{Command, Next, ScheduleId, State, UnixMs};
 
 /// Tracks the scheduled times that the replay has seen decided.
@@ -37,9 +37,9 @@ impl ScheduledTimes {
             self.next.insert(schedule.clone(), next.at);
         }
         let (first, last, count) = match &advance.turn {
-            Turn::Wait => return (0, None),
-            Turn::Fire { at, .. } => (*at, *at, 1),
-            Turn::Pass { first, last, count, .. } => (*first, *last, *count),
+            TickDecision::Wait => return (0, None),
+            TickDecision::Fire { at, .. } => (*at, *at, 1),
+            TickDecision::Pass { first, last, count, .. } => (*first, *last, *count),
         };
         let before = self.decided.insert(schedule.clone(), last);
         let twice = before.filter(|&before| before >= first).map(|before| {
@@ -59,18 +59,18 @@ impl ScheduledTimes {
 
 #[cfg(test)]
 mod tests {
-    use quorate_model::{DurationMs, Json, Pass, Upcoming};
+    use quorate_model::{DurationMs, Json, SkipReason, Upcoming};
 
     use super::*;
 
-    fn advance(schedule: &str, turn: Turn) -> AdvanceSchedule {
+    fn advance(schedule: &str, turn: TickDecision) -> AdvanceSchedule {
         let (after, late) = (UnixMs(0), DurationMs(0));
         let schedule = schedule.parse().expect("valid name");
         AdvanceSchedule { schedule, version: 1, after, late, turn, next: None }
     }
 
-    fn fire(at: u64) -> Turn {
-        Turn::Fire {
+    fn fire(at: u64) -> TickDecision {
+        TickDecision::Fire {
             at: UnixMs(at),
             since: UnixMs(0),
             given: Json::new(&serde_json::Value::Null).into(),
@@ -80,9 +80,15 @@ mod tests {
     #[test]
     fn detects_scheduled_time_decided_twice() {
         let mut instants = ScheduledTimes::default();
-        let passed =
-            Turn::Pass { first: UnixMs(20), last: UnixMs(40), count: 3, why: Pass::Missed };
-        for (turn, count) in [(fire(10), 1), (Turn::Wait, 0), (passed.clone(), 3), (fire(50), 1)] {
+        let passed = TickDecision::Pass {
+            first: UnixMs(20),
+            last: UnixMs(40),
+            count: 3,
+            why: SkipReason::Missed,
+        };
+        for (turn, count) in
+            [(fire(10), 1), (TickDecision::Wait, 0), (passed.clone(), 3), (fire(50), 1)]
+        {
             assert_eq!(instants.decide(&advance("a", turn)), (count, None));
         }
         assert_eq!(instants.decide(&advance("b", fire(10))), (1, None));

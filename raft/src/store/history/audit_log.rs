@@ -1,6 +1,6 @@
 //! The audit trail, keyed by record number, newest first.
 
-use quorate_model::Deed;
+use quorate_model::AuditRecord;
 
 use super::Record;
 use super::index::after;
@@ -17,7 +17,7 @@ pub(super) fn key(number: u64) -> [u8; 8] {
     (!number).to_be_bytes()
 }
 
-pub(super) fn store(tree: &dyn Tree, record: &Deed) -> Result<(), HistoryError> {
+pub(super) fn store(tree: &dyn Tree, record: &AuditRecord) -> Result<(), HistoryError> {
     tree.insert(&key(record.number), pack(record))?;
     match record.number.checked_sub(DEEDS_KEPT_MAX) {
         Some(first) => tree.remove(&key(first)),
@@ -28,7 +28,7 @@ pub(super) fn store(tree: &dyn Tree, record: &Deed) -> Result<(), HistoryError> 
 pub(super) fn newest(
     tree: &dyn Tree,
     before: Option<u64>,
-) -> impl Iterator<Item = Result<Deed, HistoryError>> + use<> {
+) -> impl Iterator<Item = Result<AuditRecord, HistoryError>> + use<> {
     let range = before.map_or(ALL, |before| after(key(before)));
     tree.range(range).map(|item| item.and_then(|(_, value)| unpack(&value)))
 }
@@ -40,7 +40,7 @@ pub(super) fn record(key: &[u8], value: Vec<u8>) -> Option<Record> {
 
 #[cfg(test)]
 mod tests {
-    use quorate_model::{Asker, Gist, Mark};
+    use quorate_model::{Actor, AuditAction, LogStamp};
 
     use std::sync::Arc;
 
@@ -48,9 +48,9 @@ mod tests {
     use super::*;
     use crate::platform::kv::{SledStore, Store};
 
-    fn deed(number: u64) -> Deed {
-        let (mark, asker) = (Mark::default(), Asker::default());
-        Deed { number, mark, asker, gist: Gist::new("set", "pool", &"p") }
+    fn deed(number: u64) -> AuditRecord {
+        let (mark, asker) = (LogStamp::default(), Actor::default());
+        AuditRecord { number, mark, asker, gist: AuditAction::new("set", "pool", &"p") }
     }
 
     #[test]
@@ -60,10 +60,10 @@ mod tests {
         let before = Trees::open(sled.clone()).unwrap();
         before.store_audit_record(&deed(1)).unwrap();
         let after = Trees::open(sled).unwrap();
-        let other = Deed { gist: Gist::new("delete", "pool", &"p"), ..deed(1) };
+        let other = AuditRecord { gist: AuditAction::new("delete", "pool", &"p"), ..deed(1) };
         after.store_audit_record(&other).unwrap();
         after.store_audit_record(&deed(2)).unwrap();
-        let kept: Vec<Deed> = newest(&*after.deeds, None).map(Result::unwrap).collect();
+        let kept: Vec<AuditRecord> = newest(&*after.deeds, None).map(Result::unwrap).collect();
         assert_eq!(kept, [deed(2), deed(1)]);
     }
 

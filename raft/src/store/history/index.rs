@@ -5,7 +5,7 @@ use std::ops::Bound;
 
 use quorate_model::plan::Finished;
 use quorate_model::workflow::DefinitionId;
-use quorate_model::{Course, DurationMs, Retired, Run, RunEnd, RunId, UnixMs};
+use quorate_model::{ArchivedRun, DurationMs, Run, RunEnd, RunId, RunSummary, UnixMs};
 use uuid::Uuid;
 
 use super::trees::unpack;
@@ -37,7 +37,7 @@ impl Position {
         Some(Self { place: place(run.created.at, id), end: end_byte(run.end()?) | of_child })
     }
 
-    pub(super) fn of(retired: &Retired) -> Option<Self> {
+    pub(super) fn of(retired: &ArchivedRun) -> Option<Self> {
         Self::of_run(retired.id, &retired.run)
     }
 
@@ -68,7 +68,7 @@ pub(super) fn newest(
 }
 
 /// Whether a run matches the query.
-pub(super) fn matches(query: &HistoryQuery, retired: &Retired) -> bool {
+pub(super) fn matches(query: &HistoryQuery, retired: &ArchivedRun) -> bool {
     let HistoryQuery { before, workflows, ends, children, limit: _ } = query;
     let run = &retired.run;
     let named = |name: &String| name == run.workflow.as_str();
@@ -143,7 +143,7 @@ pub(super) fn run_summaries(
     trees: &Trees,
     workflow: &str,
     since: UnixMs,
-) -> Result<Vec<Course>, HistoryError> {
+) -> Result<Vec<RunSummary>, HistoryError> {
     let mut summaries = Vec::new();
     for end in ENDS {
         for pair in scan(&*trees.by_workflow, &[workflow.as_bytes(), &[0, end_byte(end)]].concat())
@@ -159,10 +159,10 @@ pub(super) fn run_summaries(
             {
                 let logical_time = UnixMs(u64::from_be_bytes(*logical_time));
                 let took = DurationMs(u64::from_be_bytes(took));
-                summaries.push(Course { run, created_at, logical_time, end, took });
+                summaries.push(RunSummary { run, created_at, logical_time, end, took });
             } else if let Some(value) = trees.runs.get(&run_key(run))? {
                 // Older versions stored an empty index value.
-                summaries.extend(Course::of(run, &unpack(&value)?));
+                summaries.extend(RunSummary::of(run, &unpack(&value)?));
             }
         }
     }

@@ -28,7 +28,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use quorate_model::plan::Finished;
-use quorate_model::{Amendment, Course, Deed, LogIndex, Mark, Retired, RunEnd, RunId, UnixMs};
+use quorate_model::{
+    Amendment, ArchivedRun, AuditRecord, LogIndex, LogStamp, RunEnd, RunId, RunSummary, UnixMs,
+};
 
 use crate::error::HistoryError;
 use crate::platform;
@@ -65,7 +67,7 @@ pub struct History {
     /// `None` once closed.
     trees: RwLock<Option<Arc<Trees>>>,
     /// Runs that have left the live state but are not in sled yet. Keeps them readable in between.
-    staged: Mutex<Vec<Retired>>,
+    staged: Mutex<Vec<ArchivedRun>>,
     /// During a repair from a peer, the runs pruned locally since it began.
     ///
     /// Also the lock for adding or removing runs. A run spans several keys, and cleanup must not
@@ -73,7 +75,7 @@ pub struct History {
     refill: Mutex<Option<BTreeSet<RunId>>>,
     /// The most recently read run and its encoded form. Viewing a run reads it once per log, and
     /// large runs are slow to decode.
-    latest: Mutex<Option<(Vec<u8>, Retired)>>,
+    latest: Mutex<Option<(Vec<u8>, ArchivedRun)>>,
 }
 
 impl History {
@@ -119,7 +121,7 @@ impl History {
     /// # Errors
     ///
     /// If sled cannot be read.
-    pub fn get(&self, run: RunId) -> Result<Option<Retired>, HistoryError> {
+    pub fn get(&self, run: RunId) -> Result<Option<ArchivedRun>, HistoryError> {
         let staged = self.staged().iter().find(|retired| retired.id == run).cloned();
         if staged.is_some() {
             return Ok(staged);
@@ -143,9 +145,9 @@ impl History {
     /// # Errors
     ///
     /// If sled cannot be read.
-    pub fn list(&self, query: &HistoryQuery) -> Result<Vec<Retired>, HistoryError> {
+    pub fn list(&self, query: &HistoryQuery) -> Result<Vec<ArchivedRun>, HistoryError> {
         let limit = query.limit.min(LIST_RUNS_MAX);
-        let staged: Vec<Retired> = self
+        let staged: Vec<ArchivedRun> = self
             .staged()
             .iter()
             .filter(|retired| index::matches(query, retired))
@@ -175,14 +177,14 @@ impl History {
         &self,
         workflow: &str,
         since: UnixMs,
-    ) -> Result<Vec<Course>, HistoryError> {
+    ) -> Result<Vec<RunSummary>, HistoryError> {
         let query =
             HistoryQuery { workflows: vec![workflow.to_owned()], ..HistoryQuery::default() };
-        let staged: Vec<Course> = self
+        let staged: Vec<RunSummary> = self
             .staged()
             .iter()
             .filter(|retired| index::matches(&query, retired) && retired.run.created.at >= since)
-            .filter_map(|retired| Course::of(retired.id, &retired.run))
+            .filter_map(|retired| RunSummary::of(retired.id, &retired.run))
             .collect();
         let mut summaries = index::run_summaries(&*self.trees()?, workflow, since)?;
         summaries.retain(|summary| staged.iter().all(|staged| staged.run != summary.run));
@@ -199,7 +201,7 @@ impl History {
         &self,
         before: Option<u64>,
         limit: usize,
-    ) -> Result<Vec<Deed>, HistoryError> {
+    ) -> Result<Vec<AuditRecord>, HistoryError> {
         audit_log::newest(&*self.trees()?.deeds, before).take(limit).collect()
     }
 
@@ -230,7 +232,7 @@ impl History {
     }
 
     /// Buffers runs that leave the live state. Must be fast, because the state lock is held.
-    pub(crate) fn stage(&self, retired: &[Retired]) {
+    pub(crate) fn stage(&self, retired: &[ArchivedRun]) {
         if !retired.is_empty() {
             self.staged().extend_from_slice(retired);
         }
@@ -251,13 +253,16 @@ impl History {
     }
 
     /// Stores audit records and drops those beyond the retention limit.
-    pub(crate) fn record(&self, deeds: &[Deed]) -> Result<(), HistoryError> {
+    pub(crate) fn record(&self, deeds: &[AuditRecord]) -> Result<(), HistoryError> {
         let trees = self.trees()?;
         deeds.iter().try_for_each(|record| trees.store_audit_record(record))
     }
 
     /// Applies amendments to archived runs. Unknown runs are ignored.
-    pub(crate) fn amend(&self, amended: &[(RunId, Amendment, Mark)]) -> Result<(), HistoryError> {
+    pub(crate) fn amend(
+        &self,
+        amended: &[(RunId, Amendment, LogStamp)],
+    ) -> Result<(), HistoryError> {
         let trees = self.trees()?;
         amended.iter().try_for_each(|(run, amendment, mark)| trees.amend(*run, amendment, *mark))
     }
@@ -312,7 +317,7 @@ impl History {
         self.refill.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn staged(&self) -> MutexGuard<'_, Vec<Retired>> {
+    fn staged(&self) -> MutexGuard<'_, Vec<ArchivedRun>> {
         self.staged.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -216,7 +216,7 @@ mod tests {
 
     use quorate_model::command::{AdvanceClock, StartRun, WorkflowSource};
     use quorate_model::workflow::{Action, Definition, TaskDefinition};
-    use quorate_model::{Command, Entry, Retired, State, UnixMs};
+    use quorate_model::{ArchivedRun, Command, Entry, State, UnixMs};
     use tempfile::TempDir;
 
     use super::*;
@@ -228,7 +228,7 @@ mod tests {
     /// Much longer than an unblocked thread needs.
     const HEAD_START: Duration = Duration::from_millis(200);
 
-    fn retired() -> Vec<Retired> {
+    fn retired() -> Vec<ArchivedRun> {
         let task = TaskDefinition::new("a".parse().unwrap(), Action::Noop);
         let definition = Definition { tasks: vec![task], ..Definition::default() };
         let source = WorkflowSource::Inline { name: "w".parse().unwrap(), definition };

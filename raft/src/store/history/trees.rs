@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use quorate_model::workflow::{Definition, DefinitionId};
-use quorate_model::{Amendment, Deed, FormatVersion, Mark, Retired, Run, RunId};
+use quorate_model::{Amendment, ArchivedRun, AuditRecord, FormatVersion, LogStamp, Run, RunId};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -47,8 +47,8 @@ impl Trees {
 
     /// Writes a run unless it is already stored, since a restart replays all runs after the last
     /// snapshot. The `by_workflow` key is written last, so its presence implies a complete write.
-    pub(super) fn store(&self, retired: &Retired) -> Result<(), HistoryError> {
-        let Retired { id, run, definition } = retired;
+    pub(super) fn store(&self, retired: &ArchivedRun) -> Result<(), HistoryError> {
+        let ArchivedRun { id, run, definition } = retired;
         if let Some(position) = Position::of(retired)
             && self.by_workflow.contains(&position.by_workflow(run.workflow.as_str()))?
         {
@@ -62,7 +62,7 @@ impl Trees {
     }
 
     /// Writes an audit record unless it is already stored.
-    pub(super) fn store_audit_record(&self, record: &Deed) -> Result<(), HistoryError> {
+    pub(super) fn store_audit_record(&self, record: &AuditRecord) -> Result<(), HistoryError> {
         if record.number <= self.last_audit_number {
             Ok(())
         } else {
@@ -86,7 +86,7 @@ impl Trees {
         &self,
         id: RunId,
         amendment: &Amendment,
-        mark: Mark,
+        mark: LogStamp,
     ) -> Result<(), HistoryError> {
         let Some(value) = self.runs.get(&run_key(id))? else { return Ok(()) };
         let mut run: Run = unpack(&value)?;
@@ -160,7 +160,7 @@ impl Trees {
                 Ok(())
             }
             Record::Deed { number, value } => {
-                unpack::<Deed>(&value)?;
+                unpack::<AuditRecord>(&value)?;
                 self.deeds.insert(&audit_log::key(number), value)
             }
         }
@@ -209,7 +209,7 @@ impl Trees {
         id: RunId,
         value: &[u8],
         known: &mut BTreeMap<DefinitionId, Arc<Definition>>,
-    ) -> Result<Option<Retired>, HistoryError> {
+    ) -> Result<Option<ArchivedRun>, HistoryError> {
         let run: Run = unpack(value)?;
         let definition = if let Some(found) = known.get(&run.definition) {
             Arc::clone(found)
@@ -221,7 +221,7 @@ impl Trees {
             known.insert(run.definition, Arc::clone(&found));
             found
         };
-        Ok(Some(Retired { id, run: Arc::new(run), definition }))
+        Ok(Some(ArchivedRun { id, run: Arc::new(run), definition }))
     }
 }
 
