@@ -12,6 +12,9 @@
 //!
 //! Elections and replication are left to openraft. The caller accepts connections and passes them
 //! to [`Node::serve`]. The caller also carries out the effects of applied entries.
+//!
+//! The body of an `async fn` is compiled again in every crate that awaits it. Large bodies
+//! therefore live in `*_boxed` functions, which are never inlined and so are compiled only here.
 
 pub(crate) mod forward;
 mod inner;
@@ -29,7 +32,8 @@ pub(crate) mod upgrade;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use quorate_model::{ArchivedRun, Event, LogIndex, Request, State, UnixMs, mutant};
+use futures_util::future::BoxFuture;
+use quorate_model::{ArchivedRun, Event, LogIndex, Request, State, UnixMs};
 use tokio::sync::{broadcast, watch};
 use tokio::time::Instant;
 
@@ -71,7 +75,12 @@ impl Node {
     ///
     /// If the directory is corrupt, holds no node, or holds a different node than requested.
     pub async fn open(options: Options) -> Result<Self, OpenError> {
-        open::open(options).await
+        Self::open_boxed(options).await
+    }
+
+    #[inline(never)]
+    fn open_boxed(options: Options) -> BoxFuture<'static, Result<Self, OpenError>> {
+        Box::pin(open::open(options))
     }
 
     /// The node's id. Ids are never reused.
@@ -106,15 +115,27 @@ impl Node {
         request: Request,
         deadline: Duration,
     ) -> Result<Committed, ProposeError> {
-        let until = Instant::now() + deadline;
-        self.check_format(&request, deadline).await?;
-        let response = self.call_leader(&ForwardRequest::Propose(Box::new(request)), until).await?;
-        let ForwardResponse::Committed(committed) = response else {
-            return Err(unexpected(&response));
-        };
-        // The request is committed, so return it even if the local apply times out.
-        let _ = self.inner.wait_applied(committed.index, until).await;
-        Ok(committed)
+        self.propose_boxed(request, deadline).await
+    }
+
+    #[inline(never)]
+    fn propose_boxed(
+        &self,
+        request: Request,
+        deadline: Duration,
+    ) -> BoxFuture<'_, Result<Committed, ProposeError>> {
+        Box::pin(async move {
+            let until = Instant::now() + deadline;
+            self.check_format(&request, deadline).await?;
+            let response =
+                self.call_leader(&ForwardRequest::Propose(Box::new(request)), until).await?;
+            let ForwardResponse::Committed(committed) = response else {
+                return Err(unexpected(&response));
+            };
+            // The request is committed, so return it even if the local apply times out.
+            let _ = self.inner.wait_applied(committed.index, until).await;
+            Ok(committed)
+        })
     }
 
     /// Commits requests in one entry if this node is the leader in exactly `term`. Meant for the
@@ -129,11 +150,23 @@ impl Node {
         requests: &[Request],
         deadline: Duration,
     ) -> Result<Vec<Committed>, ProposeError> {
-        if requests.is_empty() {
-            return Ok(Vec::new());
-        }
-        self.inner.admit(requests)?;
-        self.inner.submit(requests, Some(term), Instant::now() + deadline).await
+        self.propose_as_boxed(term, requests, deadline).await
+    }
+
+    #[inline(never)]
+    fn propose_as_boxed<'a>(
+        &'a self,
+        term: u64,
+        requests: &'a [Request],
+        deadline: Duration,
+    ) -> BoxFuture<'a, Result<Vec<Committed>, ProposeError>> {
+        Box::pin(async move {
+            if requests.is_empty() {
+                return Ok(Vec::new());
+            }
+            self.inner.admit(requests)?;
+            self.inner.submit(requests, Some(term), Instant::now() + deadline).await
+        })
     }
 
     /// The barrier for linearizable reads. Waits until this node has applied everything committed
@@ -145,24 +178,28 @@ impl Node {
     /// [`ProposeError::DiskFull`] if it did not catch up because its disk is full; it can still
     /// serve stale reads.
     pub async fn catch_up(&self, deadline: Duration) -> Result<LogIndex, ProposeError> {
-        if mutant::is("M20") {
-            return Ok(*self.inner.replica.applied.borrow());
-        }
-        let until = Instant::now() + deadline;
-        let index = match self.call_leader(&ForwardRequest::ReadIndex, until).await {
-            Ok(ForwardResponse::Index(index)) => index,
-            Ok(other) => return Err(unexpected(&other)),
-            // A read has no side effects, so its outcome is never unknown.
-            Err(ProposeError::Unknown) => return Err(ProposeError::NoLeader { leader: None }),
-            Err(error) => return Err(error),
-        };
-        if self.inner.wait_applied(index, until).await {
-            Ok(index)
-        } else if !self.inner.has_space() {
-            Err(self.inner.disk_full())
-        } else {
-            Err(ProposeError::NoLeader { leader: self.leader_address() })
-        }
+        self.catch_up_boxed(deadline).await
+    }
+
+    #[inline(never)]
+    fn catch_up_boxed(&self, deadline: Duration) -> BoxFuture<'_, Result<LogIndex, ProposeError>> {
+        Box::pin(async move {
+            let until = Instant::now() + deadline;
+            let index = match self.call_leader(&ForwardRequest::ReadIndex, until).await {
+                Ok(ForwardResponse::Index(index)) => index,
+                Ok(other) => return Err(unexpected(&other)),
+                // A read has no side effects, so its outcome is never unknown.
+                Err(ProposeError::Unknown) => return Err(ProposeError::NoLeader { leader: None }),
+                Err(error) => return Err(error),
+            };
+            if self.inner.wait_applied(index, until).await {
+                Ok(index)
+            } else if !self.inner.has_space() {
+                Err(self.inner.disk_full())
+            } else {
+                Err(ProposeError::NoLeader { leader: self.leader_address() })
+            }
+        })
     }
 
     /// Confirms with a quorum that this node is the leader in `term` at some point after the call,
@@ -178,13 +215,24 @@ impl Node {
         term: u64,
         deadline: Duration,
     ) -> Result<(), ProposeError> {
-        let until = Instant::now() + deadline;
-        let point = self.inner.reads.point(until).await?;
-        if point.term == term && self.inner.wait_applied(point.index, until).await {
-            Ok(())
-        } else {
-            Err(ProposeError::NoLeader { leader: self.leader_address() })
-        }
+        self.confirm_leadership_boxed(term, deadline).await
+    }
+
+    #[inline(never)]
+    fn confirm_leadership_boxed(
+        &self,
+        term: u64,
+        deadline: Duration,
+    ) -> BoxFuture<'_, Result<(), ProposeError>> {
+        Box::pin(async move {
+            let until = Instant::now() + deadline;
+            let point = self.inner.reads.point(until).await?;
+            if point.term == term && self.inner.wait_applied(point.index, until).await {
+                Ok(())
+            } else {
+                Err(ProposeError::NoLeader { leader: self.leader_address() })
+            }
+        })
     }
 
     /// Runs `read` on the locally applied state. This blocks apply, so `read` must be fast and must
@@ -214,7 +262,12 @@ impl Node {
     /// Compares this node's clock with the other voters' clocks, taking at most half a second. This
     /// also happens automatically once a minute, but a new leader should not wait for that.
     pub async fn compare_clocks(&self) {
-        self.inner.compare_clocks().await;
+        self.compare_clocks_boxed().await
+    }
+
+    #[inline(never)]
+    fn compare_clocks_boxed(&self) -> BoxFuture<'_, ()> {
+        Box::pin(self.inner.compare_clocks())
     }
 
     /// The wall-clock jump that this node is currently ignoring, if any.
@@ -349,18 +402,34 @@ impl Node {
     /// Transfers leadership if this node is the leader, then stops. Skipping this call loses no
     /// acknowledged write.
     pub async fn shutdown(&self) {
-        let inner = &self.inner;
-        if inner.raft.is_leader() {
-            let until = Instant::now() + HAND_OVER_DEADLINE;
-            if let Err(error) = inner.transfer_as_leader(None, until).await {
-                tracing::info!(%error, "could not transfer leadership");
+        self.shutdown_boxed().await
+    }
+
+    #[inline(never)]
+    fn shutdown_boxed(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            let inner = &self.inner;
+            if inner.raft.is_leader() {
+                let until = Instant::now() + HAND_OVER_DEADLINE;
+                if let Err(error) = inner.transfer_as_leader(None, until).await {
+                    tracing::info!(%error, "could not transfer leadership");
+                }
             }
-        }
-        inner.stop("the node was shut down".to_owned()).await;
+            inner.stop("the node was shut down".to_owned()).await;
+        })
     }
 
     /// Sends a request to the leader, local or remote, retrying until `until`.
-    pub(crate) async fn call_leader(
+    #[inline(never)]
+    pub(crate) fn call_leader<'a>(
+        &'a self,
+        request: &'a ForwardRequest,
+        until: Instant,
+    ) -> BoxFuture<'a, Result<ForwardResponse, ProposeError>> {
+        Box::pin(self.call_with_retries(request, until))
+    }
+
+    async fn call_with_retries(
         &self,
         request: &ForwardRequest,
         until: Instant,
@@ -453,20 +522,36 @@ pub async fn ask_to_join(
     voter: bool,
     deadline: Duration,
 ) -> Result<Joined, JoinError> {
-    let request = ForwardRequest::Join { address: advertise_address.to_owned(), voter };
-    let until = Instant::now() + deadline;
-    let own = Credentials { cluster: ClusterId::NONE, key };
-    // Connect first to get a precise error. The forwarder only reports that there was no response.
-    if let Err(error) = codec::connect(seed, own, Service::Forward, CONNECT_DEADLINE).await {
-        return Err(JoinError::Unreachable { seed: seed.to_owned(), reason: error.to_string() });
-    }
-    let response = Forwarder::default().call(own, seed, &request, until).await;
-    match response {
-        Ok(ForwardResponse::Joined(joined)) => Ok(joined),
-        Ok(other) => Err(JoinError::Failed(unexpected(&other))),
-        Err(ProposeError::Unknown) => Err(JoinError::Late { seed: seed.to_owned(), deadline }),
-        Err(error) => Err(JoinError::Failed(error)),
-    }
+    ask_to_join_boxed(seed, key, advertise_address, voter, deadline).await
+}
+
+#[inline(never)]
+fn ask_to_join_boxed<'a>(
+    seed: &'a str,
+    key: Option<ClusterKey>,
+    advertise_address: &'a str,
+    voter: bool,
+    deadline: Duration,
+) -> BoxFuture<'a, Result<Joined, JoinError>> {
+    Box::pin(async move {
+        let request = ForwardRequest::Join { address: advertise_address.to_owned(), voter };
+        let until = Instant::now() + deadline;
+        let own = Credentials { cluster: ClusterId::NONE, key };
+        // Connect first to get a precise error. The forwarder only reports that there was no response.
+        if let Err(error) = codec::connect(seed, own, Service::Forward, CONNECT_DEADLINE).await {
+            return Err(JoinError::Unreachable {
+                seed: seed.to_owned(),
+                reason: error.to_string(),
+            });
+        }
+        let response = Forwarder::default().call(own, seed, &request, until).await;
+        match response {
+            Ok(ForwardResponse::Joined(joined)) => Ok(joined),
+            Ok(other) => Err(JoinError::Failed(unexpected(&other))),
+            Err(ProposeError::Unknown) => Err(JoinError::Late { seed: seed.to_owned(), deadline }),
+            Err(error) => Err(JoinError::Failed(error)),
+        }
+    })
 }
 
 fn expect_done(response: &ForwardResponse) -> Result<(), ProposeError> {

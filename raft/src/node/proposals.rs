@@ -332,8 +332,6 @@ async fn propose(
         return;
     }
     let entry = build_entry(replica, &groups);
-    #[cfg(mutant)]
-    let groups = answer_early(replica, &entry, groups);
     let (responder, answered) = ProgressResponder::complete_only();
     proposals.counters.entries.fetch_add(1, Ordering::Relaxed);
     // Pin the write to this leader, so that the term check above still holds at the append.
@@ -396,19 +394,6 @@ fn distribute(groups: Vec<Group>, index: LogIndex, answers: Vec<Answer>) {
         // The proposer may have given up.
         let _ = group.answer.send(Ok(committed));
     }
-}
-
-/// An injected fault: responds with the predicted result before a quorum has the entry.
-#[cfg(mutant)]
-fn answer_early(replica: &Replica, entry: &LogEntry, groups: Vec<Group>) -> Vec<Group> {
-    if !quorate_model::mutant::is("M9") {
-        return groups;
-    }
-    let mut guess = replica.with_state(quorate_model::State::clone);
-    let index = LogIndex(guess.applied().0 + 1);
-    let entry = codec::decode_entry(entry).expect("it was encoded here");
-    distribute(groups, index, guess.apply(index, entry).answers);
-    Vec::new()
 }
 
 fn fail(groups: Vec<Group>, error: &ProposeError) {

@@ -8,6 +8,7 @@ use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use quorate_model::{Entry, LogIndex, State};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
@@ -106,30 +107,41 @@ impl Node {
         at: Option<LogIndex>,
         deadline: Duration,
     ) -> Result<mpsc::Receiver<io::Result<Bytes>>, LogReadError> {
-        let until = Instant::now() + deadline;
-        self.catch_up(deadline).await?;
-        let (replica, log) = (Arc::clone(&self.inner.replica), self.inner.log()?);
-        let (meta, state) = replica.copy();
-        let last = meta.last_log_id.map_or(LogIndex(0), |last| LogIndex(last.index));
-        // Runs that left the state are in the history only once their entry counts as applied.
-        if !replica.wait_applied(last, until).await {
-            return Err(ProposeError::NoLeader { leader: None }.into());
-        }
-        if let Some(at) = at {
-            check(at, first(&log), last)?;
-        }
-        // A single node has no peer to repair from, so its history is as complete as it gets.
-        let has_gaps = replica.history.is_missing_runs().map_err(io::Error::other)?;
-        if has_gaps && !self.inner.peer_addresses().is_empty() {
-            return Err(LogReadError::Refilling);
-        }
-        Ok(platform::blocking_series(CHUNKS_AHEAD, move |emit| {
-            let (meta, state) = match at {
-                Some(at) if at < last => state_at(&replica, &log, at)?,
-                Some(_) | None => (meta, state),
-            };
-            backup::write(&meta, &state, &replica.history, emit)
-        }))
+        self.backup_boxed(at, deadline).await
+    }
+
+    #[inline(never)]
+    fn backup_boxed(
+        &self,
+        at: Option<LogIndex>,
+        deadline: Duration,
+    ) -> BoxFuture<'_, Result<mpsc::Receiver<io::Result<Bytes>>, LogReadError>> {
+        Box::pin(async move {
+            let until = Instant::now() + deadline;
+            self.catch_up(deadline).await?;
+            let (replica, log) = (Arc::clone(&self.inner.replica), self.inner.log()?);
+            let (meta, state) = replica.copy();
+            let last = meta.last_log_id.map_or(LogIndex(0), |last| LogIndex(last.index));
+            // Runs that left the state are in the history only once their entry counts as applied.
+            if !replica.wait_applied(last, until).await {
+                return Err(ProposeError::NoLeader { leader: None }.into());
+            }
+            if let Some(at) = at {
+                check(at, first(&log), last)?;
+            }
+            // A single node has no peer to repair from, so its history is as complete as it gets.
+            let has_gaps = replica.history.is_missing_runs().map_err(io::Error::other)?;
+            if has_gaps && !self.inner.peer_addresses().is_empty() {
+                return Err(LogReadError::Refilling);
+            }
+            Ok(platform::blocking_series(CHUNKS_AHEAD, move |emit| {
+                let (meta, state) = match at {
+                    Some(at) if at < last => state_at(&replica, &log, at)?,
+                    Some(_) | None => (meta, state),
+                };
+                backup::write(&meta, &state, &replica.history, emit)
+            }))
+        })
     }
 }
 

@@ -6,6 +6,7 @@
 
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use futures_util::future::join_all;
 use quorate_model::{Command, FormatVersion, Request};
 use serde::{Deserialize, Serialize};
@@ -71,7 +72,12 @@ impl Node {
 
     /// Asks every member which release it runs. Takes at most two seconds.
     pub async fn member_releases(&self) -> Vec<MemberRelease> {
-        self.inner.member_releases().await
+        self.member_releases_boxed().await
+    }
+
+    #[inline(never)]
+    fn member_releases_boxed(&self) -> BoxFuture<'_, Vec<MemberRelease>> {
+        Box::pin(self.inner.member_releases())
     }
 
     /// Refuses a request that needs a newer cluster, before it is forwarded to a leader that may
@@ -86,7 +92,7 @@ impl Node {
             return Ok(());
         }
         // This node may not have applied the upgrade yet.
-        Box::pin(self.catch_up(deadline)).await?;
+        self.catch_up(deadline).await?;
         self.inner.format_for(requests).await.map(drop)
     }
 }

@@ -10,6 +10,7 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use futures_util::future::BoxFuture;
 use openraft::RaftLogReader;
 use openraft::storage::RaftLogStorage;
 use quorate_model::command::PauseWorkflow;
@@ -78,30 +79,42 @@ pub async fn restore(
     dir: &Path,
     paused_by: Option<String>,
 ) -> Result<RestoredCluster, OpenError> {
-    if PARTS.iter().chain(&["history"]).any(|part| dir.join(part).exists()) {
-        let text = format!("{} already contains a node; choose an empty directory", dir.display());
-        return Err(OpenError::NotHere(text));
-    }
-    let path = backup.to_owned();
-    let opened = blocking(move || {
-        let unreadable = |error: io::Error| {
-            OpenError::Refused(format!("{} is not a complete backup: {error}", path.display()))
-        };
-        let mut reader = SnapshotFile::at(&path)
-            .and_then(|file| SnapshotReader::open(&file))
-            .map_err(unreadable)?;
-        let meta = reader.meta().map_err(unreadable)?;
-        let state = reader.state().map_err(unreadable)?;
-        Ok((meta, state, reader))
-    });
-    let (meta, mut state, reader) = opened.await?;
-    let pauses = paused_by.map(|by| pauses(&state, &by)).unwrap_or_default();
-    let seed = SeedState::new(&meta, &mut state, pauses, String::new());
-    let meta = seed.meta();
-    let write = move |store: &SnapshotStore| store.write_with_history(&meta, &state, reader);
-    let cluster = seed.stage(dir, write).await?;
-    move_into_place(dir)?;
-    Ok(seed.successor(cluster))
+    restore_boxed(backup, dir, paused_by).await
+}
+
+#[inline(never)]
+fn restore_boxed<'a>(
+    backup: &'a Path,
+    dir: &'a Path,
+    paused_by: Option<String>,
+) -> BoxFuture<'a, Result<RestoredCluster, OpenError>> {
+    Box::pin(async move {
+        if PARTS.iter().chain(&["history"]).any(|part| dir.join(part).exists()) {
+            let text =
+                format!("{} already contains a node; choose an empty directory", dir.display());
+            return Err(OpenError::NotHere(text));
+        }
+        let path = backup.to_owned();
+        let opened = blocking(move || {
+            let unreadable = |error: io::Error| {
+                OpenError::Refused(format!("{} is not a complete backup: {error}", path.display()))
+            };
+            let mut reader = SnapshotFile::at(&path)
+                .and_then(|file| SnapshotReader::open(&file))
+                .map_err(unreadable)?;
+            let meta = reader.meta().map_err(unreadable)?;
+            let state = reader.state().map_err(unreadable)?;
+            Ok((meta, state, reader))
+        });
+        let (meta, mut state, reader) = opened.await?;
+        let pauses = paused_by.map(|by| pauses(&state, &by)).unwrap_or_default();
+        let seed = SeedState::new(&meta, &mut state, pauses, String::new());
+        let meta = seed.meta();
+        let write = move |store: &SnapshotStore| store.write_with_history(&meta, &state, reader);
+        let cluster = seed.stage(dir, write).await?;
+        move_into_place(dir)?;
+        Ok(seed.successor(cluster))
+    })
 }
 
 /// Summarizes the log of the stopped node in `dir`.
@@ -124,35 +137,42 @@ pub async fn local_data(dir: &Path) -> Result<LocalData, OpenError> {
 /// Fails if `dir` has no node, if the node is running, if its files fail the startup checks, or on
 /// an I/O error.
 pub async fn recover(dir: &Path) -> Result<(RestoredCluster, PathBuf), OpenError> {
-    let folder = dir.to_owned();
-    let (identity, mut log) = blocking(move || open_log(&folder)).await?;
-    let purged = log.get_log_state().await?.last_purged_log_id;
-    let (folder, storage) = (dir.to_owned(), identity.storage().clone());
-    // There are no peers to compare digests with.
-    let digests = Digests::new(u64::MAX, 0);
-    let replica = blocking(move || Replica::open(&folder, storage, purged, digests)).await?;
-    replay(&mut log, &replica).await?;
+    recover_boxed(dir).await
+}
 
-    let (meta, mut state) = replica.copy();
-    let own = meta.last_membership.membership().get_node(&identity.node());
-    let address = own.map(|node| node.address.clone()).unwrap_or_default();
-    let seed = SeedState::new(&meta, &mut state, Vec::new(), address);
-    let (meta, begins) = (seed.meta(), LogIndex(seed.last.index));
-    let cluster = seed.stage(dir, move |store| store.write(&meta, &state).map(drop)).await?;
-    // Checkpoint only now, when no step can run out of space. If the old node had to resume after
-    // a failure, it would wrongly trust its history up to the new index.
-    blocking(move || {
-        let durable = replica.history.checkpoint(begins);
-        replica.history.close();
-        drop(log);
-        durable.map_err(|error| OpenError::Storage(error.to_string()))
+#[inline(never)]
+fn recover_boxed(dir: &Path) -> BoxFuture<'_, Result<(RestoredCluster, PathBuf), OpenError>> {
+    Box::pin(async move {
+        let folder = dir.to_owned();
+        let (identity, mut log) = blocking(move || open_log(&folder)).await?;
+        let purged = log.get_log_state().await?.last_purged_log_id;
+        let (folder, storage) = (dir.to_owned(), identity.storage().clone());
+        // There are no peers to compare digests with.
+        let digests = Digests::new(u64::MAX, 0);
+        let replica = blocking(move || Replica::open(&folder, storage, purged, digests)).await?;
+        replay(&mut log, &replica).await?;
+
+        let (meta, mut state) = replica.copy();
+        let own = meta.last_membership.membership().get_node(&identity.node());
+        let address = own.map(|node| node.address.clone()).unwrap_or_default();
+        let seed = SeedState::new(&meta, &mut state, Vec::new(), address);
+        let (meta, begins) = (seed.meta(), LogIndex(seed.last.index));
+        let cluster = seed.stage(dir, move |store| store.write(&meta, &state).map(drop)).await?;
+        // Checkpoint only now, when no step can run out of space. If the old node had to resume after
+        // a failure, it would wrongly trust its history up to the new index.
+        blocking(move || {
+            let durable = replica.history.checkpoint(begins);
+            replica.history.close();
+            drop(log);
+            durable.map_err(|error| OpenError::Storage(error.to_string()))
+        })
+        .await?;
+        let aside = set_aside(dir)?;
+        move_into_place(dir)?;
+        // The lock is held until here, so that the node cannot start during the move.
+        drop(identity);
+        Ok((seed.successor(cluster), aside))
     })
-    .await?;
-    let aside = set_aside(dir)?;
-    move_into_place(dir)?;
-    // The lock is held until here, so that the node cannot start during the move.
-    drop(identity);
-    Ok((seed.successor(cluster), aside))
 }
 
 fn open_log(dir: &Path) -> Result<(Identity, LogStore), OpenError> {

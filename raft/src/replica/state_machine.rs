@@ -17,7 +17,7 @@ use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
 use quorate_model::{
     Answer, Applied, ArchivedRun, Effect, Entry, Event, FormatVersion, LogIndex, RunId, State,
-    UnixMs, mutant,
+    UnixMs,
 };
 use tokio::sync::{broadcast, watch};
 use tokio::time::Instant;
@@ -286,9 +286,6 @@ impl Replica {
                  this node"
             ))
         })?;
-        let is_faulty = mutant::is("M12");
-        let proposed_at = if is_faulty { self.clock.now(UnixMs(0)) } else { entry.proposed_at };
-        let entry = Entry { proposed_at, ..entry };
         let mut live = self.write();
         live.advance(id);
         // Catch a violated invariant, so that the node stops in an orderly way.

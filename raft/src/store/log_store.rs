@@ -12,7 +12,6 @@ use futures_util::{Stream, stream};
 use openraft::storage::{LogState, RaftLogStorage};
 use openraft::vote::RaftLeaderId;
 use openraft::{EntryPayload, OptionalSend, RaftLogReader};
-use quorate_model::mutant;
 use tokio::sync::watch;
 
 use crate::platform;
@@ -58,7 +57,7 @@ impl LogStore {
         let storage = identity.storage().clone();
         let dir = identity.dir().join("wal");
         let disk = directory(&dir)?;
-        if !identity.is_new() && !Opened::exists(&*disk)? && !mutant::is("M19") {
+        if !identity.is_new() && !Opened::exists(&*disk)? {
             return Err(IdentityError::LogMissing { path: dir }.into());
         }
         let opened = Opened::read(disk, storage, identity.owner(), options)?;

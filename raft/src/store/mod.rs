@@ -26,5 +26,3 @@ pub(crate) mod peers;
 pub(crate) mod snapshot;
 #[doc(hidden)] // for this crate's integration tests
 pub mod wal;
-
-use quorate_model::mutant;

@@ -26,7 +26,7 @@ fn equivalents(page: &str) -> BTreeMap<String, String> {
 fn every_documented_equivalent_gives_the_same_value() {
     let table = equivalents(&read("../../docs/expressions.md"));
     let (mut mismatches, mut seen) = (Vec::new(), BTreeSet::new());
-    for line in read("tests/dolphinscheduler/expected.tsv").lines() {
+    for line in read("tests/expression/dolphinscheduler/expected.tsv").lines() {
         let [zone, at, original, expected] = line.split('\t').collect::<Vec<_>>()[..] else {
             panic!("not four columns: {line}");
         };

@@ -2,7 +2,6 @@
 
 use crate::apply::output::Output;
 use crate::apply::{alert, preemption, propagate, wait};
-use crate::mutant;
 use crate::state::State;
 use crate::types::alert::AlertKind;
 use crate::types::effect::Event;
@@ -22,7 +21,7 @@ pub(crate) fn lose_all(state: &mut State, output: &mut Output, worker: WorkerId)
 /// Ends a worker's attempts as lost, except those that outlive its lease. The worker reports on
 /// those when it returns.
 pub(crate) fn lose_leased(state: &mut State, output: &mut Output, worker: WorkerId) {
-    lose_if(state, output, worker, |state, task| !state.outlives_lease(task) || mutant::is("M25"));
+    lose_if(state, output, worker, |state, task| !state.outlives_lease(task));
 }
 
 fn lose_if(

@@ -6,7 +6,6 @@ use std::collections::{BTreeMap, BTreeSet, btree_set};
 use super::expression::Unrendered;
 use super::preemption::is_making_room;
 use crate::apply::command::{AssignTask, Command};
-use crate::mutant;
 use crate::state::State;
 use crate::state::ready_queue::QueueKey;
 use crate::types::id::{Name, RunId, TaskId, WorkerId};
@@ -116,14 +115,6 @@ fn leaves_room_for_another(wanted: Resources, free: Resources, all: Resources) -
     wanted.fit_in(free.minus(wanted)) || !wanted.fit_in(all.minus(wanted))
 }
 
-/// The deterministic tie-breaker between workers: oldest first.
-fn tie_breaker(id: WorkerId) -> u64 {
-    if mutant::is("M13") {
-        return std::hash::BuildHasher::hash_one(&std::hash::RandomState::new(), id);
-    }
-    id.0
-}
-
 /// The capacity that is still unassigned in this pass.
 struct FreeCapacity<'s> {
     /// FreeCapacity slots and resources of the workers that have a free slot.
@@ -172,7 +163,8 @@ impl<'s> FreeCapacity<'s> {
                         || leaves_room_for_another(demand.resources, *free, holder.resources))
             })
             .max_by_key(|&(slots, _, id, holder)| {
-                (slots, Reverse(holder.running.len()), Reverse(tie_breaker(id)))
+                // Ties go to the oldest worker, so that placement is deterministic.
+                (slots, Reverse(holder.running.len()), Reverse(id.0))
             })?;
         let has_room = |share| self.has_room_for(state, share, spared);
         let has_share = demand.pool.as_ref().is_none_or(has_room);

@@ -141,16 +141,6 @@ impl IdempotencyCache {
         }
     }
 
-    /// Seeded fault M16: omits the keys from snapshots.
-    #[cfg(mutant)]
-    pub(crate) fn serialize_unless_forgotten<S: serde::Serializer>(
-        &self,
-        serializer: S,
-    ) -> Result<S::Ok, S::Error> {
-        let kept = if crate::mutant::is("M16") { Self::default() } else { self.clone() };
-        kept.serialize(serializer)
-    }
-
     /// Returns the number of records kept.
     pub(crate) fn count(&self) -> usize {
         self.generations.iter().map(|one| one.records.len()).sum()

@@ -109,7 +109,6 @@ pub struct State {
     pub(crate) outboxes: BTreeMap<Name, AlertOutbox>,
     /// Nodes that a leader reported as unreachable and that have not been reached since.
     pub(crate) lost_nodes: BTreeSet<u64>,
-    #[cfg_attr(mutant, serde(serialize_with = "IdempotencyCache::serialize_unless_forgotten"))]
     #[serde(rename = "keys")]
     pub(crate) idempotency: IdempotencyCache,
     #[serde(default, skip_serializing_if = "Since::is_omitted")]

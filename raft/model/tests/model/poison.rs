@@ -1,10 +1,6 @@
 //! Malformed and extreme log entries. A panic in apply would crash every node, again on every
 //! replay, so every entry must be either applied or rejected.
 
-mod notation;
-mod replicas;
-mod timetable;
-
 use quorate_model::command::{
     AdvanceClock, AssignTask, CancelRun, EndLease, FailTask, MintNodeId, PutWorkflow,
     RegisterWorker, ReportTask, StartRun, WorkflowSource,
@@ -15,8 +11,10 @@ use quorate_model::{
     Json, LeaseEnd, LogIndex, NAME_BYTES_MAX, Name, OUTPUT_BYTES_MAX, Outcome, Rejection, Reply,
     Request, RunId, ScheduleId, State, TaskEnd, TaskId, TaskStatus, UnixMs, Usage, WorkerId, plan,
 };
-use replicas::Replicas;
 use uuid::Uuid;
+
+use crate::replicas::Replicas;
+use crate::{notation, schedule_notation};
 
 const RUN: RunId = RunId(Uuid::from_u128(1));
 
@@ -126,7 +124,7 @@ fn maximum_log_index_does_not_panic() {
 fn taken_run_id_does_not_block_a_schedule() {
     let mut replicas = Replicas::default();
     let mut definition = notation::workflow("a").expect("a workflow");
-    definition.schedules = timetable::schedules("every=1000").expect("a schedule");
+    definition.schedules = schedule_notation::schedules("every=1000").expect("a schedule");
     propose(&mut replicas, 1, put(definition)).expect("the workflow is stored");
     let schedule: ScheduleId = "w".parse().expect("an id");
     let run = schedule.run(1, UnixMs(1_000));
@@ -279,10 +277,10 @@ fn keys_and_reasons_accept_any_characters() {
 
 #[test]
 fn corrupted_entry_fails_to_decode_or_applies_cleanly() {
-    let mut dice = 1_u64;
+    let mut rng = 1_u64;
     let mut roll = || {
-        dice = dice.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-        dice >> 33
+        rng = rng.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+        rng >> 33
     };
     let entry = Entry {
         proposed_at: UnixMs(5),
@@ -292,9 +290,9 @@ fn corrupted_entry_fails_to_decode_or_applies_cleanly() {
     let mut read = 0;
     for _ in 0..20_000 {
         let mut bytes = good.clone();
-        for _ in 0..1 + roll() % 3 {
-            let at = usize::try_from(roll()).unwrap() % bytes.len();
-            bytes[at] = u8::try_from(roll() % 256).unwrap();
+        for _ in 0..1 + next_u64() % 3 {
+            let at = usize::try_from(next_u64()).unwrap() % bytes.len();
+            bytes[at] = u8::try_from(next_u64() % 256).unwrap();
         }
         let config = bincode::config::standard().with_limit::<{ 1 << 20 }>();
         if let Ok((entry, _)) = bincode::serde::decode_from_slice::<Entry, _>(&bytes, config) {

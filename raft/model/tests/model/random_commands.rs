@@ -24,8 +24,8 @@ use quorate_model::{
 use serde_json::json;
 use uuid::Uuid;
 
-use crate::dice::Dice;
 use crate::notation;
+use crate::rng::Rng;
 use crate::world::{VERDICTS, dag, is_held};
 
 /// Invalid workflows, each of which breaks a different rule.
@@ -34,25 +34,25 @@ const BROKEN: [&str; 6] = ["", "a a", "a b<-@7", "a b c<-@1,@0", "a<-b b<-a", "a
 /// How many started attempts are remembered for later, possibly duplicate, reports.
 const REMEMBERED_MAX: usize = 100;
 
-pub(crate) struct Nonsense {
-    dice: Dice,
+pub(crate) struct RandomCommands {
+    rng: Rng,
     now: u64,
     started: Vec<Dispatch>,
 }
 
-impl Nonsense {
-    pub(crate) fn new(dice: Dice) -> Self {
-        Self { dice, now: 1_000, started: Vec::new() }
+impl RandomCommands {
+    pub(crate) fn new(rng: Rng) -> Self {
+        Self { rng, now: 1_000, started: Vec::new() }
     }
 
     /// Returns an entry's proposal time and up to four requests.
     pub(crate) fn entry(&mut self, state: &State) -> (u64, Vec<Request>) {
-        self.now = match self.dice.below(20) {
+        self.now = match self.rng.below(20) {
             0 => self.now.saturating_sub(5_000),
-            1 => self.now.saturating_add(self.dice.below(100_000_000)),
-            _ => self.now.saturating_add(self.dice.below(200)),
+            1 => self.now.saturating_add(self.rng.below(100_000_000)),
+            _ => self.now.saturating_add(self.rng.below(200)),
         };
-        let count = self.dice.below(5);
+        let count = self.rng.below(5);
         (self.now, (0..count).map(|_| self.request(state)).collect())
     }
 
@@ -66,16 +66,16 @@ impl Nonsense {
     }
 
     fn request(&mut self, state: &State) -> Request {
-        let key = self.dice.percent(20).then(|| IdempotencyKey {
-            key: "k".repeat(self.dice.index(8)),
-            request_hash: self.dice.below(2),
+        let key = self.rng.percent(20).then(|| IdempotencyKey {
+            key: "k".repeat(self.rng.index(8)),
+            request_hash: self.rng.below(2),
         });
-        let asker = self.dice.percent(20).then(Actor::default);
+        let asker = self.rng.percent(20).then(Actor::default);
         Request { key, asker, command: self.command(state) }
     }
 
     fn command(&mut self, state: &State) -> Command {
-        match self.dice.below(54) {
+        match self.rng.below(54) {
             0 => Command::PutWorkflow(PutWorkflow {
                 name: self.workflow(),
                 definition: self.definition(),
@@ -111,51 +111,51 @@ impl Nonsense {
     }
 
     fn small(&mut self) -> u32 {
-        u32::try_from(self.dice.below(4)).expect("the value fits")
+        u32::try_from(self.rng.below(4)).expect("the value fits")
     }
 
     fn workflow(&mut self) -> quorate_model::Name {
-        notation::name(["inner", "w"][self.dice.index(2)])
+        notation::name(["inner", "w"][self.rng.index(2)])
     }
 
     fn definition(&mut self) -> quorate_model::workflow::Definition {
-        if self.dice.percent(20) {
-            let line = self.dice.pick(&BROKEN);
+        if self.rng.percent(20) {
+            let line = self.rng.pick(&BROKEN);
             return notation::workflow(line).expect("an invalid workflow still parses");
         }
-        let mut definition = dag::any(&mut self.dice);
-        definition.concurrency = self.dice.percent(30).then(|| dag::concurrency(&mut self.dice));
+        let mut definition = dag::any(&mut self.rng);
+        definition.concurrency = self.rng.percent(30).then(|| dag::concurrency(&mut self.rng));
         let to = [self.workflow(), self.workflow()].into();
         let rule = AlertRule { when: AlertKind::ALL.into(), to };
-        definition.alerts = self.dice.percent(30).then(|| vec![rule]);
-        if self.dice.percent(20) {
-            let of = *self.dice.pick(&["w", "inner/failed"]);
+        definition.alerts = self.rng.percent(30).then(|| vec![rule]);
+        if self.rng.percent(20) {
+            let of = *self.rng.pick(&["w", "inner/failed"]);
             definition.triggers = vec![notation::trigger(of)];
         }
         definition
     }
 
     fn run(&mut self) -> RunId {
-        RunId(Uuid::from_u128(u128::from(self.dice.below(12))))
+        RunId(Uuid::from_u128(u128::from(self.rng.below(12))))
     }
 
     fn start(&mut self, state: &State) -> StartRun {
         let run = self.run();
-        if self.dice.percent(20)
-            && let Some(again) = dag::again(&mut self.dice, state, run)
+        if self.rng.percent(20)
+            && let Some(again) = dag::again(&mut self.rng, state, run)
         {
             return again;
         }
         let name = self.workflow();
-        let source = if self.dice.percent(50) {
+        let source = if self.rng.percent(50) {
             WorkflowSource::Inline { name, definition: self.definition() }
         } else {
             WorkflowSource::Stored { name, version: self.small() }
         };
-        let concurrency_key = (*self.dice.pick(&["", "", "eu"])).to_owned();
-        let priority = self.dice.percent(50).then(|| *self.dice.pick(&[i32::MIN, 0, i32::MAX]));
+        let concurrency_key = (*self.rng.pick(&["", "", "eu"])).to_owned();
+        let priority = self.rng.percent(50).then(|| *self.rng.pick(&[i32::MIN, 0, i32::MAX]));
         let head_start =
-            if self.dice.percent(20) { self.head_start() } else { ReusedTasks::default() };
+            if self.rng.percent(20) { self.head_start() } else { ReusedTasks::default() };
         StartRun { concurrency_key, priority, head_start, ..StartRun::new(run, source) }
     }
 
@@ -163,36 +163,36 @@ impl Nonsense {
     fn head_start(&mut self) -> ReusedTasks {
         let ends =
             [TaskEnd::Succeeded, TaskEnd::Disabled, TaskEnd::UpstreamFailed, TaskEnd::Cancelled];
-        let ended = (0..self.dice.below(4)).map(|_| ReusedTask {
+        let ended = (0..self.rng.below(4)).map(|_| ReusedTask {
             task: self.small(),
-            end: *self.dice.pick(&ends),
-            branch: self.dice.percent(20).then(|| self.small()),
-            outputs: self.dice.percent(20).then(|| Json::new(&json!({"n": 3}))),
-            origin: self.dice.percent(80).then(|| Origin {
+            end: *self.rng.pick(&ends),
+            branch: self.rng.percent(20).then(|| self.small()),
+            outputs: self.rng.percent(20).then(|| Json::new(&json!({"n": 3}))),
+            origin: self.rng.percent(80).then(|| Origin {
                 run: self.run(),
                 started_at: None,
                 exit_code: None,
             }),
         });
         let ended = ended.collect();
-        ReusedTasks { ended, first: self.dice.percent(20).then(|| self.small()) }
+        ReusedTasks { ended, first: self.rng.percent(20).then(|| self.small()) }
     }
 
     /// Picks a ready task, or sometimes an arbitrary one.
     fn task(&mut self, state: &State) -> TaskId {
         let ready: Vec<TaskId> = state.ready().chain(state.deciding()).take(8).collect();
-        if ready.is_empty() || self.dice.percent(30) {
-            let index = *self.dice.pick(&[0, 1, 2, 5, u32::MAX]);
+        if ready.is_empty() || self.rng.percent(30) {
+            let index = *self.rng.pick(&[0, 1, 2, 5, u32::MAX]);
             return TaskId { run: self.run(), index };
         }
-        *self.dice.pick(&ready)
+        *self.rng.pick(&ready)
     }
 
     fn preempt(&mut self, state: &State) -> PreemptTask {
         let running = state.workers().values().flat_map(|worker| &worker.running);
         let running: Vec<TaskId> = running.copied().collect();
-        let any = running.is_empty() || self.dice.percent(10);
-        let task = if any { self.task(state) } else { *self.dice.pick(&running) };
+        let any = running.is_empty() || self.rng.percent(10);
+        let task = if any { self.task(state) } else { *self.rng.pick(&running) };
         let attempt = state.task(task).map_or(Attempt(1), |found| found.attempts_begun);
         PreemptTask { task, attempt }
     }
@@ -200,15 +200,15 @@ impl Nonsense {
     /// Decides whether a task starts. The task is usually one that awaits that decision.
     fn decide_start(&mut self, state: &State) -> Command {
         let deciding: Vec<TaskId> = state.deciding().take(8).collect();
-        let any = deciding.is_empty() || self.dice.percent(10);
-        let task = if any { self.task(state) } else { *self.dice.pick(&deciding) };
+        let any = deciding.is_empty() || self.rng.percent(10);
+        let task = if any { self.task(state) } else { *self.rng.pick(&deciding) };
         let task_definition = state.task_definition(task);
         if task_definition.is_ok_and(|task| matches!(task.action, Action::Wait(_)))
-            && self.dice.percent(80)
+            && self.rng.percent(80)
         {
             return Command::BeginWait(self.begin_wait(state, task));
         }
-        match self.dice.below(5) {
+        match self.rng.below(5) {
             4 => Command::BeginWait(self.begin_wait(state, task)),
             3 => Command::AskPerson(RequestApproval { task, question: "well?".to_owned() }),
             0 => Command::PassTask(ReleaseTask { task }),
@@ -221,53 +221,53 @@ impl Nonsense {
     fn begin_wait(&mut self, state: &State, task: TaskId) -> BeginWait {
         let task_definition = state.task_definition(task).ok().map(|task| task.action.clone());
         let terms = match task_definition {
-            Some(Action::Wait(wait)) if self.dice.percent(90) => wait.terms().cloned().collect(),
-            Some(_) | None => vec![Term::For(DurationMs(0)); self.dice.index(3)],
+            Some(Action::Wait(wait)) if self.rng.percent(90) => wait.terms().cloned().collect(),
+            Some(_) | None => vec![Term::For(DurationMs(0)); self.rng.index(3)],
         };
-        let until = UnixMs(self.now.saturating_add(self.dice.below(300)));
+        let until = UnixMs(self.now.saturating_add(self.rng.below(300)));
         let progress = |term| match term {
             Term::For(_) | Term::Until(_) => Progress::Time(until),
             Term::Look { .. } => Progress::Look,
             Term::Runs(_) => {
-                let (from, to) = (UnixMs(0), UnixMs(1 + self.dice.below(1_000)));
+                let (from, to) = (UnixMs(0), UnixMs(1 + self.rng.below(1_000)));
                 Progress::Runs(vec![DependencyWindow { from, to, latest: None }])
             }
         };
         let terms = terms.into_iter().map(progress).collect();
         let applied = state.applied().0;
-        let as_of = if self.dice.percent(30) { applied } else { self.dice.below(applied + 1) };
+        let as_of = if self.rng.percent(30) { applied } else { self.rng.below(applied + 1) };
         BeginWait { task, as_of: LogIndex(as_of), terms }
     }
 
     /// Starts a task's child run or collects its outputs. The task usually awaits that decision.
     fn child_command(&mut self, state: &State) -> Command {
         let deciding: Vec<TaskId> = state.deciding().take(8).collect();
-        let any = deciding.is_empty() || self.dice.percent(10);
-        let task = if any { self.task(state) } else { *self.dice.pick(&deciding) };
+        let any = deciding.is_empty() || self.rng.percent(10);
+        let task = if any { self.task(state) } else { *self.rng.pick(&deciding) };
         let json = Json::new(&json!({"n": 1}));
-        if self.dice.percent(25) {
+        if self.rng.percent(25) {
             return Command::TakeOutputs(TakeOutputs { task, outputs: json });
         }
         let begun = state.task(task).map_or(0, |found| found.attempts_begun.0);
-        let attempt = Attempt(begun + u32::from(self.dice.percent(95)));
-        let work = if self.dice.percent(50) {
+        let attempt = Attempt(begun + u32::from(self.rng.percent(95)));
+        let work = if self.rng.percent(50) {
             ChildWork::Workflow {
                 version: 1 + self.small() / 3,
                 params: json,
                 concurrency_key: String::new(),
-                env: if self.dice.percent(20) {
+                env: if self.rng.percent(20) {
                     [("A".to_owned(), "1".to_owned())].into()
                 } else {
                     [].into()
                 },
-                head_start: if self.dice.percent(20) {
+                head_start: if self.rng.percent(20) {
                     self.head_start()
                 } else {
                     ReusedTasks::default()
                 },
             }
         } else {
-            let items = vec![json; self.dice.index(5)];
+            let items = vec![json; self.rng.index(5)];
             let ended = self.head_start().ended;
             if ended.is_empty() {
                 ChildWork::Items(items)
@@ -277,7 +277,7 @@ impl Nonsense {
         };
         // Use a much larger id range than clients do, because apply trusts the planner's ids to be
         // unique.
-        let run = RunId(Uuid::from_u128(u128::from(self.dice.below(1 << 40))));
+        let run = RunId(Uuid::from_u128(u128::from(self.rng.below(1 << 40))));
         Command::StartChild(StartChild { task, attempt, run, work })
     }
 
@@ -288,21 +288,21 @@ impl Nonsense {
             held.map(move |(position, _)| TaskId::new(run, position))
         });
         let held: Vec<TaskId> = held.take(8).collect();
-        let any = held.is_empty() || self.dice.percent(10);
-        let task = if any { self.task(state) } else { *self.dice.pick(&held) };
-        let verdict = *self.dice.pick(&VERDICTS);
-        let outputs = self.dice.percent(50).then(|| Json::new(&json!({"n": 2})));
-        let (only_held, by, comment) = (self.dice.percent(30), "ann".to_owned(), String::new());
+        let any = held.is_empty() || self.rng.percent(10);
+        let task = if any { self.task(state) } else { *self.rng.pick(&held) };
+        let verdict = *self.rng.pick(&VERDICTS);
+        let outputs = self.rng.percent(50).then(|| Json::new(&json!({"n": 2})));
+        let (only_held, by, comment) = (self.rng.percent(30), "ann".to_owned(), String::new());
         DecideTask { task, verdict, only_held, outputs, by, comment }
     }
 
     fn worker(&mut self, state: &State) -> (WorkerId, Epoch) {
         let known: Vec<(WorkerId, Epoch)> =
             state.workers().iter().map(|(&id, worker)| (id, worker.epoch)).collect();
-        if known.is_empty() || self.dice.percent(10) {
-            return (WorkerId(self.dice.below(9)), Epoch(self.dice.below(9)));
+        if known.is_empty() || self.rng.percent(10) {
+            return (WorkerId(self.rng.below(9)), Epoch(self.rng.below(9)));
         }
-        *self.dice.pick(&known)
+        *self.rng.pick(&known)
     }
 
     fn assign(&mut self, state: &State) -> AssignTask {
@@ -319,8 +319,8 @@ impl Nonsense {
             worker: WorkerId(2),
             epoch: Epoch(2),
         };
-        let mut of = if self.started.is_empty() { nothing } else { *self.dice.pick(&self.started) };
-        match self.dice.below(20) {
+        let mut of = if self.started.is_empty() { nothing } else { *self.rng.pick(&self.started) };
+        match self.rng.below(20) {
             0 => of.attempt = Attempt(of.attempt.0 + 1),
             1 => of.token = FencingToken(of.token.0 + 1),
             2 => of.epoch = Epoch(0),
@@ -328,7 +328,7 @@ impl Nonsense {
             _ => {}
         }
         let Dispatch { task, attempt, token, worker, epoch } = of;
-        let outcome = match self.dice.below(9) {
+        let outcome = match self.rng.below(9) {
             0 => Outcome::Exited { code: -1 },
             1 => Outcome::Signalled { signal: 9 },
             2 => Outcome::Broken { reason: "no shell".to_owned() },
@@ -341,20 +341,20 @@ impl Nonsense {
     }
 
     fn register(&mut self, state: &State) -> RegisterWorker {
-        let (worker, epoch) = (WorkerId(self.dice.below(60)), Epoch(self.dice.below(60)));
+        let (worker, epoch) = (WorkerId(self.rng.below(60)), Epoch(self.rng.below(60)));
         let known = state.workers().get(&worker).map(|found| found.epoch);
-        let epoch = if self.dice.percent(50) { known.unwrap_or(epoch) } else { epoch };
-        let last = self.dice.percent(50).then_some(Registration { worker, epoch });
+        let epoch = if self.rng.percent(50) { known.unwrap_or(epoch) } else { epoch };
+        let last = self.rng.percent(50).then_some(Registration { worker, epoch });
         let (name, slots) = (notation::name("node"), self.small());
         let (labels, lease) = ([].into(), DurationMs(1));
-        let containment = *self.dice.pick(&Containment::ALL);
-        let cpu_millis = *self.dice.pick(&[0, 1_000, u32::MAX]);
+        let containment = *self.rng.pick(&Containment::ALL);
+        let cpu_millis = *self.rng.pick(&[0, 1_000, u32::MAX]);
         let resources = Resources { cpu_millis, memory_bytes: u64::MAX };
         RegisterWorker { last, name, labels, slots, resources, containment, lease }
     }
 
     fn cancel(&mut self) -> CancelRun {
-        let grace = self.dice.percent(30).then(|| DurationMs(self.dice.below(5_000)));
+        let grace = self.rng.percent(30).then(|| DurationMs(self.rng.below(5_000)));
         CancelRun { run: self.run(), reason: String::new(), by: String::new(), grace }
     }
 
@@ -362,11 +362,11 @@ impl Nonsense {
     fn intervene(&mut self) -> Command {
         let (run, workflow) = (self.run(), self.workflow());
         let (by, reason) = ("ann".to_owned(), String::new());
-        match self.dice.below(7) {
+        match self.rng.below(7) {
             5 => Command::DeleteRun(DeleteRun { run, workflow }),
             6 => {
-                let labels = [(workflow.clone(), self.dice.percent(50).then(String::new))].into();
-                let priority = self.dice.percent(50).then(|| *self.dice.pick(&[i32::MIN, 0, 7]));
+                let labels = [(workflow.clone(), self.rng.percent(50).then(String::new))].into();
+                let priority = self.rng.percent(50).then(|| *self.rng.pick(&[i32::MIN, 0, 7]));
                 let amendment = Amendment { note: reason, labels, priority, by };
                 Command::AmendRun(AmendRun { run, workflow, amendment })
             }
@@ -389,36 +389,36 @@ impl Nonsense {
         let backfill = state.backfills().keys().next().copied().unwrap_or_default();
         let due = plan::due_backfills(state);
         let steps = plan::steps(&due, &|step| Ok(step.due.backfill.params.clone().into()));
-        match self.dice.below(10) {
+        match self.rng.below(10) {
             6 => {
                 let instant = BackfillTime { at: UnixMs(self.now), since: UnixMs(0) };
-                let (instants, parallel) = (vec![instant; self.dice.index(5)], self.small());
+                let (instants, parallel) = (vec![instant; self.rng.index(5)], self.small());
                 let (version, params) = (self.small(), Json::new(&json!({})));
                 let first = BackfillSegment { schedule, version, instants, params };
                 let (dependents, word) =
-                    (vec![first.clone(); self.dice.index(3)], Attribution::default());
+                    (vec![first.clone(); self.rng.index(3)], Attribution::default());
                 let start = StartBackfill { first, dependents, parallel, word };
                 Command::StartBackfill(Box::new(start))
             }
-            7 | 8 if !steps.is_empty() => self.dice.pick(&steps).clone(),
+            7 | 8 if !steps.is_empty() => self.rng.pick(&steps).clone(),
             7 | 8 => {
                 let (position, given) = (self.small(), Ok(Json::new(&json!({})).into()));
                 Command::AdvanceBackfill(AdvanceBackfill { backfill, position, given })
             }
             9 => {
                 use BackfillStatus::{Cancelled, Going, Paused};
-                let to = *self.dice.pick(&[Going, Going, Paused, Cancelled]);
+                let to = *self.rng.pick(&[Going, Going, Paused, Cancelled]);
                 let word = Attribution::default();
                 Command::SteerBackfill(SetBackfillStatus { backfill, to, word })
             }
             0 => Command::PauseSchedule(PauseSchedule { schedule, by, reason }),
             1 => Command::ResumeSchedule(ResumeSchedule { schedule }),
             2 => {
-                let (first, last) = (UnixMs(self.dice.below(self.now.max(1))), UnixMs(self.now));
-                let (after, count) = (UnixMs(self.dice.below(self.now.max(1))), u64::MAX);
+                let (first, last) = (UnixMs(self.rng.below(self.now.max(1))), UnixMs(self.now));
+                let (after, count) = (UnixMs(self.rng.below(self.now.max(1))), u64::MAX);
                 let turn = TickDecision::Pass { first, last, count, why: SkipReason::Missed };
                 let (version, late, next) =
-                    (self.small(), DurationMs(self.dice.below(100_000)), None);
+                    (self.small(), DurationMs(self.rng.below(100_000)), None);
                 let advance = AdvanceSchedule { schedule, version, after, late, turn, next };
                 Command::AdvanceSchedule(Box::new(advance))
             }
@@ -428,8 +428,8 @@ impl Nonsense {
 
     /// Returns an expected version with the given probability.
     fn expected(&mut self, percent: u64) -> Option<VersionTag> {
-        let index = self.dice.percent(10).then(|| LogIndex(self.dice.below(100)));
-        self.dice.percent(percent).then(|| VersionTag { version: self.small(), index })
+        let index = self.rng.percent(10).then(|| LogIndex(self.rng.below(100)));
+        self.rng.percent(percent).then(|| VersionTag { version: self.small(), index })
     }
 
     /// Sets or deletes a setting, or rewraps the secrets.
@@ -437,15 +437,15 @@ impl Nonsense {
         let (name, expected) = (self.workflow(), self.expected(50));
         use SettingKind::{Calendar as Days, Environment, Secret, Variable};
         let kinds = [Variable, Environment, Secret, SettingKind::Channel, Days];
-        let (kind, key) = (*self.dice.pick(&kinds), KeyId(self.dice.below(2)));
-        if self.dice.percent(20) {
+        let (kind, key) = (*self.rng.pick(&kinds), KeyId(self.rng.below(2)));
+        if self.rng.percent(20) {
             let secrets = state.settings(SettingKind::Secret);
             let wrapped =
                 secrets.iter().map(|(name, found)| (name.clone(), (found.changed.index, vec![])));
-            let wrapped = wrapped.skip(usize::from(self.dice.percent(30))).collect();
+            let wrapped = wrapped.skip(usize::from(self.rng.percent(30))).collect();
             return Command::RewrapSecrets(RewrapSecrets { key, wrapped });
         }
-        if self.dice.percent(40) {
+        if self.rng.percent(40) {
             return Command::DeleteSetting(DeleteSetting { kind, name, expected });
         }
         let value = match kind {
@@ -457,9 +457,9 @@ impl Nonsense {
             }
             SettingKind::Channel => {
                 let (kind, options) = (notation::name("webhook"), [].into());
-                let when = [*self.dice.pick(&AlertKind::ALL), AlertKind::Failure].into();
-                let pace = DurationMs(*self.dice.pick(&[0, 60_000, u64::MAX]));
-                let notices_max = *self.dice.pick(&[0, 1, 50, u16::MAX]);
+                let when = [*self.rng.pick(&AlertKind::ALL), AlertKind::Failure].into();
+                let pace = DurationMs(*self.rng.pick(&[0, 60_000, u64::MAX]));
+                let notices_max = *self.rng.pick(&[0, 1, 50, u16::MAX]);
                 SettingValue::Channel(Channel { kind, options, when, pace, notices_max })
             }
         };
@@ -468,28 +468,28 @@ impl Nonsense {
 
     /// Raises an alert, or records the delivery of an outgoing or arbitrary message.
     fn alert_command(&mut self, state: &State) -> Command {
-        if self.dice.percent(20) {
-            let (kind, detail) = (*self.dice.pick(&AlertKind::ALL), "\u{e4}".repeat(400));
-            return Command::RaiseAlert(RaiseAlert { kind, node: self.dice.below(3), detail });
+        if self.rng.percent(20) {
+            let (kind, detail) = (*self.rng.pick(&AlertKind::ALL), "\u{e4}".repeat(400));
+            return Command::RaiseAlert(RaiseAlert { kind, node: self.rng.below(3), detail });
         }
         let in_flight = state.outgoing().next().map(|(name, message)| (name.clone(), message.id));
         let (channel, message) = in_flight.unwrap_or_else(|| (self.workflow(), MessageId(2)));
-        let failure = self.dice.percent(50).then(String::new);
+        let failure = self.rng.percent(50).then(String::new);
         Command::RecordDelivery(RecordDelivery { channel, message, failure })
     }
 
     /// Returns a token or audit command.
     fn token_command(&mut self) -> Command {
-        let name = notation::name(["ann", "bob"][self.dice.index(2)]);
-        match self.dice.below(5) {
+        let name = notation::name(["ann", "bob"][self.rng.index(2)]);
+        match self.rng.below(5) {
             0 => Command::RevokeToken(RevokeToken { name }),
             1 => Command::NoteTokenUse(NoteTokenUse { name }),
             2 => self.audit_command(),
             _ => {
-                let digest = TokenDigest([u8::from(self.dice.percent(50)); 32]);
-                let role = *self.dice.pick(&Role::ALL);
-                let workflows = self.dice.percent(30).then(|| "w*".parse().expect("a pattern"));
-                let expires_at = self.dice.percent(50).then(|| UnixMs(self.now + 500));
+                let digest = TokenDigest([u8::from(self.rng.percent(50)); 32]);
+                let role = *self.rng.pick(&Role::ALL);
+                let workflows = self.rng.percent(30).then(|| "w*".parse().expect("a pattern"));
+                let expires_at = self.rng.percent(50).then(|| UnixMs(self.now + 500));
                 let workflows = workflows.into_iter().collect();
                 Command::CreateToken(CreateToken { name, digest, role, workflows, expires_at })
             }
@@ -498,13 +498,13 @@ impl Nonsense {
 
     /// Appends an audit record, or begins or completes an operation outside the log.
     fn audit_command(&mut self) -> Command {
-        let (gist, claim) = (AuditAction::new("remove", "node", &2), self.dice.below(2));
-        match self.dice.below(3) {
+        let (gist, claim) = (AuditAction::new("remove", "node", &2), self.rng.below(2));
+        match self.rng.below(3) {
             0 => Command::NoteDeed(RecordAudit { gist }),
             1 => Command::BeginDeed(BeginExternalOp { gist, claim }),
             _ => {
-                let key = "k".repeat(self.dice.index(8));
-                let answer = self.dice.percent(50).then_some(Ok(Reply::Minted { id: 1 }));
+                let key = "k".repeat(self.rng.index(8));
+                let answer = self.rng.percent(50).then_some(Ok(Reply::Minted { id: 1 }));
                 Command::EndDeed(CompleteExternalOp { key, claim, answer })
             }
         }
@@ -516,13 +516,13 @@ impl Nonsense {
         let due = due.map(|(of, (workflow, trigger), _)| (of, workflow, trigger));
         let any = (self.run(), self.workflow(), notation::name("main"));
         let (of, workflow, trigger) = due.unwrap_or(any);
-        let start = if self.dice.percent(80) {
+        let start = if self.rng.percent(80) {
             Ok(Box::new(self.start(state)))
         } else {
             Err("no such parameter".to_owned())
         };
-        if self.dice.percent(30) {
-            let (reason, is_meant) = ("x".repeat(self.dice.index(8)), self.dice.percent(50));
+        if self.rng.percent(30) {
+            let (reason, is_meant) = ("x".repeat(self.rng.index(8)), self.rng.percent(50));
             return Command::RefuseEvent(RefuseEvent { workflow, trigger, reason, is_meant });
         }
         Command::FireTrigger(FireTrigger { of, workflow, trigger, start })
@@ -530,8 +530,8 @@ impl Nonsense {
 
     /// Makes a worker ineligible for tasks, or eligible again.
     fn eligibility_command(&mut self, state: &State) -> Command {
-        let ((worker, epoch), yes) = (self.worker(state), self.dice.percent(30));
-        match self.dice.below(6) {
+        let ((worker, epoch), yes) = (self.worker(state), self.rng.percent(30));
+        match self.rng.below(6) {
             5 => Command::ForgetWorker(ForgetWorker { worker }),
             0 | 1 => {
                 let (reason, by) = (String::new(), "ann".to_owned());
@@ -549,7 +549,7 @@ impl Nonsense {
     fn set_pool(&mut self) -> Command {
         let name = notation::name("p");
         let expected = self.expected(20);
-        match self.dice.below(4) {
+        match self.rng.below(4) {
             0 => Command::DeletePool(DeletePool { name, expected }),
             _ => Command::SetPool(SetPool { name, slots: self.small(), expected }),
         }
@@ -557,7 +557,7 @@ impl Nonsense {
 
     fn end_lease(&mut self, state: &State) -> EndLease {
         let (worker, epoch) = self.worker(state);
-        let cause = *self.dice.pick(&[LeaseEnd::Expired, LeaseEnd::Released]);
+        let cause = *self.rng.pick(&[LeaseEnd::Expired, LeaseEnd::Released]);
         EndLease { worker, epoch, cause }
     }
 }

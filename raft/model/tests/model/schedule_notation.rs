@@ -4,7 +4,7 @@ use quorate_model::workflow::{CatchUp, ScheduleDefinition, Timing};
 use quorate_model::{DurationMs, Json, MAIN, UnixMs};
 use serde_json::json;
 
-use crate::notation::name;
+use super::notation::name;
 
 /// Parses schedules such as `every=1000;evening:cron=0_18_*_*_*:zone=Europe/Paris`.
 ///

@@ -2,20 +2,12 @@
 //! are often stale, repeated, reordered or invalid. Every failure prints its seed. `QUORATE_SEED`
 //! selects one seed, and `QUORATE_SEEDS` sets their number.
 
-mod dice;
-mod fuzz;
-mod life_cycle;
-mod nonsense;
-mod notation;
-mod replicas;
-mod timetable;
-mod world;
-
-use dice::{Dice, with_seeds};
-use nonsense::Nonsense;
 use quorate_model::UnixMs;
-use replicas::Replicas;
-use world::World;
+
+use crate::random_commands::RandomCommands;
+use crate::replicas::Replicas;
+use crate::rng::{Rng, with_seeds};
+use crate::world::World;
 
 /// The default number of seeds, which takes a few seconds on two cores.
 const WORLDS: u64 = 40;
@@ -57,15 +49,15 @@ fn random_commands_keep_the_invariants_and_replay_to_the_same_state() {
         "Awaiting", "RunsMovedOn",
     ];
     with_seeds(WORLDS, &demanded, |seed| {
-        let mut nonsense = Nonsense::new(Dice::new(seed));
+        let mut commands = RandomCommands::new(Rng::new(seed));
         let mut replicas = Replicas::default();
         for step in 0..STEPS {
             if step == STEPS / 2 {
                 replicas.take_snapshot();
             }
-            let (at, requests) = nonsense.entry(&replicas.state);
+            let (at, requests) = commands.entry(&replicas.state);
             let applied = replicas.propose(UnixMs(at), requests);
-            nonsense.remember(applied.effects);
+            commands.remember(applied.effects);
         }
         replicas.agree();
         replicas.seen

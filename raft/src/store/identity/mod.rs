@@ -20,7 +20,7 @@ use std::io::{self, Read as _, Write as _};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
-use quorate_model::{FormatVersion, mutant};
+use quorate_model::FormatVersion;
 
 use crate::platform::cluster_id::ClusterId;
 use crate::platform::disk::{Directory, Disk};
@@ -297,9 +297,6 @@ impl Identity {
     /// Checks that the log is this node's newest. `log` is its incarnation, `last` its last index.
     pub(crate) fn check_log(&self, log: u64, last: Option<u64>) -> Result<(), IdentityError> {
         let Record { incarnation: identity, floor, .. } = *self.record();
-        if mutant::is("M19") {
-            return Ok(());
-        }
         if log < identity {
             return Err(IdentityError::LogOlder { log, identity });
         }

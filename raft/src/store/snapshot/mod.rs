@@ -18,7 +18,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use quorate_model::format::Since;
-use quorate_model::{FormatVersion, LogIndex, State, mutant};
+use quorate_model::{FormatVersion, LogIndex, State};
 use serde::{Deserialize, Serialize};
 
 use crate::codec;
@@ -294,9 +294,7 @@ impl SnapshotWriter {
         let head = self.head.take().filter(|_| self.ended);
         let head = head.ok_or_else(|| broken("the snapshot is truncated"))?;
         self.writer.flush()?;
-        if !mutant::is("M17") {
-            forbid_retry(self.file.sync())?;
-        }
+        forbid_retry(self.file.sync())?;
         let (term, index) = head.applied.map_or((0, 0), |place| (place.term, place.index));
         let name = format!("{index:020}-{term}.{SUFFIX}");
         self.disk.rename(&self.name, &name)?;

@@ -17,7 +17,6 @@ use super::segment::{self, Frame, HEAD_BYTES, Head, Owner};
 use super::state::LogState;
 use crate::platform::disk::{Disk, DiskFile};
 use crate::store::health::{LogBounds, Storage, forbid_retry, is_full};
-use crate::store::mutant;
 
 /// The file is zero-filled ahead of the log in steps of this size, so that an fsync need not also
 /// write a new file size. `fallocate` would not help, because the first write to an unwritten
@@ -181,11 +180,7 @@ impl Writer {
 
     /// Syncs the frame that was written last.
     fn sync(&mut self, pending: &Pending) -> io::Result<()> {
-        let is_vote = pending.state.ballot != self.state.ballot;
-        let is_faulty = if is_vote { mutant::is("M10") } else { mutant::is("M11") };
-        if !is_faulty {
-            forbid_retry(self.segment.file.sync())?;
-        }
+        forbid_retry(self.segment.file.sync())?;
 
         let Segment { number, end, .. } = self.segment;
         self.segment.end += pending.frame.size() as u64;

@@ -2,12 +2,12 @@
 
 use std::io;
 use std::path::Path;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use quorate_model::LogIndex;
 use quorate_raft::{Node, ProposeError, StorageState};
 
-use crate::harness::{
+use crate::cluster::harness::{
     Cluster, SOON, has_workflow, propose, propose_surely, put, put_keyed, wait_for,
 };
 
@@ -16,12 +16,12 @@ async fn leader_transfers_leadership_before_shutdown() {
     let mut cluster = Cluster::of_three().await;
     let leader = cluster.leader().await;
     propose(cluster.node(leader), put("before")).await;
-    let began = Instant::now();
+    let term = cluster.node(leader).leadership().borrow().term;
     cluster.stop(leader).await;
-    cluster.leader().await;
-    let gap = began.elapsed();
-    // An election takes more than the 150 ms timeout. The bound allows for a busy machine.
-    assert!(gap < Duration::from_millis(1_000), "no leader for {gap:?}");
+    let successor = cluster.leader().await;
+    let elections = cluster.node(successor).leadership().borrow().term - term;
+    // A transfer takes one election. The bound allows for repeats on a busy machine.
+    assert!((1..=6).contains(&elections), "the transfer took {elections} elections");
 
     let other = (leader + 1) % 3;
     propose(cluster.node(other), put("after")).await;
@@ -72,15 +72,16 @@ async fn leader_without_quorum_acknowledges_nothing() {
 
     let node = cluster.node(leader).clone();
     let deadline = Duration::from_millis(800);
-    let began = Instant::now();
     let keyed = node.propose(put_keyed("keyed", "k"), deadline);
-    let (bare, keyed) = tokio::join!(node.propose(put("bare"), deadline), keyed);
+    let both = async { tokio::join!(node.propose(put("bare"), deadline), keyed) };
+    // `timeout` polls the proposals before its own timer, so a stalled machine cannot fail this.
+    let (bare, keyed) =
+        tokio::time::timeout(2 * deadline, both).await.expect("proposals end at their deadline");
     for outcome in [bare, keyed] {
         let is_refused =
             matches!(outcome, Err(ProposeError::Unknown | ProposeError::NoLeader { .. }));
         assert!(is_refused, "{outcome:?}");
     }
-    assert!(began.elapsed() < 2 * deadline, "took {:?}", began.elapsed());
     let read = node.catch_up(deadline).await;
     assert!(matches!(read, Err(ProposeError::NoLeader { .. })), "{read:?}");
     let confirmed = node.confirm_leadership(term, deadline).await;

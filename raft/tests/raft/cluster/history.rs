@@ -11,10 +11,10 @@ use quorate_model::workflow::{Action, Definition, ForEach, TaskDefinition};
 use quorate_model::{ArchivedRun, Attempt, Command, Json, RunEnd, RunId, TaskId, UnixMs};
 use quorate_raft::{HistoryQuery, LogReadError, Node, Options, Start};
 
-use crate::harness::{
+use crate::cluster::harness::{
     Cluster, SOON, cancel, has_workflow, propose, put, run_id, start_run, wait_for,
 };
-use crate::restore::restored;
+use crate::cluster::restore::restored;
 
 /// Takes a snapshot every few dozen entries. The second snapshot purges the log.
 fn snapshots_often(options: &mut Options) {

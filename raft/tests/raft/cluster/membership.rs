@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 
 use quorate_raft::{ProposeError, Start};
 
-use crate::harness::{Cluster, SOON, has_workflow, propose, put, wait_for};
+use crate::cluster::harness::{Cluster, SOON, has_workflow, propose, put, wait_for};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn node_ids_are_unique() {

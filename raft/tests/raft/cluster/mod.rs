@@ -1,8 +1,6 @@
 //! Multi-node tests in one process, with real loopback sockets and real files in temporary
 //! directories. Each node has its own runtime, so that it can be killed.
 
-#![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
-
 mod failures;
 mod harness;
 mod history;

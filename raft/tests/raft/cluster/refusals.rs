@@ -9,7 +9,7 @@ use quorate_raft::{ClusterId, PROPOSALS_QUEUED_MAX, ProposeError};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use crate::harness::{Cluster, SOON, propose, put, run_id, wait_for};
+use crate::cluster::harness::{Cluster, SOON, propose, put, run_id, wait_for};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn node_of_another_cluster_is_refused() {

@@ -9,7 +9,7 @@ use quorate_raft::{
 };
 use tokio::time::Instant;
 
-use crate::harness::{Cluster, SOON, has_workflow, propose, put, wait_for};
+use crate::cluster::harness::{Cluster, SOON, has_workflow, propose, put, wait_for};
 
 async fn backup(node: &Node) -> Vec<u8> {
     let mut pieces = node.backup(None, SOON).await.unwrap();

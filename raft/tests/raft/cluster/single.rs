@@ -5,7 +5,7 @@ use std::time::Duration;
 use quorate_model::{Reply, VersionTag};
 use quorate_raft::ProposeError;
 
-use crate::harness::{Cluster, SOON, has_workflow, propose, put, put_keyed, wait_for};
+use crate::cluster::harness::{Cluster, SOON, has_workflow, propose, put, put_keyed, wait_for};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn state_survives_restart() {

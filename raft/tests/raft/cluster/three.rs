@@ -3,7 +3,7 @@
 use quorate_model::Command;
 use quorate_raft::{ProposeError, REQUEST_BYTES_MAX};
 
-use crate::harness::{
+use crate::cluster::harness::{
     Cluster, SOON, has_workflow, propose, propose_surely, put, put_keyed, wait_for,
 };
 

@@ -6,7 +6,7 @@ use quorate_model::command::UpgradeCluster;
 use quorate_model::{Command, FormatVersion, Request, State};
 use quorate_raft::{ProposeError, Release, Start};
 
-use crate::harness::{Cluster, SOON, has_workflow, propose, propose_surely, put};
+use crate::cluster::harness::{Cluster, SOON, has_workflow, propose, propose_surely, put};
 
 fn finalize() -> Request {
     let upgrade = UpgradeCluster { to: FormatVersion::LATEST, release_hold: true };

@@ -8,8 +8,8 @@ use bytes::Bytes;
 use quorate_raft::store::wal::record::{Ballot, Entry, EntryKind, PAYLOAD_BYTES_MAX, Position};
 use quorate_raft::store::wal::{Wal, WalError, WalOptions};
 
-use crate::model::Model;
-use crate::sim_disk::SimDisk;
+use crate::storage::model::Model;
+use crate::storage::sim_disk::SimDisk;
 
 /// A generous timeout, even for the slowest machine.
 const DEADLINE: Duration = Duration::from_secs(20);

@@ -6,8 +6,8 @@ use proptest::prelude::*;
 use quorate_raft::store::wal::record::Position;
 use quorate_raft::store::wal::{OpenError, Wal, WalOptions};
 
-use crate::model::{Model, Step, steps};
-use crate::sim_disk::{Image, SimDisk, random};
+use crate::storage::model::{Model, Step, steps};
+use crate::storage::sim_disk::{Image, SimDisk, random};
 
 /// A few frames per segment, and a cache so small that almost all reads go to disk.
 const SMALL: WalOptions = WalOptions { segment_bytes: 700, cache_bytes: 100 };

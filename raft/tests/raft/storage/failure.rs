@@ -6,8 +6,8 @@ use std::time::Duration;
 use quorate_raft::store::wal::record::{Ballot, Position};
 use quorate_raft::store::wal::{OpenError, Wal, WalError, WalOptions};
 
-use crate::model::{Model, Step};
-use crate::sim_disk::{SimDisk, random};
+use crate::storage::model::{Model, Step};
+use crate::storage::sim_disk::{SimDisk, random};
 
 /// A few frames per segment, so that segments are constantly created, sealed and deleted.
 const SMALL: WalOptions = WalOptions { segment_bytes: 700, cache_bytes: 100 };

@@ -1,6 +1,6 @@
 """Computes reference cron occurrences over two years, independently of Quorate.
 
-    python3 tests/cron/generate.py > tests/cron/expected.tsv
+    python3 tests/expression/cron/generate.py > tests/expression/cron/expected.tsv
 
 Tests every minute in every zone against each pattern, using only Python's standard library.
 A time skipped by a clock change is either delayed by the length of the gap (`shift`) or dropped

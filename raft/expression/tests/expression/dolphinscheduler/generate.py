@@ -1,6 +1,6 @@
 """Computes reference values of DolphinScheduler's time expressions, independently of Quorate.
 
-    python3 tests/dolphinscheduler/generate.py > tests/dolphinscheduler/expected.tsv
+    python3 tests/expression/dolphinscheduler/generate.py > tests/expression/dolphinscheduler/expected.tsv
 
 Reimplements the Java rules that DolphinScheduler relies on, using only Python's standard library:
 

@@ -5,7 +5,6 @@ use serde::{Deserialize, Serialize};
 use super::{ResolvedParams, StartRun, WorkflowSource};
 use crate::apply::output::Output;
 use crate::apply::{alert, stored_text};
-use crate::mutant;
 use crate::state::State;
 use crate::types::alert::AlertKind;
 use crate::types::id::{DurationMs, UnixMs};
@@ -85,9 +84,10 @@ impl AdvanceSchedule {
         let is_next = turn
             .span()
             .is_none_or(|(first, last)| after < first && first <= last && last <= state.now());
-        let is_at_cursor = found.cursor == after || mutant::is("M15");
-        let is_current =
-            latest == Some(version) && is_at_cursor && found.rests_since.is_none() && is_next;
+        let is_current = latest == Some(version)
+            && found.cursor == after
+            && found.rests_since.is_none()
+            && is_next;
         if !is_current {
             return Err(Rejection::ScheduleMovedOn { schedule });
         }

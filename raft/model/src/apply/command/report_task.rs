@@ -5,7 +5,6 @@ use serde::{Deserialize, Serialize};
 use super::truncate_reason;
 use crate::apply::attempt;
 use crate::apply::output::Output;
-use crate::mutant;
 use crate::state::State;
 use crate::types::id::{Attempt, Epoch, FencingToken, TaskId, WorkerId};
 use crate::types::rejection::Rejection;
@@ -46,7 +45,7 @@ impl ReportTask {
         let bytes_max = state.runs.get(&task.run).map_or(0, |run| run.output_bytes_max());
         let is_current = found.running_attempt().is_some_and(|running| {
             let in_flight = (running.attempt, running.token, running.worker, running.epoch);
-            in_flight == (attempt, token, worker, epoch) || mutant::is("M14")
+            in_flight == (attempt, token, worker, epoch)
         });
         if is_current {
             attempt::end_attempt(state, output, task, bounded(outcome, bytes_max), usage);

@@ -7,8 +7,8 @@ use std::path::Path;
 use quorate_fuzz::Fuzz;
 use quorate_model::{Entry, LogIndex, State, UnixMs};
 
-use crate::dice::Dice;
-use crate::nonsense::Nonsense;
+use crate::random_commands::RandomCommands;
+use crate::rng::Rng;
 
 /// Entries per seed input: enough for a run to start, fail and finish.
 const SEED_ENTRIES: u64 = 40;
@@ -51,11 +51,11 @@ fn apply_entries(input: &[u8]) -> String {
 
 fn seeds() -> Vec<Vec<u8>> {
     let seed = |seed| {
-        let (mut nonsense, mut state) = (Nonsense::new(Dice::new(seed)), State::default());
+        let (mut commands, mut state) = (RandomCommands::new(Rng::new(seed)), State::default());
         let entries = (1..=SEED_ENTRIES).flat_map(|index| {
-            let (at, requests) = nonsense.entry(&state);
+            let (at, requests) = commands.entry(&state);
             let entry = Entry { proposed_at: UnixMs(at), requests };
-            nonsense.remember(state.apply(LogIndex(index), entry.clone()).effects);
+            commands.remember(state.apply(LogIndex(index), entry.clone()).effects);
             bincode::serde::encode_to_vec(&entry, config()).expect("an entry can be written")
         });
         entries.collect()

@@ -15,7 +15,7 @@ use quorate_model::{
 };
 use uuid::Uuid;
 
-use super::account::{self, Account, Answer, Deed, Plan, Seen};
+use super::reference::{self, Answer, Observation, Plan, Reference, TaskKind};
 use crate::notation;
 use crate::replicas::Replicas;
 
@@ -25,7 +25,7 @@ pub(super) const RUN: RunId = RunId(Uuid::from_u128(1));
 pub(super) const STEPS_MAX: usize = 500;
 
 /// A cluster with one worker that executes a generated run.
-pub(super) struct Course<'p> {
+pub(super) struct Driver<'p> {
     pub(super) plans: &'p [Plan],
     replicas: Replicas,
     now: u64,
@@ -36,7 +36,7 @@ pub(super) struct Course<'p> {
     pub(super) started: Vec<usize>,
 }
 
-impl<'p> Course<'p> {
+impl<'p> Driver<'p> {
     pub(super) fn new(plans: &'p [Plan], slots: u32) -> Self {
         Self::of(plans, slots, super::definition(plans))
     }
@@ -45,7 +45,7 @@ impl<'p> Course<'p> {
         let replicas = Replicas::default();
         let started = vec![0; definition.tasks.len()];
         let (now, run, running) = (1_000, RUN, Vec::new());
-        let mut course = Self { plans, replicas, now, run, running, started };
+        let mut driver = Self { plans, replicas, now, run, running, started };
         let register = RegisterWorker {
             last: None,
             name: notation::name("node"),
@@ -55,14 +55,14 @@ impl<'p> Course<'p> {
             containment: Containment::Pidns,
             lease: DurationMs(10_000),
         };
-        course.propose(Command::RegisterWorker(register));
+        driver.propose(Command::RegisterWorker(register));
         let (name, definition_of_one) = (notation::name("inner"), notation::workflow("x"));
         let inner = definition_of_one.expect("a workflow");
         let put = PutWorkflow { name, definition: inner, expected: None };
-        course.propose(Command::PutWorkflow(put));
+        driver.propose(Command::PutWorkflow(put));
         let source = WorkflowSource::Inline { name: notation::name("w"), definition };
-        course.propose(Command::StartRun(Box::new(StartRun::new(RUN, source))));
-        course
+        driver.propose(Command::StartRun(Box::new(StartRun::new(RUN, source))));
+        driver
     }
 
     /// Reruns the finished run.
@@ -123,8 +123,8 @@ impl<'p> Course<'p> {
             return;
         };
         let upstream_result =
-            |&need: &usize| Some(account::seen(self.plans, need, at, ends[need]?));
-        let needs: Vec<Option<Seen>> = plan.needs.iter().map(upstream_result).collect();
+            |&need: &usize| Some(reference::seen(self.plans, need, at, ends[need]?));
+        let needs: Vec<Option<Observation>> = plan.needs.iter().map(upstream_result).collect();
         assert!(plan.rule.is_met(&needs), "{dispatch} starts too early: {plan:?} {ends:?}");
     }
 
@@ -200,7 +200,7 @@ impl<'p> Course<'p> {
     fn asked(&self) -> Vec<(TaskId, ManualAction)> {
         let tasks = self.replicas.state.runs()[&self.run].tasks.iter().zip(self.plans).enumerate();
         let answers = tasks.filter_map(|(at, (task, plan))| {
-            let Deed::Ask(answer) = plan.traits.deed else { return None };
+            let TaskKind::Ask(answer) = plan.options.kind else { return None };
             let verdict = match answer {
                 Answer::Yes => ManualAction::Succeeded,
                 Answer::No => ManualAction::Failed,
@@ -244,12 +244,12 @@ impl<'p> Course<'p> {
     }
 
     /// Compares the run with the reference model's result.
-    pub(super) fn check(&self, account: &Account) {
-        let expected: Vec<_> = account.ends.iter().copied().map(Some).collect();
+    pub(super) fn check(&self, reference: &Reference) {
+        let expected: Vec<_> = reference.ends.iter().copied().map(Some).collect();
         assert_eq!(self.ends(), expected);
-        assert_eq!(self.started, account.starts);
+        assert_eq!(self.started, reference.starts);
         let RunStatus::Ended { end, .. } = self.status() else { panic!("the run has not ended") };
-        assert_eq!(end == RunEnd::Succeeded, account.succeeds);
+        assert_eq!(end == RunEnd::Succeeded, reference.succeeds);
     }
 
     pub(super) fn has_ended(&self) -> bool {

@@ -1,8 +1,8 @@
 //! Property tests that compare runs with an independent reference model. Each task's result depends
 //! only on the graph, the trigger rules and the attempt outcomes, and not on the order of reports.
 
-mod account;
-mod course;
+mod driver;
+mod reference;
 
 use std::collections::BTreeMap;
 
@@ -18,8 +18,8 @@ use quorate_model::{
 };
 
 use crate::notation;
-use account::{Account, Answer, Deed, Hand, Plan, Rule, Traits};
-use course::{Course, RUN, STEPS_MAX};
+use driver::{Driver, RUN, STEPS_MAX};
+use reference::{Answer, Executor, Plan, Reference, Rule, TaskKind, TaskOptions};
 
 /// The hooks that run when a run ends.
 const HOOKS: [Hook; 4] = [Hook::Success, Hook::Failure, Hook::Cancel, Hook::Finally];
@@ -28,42 +28,44 @@ const HOOKS: [Hook; 4] = [Hook::Success, Hook::Failure, Hook::Cancel, Hook::Fina
 fn plans() -> impl Strategy<Value = Vec<Plan>> {
     let rule = prop::sample::select(Rule::ALL.to_vec());
     let tries = prop::collection::vec(prop::bool::weighted(0.55), 8);
-    let task = (any::<u16>(), rule, 0..4_u32, tries, traits());
+    let task = (any::<u16>(), rule, 0..4_u32, tries, options());
     prop::collection::vec(task, 1..10).prop_map(|tasks| {
         let tasks = tasks.into_iter().enumerate();
         tasks
-            .map(|(at, (edges, rule, retries, tries, traits))| {
+            .map(|(at, (edges, rule, retries, tries, options))| {
                 let needs = (0..at).filter(|need| edges >> need & 1 == 1).collect();
-                Plan { needs, rule, retries, tries, traits, told: None }
+                Plan { needs, rule, retries, tries, options, told: None }
             })
             .collect()
     })
 }
 
-fn traits() -> impl Strategy<Value = Traits> {
-    let deed = prop_oneof![
-        6 => Just(Deed::Work),
-        1 => Just(Deed::Nothing),
-        1 => Just(Deed::Rest),
-        1 => Just(Deed::Choose { takes_first: true }),
-        1 => Just(Deed::Choose { takes_first: false }),
-        1 => answer().prop_map(Deed::Ask),
+fn options() -> impl Strategy<Value = TaskOptions> {
+    let kind = prop_oneof![
+        6 => Just(TaskKind::Work),
+        1 => Just(TaskKind::Nothing),
+        1 => Just(TaskKind::Rest),
+        1 => Just(TaskKind::Choose { takes_first: true }),
+        1 => Just(TaskKind::Choose { takes_first: false }),
+        1 => answer().prop_map(TaskKind::Ask),
     ];
-    let hand = prop_oneof![
-        4 => Just(Hand::Worker), 1 => Just(Hand::ForItem), 1 => Just(Hand::Workflow),
+    let executor = prop_oneof![
+        4 => Just(Executor::Worker), 1 => Just(Executor::ForItem), 1 => Just(Executor::Workflow),
     ];
     let condition = prop_oneof![6 => Just(None), 1 => Just(Some(true)), 1 => Just(Some(false))];
     let rarely = || prop::bool::weighted(0.15);
     let delay_ms = prop_oneof![4 => Just(0_u64), 1 => Just(50)];
-    ((deed, hand), condition, rarely(), rarely(), any::<bool>(), delay_ms).prop_map(
-        |((deed, hand), condition, is_disabled, goes_on, judges, delay_ms)| Traits {
-            deed,
-            hand,
-            condition,
-            is_disabled,
-            goes_on,
-            judges,
-            delay_ms,
+    ((kind, executor), condition, rarely(), rarely(), any::<bool>(), delay_ms).prop_map(
+        |((kind, executor), condition, is_disabled, continues_on_failure, judges, delay_ms)| {
+            TaskOptions {
+                kind,
+                executor,
+                condition,
+                is_disabled,
+                continues_on_failure,
+                judges,
+                delay_ms,
+            }
         },
     )
 }
@@ -90,25 +92,25 @@ fn definition(plans: &[Plan]) -> Definition {
         };
         task.retry.limit = plan.retries;
         task.retry.delay = DurationMs(100);
-        task.delay = DurationMs(plan.traits.delay_ms);
-        task.when = plan.traits.condition.map(|holds| holds.to_string());
-        task.disabled = plan.traits.is_disabled;
-        task.continue_on_failure = plan.traits.goes_on;
-        if plan.traits.judges {
+        task.delay = DurationMs(plan.options.delay_ms);
+        task.when = plan.options.condition.map(|holds| holds.to_string());
+        task.disabled = plan.options.is_disabled;
+        task.continue_on_failure = plan.options.continues_on_failure;
+        if plan.options.judges {
             task.judges = task.needs.clone();
         }
-        match plan.traits.deed {
-            Deed::Work => match plan.traits.hand {
-                Hand::Worker => {}
-                Hand::ForItem => task.for_each = one("t:each=1").for_each,
-                Hand::Workflow => task.action = one("t:call=inner").action,
+        match plan.options.kind {
+            TaskKind::Work => match plan.options.executor {
+                Executor::Worker => {}
+                Executor::ForItem => task.for_each = one("t:each=1").for_each,
+                Executor::Workflow => task.action = one("t:call=inner").action,
             },
-            Deed::Nothing => task.action = Action::Noop,
-            Deed::Rest => task.action = one("t:await=40").action,
-            Deed::Choose { takes_first } => {
+            TaskKind::Nothing => task.action = Action::Noop,
+            TaskKind::Rest => task.action = one("t:await=40").action,
+            TaskKind::Choose { takes_first } => {
                 task.action = Action::Switch(switch(plans, at, takes_first));
             }
-            Deed::Ask(answer) => task.action = Action::Approval(question(answer)),
+            TaskKind::Ask(answer) => task.action = Action::Approval(question(answer)),
         }
         task
     };
@@ -141,7 +143,7 @@ fn question(answer: Answer) -> Approval {
 }
 
 fn switch(plans: &[Plan], at: usize, takes_first: bool) -> Switch {
-    let targets = account::targets(plans, at);
+    let targets = reference::targets(plans, at);
     let every_second = |from: usize| {
         let targets = targets.iter().skip(from).step_by(2);
         targets.map(|&target| u32::try_from(target).expect("the value fits")).collect()
@@ -157,9 +159,9 @@ proptest! {
     fn run_matches_the_reference_model(
         plans in plans(), slots in 1..5_u32, choices in prop::collection::vec(any::<usize>(), 40),
     ) {
-        let mut course = Course::new(&plans, slots);
-        course.finish(&choices);
-        course.check(&Account::of(&plans));
+        let mut driver = Driver::new(&plans, slots);
+        driver.finish(&choices);
+        driver.check(&Reference::of(&plans));
     }
 
     #[test]
@@ -167,52 +169,52 @@ proptest! {
         plans in plans(), slots in 1..5_u32, choices in prop::collection::vec(any::<usize>(), 40),
         before in 0..12_usize, while_paused in 0..6_usize,
     ) {
-        let mut course = Course::new(&plans, slots);
+        let mut driver = Driver::new(&plans, slots);
         for &choice in choices.iter().take(before) {
-            if !course.has_ended() {
-                course.step(choice);
+            if !driver.has_ended() {
+                driver.step(choice);
             }
         }
-        course.pause(true);
-        let started = course.started.clone();
+        driver.pause(true);
+        let started = driver.started.clone();
         for &choice in choices.iter().take(while_paused) {
             // Running attempts still finish, and approvals can still be answered.
-            if !course.running.is_empty() {
-                course.step(choice);
+            if !driver.running.is_empty() {
+                driver.step(choice);
             }
         }
-        prop_assert_eq!(&course.started, &started);
-        course.pause(false);
-        course.finish(&choices);
-        course.check(&Account::of(&plans));
+        prop_assert_eq!(&driver.started, &started);
+        driver.pause(false);
+        driver.finish(&choices);
+        driver.check(&Reference::of(&plans));
     }
 
     #[test]
     fn on_failure_stop_starts_nothing_after_a_failure(
         plans in plans(), slots in 1..5_u32, choices in prop::collection::vec(any::<usize>(), 40),
     ) {
-        let account = Account::of(&plans);
+        let reference = Reference::of(&plans);
         let mut strict = definition(&plans);
         strict.on_failure = OnFailure::Stop;
-        let mut course = Course::of(&plans, slots, strict);
+        let mut driver = Driver::of(&plans, slots, strict);
         for &choice in choices.iter().cycle().take(STEPS_MAX) {
-            if course.status() != RunStatus::Running {
+            if driver.status() != RunStatus::Running {
                 break;
             }
-            course.step(choice);
+            driver.step(choice);
         }
-        if account.succeeds {
-            course.check(&account);
+        if reference.succeeds {
+            driver.check(&reference);
             return Ok(());
         }
-        let (ends, started) = (course.ends(), course.started.clone());
-        for dispatch in std::mem::take(&mut course.running) {
-            course.report(dispatch, Outcome::Stopped);
+        let (ends, started) = (driver.ends(), driver.started.clone());
+        for dispatch in std::mem::take(&mut driver.running) {
+            driver.report(dispatch, Outcome::Stopped);
         }
-        let RunStatus::Ended { end, .. } = course.status() else { panic!("the run has not ended") };
+        let RunStatus::Ended { end, .. } = driver.status() else { panic!("the run has not ended") };
         prop_assert_eq!(end, RunEnd::Failed);
-        prop_assert_eq!(&course.started, &started);
-        for ((before, after), expected) in ends.into_iter().zip(course.ends()).zip(account.ends) {
+        prop_assert_eq!(&driver.started, &started);
+        for ((before, after), expected) in ends.into_iter().zip(driver.ends()).zip(reference.ends) {
             prop_assert_eq!(after, before.or(Some(TaskEnd::Cancelled)));
             // Every task that was not cancelled has the result that it would have had anyway.
             prop_assert!(after == Some(expected) || after == Some(TaskEnd::Cancelled));
@@ -233,21 +235,21 @@ proptest! {
         ][verdict];
         let mut told = plans.clone();
         told[at].told = Some(end);
-        let mut course = Course::new(&plans, slots);
+        let mut driver = Driver::new(&plans, slots);
         for &choice in choices.iter().take(before) {
-            if !course.has_ended() {
-                course.step(choice);
+            if !driver.has_ended() {
+                driver.step(choice);
             }
         }
-        if course.ends()[at].is_none() && course.overrule(at, verdict) {
-            course.plans = &told;
+        if driver.ends()[at].is_none() && driver.overrule(at, verdict) {
+            driver.plans = &told;
         }
-        let (ends, succeeds) = course.finish(&choices);
-        let mut account = Account::of(course.plans);
+        let (ends, succeeds) = driver.finish(&choices);
+        let mut reference = Reference::of(driver.plans);
         // The reference model cannot predict how often the task had started by then.
-        account.starts[at] = course.started[at];
-        prop_assert_eq!((&ends, succeeds), (&account.ends, account.succeeds));
-        prop_assert_eq!(&course.started, &account.starts);
+        reference.starts[at] = driver.started[at];
+        prop_assert_eq!((&ends, succeeds), (&reference.ends, reference.succeeds));
+        prop_assert_eq!(&driver.started, &reference.starts);
     }
 
     #[test]
@@ -255,22 +257,22 @@ proptest! {
         plans in plans(), slots in 1..5_u32, choices in prop::collection::vec(any::<usize>(), 40),
     ) {
         let mut more = plans.clone();
-        let mut course = Course::new(&plans, slots);
+        let mut driver = Driver::new(&plans, slots);
         let can_be = |at: &usize| {
-            let Traits { hand, goes_on, .. } = plans[*at].traits;
-            !goes_on && hand != Hand::ForItem && account::is_waited_for(&plans, *at)
+            let TaskOptions { executor, continues_on_failure, .. } = plans[*at].options;
+            !continues_on_failure && executor != Executor::ForItem && reference::is_waited_for(&plans, *at)
         };
         let mut candidates: Vec<usize> = (0..plans.len()).filter(can_be).collect();
         for &choice in choices.iter().cycle().take(STEPS_MAX) {
-            if course.has_ended() {
+            if driver.has_ended() {
                 break;
             }
-            course.step(choice);
-            let ends = course.ends();
+            driver.step(choice);
+            let ends = driver.ends();
             let has_failed =
                 |at: &usize| matches!(ends[*at], Some(TaskEnd::Failed | TaskEnd::TimedOut));
             let next = candidates.iter().position(has_failed).filter(|_| choice % 2 == 0);
-            if let Some(next) = next.filter(|_| !course.has_ended()) {
+            if let Some(next) = next.filter(|_| !driver.has_ended()) {
                 let at = candidates.swap_remove(next);
                 let verdict = if choice % 4 == 0 {
                     more[at].retries = 2 * more[at].retries + 1;
@@ -279,51 +281,51 @@ proptest! {
                     more[at].told = Some(TaskEnd::Succeeded);
                     ManualAction::Succeeded
                 };
-                let task = TaskId::new(course.run, at);
-                course.decide(task, verdict).expect("the task has failed and its run is active");
+                let task = TaskId::new(driver.run, at);
+                driver.decide(task, verdict).expect("the task has failed and its run is active");
             }
         }
-        let mut account = Account::of(&more);
+        let mut reference = Reference::of(&more);
         // The reference model cannot predict how often these tasks had started by then.
         for at in (0..more.len()).filter(|&at| more[at].told.is_some()) {
-            account.starts[at] = course.started[at];
+            reference.starts[at] = driver.started[at];
         }
-        course.check(&account);
+        driver.check(&reference);
     }
 
     #[test]
     fn hooks_run_last_and_do_not_change_the_result(
         plans in plans(), slots in 1..5_u32, choices in prop::collection::vec(any::<usize>(), 40),
     ) {
-        let mut course = Course::of(&plans, slots, with_hooks(definition(&plans)));
-        course.finish(&choices);
-        let Account { mut ends, mut starts, succeeds } = Account::of(&plans);
+        let mut driver = Driver::of(&plans, slots, with_hooks(definition(&plans)));
+        driver.finish(&choices);
+        let Reference { mut ends, mut starts, succeeds } = Reference::of(&plans);
         let came = |came: bool| if came { (TaskEnd::Failed, 1) } else { (TaskEnd::Skipped, 0) };
         for (end, started) in [came(succeeds), came(!succeeds), came(false), came(true)] {
             ends.push(end);
             starts.push(started);
         }
-        course.check(&Account { ends, starts, succeeds });
+        driver.check(&Reference { ends, starts, succeeds });
     }
 
     #[test]
     fn rerun_has_the_same_result_and_starts_only_the_needed_tasks(
         plans in plans(), slots in 1..5_u32, choices in prop::collection::vec(any::<usize>(), 40),
     ) {
-        let Account { ends, starts, succeeds } = Account::of(&plans);
+        let Reference { ends, starts, succeeds } = Reference::of(&plans);
         for scope in [RerunScope::All, RerunScope::Failed] {
-            let mut course = Course::new(&plans, slots);
-            course.finish(&choices);
+            let mut driver = Driver::new(&plans, slots);
+            driver.finish(&choices);
             if scope == RerunScope::Failed && succeeds {
                 continue;
             }
-            course.again(scope);
-            prop_assert_eq!(course.finish(&choices), (ends.clone(), succeeds));
+            driver.again(scope);
+            prop_assert_eq!(driver.finish(&choices), (ends.clone(), succeeds));
             let is_redone =
-                |at: usize| scope == RerunScope::All || account::is_redone(&plans, &ends, at);
+                |at: usize| scope == RerunScope::All || reference::is_redone(&plans, &ends, at);
             let expected: Vec<usize> =
                 (0..plans.len()).map(|at| if is_redone(at) { starts[at] } else { 0 }).collect();
-            prop_assert_eq!(&course.started, &expected);
+            prop_assert_eq!(&driver.started, &expected);
         }
     }
 
@@ -331,23 +333,23 @@ proptest! {
     fn a_cancelled_run_starts_nothing_more_and_keeps_what_had_ended(
         plans in plans(), slots in 1..5_u32, before in 0..12_usize, choice: usize,
     ) {
-        let mut course = Course::new(&plans, slots);
+        let mut driver = Driver::new(&plans, slots);
         for _ in 0..before {
-            if !course.has_ended() {
-                course.step(choice);
+            if !driver.has_ended() {
+                driver.step(choice);
             }
         }
-        let had_ended = course.has_ended();
-        let (ends, started) = (course.ends(), course.started.clone());
+        let had_ended = driver.has_ended();
+        let (ends, started) = (driver.ends(), driver.started.clone());
         let cancel =
             CancelRun { run: RUN, reason: "no".to_owned(), by: String::new(), grace: None };
-        prop_assert_eq!(course.propose(Command::CancelRun(cancel)).is_some(), !had_ended);
-        for dispatch in std::mem::take(&mut course.running) {
-            course.report(dispatch, Outcome::Stopped);
+        prop_assert_eq!(driver.propose(Command::CancelRun(cancel)).is_some(), !had_ended);
+        for dispatch in std::mem::take(&mut driver.running) {
+            driver.report(dispatch, Outcome::Stopped);
         }
-        prop_assert!(course.has_ended());
-        prop_assert_eq!(&course.started, &started);
-        for (before, after) in ends.into_iter().zip(course.ends()) {
+        prop_assert!(driver.has_ended());
+        prop_assert_eq!(&driver.started, &started);
+        for (before, after) in ends.into_iter().zip(driver.ends()) {
             prop_assert_eq!(after, before.or(Some(TaskEnd::Cancelled)));
         }
     }

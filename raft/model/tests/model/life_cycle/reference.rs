@@ -17,7 +17,7 @@ pub(super) enum Rule {
 
 /// The kind of a task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Deed {
+pub(super) enum TaskKind {
     /// Runs attempts with predetermined outcomes.
     Work,
     Nothing,
@@ -43,7 +43,7 @@ pub(super) enum Answer {
 
 /// How a task's work is executed. This must not affect the result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Hand {
+pub(super) enum Executor {
     Worker,
     /// A `for_each` child run with one item.
     ForItem,
@@ -53,13 +53,13 @@ pub(super) enum Hand {
 
 /// A task's properties other than its trigger rule.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Traits {
-    pub(super) deed: Deed,
-    pub(super) hand: Hand,
+pub(super) struct TaskOptions {
+    pub(super) kind: TaskKind,
+    pub(super) executor: Executor,
     /// The value of its condition, if it has one.
     pub(super) condition: Option<bool>,
     pub(super) is_disabled: bool,
-    pub(super) goes_on: bool,
+    pub(super) continues_on_failure: bool,
     /// Whether its condition inspects the state of its upstream tasks.
     pub(super) judges: bool,
     /// Its start delay, which must affect only timing.
@@ -75,14 +75,14 @@ pub(super) struct Plan {
     pub(super) retries: u32,
     /// Whether each attempt succeeds.
     pub(super) tries: Vec<bool>,
-    pub(super) traits: Traits,
+    pub(super) options: TaskOptions,
     /// A result forced by an operator.
     pub(super) told: Option<TaskEnd>,
 }
 
 /// The expected result of a run.
 #[derive(Debug)]
-pub(super) struct Account {
+pub(super) struct Reference {
     pub(super) ends: Vec<TaskEnd>,
     /// How often each task starts.
     pub(super) starts: Vec<usize>,
@@ -91,7 +91,7 @@ pub(super) struct Account {
 
 /// An upstream task's result, as seen by one downstream task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Seen {
+pub(super) enum Observation {
     Success,
     Failure,
     Skip,
@@ -122,23 +122,25 @@ impl Rule {
     ];
 
     /// Returns whether a task may start, given its upstream results so far.
-    pub(super) fn is_met(self, needs: &[Option<Seen>]) -> bool {
-        let has = |seen: Seen| needs.contains(&Some(seen));
+    pub(super) fn is_met(self, needs: &[Option<Observation>]) -> bool {
+        let has = |seen: Observation| needs.contains(&Some(seen));
         let have_ended = needs.iter().all(Option::is_some);
-        let is_left_out =
-            has(Seen::Passed) && ![Seen::Success, Seen::Failure, Seen::Chosen].into_iter().any(has);
-        let workers = || needs.iter().filter(|need| **need != Some(Seen::Chosen));
-        let are = |seen: Seen| workers().all(|need| *need == Some(seen));
+        let is_left_out = has(Observation::Passed)
+            && ![Observation::Success, Observation::Failure, Observation::Chosen]
+                .into_iter()
+                .any(has);
+        let workers = || needs.iter().filter(|need| **need != Some(Observation::Chosen));
+        let are = |seen: Observation| workers().all(|need| *need == Some(seen));
         workers().next().is_none()
             || match self {
-                Self::AllSuccess => are(Seen::Success),
+                Self::AllSuccess => are(Observation::Success),
                 Self::AllDone => have_ended && !is_left_out,
-                Self::OneSuccess => has(Seen::Success),
-                Self::OneFailed => has(Seen::Failure),
-                Self::AllFailed => are(Seen::Failure),
-                Self::NoneFailed => have_ended && !has(Seen::Failure) && !is_left_out,
+                Self::OneSuccess => has(Observation::Success),
+                Self::OneFailed => has(Observation::Failure),
+                Self::AllFailed => are(Observation::Failure),
+                Self::NoneFailed => have_ended && !has(Observation::Failure) && !is_left_out,
                 Self::NoneFailedMinOneSuccess => {
-                    have_ended && !has(Seen::Failure) && has(Seen::Success)
+                    have_ended && !has(Observation::Failure) && has(Observation::Success)
                 }
                 Self::Always => true,
             }
@@ -194,40 +196,40 @@ pub(super) fn targets(plans: &[Plan], switch: usize) -> Vec<usize> {
 }
 
 /// Returns how the task at `after` sees the result of the task at `before`.
-pub(super) fn seen(plans: &[Plan], before: usize, after: usize, end: TaskEnd) -> Seen {
-    let traits = plans[before].traits;
-    match (end, traits.deed) {
-        (TaskEnd::Succeeded, Deed::Choose { takes_first })
+pub(super) fn seen(plans: &[Plan], before: usize, after: usize, end: TaskEnd) -> Observation {
+    let options = plans[before].options;
+    match (end, options.kind) {
+        (TaskEnd::Succeeded, TaskKind::Choose { takes_first })
             if plans[before].told.is_none()
                 && is_passed_over(plans, before, after, takes_first) =>
         {
-            Seen::Passed
+            Observation::Passed
         }
-        (TaskEnd::Succeeded | TaskEnd::Disabled, Deed::Choose { .. })
+        (TaskEnd::Succeeded | TaskEnd::Disabled, TaskKind::Choose { .. })
             if targets(plans, before).contains(&after) =>
         {
-            Seen::Chosen
+            Observation::Chosen
         }
-        (end, _) if is_own_failure(end) && traits.goes_on => Seen::Success,
-        (TaskEnd::Succeeded | TaskEnd::Disabled, _) => Seen::Success,
-        (end, _) if is_failure(end) => Seen::Failure,
-        _ => Seen::Skip,
+        (end, _) if is_own_failure(end) && options.continues_on_failure => Observation::Success,
+        (TaskEnd::Succeeded | TaskEnd::Disabled, _) => Observation::Success,
+        (end, _) if is_failure(end) => Observation::Failure,
+        _ => Observation::Skip,
     }
 }
 
-impl Account {
+impl Reference {
     /// Computes the expected result. `plans` must be in topological order.
     pub(super) fn of(plans: &[Plan]) -> Self {
         let (mut ends, mut starts) = (Vec::new(), Vec::new());
         for (at, plan) in plans.iter().enumerate() {
-            let needs: Vec<Option<Seen>> =
+            let needs: Vec<Option<Observation>> =
                 plan.needs.iter().map(|&need| Some(seen(plans, need, at, ends[need]))).collect();
             let (end, started) = if let Some(end) = plan.told {
                 (end, 0)
             } else if plan.rule.is_met(&needs) {
                 plan.result_when_ready()
             } else {
-                (plan.rule.otherwise(needs.contains(&Some(Seen::Failure))), 0)
+                (plan.rule.otherwise(needs.contains(&Some(Observation::Failure))), 0)
             };
             ends.push(end);
             starts.push(started);
@@ -258,27 +260,29 @@ pub(super) fn is_waited_for(plans: &[Plan], at: usize) -> bool {
 /// Returns whether a task's failure is handled, and so does not fail the run.
 fn is_handled(plans: &[Plan], at: usize, ends: &[TaskEnd]) -> bool {
     let after = || plans.iter().zip(ends).filter(|(plan, _)| plan.needs.contains(&at));
-    let goes_on = is_own_failure(ends[at]) && plans[at].traits.goes_on;
+    let continues_on_failure = is_own_failure(ends[at]) && plans[at].options.continues_on_failure;
     let all_handle_it = after().all(|(plan, _)| {
-        !plan.traits.is_disabled && plan.rule.handles_failures(plan.traits.judges)
+        !plan.options.is_disabled && plan.rule.handles_failures(plan.options.judges)
     });
-    goes_on || (all_handle_it && after().any(|(_, end)| *end != TaskEnd::Skipped))
+    continues_on_failure || (all_handle_it && after().any(|(_, end)| *end != TaskEnd::Skipped))
 }
 
 impl Plan {
     /// Returns the task's result and its number of starts, given that its trigger rule is met.
     fn result_when_ready(&self) -> (TaskEnd, usize) {
-        if self.traits.is_disabled {
+        if self.options.is_disabled {
             return (TaskEnd::Disabled, 0);
         }
-        if self.traits.condition == Some(false) {
+        if self.options.condition == Some(false) {
             return (TaskEnd::Skipped, 0);
         }
-        match self.traits.deed {
-            Deed::Work => {}
-            Deed::Ask(Answer::No) => return (TaskEnd::Failed, 0),
-            Deed::Ask(Answer::Silence { means_yes: false }) => return (TaskEnd::TimedOut, 0),
-            Deed::Nothing | Deed::Rest | Deed::Choose { .. } | Deed::Ask(_) => {
+        match self.options.kind {
+            TaskKind::Work => {}
+            TaskKind::Ask(Answer::No) => return (TaskEnd::Failed, 0),
+            TaskKind::Ask(Answer::Silence { means_yes: false }) => {
+                return (TaskEnd::TimedOut, 0);
+            }
+            TaskKind::Nothing | TaskKind::Rest | TaskKind::Choose { .. } | TaskKind::Ask(_) => {
                 return (TaskEnd::Succeeded, 0);
             }
         }

@@ -2,7 +2,7 @@
 
 use quorate_model::{Answer, Applied, Event, Reply};
 
-use super::token::deed_line;
+use super::token::audit_line;
 
 /// The answer to one request.
 pub(super) fn answer_line(answer: &Answer) -> String {
@@ -33,7 +33,7 @@ pub(super) fn consequences(applied: &Applied, events: bool) -> String {
     let amended = applied.amended.iter().map(|(run, amendment, _)| {
         format!("  amended {run}: {:?} {:?}\n", amendment.note, amendment.labels)
     });
-    let deeds = applied.deeds.iter().map(deed_line);
+    let deeds = applied.deeds.iter().map(audit_line);
     let events = applied.events.iter().filter(|_| events).map(event_line);
     effects.chain(retired).chain(pruned).chain(amended).chain(deeds).chain(events).collect()
 }

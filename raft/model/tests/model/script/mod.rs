@@ -6,7 +6,7 @@
 //!     [secret_param=NAME] [expect=VERSION] [TASK=SCRIPT]...
 //!     [limit=N] [conflict=skip|replace|allow] [priority=N]       concurrency limit
 //!     [alerts=KIND,...>CHANNEL,...;...]    alert rules
-//!     [schedule=LINE]                      see `timetable`
+//!     [schedule=LINE]                      see `schedule_notation`
 //!     [output=TEXT] [outputs=N]            a workflow output, and the number of copies
 //!     [triggers=NAME[/failed],...]         starts a run when a run of NAME ends
 //! delete NAME [expect=VERSION]
@@ -75,9 +75,9 @@
 
 mod alert;
 mod answer;
-mod hand;
 mod matrix;
 mod names;
+mod operator;
 mod propose;
 mod schedule;
 mod setting;
@@ -152,7 +152,7 @@ impl goldenscript::Runner for Script {
             }
             "plan" => self.show_plan(&self.workers_named(&mut args)?),
             "interventions" => self.show_interventions(args.next_pos())?,
-            "version" => hand::show_version(&self.replicas.state),
+            "version" => operator::show_version(&self.replicas.state),
             "plan_mixed" => self.show_mixed_plan(&mut args)?,
             "hash" => self.compare_hashes(),
             "status" => {

@@ -25,10 +25,10 @@ use quorate_model::{
 use serde_json::json;
 
 use super::answer::{answer_line, consequences};
-use super::hand::{amend, delete_run, eligibility, set_pool, upgrade};
+use super::operator::{amend, delete_run, eligibility, set_pool, upgrade};
 use super::schedule::{refuse_event, steer};
 use super::{Outcome, Script, alert, names, setting, token};
-use crate::{notation, timetable};
+use crate::{notation, schedule_notation};
 
 pub(super) type Args<'a> = ArgumentConsumer<'a>;
 
@@ -416,7 +416,7 @@ fn put(args: &mut Args<'_>) -> Outcome<PutWorkflow> {
         definition.triggers = line.split(',').map(notation::trigger).collect();
     }
     if let Some(line) = args.take_key("schedule") {
-        definition.schedules = timetable::schedules(line)?;
+        definition.schedules = schedule_notation::schedules(line)?;
     }
     if let Some(script) = args.take_key("output") {
         let more = 1..take(args, "outputs")?.unwrap_or(1);

@@ -49,7 +49,7 @@ pub(super) fn asker(who: &str) -> Actor {
     Actor { who: who.to_owned(), from: "10.0.0.7".to_owned() }
 }
 
-pub(super) fn deed_line(deed: &AuditRecord) -> String {
+pub(super) fn audit_line(deed: &AuditRecord) -> String {
     let AuditRecord { number, mark, asker, gist } = deed;
     let of = gist.workflow.as_ref().map(|name| format!(" of {name}")).unwrap_or_default();
     format!("  deed {number}, {}: {} {} {}{of}\n", mark.index, asker.who, gist.verb, gist.subject)

@@ -10,8 +10,8 @@ use quorate_model::workflow::{
 };
 use quorate_model::{ArchivedRun, DurationMs, Run, RunId, State};
 
-use crate::dice::Dice;
-use crate::{notation, timetable};
+use crate::rng::Rng;
+use crate::{notation, schedule_notation};
 
 const RULES: [TriggerRule; 8] = [
     TriggerRule::AllSuccess,
@@ -34,38 +34,38 @@ const SCHEDULES: [&str; 3] = [
 ];
 
 /// A workflow of up to eight tasks with edges, rules, retries and timeouts of any kind.
-pub(crate) fn any(dice: &mut Dice) -> Definition {
-    let count = 1 + dice.below(8);
+pub(crate) fn any(rng: &mut Rng) -> Definition {
+    let count = 1 + rng.below(8);
     let tasks = (0..count).map(|position| {
-        let needs = (0..position).filter(|_| dice.percent(40));
+        let needs = (0..position).filter(|_| rng.percent(40));
         let needs = needs.map(|need| u32::try_from(need).expect("the value fits")).collect();
         let mut task = notation::task(&format!("t{position}"), needs).expect("a name");
-        if dice.percent(60) {
-            task.trigger_rule = *dice.pick(&RULES);
+        if rng.percent(60) {
+            task.trigger_rule = *rng.pick(&RULES);
         }
-        task.retry.limit = u32::try_from(dice.below(3)).expect("the value fits");
-        task.retry.delay = DurationMs(dice.below(3) * 100);
-        task.timeout = dice.percent(30).then(|| DurationMs(200 + dice.below(2_000)));
-        task.on_lost = *dice.pick(&[OnLost::Retry, OnLost::Retry, OnLost::Fail, OnLost::Hold]);
-        if dice.percent(20) {
+        task.retry.limit = u32::try_from(rng.below(3)).expect("the value fits");
+        task.retry.delay = DurationMs(rng.below(3) * 100);
+        task.timeout = rng.percent(30).then(|| DurationMs(200 + rng.below(2_000)));
+        task.on_lost = *rng.pick(&[OnLost::Retry, OnLost::Retry, OnLost::Fail, OnLost::Hold]);
+        if rng.percent(20) {
             task.on_master_loss = OnMasterLoss::Continue;
         }
-        if dice.percent(10) {
+        if rng.percent(10) {
             task.demand.labels = [(notation::name("gpu"), "yes".to_owned())].into();
         }
-        add_requirements(dice, &mut task);
-        add_control_flow(dice, &mut task);
+        add_requirements(rng, &mut task);
+        add_control_flow(rng, &mut task);
         task
     });
     let mut tasks: Vec<TaskDefinition> = tasks.collect();
-    if dice.percent(30) {
-        add_switch(dice, &mut tasks);
+    if rng.percent(30) {
+        add_switch(rng, &mut tasks);
     }
     for hook in [Hook::Start, Hook::Failure, Hook::Finally] {
-        if dice.percent(10) {
+        if rng.percent(10) {
             let id = format!("hook{}", tasks.len());
             let mut task = notation::task(&id, Vec::new()).expect("a name");
-            if dice.percent(30) {
+            if rng.percent(30) {
                 task.action =
                     notation::workflow("a:call=inner").expect("a workflow").tasks[0].action.clone();
             }
@@ -73,38 +73,38 @@ pub(crate) fn any(dice: &mut Dice) -> Definition {
         }
     }
     let mut definition = notation::of_tasks(tasks);
-    if dice.percent(20) {
+    if rng.percent(20) {
         definition.on_failure = OnFailure::Stop;
     }
-    if dice.percent(30) {
-        let line = *dice.pick(&SCHEDULES);
-        definition.schedules = timetable::schedules(line).expect("schedules");
+    if rng.percent(30) {
+        let line = *rng.pick(&SCHEDULES);
+        definition.schedules = schedule_notation::schedules(line).expect("schedules");
     }
-    definition.deadline = dice.percent(20).then(|| DurationMs(dice.below(2_000)));
-    definition.timeout = dice.percent(20).then(|| DurationMs(500 + dice.below(10_000)));
+    definition.deadline = rng.percent(20).then(|| DurationMs(rng.below(2_000)));
+    definition.timeout = rng.percent(20).then(|| DurationMs(500 + rng.below(10_000)));
     definition
 }
 
 /// Returns a concurrency limit of one or two runs, with a random conflict policy.
-pub(crate) fn concurrency(dice: &mut Dice) -> Concurrency {
-    let limit = 1 + u32::try_from(dice.below(2)).expect("the value fits");
+pub(crate) fn concurrency(rng: &mut Rng) -> Concurrency {
+    let limit = 1 + u32::try_from(rng.below(2)).expect("the value fits");
     let policies = [OnConflict::Queue, OnConflict::Skip, OnConflict::Replace, OnConflict::Allow];
-    Concurrency { limit, on_conflict: *dice.pick(&policies), key: None }
+    Concurrency { limit, on_conflict: *rng.pick(&policies), key: None }
 }
 
 /// Gives a task random resource requests, a pool share, a priority and a dispatch timeout.
-fn add_requirements(dice: &mut Dice, task: &mut TaskDefinition) {
-    task.demand.resources.cpu_millis = *dice.pick(&[0, 0, 0, 700, 2_000]);
-    if dice.percent(20) {
-        let slots = 1 + u32::try_from(dice.below(2)).expect("the value fits");
+fn add_requirements(rng: &mut Rng, task: &mut TaskDefinition) {
+    task.demand.resources.cpu_millis = *rng.pick(&[0, 0, 0, 700, 2_000]);
+    if rng.percent(20) {
+        let slots = 1 + u32::try_from(rng.below(2)).expect("the value fits");
         task.demand.pool = Some(PoolShare { name: notation::name(POOL), slots });
     }
-    task.priority = *dice.pick(&[0, 0, -1, 5]);
-    task.dispatch_timeout = dice.percent(5).then(|| DurationMs(200 + dice.below(2_000)));
+    task.priority = *rng.pick(&[0, 0, -1, 5]);
+    task.dispatch_timeout = rng.percent(5).then(|| DurationMs(200 + rng.below(2_000)));
 }
 
 /// Builds a full or partial rerun of a finished run.
-pub(crate) fn again(dice: &mut Dice, state: &State, run: RunId) -> Option<StartRun> {
+pub(crate) fn again(rng: &mut Rng, state: &State, run: RunId) -> Option<StartRun> {
     // A `for_each` child run can be rerun only through its parent.
     let is_finished = |run: &Run| run.has_ended() && run.items().is_none();
     let finished = state.runs().iter().filter(|(_, found)| is_finished(found));
@@ -117,45 +117,45 @@ pub(crate) fn again(dice: &mut Dice, state: &State, run: RunId) -> Option<StartR
     if finished.is_empty() {
         return None;
     }
-    let earlier = dice.pick(&finished);
+    let earlier = rng.pick(&finished);
     let dag = earlier.definition.tasks.iter().filter(|task| task.hook.is_none()).count();
-    let task = u32::try_from(dice.index(dag)).expect("the value fits");
+    let task = u32::try_from(rng.index(dag)).expect("the value fits");
     let scopes =
         [RerunScope::Failed, RerunScope::All, RerunScope::From(task), RerunScope::Only(task)];
-    repeat(run, earlier, *dice.pick(&scopes))
+    repeat(run, earlier, *rng.pick(&scopes))
 }
 
 /// Builds the sub-workflow that others call. It has an output and may fail. It may call the outer
 /// workflow in turn, and may have a concurrency limit.
-pub(crate) fn inner(dice: &mut Dice) -> Definition {
-    let line = *dice.pick(&["a b<-a:retry=1:delay=50", "a b<-a:call=w"]);
+pub(crate) fn inner(rng: &mut Rng) -> Definition {
+    let line = *rng.pick(&["a b<-a:retry=1:delay=50", "a b<-a:call=w"]);
     let mut definition = notation::workflow(line).expect("a workflow");
-    definition.concurrency = dice.percent(50).then(|| concurrency(dice));
+    definition.concurrency = rng.percent(50).then(|| concurrency(rng));
     definition.outputs.insert(notation::name("n"), "${{ 1 + 1 }}".to_owned());
     definition
 }
 
 /// Gives a task random control flow: conditions, approvals, sub-workflows, waits and `for_each`.
-fn add_control_flow(dice: &mut Dice, task: &mut TaskDefinition) {
+fn add_control_flow(rng: &mut Rng, task: &mut TaskDefinition) {
     let conditions = ["true", "false", "run.id == ''", "nothing.at_all"];
-    if dice.percent(15) {
-        task.when = Some((*dice.pick(&conditions)).to_owned());
+    if rng.percent(15) {
+        task.when = Some((*rng.pick(&conditions)).to_owned());
     }
-    if dice.percent(10) {
+    if rng.percent(10) {
         task.action = Action::Noop;
     }
-    if dice.percent(10) {
-        let line = *dice.pick(&["a:ask=well?", "a:ask=well?/300", "a:ask=well?/300/approve"]);
+    if rng.percent(10) {
+        let line = *rng.pick(&["a:ask=well?", "a:ask=well?/300", "a:ask=well?/300/approve"]);
         let asks = notation::workflow(line).expect("a workflow");
         task.action = asks.tasks[0].action.clone();
     }
-    if dice.percent(10) {
+    if rng.percent(10) {
         let lines = ["a:call=inner", "a:call=inner/detached", "a:call=inner/7", "a:call=nobody"];
-        let line = *dice.pick(&lines);
+        let line = *rng.pick(&lines);
         let calls = notation::workflow(line).expect("a workflow");
         task.action = calls.tasks[0].action.clone();
     }
-    if dice.percent(10) {
+    if rng.percent(10) {
         let lines = [
             "a:await=90",
             "a:await=inner|700/900",
@@ -163,39 +163,39 @@ fn add_control_flow(dice: &mut Dice, task: &mut TaskDefinition) {
             "a:await=?x|inner&?y/4000:poll=1000/4000",
             "a:await=300&?x/2500/skip:poll=1000/2500",
         ];
-        let line = *dice.pick(&lines);
+        let line = *rng.pick(&lines);
         let waits = notation::workflow(line).expect("a workflow");
         (task.action, task.poll) = (waits.tasks[0].action.clone(), waits.tasks[0].poll);
     }
-    if dice.percent(10) && matches!(task.action, Action::Work { .. }) {
+    if rng.percent(10) && matches!(task.action, Action::Work { .. }) {
         let polling = notation::workflow("a:poll=1000/2500").expect("a workflow");
         task.poll = polling.tasks[0].poll;
     }
-    if dice.percent(10) {
+    if rng.percent(10) {
         let lines = ["a:each=0", "a:each=3", "a:each=4/2", "a:each=4/1/fast", "a:each=what?"];
-        let line = *dice.pick(&lines);
+        let line = *rng.pick(&lines);
         let mapped = notation::workflow(line).expect("a workflow");
         task.for_each = mapped.tasks[0].for_each.clone();
     }
-    if dice.percent(20) && !task.needs.is_empty() {
+    if rng.percent(20) && !task.needs.is_empty() {
         task.judges = vec![task.needs[0]];
     }
-    task.delay = DurationMs(if dice.percent(10) { dice.below(500) } else { 0 });
-    task.deadline = dice.percent(10).then(|| DurationMs(dice.below(500)));
-    task.disabled = dice.percent(10);
-    task.continue_on_failure = dice.percent(10);
+    task.delay = DurationMs(if rng.percent(10) { rng.below(500) } else { 0 });
+    task.deadline = rng.percent(10).then(|| DurationMs(rng.below(500)));
+    task.disabled = rng.percent(10);
+    task.continue_on_failure = rng.percent(10);
 }
 
 /// Makes the first task a switch over those that need it.
-fn add_switch(dice: &mut Dice, tasks: &mut [TaskDefinition]) {
+fn add_switch(rng: &mut Rng, tasks: &mut [TaskDefinition]) {
     let waits_for_upstream = |task: &TaskDefinition| task.trigger_rule != TriggerRule::Always;
     let targets = tasks.iter().zip(0u32..).filter(|(task, _)| task.needs.contains(&0));
     let targets: Vec<u32> = targets
         .filter(|(task, _)| waits_for_upstream(task))
         .map(|(_, position)| position)
         .collect();
-    let (then, otherwise) = targets.iter().partition(|_| dice.percent(50));
-    let when = (*dice.pick(&["true", "false"])).to_owned();
+    let (then, otherwise) = targets.iter().partition(|_| rng.percent(50));
+    let when = (*rng.pick(&["true", "false"])).to_owned();
     (tasks[0].for_each, tasks[0].poll) = (None, None);
     tasks[0].action = Action::Switch(Switch { arms: vec![Arm { when, then }], otherwise });
 }

@@ -4,7 +4,7 @@
 pub(crate) mod dag;
 mod ledger;
 mod node;
-mod people;
+mod operator;
 
 use std::collections::BTreeSet;
 
@@ -19,13 +19,13 @@ use quorate_model::{
 };
 use uuid::Uuid;
 
-use crate::dice::Dice;
 use crate::notation;
 use crate::replicas::Replicas;
+use crate::rng::Rng;
 use ledger::Ledger;
 use node::Node;
 
-pub(crate) use people::{VERDICTS, is_held};
+pub(crate) use operator::{VERDICTS, is_held};
 
 /// The limit on messages in flight. Beyond it, the oldest are lost.
 const IN_FLIGHT_MAX: usize = 200;
@@ -55,7 +55,7 @@ struct Client {
 }
 
 pub(crate) struct World {
-    dice: Dice,
+    rng: Rng,
     replicas: Replicas,
     ledger: Ledger,
     nodes: Vec<Node>,
@@ -73,15 +73,15 @@ pub(crate) struct World {
 
 impl World {
     pub(crate) fn new(seed: u64) -> Self {
-        let mut dice = Dice::new(seed);
-        let count = 1 + dice.index(4);
-        let nodes = (0..count).map(|at| Node::new(at, 1 + dice.below(3))).collect();
-        let concurrency = dag::concurrency(&mut dice);
-        let (name, definition) = (notation::name("inner"), dag::inner(&mut dice));
+        let mut rng = Rng::new(seed);
+        let count = 1 + rng.index(4);
+        let nodes = (0..count).map(|at| Node::new(at, 1 + rng.below(3))).collect();
+        let concurrency = dag::concurrency(&mut rng);
+        let (name, definition) = (notation::name("inner"), dag::inner(&mut rng));
         let put = PutWorkflow { name, definition, expected: None };
         let first = Proposal::Command(Box::new(Command::PutWorkflow(put)));
         Self {
-            dice,
+            rng,
             concurrency,
             replicas: Replicas::default(),
             ledger: Ledger::default(),
@@ -97,17 +97,17 @@ impl World {
 
     /// Performs one random action.
     pub(crate) fn step(&mut self) {
-        self.now += self.dice.below(60);
-        match self.dice.below(20) {
+        self.now += self.rng.below(60);
+        match self.rng.below(20) {
             0 if self.clients.len() < 12 => self.new_client(),
             1 => self.retry_submissions(),
             2 => self.crash_or_restart(),
             3 => self.lose_lease(),
-            4 if self.dice.percent(30) => self.begin_to_leave(),
+            4 if self.rng.percent(30) => self.begin_to_leave(),
             4 => self.change_leader(),
-            5 if self.dice.percent(20) => self.set_pool(),
-            5 if self.dice.percent(50) => self.decide(),
-            5 if self.dice.percent(50) => self.cancel(),
+            5 if self.rng.percent(20) => self.set_pool(),
+            5 if self.rng.percent(50) => self.decide(),
+            5 if self.rng.percent(50) => self.cancel(),
             5 => self.pause_or_resume(),
             6 => self.replicas.take_snapshot(),
             7 | 8 => self.lead(),
@@ -181,16 +181,16 @@ impl World {
 
     /// Builds a new run, or a rerun of a finished one.
     fn start(&mut self, run: RunId) -> StartRun {
-        let again = if self.dice.percent(50) {
-            dag::again(&mut self.dice, &self.replicas.state, run)
+        let again = if self.rng.percent(50) {
+            dag::again(&mut self.rng, &self.replicas.state, run)
         } else {
             None
         };
         again.unwrap_or_else(|| {
-            let mut definition = dag::any(&mut self.dice);
-            definition.concurrency = self.dice.percent(70).then(|| self.concurrency.clone());
+            let mut definition = dag::any(&mut self.rng);
+            definition.concurrency = self.rng.percent(70).then(|| self.concurrency.clone());
             let source = WorkflowSource::Inline { name: notation::name("w"), definition };
-            let priority = self.dice.percent(20).then_some(-PRIORITY_MAX);
+            let priority = self.rng.percent(20).then_some(-PRIORITY_MAX);
             StartRun { priority, ..StartRun::new(run, source) }
         })
     }
@@ -203,7 +203,7 @@ impl World {
     }
 
     fn crash_or_restart(&mut self) {
-        let at = self.dice.index(self.nodes.len());
+        let at = self.rng.index(self.nodes.len());
         let node = &mut self.nodes[at];
         if node.up {
             for task in node.crash() {
@@ -216,7 +216,7 @@ impl World {
 
     /// Starts draining a worker. It returns any assignment that is already in flight.
     fn begin_to_leave(&mut self) {
-        let at = self.dice.index(self.nodes.len());
+        let at = self.rng.index(self.nodes.len());
         let Some((worker, epoch)) = self.nodes[at].registration() else { return };
         self.nodes[at].leaving = true;
         let withdraw = Command::WithdrawWorker(BeginWorkerShutdown { worker, epoch });
@@ -225,7 +225,7 @@ impl World {
 
     /// Expires a lease. The worker has killed its tasks by the time the lease ends.
     fn lose_lease(&mut self) {
-        let at = self.dice.index(self.nodes.len());
+        let at = self.rng.index(self.nodes.len());
         let Some((worker, epoch)) = self.nodes[at].registration() else { return };
         for task in self.nodes[at].fence() {
             self.ledger.interrupted(task);
@@ -236,16 +236,16 @@ impl World {
     /// Elects a new leader, which knows only the state. The old leader's proposals are either
     /// committed now or lost. Messages from others may be lost.
     fn change_leader(&mut self) {
-        let keep = |dice: &mut Dice| dice.percent(50);
-        self.to_leader.retain(|_| keep(&mut self.dice));
+        let keep = |rng: &mut Rng| rng.percent(50);
+        self.to_leader.retain(|_| keep(&mut self.rng));
         let is_of_leader =
             |one: &mut Proposal| matches!(one, Proposal::Command(_) | Proposal::Register { .. });
         let inherited: Vec<Proposal> = self.to_leader.extract_if(.., is_of_leader).collect();
         if !inherited.is_empty() {
             self.commit_entry(&inherited);
         }
-        self.to_workers.retain(|_| keep(&mut self.dice));
-        self.skew = if self.healed { 0 } else { self.dice.below(10_000) };
+        self.to_workers.retain(|_| keep(&mut self.rng));
+        self.skew = if self.healed { 0 } else { self.rng.below(10_000) };
         self.to_workers.extend(self.replicas.state.outstanding());
     }
 
@@ -264,13 +264,13 @@ impl World {
         let params = |step: &plan::Step<'_>| Ok(step.due.backfill.params.clone().into());
         commands.extend(plan::steps(&backfills, &params));
         for (channel, message) in state.outgoing() {
-            let is_delivered = self.healed || self.dice.percent(50);
+            let is_delivered = self.healed || self.rng.percent(50);
             let failure = (!is_delivered).then(|| "no answer".to_owned());
             let (channel, message) = (channel.clone(), message.id);
             commands.push(Command::RecordDelivery(RecordDelivery { channel, message, failure }));
         }
         for (worker, epoch) in self.orphans() {
-            if self.healed || self.dice.percent(10) {
+            if self.healed || self.rng.percent(10) {
                 commands.push(end_lease(worker, epoch));
             }
         }
@@ -307,18 +307,18 @@ impl World {
             if !self.nodes[at].up {
                 continue;
             }
-            for task in self.nodes[at].work(&mut self.dice) {
+            for task in self.nodes[at].work(&mut self.rng) {
                 self.ledger.stopped(task);
             }
             self.renew(at);
             // Reports are sent regardless of registration, so they may be from an old epoch.
-            if self.nodes[at].registration().is_none() && (self.healed || self.dice.percent(50)) {
+            if self.nodes[at].registration().is_none() && (self.healed || self.rng.percent(50)) {
                 let (asked, key_number, register) = self.nodes[at].register();
                 let register = Box::new(register);
                 self.send(&Proposal::Register { node: at, asked, key_number, register });
             }
             for report in self.nodes[at].outbox.clone() {
-                if !self.healed && self.dice.percent(60) {
+                if !self.healed && self.rng.percent(60) {
                     continue;
                 }
                 self.send(&Proposal::Report { node: at, report: Box::new(report) });
@@ -331,7 +331,7 @@ impl World {
         let Some((worker, epoch)) = self.nodes[at].registration() else { return };
         let found = self.replicas.state.workers().get(&worker);
         let holds = found.is_some_and(|found| found.is_live() && found.epoch == epoch);
-        if !holds && (self.healed || self.dice.percent(30)) {
+        if !holds && (self.healed || self.rng.percent(30)) {
             for task in self.nodes[at].fence() {
                 self.ledger.interrupted(task);
             }
@@ -339,14 +339,14 @@ impl World {
     }
 
     fn send(&mut self, proposal: &Proposal) {
-        let copies = match self.dice.below(10) {
+        let copies = match self.rng.below(10) {
             _ if self.healed => 1,
             0 => 0,
             1 => 2,
             _ => 1,
         };
         for _ in 0..copies {
-            let at = self.dice.index(self.to_leader.len() + 1);
+            let at = self.rng.index(self.to_leader.len() + 1);
             self.to_leader.insert(at, proposal.clone());
         }
         if self.to_leader.len() > IN_FLIGHT_MAX && !self.healed {
@@ -356,13 +356,13 @@ impl World {
 
     /// Delivers some orders to the workers.
     fn deliver(&mut self) {
-        let count = if self.healed { self.to_workers.len() } else { 1 + self.dice.index(4) };
+        let count = if self.healed { self.to_workers.len() } else { 1 + self.rng.index(4) };
         for _ in 0..count {
             if self.to_workers.is_empty() {
                 return;
             }
-            let at = self.dice.index(self.to_workers.len());
-            let again = !self.healed && self.dice.percent(20);
+            let at = self.rng.index(self.to_workers.len());
+            let again = !self.healed && self.rng.percent(20);
             let effect = self.to_workers[at].clone();
             if !again {
                 self.to_workers.swap_remove(at);
@@ -391,7 +391,7 @@ impl World {
         if self.to_leader.is_empty() {
             return;
         }
-        let count = if self.healed { self.to_leader.len() } else { 1 + self.dice.index(8) };
+        let count = if self.healed { self.to_leader.len() } else { 1 + self.rng.index(8) };
         let count = count.min(self.to_leader.len());
         let proposals: Vec<Proposal> = self.to_leader.drain(..count).collect();
         self.commit_entry(&proposals);
@@ -403,7 +403,7 @@ impl World {
         let applied = self.replicas.propose(self.clock(), requests.clone());
         self.ledger.applied(&requests, &applied, &self.replicas.state);
         for (proposal, answer) in proposals.iter().zip(&applied.answers) {
-            if self.healed || self.dice.percent(80) {
+            if self.healed || self.rng.percent(80) {
                 self.answer(proposal, answer);
             }
         }

@@ -10,8 +10,8 @@ use quorate_model::{
     Usage, WorkerId,
 };
 
-use crate::dice::Dice;
 use crate::notation;
+use crate::rng::Rng;
 
 #[derive(Clone, Debug)]
 pub(super) struct Node {
@@ -168,17 +168,17 @@ impl Node {
     }
 
     /// Advances its processes. Returns the tasks whose process has ended.
-    pub(super) fn work(&mut self, dice: &mut Dice) -> Vec<TaskId> {
+    pub(super) fn work(&mut self, rng: &mut Rng) -> Vec<TaskId> {
         let mut ended = Vec::new();
         for Process { dispatch, left, .. } in self.running.values_mut() {
-            *left = left.saturating_sub(1 + dice.below(3));
+            *left = left.saturating_sub(1 + rng.below(3));
             if *left == 0 {
                 ended.push(*dispatch);
             }
         }
         for dispatch in &ended {
             self.running.remove(&dispatch.task);
-            self.report(*dispatch, outcome(dice));
+            self.report(*dispatch, outcome(rng));
         }
         ended.into_iter().map(|dispatch| dispatch.task).collect()
     }
@@ -190,8 +190,8 @@ impl Node {
     }
 }
 
-fn outcome(dice: &mut Dice) -> Outcome {
-    match dice.below(10) {
+fn outcome(rng: &mut Rng) -> Outcome {
+    match rng.below(10) {
         0 | 1 => Outcome::Exited { code: 1 },
         2 => Outcome::Signalled { signal: 9 },
         3 => Outcome::Broken { reason: "no shell".to_owned() },

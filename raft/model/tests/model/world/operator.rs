@@ -23,8 +23,8 @@ pub(crate) const VERDICTS: [ManualAction; 5] = [
 
 impl World {
     pub(super) fn cancel(&mut self) {
-        if !self.clients.is_empty() && self.dice.percent(20) {
-            let run = self.clients[self.dice.index(self.clients.len())].run;
+        if !self.clients.is_empty() && self.rng.percent(20) {
+            let run = self.clients[self.rng.index(self.clients.len())].run;
             self.send(&Proposal::Cancel { run });
         }
     }
@@ -34,16 +34,16 @@ impl World {
         if self.clients.is_empty() {
             return;
         }
-        let run = self.clients[self.dice.index(self.clients.len())].run;
+        let run = self.clients[self.rng.index(self.clients.len())].run;
         let (workflow, by, reason) = (notation::name("w"), "ann".to_owned(), String::new());
         let schedule: ScheduleId = "w:b".parse().expect("an id");
-        let command = match self.dice.below(11) {
+        let command = match self.rng.below(11) {
             10 => {
-                let instants = (1..=self.dice.below(6)).map(UnixMs);
+                let instants = (1..=self.rng.below(6)).map(UnixMs);
                 let instants = instants.map(|at| BackfillTime { at, since: at }).collect();
                 let params = Json::new(&serde_json::json!({}));
                 let first = BackfillSegment { schedule, version: 1, instants, params };
-                let dependents = vec![first.clone(); self.dice.index(3)];
+                let dependents = vec![first.clone(); self.rng.index(3)];
                 let (parallel, word) = (2, Attribution::default());
                 let start = StartBackfill { first, dependents, parallel, word };
                 Command::StartBackfill(Box::new(start))
@@ -61,7 +61,7 @@ impl World {
     /// Opens, closes or deletes the pool.
     pub(super) fn set_pool(&mut self) {
         let name = notation::name(dag::POOL);
-        let command = match self.dice.below(4) {
+        let command = match self.rng.below(4) {
             0 if !self.healed => Command::DeletePool(DeletePool { name, expected: None }),
             1 if !self.healed => Command::SetPool(SetPool { name, slots: 0, expected: None }),
             _ => Command::SetPool(SetPool { name, slots: POOL_SLOTS, expected: None }),
@@ -94,7 +94,7 @@ impl World {
 
     /// Decides a held task, or sometimes overrides an unfinished or failed one.
     pub(super) fn decide(&mut self) {
-        let overrides = !self.healed && self.dice.percent(30);
+        let overrides = !self.healed && self.rng.percent(30);
         let is_candidate = |task: &Task| match task.end() {
             None => overrides || is_held(task),
             Some(end) => overrides && end.is_failure(),
@@ -103,8 +103,8 @@ impl World {
         if tasks.is_empty() {
             return;
         }
-        let task = *self.dice.pick(&tasks);
-        let verdict = *self.dice.pick(&VERDICTS);
+        let task = *self.rng.pick(&tasks);
+        let verdict = *self.rng.pick(&VERDICTS);
         let (by, comment, outputs) = ("ann".to_owned(), String::new(), None);
         let decide = DecideTask { task, verdict, only_held: !overrides, outputs, by, comment };
         self.send(&Proposal::Command(Box::new(Command::DecideTask(decide))));

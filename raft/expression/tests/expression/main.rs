@@ -1,0 +1,7 @@
+//! The integration tests of the expression crate, in one binary to save link time.
+
+mod cron;
+mod dolphinscheduler;
+mod expression;
+mod limits;
+mod shell;
