@@ -267,7 +267,7 @@ impl Node {
 
     #[inline(never)]
     fn compare_clocks_boxed(&self) -> BoxFuture<'_, ()> {
-        Box::pin(self.inner.compare_clocks())
+        Box::pin(async move { _ = self.inner.compare_clocks().await })
     }
 
     /// The wall-clock jump that this node is currently ignoring, if any.

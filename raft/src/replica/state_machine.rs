@@ -16,8 +16,7 @@ use openraft::alias::SnapshotOf;
 use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
 use quorate_model::{
-    Answer, Applied, ArchivedRun, Effect, Entry, Event, FormatVersion, LogIndex, RunId, State,
-    UnixMs,
+    Answer, Applied, ArchivedRun, Effect, Event, FormatVersion, LogIndex, RunId, State, UnixMs,
 };
 use tokio::sync::{broadcast, watch};
 use tokio::time::Instant;

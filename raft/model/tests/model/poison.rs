@@ -290,9 +290,9 @@ fn corrupted_entry_fails_to_decode_or_applies_cleanly() {
     let mut read = 0;
     for _ in 0..20_000 {
         let mut bytes = good.clone();
-        for _ in 0..1 + next_u64() % 3 {
-            let at = usize::try_from(next_u64()).unwrap() % bytes.len();
-            bytes[at] = u8::try_from(next_u64() % 256).unwrap();
+        for _ in 0..1 + roll() % 3 {
+            let at = usize::try_from(roll()).unwrap() % bytes.len();
+            bytes[at] = u8::try_from(roll() % 256).unwrap();
         }
         let config = bincode::config::standard().with_limit::<{ 1 << 20 }>();
         if let Ok((entry, _)) = bincode::serde::decode_from_slice::<Entry, _>(&bytes, config) {

@@ -16,19 +16,21 @@ pub(super) fn answer_line(answer: &Answer) -> String {
         Ok(Reply::Minted { id }) => format!("minted {id}"),
         Ok(Reply::BackfillStarted { backfill }) => format!("started {backfill}"),
         Ok(Reply::SettingPut { tag, changed: true }) => format!("set, version {}", tag.version),
-        Ok(Reply::SettingPut { tag, changed: false }) => format!("was so, version {}", tag.version),
+        Ok(Reply::SettingPut { tag, changed: false }) => {
+            format!("unchanged, version {}", tag.version)
+        }
         Ok(Reply::DeedBegun { claim, until }) => format!("begun by {claim}, until {until}"),
         Err(rejection) => format!("rejected: {rejection}"),
     };
     // Abbreviate a long key, which rejections quote in full.
     let line = line.replace(&"k".repeat(quorate_model::KEY_BYTES_MAX), "kkk...");
-    if answer.replayed { format!("{line} (as before)") } else { line }
+    if answer.replayed { format!("{line} (replayed)") } else { line }
 }
 
 /// Formats an entry's effects, history changes, audit records and, optionally, events.
 pub(super) fn consequences(applied: &Applied, events: bool) -> String {
     let effects = applied.effects.iter().map(|effect| format!("  → {effect}\n"));
-    let retired = applied.retired.iter().map(|old| format!("  retired {}\n", old.id));
+    let retired = applied.retired.iter().map(|old| format!("  archived {}\n", old.id));
     let pruned = applied.pruned.iter().map(|run| format!("  pruned {run}\n"));
     let amended = applied.amended.iter().map(|(run, amendment, _)| {
         format!("  amended {run}: {:?} {:?}\n", amendment.note, amendment.labels)

@@ -48,9 +48,9 @@ impl Script {
             | RunStatus::Ended { stop: None, .. } => String::new(),
         };
         let pause = pause(run.pause.as_ref());
-        let away = run.preemption().map_or("", |found| match found.is_quiet {
-            true => ", away",
-            false => ", makes way",
+        let preemption = run.preemption().map_or("", |found| match found.is_quiet {
+            true => ", preempted",
+            false => ", yielding",
         });
         let late = run.late.map(|mark| format!(", late at {}", mark.at)).unwrap_or_default();
         let again = match &run.trigger {
@@ -63,7 +63,10 @@ impl Script {
         };
         let of = run.parent.as_ref().map(|parent| format!(" for {}", parent.task));
         let of = of.unwrap_or_default();
-        writeln!(out, "{id} {workflow}@{version}{of} {status}{stop}{pause}{away}{late}{again}")?;
+        writeln!(
+            out,
+            "{id} {workflow}@{version}{of} {status}{stop}{pause}{preemption}{late}{again}"
+        )?;
         let definition = self.state().definition(run.definition);
         for (task, task_definition) in run.tasks.iter().zip(&definition.tasks) {
             writeln!(out, "  {}: {}", task_definition.id, task_line(task))?;
@@ -127,8 +130,8 @@ impl Script {
             for (name, schedule) in &found.schedules {
                 let id = ScheduleId { workflow: workflow.clone(), name: name.clone() };
                 let next = match schedule.next {
-                    Next::Unknown => "to be looked at".to_owned(),
-                    Next::Never => "never again".to_owned(),
+                    Next::Unknown => "not yet planned".to_owned(),
+                    Next::Never => "no further times".to_owned(),
                     Next::At(Upcoming { at, due }) if at == due => format!("next {at}"),
                     Next::At(Upcoming { at, due }) => format!("next {at} at {due}"),
                 };
@@ -396,14 +399,14 @@ pub(super) fn task_line(task: &Task) -> String {
         let (s, f, k) = (tally.succeeded, tally.failed, tally.skipped);
         let _ = write!(out, " ({s} succeeded, {f} failed, {k} skipped)");
         if tally.taken > 0 {
-            let _ = write!(out, ", let begin by {}", tally.taken);
+            let _ = write!(out, ", taken by {}", tally.taken);
         }
         if tally.untaken > 0 {
             let _ = write!(out, ", {} of them untaken", tally.untaken);
         }
     }
     if let Some(why) = task.running_attempt().and_then(|flight| flight.stop) {
-        let _ = write!(out, ", told to stop: {why:?}");
+        let _ = write!(out, ", stopping: {why:?}");
     }
     if let Some(ruling) = task.running_attempt().and_then(|flight| flight.ruling.as_ref()) {
         let _ = write!(out, ", then {}", ruling.end);
@@ -432,7 +435,7 @@ pub(super) fn task_line(task: &Task) -> String {
         let _ = write!(out, "; {note}");
     }
     if let Some(outputs) = &task.outputs {
-        let _ = write!(out, "; put out {outputs}");
+        let _ = write!(out, "; outputs {outputs}");
     }
     if let Some(origin) = task.reused_from() {
         let _ = write!(out, "; done by {}", origin.run);
