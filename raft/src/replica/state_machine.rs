@@ -16,8 +16,7 @@ use openraft::alias::SnapshotOf;
 use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
 use quorate_model::{
-    Answer, Applied, Effect, Entry, Event, FormatVersion, LogIndex, Retired, RunId, State, UnixMs,
-    mutant,
+    Answer, Applied, ArchivedRun, Effect, Event, FormatVersion, LogIndex, RunId, State, UnixMs,
 };
 use tokio::sync::{broadcast, watch};
 use tokio::time::Instant;
@@ -73,7 +72,7 @@ pub(crate) struct Replica {
     bytes_since_snapshot: AtomicU64,
     pub(crate) effects: broadcast::Sender<Arc<Effects>>,
     pub(crate) events: broadcast::Sender<(LogIndex, Event)>,
-    pub(crate) retired: broadcast::Sender<Arc<Vec<Retired>>>,
+    pub(crate) retired: broadcast::Sender<Arc<Vec<ArchivedRun>>>,
     /// State digests for divergence detection.
     pub(crate) digests: Arc<Digests>,
     /// Set when the current snapshot is found to be damaged. The node then writes a new one,
@@ -286,9 +285,6 @@ impl Replica {
                  this node"
             ))
         })?;
-        let is_faulty = mutant::is("M12");
-        let proposed_at = if is_faulty { self.clock.now(UnixMs(0)) } else { entry.proposed_at };
-        let entry = Entry { proposed_at, ..entry };
         let mut live = self.write();
         live.advance(id);
         // Catch a violated invariant, so that the node stops in an orderly way.

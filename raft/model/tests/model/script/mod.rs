@@ -1,0 +1,278 @@
+//! The script language: one verb for each command, and verbs that inspect the state.
+//!
+//! ```text
+//! put NAME LINE [timeout=MS] [deadline=MS] [on_failure=stop]     LINE: see `notation`
+//!     [vars=JSON] [environment=NAME] [env=VALUE]
+//!     [secret_param=NAME] [expect=VERSION] [TASK=SCRIPT]...
+//!     [limit=N] [conflict=skip|replace|allow] [priority=N]       concurrency limit
+//!     [alerts=KIND,...>CHANNEL,...;...]    alert rules
+//!     [schedule=LINE]                      see `schedule_notation`
+//!     [output=TEXT] [outputs=N]            a workflow output, and the number of copies
+//!     [triggers=NAME[/failed],...]         starts a run when a run of NAME ends
+//! delete NAME [expect=VERSION]
+//! start RUN NAME [LINE] [version=N] [params=JSON] [vars=JSON] [about=MS] [key=KEY] [priority=N]
+//!     [LABEL=VALUE]... [from=TASK] [until=TASK], or [behind=TASK:END,...] [first=TASK]
+//!                                          LINE: an inline workflow; about: the logical date
+//! again RUN EARLIER failed|all|from=TASK|only=TASK               reruns a finished run
+//! cancel RUN [REASON]
+//! pause RUN|WORKFLOW [BY] [REASON] · resume RUN|WORKFLOW [BY] [REASON]
+//! register [WORKER] [last=EPOCH] [slots=N] [cpu=MILLIS] [memory=BYTES] [lease=MS]
+//!     [containment=C] [LABEL=VALUE]...     WORKER: its previous id
+//! assign TASK WORKER [epoch=N]             TASK is r1/a, or r1/7 by position
+//! fail TASK REASON · pass TASK · skip TASK REASON · branch TASK ARM · ask TASK QUESTION
+//! await TASK [UNTIL]... [as_of=N]          waits until these times, or for the planned terms
+//! child TASK RUN [attempt=N] [version=N] [params=JSON]
+//!     [items=JSON | items_count=N | items_bytes=N]
+//! take TASK [outputs=JSON]
+//! report TASK OUTCOME [attempt=N] [token=N] [worker=W] [epoch=N] [code=N] [outputs=JSON]
+//! decide TASK retry|succeeded|failed|skipped|killed [BY] [COMMENT] [outputs=JSON] [only_held=true]
+//! drain WORKER [REASON] · eligible WORKER · withdraw WORKER [epoch=N] · return WORKER
+//! clock WORKER sound|unsound [ppm=N] [epoch=N]
+//! set variable NAME JSON [expect=VERSION]
+//! set environment NAME [VARIABLE=VALUE]... [expect=VERSION]
+//! set secret NAME [key=N] [bytes=N]
+//! set calendar NAME [include=DAYS] [exclude=DAYS] [shift=next|previous]
+//! unset variable|environment|secret|calendar NAME [expect=VERSION]
+//! rewrap KEY [BUT]                         rewraps all secrets, or all except BUT
+//! set channel NAME [when=KIND,...] [pace=MS] · unset channel NAME
+//! raise KIND NODE [DETAIL] · deliver CHANNEL [FAILURE] [message=N]
+//! token NAME ROLE [PATTERN]... [expires=MS] [text=TEXT] [patterns=N] · revoke NAME · use NAME
+//! note VERB KIND ID                        appends an audit record
+//! begin VERB KIND ID claim=N · end KEY claim=N [node=N | members=REASON | channel=REASON]
+//!                                          claims and completes an operation outside the log
+//! lease_ends WORKER [released] [epoch=N]
+//! pool NAME SLOTS [expect=VERSION] · unpool NAME [expect=VERSION]
+//! upgrade VERSION [release_hold=true] · version      raises the cluster version; shows it
+//! plan_mixed WORKER RUN                    the plan if that worker is too old for that run
+//! tick · prune RUN... · mint
+//! advance SCHEDULE fire|pass|wait [AT] [after=MS] [version=N] [next=MS]
+//! pause_schedule SCHEDULE [BY] [REASON] · resume_schedule SCHEDULE
+//! backfill SCHEDULE COUNT [then=SCHEDULE,...] [parallel=N] [params_bytes=N]
+//! step BACKFILL POSITION · steer BACKFILL going|paused|cancelled [REASON]
+//! steps                                    proposes the leader's plan for backfills
+//! happened                                 lists the run triggers that are due
+//! fire RUN OF WORKFLOW TRIGGER [because=REASON]      fires a run trigger
+//! arrived RUN WORKFLOW TRIGGER FILE        fires a file trigger
+//! turn                                     proposes the leader's plan for schedules
+//! go [WORKER]...                           proposes the leader's plan for tasks
+//! repeat N LINE                            N proposals in one entry; % in LINE counts from 1
+//! batch · commit                           puts the proposals between them into one entry
+//! show [RUN] · workers · workflows · schedules · backfills · ready · deciding
+//! outstanding [WORKER] · timers · keys · plan
+//! mailboxes                                the pending alerts of each channel
+//! tokens · pools · why TASK                why: the reason that a ready task is blocked
+//! check · hash · outputs RUN · interventions RUN
+//! status NAME LINE... · event NAME LINE... · matrix TASK
+//! ```
+//!
+//! - `expect=VERSION` can be combined with `of=ENTRY`, the entry that created that version.
+//! - Every proposal accepts `at=MS`, which sets the clock from then on, and `asker=WHO`, the actor
+//!   for the audit trail.
+//! - A prefix is an idempotency key: `k1: start r1 etl`.
+//! - A child run is named after its parent: r132 is attempt 2 of the task at position 3 of r1.
+//! - The tag `[events]` shows events. `[count]` shows only the size of a `plan` or a `turn`.
+//! - Ids start at 2, so a worker that registers in the first entry is w2.
+
+mod alert;
+mod answer;
+mod matrix;
+mod names;
+mod operator;
+mod propose;
+mod schedule;
+mod setting;
+mod show;
+mod token;
+mod worker;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::error::Error;
+
+use goldenscript::{Command as Line, Context};
+use quorate_model::command::TickDecision;
+use quorate_model::{
+    Actor, ArchivedRun, Attempt, Command, Dispatch, Request, RunId, TaskId, UnixMs, WorkerId, plan,
+};
+
+use crate::replicas::Replicas;
+use names::Names;
+
+pub(crate) type Outcome<T> = Result<T, Box<dyn Error>>;
+
+/// The state of a running script.
+#[derive(Default)]
+pub(crate) struct Script {
+    replicas: Replicas,
+    names: Names,
+    /// The clock of the leader.
+    now: UnixMs,
+    /// The actor of the current line's proposal.
+    asker: Option<Actor>,
+    /// A trigger event, which becomes the idempotency key of the next proposal.
+    event: Option<String>,
+    /// The dispatch of every attempt, which provides the defaults for its reports.
+    started: BTreeMap<(TaskId, Attempt), Dispatch>,
+    /// Proposals that wait for the end of the batch.
+    batch: Option<Vec<Request>>,
+    /// The cases for `matrix`: each name, with the script lines that produce it.
+    statuses: Vec<(String, Vec<String>)>,
+    events: Vec<(String, Vec<String>)>,
+    /// Runs that left the live state.
+    history: BTreeMap<RunId, ArchivedRun>,
+}
+
+impl goldenscript::Runner for Script {
+    type Command = Line;
+
+    fn run(&mut self, line: &Line, context: &Context) -> Outcome<String> {
+        let mut args = line.consume_args();
+        if let Some(at) = args.take_key("at") {
+            self.now = at.parse()?;
+        }
+        self.asker = args.take_key("asker").map(token::asker);
+        let out = match line.name.as_str() {
+            "show" => self.show(args.next_pos())?,
+            "workers" => self.show_workers(),
+            "workflows" => self.show_workflows(),
+            "schedules" => self.show_schedules(),
+            "backfills" => self.show_backfills(),
+            "ready" => self.replicas.state.ready().map(|task| format!("{task}\n")).collect(),
+            "deciding" => self.replicas.state.deciding().map(|task| format!("{task}\n")).collect(),
+            "timers" => self.show_timers(),
+            "pools" => self.show_pools(),
+            "mailboxes" => self.show_mailboxes(),
+            "tokens" => token::show(&self.replicas.state),
+            "why" => self.show_obstacle(args.next_pos())?,
+            "happened" => self.show_due_triggers(),
+            "outstanding" => self.show_outstanding(args.next_pos())?,
+            "keys" => format!("{} keys\n", self.replicas.state.keys_count()),
+            "outputs" => self.show_outputs(args.next_pos())?,
+            "plan" if context.tags.contains("count") => {
+                format!("{} planned\n", self.planned(&self.workers_named(&mut args)?).len())
+            }
+            "plan" => self.show_plan(&self.workers_named(&mut args)?),
+            "interventions" => self.show_interventions(args.next_pos())?,
+            "version" => operator::show_version(&self.replicas.state),
+            "plan_mixed" => self.show_mixed_plan(&mut args)?,
+            "hash" => self.compare_hashes(),
+            "status" => {
+                self.statuses.push(matrix::case(&mut args)?);
+                String::new()
+            }
+            "event" => {
+                self.events.push(matrix::case(&mut args)?);
+                String::new()
+            }
+            "matrix" => self.matrix(args.next_pos())?,
+            "repeat" => self.repeat(&mut args)?,
+            "batch" => {
+                self.batch = Some(Vec::new());
+                String::new()
+            }
+            "commit" => {
+                let requests = self.batch.take().ok_or("no batch to commit")?;
+                self.apply(requests, context)
+            }
+            "turn" => {
+                let due = plan::due_schedules(&self.replicas.state, self.now);
+                let turns = plan::tick_decisions(&due, self.now, &|fire| {
+                    Ok(fire.said.params.clone().into())
+                });
+                self.name_fired(&turns);
+                let output = self.apply(turns.into_iter().map(Request::from).collect(), context);
+                if context.tags.contains("count") { tally(&output) } else { output }
+            }
+            "steps" => {
+                let due = plan::due_backfills(&self.replicas.state);
+                let steps = plan::steps(&due, &|step| {
+                    if step.instant.at == UnixMs(13) {
+                        Err("unlucky".to_owned())
+                    } else {
+                        Ok(step.due.backfill.params.clone().into())
+                    }
+                });
+                for one in &due {
+                    let positions = 0..one.backfill.instants.len();
+                    let positions = positions.filter_map(|at| u32::try_from(at).ok());
+                    positions.for_each(|at| self.names.add_fired(one.backfill.run(one.id, at)));
+                }
+                self.apply(steps.into_iter().map(Request::from).collect(), context)
+            }
+            "go" => {
+                let commands = self.planned(&self.workers_named(&mut args)?);
+                self.apply(commands.into_iter().map(Request::from).collect(), context)
+            }
+            verb => {
+                let command = self.command(verb, &mut args)?;
+                self.propose(command, context)
+            }
+        };
+        args.reject_next()?;
+        Ok(self.names.shorten(&out))
+    }
+
+    fn end_script(&mut self) -> Outcome<()> {
+        self.replicas.agree();
+        Ok(())
+    }
+}
+
+impl Script {
+    /// Proposes a line many times in one entry, and counts the answers and rejections.
+    fn repeat(&mut self, args: &mut goldenscript::ArgumentConsumer<'_>) -> Outcome<String> {
+        let count: u64 = args.next_pos().ok_or("how often?")?.parse()?;
+        let line = args.next_pos().ok_or("which line?")?;
+        let mut lines = vec!["batch".to_owned()];
+        lines.extend((1..=count).map(|number| line.replace('%', &number.to_string())));
+        lines.push("commit".to_owned());
+        let answers = self.play(&lines)?;
+        Ok(tally(&answers))
+    }
+
+    /// Assigns readable names to the runs that schedules are about to start.
+    fn name_fired(&mut self, turns: &[Command]) {
+        for turn in turns {
+            if let Command::AdvanceSchedule(turn) = turn
+                && let TickDecision::Fire { at, .. } = turn.turn
+            {
+                self.names.add_fired(turn.schedule.run(turn.version, at));
+            }
+        }
+    }
+
+    /// Shows the assignments if one worker is too old for one run.
+    fn show_mixed_plan(&self, args: &mut goldenscript::ArgumentConsumer<'_>) -> Outcome<String> {
+        let old: WorkerId = args.next_pos().ok_or("which worker?")?.parse()?;
+        let new = names::run(args.next_pos().ok_or("which run?")?)?;
+        let state = &self.replicas.state;
+        let connected = state.workers().keys().copied().collect();
+        let can_run = |worker, run| (worker, run) != (old, new);
+        let draft = plan::Draft::for_mixed_workers(state, &connected, &can_run);
+        let shown = draft.evaluate(|_, command| (command, ())).into_iter().map(|(command, ())| {
+            let Command::AssignTask(assign) = command else { return format!("{command:?}\n") };
+            format!("assign {} to {}\n", assign.task, assign.worker)
+        });
+        Ok(shown.collect())
+    }
+
+    /// Returns the workers that a line names, or all workers if it names none.
+    fn workers_named(
+        &self,
+        args: &mut goldenscript::ArgumentConsumer<'_>,
+    ) -> Outcome<BTreeSet<WorkerId>> {
+        let mut named = BTreeSet::new();
+        while let Some(worker) = args.next_pos() {
+            named.insert(worker.parse()?);
+        }
+        if named.is_empty() {
+            named.extend(self.replicas.state.workers().keys());
+        }
+        Ok(named)
+    }
+}
+
+/// Counts the answers and the rejections.
+fn tally(answers: &str) -> String {
+    let refused = answers.matches("rejected").count();
+    format!("{} answers, {refused} rejected\n", answers.matches('@').count())
+}
