@@ -7,7 +7,7 @@ use super::{Source, assert_none, files, relative, root, sources};
 
 /// The verbs of the model's scripts, and the command that each proposes.
 fn script_verbs() -> BTreeMap<String, String> {
-    let path = root().join("raft/model/tests/script/propose.rs");
+    let path = root().join("raft/model/tests/model/script/propose.rs");
     let text = fs::read_to_string(path).expect("the scripts have a runner");
     let (mut verbs, mut verb) = (BTreeMap::new(), None);
     for line in text.lines().map(str::trim) {
