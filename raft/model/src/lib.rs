@@ -50,7 +50,9 @@ pub use state::State;
 pub use state::blocker::BlockedReason;
 pub use state::concurrency::QueueBlockers;
 pub use state::idempotency::{IdempotencyKey, KEY_BYTES_MAX};
+pub use state::project::TaskProject;
 pub use state::ready_queue::QueueKey;
+pub use state::usage::WorkflowUse;
 pub use types::alert::{ALERTS_KEPT_MAX, Alert, AlertKind, AlertRule, Notification, Subject};
 pub use types::alert_key::AlertKey;
 pub use types::alert_outbox::{
@@ -61,13 +63,15 @@ pub use types::backfill::{
     BACKFILL_TIMES_MAX, BACKFILLS_MAX, Backfill, BackfillStatus, BackfillTime, DEPENDENTS_MAX,
     PARALLEL_MAX,
 };
+pub use types::bundle::{BUNDLES_MAX, Bundle, BundleId, BundleIdError};
 pub use types::calendar::{Calendar, Shift, calendar};
 pub use types::child::{COLLECTED_BYTES_MAX, Child, Items, NESTING_MAX, Parent};
 pub use types::concurrency::{ConcurrencyTicket, Preemption, QUEUED_RUNS_MAX};
 pub use types::effect::{Dispatch, Effect, Event};
 pub use types::id::{
     Attempt, BackfillId, DurationMs, Epoch, FencingToken, Json, LogIndex, MessageId,
-    NAME_BYTES_MAX, Name, NameError, RunId, TaskId, UnixMs, WorkerId,
+    NAME_BYTES_MAX, NAME_CHARS_MAX, NAME_UTF8_BYTES_MAX, Name, NameError, RunId, TaskId, UnixMs,
+    WorkerId,
 };
 pub use types::intervention::{
     Amendment, Attribution, INTERVENTIONS_KEPT_MAX, Intervention, InterventionKind, Pause,
@@ -77,7 +81,7 @@ pub use types::pool::Pool;
 pub use types::rejection::Rejection;
 pub use types::reply::{Answer, Reply};
 pub use types::reuse::{Origin, ReusedTask, ReusedTasks};
-pub use types::run::{ArchivedRun, Run, RunEnd, RunStatus, RunStop, Trigger};
+pub use types::run::{ArchivedRun, Run, RunEnd, RunStatus, RunStop, Trigger, UNSAVED_VERSION};
 pub use types::run_summary::RunSummary;
 pub use types::schedule::{
     MAIN, Next, PausedInterval, PriorVersion, Schedule, ScheduleId, SkipReason, Tick, TickCounts,

@@ -32,6 +32,7 @@ impl State {
             SettingValue::Channel(channel) => kind.is_included_in(&channel.when),
             SettingValue::Variable(_)
             | SettingValue::Environment(_)
+            | SettingValue::EnvironmentWithSetup { .. }
             | SettingValue::Secret(_)
             | SettingValue::Calendar(_) => false,
         };

@@ -3,7 +3,7 @@
 //! A request carries the caller's identity, and the entry that applies it creates the audit record.
 //! Records therefore match exactly what happened. They are kept in the history, not in the state.
 
-use crate::apply::command::Command;
+use crate::apply::command::{Command, StartRun};
 use crate::state::State;
 use crate::types::audit::AuditAction;
 use crate::types::backfill::BackfillStatus;
@@ -29,11 +29,7 @@ impl Command {
             Self::DeleteWorkflow(delete) => workflow("delete", &delete.name),
             Self::PauseWorkflow(pause) => workflow("pause", &pause.workflow),
             Self::ResumeWorkflow(resume) => workflow("resume", &resume.workflow),
-            Self::StartRun(start) => {
-                let is_again = matches!(start.trigger, Trigger::Retry { .. });
-                let verb = if is_again { "retry" } else { "start" };
-                run(verb, &start.run).of(Some(start.source.name()))
-            }
+            Self::StartRun(start) => start_action(start),
             Self::CancelRun(cancel) => run("cancel", &cancel.run),
             Self::PauseRun(pause) => run("pause", &pause.run),
             Self::ResumeRun(resume) => run("resume", &resume.run),
@@ -57,6 +53,7 @@ impl Command {
             Self::CreateToken(create) => AuditAction::new("create", "token", &create.name),
             Self::RevokeToken(revoke) => AuditAction::new("revoke", "token", &revoke.name),
             Self::UpgradeCluster(upgrade) => AuditAction::new("upgrade", "cluster", &upgrade.to),
+            Self::PutBundle(put) => AuditAction::new("upload", "bundle", &put.id),
             Self::NoteDeed(note) => note.gist.clone(),
             Self::BeginDeed(begin) => begin.gist.clone(),
             Self::AssignTask(_)
@@ -85,9 +82,16 @@ impl Command {
             | Self::RefuseEvent(_)
             | Self::ReturnWorker(_)
             | Self::EndDeed(_)
+            | Self::DeleteBundles(_)
             | Self::PreemptTask(_) => return None,
         })
     }
+}
+
+fn start_action(start: &StartRun) -> AuditAction {
+    // Stored text: part of format 1, do not reword.
+    let verb = if matches!(start.trigger, Trigger::Retry { .. }) { "retry" } else { "start" };
+    AuditAction::new(verb, "run", &start.run).of(Some(start.source.name()))
 }
 
 fn task_action(state: &State, task: TaskId, verdict: ManualAction) -> AuditAction {

@@ -2,11 +2,13 @@
 
 use std::sync::Arc;
 
+use crate::format::FormatVersion;
 use crate::state::State;
 use crate::types::calendar::{self, Shift};
 use crate::types::id::{Name, UnixMs};
-use crate::types::schedule::{Next, Schedule, ScheduleId};
+use crate::types::schedule::{Next, RemovedSchedule, Schedule, ScheduleId};
 use crate::types::setting::SettingKind;
+use crate::types::workflow::validate::SCHEDULES_MAX;
 
 impl State {
     /// Makes the leader recompute the schedules that use a changed calendar. Linear in the number
@@ -78,19 +80,45 @@ impl State {
             if is_defined(&id.name) {
                 self.change_schedule(&id, |schedule| schedule.switch_version(before, now));
             } else {
+                self.remember_schedule(&id);
                 self.drop_schedule(&id);
             }
         }
         for schedule in &spec.schedules {
             let id = ScheduleId { workflow: workflow.clone(), name: schedule.name.clone() };
             if self.schedule(&id).is_none() {
-                let new = Arc::new(Schedule::new(now));
+                let removed = self.take_removed_schedule(&id);
+                let new = removed.map_or_else(|| Schedule::new(now), |old| old.restored(now));
+                let new = Arc::new(new);
                 let workflow = self.workflows.get_mut(workflow);
                 workflow.map(|found| found.schedules.insert(id.name.clone(), new));
                 self.due_schedules.insert((UnixMs(0), id.clone()));
                 self.change_schedule(&id, |_| {});
             }
         }
+        if let Some(removed) = self.removed_schedules.0.get_mut(workflow) {
+            removed.drain(..removed.len().saturating_sub(SCHEDULES_MAX));
+            if removed.is_empty() {
+                self.removed_schedules.0.remove(workflow);
+            }
+        }
+    }
+
+    /// Keeps the history of a schedule that is about to be removed. Format 1 cannot hold it.
+    fn remember_schedule(&mut self, id: &ScheduleId) {
+        let found =
+            self.workflows.get(&id.workflow).and_then(|found| found.schedules.get(&id.name));
+        let Some(schedule) = found.cloned() else { return };
+        if self.cluster_version() >= FormatVersion::V2 {
+            let removed = self.removed_schedules.0.entry(id.workflow.clone()).or_default();
+            removed.push(RemovedSchedule { name: id.name.clone(), schedule });
+        }
+    }
+
+    fn take_removed_schedule(&mut self, id: &ScheduleId) -> Option<Arc<Schedule>> {
+        let removed = self.removed_schedules.0.get_mut(&id.workflow)?;
+        let at = removed.iter().position(|one| one.name == id.name)?;
+        Some(removed.remove(at).schedule)
     }
 
     /// Removes a schedule.

@@ -42,6 +42,7 @@ pub(crate) fn rejection(rejection: &Rejection) -> String {
         Rejection::BadDefinition(error) => {
             format!("the workflow is not valid: {}", definition_error(error))
         }
+        Rejection::NoSuchBundle { bundle } => format!("bundle {bundle} not found"),
         _ => "the run was rejected".to_owned(),
     }
 }
@@ -103,6 +104,7 @@ fn definition_error(error: &DefinitionError) -> String {
              {PATTERN_BYTES_MAX} bytes, and look at it every second at the most"
         ),
         E::BadWait { id, why } => format!("task {id} cannot wait: {why}"),
+        E::BadWorkspace { id, why } => format!("invalid workspace in task {id}: {why}"),
     }
 }
 

@@ -89,7 +89,7 @@ impl State {
 
     /// Marks the triggers that a finished run fires as pending.
     pub(crate) fn queue_run_triggers(&mut self, run: RunId, end: RunEnd) {
-        let Some(found) = self.runs.get(&run).filter(|found| found.items().is_none()) else {
+        let Some(found) = self.runs.get(&run).filter(|found| found.counts_for_dependents()) else {
             return;
         };
         let Some(listeners) = self.run_triggers.get(&found.workflow) else { return };

@@ -15,6 +15,7 @@ use serde_json::{Value, json};
 
 use super::variable::{Variables, run_overrides};
 use super::{take_up_to, wait};
+use crate::format::Since;
 use crate::state::State;
 use crate::types::id::{Json, Name, RunId, TaskId, UnixMs};
 use crate::types::run::{Run, RunStatus};
@@ -96,13 +97,14 @@ impl Rendering {
         };
         let mut pass = self.pass(state, &scope)?;
         let env = pass.env(state, definition, task)?;
+        let setup = Since((!pass.setups.is_empty()).then(|| pass.setups.join("\n")));
         // The worker evaluates the response templates.
         let response = params.as_object_mut().and_then(|params| params.remove(RESPONSE));
         pass.strings(state, &ParamPath::of_kind(kind), &mut params)?;
         if let (Some(params), Some(response)) = (params.as_object_mut(), response) {
             params.insert(RESPONSE.to_owned(), response);
         }
-        Ok(Some(Rendered { params: Json::new(&params), env, secrets: pass.secrets }))
+        Ok(Some(Rendered { params: Json::new(&params), env, secrets: pass.secrets, setup }))
     }
 
     /// Renders a string in the context of a task.
@@ -355,6 +357,8 @@ pub(super) struct RenderPass {
     named: Arc<BTreeMap<String, String>>,
     /// The positions where secrets must be inserted.
     secrets: Vec<SecretSlot>,
+    /// The distinct setup scripts of the environments selected so far.
+    setups: Vec<String>,
 }
 
 /// The location of a string in a task's parameters.
@@ -384,7 +388,7 @@ impl ParamPath {
 
 impl RenderPass {
     pub(super) fn new(context: Context) -> Self {
-        Self { context, bytes: 0, named: Arc::default(), secrets: Vec::new() }
+        Self { context, bytes: 0, named: Arc::default(), secrets: Vec::new(), setups: Vec::new() }
     }
 
     /// Renders a string for a worker. Secrets are omitted and their positions recorded.
@@ -447,6 +451,10 @@ impl RenderPass {
     ) -> Result<&'s BTreeMap<String, String>, TemplateError> {
         let place = "environment";
         let name = self.text(place, name)?;
+        let setup = state.environment_setup(&name).map(str::to_owned);
+        if let Some(setup) = setup.filter(|setup| !self.setups.contains(setup)) {
+            self.setups.push(setup);
+        }
         state.environment(&name).ok_or_else(|| {
             let reason = format!(
                 "environment {name:?} not found; create it with `quorate environment set \

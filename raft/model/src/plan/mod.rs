@@ -2,6 +2,7 @@
 //! The API server also uses it to prepare reruns.
 
 mod backfill;
+mod bundle;
 mod child;
 mod decision;
 mod draft;
@@ -17,6 +18,7 @@ mod variable;
 mod wait;
 
 pub use backfill::{DueBackfill, Step, dependent_workflows, due_backfills, steps};
+pub use bundle::unused_bundles;
 pub use decision::{DECISIONS_MAX, decisions};
 pub use draft::Draft;
 pub use expression::{RESPONSE, TemplateError, concurrency_key, missing_outputs, render_outputs};

@@ -48,6 +48,7 @@ impl Lookup for Variables {
         match &self.of_all.get(name)?.value {
             SettingValue::Variable(value) => Some(value.value()),
             SettingValue::Environment(_)
+            | SettingValue::EnvironmentWithSetup { .. }
             | SettingValue::Secret(_)
             | SettingValue::Channel(_)
             | SettingValue::Calendar(_) => None,

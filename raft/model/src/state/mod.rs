@@ -14,12 +14,14 @@ pub(crate) mod deadlock;
 pub(crate) mod idempotency;
 mod invariants;
 pub(crate) mod preemption;
+pub(crate) mod project;
 pub(crate) mod ready_queue;
 pub(crate) mod run;
 pub(crate) mod schedule;
 pub(crate) mod setting;
 pub(crate) mod trigger;
 pub(crate) mod trigger_rule;
+pub(crate) mod usage;
 pub(crate) mod wait;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -35,13 +37,14 @@ use crate::state::idempotency::{IdempotencyCache, IdempotencyKey};
 use crate::state::ready_queue::ReadyQueue;
 use crate::types::alert_outbox::{AlertOutbox, NotificationBatch};
 use crate::types::backfill::Backfill;
+use crate::types::bundle::{Bundle, BundleId};
 use crate::types::effect::{Dispatch, Effect};
 use crate::types::id::{BackfillId, Epoch, LogIndex, Name, RunId, TaskId, UnixMs, WorkerId};
 use crate::types::pool::Pool;
 use crate::types::rejection::Rejection;
 use crate::types::reply::Answer;
 use crate::types::run::Run;
-use crate::types::schedule::ScheduleId;
+use crate::types::schedule::{RemovedSchedule, ScheduleId};
 use crate::types::setting::{SettingKind, Settings};
 use crate::types::task::{LogStamp, Task, TaskStatus};
 use crate::types::timer::Timer;
@@ -113,6 +116,11 @@ pub struct State {
     pub(crate) idempotency: IdempotencyCache,
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     pub(crate) cluster_version: Since<2, FormatVersion>,
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub(crate) bundles: Since<2, BTreeMap<BundleId, Bundle>>,
+    /// The schedules that newer versions removed, by workflow, oldest first.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub(crate) removed_schedules: Since<2, BTreeMap<Name, Vec<RemovedSchedule>>>,
 }
 
 /// A definition, shared by the versions and runs that use it.
@@ -371,6 +379,10 @@ impl State {
             StoredDefinition { definition: Arc::new(definition), graph, uses: 0 }
         });
         stored.uses = stored.uses.saturating_add(1);
+        if stored.uses == 1 {
+            let bundle = *stored.definition.bundle;
+            self.touch_bundle(bundle);
+        }
     }
 
     /// Decrements the reference count of a definition, and drops it at zero.
@@ -378,7 +390,9 @@ impl State {
         let Some(stored) = self.definitions.get_mut(&id) else { return };
         stored.uses = stored.uses.saturating_sub(1);
         if stored.uses == 0 {
+            let bundle = *stored.definition.bundle;
             self.definitions.remove(&id);
+            self.touch_bundle(bundle);
         }
     }
 

@@ -19,6 +19,7 @@ impl State {
             SettingValue::Channel(channel) => Some(channel),
             SettingValue::Variable(_)
             | SettingValue::Environment(_)
+            | SettingValue::EnvironmentWithSetup { .. }
             | SettingValue::Secret(_)
             | SettingValue::Calendar(_) => None,
         }
@@ -53,6 +54,7 @@ impl State {
             SettingValue::Secret(sealed) => Some(sealed),
             SettingValue::Variable(_)
             | SettingValue::Environment(_)
+            | SettingValue::EnvironmentWithSetup { .. }
             | SettingValue::Channel(_)
             | SettingValue::Calendar(_) => None,
         }
@@ -74,13 +76,13 @@ impl State {
     /// Looks up an environment by name.
     #[must_use]
     pub fn environment(&self, name: &str) -> Option<&BTreeMap<String, String>> {
-        match &self.settings.get(&SettingKind::Environment)?.get(name)?.value {
-            SettingValue::Environment(env) => Some(env),
-            SettingValue::Variable(_)
-            | SettingValue::Secret(_)
-            | SettingValue::Channel(_)
-            | SettingValue::Calendar(_) => None,
-        }
+        self.settings.get(&SettingKind::Environment)?.get(name)?.value.env()
+    }
+
+    /// Returns the setup script of an environment, if it has one.
+    #[must_use]
+    pub fn environment_setup(&self, name: &str) -> Option<&str> {
+        self.settings.get(&SettingKind::Environment)?.get(name)?.value.setup()
     }
 
     /// Returns the token with this digest, and its name.

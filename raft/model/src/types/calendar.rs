@@ -45,6 +45,7 @@ pub fn calendar<'s>(calendars: &'s Settings, name: &str) -> Option<&'s Calendar>
         SettingValue::Calendar(calendar) => Some(calendar),
         SettingValue::Variable(_)
         | SettingValue::Environment(_)
+        | SettingValue::EnvironmentWithSetup { .. }
         | SettingValue::Secret(_)
         | SettingValue::Channel(_) => None,
     }

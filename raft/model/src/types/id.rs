@@ -4,8 +4,13 @@ use std::fmt;
 use std::num::ParseIntError;
 use std::str::FromStr;
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use unicode_ident::{is_xid_continue, is_xid_start};
+use unicode_normalization::char::is_combining_mark;
+use unicode_normalization::is_nfc;
 use uuid::Uuid;
+
+use crate::format::since;
 
 macro_rules! newtype {
     ($(#[$doc:meta])* $name:ident($inner:ty), $prefix:literal) => {
@@ -116,24 +121,59 @@ impl fmt::Display for TaskId {
     }
 }
 
-/// Maximum length of a workflow or task name, in bytes.
-pub const NAME_BYTES_MAX: usize = 128;
+/// Maximum length of a name, in characters.
+pub const NAME_CHARS_MAX: usize = 128;
 
-/// The name of a workflow, a task, a label, a parameter or an output:
-/// `[A-Za-z0-9_]` followed by at most 127 of `[A-Za-z0-9._-]`.
+/// Maximum length of an ASCII name, in bytes. For other names, see [`NAME_UTF8_BYTES_MAX`].
+pub const NAME_BYTES_MAX: usize = NAME_CHARS_MAX;
+
+/// Maximum size of any name in bytes: 80 Chinese characters. A name and an extension must fit in a
+/// file name of 255 bytes.
+pub const NAME_UTF8_BYTES_MAX: usize = 240;
+
+/// The name of a workflow, a task, a label, a parameter or an output: a letter, a digit or `_`,
+/// followed by letters, digits, `.`, `_` or `-`.
+///
+/// Letters and digits may be of any script, and may carry combining marks. A name must be in Unicode
+/// normalization form C, so that names are compared byte by byte. A name that is not ASCII needs
+/// format 2.
+///
+/// Unicode tables differ between releases, so only parsing a string or JSON consults them. Apply
+/// never does, and binary decoding accepts any character outside ASCII.
 ///
 /// The [workflow file](crate::workflow::validate) has stricter rules for some names.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[serde(try_from = "String", into = "String")]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Name(Box<str>);
 
 /// The error for a string that is not a valid [`Name`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error(
-    "invalid name {0:?}: use 1 to {NAME_BYTES_MAX} letters, digits, '.', '_' or '-', and start \
-     with a letter, a digit or '_'"
-)]
+#[error("invalid name {0:?}: {advice}", advice = name_advice(.0))]
 pub struct NameError(pub String);
+
+impl NameError {
+    fn new(text: &str) -> Self {
+        Self(text.chars().take(NAME_CHARS_MAX).collect())
+    }
+
+    /// Returns how to fix the name, without the name itself.
+    #[must_use]
+    pub fn advice(&self) -> String {
+        name_advice(&self.0)
+    }
+}
+
+fn name_advice(text: &str) -> String {
+    if !is_nfc(text) {
+        "use precomposed characters (Unicode normalization form C)".to_owned()
+    } else if text.len() > NAME_UTF8_BYTES_MAX {
+        format!("use at most {NAME_UTF8_BYTES_MAX} bytes of UTF-8")
+    } else {
+        format!(
+            "use 1 to {NAME_CHARS_MAX} letters, digits, '.', '_' or '-', and start with a letter, \
+             a digit or '_'"
+        )
+    }
+}
 
 impl Name {
     /// Returns the name as a string.
@@ -141,20 +181,101 @@ impl Name {
     pub fn as_str(&self) -> &str {
         &self.0
     }
+
+    /// Whether expressions can use the name after a dot, as in `params.NAME`: it has no `.` or `-`,
+    /// and does not start with a digit.
+    #[must_use]
+    pub fn is_identifier(&self) -> bool {
+        self.0.starts_with(|first| first == '_' || is_xid_start(first))
+            && self.0.chars().all(is_xid_continue)
+    }
+
+    /// Checks only the rules that need no Unicode tables, which every release applies alike.
+    fn stored(text: &str) -> Result<Self, NameError> {
+        let is_allowed = |b: u8| !b.is_ascii() || b.is_ascii_alphanumeric() || b"._-".contains(&b);
+        let is_valid = (1..=NAME_UTF8_BYTES_MAX).contains(&text.len())
+            && text.chars().count() <= NAME_CHARS_MAX
+            && !text.starts_with(['.', '-'])
+            && text.bytes().all(is_allowed);
+        if is_valid { Ok(Self(text.into())) } else { Err(NameError::new(text)) }
+    }
+
+    /// Appends a short ASCII suffix, cutting the name between characters if it would be too long.
+    pub(crate) fn with_suffix(&self, suffix: &str) -> Self {
+        let bytes = self.0.floor_char_boundary(NAME_UTF8_BYTES_MAX - suffix.len());
+        let kept = self.0[..bytes].chars().take(NAME_CHARS_MAX - suffix.len());
+        Self(kept.chain(suffix.chars()).collect::<String>().into())
+    }
+}
+
+/// Whether every character outside ASCII is a visible letter, a digit, or a mark on one of them.
+fn has_only_letters(text: &str) -> bool {
+    let mut has_base = false;
+    text.chars().all(|c| {
+        if c.is_ascii() {
+            has_base = c.is_ascii_alphanumeric();
+            return true;
+        }
+        let is_allowed = if is_combining_mark(c) { has_base } else { c.is_alphanumeric() };
+        has_base = true;
+        is_allowed && is_xid_continue(c) && !is_invisible(c)
+    })
+}
+
+/// Whether a letter or a mark has no glyph: the fillers and the variation selectors.
+fn is_invisible(c: char) -> bool {
+    matches!(
+        c,
+        '\u{34f}'
+            | '\u{115f}'..='\u{1160}'
+            | '\u{17b4}'..='\u{17b5}'
+            | '\u{180b}'..='\u{180f}'
+            | '\u{3164}'
+            | '\u{fe00}'..='\u{fe0f}'
+            | '\u{ffa0}'
+            | '\u{e0100}'..='\u{e01ef}'
+    )
+}
+
+/// Validates one name, by the rules for either new or stored names.
+pub(crate) type NameParser = fn(&str) -> Result<Name, NameError>;
+
+/// Serializes a string that consists of names. Format 1 can read only ASCII names.
+pub(crate) fn serialize_names<S: Serializer>(text: &str, serializer: S) -> Result<S::Ok, S::Error> {
+    if text.is_ascii() {
+        serializer.serialize_str(text)
+    } else {
+        since::<2, _, _>(&text, serializer)
+    }
+}
+
+/// Deserializes a string that consists of names. Binary data holds names that were accepted
+/// earlier, possibly by a node with newer Unicode tables.
+pub(crate) fn deserialize_names<'de, T, D: Deserializer<'de>>(
+    deserializer: D,
+    parse: fn(&str, NameParser) -> Result<T, NameError>,
+) -> Result<T, D::Error> {
+    let name: NameParser =
+        if deserializer.is_human_readable() { Name::from_str } else { Name::stored };
+    parse(&String::deserialize(deserializer)?, name).map_err(serde::de::Error::custom)
+}
+
+impl Serialize for Name {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serialize_names(&self.0, serializer)
+    }
+}
+
+impl<'de> Deserialize<'de> for Name {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserialize_names(deserializer, |text, parse| parse(text))
+    }
 }
 
 impl TryFrom<String> for Name {
     type Error = NameError;
     fn try_from(text: String) -> Result<Self, Self::Error> {
-        let mut bytes = text.bytes();
-        let first = bytes.next().is_some_and(|b| b.is_ascii_alphanumeric() || b == b'_');
-        let rest = bytes.all(|b| b.is_ascii_alphanumeric() || matches!(b, b'.' | b'_' | b'-'));
-        if first && rest && text.len() <= NAME_BYTES_MAX {
-            Ok(Self(text.into()))
-        } else {
-            let shown = text.chars().take(NAME_BYTES_MAX).collect();
-            Err(NameError(shown))
-        }
+        text.parse()
     }
 }
 
@@ -167,7 +288,9 @@ impl From<Name> for String {
 impl FromStr for Name {
     type Err = NameError;
     fn from_str(s: &str) -> Result<Self, Self::Err> {
-        s.to_owned().try_into()
+        let name = Self::stored(s)?;
+        let is_valid = s.is_ascii() || (has_only_letters(s) && is_nfc(s));
+        if is_valid { Ok(name) } else { Err(NameError::new(s)) }
     }
 }
 
@@ -231,7 +354,8 @@ mod tests {
         for good in ["a", "_", "9", "A.b-c_d", &"x".repeat(NAME_BYTES_MAX)] {
             assert_eq!(good.parse::<Name>().unwrap().as_str(), good);
         }
-        for bad in ["", ".", "-a", "a b", "a/b", "\u{e4}", "a\n", &"x".repeat(NAME_BYTES_MAX + 1)] {
+        for bad in ["", ".", "-a", "a b", "a/b", "\u{20ac}", "a\n", &"x".repeat(NAME_BYTES_MAX + 1)]
+        {
             assert!(bad.parse::<Name>().is_err(), "{bad:?}");
         }
     }

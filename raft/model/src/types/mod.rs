@@ -15,6 +15,7 @@ pub(crate) mod alert_key;
 pub(crate) mod alert_outbox;
 pub(crate) mod audit;
 pub(crate) mod backfill;
+pub(crate) mod bundle;
 pub(crate) mod calendar;
 pub(crate) mod child;
 pub(crate) mod concurrency;

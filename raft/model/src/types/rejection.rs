@@ -7,6 +7,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::types::backfill::{BACKFILL_TIMES_MAX, BACKFILLS_MAX, DEPENDENTS_MAX, PARALLEL_MAX};
+use crate::types::bundle::BundleId;
 use crate::types::child::NESTING_MAX;
 use crate::types::id::{Attempt, BackfillId, Epoch, MessageId, Name, RunId, TaskId, WorkerId};
 use crate::types::schedule::ScheduleId;
@@ -505,6 +506,20 @@ pub enum Rejection {
     ChannelRefused {
         /// A human-readable reason.
         reason: String,
+    },
+    /// The definition's bundle was never uploaded, or has been collected.
+    #[error("bundle {bundle} not found; upload the project files again with `quorate apply`")]
+    NoSuchBundle {
+        /// The bundle id.
+        #[serde(serialize_with = "crate::format::since::<2, _, _>")]
+        bundle: BundleId,
+    },
+    /// The limit on bundles is reached.
+    #[error("too many bundles (limit {bundles_max}); shorten the retention of the history")]
+    TooManyBundles {
+        /// The limit.
+        #[serde(serialize_with = "crate::format::since::<2, _, _>")]
+        bundles_max: u64,
     },
 }
 

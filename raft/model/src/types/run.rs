@@ -18,12 +18,15 @@ use crate::types::workflow::{Definition, DefinitionId, is_preemptible};
 /// How long a finished run stays in the live state, so that waiting clients can see the result.
 const ARCHIVE_AFTER: DurationMs = DurationMs(10_000);
 
+/// The version of a run whose definition was never stored. Stored versions start at 1.
+pub const UNSAVED_VERSION: u32 = 0;
+
 /// One execution of a workflow.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Run {
     /// The workflow name.
     pub workflow: Name,
-    /// The workflow version.
+    /// The workflow version, or [`UNSAVED_VERSION`].
     pub version: u32,
     /// The definition that the run executes.
     pub definition: DefinitionId,
@@ -250,6 +253,20 @@ impl Run {
             tasks_open: u32::try_from(open).unwrap_or(u32::MAX),
             parent: None,
         }
+    }
+
+    /// Whether the run executes a definition that was never stored. Such a run satisfies no wait
+    /// and fires no trigger. It does share the pause and the concurrency limit of the stored
+    /// workflow with its name, because both protect what the workflow's tasks work on.
+    #[must_use]
+    pub fn is_unsaved(&self) -> bool {
+        self.version == UNSAVED_VERSION
+    }
+
+    /// Whether waits and triggers see this run. They do not see unsaved runs, nor `for_each` child
+    /// runs, which are part of their parent.
+    pub(crate) fn counts_for_dependents(&self) -> bool {
+        self.items().is_none() && !self.is_unsaved()
     }
 
     /// Whether the run has finished.

@@ -12,12 +12,15 @@
 
 use std::fmt;
 use std::str::FromStr;
+use std::sync::Arc;
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use sha2::{Digest, Sha256};
 use uuid::{Builder, Variant, Version};
 
-use crate::types::id::{DurationMs, Name, NameError, RunId, UnixMs};
+use crate::types::id::{
+    DurationMs, Name, NameError, NameParser, RunId, UnixMs, deserialize_names, serialize_names,
+};
 use crate::types::intervention::Pause;
 use crate::types::task::LogStamp;
 
@@ -41,8 +44,7 @@ pub(crate) const ON_TIME_WITHIN: DurationMs = DurationMs(60_000);
 pub const MAIN: &str = "main";
 
 /// A schedule of a workflow: `etl:evening`, or `etl` if it is the [main](MAIN) one.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[serde(try_from = "String", into = "String")]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ScheduleId {
     /// The workflow name.
     pub workflow: Name,
@@ -51,6 +53,11 @@ pub struct ScheduleId {
 }
 
 impl ScheduleId {
+    fn parse_with(text: &str, parse: NameParser) -> Result<Self, NameError> {
+        let (workflow, name) = text.split_once(':').unwrap_or((text, MAIN));
+        Ok(Self { workflow: parse(workflow)?, name: parse(name)? })
+    }
+
     /// Returns the run id for a scheduled time and workflow version. The id is deterministic, so it
     /// stays the same even after the cluster is restored from a backup. Ids sort by scheduled time.
     #[must_use]
@@ -94,9 +101,28 @@ impl From<ScheduleId> for String {
 impl FromStr for ScheduleId {
     type Err = NameError;
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let (workflow, name) = text.split_once(':').unwrap_or((text, MAIN));
-        Ok(Self { workflow: workflow.parse()?, name: name.parse()? })
+        Self::parse_with(text, Name::from_str)
     }
+}
+
+impl Serialize for ScheduleId {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serialize_names(&self.to_string(), serializer)
+    }
+}
+
+impl<'de> Deserialize<'de> for ScheduleId {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserialize_names(deserializer, Self::parse_with)
+    }
+}
+
+/// A schedule that a newer version removed. Its history returns if a later version defines a
+/// schedule with the same name.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub(crate) struct RemovedSchedule {
+    pub(crate) name: Name,
+    pub(crate) schedule: Arc<Schedule>,
 }
 
 /// The state of a schedule in the latest version of its workflow.
@@ -234,6 +260,18 @@ impl Schedule {
             before: Vec::new(),
             counts: TickCounts::default(),
             ticks: Vec::new(),
+        }
+    }
+
+    /// Continues a removed schedule at `now`, with its history and its own pause. The times at which
+    /// it was not defined are not its scheduled times, so they are neither run nor recorded.
+    pub(crate) fn restored(&self, now: UnixMs) -> Self {
+        Self {
+            cursor: self.cursor.max(now),
+            pause: self.pause.clone(),
+            counts: self.counts,
+            ticks: self.ticks.clone(),
+            ..Self::new(now)
         }
     }
 

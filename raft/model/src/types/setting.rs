@@ -71,15 +71,48 @@ pub enum SettingValue {
     Channel(Channel),
     /// The days on which the schedules that use it may fire.
     Calendar(Calendar),
+    /// An environment that also has a setup script. Build it with [`Self::environment`].
+    EnvironmentWithSetup {
+        /// See [`Self::Environment`].
+        env: BTreeMap<String, String>,
+        /// Shell commands that are sourced before the task. They are literal, not a template.
+        #[serde(serialize_with = "crate::format::since::<2, _, _>")]
+        setup: String,
+    },
 }
 
 impl SettingValue {
+    /// Creates an environment. One without a setup script can be stored in format 1.
+    #[must_use]
+    pub fn environment(env: BTreeMap<String, String>, setup: Option<String>) -> Self {
+        match setup.filter(|setup| !setup.is_empty()) {
+            Some(setup) => Self::EnvironmentWithSetup { env, setup },
+            None => Self::Environment(env),
+        }
+    }
+
+    /// Returns the variables, if this is an environment.
+    #[must_use]
+    pub fn env(&self) -> Option<&BTreeMap<String, String>> {
+        match self {
+            Self::Environment(env) | Self::EnvironmentWithSetup { env, .. } => Some(env),
+            Self::Variable(_) | Self::Secret(_) | Self::Channel(_) | Self::Calendar(_) => None,
+        }
+    }
+
+    /// Returns the setup script, if this is an environment that has one.
+    #[must_use]
+    pub fn setup(&self) -> Option<&str> {
+        let Self::EnvironmentWithSetup { setup, .. } = self else { return None };
+        Some(setup)
+    }
+
     /// Returns the kind of setting.
     #[must_use]
     pub fn kind(&self) -> SettingKind {
         match self {
             Self::Variable(_) => SettingKind::Variable,
-            Self::Environment(_) => SettingKind::Environment,
+            Self::Environment(_) | Self::EnvironmentWithSetup { .. } => SettingKind::Environment,
             Self::Secret(_) => SettingKind::Secret,
             Self::Channel(_) => SettingKind::Channel,
             Self::Calendar(_) => SettingKind::Calendar,
@@ -92,8 +125,11 @@ impl SettingValue {
             Self::Variable(value) => value.as_str().len(),
             Self::Secret(sealed) => sealed.body.len(),
             Self::Calendar(calendar) => calendar.bytes(),
-            Self::Environment(env) | Self::Channel(Channel { options: env, .. }) => {
-                env.iter().map(|(name, value)| name.len() + value.len()).sum()
+            Self::Environment(env)
+            | Self::EnvironmentWithSetup { env, .. }
+            | Self::Channel(Channel { options: env, .. }) => {
+                let of_env: usize = env.iter().map(|(name, value)| name.len() + value.len()).sum();
+                of_env + self.setup().map_or(0, str::len)
             }
         }
     }

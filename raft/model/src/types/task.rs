@@ -5,6 +5,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use crate::format::Since;
 use crate::types::child::Child;
 use crate::types::id::{
     Attempt, DurationMs, Epoch, FencingToken, Json, LogIndex, UnixMs, WorkerId,
@@ -359,6 +360,9 @@ pub struct Rendered {
     pub env: BTreeMap<String, String>,
     /// Where to insert secret values, ordered by position within each string.
     pub secrets: Vec<SecretSlot>,
+    /// The setup scripts of the selected environments: the workflow's, then the task's.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub setup: Since<2, Option<String>>,
 }
 
 /// The reason for stopping a running attempt.

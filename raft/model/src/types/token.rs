@@ -3,10 +3,10 @@
 use std::fmt;
 use std::str::FromStr;
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use sha2::{Digest as _, Sha256};
 
-use crate::types::id::{Name, NameError, UnixMs};
+use crate::types::id::{Name, NameError, NameParser, UnixMs, deserialize_names, serialize_names};
 use crate::types::task::LogStamp;
 
 /// Maximum number of unexpired tokens. Every node keeps them in memory and scans them on each
@@ -79,11 +79,15 @@ impl TokenDigest {
 }
 
 /// A workflow name, or a name prefix such as `sales-*`.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[serde(try_from = "String", into = "String")]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct WorkflowPattern(Box<str>);
 
 impl WorkflowPattern {
+    fn parse_with(text: &str, parse: NameParser) -> Result<Self, NameError> {
+        parse(text.strip_suffix('*').unwrap_or(text))?;
+        Ok(Self(text.into()))
+    }
+
     /// Whether the pattern matches `workflow`.
     #[must_use]
     pub fn covers(&self, workflow: &Name) -> bool {
@@ -97,8 +101,19 @@ impl WorkflowPattern {
 impl TryFrom<String> for WorkflowPattern {
     type Error = NameError;
     fn try_from(text: String) -> Result<Self, Self::Error> {
-        text.strip_suffix('*').unwrap_or(&text).parse::<Name>()?;
-        Ok(Self(text.into()))
+        Self::parse_with(&text, Name::from_str)
+    }
+}
+
+impl Serialize for WorkflowPattern {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serialize_names(&self.0, serializer)
+    }
+}
+
+impl<'de> Deserialize<'de> for WorkflowPattern {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserialize_names(deserializer, Self::parse_with)
     }
 }
 

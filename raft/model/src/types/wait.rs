@@ -67,8 +67,7 @@ impl Progress {
         definition: &Definition,
     ) -> bool {
         let Self::Runs(windows) = self else { return false };
-        // A `for_each` child run does not count as a run of the workflow.
-        if run.workflow != expected.workflow || run.items().is_some() {
+        if run.workflow != expected.workflow || !run.counts_for_dependents() {
             return false;
         }
         let about =

@@ -33,6 +33,7 @@ impl DeleteWorkflow {
         for schedule in state.schedules_of(&name) {
             state.drop_schedule(&schedule);
         }
+        state.removed_schedules.0.remove(&name);
         state.unregister_triggers(&name);
         let workflow = state.workflows.remove(&name);
         for version in workflow.iter().flat_map(|found| found.versions.values()) {

@@ -13,6 +13,7 @@ mod cancel_worker_shutdown;
 mod complete_external_op;
 mod create_token;
 mod decide_task;
+mod delete_bundles;
 mod delete_pool;
 mod delete_run;
 mod delete_setting;
@@ -28,6 +29,7 @@ mod pause_schedule;
 mod pause_workflow;
 mod preempt_task;
 mod prune_history;
+mod put_bundle;
 mod put_setting;
 mod put_workflow;
 mod raise_alert;
@@ -77,6 +79,7 @@ pub use cancel_worker_shutdown::CancelWorkerShutdown;
 pub use complete_external_op::CompleteExternalOp;
 pub use create_token::CreateToken;
 pub use decide_task::DecideTask;
+pub use delete_bundles::DeleteBundles;
 pub use delete_pool::DeletePool;
 pub use delete_run::DeleteRun;
 pub use delete_setting::DeleteSetting;
@@ -92,6 +95,7 @@ pub use pause_schedule::PauseSchedule;
 pub use pause_workflow::PauseWorkflow;
 pub use preempt_task::PreemptTask;
 pub use prune_history::PruneHistory;
+pub use put_bundle::PutBundle;
 pub use put_setting::PutSetting;
 pub use put_workflow::{PutWorkflow, VERSIONS_KEPT_MAX};
 pub use raise_alert::RaiseAlert;
@@ -235,6 +239,12 @@ pub enum Command {
     /// See [`UpgradeCluster`].
     #[serde(serialize_with = "crate::format::since::<2, _, _>")]
     UpgradeCluster(UpgradeCluster),
+    /// See [`PutBundle`].
+    #[serde(serialize_with = "crate::format::since::<2, _, _>")]
+    PutBundle(PutBundle),
+    /// See [`DeleteBundles`].
+    #[serde(serialize_with = "crate::format::since::<2, _, _>")]
+    DeleteBundles(DeleteBundles),
 }
 
 /// Maximum size of a stored reason in bytes. Reasons are human-readable and stay in memory with
@@ -336,6 +346,8 @@ impl Command {
             Self::EndDeed(c) => c.apply(state),
             Self::PreemptTask(c) => c.apply(state, output),
             Self::UpgradeCluster(c) => c.apply(state, output),
+            Self::PutBundle(c) => c.apply(state),
+            Self::DeleteBundles(c) => c.apply(state),
         }
     }
 }

@@ -29,6 +29,7 @@ impl PutWorkflow {
     pub(super) fn apply(self, state: &mut State, output: &mut Output) -> Result<Reply, Rejection> {
         let Self { name, definition, expected } = self;
         definition.validate().map_err(Rejection::BadDefinition)?;
+        state.check_bundle(&definition)?;
         let found = state.workflows.get(&name).map(Workflow::tag);
         if let Some((expected, current)) = VersionTag::mismatch(expected, found) {
             return Err(Rejection::VersionMismatch { workflow: name, expected, current });

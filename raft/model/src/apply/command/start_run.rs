@@ -16,7 +16,7 @@ use crate::types::intervention::{Attribution, Intervention, InterventionKind};
 use crate::types::rejection::Rejection;
 use crate::types::reply::Reply;
 use crate::types::reuse::ReusedTasks;
-use crate::types::run::{Run, Trigger};
+use crate::types::run::{Run, Trigger, UNSAVED_VERSION};
 use crate::types::workflow::{Definition, DefinitionId, is_preemptible};
 
 /// Maximum total size in bytes of a run's parameters, variables, labels and concurrency key. They
@@ -107,6 +107,15 @@ pub enum WorkflowSource {
         /// The definition.
         definition: Definition,
     },
+    /// A definition that is not stored. The run has version 0; see [`Run::is_unsaved`]. A stored
+    /// workflow with this name need not exist, and does not change.
+    Unsaved {
+        /// The workflow name.
+        #[serde(serialize_with = "crate::format::since::<2, _, _>")]
+        name: Name,
+        /// The definition.
+        definition: Definition,
+    },
 }
 
 impl WorkflowSource {
@@ -114,9 +123,10 @@ impl WorkflowSource {
     #[must_use]
     pub fn name(&self) -> &Name {
         match self {
-            Self::Stored { name, .. } | Self::Inline { name, .. } | Self::Executed { name, .. } => {
-                name
-            }
+            Self::Stored { name, .. }
+            | Self::Inline { name, .. }
+            | Self::Executed { name, .. }
+            | Self::Unsaved { name, .. } => name,
         }
     }
 }
@@ -235,8 +245,11 @@ fn look_up<'a>(state: &'a State, source: &'a WorkflowSource) -> Result<&'a Defin
             };
             Ok(state.definition(found.definition))
         }
-        WorkflowSource::Inline { definition, .. } | WorkflowSource::Executed { definition, .. } => {
+        WorkflowSource::Inline { definition, .. }
+        | WorkflowSource::Executed { definition, .. }
+        | WorkflowSource::Unsaved { definition, .. } => {
             definition.validate().map_err(Rejection::BadDefinition)?;
+            state.check_bundle(definition)?;
             Ok(definition)
         }
     }
@@ -258,6 +271,11 @@ fn retain_definition(
             let id = definition.id();
             state.hold_definition(id, || definition);
             return (name, version, id);
+        }
+        WorkflowSource::Unsaved { name, definition } => {
+            let id = definition.id();
+            state.hold_definition(id, || definition);
+            return (name, UNSAVED_VERSION, id);
         }
     };
     let found = state.workflows.get(&name).and_then(|found| found.versions.get(&version));

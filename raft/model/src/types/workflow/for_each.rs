@@ -5,7 +5,7 @@ use serde_json::{Map, Value};
 
 use super::validate::{DefinitionError, TASKS_MAX};
 use super::{Action, Call, Definition, OnFailure, TaskDefinition};
-use crate::types::id::{Json, NAME_BYTES_MAX, Name};
+use crate::types::id::{Json, Name};
 
 /// Maximum number of items of a task. Each item becomes a task of a child run.
 pub const ITEMS_MAX: usize = TASKS_MAX;
@@ -34,8 +34,8 @@ pub struct ForEach {
 impl Definition {
     /// Builds the definition of the child run that executes `task` for `count` items.
     ///
-    /// Each item gets a task with only the settings needed to schedule it. Parameters are rendered
-    /// from the original task, so that a script is not copied ten thousand times.
+    /// Each item gets a task with only the settings needed to schedule it. The parameters and the
+    /// workspace come from the original task, so that they are not copied ten thousand times.
     #[must_use]
     pub(crate) fn for_each(&self, task: &TaskDefinition, each: &ForEach, count: usize) -> Self {
         let copy = copy(task);
@@ -44,6 +44,7 @@ impl Definition {
             timezone: self.timezone.clone(),
             on_failure: if each.fail_fast { OnFailure::Stop } else { OnFailure::Continue },
             tasks: (0..count).map(one).collect(),
+            bundle: self.bundle,
             ..Self::default()
         }
     }
@@ -78,10 +79,7 @@ fn copy(task: &TaskDefinition) -> TaskDefinition {
 /// Returns a name such as `load.3`. It cannot collide: task ids in a file contain no dot.
 fn name_of_item(task: &Name, at: usize) -> Name {
     // Stored text: part of format 1, do not reword.
-    let number = format!(".{at}");
-    let kept = task.as_str().len().min(NAME_BYTES_MAX.saturating_sub(number.len()));
-    let name = format!("{}{number}", &task.as_str()[..kept]);
-    name.parse().expect("a truncated name with a numeric suffix is valid")
+    task.with_suffix(&format!(".{at}"))
 }
 
 /// Validates the `for_each` settings of a task.

@@ -14,6 +14,7 @@ mod sub_workflow;
 mod trigger;
 pub mod validate;
 mod wait;
+mod workspace;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,8 +22,9 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
-use crate::format::FormatVersion;
+use crate::format::{FormatVersion, Since};
 use crate::types::alert::AlertRule;
+use crate::types::bundle::BundleId;
 use crate::types::id::{DurationMs, Json, LogIndex, Name, UnixMs};
 use crate::types::intervention::Pause;
 use crate::types::run::RunEnd;
@@ -45,6 +47,7 @@ pub use trigger::{EventSource, TriggerDefinition};
 pub use wait::{
     Dependency, ExpectedResult, Node, OnWaitTimeout, Poll, SENSOR_KIND, TERMS_MAX, Term, Wait,
 };
+pub use workspace::{INPUTS_MAX, Input, PATH_BYTES_MAX, PATH_ENTRIES_MAX, WorkspaceSpec};
 
 /// Identifies a definition by its content: the first 128 bits of its SHA-256.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -136,6 +139,9 @@ pub struct Definition {
     pub outputs: BTreeMap<Name, String>,
     /// The document as it was submitted.
     pub source: String,
+    /// The project files, which every attempt finds in its working directory.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub bundle: Since<2, Option<BundleId>>,
 }
 
 /// The estimated JSON size of a task in bytes, used to size the buffer for hashing.
@@ -284,6 +290,10 @@ pub struct TaskDefinition {
     /// Polling settings, if the task is a sensor or waits for sensors. A failed attempt then means
     /// that the condition is not met yet.
     pub poll: Option<Poll>,
+    /// How the worker prepares the working directory. For a `for_each` item, use
+    /// [`State::task_project`](crate::State::task_project).
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub workspace: Since<2, Option<Box<WorkspaceSpec>>>,
 }
 
 impl TaskDefinition {
@@ -321,6 +331,7 @@ impl TaskDefinition {
             dispatch_timeout: None,
             artifacts: Vec::new(),
             poll: None,
+            workspace: Since(None),
         }
     }
 

@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use super::{
     Action, Concurrency, Definition, EventSource, Graph, LIMIT_MAX, POOL_SLOTS_MAX,
     ScheduleDefinition, TaskDefinition, Timing, TriggerDefinition, TriggerRule, for_each, wait,
+    workspace,
 };
 use crate::types::id::{DurationMs, Name};
 
@@ -206,6 +207,15 @@ pub enum DefinitionError {
         /// A human-readable reason.
         why: String,
     },
+    /// A task's working directory, `PATH` entries, requirements or inputs are invalid.
+    #[error("invalid workspace in task {id}: {why}")]
+    BadWorkspace {
+        /// The task.
+        #[serde(serialize_with = "crate::format::since::<2, _, _>")]
+        id: Name,
+        /// A human-readable reason.
+        why: String,
+    },
 }
 
 impl Definition {
@@ -236,7 +246,7 @@ impl Definition {
         }
         match Graph::cycle(&self.tasks) {
             Some(cycle) => Err(DefinitionError::Cycle { path: self.path(&cycle) }),
-            None => Ok(()),
+            None => workspace::check(self),
         }
     }
 

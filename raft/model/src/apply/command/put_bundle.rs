@@ -1,0 +1,36 @@
+//! List an uploaded bundle.
+
+use serde::{Deserialize, Serialize};
+
+use crate::state::State;
+use crate::types::bundle::{BUNDLES_MAX, Bundle, BundleId};
+use crate::types::rejection::Rejection;
+use crate::types::reply::Reply;
+
+/// Lists a bundle, so that definitions can use it. Propose it only once a quorum has the bytes.
+///
+/// Repeating it only renews [`Bundle::created_at`], which protects the bundle from collection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PutBundle {
+    /// The SHA-256 of the archive.
+    pub id: BundleId,
+    /// The size of the archive.
+    pub bytes: u64,
+    /// The number of files in the archive.
+    pub files: u64,
+}
+
+impl PutBundle {
+    pub(super) fn apply(self, state: &mut State) -> Result<Reply, Rejection> {
+        let Self { id, bytes, files } = self;
+        let created_at = state.now();
+        if let Some(found) = state.bundles.0.get_mut(&id) {
+            found.created_at = created_at;
+        } else if state.bundles.len() < BUNDLES_MAX {
+            state.bundles.0.insert(id, Bundle { bytes, files, created_at, last_used: None });
+        } else {
+            return Err(Rejection::TooManyBundles { bundles_max: BUNDLES_MAX as u64 });
+        }
+        Ok(Reply::Done)
+    }
+}

@@ -1,0 +1,120 @@
+//! Queries about project files: bundles, the workspaces of tasks, and the workers that can prepare
+//! them.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::format::FormatVersion;
+use crate::state::State;
+use crate::types::bundle::{Bundle, BundleId};
+use crate::types::id::{RunId, TaskId};
+use crate::types::rejection::Rejection;
+use crate::types::run::Run;
+use crate::types::setting::SettingKind;
+use crate::types::workflow::{Definition, WorkspaceSpec};
+
+/// What a worker must prepare before it starts a task.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct TaskProject<'a> {
+    /// The project files of the run's own version.
+    pub bundle: Option<BundleId>,
+    /// The task's workspace settings.
+    pub workspace: Option<&'a WorkspaceSpec>,
+    /// The task that declares the workspace: the task itself, or the `for_each` task of an item.
+    /// The positions in [`WorkspaceSpec::inputs`] refer to the tasks of its run.
+    pub owner: TaskId,
+}
+
+impl State {
+    /// Returns the stored bundles by id.
+    #[must_use]
+    pub fn bundles(&self) -> &BTreeMap<BundleId, Bundle> {
+        &self.bundles
+    }
+
+    /// Returns the bundles that a workflow version or a live run uses.
+    #[must_use]
+    pub fn bundles_in_use(&self) -> BTreeSet<BundleId> {
+        self.stored_definitions().values().filter_map(|stored| *stored.definition.bundle).collect()
+    }
+
+    /// Checks that the bundle of a definition, if it has one, is stored.
+    pub(crate) fn check_bundle(&self, definition: &Definition) -> Result<(), Rejection> {
+        let missing = definition.bundle.filter(|bundle| !self.bundles.contains_key(bundle));
+        missing.map_or(Ok(()), |bundle| Err(Rejection::NoSuchBundle { bundle }))
+    }
+
+    /// Records that a definition started or stopped using a bundle.
+    pub(super) fn touch_bundle(&mut self, bundle: Option<BundleId>) {
+        let now = self.now();
+        if let Some(found) = bundle.and_then(|id| self.bundles.0.get_mut(&id)) {
+            found.last_used = Some(now);
+        }
+    }
+
+    /// Returns the bundle and workspace of a task, a hook or a `for_each` item.
+    ///
+    /// # Errors
+    ///
+    /// If the run is not live, or has no such task.
+    pub fn task_project(&self, task: TaskId) -> Result<TaskProject<'_>, Rejection> {
+        self.task(task)?;
+        let owner = self.runs.get(&task.run).and_then(|run| for_each_task(run)).unwrap_or(task);
+        let workspace = self.task_definition(owner)?.workspace.as_deref();
+        let bundle =
+            self.runs.get(&owner.run).and_then(|run| *self.definition(run.definition).bundle);
+        Ok(TaskProject { bundle, workspace, owner })
+    }
+
+    /// Whether a later task takes this task's artifacts as an input. The consumer may be in the same
+    /// run, or name a `for_each` or sub-workflow task of an ancestor that contains this task.
+    #[must_use]
+    pub fn are_artifacts_taken(&self, task: TaskId) -> bool {
+        self.task_definition(task).is_ok_and(|spec| !spec.artifacts.is_empty())
+            && (self.is_input(task) || self.is_run_input(task.run))
+    }
+
+    fn is_input(&self, task: TaskId) -> bool {
+        let run = self.runs.get(&task.run);
+        run.is_some_and(|run| self.definition(run.definition).is_input(task.index))
+    }
+
+    /// Whether a task of an ancestor takes the artifacts of a child run.
+    fn is_run_input(&self, run: RunId) -> bool {
+        let parents = self.self_and_ancestors(run).filter_map(|(_, run)| run.parent.as_ref());
+        parents.filter(|parent| parent.is_awaited).any(|parent| self.is_input(parent.task))
+    }
+
+    /// Returns the oldest format that a worker must support to execute the tasks of a live run.
+    ///
+    /// This serializes the run's definition, so cache the result within a planning pass.
+    #[must_use]
+    pub fn worker_format(&self, id: RunId) -> FormatVersion {
+        let Some(run) = self.runs.get(&id) else { return FormatVersion::V1 };
+        // The definition of a `for_each` run holds neither workspaces nor environments.
+        let owner = for_each_task(run).and_then(|task| self.runs.get(&task.run)).unwrap_or(run);
+        let definition = self.definition(owner.definition);
+        let format = FormatVersion::required_by(&(&run.workflow, definition));
+        if self.is_run_input(id) || self.may_use_setup(definition) {
+            format.max(FormatVersion::V2)
+        } else {
+            format
+        }
+    }
+
+    /// Whether a definition selects an environment that has a setup script. A template may select
+    /// any environment.
+    fn may_use_setup(&self, definition: &Definition) -> bool {
+        let of_tasks = definition.tasks.iter().filter_map(|task| task.environment.as_ref());
+        let environments = self.settings(SettingKind::Environment);
+        let any_has_setup = environments.values().any(|found| found.value.setup().is_some());
+        any_has_setup
+            && definition.environment.iter().chain(of_tasks).any(|name| {
+                environments.get(name.as_str()).is_none_or(|found| found.value.setup().is_some())
+            })
+    }
+}
+
+/// Returns the `for_each` task whose items a run executes.
+fn for_each_task(run: &Run) -> Option<TaskId> {
+    run.parent.as_ref().filter(|parent| parent.items.is_some()).map(|parent| parent.task)
+}
