@@ -73,7 +73,7 @@ async function find() {
     if (!found.length) list.innerHTML = `<li class="soft">${word}</li>`
     list.children[at]?.scrollIntoView({ block: 'nearest' })
   }
-  const look = async () => {
+  const fetchMatches = async () => {
     const [mine, text] = [++turn, input.value.trim()]
     word = 'Searching…'
     const hits = text ? await ask(`/v1/search?stale=true&limit=20&q=${encodeURIComponent(text)}`).catch(() => null) : []
@@ -85,7 +85,7 @@ async function find() {
       : { name: kind === 'worker' ? about : id, kind, href: page(path) })
     show()
   }
-  input.addEventListener('input', () => { at = 0; look(); show() })
+  input.addEventListener('input', () => { at = 0; fetchMatches(); show() })
   input.addEventListener('keydown', event => {
     const step = { ArrowDown: 1, ArrowUp: -1 }[event.key]
     if (step) { at += step; show(); event.preventDefault() }

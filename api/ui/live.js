@@ -114,7 +114,7 @@ async function draw() {
     drawn = response.headers.get('quorate-drawn') ?? ''
     if (isTheirs && wasLost && !isLost()) free()
     document.title = page.title
-    tellLeader()
+    announceLeaderChange()
     document.dispatchEvent(new Event('drawn'))
     seen = new Date()
     const took = performance.now() - began
@@ -145,7 +145,7 @@ function free() {
 }
 
 /** Announces a new leader. The page itself shows a missing leader. */
-function tellLeader() {
+function announceLeaderChange() {
   const now = leads()
   if (now === led || !now.startsWith('node')) return
   led = now
@@ -155,9 +155,9 @@ function tellLeader() {
 }
 
 /** Shows whether this node is unreachable. @param {boolean} is */
-function say(is) {
+function setUnreachable(is) {
   if (!is) { stay(); leaving = 0 }
-  if (is && !isTheirs && !leaving) look()
+  if (is && !isTheirs && !leaving) switchNode()
   away.hidden = !is
   const time = away.querySelector('time')
   if (time) time.textContent = seen.toLocaleTimeString()
@@ -169,7 +169,7 @@ function stay() {
 }
 
 /** Switches to a reachable node. An icon can be fetched across origins. */
-async function look() {
+async function switchNode() {
   leaving = -1
   // The token cookie is shared across ports, but not hosts.
   const knows = (/** @type {HTMLAnchorElement} */ link) => !document.querySelector('.me') || link.hostname === location.hostname
@@ -211,7 +211,7 @@ async function listen() {
       await read(`/bell?topic=${topic}`, line => {
         clearTimeout(timer)
         timer = setTimeout(() => stop.abort(), SILENCE_MS)
-        say(false)
+        setUnreachable(false)
         // The page may have changed before the stream opened.
         if (line || !begun) redraw()
         begun = true
@@ -226,7 +226,7 @@ async function listen() {
     clearTimeout(timer)
     document.removeEventListener('visibilitychange', hide)
     if (!document.hidden) {
-      say(true)
+      setUnreachable(true)
       await new Promise(resolve => setTimeout(resolve, first ? 200 : 1_000))
     }
   }

@@ -4,7 +4,7 @@ use std::sync::LazyLock;
 
 use regex::Regex;
 
-const MASKS: [(&str, &str); 18] = [
+const MASKS: [(&str, &str); 17] = [
     (r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}", "<id>"),
     (r"\d{4}-\d\d-\d\d[T ][0-9:.]+(Z|[+-]\d\d:\d\d)?", "<time>"),
     (r"\b20\d\d-\d\d-\d\d\b", "<day>"),
@@ -15,8 +15,7 @@ const MASKS: [(&str, &str); 18] = [
     (r"\b\d+(\.\d+)? ([KMGT]iB|bytes)\b", "<size>"),
     (r"@\d+", "@<n>"),
     (r#""v(\d+)(-\d+)+""#, r#""v$1-<n>""#),
-    (r"\b\d+ runs? live\b", "<n> runs live"),
-    (r"\b\d+ (live|finished)\b", "<n> $1"),
+    (r"\b\d+ finished\b", "<n> finished"),
     (r#"end="\w+""#, "end=<end>"),
     (r"\bcontainment=\w+", "containment=<best>"),
     (r#"\b(slots=|cpu_millis":)\d+"#, "$1<n>"),

@@ -24,7 +24,7 @@ pub(crate) const BACK: &str = "back";
 
 /// A button that asks for a name and a reason before it acts.
 #[derive(Clone, Debug, Template)]
-#[template(path = "act.html")]
+#[template(path = "action.html")]
 pub(crate) struct Action<'a> {
     context: &'a PageContext,
     label: &'static str,
@@ -33,11 +33,11 @@ pub(crate) struct Action<'a> {
     path: String,
     explanation: &'static str,
     /// Whether the action is irreversible.
-    is_grave: bool,
+    is_destructive: bool,
     /// The keyboard shortcut.
     key: &'static str,
-    /// The name of the API field for the reason.
-    said: &'static str,
+    /// The name of the API field for the reason. Empty if the route has none.
+    reason_field: &'static str,
     /// An extra field that narrows the action.
     only: Option<(&'static str, String)>,
 }
@@ -54,8 +54,8 @@ impl<'a> Action<'a> {
         explanation: &'static str,
     ) -> Self {
         let path = format!("/{kind}/{id}/{}", label.to_lowercase());
-        let (what, is_grave, key, said, only) = ("", false, "", "reason", None);
-        Self { context, label, what, path, explanation, is_grave, key, said, only }
+        let (what, is_destructive, key, reason_field, only) = ("", false, "", "reason", None);
+        Self { context, label, what, path, explanation, is_destructive, key, reason_field, only }
     }
 
     /// Creates a button for a task. The label is also the verb.
@@ -67,7 +67,16 @@ impl<'a> Action<'a> {
         explanation: &'static str,
     ) -> Self {
         let path = format!("/runs/{run}/tasks/{task}/{}", label.to_lowercase().replace(' ', "-"));
-        Self { path, said: "comment", ..Self::new(context, "runs", run, label, explanation) }
+        Self {
+            path,
+            reason_field: "comment",
+            ..Self::new(context, "runs", run, label, explanation)
+        }
+    }
+
+    /// Omits the name and reason fields, for an API route that does not accept them.
+    pub(crate) fn without_reason(self) -> Self {
+        Self { reason_field: "", ..self }
     }
 
     /// Adds an extra field to the request.
@@ -85,7 +94,7 @@ impl<'a> Action<'a> {
     }
 
     pub(crate) fn destructive(self, key: &'static str) -> Self {
-        Self { is_grave: true, key, ..self }
+        Self { is_destructive: true, key, ..self }
     }
 }
 

@@ -22,6 +22,7 @@ mod middleware;
 mod pages;
 mod render;
 mod widgets;
+mod worker_names;
 
 use std::sync::Arc;
 

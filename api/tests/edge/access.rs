@@ -8,7 +8,7 @@ use axum::body::Body;
 use axum::extract::{ConnectInfo, Request};
 use axum::http::{HeaderValue, Method, StatusCode, header};
 use axum::middleware::map_request;
-use quorate_api::{Gate, ROUTES, Route, token};
+use quorate_api::{AuthMode, ROUTES, Route, token};
 use quorate_model::command::CreateToken;
 use quorate_model::{Command, KeyId, Role, TokenDigest, UnixMs};
 use serde_json::{Value, json};
@@ -39,7 +39,7 @@ pub(crate) fn nowhere(path: &str) -> String {
 const OWN: &str = "own";
 
 fn site() -> Site {
-    Site::behind(Gate::Tokens(TokenDigest::of(OWN)))
+    Site::behind(AuthMode::Tokens(TokenDigest::of(OWN)))
 }
 
 impl Site {
@@ -377,7 +377,7 @@ async fn user_signs_in_with_a_token_and_signs_out() {
 
 #[tokio::test]
 async fn loopback_mode_rejects_foreign_host_names() {
-    let site = Site::behind(Gate::Loopback);
+    let site = Site::behind(AuthMode::Loopback);
     for host in ["127.0.0.1:8780", "localhost:8780", "[::1]:8780", "a.localhost"] {
         site.send(Method::GET, "/v1/runs", &[("host", host)], Body::empty()).await.is(200);
     }

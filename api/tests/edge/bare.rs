@@ -6,8 +6,9 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use quorate_api::backend::{
-    Attendance, Backend, Chunk, Cluster, Committed, FinishedQuery, Join, Joined, KeyError, Logged,
-    Member, PastError, Pieces, ProposeError, Read, ReadError, ReadFrom, StoreError, Vital,
+    Backend, ByteStream, Chunk, Cluster, Committed, CommittedEntry, FinishedQuery, Join, Joined,
+    KeyError, LogReadError, Member, MetricsSample, ProposeError, Read, ReadError, ReadFrom,
+    StoreError, WorkerLiveness,
 };
 use quorate_model::command::{AdvanceClock, AssignTask, RegisterWorker, ReportTask, RewrapSecrets};
 use quorate_model::workflow::Resources;
@@ -51,8 +52,8 @@ struct Inner {
     held: bool,
     /// This node's encryption key for secrets.
     key: Option<KeyId>,
-    vitals: Vec<Vital>,
-    attendance: BTreeMap<WorkerId, Attendance>,
+    vitals: Vec<MetricsSample>,
+    attendance: BTreeMap<WorkerId, WorkerLiveness>,
 }
 
 #[derive(Default)]
@@ -177,12 +178,12 @@ impl Bare {
     }
 
     /// Sets the node's health samples, one per ten seconds.
-    pub(crate) fn did(&self, vitals: Vec<Vital>) {
+    pub(crate) fn did(&self, vitals: Vec<MetricsSample>) {
         self.inner().vitals = vitals;
     }
 
     /// Marks a worker as connected to this node.
-    pub(crate) fn hears(&self, worker: WorkerId, known: Attendance) {
+    pub(crate) fn set_liveness(&self, worker: WorkerId, known: WorkerLiveness) {
         self.inner().attendance.insert(worker, known);
     }
 
@@ -423,16 +424,16 @@ impl Backend for Bare {
         &self,
         from: Option<LogIndex>,
         limit: usize,
-    ) -> Result<Vec<Logged>, PastError> {
+    ) -> Result<Vec<CommittedEntry>, LogReadError> {
         let inner = self.inner();
         // Log indices start at 1.
         let latest = (inner.log.len() + 1).saturating_sub(limit).max(1);
         let from = from.map_or(latest, |from| usize::try_from(from.0).unwrap());
         if from == 0 {
-            return Err(PastError::NotKept("the log begins at @1".to_owned()));
+            return Err(LogReadError::NotKept("the log begins at @1".to_owned()));
         }
         let entries = inner.log.iter().enumerate().skip(from - 1).take(limit);
-        let logged = |(at, entry): (usize, &Entry)| Logged {
+        let logged = |(at, entry): (usize, &Entry)| CommittedEntry {
             index: LogIndex(at as u64 + 1),
             term: inner.led[at].0,
             leader: inner.led[at].1,
@@ -441,7 +442,7 @@ impl Backend for Bare {
         Ok(entries.map(logged).collect())
     }
 
-    async fn backup(&self, _: Option<LogIndex>) -> Result<Pieces, PastError> {
+    async fn backup(&self, _: Option<LogIndex>) -> Result<ByteStream, LogReadError> {
         self.catch_up().await?;
         let (sender, pieces) = mpsc::channel(3);
         for piece in ["all ", "there is"] {
@@ -497,11 +498,11 @@ impl Backend for Bare {
         "# EOF\n".to_owned()
     }
 
-    fn vitals(&self) -> Vec<Vital> {
+    fn vitals(&self) -> Vec<MetricsSample> {
         self.inner().vitals.clone()
     }
 
-    fn attendance(&self) -> BTreeMap<WorkerId, Attendance> {
+    fn attendance(&self) -> BTreeMap<WorkerId, WorkerLiveness> {
         self.inner().attendance.clone()
     }
 }

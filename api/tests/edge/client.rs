@@ -7,9 +7,11 @@ use std::time::Duration;
 use axum::Router;
 use axum::http::StatusCode;
 use futures_util::StreamExt;
-use quorate_api::Gate;
+use quorate_api::AuthMode;
 use quorate_api::backend::ProposeError;
-use quorate_api::client::{Client, Error, LogQuery, RunQuery, Start, Watch, What, Words};
+use quorate_api::client::{
+    Attribution, Client, Error, LogQuery, RunQuery, Start, Watch, WorkflowRef,
+};
 use quorate_api::error::Problem;
 use quorate_api::view::{ChangeView, RunState, TaskState, Transition};
 use quorate_model::{RunId, TaskId};
@@ -45,7 +47,7 @@ impl Node {
         runtime.spawn(async move {
             let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
             sender.send(listener.local_addr().unwrap()).unwrap();
-            axum::serve(listener, quorate_api::router(backend, Gate::Open)).await.unwrap();
+            axum::serve(listener, quorate_api::router(backend, AuthMode::Open)).await.unwrap();
         });
         Self { bare, address: receiver.await.unwrap(), runtime: Some(runtime) }
     }
@@ -67,7 +69,7 @@ async fn nowhere() -> String {
 }
 
 fn inline(source: &str) -> Start {
-    Start::of(What::Inline { source: source.to_owned(), name: "inline".to_owned() })
+    Start::of(WorkflowRef::Inline { source: source.to_owned(), name: "inline".to_owned() })
 }
 
 #[tokio::test]
@@ -79,7 +81,7 @@ async fn supports_the_operations_of_the_cli() {
     assert_eq!(client.workflow("chain").await.unwrap().source, CHAIN);
     assert_eq!(client.workflows(None, 10).await.unwrap().items[0].tasks, 2);
     assert!(client.validate(ONE).await.unwrap().valid);
-    let start = Start::of(What::Stored { name: "chain".to_owned(), version: None });
+    let start = Start::of(WorkflowRef::Stored { name: "chain".to_owned(), version: None });
     let run = client.start(&start).await.unwrap().id;
     let worker = node.bare.worker();
     node.bare.succeed(worker, run, 0, "{}");
@@ -118,7 +120,7 @@ async fn supports_the_operations_of_the_cli() {
     client.delete_workflow("chain", Some(1.into())).await.unwrap();
     let gone = client.workflow("chain").await.unwrap_err();
     assert_eq!((gone.status(), gone.code()), (Some(404), Some("no-such-workflow")));
-    let ended = client.cancel(run, &Words::default(), None).await.unwrap_err();
+    let ended = client.cancel(run, &Attribution::default(), None).await.unwrap_err();
     assert_eq!(ended.code(), Some("run-ended"));
 }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use axum::body::{Body, to_bytes};
 use axum::http::{Method, StatusCode};
-use quorate_api::backend::{ProposeError, Vital};
+use quorate_api::backend::{MetricsSample, ProposeError};
 use quorate_model::command::RequestApproval;
 use quorate_model::{Command as Proposed, DurationMs, KeyId, Outcome, RunId, TaskId, UnixMs};
 use serde_json::json;
@@ -472,10 +472,21 @@ async fn health_samples_are_charted_on_the_relevant_pages() {
     let site = Site::new();
     assert!(!site.page("/cluster").await.contains("<figure"));
     let at = |seconds: u64| UnixMs(1_795_167_000_000 + seconds * 1_000);
-    let well = Vital { at: at(0), leader: Some(1), term: 4, quorate: true, ..Vital::default() };
-    let badly = Vital { at: at(10), quorate: false, sync_max: DurationMs(700), ..well };
-    let after =
-        Vital { at: at(20), leader: Some(2), term: 5, wait_max: DurationMs(90_000), ..well };
+    let well = MetricsSample {
+        at: at(0),
+        leader: Some(1),
+        term: 4,
+        quorate: true,
+        ..MetricsSample::default()
+    };
+    let badly = MetricsSample { at: at(10), quorate: false, sync_max: DurationMs(700), ..well };
+    let after = MetricsSample {
+        at: at(20),
+        leader: Some(2),
+        term: 5,
+        wait_max: DurationMs(90_000),
+        ..well
+    };
     site.bare.did(vec![well, badly, after]);
     let page = site.page("/cluster").await;
     for expected in
@@ -485,7 +496,7 @@ async fn health_samples_are_charted_on_the_relevant_pages() {
     }
     assert!(site.page("/pools").await.contains("09:30:20 UTC, 1m30s, quorum OK"));
     let (late_max, lease_min) = (DurationMs(90_000), Some(DurationMs(120_000)));
-    site.bare.did(vec![Vital { late_max, lease_min, ..well }]);
+    site.bare.did(vec![MetricsSample { late_max, lease_min, ..well }]);
     site.bare.worker();
     site.put_yaml("/v1/workflows/nightly", &[], "schedule: '0 2 * * *'\ntasks: [{id: a, run: x}]")
         .await;
@@ -495,7 +506,7 @@ async fn health_samples_are_charted_on_the_relevant_pages() {
         let page = site.page(path).await;
         assert!(page.contains(expected), "{path}: {page}");
     }
-    site.bare.did((0..4_320).map(|at| Vital { at: UnixMs(at), ..well }).collect());
+    site.bare.did((0..4_320).map(|at| MetricsSample { at: UnixMs(at), ..well }).collect());
     let vitals = site.get("/v1/cluster/vitals").await.is(200);
     assert_eq!(vitals["items"].as_array().unwrap().len(), 120, "half a day fits on a screen");
 }

@@ -2,7 +2,7 @@
 
 use axum::body::Body;
 use axum::http::Method;
-use quorate_api::Gate;
+use quorate_api::AuthMode;
 use quorate_model::TaskId;
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
@@ -80,7 +80,8 @@ async fn sends_reset_when_missed_events_are_gone() {
     let site = Site::new();
     site.start(ONE).await;
     // A node that has just started has no earlier events.
-    let site = Site { router: quorate_api::router(site.bare.clone(), Gate::Open), bare: site.bare };
+    let site =
+        Site { router: quorate_api::router(site.bare.clone(), AuthMode::Open), bare: site.bare };
     let mut stream = site.stream("/v1/events", &[("last-event-id", "1")]).await;
     let reset = loop {
         let (_, name, change) = next(&mut stream).await;

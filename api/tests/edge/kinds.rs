@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use quorate_api::channel::{KINDS, Kind, Letter, secrets_of};
+use quorate_api::channel::{AlertPayload, KINDS, Kind, secrets_of};
 use quorate_model::{AlertKind, MessageId, Notification, RunId, Subject, UnixMs};
 use serde_json::{Value, json};
 
-fn letter(details: &[&str]) -> Letter {
+fn letter(details: &[&str]) -> AlertPayload {
     let notice = |detail: &&str| Notification {
         kind: AlertKind::Failure,
         at: UnixMs(1_800_000_000_000),
@@ -15,7 +15,7 @@ fn letter(details: &[&str]) -> Letter {
     };
     let notices: Vec<Notification> = details.iter().map(notice).collect();
     let key = format!("c-{}", MessageId(7));
-    Letter::new(&key, "c", "http://console/", &notices, details.len() as u64)
+    AlertPayload::new(&key, "c", "http://console/", &notices, details.len() as u64)
 }
 
 fn options(pairs: &[(&str, &str)]) -> BTreeMap<String, String> {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use axum::http::Method;
-use quorate_api::backend::{Attendance, ProposeError};
+use quorate_api::backend::{ProposeError, WorkerLiveness};
 use quorate_model::{DurationMs, Outcome, TaskId};
 use serde_json::{Value, json};
 
@@ -384,7 +384,7 @@ async fn worker_that_cannot_start_tasks_is_shown_as_ineligible() {
     let site = Site::new();
     let Holder(worker, _) = site.bare.worker();
     let lease_left = Duration::from_secs(7);
-    site.bare.hears(worker, Attendance { lease_left, is_lacking: true });
+    site.bare.set_liveness(worker, WorkerLiveness { lease_left, is_lacking: true });
     let all = site.get("/v1/workers").await.is(200);
     let one = site.get(&format!("/v1/workers/{}", worker.0)).await.is(200);
     for view in [&all["items"][0], &one] {

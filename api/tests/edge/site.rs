@@ -8,7 +8,7 @@ use axum::Router;
 use axum::body::{Body, BodyDataStream, to_bytes};
 use axum::http::{HeaderMap, Method, Request, StatusCode};
 use futures_util::StreamExt;
-use quorate_api::Gate;
+use quorate_api::AuthMode;
 use quorate_model::RunId;
 use serde_json::{Value, json};
 use tokio::net::TcpListener;
@@ -80,11 +80,11 @@ impl Answer {
 impl Site {
     /// Must be called within a runtime.
     pub(crate) fn new() -> Self {
-        Self::behind(Gate::Open)
+        Self::behind(AuthMode::Open)
     }
 
     /// Creates a site with the given authentication mode.
-    pub(crate) fn behind(gate: Gate) -> Self {
+    pub(crate) fn behind(gate: AuthMode) -> Self {
         let bare = Arc::new(Bare::new());
         let router = quorate_api::router(Arc::clone(&bare) as _, gate);
         Self { bare, router }

@@ -84,7 +84,7 @@ struct LineDecoder {
     /// A partial log line that waits for its continuation.
     partial: Option<(u64, LogLine)>,
     /// The text style at the end of the last row.
-    look: Style,
+    style: Style,
     /// Whether lines are filtered, in which case a style does not carry over to the next row.
     has_gaps: bool,
 }
@@ -120,7 +120,7 @@ impl LineDecoder {
 
     fn row(&mut self, (at, line): (u64, LogLine)) -> Row {
         if self.has_gaps {
-            self.look = Style::default();
+            self.style = Style::default();
         }
         let time = line.ts.split_once('T').map_or("", |(_, time)| time);
         Row {
@@ -128,7 +128,7 @@ impl LineDecoder {
             page: String::new(),
             time: time.get(..12).unwrap_or(time).trim_end_matches('Z').to_owned(),
             is_stderr: line.stream == LogStream::Stderr,
-            text: Markup(ansi::html(&line.line, &mut self.look)),
+            text: Markup(ansi::html(&line.line, &mut self.style)),
             plain: ansi::plain(&line.line),
         }
     }

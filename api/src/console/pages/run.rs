@@ -17,6 +17,7 @@ use crate::console::widgets;
 use crate::console::widgets::field::{Field, attach_error, fields};
 use crate::console::widgets::picture::{self, Picture};
 use crate::console::widgets::timeline::Timeline;
+use crate::console::worker_names::WorkerNames;
 use crate::server::request::Path;
 
 /// Maximum tasks fetched for a run page.
@@ -255,13 +256,17 @@ struct EventsPage<'a> {
     context: &'a PageContext,
     run: &'a RunView,
     events: Page<TransitionView>,
+    workers: WorkerNames,
 }
 
 /// `GET /runs/{run}/events`.
 pub(crate) async fn events(Path(id): Path<RunId>, context: PageContext) -> PageResult {
     let run: RunView = context.get(&format!("/v1/runs/{id}"), &[]).await?;
-    let events = context.get_page(&format!("/v1/runs/{id}/events"), &[("limit", "200")]).await?;
-    render(&EventsPage { context: &context, run: &run, events })
+    let events: Page<TransitionView> =
+        context.get_page(&format!("/v1/runs/{id}/events"), &[("limit", "200")]).await?;
+    let ids = events.items.iter().filter_map(|event| event.worker).collect();
+    let workers = WorkerNames::fetch(&context, ids).await;
+    render(&EventsPage { context: &context, run: &run, events, workers })
 }
 
 #[derive(Template)]

@@ -12,6 +12,7 @@ use crate::console::api::PageError;
 use crate::console::context::PageContext;
 use crate::console::render::{PageResult, render};
 use crate::console::widgets;
+use crate::console::worker_names::WorkerNames;
 use crate::server::request::Path;
 
 #[derive(Template)]
@@ -20,6 +21,7 @@ struct TaskPage<'a> {
     context: &'a PageContext,
     run: RunView,
     task: &'a TaskView,
+    workers: WorkerNames,
     tried: Option<&'a AttemptView>,
     outputs: Vec<(String, String)>,
     log: Part,
@@ -75,12 +77,15 @@ pub(crate) async fn page(
     });
     let outputs = pairs(task.outputs.as_ref());
     let questions = PendingDecision::of(&context, id, std::slice::from_ref(&task));
+    let ids = attempt.map(|attempt| attempt.worker).into_iter().collect();
+    let workers = WorkerNames::fetch(&context, ids).await;
     let (context, task) = (&context, &task);
     render(&TaskPage {
         context,
         run,
         task,
         tried: attempt,
+        workers,
         outputs,
         log,
         path,

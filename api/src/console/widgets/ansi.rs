@@ -2,6 +2,8 @@
 
 use std::fmt::Write as _;
 
+use anstyle_parse::{DefaultCharAccumulator, Params, Parser, Perform};
+
 /// The current text style.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Style {
@@ -16,25 +18,14 @@ pub(crate) struct Style {
 pub(crate) fn html(line: &str, style: &mut Style) -> String {
     let mut out = String::with_capacity(line.len() + 16);
     let mut open = false;
-    let mut chars = last_write(line).chars().peekable();
-    while let Some(char) = chars.next() {
-        match char {
-            '\u{1b}' => {
-                let (end, codes) = sequence(&mut chars);
-                if end == Some('m') {
-                    let next = restyle(*style, &codes);
-                    if next != *style {
-                        close_tag(&mut out, &mut open);
-                        *style = next;
-                    }
-                }
-                continue;
-            }
-            char if char.is_control() && char != '\t' => continue,
-            _ => {}
+    let mut shown = *style;
+    parse(line, style, &mut |char, style| {
+        if style != shown {
+            close_tag(&mut out, &mut open);
+            shown = style;
         }
-        if *style != Style::default() && !open {
-            open_tag(&mut out, *style);
+        if style != Style::default() && !open {
+            open_tag(&mut out, style);
             open = true;
         }
         match char {
@@ -44,7 +35,7 @@ pub(crate) fn html(line: &str, style: &mut Style) -> String {
             '"' => out.push_str("&quot;"),
             char => out.push(char),
         }
-    }
+    });
     close_tag(&mut out, &mut open);
     out
 }
@@ -52,14 +43,7 @@ pub(crate) fn html(line: &str, style: &mut Style) -> String {
 /// Returns a line's text without escape sequences, for searching.
 pub(crate) fn plain(line: &str) -> String {
     let mut out = String::with_capacity(line.len());
-    let mut chars = last_write(line).chars().peekable();
-    while let Some(char) = chars.next() {
-        match char {
-            '\u{1b}' => drop(sequence(&mut chars)),
-            char if char.is_control() && char != '\t' => {}
-            char => out.push(char),
-        }
-    }
+    parse(line, &mut Style::default(), &mut |char, _| out.push(char));
     out
 }
 
@@ -69,27 +53,43 @@ fn last_write(line: &str) -> &str {
     line.rsplit('\r').next().unwrap_or(line)
 }
 
-/// Parses the sequence after an escape character. Returns its final character and its parameters.
-fn sequence(chars: &mut std::iter::Peekable<std::str::Chars<'_>>) -> (Option<char>, Vec<u8>) {
-    let mut codes = String::new();
-    match chars.next() {
-        Some('[') => {}
-        // An OSC sequence (a title or link) ends with BEL or a backslash.
-        Some(']') => {
-            while chars.next().is_some_and(|char| char != '\u{7}' && char != '\\') {}
-            return (None, Vec::new());
-        }
-        _ => return (None, Vec::new()),
+/// Passes each visible character of a line to `emit` with its style, and updates `style`.
+fn parse(line: &str, style: &mut Style, emit: &mut dyn FnMut(char, Style)) {
+    // Each line gets a new parser, so an unterminated sequence cannot hide later lines.
+    let mut parser = Parser::<DefaultCharAccumulator>::new();
+    let mut printer = Printer { style, emit };
+    for byte in last_write(line).bytes() {
+        parser.advance(&mut printer, byte);
     }
-    while let Some(char) = chars.next_if(|char| !('@'..='~').contains(char)) {
-        codes.push(char);
-    }
-    let codes = codes.split([';', ':']).map(|code| code.parse().unwrap_or(0)).collect();
-    (chars.next(), codes)
 }
 
-fn restyle(mut style: Style, codes: &[u8]) -> Style {
-    let mut codes = codes.iter().copied();
+struct Printer<'a> {
+    style: &'a mut Style,
+    emit: &'a mut dyn FnMut(char, Style),
+}
+
+impl Perform for Printer<'_> {
+    fn print(&mut self, char: char) {
+        if !char.is_control() {
+            (self.emit)(char, *self.style);
+        }
+    }
+
+    fn execute(&mut self, byte: u8) {
+        if byte == b'\t' {
+            (self.emit)('\t', *self.style);
+        }
+    }
+
+    fn csi_dispatch(&mut self, params: &Params, intermediates: &[u8], ignore: bool, action: u8) {
+        if action == b'm' && intermediates.is_empty() && !ignore {
+            let codes = params.iter().flatten().map(|&code| u8::try_from(code).unwrap_or(0));
+            *self.style = restyle(*self.style, codes);
+        }
+    }
+}
+
+fn restyle(mut style: Style, mut codes: impl Iterator<Item = u8>) -> Style {
     while let Some(code) = codes.next() {
         match code {
             0 => style = Style::default(),
@@ -153,6 +153,7 @@ mod tests {
             ("\u{1b}[2K\u{1b}[1Gmoved\u{7}", "moved"),
             ("\u{1b}]8;;https://x\u{7}link\u{1b}]8;;\u{7}", "link"),
             ("10 %\r20 %\r100 %\r", "100 %"),
+            ("\u{1b}[31m错\t误\u{1b}[m.", "<b class=\"c1\">错\t误</b>."),
             ("\u{1b}[31", ""),
             ("\u{1b}", ""),
         ];

@@ -46,7 +46,7 @@ pub(crate) fn state(name: &str, word: &str) -> Markup {
 
 /// Renders a state icon. Its label is shown only on hover and to screen readers.
 pub(crate) fn dot(name: &str) -> Markup {
-    let word = name.replace('_', " ");
+    let word = if name == "asking" { "needs attention".to_owned() } else { name.replace('_', " ") };
     Markup(format!(
         "<span class=\"state\" data-state=\"{name}\"><svg role=\"img\"><title>{word}</title>\
          <use href=\"#{name}\"/></svg></span>"
