@@ -15,8 +15,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_model::workflow::OnMasterLoss;
-use quorate_model::{Containment, Dispatch, DurationMs, Outcome, StopReason, Usage, mutant};
-use quorate_raft::machine;
+use quorate_model::{Containment, Dispatch, DurationMs, Outcome, StopReason, Usage};
+use quorate_raft::platform;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -69,7 +69,7 @@ pub(crate) struct Agent {
     setup: Setup,
     /// The keepers have listed everything that earlier agents left, so attempts may start. From
     /// then on this agent's view of the lease is newer than the keepers'.
-    has_begun: bool,
+    has_reconciled: bool,
     attempts: RunningAttempts,
     watched: JoinSet<Finished>,
     /// Every ready keeper knows the lease. False from when a keeper becomes ready until the lease
@@ -104,7 +104,7 @@ impl Agent {
     pub(crate) fn new(setup: Setup) -> Self {
         Self {
             setup,
-            has_begun: false,
+            has_reconciled: false,
             attempts: RunningAttempts::default(),
             watched: JoinSet::new(),
             is_attached: false,
@@ -127,18 +127,18 @@ impl Agent {
                     Some(command) => self.handle_command(command).await,
                     None => break false,
                 },
-                said = self.setup.keepers.next() => self.heed(said).await,
+                said = self.setup.keepers.next() => self.handle_keeper_event(said).await,
                 Some(finished) = self.watched.join_next() => match finished {
                     Ok(finished) => self.finish(finished),
                     // This is a bug, and the attempt's outcome is unknown, so crash. Running tasks
                     // are killed when the lease expires, or the next agent adopts them.
                     Err(error) => std::panic::resume_unwind(error.into_panic()),
                 },
-                Ok(()) = self.setup.shortage.changed() => self.heed_room().await,
+                Ok(()) = self.setup.shortage.changed() => self.handle_shortage().await,
                 () = sleep_until(timer) => self.tick().await,
             }
             self.attach().await;
-            self.answer_who_waits();
+            self.notify_waiters();
         };
         self.setup.lease_handle.detach();
         if is_detached {
@@ -165,7 +165,7 @@ impl Agent {
             }
             AgentCommand::Detach => {} // Handled by the main loop.
             AgentCommand::Drain { patience, done } => {
-                self.hand_back_waiting(|_| true);
+                self.return_waiting(|_| true);
                 let until = Some(Instant::now() + patience);
                 self.drain = Some(Drain { until, done: Some(done) });
             }
@@ -174,7 +174,7 @@ impl Agent {
 
     /// Kills the tasks that must not outlive the registration, or every task if `all` is set.
     async fn quiesce(&mut self, all: bool) {
-        self.hand_back_waiting(|_| true);
+        self.return_waiting(|_| true);
         let running = self.attempts.mark_killed(all);
         if running == 0 {
             return;
@@ -189,7 +189,7 @@ impl Agent {
     async fn grant_start(&mut self, waiting: Waiting) {
         let dispatch = waiting.start.dispatch;
         self.start(waiting).await;
-        if !self.is_under_way(&dispatch) {
+        if !self.is_in_progress(&dispatch) {
             // Wake readers of a log that will never be written.
             self.setup.host.logs.end(dispatch.task, dispatch.attempt);
         }
@@ -206,13 +206,13 @@ impl Agent {
             }
             return;
         }
-        if self.knows(&dispatch) && !mutant::is("M24") {
+        if self.knows(&dispatch) {
             tracing::debug!(%dispatch, "ignoring duplicate start request");
             return;
         }
         if self.drain.is_some() && self.ended.admits(&dispatch) {
             tracing::info!(%dispatch, "worker is stopping; returning the attempt");
-            self.tell(dispatch, Outcome::Returned, Usage::default());
+            self.report_outcome(dispatch, Outcome::Returned, Usage::default());
             return;
         }
         let refusal = if self.attempts.has(dispatch.task) {
@@ -226,7 +226,7 @@ impl Agent {
         };
         if let Some(reason) = refusal {
             tracing::error!(%dispatch, reason, "refusing to start the attempt");
-            self.tell(dispatch, Outcome::Lost, Usage::default());
+            self.report_outcome(dispatch, Outcome::Lost, Usage::default());
         } else if !self.setup.keepers.provide(start.on_master_loss)
             || !self.is_attached
             || self.setup.shortage.borrow().is_some()
@@ -240,33 +240,33 @@ impl Agent {
     /// Reports an attempt of an earlier registration as lost, unless this worker knows it. Such an
     /// attempt has `on_master_loss: continue`, so the cluster keeps waiting for its result.
     fn disown(&mut self, dispatch: Dispatch) {
-        if !self.knows(&dispatch) || mutant::is("M26") {
+        if !self.knows(&dispatch) {
             tracing::warn!(%dispatch, "attempt lost: it should have continued and is not here");
-            self.tell(dispatch, Outcome::Lost, Usage::default());
+            self.report_outcome(dispatch, Outcome::Lost, Usage::default());
         }
     }
 
     /// Returns whether this exact attempt is running or has run. Resends its report if that is not
     /// committed yet.
     fn knows(&self, dispatch: &Dispatch) -> bool {
-        self.is_under_way(dispatch)
+        self.is_in_progress(dispatch)
             || self.setup.outbox.send_again(dispatch)
             || self.ended.is(dispatch)
     }
 
     /// Returns whether this exact attempt is running or waiting to start.
-    fn is_under_way(&self, dispatch: &Dispatch) -> bool {
+    fn is_in_progress(&self, dispatch: &Dispatch) -> bool {
         self.attempts.key_of(dispatch).is_some()
             || self.waiting.iter().any(|waiting| waiting.start.dispatch == *dispatch)
     }
 
     /// Returns waiting attempts to the leader. They never started, so they can run elsewhere.
-    fn hand_back_waiting(&mut self, is_due: impl Fn(&Waiting) -> bool) {
+    fn return_waiting(&mut self, is_due: impl Fn(&Waiting) -> bool) {
         let due: Vec<Waiting> = self.waiting.extract_if(.., |waiting| is_due(waiting)).collect();
         for Waiting { start, .. } in due {
             tracing::info!(dispatch = %start.dispatch, "returning a waiting attempt to the leader");
             self.setup.host.logs.end(start.dispatch.task, start.dispatch.attempt);
-            self.tell(start.dispatch, Outcome::Returned, Usage::default());
+            self.report_outcome(start.dispatch, Outcome::Returned, Usage::default());
         }
     }
 
@@ -282,7 +282,7 @@ impl Agent {
                 Ok(prepared) => prepared,
                 Err(attempt::Refusal::Task(reason)) => {
                     tracing::info!(%dispatch, %reason, "cannot start the attempt");
-                    self.tell(dispatch, Outcome::Broken { reason }, Usage::default());
+                    self.report_outcome(dispatch, Outcome::Broken { reason }, Usage::default());
                     return;
                 }
                 Err(attempt::Refusal::Machine(error)) => return self.put_back(dispatch, &error),
@@ -312,20 +312,20 @@ impl Agent {
         }
         // A lost or stopped keeper does not indicate a resource shortage.
         if !matches!(error.kind(), BrokenPipe | ConnectionReset | NotConnected | TimedOut) {
-            self.rest(dispatch, &error.to_string());
+            self.back_off(dispatch, &error.to_string());
         }
         Termination::NotBegun
     }
 
     /// Returns an attempt that this machine cannot start to the leader.
     fn put_back(&mut self, dispatch: Dispatch, error: &io::Error) {
-        self.rest(&dispatch, &error.to_string());
-        self.tell(dispatch, Outcome::Returned, Usage::default());
+        self.back_off(&dispatch, &error.to_string());
+        self.report_outcome(dispatch, Outcome::Returned, Usage::default());
     }
 
     fn watch(&mut self, key: Key, attempt: Attempt) {
         let departure = self.attempts.begin(key, attempt.dispatch(), attempt.on_master_loss());
-        self.watched.spawn(machine::task(attempt.watch(departure)));
+        self.watched.spawn(platform::task(attempt.watch(departure)));
         self.setup.counters.started(self.attempts.count());
     }
 
@@ -351,7 +351,7 @@ impl Agent {
                 Err(reason) => {
                     tracing::error!(?key, reason, "cannot adopt a task; dropping the lease");
                     let cleared = self.setup.keepers.clear(of).await;
-                    warn_of_deaf_keeper(cleared);
+                    warn_if_unsent(cleared);
                     self.setup.lease_handle.drop_inherited();
                 }
             }
@@ -371,7 +371,7 @@ impl Agent {
                     self.setup.kill_after
                 }
             };
-            self.stop_living(key, grace).await;
+            self.stop_if_running(key, grace).await;
             return;
         }
         if self.waiting.extract_if(.., |waiting| waiting.start.dispatch == dispatch).count() > 0 {
@@ -389,10 +389,10 @@ impl Agent {
             }
         }
         tracing::info!(%dispatch, ?reason, "attempt stopped before it started");
-        self.tell(dispatch, Outcome::Stopped, Usage::default());
+        self.report_outcome(dispatch, Outcome::Stopped, Usage::default());
     }
 
-    async fn stop_living(&mut self, key: Key, grace: DurationMs) {
+    async fn stop_if_running(&mut self, key: Key, grace: DurationMs) {
         if let Some(of) = self.attempts.stop(key, grace) {
             self.order(of, &KeeperRequest::Stop { key, grace }).await;
         }
@@ -408,7 +408,7 @@ impl Agent {
         // Without a registration there is nobody to report to. The next registration marks the
         // attempt as lost.
         if is_asked_for {
-            self.tell(dispatch, outcome, usage);
+            self.report_outcome(dispatch, outcome, usage);
         } else {
             self.ended.insert(&dispatch);
         }
@@ -420,7 +420,7 @@ impl Agent {
     }
 
     /// Reports the outcome of an attempt and prevents it from starting again.
-    fn tell(&mut self, dispatch: Dispatch, outcome: Outcome, usage: Usage) {
+    fn report_outcome(&mut self, dispatch: Dispatch, outcome: Outcome, usage: Usage) {
         self.ended.insert(&dispatch);
         let report = attempt::report(dispatch, outcome, usage);
         let Setup { outbox, journal, .. } = &mut self.setup;
@@ -432,7 +432,7 @@ impl Agent {
     }
 
     /// Resumes work after a resource shortage has ended.
-    async fn heed_room(&mut self) {
+    async fn handle_shortage(&mut self) {
         if self.setup.shortage.borrow_and_update().is_some() {
             return;
         }
@@ -451,7 +451,7 @@ impl Agent {
         Ok(())
     }
 
-    async fn heed(&mut self, (of, event, fds): Received) {
+    async fn handle_keeper_event(&mut self, (of, event, fds): Received) {
         match event {
             KeeperEvent::Welcome { .. } => self.attempts.mark_unconfirmed(of),
             KeeperEvent::Held { key, memo, exit } => {
@@ -461,7 +461,7 @@ impl Agent {
                 tracing::warn!(%epoch, "the lease has expired");
                 self.setup.lease_handle.expire(epoch);
             }
-            KeeperEvent::Ready => self.take_stock(of).await,
+            KeeperEvent::Ready => self.reconcile(of).await,
             KeeperEvent::Exited(exit) => self.attempts.exited(of, exit),
             KeeperEvent::Refused { key, reason } => {
                 self.attempts.notify_termination(key, Termination::Refused(reason))
@@ -471,7 +471,7 @@ impl Agent {
             }
             KeeperEvent::Unable { key, reason } => {
                 if let Some(dispatch) = self.attempts.by_key(key) {
-                    self.rest(&dispatch, &reason);
+                    self.back_off(&dispatch, &reason);
                 }
                 self.attempts.notify_termination(key, Termination::NotBegun);
             }
@@ -479,14 +479,14 @@ impl Agent {
     }
 
     /// Pauses new starts for a while, because this machine is short of resources.
-    fn rest(&self, dispatch: &Dispatch, reason: &str) {
+    fn back_off(&self, dispatch: &Dispatch, reason: &str) {
         tracing::error!(%dispatch, reason, "this machine cannot start the attempt; returning it");
         // A full channel means that a failure is already pending.
         let _ = self.setup.failures.try_send(());
     }
 
     /// Handles the end of a keeper's task list. Any task that it did not list is lost.
-    async fn take_stock(&mut self, of: OnMasterLoss) {
+    async fn reconcile(&mut self, of: OnMasterLoss) {
         for key in self.attempts.unconfirmed(of) {
             self.attempts.notify_termination(key, Termination::KeeperLost);
         }
@@ -505,7 +505,7 @@ impl Agent {
         if self.is_attached || self.attempts.has_unconfirmed() {
             return;
         }
-        let may_begin = match self.has_begun {
+        let may_begin = match self.has_reconciled {
             true => self.catch_up().is_ok(),
             false => self.setup.keepers.are_ready(),
         };
@@ -513,10 +513,10 @@ impl Agent {
             return;
         }
         let keepers = &self.setup.keepers;
-        if let Some(term) = keepers.term().filter(|_| !self.has_begun) {
+        if let Some(term) = keepers.term().filter(|_| !self.has_reconciled) {
             self.setup.lease_handle.inherit(term);
         }
-        (self.has_begun, self.is_attached) = (true, true);
+        (self.has_reconciled, self.is_attached) = (true, true);
         self.setup.lease_handle.attach(keepers.sender());
         if let Some(containment) = keepers.containment() {
             self.setup.ready.send_replace(Some(containment));
@@ -531,7 +531,7 @@ impl Agent {
     }
 
     async fn order(&mut self, of: OnMasterLoss, request: &KeeperRequest) {
-        warn_of_deaf_keeper(self.setup.keepers.send(of, request, &[]).await);
+        warn_if_unsent(self.setup.keepers.send(of, request, &[]).await);
     }
 
     /// Tells the keepers to forget finished attempts, provided that their reports are persisted.
@@ -555,7 +555,7 @@ impl Agent {
 
     /// When a drain stops the remaining tasks. `None` until the keepers have listed their tasks.
     fn drain_until(&self) -> Option<Instant> {
-        self.drain.as_ref().filter(|_| self.has_begun)?.until
+        self.drain.as_ref().filter(|_| self.has_reconciled)?.until
     }
 
     async fn tick(&mut self) {
@@ -564,12 +564,12 @@ impl Agent {
         if is_due(self.setup.journal.sync_due()) {
             self.sync();
         }
-        self.hand_back_waiting(|waiting| waiting.until <= now);
+        self.return_waiting(|waiting| waiting.until <= now);
         if is_due(self.drain_until()) {
             self.drain.as_mut().map(|drain| drain.until.take());
             let grace = self.setup.kill_after;
             for key in self.attempts.keys() {
-                self.stop_living(key, grace).await;
+                self.stop_if_running(key, grace).await;
             }
         }
     }
@@ -578,23 +578,23 @@ impl Agent {
     fn sync(&mut self) {
         let Setup { outbox, journal, .. } = &mut self.setup;
         if let Some(file) = journal.take_unsynced(outbox) {
-            let sync = machine::blocking(move || {
+            let sync = platform::blocking(move || {
                 if let Err(error) = file.and_then(|file| file.sync_data()) {
                     tracing::error!(%error, "cannot fsync pending reports to disk");
                 }
             });
-            machine::spawn(sync);
+            platform::spawn(sync);
         }
     }
 
-    fn answer_who_waits(&mut self) {
+    fn notify_waiters(&mut self) {
         // The receivers may have been dropped.
         if !self.attempts.has_killed() {
             for done in self.quiesce.drain(..) {
                 let _ = done.send(());
             }
         }
-        if self.has_begun
+        if self.has_reconciled
             && self.attempts.count() == 0
             && let Some(done) = self.drain.as_mut().and_then(|drain| drain.done.take())
         {
@@ -603,7 +603,7 @@ impl Agent {
     }
 }
 
-fn warn_of_deaf_keeper(ordered: io::Result<()>) {
+fn warn_if_unsent(ordered: io::Result<()>) {
     if let Err(error) = ordered {
         tracing::warn!(%error, "cannot send an order to the keeper");
     }

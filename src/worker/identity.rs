@@ -9,7 +9,7 @@ use std::thread;
 
 use quorate_model::workflow::Resources;
 use quorate_model::{Name, Registration};
-use quorate_raft::machine;
+use quorate_raft::platform;
 
 use super::keeper::boot_id;
 
@@ -149,7 +149,7 @@ impl Identity {
 }
 
 fn new_question() -> String {
-    format!("registration-{:016x}-{}", machine::random(), boot_id())
+    format!("registration-{:016x}-{}", platform::random(), boot_id())
 }
 
 /// Parses the file if it is complete and was written to `inode`. Completeness matters because a

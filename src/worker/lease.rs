@@ -6,7 +6,7 @@
 
 use std::fmt;
 
-use quorate_model::{Dispatch, DurationMs, Epoch, WorkerId, mutant};
+use quorate_model::{Dispatch, DurationMs, Epoch, WorkerId};
 use serde::{Deserialize, Serialize};
 
 /// Nanoseconds since the machine booted, suspends included.
@@ -80,8 +80,8 @@ impl Lease {
     /// arrived late or out of order.
     pub(crate) fn renew(&mut self, sent_at: BootNs, now: BootNs) -> bool {
         // The leader cannot echo a renewal that was not sent yet, so a future `sent_at` is invalid.
-        let later = if mutant::is("M6") { now } else { sent_at }.after(self.span);
-        let is_revival = !self.holds(now) && !mutant::is("M21");
+        let later = sent_at.after(self.span);
+        let is_revival = !self.holds(now);
         let counts = !is_revival && sent_at <= now && later > self.deadline;
         if counts {
             self.deadline = later;
@@ -97,10 +97,10 @@ impl Lease {
     /// Checks that an attempt may start under this lease. This is the authority part of R6.
     pub(crate) fn admits(&self, dispatch: &Dispatch, now: BootNs) -> Result<(), Refusal> {
         let is_own = (dispatch.worker, dispatch.epoch) == (self.worker, self.epoch);
-        if !is_own && !mutant::is("M4") {
+        if !is_own {
             let is_earlier = dispatch.worker == self.worker && dispatch.epoch < self.epoch;
             Err(if is_earlier { Refusal::Earlier } else { Refusal::OtherEpoch })
-        } else if self.holds(now) || mutant::is("M3") {
+        } else if self.holds(now) {
             Ok(())
         } else {
             Err(Refusal::Over)

@@ -3,7 +3,7 @@
 use std::io;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use quorate_model::{Dispatch, Epoch, mutant};
+use quorate_model::{Dispatch, Epoch};
 
 use super::keeper::{KeeperRequest, KeeperSender, LeaseGrant};
 use super::lease::{BootNs, Lease, Refusal};
@@ -39,7 +39,7 @@ impl LeaseHandle {
     pub(crate) fn grant(&self, lease: Lease) {
         let mut inner = self.lock();
         inner.lease = Some(lease);
-        inner.tell_keeper();
+        inner.notify_keeper();
     }
 
     /// Adopts the registration under which an earlier agent started the running tasks, unless this
@@ -59,7 +59,7 @@ impl LeaseHandle {
         let mut inner = self.lock();
         let now = sys::boottime();
         if inner.lease.as_mut().is_some_and(|lease| lease.renew(sent_at, now)) {
-            inner.tell_keeper();
+            inner.notify_keeper();
         }
     }
 
@@ -72,9 +72,6 @@ impl LeaseHandle {
     pub(crate) fn revoke(&self) -> io::Result<()> {
         let mut inner = self.lock();
         inner.lease = None;
-        if mutant::is("M23") {
-            return Ok(());
-        }
         inner.keeper.as_ref().map_or(Ok(()), |keeper| keeper.send(&KeeperRequest::Revoke))
     }
 
@@ -94,7 +91,7 @@ impl LeaseHandle {
             tracing::warn!(%error, "cannot tell the keeper that there is no lease");
         }
         inner.keeper = Some(keeper);
-        inner.tell_keeper();
+        inner.notify_keeper();
     }
 
     /// Drops the lease of `epoch` after the keeper has killed the tasks that ran under it.
@@ -115,7 +112,7 @@ impl LeaseHandle {
 }
 
 impl Inner {
-    fn tell_keeper(&self) {
+    fn notify_keeper(&self) {
         let (Some(lease), Some(keeper)) = (self.lease, &self.keeper) else { return };
         let Lease { worker, epoch, span, deadline } = lease;
         let request = KeeperRequest::Lease(LeaseGrant {

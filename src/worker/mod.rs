@@ -44,7 +44,7 @@ use std::thread;
 use std::time::Duration;
 
 use quorate_model::{Containment, DurationMs};
-use quorate_raft::machine;
+use quorate_raft::platform;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
 
@@ -191,12 +191,12 @@ impl Worker {
         let host = Host { attempts, workspaces, env, kinds, logs: Arc::clone(&logs) };
         let (commands, command_receiver) = mpsc::channel(COMMANDS_MAX);
         let (ready, containment) = watch::channel(None);
-        machine::spawn(prune_logs(Arc::downgrade(&logs), retention, containment.clone()));
+        platform::spawn(prune_logs(Arc::downgrade(&logs), retention, containment.clone()));
         let (leaving, is_leaving) = watch::channel(false);
         let (release, is_released) = watch::channel(false);
         let (shortage_sender, shortage) = watch::channel(None);
         let (failures, failed_starts) = mpsc::channel(1);
-        machine::spawn(pressure::watch(dir.clone(), failed_starts, shortage_sender));
+        platform::spawn(pressure::watch(dir.clone(), failed_starts, shortage_sender));
         let slots = profile.slots;
         let agent = Agent::new(Setup {
             slots: slots as usize,
@@ -233,7 +233,7 @@ impl Worker {
             is_early_report_refused: false,
         };
         let (session, replicator) =
-            (machine::spawn(session.run()), machine::spawn(replicator.run()));
+            (platform::spawn(session.run()), platform::spawn(replicator.run()));
         let (agent, kill_after) = (Some(agent), Duration::from_millis(kill_after.0));
         let probe = Probe { lease_handle, outbox, counters, slots, shortage, logs };
         Ok(WorkerHandle {
@@ -345,9 +345,9 @@ fn run_agent(
     lock: File,
 ) -> io::Result<oneshot::Receiver<()>> {
     let (ended, end) = oneshot::channel();
-    if machine::simulated().is_some() {
+    if platform::simulated().is_some() {
         // The simulation is single-threaded.
-        machine::spawn(async move {
+        platform::spawn(async move {
             agent.run(commands).await;
             drop((lock, ended));
         });

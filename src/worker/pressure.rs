@@ -7,7 +7,7 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use quorate_raft::{Room, Usage};
+use quorate_raft::{DiskPressure, DiskUsage};
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
@@ -33,23 +33,23 @@ pub(super) async fn watch(
     mut failures: mpsc::Receiver<()>,
     shortage: watch::Sender<Option<Shortage>>,
 ) {
-    let mut room = Room::Ample;
+    let mut room = DiskPressure::Ample;
     let mut rests_until: Option<Instant> = None;
     while !shortage.is_closed() {
-        match Usage::of(&dir) {
+        match DiskUsage::of(&dir) {
             Ok(usage) => room = usage.room(room),
             Err(error) => tracing::warn!(%error, "cannot read the free disk space"),
         }
         rests_until = rests_until.filter(|until| *until > Instant::now());
         let is_missing = match (room, rests_until) {
-            (Room::Full, _) => Some(Shortage::Disk),
+            (DiskPressure::Full, _) => Some(Shortage::Disk),
             (_, Some(_)) => Some(Shortage::Means),
             (_, None) => None,
         };
         let change =
             |shortage: &mut Option<Shortage>| std::mem::replace(shortage, is_missing) != is_missing;
         if shortage.send_if_modified(change) {
-            tell(&dir, is_missing);
+            log_shortage(&dir, is_missing);
         }
         tokio::select! {
             () = tokio::time::sleep(LOOK_EVERY) => {}
@@ -58,7 +58,7 @@ pub(super) async fn watch(
     }
 }
 
-fn tell(dir: &Path, shortage: Option<Shortage>) {
+fn log_shortage(dir: &Path, shortage: Option<Shortage>) {
     match shortage {
         Some(Shortage::Disk) => {
             tracing::error!(

@@ -13,7 +13,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use quorate_model::{Attempt, Containment, RunId, TaskId};
-use quorate_raft::machine;
+use quorate_raft::platform;
 use tokio::sync::{Notify, watch};
 
 use super::attempt::directory::{AttemptDir, Named, open_to_read};
@@ -124,7 +124,7 @@ pub(crate) struct Replicator {
 impl Replicator {
     /// Replicates finished attempts until the task is aborted.
     pub(crate) async fn run(mut self) {
-        if machine::simulated().is_some() {
+        if platform::simulated().is_some() {
             // Simulated tasks print nothing, and simulated servers store no copies.
             return;
         }
@@ -150,7 +150,7 @@ impl Replicator {
     async fn round(&self) -> Result<(), String> {
         let mut others = self.others().await?;
         let waiting = &self.logs.uncopied;
-        self.look_at_disk().await;
+        self.scan_disk().await;
         loop {
             let next = waiting.lock().left.front().copied();
             let Some((task, attempt)) = next else { break };
@@ -158,8 +158,8 @@ impl Replicator {
             waiting.lock().left.pop_front();
         }
         while let Some((run, attempts)) = waiting.take_nothing() {
-            let question = FileRequest::KeepNothing { run, attempts: attempts.clone() };
-            if let Err(reason) = others.tell_first(run, &question).await {
+            let request = FileRequest::KeepNothing { run, attempts: attempts.clone() };
+            if let Err(reason) = others.send_to_first(run, &request).await {
                 let back = attempts.into_iter();
                 let back = back.map(|(index, attempt)| (TaskId { run, index }, attempt));
                 waiting.lock().nothing.extend(back);
@@ -194,13 +194,13 @@ impl Replicator {
     }
 
     /// Scans the disk for attempts that an earlier agent did not copy or that overflowed the queue.
-    async fn look_at_disk(&self) {
+    async fn scan_disk(&self) {
         // Set the flag before the scan. Attempts that finish from now on are queued directly.
         if std::mem::replace(&mut self.logs.uncopied.lock().is_complete, true) {
             return;
         }
         let logs = Arc::clone(&self.logs);
-        let found = machine::blocking(move || logs.uncopied_on_disk(WAITING_MAX)).await;
+        let found = platform::blocking(move || logs.uncopied_on_disk(WAITING_MAX)).await;
         match found {
             Ok(Ok(found)) => {
                 let mut inner = self.logs.uncopied.lock();
@@ -235,7 +235,7 @@ impl Replicator {
                 return Ok(());
             }
         }
-        let marked = machine::blocking(move || File::create(place.copied())).await;
+        let marked = platform::blocking(move || File::create(place.copied())).await;
         if let Ok(Err(error)) = marked {
             tracing::debug!(
                 %task, %error,
@@ -284,7 +284,8 @@ impl PeerSet<'_> {
         attempt: Attempt,
         place: AttemptDir,
     ) -> Result<(), ReplicationError> {
-        let listed = machine::blocking(move || Ok((place.copied().exists(), place.files()?))).await;
+        let listed =
+            platform::blocking(move || Ok((place.copied().exists(), place.files()?))).await;
         let listed = listed.map_err(|error| ReplicationError::Refused(error.to_string()))?;
         let (is_copied, (files, bytes)) = listed.map_err(ReplicationError::Unreadable)?;
         if is_copied {
@@ -316,13 +317,13 @@ impl PeerSet<'_> {
     ) -> Result<(), ReplicationError> {
         let mut packer = Packer::new(files, open_to_read);
         loop {
-            let packed = machine::blocking(move || (packer.next(), packer)).await;
+            let packed = platform::blocking(move || (packer.next(), packer)).await;
             let (piece, rest) =
                 packed.map_err(|error| ReplicationError::Refused(error.to_string()))?;
             let piece = piece.map_err(ReplicationError::Unreadable)?;
             let is_last = piece.is_last;
-            let question = FileRequest::Keep { task, attempt, piece };
-            self.tell(to, &question).await.map_err(ReplicationError::Refused)?;
+            let request = FileRequest::Keep { task, attempt, piece };
+            self.send_request(to, &request).await.map_err(ReplicationError::Refused)?;
             if is_last {
                 return Ok(());
             }
@@ -331,10 +332,10 @@ impl PeerSet<'_> {
     }
 
     /// Sends a request to each node in turn until one accepts it.
-    async fn tell_first(&mut self, run: RunId, question: &FileRequest) -> Result<(), String> {
+    async fn send_to_first(&mut self, run: RunId, request: &FileRequest) -> Result<(), String> {
         let mut refusal = String::new();
         for to in self.ranked(run) {
-            match self.tell(&to, question).await {
+            match self.send_request(&to, request).await {
                 Ok(()) => return Ok(()),
                 Err(reason) => refusal = reason,
             }
@@ -343,14 +344,14 @@ impl PeerSet<'_> {
     }
 
     /// Sends a request to one node. A node that fails is skipped for the rest of the round.
-    async fn tell(&mut self, to: &Peer, question: &FileRequest) -> Result<(), String> {
+    async fn send_request(&mut self, to: &Peer, request: &FileRequest) -> Result<(), String> {
         let line = match self.lines.remove(&to.node) {
             Some(known) => known,
             None => self.servers.files(&to.address).await.ok(),
         };
         self.lines.insert(to.node, None);
         let mut line = line.ok_or_else(|| format!("{} is unavailable", to.address))?;
-        let answer = ask::<Result<(), String>>(&mut line, question, ANSWER_MAX).await;
+        let answer = ask::<Result<(), String>>(&mut line, request, ANSWER_MAX).await;
         answer
             .map_err(|error| error.to_string())?
             .map_err(|why| format!("{}: {why}", to.address))?;
@@ -409,8 +410,8 @@ mod tests {
         let accepted = codec::accept(stream, ClusterId::NONE, ANSWER_MAX).await;
         let (mut reader, mut writer) = accepted.unwrap().0.split();
         let mut incoming = None;
-        while let Ok(Some(question)) = reader.next().await {
-            let kept = match question {
+        while let Ok(Some(request)) = reader.next().await {
+            let kept = match request {
                 FileRequest::Neighbours => {
                     writer.send(&known).await.unwrap();
                     continue;
@@ -422,7 +423,7 @@ mod tests {
                 FileRequest::KeepNothing { run, attempts } => {
                     copies.record_empty(run, attempts).await
                 }
-                FileRequest::Copy(_) | FileRequest::Original { .. } => panic!("{question:?}"),
+                FileRequest::Copy(_) | FileRequest::Original { .. } => panic!("{request:?}"),
             };
             writer.send(&kept).await.unwrap();
         }

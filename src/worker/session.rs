@@ -21,7 +21,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use quorate_api::backend::{Read, ReadError};
 use quorate_model::{Containment, DurationMs, Epoch, Registration, WorkerId};
-use quorate_raft::machine;
+use quorate_raft::platform;
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 use tokio::time::Instant;
 
@@ -183,8 +183,9 @@ impl Session {
     async fn connect(&self, dial: &mut Dial) -> Option<Link> {
         let address = dial.next(&self.servers.addresses())?;
         let mut release = self.release.clone();
+        let connecting = tokio::time::timeout(CONNECT_MAX, self.servers.connect(&address));
         let connected = tokio::select! {
-            connected = tokio::time::timeout(CONNECT_MAX, self.servers.connect(&address)) => connected,
+            connected = connecting => connected,
             () = wait_until_set(&mut release) => return None,
         };
         match connected {
@@ -225,12 +226,13 @@ impl Session {
         loop {
             let Some(lease) = self.lease_handle.held(sys::boottime()) else { return End::Expired };
             tokio::select! {
-                word = from_leader.recv() => match word {
-                    Some(word) => if let Err(end) = self.handle_message(word, &to_leader, &mut renewals, &reads) {
+                message = from_leader.recv() => {
+                    let Some(message) = message else { return End::Closed };
+                    let handled = self.handle_message(message, &to_leader, &mut renewals, &reads);
+                    if let Err(end) = handled {
                         return end;
-                    },
-                    None => return End::Closed,
-                },
+                    }
+                }
                 () = tokio::time::sleep_until(renewals.due) => {
                     if renewals.are_unanswered() {
                         return End::Silent;
@@ -309,7 +311,11 @@ impl Session {
                 Err(End::Refused { forget_id })
             }
             ToWorker::Known { worker, epoch } => {
-                tracing::info!(%worker, %epoch, "recovered an earlier registration whose response was lost");
+                tracing::info!(
+                    %worker,
+                    %epoch,
+                    "recovered an earlier registration whose response was lost"
+                );
                 self.identity.store(Registration { worker, epoch });
                 Err(End::Closed)
             }
@@ -430,7 +436,7 @@ impl Session {
             return;
         };
         let logs = Arc::clone(&self.logs);
-        machine::spawn(async move {
+        platform::spawn(async move {
             tokio::select! {
                 result = logs.read(read) => {
                     let _ = to_leader.send(FromWorker::ReadDone { request, result }).await;

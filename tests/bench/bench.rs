@@ -16,6 +16,7 @@ mod recovery;
 mod report;
 mod schedules;
 mod servers;
+mod state_machine;
 mod transitions;
 mod user;
 mod works;
@@ -109,6 +110,7 @@ async fn measure(
 
 async fn tasks(scale: Scale) -> Result<Vec<Figure>, String> {
     let mut figures = vec![works::reading(scale)?];
+    figures.extend(state_machine::figures());
     figures.extend(pages::pages(scale).await?);
     for nodes in [1, 3] {
         let servers = Servers::start(nodes, &[]).await?;

@@ -53,14 +53,14 @@ impl ActiveFault {
     pub(super) fn begin(&self, cluster: &Cluster) {
         match self {
             Self::Links(links, line) => links.iter().for_each(|(a, b)| line.begin(a, b, cluster)),
-            Self::Host(host, ailment) => ailment.begin(host, cluster),
+            Self::Host(host, disk_fault) => disk_fault.begin(host, cluster),
         }
     }
 
     pub(super) fn end(&self, cluster: &mut Cluster, rng: &mut Rng) {
         match self {
             Self::Links(links, line) => links.iter().for_each(|(a, b)| line.end(a, b, cluster)),
-            Self::Host(host, ailment) => ailment.end(host, cluster, rng),
+            Self::Host(host, disk_fault) => disk_fault.end(host, cluster, rng),
         }
     }
 }

@@ -73,7 +73,7 @@ impl Departures {
 impl Cluster {
     /// Sets up a random number of servers and workers.
     pub(super) fn new(seed: u64, machines: Machines, rng: &mut Rng) -> Self {
-        let master_names: Vec<String> =
+        let server_names: Vec<String> =
             (1..=rng.pick(&[1, 3, 3, 3, 5])).map(|n| format!("m{n}")).collect();
         let worker_names: Vec<String> = (1..=rng.within(1..=5)).map(|n| format!("w{n}")).collect();
         let mut sim = turmoil::Builder::new()
@@ -94,12 +94,12 @@ impl Cluster {
             oracle.clone(),
             processes.clone(),
             lease,
-            master_names.clone(),
+            server_names.clone(),
             rng.roll(),
         );
         let keepers = Keepers::install(processes.clone());
         let departures = Departures::default();
-        for name in master_names {
+        for name in server_names {
             machines.add(&name, 0);
             let (machines, servers) = (machines.clone(), servers.clone());
             sim.host(name.clone(), move || {

@@ -6,7 +6,7 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
 
-use quorate_raft::machine::Turns;
+use quorate_raft::platform::Turns;
 
 use crate::rng::Rng;
 

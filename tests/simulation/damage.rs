@@ -25,7 +25,7 @@ impl Damage {
 
     /// Returns whether a node may start with this corruption. A flipped bit may lie between two
     /// records, and a snapshot can be rebuilt.
-    pub(super) fn is_bearable(self) -> bool {
+    pub(super) fn is_tolerable(self) -> bool {
         matches!(self, Self::LogBit | Self::SnapshotBit)
     }
 

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use quorate_raft::wal::disk::{Disk, DiskFile};
+use quorate_raft::platform::disk::{Disk, DiskFile};
 
 use crate::rng::Rng;
 

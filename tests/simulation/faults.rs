@@ -39,7 +39,7 @@ const CLOCK_JUMPS_S: [i64; 4] = [-3_600, -60, 60, 3_600];
 /// A fault that has not been healed yet.
 #[derive(Debug)]
 struct Fault {
-    harm: ActiveFault,
+    active_fault: ActiveFault,
     until: Duration,
     is_active: bool,
     /// For an intermittent fault, its rhythm and the time of its next toggle.
@@ -60,7 +60,7 @@ pub(super) struct Nemesis {
 #[derive(Clone, Copy, Debug)]
 enum Kind {
     Network(Shape, LinkFault),
-    Master(ServerFault),
+    Server(ServerFault),
     Worker(WorkerFault),
 }
 
@@ -128,20 +128,20 @@ const MENU: &[(Kind, Option<DutyCycle>)] = &[
     (Kind::Network(Shape::Halves, LinkFault::Slow(Duration::from_millis(800))), None),
     (Kind::Network(Shape::Halves, LinkFault::Throttled), None),
     (Kind::Network(Shape::Halves, LinkFault::Reset), Some(BLINKING)),
-    (Kind::Master(ServerFault::Crash), None),
-    (Kind::Master(ServerFault::CrashAll), None),
-    (Kind::Master(ServerFault::Pause), None),
-    (Kind::Master(ServerFault::Starve), Some(QUOTA)),
-    (Kind::Master(ServerFault::SlowDisk), None),
-    (Kind::Master(ServerFault::BrokenDisk), None),
-    (Kind::Master(ServerFault::FullDisk), None),
-    (Kind::Master(ServerFault::Damage), None),
-    (Kind::Master(ServerFault::LostHistory), None),
-    (Kind::Master(ServerFault::WallClock), None),
-    (Kind::Master(ServerFault::WallClock), Some(FLAPPING)),
-    (Kind::Master(ServerFault::Transfer), None),
-    (Kind::Master(ServerFault::Remove), None),
-    (Kind::Master(ServerFault::Shutdown), None),
+    (Kind::Server(ServerFault::Crash), None),
+    (Kind::Server(ServerFault::CrashAll), None),
+    (Kind::Server(ServerFault::Pause), None),
+    (Kind::Server(ServerFault::Starve), Some(QUOTA)),
+    (Kind::Server(ServerFault::SlowDisk), None),
+    (Kind::Server(ServerFault::BrokenDisk), None),
+    (Kind::Server(ServerFault::FullDisk), None),
+    (Kind::Server(ServerFault::Damage), None),
+    (Kind::Server(ServerFault::LostHistory), None),
+    (Kind::Server(ServerFault::WallClock), None),
+    (Kind::Server(ServerFault::WallClock), Some(FLAPPING)),
+    (Kind::Server(ServerFault::Transfer), None),
+    (Kind::Server(ServerFault::Remove), None),
+    (Kind::Server(ServerFault::Shutdown), None),
     (Kind::Worker(WorkerFault::Crash), None),
     (Kind::Worker(WorkerFault::KillKeepers), None),
     (Kind::Worker(WorkerFault::PauseAgent), None),
@@ -165,13 +165,15 @@ impl Nemesis {
         for name in cluster.servers.removed() {
             // Two actions may have removed the same node. Wiping it twice would lose a voter.
             let is_known = |fault: &Fault| {
-                let ActiveFault::Host(host, HostFault::Removed) = &fault.harm else { return false };
+                let ActiveFault::Host(host, HostFault::Removed) = &fault.active_fault else {
+                    return false;
+                };
                 *host == name
             };
             if !self.faults.iter().any(is_known) {
                 let until = now + self.rng.ms(100..=3_000);
-                let harm = ActiveFault::Host(name, HostFault::Removed);
-                self.faults.push(Fault { harm, until, is_active: true, rhythm: None });
+                let active_fault = ActiveFault::Host(name, HostFault::Removed);
+                self.faults.push(Fault { active_fault, until, is_active: true, rhythm: None });
             }
         }
         if now >= self.next {
@@ -194,7 +196,7 @@ impl Nemesis {
 
     /// Injects permanent faults that a cluster must tolerate. Up to a minority of the servers, and
     /// up to all workers but one, are dead or cut off in one direction.
-    pub(super) fn cripple(&mut self, cluster: &mut Cluster) {
+    pub(super) fn inject_permanent_faults(&mut self, cluster: &mut Cluster) {
         let mut servers = cluster.servers.names.clone();
         // Spare the first worker: its clock is accurate, so it can always start tasks.
         let mut workers = cluster.worker_names[1..].to_vec();
@@ -227,16 +229,16 @@ impl Nemesis {
     fn heal_due(&mut self, cluster: &mut Cluster, now: Duration) {
         let mut has_changed = false;
         for fault in self.faults.extract_if(.., |fault| fault.until <= now) {
-            fault.harm.end(cluster, &mut self.rng);
+            fault.active_fault.end(cluster, &mut self.rng);
             has_changed = true;
         }
-        for Fault { harm, is_active, rhythm, .. } in &mut self.faults {
+        for Fault { active_fault, is_active, rhythm, .. } in &mut self.faults {
             let Some(([active, inactive], next)) = rhythm.as_mut().filter(|(_, next)| *next <= now)
             else {
                 continue;
             };
             if *is_active {
-                harm.end(cluster, &mut self.rng);
+                active_fault.end(cluster, &mut self.rng);
             }
             (*is_active, has_changed) = (!*is_active, true);
             *next = now + self.rng.ms(if *is_active { active.clone() } else { inactive.clone() });
@@ -244,45 +246,51 @@ impl Nemesis {
         // Reapply all active faults, because healing one may have repaired a link that another cut.
         if has_changed {
             let active = self.faults.iter().filter(|fault| fault.is_active);
-            active.for_each(|fault| fault.harm.begin(cluster));
+            active.for_each(|fault| fault.active_fault.begin(cluster));
         }
     }
 
     fn inject(&mut self, cluster: &mut Cluster, now: Duration) {
         let (kind, rhythm) = self.menu[self.rng.index(self.menu.len())].clone();
         let until = now + Duration::from_millis(self.rng.pick(&LASTS_MS));
-        let harms = match kind {
+        let active_faults = match kind {
             Kind::Network(shape, line) => {
                 vec![ActiveFault::Links(self.links(shape, cluster), line)]
             }
-            Kind::Master(fault) => self.hit_master(fault, cluster),
-            Kind::Worker(fault) => self.hit_worker(fault, cluster).into_iter().collect(),
+            Kind::Server(fault) => self.inject_server_fault(fault, cluster),
+            Kind::Worker(fault) => self.inject_worker_fault(fault, cluster).into_iter().collect(),
         };
-        tracing::info!(?kind, ?rhythm, ?harms, until = until.as_secs_f64(), "fault");
-        for harm in harms {
-            harm.begin(cluster);
+        tracing::info!(?kind, ?rhythm, ?active_faults, until = until.as_secs_f64(), "fault");
+        for active_fault in active_faults {
+            active_fault.begin(cluster);
             let rhythm =
                 rhythm.clone().map(|rhythm| (rhythm.clone(), now + self.rng.ms(rhythm[0].clone())));
-            self.faults.push(Fault { harm, until, is_active: true, rhythm });
+            self.faults.push(Fault { active_fault, until, is_active: true, rhythm });
         }
     }
 
-    fn hit_master(&mut self, fault: ServerFault, cluster: &mut Cluster) -> Vec<ActiveFault> {
+    fn inject_server_fault(
+        &mut self,
+        fault: ServerFault,
+        cluster: &mut Cluster,
+    ) -> Vec<ActiveFault> {
         let names = cluster.servers.names.clone();
         let leader = cluster.servers.leader().filter(|_| self.rng.percent(40));
         let server = leader.unwrap_or_else(|| self.one_of(&names));
-        let mut ailment = HostFault::Down;
+        let mut disk_fault = HostFault::Down;
         match fault {
             ServerFault::Crash => cluster.crash(&server, self.rng.percent(60)),
             ServerFault::CrashAll => {
                 names.iter().for_each(|name| cluster.crash(name, self.rng.percent(80)));
-                return names.into_iter().map(|name| ActiveFault::Host(name, ailment)).collect();
+                return names.into_iter().map(|name| ActiveFault::Host(name, disk_fault)).collect();
             }
-            ServerFault::Pause => ailment = HostFault::Paused(self.rng.within(STEPS)),
-            ServerFault::Starve => ailment = HostFault::Paused(0),
-            ServerFault::SlowDisk => ailment = HostFault::SlowDisk(self.rng.ms(10..=2_000)),
-            ServerFault::FullDisk => ailment = HostFault::FullDisk(self.rng.pick(&BYTES_LEFT)),
-            ServerFault::WallClock => ailment = HostFault::WallClock(self.rng.pick(&CLOCK_JUMPS_S)),
+            ServerFault::Pause => disk_fault = HostFault::Paused(self.rng.within(STEPS)),
+            ServerFault::Starve => disk_fault = HostFault::Paused(0),
+            ServerFault::SlowDisk => disk_fault = HostFault::SlowDisk(self.rng.ms(10..=2_000)),
+            ServerFault::FullDisk => disk_fault = HostFault::FullDisk(self.rng.pick(&BYTES_LEFT)),
+            ServerFault::WallClock => {
+                disk_fault = HostFault::WallClock(self.rng.pick(&CLOCK_JUMPS_S))
+            }
             ServerFault::BrokenDisk => {
                 let after = self.rng.within(0..=20);
                 cluster.machines.disks(&server).iter().for_each(|disk| disk.fail_after(after));
@@ -310,16 +318,20 @@ impl Nemesis {
                 return Vec::new();
             }
         }
-        vec![ActiveFault::Host(server, ailment)]
+        vec![ActiveFault::Host(server, disk_fault)]
     }
 
     fn may_lose_a_history(&self, Cluster { servers, .. }: &Cluster) -> bool {
         !self.has_lost_a_history && servers.names.len() > 1 && servers.are_all_voters()
     }
 
-    fn hit_worker(&mut self, fault: WorkerFault, cluster: &mut Cluster) -> Option<ActiveFault> {
+    fn inject_worker_fault(
+        &mut self,
+        fault: WorkerFault,
+        cluster: &mut Cluster,
+    ) -> Option<ActiveFault> {
         let worker = self.one_of(&cluster.worker_names);
-        let mut ailment = HostFault::Down;
+        let mut disk_fault = HostFault::Down;
         match fault {
             WorkerFault::Crash => cluster.crash(&worker, self.rng.percent(50)),
             WorkerFault::KillKeepers => {
@@ -333,12 +345,12 @@ impl Nemesis {
             }
             WorkerFault::Leave => cluster.departures.ask(&worker),
             // An agent takes far fewer steps than a node.
-            WorkerFault::PauseAgent => ailment = HostFault::Paused(self.rng.within(STEPS) / 10),
-            WorkerFault::PauseKeepers => ailment = HostFault::KeepersPaused,
-            WorkerFault::Starve => ailment = HostFault::Paused(0),
-            WorkerFault::FullDisk => ailment = HostFault::FullDisk(self.rng.pick(&BYTES_LEFT)),
+            WorkerFault::PauseAgent => disk_fault = HostFault::Paused(self.rng.within(STEPS) / 10),
+            WorkerFault::PauseKeepers => disk_fault = HostFault::KeepersPaused,
+            WorkerFault::Starve => disk_fault = HostFault::Paused(0),
+            WorkerFault::FullDisk => disk_fault = HostFault::FullDisk(self.rng.pick(&BYTES_LEFT)),
         }
-        Some(ActiveFault::Host(worker, ailment))
+        Some(ActiveFault::Host(worker, disk_fault))
     }
 
     fn one_of(&mut self, hosts: &[String]) -> String {

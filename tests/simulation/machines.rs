@@ -6,9 +6,9 @@ use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use quorate_raft::machine::{self, Connecting, Machine, Stream, Turns};
-use quorate_raft::wal::disk::Disk;
-use quorate_raft::{Store, Usage};
+use quorate_raft::platform::disk::Disk;
+use quorate_raft::platform::{self, Connecting, Machine, Stream, Turns};
+use quorate_raft::{DiskUsage, Store};
 use tokio::runtime::{Handle, Id};
 
 use crate::cpu::Cpu;
@@ -90,7 +90,7 @@ impl Machines {
     pub(super) async fn run<T>(self, host: String, main: impl Future<Output = T>) -> T {
         self.with(&host, |hardware| hardware.cpu = Cpu::default());
         self.lock().runtimes.insert(Handle::current().id(), host);
-        machine::task(main).await
+        platform::task(main).await
     }
 
     /// Returns the CPU of a machine's current process.
@@ -224,9 +224,9 @@ impl Machine for Machines {
         Ok(Arc::new(disk))
     }
 
-    fn usage(&self) -> Usage {
+    fn usage(&self) -> DiskUsage {
         let bytes_free = self.on_this(|hardware| hardware.bytes_free);
-        Usage { bytes_total: DISK_BYTES, bytes_free }
+        DiskUsage { bytes_total: DISK_BYTES, bytes_free }
     }
 
     fn store(&self, dir: &Path) -> Arc<dyn Store> {

@@ -10,7 +10,7 @@ use quorate::internal::protocol;
 use quorate_model::command::{DecideTask, ForgetWorker, SetEligibility};
 use quorate_model::{Command, ManualAction, Request, Task, TaskId, TaskStatus, Worker, WorkerId};
 use quorate_raft::codec::{self, Service};
-use quorate_raft::{Node, OpenError, Options, Start, ask_to_join, machine};
+use quorate_raft::{Node, OpenError, Options, Start, ask_to_join, platform};
 use tokio_util::sync::CancellationToken;
 use turmoil::net::{TcpListener, TcpStream};
 
@@ -264,16 +264,16 @@ impl Servers {
         self.register_process(&name, &node);
         let sessions = Arc::new(Sessions::new(node.clone(), Arc::default(), self.lease));
         let stop = CancellationToken::new();
-        machine::spawn(leader::run(
+        platform::spawn(leader::run(
             node.clone(),
             Arc::clone(&sessions),
             Arc::default(),
             stop.clone(),
         ));
-        machine::spawn(accept(listener, node.clone(), sessions));
-        machine::spawn(self.clone().operate(name.clone(), node.clone()));
+        platform::spawn(accept(listener, node.clone(), sessions));
+        platform::spawn(self.clone().operate(name.clone(), node.clone()));
         for _ in 0..2 {
-            machine::spawn(self.clone().submit(node.clone()));
+            platform::spawn(self.clone().submit(node.clone()));
         }
         let reason = node.stopped().await;
         tracing::info!(reason, "the process ends");
@@ -293,7 +293,7 @@ impl Servers {
         if let Some((damage, remedy)) = inflicted {
             if let Ok(node) = self.open(name).await {
                 tracing::info!(?damage, "started despite corruption");
-                if !damage.is_bearable() {
+                if !damage.is_tolerable() {
                     self.violated(format!("{name} starts in spite of {damage:?}"));
                 }
                 remedy.withhold();
@@ -467,7 +467,7 @@ async fn accept(listener: TcpListener, node: Node, sessions: Arc<Sessions>) {
             }
         };
         let (node, sessions) = (node.clone(), Arc::clone(&sessions));
-        machine::spawn(async move {
+        platform::spawn(async move {
             if let Err(error) = serve_connection(stream, node, sessions).await {
                 tracing::debug!(%error, "connection refused");
             }

@@ -19,11 +19,8 @@ const FIRST: &str = "QUORATE_SIMULATION_FIRST";
 /// The default number of seeds: half a minute on two slow cores.
 const SEEDS_DEFAULT: u64 = 12;
 
-/// The number of seeds in a full test run: two minutes.
-const SEEDS_COMPULSORY: u64 = 60;
-
-/// Requests a full test run, in which nothing is skipped.
-const COMPULSORY: &str = "QUORATE_TESTS_COMPULSORY";
+/// The number of seeds from which a run counts as full. Use `scripts/simulate` for such a run.
+const SEEDS_FULL: u64 = 60;
 
 /// Events that must each occur at least once in a full run. Otherwise the run proves too little.
 const REQUIRED_EVENTS: [&str; 33] = [
@@ -127,9 +124,7 @@ fn same_seed_gives_the_same_trace_in_another_process() {
 
 #[test]
 fn many_seeds_keep_every_promise() {
-    let is_compulsory = std::env::var_os(COMPULSORY).is_some();
-    let count = if is_compulsory { SEEDS_COMPULSORY } else { SEEDS_DEFAULT };
-    let (count, first) = (number(SEEDS).unwrap_or(count), number(FIRST).unwrap_or(1));
+    let (count, first) = (number(SEEDS).unwrap_or(SEEDS_DEFAULT), number(FIRST).unwrap_or(1));
     let (begun, next) = (Instant::now(), AtomicU64::new(first));
     let (counters, failed) = (Mutex::new(Counters::new()), Mutex::new(Vec::new()));
     let take = || Some(next.fetch_add(1, Ordering::Relaxed)).filter(|&seed| seed < first + count);
@@ -152,7 +147,7 @@ fn many_seeds_keep_every_promise() {
     assert!(failed.is_empty(), "{} of {count} seeds failed:\n{}", failed.len(), failed.join("\n"));
     let missed =
         REQUIRED_EVENTS.iter().find(|name| counters.get(**name).is_none_or(|&count| count == 0));
-    assert!(missed.is_none() || count < SEEDS_COMPULSORY, "no seed covered {missed:?}");
+    assert!(missed.is_none() || count < SEEDS_FULL, "no seed covered {missed:?}");
 }
 
 fn add(sum: &mut Counters, one: Counters) {

@@ -6,7 +6,7 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use quorate_model::RunId;
-use quorate_raft::machine;
+use quorate_raft::platform;
 
 use crate::background;
 use crate::cluster::Cluster;
@@ -49,7 +49,7 @@ pub(super) fn judge(seed: u64, dir: &Path) -> Verdict {
     let mut rng = Rng::new(seed);
     let machines = Machines::new(rng.roll());
     let (trace, _guard) = Trace::start(&machines);
-    machine::simulate(Rc::new(machines.clone()));
+    platform::simulate(Rc::new(machines.clone()));
     let mut cluster = Cluster::new(rng.roll(), machines, &mut rng);
     let mut run = Run { invariants: Invariants::default(), nemesis: None };
     let outcome = run.go(&mut cluster, &mut rng);
@@ -113,7 +113,7 @@ impl Run {
                     .iter()
                     .any(|node| node.with_state(|state| background::is_up_to(state, due)))
         })?;
-        nemesis.cripple(cluster);
+        nemesis.inject_permanent_faults(cluster);
         let mut left = cluster.oracle.acknowledged();
         while !left.is_empty() {
             let before = (left.len(), cluster.processes.begun());

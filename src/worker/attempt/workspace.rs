@@ -17,7 +17,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use quorate_model::workflow::OnMasterLoss;
-use quorate_raft::machine;
+use quorate_raft::platform;
 
 use crate::worker::keeper;
 
@@ -109,7 +109,7 @@ impl Workspaces {
     /// Cleans a workspace in the background, since removing a large tree can be slow.
     fn clean(self: &Arc<Self>, mut workspace: Workspace) {
         let this = Arc::clone(self);
-        let clean = machine::blocking(move || match workspace.renew() {
+        let clean = platform::blocking(move || match workspace.renew() {
             Ok(()) => this.shelve(workspace),
             // The number stays reserved, so the workspace is never reused.
             Err(error) => {
@@ -117,7 +117,7 @@ impl Workspaces {
                 tracing::warn!(%path, %error, "cannot clean a workspace; it will not be reused");
             }
         });
-        machine::spawn(clean);
+        platform::spawn(clean);
     }
 
     fn shelve(&self, workspace: Workspace) {

@@ -62,7 +62,7 @@ impl SandboxSettings {
     pub(super) fn find(wanted: Containment, files: FileLimit) -> io::Result<(Self, Opened)> {
         if wanted == Containment::Pidns {
             for namespaces in [Namespaces::Pid, Namespaces::PidAndUser] {
-                match (Self { namespaces, cgroup: None, files }).try_out() {
+                match (Self { namespaces, cgroup: None, files }).probe() {
                     Ok(found) => return Ok(found),
                     Err(error) => {
                         tracing::debug!(?namespaces, %error, "cannot create a PID namespace");
@@ -77,7 +77,7 @@ impl SandboxSettings {
         if wanted != Containment::Pgroup {
             let settings =
                 Cgroup::create().map(|own| Self { namespaces, cgroup: Some(own), files });
-            match settings.and_then(Self::try_out) {
+            match settings.and_then(Self::probe) {
                 Ok(found) => return Ok(found),
                 Err(error) => {
                     tracing::warn!(
@@ -88,7 +88,7 @@ impl SandboxSettings {
                 }
             }
         }
-        Self { namespaces, cgroup: None, files }.try_out()
+        Self { namespaces, cgroup: None, files }.probe()
     }
 
     /// Returns the containment mode.
@@ -100,7 +100,7 @@ impl SandboxSettings {
         }
     }
 
-    fn try_out(self) -> io::Result<(Self, Opened)> {
+    fn probe(self) -> io::Result<(Self, Opened)> {
         let opened = self.open()?;
         let ready = Poll::readable(opened.socket.as_fd());
         let ready = sys::poll(&[ready], i32::try_from(OPEN_MAX.as_millis()).unwrap_or(i32::MAX));

@@ -45,7 +45,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::process::ExitCode;
 
-use quorate_model::{Containment, DurationMs, mutant};
+use quorate_model::{Containment, DurationMs};
 
 use super::lease::BootNs;
 use super::sys::{self, Children, KillTimer, Poll};
@@ -221,7 +221,7 @@ impl EventLoop {
             self.armed = None;
         }
         if self.agent.is_some() && ready[3] {
-            self.obey()?;
+            self.read_requests()?;
         }
         if ready[2] {
             self.accept();
@@ -278,7 +278,7 @@ impl EventLoop {
     }
 
     /// Executes all pending orders from the agent.
-    fn obey(&mut self) -> Result<(), End> {
+    fn read_requests(&mut self) -> Result<(), End> {
         while let Some(agent) = &mut self.agent {
             match agent.next() {
                 Ok(Some((KeeperRequest::End, _))) => return Err(End::Asked),
@@ -322,16 +322,14 @@ impl EventLoop {
         let is_over =
             |(old, phase): (LeaseGrant, Phase)| phase == Phase::Over || over_at(&old) <= now;
         let is_revival = self.term.is_some_and(|old| old.0.epoch == new.epoch && is_over(old));
-        if (is_revival && !mutant::is("M21")) || over_at(&new) <= now {
+        if is_revival || over_at(&new) <= now {
             // The agent may still consider the lease valid by a small margin, and must stop using
             // it.
             return self.send_or_queue(&KeeperEvent::Over { epoch: new.epoch });
         }
         self.term = Some((new, Phase::Holds));
         // Set the kill timer before any task starts under this lease. The kernel enforces it.
-        if !mutant::is("M1") {
-            self.kill_timer.set(Some(new.deadline)).expect("a timer accepts any deadline");
-        }
+        self.kill_timer.set(Some(new.deadline)).expect("a timer accepts any deadline");
     }
 
     fn revoke(&mut self) {
@@ -347,9 +345,9 @@ impl EventLoop {
         let (key, now) = (spawn.key, sys::boottime());
         self.sandboxes.forget(&spawn.forget);
         let holds = |(term, phase): (LeaseGrant, Phase)| {
-            let is_own = term.epoch == spawn.epoch || mutant::is("M4");
+            let is_own = term.epoch == spawn.epoch;
             let is_over = phase == Phase::Over || over_at(&term) <= now;
-            is_own && (!is_over || mutant::is("M3"))
+            is_own && !is_over
         };
         if !self.term.is_some_and(holds) {
             self.send_or_queue(&KeeperEvent::Late { key });

@@ -93,7 +93,7 @@ pub(super) fn live(
             is_open = sandbox.reap();
         }
         if ready[0] && is_open.is_ok() {
-            is_open = sandbox.obey(&mut buffer);
+            is_open = sandbox.read_requests(&mut buffer);
         }
     }
     sandbox.kill_all();
@@ -101,7 +101,7 @@ pub(super) fn live(
 }
 
 impl Sandbox {
-    fn obey(&mut self, buffer: &mut [u8]) -> Result<(), Disconnected> {
+    fn read_requests(&mut self, buffer: &mut [u8]) -> Result<(), Disconnected> {
         let (size, pipes) = match sys::receive(self.socket.as_fd(), buffer) {
             Ok((0, _)) => return Err(Disconnected),
             Ok(received) => received,

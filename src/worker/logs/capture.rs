@@ -50,7 +50,7 @@ struct Stream {
     name: &'static str,
     pipe: Option<pipe::Receiver>,
     /// The bytes after the last newline.
-    begun: Vec<u8>,
+    partial: Vec<u8>,
     /// Part of the current line is already in the log.
     is_split: bool,
     /// That part, if an earlier agent wrote it when it exited.
@@ -228,10 +228,10 @@ impl Drop for Capture {
         let (now, mut pieces) = (Timestamp::now(), Vec::new());
         for stream in [&mut self.stdout, &mut self.stderr] {
             if stream.pipe.is_some() {
-                stream.masked.hand_over(&mut stream.begun);
+                stream.masked.hand_over(&mut stream.partial);
             }
-            if stream.pipe.is_some() && !stream.begun.is_empty() {
-                emit(&mut pieces, now, stream.name, 'P', &stream.begun);
+            if stream.pipe.is_some() && !stream.partial.is_empty() {
+                emit(&mut pieces, now, stream.name, 'P', &stream.partial);
             }
         }
         if !pieces.is_empty() {
@@ -244,8 +244,8 @@ impl Drop for Capture {
 
 impl Stream {
     fn new(name: &'static str, pipe: pipe::Receiver, masked: Masked) -> Self {
-        let (begun, carried) = (Vec::new(), Vec::new());
-        Self { name, pipe: Some(pipe), begun, is_split: false, carried, masked }
+        let (partial, carried) = (Vec::new(), Vec::new());
+        Self { name, pipe: Some(pipe), partial, is_split: false, carried, masked }
     }
 
     /// A full log is only guaranteed to keep complete `::output` lines. If the carried text may be
@@ -253,7 +253,7 @@ impl Stream {
     fn begin_again(&mut self) {
         let carried = std::mem::take(&mut self.carried);
         if carried.iter().zip(LINE_PREFIX).all(|(is, wanted)| is == wanted) {
-            self.begun = carried;
+            self.partial = carried;
         }
         self.is_split = false;
     }
@@ -270,39 +270,39 @@ impl Stream {
         while let Some(at) = read.iter().position(|&byte| byte == b'\n') {
             let (line, rest) = (&read[..at], &read[at + 1..]);
             read = rest;
-            self.begun.extend_from_slice(line);
+            self.partial.extend_from_slice(line);
             self.pieces(now, lines);
             self.line(now, outputs.as_deref_mut(), lines);
         }
-        self.begun.extend_from_slice(read);
+        self.partial.extend_from_slice(read);
         self.pieces(now, lines);
-        if is_end && (!self.begun.is_empty() || self.is_split) {
+        if is_end && (!self.partial.is_empty() || self.is_split) {
             self.line(now, outputs, lines);
         }
     }
 
     /// Writes the full-size pieces of an overlong line.
     fn pieces(&mut self, now: Timestamp, lines: &mut Vec<u8>) {
-        while self.begun.len() > LINE_BYTES_MAX {
-            let rest = self.begun.split_off(LINE_BYTES_MAX);
-            emit(lines, now, self.name, 'P', &self.begun);
+        while self.partial.len() > LINE_BYTES_MAX {
+            let rest = self.partial.split_off(LINE_BYTES_MAX);
+            emit(lines, now, self.name, 'P', &self.partial);
             self.is_split = true;
-            self.begun = rest;
+            self.partial = rest;
         }
     }
 
     /// Writes the line, or the last piece of it.
     fn line(&mut self, now: Timestamp, outputs: Option<&mut Outputs>, lines: &mut Vec<u8>) {
-        emit(lines, now, self.name, 'F', &self.begun);
+        emit(lines, now, self.name, 'F', &self.partial);
         match outputs {
-            Some(outputs) if !self.is_split => output_in(&self.begun, outputs),
+            Some(outputs) if !self.is_split => output_in(&self.partial, outputs),
             Some(outputs) if !self.carried.is_empty() => {
-                self.carried.extend_from_slice(&self.begun);
+                self.carried.extend_from_slice(&self.partial);
                 output_in(&self.carried, outputs);
             }
             Some(_) | None => {}
         }
-        self.begun.clear();
+        self.partial.clear();
         self.carried.clear();
         self.is_split = false;
     }

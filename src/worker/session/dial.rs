@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorate_raft::machine;
+use quorate_raft::platform;
 
 /// The first delay after a failure. Elections take longer than this.
 const PAUSE_MIN: Duration = Duration::from_millis(20);
@@ -50,7 +50,7 @@ impl Dial {
         // Grow by 1.5, so that a new leader is noticed at most a third of the elapsed time late.
         self.pause = (pause + pause / 2).min(PAUSE_MAX);
         // Jitter between 50% and 100%, so that workers do not reconnect together.
-        let random = u32::try_from(machine::random() % 1_000).unwrap_or(0);
+        let random = u32::try_from(platform::random() % 1_000).unwrap_or(0);
         pause / 2 + pause / 2 * random / 1_000
     }
 

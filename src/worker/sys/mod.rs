@@ -2,6 +2,7 @@
 //!
 //! The wrappers take and return only owned or borrowed descriptors and plain values, so callers
 //! cannot misuse them. The purpose of each call is documented at its call site.
+//! They use `rustix`, or `libc` where `rustix` has no call with the same behaviour.
 
 mod process;
 mod sandbox;
@@ -13,7 +14,8 @@ use std::fs::File;
 use std::io::{self, PipeReader, PipeWriter, Read as _};
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 
-use quorate_raft::machine;
+use quorate_raft::platform;
+use rustix::pipe::{SpliceFlags, tee};
 
 use super::lease::BootNs;
 
@@ -24,15 +26,15 @@ pub use socket::{message_pair, receive, send};
 pub(super) use timer::*;
 
 /// Reads `CLOCK_BOOTTIME`, which keeps counting during suspend and cannot be set.
-#[allow(unsafe_code, reason = "std reads CLOCK_MONOTONIC only, which stops in a suspend")]
+#[allow(unsafe_code, reason = "rustix bypasses libfaketime, which the clock tests preload")]
 pub(super) fn boottime() -> BootNs {
-    if let Some(machine) = machine::simulated() {
+    if let Some(machine) = platform::simulated() {
         return BootNs(u64::try_from(machine.boottime().as_nanos()).unwrap_or(u64::MAX));
     }
     let mut now = libc::timespec { tv_sec: 0, tv_nsec: 0 };
     // SAFETY: `now` is valid for writes.
-    let answer = unsafe { libc::clock_gettime(libc::CLOCK_BOOTTIME, &raw mut now) };
-    assert_eq!(answer, 0, "every Linux since 2.6.39 has CLOCK_BOOTTIME");
+    let result = unsafe { libc::clock_gettime(libc::CLOCK_BOOTTIME, &raw mut now) };
+    assert_eq!(result, 0, "every Linux since 2.6.39 has CLOCK_BOOTTIME");
     let (seconds, nanos) = (now.tv_sec.unsigned_abs(), now.tv_nsec.unsigned_abs());
     BootNs(seconds * 1_000_000_000 + nanos)
 }
@@ -91,34 +93,25 @@ pub(super) fn take_stdin() -> io::Result<OwnedFd> {
 
 /// Copies the front of a pipe into `buffer` without consuming it. Never blocks. Returns 0 at the
 /// end of the stream.
-#[allow(unsafe_code, reason = "std has no tee")]
 pub(super) fn peek(pipe: BorrowedFd<'_>, buffer: &mut [u8]) -> io::Result<usize> {
     thread_local! {
         /// Receives the copy. It is empty between calls.
         static SCRATCH: Cell<Option<(PipeReader, PipeWriter)>> = const { Cell::new(None) };
     }
     let (mut reader, writer) = SCRATCH.take().map_or_else(io::pipe, Ok)?;
-    let (from, to) = (pipe.as_raw_fd(), writer.as_raw_fd());
-    // SAFETY: both descriptors are open, and the call accesses no memory of this process.
-    let copied = check_size(unsafe { libc::tee(from, to, buffer.len(), libc::SPLICE_F_NONBLOCK) });
+    let copied = tee(pipe, &writer, buffer.len(), SpliceFlags::NONBLOCK);
     if let Ok(size) = copied {
         reader.read_exact(&mut buffer[..size])?;
     }
     SCRATCH.set(Some((reader, writer)));
-    copied
+    Ok(copied?)
 }
 
 /// Reads from a descriptor, whether or not tokio has seen it become readable.
-#[allow(unsafe_code, reason = "std reads only from descriptors that it owns")]
 pub(super) fn read(fd: BorrowedFd<'_>, buffer: &mut [u8]) -> io::Result<usize> {
-    // SAFETY: the descriptor is open, and `buffer` is valid for writes of its length.
-    check_size(unsafe { libc::read(fd.as_raw_fd(), buffer.as_mut_ptr().cast(), buffer.len()) })
+    Ok(rustix::io::read(fd, buffer)?)
 }
 
-fn check(answer: i32) -> io::Result<i32> {
-    if answer < 0 { Err(io::Error::last_os_error()) } else { Ok(answer) }
-}
-
-fn check_size(answer: isize) -> io::Result<usize> {
-    usize::try_from(answer).map_err(|_| io::Error::last_os_error())
+fn check(result: i32) -> io::Result<i32> {
+    if result < 0 { Err(io::Error::last_os_error()) } else { Ok(result) }
 }

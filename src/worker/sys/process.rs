@@ -2,24 +2,25 @@
 
 use std::io;
 use std::mem;
-use std::os::fd::{FromRawFd, IntoRawFd, OwnedFd};
+use std::os::fd::{IntoRawFd, OwnedFd};
 use std::ptr;
 use std::sync::atomic::{AtomicI32, Ordering};
+
+use rustix::event::{EventfdFlags, eventfd};
+use rustix::process::{Pid, Resource, Rlimit, getrlimit, setrlimit};
 
 use super::check;
 
 /// Starts a new session, which detaches this process from the terminal and its signals.
-#[allow(unsafe_code, reason = "std cannot start a process in a session of its own")]
 pub(in crate::worker) fn start_session() -> io::Result<()> {
-    // SAFETY: the call takes no arguments and accesses no memory.
-    check(unsafe { libc::setsid() }).map(drop)
+    rustix::process::setsid()?;
+    Ok(())
 }
 
 /// Makes this process inherit its orphaned descendants, so that it can find and kill them.
-#[allow(unsafe_code, reason = "std has no prctl")]
 pub(in crate::worker) fn become_subreaper() -> io::Result<()> {
-    // SAFETY: this option takes an integer.
-    check(unsafe { libc::prctl(libc::PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0) }).map(drop)
+    // The kernel reads the argument as a flag: any pid turns the attribute on.
+    Ok(rustix::process::set_child_subreaper(Some(Pid::INIT))?)
 }
 
 /// The eventfd that [`on_child`] writes to.
@@ -48,16 +49,9 @@ pub(in crate::worker) fn ignore_signals(signals: &[i32]) -> io::Result<()> {
 
 /// Returns a descriptor that becomes readable when a child exits. Call it once per process; a
 /// forked child needs its own.
-#[allow(unsafe_code, reason = "std has no eventfd")]
 pub(in crate::worker) fn child_fd() -> io::Result<OwnedFd> {
-    // SAFETY: the result is checked, and the new descriptor has no other owner.
-    let (ours, handlers) = unsafe {
-        let fd = check(libc::eventfd(0, libc::EFD_CLOEXEC | libc::EFD_NONBLOCK))?;
-        let ours = OwnedFd::from_raw_fd(fd);
-        let handlers = ours.try_clone()?;
-        (ours, handlers)
-    };
-    CHILDREN.store(handlers.into_raw_fd(), Ordering::Relaxed);
+    let ours = eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?;
+    CHILDREN.store(ours.try_clone()?.into_raw_fd(), Ordering::Relaxed);
     catch(libc::SIGCHLD, on_child)?;
     Ok(ours)
 }
@@ -91,8 +85,8 @@ pub(in crate::worker) fn signal_process(pid: u32, signal: i32) -> io::Result<boo
     found(unsafe { libc::kill(pid.cast_signed(), signal) })
 }
 
-fn found(answer: i32) -> io::Result<bool> {
-    match check(answer) {
+fn found(result: i32) -> io::Result<bool> {
+    match check(result) {
         Ok(_) => Ok(true),
         Err(error) if error.raw_os_error() == Some(libc::ESRCH) => Ok(false),
         Err(error) => Err(error),
@@ -170,23 +164,17 @@ fn micros(time: libc::timeval) -> u64 {
 
 /// The soft and hard limits on open file descriptors.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::worker) struct FileLimit(libc::rlimit);
+pub(in crate::worker) struct FileLimit(Rlimit);
 
 /// Raises the soft descriptor limit to the hard limit. Returns the previous limits.
-#[allow(unsafe_code, reason = "std has no setrlimit")]
 pub(in crate::worker) fn raise_file_limit() -> io::Result<FileLimit> {
-    let mut limit = libc::rlimit { rlim_cur: 0, rlim_max: 0 };
-    // SAFETY: `limit` is valid for writes.
-    check(unsafe { libc::getrlimit(libc::RLIMIT_NOFILE, &raw mut limit) })?;
-    let before = FileLimit(limit);
-    set_file_limit(FileLimit(libc::rlimit { rlim_cur: limit.rlim_max, ..limit }))?;
-    Ok(before)
+    let limit = getrlimit(Resource::Nofile);
+    set_file_limit(FileLimit(Rlimit { current: limit.maximum, ..limit }))?;
+    Ok(FileLimit(limit))
 }
 
 /// Sets the descriptor limits. Tasks need the original ones, because programs that use `select`
 /// cannot handle high descriptor numbers.
-#[allow(unsafe_code, reason = "std has no setrlimit")]
 pub(in crate::worker) fn set_file_limit(FileLimit(limit): FileLimit) -> io::Result<()> {
-    // SAFETY: `limit` outlives the call.
-    check(unsafe { libc::setrlimit(libc::RLIMIT_NOFILE, &raw const limit) }).map(drop)
+    Ok(setrlimit(Resource::Nofile, limit)?)
 }

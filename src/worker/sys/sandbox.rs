@@ -3,9 +3,9 @@
 use std::fs;
 use std::io;
 use std::os::fd::{AsRawFd, BorrowedFd};
-use std::ptr;
 
-use super::check;
+use rustix::mount::{MountFlags, MountPropagationFlags, mount, mount_change};
+use rustix::process::{Signal, getegid, geteuid, set_parent_process_death_signal};
 
 /// Which side of a fork this is.
 #[derive(Clone, Copy, Debug)]
@@ -48,10 +48,8 @@ pub(in crate::worker) fn fork(namespaces: Namespaces) -> io::Result<Fork> {
 }
 
 /// Returns the effective uid and gid. Call it before entering a user namespace, which maps neither.
-#[allow(unsafe_code, reason = "std has no geteuid or getegid")]
 pub(in crate::worker) fn user_and_group() -> (u32, u32) {
-    // SAFETY: these calls take no arguments and access no memory.
-    unsafe { (libc::geteuid(), libc::getegid()) }
+    (geteuid().as_raw(), getegid().as_raw())
 }
 
 /// Maps the original uid and gid to themselves in the new user namespace.
@@ -63,25 +61,17 @@ pub(in crate::worker) fn keep_identity((user, group): (u32, u32)) -> io::Result<
 }
 
 /// Makes the kernel kill this process when its parent dies for any reason.
-#[allow(unsafe_code, reason = "std has no prctl")]
 pub(in crate::worker) fn die_with_parent() -> io::Result<()> {
-    // SAFETY: this option takes an integer.
-    check(unsafe { libc::prctl(libc::PR_SET_PDEATHSIG, libc::SIGKILL, 0, 0, 0) }).map(drop)
+    Ok(set_parent_process_death_signal(Some(Signal::KILL))?)
 }
 
 /// Mounts a `/proc` for this PID namespace without affecting other processes' mounts.
-#[allow(unsafe_code, reason = "std has no mount")]
 pub(in crate::worker) fn mount_own_proc() -> io::Result<()> {
-    let (proc, path) = (c"proc".as_ptr(), c"/proc".as_ptr());
-    let flags = libc::MS_NOSUID | libc::MS_NODEV | libc::MS_NOEXEC;
-    // SAFETY: the strings are constants, and null is passed only for ignored arguments.
-    unsafe {
-        // Making /proc private keeps the new mount in this namespace. All other mounts stay shared,
-        // so a task's own mounts affect the whole machine, as they would without a sandbox.
-        check(libc::mount(ptr::null(), path, ptr::null(), libc::MS_PRIVATE, ptr::null()))?;
-        check(libc::mount(proc, path, proc, flags, ptr::null()))?;
-    }
-    Ok(())
+    // Making /proc private keeps the new mount in this namespace. All other mounts stay shared,
+    // so a task's own mounts affect the whole machine, as they would without a sandbox.
+    mount_change(c"/proc", MountPropagationFlags::PRIVATE)?;
+    let flags = MountFlags::NOSUID | MountFlags::NODEV | MountFlags::NOEXEC;
+    Ok(mount(c"proc", c"/proc", c"proc", flags, None)?)
 }
 
 /// Closes every inherited descriptor except stdin, stdout, stderr and `kept`.

@@ -2,30 +2,29 @@
 
 use std::io;
 use std::mem;
-use std::os::fd::{AsRawFd, BorrowedFd, FromRawFd, OwnedFd};
+use std::os::fd::{BorrowedFd, OwnedFd};
 use std::ptr;
+
+use rustix::time::{
+    Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, Timespec, timerfd_create,
+    timerfd_settime,
+};
 
 use super::check;
 use crate::worker::lease::BootNs;
 
 /// Creates a timer on `CLOCK_BOOTTIME` that becomes readable when it fires.
-#[allow(unsafe_code, reason = "std has no timerfd")]
 pub(in crate::worker) fn timer_fd() -> io::Result<OwnedFd> {
-    let flags = libc::TFD_CLOEXEC | libc::TFD_NONBLOCK;
-    // SAFETY: the result is checked, and the new descriptor has no other owner.
-    unsafe { Ok(OwnedFd::from_raw_fd(check(libc::timerfd_create(libc::CLOCK_BOOTTIME, flags))?)) }
+    Ok(timerfd_create(TimerfdClockId::Boottime, TimerfdFlags::CLOEXEC | TimerfdFlags::NONBLOCK)?)
 }
 
 /// Sets a [`timer_fd`] to fire at `at`, or disarms it.
-#[allow(unsafe_code, reason = "std has no timerfd")]
 pub(in crate::worker) fn set_timer(timer: BorrowedFd<'_>, at: Option<BootNs>) -> io::Result<()> {
-    let time = once(at);
-    let flags = libc::TFD_TIMER_ABSTIME;
-    // SAFETY: `time` outlives the call, and the old value is not requested.
-    check(unsafe {
-        libc::timerfd_settime(timer.as_raw_fd(), flags, &raw const time, ptr::null_mut())
-    })
-    .map(drop)
+    let libc::timespec { tv_sec, tv_nsec } = once(at).it_value;
+    let time =
+        Itimerspec { it_interval: Timespec::default(), it_value: Timespec { tv_sec, tv_nsec } };
+    timerfd_settime(timer, TimerfdTimerFlags::ABSTIME, &time)?;
+    Ok(())
 }
 
 fn once(at: Option<BootNs>) -> libc::itimerspec {

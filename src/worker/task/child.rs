@@ -63,7 +63,7 @@ pub(crate) fn run(kind: &str, spec: &Path) -> ExitCode {
         let runtime = runtime.map_err(|error| Failure::transient(error.to_string()))?;
         runtime.block_on(super::execute(kind, spec, &AttemptIdentity::of_this_process()))
     });
-    match done.and_then(put_out) {
+    match done.and_then(write_outputs) {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
             log_line(format_args!("quorate: {kind}: {}", failure.message()));
@@ -85,7 +85,7 @@ fn read(spec: &Path) -> Result<Value, Failure> {
     serde_json::from_str(&text).map_err(|error| failed(&error))
 }
 
-fn put_out(outputs: Outputs) -> Result<(), Failure> {
+fn write_outputs(outputs: Outputs) -> Result<(), Failure> {
     if outputs.is_empty() {
         return Ok(());
     }

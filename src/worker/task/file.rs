@@ -77,7 +77,7 @@ mod tests {
 
     use super::*;
 
-    fn look(path: &str, unchanged_for_ms: u64) -> Result<Value, String> {
+    fn inspect(path: &str, unchanged_for_ms: u64) -> Result<Value, String> {
         let params = json!({"path": path, "unchanged_for_ms": unchanged_for_ms});
         execute(&params).map(Value::from).map_err(|failure| failure.message().to_owned())
     }
@@ -87,24 +87,24 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let root = folder.path().to_str().unwrap();
         let one = format!("{root}/in/a.csv");
-        assert_eq!(look(&one, 0).unwrap_err(), format!("no file matches {one}"));
+        assert_eq!(inspect(&one, 0).unwrap_err(), format!("no file matches {one}"));
         fs::create_dir(format!("{root}/in")).unwrap();
         fs::write(&one, "123").unwrap();
         fs::write(format!("{root}/in/b.csv"), "").unwrap();
-        assert_eq!(look(&one, 0).unwrap(), json!({"path": one, "size": 3, "count": 1}));
-        let all = look(&format!("{root}/*/*.csv"), 0);
+        assert_eq!(inspect(&one, 0).unwrap(), json!({"path": one, "size": 3, "count": 1}));
+        let all = inspect(&format!("{root}/*/*.csv"), 0);
         assert_eq!(all.unwrap(), json!({"path": one, "size": 3, "count": 2}));
-        assert!(look(&format!("{root}/in/*.txt"), 0).is_err());
+        assert!(inspect(&format!("{root}/in/*.txt"), 0).is_err());
     }
 
     #[test]
     fn waits_until_the_file_is_unchanged() {
         let file = tempfile::NamedTempFile::new().unwrap();
         let path = file.path().to_str().unwrap();
-        assert!(look(path, 3_600_000).unwrap_err().ends_with("is still being written"));
+        assert!(inspect(path, 3_600_000).unwrap_err().ends_with("is still being written"));
         let yesterday = SystemTime::now() - Duration::from_secs(86_400);
         file.as_file().set_modified(yesterday).unwrap();
-        look(path, 3_600_000).unwrap();
+        inspect(path, 3_600_000).unwrap();
     }
 
     #[test]

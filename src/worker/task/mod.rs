@@ -135,8 +135,12 @@ impl Kinds {
         params: &Value,
         context: &Context<'_>,
     ) -> Result<Invocation, String> {
+        self.find(kind)?.prepare(params, context)
+    }
+
+    fn find(&self, kind: &str) -> Result<&dyn TaskKind, String> {
         let found = self.kinds.iter().find(|known| known.name() == kind);
-        let found = found.ok_or_else(|| {
+        found.map(Box::as_ref).ok_or_else(|| {
             if FEATURES.contains(&kind) {
                 return format!(
                     "this worker was built without support for {kind} tasks; rebuild it \
@@ -145,8 +149,7 @@ impl Kinds {
             }
             let known: Vec<_> = self.kinds.iter().map(|known| known.name()).collect();
             format!("unknown task kind {kind:?}; this worker supports {}", known.join(", "))
-        })?;
-        found.prepare(params, context)
+        })
     }
 }
 
@@ -197,4 +200,17 @@ fn search(name: &str, path: &str) -> Result<String, String> {
     found.ok_or_else(|| {
         format!("program {name:?} not found on this worker; install it or check PATH")
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn disabled_task_kind_explains_how_to_enable_it() {
+        let mut kinds = Kinds::new("/bin", Settings::default());
+        kinds.kinds.retain(|kind| kind.name() != "sql");
+        let error = kinds.find("sql").err().unwrap();
+        assert!(error.contains("cargo build --release --features sql"), "{error}");
+    }
 }

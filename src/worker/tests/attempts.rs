@@ -16,7 +16,7 @@ use crate::worker::keeper::Key;
 use crate::worker::logs::Logs;
 use crate::worker::task::{Kinds, Settings};
 
-async fn outcome_of(line: &mut Line, script: &str, token: u64) -> Outcome {
+async fn outcome_of(line: &mut Connection, script: &str, token: u64) -> Outcome {
     line.start(task(dispatch(0, 1, token), script)).await;
     line.outcome().await
 }
@@ -26,7 +26,7 @@ fn reason(outcome: Outcome) -> String {
     reason
 }
 
-async fn log(line: &mut Line, dispatch: Dispatch) -> Vec<String> {
+async fn log(line: &mut Connection, dispatch: Dispatch) -> Vec<String> {
     let chunk = line.read(log_of(dispatch, ReadFrom::Offset(0), 0)).await.unwrap();
     let text = String::from_utf8(chunk.bytes).unwrap();
     text.lines().map(|line| line.split_once(' ').unwrap().1.to_owned()).collect()
@@ -34,7 +34,7 @@ async fn log(line: &mut Line, dispatch: Dispatch) -> Vec<String> {
 
 #[tokio::test]
 async fn distinguishes_exit_codes_from_signals() {
-    let (_world, mut line) = World::registered(LONG).await;
+    let (_world, mut line) = Harness::registered(LONG).await;
     assert_eq!(outcome_of(&mut line, "exit 75", 11).await, Outcome::Exited { code: 75 });
     assert_eq!(outcome_of(&mut line, "kill -9 $$", 12).await, Outcome::Signalled { signal: 9 });
     assert_eq!(outcome_of(&mut line, "false | true", 13).await, Outcome::Exited { code: 1 });
@@ -43,14 +43,14 @@ async fn distinguishes_exit_codes_from_signals() {
 
 #[tokio::test]
 async fn has_a_directory_and_an_environment_of_its_own() {
-    let (world, mut line) = World::registered(LONG).await;
+    let (harness, mut line) = Harness::registered(LONG).await;
     let at = dispatch(3, 2, 11);
     let mut start = task(at, "pwd; env | sort; ls -A; echo x > left; mkdir sub");
     start.env.insert("GREETING".to_owned(), "hello world".to_owned());
     line.start(start).await;
     assert_eq!(line.outcome().await, Outcome::Succeeded { outputs: None });
     let log = log(&mut line, at).await;
-    let place = world.worker_dir().canonicalize().unwrap().join("workspaces/0");
+    let place = harness.worker_dir().canonicalize().unwrap().join("workspaces/0");
     assert_eq!(log[0], format!("stdout F {}", place.join("work").display()));
     let names: Vec<_> =
         log[1..].iter().map(|line| line["stdout F ".len()..].split('=').next().unwrap()).collect();
@@ -80,7 +80,7 @@ async fn has_a_directory_and_an_environment_of_its_own() {
 
 #[tokio::test]
 async fn outputs_come_from_the_file_and_from_stdout() {
-    let (_world, mut line) = World::registered(LONG).await;
+    let (_world, mut line) = Harness::registered(LONG).await;
     let script = "echo rows=5 >> $QUORATE_OUTPUT; echo '::output state=fine'";
     let outputs = Json::new(&json!({ "rows": "5", "state": "fine" }));
     let outcome = outcome_of(&mut line, script, 11).await;
@@ -93,7 +93,7 @@ async fn outputs_come_from_the_file_and_from_stdout() {
 
 #[tokio::test]
 async fn secrets_reach_the_task_but_not_logs_or_outputs() {
-    let (_world, mut line) = World::registered(LONG).await;
+    let (_world, mut line) = Harness::registered(LONG).await;
     let name: Name = "TOKEN".parse().unwrap();
     let slot = |place, at| SecretSlot { secret: name.clone(), place, at };
     let slots = vec![slot(SecretPlace::Env("URL".to_owned()), 7)];
@@ -129,7 +129,7 @@ async fn secrets_reach_the_task_but_not_logs_or_outputs() {
 
 #[tokio::test]
 async fn artifacts_are_kept_and_read() {
-    let (_world, mut line) = World::registered(LONG).await;
+    let (_world, mut line) = Harness::registered(LONG).await;
     let at = dispatch(0, 1, 11);
     let mut start = task(at, "mkdir out; echo 1,2 > out/a.csv; echo gone > b.csv");
     start.artifacts = vec!["out/a.csv".to_owned()];
@@ -164,7 +164,7 @@ async fn artifacts_are_kept_and_read() {
 
 #[tokio::test]
 async fn says_why_a_task_cannot_be_started() {
-    let (_world, mut line) = World::registered(LONG).await;
+    let (_world, mut line) = Harness::registered(LONG).await;
     let mut token = 10;
     for (params, word) in [
         (json!({ "run": "true", "shell": "no-such-shell" }), "not found on this worker"),
@@ -193,7 +193,7 @@ async fn says_why_a_task_cannot_be_started() {
 
 #[tokio::test]
 async fn shell_can_be_a_name_a_path_or_a_list() {
-    let (_world, mut line) = World::registered(LONG).await;
+    let (_world, mut line) = Harness::registered(LONG).await;
     let long = format!("x={}\necho done", "y".repeat(1_000_000));
     let mut attempt = 0;
     for (params, expected) in [
@@ -218,7 +218,7 @@ async fn python_traceback_shows_the_source_line() {
     if lacks_python() {
         return;
     }
-    let (_world, mut line) = World::registered(LONG).await;
+    let (_world, mut line) = Harness::registered(LONG).await;
     let at = dispatch(0, 1, 11);
     let script = "print(6 * 7, flush=True)\nassert 1 > 2\n";
     line.start(with_params(at, &json!({ "run": script, "shell": "python" }))).await;
@@ -230,7 +230,7 @@ async fn python_traceback_shows_the_source_line() {
 
 #[tokio::test]
 async fn usage_is_measured() {
-    let (_world, mut line) = World::registered(LONG).await;
+    let (_world, mut line) = Harness::registered(LONG).await;
     line.start(task(dispatch(0, 1, 11), "i=0; while [ $i -lt 100000 ]; do i=$((i+1)); done")).await;
     let usage = line.report().await.1.usage;
     assert!(usage.user_us > 1_000 && usage.memory_kib_max > 500, "{usage:?}");
@@ -239,8 +239,8 @@ async fn usage_is_measured() {
 
 #[tokio::test]
 async fn a_log_is_followed_while_it_grows() {
-    let (world, mut line) = World::registered(LONG).await;
-    let (at, gate) = (dispatch(0, 1, 11), world.path("gate"));
+    let (harness, mut line) = Harness::registered(LONG).await;
+    let (at, gate) = (dispatch(0, 1, 11), harness.path("gate"));
     let script = format!("echo one; until [ -e {gate} ]; do sleep 0.01; done; echo two >&2");
     line.start(task(at, &script)).await;
     let one = line.read(log_of(at, ReadFrom::Offset(0), 10_000)).await.unwrap();
@@ -249,7 +249,7 @@ async fn a_log_is_followed_while_it_grows() {
     fs::write(gate, "").unwrap();
     let two = line.read(log_of(at, ReadFrom::Offset(one.size), 10_000)).await.unwrap();
     assert!(String::from_utf8(two.bytes).unwrap().ends_with(" stderr F two\n"));
-    until("it has ended", || world.worker.as_ref().unwrap().probe().read().running == 0).await;
+    until("it has ended", || harness.worker.as_ref().unwrap().probe().read().running == 0).await;
     let end = line.read(log_of(at, ReadFrom::Offset(two.size), 10_000)).await.unwrap();
     assert!(end.bytes.is_empty() && end.complete);
 }
@@ -257,8 +257,8 @@ async fn a_log_is_followed_while_it_grows() {
 /// A daemon that left its process group and session, but kept its environment, is killed too.
 #[tokio::test]
 async fn no_process_remains_when_a_task_is_reported() {
-    let (world, mut line) = World::registered(LONG).await;
-    let (token, go) = (token(), world.path("go"));
+    let (harness, mut line) = Harness::registered(LONG).await;
+    let (token, go) = (token(), harness.path("go"));
     let script = format!(
         "sleep {token} & setsid sleep {token} &
          (setsid sh -c 'sleep {token} & exec sleep {token}' & )
@@ -274,7 +274,7 @@ async fn no_process_remains_when_a_task_is_reported() {
 /// A short version of a 10,000-start leak test.
 #[tokio::test]
 async fn three_hundred_starts_leak_nothing() {
-    let (world, mut line) = World::registered(LONG).await;
+    let (harness, mut line) = Harness::registered(LONG).await;
     let open = || fs::read_dir("/proc/self/fd").unwrap().count();
     let mut before = 0;
     for token in 0..300 {
@@ -286,7 +286,7 @@ async fn three_hundred_starts_leak_nothing() {
     }
     // Other tests also open descriptors in this process. A leak would add about 600.
     assert!(open() < before + 200, "{} descriptors, {before} before", open());
-    let run = world.worker_dir().join("attempts").join(dispatch(0, 1, 0).task.run.to_string());
+    let run = harness.worker_dir().join("attempts").join(dispatch(0, 1, 0).task.run.to_string());
     until("no directory is left", || fs::read_dir(&run).unwrap().count() == 0).await;
 }
 

@@ -92,7 +92,7 @@ pub(super) async fn until(what: &str, mut is_so: impl FnMut() -> bool) {
 }
 
 /// A server list in which every address connects to the test.
-struct Lines(mpsc::UnboundedSender<Line>);
+struct Lines(mpsc::UnboundedSender<Connection>);
 
 #[async_trait]
 impl Servers for Lines {
@@ -101,10 +101,16 @@ impl Servers for Lines {
     }
 
     async fn connect(&self, address: &str) -> io::Result<Link> {
-        let (to_leader, said) = mpsc::channel(64);
+        let (to_leader, message) = mpsc::channel(64);
         let (say, from_leader) = mpsc::channel(64);
         let address = address.to_owned();
-        let line = Line { address, said, say, answers_renewals: true, refuses_reports: true };
+        let line = Connection {
+            address,
+            said: message,
+            say,
+            answers_renewals: true,
+            refuses_reports: true,
+        };
         self.0.send(line).map_err(io::Error::other)?;
         Ok(Link { to_leader, from_leader })
     }
@@ -115,7 +121,7 @@ impl Servers for Lines {
 }
 
 /// The leader's end of a connection.
-pub(super) struct Line {
+pub(super) struct Connection {
     /// The address that the worker dialed.
     pub(super) address: String,
     said: mpsc::Receiver<FromWorker>,
@@ -127,7 +133,7 @@ pub(super) struct Line {
     pub(super) refuses_reports: bool,
 }
 
-impl Line {
+impl Connection {
     pub(super) async fn say(&self, word: ToWorker) {
         self.say.send(word).await.expect("the worker hung up");
     }
@@ -135,16 +141,16 @@ impl Line {
     /// Returns the worker's next message other than a renewal, or `None` if it disconnects.
     pub(super) async fn next(&mut self) -> Option<FromWorker> {
         loop {
-            let said = tokio::time::timeout(PATIENCE, self.said.recv()).await;
-            let said = said.expect("the worker sent no message")?;
+            let message = tokio::time::timeout(PATIENCE, self.said.recv()).await;
+            let message = message.expect("the worker sent no message")?;
             if std::mem::take(&mut self.refuses_reports)
-                && matches!(said, FromWorker::Report { .. })
+                && matches!(message, FromWorker::Report { .. })
             {
                 let reason = "register first".to_owned();
                 self.say(ToWorker::Refused { reason, forget_id: false }).await;
                 continue;
             }
-            let FromWorker::Renew { sent_at, .. } = said else { return Some(said) };
+            let FromWorker::Renew { sent_at, .. } = message else { return Some(message) };
             if self.answers_renewals {
                 // The worker may have disconnected since. The next receive detects that.
                 drop(self.say.send(ToWorker::Renewed { sent_at }).await);
@@ -154,9 +160,9 @@ impl Line {
 
     /// When the next renewal was sent, by the worker's clock.
     pub(super) async fn renewal(&mut self) -> u64 {
-        let said = tokio::time::timeout(PATIENCE, self.said.recv()).await;
-        let said = said.unwrap().unwrap();
-        let FromWorker::Renew { sent_at, .. } = said else { panic!("no renewal: {said:?}") };
+        let message = tokio::time::timeout(PATIENCE, self.said.recv()).await;
+        let message = message.unwrap().unwrap();
+        let FromWorker::Renew { sent_at, .. } = message else { panic!("no renewal: {message:?}") };
         sent_at
     }
 
@@ -170,8 +176,10 @@ impl Line {
 
     /// Returns the worker's next message, which must be a report.
     pub(super) async fn report(&mut self) -> (u64, ReportTask) {
-        let said = self.next().await.expect("the worker hung up");
-        let FromWorker::Report { sequence, report } = said else { panic!("no report: {said:?}") };
+        let message = self.next().await.expect("the worker hung up");
+        let FromWorker::Report { sequence, report } = message else {
+            panic!("no report: {message:?}")
+        };
         (sequence, report)
     }
 
@@ -191,8 +199,8 @@ impl Line {
     pub(super) async fn read(&mut self, read: Read) -> Result<Chunk, ReadError> {
         self.say(ToWorker::Read { request: 5, read }).await;
         loop {
-            let said = self.next().await.expect("the worker hung up");
-            if let FromWorker::ReadDone { request: 5, result } = said {
+            let message = self.next().await.expect("the worker hung up");
+            if let FromWorker::ReadDone { request: 5, result } = message {
                 return result;
             }
         }
@@ -205,17 +213,17 @@ impl Line {
 }
 
 /// A worker and its fake leader.
-pub(super) struct World {
+pub(super) struct Harness {
     /// The parent of the worker directory.
     pub(super) dir: tempfile::TempDir,
     pub(super) worker: Option<WorkerHandle>,
-    lines: mpsc::UnboundedReceiver<Line>,
-    sender: mpsc::UnboundedSender<Line>,
+    lines: mpsc::UnboundedReceiver<Connection>,
+    sender: mpsc::UnboundedSender<Connection>,
     pub(super) lease: DurationMs,
     containment: Containment,
 }
 
-impl World {
+impl Harness {
     /// A worker that has not registered yet.
     pub(super) fn new(lease: DurationMs) -> Self {
         Self::new_with(lease, Containment::Pidns)
@@ -225,16 +233,16 @@ impl World {
     pub(super) fn new_with(lease: DurationMs, containment: Containment) -> Self {
         let (sender, lines) = mpsc::unbounded_channel();
         let dir = tempfile::tempdir().unwrap();
-        let mut world = Self { dir, worker: None, lines, sender, lease, containment };
-        world.start_worker();
-        world
+        let mut harness = Self { dir, worker: None, lines, sender, lease, containment };
+        harness.start_worker();
+        harness
     }
 
     /// A worker that has registered as w1 under epoch 10.
-    pub(super) async fn registered(lease: DurationMs) -> (Self, Line) {
-        let mut world = Self::new(lease);
-        let line = world.register(None, 10).await;
-        (world, line)
+    pub(super) async fn registered(lease: DurationMs) -> (Self, Connection) {
+        let mut harness = Self::new(lease);
+        let line = harness.register(None, 10).await;
+        (harness, line)
     }
 
     pub(super) fn options(&self) -> WorkerOptions {
@@ -276,17 +284,17 @@ impl World {
     }
 
     /// The next connection of the worker.
-    pub(super) async fn line(&mut self) -> Line {
+    pub(super) async fn line(&mut self) -> Connection {
         let line = tokio::time::timeout(PATIENCE, self.lines.recv()).await;
         line.expect("the worker does not connect").unwrap()
     }
 
     /// Expects a registration that presents `id`, and registers the worker as w1.
-    pub(super) async fn register(&mut self, id: Option<WorkerId>, epoch: u64) -> Line {
+    pub(super) async fn register(&mut self, id: Option<WorkerId>, epoch: u64) -> Connection {
         let mut line = self.line().await;
-        let said = line.next().await.unwrap();
-        let FromWorker::Register { last, containment, .. } = said else {
-            panic!("no registration: {said:?}")
+        let message = line.next().await.unwrap();
+        let FromWorker::Register { last, containment, .. } = message else {
+            panic!("no registration: {message:?}")
         };
         assert_eq!(last.map(|last| last.worker), id);
         // Not every machine allows creating cgroups.
@@ -298,11 +306,11 @@ impl World {
     }
 
     /// Ignores w1 until its lease has expired, then accepts its new registration.
-    pub(super) async fn registered_again(&mut self, epoch: u64) -> Line {
+    pub(super) async fn registered_again(&mut self, epoch: u64) -> Connection {
         loop {
             let mut line = self.line().await;
-            let said = line.next().await;
-            let Some(FromWorker::Register { last, .. }) = said else { continue };
+            let message = line.next().await;
+            let Some(FromWorker::Register { last, .. }) = message else { continue };
             assert_eq!(last.map(|last| last.worker), Some(WorkerId(1)));
             let (epoch, lease) = (Epoch(epoch), self.lease);
             line.say(ToWorker::Registered { worker: WorkerId(1), epoch, lease }).await;
@@ -311,7 +319,7 @@ impl World {
     }
 
     /// Lets the worker resume on a new connection.
-    pub(super) async fn resume(&mut self, epoch: u64) -> Line {
+    pub(super) async fn resume(&mut self, epoch: u64) -> Connection {
         let mut line = self.line().await;
         let (worker, epoch) = (WorkerId(1), Epoch(epoch));
         assert_eq!(line.next().await, Some(FromWorker::Resume { worker, epoch }));
@@ -320,7 +328,7 @@ impl World {
     }
 
     /// Returns a task that records its attempt in the ledger, then runs `script`.
-    pub(super) fn noting(&self, dispatch: Dispatch, script: &str) -> StartTask {
+    pub(super) fn recording(&self, dispatch: Dispatch, script: &str) -> StartTask {
         let ledger = self.ledger();
         let note = format!("echo $QUORATE_TASK:$QUORATE_ATTEMPT >> {}\n", ledger.display());
         task(dispatch, &(note + script))
@@ -339,7 +347,7 @@ pub(super) fn options(dir: PathBuf, servers: Arc<dyn Servers>) -> WorkerOptions 
 }
 
 /// Returns a server list for [`options`] and a receiver of the connections made to it.
-pub(super) fn lines() -> (Arc<dyn Servers>, mpsc::UnboundedReceiver<Line>) {
+pub(super) fn lines() -> (Arc<dyn Servers>, mpsc::UnboundedReceiver<Connection>) {
     let (sender, lines) = mpsc::unbounded_channel();
     (Arc::new(Lines(sender)), lines)
 }

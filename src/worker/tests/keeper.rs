@@ -25,22 +25,22 @@ async fn keeper_starts_nothing_without_a_valid_lease() {
     assert_eq!(note(&mut keeper).await, late(1), "no lease yet");
 
     let now = sys::boottime();
-    lend(&keeper, 10, now.after(LONG)).await;
+    grant_lease(&keeper, 10, now.after(LONG)).await;
     spawn(&keeper, 2, 9).await;
     assert_eq!(note(&mut keeper).await, late(2), "another epoch");
     spawn(&keeper, 3, 10).await;
     assert!(matches!(note(&mut keeper).await, KeeperEvent::Exited(exit) if exit.key == Key(3)));
 
-    lend(&keeper, 10, now.after(DurationMs(200))).await;
+    grant_lease(&keeper, 10, now.after(DurationMs(200))).await;
     let over = KeeperEvent::Over { epoch: Epoch(10) };
     assert_eq!(note(&mut keeper).await, over);
     spawn(&keeper, 4, 10).await;
     assert_eq!(note(&mut keeper).await, late(4), "the lease has expired");
-    lend(&keeper, 10, now.after(LONG)).await;
+    grant_lease(&keeper, 10, now.after(LONG)).await;
     assert_eq!(note(&mut keeper).await, over, "an expired lease is not revived");
     spawn(&keeper, 5, 10).await;
     assert_eq!(note(&mut keeper).await, late(5), "an expired lease is not revived");
-    lend(&keeper, 11, now.after(LONG)).await;
+    grant_lease(&keeper, 11, now.after(LONG)).await;
     spawn(&keeper, 6, 11).await;
     assert!(matches!(note(&mut keeper).await, KeeperEvent::Exited(exit) if exit.key == Key(6)));
     keeper.end().await;
@@ -52,7 +52,7 @@ async fn keeper_starts_nothing_without_a_valid_lease() {
 async fn later_agent_does_not_resume_a_released_registration() {
     let dir = tempfile::tempdir().unwrap();
     let keeper = start_keeper(&dir).await;
-    lend(&keeper, 10, sys::boottime().after(LONG)).await;
+    grant_lease(&keeper, 10, sys::boottime().after(LONG)).await;
     drop(keeper);
     let mut next = Keeper::find_or_start(&keeper_program(), dir.path()).unwrap();
     let KeeperEvent::Welcome { term, .. } = note(&mut next).await else { panic!() };
@@ -74,16 +74,16 @@ async fn later_agent_does_not_resume_a_released_registration() {
 /// moment, its successor asks the keeper.
 #[tokio::test]
 async fn keeper_drops_the_registration_before_it_is_released() {
-    let (mut world, mut line) = World::registered(LONG).await;
-    let worker = world.worker.take().unwrap();
+    let (mut harness, mut line) = Harness::registered(LONG).await;
+    let worker = harness.worker.take().unwrap();
     let stopping = tokio::spawn(worker.stop(Duration::ZERO));
     // With no running tasks, `Release` can overtake `Leaving`.
-    let mut said = line.next().await;
-    if said == Some(FromWorker::Leaving) {
-        said = line.next().await;
+    let mut message = line.next().await;
+    if message == Some(FromWorker::Leaving) {
+        message = line.next().await;
     }
-    assert_eq!(said, Some(FromWorker::Release));
-    let mut next = Keeper::find_or_start(&keeper_program(), &world.worker_dir()).unwrap();
+    assert_eq!(message, Some(FromWorker::Release));
+    let mut next = Keeper::find_or_start(&keeper_program(), &harness.worker_dir()).unwrap();
     let welcome = note(&mut next).await;
     assert!(matches!(welcome, KeeperEvent::Welcome { term: None, .. }), "{welcome:?}");
     drop((next, line));
@@ -97,7 +97,7 @@ async fn keeper_does_not_leak_resources() {
     const AT_ONCE: u64 = 4;
     let dir = tempfile::tempdir().unwrap();
     let mut keeper = start_keeper(&dir).await;
-    lend(&keeper, 10, sys::boottime().after(DurationMs(600_000))).await;
+    grant_lease(&keeper, 10, sys::boottime().after(DurationMs(600_000))).await;
     let pid = keeper_in(dir.path());
     let mut before = None;
     for key in 0..STARTS {
@@ -142,14 +142,14 @@ pub(super) async fn note(keeper: &mut Keeper) -> KeeperEvent {
     tokio::time::timeout(PATIENCE, keeper.next()).await.unwrap().unwrap().unwrap().0
 }
 
-pub(super) async fn lend(keeper: &Keeper, epoch: u64, deadline: BootNs) {
+pub(super) async fn grant_lease(keeper: &Keeper, epoch: u64, deadline: BootNs) {
     let (worker, epoch, warning) = (WorkerId(1), Epoch(epoch), deadline);
     let term = LeaseGrant { worker, epoch, span: LONG, warning, deadline };
     keeper.send(&KeeperRequest::Lease(term), &[]).await.unwrap();
 }
 
 /// Starts a task that does nothing.
-pub(super) async fn spawn(keeper: &Keeper, key: u64, epoch: u64) {
+async fn spawn(keeper: &Keeper, key: u64, epoch: u64) {
     start(keeper, key, Epoch(epoch), vec!["/bin/true".to_owned()], Vec::new()).await;
 }
 

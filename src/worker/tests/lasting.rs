@@ -29,7 +29,7 @@ fn until_there(dispatch: Dispatch, token: &str, file: &str) -> StartTask {
 }
 
 /// Starts such a task, waits until it runs, and returns its sleep token.
-async fn begin_lasting(line: &Line, file: &str) -> String {
+async fn begin_lasting(line: &Connection, file: &str) -> String {
     let token = token();
     line.start(until_there(dispatch(0, 1, 11), &token, file)).await;
     until("it runs", || sleepers(&token).len() == 1).await;
@@ -39,9 +39,9 @@ async fn begin_lasting(line: &Line, file: &str) -> String {
 #[tokio::test]
 async fn task_outlives_its_lease_and_is_reported_later() {
     for containment in Containment::ALL {
-        let mut world = World::new_with(SHORT, containment);
-        let mut line = world.register(None, 10).await;
-        let (stays, ends, go) = (token(), token(), world.path("go"));
+        let mut harness = Harness::new_with(SHORT, containment);
+        let mut line = harness.register(None, 10).await;
+        let (stays, ends, go) = (token(), token(), harness.path("go"));
         line.start(until_there(dispatch(0, 1, 11), &stays, &go)).await;
         line.start(task(dispatch(1, 1, 12), &format!("sleep {ends}"))).await;
         let have_begun = || sleepers(&stays).len() + sleepers(&ends).len() == 2;
@@ -50,12 +50,12 @@ async fn task_outlives_its_lease_and_is_reported_later() {
         while line.next().await.is_some() {}
         // There is no leader, so the first connections fail.
         while !sleepers(&ends).is_empty() {
-            drop(world.line().await);
+            drop(harness.line().await);
         }
-        drop((world.line().await, world.line().await));
+        drop((harness.line().await, harness.line().await));
         assert_eq!(sleepers(&stays).len(), 1, "{containment:?}: the task keeps running");
 
-        let mut line = world.registered_again(20).await;
+        let mut line = harness.registered_again(20).await;
         // The new leader resends the start request for the running attempt.
         line.start(until_there(dispatch(0, 1, 11), &stays, &go)).await;
         fs::write(&go, "").unwrap();
@@ -78,10 +78,10 @@ async fn task_outlives_its_lease_and_is_reported_later() {
 /// the leader would wait for that task forever.
 #[tokio::test]
 async fn unknown_attempt_of_an_earlier_registration_is_reported_lost() {
-    let (mut world, line) = World::registered(SHORT).await;
+    let (mut harness, line) = Harness::registered(SHORT).await;
     drop(line);
     // The lease expires while no leader is reachable.
-    let mut line = world.registered_again(20).await;
+    let mut line = harness.registered_again(20).await;
     line.start(lasting(task(dispatch(0, 1, 11), "exit 9"))).await;
     assert_eq!(line.outcome().await, Outcome::Lost);
     line.stop(dispatch(1, 1, 12)).await;
@@ -96,10 +96,10 @@ async fn unknown_attempt_of_an_earlier_registration_is_reported_lost() {
 /// The cluster counts the old worker's tasks as lost, or waits for an operator to confirm that.
 #[tokio::test]
 async fn new_worker_id_kills_the_old_workers_tasks() {
-    let (mut world, line) = World::registered(LONG).await;
+    let (mut harness, line) = Harness::registered(LONG).await;
     let token = begin_lasting(&line, "/nowhere").await;
     line.say(ToWorker::Refused { reason: "who?".to_owned(), forget_id: true }).await;
-    let _line = world.register(None, 20).await;
+    let _line = harness.register(None, 20).await;
     assert_eq!(sleepers(&token), Vec::<u32>::new());
 }
 
@@ -107,9 +107,9 @@ async fn new_worker_id_kills_the_old_workers_tasks() {
 /// still arrive.
 #[tokio::test]
 async fn stop_works_while_the_other_keeper_is_down() {
-    let (world, mut line) = World::registered(LONG).await;
+    let (harness, mut line) = Harness::registered(LONG).await;
     let token = begin_lasting(&line, "/nowhere").await;
-    kill_keeper(&world.worker_dir()).await;
+    kill_keeper(&harness.worker_dir()).await;
     line.stop(dispatch(0, 1, 11)).await;
     assert_eq!(line.outcome().await, Outcome::Stopped);
     assert_eq!(sleepers(&token), Vec::<u32>::new());
@@ -118,10 +118,10 @@ async fn stop_works_while_the_other_keeper_is_down() {
 /// The keepers are independent: losing one loses only its own tasks.
 #[tokio::test]
 async fn lost_keeper_does_not_affect_the_other() {
-    let (world, mut line) = World::registered(LONG).await;
-    let (token, go) = (begin_lasting(&line, "/nowhere").await, world.path("go"));
+    let (harness, mut line) = Harness::registered(LONG).await;
+    let (token, go) = (begin_lasting(&line, "/nowhere").await, harness.path("go"));
     line.start(task(dispatch(1, 1, 12), &format!("until [ -e {go} ]; do sleep 0.01; done"))).await;
-    kill_keeper(&world.worker_dir().join(LASTING)).await;
+    kill_keeper(&harness.worker_dir().join(LASTING)).await;
     let report = line.recorded().await;
     assert_eq!((report.task.index, report.outcome), (0, Outcome::Lost));
     assert_eq!(sleepers(&token), Vec::<u32>::new());
@@ -135,10 +135,10 @@ async fn lost_keeper_does_not_affect_the_other() {
 /// receives long-expired leases first and then starts tasks under the current one.
 #[tokio::test]
 async fn stopped_lasting_keeper_blocks_nothing_and_recovers() {
-    let (world, mut line) = World::registered(SHORT).await;
-    let go = world.path("go");
+    let (harness, mut line) = Harness::registered(SHORT).await;
+    let go = harness.path("go");
     begin_lasting(&line, &go).await;
-    let keeper = keeper_in(&world.worker_dir().join(LASTING));
+    let keeper = keeper_in(&harness.worker_dir().join(LASTING));
     assert!(sys::signal_process(keeper, libc::SIGSTOP).unwrap());
     let begun = Instant::now();
     for token in 12.. {
@@ -158,16 +158,16 @@ async fn stopped_lasting_keeper_blocks_nothing_and_recovers() {
 /// On a resume, the leader would resend the dead keeper's attempts, and they would run twice.
 #[tokio::test]
 async fn agent_does_not_resume_if_one_keeper_died() {
-    let (mut world, line) = World::registered(LONG).await;
+    let (mut harness, line) = Harness::registered(LONG).await;
     let token = begin_lasting(&line, "/nowhere").await;
-    world.worker.take().unwrap().detach().await;
+    harness.worker.take().unwrap().detach().await;
     drop(line);
-    kill_keeper(&world.worker_dir().join(LASTING)).await;
+    kill_keeper(&harness.worker_dir().join(LASTING)).await;
     until("it is dead", || sleepers(&token).is_empty()).await;
-    world.start_worker();
-    let mut line = world.line().await;
-    let said = line.next().await;
-    assert!(matches!(said, Some(FromWorker::Register { last: Some(_), .. })), "{said:?}");
+    harness.start_worker();
+    let mut line = harness.line().await;
+    let message = line.next().await;
+    assert!(matches!(message, Some(FromWorker::Register { last: Some(_), .. })), "{message:?}");
 }
 
 async fn kill_keeper(dir: &Path) {
@@ -180,19 +180,19 @@ async fn kill_keeper(dir: &Path) {
 /// The agent exits, the lease expires, the task finishes, and a later agent reports the result.
 #[tokio::test]
 async fn next_agent_reports_a_task_that_finished_after_the_lease() {
-    let (mut world, line) = World::registered(SHORT).await;
-    let go = world.path("go");
+    let (mut harness, line) = Harness::registered(SHORT).await;
+    let go = harness.path("go");
     let token = begin_lasting(&line, &go).await;
-    world.worker.take().unwrap().detach().await;
+    harness.worker.take().unwrap().detach().await;
     drop(line);
     // The other keeper ends with the lease.
-    let leased = keeper_in(&world.worker_dir()).to_string();
+    let leased = keeper_in(&harness.worker_dir()).to_string();
     until("the lease has expired", || !is_alive(&leased)).await;
     assert_eq!(sleepers(&token).len(), 1);
     fs::write(&go, "").unwrap();
     until("it has ended", || sleepers(&token).is_empty()).await;
-    world.start_worker();
-    let mut line = world.registered_again(20).await;
+    harness.start_worker();
+    let mut line = harness.registered_again(20).await;
     let report = line.recorded().await;
     assert!(matches!(report.outcome, Outcome::Succeeded { outputs: Some(_) }), "{report:?}");
     // Once the report is committed, a repeated start request has no effect.
@@ -204,14 +204,14 @@ async fn next_agent_reports_a_task_that_finished_after_the_lease() {
 /// Killing a node and deleting its directory must not leave a keeper waiting forever.
 #[tokio::test]
 async fn a_keeper_whose_directory_is_deleted_ends_with_its_tasks() {
-    let (mut world, line) = World::registered(SHORT).await;
-    let go = world.path("go");
+    let (mut harness, line) = Harness::registered(SHORT).await;
+    let go = harness.path("go");
     begin_lasting(&line, &go).await;
-    let keeper = keeper_in(&world.worker_dir().join(LASTING)).to_string();
-    world.worker.take().unwrap().detach().await;
+    let keeper = keeper_in(&harness.worker_dir().join(LASTING)).to_string();
+    harness.worker.take().unwrap().detach().await;
     drop(line);
     fs::write(&go, "").unwrap();
-    fs::remove_dir_all(world.worker_dir()).unwrap();
+    fs::remove_dir_all(harness.worker_dir()).unwrap();
     until("the keeper exits", || !is_alive(&keeper)).await;
 }
 
@@ -237,7 +237,7 @@ async fn a_keeper_of_another_version_is_killed() {
 }
 
 /// Acts as a keeper with a different protocol version, and waits to be killed.
-pub(super) fn be_a_strange_keeper(dir: &Path) {
+pub(super) fn run_incompatible_keeper(dir: &Path) {
     fs::write(dir.join(LOCK), "").unwrap();
     let listener = sys::listen(dir, SOCKET).unwrap();
     let patience = i32::try_from(PATIENCE.as_millis()).unwrap();

@@ -13,39 +13,39 @@ const SHORT: DurationMs = DurationMs(1_500);
 
 #[tokio::test]
 async fn tasks_keep_running_while_the_lease_is_renewed() {
-    let (world, mut line) = World::registered(DurationMs(1_000)).await;
-    line.start(world.noting(dispatch(0, 1, 11), "sleep 3")).await;
+    let (harness, mut line) = Harness::registered(DurationMs(1_000)).await;
+    line.start(harness.recording(dispatch(0, 1, 11), "sleep 3")).await;
     assert_eq!(line.outcome().await, Outcome::Succeeded { outputs: None });
 }
 
 #[tokio::test]
 async fn expiry_stops_then_kills_tasks_before_a_new_registration() {
-    let (mut world, mut line) = World::registered(SHORT).await;
+    let (mut harness, mut line) = Harness::registered(SHORT).await;
     line.answers_renewals = false;
-    let ledger = world.ledger();
+    let ledger = harness.ledger();
     let script = format!(
         "trap 'echo asked >> {0}' TERM; while :; do sleep 0.02 || :; date +%s%N > {0}.beat; done",
         ledger.display()
     );
-    line.start(world.noting(dispatch(0, 1, 11), &script)).await;
-    until("it runs", || world.written().len() == 1).await;
+    line.start(harness.recording(dispatch(0, 1, 11), &script)).await;
+    until("it runs", || harness.written().len() == 1).await;
     let begun = Instant::now();
-    let left = world.worker.as_ref().unwrap().probe().read().lease_left.unwrap();
+    let left = harness.worker.as_ref().unwrap().probe().read().lease_left.unwrap();
     // The worker looks for another server while the lease lasts; none answers.
     loop {
         drop(line);
-        line = world.line().await;
-        let said = line.next().await.unwrap();
-        if let FromWorker::Register { last, .. } = said {
+        line = harness.line().await;
+        let message = line.next().await.unwrap();
+        if let FromWorker::Register { last, .. } = message {
             assert_eq!(last.map(|last| last.worker), Some(WorkerId(1)));
             break;
         }
         let (worker, epoch) = (WorkerId(1), Epoch(10));
-        assert_eq!(said, FromWorker::Resume { worker, epoch });
+        assert_eq!(message, FromWorker::Resume { worker, epoch });
     }
     let margin = Duration::from_millis(100);
     assert!(begun.elapsed() > left.saturating_sub(margin), "{:?}", begun.elapsed());
-    assert_eq!(world.written(), ["t0:1", "asked"]);
+    assert_eq!(harness.written(), ["t0:1", "asked"]);
     let beat = std::fs::read_to_string(ledger.with_extension("beat")).unwrap();
     tokio::time::sleep(margin).await;
     assert_eq!(std::fs::read_to_string(ledger.with_extension("beat")).unwrap(), beat);
@@ -53,20 +53,20 @@ async fn expiry_stops_then_kills_tasks_before_a_new_registration() {
 
 #[tokio::test]
 async fn worker_leaves_a_silent_leader_before_the_lease_expires() {
-    let (mut world, mut line) = World::registered(SHORT).await;
-    line.start(world.noting(dispatch(0, 1, 11), &world.wait_at_gate())).await;
+    let (mut harness, mut line) = Harness::registered(SHORT).await;
+    line.start(harness.recording(dispatch(0, 1, 11), &harness.wait_at_gate())).await;
     line.answers_renewals = false;
     assert_eq!(line.next().await, None, "it hangs up");
-    let mut line = world.resume(10).await;
-    world.open_gate();
+    let mut line = harness.resume(10).await;
+    harness.open_gate();
     assert_eq!(line.outcome().await, Outcome::Succeeded { outputs: None });
 }
 
 #[tokio::test]
 async fn late_or_reordered_responses_do_not_extend_the_lease() {
-    let (mut world, mut line) = World::registered(SHORT).await;
+    let (mut harness, mut line) = Harness::registered(SHORT).await;
     let lease_left =
-        |world: &World| world.worker.as_ref().unwrap().probe().read().lease_left.unwrap();
+        |harness: &Harness| harness.worker.as_ref().unwrap().probe().read().lease_left.unwrap();
     let first = line.renewal().await;
     line.say(ToWorker::Renewed { sent_at: first }).await;
     let second = line.renewal().await;
@@ -74,13 +74,13 @@ async fn late_or_reordered_responses_do_not_extend_the_lease() {
     line.say(ToWorker::Renewed { sent_at: u64::MAX }).await;
     line.say(ToWorker::Renewed { sent_at: first }).await;
     // Renewals are a quarter of a lease apart, so the second leaves more time than the first.
-    let lease_after_second = || lease_left(&world) + sys::boottime().since(BootNs(second));
+    let lease_after_second = || lease_left(&harness) + sys::boottime().since(BootNs(second));
     until("the renewal is applied", || lease_after_second().as_millis() > 1_150).await;
-    assert!(lease_left(&world).as_millis() <= 1_500);
+    assert!(lease_left(&harness).as_millis() <= 1_500);
     line.answers_renewals = false;
     while line.next().await.is_some() {}
     let mut line = loop {
-        let mut line = world.line().await;
+        let mut line = harness.line().await;
         if let Some(FromWorker::Register { .. }) = line.next().await {
             break line;
         }
@@ -88,5 +88,5 @@ async fn late_or_reordered_responses_do_not_extend_the_lease() {
     // A renewal response for the old registration does not revive the lease.
     line.say(ToWorker::Renewed { sent_at: second }).await;
     assert_eq!(line.next().await, None);
-    assert_eq!(world.worker.as_ref().unwrap().probe().read().lease_left, None);
+    assert_eq!(harness.worker.as_ref().unwrap().probe().read().lease_left, None);
 }

@@ -28,7 +28,7 @@ fn keeper_process() {
 fn worker_process() {
     if let Some(dir) = fixture::argument_after("--worker") {
         let containment = fixture::argument_after("--contain").unwrap();
-        processes::be_a_worker(dir.as_ref(), containment.parse().unwrap());
+        processes::run_worker(dir.as_ref(), containment.parse().unwrap());
     }
 }
 
@@ -36,14 +36,6 @@ fn worker_process() {
 #[test]
 fn strange_keeper_process() {
     if let Some(dir) = fixture::argument_after("--strange") {
-        lasting::be_a_strange_keeper(dir.as_ref());
-    }
-}
-
-/// Not a test: the entry point of the process that measures containment overhead.
-#[test]
-fn cost_process() {
-    if fixture::argument_after("--measure").is_some() {
-        cost::measure();
+        lasting::run_incompatible_keeper(dir.as_ref());
     }
 }

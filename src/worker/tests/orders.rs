@@ -14,8 +14,8 @@ fn succeeded() -> Outcome {
 
 #[tokio::test]
 async fn runs_a_task_and_reports_it() {
-    let (world, mut line) = World::registered(LONG).await;
-    line.start(world.noting(dispatch(0, 1, 11), "")).await;
+    let (harness, mut line) = Harness::registered(LONG).await;
+    line.start(harness.recording(dispatch(0, 1, 11), "")).await;
     let (_, report) = line.report().await;
     assert_eq!(report.outcome, succeeded());
     assert_eq!(
@@ -28,20 +28,20 @@ async fn runs_a_task_and_reports_it() {
             Epoch(10)
         )
     );
-    assert_eq!(world.written(), ["t0:1"]);
+    assert_eq!(harness.written(), ["t0:1"]);
 }
 
 /// T5: a repeated start request starts nothing, whether the attempt is running or finished.
 #[tokio::test]
 async fn a_repeated_start_is_ignored_and_a_finished_one_reported_again() {
-    let (world, mut line) = World::registered(LONG).await;
-    let gate = world.path("gate");
+    let (harness, mut line) = Harness::registered(LONG).await;
+    let gate = harness.path("gate");
     let wait = format!("until [ -e {gate} ]; do sleep 0.01; done");
-    let start = world.noting(dispatch(0, 1, 11), &wait);
+    let start = harness.recording(dispatch(0, 1, 11), &wait);
     for _ in 0..3 {
         line.start(start.clone()).await;
     }
-    until("it runs", || world.written().len() == 1).await;
+    until("it runs", || harness.written().len() == 1).await;
     line.start(start.clone()).await;
     std::fs::write(gate, "").unwrap();
     let (sequence, report) = line.report().await;
@@ -49,44 +49,44 @@ async fn a_repeated_start_is_ignored_and_a_finished_one_reported_again() {
     assert_eq!(line.report().await, (sequence, report), "the same report again");
     line.say(ToWorker::Recorded { sequence }).await;
     line.start(start).await;
-    line.start(world.noting(dispatch(1, 1, 12), "")).await;
+    line.start(harness.recording(dispatch(1, 1, 12), "")).await;
     assert_eq!(line.report().await.1.task, dispatch(1, 1, 12).task, "the first is not resent");
-    assert_eq!(world.written(), ["t0:1", "t1:1"]);
+    assert_eq!(harness.written(), ["t0:1", "t1:1"]);
 }
 
 /// T3, T4: the request arrives, the connection is lost, and the next leader sends it again.
 #[tokio::test]
 async fn a_start_repeated_by_the_next_leader_is_the_same_attempt() {
-    let (mut world, line) = World::registered(LONG).await;
-    let start = world.noting(dispatch(0, 1, 11), &world.wait_at_gate());
+    let (mut harness, line) = Harness::registered(LONG).await;
+    let start = harness.recording(dispatch(0, 1, 11), &harness.wait_at_gate());
     line.start(start.clone()).await;
-    until("it runs", || world.written().len() == 1).await;
+    until("it runs", || harness.written().len() == 1).await;
     drop(line);
-    let mut line = world.resume(10).await;
+    let mut line = harness.resume(10).await;
     line.start(start).await;
-    world.open_gate();
+    harness.open_gate();
     assert_eq!(line.outcome().await, succeeded());
-    assert_eq!(world.written(), ["t0:1"]);
+    assert_eq!(harness.written(), ["t0:1"]);
 }
 
 /// T10: a report is resent on every connection until it is acknowledged, and not after that.
 #[tokio::test]
 async fn a_report_is_repeated_until_it_is_recorded() {
-    let (mut world, mut line) = World::registered(LONG).await;
+    let (mut harness, mut line) = Harness::registered(LONG).await;
     line.start(task(dispatch(0, 1, 11), "exit 3")).await;
     let first = line.report().await;
     assert_eq!(first.1.outcome, Outcome::Exited { code: 3 });
     drop(line);
-    let mut line = world.resume(10).await;
+    let mut line = harness.resume(10).await;
     assert_eq!(line.report().await, first);
     drop(line);
-    let mut line = world.resume(10).await;
+    let mut line = harness.resume(10).await;
     assert_eq!(line.report().await, first);
     line.say(ToWorker::Recorded { sequence: first.0 }).await;
     line.start(task(dispatch(1, 1, 12), "exit 4")).await;
     assert_eq!(line.outcome().await, Outcome::Exited { code: 4 });
     drop(line);
-    let mut line = world.resume(10).await;
+    let mut line = harness.resume(10).await;
     line.start(task(dispatch(2, 1, 13), "exit 5")).await;
     let mut outcome = line.outcome().await;
     if outcome == (Outcome::Exited { code: 4 }) {
@@ -99,77 +99,78 @@ async fn a_report_is_repeated_until_it_is_recorded() {
 /// T10: this also holds for an attempt that finished while the worker was disconnected.
 #[tokio::test]
 async fn a_result_without_a_connection_is_reported_on_the_next() {
-    let (mut world, line) = World::registered(LONG).await;
-    line.start(world.noting(dispatch(0, 1, 11), "")).await;
-    until("it runs", || world.written().len() == 1).await;
+    let (mut harness, line) = Harness::registered(LONG).await;
+    line.start(harness.recording(dispatch(0, 1, 11), "")).await;
+    until("it runs", || harness.written().len() == 1).await;
     drop(line);
-    let pending = |world: &World| world.worker.as_ref().unwrap().probe().read().reports_pending;
-    until("it has ended", || pending(&world) == 1).await;
-    let mut line = world.resume(10).await;
+    let pending =
+        |harness: &Harness| harness.worker.as_ref().unwrap().probe().read().reports_pending;
+    until("it has ended", || pending(&harness) == 1).await;
+    let mut line = harness.resume(10).await;
     assert_eq!(line.outcome().await, succeeded());
-    until("it is recorded", || pending(&world) == 0).await;
+    until("it is recorded", || pending(&harness) == 0).await;
 }
 
 /// T11: a stop request that arrives before the start request, and one that arrives too late.
 #[tokio::test]
 async fn an_attempt_stopped_before_it_began_never_begins() {
-    let (world, mut line) = World::registered(LONG).await;
+    let (harness, mut line) = Harness::registered(LONG).await;
     line.stop(dispatch(0, 1, 11)).await;
     assert_eq!(line.report().await.1.outcome, Outcome::Stopped);
-    line.start(world.noting(dispatch(0, 1, 11), "")).await;
+    line.start(harness.recording(dispatch(0, 1, 11), "")).await;
     assert_eq!(line.outcome().await, Outcome::Stopped, "reported again, not started");
-    line.start(world.noting(dispatch(0, 1, 11), "")).await;
+    line.start(harness.recording(dispatch(0, 1, 11), "")).await;
     line.stop(dispatch(0, 1, 11)).await;
-    line.start(world.noting(dispatch(0, 2, 14), "")).await;
+    line.start(harness.recording(dispatch(0, 2, 14), "")).await;
     assert_eq!(line.outcome().await, succeeded(), "the next attempt does run");
-    assert_eq!(world.written(), ["t0:2"]);
+    assert_eq!(harness.written(), ["t0:2"]);
 }
 
 /// T11: a late request for an attempt older than one that ran here is rejected.
 #[tokio::test]
 async fn an_older_attempt_that_comes_late_is_refused() {
-    let (world, mut line) = World::registered(LONG).await;
-    line.start(world.noting(dispatch(0, 2, 20), "")).await;
+    let (harness, mut line) = Harness::registered(LONG).await;
+    line.start(harness.recording(dispatch(0, 2, 20), "")).await;
     assert_eq!(line.outcome().await, succeeded());
-    line.start(world.noting(dispatch(0, 1, 11), "")).await;
+    line.start(harness.recording(dispatch(0, 1, 11), "")).await;
     assert_eq!(line.outcome().await, Outcome::Lost, "the log refuses this report in turn");
-    assert_eq!(world.written(), ["t0:2"]);
+    assert_eq!(harness.written(), ["t0:2"]);
 }
 
 #[tokio::test]
 async fn starts_nothing_under_another_registration() {
-    let (world, mut line) = World::registered(LONG).await;
+    let (harness, mut line) = Harness::registered(LONG).await;
     let mut other = dispatch(0, 1, 11);
     other.epoch = Epoch(9);
-    line.start(world.noting(other, "")).await;
+    line.start(harness.recording(other, "")).await;
     other = dispatch(0, 1, 11);
     other.worker = WorkerId(2);
-    line.start(world.noting(other, "")).await;
+    line.start(harness.recording(other, "")).await;
     line.stop(other).await;
-    line.start(world.noting(dispatch(1, 1, 12), "")).await;
+    line.start(harness.recording(dispatch(1, 1, 12), "")).await;
     assert_eq!(line.report().await.1.task, dispatch(1, 1, 12).task);
-    assert_eq!(world.written(), ["t1:1"]);
+    assert_eq!(harness.written(), ["t1:1"]);
 }
 
 #[tokio::test]
 async fn takes_no_more_than_its_slots() {
-    let (world, mut line) = World::registered(LONG).await;
+    let (harness, mut line) = Harness::registered(LONG).await;
     for index in 0..4 {
-        line.start(world.noting(dispatch(index, 1, 11), "sleep 60")).await;
+        line.start(harness.recording(dispatch(index, 1, 11), "sleep 60")).await;
     }
-    line.start(world.noting(dispatch(4, 1, 12), "")).await;
+    line.start(harness.recording(dispatch(4, 1, 12), "")).await;
     let (_, report) = line.report().await;
     assert_eq!((report.task, report.outcome), (dispatch(4, 1, 12).task, Outcome::Lost));
 }
 
 #[tokio::test]
 async fn a_task_that_ignores_sigterm_is_killed_after_a_while() {
-    let (world, mut line) = World::registered(LONG).await;
-    let ledger = world.ledger();
+    let (harness, mut line) = Harness::registered(LONG).await;
+    let ledger = harness.ledger();
     let note = format!("trap '' TERM; echo deaf >> {}", ledger.display());
     let script = format!("{note}; while :; do sleep 0.05; done");
     line.start(task(dispatch(0, 1, 11), &script)).await;
-    until("it runs", || world.written().len() == 1).await;
+    until("it runs", || harness.written().len() == 1).await;
     let begun = std::time::Instant::now();
     line.stop(dispatch(0, 1, 11)).await;
     line.stop(dispatch(0, 1, 11)).await;
@@ -179,103 +180,104 @@ async fn a_task_that_ignores_sigterm_is_killed_after_a_while() {
 
 #[tokio::test]
 async fn a_task_asked_to_stop_may_tidy_up_and_its_children_too() {
-    let (world, mut line) = World::registered(LONG).await;
-    let ledger = world.ledger();
+    let (harness, mut line) = Harness::registered(LONG).await;
+    let ledger = harness.ledger();
     let script = format!(
         "( trap 'sleep 0.1; echo child >> {0}; exit 0' TERM
            echo ready >> {0}; while :; do sleep 0.01 || :; done ) & wait",
         ledger.display()
     );
-    line.start(world.noting(dispatch(0, 1, 11), &script)).await;
-    until("the child is ready", || world.written().len() == 2).await;
+    line.start(harness.recording(dispatch(0, 1, 11), &script)).await;
+    until("the child is ready", || harness.written().len() == 2).await;
     // The default grace period of the tests is too short for a busy machine.
     let reason = quorate_model::StopReason::CancelledWithin(quorate_model::DurationMs(10_000));
     line.say(ToWorker::Stop { dispatch: dispatch(0, 1, 11), reason }).await;
     assert_eq!(line.outcome().await, Outcome::Stopped);
-    assert_eq!(world.written(), ["t0:1", "ready", "child"]);
+    assert_eq!(harness.written(), ["t0:1", "ready", "child"]);
 }
 
 #[tokio::test]
 async fn follows_leader_redirects() {
-    let mut world = World::new(LONG);
-    let mut line = world.line().await;
+    let mut harness = Harness::new(LONG);
+    let mut line = harness.line().await;
     assert_eq!(line.address, "a");
     line.next().await;
     line.say(ToWorker::NotLeader { leader: Some("c".to_owned()) }).await;
-    let mut line = world.line().await;
+    let mut line = harness.line().await;
     assert_eq!(line.address, "c");
     line.next().await;
     line.say(ToWorker::NotLeader { leader: None }).await;
-    assert_eq!(world.line().await.address, "b");
+    assert_eq!(harness.line().await.address, "b");
 }
 
 /// A deposed leader redirects the worker in the middle of a session.
 #[tokio::test]
 async fn resumes_with_the_next_leader() {
-    let (mut world, mut line) = World::registered(LONG).await;
-    line.start(world.noting(dispatch(0, 1, 11), &world.wait_at_gate())).await;
-    until("it runs", || world.written().len() == 1).await;
+    let (mut harness, mut line) = Harness::registered(LONG).await;
+    line.start(harness.recording(dispatch(0, 1, 11), &harness.wait_at_gate())).await;
+    until("it runs", || harness.written().len() == 1).await;
     line.say(ToWorker::NotLeader { leader: Some("b".to_owned()) }).await;
     assert_eq!(line.next().await, None);
-    let mut line = world.resume(10).await;
-    world.open_gate();
+    let mut line = harness.resume(10).await;
+    harness.open_gate();
     assert_eq!(line.outcome().await, succeeded());
 }
 
 #[tokio::test]
 async fn a_refusal_kills_everything_and_registers_anew() {
-    let (mut world, mut line) = World::registered(LONG).await;
-    line.start(world.noting(dispatch(0, 1, 11), "trap '' TERM; sleep 60 & echo $!; wait")).await;
-    until("it runs", || world.written().len() == 1).await;
+    let (mut harness, mut line) = Harness::registered(LONG).await;
+    line.start(harness.recording(dispatch(0, 1, 11), "trap '' TERM; sleep 60 & echo $!; wait"))
+        .await;
+    until("it runs", || harness.written().len() == 1).await;
     line.say(ToWorker::Refused { reason: "gone".to_owned(), forget_id: false }).await;
     assert_eq!(line.next().await, None);
-    let mut line = world.register(Some(WorkerId(1)), 20).await;
-    assert_eq!(world.worker.as_ref().unwrap().probe().read().running, 0);
+    let mut line = harness.register(Some(WorkerId(1)), 20).await;
+    assert_eq!(harness.worker.as_ref().unwrap().probe().read().running, 0);
     line.say(ToWorker::Refused { reason: "unknown".to_owned(), forget_id: true }).await;
     assert_eq!(line.next().await, None, "the attempt is not reported");
-    world.register(None, 30).await;
+    harness.register(None, 30).await;
 }
 
 /// T15: the worker restarts within the old lease, under the same id. Its earlier tasks are gone,
 /// and it resends its pending reports for the cluster to reject.
 #[tokio::test]
 async fn a_restarted_worker_keeps_its_id_and_its_reports_and_nothing_else() {
-    let (mut world, mut line) = World::registered(LONG).await;
-    line.start(world.noting(dispatch(0, 1, 11), "")).await;
+    let (mut harness, mut line) = Harness::registered(LONG).await;
+    line.start(harness.recording(dispatch(0, 1, 11), "")).await;
     let reported = line.report().await;
-    line.start(world.noting(dispatch(1, 1, 12), "sleep 60")).await;
-    until("it runs", || world.written().len() == 2).await;
-    drop(world.worker.take());
+    line.start(harness.recording(dispatch(1, 1, 12), "sleep 60")).await;
+    until("it runs", || harness.written().len() == 2).await;
+    drop(harness.worker.take());
     // The directory is free when the agent's thread has ended.
     until("it is gone", || {
-        let restarted = crate::worker::Worker::start(world.options());
-        world.worker = restarted.ok();
-        world.worker.is_some()
+        let restarted = crate::worker::Worker::start(harness.options());
+        harness.worker = restarted.ok();
+        harness.worker.is_some()
     })
     .await;
-    let mut line = world.register(Some(WorkerId(1)), 20).await;
+    let mut line = harness.register(Some(WorkerId(1)), 20).await;
     assert_eq!(line.report().await.1, reported.1);
-    line.start(world.noting(dispatch(1, 1, 12), "")).await;
+    line.start(harness.recording(dispatch(1, 1, 12), "")).await;
     let mut newer = dispatch(1, 2, 22);
     newer.epoch = Epoch(20);
-    line.start(world.noting(newer, "")).await;
+    line.start(harness.recording(newer, "")).await;
     assert_eq!(line.report().await.1.attempt, newer.attempt);
-    assert_eq!(world.written(), ["t0:1", "t1:1", "t1:2"]);
+    assert_eq!(harness.written(), ["t0:1", "t1:1", "t1:2"]);
 }
 
 /// A registration would mark the attempt as lost, and the task would run again.
 #[tokio::test]
 async fn restarted_worker_reports_before_it_registers() {
-    let (mut world, mut line) = World::registered(LONG).await;
-    line.start(world.noting(dispatch(0, 1, 11), "")).await;
+    let (mut harness, mut line) = Harness::registered(LONG).await;
+    line.start(harness.recording(dispatch(0, 1, 11), "")).await;
     let (_, reported) = line.report().await;
-    drop(world.worker.take());
+    drop(harness.worker.take());
     until("it restarts", || {
-        world.worker = crate::worker::Worker::start(world.options()).ok();
-        world.worker.is_some()
+        harness.worker = crate::worker::Worker::start(harness.options()).ok();
+        harness.worker.is_some()
     })
     .await;
-    let mut line = world.line().await;
+    let mut line = harness.line().await;
     line.refuses_reports = false;
     assert_eq!(line.recorded().await, reported);
     assert!(matches!(line.next().await, Some(FromWorker::Register { last: Some(_), .. })));
@@ -283,38 +285,53 @@ async fn restarted_worker_reports_before_it_registers() {
 
 #[tokio::test]
 async fn graceful_stop_drains_tasks_and_releases_the_lease() {
-    let (mut world, mut line) = World::registered(LONG).await;
-    line.start(world.noting(dispatch(0, 1, 11), &world.wait_at_gate())).await;
-    line.start(world.noting(dispatch(1, 1, 12), "sleep 60")).await;
-    until("both run", || world.written().len() == 2).await;
-    let worker = world.worker.take().unwrap();
+    let (mut harness, mut line) = Harness::registered(LONG).await;
+    line.start(harness.recording(dispatch(0, 1, 11), &harness.wait_at_gate())).await;
+    until("the task runs", || harness.written().len() == 1).await;
+    let stopping = tokio::spawn(harness.worker.take().unwrap().stop(ENDLESS_DRAIN));
+    assert_eq!(line.next().await, Some(FromWorker::Leaving));
+    // This request crossed the `Leaving` message.
+    line.start(harness.recording(dispatch(1, 1, 12), "")).await;
+    assert_eq!(line.outcome().await, Outcome::Returned);
+    harness.open_gate();
+    assert_eq!(line.outcome().await, succeeded());
+    assert_eq!(line.next().await, Some(FromWorker::Release));
+    drop(line);
+    stopping.await.unwrap();
+    assert_eq!(harness.written().len(), 1);
+}
+
+/// A drain timeout that no test reaches.
+const ENDLESS_DRAIN: std::time::Duration = std::time::Duration::from_secs(3_600);
+
+#[tokio::test]
+async fn graceful_stop_terminates_tasks_that_outlast_the_drain() {
+    let (mut harness, mut line) = Harness::registered(LONG).await;
+    line.start(harness.recording(dispatch(0, 1, 11), &harness.wait_at_gate())).await;
+    until("the task runs", || harness.written().len() == 1).await;
+    let worker = harness.worker.take().unwrap();
     let stopping = tokio::spawn(worker.stop(std::time::Duration::from_secs(1)));
     assert_eq!(line.next().await, Some(FromWorker::Leaving));
-    world.open_gate();
-    assert_eq!(line.outcome().await, succeeded());
-    // This request crossed the `Leaving` message. It is returned each time it is sent.
-    line.start(world.noting(dispatch(2, 1, 13), "")).await;
-    assert_eq!(line.outcome().await, Outcome::Returned);
+    // The gate stays closed, so only the drain timeout can end the task.
     assert_eq!(line.outcome().await, Outcome::Stopped);
     assert_eq!(line.next().await, Some(FromWorker::Release));
     drop(line);
     stopping.await.unwrap();
-    assert_eq!(world.written().len(), 2);
 }
 
 /// A newly elected leader does not know yet that the worker is stopping.
 #[tokio::test]
-async fn a_worker_that_stops_says_so_in_every_session() {
-    let (mut world, mut line) = World::registered(LONG).await;
-    line.start(world.noting(dispatch(0, 1, 11), "sleep 60")).await;
-    until("it runs", || world.written().len() == 1).await;
-    let worker = world.worker.take().unwrap();
-    let stopping = tokio::spawn(worker.stop(std::time::Duration::from_secs(1)));
+async fn stopping_worker_announces_it_in_every_session() {
+    let (mut harness, mut line) = Harness::registered(LONG).await;
+    line.start(harness.recording(dispatch(0, 1, 11), &harness.wait_at_gate())).await;
+    until("the task runs", || harness.written().len() == 1).await;
+    let stopping = tokio::spawn(harness.worker.take().unwrap().stop(ENDLESS_DRAIN));
     assert_eq!(line.next().await, Some(FromWorker::Leaving));
     drop(line);
-    let mut line = world.resume(10).await;
+    let mut line = harness.resume(10).await;
     assert_eq!(line.next().await, Some(FromWorker::Leaving));
-    assert_eq!(line.outcome().await, Outcome::Stopped);
+    harness.open_gate();
+    assert_eq!(line.outcome().await, succeeded());
     assert_eq!(line.next().await, Some(FromWorker::Release));
     drop(line);
     stopping.await.unwrap();
@@ -324,47 +341,47 @@ async fn a_worker_that_stops_says_so_in_every_session() {
 /// could run them.
 #[tokio::test]
 async fn failed_start_returns_the_attempt_and_pauses_the_worker() {
-    let (world, mut line) = World::registered(LONG).await;
-    let attempts = world.worker_dir().join("attempts");
+    let (harness, mut line) = Harness::registered(LONG).await;
+    let attempts = harness.worker_dir().join("attempts");
     std::fs::remove_dir_all(&attempts).unwrap();
     std::fs::write(&attempts, "in the way").unwrap();
-    line.start(world.noting(dispatch(0, 1, 11), "")).await;
-    let mut said = [line.next().await.unwrap(), line.next().await.unwrap()];
-    said.sort_by_key(|said| matches!(said, FromWorker::Lacking(_)));
-    let [FromWorker::Report { report, .. }, FromWorker::Lacking(true)] = said else {
-        panic!("unexpected messages: {said:?}")
+    line.start(harness.recording(dispatch(0, 1, 11), "")).await;
+    let mut message = [line.next().await.unwrap(), line.next().await.unwrap()];
+    message.sort_by_key(|message| matches!(message, FromWorker::Lacking(_)));
+    let [FromWorker::Report { report, .. }, FromWorker::Lacking(true)] = message else {
+        panic!("unexpected messages: {message:?}")
     };
     assert_eq!(report.outcome, Outcome::Returned);
     // Assigned before the leader learned of the shortage.
-    line.start(world.noting(dispatch(1, 1, 12), "")).await;
+    line.start(harness.recording(dispatch(1, 1, 12), "")).await;
     std::fs::remove_file(&attempts).unwrap();
     assert_eq!(line.next().await, Some(FromWorker::Lacking(false)));
     assert_eq!(line.outcome().await, succeeded());
-    assert_eq!(world.written(), ["t1:1"]);
+    assert_eq!(harness.written(), ["t1:1"]);
 }
 
 /// It is unknown whether the keeper received the order, so the attempt counts as started and lost.
 /// Later attempts start normally.
 #[tokio::test]
 async fn attempt_is_lost_if_the_keeper_runs_out_of_descriptors() {
-    let (world, mut line) = World::registered(LONG).await;
-    let keeper = keeper_in(&world.worker_dir());
+    let (harness, mut line) = Harness::registered(LONG).await;
+    let keeper = keeper_in(&harness.worker_dir());
     let allow = |descriptors: usize| {
         let limit = [format!("--pid={keeper}"), format!("--nofile={descriptors}:4096")];
         assert!(Command::new("prlimit").args(limit).status().unwrap().success());
     };
     allow(std::fs::read_dir(format!("/proc/{keeper}/fd")).unwrap().count());
-    line.start(world.noting(dispatch(0, 1, 11), "")).await;
+    line.start(harness.recording(dispatch(0, 1, 11), "")).await;
     assert_eq!(line.outcome().await, Outcome::Lost);
     allow(4_096);
-    line.start(world.noting(dispatch(1, 1, 12), "")).await;
+    line.start(harness.recording(dispatch(1, 1, 12), "")).await;
     assert_eq!(line.outcome().await, succeeded());
-    assert_eq!(world.written(), ["t1:1"]);
+    assert_eq!(harness.written(), ["t1:1"]);
 }
 
 #[tokio::test]
 async fn two_workers_do_not_share_a_directory() {
-    let (world, _line) = World::registered(LONG).await;
-    let refused = crate::worker::Worker::start(world.options()).err().unwrap();
+    let (harness, _line) = Harness::registered(LONG).await;
+    let refused = crate::worker::Worker::start(harness.options()).err().unwrap();
     assert!(refused.to_string().starts_with("another worker is already running in"), "{refused}");
 }

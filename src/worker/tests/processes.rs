@@ -28,7 +28,7 @@ const NOBODY: u32 = 65_534;
 
 /// Runs a worker in `dir` under a fake leader that renews every lease. The worker runs the file
 /// `script` in that directory as a task.
-pub(super) fn be_a_worker(dir: &Path, containment: Containment) {
+pub(super) fn run_worker(dir: &Path, containment: Containment) {
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().unwrap();
     runtime.block_on(async {
         let (servers, mut lines) = lines();
@@ -150,7 +150,7 @@ impl WorkerProcess {
 
     /// Starts the next worker in this process. Its log retention is zero, which exposes a worker
     /// that mistakes a running task's log for an old one.
-    async fn next(&self) -> (WorkerHandle, Line) {
+    async fn next(&self) -> (WorkerHandle, Connection) {
         let (servers, mut lines) = lines();
         let mut options = options(self.dir.path().join("worker"), servers);
         options.retention.bytes_max = 0;
@@ -182,14 +182,14 @@ pub(super) fn children(pid: u32) -> Vec<u32> {
 }
 
 /// Expects the worker to resume its old registration, and accepts that.
-async fn resume(line: &mut Line) {
+async fn resume(line: &mut Connection) {
     let (worker, epoch) = (WorkerId(1), Epoch(10));
     assert_eq!(line.next().await, Some(FromWorker::Resume { worker, epoch }));
     line.say(ToWorker::Registered { worker, epoch, lease: LEASE }).await;
 }
 
 /// Returns the outcome of the script task, skipping any repeated report of the task before it.
-async fn outcome_of_script(line: &mut Line) -> Outcome {
+async fn outcome_of_script(line: &mut Connection) -> Outcome {
     loop {
         let (sequence, report) = line.report().await;
         line.say(ToWorker::Recorded { sequence }).await;
@@ -471,10 +471,10 @@ async fn a_group_that_outlives_its_keeper_is_killed_before_the_next_worker_regis
 /// The keeper is killed under a healthy agent: the attempts are lost, the registration is not.
 #[tokio::test]
 async fn a_killed_keeper_is_replaced_and_its_attempts_are_lost() {
-    let (world, mut line) = World::registered(LONG).await;
-    line.start(world.noting(dispatch(0, 1, 11), "sleep 73")).await;
-    until("it runs", || world.written().len() == 1).await;
-    let keeper = keeper_in(&world.worker_dir());
+    let (harness, mut line) = Harness::registered(LONG).await;
+    line.start(harness.recording(dispatch(0, 1, 11), "sleep 73")).await;
+    until("it runs", || harness.written().len() == 1).await;
+    let keeper = keeper_in(&harness.worker_dir());
     assert!(sys::signal_process(keeper, libc::SIGKILL).unwrap());
     assert_eq!(line.outcome().await, Outcome::Lost);
     line.start(task(dispatch(0, 2, 12), "true")).await;
@@ -492,8 +492,8 @@ fn as_nobody() -> &'static str {
 async fn a_task_is_stopped_with_all_that_it_has_started() {
     for containment in Containment::ALL {
         let token = token();
-        let mut world = World::new_with(LONG, containment);
-        let mut line = world.register(None, 10).await;
+        let mut harness = Harness::new_with(LONG, containment);
+        let mut line = harness.register(None, 10).await;
         let daemon =
             format!("(setsid {}env -i /bin/sh -c \"trap '' TERM; sleep {token}\" &)", as_nobody());
         let script = format!("trap '' TERM; {daemon}; sleep {token}");
@@ -527,7 +527,7 @@ async fn a_task_sees_its_own_processes() {
     if lacks_namespaces() {
         return;
     }
-    let (_world, mut line) = World::registered(LONG).await;
+    let (_world, mut line) = Harness::registered(LONG).await;
     let script = "read name < /proc/$$/comm; echo \"::output name=$name\"; \
         echo \"::output count=$(ls /proc | grep -c '^[0-9]*$')\"";
     line.start(task(dispatch(0, 1, 11), script)).await;

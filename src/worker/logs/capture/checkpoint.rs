@@ -188,7 +188,7 @@ impl Capture {
         let Some(last) = last.filter(|last| last.log_bytes == capture.log.bytes) else {
             return capture;
         };
-        [capture.stdout.begun, capture.stderr.begun] = last.partial_lines;
+        [capture.stdout.partial, capture.stderr.partial] = last.partial_lines;
         if let Step::Written(chunk) = step {
             READ.with_borrow_mut(|buffer| {
                 capture.consume(chunk.is_stdout, &mut buffer[..chunk.size]);
@@ -253,7 +253,7 @@ impl Capture {
 impl Stream {
     /// The text that is only in memory, in the form in which the next agent may have it.
     fn partial_line(&self) -> Vec<u8> {
-        [self.begun.as_slice(), self.masked.mask_for_held().as_bytes()].concat()
+        [self.partial.as_slice(), self.masked.mask_for_held().as_bytes()].concat()
     }
 }
 

@@ -41,14 +41,14 @@ enum PollResult {
 /// Starts the job unless it already exists, waits for it to finish, and returns its last status.
 pub(super) async fn start_and_wait(
     job: &Job,
-    way: &Requester<'_>,
+    requester: &Requester<'_>,
     start: HttpRequest,
     expected: &Expected,
 ) -> Result<Response, Failure> {
     let poll = poll(job, &start.headers)?;
-    let mut look = steadily(way, &poll, job).await?;
+    let mut look = steadily(requester, &poll, job).await?;
     if matches!(look, PollResult::Absent) {
-        let response = way.ask(start).await?;
+        let response = requester.ask(start).await?;
         judge(&response, expected, &response.known())?;
         log_line(format_args!("started job {}", poll.url));
     } else {
@@ -61,7 +61,7 @@ pub(super) async fn start_and_wait(
             return Ok(response);
         }
         tokio::time::sleep(job.every()).await;
-        look = steadily(way, &poll, job).await?;
+        look = steadily(requester, &poll, job).await?;
     }
 }
 
@@ -85,13 +85,13 @@ fn poll(job: &Job, headers: &HeaderMap) -> Result<HttpRequest, Failure> {
 
 /// Polls the job, retrying transient failures.
 async fn steadily(
-    way: &Requester<'_>,
+    requester: &Requester<'_>,
     poll: &HttpRequest,
     job: &Job,
 ) -> Result<PollResult, Failure> {
     let mut failed = 0;
     loop {
-        let found = look(way, poll).await;
+        let found = poll_once(requester, poll).await;
         match found {
             Err(failure) if failure.is_transient() && failed < FAILED_LOOKS_MAX => {
                 failed += 1;
@@ -103,8 +103,8 @@ async fn steadily(
     }
 }
 
-async fn look(way: &Requester<'_>, poll: &HttpRequest) -> Result<PollResult, Failure> {
-    let response = way.ask(poll.clone()).await?;
+async fn poll_once(requester: &Requester<'_>, poll: &HttpRequest) -> Result<PollResult, Failure> {
+    let response = requester.ask(poll.clone()).await?;
     let status = response.status;
     if status == StatusCode::NOT_FOUND {
         return Ok(PollResult::Absent);

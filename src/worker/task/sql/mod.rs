@@ -5,7 +5,8 @@
 //!   "connection": "WAREHOUSE",
 //!   "statements": [["delete from sales where day = ", "day", ""]],
 //!   "params": {"day": "2026-11-23"}, "transaction": true, "once": false,
-//!   "response": {"condition": "response.affected > 0", "outputs": {"n": "${{ response.affected }}"}}
+//!   "response": {"condition": "response.affected > 0",
+//!                "outputs": {"n": "${{ response.affected }}"}}
 //! }
 //! ```
 //! A statement alternates between SQL text and parameter names. Values are always bound, never

@@ -42,7 +42,8 @@ const HANDED_OVER: &str = "SELECT count(*) FROM pg_locks JOIN pg_stat_activity U
      AND (classid::bigint << 32 | objid::bigint) = hashtextextended($1, 0)";
 
 /// Stores the input for [`WORK`], and turns off the check that the client is still connected.
-const GIVE: &str = "SELECT set_config('quorate.work', $1, false), (SELECT set_config(name, '0', false) \
+const GIVE: &str = "SELECT set_config('quorate.work', $1, false), \
+     (SELECT set_config(name, '0', false) \
      FROM pg_settings WHERE name = 'client_connection_check_interval')";
 
 /// Runs the stored statements and records completion. This is one message outside a transaction, so
@@ -50,7 +51,8 @@ const GIVE: &str = "SELECT set_config('quorate.work', $1, false), (SELECT set_co
 const WORK: &str = "DO $quorate$
 DECLARE
     quorate_work CONSTANT jsonb := current_setting('quorate.work');
-    quorate_values CONSTANT text[] := ARRAY(SELECT jsonb_array_elements_text(quorate_work->'values'));
+    quorate_values CONSTANT text[] := \
+        ARRAY(SELECT jsonb_array_elements_text(quorate_work->'values'));
     quorate_statement jsonb;
     quorate_changed bigint;
     quorate_affected bigint := 0;
