@@ -16,6 +16,7 @@ use std::process::ExitCode;
 
 use clap::error::{ContextKind, ContextValue};
 use clap::{ColorChoice, CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
+use futures_util::future::LocalBoxFuture;
 
 use commands::admin::{
     api, at, audit, channel, cluster, config, doctor, login, pool, raft_log, recover, secret,
@@ -296,8 +297,13 @@ fn dispatch(global: &Global, verb: Verb) -> anyhow::Result<Exit> {
     }
 }
 
-fn block_on(verb: impl Future<Output = anyhow::Result<Exit>>) -> anyhow::Result<Exit> {
-    tokio::runtime::Builder::new_multi_thread().enable_all().build()?.block_on(verb)
+/// Runs a command. Boxing its future lets all commands share one instance of the runtime's code.
+fn block_on(command: impl Future<Output = anyhow::Result<Exit>>) -> anyhow::Result<Exit> {
+    block_on_boxed(Box::pin(command))
+}
+
+fn block_on_boxed(command: LocalBoxFuture<'_, anyhow::Result<Exit>>) -> anyhow::Result<Exit> {
+    tokio::runtime::Builder::new_multi_thread().enable_all().build()?.block_on(command)
 }
 
 fn stream_colours(choice: ColorChoice) -> anstream::ColorChoice {
@@ -319,9 +325,9 @@ mod tests {
 
     #[test]
     fn suggestions_omit_hidden_commands() {
-        let said = |word| parse(["quorate", word]).unwrap_err().to_string();
-        assert!(!said("keepr").contains("keeper"), "{}", said("keepr"));
-        assert!(said("submt").contains("submit"), "{}", said("submt"));
+        let message = |word| parse(["quorate", word]).unwrap_err().to_string();
+        assert!(!message("keepr").contains("keeper"), "{}", message("keepr"));
+        assert!(message("submt").contains("submit"), "{}", message("submt"));
     }
 
     #[test]

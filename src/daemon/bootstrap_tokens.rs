@@ -7,7 +7,7 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
 use std::time::Duration;
 
-use quorate_api::{Gate, token};
+use quorate_api::{AuthMode, token};
 use quorate_model::command::CreateToken;
 use quorate_model::{Command, Role, TokenDigest};
 use quorate_raft::Node;
@@ -73,11 +73,11 @@ impl Tokens {
     }
 
     /// Returns the node's authentication mode.
-    pub(crate) fn gate(&self) -> Gate {
+    pub(crate) fn gate(&self) -> AuthMode {
         match &self.own {
-            Some(own) => Gate::Tokens(TokenDigest::of(own.reveal())),
-            None if self.is_loopback => Gate::Loopback,
-            None => Gate::Open,
+            Some(own) => AuthMode::Tokens(TokenDigest::of(own.reveal())),
+            None if self.is_loopback => AuthMode::Loopback,
+            None => AuthMode::Open,
         }
     }
 }

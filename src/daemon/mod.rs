@@ -19,7 +19,7 @@ use std::time::Duration;
 use futures_util::future;
 use quorate_api::backend::Backend;
 use quorate_raft::codec::{self, ClusterKey, Service};
-use quorate_raft::identity::Identity;
+use quorate_raft::store::identity::Identity;
 use quorate_raft::{ClusterId, Node, Options, Start, Timing};
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
@@ -42,6 +42,9 @@ use crate::worker::discovery::{self, SeedServers};
 use crate::worker::{self, Worker, WorkerHandle, WorkerOptions};
 use bootstrap_tokens::Tokens;
 use config::Config;
+
+/// How many connections may wait to be accepted, such as workers that all reconnect at once.
+const LISTEN_BACKLOG: i32 = 4096;
 
 /// The subdirectory of the data directory that holds replicas of task logs and artifacts.
 const COPIES: &str = "copies";
@@ -138,20 +141,22 @@ impl Server {
     ///
     /// Fails if the server cannot listen, join the cluster or open its storage.
     pub(crate) async fn start(config: Config) -> Result<Self, StartError> {
-        let resident = resident(&config).await?;
+        let identity = existing_identity(&config).await?;
         let keyring = Arc::new(Keyring::new(config.secret_keys.clone())?);
         let listen = |source| StartError::Listen { address: config.listen.clone(), source };
         let listener = TcpListener::bind(&config.listen).await.map_err(listen)?;
+        // Listening again only changes the backlog, which `bind` cannot set.
+        rustix::net::listen(&listener, LISTEN_BACKLOG).map_err(|error| listen(error.into()))?;
         let address = listener.local_addr().map_err(listen)?;
         if !address.ip().is_loopback() && !config.insecure {
             return Err(StartError::Insecure(address));
         }
         let advertised = advertised(&config, address)?;
         let stop = CancellationToken::new();
-        let is_first = config.join.is_empty() && resident.is_none();
+        let is_first = config.join.is_empty() && identity.is_none();
         let requires_auth = config.requires_tokens(address.ip().is_loopback());
         let key = cluster_key::of_node(&config, requires_auth, is_first)?;
-        let node = open(&config, resident, key, &advertised).await?;
+        let node = open(&config, identity, key, &advertised).await?;
         let sessions = Sessions::new(node.clone(), Arc::clone(&keyring), config.lease);
         let sessions = Arc::new(sessions);
         // The worker connects before this node accepts; the connection waits in the listen backlog.
@@ -167,7 +172,7 @@ impl Server {
         let copies = Arc::new(copies);
         tokio::spawn(enforce_retention(Arc::downgrade(&copies), Retention::default()));
         let notifier = Arc::new(notifier(&config, &node, &advertised, Arc::clone(&keyring)));
-        let vitals = MetricsHistory::default();
+        let samples = MetricsHistory::default();
         let backend = Arc::new(NodeBackend::new(
             node.clone(),
             Arc::clone(&sessions),
@@ -175,7 +180,7 @@ impl Server {
             Arc::clone(&notifier),
             probe,
             copies,
-            vitals.clone(),
+            samples.clone(),
         ));
 
         let tasks = TaskTracker::new();
@@ -185,7 +190,7 @@ impl Server {
         let app = quorate_api::router(api_backend, tokens.gate());
         let acceptor = Acceptor::new(node.clone(), Arc::clone(&sessions), backend, app);
         tasks.spawn(Arc::new(acceptor).accept(listener, stop.clone()));
-        tasks.spawn(vitals.watch(node.clone(), Arc::clone(&sessions), stop.clone()));
+        tasks.spawn(samples.watch(node.clone(), Arc::clone(&sessions), stop.clone()));
         tasks.spawn(file_triggers::watch(node.clone(), stop.clone()));
         tasks.spawn(leader::run(node.clone(), sessions, Arc::clone(&notifier), stop.clone()));
         tasks.spawn(health_monitor::run(
@@ -240,9 +245,9 @@ fn advertised(config: &Config, address: SocketAddr) -> Result<String, StartError
 
 /// Locks the data directory and returns the identity of its existing node, if any. Fails without
 /// modifying the directory if another process uses it or `--join` points to another cluster.
-async fn resident(config: &Config) -> Result<Option<Identity>, StartError> {
-    let Some(resident) = quorate_raft::resident(&config.data)? else { return Ok(None) };
-    let own = resident.cluster();
+async fn existing_identity(config: &Config) -> Result<Option<Identity>, StartError> {
+    let Some(identity) = quorate_raft::existing_identity(&config.data)? else { return Ok(None) };
+    let own = identity.cluster();
     let probes = config.join.iter().map(|seed| async move {
         // No key is needed, because the cluster id is checked before the key.
         let handshake = codec::connect(seed, own, Service::Forward, ASK_MAX).await;
@@ -253,17 +258,17 @@ async fn resident(config: &Config) -> Result<Option<Identity>, StartError> {
             let (folder, seed) = (config.data.clone(), seed.clone());
             Err(StartError::OtherCluster { folder, own, seed })
         }
-        None => Ok(Some(resident)),
+        None => Ok(Some(identity)),
     }
 }
 
 async fn open(
     config: &Config,
-    resident: Option<Identity>,
+    identity: Option<Identity>,
     key: Option<ClusterKey>,
     advertised: &str,
 ) -> Result<Node, StartError> {
-    let is_known = resident.is_some();
+    let is_known = identity.is_some();
     let start = if is_known {
         Start::Resume
     } else if config.join.is_empty() {
@@ -273,7 +278,7 @@ async fn open(
     };
     cluster_key::keep(config)?;
     // Release the lock, because the node locks the directory itself.
-    drop(resident);
+    drop(identity);
     let max = config.election_timeout;
     let mut options = Options::new(&config.data, advertised, start);
     options.cluster_key = key;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use quorate_api::client::{Client, Start, What};
+use quorate_api::client::{Client, Start, WorkflowRef};
 use quorate_api::view::RunState;
 use quorate_model::command::{AssignTask, ReportTask};
 use quorate_model::workflow::Resources;
@@ -72,7 +72,7 @@ fn register_request(key: &str, last: Option<Registration>) -> FromWorker {
 async fn register(address: &str) -> (LeaderLink, WorkerId, Epoch) {
     let deadline = tokio::time::Instant::now() + TIMEOUT;
     loop {
-        let message = register_request("a question", None);
+        let message = register_request("registration", None);
         let mut session = connect_worker(address, message).await;
         match next(&mut session).await {
             Some(ToWorker::Registered { worker, epoch, .. }) => return (session, worker, epoch),
@@ -89,7 +89,7 @@ async fn register(address: &str) -> (LeaderLink, WorkerId, Epoch) {
 async fn started(server: &Server, session: &mut LeaderLink) -> Dispatch {
     let client = Client::new([server.url()]).unwrap();
     let (source, name) = ("run: echo".to_owned(), "w".to_owned());
-    client.start(&Start::of(What::Inline { source, name })).await.unwrap();
+    client.start(&Start::of(WorkflowRef::Inline { source, name })).await.unwrap();
     loop {
         match next(session).await {
             Some(ToWorker::Start(start)) => return start.dispatch,
@@ -128,6 +128,34 @@ async fn r10_finished_attempt_is_not_restarted_on_resume() {
     server.shutdown(ShutdownMode::Return).await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn report_before_the_handshake_is_recorded_only_with_the_right_epoch() {
+    let dir = tempfile::tempdir().unwrap();
+    let server = node(&dir, None).await;
+    let at = address(&server);
+    let (mut session, worker, epoch) = register(&at).await;
+    let dispatch = started(&server, &mut session).await;
+    drop(session);
+    let client = Client::new([server.url()]).unwrap();
+
+    let report = succeeded(Dispatch { epoch: Epoch(epoch.0 + 1), ..dispatch });
+    let mut session = connect_worker(&at, FromWorker::Report { sequence: 1, report }).await;
+    assert_eq!(next(&mut session).await, Some(ToWorker::Recorded { sequence: 1 }));
+    assert_eq!(client.run(dispatch.task.run).await.unwrap().state, RunState::Running);
+
+    let report = succeeded(dispatch);
+    session.outgoing.send(FromWorker::Report { sequence: 2, report }).await.unwrap();
+    assert_eq!(next(&mut session).await, Some(ToWorker::Recorded { sequence: 2 }));
+    assert_eq!(client.run(dispatch.task.run).await.unwrap().state, RunState::Succeeded);
+
+    // The same connection still accepts the handshake.
+    session.outgoing.send(FromWorker::Resume { worker, epoch }).await.unwrap();
+    let answer = next(&mut session).await;
+    assert!(matches!(answer, Some(ToWorker::Registered { .. })), "{answer:?}");
+    drop(session);
+    server.shutdown(ShutdownMode::Return).await;
+}
+
 /// Waits until the node's status satisfies a condition.
 async fn wait_until(server: &Server, holds: impl Fn(&Status) -> bool) {
     let deadline = tokio::time::Instant::now() + TIMEOUT;
@@ -157,7 +185,7 @@ async fn r2_r5_a_leader_without_a_quorum_renews_nothing_and_orders_nothing() {
     assert_eq!(next(&mut session).await, Some(ToWorker::Renewed { sent_at: 1 }));
     let client = Client::new([server.url()]).unwrap();
     let (source, name) = ("run: echo".to_owned(), "w".to_owned());
-    client.start(&Start::of(What::Inline { source, name })).await.unwrap();
+    client.start(&Start::of(WorkflowRef::Inline { source, name })).await.unwrap();
     lose_quorum(&server).await;
     session.outgoing.send(FromWorker::Lacking(false)).await.unwrap();
     session.outgoing.send(FromWorker::Renew { sent_at: 2, heard: None }).await.unwrap();
@@ -197,7 +225,7 @@ async fn decision_too_large_for_the_log_fails_its_task() {
     session.outgoing.send(FromWorker::Lacking(true)).await.unwrap();
     let client = Client::new([server.url()]).unwrap();
     let (source, name) = ("run: echo".to_owned(), "w".to_owned());
-    let run = client.start(&Start::of(What::Inline { source, name })).await.unwrap().id;
+    let run = client.start(&Start::of(WorkflowRef::Inline { source, name })).await.unwrap().id;
     let env = [("TEXT".to_owned(), "x".repeat(REQUEST_BYTES_MAX))].into();
     let rendered =
         Some(Rendered { params: Json::new(&serde_json::json!({})), env, secrets: Vec::new() });
@@ -225,7 +253,7 @@ async fn plan_too_large_for_one_entry_is_split() {
     let items: Vec<u32> = (0..60).collect();
     let source = format!("{{name: all, tasks: [{{id: a, for_each: {items:?}, workflow: load}}]}}");
     let name = "all".to_owned();
-    let started = client.start(&Start::of(What::Inline { source, name })).await.unwrap();
+    let started = client.start(&Start::of(WorkflowRef::Inline { source, name })).await.unwrap();
     let run = client.wait(started.id, TIMEOUT).await.unwrap();
     assert_eq!(run.state, RunState::Succeeded);
     server.shutdown(ShutdownMode::Return).await;
@@ -239,7 +267,7 @@ async fn duplicate_registration_returns_the_original_and_allows_a_new_one() {
     let server = node(&dir, None).await;
     let at = address(&server);
     let (_unheard, worker, epoch) = register(&at).await;
-    let mut session = connect_worker(&at, register_request("a question", None)).await;
+    let mut session = connect_worker(&at, register_request("registration", None)).await;
     assert_eq!(next(&mut session).await, Some(ToWorker::Known { worker, epoch }));
     assert_eq!(next(&mut session).await, None);
     let held = || server.node.with_state(|state| state.workers()[&worker].epoch);

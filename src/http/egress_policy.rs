@@ -8,6 +8,7 @@ use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, UdpSocket};
 use std::str::FromStr;
 
+use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
 /// Cloud metadata services outside the link-local range.
@@ -22,32 +23,13 @@ const ANY_PORT: u16 = 9;
 /// A CIDR network such as `10.0.0.0/8`, or a single address such as `10.1.2.3`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
-pub(crate) struct Network {
-    address: IpAddr,
-    bits: u8,
-}
+pub(crate) struct Network(IpNet);
 
 /// The loopback networks.
 pub(crate) const LOOPBACK: [Network; 2] = [
-    Network { address: IpAddr::V4(Ipv4Addr::new(127, 0, 0, 0)), bits: 8 },
-    Network { address: IpAddr::V6(Ipv6Addr::LOCALHOST), bits: 128 },
+    Network(IpNet::new_assert(IpAddr::V4(Ipv4Addr::new(127, 0, 0, 0)), 8)),
+    Network(IpNet::new_assert(IpAddr::V6(Ipv6Addr::LOCALHOST), 128)),
 ];
-
-impl Network {
-    fn contains(&self, other: IpAddr) -> bool {
-        match (self.address, other) {
-            (IpAddr::V4(own), IpAddr::V4(other)) => {
-                let shift = 32 - u32::from(self.bits);
-                own.to_bits().checked_shr(shift) == other.to_bits().checked_shr(shift)
-            }
-            (IpAddr::V6(own), IpAddr::V6(other)) => {
-                let shift = 128 - u32::from(self.bits);
-                own.to_bits().checked_shr(shift) == other.to_bits().checked_shr(shift)
-            }
-            (IpAddr::V4(_), IpAddr::V6(_)) | (IpAddr::V6(_), IpAddr::V4(_)) => false,
-        }
-    }
-}
 
 impl FromStr for Network {
     type Err = String;
@@ -66,7 +48,7 @@ impl FromStr for Network {
         let address: IpAddr = address.parse().map_err(|_| bad())?;
         let bits_max = if address.is_ipv4() { 32 } else { 128 };
         let bits = bits.map_or(Ok(bits_max), str::parse).map_err(|_| bad())?;
-        if bits > bits_max { Err(bad()) } else { Ok(Self { address, bits }) }
+        IpNet::new(address, bits).map(Self).map_err(|_| bad())
     }
 }
 
@@ -86,15 +68,20 @@ impl From<Network> for String {
 
 impl fmt::Display for Network {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}/{}", self.address, self.bits)
+        self.0.fmt(f)
     }
 }
 
 /// Returns whether a request may go to an address: either it is in an allowed network, or it
 /// belongs to another machine and is not a metadata service or another special address.
 pub(super) fn admits(allowed: &[Network], address: IpAddr) -> bool {
+    admits_with(allowed, address, is_own)
+}
+
+/// Like [`admits`], with `is_own` deciding which addresses belong to this machine.
+fn admits_with(allowed: &[Network], address: IpAddr, is_own: fn(IpAddr) -> bool) -> bool {
     let address = unwrap_ipv4(address);
-    allowed.iter().any(|network| network.contains(address))
+    allowed.iter().any(|network| network.0.contains(&address))
         || !(is_denied(address) || is_own(address))
 }
 
@@ -142,12 +129,15 @@ fn is_denied(address: IpAddr) -> bool {
 mod tests {
     use super::*;
 
+    /// The network address of the simulated machine. A real route lookup would open a socket.
+    const OWN: Ipv4Addr = Ipv4Addr::new(10, 93, 7, 1);
+
     fn networks(texts: &[&str]) -> Vec<Network> {
         texts.iter().map(|text| text.parse().unwrap()).collect()
     }
 
     fn is_admitted(allowed: &[&str], address: &str) -> bool {
-        admits(&networks(allowed), address.parse().unwrap())
+        admits_with(&networks(allowed), address.parse().unwrap(), |address| address == OWN)
     }
 
     #[test]
@@ -179,15 +169,15 @@ mod tests {
 
     #[test]
     fn denies_the_network_address_of_this_machine() {
-        // Find this machine's outbound address. Without a network, only loopback exists.
-        let socket = UdpSocket::bind("0.0.0.0:0").unwrap();
-        let own = match socket.connect(("192.0.2.1", ANY_PORT)) {
-            Ok(()) => socket.local_addr().unwrap().ip().to_string(),
-            Err(_) => "127.0.0.1".to_owned(),
-        };
+        let own = OWN.to_string();
         assert!(!is_admitted(&[], &own), "{own}");
         assert!(!is_admitted(&[], &format!("::ffff:{own}")), "{own}");
         assert!(is_admitted(&[&own], &own), "{own}");
+    }
+
+    #[test]
+    fn route_lookup_recognizes_an_address_of_this_machine() {
+        assert!(is_own(Ipv4Addr::LOCALHOST.into()));
     }
 
     #[test]

@@ -11,7 +11,7 @@ use std::sync::Weak;
 use std::time::{Duration, SystemTime};
 
 use quorate_model::RunId;
-use quorate_raft::{Usage, machine};
+use quorate_raft::{DiskUsage, platform};
 
 /// The interval between sweeps. It is long because a sweep walks all files.
 const INTERVAL: Duration = Duration::from_secs(15 * 60);
@@ -42,7 +42,7 @@ impl Default for Retention {
 
 impl Retention {
     /// Lowers the size limit if the disk is nearly full.
-    fn on(self, disk: Usage) -> Self {
+    fn on(self, disk: DiskUsage) -> Self {
         let part = disk.bytes_total / DISK_PART;
         if disk.bytes_free < 2 * part {
             Self { bytes_max: self.bytes_max.min(part), ..self }
@@ -67,8 +67,9 @@ pub(crate) async fn enforce_retention(kept: Weak<impl RunDirectories>, retention
     loop {
         ticks.tick().await;
         let Some(kept) = kept.upgrade() else { return };
-        let swept = machine::blocking(move || {
-            let retention = Usage::of(kept.folder()).map_or(retention, |disk| retention.on(disk));
+        let swept = platform::blocking(move || {
+            let retention =
+                DiskUsage::of(kept.folder()).map_or(retention, |disk| retention.on(disk));
             sweep(&*kept, retention, SystemTime::now())
         });
         if let Ok(Err(error)) = swept.await {
@@ -207,7 +208,7 @@ mod tests {
     fn lowers_the_size_limit_only_when_disk_space_is_low() {
         let kept = |bytes_total, bytes_free| {
             let (runs, now) = fixture();
-            left(&runs, ALL.on(Usage { bytes_total, bytes_free }), now)
+            left(&runs, ALL.on(DiskUsage { bytes_total, bytes_free }), now)
         };
         assert_eq!(kept(1_000, 200), [1, 2, 3]);
         assert_eq!(kept(1_000, 199), [3]);

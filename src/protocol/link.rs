@@ -2,7 +2,7 @@
 
 use quorate_model::FormatVersion;
 use quorate_raft::codec::Connection;
-use quorate_raft::machine;
+use quorate_raft::platform;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -49,7 +49,7 @@ where
     let (mut ours, mut theirs) = Link::<I, O>::pair();
     ours.format = connection.format();
     let (mut reader, mut writer) = connection.split();
-    machine::spawn(async move {
+    platform::spawn(async move {
         while let Some(message) = theirs.incoming.recv().await {
             if let Err(error) = writer.send(&message).await {
                 debug!(%error, "connection lost");
@@ -57,7 +57,7 @@ where
             }
         }
     });
-    machine::spawn(async move {
+    platform::spawn(async move {
         loop {
             let next = tokio::select! {
                 () = theirs.outgoing.closed() => return,

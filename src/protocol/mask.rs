@@ -9,6 +9,7 @@ use std::borrow::Cow;
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
+use quorate_api::encoding::to_base64;
 use quorate_model::Json;
 use serde_json::Value;
 
@@ -253,15 +254,10 @@ fn in_url(value: &str, bare: &[u8], blank: &str, is_upper: bool) -> String {
 /// Returns the base64 characters that `value` alone determines when it is part of longer data.
 /// `before` is its offset in a three-byte group, and `is_last` says whether it ends the data.
 fn base64(value: &[u8], before: usize, is_last: bool) -> Vec<u8> {
-    const LETTERS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
     let bits = (before + value.len()) * 8;
     let (from, to) = ((before * 8).div_ceil(6), if is_last { bits.div_ceil(6) } else { bits / 6 });
-    let bit = |at: usize| {
-        let at = at - before * 8;
-        value.get(at / 8).map_or(0, |byte| (byte >> (7 - at % 8)) & 1)
-    };
-    let letter = |at: usize| (at * 6..at * 6 + 6).fold(0, |letter, at| (letter << 1) | bit(at));
-    (from..to).map(|at| LETTERS[usize::from(letter(at))]).collect()
+    let encoded = to_base64(&[&vec![0; before], value].concat());
+    encoded.as_bytes().get(from..to).unwrap_or_default().to_vec()
 }
 
 /// A streaming masker.

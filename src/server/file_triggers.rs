@@ -20,7 +20,7 @@ use quorate_model::{
     Command, DurationMs, Rejection, Request, RunId, SettingKind, Settings, State, TriggerName,
     TriggerState, UnixMs,
 };
-use quorate_raft::{Node, machine};
+use quorate_raft::{Node, platform};
 use serde_json::json;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -87,7 +87,7 @@ async fn poll(
     else {
         return POLL_EVERY;
     };
-    let Ok(files) = machine::blocking(move || find_files(&path)).await else {
+    let Ok(files) = platform::blocking(move || find_files(&path)).await else {
         return Duration::from_millis(every.0);
     };
     let now = unix_ms(SystemTime::now());

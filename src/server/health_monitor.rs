@@ -15,7 +15,7 @@ use quorate_model::command::RaiseAlert;
 use quorate_model::{
     AlertKind, Command, IdempotencyKey, Notification, Request, SettingKind, SettingValue, Subject,
 };
-use quorate_raft::{BELIEVED_AFTER, Leap, Node, Status, StorageState};
+use quorate_raft::{CLOCK_JUMP_ACCEPTED_AFTER, ClockJump, Node, Status, StorageState};
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -56,7 +56,7 @@ pub(crate) async fn run(
         let lost = node.with_state(|state| state.lost_nodes().clone());
         let found = monitor.check(Instant::now(), &status, &lost);
         while deliveries.try_join_next().is_some() {}
-        if let Some(found) = found.or_else(|| monitor.check_clock(node.clock_leap())) {
+        if let Some(found) = found.or_else(|| monitor.check_clock(node.clock_jump())) {
             let HealthChange { kind, other, detail } = &found;
             let node_id = other.unwrap_or_else(|| node.id());
             warn!(kind = kind.text(), node = node_id, %detail, "node health changed");
@@ -160,13 +160,13 @@ impl HealthMonitor {
     }
 
     /// Reports a clock jump once, because only an operator can tell which time is correct.
-    fn check_clock(&mut self, leap: Option<Leap>) -> Option<HealthChange> {
-        let was_alerted = std::mem::replace(&mut self.clock_alerted, leap.is_some());
-        let (by, direction) = match leap.filter(|_| !was_alerted)? {
-            Leap::On(by) => (by, "ahead"),
-            Leap::Back(by) => (by, "behind"),
+    fn check_clock(&mut self, jump: Option<ClockJump>) -> Option<HealthChange> {
+        let was_alerted = std::mem::replace(&mut self.clock_alerted, jump.is_some());
+        let (by, direction) = match jump.filter(|_| !was_alerted)? {
+            ClockJump::On(by) => (by, "ahead"),
+            ClockJump::Back(by) => (by, "behind"),
         };
-        let (by, wait) = (Span(by), Span::from(BELIEVED_AFTER));
+        let (by, wait) = (Span(by), Span::from(CLOCK_JUMP_ACCEPTED_AFTER));
         let detail = format!(
             "clock is {by} {direction}; the jump is ignored for {wait}, and while most voters \
              disagree"

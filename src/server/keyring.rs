@@ -308,17 +308,12 @@ pub(crate) fn write_keys(path: &Path, text: &str) -> Result<(), KeyError> {
 /// Generates a random key, encoded as hex.
 fn new_key() -> Secret {
     let key: [u8; KEY_BYTES] = random();
-    Secret::new(key.iter().map(|byte| format!("{byte:02x}")).collect::<String>())
+    Secret::new(hex::encode(key))
 }
 
 fn bytes(text: &str) -> Option<[u8; KEY_BYTES]> {
-    let digits: Option<Vec<u8>> =
-        text.chars().map(|digit| u8::try_from(digit.to_digit(16)?).ok()).collect();
-    let digits = digits.filter(|digits| digits.len() == 2 * KEY_BYTES)?;
     let mut key = [0; KEY_BYTES];
-    for (byte, pair) in key.iter_mut().zip(digits.chunks(2)) {
-        *byte = (pair[0] << 4) | pair[1];
-    }
+    hex::decode_to_slice(text, &mut key).ok()?;
     Some(key)
 }
 

@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use quorate_api::backend::Vital;
+use quorate_api::backend::MetricsSample;
 use quorate_model::{DurationMs, UnixMs};
 use quorate_raft::Node;
 use tokio_util::sync::CancellationToken;
@@ -25,7 +25,7 @@ const KEPT_MAX: usize = 4_320;
 
 /// A node's samples of the last 12 hours, oldest first. Clones share the same buffer.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct MetricsHistory(Arc<Mutex<VecDeque<Vital>>>);
+pub(crate) struct MetricsHistory(Arc<Mutex<VecDeque<MetricsSample>>>);
 
 impl MetricsHistory {
     /// Samples a node until `stop` is cancelled.
@@ -39,12 +39,12 @@ impl MetricsHistory {
         }
     }
 
-    pub(crate) fn read(&self) -> Vec<Vital> {
+    pub(crate) fn read(&self) -> Vec<MetricsSample> {
         self.kept().iter().copied().collect()
     }
 
-    fn add(&self, sample: Vital) {
-        let sample = Vital { at: UnixMs(sample.at.0 - sample.at.0 % PERIOD.0), ..sample };
+    fn add(&self, sample: MetricsSample) {
+        let sample = MetricsSample { at: UnixMs(sample.at.0 - sample.at.0 % PERIOD.0), ..sample };
         let mut kept = self.kept();
         if let Some(last) = kept.back_mut().filter(|last| last.at == sample.at) {
             *last = last.and(sample);
@@ -56,15 +56,15 @@ impl MetricsHistory {
         kept.push_back(sample);
     }
 
-    fn kept(&self) -> MutexGuard<'_, VecDeque<Vital>> {
+    fn kept(&self) -> MutexGuard<'_, VecDeque<MetricsSample>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-fn take_sample(node: &Node, sessions: &Sessions) -> Vital {
+fn take_sample(node: &Node, sessions: &Sessions) -> MetricsSample {
     let status = node.status();
     let (wait, late) = node.with_state(|state| (longest_wait(state), overdue(state)));
-    Vital {
+    MetricsSample {
         at: node.log_time(),
         leader: status.leader,
         term: status.term,
@@ -86,21 +86,21 @@ mod tests {
 
     #[test]
     fn keeps_the_worst_sample_of_each_period_for_twelve_hours() {
-        let vitals = MetricsHistory::default();
-        let sample = |at, wait, quorate| Vital {
+        let samples = MetricsHistory::default();
+        let sample = |at, wait, quorate| MetricsSample {
             at: UnixMs(at),
             wait_max: DurationMs(wait),
             quorate,
-            ..Vital::default()
+            ..MetricsSample::default()
         };
-        vitals.add(sample(20_001, 7, false));
-        vitals.add(sample(29_999, 3, true));
-        vitals.add(sample(30_000, 1, true));
-        assert_eq!(vitals.read(), [sample(20_000, 7, false), sample(30_000, 1, true)]);
+        samples.add(sample(20_001, 7, false));
+        samples.add(sample(29_999, 3, true));
+        samples.add(sample(30_000, 1, true));
+        assert_eq!(samples.read(), [sample(20_000, 7, false), sample(30_000, 1, true)]);
         for at in 4..=KEPT_MAX as u64 + 2 {
-            vitals.add(sample(at * PERIOD.0, 0, true));
+            samples.add(sample(at * PERIOD.0, 0, true));
         }
-        let kept = vitals.read();
+        let kept = samples.read();
         assert_eq!((kept.len(), kept[0]), (KEPT_MAX, sample(30_000, 1, true)));
     }
 }

@@ -10,7 +10,7 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::Registry;
 use quorate_model::{ArchivedRun, Run, RunEnd, TaskEnd, Trigger, UnixMs};
-use quorate_raft::{Node, machine};
+use quorate_raft::{Node, platform};
 use tokio::sync::broadcast::Receiver;
 use tokio::sync::broadcast::error::RecvError;
 
@@ -45,8 +45,8 @@ pub(crate) struct RunMetrics {
 impl RunMetrics {
     /// Starts counting a node's finished runs, until the node stops.
     pub(crate) fn begin(node: &Node) -> Self {
-        let run_metrics = Self::new(UnixMs(millis(machine::wall_clock().as_millis())));
-        tokio::spawn(run_metrics.clone().count(node.retired()));
+        let run_metrics = Self::new(UnixMs(millis(platform::wall_clock().as_millis())));
+        tokio::spawn(run_metrics.clone().count(node.archived_runs()));
         run_metrics
     }
 

@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 
 use async_trait::async_trait;
 use quorate_api::backend::{
-    Attendance, Backend, Chunk, Cluster, Committed, FinishedQuery, Join, Joined, KeyError, Logged,
-    PastError, Pieces, ProposeError, Read, ReadError, StoreError, Vital,
+    Backend, ByteStream, Chunk, Cluster, Committed, CommittedEntry, FinishedQuery, Join, Joined,
+    KeyError, LogReadError, MetricsSample, ProposeError, Read, ReadError, StoreError,
+    WorkerLiveness,
 };
 use quorate_model::command::RewrapSecrets;
 use quorate_model::{
@@ -99,12 +100,16 @@ impl Backend for SnapshotBackend {
         Err(ProposeError::Membership(READ_ONLY.to_owned()))
     }
 
-    async fn backup(&self, _: Option<LogIndex>) -> Result<Pieces, PastError> {
-        Err(PastError::NotKept(READ_ONLY.to_owned()))
+    async fn backup(&self, _: Option<LogIndex>) -> Result<ByteStream, LogReadError> {
+        Err(LogReadError::NotKept(READ_ONLY.to_owned()))
     }
 
-    async fn entries(&self, _: Option<LogIndex>, _: usize) -> Result<Vec<Logged>, PastError> {
-        Err(PastError::NotKept(READ_ONLY.to_owned()))
+    async fn entries(
+        &self,
+        _: Option<LogIndex>,
+        _: usize,
+    ) -> Result<Vec<CommittedEntry>, LogReadError> {
+        Err(LogReadError::NotKept(READ_ONLY.to_owned()))
     }
 
     async fn read(&self, _: Read) -> Result<Chunk, ReadError> {
@@ -137,11 +142,11 @@ impl Backend for SnapshotBackend {
         "# EOF\n".to_owned()
     }
 
-    fn vitals(&self) -> Vec<Vital> {
+    fn vitals(&self) -> Vec<MetricsSample> {
         Vec::new()
     }
 
-    fn attendance(&self) -> BTreeMap<WorkerId, Attendance> {
+    fn attendance(&self) -> BTreeMap<WorkerId, WorkerLiveness> {
         BTreeMap::new()
     }
 }

@@ -33,13 +33,17 @@ fn channels_deliver_alerts_and_report_failures() {
     });
     let set = |name: &str, kind: &str, path: &str| {
         let url = site.url(path);
-        user.types(&format!("quorate channel set {name} {kind} url={url} --every 0s")).exits(0);
-        user.types(&format!("quorate channel test {name}"))
+        user.run(&format!("quorate channel set {name} {kind} url={url} --every 0s")).exits(0);
+        user.run(&format!("quorate channel test {name}"))
     };
-    set("good", "dingtalk", "/good").exits(0).says("sent a test notification to channel good");
-    set("broken", "slack", "/broken").exits(1).says("500");
-    set("moved", "webhook", "/moved").exits(1).says("set the channel's URL to the redirect target");
-    set("lies", "wecom", "/lies").exits(1).says("keywords not in content");
+    set("good", "dingtalk", "/good")
+        .exits(0)
+        .prints_stderr("sent a test notification to channel good");
+    set("broken", "slack", "/broken").exits(1).prints_stderr("500");
+    set("moved", "webhook", "/moved")
+        .exits(1)
+        .prints_stderr("set the channel's URL to the redirect target");
+    set("lies", "wecom", "/lies").exits(1).prints_stderr("keywords not in content");
     assert_eq!(site.count("GET", "/good"), 0, "a redirect is not followed");
     set("signed", "dingtalk", "/?access_token=t secret=SEC1").exits(0);
     let request = site.requests().last().map(|last| last.path.clone()).unwrap_or_default();
@@ -48,23 +52,25 @@ fn channels_deliver_alerts_and_report_failures() {
         "{request}"
     );
 
-    user.types("quorate channel set odd slak url=x").exits(1).says("slack");
-    user.types("quorate channel set odd slack").exits(1).says("url=");
-    user.types("quorate channel set odd script program=../x").exits(0);
-    user.types("quorate channel test odd").exits(1).says("not the name of a file");
-    user.types("quorate channel set file script program=tell").exits(0);
-    user.types("quorate channel test file").exits(0);
+    user.run("quorate channel set odd slak url=x").exits(1).prints_stderr("slack");
+    user.run("quorate channel set odd slack").exits(1).prints_stderr("url=");
+    user.run("quorate channel set odd script program=../x").exits(0);
+    user.run("quorate channel test odd").exits(1).prints_stderr("not the name of a file");
+    user.run("quorate channel set file script program=tell").exits(0);
+    user.run("quorate channel test file").exits(0);
     let payload: Value = serde_json::from_slice(&std::fs::read(payload_file).unwrap()).unwrap();
     assert_eq!(payload["alerts"][0]["event"], "test");
-    user.types("quorate channel rm broken moved lies signed odd file").exits(0);
+    user.run("quorate channel rm broken moved lies signed odd file").exits(0);
 
     let _silent = set_dead(&user);
     let text = "name: told\nalerts: [{when: failure, to: [dead, good]}]\nrun: exit 3\n";
     let file = user.file("told.yaml", text);
     let misspelt = user.file("misspelt.yaml", &text.replace("good", "god"));
-    user.types(&format!("quorate apply -f {misspelt}")).exits(1).says("quorate channel set god");
-    user.types(&format!("quorate apply -f {file}")).exits(0);
-    user.types(&format!("quorate submit {file} --wait")).exits(3);
+    user.run(&format!("quorate apply -f {misspelt}"))
+        .exits(1)
+        .prints_stderr("quorate channel set god");
+    user.run(&format!("quorate apply -f {file}")).exits(0);
+    user.run(&format!("quorate submit {file} --wait")).exits(3);
     let begun = Instant::now();
     let request = until("the alert arrives", || {
         site.requests().last().filter(|last| last.body.contains("told has failed")).cloned()
@@ -74,19 +80,21 @@ fn channels_deliver_alerts_and_report_failures() {
     assert_eq!(body["msgtype"], "text", "{body}");
     assert!(request.headers.contains_key("idempotency-key"));
     until("the delivery is recorded", || {
-        let listed = user.types("quorate channel ls -o json").exits(0).out;
+        let listed = user.run("quorate channel ls -o json").exits(0).out;
         let listed: Value = serde_json::from_str(&listed).unwrap();
         let items = listed["items"].as_array().unwrap();
         items.iter().any(|one| one["name"] == "good" && one["sent"] == 1).then_some(())
     });
-    user.types("quorate describe @last").exits(0).prints("failure at").prints("to good\n");
-    user.types("quorate channel get good").exits(0).prints("Sent");
+    user.run("quorate describe @last").exits(0).prints("failure at").prints("to good\n");
+    user.run("quorate channel get good").exits(0).prints("Sent");
 
     for name in ["ops", "night"] {
         set(name, "slack", &format!("/{name}")).exits(0);
     }
     alerts_example_notifies_its_channels(&user, &site);
-    user.types("quorate channel rm good").exits(7).says("channel good is used by workflow told");
+    user.run("quorate channel rm good")
+        .exits(7)
+        .prints_stderr("channel good is used by workflow told");
 }
 
 #[test]
@@ -106,8 +114,8 @@ fn each_service_gets_its_format_and_its_errors_are_reported() {
     let test = |kind: &str, path: &str, options: &str| {
         let url = site.url(path);
         let line = format!("quorate channel set one {kind} url={url} {options} --every 0s");
-        user.types(line.trim()).exits(0);
-        user.types("quorate channel test one")
+        user.run(line.trim()).exits(0);
+        user.run("quorate channel test one")
     };
     let body = || -> Value {
         let last = site.requests().pop().expect("a request arrived");
@@ -115,10 +123,10 @@ fn each_service_gets_its_format_and_its_errors_are_reported() {
     };
     test("feishu", "/feishu", "secret=s").exits(0);
     assert!(body()["sign"].is_string(), "{}", body());
-    test("feishu", "/no/feishu", "secret=s").exits(1).says("Key Words Not Found");
+    test("feishu", "/no/feishu", "secret=s").exits(1).prints_stderr("Key Words Not Found");
     test("telegram", "", "token=1:a chat=7").exits(0);
     assert_eq!(body()["chat_id"], "7");
-    test("telegram", "/no", "token=1:a chat=7").exits(1).says("chat not found");
+    test("telegram", "/no", "token=1:a chat=7").exits(1).prints_stderr("chat not found");
     test("pagerduty", "", "key=k").exits(0);
     assert_eq!((&body()["routing_key"], &body()["event_action"]), (&"k".into(), &"trigger".into()));
     test("alertmanager", "", "header.x-scope=ops").exits(0);
@@ -130,14 +138,14 @@ fn each_service_gets_its_format_and_its_errors_are_reported() {
 fn set_dead(user: &User) -> TcpListener {
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("http://{}/", silent.local_addr().unwrap());
-    user.types(&format!("quorate channel set dead slack url={url} --every 0s")).exits(0);
+    user.run(&format!("quorate channel set dead slack url={url} --every 0s")).exits(0);
     silent
 }
 
 /// Runs the alerts example against the mock channels.
 fn alerts_example_notifies_its_channels(user: &User, site: &Site) {
-    user.types("quorate submit examples/alerts.quorate.yaml --wait").exits(0);
-    user.types("quorate submit examples/alerts.quorate.yaml -p code=3 --wait").exits(3);
+    user.run("quorate submit examples/alerts.quorate.yaml --wait").exits(0);
+    user.run("quorate submit examples/alerts.quorate.yaml -p code=3 --wait").exits(3);
     let has_alert = |path: &str, text: &str| {
         site.requests().iter().any(|request| request.path == path && request.body.contains(text))
     };

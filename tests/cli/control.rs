@@ -5,7 +5,7 @@ use crate::user::{Server, User, signal, until};
 
 /// Fetches a run as JSON.
 fn run(user: &User, id: &str) -> serde_json::Value {
-    let got = user.types(&format!("quorate get run/{id} -o json")).exits(0).out;
+    let got = user.run(&format!("quorate get run/{id} -o json")).exits(0).out;
     serde_json::from_str(&got).unwrap()
 }
 
@@ -22,26 +22,23 @@ fn a_run_pauses_between_tasks_and_resumes() {
         end.display()
     );
     let file = user.file("two.yaml", &text);
-    user.types(&format!("quorate submit {file}")).exits(0);
+    user.run(&format!("quorate submit {file}")).exits(0);
     until("the task starts", || begun.exists().then_some(()));
-    user.types("quorate pause @last --reason lunch").exits(0);
+    user.run("quorate pause @last --reason lunch").exits(0);
     std::fs::write(end, "").unwrap();
     until("the first task succeeds", || {
         (run(&user, "@last")["tasks"]["succeeded"] == 1).then_some(())
     });
-    user.types("quorate ls").exits(0).prints("paused");
-    user.types("quorate ls tasks @last").exits(0).prints("waiting for its run to be resumed");
-    user.types("quorate describe @last").exits(0).prints("pause at").prints("lunch");
-    user.types("quorate why")
-        .exits(0)
-        .prints("waiting for its run to be resumed")
-        .prints("/second");
-    user.types("quorate why @last/second").exits(0).prints("paused the run: lunch");
-    user.types("quorate why @last/third").exits(6).says("quorate ls tasks");
-    user.types("quorate resume @last").exits(0);
-    user.types("quorate wait @last").exits(0);
-    user.types("quorate pause @last").exits(7);
-    user.types("quorate pause ffffffff").exits(6);
+    user.run("quorate ls").exits(0).prints("paused");
+    user.run("quorate ls tasks @last").exits(0).prints("waiting for its run to be resumed");
+    user.run("quorate describe @last").exits(0).prints("pause at").prints("lunch");
+    user.run("quorate why").exits(0).prints("waiting for its run to be resumed").prints("/second");
+    user.run("quorate why @last/second").exits(0).prints("paused the run: lunch");
+    user.run("quorate why @last/third").exits(6).prints_stderr("quorate ls tasks");
+    user.run("quorate resume @last").exits(0);
+    user.run("quorate wait @last").exits(0);
+    user.run("quorate pause @last").exits(7);
+    user.run("quorate pause ffffffff").exits(6);
 }
 
 #[test]
@@ -50,15 +47,15 @@ fn a_workflow_is_paused_with_all_its_runs() {
     let mut user = User::new();
     let _server = Server::start(&mut user);
     let file = user.file("quick.yaml", "name: quick\nrun: 'true'\n");
-    user.types(&format!("quorate apply -f {file}")).exits(0);
-    user.types("quorate pause workflow/quick").exits(0);
-    user.types("quorate submit quick").exits(0);
+    user.run(&format!("quorate apply -f {file}")).exits(0);
+    user.run("quorate pause workflow/quick").exits(0);
+    user.run("quorate submit quick").exits(0);
     assert_eq!(run(&user, "@last")["state"], "paused");
-    user.types("quorate wait @last --timeout 200ms").exits(5);
-    user.types("quorate ls workflows").exits(0).prints("paused");
-    user.types("quorate resume workflow/quick").exits(0);
-    user.types("quorate wait @last").exits(0);
-    user.types("quorate pause workflow/none").exits(6);
+    user.run("quorate wait @last --timeout 200ms").exits(5);
+    user.run("quorate ls workflows").exits(0).prints("paused");
+    user.run("quorate resume workflow/quick").exits(0);
+    user.run("quorate wait @last").exits(0);
+    user.run("quorate pause workflow/none").exits(6);
 }
 
 #[test]
@@ -82,25 +79,27 @@ outputs: {{rows: "${{{{ tasks.tell.outputs.rows }}}}"}}
         mended.display()
     );
     let file = user.file("nightly.yaml", &text);
-    user.types(&format!("quorate submit {file} --dry-run")).exits(0).says("would run 3 of 3 tasks");
-    user.types(&format!("quorate submit {file} --wait")).exits(3).says("quorate retry");
+    user.run(&format!("quorate submit {file} --dry-run"))
+        .exits(0)
+        .prints_stderr("would run 3 of 3 tasks");
+    user.run(&format!("quorate submit {file} --wait")).exits(3).prints_stderr("quorate retry");
     let earlier = run(&user, "@last")["id"].as_str().unwrap().to_owned();
     std::fs::write(mended, "").unwrap();
-    user.types("quorate retry @last --dry-run")
+    user.run("quorate retry @last --dry-run")
         .exits(0)
         .prints("reused from run")
-        .says("would run 2 of 3 tasks");
-    user.types("quorate retry @last --wait").exits(0);
+        .prints_stderr("would run 2 of 3 tasks");
+    user.run("quorate retry @last --wait").exits(0);
     assert_eq!(run(&user, "@last")["outputs"]["rows"], "7");
-    let waited = user.types("quorate wait @last -o json").exits(0).out;
+    let waited = user.run("quorate wait @last -o json").exits(0).out;
     assert_eq!(serde_json::from_str::<serde_json::Value>(&waited).unwrap()["outputs"]["rows"], "7");
-    user.types("quorate logs @last extract").exits(0).prints("extracted");
-    user.types("quorate describe @last").exits(0).prints(&format!("Retry of      {earlier}"));
-    user.types(&format!("quorate describe {earlier}")).exits(0).prints("Retried");
-    user.types("quorate retry @last").exits(7).says("--all");
-    user.types("quorate retry @last --only tell --wait").exits(0);
-    user.types("quorate retry @last --from nothing").exits(1).says("unknown task");
-    user.types("quorate retry @last tell --dry-run").exits(2).says("--only tell --dry-run");
+    user.run("quorate logs @last extract").exits(0).prints("extracted");
+    user.run("quorate describe @last").exits(0).prints(&format!("Retry of      {earlier}"));
+    user.run(&format!("quorate describe {earlier}")).exits(0).prints("Retried");
+    user.run("quorate retry @last").exits(7).prints_stderr("--all");
+    user.run("quorate retry @last --only tell --wait").exits(0);
+    user.run("quorate retry @last --from nothing").exits(1).prints_stderr("unknown task");
+    user.run("quorate retry @last tell --dry-run").exits(2).prints_stderr("--only tell --dry-run");
 }
 
 #[test]
@@ -110,14 +109,14 @@ fn all_parameter_errors_are_reported_together() {
     let _server = Server::start(&mut user);
     let text = "params: {day: {type: date}, n: 1}\nrun: 'true'\n";
     let file = user.file("given.yaml", text);
-    user.types(&format!("quorate submit {file} -p day=2026-02-30 -p n=x -p zz=1"))
+    user.run(&format!("quorate submit {file} -p day=2026-02-30 -p n=x -p zz=1"))
         .exits(2)
-        .says("\"2026-02-30\" is not a valid value")
-        .says("\"x\" is not a valid value")
-        .says("no parameter `zz`");
-    user.types(&format!("quorate submit {file} -p day=x"))
+        .prints_stderr("\"2026-02-30\" is not a valid value")
+        .prints_stderr("\"x\" is not a valid value")
+        .prints_stderr("no parameter `zz`");
+    user.run(&format!("quorate submit {file} -p day=x"))
         .exits(2)
-        .says("for example: -p day=2026-02-28");
+        .prints_stderr("for example: -p day=2026-02-28");
 }
 
 #[test]
@@ -127,9 +126,17 @@ fn a_task_that_never_started_suggests_why_instead_of_logs() {
     let _server = Server::start(&mut user);
     let text = "tasks: [{id: far, run: 'true', group: nowhere, dispatch_timeout: 100ms}]\n";
     let file = user.file("far.yaml", text);
-    user.types(&format!("quorate submit {file} --wait")).exits(3).says("quorate why").says("/far");
-    user.types("quorate logs @last far").exits(6).says("never started").says("quorate why");
-    user.types("quorate logs @last").exits(6).says("the run finished without starting any task");
+    user.run(&format!("quorate submit {file} --wait"))
+        .exits(3)
+        .prints_stderr("quorate why")
+        .prints_stderr("/far");
+    user.run("quorate logs @last far")
+        .exits(6)
+        .prints_stderr("never started")
+        .prints_stderr("quorate why");
+    user.run("quorate logs @last")
+        .exits(6)
+        .prints_stderr("the run finished without starting any task");
 }
 
 #[test]
@@ -149,9 +156,9 @@ tasks:
 "#
     );
     let file = user.file("items.yaml", &text);
-    user.types(&format!("quorate submit {file} --wait")).exits(3);
+    user.run(&format!("quorate submit {file} --wait")).exits(3);
     user.file("mended", "");
-    user.types("quorate retry @last --wait").exits(0);
+    user.run("quorate retry @last --wait").exits(0);
     let done = std::fs::read_to_string(user.home.path().join("done")).unwrap();
     let mut done: Vec<&str> = done.lines().collect();
     done.sort_unstable();
@@ -171,15 +178,15 @@ fn manual_actions_end_tasks_in_any_state() {
         begun.display()
     );
     let file = user.file("stuck.yaml", &text);
-    user.types(&format!("quorate submit {file}")).exits(0);
+    user.run(&format!("quorate submit {file}")).exits(0);
     until("the task starts", || begun.exists().then_some(()));
-    user.types("quorate mark-success @last stuck -m checked --output-value n=1").exits(0);
-    user.types("quorate skip @last late").exits(0);
-    user.types("quorate kill @last wrong").exits(0);
-    user.types("quorate wait @last").exits(3);
-    user.types("quorate ls tasks @last").exits(0).prints("checked").prints("cancelled");
+    user.run("quorate mark-success @last stuck -m checked --output-value n=1").exits(0);
+    user.run("quorate skip @last late").exits(0);
+    user.run("quorate kill @last wrong").exits(0);
+    user.run("quorate wait @last").exits(3);
+    user.run("quorate ls tasks @last").exits(0).prints("checked").prints("cancelled");
     assert_eq!(run(&user, "@last")["tasks"]["succeeded"], 2);
-    user.types("quorate kill @last after").exits(7);
+    user.run("quorate kill @last after").exits(7);
 }
 
 /// The messages after the first and the second Ctrl-C while waiting for a run.
@@ -207,7 +214,7 @@ fn repeated_ctrl_c_detaches_then_cancels_then_stops_waiting() {
         }
         waiting.signal("INT");
         assert_eq!(waiting.status().code(), Some(code), "{work}");
-        user.types("quorate wait @last").exits(4);
+        user.run("quorate wait @last").exits(4);
         std::fs::remove_file(&begun).unwrap();
     }
 }
@@ -221,7 +228,7 @@ fn a_server_that_is_stopped_twice_does_not_wait_for_its_tasks() {
     let trap = format!("trap 'touch {}' TERM; touch {}", signalled.display(), begun.display());
     let text = format!("run: |\n  {trap}\n  while :; do sleep 0.05 || :; done\n");
     let file = user.file("stubborn.yaml", &text);
-    user.types(&format!("quorate submit {file}")).exits(0);
+    user.run(&format!("quorate submit {file}")).exits(0);
     until("the task starts", || begun.exists().then_some(()));
     signal(&server.child, "INT");
     until("the task ignores the stop signal", || signalled.exists().then_some(()));

@@ -70,7 +70,7 @@ impl Reader {
         format!("{}{host}:8780", self.network)
     }
 
-    fn types(&self, line: &str) -> Ran {
+    fn run(&self, line: &str) -> Ran {
         Running::of(&mut self.shell(line)).ends()
     }
 
@@ -111,7 +111,7 @@ impl Reader {
             } else if ["quorate server ", "quorate worker "].iter().any(|it| line.starts_with(it)) {
                 self.starts(&line);
             } else {
-                self.types(&line).exits(0);
+                self.run(&line).exits(0);
             }
         }
     }
@@ -123,15 +123,15 @@ impl Reader {
 
     fn awaits_three_voters(&self, workers: usize) {
         until("three nodes vote and all workers have registered", || {
-            let members = self.types("quorate cluster members --no-headers").exits(0).out;
-            let registered = self.types("quorate ls workers -q").exits(0).out;
+            let members = self.run("quorate cluster members --no-headers").exits(0).out;
+            let registered = self.run("quorate ls workers -q").exits(0).out;
             let voters = members.lines().filter(|line| !line.contains("learner")).count();
             (voters == 3 && registered.lines().count() == workers).then_some(())
         });
     }
 
     fn awaits_success(&self, line: &str) {
-        until(line, || (self.types(line).code == Some(0)).then_some(()));
+        until(line, || (self.run(line).code == Some(0)).then_some(()));
     }
 
     fn follows_the_readme(&mut self) {
@@ -139,7 +139,7 @@ impl Reader {
         let workflow = fenced(README, "yaml")[0];
         fs::write(self.folder().join("count-rows.quorate.yaml"), workflow).unwrap();
         self.follows_section(README, "## Run a workflow on a server");
-        self.types("quorate logs @last").exits(0).prints("got 7 rows");
+        self.run("quorate logs @last").exits(0).prints("got 7 rows");
         // The tutorial starts from scratch.
         let mut server = self.started.pop().unwrap();
         server.signal("INT");
@@ -151,7 +151,7 @@ impl Reader {
         self.follows_section(TUTORIAL, "## Run a workflow without a server");
         self.follows_section(TUTORIAL, "## Start a server");
         let rerun = blocks(TUTORIAL, "## Rerun a failed run");
-        self.types(&rerun[0][0]).exits(3);
+        self.run(&rerun[0][0]).exits(3);
         self.followed.insert(rerun[0][0].clone());
         self.follows(&rerun[1]);
         self.follows_section(TUTORIAL, "## Add a schedule");
@@ -171,11 +171,11 @@ impl Reader {
     fn runs_on_three_hosts_and_restarts_a_node(&mut self) {
         let hosts = blocks(TUTORIAL, "## Run on real hosts");
         self.follows(&hosts[0]);
-        self.types("cp node1/cluster.key cluster.key").exits(0);
+        self.run("cp node1/cluster.key cluster.key").exits(0);
         self.follows(&hosts[1..].concat());
         self.awaits_three_voters(4);
         drop(self.started.remove(0));
-        self.types("quorate submit examples/hello.quorate.yaml --wait").exits(0);
+        self.run("quorate submit examples/hello.quorate.yaml --wait").exits(0);
         let lines = blocks(OPERATIONS, "## Restart a failed node").concat();
         let [start, check] = &lines[..] else { panic!("expected a start and a check: {lines:?}") };
         self.starts(&filled(start, &[("DIR", "node1"), ("OWN:PORT", &self.address(1))]));
@@ -185,15 +185,15 @@ impl Reader {
     fn restores_a_backup(&mut self) {
         let lines = blocks(OPERATIONS, "## Back up").concat();
         let [save, inspect] = &lines[..] else { panic!("expected a save and a check: {lines:?}") };
-        let file = self.types(save).exits(0).word();
-        self.types(&filled(inspect, &[("FILE", &file)])).exits(0).prints("verified");
+        let file = self.run(save).exits(0).word();
+        self.run(&filled(inspect, &[("FILE", &file)])).exits(0).prints("verified");
         self.started.clear();
         let own = self.address(9);
         self.exports.push_str(&format!("export QUORATE_ADDR=http://{own}\n"));
         let names = [("FILE", &*file), ("EMPTY", "new"), ("OWN:PORT", &*own), ("NAME", "hello")];
         let lines = blocks(OPERATIONS, "## Restore").concat();
         self.follows(&lines.iter().map(|line| filled(line, &names)).collect::<Vec<_>>());
-        self.types("quorate submit hello --wait").exits(0);
+        self.run("quorate submit hello --wait").exits(0);
     }
 }
 
@@ -230,7 +230,7 @@ fn every_yaml_block_in_the_docs_is_a_valid_workflow() {
         for block in fenced(&fs::read_to_string(page).unwrap(), "yaml") {
             let header = if block.starts_with("- ") { "tasks:\n" } else { "" };
             let file = user.file("block.quorate.yaml", &format!("{header}{block}"));
-            let Ran { code, out, err } = user.types(&format!("quorate validate {file}"));
+            let Ran { code, out, err } = user.run(&format!("quorate validate {file}"));
             assert_eq!(code, Some(0), "{}:\n{block}\n{out}{err}", page.display());
             validated += 1;
         }

@@ -12,8 +12,8 @@ use super::user::{Server, User, until};
 /// Submits an example and checks the exit code and the final `task state` pairs, in order.
 #[track_caller]
 fn ends(user: &User, line: &str, code: i32, expected: &str) {
-    user.types(&format!("quorate submit examples/{line} --wait")).exits(code);
-    let listed = user.types("quorate ls tasks @last -o json").exits(0).out;
+    user.run(&format!("quorate submit examples/{line} --wait")).exits(code);
+    let listed = user.run("quorate ls tasks @last -o json").exits(0).out;
     let listed: Value = serde_json::from_str(&listed).unwrap();
     let tasks = listed["items"].as_array().or(listed.as_array()).expect("a list of tasks");
     let word = |value: &Value| value.as_str().unwrap_or_default().to_owned();
@@ -94,8 +94,8 @@ fn branches_follow_task_outputs() {
         "count succeeded, route succeeded, load_in_parts skipped, load succeeded, say_so skipped, \
          report succeeded, alarm skipped",
     );
-    user.types("quorate ls tasks @last").exits(0).prints("selected load");
-    user.types("quorate ls tasks @last").exits(0).prints("params.rows > 100000");
+    user.run("quorate ls tasks @last").exits(0).prints("selected load");
+    user.run("quorate ls tasks @last").exits(0).prints("params.rows > 100000");
     ends(
         &user,
         "branches.quorate.yaml -p rows=0",
@@ -124,7 +124,7 @@ fn handled_failures_do_not_fail_the_run() {
         "ping failed, fetch failed, fetched succeeded, use skipped, mirror succeeded, \
          old_way skipped, done succeeded",
     );
-    user.types("quorate ls tasks @last").exits(0).prints("(handled)").prints("disabled");
+    user.run("quorate ls tasks @last").exits(0).prints("(handled)").prints("disabled");
     ends(
         &user,
         "failures.quorate.yaml -p exit_code=0",
@@ -139,27 +139,27 @@ fn an_approval_is_approved_or_rejected() {
     let _gate = Gate::one();
     let mut user = User::new();
     let _server = Server::start(&mut user);
-    let question = |user: &User| user.types("quorate get task/@last/sign_off -o json").exits(0).out;
+    let question = |user: &User| user.run("quorate get task/@last/sign_off -o json").exits(0).out;
     let await_approval = |user: &User| {
         until("the approval is requested", || question(user).contains("\"asking\"").then_some(()));
         assert!(question(user).contains("Print the report on sales?"), "{}", question(user));
     };
-    user.types("quorate submit examples/approval.quorate.yaml").exits(0);
+    user.run("quorate submit examples/approval.quorate.yaml").exits(0);
     await_approval(&user);
-    let asking = |user: &User| user.types("quorate ls --asking -q").exits(0).out.lines().count();
+    let asking = |user: &User| user.run("quorate ls --asking -q").exits(0).out.lines().count();
     assert_eq!(asking(&user), 1);
-    user.types("quorate approve @last print").exits(7).says("is not an approval task");
-    user.types("quorate approve @last sign_off -i copies=many").exits(1).says("copies");
-    user.types("quorate approve @last sign_off -i copies=2 -m fine").exits(0);
-    user.types("quorate wait @last").exits(0);
+    user.run("quorate approve @last print").exits(7).prints_stderr("is not an approval task");
+    user.run("quorate approve @last sign_off -i copies=many").exits(1).prints_stderr("copies");
+    user.run("quorate approve @last sign_off -i copies=2 -m fine").exits(0);
+    user.run("quorate wait @last").exits(0);
     assert_eq!(asking(&user), 0);
-    user.types("quorate logs @last print").exits(0).prints("2 copies, none");
-    user.types("quorate approve @last sign_off").exits(7);
+    user.run("quorate logs @last print").exits(0).prints("2 copies, none");
+    user.run("quorate approve @last sign_off").exits(7);
 
-    user.types("quorate submit examples/approval.quorate.yaml").exits(0);
+    user.run("quorate submit examples/approval.quorate.yaml").exits(0);
     await_approval(&user);
-    user.types("quorate reject @last sign_off -m later").exits(0);
-    user.types("quorate wait @last").exits(3);
+    user.run("quorate reject @last sign_off -m later").exits(0);
+    user.run("quorate wait @last").exits(3);
     assert!(question(&user).contains("later"), "{}", question(&user));
 }
 
@@ -170,18 +170,18 @@ fn a_secret_reaches_only_the_task_that_declares_it() {
     let server = Server::start(&mut user);
     let file = "secrets.quorate.yaml";
     ends(&user, file, 3, "sign failed, send upstream_failed");
-    user.types("quorate ls tasks @last").exits(0).prints("quorate secret set API_TOKEN");
+    user.run("quorate ls tasks @last").exits(0).prints("quorate secret set API_TOKEN");
     user.run_with_stdin("quorate secret set API_TOKEN", "correct horse\n").exits(0);
     ends(&user, file, 0, "sign succeeded, send succeeded");
-    user.types("quorate logs @last sign").exits(0).prints("signing with ***\n");
-    let sent = user.types("quorate logs @last send").exits(0).out;
+    user.run("quorate logs @last sign").exits(0).prints("signing with ***\n");
+    let sent = user.run("quorate logs @last send").exits(0).out;
     assert!(sent.contains("hello, signed 28114a209b642816\n"), "unexpected output: {sent}");
-    user.types("quorate describe @last").exits(0).prints("signature=28114a209b642816");
-    user.types("quorate secret ls").exits(0).prints("API_TOKEN");
-    user.types("quorate secret keys").exits(0).prints("held");
-    user.types("quorate secret rotate").exits(0);
+    user.run("quorate describe @last").exits(0).prints("signature=28114a209b642816");
+    user.run("quorate secret ls").exits(0).prints("API_TOKEN");
+    user.run("quorate secret keys").exits(0).prints("held");
+    user.run("quorate secret rotate").exits(0);
     let backup = user.home.path().join("backup");
-    user.types(&format!("quorate snapshot save {}", backup.display())).exits(0);
+    user.run(&format!("quorate snapshot save {}", backup.display())).exits(0);
     drop(server);
     let found =
         Command::new("grep").args(["-rl", "correct horse"]).arg(user.home.path()).output().unwrap();
@@ -197,11 +197,11 @@ fn a_trigger_loop_is_stopped() {
     for (name, other) in [("ping", "pong"), ("pong", "ping")] {
         let begins = format!("name: {name}\ntriggers: {{workflow: {other}}}\n");
         let file = user.file("each.yaml", &format!("{begins}tasks: [{{id: a, noop: true}}]\n"));
-        user.types(&format!("quorate apply -f {file}")).exits(0);
+        user.run(&format!("quorate apply -f {file}")).exits(0);
     }
-    user.types("quorate submit ping").exits(0);
+    user.run("quorate submit ping").exits(0);
     let has_stopped = |name: &&str| {
-        let view = user.types(&format!("quorate get workflow/{name} -o json")).exits(0).out;
+        let view = user.run(&format!("quorate get workflow/{name} -o json")).exits(0).out;
         view.contains("check for workflows that trigger each other")
     };
     until("the loop is stopped", || ["ping", "pong"].iter().any(has_stopped).then_some(()));
@@ -224,8 +224,8 @@ fn hooks_run_according_to_the_result() {
         3,
         "work failed, hook_start succeeded, hook_failure succeeded, hook_finally succeeded",
     );
-    user.types("quorate logs @last hook_failure").exits(0).prints("work is failed");
-    user.types("quorate logs @last hook_finally").exits(0).prints("a run that has failed");
+    user.run("quorate logs @last hook_failure").exits(0).prints("work is failed");
+    user.run("quorate logs @last hook_finally").exits(0).prints("a run that has failed");
 }
 
 #[test]
@@ -235,16 +235,16 @@ fn runs_with_the_same_concurrency_key_are_serialized() {
     let _server = Server::start(&mut user);
     let submit = |words: &str| {
         let line = format!("quorate submit examples/concurrency.quorate.yaml -q {words}");
-        user.types(&line).exits(0).word()
+        user.run(&line).exits(0).word()
     };
     let first = submit("-p seconds=3");
     let second = submit("-p seconds=0");
     let other = submit("-p seconds=0 -p region=us");
-    user.types(&format!("quorate describe {second}")).exits(0).prints("queued").prints(&first);
-    user.types(&format!("quorate wait {other}")).exits(0);
-    user.types(&format!("quorate wait {second}")).exits(0).says("waiting for run");
+    user.run(&format!("quorate describe {second}")).exits(0).prints("queued").prints(&first);
+    user.run(&format!("quorate wait {other}")).exits(0);
+    user.run(&format!("quorate wait {second}")).exits(0).prints_stderr("waiting for run");
     let run = |id: &str| -> Value {
-        let got = user.types(&format!("quorate get run/{id} -o json")).exits(0).out;
+        let got = user.run(&format!("quorate get run/{id} -o json")).exits(0).out;
         serde_json::from_str(&got).unwrap()
     };
     let (first, second) = (run(&first), run(&second));
@@ -257,17 +257,19 @@ fn tasks_share_a_pool_and_report_why_they_wait() {
     let _gate = Gate::one();
     let mut user = User::new();
     let _server = Server::start(&mut user);
-    user.types("quorate submit examples/pools.quorate.yaml").exits(1).says("quorate pool set");
-    user.types("quorate pool set reports 0").exits(0);
-    user.types("quorate submit examples/pools.quorate.yaml --priority -5").exits(0);
-    user.types("quorate ls tasks @last").exits(0).prints("pool reports, which is closed");
-    user.types("quorate pool set reports 2").exits(0);
-    user.types("quorate wait @last").exits(0);
-    user.types("quorate pool ls").exits(0).prints("reports");
-    user.types("quorate pool get reports -o json").exits(0).prints("\"taken\": 0");
-    user.types("quorate pool rm reports").exits(0);
-    user.types("quorate pool get reports").exits(6);
-    user.types("quorate run examples/pools.quorate.yaml").exits(0);
+    user.run("quorate submit examples/pools.quorate.yaml")
+        .exits(1)
+        .prints_stderr("quorate pool set");
+    user.run("quorate pool set reports 0").exits(0);
+    user.run("quorate submit examples/pools.quorate.yaml --priority -5").exits(0);
+    user.run("quorate ls tasks @last").exits(0).prints("pool reports, which is closed");
+    user.run("quorate pool set reports 2").exits(0);
+    user.run("quorate wait @last").exits(0);
+    user.run("quorate pool ls").exits(0).prints("reports");
+    user.run("quorate pool get reports -o json").exits(0).prints("\"taken\": 0");
+    user.run("quorate pool rm reports").exits(0);
+    user.run("quorate pool get reports").exits(6);
+    user.run("quorate run examples/pools.quorate.yaml").exits(0);
 }
 
 #[test]
@@ -276,34 +278,36 @@ fn for_each_and_sub_workflows_run() {
     let mut user = User::new();
     let _server = Server::start(&mut user);
     ends(&user, "map.quorate.yaml", 0, "find succeeded, report succeeded, total succeeded");
-    user.types("quorate logs @last total").exits(0).prints("10 + 20 + 30 = 60 rows");
-    user.types("quorate logs @last report[1]").exits(0).prints("report on fr");
-    user.types("quorate logs @last report").exits(0).prints("report.2 | report on us");
+    user.run("quorate logs @last total").exits(0).prints("10 + 20 + 30 = 60 rows");
+    user.run("quorate logs @last report[1]").exits(0).prints("report on fr");
+    user.run("quorate logs @last report").exits(0).prints("report.2 | report on us");
 
     let missing = "workflow etl not found; create it first: quorate apply -f etl.quorate.yaml";
-    user.types("quorate submit examples/sub-workflow.quorate.yaml --wait").exits(3).says("day");
-    user.types("quorate ls --of @last --no-headers").exits(0).prints("failed");
-    user.types("quorate logs @last sum").exits(6);
-    user.types("quorate describe").exits(0).prints("day.0 and 1 more failed");
-    let part = user.types("quorate ls --of @last -q").exits(0).word();
-    user.types(&format!("quorate ls tasks {part}")).exits(0).prints(missing);
+    user.run("quorate submit examples/sub-workflow.quorate.yaml --wait")
+        .exits(3)
+        .prints_stderr("day");
+    user.run("quorate ls --of @last --no-headers").exits(0).prints("failed");
+    user.run("quorate logs @last sum").exits(6);
+    user.run("quorate describe").exits(0).prints("day.0 and 1 more failed");
+    let part = user.run("quorate ls --of @last -q").exits(0).word();
+    user.run(&format!("quorate ls tasks {part}")).exits(0).prints(missing);
 
-    user.types("quorate apply -f examples/etl.quorate.yaml").exits(0);
+    user.run("quorate apply -f examples/etl.quorate.yaml").exits(0);
     ends(&user, "sub-workflow.quorate.yaml", 0, "day succeeded, sum succeeded");
-    user.types("quorate logs @last sum").exits(0).prints("revenue of 2 days: 435.20");
-    user.types("quorate logs @last day").exits(0).prints("day.1/check | orders: 217.60");
-    let part = user.types("quorate ls --of @last -q").exits(0).word();
-    user.types(&format!("quorate describe {part}")).exits(0).prints("task day").prints("etl");
-    user.types("quorate ls --workflow etl --no-headers").exits(0).prints("");
-    user.types("quorate ls --workflow etl --children").exits(0).prints("succeeded");
+    user.run("quorate logs @last sum").exits(0).prints("revenue of 2 days: 435.20");
+    user.run("quorate logs @last day").exits(0).prints("day.1/check | orders: 217.60");
+    let part = user.run("quorate ls --of @last -q").exits(0).word();
+    user.run(&format!("quorate describe {part}")).exits(0).prints("task day").prints("etl");
+    user.run("quorate ls --workflow etl --no-headers").exits(0).prints("");
+    user.run("quorate ls --workflow etl --children").exits(0).prints("succeeded");
 
     let inner = "name: inner\nvars: {who: nobody}\nrun: echo \"for $WHO\"\n\
                  env: {WHO: \"${{ vars.who }}\"}\n";
     let inner = user.file("inner.yaml", inner);
     let outer = user.file("outer.yaml", "name: outer\ntasks: [{id: call, workflow: inner}]\n");
-    user.types(&format!("quorate apply -f {inner}")).exits(0);
-    user.types(&format!("quorate submit {outer} --var who=ann --wait")).exits(0);
-    user.types("quorate logs @last call").exits(0).prints("for ann");
+    user.run(&format!("quorate apply -f {inner}")).exits(0);
+    user.run(&format!("quorate submit {outer} --var who=ann --wait")).exits(0);
+    user.run("quorate logs @last call").exits(0).prints("for ann");
 }
 
 #[test]
@@ -314,27 +318,27 @@ fn sensors_continue_once_their_condition_holds() {
     let inbox = user.home.path().join("inbox");
     let submit =
         format!("quorate submit examples/wait.quorate.yaml -q -p inbox={}", inbox.display());
-    let unsatisfiable = user.types(&submit).exits(0).word();
-    let missing = || user.types(&format!("quorate ls tasks {unsatisfiable}")).exits(0).out;
+    let unsatisfiable = user.run(&submit).exits(0).word();
+    let missing = || user.run(&format!("quorate ls tasks {unsatisfiable}")).exits(0).out;
     until("the task reports what it waits for", || {
         missing().contains("quorate apply -f etl.quorate.yaml").then_some(())
     });
-    user.types(&format!("quorate cancel {unsatisfiable}")).exits(0);
+    user.run(&format!("quorate cancel {unsatisfiable}")).exits(0);
 
-    user.types("quorate apply -f examples/etl.quorate.yaml").exits(0);
-    let waiting = user.types(&submit).exits(0).word();
-    let tasks = || user.types(&format!("quorate ls tasks {waiting}")).exits(0).out;
+    user.run("quorate apply -f examples/etl.quorate.yaml").exits(0);
+    let waiting = user.run(&submit).exits(0).word();
+    let tasks = || user.run(&format!("quorate ls tasks {waiting}")).exits(0).out;
     until("the sensor has polled", || tasks().contains("next poll at").then_some(()));
     assert!(tasks().contains("etl to succeed"), "{}", tasks());
     std::fs::create_dir(&inbox).unwrap();
     std::fs::write(inbox.join("a.csv"), "1").unwrap();
-    user.types("quorate submit etl --wait").exits(0);
-    user.types(&format!("quorate wait {waiting}")).exits(0);
-    user.types(&format!("quorate logs {waiting} load")).exits(0).prints("1 files, the first is /");
+    user.run("quorate submit etl --wait").exits(0);
+    user.run(&format!("quorate wait {waiting}")).exits(0);
+    user.run(&format!("quorate logs {waiting} load")).exits(0).prints("1 files, the first is /");
 
     // A run that finished earlier also satisfies the wait, even after it moved to the history.
-    let late = user.types(&submit).exits(0).word();
-    user.types(&format!("quorate wait {late}")).exits(0);
+    let late = user.run(&submit).exits(0).word();
+    user.run(&format!("quorate wait {late}")).exits(0);
 }
 
 #[test]
@@ -348,18 +352,19 @@ fn each_trigger_event_starts_one_run() {
     let text = std::fs::read_to_string("examples/triggers.quorate.yaml").unwrap();
     let text = text.replace("/tmp/quorate-inbox", inbox.to_str().unwrap());
     let file = user.file("triggers.yaml", &text);
-    user.types(&format!("quorate apply -f {file}")).exits(0);
-    user.types("quorate describe workflow/triggers").exits(0).prints("signed with ORDERS_HOOK");
+    user.run(&format!("quorate apply -f {file}")).exits(0);
+    user.run("quorate describe workflow/triggers").exits(0).prints("signed with ORDERS_HOOK");
 
     // Three triggers: a finished run, a file, and a webhook request that is sent twice.
-    user.types("quorate submit examples/etl.quorate.yaml --wait").exits(0);
+    user.run("quorate submit examples/etl.quorate.yaml --wait").exits(0);
     std::fs::write(inbox.join("a.csv"), "1").unwrap();
     user.run_with_stdin("quorate secret set ORDERS_HOOK", "correct horse\n").exits(0);
     let send = |signature: &str| {
         let mut line = TcpStream::connect(server.url.trim_start_matches("http://")).unwrap();
         write!(
             line,
-            "POST /v1/workflows/triggers/triggers/main HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\
+            "POST /v1/workflows/triggers/triggers/main HTTP/1.1\r\nhost: localhost\r\n\
+             connection: close\r\n\
              x-hub-signature-256: sha256={signature}\r\ncontent-length: 9\r\n\r\n{{\"id\": 7}}"
         )
         .unwrap();
@@ -372,13 +377,13 @@ fn each_trigger_event_starts_one_run() {
     assert!(first.contains("\"id\""), "{first}");
     assert_eq!(send(signature), first);
 
-    let runs = || user.types("quorate ls --workflow triggers --state succeeded -q").exits(0).out;
+    let runs = || user.run("quorate ls --workflow triggers --state succeeded -q").exits(0).out;
     let runs = until("each trigger has started a run", || {
         Some(runs()).filter(|runs| runs.lines().count() == 3)
     });
     let mut logs: Vec<String> = runs
         .lines()
-        .map(|run| user.types(&format!("quorate logs {run} tell")).exits(0).out)
+        .map(|run| user.run(&format!("quorate logs {run} tell")).exits(0).out)
         .collect();
     logs.sort_unstable();
     assert!(logs[0].ends_with("inbox/a.csv\n"), "{logs:?}");
@@ -388,30 +393,30 @@ fn each_trigger_event_starts_one_run() {
 /// Tests the calendar example. Assumes that its schedule (08:30 in Paris) does not fire meanwhile.
 fn calendar_example_excludes_days(user: &User) {
     let file = "examples/calendar.quorate.yaml";
-    user.types(&format!("quorate validate {file}")).exits(0).prints("business-days");
+    user.run(&format!("quorate validate {file}")).exits(0).prints("business-days");
     let preview = format!("quorate apply -f {file} --dry-run");
-    user.types(&preview).exits(0).says("quorate calendar set business-days");
+    user.run(&preview).exits(0).prints_stderr("quorate calendar set business-days");
     let of_file = format!("quorate schedule next {file} --from 2026-12-24T12:00:00Z --count 1 -q");
-    user.types(&of_file).exits(6).says("quorate calendar set business-days");
+    user.run(&of_file).exits(6).prints_stderr("quorate calendar set business-days");
     let holidays = user.file("holidays.txt", "12-25 # Christmas\n\n12-26\n");
     let line = "quorate calendar set business-days --include MON-FRI --shift next";
-    user.types(&format!("{line} --exclude 01-01,@{holidays}")).exits(0);
-    user.types("quorate calendar get business-days").exits(0).prints("exclude 12-26");
-    user.types("quorate calendar ls").exits(0).prints("MON-FRI");
-    user.types(&format!("quorate apply -f {file}")).exits(0);
+    user.run(&format!("{line} --exclude 01-01,@{holidays}")).exits(0);
+    user.run("quorate calendar get business-days").exits(0).prints("exclude 12-26");
+    user.run("quorate calendar ls").exits(0).prints("MON-FRI");
+    user.run(&format!("quorate apply -f {file}")).exits(0);
     // Christmas is a Friday.
     let next = "quorate schedule next opening --from 2026-12-24T12:00:00Z --count 1 -q";
-    assert_eq!(user.types(next).exits(0).out, "2026-12-28T08:30:00+01:00\n");
-    assert_eq!(user.types(&of_file).exits(0).out, "2026-12-28T08:30:00+01:00\n");
-    user.types(&preview).exits(0).says("opening next runs at");
-    user.types("quorate schedule trigger opening").exits(0);
-    user.types("quorate wait @last").exits(0);
-    user.types("quorate calendar set business-days --include FIR").exits(1).says("FIR");
-    user.types("quorate calendar rm business-days")
-        .says("calendar business-days is used by workflow opening");
-    user.types("quorate delete workflow/opening --yes").exits(0);
-    user.types("quorate calendar rm business-days").exits(0);
-    user.types("quorate calendar get business-days").exits(6);
+    assert_eq!(user.run(next).exits(0).out, "2026-12-28T08:30:00+01:00\n");
+    assert_eq!(user.run(&of_file).exits(0).out, "2026-12-28T08:30:00+01:00\n");
+    user.run(&preview).exits(0).prints_stderr("opening next runs at");
+    user.run("quorate schedule trigger opening").exits(0);
+    user.run("quorate wait @last").exits(0);
+    user.run("quorate calendar set business-days --include FIR").exits(1).prints_stderr("FIR");
+    user.run("quorate calendar rm business-days")
+        .prints_stderr("calendar business-days is used by workflow opening");
+    user.run("quorate delete workflow/opening --yes").exits(0);
+    user.run("quorate calendar rm business-days").exits(0);
+    user.run("quorate calendar get business-days").exits(6);
 }
 
 /// HMAC-SHA256 of the body above with the secret above.

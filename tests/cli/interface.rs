@@ -11,14 +11,11 @@ fn in_zone(user: &User, zone: &str, line: &str) -> Ran {
 fn help_groups_commands_and_shows_examples() {
     let user = User::new();
     for line in ["quorate help", "quorate -h", "quorate --help"] {
-        let help = user.types(line).exits(0).prints("\nRun commands:\n  submit ");
+        let help = user.run(line).exits(0).prints("\nRun commands:\n  submit ");
         let help = help.prints("\nCluster commands:\n").prints("\nExamples:\n").prints("--address");
         assert!(!help.out.contains("keeper"), "{help:#?}");
     }
-    user.types("quorate pool set -h")
-        .exits(0)
-        .prints("\nExamples:\n")
-        .prints("  quorate pool set ");
+    user.run("quorate pool set -h").exits(0).prints("\nExamples:\n").prints("  quorate pool set ");
 }
 
 #[test]
@@ -27,12 +24,12 @@ fn accepts_the_forms_of_other_tools() {
     let mut user = User::new();
     let _server = Server::start(&mut user);
     let [a, b, c] = ["a", "b", "c"].map(|name| user.file(&format!("{name}.yaml"), "run: 'true'\n"));
-    user.types("quorate apply").exits(2).says("<FILE>");
-    user.types(&format!("quorate apply {a} {b} -f {c}")).exits(0);
-    assert_eq!(user.types("quorate get workflows -q").exits(0).out, "a\nb\nc\n");
-    let run = user.types("quorate submit a --wait").exits(0).word();
-    user.types("quorate pool set p 1").exits(0);
-    user.types("quorate variable set v 1").exits(0);
+    user.run("quorate apply").exits(2).prints_stderr("<FILE>");
+    user.run(&format!("quorate apply {a} {b} -f {c}")).exits(0);
+    assert_eq!(user.run("quorate get workflows -q").exits(0).out, "a\nb\nc\n");
+    let run = user.run("quorate submit a --wait").exits(0).word();
+    user.run("quorate pool set p 1").exits(0);
+    user.run("quorate variable set v 1").exits(0);
     for (form, same) in [
         ("get runs", "ls"),
         ("get run @last", "get run/@last"),
@@ -46,15 +43,17 @@ fn accepts_the_forms_of_other_tools() {
         ("describe workflow a", "describe workflow/a"),
         ("why @last main", "why @last/main"),
     ] {
-        let json = |words| user.types(&format!("quorate {words} -o json")).exits(0).out;
+        let json = |words| user.run(&format!("quorate {words} -o json")).exits(0).out;
         assert_eq!(json(form), json(same), "{form}");
     }
-    assert_eq!(user.types("quorate get -q runs --state succeeded").exits(0).word(), run);
-    assert_eq!(user.types("quorate get runs --state failed -q").exits(0).out, "");
-    user.types("quorate get run @last --state failed").exits(2).says("only to lists");
-    user.types("quorate get workflows --state failed").exits(2).says("only to a list of runs");
-    user.types("quorate get tasks").exits(2).says("requires a run");
-    user.types("quorate get run/").exits(2).says("missing name");
+    assert_eq!(user.run("quorate get -q runs --state succeeded").exits(0).word(), run);
+    assert_eq!(user.run("quorate get runs --state failed -q").exits(0).out, "");
+    user.run("quorate get run @last --state failed").exits(2).prints_stderr("only to lists");
+    user.run("quorate get workflows --state failed")
+        .exits(2)
+        .prints_stderr("only to a list of runs");
+    user.run("quorate get tasks").exits(2).prints_stderr("requires a run");
+    user.run("quorate get run/").exits(2).prints_stderr("missing name");
 }
 
 #[test]
@@ -63,7 +62,7 @@ fn a_server_error_is_printed_once() {
     let mut user = User::new();
     let _server = Server::start(&mut user);
     let line = "quorate submit examples/hello.quorate.yaml --from nonesuch";
-    let failed = user.types(line).exits(1);
+    let failed = user.run(line).exits(1);
     assert_eq!(failed.err.matches("nonesuch").count(), 1, "{failed:#?}");
 }
 
@@ -73,14 +72,14 @@ fn retrying_a_task_of_a_finished_run_suggests_only() {
     let mut user = User::new();
     let _server = Server::start(&mut user);
     let file = user.file("fails.yaml", "run: exit 1\n");
-    let run = user.types(&format!("quorate submit {file} --wait")).exits(3).word();
+    let run = user.run(&format!("quorate submit {file} --wait")).exits(3).word();
     let suggested = format!("quorate retry {run} --only main");
-    user.types("quorate retry @last main").exits(7).says(&suggested);
-    user.types(&suggested).exits(0);
+    user.run("quorate retry @last main").exits(7).prints_stderr(&suggested);
+    user.run(&suggested).exits(0);
 
     let file = user.file("active.yaml", "run: exec sleep 60\n");
-    user.types(&format!("quorate submit {file}")).exits(0);
-    let active = user.types("quorate retry @last main").exits(7);
+    user.run(&format!("quorate submit {file}")).exits(0);
+    let active = user.run("quorate retry @last main").exits(7);
     assert!(!active.err.contains("--only"), "{active:#?}");
 }
 
@@ -103,12 +102,12 @@ fn a_mistyped_secret_command_never_echoes_the_value() {
         "--context run secret set X hunter2",
         "at 1 secret set X hunter2",
     ] {
-        let ran = user.types(&format!("quorate {words}")).exits(2).says("standard input");
+        let ran = user.run(&format!("quorate {words}")).exits(2).prints_stderr("standard input");
         assert!(!format!("{ran:?}").contains("hunter2"), "{words}: {ran:#?}");
     }
-    user.types("quorate secret set --help").exits(0).prints("Usage:");
-    user.types("quorate secret set").exits(2).says("<NAME>");
-    user.types("quorate submit secret -p a=1 --bogus").exits(2).says("--bogus");
+    user.run("quorate secret set --help").exits(0).prints("Usage:");
+    user.run("quorate secret set").exits(2).prints_stderr("<NAME>");
+    user.run("quorate submit secret -p a=1 --bogus").exits(2).prints_stderr("--bogus");
 }
 
 #[test]
@@ -116,11 +115,11 @@ fn last_run_is_remembered_per_cluster() {
     let _gate = Gate::one();
     let (mut user, mut other) = (User::new(), User::new());
     let (one, two) = (Server::start(&mut user), Server::start(&mut other));
-    let on = |url: &str, words: &str| user.types(&format!("quorate {words} -q --address {url}"));
+    let on = |url: &str, words: &str| user.run(&format!("quorate {words} -q --address {url}"));
     let submit = |url: &str| on(url, "submit examples/hello.quorate.yaml").exits(0).word();
     let last = |url: &str| on(url, "get @last").exits(0).word();
     let first = submit(&one.url);
-    on(&two.url, "get @last").exits(6).says("not started a run on this cluster");
+    on(&two.url, "get @last").exits(6).prints_stderr("not started a run on this cluster");
     let second = submit(&two.url);
     assert_eq!((last(&one.url), last(&two.url)), (first.clone(), second.clone()));
     // The cluster is identified by its ID, not by how its address is written.
@@ -139,7 +138,7 @@ fn times_are_shown_in_the_users_zone_and_json_stays_utc() {
     let _server = Server::start(&mut user);
     let file = user.file("day.yaml", "timezone: Asia/Shanghai\nrun: 'true'\n");
     let line = format!("quorate submit {file} --logical-time 2026-04-30T00:30:00+08:00 --wait");
-    user.types(&line).exits(0);
+    user.run(&line).exits(0);
     let shanghai = |line| in_zone(&user, "Asia/Shanghai", line);
     shanghai("quorate describe").prints("Logical date  2026-04-30 00:30:00 CST\n");
     shanghai("quorate ls").prints("LOGICAL DATE").prints("2026-04-30 00:30:00 CST");
@@ -157,17 +156,21 @@ fn backfill_output_shows_logical_dates() {
     let mut user = User::new();
     let _server = Server::start(&mut user);
     let file = user.file("daily.yaml", "schedule: 0 3 * * *\nrun: exit 1\n");
-    user.types(&format!("quorate apply {file}")).exits(0);
+    user.run(&format!("quorate apply {file}")).exits(0);
     let [first, last] = ["2026-01-01 03:00:00 UTC", "2026-01-02 03:00:00 UTC"];
     let line = "quorate backfill daily --from 2026-01-01 --to 2026-01-02";
-    user.types(&format!("{line} --dry-run")).exits(0).prints("LOGICAL DATE").prints(first);
-    let id = user.types(line).exits(0).says(&format!("2 logical dates: {first} to {last}")).word();
+    user.run(&format!("{line} --dry-run")).exits(0).prints("LOGICAL DATE").prints(first);
+    let id = user
+        .run(line)
+        .exits(0)
+        .prints_stderr(&format!("2 logical dates: {first} to {last}"))
+        .word();
     until("both dates have failed", || {
-        let shown = user.types(&format!("quorate backfill get {id}")).exits(0);
+        let shown = user.run(&format!("quorate backfill get {id}")).exits(0);
         shown.err.contains(&format!("failed logical date: {last}")).then_some(())
     });
-    user.types("quorate backfill ls").exits(0).prints("FIRST LOGICAL DATE").prints(last);
-    user.types("quorate ls").exits(0).prints(first).prints(last);
+    user.run("quorate backfill ls").exits(0).prints("FIRST LOGICAL DATE").prints(last);
+    user.run("quorate ls").exits(0).prints(first).prints(last);
 }
 
 #[test]
@@ -176,12 +179,12 @@ fn a_worker_is_shown_by_its_name() {
     let mut user = User::new();
     let _server = Server::start(&mut user);
     let file = user.file("twice.yaml", "retry: 1\nrun: exit 1\n");
-    user.types(&format!("quorate submit {file} --wait")).exits(3);
-    let id = user.types("quorate ls workers -q").exits(0).word();
-    assert_eq!(user.types("quorate ls workers --no-headers").exits(0).word(), "dev");
+    user.run(&format!("quorate submit {file} --wait")).exits(3);
+    let id = user.run("quorate ls workers -q").exits(0).word();
+    assert_eq!(user.run("quorate ls workers --no-headers").exits(0).word(), "dev");
     for words in ["ls tasks @last", "get task @last main", "describe", "why @last main"] {
-        let shown = user.types(&format!("quorate {words}")).exits(0).prints(" dev");
+        let shown = user.run(&format!("quorate {words}")).exits(0).prints(" dev");
         assert!(!shown.out.contains(&id), "{words}: {shown:#?}");
     }
-    user.types(&format!("quorate worker drain {id}")).exits(0).says("worker dev:");
+    user.run(&format!("quorate worker drain {id}")).exits(0).prints_stderr("worker dev:");
 }

@@ -12,7 +12,7 @@ fn deep_input_does_not_stop_the_server() {
     let nested = "${% set s = namespace(v={}) %}${% for _ in range(9500) %}\
                   ${% set s.v = (s.v,) %}${% endfor %}${{ s.v ~ 1 }}";
     let file = user.file("nested.yaml", &format!("run: |\n  echo {nested}\n"));
-    let ran = user.types(&format!("quorate submit {file} --wait")).exits(3);
+    let ran = user.run(&format!("quorate submit {file} --wait")).exits(3);
     assert!(format!("{}{}", ran.out, ran.err).contains("nesting limit of 200 levels"), "{ran:#?}");
 
     let chain = format!("run: echo ${{{{ ds{} }}}}\n", " ~ ds".repeat(100_000));
@@ -23,7 +23,7 @@ fn deep_input_does_not_stop_the_server() {
     }
     for (text, limit) in [(chain, "depth limit of 1000"), (aliases, "nesting limit of 64 levels")] {
         let file = user.file("deep.yaml", &text);
-        let local = user.types(&format!("quorate validate {file}"));
+        let local = user.run(&format!("quorate validate {file}"));
         assert!(local.code.is_some_and(|code| code != 0), "{:?}", local.code);
         assert!(format!("{}{}", local.out, local.err).contains(limit));
         let answer = validate(&server, &text);
@@ -31,7 +31,7 @@ fn deep_input_does_not_stop_the_server() {
     }
 
     let file = user.file("fine.yaml", "run: echo ${{ [1] + [2] }}\n");
-    user.types(&format!("quorate submit {file} --wait")).exits(0);
+    user.run(&format!("quorate submit {file} --wait")).exits(0);
     assert!(server.child.try_wait().unwrap().is_none(), "the server is still running");
 }
 

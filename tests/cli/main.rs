@@ -105,31 +105,31 @@ const VERBS: [&str; 56] = [
 #[test]
 fn help_matches_the_golden_file() {
     let user = User::new();
-    let mut all = format!("$ quorate help\n{}\n", user.types("quorate help").exits(0).out);
+    let mut all = format!("$ quorate help\n{}\n", user.run("quorate help").exits(0).out);
     for verb in VERBS {
         let line = format!("quorate {verb} --help");
-        let help = user.types(&line).exits(0).out;
+        let help = user.run(&line).exits(0).out;
         // The top-level help already has the global options.
         let (own, rest) = help.split_once("\nGlobal options:").unwrap();
         let (_, examples) = rest.split_once("\nExamples:").unwrap();
         all.push_str(&format!("$ {line}\n{own}\nExamples:{examples}\n"));
     }
     assert_golden("help.golden", &all);
-    user.types("quorate help worker drain").exits(0).prints("--reason");
-    user.types("quorate help cluster leader").exits(0).prints("transfer");
-    user.types("quorate help exit-codes").exits(0).prints("  3  the run failed\n");
-    user.types("quorate help env").exits(0).prints("QUORATE_ADDR");
-    user.types("quorate help file").exits(0).prints("\n  trigger_rule ");
-    user.types("quorate help config").exits(0).prints("election_timeout = ");
-    user.types("quorate help expressions").exits(0).prints("\n  params.NAME ");
-    user.types("quorate help operations").exits(0).prints("LOST QUORUM");
-    user.types("quorate help nonsense")
+    user.run("quorate help worker drain").exits(0).prints("--reason");
+    user.run("quorate help cluster leader").exits(0).prints("transfer");
+    user.run("quorate help exit-codes").exits(0).prints("  3  the run failed\n");
+    user.run("quorate help env").exits(0).prints("QUORATE_ADDR");
+    user.run("quorate help file").exits(0).prints("\n  trigger_rule ");
+    user.run("quorate help config").exits(0).prints("election_timeout = ");
+    user.run("quorate help expressions").exits(0).prints("\n  params.NAME ");
+    user.run("quorate help operations").exits(0).prints("LOST QUORUM");
+    user.run("quorate help nonsense")
         .exits(2)
-        .says("list commands and topics with `quorate help`");
-    user.types("quorate version").exits(0).prints(env!("CARGO_PKG_VERSION"));
-    user.types("quorate completion bash").exits(0).prints("QUORATE_COMPLETE");
+        .prints_stderr("list commands and topics with `quorate help`");
+    user.run("quorate version").exits(0).prints(env!("CARGO_PKG_VERSION"));
+    user.run("quorate completion bash").exits(0).prints("QUORATE_COMPLETE");
     let pages = user.home.path().join("man1");
-    user.types(&format!("quorate man {}", pages.display())).exits(0);
+    user.run(&format!("quorate man {}", pages.display())).exits(0);
     let page = fs::read_to_string(pages.join("quorate-submit.1")).unwrap();
     assert!(page.contains(".SH SYNOPSIS"), "{page}");
 }
@@ -137,31 +137,31 @@ fn help_matches_the_golden_file() {
 #[test]
 fn rejects_invalid_command_lines() {
     let user = User::new();
-    user.types("quorate sumbit").exits(2).says("submit");
-    user.types("quorate ls tasks").exits(2).says("<RUN>");
-    user.types("quorate submit x --timeout 3").exits(2).says("3s or 3m");
-    user.types("quorate ls --limit 0").exits(2).says("1 to 1000");
-    user.types("quorate get everything").exits(2).says("use KIND or KIND/NAME");
-    user.types("quorate server --lease 5").exits(2).says("10s");
+    user.run("quorate sumbit").exits(2).prints_stderr("submit");
+    user.run("quorate ls tasks").exits(2).prints_stderr("<RUN>");
+    user.run("quorate submit x --timeout 3").exits(2).prints_stderr("3s or 3m");
+    user.run("quorate ls --limit 0").exits(2).prints_stderr("1 to 1000");
+    user.run("quorate get everything").exits(2).prints_stderr("use KIND or KIND/NAME");
+    user.run("quorate server --lease 5").exits(2).prints_stderr("10s");
 }
 
 #[test]
 fn checks_files_without_a_server() {
     let user = User::new();
-    user.types("quorate validate examples").exits(0).prints("✓ examples/hello.quorate.yaml: hello");
-    user.types("quorate validate nowhere.yaml").exits(1).says("could not read nowhere.yaml");
+    user.run("quorate validate examples").exits(0).prints("✓ examples/hello.quorate.yaml: hello");
+    user.run("quorate validate nowhere.yaml").exits(1).prints_stderr("could not read nowhere.yaml");
 
     let bad = "tests/cli/bad.yaml";
-    let text = user.types(&format!("quorate validate {bad}")).exits(1);
+    let text = user.run(&format!("quorate validate {bad}")).exits(1);
     assert_golden("validate.golden", &text.out);
-    let json = user.types(&format!("quorate validate {bad} -o json")).exits(1);
+    let json = user.run(&format!("quorate validate {bad} -o json")).exits(1);
     let report: serde_json::Value = serde_json::from_str(&json.out).unwrap();
     assert_eq!(report["items"][0]["valid"], false);
     assert_eq!(report["items"][0]["diagnostics"][0]["severity"], "error");
-    user.types(&format!("quorate validate {bad} -o github"))
+    user.run(&format!("quorate validate {bad} -o github"))
         .exits(1)
         .prints("::error file=tests/cli/bad.yaml,line=");
-    let sarif = user.types(&format!("quorate validate {bad} examples -o sarif")).exits(1);
+    let sarif = user.run(&format!("quorate validate {bad} examples -o sarif")).exits(1);
     let sarif: serde_json::Value = serde_json::from_str(&sarif.out).unwrap();
     let results = sarif["runs"][0]["results"].as_array().unwrap();
     assert_eq!(results.len(), 4, "{results:#?}");
@@ -169,14 +169,16 @@ fn checks_files_without_a_server() {
     let region = &results[0]["locations"][0]["physicalLocation"]["region"];
     assert_eq!((&region["startLine"], &region["startColumn"]), (&4.into(), &5.into()));
     assert_eq!(results[3]["relatedLocations"][0]["message"]["text"], "first defined here");
-    user.types(&format!("quorate run {bad}")).exits(1).says("bad.yaml:");
+    user.run(&format!("quorate run {bad}")).exits(1).prints_stderr("bad.yaml:");
 }
 
 #[test]
 fn an_unreachable_server_error_suggests_a_fix() {
     let user = User::new();
-    user.types("quorate ls").exits(9).says("quorate server --dev");
-    user.types("quorate ls --address nowhere:what").exits(2).says("--address http://HOST:PORT");
+    user.run("quorate ls").exits(9).prints_stderr("quorate server --dev");
+    user.run("quorate ls --address nowhere:what")
+        .exits(2)
+        .prints_stderr("--address http://HOST:PORT");
 }
 
 #[test]
@@ -193,9 +195,12 @@ fn a_closed_stdout_is_not_an_error() {
 fn runs_a_file_without_a_server() {
     let _gate = Gate::one();
     let user = User::new();
-    let hello = user.types("quorate run examples/hello.quorate.yaml").exits(0);
-    hello.says("✓ main  succeeded").says("hello succeeded in").prints("main | Hello from run ");
-    let silent = user.types("quorate run examples/hello.quorate.yaml -o name").exits(0);
+    let hello = user.run("quorate run examples/hello.quorate.yaml").exits(0);
+    hello
+        .prints_stderr("✓ main  succeeded")
+        .prints_stderr("hello succeeded in")
+        .prints("main | Hello from run ");
+    let silent = user.run("quorate run examples/hello.quorate.yaml -o name").exits(0);
     assert!(!silent.out.contains("Hello"), "{silent:#?}");
 
     let artifacts = user.home.path().join("artifacts");
@@ -203,7 +208,7 @@ fn runs_a_file_without_a_server() {
         "quorate run examples/etl.quorate.yaml -p minimum=50 --artifacts {}",
         artifacts.display()
     );
-    user.types(&line).exits(0).prints("total=184.50\n").prints("revenue.csv  load");
+    user.run(&line).exits(0).prints("total=184.50\n").prints("revenue.csv  load");
     let saved = fs::read_to_string(artifacts.join("load/revenue.csv")).unwrap();
     assert!(saved.contains(",France,1,120.00"), "{saved}");
     assert_eq!(user.leftovers(), Vec::<PathBuf>::new());
@@ -213,7 +218,7 @@ fn runs_a_file_without_a_server() {
 fn logical_time_sets_the_dates_of_a_run() {
     let _gate = Gate::one();
     let user = User::new();
-    user.types("quorate run examples/dates.quorate.yaml --logical-time 2028-02-29 -p region=us")
+    user.run("quorate run examples/dates.quorate.yaml --logical-time 2028-02-29 -p region=us")
         .exits(0)
         .prints("day=2028/02/29\n")
         .prints("before=2028-02-28\n")
@@ -222,18 +227,18 @@ fn logical_time_sets_the_dates_of_a_run() {
         .prints("month_end=2028-02-29\n")
         .prints("last_year=2027-02-28\n");
     // Half an hour before midnight in UTC it is tomorrow in Paris.
-    user.types("quorate run examples/dates.quorate.yaml --logical-time 2026-12-31T23:30:00Z")
+    user.run("quorate run examples/dates.quorate.yaml --logical-time 2026-12-31T23:30:00Z")
         .exits(0)
         .prints("day=2027/01/01\n");
-    user.types("quorate run examples/dates.quorate.yaml -p region=uk")
+    user.run("quorate run examples/dates.quorate.yaml -p region=uk")
         .exits(2)
-        .says("parameter `region` must be one of eu, us");
-    user.types("quorate run examples/dates.quorate.yaml -p day=2027-02-29")
+        .prints_stderr("parameter `region` must be one of eu, us");
+    user.run("quorate run examples/dates.quorate.yaml -p day=2027-02-29")
         .exits(2)
-        .says("-p day=2026-02-28");
-    user.types("quorate run examples/dates.quorate.yaml --logical-time soon")
+        .prints_stderr("-p day=2026-02-28");
+    user.run("quorate run examples/dates.quorate.yaml --logical-time soon")
         .exits(1)
-        .says("use a format like 2026-11-20");
+        .prints_stderr("use a format like 2026-11-20");
 }
 
 /// Checks the precedence table in `docs/expressions.md`.
@@ -257,7 +262,7 @@ outputs:
   env: ${{ tasks.a.outputs.a }}
 "#;
     let file = user.file("words.yaml", text);
-    user.types(&format!(
+    user.run(&format!(
         "quorate run {file} -p given=first -p twice=first -p twice=second --var b=given"
     ))
     .exits(0)
@@ -278,19 +283,19 @@ environment: ${{ params.where }}
 tasks: [{id: a, run: 'echo $HOST'}]
 ";
     let file = user.file("where.yaml", text);
-    user.types("quorate variable set zone eu").exits(0);
-    user.types("quorate variable set days [1,2] --json").exits(0);
-    user.types("quorate variable get zone").exits(0).prints("eu\n");
-    user.types("quorate variable ls").exits(0).prints("days      [1,2]  v1");
-    user.types("quorate environment set prod HOST=db1.${{vars.zone}} OLD=1").exits(0);
-    user.types("quorate environment set prod NEW=2 --unset OLD").exits(0);
-    user.types("quorate environment get prod").exits(0).prints("HOST=db1.${{vars.zone}}\nNEW=2\n");
-    user.types(&format!("quorate submit {file} -p where=prod --wait")).exits(0);
-    user.types("quorate logs @last").exits(0).prints("db1.eu\n");
-    user.types(&format!("quorate submit {file} --wait")).exits(3);
-    user.types("quorate ls tasks @last").exits(0).prints("quorate environment set dev NAME=VALUE");
-    user.types("quorate environment rm prod").exits(0);
-    user.types("quorate environment get prod").exits(6);
+    user.run("quorate variable set zone eu").exits(0);
+    user.run("quorate variable set days [1,2] --json").exits(0);
+    user.run("quorate variable get zone").exits(0).prints("eu\n");
+    user.run("quorate variable ls").exits(0).prints("days      [1,2]  v1");
+    user.run("quorate environment set prod HOST=db1.${{vars.zone}} OLD=1").exits(0);
+    user.run("quorate environment set prod NEW=2 --unset OLD").exits(0);
+    user.run("quorate environment get prod").exits(0).prints("HOST=db1.${{vars.zone}}\nNEW=2\n");
+    user.run(&format!("quorate submit {file} -p where=prod --wait")).exits(0);
+    user.run("quorate logs @last").exits(0).prints("db1.eu\n");
+    user.run(&format!("quorate submit {file} --wait")).exits(3);
+    user.run("quorate ls tasks @last").exits(0).prints("quorate environment set dev NAME=VALUE");
+    user.run("quorate environment rm prod").exits(0);
+    user.run("quorate environment get prod").exits(6);
 }
 
 #[test]
@@ -298,18 +303,18 @@ fn the_exit_code_reflects_the_run_result() {
     let _gate = Gate::one();
     let user = User::new();
     let failing = user.file("failing.yaml", "run: echo no luck; exit 7\n");
-    user.types(&format!("quorate run {failing}"))
+    user.run(&format!("quorate run {failing}"))
         .exits(3)
-        .says("failed #1")
-        .says("exit code 7")
+        .prints_stderr("failed #1")
+        .prints_stderr("exit code 7")
         .prints("main | no luck");
-    user.types(&format!("quorate run {failing} -o json")).exits(3).says("main | no luck");
+    user.run(&format!("quorate run {failing} -o json")).exits(3).prints_stderr("main | no luck");
     let late = user.file("late.yaml", "timeout: 300ms\ntasks: [{id: a, run: exec sleep 60}]\n");
-    user.types(&format!("quorate run {late}")).exits(5).says("late timed out");
+    user.run(&format!("quorate run {late}")).exits(5).prints_stderr("late timed out");
     let typed = user.file("typed.yaml", "params: {n: {type: int, default: 1}}\nrun: 'true'\n");
-    user.types(&format!("quorate run {typed} -p n=one")).exits(2).says("-p n=3");
-    user.types(&format!("quorate run {typed} -p m=1")).exits(2).says("no parameter `m`");
-    user.types(&format!("quorate run {typed} -- n=4")).exits(0);
+    user.run(&format!("quorate run {typed} -p n=one")).exits(2).prints_stderr("-p n=3");
+    user.run(&format!("quorate run {typed} -p m=1")).exits(2).prints_stderr("no parameter `m`");
+    user.run(&format!("quorate run {typed} -- n=4")).exits(0);
     assert_eq!(user.leftovers(), Vec::<PathBuf>::new());
 }
 
@@ -320,10 +325,10 @@ fn ctrl_c_cancels_a_local_run() {
     let flag = user.home.path().join("begun");
     let text = format!("tasks: [{{id: a, run: 'touch {}; exec sleep 60'}}]\n", flag.display());
     let long = user.file("long.yaml", &text);
-    let running = user.begins(&format!("quorate run {long}"));
+    let running = user.spawn(&format!("quorate run {long}"));
     until("the task starts", || flag.exists().then_some(()));
     running.signal("INT");
-    running.ends().exits(4).says("cancelled");
+    running.ends().exits(4).prints_stderr("cancelled");
     assert_eq!(user.leftovers(), Vec::<PathBuf>::new());
 }
 
@@ -333,34 +338,37 @@ fn submits_waits_for_and_inspects_a_run() {
     let mut user = User::new();
     let server = Server::start(&mut user);
     let run = user
-        .types("quorate submit examples/etl.quorate.yaml --wait -l team=x -p minimum=@tests/cli/minimum")
+        .run(
+            "quorate submit examples/etl.quorate.yaml --wait -l team=x -p \
+            minimum=@tests/cli/minimum",
+        )
         .exits(0)
-        .says("✓ load")
+        .prints_stderr("✓ load")
         .word();
-    user.types("quorate ls").exits(0).prints(&run).prints("5/5");
-    user.types("quorate ps -q -l team=x").exits(0).prints(&run);
-    user.types("quorate ls -o name --state succeeded").exits(0).prints(&format!("run/{run}\n"));
-    user.types("quorate ls --state failed --no-headers").exits(0).prints("");
-    user.types("quorate list workflows").exits(0).prints("Revenue by country");
-    user.types("quorate ls workers").exits(0).prints("disk=ssd");
-    user.types("quorate ls tasks @last").exits(0).prints("transform");
-    user.types("quorate describe").exits(0).prints("total=184.50").prints("revenue.csv");
-    user.types(&format!("quorate status run/{run}")).exits(0).prints("minimum=50");
-    user.types("quorate logs @last load").exits(0).prints("United States,1,64.50\n");
-    user.types("quorate logs @last -f --tail 1").exits(0).prints("check | orders: 184.50");
-    user.types("quorate wait @last").exits(0).prints("succeeded");
-    user.types("quorate get workflow/etl -o wide").exits(0).prints("team=sales");
-    user.types("quorate get worker/dev").exits(0).prints("live");
-    user.types("quorate version --server").exits(0).prints("server");
-    user.types("quorate cluster status").exits(0).prints("leader");
-    user.types("quorate cluster members -q").exits(0).prints("1\n");
-    user.types("quorate cluster leader").exits(0).prints("1\n");
+    user.run("quorate ls").exits(0).prints(&run).prints("5/5");
+    user.run("quorate ps -q -l team=x").exits(0).prints(&run);
+    user.run("quorate ls -o name --state succeeded").exits(0).prints(&format!("run/{run}\n"));
+    user.run("quorate ls --state failed --no-headers").exits(0).prints("");
+    user.run("quorate list workflows").exits(0).prints("Revenue by country");
+    user.run("quorate ls workers").exits(0).prints("disk=ssd");
+    user.run("quorate ls tasks @last").exits(0).prints("transform");
+    user.run("quorate describe").exits(0).prints("total=184.50").prints("revenue.csv");
+    user.run(&format!("quorate status run/{run}")).exits(0).prints("minimum=50");
+    user.run("quorate logs @last load").exits(0).prints("United States,1,64.50\n");
+    user.run("quorate logs @last -f --tail 1").exits(0).prints("check | orders: 184.50");
+    user.run("quorate wait @last").exits(0).prints("succeeded");
+    user.run("quorate get workflow/etl -o wide").exits(0).prints("team=sales");
+    user.run("quorate get worker/dev").exits(0).prints("live");
+    user.run("quorate version --server").exits(0).prints("server");
+    user.run("quorate cluster status").exits(0).prints("leader");
+    user.run("quorate cluster members -q").exits(0).prints("1\n");
+    user.run("quorate cluster leader").exits(0).prints("1\n");
 
-    let body = user.types(&format!("quorate get run/{run} -o json")).exits(0).out;
+    let body = user.run(&format!("quorate get run/{run} -o json")).exits(0).out;
     let body: serde_json::Value = serde_json::from_str(&body).unwrap();
     assert_eq!(body["outputs"]["total"], "184.50");
-    user.types("quorate apply -f examples/dates.quorate.yaml").exits(0);
-    user.types("quorate describe workflow/dates")
+    user.run("quorate apply -f examples/dates.quorate.yaml").exits(0);
+    user.run("quorate describe workflow/dates")
         .exits(0)
         .prints("Europe/Paris")
         .prints(
@@ -368,10 +376,10 @@ fn submits_waits_for_and_inspects_a_run() {
         )
         .prints("region: string; one of eu, us; default eu")
         .prints("report: run, after partitions");
-    user.types("quorate submit dates --logical-time 2028-02-29 -w").exits(0);
-    user.types("quorate describe").exits(0).prints("Logical date  2028-02-28 23:00:00 UTC");
+    user.run("quorate submit dates --logical-time 2028-02-29 -w").exits(0);
+    user.run("quorate describe").exits(0).prints("Logical date  2028-02-28 23:00:00 UTC");
     drop(server);
-    user.types("quorate ls").exits(9);
+    user.run("quorate ls").exits(9);
 }
 
 #[test]
@@ -379,21 +387,23 @@ fn server_errors_have_exit_codes_and_hints() {
     let _gate = Gate::one();
     let mut user = User::new();
     let _server = Server::start(&mut user);
-    user.types("quorate describe").exits(6).says("you have not started a run on this cluster");
+    user.run("quorate describe")
+        .exits(6)
+        .prints_stderr("you have not started a run on this cluster");
     let apply = "quorate apply -f examples/hello.quorate.yaml";
-    user.types(apply).exits(0).prints("hello     v1       yes");
-    user.types(apply).exits(0).prints("hello     v1       no");
-    user.types("quorate submit nothing").exits(6).says("quorate ls workflows");
-    user.types("quorate trigger hello --wait").exits(0);
-    user.types("quorate stop @last").exits(7).says("has already finished");
-    user.types("quorate get run/ffff").exits(6).says("quorate ls");
-    user.types("quorate logs @last nobody").exits(6).says("quorate ls tasks");
-    user.types("quorate cluster remove 7").exits(2).says("--yes");
-    user.types("quorate cluster remove 7 --yes").exits(6).says("quorate cluster members");
-    user.types("quorate submit hello --version 9").exits(6).says("version 9");
+    user.run(apply).exits(0).prints("hello     v1       yes");
+    user.run(apply).exits(0).prints("hello     v1       no");
+    user.run("quorate submit nothing").exits(6).prints_stderr("quorate ls workflows");
+    user.run("quorate trigger hello --wait").exits(0);
+    user.run("quorate stop @last").exits(7).prints_stderr("has already finished");
+    user.run("quorate get run/ffff").exits(6).prints_stderr("quorate ls");
+    user.run("quorate logs @last nobody").exits(6).prints_stderr("quorate ls tasks");
+    user.run("quorate cluster remove 7").exits(2).prints_stderr("--yes");
+    user.run("quorate cluster remove 7 --yes").exits(6).prints_stderr("quorate cluster members");
+    user.run("quorate submit hello --version 9").exits(6).prints_stderr("version 9");
     let again = "quorate submit hello -q --idempotency-key once";
-    let first = user.types(again).exits(0).word();
-    assert_eq!(user.types(again).exits(0).word(), first);
+    let first = user.run(again).exits(0).word();
+    assert_eq!(user.run(again).exits(0).word(), first);
 }
 
 #[test]
@@ -405,14 +415,16 @@ fn ctrl_c_detaches_and_wait_reattaches() {
     let text =
         format!("name: long\ntasks: [{{id: a, run: 'touch {}; exec sleep 60'}}]\n", flag.display());
     let long = user.file("long.yaml", &text);
-    let waiting = user.begins(&format!("quorate submit {long} --wait"));
+    let waiting = user.spawn(&format!("quorate submit {long} --wait"));
     until("the task starts", || flag.exists().then_some(()));
     waiting.signal("INT");
-    waiting.ends().exits(130).says("reattach with `quorate wait");
-    user.types("quorate wait @last --timeout 100ms").exits(5).says("timed out waiting for run");
-    user.types("quorate cancel @last --reason enough").exits(0);
-    user.types("quorate wait @last").exits(4);
-    user.types("quorate describe @last").exits(0).prints("Reason        enough");
+    waiting.ends().exits(130).prints_stderr("reattach with `quorate wait");
+    user.run("quorate wait @last --timeout 100ms")
+        .exits(5)
+        .prints_stderr("timed out waiting for run");
+    user.run("quorate cancel @last --reason enough").exits(0);
+    user.run("quorate wait @last").exits(4);
+    user.run("quorate describe @last").exits(0).prints("Reason        enough");
 }
 
 #[test]
@@ -425,8 +437,11 @@ fn reads_a_workflow_from_standard_input() {
 fn demo_passes_and_cleans_up() {
     let _gate = Gate::alone();
     let user = User::new();
-    let demo = user.types("quorate demo").exits(0);
-    let demo = demo.says("kill -9 ").says("ms after the kill").says("crates succeeded");
+    let demo = user.run("quorate demo").exits(0);
+    let demo = demo
+        .prints_stderr("kill -9 ")
+        .prints_stderr("ms after the kill")
+        .prints_stderr("crates succeeded");
     let demo = demo.prints("# Crates").prints("✓ all 16 tasks succeeded");
     assert!(!demo.out.contains('✗'), "{demo:#?}");
     assert_eq!(user.leftovers(), Vec::<PathBuf>::new());
@@ -436,10 +451,10 @@ fn demo_passes_and_cleans_up() {
 fn demo_can_leave_its_servers_running_and_explains_how_to_stop_them() {
     let _gate = Gate::alone();
     let mut user = User::new();
-    let demo = user.types("quorate demo --keep").exits(0).err;
+    let demo = user.run("quorate demo --keep").exits(0).err;
     let line = |begin: &str| demo.lines().find_map(|line| line.trim().strip_prefix(begin));
     user.address = line("export QUORATE_ADDR=").unwrap().to_owned();
-    user.types("quorate cluster status").exits(0).prints("leader");
+    user.run("quorate cluster status").exits(0).prints("leader");
     let stop = format!("kill -INT {}", line("kill -INT ").unwrap());
     let stopped = Running::of(Command::new("sh").args(["-c", &stop])).ends().exits(0);
     assert_eq!(stopped.err, "");

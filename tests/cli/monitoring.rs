@@ -48,21 +48,19 @@ fn doctor_checks_the_machine_and_its_node() {
     let mut user = User::new();
     let data = user.home.path().display().to_string();
     let line = format!("quorate doctor --data {data}/new --listen");
-    let alone = user.types(&format!("{line} 127.0.0.1:0")).exits(0);
+    let alone = user.run(&format!("{line} 127.0.0.1:0")).exits(0);
     for check in ["clock", "containment", "port", "open files", "processes", "disk", "disk sync"] {
         assert!(alone.out.lines().any(|row| row.starts_with(check)), "{check}: {}", alone.out);
     }
     assert!(!alone.out.contains("quorum"), "{}", alone.out);
     let server = Server::start(&mut user);
     let address = server.url.trim_start_matches("http://");
-    user.types(&format!("{line} {address}"))
+    user.run(&format!("{line} {address}"))
         .exits(0)
         .prints("a node is listening")
         .prints("node 1 is the leader");
     user.address = "http://127.0.0.1:1".to_owned();
-    user.types(&format!("{line} {address}"))
-        .exits(1)
-        .prints("choose another address with --listen");
+    user.run(&format!("{line} {address}")).exits(1).prints("choose another address with --listen");
 }
 
 #[test]

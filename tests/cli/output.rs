@@ -68,51 +68,52 @@ fn output_formats_past_state_and_contexts() {
     let _gate = Gate::one();
     let mut user = User::new();
     let _server = Server::start(&mut user);
-    let run = user.types("quorate submit examples/hello.quorate.yaml --wait -q").exits(0).word();
-    user.types("quorate ls -o yaml").exits(0).prints("\nitems:\n".trim_start());
-    user.types("quorate ls -o template={{id}}:{{workflow}}")
-        .exits(0)
-        .prints(&format!("{run}:hello"));
-    user.types("quorate ls -o template={{id").exits(2).says("syntax error");
-    user.types("quorate ls -o xml").exits(2).says("jsonl");
-    let line = user.types("quorate get run/@last -o jsonl").exits(0).out;
+    let run = user.run("quorate submit examples/hello.quorate.yaml --wait -q").exits(0).word();
+    user.run("quorate ls -o yaml").exits(0).prints("\nitems:\n".trim_start());
+    user.run("quorate ls -o template={{id}}:{{workflow}}").exits(0).prints(&format!("{run}:hello"));
+    user.run("quorate ls -o template={{id").exits(2).prints_stderr("syntax error");
+    user.run("quorate ls -o xml").exits(2).prints_stderr("jsonl");
+    let line = user.run("quorate get run/@last -o jsonl").exits(0).out;
     assert_eq!(line.lines().count(), 1, "{line}");
 
     // Read the log, then the state before and after one of its entries.
-    let log = user.types("quorate log -n 1000").exits(0).prints("StartRun").out;
+    let log = user.run("quorate log -n 1000").exits(0).prints("StartRun").out;
     let started = log.lines().find(|line| line.contains("StartRun")).unwrap();
     let entry: u64 = started.split(' ').next().unwrap()[1..].parse().unwrap();
-    user.types(&format!("quorate log @{entry} -n 1 -o json")).exits(0).prints("\"StartRun\"");
-    assert_eq!(user.types(&format!("quorate at {} ls -q", entry - 1)).exits(0).out, "");
-    let then = user.types(&format!("quorate at @{entry} get run/{run} -o json")).exits(0).out;
+    user.run(&format!("quorate log @{entry} -n 1 -o json")).exits(0).prints("\"StartRun\"");
+    assert_eq!(user.run(&format!("quorate at {} ls -q", entry - 1)).exits(0).out, "");
+    let then = user.run(&format!("quorate at @{entry} get run/{run} -o json")).exits(0).out;
     let then: serde_json::Value = serde_json::from_str(&then).unwrap();
     assert_eq!((&then["id"], &then["state"]), (&run.clone().into(), &"running".into()), "{then}");
-    user.types(&format!("quorate at {entry} cancel {run}"))
+    user.run(&format!("quorate at {entry} cancel {run}"))
         .exits(2)
-        .says("supports only read-only commands");
-    user.types(&format!("quorate at {entry} pool set p 1"))
+        .prints_stderr("supports only read-only commands");
+    user.run(&format!("quorate at {entry} pool set p 1"))
         .exits(7)
-        .says("read-only view of past state");
-    user.types("quorate at 99999 ls").exits(6).says("entry @99999 is not available");
-    user.types("quorate top").exits(0).prints("leader is node 1");
-    user.types(&format!("quorate graph run/{run} -o mermaid")).exits(0).prints("[\"✓ main\"]");
-    user.types("quorate ls -v").exits(0).says("GET http://").says("/v1/runs?limit=50: ");
-    user.types("quorate ls -vv")
+        .prints_stderr("read-only view of past state");
+    user.run("quorate at 99999 ls").exits(6).prints_stderr("entry @99999 is not available");
+    user.run("quorate top").exits(0).prints("leader is node 1");
+    user.run(&format!("quorate graph run/{run} -o mermaid")).exits(0).prints("[\"✓ main\"]");
+    user.run("quorate ls -v")
         .exits(0)
-        .says(&format!("sending GET {}/v1/runs?limit=50", user.address));
+        .prints_stderr("GET http://")
+        .prints_stderr("/v1/runs?limit=50: ");
+    user.run("quorate ls -vv")
+        .exits(0)
+        .prints_stderr(&format!("sending GET {}/v1/runs?limit=50", user.address));
 
-    user.types("quorate api /v1/runs?limit=1").exits(0).prints(&run);
-    user.types("quorate api post /v1/workflows/validate -d run:true").exits(0).prints("\"valid\"");
-    user.types("quorate api /v1/nothing").exits(6);
+    user.run("quorate api /v1/runs?limit=1").exits(0).prints(&run);
+    user.run("quorate api post /v1/workflows/validate -d run:true").exits(0).prints("\"valid\"");
+    user.run("quorate api /v1/nothing").exits(6);
 
     // Contexts and shell completion.
     let address = std::mem::take(&mut user.address);
-    user.types(&format!("quorate config set lab {address}")).exits(0);
-    user.types("quorate config set prod http://127.0.0.1:1").exits(0);
-    user.types("quorate config ls").exits(0).prints("lab      yes");
-    user.types("quorate ls -q").exits(0).prints(&run);
-    user.types("quorate ls --context prod").exits(9);
-    user.types("quorate ls --context none").exits(6).says("quorate config set none");
+    user.run(&format!("quorate config set lab {address}")).exits(0);
+    user.run("quorate config set prod http://127.0.0.1:1").exits(0);
+    user.run("quorate config ls").exits(0).prints("lab      yes");
+    user.run("quorate ls -q").exits(0).prints(&run);
+    user.run("quorate ls --context prod").exits(9);
+    user.run("quorate ls --context none").exits(6).prints_stderr("quorate config set none");
     let mut complete = user.command("quorate -- quorate logs");
     complete.arg("").env("QUORATE_COMPLETE", "bash").env("_CLAP_COMPLETE_INDEX", "2");
     let offered = crate::user::Running::of(&mut complete).ends().exits(0);
@@ -124,12 +125,12 @@ fn a_watched_list_prints_new_rows() {
     let _gate = Gate::one();
     let mut user = User::new();
     let _server = Server::start(&mut user);
-    user.types("quorate submit examples/hello.quorate.yaml --wait").exits(0);
+    user.run("quorate submit examples/hello.quorate.yaml --wait").exits(0);
     let mut watching = user.command("quorate ls workflows -w -o name");
     let mut child = watching.stdout(Stdio::piped()).spawn().unwrap();
     let mut lines = BufReader::new(child.stdout.take().unwrap()).lines();
     assert_eq!(lines.next().unwrap().unwrap(), "workflow/hello");
-    user.types("quorate apply -f examples/dates.quorate.yaml").exits(0);
+    user.run("quorate apply -f examples/dates.quorate.yaml").exits(0);
     assert_eq!(lines.next().unwrap().unwrap(), "workflow/dates");
     child.kill().unwrap();
     child.wait().unwrap();

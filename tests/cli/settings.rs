@@ -18,7 +18,7 @@ fn flags_override_the_config_file() {
     let mut command = user.command(&format!("quorate server --config {file} --slots 5"));
     let _server = Server::of(&mut user, &mut command);
     let worker = until("the worker registers", || {
-        let listed = user.types("quorate ls workers -o json").exits(0).out;
+        let listed = user.run("quorate ls workers -o json").exits(0).out;
         let listed: Value = serde_json::from_str(&listed).unwrap();
         listed["items"].get(0).cloned()
     });
@@ -31,5 +31,8 @@ fn flags_override_the_config_file() {
 fn an_unknown_config_key_prevents_startup() {
     let user = User::new();
     let file = user.file("quorate.toml", "lisen = \"127.0.0.1:0\"\n");
-    user.types(&format!("quorate server --config {file}")).exits(1).says("lisen").says(&file);
+    user.run(&format!("quorate server --config {file}"))
+        .exits(1)
+        .prints_stderr("lisen")
+        .prints_stderr(&file);
 }

@@ -90,7 +90,7 @@ fn every_command_matches_the_transcript() {
         let ran = if words.starts_with("quorate secret set") {
             user.run_with_stdin(&filled, "not to be seen\n")
         } else {
-            user.types(&filled)
+            user.run(&filled)
         };
         names.extend(name.map(|name| (name, ran.word())));
         all.push_str(&format!("$ {words}\n{}\n", masked_output(&ran, &home, hides.trim())));
@@ -100,7 +100,7 @@ fn every_command_matches_the_transcript() {
 
 /// Lists the runnable commands at and below `of`, according to the help.
 fn verbs(user: &User, of: &str) -> Vec<String> {
-    let help = user.types(&format!("{of} --help")).exits(0);
+    let help = user.run(&format!("{of} --help")).exits(0);
     let sections = help.out.split("\n\n").filter_map(|section| section.split_once('\n'));
     let sections = sections.filter(|(heading, _)| heading.to_lowercase().ends_with("commands:"));
     let listed = sections.flat_map(|(_, listed)| listed.lines());

@@ -66,24 +66,24 @@ impl User {
     }
 
     /// Runs a command line, split at spaces.
-    pub(crate) fn types(&self, line: &str) -> Ran {
-        self.begins(line).ends()
+    pub(crate) fn run(&self, line: &str) -> Ran {
+        self.spawn(line).ends()
     }
 
     /// Runs a command with `text` on stdin.
     pub(crate) fn run_with_stdin(&self, line: &str, text: &str) -> Ran {
-        let mut running = self.begins_with(line, Stdio::piped());
+        let mut running = self.spawn_with_stdin(line, Stdio::piped());
         let mut stdin = running.child.stdin.take().expect("stdin is a pipe");
         stdin.write_all(text.as_bytes()).unwrap();
         drop(stdin);
         running.ends()
     }
 
-    pub(crate) fn begins(&self, line: &str) -> Running {
-        self.begins_with(line, Stdio::null())
+    pub(crate) fn spawn(&self, line: &str) -> Running {
+        self.spawn_with_stdin(line, Stdio::null())
     }
 
-    pub(crate) fn begins_with(&self, line: &str, stdin: Stdio) -> Running {
+    pub(crate) fn spawn_with_stdin(&self, line: &str, stdin: Stdio) -> Running {
         Running::of(self.command(line).stdin(stdin))
     }
 
@@ -195,7 +195,7 @@ impl Ran {
     }
 
     #[track_caller]
-    pub(crate) fn says(self, text: &str) -> Self {
+    pub(crate) fn prints_stderr(self, text: &str) -> Self {
         assert!(self.err.contains(text), "stderr lacks {text:?}: {self:#?}");
         self
     }

@@ -14,7 +14,7 @@ fn begin_worker(user: &User, server: &Server) -> Running {
         server.url,
         folder.display()
     );
-    user.begins(&line)
+    user.spawn(&line)
 }
 
 #[test]
@@ -24,13 +24,13 @@ fn a_worker_joins_and_leaves() {
     let server = Server::start(&mut user);
     let worker = begin_worker(&user, &server);
     let state = |wanted: &str| {
-        let workers = user.types("quorate ls workers --no-headers").exits(0).out;
+        let workers = user.run("quorate ls workers --no-headers").exits(0).out;
         let hand = workers.lines().find(|line| line.starts_with("hand "))?.to_owned();
         hand.contains(wanted).then_some(())
     };
     until("the worker is live", || state("live"));
     let there = user.file("there.yaml", "tasks: [{id: a, runs_on: {gpu: yes}, run: echo here}]\n");
-    user.types(&format!("quorate submit {there} --wait")).exits(0);
+    user.run(&format!("quorate submit {there} --wait")).exits(0);
     worker.signal("TERM");
     worker.ends().exits(0);
     until("the worker is gone", || state("gone"));
@@ -38,7 +38,7 @@ fn a_worker_joins_and_leaves() {
 
 /// Fetches a task of the last run as JSON.
 fn task(user: &User, id: &str) -> serde_json::Value {
-    let got = user.types(&format!("quorate get task/@last/{id} -o json")).exits(0).out;
+    let got = user.run(&format!("quorate get task/@last/{id} -o json")).exits(0).out;
     serde_json::from_str(&got).unwrap()
 }
 
@@ -55,20 +55,20 @@ fn at_most_once_task_is_held_when_its_worker_is_lost() {
         ledger.display()
     );
     let file = user.file("pay.yaml", &text);
-    user.types(&format!("quorate submit {file}")).exits(0);
+    user.run(&format!("quorate submit {file}")).exits(0);
     until("the task starts", || ledger.exists().then_some(()));
-    user.types("quorate decide @last pay retry").exits(7);
+    user.run("quorate decide @last pay retry").exits(7);
     worker.signal("KILL");
     until("the task is held", || (task(&user, "pay")["held"] == true).then_some(()));
-    user.types("quorate ls tasks @last")
+    user.run("quorate ls tasks @last")
         .exits(0)
         .prints("lost")
         .prints("waiting for a manual decision");
-    user.types("quorate get run/@last").exits(0).prints("running");
-    user.types("quorate decide @last pay failed --output-value paid=7").exits(2);
-    user.types("quorate decide @last none failed").exits(6);
-    user.types("quorate decide @last pay succeeded -m booked --output-value paid=7").exits(0);
-    user.types("quorate wait @last").exits(0);
+    user.run("quorate get run/@last").exits(0).prints("running");
+    user.run("quorate decide @last pay failed --output-value paid=7").exits(2);
+    user.run("quorate decide @last none failed").exits(6);
+    user.run("quorate decide @last pay succeeded -m booked --output-value paid=7").exits(0);
+    user.run("quorate wait @last").exits(0);
     let pay = task(&user, "pay");
     assert_eq!(pay["decision"]["comment"], "booked");
     assert_eq!(pay["outputs"]["paid"], "7");
@@ -90,22 +90,24 @@ fn drained_worker_finishes_its_tasks_and_gets_no_more() {
     );
     let long = user.file("long.yaml", &text);
     let short = user.file("short.yaml", "tasks: [{id: a, runs_on: {gpu: yes}, run: echo here}]\n");
-    user.types(&format!("quorate submit {long}")).exits(0);
+    user.run(&format!("quorate submit {long}")).exits(0);
     until("the task starts", || begun.exists().then_some(()));
-    user.types("quorate worker drain hand --reason disk").exits(0).says("1 task still running");
-    user.types("quorate ls workers").exits(0).prints("draining");
-    user.types("quorate describe worker/hand").exits(0).prints("drained: disk");
-    user.types(&format!("quorate submit {short}")).exits(0);
+    user.run("quorate worker drain hand --reason disk")
+        .exits(0)
+        .prints_stderr("1 task still running");
+    user.run("quorate ls workers").exits(0).prints("draining");
+    user.run("quorate describe worker/hand").exits(0).prints("drained: disk");
+    user.run(&format!("quorate submit {short}")).exits(0);
     until("the short task waits", || (task(&user, "a")["state"] == "queued").then_some(()));
-    user.types("quorate ls queue").exits(0).prints("an eligible worker; all matching workers are");
+    user.run("quorate ls queue").exits(0).prints("an eligible worker; all matching workers are");
     std::fs::write(end, "").unwrap();
     until("the worker is drained", || {
-        user.types("quorate ls workers").exits(0).out.contains("drained").then_some(())
+        user.run("quorate ls workers").exits(0).out.contains("drained").then_some(())
     });
     assert_eq!(task(&user, "a")["state"], "queued");
-    user.types("quorate worker drain nobody").exits(6);
-    user.types("quorate worker eligible hand").exits(0);
-    user.types("quorate wait @last").exits(0);
+    user.run("quorate worker drain nobody").exits(6);
+    user.run("quorate worker eligible hand").exits(0);
+    user.run("quorate wait @last").exits(0);
     worker.signal("INT");
     worker.ends().exits(0);
 }
@@ -124,7 +126,7 @@ fn task_assigned_to_a_stopping_worker_is_reassigned_immediately() {
         end.display()
     );
     let long = user.file("long.yaml", &text);
-    user.types(&format!("quorate submit {long}")).exits(0);
+    user.run(&format!("quorate submit {long}")).exits(0);
     until("the task starts", || begun.exists().then_some(()));
     worker.signal("INT");
     // Tasks keep arriving. One that is assigned while the shutdown notice is in flight must not
@@ -132,17 +134,17 @@ fn task_assigned_to_a_stopping_worker_is_reassigned_immediately() {
     let many = "tasks:\n".to_owned()
         + &(0..40).map(|at| format!("  - {{id: t{at}, run: 'true'}}\n")).collect::<String>();
     let many = user.file("many.yaml", &many);
-    user.types(&format!("quorate submit {many} --wait")).exits(0);
-    let got = user.types("quorate ls tasks @last -o json").exits(0).out;
+    user.run(&format!("quorate submit {many} --wait")).exits(0);
+    let got = user.run("quorate ls tasks @last -o json").exits(0).out;
     let page: serde_json::Value = serde_json::from_str(&got).unwrap();
     assert!(page["items"].as_array().unwrap().iter().all(|task| task["losses"] == 0), "{page}");
     until("the shutdown is recorded", || {
-        let all = user.types("quorate ls workers -o wide").exits(0).out;
+        let all = user.run("quorate ls workers -o wide").exits(0).out;
         all.contains("shutting down").then_some(())
     });
     std::fs::write(end, "").unwrap();
     worker.ends().exits(0);
-    user.types("quorate ls workers").exits(0).prints("gone");
+    user.run("quorate ls workers").exits(0).prints("gone");
 }
 
 /// Finds libfaketime, which skews a process's clock.
@@ -164,15 +166,15 @@ fn a_worker_whose_clock_is_off_by_two_percent_is_quarantined_and_a_good_one_is_n
     command.arg(folder).env("LD_PRELOAD", library).env("FAKETIME", "+0 x1.02");
     let worker = Running::of(&mut command);
     let state = |name: &str| {
-        let workers = user.types("quorate ls workers --no-headers").exits(0).out;
+        let workers = user.run("quorate ls workers --no-headers").exits(0).out;
         workers.lines().find(|line| line.starts_with(&format!("{name} "))).map(str::to_owned)
     };
     until("the worker is quarantined", || {
         state("fast").filter(|line| line.contains("quarantined"))
     });
-    user.types("quorate describe worker/fast").exits(0).prints("clock drift of +");
+    user.run("quorate describe worker/fast").exits(0).prints("clock drift of +");
     assert!(state("dev").is_some_and(|line| line.contains("live")), "the embedded worker is live");
-    user.types("quorate worker eligible fast").exits(0).says("is still ineligible");
+    user.run("quorate worker eligible fast").exits(0).prints_stderr("is still ineligible");
     worker.signal("INT");
     worker.ends().exits(0);
 }
@@ -197,14 +199,14 @@ fn a_worker_without_namespaces_reports_its_containment() {
     command.args(["--name", "dev", "--data"]).arg(user.home.path().join("data"));
     let server = Server::of(&mut user, &mut command);
     let listing = until("the worker registers", || {
-        let listing = user.types("quorate ls workers -o json").exits(0).out;
+        let listing = user.run("quorate ls workers -o json").exits(0).out;
         listing.contains("containment").then_some(listing)
     });
     let containment =
         ["cgroup", "pgroup"].into_iter().find(|word| listing.contains(&format!("\"{word}\"")));
     let containment = containment.expect(&listing);
-    user.types("quorate get worker/dev").exits(0).prints(containment);
+    user.run("quorate get worker/dev").exits(0).prints(containment);
     let counted = format!("quorate_worker_containment{{containment=\"{containment}\"}} 1");
     until("the worker is counted", || metrics(&server).contains(&counted).then_some(()));
-    user.types("quorate submit examples/hello.quorate.yaml --wait").exits(0);
+    user.run("quorate submit examples/hello.quorate.yaml --wait").exits(0);
 }

@@ -64,7 +64,9 @@ fn invalid_workflow_is_rejected_with_position_and_fix() {
     refused(&cluster, &yaml(twice), 422, "validation");
     let deep = format!("name: a\ntasks: {}{}", "[".repeat(5_000), "]".repeat(5_000));
     refused(&cluster, &yaml(&deep), 400, "syntax");
-    let laughs = "a: &a [x,x,x,x,x,x,x,x,x]\nb: &b [*a,*a,*a,*a,*a,*a,*a,*a]\nc: &c [*b,*b,*b,*b,*b,*b,*b,*b]\nd: &d [*c,*c,*c,*c,*c,*c,*c,*c]\ne: &e [*d,*d,*d,*d,*d,*d,*d,*d]\ntasks: [*e,*e,*e,*e,*e,*e,*e,*e]\n";
+    let laughs = "a: &a [x,x,x,x,x,x,x,x,x]\nb: &b [*a,*a,*a,*a,*a,*a,*a,*a]\n\
+        c: &c [*b,*b,*b,*b,*b,*b,*b,*b]\nd: &d [*c,*c,*c,*c,*c,*c,*c,*c]\n\
+        e: &e [*d,*d,*d,*d,*d,*d,*d,*d]\ntasks: [*e,*e,*e,*e,*e,*e,*e,*e]\n";
     refused(&cluster, &yaml(laughs), 422, "validation");
     for text in ["", "null", "7", "[]", "tasks: []", "name: 'no name at all!'\nrun: x"] {
         refused(&cluster, &yaml(text), 422, "validation");

@@ -76,7 +76,8 @@ fn token_of_a_superseded_attempt_is_rejected() {
     // The first attempt saves its token and fails. A late write then uses that token.
     let script = "    run: |\n      # Set the token";
     let fails = format!(
-        "    run: |\n      if [ ! -e {first} ]; then echo $QUORATE_FENCING_TOKEN > {first}; exit 1; fi\n      # Set the token",
+        "    run: |\n      if [ ! -e {first} ]; then echo $QUORATE_FENCING_TOKEN > {first}; exit \
+         1; fi\n      # Set the token",
         first = first.display()
     );
     assert!(text.contains(script));

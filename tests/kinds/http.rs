@@ -14,7 +14,7 @@ use crate::user::{Ran, Running, User, until};
 fn run(user: &User, tasks: &Value, outputs: &Value) -> Ran {
     let file = json!({"name": "site", "tasks": tasks, "outputs": outputs});
     let path = user.file("site.json", &file.to_string());
-    user.types(&format!("quorate run {path}"))
+    user.run(&format!("quorate run {path}"))
 }
 
 /// Runs one task of kind `http`.
@@ -98,7 +98,7 @@ fn the_example_runs() {
         },
     });
     let line = format!("quorate run examples/http.quorate.yaml -p service={}", site.url(""));
-    user.types(&line).exits(0).prints("eur=0.92").prints("pages=3");
+    user.run(&line).exits(0).prints("eur=0.92").prints("pages=3");
 }
 
 #[test]
@@ -159,16 +159,16 @@ fn transient_and_permanent_errors_have_different_exit_codes() {
     let code = |url: &str| {
         let spec = json!({"params": {"url": url}, "allowed": ["127.0.0.1"]});
         let spec = user.file("spec.json", &spec.to_string());
-        user.types(&format!("quorate task http {spec}")).code
+        user.run(&format!("quorate task http {spec}")).code
     };
     assert_eq!(code(&site.url("/busy")), Some(75));
     assert_eq!(code(&site.url("/wrong")), Some(1));
     // Nothing listens on a port that was just released.
     let free = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
     assert_eq!(code(&format!("http://{free}/")), Some(75));
-    user.types("quorate task http nowhere.json")
+    user.run("quorate task http nowhere.json")
         .exits(1)
-        .says("cannot read task spec nowhere.json");
+        .prints_stderr("cannot read task spec nowhere.json");
 }
 
 #[test]
@@ -248,8 +248,8 @@ fn tasks_cannot_reach_the_worker_host_unless_allowed() {
     let submit = |user: &User, url: &str| {
         let file = json!({"name": "reach", "tasks": [{"id": "ask", "http": url}]});
         let path = user.file("reach.json", &file.to_string());
-        let ran = user.types(&format!("quorate submit {path} --wait"));
-        let logs = user.types(&format!("quorate logs {} ask", ran.word()));
+        let ran = user.run(&format!("quorate submit {path} --wait"));
+        let logs = user.run(&format!("quorate logs {} ask", ran.word()));
         (ran, logs.out)
     };
     let port = site.address.port();

@@ -73,23 +73,23 @@ fn next_attempt_waits_for_the_job_that_the_previous_one_started() {
         "outputs": {"rows": "${{ tasks.load.outputs.rows }}"},
     });
     let path = user.file("far.json", &file.to_string());
-    let run = user.types(&format!("quorate submit {path}")).exits(0).word();
+    let run = user.run(&format!("quorate submit {path}")).exits(0).word();
     until("the job is polled", || (polls.load(Ordering::Relaxed) > 2).then_some(()));
     first.kill();
     let _second = Worker::start("second", &home, &server.url);
     // Do not read the log yet: the first attempt's log is on the dead worker, so the request would
     // have to wait.
     until("the second attempt starts", || {
-        let tasks = user.types(&format!("quorate ls tasks {run} -o json")).exits(0);
+        let tasks = user.run(&format!("quorate ls tasks {run} -o json")).exits(0);
         let tasks: serde_json::Value = serde_json::from_str(&tasks.out).unwrap();
         (tasks["items"][0]["attempts_begun"] == 2).then_some(())
     });
     until("the second attempt waits for the job", || {
-        let described = user.types(&format!("quorate logs {run} load"));
+        let described = user.run(&format!("quorate logs {run} load"));
         described.out.contains("already exists; waiting for it to finish").then_some(())
     });
     done.store(true, Ordering::Relaxed);
-    let ended = user.types(&format!("quorate wait {run} -o json")).exits(0);
+    let ended = user.run(&format!("quorate wait {run} -o json")).exits(0);
     let ended: serde_json::Value = serde_json::from_str(&ended.out).unwrap();
     assert_eq!(ended["outputs"]["rows"], "12", "{ended}");
     let puts = site.requests().iter().filter(|request| request.method == "PUT").count();
@@ -115,6 +115,6 @@ fn failed_job_fails_its_task() {
     let http = json!({"method": "POST", "url": site.url("/jobs"), "job": job});
     let file = json!({"name": "far", "tasks": [{"id": "load", "http": http}]});
     let path = user.file("far.json", &file.to_string());
-    let ran = user.types(&format!("quorate run {path}"));
+    let ran = user.run(&format!("quorate run {path}"));
     ran.exits(3).prints("the job failed").prints("no rows");
 }

@@ -54,7 +54,7 @@ outputs:
 fn assert_runs_queries(url: &str) {
     let user = User::new();
     let path = user.file("sales.yaml", &SALES.replace("URL", url));
-    let ran = user.types(&format!("quorate run {path}")).exits(0);
+    let ran = user.run(&format!("quorate run {path}")).exits(0);
     let ran = ran.prints(r#"sum={"day":"2026-11-23","orders":3,"total":249.75}"#);
     ran.prints(r#"list={"count":2,"first":"it's; :x"}"#)
         .prints("rest=x'); drop table sales; --")
@@ -84,7 +84,7 @@ outputs: {there: "${{ tasks.there.outputs }}"}
 fn assert_sensor_waits(url: &str) {
     let user = User::new();
     let path = user.file("arrival.yaml", &ARRIVAL.replace("URL", url));
-    let ran = user.types(&format!("quorate run {path}")).exits(0);
+    let ran = user.run(&format!("quorate run {path}")).exits(0);
     ran.prints(r#"there={"day":"2026-11-23","files":7}"#);
 }
 
@@ -214,7 +214,9 @@ fn oversized_result_is_rejected() {
         Running::of(&mut attempt(&user, &spec, token)).ends()
     };
     select_bytes(4 * 1024 * 1024, 1).exits(0);
-    select_bytes(4 * 1024 * 1024 + 2, 2).exits(1).says("the query result is larger than 4 MiB");
+    select_bytes(4 * 1024 * 1024 + 2, 2)
+        .exits(1)
+        .prints_stderr("the query result is larger than 4 MiB");
 }
 
 #[test]
@@ -225,7 +227,7 @@ fn sqlite_tasks_work() {
     assert_sensor_waits(&url("arrivals.db"));
     assert_commits_once(&url("visits.db"));
     let example = format!("quorate run examples/sql/shop.quorate.yaml -p shop={}", url("shop.db"));
-    User::new().types(&example).exits(0).prints("total=117.5");
+    User::new().run(&example).exits(0).prints("total=117.5");
 }
 
 #[test]
@@ -242,7 +244,8 @@ fn postgresql_tasks_work() {
     assert_next_attempt_waits(&url, sleep, asleep, waits);
     let user = User::new();
     let types = "select 1.50 as n, 1e30::numeric as long, true as yes, null as nothing, \
-         date '2026-11-23' as d, timestamptz '2026-11-23 10:00+02' as at, '{\"a\": 1}'::jsonb as j, \
+         date '2026-11-23' as d, timestamptz '2026-11-23 10:00+02' as at, '{\"a\": 1}'::jsonb as \
+         j, \
          array[[1, 2], [3, null]] as list, time '10:30' as t, 'infinity'::date as ever, \
          0.1::real as r, '\\x0aff'::bytea as b";
     let expected = json!({
@@ -263,7 +266,7 @@ fn postgresql_tasks_work() {
     ];
     let params = json!({"d": "2026-11-23", "list": "[1, 2]", "t": "2020-01-01"});
     let spec = json!({"connection": url, "statements": [call], "params": params});
-    Running::of(&mut attempt(&user, &spec, 3)).ends().exits(0).says("1 rows");
+    Running::of(&mut attempt(&user, &spec, 3)).ends().exits(0).prints_stderr("1 rows");
     // Statements that return no rows run entirely on the server, however they are called.
     let procedure = "create procedure note(at date) language sql as 'create table noted (at date)'";
     query_one(&user, &url, procedure);
@@ -271,10 +274,13 @@ fn postgresql_tasks_work() {
     let spec = json!({"connection": url, "once": true, "statements": calls, "params": params});
     let mut calls = attempt(&user, &spec, 5);
     let calls = Running::of(calls.env("QUORATE_IDEMPOTENCY_KEY", "run/calls")).ends();
-    calls.exits(0).says("committed by the database server");
+    calls.exits(0).prints_stderr("committed by the database server");
     assert_eq!(query_one(&user, &url, "select count(*) as n from noted"), json!({"n": 0}));
     let range = json!({"connection": url, "statements": [["select int4range(1, 2) as span"]]});
-    Running::of(&mut attempt(&user, &range, 4)).ends().exits(1).says("cast it with span::text");
+    Running::of(&mut attempt(&user, &range, 4))
+        .ends()
+        .exits(1)
+        .prints_stderr("cast it with span::text");
 }
 
 #[test]
@@ -288,7 +294,7 @@ fn server_certificate_is_verified() {
     );
     let spec =
         json!({"connection": postgres.url_with_tls("127.0.0.1"), "statements": [[encrypted]]});
-    Running::of(&mut attempt(&user, &spec, 1)).ends().exits(75).says("not valid for name");
+    Running::of(&mut attempt(&user, &spec, 1)).ends().exits(75).prints_stderr("not valid for name");
 }
 
 #[test]
@@ -306,7 +312,8 @@ fn mariadb_tasks_work() {
     assert_cancels_statements(&url, sleep, asleep);
     assert_next_attempt_waits(&url, sleep, asleep, waits);
     let user = User::new();
-    let types = "select cast('2026-11-23 10:00:00' as datetime) as at, cast(1.50 as decimal(9, 2)) as n, \
+    let types = "select cast('2026-11-23 10:00:00' as datetime) as at, cast(1.50 as decimal(9, \
+        2)) as n, \
          cast('10:30' as time) as t, cast(7 as unsigned) as u, null as nothing, x'0aff' as b";
     let expected = json!({"at": "2026-11-23T10:00:00", "n": 1.5, "t": "10:30:00", "u": 7,
         "nothing": null, "b": "\\x0aff"});
@@ -320,8 +327,8 @@ fn transient_and_permanent_errors_have_different_exit_codes() {
         let spec = json!({"connection": url, "statements": [[statement]]});
         Running::of(&mut attempt(&user, &spec, 1)).ends()
     };
-    code("sqlite::memory:", "select from").exits(1).says("syntax error");
+    code("sqlite::memory:", "select from").exits(1).prints_stderr("syntax error");
     code("postgres://nobody@127.0.0.1:1/x", "select 1").exits(75);
-    code("oracle://x", "select 1").exits(1).says("postgres:, mysql: or sqlite:");
-    code("SHOP", "select 1").exits(1).says("environment variable SHOP is not set");
+    code("oracle://x", "select 1").exits(1).prints_stderr("postgres:, mysql: or sqlite:");
+    code("SHOP", "select 1").exits(1).prints_stderr("environment variable SHOP is not set");
 }

@@ -131,8 +131,8 @@ fn email_is_sent_over_tls_with_credentials() {
     let _server = Server::start_in(&mut user, &[], &[("SSL_CERT_FILE", &ca)]);
     let line = "quorate channel set post email from=a@example.com to=b@example.com";
     let line = format!("{line} user=ann password=secret server=localhost:{port}");
-    user.types(&line).exits(0);
-    user.types("quorate channel test post").exits(0);
+    user.run(&line).exits(0);
+    user.run("quorate channel test post").exits(0);
     // A connection that only checks the certificate has an empty transcript.
     let mut transcript = std::iter::from_fn(|| mails.recv_timeout(Duration::from_secs(30)).ok());
     let transcript = transcript.find(|transcript| !transcript.is_empty()).unwrap();
@@ -149,7 +149,7 @@ fn run_http(user: &User, host: &str, tls: &Value) -> Ran {
         "outputs": {"said": "${{ response.text }}"}}],
         "outputs": {"said": "${{ tasks.ask.outputs.said }}"}});
     let path = user.file("tls.json", &file.to_string());
-    user.types(&format!("quorate run {path}"))
+    user.run(&format!("quorate run {path}"))
 }
 
 #[test]
@@ -209,7 +209,7 @@ fn expiring_channel_certificate_raises_an_alert() {
             "post email server=localhost:{post} from=a@example.com to=b@example.com --when failure"
         ),
     ] {
-        user.types(&format!("quorate channel set {line}")).exits(0);
+        user.run(&format!("quorate channel set {line}")).exits(0);
     }
     for channel in ["web", "post"] {
         until("the alert arrives", || {

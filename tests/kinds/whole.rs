@@ -43,7 +43,7 @@ fn run_with(rows: u32, url: &str) -> (String, User, Server) {
     }
     for other in OTHERS {
         let file = user.file("other.yaml", other);
-        user.types(&format!("quorate apply -f {file}")).exits(0);
+        user.run(&format!("quorate apply -f {file}")).exits(0);
     }
     for line in [
         "submit dw-refresh --wait",
@@ -52,21 +52,21 @@ fn run_with(rows: u32, url: &str) -> (String, User, Server) {
         "channel set slack-data log",
         "channel set mail-oncall log",
     ] {
-        user.types(&format!("quorate {line}")).exits(0);
+        user.run(&format!("quorate {line}")).exits(0);
     }
     for (secret, value) in [("PG_URL", url), ("SLACK_TOKEN", "correct horse")] {
         let value = user.file(secret, value);
         let value = Stdio::from(fs::File::open(value).unwrap());
-        user.begins_with(&format!("quorate secret set {secret}"), value).ends().exits(0);
+        user.spawn_with_stdin(&format!("quorate secret set {secret}"), value).ends().exits(0);
     }
 
     let file = user.file("daily-sales.yaml", &text);
-    user.types(&format!("quorate submit {file}")).exits(0);
-    let asks = || user.types("quorate get task/@last/sign_off -o json").exits(0).out;
+    user.run(&format!("quorate submit {file}")).exits(0);
+    let asks = || user.run("quorate get task/@last/sign_off -o json").exits(0).out;
     until("the approval is requested", || asks().contains("\"asking\"").then_some(()));
-    user.types("quorate approve @last sign_off -i comment=fine").exits(0);
-    user.types("quorate wait @last").exits(0);
-    let listed = user.types("quorate ls tasks @last -o json").exits(0).out;
+    user.run("quorate approve @last sign_off -i comment=fine").exits(0);
+    user.run("quorate wait @last").exits(0);
+    let listed = user.run("quorate ls tasks @last -o json").exits(0).out;
     let listed: Value = serde_json::from_str(&listed).unwrap();
     let tasks = listed["items"].as_array().or(listed.as_array()).unwrap();
     let ends: Vec<String> = tasks
@@ -85,8 +85,8 @@ fn complete_workflow_runs() {
          load_big succeeded, empty_notice skipped, per_region succeeded, sign_off succeeded, \
          publish succeeded, wait_dw succeeded, hook_failure skipped"
     );
-    user.types("quorate logs @last per_region[2]").exits(0).prints("report on it");
-    user.types("quorate describe @last").exits(0).prints("rows=1000001");
+    user.run("quorate logs @last per_region[2]").exits(0).prints("report on it");
+    user.run("quorate describe @last").exits(0).prints("rows=1000001");
 }
 
 /// With few rows, the workflow takes its SQL branch.
@@ -105,7 +105,7 @@ fn complete_workflow_runs_its_sql_branch() {
          load_big skipped, empty_notice skipped, per_region succeeded, sign_off succeeded, \
          publish succeeded, wait_dw succeeded, hook_failure skipped"
     );
-    let day = user.types("quorate get run/@last -o template={{params.day}}").exits(0).out;
+    let day = user.run("quorate get run/@last -o template={{params.day}}").exits(0).out;
     let loaded = postgres.query("SELECT day || ' ' || region FROM sales");
     assert_eq!(loaded, format!("{} eu", day.trim()), "the row was loaded once");
 }
@@ -128,5 +128,5 @@ fn largest_allowed_workflow_runs() {
     let text = format!("{text}{outputs}");
     assert!((4_000_000..=4 * 1024 * 1024).contains(&text.len()), "{} bytes", text.len());
     let file = user.file("largest.yaml", &text);
-    user.types(&format!("quorate run {file}")).exits(0).prints("n=1");
+    user.run(&format!("quorate run {file}")).exits(0).prints("n=1");
 }

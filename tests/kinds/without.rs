@@ -10,7 +10,7 @@ fn disabled_task_kind_explains_how_to_enable_it() {
     let sql = json!({"connection": "sqlite:x.db", "query": "select 1"});
     let file = json!({"name": "without", "tasks": [{"id": "ask", "sql": sql}]});
     let path = user.file("without.json", &file.to_string());
-    user.types(&format!("quorate run {path}"))
+    user.run(&format!("quorate run {path}"))
         .exits(3)
-        .says("cargo build --release --features sql");
+        .prints_stderr("cargo build --release --features sql");
 }

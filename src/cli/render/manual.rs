@@ -57,18 +57,18 @@ pub(crate) fn push_wrapped(out: &mut String, beside: &str, text: &str, margin: u
     if margin > 0 && beside.chars().count() >= margin {
         line.push(' ');
     }
-    let mut is_begun = false;
+    let mut is_started = false;
     for word in text.split_whitespace() {
-        if is_begun && line.chars().count() + 1 + word.chars().count() > WIDTH {
+        if is_started && line.chars().count() + 1 + word.chars().count() > WIDTH {
             push(out, &line);
             line = " ".repeat(margin);
-            is_begun = false;
+            is_started = false;
         }
-        if is_begun {
+        if is_started {
             line.push(' ');
         }
         line.push_str(word);
-        is_begun = true;
+        is_started = true;
     }
     push(out, &line);
 }

@@ -93,8 +93,8 @@ impl TaskNow {
             _ => {}
         }
         // A task that succeeded without an attempt, such as a switch, has a useful note.
-        let tells = self.state != TaskState::Succeeded || self.attempt == 0;
-        if let Some(note) = self.note.as_ref().filter(|_| tells) {
+        let details = self.state != TaskState::Succeeded || self.attempt == 0;
+        if let Some(note) = self.note.as_ref().filter(|_| details) {
             write_to(&mut sentence, format_args!(": {note}"));
         }
         sentence
@@ -167,7 +167,7 @@ impl Progress {
         if before.is_some_and(|before| is_older(&task, before)) {
             return false;
         }
-        let news = is_news(before, &task);
+        let news = is_new_state(before, &task);
         self.id_width = self.id_width.max(task.id.chars().count());
         self.tasks.insert(position, task);
         news
@@ -195,7 +195,7 @@ fn is_older(now: &TaskNow, before: &TaskNow) -> bool {
     now.attempt < before.attempt || (before.is_over() && !now.is_over())
 }
 
-fn is_news(before: Option<&TaskNow>, now: &TaskNow) -> bool {
+fn is_new_state(before: Option<&TaskNow>, now: &TaskNow) -> bool {
     let moved =
         before.is_none_or(|before| before.state != now.state || before.attempt != now.attempt);
     // Report waiting only if the task was running before, which means it lost its worker.

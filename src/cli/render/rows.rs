@@ -325,8 +325,8 @@ pub(crate) fn age(since: Time, now_ms: u64) -> Cell {
 }
 
 /// The final duration, or the elapsed time if still running.
-fn took(ended_ms: Option<u64>, began: Option<Time>, now_ms: u64) -> Cell {
-    let so_far = began.map(|began| now_ms.saturating_sub(began.0.0));
+fn took(ended_ms: Option<u64>, started_at: Option<Time>, now_ms: u64) -> Cell {
+    let so_far = started_at.map(|started_at| now_ms.saturating_sub(started_at.0.0));
     Cell::maybe(ended_ms.or(so_far).map(duration::show))
 }
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use quorate_api::client::{Client, Error, RunQuery};
 use quorate_api::page::Page;
-use quorate_api::view::{InstantView, RunView, WorkflowSummary};
+use quorate_api::view::{RunView, ScheduledTimeView, WorkflowSummary};
 use quorate_model::Name;
 use serde::Serialize;
 
@@ -21,7 +21,7 @@ const AT_ONCE: usize = 8;
 pub(crate) struct WorkflowStatus {
     workflow: WorkflowSummary,
     last: Option<RunView>,
-    next: Option<InstantView>,
+    next: Option<ScheduledTimeView>,
 }
 
 /// Fetches the first `limit` workflows.
@@ -31,10 +31,10 @@ pub(crate) struct WorkflowStatus {
 /// If the cluster is unreachable.
 pub(crate) async fn fetch(client: &Client, limit: usize) -> Result<Page<WorkflowStatus>, Error> {
     let Page { items, next_page_token, total } = client.workflows(None, limit).await?;
-    let mut coming = BTreeMap::<Name, InstantView>::new();
+    let mut upcoming = BTreeMap::<Name, ScheduledTimeView>::new();
     for schedule in client.schedules(None).await? {
         let Some(next) = schedule.next else { continue };
-        let soonest = coming.entry(schedule.workflow).or_insert_with(|| next.clone());
+        let soonest = upcoming.entry(schedule.workflow).or_insert_with(|| next.clone());
         if next.at < soonest.at {
             *soonest = next;
         }
@@ -43,7 +43,11 @@ pub(crate) async fn fetch(client: &Client, limit: usize) -> Result<Page<Workflow
         let workflows = vec![workflow.name.to_string()];
         let query = RunQuery { workflows, children: true, limit: 1, ..RunQuery::default() };
         let last = client.runs(&query).await?.items.pop();
-        Ok::<_, Error>(WorkflowStatus { last, next: coming.get(&workflow.name).cloned(), workflow })
+        Ok::<_, Error>(WorkflowStatus {
+            last,
+            next: upcoming.get(&workflow.name).cloned(),
+            workflow,
+        })
     };
     let items = stream::iter(items).map(of).buffered(AT_ONCE).try_collect().await?;
     Ok(Page { items, next_page_token, total })

@@ -41,7 +41,7 @@ pub(crate) async fn client(global: &Global) -> anyhow::Result<Client> {
     let client = client.with_stale(global.stale);
     let mut reason = String::new();
     for address in client.addresses() {
-        match knock(address).await {
+        match probe(address).await {
             Ok(()) => return Ok(client),
             Err(error) => reason = error.to_string(),
         }
@@ -65,13 +65,13 @@ pub(crate) fn addresses(global: &Global) -> anyhow::Result<Vec<String>> {
 ///
 /// As [`addresses`].
 pub(crate) fn selected(global: &Global) -> anyhow::Result<(Option<String>, Cluster)> {
-    let said = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
-    choose(global, &said, Contexts::read)
+    let message = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
+    choose(global, &message, Contexts::read)
 }
 
 fn choose(
     global: &Global,
-    said: &dyn Fn(&str) -> Option<String>,
+    message: &dyn Fn(&str) -> Option<String>,
     contexts: impl FnOnce() -> anyhow::Result<Contexts>,
 ) -> anyhow::Result<(Option<String>, Cluster)> {
     // A context's token must only be sent to that context's addresses.
@@ -79,11 +79,11 @@ fn choose(
     if !global.address.is_empty() {
         return Ok(at(global.address.clone()));
     }
-    if let (None, Some(addresses)) = (&global.context, said("QUORATE_ADDR")) {
+    if let (None, Some(addresses)) = (&global.context, message("QUORATE_ADDR")) {
         return Ok(at(addresses.split(',').map(|address| address.trim().to_owned()).collect()));
     }
     let contexts = contexts()?;
-    let name = global.context.clone().or_else(|| said("QUORATE_CONTEXT"));
+    let name = global.context.clone().or_else(|| message("QUORATE_CONTEXT"));
     match name.or_else(|| contexts.context.clone()) {
         Some(name) => {
             let cluster = contexts.find(&name)?.clone();
@@ -101,16 +101,16 @@ fn choose(
 pub(crate) fn client_for(global: &Global, addresses: Vec<String>) -> anyhow::Result<Client> {
     logging::log_requests(global.verbose);
     let client = Client::new(addresses)?;
-    let said = match &global.token {
-        Some(said) => Some(said.clone()),
+    let message = match &global.token {
+        Some(message) => Some(message.clone()),
         None => selected(global)?.1.resolve_token()?,
     };
-    let Some(said) = said else { return Ok(client) };
-    let token = match said.strip_prefix('@') {
+    let Some(message) = message else { return Ok(client) };
+    let token = match message.strip_prefix('@') {
         Some(file) => {
             std::fs::read_to_string(file).with_context(|| format!("could not read {file}"))?
         }
-        None => said,
+        None => message,
     };
     Ok(client.with_token(token.trim())?)
 }
@@ -120,7 +120,7 @@ pub(crate) fn with_follow_timeout(client: &Client) -> Client {
     client.clone().with_deadline(FOLLOW_MAX)
 }
 
-async fn knock(address: &str) -> std::io::Result<()> {
+async fn probe(address: &str) -> std::io::Result<()> {
     let connect = tokio::net::TcpStream::connect(host_and_port(address));
     tokio::time::timeout(CONNECT_MAX, connect).await??;
     Ok(())
@@ -194,10 +194,10 @@ mod tests {
             let address = address.iter().map(|&address| address.to_owned()).collect();
             let context = context.map(str::to_owned);
             let global = Global { address, context, ..Global::default() };
-            let said = |name: &str| {
+            let message = |name: &str| {
                 env.iter().find(|(known, _)| *known == name).map(|(_, value)| (*value).to_owned())
             };
-            choose(&global, &said, contexts).unwrap().1.address
+            choose(&global, &message, contexts).unwrap().1.address
         };
         let (addr, prod) = (("QUORATE_ADDR", "e:1, e:2"), ("QUORATE_CONTEXT", "prod"));
         assert_eq!(asked(&["f:1"], None, &[addr, prod]), ["f:1"]);

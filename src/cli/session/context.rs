@@ -67,8 +67,8 @@ impl Cluster {
     /// If the credential command fails or prints nothing.
     pub(crate) fn resolve_token(&self) -> anyhow::Result<Option<String>> {
         let Some(command) = &self.credential_command else { return Ok(self.token.clone()) };
-        if let Some(told) = TOLD.get() {
-            return Ok(Some(told.clone()));
+        if let Some(details) = TOLD.get() {
+            return Ok(Some(details.clone()));
         }
         let ran = Command::new("sh").args(["-c", command]).stderr(Stdio::inherit()).output();
         let ran = ran.with_context(|| format!("could not run {command:?}"))?;

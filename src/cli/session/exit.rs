@@ -4,7 +4,7 @@ use std::fmt;
 use std::process::ExitCode;
 
 use quorate_api::client;
-use quorate_api::error::{Fault, Problem};
+use quorate_api::error::{Problem, ValidationIssue};
 
 use crate::cli::render::output::{PLAIN, RED};
 use crate::cli::render::stdio::eprint_line;
@@ -148,8 +148,8 @@ fn render(error: &anyhow::Error) -> String {
         }
     }
     let from_client = error.downcast_ref::<client::Error>();
-    let faults = from_client.and_then(client::Error::problem).map(|problem| &problem.errors);
-    let details: Vec<_> = faults.into_iter().flatten().flat_map(|one| detail(one, &text)).collect();
+    let issues = from_client.and_then(client::Error::problem).map(|problem| &problem.errors);
+    let details: Vec<_> = issues.into_iter().flatten().flat_map(|one| detail(one, &text)).collect();
     let hint = match error.downcast_ref::<Failure>() {
         Some(failure) => failure.hint.clone(),
         None => from_client.and_then(hint),
@@ -159,16 +159,16 @@ fn render(error: &anyhow::Error) -> String {
 }
 
 /// Returns the lines that a validation error adds to `headline`, which often quotes it already.
-fn detail(fault: &Fault, headline: &str) -> impl Iterator<Item = String> + use<> {
-    let message = Some(&fault.message).filter(|message| !headline.contains(*message));
-    let line = match (message, fault.line.zip(fault.column), &fault.pointer) {
+fn detail(issue: &ValidationIssue, headline: &str) -> impl Iterator<Item = String> + use<> {
+    let message = Some(&issue.message).filter(|message| !headline.contains(*message));
+    let line = match (message, issue.line.zip(issue.column), &issue.pointer) {
         (Some(message), Some((line, column)), _) => Some(format!("  {line}:{column}: {message}")),
         (Some(message), None, Some(at)) if !at.is_empty() => Some(format!("  {at}: {message}")),
         (Some(message), None, _) => Some(format!("  {message}")),
         (None, Some((line, column)), _) => Some(format!("  at line {line}, column {column}")),
         (None, None, _) => None,
     };
-    let help = fault.help.as_ref().filter(|help| !headline.contains(*help));
+    let help = issue.help.as_ref().filter(|help| !headline.contains(*help));
     line.into_iter().chain(help.map(|help| format!("hint: {help}")))
 }
 
@@ -260,7 +260,8 @@ mod tests {
 
     #[test]
     fn validation_details_are_printed_once() {
-        let errors = vec![Fault::at("/a", "too long"), Fault::at("/b", "too short")];
+        let errors =
+            vec![ValidationIssue::at("/a", "too long"), ValidationIssue::at("/b", "too short")];
         let problem = Problem { detail: "field a: too long".into(), errors, ..Problem::default() };
         let error = client::Error::Problem(Box::new(problem)).into();
         assert_eq!(render(&error), "field a: too long\n  /b: too short");

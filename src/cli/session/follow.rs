@@ -57,7 +57,7 @@ impl Follow {
             progress: Progress::default(),
             stale: true,
         };
-        follow.look_afresh(display).await?;
+        follow.reload(display).await?;
         Ok(follow)
     }
 
@@ -84,7 +84,7 @@ impl Follow {
     /// Fails if the cluster stays unreachable past the client's timeout.
     pub(crate) async fn step(&mut self, display: &mut Display) -> Result<(), Error> {
         if self.stale {
-            return self.look_afresh(display).await;
+            return self.reload(display).await;
         }
         let Some(changes) = &mut self.changes else {
             self.client.run_after(self.run.id, self.run.index, POLL_WAIT).await?;
@@ -130,7 +130,7 @@ impl Follow {
         }
     }
 
-    async fn look_afresh(&mut self, display: &mut Display) -> Result<(), Error> {
+    async fn reload(&mut self, display: &mut Display) -> Result<(), Error> {
         // Read the run first. Its tasks are then at least as recent, so a finished run has only
         // finished tasks.
         let run = self.client.run(self.run.id).await?;

@@ -61,7 +61,7 @@ pub(crate) async fn watch<T: Item + Serialize>(
         if is_screen {
             write!(out, "{CLEAR}")?;
         } else {
-            page.items = news(&mut seen, page.items)?;
+            page.items = changed_items(&mut seen, page.items)?;
         }
         if is_screen || !page.items.is_empty() {
             print_list(&mut out, &output, &page.items, &page, now_ms())?;

@@ -22,5 +22,5 @@ pub(crate) async fn workflow(global: &Global, word: &str) -> anyhow::Result<Work
     let wrong = || Failure::new(Exit::Usage, format!("invalid workflow version {version:?}"));
     let hint = "use NAME@NUMBER, such as etl@3";
     let version = version.trim_start_matches('v').parse().map_err(|_| wrong().hint(hint))?;
-    Ok(client.version_of(name, version).await?)
+    Ok(client.workflow_version(name, version).await?)
 }

@@ -18,7 +18,7 @@ use std::time::Duration;
 use quorate_api::backend::{Chunk, Read};
 use quorate_model::{Attempt, RunId, TaskId, WorkerId};
 use quorate_raft::codec::{self, Connection, Credentials, FrameError, Service};
-use quorate_raft::{Room, Usage, machine};
+use quorate_raft::{DiskPressure, DiskUsage, platform};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tempfile::NamedTempFile;
@@ -75,7 +75,7 @@ pub(crate) struct Peer {
 }
 
 /// A connection to a node's file service.
-pub(crate) type FileConnection = Connection<Box<dyn machine::Stream>>;
+pub(crate) type FileConnection = Connection<Box<dyn platform::Stream>>;
 
 /// Connects to a node's file service.
 ///
@@ -161,7 +161,7 @@ impl ReplicaStore {
     ) -> Result<(), String> {
         let (copies, begun) = (Arc::clone(self), incoming.take());
         let begun = begun.filter(|begun| (begun.task, begun.attempt) == (task, attempt));
-        let kept = machine::blocking(move || copies.append(begun, task, attempt, &piece)).await;
+        let kept = platform::blocking(move || copies.append(begun, task, attempt, &piece)).await;
         *incoming = kept.map_err(|error| error.to_string())??;
         Ok(())
     }
@@ -197,10 +197,12 @@ impl ReplicaStore {
 
     /// Refuses copies as soon as disk space is low, since they are the least important data.
     fn check_disk_space(&self) -> Result<(), String> {
-        let usage = Usage::of(&self.folder).map_err(|error| error.to_string())?;
-        match usage.room(Room::Ample) {
-            Room::Ample => Ok(()),
-            Room::Low | Room::Full => Err("this node is low on disk space".to_owned()),
+        let usage = DiskUsage::of(&self.folder).map_err(|error| error.to_string())?;
+        match usage.pressure(DiskPressure::Ample) {
+            DiskPressure::Ample => Ok(()),
+            DiskPressure::Low | DiskPressure::Full => {
+                Err("this node is low on disk space".to_owned())
+            }
         }
     }
 
@@ -224,14 +226,14 @@ impl ReplicaStore {
             File::options().append(true).create(true).open(path)?.write_all(&records)
         };
         self.check_disk_space()?;
-        let noted = machine::blocking(note).await.map_err(|error| error.to_string())?;
+        let noted = platform::blocking(note).await.map_err(|error| error.to_string())?;
         noted.map_err(|error| error.to_string())
     }
 
     /// Reads a range of a copy. Returns `None` if this node has no readable copy.
     pub(crate) async fn read(self: &Arc<Self>, read: Read) -> Option<Chunk> {
         let copies = Arc::clone(self);
-        let found = machine::blocking(move || {
+        let found = platform::blocking(move || {
             copies.find(&read).unwrap_or_else(|error| {
                 tracing::warn!(
                     task = %read.task, %error,

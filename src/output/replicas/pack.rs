@@ -329,7 +329,8 @@ mod tests {
     }
 
     /// Builds a one-gigabyte pack by repeating a block, which avoids compressing a gigabyte.
-    fn gigabyte() -> Pack {
+    /// All blocks outside `intact` are zeroed, so that reading any of them fails.
+    fn gigabyte(intact: std::ops::Range<usize>) -> Pack {
         let block = packed(&[(None, &lines(4_000)[..BLOCK_BYTES])]);
         let [entry] = &open(&block).unwrap().index[..] else { panic!("expected exactly one file") };
         let (bytes, count) = (entry.blocks[0], (1 << 30) / BLOCK_BYTES);
@@ -338,28 +339,23 @@ mod tests {
         let mut packer = Packer::new(Vec::new(), |path| File::open(path));
         packer.index = vec![entry];
         let mut pack = block[..bytes as usize].repeat(count);
+        pack[..intact.start * bytes as usize].fill(0);
+        pack[intact.end * bytes as usize..].fill(0);
         packer.append_index(&mut pack).unwrap();
         open(&pack).unwrap()
     }
 
     #[test]
-    fn range_read_is_fast_in_a_gigabyte_pack() {
-        let Pack { file, index } = gigabyte();
-        let text = lines(4_000);
-        let quickest = (0..10).map(|_| {
-            let begun = std::time::Instant::now();
-            let pack = Pack::open(file.try_clone().unwrap()).unwrap();
-            let from = ReadFrom::Offset(700_000_000);
-            let chunk = range::read(&pack.find(None).unwrap(), from, 256 * 1024, true).unwrap();
-            assert_eq!(chunk.bytes.len(), 256 * 1024);
-            let skipped = 700_000_000 % BLOCK_BYTES;
-            assert_eq!(chunk.bytes[..100], text[skipped..skipped + 100]);
-            begun.elapsed()
-        });
-        let quickest = quickest.min().unwrap();
-        assert!(quickest < std::time::Duration::from_millis(50), "{quickest:?}");
+    fn range_read_in_a_gigabyte_pack_reads_only_its_own_blocks() {
+        let (first, skipped) = (700_000_000 / BLOCK_BYTES, 700_000_000 % BLOCK_BYTES);
+        let pack = gigabyte(first..first + 5);
+        let log = pack.find(None).unwrap();
+        let chunk = range::read(&log, ReadFrom::Offset(700_000_000), 256 * 1024, true).unwrap();
+        assert_eq!(chunk.bytes.len(), 256 * 1024);
+        assert_eq!(chunk.bytes[..100], lines(4_000)[skipped..skipped + 100]);
+        assert!(range::read(&log, ReadFrom::Offset(0), 1, true).is_err());
         // Only the index and a few blocks are held in memory.
-        assert!(index[0].blocks.len() * size_of::<u32>() < 1 << 20);
+        assert!(pack.index[0].blocks.len() * size_of::<u32>() < 1 << 20);
     }
 
     #[test]

@@ -8,9 +8,9 @@ use std::time::{Duration, SystemTime};
 
 use async_trait::async_trait;
 use quorate_api::backend::{
-    Agreement, Attendance, Backend, Chunk, Cluster, Committed, FinishedQuery, Join, Joined,
-    KeyError, Logged, Member, MemberVersion, PastError, Pieces, ProposeError, Read, ReadError,
-    Storage, StoreError, Vital,
+    Backend, ByteStream, Chunk, Cluster, Committed, CommittedEntry, ConsistencyCheck,
+    FinishedQuery, Join, Joined, KeyError, LogReadError, Member, MemberVersion, MetricsSample,
+    ProposeError, Read, ReadError, Storage, StoreError, WorkerLiveness,
 };
 use quorate_api::encoding::base64;
 use quorate_model::command::RewrapSecrets;
@@ -63,10 +63,10 @@ impl NodeBackend {
         notifier: Arc<Notifier>,
         worker: Option<Box<dyn WorkerProbe>>,
         copies: Arc<ReplicaStore>,
-        vitals: MetricsHistory,
+        samples: MetricsHistory,
     ) -> Self {
         let run_metrics = RunMetrics::begin(&node);
-        Self { node, sessions, keyring, notifier, worker, copies, run_metrics, vitals }
+        Self { node, sessions, keyring, notifier, worker, copies, run_metrics, vitals: samples }
     }
 }
 
@@ -151,19 +151,19 @@ impl Backend for NodeBackend {
         self.node.transfer_leadership(to, MEMBERSHIP_DEADLINE).await.map_err(propose_error)
     }
 
-    async fn backup(&self, at: Option<LogIndex>) -> Result<Pieces, PastError> {
-        self.node.backup(at, DEADLINE).await.map_err(past_error)
+    async fn backup(&self, at: Option<LogIndex>) -> Result<ByteStream, LogReadError> {
+        self.node.backup(at, DEADLINE).await.map_err(log_read_error)
     }
 
     async fn entries(
         &self,
         from: Option<LogIndex>,
         limit: usize,
-    ) -> Result<Vec<Logged>, PastError> {
-        let entries = self.node.entries(from, limit).await.map_err(past_error)?;
-        let logged = |entry: quorate_raft::Logged| {
-            let quorate_raft::Logged { index, term, leader, entry } = entry;
-            Logged { index, term, leader, entry }
+    ) -> Result<Vec<CommittedEntry>, LogReadError> {
+        let entries = self.node.entries(from, limit).await.map_err(log_read_error)?;
+        let logged = |entry: quorate_raft::CommittedEntry| {
+            let quorate_raft::CommittedEntry { index, term, leader, entry } = entry;
+            CommittedEntry { index, term, leader, entry }
         };
         Ok(entries.into_iter().map(logged).collect())
     }
@@ -225,11 +225,11 @@ impl Backend for NodeBackend {
         metrics::metrics(&self.node, &self.sessions, self.worker.as_deref(), &self.run_metrics)
     }
 
-    fn vitals(&self) -> Vec<Vital> {
+    fn vitals(&self) -> Vec<MetricsSample> {
         self.vitals.read()
     }
 
-    fn attendance(&self) -> BTreeMap<WorkerId, Attendance> {
+    fn attendance(&self) -> BTreeMap<WorkerId, WorkerLiveness> {
         self.sessions.attendance()
     }
 }
@@ -263,7 +263,7 @@ pub(crate) fn run_summaries(
     workflow: &Name,
     since: UnixMs,
 ) -> Result<Vec<RunSummary>, StoreError> {
-    history.courses(workflow.as_str(), since).map_err(|error| StoreError(error.to_string()))
+    history.run_summaries(workflow.as_str(), since).map_err(|error| StoreError(error.to_string()))
 }
 
 /// Lists audit records from the history.
@@ -276,7 +276,7 @@ pub(crate) fn audit_records(
     before: Option<u64>,
     limit: usize,
 ) -> Result<Vec<AuditRecord>, StoreError> {
-    history.deeds(before, limit).map_err(|error| StoreError(error.to_string()))
+    history.audit_records(before, limit).map_err(|error| StoreError(error.to_string()))
 }
 
 fn storage(status: quorate_raft::StorageStatus) -> Storage {
@@ -293,11 +293,11 @@ fn milliseconds(span: Duration) -> u64 {
     u64::try_from(span.as_millis()).unwrap_or(u64::MAX)
 }
 
-fn agreement(agreement: quorate_raft::Agreement) -> Agreement {
-    let quorate_raft::Agreement { index, difference } = agreement;
+fn agreement(consistency: quorate_raft::ConsistencyCheck) -> ConsistencyCheck {
+    let quorate_raft::ConsistencyCheck { index, difference } = consistency;
     let different_at = difference.as_ref().map(|difference| difference.index);
     let different = difference.map(|difference| difference.nodes).unwrap_or_default();
-    Agreement { index, different, different_at }
+    ConsistencyCheck { index, different, different_at }
 }
 
 fn member(member: quorate_raft::Member) -> Member {
@@ -314,11 +314,11 @@ fn key_error(error: &keyring::KeyError) -> KeyError {
     KeyError(error.to_string())
 }
 
-fn past_error(error: quorate_raft::PastError) -> PastError {
-    use quorate_raft::PastError as Refused;
+fn log_read_error(error: quorate_raft::LogReadError) -> LogReadError {
+    use quorate_raft::LogReadError as Refused;
     let reason = error.to_string();
     match error {
-        Refused::NotKept { .. } => PastError::NotKept(reason),
+        Refused::NotKept { .. } => LogReadError::NotKept(reason),
         Refused::Propose(error) => propose_error(error).into(),
         Refused::Refilling | Refused::Storage(_) => StoreError(reason).into(),
     }

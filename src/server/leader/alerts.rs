@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use quorate_model::command::RecordDelivery;
 use quorate_model::{Command, MessageId, Name, NotificationBatch};
-use quorate_raft::{Node, machine};
+use quorate_raft::{Node, platform};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use tracing::debug;
@@ -33,7 +33,7 @@ pub(super) async fn run(node: Node, notifier: Arc<Notifier>, term: u64, stop: Ca
         applied.borrow_and_update();
         for delivery in due(&node, &in_flight) {
             in_flight.insert(delivery.message.id);
-            deliveries.spawn(machine::task(send(
+            deliveries.spawn(platform::task(send(
                 node.clone(),
                 Arc::clone(&notifier),
                 term,

@@ -9,7 +9,7 @@ use quorate_model::command::{ChildWork, FailTask, ResolvedParams, StartChild};
 use quorate_model::plan::{self, PartialRun, Variables};
 use quorate_model::workflow::Action;
 use quorate_model::{Command, Json, SettingKind, State, Trigger};
-use quorate_raft::{Node, machine};
+use quorate_raft::{Node, platform};
 use serde_json::{Map, Value};
 use tracing::warn;
 
@@ -72,7 +72,7 @@ pub(super) async fn reuse_finished_tasks(node: &Node, planned: Vec<Command>) -> 
         Command::StartChild(start)
     };
     let done =
-        machine::blocking(move || planned.into_iter().zip(earlier).map(skip_completed).collect());
+        platform::blocking(move || planned.into_iter().zip(earlier).map(skip_completed).collect());
     done.await.unwrap_or_default()
 }
 

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use quorate_model::{DurationMs, Epoch, WorkerId, mutant};
+use quorate_model::{DurationMs, Epoch, WorkerId};
 use tokio::time::Instant;
 
 /// How much slower a worker's clock may run than the leader's, in percent.
@@ -38,8 +38,7 @@ struct Lease {
 impl Lease {
     fn ends_at(&self) -> Instant {
         let margin = (self.span / 5).clamp(KILL_MARGIN_MIN, KILL_MARGIN_MAX);
-        let drift_percent = if mutant::is("M8") { 0 } else { DRIFT_PERCENT };
-        self.heard_at + self.span * (100 + drift_percent) / 100 + margin
+        self.heard_at + self.span * (100 + DRIFT_PERCENT) / 100 + margin
     }
 }
 
@@ -48,10 +47,9 @@ impl Leases {
     /// before this term, whose last renewal is unknown, and workers whose registration was
     /// committed after the proposer had stopped waiting.
     pub(super) fn take_over(&mut self, live: &[(WorkerId, Epoch, DurationMs)], now: Instant) {
-        let age = if mutant::is("M2") { Duration::from_secs(60) } else { Duration::ZERO };
         for &(worker, epoch, span) in live {
             if self.heard.get(&worker).is_none_or(|known| known.epoch < epoch) {
-                self.begin(worker, epoch, span, now.checked_sub(age).unwrap_or(now));
+                self.begin(worker, epoch, span, now);
             }
         }
     }
@@ -65,7 +63,7 @@ impl Leases {
     /// Grants a renewal that was received at `received_at`, unless the lease is ending.
     pub(super) fn renew(&mut self, worker: WorkerId, epoch: Epoch, received_at: Instant) -> bool {
         match self.heard.get_mut(&worker) {
-            Some(lease) if lease.epoch == epoch && (!lease.ending || mutant::is("M21")) => {
+            Some(lease) if lease.epoch == epoch && !lease.ending => {
                 lease.heard_at = lease.heard_at.max(received_at);
                 true
             }

@@ -23,7 +23,7 @@ use std::time::Duration;
 
 use quorate_model::command::{AssignTask, FailTask};
 use quorate_model::{ArchivedRun, Command, Request, RunId};
-use quorate_raft::{HistoryError, Node, ProposeError, machine};
+use quorate_raft::{HistoryError, Node, ProposeError, platform};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::{debug, error, info};
@@ -82,30 +82,30 @@ fn begin(
     // Subscribe first, so that every effect is either received here or found as outstanding.
     let effects = node.effects();
     sessions.begin_term(term, stop.clone());
-    duties.spawn(machine::task(clock::run(node.clone(), term, stop.clone())));
-    duties.spawn(machine::task(planner::run(
+    duties.spawn(platform::task(clock::run(node.clone(), term, stop.clone())));
+    duties.spawn(platform::task(planner::run(
         node.clone(),
         Arc::clone(sessions),
         term,
         stop.clone(),
     )));
-    duties.spawn(machine::task(schedules::run(node.clone(), term, stop.clone())));
-    duties.spawn(machine::task(alerts::run(
+    duties.spawn(platform::task(schedules::run(node.clone(), term, stop.clone())));
+    duties.spawn(platform::task(alerts::run(
         node.clone(),
         Arc::clone(notifier),
         term,
         stop.clone(),
     )));
-    duties.spawn(machine::task(certificates::run(
+    duties.spawn(platform::task(certificates::run(
         node.clone(),
         Arc::clone(notifier),
         term,
         stop.clone(),
     )));
-    duties.spawn(machine::task(upgrade::run(node.clone(), term, stop.clone())));
-    duties.spawn(machine::task(retention::run(node.clone(), term, stop.clone())));
-    duties.spawn(machine::task(Arc::clone(sessions).dispatch_effects(effects, stop.clone())));
-    duties.spawn(machine::task(Arc::clone(sessions).watch_leases(term, stop.clone())));
+    duties.spawn(platform::task(upgrade::run(node.clone(), term, stop.clone())));
+    duties.spawn(platform::task(retention::run(node.clone(), term, stop.clone())));
+    duties.spawn(platform::task(Arc::clone(sessions).dispatch_effects(effects, stop.clone())));
+    duties.spawn(platform::task(Arc::clone(sessions).watch_leases(term, stop.clone())));
     duties.close();
     duties
 }

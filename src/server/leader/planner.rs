@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use quorate_model::plan::Draft;
 use quorate_model::{FormatVersion, Request, RunId, State, WorkerId};
-use quorate_raft::{Node, machine};
+use quorate_raft::{Node, platform};
 use tokio_util::sync::CancellationToken;
 
 use super::{Sessions, children, propose, waits};
@@ -35,10 +35,6 @@ pub(super) async fn run(node: Node, sessions: Arc<Sessions>, term: u64, stop: Ca
             continue;
         }
         let requests: Vec<Request> = commands.into_iter().map(Request::from).collect();
-        #[cfg(mutant)]
-        if quorate_model::mutant::is("M7") {
-            sessions.anticipate(&requests);
-        }
         propose(&node, term, &requests).await;
         if stop.is_cancelled() {
             return;
@@ -71,5 +67,5 @@ async fn evaluate(draft: Draft) -> Vec<waits::Planned> {
             waits::with_condition(state, children::complete(state, command))
         })
     };
-    if has_templates { machine::blocking(evaluate).await.unwrap_or_default() } else { evaluate() }
+    if has_templates { platform::blocking(evaluate).await.unwrap_or_default() } else { evaluate() }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use quorate_model::command::PruneHistory;
 use quorate_model::plan::{PRUNE_MAX, Retention, prunable};
 use quorate_model::{Command, RunId, State};
-use quorate_raft::{Node, machine};
+use quorate_raft::{Node, platform};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 
@@ -40,11 +40,11 @@ pub(super) async fn run(node: Node, term: u64, stop: CancellationToken) {
 
 async fn find_prunable(node: &Node, policy: Retention) -> Vec<RunId> {
     let node = node.clone();
-    let search = machine::blocking(move || {
+    let search = platform::blocking(move || {
         let finished = node.history().finished()?;
         let runs = prunable(&finished, policy, node.with_state(State::now));
         // Limit the batch, because applying a deletion delays the entries after it.
-        node.history().from_within(&runs, PRUNE_MAX)
+        node.history().with_descendants(&runs, PRUNE_MAX)
     });
     match search.await {
         Ok(Ok(runs)) => runs,

@@ -12,7 +12,7 @@ use quorate_model::plan::{
 };
 use quorate_model::workflow::Definition;
 use quorate_model::{Json, Name, Request, RunId, SettingKind, Settings, UnixMs};
-use quorate_raft::{Node, machine};
+use quorate_raft::{Node, platform};
 use tokio_util::sync::CancellationToken;
 
 use super::propose;
@@ -52,7 +52,7 @@ pub(super) async fn run(node: Node, term: u64, stop: CancellationToken) {
             commands
         };
         let commands =
-            if is_idle { plan() } else { machine::blocking(plan).await.unwrap_or_default() };
+            if is_idle { plan() } else { platform::blocking(plan).await.unwrap_or_default() };
         if commands.is_empty() {
             let wait = next.map_or(SLEEP_MAX, |due| Duration::from_millis(due.since(now).0));
             tokio::select! {

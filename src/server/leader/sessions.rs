@@ -12,13 +12,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use quorate_api::backend::{Attendance, Chunk, ReadError};
+use quorate_api::backend::{Chunk, ReadError, WorkerLiveness};
 use quorate_model::command::{RegisterWorker, ReportTask};
 use quorate_model::{
     Answer, Command, DurationMs, Epoch, FormatVersion, IdempotencyKey, Rejection, Reply, Request,
-    State, WorkerId, mutant,
+    State, WorkerId,
 };
-use quorate_raft::{Node, machine};
+use quorate_raft::{Node, platform};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -33,7 +33,7 @@ use crate::server::keyring::Keyring;
 use renewals::Renewal;
 
 /// How long a worker may take to send its first message.
-const GREETING_MAX: Duration = Duration::from_secs(5);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 
 type WorkerLink = Link<FromWorker, ToWorker>;
 
@@ -104,11 +104,11 @@ impl Sessions {
     }
 
     /// Returns the remaining lease and the resource pressure of each connected worker.
-    pub(crate) fn attendance(&self) -> BTreeMap<WorkerId, Attendance> {
+    pub(crate) fn attendance(&self) -> BTreeMap<WorkerId, WorkerLiveness> {
         let (open, now) = (self.open(), Instant::now());
         let of = |(&worker, session): (&WorkerId, &Session)| {
             let lease_left = open.leases.end_of(worker)?.saturating_duration_since(now);
-            Some((worker, Attendance { lease_left, is_lacking: session.is_lacking }))
+            Some((worker, WorkerLiveness { lease_left, is_lacking: session.is_lacking }))
         };
         open.sessions.iter().filter_map(of).collect()
     }
@@ -165,8 +165,8 @@ impl Sessions {
         let Some(term) = self.open().term.clone() else {
             return self.redirect_to_leader(&link).await;
         };
-        let greeting = loop {
-            let message = tokio::time::timeout(GREETING_MAX, link.incoming.recv()).await;
+        let handshake = loop {
+            let message = tokio::time::timeout(HANDSHAKE_TIMEOUT, link.incoming.recv()).await;
             let Ok(Some(message)) = message else { return };
             // A report needs no session: the state machine checks its token and epoch (I9).
             let FromWorker::Report { sequence, report } = message else { break message };
@@ -174,7 +174,7 @@ impl Sessions {
         };
         let admitted = tokio::select! {
             () = term.end.cancelled() => return self.redirect_to_leader(&link).await,
-            admitted = self.admit(term.number, greeting) => admitted,
+            admitted = self.admit(term.number, handshake) => admitted,
         };
         match admitted {
             Ok(admitted) => self.run_session(&term, admitted, link).await,
@@ -190,8 +190,8 @@ impl Sessions {
         drop(link.outgoing.send(refusal).await);
     }
 
-    async fn admit(&self, term: u64, greeting: FromWorker) -> Result<Admitted, ToWorker> {
-        match greeting {
+    async fn admit(&self, term: u64, handshake: FromWorker) -> Result<Admitted, ToWorker> {
+        match handshake {
             FromWorker::Register { key, last, name, labels, slots, resources, containment } => {
                 let (lease, key) = (self.lease, IdempotencyKey { key, request_hash: 0 });
                 #[rustfmt::skip]
@@ -258,10 +258,8 @@ impl Sessions {
         // A resuming worker may have forgotten what it ran, so no attempt may be started from a
         // state older than its request (R10). That rules out a deposed leader, and a new leader
         // that has not yet applied its whole log.
-        if !mutant::is("M22") {
-            let confirmed = self.node.confirm_leadership(term, DEADLINE).await;
-            confirmed.map_err(|_| ToWorker::NotLeader { leader: None })?;
-        }
+        let confirmed = self.node.confirm_leadership(term, DEADLINE).await;
+        confirmed.map_err(|_| ToWorker::NotLeader { leader: None })?;
         let held = self.node.with_state(|state| {
             let found = state.workers().get(&worker);
             found.filter(|found| found.is_live() && found.epoch == epoch).map(|found| found.lease)
@@ -344,12 +342,12 @@ impl Sessions {
         match message {
             FromWorker::Renew { sent_at, heard } => {
                 let renewal = Renewal { sent_at, heard, received_at: Instant::now() };
-                machine::spawn(async move {
+                platform::spawn(async move {
                     sessions.renew(term, from, &outgoing, renewal).await;
                 });
             }
             FromWorker::Report { sequence, report } => {
-                machine::spawn(async move {
+                platform::spawn(async move {
                     sessions.record(term, &outgoing, sequence, report).await;
                 });
             }
@@ -358,10 +356,10 @@ impl Sessions {
                 if let Some(session) = self.open().sessions.get_mut(&from.worker) {
                     session.is_leaving = true;
                 }
-                machine::spawn(async move { sessions.begin_shutdown(term, from).await });
+                platform::spawn(async move { sessions.begin_shutdown(term, from).await });
             }
             FromWorker::Release => {
-                machine::spawn(async move { sessions.release(term, from).await });
+                platform::spawn(async move { sessions.release(term, from).await });
             }
             FromWorker::Lacking(is_lacking) => self.set_lacking(from, is_lacking),
             FromWorker::ReadDone { request, result } => {

@@ -5,7 +5,7 @@
 
 use quorate_model::workflow::{Action, Dependency, Term, Wait};
 use quorate_model::{Command, Progress, State};
-use quorate_raft::{HistoryError, HistoryQuery, Node, machine};
+use quorate_raft::{HistoryError, HistoryQuery, Node, platform};
 use tracing::warn;
 
 /// The page size of history queries.
@@ -53,7 +53,7 @@ pub(super) async fn add_history(node: &Node, planned: Vec<Planned>) -> Vec<Comma
         }
         Some(command)
     };
-    let completed = machine::blocking(move || planned.into_iter().filter_map(complete).collect());
+    let completed = platform::blocking(move || planned.into_iter().filter_map(complete).collect());
     completed.await.unwrap_or_default()
 }
 

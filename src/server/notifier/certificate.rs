@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate_api::channel::{Kind, Way as By};
+use quorate_api::channel::{Kind, Transport as By};
 use quorate_model::UnixMs;
 
 use super::mail::{Server, TlsMode, start_tls};

@@ -8,7 +8,7 @@ use lettre::message::header::ContentType;
 use lettre::transport::smtp::authentication::Credentials;
 use lettre::transport::smtp::client::{Tls, TlsParameters};
 use lettre::{AsyncSmtpTransport, AsyncTransport as _, Message, Tokio1Executor};
-use quorate_api::channel::Letter;
+use quorate_api::channel::AlertPayload;
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::TcpStream;
 
@@ -107,11 +107,11 @@ pub(super) async fn start_tls(stream: &mut TcpStream) -> io::Result<()> {
 pub(super) async fn send(
     allowed: &[Network],
     options: &BTreeMap<String, String>,
-    letter: &Letter,
+    payload: &AlertPayload,
 ) -> Result<(), String> {
     let option = |name: &str| options.get(name).map_or("", String::as_str);
     let Server { host, port, guard } = Server::of(options)?;
-    let mail = compose(option("from"), option("to"), letter)?;
+    let mail = compose(option("from"), option("to"), payload)?;
     let addresses = resolve_host(allowed, host, port).await.map_err(|e| e.message().to_owned())?;
     let first = addresses.first().ok_or_else(|| format!("no address found for {host}"))?;
     let parameters = || TlsParameters::new(host.to_owned()).map_err(|error| error.to_string());
@@ -132,7 +132,7 @@ pub(super) async fn send(
     sent.map(drop).map_err(|error| format!("{host}: {error}"))
 }
 
-fn compose(from: &str, to: &str, letter: &Letter) -> Result<Message, String> {
+fn compose(from: &str, to: &str, payload: &AlertPayload) -> Result<Message, String> {
     let address = |text: &str| {
         let read = text.trim().parse::<Mailbox>();
         read.map_err(|error| format!("invalid email address {text:?}: {error}"))
@@ -140,13 +140,13 @@ fn compose(from: &str, to: &str, letter: &Letter) -> Result<Message, String> {
     let mut mail = Message::builder()
         .from(address(from)?)
         // The id is stable across retries, so that recipients can drop duplicates.
-        .message_id(Some(format!("<{}@quorate>", letter.key())))
-        .subject(format!("[quorate] {}", letter.title()))
+        .message_id(Some(format!("<{}@quorate>", payload.key())))
+        .subject(format!("[quorate] {}", payload.title()))
         .header(ContentType::TEXT_PLAIN);
     for one in to.split(',') {
         mail = mail.to(address(one)?);
     }
-    mail.body(letter.text().to_owned()).map_err(|error| error.to_string())
+    mail.body(payload.text().to_owned()).map_err(|error| error.to_string())
 }
 
 #[cfg(test)]
@@ -195,8 +195,8 @@ mod tests {
         let detail = "\u{e4}rger\r\nBcc: eve@example.com".to_owned();
         let notice =
             Notification { kind: AlertKind::Disk, at: UnixMs(0), about: Subject::Node(1), detail };
-        let letter = Letter::new("c-m7", "c", "http://x", &[notice], 1);
-        tokio::join!(send(&LOOPBACK, &options, &letter), mock_server(listener, is_open))
+        let payload = AlertPayload::new("c-m7", "c", "http://x", &[notice], 1);
+        tokio::join!(send(&LOOPBACK, &options, &payload), mock_server(listener, is_open))
     }
 
     #[tokio::test]

@@ -16,10 +16,12 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use hyper::header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
 use hyper::{Method, StatusCode};
-use quorate_api::channel::{Kind, Letter, SIGNATURE, Telling, Way as By, secrets_of};
+use quorate_api::channel::{
+    AlertPayload, Kind, OutboundRequest, SIGNATURE, Transport as By, secrets_of,
+};
 use quorate_expression::{Piece, evaluate_condition, pieces};
 use quorate_model::{Channel, Name, Notification, Sealed, State};
-use quorate_raft::machine;
+use quorate_raft::platform;
 use tracing::{info, warn};
 
 use super::keyring::Keyring;
@@ -96,8 +98,8 @@ impl Notifier {
     }
 
     /// Returns a message's idempotency key, prefixed with the cluster id.
-    pub(crate) fn key(&self, letter: impl std::fmt::Display) -> String {
-        format!("{}-{letter}", self.cluster)
+    pub(crate) fn key(&self, payload: impl std::fmt::Display) -> String {
+        format!("{}-{payload}", self.cluster)
     }
 
     /// Delivers a batch to a channel.
@@ -110,13 +112,13 @@ impl Notifier {
         let console = options.get("console").unwrap_or(&self.console);
         let Batch { key, notices, count } = batch;
         let kind = Kind::named(to.channel.kind.as_str())?;
-        let letters = kind.letters(key, &self.cluster, console, notices, count);
+        let payloads = kind.payloads(key, &self.cluster, console, notices, count);
         // Send all messages even if one is rejected. On a retry, the accepted ones are
         // deduplicated.
         let at_once = if kind.is_by_group { AT_ONCE } else { 1 };
         let mut result = Ok(());
-        for chunk in letters.chunks(at_once) {
-            let sends = chunk.iter().map(|letter| self.send_one(kind, to, &options, letter));
+        for chunk in payloads.chunks(at_once) {
+            let sends = chunk.iter().map(|payload| self.send_one(kind, to, &options, payload));
             let Ok(answers) = tokio::time::timeout(TIMEOUT, join_all(sends)).await else {
                 // The remaining messages would time out too.
                 result = Err(format!("delivery timed out after {TIMEOUT:?}"));
@@ -166,22 +168,23 @@ impl Notifier {
         kind: Kind,
         to: &Destination,
         options: &BTreeMap<String, String>,
-        letter: &Letter,
+        payload: &AlertPayload,
     ) -> Result<(), String> {
         match kind.way {
             By::Http(_) => {
                 let mut options = options.clone();
                 if let Some((seal, secret)) = kind.seal.zip(options.get("secret")) {
-                    let signature = signature::sign(seal, secret, machine::wall_clock());
+                    let signature = signature::sign(seal, secret, platform::wall_clock());
                     options.insert(SIGNATURE.to_owned(), signature);
                 }
-                let request = kind.telling(&options, letter).transpose()?;
-                self.post(request.ok_or("this channel kind does not use HTTP")?, letter.key()).await
+                let request = kind.outbound_request(&options, payload).transpose()?;
+                self.post(request.ok_or("this channel kind does not use HTTP")?, payload.key())
+                    .await
             }
-            By::Mail => mail::send(&self.allowed, options, letter).await,
-            By::Script => script::run(self.scripts.as_deref(), options, letter).await,
+            By::Mail => mail::send(&self.allowed, options, payload).await,
+            By::Script => script::run(self.scripts.as_deref(), options, payload).await,
             By::Log => {
-                for sentence in letter.sentences() {
+                for sentence in payload.sentences() {
                     info!(channel = %to.name, "alert: {sentence}");
                 }
                 Ok(())
@@ -189,8 +192,8 @@ impl Notifier {
         }
     }
 
-    async fn post(&self, request: Telling, key: &str) -> Result<(), String> {
-        let Telling { url, headers: more, body, taken } = request;
+    async fn post(&self, request: OutboundRequest, key: &str) -> Result<(), String> {
+        let OutboundRequest { url, headers: more, body, taken } = request;
         let url = address(&url).map_err(|failure| failure.message().to_owned())?;
         let mut headers = HeaderMap::new();
         headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::path::{Component, Path};
 use std::process::Stdio;
 
-use quorate_api::channel::Letter;
+use quorate_api::channel::AlertPayload;
 use tokio::io::AsyncWriteExt as _;
 use tokio::process::Command;
 
@@ -20,7 +20,7 @@ const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin
 pub(super) async fn run(
     folder: Option<&Path>,
     options: &BTreeMap<String, String>,
-    letter: &Letter,
+    payload: &AlertPayload,
 ) -> Result<(), String> {
     let name = options.get("program").map_or("", String::as_str);
     let folder = folder.ok_or(
@@ -39,7 +39,7 @@ pub(super) async fn run(
     let mut child = command.spawn().map_err(failed)?;
     if let Some(mut stdin) = child.stdin.take() {
         // Ignore write errors: a script may do its job without reading its input.
-        drop(stdin.write_all(letter.value().to_string().as_bytes()).await);
+        drop(stdin.write_all(payload.value().to_string().as_bytes()).await);
     }
     let status = child.wait().await.map_err(failed)?;
     if status.success() { Ok(()) } else { Err(format!("{name}: {status}")) }

@@ -3,19 +3,19 @@
 
 use std::time::Duration;
 
-use quorate_api::channel::Seal;
+use quorate_api::channel::SignatureScheme;
 use quorate_api::encoding::to_base64;
 use ring::hmac;
 use url::form_urlencoded;
 
 /// Returns the signature fields for a message sent at `at`, the time since the Unix epoch.
-pub(super) fn sign(seal: Seal, secret: &str, at: Duration) -> String {
+pub(super) fn sign(seal: SignatureScheme, secret: &str, at: Duration) -> String {
     let tag = |key: &str, message: &str| {
         let key = hmac::Key::new(hmac::HMAC_SHA256, key.as_bytes());
         to_base64(hmac::sign(&key, message.as_bytes()).as_ref())
     };
     match seal {
-        Seal::DingTalk => {
+        SignatureScheme::DingTalk => {
             let at = at.as_millis().to_string();
             let tag = tag(secret, &format!("{at}\n{secret}"));
             let pairs = [("timestamp", at), ("sign", tag)];
@@ -23,7 +23,7 @@ pub(super) fn sign(seal: Seal, secret: &str, at: Duration) -> String {
                 form_urlencoded::Serializer::new(String::new()).extend_pairs(pairs).finish();
             format!("&{query}")
         }
-        Seal::Feishu => {
+        SignatureScheme::Feishu => {
             let at = at.as_secs();
             let tag = tag(&format!("{at}\n{secret}"), "");
             format!(r#""timestamp": "{at}", "sign": "{tag}", "#)
@@ -41,11 +41,11 @@ mod tests {
         let at = Duration::from_millis(1_577_262_236_757);
         let secret = "SEC0123";
         assert_eq!(
-            sign(Seal::DingTalk, secret, at),
+            sign(SignatureScheme::DingTalk, secret, at),
             "&timestamp=1577262236757&sign=XdkzEBHwxHnGFkKeg9eLYXf%2BM3vcXnpOzi3AYYWI8tk%3D"
         );
         assert_eq!(
-            sign(Seal::Feishu, secret, at),
+            sign(SignatureScheme::Feishu, secret, at),
             r#""timestamp": "1577262236", "sign": "8/oSaPvAFWnNtXIT0vROhQwUy/dBrSLCa2bFPHk6wh8=", "#
         );
     }

@@ -3,7 +3,7 @@
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 
-use quorate_api::Gate;
+use quorate_api::AuthMode;
 use quorate_raft::unpack;
 use tokio::net::TcpListener;
 
@@ -41,7 +41,7 @@ pub(crate) fn at(global: &Global, args: AtArgs) -> anyhow::Result<Exit> {
     let AtArgs { entry, line } = args;
     let words = std::iter::once("quorate".to_owned()).chain(line);
     let Cli { global: mut inner, verb } = parse(words).unwrap_or_else(|e| e.exit());
-    if !looks(&verb) {
+    if !reads_state(&verb) {
         let failure = Failure::new(Exit::Usage, "`quorate at` supports only read-only commands");
         return Err(failure.hint("use ls, get, describe, why, schedule, pool or variable").into());
     }
@@ -52,7 +52,7 @@ pub(crate) fn at(global: &Global, args: AtArgs) -> anyhow::Result<Exit> {
         fetch(global, Some(entry), &file).await?;
         let folder = scratch.path().join("history");
         let past = tokio::task::spawn_blocking(move || unpack(&file, &folder)).await??;
-        let router = quorate_api::router(Arc::new(SnapshotBackend::new(past)), Gate::Loopback);
+        let router = quorate_api::router(Arc::new(SnapshotBackend::new(past)), AuthMode::Loopback);
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
         let address = listener.local_addr()?;
         tokio::spawn(async move { axum::serve(listener, router).await });
@@ -64,7 +64,7 @@ pub(crate) fn at(global: &Global, args: AtArgs) -> anyhow::Result<Exit> {
 
 /// Returns whether a command reads replicated state. Some of these commands have subcommands that
 /// write; the local server rejects those.
-fn looks(verb: &Verb) -> bool {
+fn reads_state(verb: &Verb) -> bool {
     matches!(
         verb,
         Verb::Ls(_)

@@ -4,7 +4,7 @@ use std::io::Write as _;
 
 use quorate_api::client::AuditQuery;
 use quorate_api::time::{Span, Time};
-use quorate_api::view::DeedView;
+use quorate_api::view::AuditRecordView;
 use quorate_model::UnixMs;
 
 use crate::cli::commands::runs::list;
@@ -57,7 +57,7 @@ pub(crate) async fn audit(global: &Global, args: AuditArgs) -> anyhow::Result<Ex
     Ok(Exit::Done)
 }
 
-impl Item for DeedView {
+impl Item for AuditRecordView {
     const KIND: &'static str = "deed";
     const HEADINGS: &'static [&'static str] =
         &["ENTRY", "AGE", "ACTOR", "FROM", "ACTION", "TARGET", "WORKFLOW", "TIME"];

@@ -117,7 +117,7 @@ pub(crate) async fn channel(global: &Global, verb: ChannelVerb) -> anyhow::Resul
 }
 
 fn print(out: &mut dyn std::io::Write, found: &ChannelView) -> std::io::Result<()> {
-    let ChannelView { channel, pending, sent, failed, last_sent_at, trouble, .. } = found;
+    let ChannelView { channel, pending, sent, failed, last_sent_at, trouble: problem, .. } = found;
     let last_sent_at = last_sent_at.map(local_time::show);
     let Channel { kind, options, when, every, .. } = &channel.content;
     let mut field = |name: &str, value: String| writeln!(out, "{BOLD}{name:<10}{PLAIN}{value}");
@@ -132,7 +132,7 @@ fn print(out: &mut dyn std::io::Write, found: &ChannelView) -> std::io::Result<(
     let last = last_sent_at.map(|at| format!(", most recently at {at}")).unwrap_or_default();
     field("Sent", format!("{sent}{last}"))?;
     field("Failed", failed.to_string())?;
-    trouble.as_ref().map_or(Ok(()), |trouble| field("Error", trouble.clone()))
+    problem.as_ref().map_or(Ok(()), |problem| field("Error", problem.clone()))
 }
 
 fn events(when: &BTreeSet<AlertKind>) -> String {

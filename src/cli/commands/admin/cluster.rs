@@ -2,7 +2,7 @@
 
 use std::io::{self, Write};
 
-use quorate_api::backend::{Agreement, Storage};
+use quorate_api::backend::{ConsistencyCheck, Storage};
 use quorate_api::client::{Client, Error};
 use quorate_api::page::Page;
 use quorate_api::view::{ClusterView, MemberView, SecretKeyView, UpgradeView};
@@ -217,8 +217,8 @@ fn print_status(
 }
 
 /// Describes whether the voters' state hashes match that of the responding node.
-fn states(agreement: &Agreement) -> String {
-    let Agreement { index, different, different_at } = agreement;
+fn states(consistency: &ConsistencyCheck) -> String {
+    let ConsistencyCheck { index, different, different_at } = consistency;
     if let Some(at) = different_at {
         let nodes: Vec<String> = different.iter().map(u64::to_string).collect();
         return format!("{RED}diverged{PLAIN} on node {} after @{at}", nodes.join(", "));
@@ -254,12 +254,12 @@ mod tests {
 
     #[test]
     fn a_voter_with_another_state_is_named() {
-        let mut agreement = Agreement::default();
-        assert_eq!(states(&agreement), "not compared yet");
-        agreement.index = 4_096;
-        assert!(states(&agreement).ends_with(" on a quorum after @4096"));
-        agreement.different = vec![2, 3];
-        agreement.different_at = Some(8_192);
-        assert!(states(&agreement).ends_with(" on node 2, 3 after @8192"));
+        let mut consistency = ConsistencyCheck::default();
+        assert_eq!(states(&consistency), "not compared yet");
+        consistency.index = 4_096;
+        assert!(states(&consistency).ends_with(" on a quorum after @4096"));
+        consistency.different = vec![2, 3];
+        consistency.different_at = Some(8_192);
+        assert!(states(&consistency).ends_with(" on node 2, 3 after @8192"));
     }
 }

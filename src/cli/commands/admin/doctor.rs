@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use quorate_api::view::ClusterView;
 use quorate_model::Containment;
-use quorate_raft::{Room, Usage};
+use quorate_raft::{DiskPressure, DiskUsage};
 use serde::Serialize;
 
 use crate::cli::block_on;
@@ -80,12 +80,12 @@ impl Finding {
         Self { what, health: Health::Good, found: found.into(), cure: "" }
     }
 
-    fn poor(what: &'static str, found: impl Into<String>, cure: &'static str) -> Self {
-        Self { what, health: Health::Poor, found: found.into(), cure }
+    fn poor(what: &'static str, found: impl Into<String>, fix: &'static str) -> Self {
+        Self { what, health: Health::Poor, found: found.into(), cure: fix }
     }
 
-    fn bad(what: &'static str, found: impl Into<String>, cure: &'static str) -> Self {
-        Self { what, health: Health::Bad, found: found.into(), cure }
+    fn bad(what: &'static str, found: impl Into<String>, fix: &'static str) -> Self {
+        Self { what, health: Health::Bad, found: found.into(), cure: fix }
     }
 }
 
@@ -97,11 +97,11 @@ impl Finding {
 /// Fails if a node or a worker would not work here, or if stdout cannot be written.
 pub(crate) fn doctor(global: &Global, args: &DoctorArgs) -> anyhow::Result<Exit> {
     let containment = containment(best_containment());
-    let node = ask(global);
+    let node = fetch_cluster(global);
     let folder = existing(&args.data);
     let mut findings = vec![clock(), containment, port(&args.listen, node.is_some())];
     findings.extend(limits(&std::fs::read_to_string("/proc/self/limits")?));
-    findings.extend([room(folder), syncs(measure_syncs(folder))]);
+    findings.extend([disk_space(folder), syncs(measure_syncs(folder))]);
     findings.extend(node.iter().flat_map(cluster));
     let mut out = stdout();
     print_list(&mut out, &args.output, &findings, &findings, connect::now_ms())?;
@@ -184,11 +184,11 @@ fn limits(table: &str) -> [Finding; 2] {
         let word = line.split_whitespace().next()?;
         if word == "unlimited" { Some(u64::MAX) } else { word.parse().ok() }
     };
-    let judge = |what, limit: Option<u64>, min: u64, cure| match limit {
+    let judge = |what, limit: Option<u64>, min: u64, fix| match limit {
         Some(u64::MAX) => Finding::good(what, "unlimited"),
         Some(limit) if limit >= min => Finding::good(what, limit.to_string()),
-        Some(limit) => Finding::poor(what, format!("{limit} (recommended: at least {min})"), cure),
-        None => Finding::poor(what, "could not read the limit", cure),
+        Some(limit) => Finding::poor(what, format!("{limit} (recommended: at least {min})"), fix),
+        None => Finding::poor(what, "could not read the limit", fix),
     };
     [
         judge(
@@ -212,20 +212,20 @@ fn existing(folder: &Path) -> &Path {
     folder.ancestors().find(is_there).unwrap_or_else(|| Path::new("."))
 }
 
-fn room(folder: &Path) -> Finding {
-    let usage = match Usage::of(folder) {
+fn disk_space(folder: &Path) -> Finding {
+    let usage = match DiskUsage::of(folder) {
         Ok(usage) => usage,
         Err(error) => {
             return Finding::bad("disk", error.to_string(), "choose another directory with --data");
         }
     };
     let found = format!("{} free of {}", size(usage.bytes_free), size(usage.bytes_total));
-    match usage.room(Room::Ample) {
-        Room::Ample => Finding::good("disk", found),
-        Room::Low => {
+    match usage.pressure(DiskPressure::Ample) {
+        DiskPressure::Ample => Finding::good("disk", found),
+        DiskPressure::Low => {
             Finding::poor("disk", found, "free up space; a leader on this disk rejects new runs")
         }
-        Room::Full => {
+        DiskPressure::Full => {
             Finding::bad("disk", found, "free up space, or choose another directory with --data")
         }
     }
@@ -239,10 +239,10 @@ fn measure_syncs(folder: &Path) -> io::Result<Vec<Duration>> {
     file.sync_all()?;
     let mut times = Vec::with_capacity(SYNCS);
     for at in 0..SYNCS {
-        let begun = Instant::now();
+        let started = Instant::now();
         file.write_all_at(&[1; SYNC_BYTES], (at * SYNC_BYTES) as u64)?;
         file.sync_data()?;
-        times.push(begun.elapsed());
+        times.push(started.elapsed());
     }
     times.sort_unstable();
     Ok(times)
@@ -271,7 +271,7 @@ fn syncs(times: io::Result<Vec<Duration>>) -> Finding {
 }
 
 /// Fetches the cluster status, if a node is reachable.
-fn ask(global: &Global) -> Option<ClusterView> {
+fn fetch_cluster(global: &Global) -> Option<ClusterView> {
     let client = connect::client_for(global, connect::addresses(global).ok()?).ok()?;
     let client = client.with_deadline(ANSWER_MAX).with_stale(true);
     let mut found = None;

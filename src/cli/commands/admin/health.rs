@@ -54,22 +54,22 @@ pub(crate) async fn health(global: &Global, output: &OutputArgs) -> anyhow::Resu
     let mut found = Vec::new();
     for member in &of_all.members {
         let view = node(global, member)?.cluster().await;
-        let trouble = match view {
-            Ok(view) => trouble(&view, of_all.committed_index).unwrap_or_default(),
+        let problem = match view {
+            Ok(view) => node_problem(&view, of_all.committed_index).unwrap_or_default(),
             Err(error) => error.to_string(),
         };
         let (node, address) = (member.id, member.address.clone());
-        found.push(Health { node, address, healthy: trouble.is_empty(), trouble });
+        found.push(Health { node, address, healthy: problem.is_empty(), trouble: problem });
     }
     let mut out = stdout();
     print_list(&mut out, output, &found, &found, now_ms())?;
     out.flush()?;
-    let ill = found.iter().filter(|node| !node.healthy).count();
-    if ill == 0 {
+    let unhealthy = found.iter().filter(|node| !node.healthy).count();
+    if unhealthy == 0 {
         return Ok(Exit::Done);
     }
     let failure =
-        Failure::new(Exit::Error, format!("{ill} of {} nodes are unhealthy", found.len()));
+        Failure::new(Exit::Error, format!("{unhealthy} of {} nodes are unhealthy", found.len()));
     Err(failure.hint("run `quorate help operations` to see how to replace a lost node").into())
 }
 
@@ -79,7 +79,7 @@ fn node(global: &Global, member: &MemberView) -> anyhow::Result<Client> {
 }
 
 /// Returns the problem that a node's own status shows, if any.
-fn trouble(view: &ClusterView, committed: u64) -> Option<String> {
+fn node_problem(view: &ClusterView, committed: u64) -> Option<String> {
     let behind = committed.saturating_sub(view.applied_index);
     if !view.quorate {
         Some("no quorum: a majority of the voters must be reachable".to_owned())
@@ -104,17 +104,17 @@ pub(crate) async fn debug(global: &Global) -> anyhow::Result<Exit> {
     let mut nodes = Vec::new();
     for member in members {
         let client = node(global, &member)?;
-        let mut told = json!({ "node": member.id, "address": member.address });
+        let mut details = json!({ "node": member.id, "address": member.address });
         for (name, path) in TOLD {
-            told[name] = match ask(&client, path).await {
+            details[name] = match fetch_body(&client, path).await {
                 Ok(bytes) => {
                     serde_json::from_slice(&bytes).context("a node returned invalid JSON")?
                 }
                 Err(error) => json!({ "error": format!("{error:#}") }),
             };
         }
-        told["metrics"] = client.metrics().await.map_or(Value::Null, Value::from);
-        nodes.push(told);
+        details["metrics"] = client.metrics().await.map_or(Value::Null, Value::from);
+        nodes.push(details);
     }
     let all = json!({ "client": env!("CARGO_PKG_VERSION"), "nodes": nodes });
     let mut out = stdout();
@@ -123,7 +123,7 @@ pub(crate) async fn debug(global: &Global) -> anyhow::Result<Exit> {
     Ok(Exit::Done)
 }
 
-async fn ask(client: &Client, path: &str) -> anyhow::Result<Vec<u8>> {
+async fn fetch_body(client: &Client, path: &str) -> anyhow::Result<Vec<u8>> {
     let pieces = client.request("GET".parse()?, path, None).await?;
     let all = |mut all: Vec<u8>, piece: bytes::Bytes| async move {
         all.extend_from_slice(&piece);

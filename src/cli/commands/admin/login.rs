@@ -62,7 +62,8 @@ pub(crate) async fn login(global: &Global, args: LoginArgs) -> anyhow::Result<Ex
             before.stored_token()
         }
         Err(Error::Problem(problem)) if problem.code == "unauthorized" => {
-            let token = secret::ask(&format!("token for {name}"), &format!("login {name}"))?;
+            let token =
+                secret::prompt_secret(&format!("token for {name}"), &format!("login {name}"))?;
             let token = Some(token.trim().to_owned());
             let asked = Global { token: token.clone(), ..asked };
             let me = connect::client(&asked).await?.me().await?;

@@ -16,7 +16,7 @@ use crate::cli::session::exit::Exit;
 use crate::cli::session::options::Global;
 
 /// The polling interval for `--follow`.
-const LOOK_EVERY: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Characters of a command's details shown without `-o wide`, so that a row fits on one line.
 const SAID_MAX: usize = 96;
@@ -64,7 +64,7 @@ pub(crate) async fn log(global: &Global, args: LogArgs) -> anyhow::Result<Exit> 
             output.no_headers = true;
         }
         if page.items.len() < limit {
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 }
@@ -105,18 +105,18 @@ fn print(out: &mut dyn Write, args: &OutputArgs, page: &Page<EntryView>) -> io::
 /// Formats a command's non-empty fields, longest last.
 fn brief(says: &Value) -> String {
     let Some(fields) = says.as_object() else { return says.to_string() };
-    let said = fields.iter().filter(|(_, value)| {
+    let message = fields.iter().filter(|(_, value)| {
         let is_empty = value.as_object().is_some_and(serde_json::Map::is_empty)
             || value.as_array().is_some_and(Vec::is_empty);
         !value.is_null() && !is_empty && value.as_str() != Some("")
     });
-    let said = said.map(|(name, value)| match value.as_str() {
+    let message = message.map(|(name, value)| match value.as_str() {
         Some(text) => format!("{name}={text}"),
         None => format!("{name}={value}"),
     });
-    let mut said: Vec<String> = said.collect();
-    said.sort_by_key(String::len);
-    said.join(" ")
+    let mut message: Vec<String> = message.collect();
+    message.sort_by_key(String::len);
+    message.join(" ")
 }
 
 impl Item for EntryView {

@@ -3,7 +3,7 @@
 use std::io::Write as _;
 use std::path::PathBuf;
 
-use quorate_raft::{Remains, recover as go_on, remains};
+use quorate_raft::{LocalData, local_data};
 use serde::Serialize;
 
 use crate::cli::render::output::{BOLD, Cell, Item, OutputArgs, PLAIN, RED, print_one};
@@ -42,14 +42,14 @@ struct View {
     committed_index: u64,
 }
 
-impl From<Remains> for View {
-    fn from(remains: Remains) -> Self {
+impl From<LocalData> for View {
+    fn from(local_data: LocalData) -> Self {
         Self {
-            node: remains.node,
-            cluster: remains.cluster.to_string(),
-            term: remains.term,
-            last_index: remains.last.0,
-            committed_index: remains.committed.0,
+            node: local_data.node,
+            cluster: local_data.cluster.to_string(),
+            term: local_data.term,
+            last_index: local_data.last.0,
+            committed_index: local_data.committed.0,
         }
     }
 }
@@ -82,7 +82,7 @@ impl Item for View {
 /// does not confirm.
 pub(crate) async fn recover(global: &Global, args: RecoverArgs) -> anyhow::Result<Exit> {
     let RecoverArgs { data: folder, force_new_cluster, output } = args;
-    let view = View::from(remains(&folder).await?);
+    let view = View::from(local_data(&folder).await?);
     let mut out = stdout();
     print_one(&mut out, &output, &view, connect::now_ms())?;
     out.flush()?;
@@ -94,8 +94,8 @@ pub(crate) async fn recover(global: &Global, args: RecoverArgs) -> anyhow::Resul
     }
     warn(&view);
     confirm(global, &format!("create a new cluster from node {} alone?", view.node))?;
-    let (successor, aside) = go_on(&folder).await?;
-    eprint_line(format_args!("{BOLD}created cluster {} from this node{PLAIN}", successor.cluster));
+    let (restored, aside) = quorate_raft::recover(&folder).await?;
+    eprint_line(format_args!("{BOLD}created cluster {} from this node{PLAIN}", restored.cluster));
     eprint_line(format_args!("  the node's previous data is saved in {}", aside.display()));
     eprint_line(format_args!("  start the node: quorate server --data {}", folder.display()));
     let key = cluster_key::file_in(&folder);

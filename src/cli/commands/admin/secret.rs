@@ -121,7 +121,7 @@ pub(crate) fn secret(global: &Global, verb: SecretVerb) -> anyhow::Result<Exit> 
             check_name(&args.name)?;
             // Prompt before connecting, so that no timeout runs while the user types.
             let (name, command) = (&args.name, format!("secret set {}", args.name));
-            let value = ask(&format!("value for {name}"), &command)?;
+            let value = prompt_secret(&format!("value for {name}"), &command)?;
             block_on(async {
                 let client = connect::client(global).await?;
                 let put = client.put_secret(&args.name, &value, None).await?;
@@ -151,7 +151,7 @@ pub(crate) fn secret(global: &Global, verb: SecretVerb) -> anyhow::Result<Exit> 
 /// # Errors
 ///
 /// If the value is empty or cannot be read.
-pub(crate) fn ask(what: &str, command: &str) -> anyhow::Result<String> {
+pub(crate) fn prompt_secret(what: &str, command: &str) -> anyhow::Result<String> {
     let terminal = Term::stderr();
     let mut value = String::new();
     if io::IsTerminal::is_terminal(&io::stdin()) && terminal.is_term() {

@@ -254,7 +254,7 @@ pub(crate) async fn server(args: ServerArgs) -> anyhow::Result<Exit> {
 /// Maps a startup error caused by the data on disk to its own exit code.
 fn not_started(error: StartError) -> anyhow::Error {
     if let StartError::Open(refused) = &error
-        && refused.is_of_storage()
+        && refused.is_storage_error()
     {
         return Failure::new(Exit::StorageFailed, refused.to_string()).into();
     }

@@ -97,7 +97,7 @@ pub(crate) async fn snapshot(global: &Global, verb: SnapshotVerb) -> anyhow::Res
             eprint_line(format_args!("{}", sentence(&backup)));
         }
         SnapshotVerb::Inspect(InspectArgs { file, output }) => {
-            let backup = look(&file).await?;
+            let backup = inspect_file(&file).await?;
             let view = View { file: &file, at: Time(backup.at), backup: &backup };
             print(&mut out, &output, &view)?;
         }
@@ -115,7 +115,7 @@ async fn save(global: &Global, args: &SaveArgs) -> anyhow::Result<(PathBuf, Back
     let partial = PathBuf::from(partial);
     let taken = async {
         fetch(global, args.at, &partial).await?;
-        let backup = look(&partial).await?;
+        let backup = inspect_file(&partial).await?;
         let named = || format!("quorate-{}.snapshot", backup.index).into();
         let file = args.file.clone().unwrap_or_else(named);
         fs::rename(&partial, &file)
@@ -146,7 +146,7 @@ pub(crate) async fn fetch(global: &Global, at: Option<u64>, file: &Path) -> anyh
     copy.sync_all().with_context(failed)
 }
 
-async fn look(file: &Path) -> anyhow::Result<Backup> {
+async fn inspect_file(file: &Path) -> anyhow::Result<Backup> {
     let path = file.to_owned();
     let looked = tokio::task::spawn_blocking(move || inspect(&path)).await?;
     looked.map_err(|error| {
@@ -158,11 +158,11 @@ async fn look(file: &Path) -> anyhow::Result<Backup> {
 
 async fn restored(out: &mut dyn Write, args: RestoreArgs) -> anyhow::Result<()> {
     let RestoreArgs { file, data: folder, paused, output } = args;
-    let backup = look(&file).await?;
-    let successor = restore(&file, &folder, paused.then(user)).await?;
-    let cluster = successor.cluster.to_string();
+    let backup = inspect_file(&file).await?;
+    let restored = restore(&file, &folder, paused.then(user)).await?;
+    let cluster = restored.cluster.to_string();
     let body = serde_json::json!({
-        "cluster": &cluster, "knows": successor.knows, "begins": successor.begins,
+        "cluster": &cluster, "knows": restored.knows, "begins": restored.begins,
     });
     print_id(out, &output, "cluster", &cluster, &body)?;
     eprint_line(format_args!("{}", sentence(&backup)));

@@ -2,7 +2,7 @@
 
 use std::io::Write as _;
 
-use quorate_api::client::TokenWish;
+use quorate_api::client::CreateTokenRequest;
 use quorate_api::page::Page;
 use quorate_api::view::TokenView;
 use quorate_model::{Name, Role, WorkflowPattern};
@@ -69,8 +69,8 @@ pub(crate) async fn token(global: &Global, verb: TokenVerb) -> anyhow::Result<Ex
     let mut out = stdout();
     match verb {
         TokenVerb::Create(CreateArgs { name, role, workflows, expires, output }) => {
-            let wish = TokenWish { name, role, workflows, expires_in: expires };
-            let made = client.create_token(&wish).await?;
+            let request = CreateTokenRequest { name, role, workflows, expires_in: expires };
+            let made = client.create_token(&request).await?;
             print_id(&mut out, &output, "token", &made.token, &made)?;
         }
         TokenVerb::Ls(output) => {

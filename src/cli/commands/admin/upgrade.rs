@@ -64,12 +64,12 @@ pub(crate) async fn status(global: &Global, client: &Client) -> Result<UpgradeVi
 async fn complete(global: &Global, mut view: UpgradeView) -> UpgradeView {
     if view.supported_version == 1 {
         let unknown = view.members.iter_mut().filter(|member| member.version.is_none());
-        join_all(unknown.map(|member| ask_release(global, member))).await;
+        join_all(unknown.map(|member| fetch_release(global, member))).await;
     }
     view
 }
 
-async fn ask_release(global: &Global, member: &mut MemberVersionView) {
+async fn fetch_release(global: &Global, member: &mut MemberVersionView) {
     let Ok(client) = connect::client_for(global, vec![member.address.clone()]) else { return };
     let Ok(reported) = client.with_deadline(ASK_DEADLINE).version().await else { return };
     member.supported_version = match reported.version.as_str() {

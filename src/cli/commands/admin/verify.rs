@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use quorate_api::client::Client;
-use quorate_raft::{Audit, audit, holds_node};
+use quorate_raft::{VerifyReport, holds_node};
 use serde::Serialize;
 use tokio::time::Instant;
 
@@ -70,7 +70,7 @@ enum Verdict {
 struct Report {
     verdict: Verdict,
     #[serde(skip_serializing_if = "Option::is_none")]
-    log: Option<Audit>,
+    log: Option<VerifyReport>,
     #[serde(skip_serializing_if = "Option::is_none")]
     replicas: Option<Replicas>,
 }
@@ -101,7 +101,7 @@ pub(crate) async fn verify(global: &Global, args: VerifyArgs) -> anyhow::Result<
         Some(folder) => {
             let (folder, from) = (folder.clone(), args.from);
             match tokio::task::spawn_blocking(move || replay(&folder, from)).await? {
-                Ok(audit) => Some(audit),
+                Ok(report) => Some(report),
                 Err(error) => {
                     exit::report(&error);
                     return Ok(Exit::Usage);
@@ -112,8 +112,8 @@ pub(crate) async fn verify(global: &Global, args: VerifyArgs) -> anyhow::Result<
     };
     let replicas = match args.server.as_slice() {
         [] if log.is_some() => None,
-        [] => Some(ask(global, &members(global).await?).await?),
-        servers => Some(ask(global, servers).await?),
+        [] => Some(poll_replicas(global, &members(global).await?).await?),
+        servers => Some(poll_replicas(global, servers).await?),
     };
     let verdict = judge(log.as_ref(), replicas.as_ref());
     print(&mut stdout(), &args.output, &Report { verdict, log, replicas })?;
@@ -124,7 +124,7 @@ pub(crate) async fn verify(global: &Global, args: VerifyArgs) -> anyhow::Result<
     })
 }
 
-fn judge(log: Option<&Audit>, replicas: Option<&Replicas>) -> Verdict {
+fn judge(log: Option<&VerifyReport>, replicas: Option<&Replicas>) -> Verdict {
     let refuted = log.is_some_and(|log| !log.faults.is_empty())
         || replicas.is_some_and(|replicas| !replicas.faults.is_empty());
     let seen = log.is_none_or(|log| log.entries > 0)
@@ -137,7 +137,7 @@ fn judge(log: Option<&Audit>, replicas: Option<&Replicas>) -> Verdict {
 }
 
 /// Replays a copy of a data directory.
-fn replay(folder: &Path, from: Option<u64>) -> anyhow::Result<Audit> {
+fn replay(folder: &Path, from: Option<u64>) -> anyhow::Result<VerifyReport> {
     if !holds_node(folder) {
         let message = format!("no node data found in {}", folder.display());
         return Err(Failure::new(Exit::NotFound, message).into());
@@ -171,7 +171,7 @@ fn replay(folder: &Path, from: Option<u64>) -> anyhow::Result<Audit> {
         })?;
     drop(lock);
     eprint_line(format_args!("replaying a copy of {bytes} bytes"));
-    Ok(audit(scratch.path(), from)?)
+    Ok(quorate_raft::verify(scratch.path(), from)?)
 }
 
 /// Copies a directory recursively and returns the bytes copied. A missing source counts as empty.
@@ -201,7 +201,7 @@ async fn members(global: &Global) -> anyhow::Result<Vec<String>> {
 }
 
 /// Polls servers until all have reported a state hash at the same log index.
-async fn ask(global: &Global, servers: &[String]) -> anyhow::Result<Replicas> {
+async fn poll_replicas(global: &Global, servers: &[String]) -> anyhow::Result<Replicas> {
     let clients: Vec<Client> = servers
         .iter()
         .map(|server| {
@@ -260,14 +260,14 @@ fn print(out: &mut dyn Write, args: &OutputArgs, report: &Report) -> io::Result<
         print_id(out, args, "verdict", &word, report)?;
         return out.flush();
     }
-    let mut faults: Vec<&String> = Vec::new();
+    let mut issues: Vec<&String> = Vec::new();
     if let Some(log) = &report.log {
         writeln!(out, "{BOLD}Log of node {} of cluster {}{PLAIN}", log.node, log.cluster)?;
         for (count, what) in lines(log) {
             writeln!(out, "{count:>10}  {what}")?;
         }
         writeln!(out, "  state hash at entry {}: {}", log.last, log.hash)?;
-        faults.extend(&log.faults);
+        issues.extend(&log.faults);
     }
     if let Some(replicas) = &report.replicas {
         let Replicas { asked, index, agreed, compared, .. } = replicas;
@@ -280,12 +280,12 @@ fn print(out: &mut dyn Write, args: &OutputArgs, report: &Report) -> io::Result<
                 "{YELLOW}?{PLAIN} {server} did not respond; use --server to check only the others"
             )?;
         }
-        faults.extend(&replicas.faults);
+        issues.extend(&replicas.faults);
     }
-    for fault in faults.iter().take(FAULTS_SHOWN) {
-        writeln!(out, "{RED}✗{PLAIN} {fault}")?;
+    for issue in issues.iter().take(FAULTS_SHOWN) {
+        writeln!(out, "{RED}✗{PLAIN} {issue}")?;
     }
-    if let Some(more) = faults.len().checked_sub(FAULTS_SHOWN).filter(|more| *more > 0) {
+    if let Some(more) = issues.len().checked_sub(FAULTS_SHOWN).filter(|more| *more > 0) {
         writeln!(out, "  and {more} more; use -o json to list them")?;
     }
     writeln!(out, "{paint}{word}{PLAIN}")?;
@@ -293,7 +293,7 @@ fn print(out: &mut dyn Write, args: &OutputArgs, report: &Report) -> io::Result<
 }
 
 /// Returns the counts and labels of the replay summary.
-fn lines(log: &Audit) -> [(u64, String); 11] {
+fn lines(log: &VerifyReport) -> [(u64, String); 11] {
     [
         (log.entries, format!("entries up to {}, replayed from {}", log.last, log.base)),
         (log.requests, format!("requests, {} of which had no effect", log.without_effect)),
@@ -341,7 +341,7 @@ mod tests {
     fn servers_that_were_never_seen_at_one_entry_prove_nothing() {
         let replicas = seen(&[(7, 0, "a"), (8, 1, "b"), (9, 2, "c")]);
         assert_eq!(judge(None, Some(&replicas)), Verdict::Unknown);
-        let (one, log) = (Replicas { asked: 1, agreed: 1, ..replicas }, Audit::default());
+        let (one, log) = (Replicas { asked: 1, agreed: 1, ..replicas }, VerifyReport::default());
         assert_eq!(judge(None, Some(&one)), Verdict::Unknown, "a single server proves nothing");
         assert_eq!(judge(Some(&log), None), Verdict::Unknown, "nothing was replayed");
     }

@@ -76,21 +76,25 @@ fn with_names(command: clap::Command) -> clap::Command {
 }
 
 fn runs(typed: &OsStr) -> Vec<CompletionCandidate> {
-    offer(typed, "", ask(newest_runs))
+    offer(typed, "", query_cluster(newest_runs))
 }
 
 fn tasks(typed: &OsStr) -> Vec<CompletionCandidate> {
-    offer(typed, "", ask(tasks_of_run))
+    offer(typed, "", query_cluster(tasks_of_run))
 }
 
 /// Completes arguments that accept a run, a workflow or a worker.
 fn things(typed: &OsStr) -> Vec<CompletionCandidate> {
-    let kinds = [("run/", ask(newest_runs)), ("workflow/", ask(names)), ("worker/", ask(hands))];
+    let kinds = [
+        ("run/", query_cluster(newest_runs)),
+        ("workflow/", query_cluster(names)),
+        ("worker/", query_cluster(worker_names)),
+    ];
     kinds.into_iter().flat_map(|(kind, names)| offer(typed, kind, names)).collect()
 }
 
 fn workflows_and_files(typed: &OsStr) -> Vec<CompletionCandidate> {
-    let mut found = offer(typed, "", ask(names));
+    let mut found = offer(typed, "", query_cluster(names));
     found.extend(clap_complete::engine::ValueCompleter::complete(&PathCompleter::file(), typed));
     found
 }
@@ -98,16 +102,16 @@ fn workflows_and_files(typed: &OsStr) -> Vec<CompletionCandidate> {
 /// Completes the argument of `graph`, which also accepts runs.
 fn drawn(typed: &OsStr) -> Vec<CompletionCandidate> {
     let mut found = workflows_and_files(typed);
-    found.extend(offer(typed, "run/", ask(newest_runs)));
+    found.extend(offer(typed, "run/", query_cluster(newest_runs)));
     found
 }
 
 fn workers(typed: &OsStr) -> Vec<CompletionCandidate> {
-    offer(typed, "", ask(hands))
+    offer(typed, "", query_cluster(worker_names))
 }
 
 fn schedules(typed: &OsStr) -> Vec<CompletionCandidate> {
-    offer(typed, "", ask(timetable))
+    offer(typed, "", query_cluster(timetable))
 }
 
 /// Completes context names.
@@ -144,7 +148,7 @@ async fn names(client: Client) -> Result<Names, Error> {
     Ok(page.items.into_iter().map(|one| (one.name.to_string(), one.description)).collect())
 }
 
-async fn hands(client: Client) -> Result<Names, Error> {
+async fn worker_names(client: Client) -> Result<Names, Error> {
     let workers = client.workers().await?.into_iter();
     Ok(workers.map(|worker| (worker.name.to_string(), worker.id.to_string())).collect())
 }
@@ -155,7 +159,7 @@ async fn timetable(client: Client) -> Result<Names, Error> {
 }
 
 /// Queries the cluster. Any failure yields no candidates.
-fn ask<F: Future<Output = Result<Names, Error>>>(question: fn(Client) -> F) -> Names {
+fn query_cluster<F: Future<Output = Result<Names, Error>>>(question: fn(Client) -> F) -> Names {
     let answer = || {
         let token = std::env::var("QUORATE_TOKEN").ok().filter(|token| !token.is_empty());
         let global = Global { token, ..Global::default() };

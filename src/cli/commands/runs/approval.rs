@@ -2,7 +2,7 @@
 
 use std::io::Write as _;
 
-use quorate_api::client::Answered;
+use quorate_api::client::ApprovalDecision;
 use serde_json::{Map, Value};
 
 use crate::cli::render::output::{OutputArgs, print_id};
@@ -71,7 +71,7 @@ async fn answer(
     let QuestionArgs { run, task, comment } = question;
     let client = connect::client(global).await?;
     let id = connect::find_run(&client, &run).await?;
-    let answered = Answered { inputs, by: user(), comment };
+    let answered = ApprovalDecision { inputs, by: user(), comment };
     let accepted = client.answer(id, &task, &answered).await?;
     let mut out = stdout();
     print_id(&mut out, output, "run", &id, &accepted)?;

@@ -2,8 +2,8 @@
 
 use std::io::Write as _;
 
-use quorate_api::client::{BackfillWish, Order};
-use quorate_api::view::{BackfillView, InstantView};
+use quorate_api::client::{CreateBackfillRequest, Order};
+use quorate_api::view::{BackfillView, ScheduledTimeView};
 use quorate_model::{BackfillId, ScheduleId};
 use serde::Serialize;
 use serde_json::Value;
@@ -125,7 +125,7 @@ pub(crate) async fn backfill(global: &Global, args: BackfillArgs) -> anyhow::Res
             return print_page(&output, &connect::client(global).await?.backfills().await?);
         }
         Some(BackfillVerb::Get(OneArgs { backfill, output })) => {
-            let found = connect::client(global).await?.backfill_of(backfill).await?;
+            let found = connect::client(global).await?.get_backfill(backfill).await?;
             let mut out = stdout();
             print_one(&mut out, &output, &found, connect::now_ms())?;
             out.flush()?;
@@ -139,7 +139,7 @@ pub(crate) async fn backfill(global: &Global, args: BackfillArgs) -> anyhow::Res
         Some(BackfillVerb::Cancel(args)) => ("cancel", args),
     };
     let client = connect::client(global).await?;
-    let accepted = client.steer_backfill(backfill, verb, &why.words()).await?;
+    let accepted = client.control_backfill(backfill, verb, &why.words()).await?;
     let mut out = stdout();
     print_id(&mut out, &output, "backfill", &backfill, &accepted)?;
     out.flush()?;
@@ -149,7 +149,7 @@ pub(crate) async fn backfill(global: &Global, args: BackfillArgs) -> anyhow::Res
 async fn start(global: &Global, args: StartArgs) -> anyhow::Result<Exit> {
     let words = args.why.words();
     let params = args.params.into_iter().map(|(name, value)| (name, Value::String(value)));
-    let wish = BackfillWish {
+    let request = CreateBackfillRequest {
         schedule: args.schedule,
         from: args.from,
         to: args.to,
@@ -164,19 +164,19 @@ async fn start(global: &Global, args: StartArgs) -> anyhow::Result<Exit> {
     };
     let client = connect::client(global).await?;
     if args.dry_run {
-        let (mut out, page) = (stdout(), client.plan_backfill(&wish).await?);
+        let (mut out, page) = (stdout(), client.plan_backfill(&request).await?);
         let rows: Vec<Planned<'_>> = page.items.iter().map(Planned).collect();
         print_list(&mut out, &widened(&args.output, &page), &rows, &page, connect::now_ms())?;
         out.flush()?;
         return Ok(Exit::Done);
     }
-    let accepted = client.backfill(&wish).await?;
+    let accepted = client.backfill(&request).await?;
     let mut out = stdout();
     print_id(&mut out, &args.output, "backfill", &accepted.id, &accepted)?;
     out.flush()?;
     // The backfill has started, so failing to read it back must not fail the command.
     if args.output.is_human_readable()
-        && let Ok(view) = client.backfill_of(accepted.id).await
+        && let Ok(view) = client.get_backfill(accepted.id).await
     {
         let (first, last) = (local_time::show(view.first), local_time::show(view.last));
         let dates = if view.instants == 1 { first } else { format!("{first} to {last}") };
@@ -198,12 +198,12 @@ fn report_failed_dates(view: &BackfillView) {
 
 /// A run that a backfill would start.
 #[derive(Debug, Serialize)]
-struct Planned<'a>(&'a InstantView);
+struct Planned<'a>(&'a ScheduledTimeView);
 
 impl Item for Planned<'_> {
-    const KIND: &'static str = InstantView::KIND;
+    const KIND: &'static str = ScheduledTimeView::KIND;
     const HEADINGS: &'static [&'static str] = &["SCHEDULED TIME", "LOGICAL DATE", "SCHEDULE"];
-    const WIDE: usize = InstantView::WIDE;
+    const WIDE: usize = ScheduledTimeView::WIDE;
 
     fn id(&self) -> String {
         self.0.id()

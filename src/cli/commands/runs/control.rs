@@ -2,7 +2,7 @@
 
 use std::io::Write as _;
 
-use quorate_api::client::Words;
+use quorate_api::client::Attribution;
 use quorate_api::time::Span;
 
 use crate::cli::commands::workflows::schedule::report_backlogs;
@@ -63,8 +63,8 @@ pub(crate) struct ReasonArgs {
 
 impl ReasonArgs {
     /// Returns the current user and the reason.
-    pub(crate) fn words(self) -> Words {
-        Words { by: user(), reason: self.reason }
+    pub(crate) fn words(self) -> Attribution {
+        Attribution { by: user(), reason: self.reason }
     }
 }
 

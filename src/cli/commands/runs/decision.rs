@@ -2,7 +2,7 @@
 
 use std::io::Write as _;
 
-use quorate_api::client::Decided;
+use quorate_api::client::TaskDecision;
 use quorate_model::ManualAction;
 use serde_json::{Map, Value};
 
@@ -42,7 +42,7 @@ pub(crate) struct MarkArgs {
 ///
 /// Fails if the task does not exist or has already finished.
 pub(crate) async fn skip(global: &Global, args: TaskArgs) -> anyhow::Result<Exit> {
-    say_of(global, args, ManualAction::Skipped, Vec::new(), false).await
+    send_decision(global, args, ManualAction::Skipped, Vec::new(), false).await
 }
 
 /// Kills a task.
@@ -51,7 +51,7 @@ pub(crate) async fn skip(global: &Global, args: TaskArgs) -> anyhow::Result<Exit
 ///
 /// Same as [`skip`].
 pub(crate) async fn kill(global: &Global, args: TaskArgs) -> anyhow::Result<Exit> {
-    say_of(global, args, ManualAction::Killed, Vec::new(), false).await
+    send_decision(global, args, ManualAction::Killed, Vec::new(), false).await
 }
 
 /// Retries a failed task in an active run.
@@ -67,7 +67,7 @@ pub(crate) async fn retry(
     output: OutputArgs,
 ) -> anyhow::Result<Exit> {
     let args = TaskArgs { run, task, comment, output };
-    say_of(global, args, ManualAction::Retry, Vec::new(), false).await
+    send_decision(global, args, ManualAction::Retry, Vec::new(), false).await
 }
 
 /// Marks a task as succeeded.
@@ -76,10 +76,10 @@ pub(crate) async fn retry(
 ///
 /// Same as [`skip`].
 pub(crate) async fn mark_success(global: &Global, args: MarkArgs) -> anyhow::Result<Exit> {
-    say_of(global, args.task, ManualAction::Succeeded, args.outputs, false).await
+    send_decision(global, args.task, ManualAction::Succeeded, args.outputs, false).await
 }
 
-async fn say_of(
+async fn send_decision(
     global: &Global,
     args: TaskArgs,
     verdict: ManualAction,
@@ -92,7 +92,7 @@ async fn say_of(
     let values = outputs.into_iter().map(|(name, value)| (name, Value::String(value)));
     let outputs: Map<String, Value> = values.collect();
     let outputs = (!outputs.is_empty()).then_some(outputs);
-    let decided = Decided { verdict, only_held, by: user(), comment, outputs };
+    let decided = TaskDecision { verdict, only_held, by: user(), comment, outputs };
     let accepted = client.decide(id, &task, &decided).await?;
     let mut out = stdout();
     print_id(&mut out, &output, "run", &id, &accepted)?;
@@ -147,5 +147,5 @@ pub(crate) async fn decide(global: &Global, args: DecideArgs) -> anyhow::Result<
     }
     let DecideArgs { run, task, verdict: _, comment, outputs, output } = args;
     let task = TaskArgs { run, task, comment, output };
-    say_of(global, task, verdict, outputs, true).await
+    send_decision(global, task, verdict, outputs, true).await
 }

@@ -53,11 +53,11 @@ pub(crate) async fn describe(global: &Global, mut args: DescribeArgs) -> anyhow:
     if let Some(name) = args.what.strip_prefix("workflow/") {
         return describe_workflow(&client, name, &args).await;
     }
-    let way_out = elsewhere(&args.what);
-    let id = match (connect::find_run(&client, &args.what).await, way_out) {
-        (Err(error), Some(way_out)) if args.what.contains('/') || is_no_run(&error) => {
+    let recovery_hint = elsewhere(&args.what);
+    let id = match (connect::find_run(&client, &args.what).await, recovery_hint) {
+        (Err(error), Some(recovery_hint)) if args.what.contains('/') || is_no_run(&error) => {
             let failure = Failure::new(Exit::Usage, format!("{} is not a run", args.what));
-            return Err(failure.hint(way_out).into());
+            return Err(failure.hint(recovery_hint).into());
         }
         (found, _) => found?,
     };
@@ -78,7 +78,8 @@ pub(crate) async fn describe(global: &Global, mut args: DescribeArgs) -> anyhow:
     let artifacts = client.artifacts(id).await.unwrap_or_default();
     let query = RunQuery { retry_of: Some(id), ..RunQuery::default() };
     let again = client.runs(&query).await?.items;
-    let zone = client.version_of(run.workflow.as_str(), run.version).await.map(|one| one.timezone);
+    let zone =
+        client.workflow_version(run.workflow.as_str(), run.version).await.map(|one| one.timezone);
     print_run(&mut out, &run, zone.ok().as_deref(), &again, now_ms())?;
     let names = WorkerNames::for_tasks(&client, &tasks).await;
     print_tasks(&mut out, &args.output, &tasks, &names, &artifacts, now_ms())?;
@@ -138,19 +139,20 @@ fn print_workflow(out: &mut dyn Write, view: &WorkflowView) -> io::Result<()> {
         field("Label", format!("{name}={value}"))?;
     }
     field("Time zone", view.timezone.clone())?;
-    if let Some(said) = &view.concurrency {
-        let word = serde_json::to_value(said.on_conflict).unwrap_or_default();
-        let key = said.key.as_ref().map(|key| format!(" per {key}")).unwrap_or_default();
-        field("Concurrency", format!("{}{key}; on conflict: {}", said.limit, plain(&word)))?;
+    if let Some(message) = &view.concurrency {
+        let word = serde_json::to_value(message.on_conflict).unwrap_or_default();
+        let key = message.key.as_ref().map(|key| format!(" per {key}")).unwrap_or_default();
+        field("Concurrency", format!("{}{key}; on conflict: {}", message.limit, plain(&word)))?;
     }
-    for said in &view.schedules {
-        let every = said.every.as_ref().map(|every| format!("every {every}"));
-        let at = || said.at.iter().map(|&at| local_time::show(at)).collect::<Vec<_>>().join(", ");
-        let when = said.cron.clone().or(every).unwrap_or_else(at);
-        let days = said.calendar.as_ref().map(|days| format!(", calendar {days}"));
+    for message in &view.schedules {
+        let every = message.every.as_ref().map(|every| format!("every {every}"));
+        let at =
+            || message.at.iter().map(|&at| local_time::show(at)).collect::<Vec<_>>().join(", ");
+        let when = message.cron.clone().or(every).unwrap_or_else(at);
+        let days = message.calendar.as_ref().map(|days| format!(", calendar {days}"));
         let zone =
-            if said.at.is_empty() { format!(" in {}", said.timezone) } else { String::new() };
-        field("Schedule", format!("{}: {when}{zone}{}", said.name, days.unwrap_or_default()))?;
+            if message.at.is_empty() { format!(" in {}", message.timezone) } else { String::new() };
+        field("Schedule", format!("{}: {when}{zone}{}", message.name, days.unwrap_or_default()))?;
     }
     for trigger in &view.triggers {
         let refusal =

@@ -87,7 +87,7 @@ async fn show(client: &Client, kind: Kind, name: &str, output: &OutputArgs) -> a
         Kind::Workflows => print(output, &client.workflow(name).await?),
         Kind::Workers => print(output, &client.worker(worker::find(client, name).await?).await?),
         Kind::Schedules => print(output, &client.schedule(&name.parse()?).await?),
-        Kind::Backfills => print(output, &client.backfill_of(name.parse()?).await?),
+        Kind::Backfills => print(output, &client.get_backfill(name.parse()?).await?),
         Kind::Pools => print(output, &client.pool(name).await?),
         Kind::Channels => print(output, &client.channel(name).await?),
         Kind::Variables => print(output, &client.setting::<Variable>(name).await?),

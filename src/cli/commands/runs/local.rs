@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
 use futures_util::StreamExt as _;
-use quorate_api::client::{Client, Start, What, Words};
+use quorate_api::client::{Attribution, Client, Start, WorkflowRef};
 use quorate_api::view::{ArtifactView, RunView};
 use quorate_expression::secrets;
 use quorate_model::Name;
@@ -64,7 +64,8 @@ pub(crate) async fn run(args: RunArgs) -> anyhow::Result<Exit> {
     let (source, name) = (document.source, parsed.name.to_string());
     let logical_time = args.params.logical_time.clone();
     let vars = args.params.vars();
-    let start = Start { params, vars, logical_time, ..Start::of(What::Inline { source, name }) };
+    let start =
+        Start { params, vars, logical_time, ..Start::of(WorkflowRef::Inline { source, name }) };
 
     // Install the signal handler before creating anything that needs cleanup.
     let mut interrupts = Interrupts::new()?;
@@ -91,14 +92,14 @@ async fn set_secrets(
     definition: &Definition,
     given: &Map<String, Value>,
 ) -> anyhow::Result<()> {
-    let looked_for = |term: &Term| match term {
+    let search = |term: &Term| match term {
         Term::Look { params, .. } => params.value().to_string(),
         Term::For(_) | Term::Until(_) | Term::Runs(_) => String::new(),
     };
     let of_task = |task: &TaskDefinition| {
         let params = match &task.action {
             Action::Work { params, .. } => params.value().to_string(),
-            Action::Wait(wait) => wait.terms().map(looked_for).collect(),
+            Action::Wait(wait) => wait.terms().map(search).collect(),
             Action::Noop | Action::Switch(_) | Action::Approval(_) | Action::Workflow(_) => {
                 String::new()
             }
@@ -171,10 +172,10 @@ async fn on_node(
     let mut display = if shows_logs { Display::of_lines() } else { Display::new() };
     let mut follow = Follow::begin(client, started.id, &mut display).await?;
     let mut logs = std::pin::pin!(logs::follow_run(client, started.id));
-    let (mut cancelled, mut is_told) = (false, !shows_logs);
-    while !(follow.has_ended() && is_told) {
+    let (mut cancelled, mut is_reported) = (false, !shows_logs);
+    while !(follow.has_ended() && is_reported) {
         tokio::select! {
-            told = &mut logs, if !is_told => is_told = told.map(|_| true)?,
+            told = &mut logs, if !is_reported => is_reported = told.map(|_| true)?,
             step = follow.step(&mut display), if !follow.has_ended() => step?,
             () = interrupts.next() => {
                 if cancelled {
@@ -182,7 +183,7 @@ async fn on_node(
                 }
                 display.note("cancelling; press Ctrl-C again to exit without waiting");
                 let reason = "interrupted".to_owned();
-                let words = Words { by: user(), reason };
+                let words = Attribution { by: user(), reason };
                 client.cancel(started.id, &words, None).await?;
                 cancelled = true;
             }
@@ -192,7 +193,7 @@ async fn on_node(
     let run = follow.run();
     eprint_line(display::summary(run));
     if !shows_logs {
-        tell_why(client, run).await?;
+        explain_failure(client, run).await?;
     }
     let artifacts = client.artifacts(run.id).await?;
     if let Some(dir) = &args.artifacts {
@@ -203,7 +204,7 @@ async fn on_node(
 }
 
 /// Prints the log tail of each failed task, because the logs are deleted with the temporary node.
-async fn tell_why(client: &Client, run: &RunView) -> anyhow::Result<()> {
+async fn explain_failure(client: &Client, run: &RunView) -> anyhow::Result<()> {
     use quorate_api::client::LogQuery;
     for name in &run.failed_tasks {
         let task = client.task(run.id, name.as_str()).await?;

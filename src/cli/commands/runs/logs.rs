@@ -26,7 +26,7 @@ const LOOK_WAIT_INSIDE: Duration = Duration::from_millis(500);
 
 /// The pause after a poll, as a multiple of the poll's duration. Polling the largest runs takes a
 /// second.
-const LOOK_REST: u32 = 4;
+const POLL_BACKOFF: u32 = 4;
 
 /// Arguments of `quorate logs`.
 #[derive(Clone, Debug, Default, clap::Args)]
@@ -92,7 +92,7 @@ pub(crate) async fn logs(global: &Global, args: LogsArgs) -> anyhow::Result<Exit
     let reader = if args.follow { connect::with_follow_timeout(&client) } else { client.clone() };
     let mut logs = Logs::new(reader, &args);
     let run = client.run(id).await?;
-    logs.look(&run).await?;
+    logs.open_new_logs(&run).await?;
     printer.prefix |= logs.is_divided;
     if logs.seen.is_empty() && !args.follow {
         return Err(nothing_yet(&run, &args).into());
@@ -155,8 +155,8 @@ async fn follow(
     printer: &mut Printer<impl Write>,
 ) -> anyhow::Result<RunView> {
     loop {
-        let began = Instant::now();
-        logs.look(&run).await?;
+        let started_at = Instant::now();
+        logs.open_new_logs(&run).await?;
         if run.state.is_final() {
             // The run has finished, so the remaining streams end on their own.
             while let Some((task, line)) = logs.next().await {
@@ -166,7 +166,7 @@ async fn follow(
         }
         let client = logs.client.clone();
         let wait = if logs.is_nested { LOOK_WAIT_INSIDE } else { LOOK_WAIT };
-        let rest = began.elapsed() * LOOK_REST;
+        let rest = started_at.elapsed() * POLL_BACKOFF;
         let (id, index) = (run.id, run.index);
         let change = async {
             tokio::time::sleep(rest).await;
@@ -218,7 +218,7 @@ impl Logs {
     }
 
     /// Opens the logs of new attempts.
-    async fn look(&mut self, run: &RunView) -> Result<(), Error> {
+    async fn open_new_logs(&mut self, run: &RunView) -> Result<(), Error> {
         let mut id = run.id;
         let tasks = match &self.task {
             Some(name) => {
@@ -239,7 +239,7 @@ impl Logs {
             opened.extend(attempt.and_then(|attempt| self.open(id, "", &task, attempt)));
             let mut runs = task.runs.iter().rev().filter(|child| self.is_wanted(child.attempt));
             if let Some(child) = runs.nth(self.passed) {
-                let inside = self.look_inside(child.run, &task).await?;
+                let inside = self.discover_child_runs(child.run, &task).await?;
                 opened.extend(inside);
             }
         }
@@ -253,7 +253,11 @@ impl Logs {
     }
 
     /// Opens the latest logs in a task's child runs, labelled with their task paths.
-    async fn look_inside(&mut self, run: RunId, of: &TaskView) -> Result<Vec<Lines>, Error> {
+    async fn discover_child_runs(
+        &mut self,
+        run: RunId,
+        of: &TaskView,
+    ) -> Result<Vec<Lines>, Error> {
         self.is_divided = true;
         let mut opened = Vec::new();
         let mut runs = vec![(run, String::new(), of.clone())];
@@ -329,8 +333,8 @@ impl<W: Write> Printer<W> {
         if self.format == LogFormat::Json {
             return print_line(&mut self.out, &JsonLine { task, line });
         }
-        let goes_on = self.open.as_ref().is_some_and(|(open, s)| open == task && *s == line.stream);
-        if !goes_on {
+        let proceed = self.open.as_ref().is_some_and(|(open, s)| open == task && *s == line.stream);
+        if !proceed {
             self.end_line()?;
             self.begin_line(task, line)?;
         }

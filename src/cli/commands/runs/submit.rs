@@ -5,8 +5,8 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use anyhow::Context as _;
-use quorate_api::client::{self, Client, Start, What, Words};
-use quorate_api::error::Fault;
+use quorate_api::client::{self, Attribution, Client, Start, WorkflowRef};
+use quorate_api::error::ValidationIssue;
 use quorate_api::spec::{self, Diagnostic, Parsed};
 use quorate_api::view::{Preview, RunState, RunView, Started};
 use quorate_model::RunId;
@@ -131,12 +131,12 @@ impl ParamArgs {
                 let failure = Failure::new(Exit::Usage, std::mem::take(&mut only.message));
                 return only.help.take().into_iter().fold(failure, Failure::hint).into();
             }
-            let told = found.into_iter().map(|Diagnostic { message, help, .. }| match help {
+            let details = found.into_iter().map(|Diagnostic { message, help, .. }| match help {
                 Some(help) => format!("\n  {message}: {help}"),
                 None => format!("\n  {message}"),
             });
-            let told: String = told.collect();
-            Failure::new(Exit::Usage, format!("invalid parameters:{told}")).into()
+            let details: String = details.collect();
+            Failure::new(Exit::Usage, format!("invalid parameters:{details}")).into()
         })
     }
 }
@@ -203,8 +203,10 @@ pub(crate) fn show_preview(output: &OutputArgs, preview: &Preview) -> anyhow::Re
 }
 
 /// Skips warnings that have a file position, because parsing the file already printed them.
-fn warn(warnings: &[Fault]) {
-    for Fault { message, help, .. } in warnings.iter().filter(|fault| fault.line.is_none()) {
+fn warn(warnings: &[ValidationIssue]) {
+    for ValidationIssue { message, help, .. } in
+        warnings.iter().filter(|issue| issue.line.is_none())
+    {
         eprint_line(format_args!("warning: {message}"));
         if let Some(help) = help {
             eprint_line(format_args!("hint: {help}"));
@@ -235,7 +237,7 @@ pub(crate) async fn start_and_follow(
     if args.watch {
         let time = global.timeout.unwrap_or(Duration::MAX);
         let ended = tokio::time::timeout(time, logs::follow_run(client, started.id)).await;
-        let run = ended.map_err(|_| still_runs(started.id))??;
+        let run = ended.map_err(|_| still_running(started.id))??;
         eprint_line(display::summary(&run));
         hint_at_logs(client, &run).await;
         return exit_as(client, &run, args.exit_code).await;
@@ -264,11 +266,11 @@ async fn start(client: &Client, args: &SubmitArgs) -> anyhow::Result<(Start, Opt
         let document = document::read(&args.workflow)?;
         let parsed = document.parse()?;
         let (source, name) = (document.source, parsed.name.to_string());
-        (What::Inline { source, name }, parsed)
+        (WorkflowRef::Inline { source, name }, parsed)
     } else {
         let name = args.workflow.clone();
         let stored = match args.version {
-            Some(version) => client.version_of(&name, version).await?,
+            Some(version) => client.workflow_version(&name, version).await?,
             None => client.workflow(&name).await?,
         };
         let parsed = spec::parse(&stored.source, Some(&name)).map_err(|_| {
@@ -278,16 +280,16 @@ async fn start(client: &Client, args: &SubmitArgs) -> anyhow::Result<(Start, Opt
             );
             Failure::new(Exit::Error, text).hint(hint)
         })?;
-        (What::Stored { name, version: args.version }, parsed)
+        (WorkflowRef::Stored { name, version: args.version }, parsed)
     };
-    let is_file = matches!(what, What::Inline { .. });
+    let is_file = matches!(what, WorkflowRef::Inline { .. });
     let start = Start {
         what,
         params: args.params.read(&[], &parsed.definition)?,
         vars: args.params.vars(),
         labels: args.labels.iter().cloned().collect(),
         priority: args.priority,
-        note: Words { by: user(), reason: args.note.clone() },
+        note: Attribution { by: user(), reason: args.note.clone() },
         logical_time: args.params.logical_time.clone(),
         from: args.from.clone(),
         until: args.until.clone(),
@@ -316,9 +318,9 @@ async fn follow(
     while !follow.has_ended() {
         tokio::select! {
             step = follow.step(&mut display) => step?,
-            () = &mut time_is_up => return Err(still_runs(id).into()),
+            () = &mut time_is_up => return Err(still_running(id).into()),
             () = interrupts.next() => {
-                if is_cancelled || !let_go(client, id, &display, interrupts).await? {
+                if is_cancelled || !handle_interrupt(client, id, &display, interrupts).await? {
                     return Ok(None);
                 }
                 is_cancelled = true;
@@ -336,7 +338,7 @@ async fn follow(
 
 /// Handles the first Ctrl-C. Returns whether a second one cancelled the run and the user is still
 /// waiting for it.
-async fn let_go(
+async fn handle_interrupt(
     client: &Client,
     id: RunId,
     display: &Display,
@@ -348,7 +350,7 @@ async fn let_go(
         return Ok(false);
     }
     let reason = "cancelled with Ctrl-C".to_owned();
-    let words = Words { by: user(), reason };
+    let words = Attribution { by: user(), reason };
     tokio::select! {
         cancelled = client.cancel(id, &words, None) => { cancelled?; }
         () = interrupts.next() => return Ok(false),
@@ -357,7 +359,7 @@ async fn let_go(
     Ok(true)
 }
 
-fn still_runs(id: RunId) -> Failure {
+fn still_running(id: RunId) -> Failure {
     let failure = Failure::new(Exit::TimedOut, format!("timed out waiting for run {id}"));
     failure.hint(format!("keep waiting with `quorate wait {id}`, or `quorate cancel {id}`"))
 }
@@ -367,9 +369,9 @@ pub(crate) async fn hint_at_logs(client: &Client, run: &RunView) {
     for name in &run.failed_tasks {
         let task = client.task(run.id, name.as_str()).await;
         // A task that never started has no log.
-        let has_begun = task.is_ok_and(|task| !task.attempts.is_empty() || !task.runs.is_empty());
+        let has_started = task.is_ok_and(|task| !task.attempts.is_empty() || !task.runs.is_empty());
         let id = run.id;
-        if has_begun {
+        if has_started {
             eprint_line(format_args!("  see why {name} failed: quorate logs {id} {name}"));
         } else {
             eprint_line(format_args!("  see why {name} failed: quorate why {id}/{name}"));
@@ -444,7 +446,7 @@ async fn reach(
     };
     tokio::select! {
         seen = tokio::time::timeout(timeout.unwrap_or(Duration::MAX), look) => {
-            Ok(Some(seen.map_err(|_| still_runs(id))??))
+            Ok(Some(seen.map_err(|_| still_running(id))??))
         }
         () = interrupts.next() => Ok(None),
     }

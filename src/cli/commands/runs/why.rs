@@ -7,7 +7,8 @@ use std::io::{self, Write};
 
 use quorate_api::client::Client;
 use quorate_api::view::{
-    ClusterView, RunView, TaskState, TaskView, Transition, TransitionView, WorkerState, WorkerView,
+    ClusterView, RunState, RunView, TaskState, TaskView, Transition, TransitionView, WorkerState,
+    WorkerView,
 };
 use quorate_model::workflow::{OnLost, OnMasterLoss};
 use serde::Serialize;
@@ -155,7 +156,16 @@ impl RunContext {
     fn explain_run(&self, out: &mut dyn Write) -> io::Result<()> {
         let RunView { id, workflow, version, state, reason, .. } = &self.run;
         let reason = reason.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default();
-        writeln!(out, "{BOLD}{workflow} v{version} is {}{reason}{PLAIN}", words(state.text()))?;
+        let predicate = match state {
+            RunState::Queued => "is queued",
+            RunState::Running => "is running",
+            RunState::Paused => "is paused",
+            RunState::Succeeded => "succeeded",
+            RunState::Failed => "failed",
+            RunState::Cancelled => "was cancelled",
+            RunState::TimedOut => "timed out",
+        };
+        writeln!(out, "{BOLD}{workflow} v{version} {predicate}{reason}{PLAIN}")?;
         let open = self.open();
         let rows = open.iter().map(|task| {
             vec![
@@ -290,7 +300,7 @@ impl RunContext {
         let names = WorkerNames::new(&self.workers);
         let rows = self.latest(task).into_iter().map(|one| {
             let leader = one.leader.map(|leader| format!("node {leader}"));
-            let (at, event) = (local_time::precise(one.at), told(one, &names));
+            let (at, event) = (local_time::precise(one.at), describe_transition(one, &names));
             vec![format!("@{}", one.index).into(), at.into(), Cell::maybe(leader), event.into()]
         });
         print_table(out, &["ENTRY", "TIME", "LEADER", "EVENT"], rows)
@@ -335,7 +345,7 @@ fn refusal(task: &TaskView, worker: &WorkerView) -> Option<String> {
 }
 
 /// Describes a transition.
-fn told(one: &TransitionView, names: &WorkerNames) -> String {
+fn describe_transition(one: &TransitionView, names: &WorkerNames) -> String {
     let state = words(one.state.as_deref().unwrap_or_default());
     let attempt = one.attempt.unwrap_or_default();
     let by = one.by.as_deref().filter(|by| !by.is_empty()).unwrap_or("someone");

@@ -135,7 +135,7 @@ pub(crate) async fn named(
         DaySet::read(words.map(String::as_str)).with_context(|| format!("in {file}"))?;
         known.insert(name, setting(days));
     }
-    let named = || definition.schedules.iter().filter_map(|said| said.calendar.as_ref());
+    let named = || definition.schedules.iter().filter_map(|message| message.calendar.as_ref());
     let Some(name) = named().find(|name| !known.contains_key(*name)) else {
         return Ok(Arc::new(known));
     };
@@ -155,9 +155,9 @@ pub(crate) async fn named(
 }
 
 /// Expands each `@FILE` argument to the lines of the file. `#` starts a comment.
-fn days(said: Vec<String>) -> anyhow::Result<Vec<String>> {
+fn days(message: Vec<String>) -> anyhow::Result<Vec<String>> {
     let mut days = Vec::new();
-    for word in said {
+    for word in message {
         let Some(file) = word.strip_prefix('@') else {
             days.push(word);
             continue;

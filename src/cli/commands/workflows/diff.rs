@@ -115,7 +115,7 @@ fn print_change(out: &mut dyn Write, change: &Change) -> io::Result<()> {
             if before.contains('\n') || after.contains('\n') =>
         {
             writeln!(out, "{YELLOW}~{PLAIN} {path}:")?;
-            tell_lines(out, before, after)
+            print_lines(out, before, after)
         }
         (Some(before), Some(after)) => {
             writeln!(out, "{YELLOW}~{PLAIN} {path}: {} -> {}", shown(before), shown(after))
@@ -126,7 +126,7 @@ fn print_change(out: &mut dyn Write, change: &Change) -> io::Result<()> {
     }
 }
 
-fn tell_lines(out: &mut dyn Write, before: &str, after: &str) -> io::Result<()> {
+fn print_lines(out: &mut dyn Write, before: &str, after: &str) -> io::Result<()> {
     let lines = TextDiff::from_lines(before, after);
     for group in lines.grouped_ops(CONTEXT_LINES) {
         for line in group.iter().flat_map(|op| lines.iter_changes(op)) {

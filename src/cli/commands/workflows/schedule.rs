@@ -9,8 +9,8 @@ use quorate_api::page::Page;
 use quorate_api::spec::{self, Diagnostic, Parsed, Severity};
 use quorate_api::time::Time;
 use quorate_api::view::{
-    BackfilledView, Backlog, InstantView, ScheduleView, Secret, TickView, WorkflowView, forecast,
-    next_instants,
+    BackfilledView, Backlog, ScheduleOutcomeView, ScheduleView, ScheduledTimeView, Secret,
+    WorkflowView, forecast, next_instants,
 };
 use quorate_expression::Zone;
 use quorate_model::workflow::{Action, Dependency, EventSource};
@@ -182,7 +182,7 @@ async fn resume(global: &Global, args: ResumeArgs) -> anyhow::Result<Exit> {
     let view = client.schedule(&schedule).await?;
     let is_held = client.workflow(schedule.workflow.as_str()).await?.pause.is_some();
     let first = is_held.then(|| format!("quorate resume workflow/{}", schedule.workflow));
-    tell_backlog(&view, first.as_deref());
+    print_backlog(&view, first.as_deref());
     if dry_run {
         return Ok(Exit::Done);
     }
@@ -196,13 +196,13 @@ pub(crate) async fn report_backlogs(client: &Client, workflow: &str) -> Result<(
         let view = client.schedule(&found.id).await?;
         let own = view.pause.as_ref().filter(|pause| pause.scope == PauseScope::Schedule);
         let first = own.map(|_| format!("quorate schedule resume {}", view.id));
-        tell_backlog(&view, first.as_deref());
+        print_backlog(&view, first.as_deref());
     }
     Ok(())
 }
 
 /// Returns the command that undoes a pause of this scope.
-fn way_out(id: &ScheduleId, paused: PauseScope) -> String {
+fn recovery_hint(id: &ScheduleId, paused: PauseScope) -> String {
     match paused {
         PauseScope::Schedule => format!("quorate schedule resume {id}"),
         PauseScope::Run | PauseScope::Workflow | PauseScope::Parent => {
@@ -212,27 +212,27 @@ fn way_out(id: &ScheduleId, paused: PauseScope) -> String {
 }
 
 /// Reports the catch-up of a paused schedule. `first` is a command that must run before it starts.
-fn tell_backlog(view: &ScheduleView, first: Option<&str>) {
+fn print_backlog(view: &ScheduleView, first: Option<&str>) {
     let (id, Some(backlog)) = (&view.id, view.backlog) else { return };
-    let Backlog { starts, leaves_out, more } = backlog;
+    let Backlog { starts, leaves_out: skips, more } = backlog;
     // The server stops counting when the backlog is very long.
     let count = |count: u64| if more { format!("at least {count}") } else { count.to_string() };
-    let (starts, leaves_out) = (count(starts), count(leaves_out));
+    let (starts, skips) = (count(starts), count(skips));
     match first {
-        None => eprint_line(format_args!(
-            "{id} catch-up on resume: {starts} to start, {leaves_out} to skip"
-        )),
+        None => {
+            eprint_line(format_args!("{id} catch-up on resume: {starts} to start, {skips} to skip"))
+        }
         Some(first) => eprint_line(format_args!(
             "{id} stays paused until you run `{first}`; catch-up then: {starts} to start, \
-             {leaves_out} to skip"
+             {skips} to skip"
         )),
     }
 }
 
 async fn next(global: &Global, args: NextArgs) -> anyhow::Result<Exit> {
     let count = usize::from(args.count);
-    let instants = match (&args.cron, &args.schedule) {
-        (Some(cron), _) => coming(&pattern(cron, &args)?, &Settings::default(), &args)?,
+    let times = match (&args.cron, &args.schedule) {
+        (Some(cron), _) => upcoming(&pattern(cron, &args)?, &Settings::default(), &args)?,
         (None, Some(file)) if document::is_file(file) => {
             let parsed = document::read(file)?.parse()?;
             if parsed.definition.schedules.is_empty() {
@@ -240,7 +240,7 @@ async fn next(global: &Global, args: NextArgs) -> anyhow::Result<Exit> {
                 return Err(failure.hint("add one, such as `schedule: \"0 2 * * *\"`").into());
             }
             let calendars = calendar::named(global, &parsed.definition, &args.calendar).await?;
-            coming(&parsed, &calendars, &args)?
+            upcoming(&parsed, &calendars, &args)?
         }
         (None, Some(name)) if !args.calendar.is_empty() => {
             let text = format!("--calendar requires a workflow file, but {name} is not a file");
@@ -251,36 +251,36 @@ async fn next(global: &Global, args: NextArgs) -> anyhow::Result<Exit> {
             let client = connect::client(global).await?;
             let view = client.schedule(&id).await?;
             if let Some(pause) = view.pause {
-                let resume = way_out(&id, pause.scope);
+                let resume = recovery_hint(&id, pause.scope);
                 eprint_line(format_args!("warning: {id} is paused; resume it with `{resume}`"));
             }
             let from = from(&args, Some(&view.timezone))?.map(Time);
             client.next_instants(&id, from, count).await?.items
         }
     };
-    let page = Page::whole(instants);
+    let page = Page::whole(times);
     print_page(&widened(&args.output, &page), &page)
 }
 
 /// Returns a file's next scheduled times, labelled with their schedule if it has several.
-fn coming(
+fn upcoming(
     parsed: &Parsed,
     calendars: &Settings,
     args: &NextArgs,
-) -> anyhow::Result<Vec<InstantView>> {
+) -> anyhow::Result<Vec<ScheduledTimeView>> {
     let (schedules, count) = (&parsed.definition.schedules, usize::from(args.count));
-    let mut instants = Vec::new();
-    for said in schedules {
-        let from = from(args, said.timezone.as_deref())?.unwrap_or_else(|| UnixMs(now_ms()));
+    let mut times = Vec::new();
+    for message in schedules {
+        let from = from(args, message.timezone.as_deref())?.unwrap_or_else(|| UnixMs(now_ms()));
         let after = UnixMs(from.0.saturating_sub(1));
-        let id = ScheduleId { workflow: parsed.name.clone(), name: said.name.clone() };
+        let id = ScheduleId { workflow: parsed.name.clone(), name: message.name.clone() };
         let schedule = Some(id).filter(|_| schedules.len() > 1);
-        let next = next_instants(said, calendars, after, count).into_iter();
-        instants.extend(next.map(|next| InstantView { schedule: schedule.clone(), ..next }));
+        let next = next_instants(message, calendars, after, count).into_iter();
+        times.extend(next.map(|next| ScheduledTimeView { schedule: schedule.clone(), ..next }));
     }
-    instants.sort_by_key(|instant| instant.at);
-    instants.truncate(count);
-    Ok(instants)
+    times.sort_by_key(|scheduled| scheduled.at);
+    times.truncate(count);
+    Ok(times)
 }
 
 /// Parses `--from` in the schedule's time zone.
@@ -296,7 +296,7 @@ fn from(args: &NextArgs, timezone: Option<&str>) -> anyhow::Result<Option<UnixMs
 }
 
 /// Switches to the wide table, which names the schedule, if the times belong to several.
-pub(crate) fn widened(output: &OutputArgs, page: &Page<InstantView>) -> OutputArgs {
+pub(crate) fn widened(output: &OutputArgs, page: &Page<ScheduledTimeView>) -> OutputArgs {
     let mut output = output.clone();
     if output.format == Format::Table && page.items.iter().any(|one| one.schedule.is_some()) {
         output.format = Format::Wide;
@@ -336,7 +336,7 @@ pub(crate) async fn report_pending_catch_up(client: &Client, workflow: &Name) ->
         let Some(pause) = found.pause else { continue };
         let view = client.schedule(&found.id).await?;
         if view.backlog.is_some_and(|left| left.starts + left.leaves_out > 0) {
-            tell_backlog(&view, Some(&way_out(&found.id, pause.scope)));
+            print_backlog(&view, Some(&recovery_hint(&found.id, pause.scope)));
         }
     }
     Ok(())
@@ -349,17 +349,18 @@ pub(crate) async fn report_next_times(
     parsed: &Parsed,
     before: Option<&WorkflowView>,
 ) -> Result<(), Error> {
-    let is_said = |name: &Name| parsed.definition.schedules.iter().any(|said| said.name == *name);
+    let is_reported =
+        |name: &Name| parsed.definition.schedules.iter().any(|message| message.name == *name);
     for gone in before.iter().flat_map(|before| &before.schedules) {
-        if !is_said(&gone.name) {
+        if !is_reported(&gone.name) {
             let id = ScheduleId { workflow: parsed.name.clone(), name: gone.name.clone() };
             eprint_line(format_args!(
                 "warning: this file removes schedule {id}, which it does not define"
             ));
         }
     }
-    tell_missing_secrets(client, parsed).await?;
-    tell_missing_tasks(client, parsed).await?;
+    warn_missing_secrets(client, parsed).await?;
+    warn_missing_tasks(client, parsed).await?;
     if parsed.definition.schedules.is_empty() {
         return Ok(());
     }
@@ -367,18 +368,18 @@ pub(crate) async fn report_next_times(
     let paused = there.iter().filter(|found| found.pause.is_some());
     let paused: BTreeSet<&ScheduleId> = paused.map(|found| &found.id).collect();
     let is_held = before.is_some_and(|before| before.pause.is_some());
-    let goes_by_one = parsed.definition.schedules.iter().any(|said| said.calendar.is_some());
+    let goes_by_one = parsed.definition.schedules.iter().any(|message| message.calendar.is_some());
     let calendars =
         if goes_by_one { calendar::fetch_all(client).await? } else { Settings::default() };
-    for coming in forecast(&parsed.definition, &calendars, UnixMs(now_ms()), 1) {
-        let id = ScheduleId { workflow: parsed.name.clone(), name: coming.schedule };
-        if let Some(name) = coming.but_for {
+    for upcoming in forecast(&parsed.definition, &calendars, UnixMs(now_ms()), 1) {
+        let id = ScheduleId { workflow: parsed.name.clone(), name: upcoming.schedule };
+        if let Some(name) = upcoming.but_for {
             eprint_line(format_args!(
                 "warning: {id} uses missing calendar {name}; run `quorate calendar set {name}`"
             ));
             continue;
         }
-        match coming.next.first() {
+        match upcoming.next.first() {
             Some(next) => {
                 let is_paused = is_held || paused.contains(&id);
                 let state = if is_paused { "is paused; it would next run" } else { "next runs" };
@@ -391,16 +392,16 @@ pub(crate) async fn report_next_times(
 }
 
 /// Warns about webhook triggers whose signing secret is not set.
-async fn tell_missing_secrets(client: &Client, parsed: &Parsed) -> Result<(), Error> {
-    for said in &parsed.definition.triggers {
-        let EventSource::Webhook { secret } = &said.source else { continue };
+async fn warn_missing_secrets(client: &Client, parsed: &Parsed) -> Result<(), Error> {
+    for message in &parsed.definition.triggers {
+        let EventSource::Webhook { secret } = &message.source else { continue };
         match client.setting::<Secret>(secret.as_str()).await {
             Ok(_) => {}
             Err(Error::Problem(problem)) if problem.code == "no-such-setting" => {
                 eprint_line(format_args!(
                     "warning: trigger {} rejects all requests until you run `quorate secret set \
                  {secret}`",
-                    said.name
+                    message.name
                 ))
             }
             Err(error) => return Err(error),
@@ -410,7 +411,7 @@ async fn tell_missing_secrets(client: &Client, parsed: &Parsed) -> Result<(), Er
 }
 
 /// Warns about tasks that wait for a task that the other workflow does not have.
-async fn tell_missing_tasks(client: &Client, parsed: &Parsed) -> Result<(), Error> {
+async fn warn_missing_tasks(client: &Client, parsed: &Parsed) -> Result<(), Error> {
     for task in &parsed.definition.tasks {
         let Action::Wait(wait) = &task.action else { continue };
         for Dependency { workflow, task: awaited, .. } in wait.dependencies() {
@@ -437,31 +438,31 @@ async fn tell_missing_tasks(client: &Client, parsed: &Parsed) -> Result<(), Erro
 ///
 /// If it is not a scheduled time of the schedule, or the cluster is unreachable.
 pub(crate) async fn why(global: &Global, what: &str, output: &OutputArgs) -> anyhow::Result<Exit> {
-    let Some((schedule, instant)) = what.split_once('@') else {
+    let Some((schedule, scheduled)) = what.split_once('@') else {
         let failure = Failure::new(Exit::Usage, format!("missing scheduled time in {what:?}"));
         return Err(failure.hint("use SCHEDULE@TIME, such as etl@2026-12-24T18:00").into());
     };
     let id: ScheduleId = schedule.parse()?;
-    let tick = connect::client(global).await?.tick(&id, instant).await?;
+    let outcome_view = connect::client(global).await?.tick(&id, scheduled).await?;
     let mut out = stdout();
     if !output.is_human_readable() {
-        print_id(&mut out, output, "instant", &what, &tick)?;
+        print_id(&mut out, output, "instant", &what, &outcome_view)?;
         out.flush()?;
         return Ok(Exit::Done);
     }
-    let TickView { outcome, reason, run, decided_at, .. } = &tick;
-    writeln!(out, "{BOLD}{id}@{instant}{PLAIN} {}{outcome}{PLAIN}", colour(outcome))?;
+    let ScheduleOutcomeView { outcome, reason, run, decided_at, .. } = &outcome_view;
+    writeln!(out, "{BOLD}{id}@{scheduled}{PLAIN} {}{outcome}{PLAIN}", colour(outcome))?;
     for (name, value) in [
         ("Run", run.map(|run| run.to_string())),
         ("Reason", reason.clone()),
         ("Decided", decided_at.map(local_time::show)),
-        ("Entry", tick.index.map(|index| format!("@{index}"))),
+        ("Entry", outcome_view.index.map(|index| format!("@{index}"))),
     ] {
         if let Some(value) = value {
             writeln!(out, "{BOLD}{name:<10}{PLAIN}{value}")?;
         }
     }
-    for BackfilledView { backfill, state, run } in &tick.backfills {
+    for BackfilledView { backfill, state, run } in &outcome_view.backfills {
         let run = run.map(|run| format!(": run {run}")).unwrap_or_default();
         writeln!(out, "{BOLD}{:<10}{PLAIN}{backfill} {state}{run}", "Backfill")?;
     }
@@ -515,7 +516,7 @@ impl Item for ScheduleView {
     }
 }
 
-impl Item for InstantView {
+impl Item for ScheduledTimeView {
     const KIND: &'static str = "instant";
     const HEADINGS: &'static [&'static str] = &["SCHEDULED TIME", "LOCAL TIME", "SCHEDULE"];
     const WIDE: usize = 1;
@@ -530,7 +531,7 @@ impl Item for InstantView {
     }
 }
 
-impl Item for TickView {
+impl Item for ScheduleOutcomeView {
     const KIND: &'static str = "instant";
     const HEADINGS: &'static [&'static str] =
         &["SCHEDULED TIME", "UNTIL", "COUNT", "OUTCOME", "RUN", "REASON", "DECIDED", "ENTRY"];

@@ -95,11 +95,11 @@ fn print_check(out: &mut dyn Write, document: &Document, check: &Check) -> io::R
         Ok(Parsed { name, definition, .. }) => {
             let tasks = counted(definition.tasks.len(), "task");
             writeln!(out, "{GREEN}✓{PLAIN} {file}: {BOLD}{name}{PLAIN}, {tasks}")?;
-            for Forecast { schedule, next, but_for } in coming(definition) {
-                let next: Vec<String> = next.into_iter().map(|instant| instant.local).collect();
-                let but_for = but_for.map(|name| format!(" (calendar {name} not applied)"));
+            for Forecast { schedule, next, but_for: except } in upcoming(definition) {
+                let next: Vec<String> = next.into_iter().map(|scheduled| scheduled.local).collect();
+                let except = except.map(|name| format!(" (calendar {name} not applied)"));
                 let next = next.join(", ");
-                writeln!(out, "  schedule {schedule}: {next}{}", but_for.unwrap_or_default())?;
+                writeln!(out, "  schedule {schedule}: {next}{}", except.unwrap_or_default())?;
             }
             Ok(())
         }
@@ -111,7 +111,7 @@ fn print_check(out: &mut dyn Write, document: &Document, check: &Check) -> io::R
 }
 
 /// Returns the next scheduled times. Calendars are not applied, since only the cluster has them.
-fn coming(definition: &Definition) -> Vec<Forecast> {
+fn upcoming(definition: &Definition) -> Vec<Forecast> {
     forecast(definition, &Settings::default(), UnixMs(now_ms()), FORECAST)
 }
 
@@ -137,7 +137,7 @@ impl<'a> Report<'a> {
             valid: parsed.is_some(),
             name: parsed.map(|parsed| parsed.name.to_string()),
             tasks: parsed.map(|parsed| parsed.definition.tasks.len()),
-            schedules: parsed.map_or_else(Vec::new, |parsed| coming(&parsed.definition)),
+            schedules: parsed.map_or_else(Vec::new, |parsed| upcoming(&parsed.definition)),
             diagnostics: findings(check),
         }
     }

@@ -54,7 +54,7 @@ pub(crate) async fn apply(global: &Global, args: ApplyArgs) -> anyhow::Result<Ex
     for (parsed, document) in documents {
         let before = find(&client, &parsed.name).await?;
         put.push(if args.dry_run {
-            would_put(before.as_ref(), parsed.name.clone(), &document.source)
+            preview_apply(before.as_ref(), parsed.name.clone(), &document.source)
         } else {
             client.put_workflow(parsed.name.as_str(), &document.source, None).await?
         });
@@ -73,7 +73,7 @@ pub(crate) async fn apply(global: &Global, args: ApplyArgs) -> anyhow::Result<Ex
 }
 
 /// Predicts the result of storing a file.
-fn would_put(before: Option<&WorkflowView>, name: Name, source: &str) -> Put {
+fn preview_apply(before: Option<&WorkflowView>, name: Name, source: &str) -> Put {
     let (version, changed) = match before {
         Some(found) if found.source == source => (found.version, false),
         Some(found) => (found.version.saturating_add(1), true),

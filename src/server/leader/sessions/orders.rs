@@ -90,18 +90,6 @@ impl Sessions {
         let values: Result<_, String> = sealed.into_iter().map(open).collect();
         Ok(Secrets { values: values?, slots })
     }
-
-    /// Injected fault: sends a plan's orders before the plan is committed.
-    #[cfg(mutant)]
-    pub(in crate::server::leader) fn anticipate(&self, requests: &[quorate_model::Request]) {
-        let mut guess = self.node.with_state(State::clone);
-        let (proposed_at, requests) = (guess.now(), requests.to_vec());
-        let index = quorate_model::LogIndex(guess.applied().0 + 1);
-        let applied = guess.apply(index, quorate_model::Entry { proposed_at, requests });
-        for effect in &applied.effects {
-            self.order_by(effect, |dispatch| start_task(&guess, dispatch));
-        }
-    }
 }
 
 /// A start order whose secrets are still encrypted.

@@ -6,7 +6,7 @@ use std::time::Duration;
 use quorate_model::command::{
     BeginWorkerShutdown, CancelWorkerShutdown, EndLease, RecordClockDrift,
 };
-use quorate_model::{Command, Epoch, LeaseEnd, Request, WorkerId, mutant};
+use quorate_model::{Command, Epoch, LeaseEnd, Request, WorkerId};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -40,9 +40,7 @@ impl Sessions {
         outgoing: &mpsc::Sender<ToWorker>,
         renewal: Renewal,
     ) {
-        if !mutant::is("M5")
-            && let Err(error) = self.node.confirm_leadership(term, DEADLINE).await
-        {
+        if let Err(error) = self.node.confirm_leadership(term, DEADLINE).await {
             debug!(worker = %from.worker, %error, "cannot renew a lease without a quorum");
             return;
         }

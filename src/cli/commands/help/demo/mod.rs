@@ -36,14 +36,14 @@ pub(crate) async fn demo(args: DemoArgs) -> anyhow::Result<Exit> {
         }
     };
     if args.keep && outcome.is_ok() {
-        say_how_to_stop(nodes);
+        print_stop_hint(nodes);
     } else {
         nodes.stop().await;
     }
     outcome
 }
 
-fn say_how_to_stop(mut nodes: Nodes) {
+fn print_stop_hint(mut nodes: Nodes) {
     let urls: Vec<_> = nodes.alive().map(|node| node.url.clone()).collect();
     let dir = nodes.path().to_owned();
     let pids = nodes.keep();

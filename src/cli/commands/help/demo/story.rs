@@ -7,7 +7,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context as _, anyhow, bail};
 use futures_util::StreamExt as _;
-use quorate_api::client::{Client, Start, What};
+use quorate_api::client::{Client, Start, WorkflowRef};
 use quorate_api::spec;
 use quorate_api::view::{RunView, TaskView, Transition, TransitionView};
 use quorate_model::{RunId, UnixMs, WorkerId};
@@ -79,7 +79,7 @@ async fn start_cluster(nodes: &mut Nodes) -> anyhow::Result<BTreeMap<u64, String
         "{BOLD}Starting a three-node cluster{PLAIN} with data in {}",
         nodes.path().display()
     ));
-    let began = Instant::now();
+    let started_at = Instant::now();
     let mut ids = BTreeMap::new();
     for _ in 0..NODES {
         let node = nodes.start().await?;
@@ -98,7 +98,7 @@ async fn start_cluster(nodes: &mut Nodes) -> anyhow::Result<BTreeMap<u64, String
     let leader = until(ELECTION_DEADLINE, all_vote)
         .await
         .context("timed out waiting for all servers to join")?;
-    let took = duration::show(millis(began.elapsed()));
+    let took = duration::show(millis(started_at.elapsed()));
     eprint_line(format_args!(
         "  Ready in {took}: {NODES} voters, and {} is the leader\n",
         name_of(&ids, leader)
@@ -119,7 +119,7 @@ async fn submit(client: &Client, nodes: &Nodes, ledger: &std::path::Path) -> any
     let params =
         [("lockfile", text(&lock)), ("ledger", text(ledger)), ("pace", Value::from(PACE_S))];
     let (source, name) = (WORKFLOW.to_owned(), parsed.name.to_string());
-    let mut start = Start::of(What::Inline { source, name });
+    let mut start = Start::of(WorkflowRef::Inline { source, name });
     start.params.extend(params.map(|(name, value)| (name.to_owned(), value)));
     let started = client.start(&start).await?;
     let packages = CARGO_LOCK.matches("[[package]]").count();
@@ -185,7 +185,7 @@ async fn kill_leader(
     let Some(leader) = client.cluster().await?.leader else { return Ok(None) };
     let name = name_of(ids, leader);
     let counts = follow.progress().counts();
-    let (at_ns, began) = (now_ns(), Instant::now());
+    let (at_ns, started_at) = (now_ns(), Instant::now());
     let pid = nodes.kill(&name)?;
     display.note(&format!(
         "{RED}kill -9 {pid}{PLAIN}: killed the leader, {BOLD}{name}{PLAIN}, with {} of {} tasks \
@@ -209,7 +209,7 @@ async fn kill_leader(
     let (next, term) = until(ELECTION_DEADLINE, another_leads)
         .await
         .context("timed out waiting for a new leader")?;
-    let takeover_ms = millis(began.elapsed());
+    let takeover_ms = millis(started_at.elapsed());
     let successor = name_of(ids, next);
     display.note(&format!(
         "{GREEN}{successor} is the new leader{PLAIN} (term {term}), {BOLD}{takeover_ms} ms{PLAIN} \
@@ -354,7 +354,7 @@ fn judge(evidence: &Evidence, kill: &Kill) -> anyhow::Result<Exit> {
             writeln!(out, "      {RED}{fact}{PLAIN}")?;
         }
     }
-    writeln!(out, "\n{}", last_word(evidence, kill, holds))?;
+    writeln!(out, "\n{}", final_message(evidence, kill, holds))?;
     out.flush()?;
     Ok(if holds { Exit::Done } else { Exit::Error })
 }
@@ -382,7 +382,7 @@ fn history(evidence: &Evidence) -> Table {
 }
 
 /// Summarizes the outcome in a few sentences.
-fn last_word(evidence: &Evidence, kill: &Kill, holds: bool) -> String {
+fn final_message(evidence: &Evidence, kill: &Kill, holds: bool) -> String {
     if !holds {
         return format!(
             "{RED}{BOLD}The demo failed: at least one check above did not pass.{PLAIN}"
@@ -393,7 +393,7 @@ fn last_word(evidence: &Evidence, kill: &Kill, holds: bool) -> String {
     let next = evidence.began_after(kill_ms);
     let next = next.map(|at| (at.saturating_sub(*at_ns)) / 1_000_000);
     let next = next.map(|ms| format!(", and the next task started {ms} ms after the kill"));
-    let again = what_began_again(evidence, name);
+    let again = restarted_tasks(evidence, name);
     format!(
         "{GREEN}{BOLD}No task was lost, and no attempt ran twice.{PLAIN}\nThe leader, {name}, was \
          killed mid-run. {successor} took over in {takeover_ms} ms{}.\n{again}",
@@ -402,10 +402,10 @@ fn last_word(evidence: &Evidence, kill: &Kill, holds: bool) -> String {
 }
 
 /// Describes the attempts that were lost with their worker and then retried.
-fn what_began_again(evidence: &Evidence, killed: &str) -> String {
+fn restarted_tasks(evidence: &Evidence, killed: &str) -> String {
     let (with_it, elsewhere): (Vec<_>, Vec<_>) =
         evidence.lost().partition(|(_, worker)| *worker == killed);
-    let mut said = if with_it.is_empty() {
+    let mut message = if with_it.is_empty() {
         format!("No task was running on {killed} when it was killed.")
     } else {
         let tasks: Vec<_> = with_it.into_iter().map(|(key, _)| key.task).collect();
@@ -416,11 +416,11 @@ fn what_began_again(evidence: &Evidence, killed: &str) -> String {
         )
     };
     for (key, worker) in elsewhere {
-        said.push_str(&format!(
+        message.push_str(&format!(
             " {key} was also retried, because the lease of {worker} expired on this busy machine."
         ));
     }
-    said
+    message
 }
 
 /// Polls until `look` returns a value or the deadline passes.

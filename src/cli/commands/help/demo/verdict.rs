@@ -72,8 +72,8 @@ impl Evidence {
             later.map(|attempt| Key { task: task.id.clone(), attempt: attempt.attempt })
         });
         let keys: BTreeSet<Key> = attempts.collect();
-        let began = self.ledger.iter().filter(|line| line.mark == Mark::Began);
-        began.filter(|line| keys.contains(&line.key)).map(|line| line.at_ns).min()
+        let started_at = self.ledger.iter().filter(|line| line.mark == Mark::Began);
+        started_at.filter(|line| keys.contains(&line.key)).map(|line| line.at_ns).min()
     }
 }
 
@@ -120,9 +120,9 @@ impl<'a> Ledger<'a> {
     fn of(lines: &'a [Line]) -> Self {
         let mut marks: BTreeMap<&Key, (Vec<u128>, Vec<u128>)> = BTreeMap::new();
         for line in lines {
-            let (began, ended) = marks.entry(&line.key).or_default();
+            let (started_at, ended) = marks.entry(&line.key).or_default();
             match line.mark {
-                Mark::Began => began.push(line.at_ns),
+                Mark::Began => started_at.push(line.at_ns),
                 Mark::Ended => ended.push(line.at_ns),
             }
         }
@@ -131,8 +131,8 @@ impl<'a> Ledger<'a> {
 
     /// Returns the attempts of `task` in the ledger, each with its first and last timestamp.
     fn attempts(&self, task: &str) -> impl Iterator<Item = (&Key, u128, u128)> {
-        let of_task = move |(key, (began, ended)): (&&'a Key, &(Vec<u128>, Vec<u128>))| {
-            let all = || began.iter().chain(ended).copied();
+        let of_task = move |(key, (started_at, ended)): (&&'a Key, &(Vec<u128>, Vec<u128>))| {
+            let all = || started_at.iter().chain(ended).copied();
             Some((*key, all().min()?, all().max()?)).filter(|_| key.task == task)
         };
         self.marks.iter().filter_map(of_task)
@@ -223,15 +223,15 @@ fn successors_after_commit(evidence: &Evidence) -> Finding {
 
 fn started_once(evidence: &Evidence, ledger: &Ledger<'_>) -> Finding {
     let mut against = Vec::new();
-    for (key, (began, ended)) in &ledger.marks {
+    for (key, (started_at, ended)) in &ledger.marks {
         let recorded = evidence.tasks.iter().any(|task| {
             task.id == key.task && task.attempts.iter().any(|a| a.attempt == key.attempt)
         });
         if !recorded {
             against.push(format!("{key} ran but is not in the log"));
         }
-        if began.len() != 1 {
-            against.push(format!("{key} started {} times", began.len()));
+        if started_at.len() != 1 {
+            against.push(format!("{key} started {} times", started_at.len()));
         }
         if ended.len() > 1 {
             against.push(format!("{key} ended {} times", ended.len()));
@@ -275,9 +275,9 @@ fn work_done(evidence: &Evidence, ledger: &Ledger<'_>) -> Finding {
 fn successors_after_work(evidence: &Evidence, ledger: &Ledger<'_>) -> Finding {
     let mut against = Vec::new();
     for task in &evidence.tasks {
-        let Some(began) = ledger.began(&task.id) else { continue };
+        let Some(started_at) = ledger.began(&task.id) else { continue };
         for need in &task.needs {
-            if ledger.ended(need).is_none_or(|ended| ended > began) {
+            if ledger.ended(need).is_none_or(|ended| ended > started_at) {
                 against.push(format!("{} started before {need} finished", task.id));
             }
         }
@@ -381,7 +381,8 @@ mod tests {
     #[test]
     fn an_attempt_that_started_twice_is_found() {
         let against = spoiled_ledger(
-            "100 read 1 began\n110 read 1 began\n200 read 1 ended\n300 count 2 began\n400 count 2 ended",
+            "100 read 1 began\n110 read 1 began\n200 read 1 ended\n300 count 2 began\n\
+             400 count 2 ended",
         );
         assert_eq!(against, ["read #1 started 2 times"]);
     }
@@ -413,7 +414,8 @@ mod tests {
     #[test]
     fn a_successor_that_began_too_early_is_found_in_the_ledger() {
         let against = spoiled_ledger(
-            "100 read 1 began\n400 read 1 ended\n300 count 1 began\n900 count 2 began\n950 count 2 ended",
+            "100 read 1 began\n400 read 1 ended\n300 count 1 began\n900 count 2 began\n\
+             950 count 2 ended",
         );
         assert_eq!(against, ["count started before read finished"]);
     }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use console::{Key, Term};
 use futures_util::TryStreamExt as _;
-use quorate_api::client::{Client, Error, LogQuery, RunQuery, Words};
+use quorate_api::client::{Attribution, Client, Error, LogQuery, RunQuery};
 use quorate_api::view::{LogLine, RunState, TaskView};
 use quorate_model::RunId;
 use tokio::sync::mpsc;
@@ -21,10 +21,10 @@ use crate::cli::session::options::user;
 use screen::{Action, Screen};
 
 /// The refresh interval.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Timeout of a request. After it, the screen shows the error and keeps refreshing.
-const LOOK_MAX: Duration = Duration::from_secs(3);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// How many runs to fetch: more than fit on a screen.
 const RUNS: usize = 200;
@@ -52,7 +52,7 @@ pub(crate) struct TopArgs {}
 ///
 /// Fails if no node is reachable at startup or the terminal cannot be used.
 pub(crate) async fn top(global: &Global, _: TopArgs) -> anyhow::Result<Exit> {
-    let client = connect::client(global).await?.with_deadline(LOOK_MAX);
+    let client = connect::client(global).await?.with_deadline(REQUEST_TIMEOUT);
     let mut screen = Screen::default();
     if !(io::stdout().is_terminal() && io::stdin().is_terminal()) {
         refresh(&client, &mut screen).await?;
@@ -71,17 +71,24 @@ pub(crate) async fn top(global: &Global, _: TopArgs) -> anyhow::Result<Exit> {
 
 async fn watch(client: &Client, screen: &mut Screen) -> anyhow::Result<()> {
     let mut keys = keys();
-    let mut ticks = tokio::time::interval(LOOK_EVERY);
+    let mut ticks = tokio::time::interval(POLL_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    // Shown until the next key press, so that a successful refresh does not erase it.
+    let mut action_error = None;
     loop {
         tokio::select! {
-            _ = ticks.tick() => screen.trouble = error_text(refresh(client, screen).await),
+            _ = ticks.tick() => {
+                let refresh_error = error_text(refresh(client, screen).await);
+                screen.error = refresh_error.or_else(|| action_error.clone());
+            }
             key = keys.pressed.recv() => {
+                action_error = None;
                 match key.and_then(|key| screen.press(&key)) {
                     None => return Ok(()),
                     Some(Action::Nothing) => {}
-                    Some(ask) => {
-                        screen.trouble = error_text(act(client, ask).await);
+                    Some(action) => {
+                        action_error = error_text(act(client, action).await);
+                        screen.error.clone_from(&action_error);
                         ticks.reset_immediately();
                     }
                 }
@@ -110,11 +117,11 @@ struct Keys {
 
 fn keys() -> Keys {
     let (press, pressed) = mpsc::channel(1);
-    let (next, goes_on) = std::sync::mpsc::channel();
+    let (next, proceed) = std::sync::mpsc::channel();
     std::thread::spawn(move || {
         let terminal = Term::stdout();
         while let Ok(key) = terminal.read_key_raw() {
-            if press.blocking_send(key).is_err() || goes_on.recv().is_err() {
+            if press.blocking_send(key).is_err() || proceed.recv().is_err() {
                 return;
             }
         }
@@ -162,10 +169,10 @@ async fn log(client: &Client, run: RunId, task: &TaskView) -> Result<Vec<String>
     lines.map_ok(plain).try_collect().await
 }
 
-async fn act(client: &Client, ask: Action) -> Result<(), Error> {
-    let words = Words { by: user(), reason: "from quorate top".to_owned() };
-    match ask {
-        Action::Nothing | Action::Look => Ok(()),
+async fn act(client: &Client, action: Action) -> Result<(), Error> {
+    let words = Attribution { by: user(), reason: "from quorate top".to_owned() };
+    match action {
+        Action::Nothing | Action::Refresh => Ok(()),
         Action::Cancel(run) => client.cancel(run, &words, None).await.map(drop),
         Action::Pause(run) => client.pause(run, &words).await.map(drop),
         Action::Resume(run) => client.resume(run, &words).await.map(drop),

@@ -25,7 +25,7 @@ const OTHERS: usize = 8;
 pub(super) enum Action {
     Nothing,
     /// Refresh now, because the view changed.
-    Look,
+    Refresh,
     Cancel(RunId),
     Pause(RunId),
     Resume(RunId),
@@ -65,7 +65,7 @@ pub(super) struct Screen {
     /// The queued tasks, while the queue view is open.
     pub(super) queue: Vec<QueuedView>,
     /// The error of the last refresh or action.
-    pub(super) trouble: Option<String>,
+    pub(super) error: Option<String>,
     mode: Mode,
     /// Show only workflows whose name contains this string.
     search: String,
@@ -148,7 +148,7 @@ impl Screen {
             }
             (Mode::Runs, Key::Char('w')) => {
                 self.mode = Mode::Queue;
-                Action::Look
+                Action::Refresh
             }
             (Mode::Runs, key) => self.press_on_run(key),
             (&Mode::Log(run), Key::Escape | Key::Enter) => {
@@ -157,7 +157,7 @@ impl Screen {
             }
             (&Mode::Tasks(run), Key::Char('l') | Key::Enter) if !self.tasks.is_empty() => {
                 self.mode = Mode::Log(run);
-                Action::Look
+                Action::Refresh
             }
             (Mode::Tasks(_), Key::ArrowUp | Key::Char('k')) => {
                 self.task = self.task.saturating_sub(1);
@@ -194,7 +194,7 @@ impl Screen {
             self.chosen = Some(below);
         } else if *key == Key::Enter {
             (self.mode, self.task) = (Mode::Tasks(run), 0);
-            return Action::Look;
+            return Action::Refresh;
         } else if *key == Key::Char('c') {
             self.mode = Mode::Cancel(run);
         } else if *key == Key::Char('p') {
@@ -210,8 +210,8 @@ impl Screen {
     /// Fails if `out` cannot be written.
     pub(super) fn draw(&self, out: &mut dyn Write, lines: usize, now_ms: u64) -> io::Result<()> {
         let Some(cluster) = &self.cluster else {
-            let trouble = self.trouble.as_deref().unwrap_or("connecting to the cluster");
-            return line(out, trouble);
+            let error = self.error.as_deref().unwrap_or("connecting to the cluster");
+            return line(out, error);
         };
         self.draw_cluster(out, cluster)?;
         let workers = self.workers.len().min(WORKERS);
@@ -286,8 +286,8 @@ impl Screen {
                     .to_owned()
             }
         };
-        let trouble = self.trouble.iter().map(|trouble| format!("{RED}{trouble}{PLAIN}  "));
-        write!(out, "{}{DIM}{foot}{PLAIN}\x1b[K", trouble.collect::<String>())
+        let error = self.error.iter().map(|error| format!("{RED}{error}{PLAIN}  "));
+        write!(out, "{}{DIM}{foot}{PLAIN}\x1b[K", error.collect::<String>())
     }
 }
 
@@ -365,11 +365,11 @@ mod tests {
         assert!(drawn(&screen, 40).contains("250 entries/s"));
         screen.press(&Key::ArrowDown);
         assert_eq!(screen.chosen, Some(ids[1]));
-        assert_eq!(screen.press(&Key::Enter), Some(Action::Look));
+        assert_eq!(screen.press(&Key::Enter), Some(Action::Refresh));
         assert_eq!(screen.opened(), Some(ids[1]));
         screen.tasks = tasks();
         screen.press(&Key::ArrowDown);
-        assert_eq!(screen.press(&Key::Char('l')), Some(Action::Look));
+        assert_eq!(screen.press(&Key::Char('l')), Some(Action::Refresh));
         assert_eq!(
             screen.read().map(|(run, task)| (run, &task.id)),
             Some((ids[1], &tasks()[1].id))
@@ -385,7 +385,7 @@ mod tests {
         assert_eq!(screen.press(&Key::Char('n')), Some(Action::Nothing));
         screen.press(&Key::Char('c'));
         assert_eq!(screen.press(&Key::Char('y')), Some(Action::Cancel(ids[1])));
-        assert_eq!(screen.press(&Key::Char('w')), Some(Action::Look));
+        assert_eq!(screen.press(&Key::Char('w')), Some(Action::Refresh));
         assert!(screen.shows_queue() && drawn(&screen, 40).contains("what they wait for"));
         screen.press(&Key::Escape);
         assert!(!screen.shows_queue());
