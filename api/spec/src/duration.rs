@@ -1,12 +1,37 @@
 //! Parses human-readable durations. A unit is always required.
 
-use jiff::{Span, SpanRelativeTo, Unit};
+use jiff::{SignedDuration, Span, SpanRelativeTo};
 use quorate_model::DurationMs;
 
 /// The longest duration allowed in a workflow: ten years.
 pub const DURATION_MAX: DurationMs = DurationMs(3_652 * 24 * 3_600 * 1_000);
 
-/// Reads `90s`, `1h 30m` or `PT5M`. Days are 24 hours and weeks are 7 days.
+/// Why a string is not a duration.
+enum Invalid {
+    Syntax,
+    /// Months and years have no fixed length.
+    CalendarUnit,
+}
+
+/// The one duration grammar, shared by workflow files, the API, the CLI and the configuration.
+fn parse_exact(text: &str) -> Result<SignedDuration, Invalid> {
+    let span: Span = text.trim().parse().map_err(|_| Invalid::Syntax)?;
+    if span.get_years() != 0 || span.get_months() != 0 {
+        return Err(Invalid::CalendarUnit);
+    }
+    span.to_duration(SpanRelativeTo::days_are_24_hours()).map_err(|_| Invalid::Syntax)
+}
+
+/// Parses `90s`, `1h 30m`, `01:30:00` or `PT5M`, dropping fractions of a millisecond. Days are 24
+/// hours and weeks are 7 days. Returns `None` for an invalid or negative duration, a number without
+/// a unit, and months or years.
+#[must_use]
+pub fn parse_duration(text: &str) -> Option<DurationMs> {
+    u64::try_from(parse_exact(text).ok()?.as_millis()).ok().map(DurationMs)
+}
+
+/// Parses a duration in a workflow file, where the clock format is not allowed and the range is
+/// limited. Rounds to the nearest millisecond; the result is part of the hashed definition.
 ///
 /// # Errors
 ///
@@ -20,17 +45,17 @@ pub(crate) fn parse(text: &str) -> Result<DurationMs, (String, String)> {
     let example = || "for example: 90s, 1h 30m or PT5M".to_owned();
     let wrong = || (format!("{text:?} is not a valid duration"), example());
     // `1:30` is ambiguous: it could mean minutes or hours.
-    let span: Span = if trimmed.contains(':') { Err(wrong()) } else { parse_span(trimmed, wrong) }?;
-    if span.get_years() != 0 || span.get_months() != 0 {
-        let message = format!("{text:?} has no fixed length, because months and years vary");
-        return Err((message, "use days, hours, minutes or seconds".to_owned()));
+    if trimmed.contains(':') {
+        return Err(wrong());
     }
-    let total = span.total((Unit::Millisecond, SpanRelativeTo::days_are_24_hours()));
-    from_ms(total.map_err(|_| wrong())?).map_err(|message| (message, example()))
-}
-
-fn parse_span<E>(text: &str, wrong: impl FnOnce() -> E) -> Result<Span, E> {
-    text.parse().map_err(|_| wrong())
+    let exact = parse_exact(text).map_err(|invalid| match invalid {
+        Invalid::Syntax => wrong(),
+        Invalid::CalendarUnit => (
+            format!("{text:?} has no fixed length, because months and years vary"),
+            "use days, hours, minutes or seconds".to_owned(),
+        ),
+    })?;
+    from_ms(exact.as_nanos() as f64 / 1e6).map_err(|message| (message, example()))
 }
 
 /// Converts milliseconds to a duration and checks its range.
@@ -68,6 +93,19 @@ mod tests {
         assert_eq!(ms("1w"), 604_800_000);
         assert_eq!(ms("0s"), 0);
         assert_eq!(ms("3652d"), DURATION_MAX.0);
+    }
+
+    #[test]
+    fn workflow_limits_do_not_apply_elsewhere() {
+        for (text, expected) in
+            [(" 90s ", 90_000), ("01:30:00", 5_400_000), ("10us", 0), ("4000d", 345_600_000_000)]
+        {
+            assert_eq!(parse_duration(text), Some(DurationMs(expected)), "{text}");
+        }
+        for text in ["", "30", "soon", "-5s", "1mo", "1y"] {
+            assert_eq!(parse_duration(text), None, "{text}");
+        }
+        assert_eq!((ms("1.5ms"), parse_duration("1.5ms")), (2, Some(DurationMs(1))));
     }
 
     #[test]

@@ -78,7 +78,7 @@ use quorate_model::workflow::Definition;
 pub use arguments::{coerce, coerce_all, given_to_run, resolve_params};
 pub use diagnostic::{Code, Diagnostic, Label, Severity, Span, one_line};
 pub use document::{ALIASED_DEPTH_MAX, DEPTH_MAX, DOCUMENT_BYTES_MAX, NODES_MAX};
-pub use duration::DURATION_MAX;
+pub use duration::{DURATION_MAX, parse_duration};
 pub use event::{Event, run_of_event};
 pub use format::format;
 pub use kind::ahead_of_workers;
@@ -109,10 +109,10 @@ pub fn parse(text: &str, default_name: Option<&str>) -> Result<Parsed, Vec<Diagn
     let root = document::read(text).map_err(|found| vec![found])?;
     let mut reader = Reader::new(text);
     let read = workflow::read(&mut reader, &root, text, default_name);
-    let is_refused = reader.report.has_errors();
+    let is_rejected = reader.report.has_errors();
     let mut found = reader.report.finish();
     let (name, definition) = match read {
-        Some(read) if !is_refused => read,
+        Some(read) if !is_rejected => read,
         Some(_) | None => return Err(found),
     };
     // The same rules were checked above with positions, but the model is authoritative.
