@@ -45,7 +45,7 @@ pub(crate) fn read<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> Option<Ve
             });
         }
         for (key, example) in [("when", "failure"), ("to", "ops")] {
-            if fields.get(key).is_none() && !fields.is_refused {
+            if fields.get(key).is_none() && !fields.is_rejected {
                 let message = format!("an alert needs `{key}`");
                 let help = format!("for example, add `{key}: {example}`");
                 reader.report.error_with_help(Code::MissingKey, node.place, &path, message, help);

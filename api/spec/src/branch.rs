@@ -46,16 +46,16 @@ pub(crate) fn trigger_rule(
     let arms = arms.map(|arm| arm.when.as_str());
     // If an arm checks for success, `else` handles the failure.
     let has_else = targets.last().is_some_and(|otherwise| !otherwise.is_empty());
-    let chooses_by_state = has_else && arms.clone().any(state::is_asked);
+    let chooses_by_state = has_else && arms.clone().any(state::reads_task_state);
     let mut conditions = when.into_iter().chain(arms);
-    let asks = |condition: &str| {
+    let needs_all_done = |condition: &str| {
         let pairs = words::words(condition);
         let calls =
             |pair: &[Word<'_>]| matches!(pair, [Word::Name("failure" | "always"), Word::Sign('(')]);
         pairs.windows(2).any(calls) || state::expects_failure(condition)
     };
-    let asks = chooses_by_state || conditions.any(asks);
-    if asks { TriggerRule::AllDone } else { TriggerRule::default() }
+    let needs_all_done = chooses_by_state || conditions.any(needs_all_done);
+    if needs_all_done { TriggerRule::AllDone } else { TriggerRule::default() }
 }
 
 /// Reads `switch`: its conditions and the ids of its targets.
@@ -147,8 +147,8 @@ pub(crate) fn resolve(
 }
 
 /// Records the upstream tasks whose state a task's conditions read.
-pub(crate) fn judge(tasks: &mut [TaskDefinition], judged: &[(usize, usize)]) {
-    for &(task, before) in judged {
+pub(crate) fn record_state_reads(tasks: &mut [TaskDefinition], state_reads: &[(usize, usize)]) {
+    for &(task, before) in state_reads {
         let Some(task) = tasks.get_mut(task) else { continue };
         let before = u32::try_from(before).unwrap_or(u32::MAX);
         if let (Ok(_), Err(place)) =

@@ -60,7 +60,7 @@ const SYSTEM: [(&str, &str); 8] = [
 ];
 
 /// The hint for a template name from another tool.
-pub(crate) fn ours(name: &str) -> Option<&'static str> {
+pub(crate) fn equivalent(name: &str) -> Option<&'static str> {
     let mut names = AIRFLOW.iter().chain(&GITHUB);
     names.find(|(other, _)| *other == name).map(|(_, help)| *help)
 }

@@ -29,16 +29,17 @@ const INDENT: usize = 2;
 /// Returns diagnostics if the workflow is invalid or its layout cannot be formatted safely.
 pub fn format(text: &str, default_name: Option<&str>) -> Result<String, Vec<Diagnostic>> {
     let before = parse(text, default_name)?;
-    let in_form = |text: &str| relayout(&respell::ours(text, default_name), default_name);
+    let canonicalize =
+        |text: &str| relayout(&respell::canonical_keys(text, default_name), default_name);
     let is_kept = |formatted: &String| {
         let Ok(mut after) = parse(formatted, default_name) else { return false };
         after.definition.source.clone_from(&before.definition.source);
         (&after.name, &after.definition) == (&before.name, &before.definition)
             && comments(formatted) == comments(text)
             // Formatting must be idempotent.
-            && in_form(formatted).as_ref() == Some(formatted)
+            && canonicalize(formatted).as_ref() == Some(formatted)
     };
-    in_form(text).filter(is_kept).ok_or_else(|| {
+    canonicalize(text).filter(is_kept).ok_or_else(|| {
         let message = "file left unchanged: its meaning or comments cannot be kept when formatting";
         let found = Diagnostic::new(Severity::Error, Code::Syntax, message);
         vec![found.with_help("indent by two spaces per level and put each key on its own line")]
@@ -440,7 +441,7 @@ mod tests {
             Json::Object(fields) if !fields.is_empty() => {
                 out.push('\n');
                 for (key, value) in fields {
-                    remark(out, indent, roll());
+                    write_comment(out, indent, roll());
                     write!(out, "{:indent$}{}:", "", Json::from(key.as_str())).unwrap();
                     out.push_str(&" ".repeat(usize::from(roll() % 2)));
                     let deeper = indent + 1 + usize::from(roll() % 4);
@@ -450,7 +451,7 @@ mod tests {
             Json::Array(items) if !items.is_empty() => {
                 out.push('\n');
                 for item in items {
-                    remark(out, indent, roll());
+                    write_comment(out, indent, roll());
                     write!(out, "{:indent$}-", "").unwrap();
                     let deeper = indent + 1 + usize::from(roll() % 4);
                     write(out, item, deeper, roll);
@@ -469,7 +470,7 @@ mod tests {
         }
     }
 
-    fn remark(out: &mut String, indent: usize, roll: u8) {
+    fn write_comment(out: &mut String, indent: usize, roll: u8) {
         match roll % 8 {
             0 => writeln!(out, "{:indent$}# remark {roll}", "").unwrap(),
             1 => out.push_str("\n\n \n"),

@@ -18,10 +18,10 @@ pub(crate) fn check(
     task: usize,
 ) {
     let (text, is_shell) = (&reference.text, is_given_to_a_shell(scope, task));
-    let is_others_word = can_inject(scope, reference) || is_open_item(scope, task, &reference.root);
+    let is_untrusted = can_inject(scope, reference) || is_open_item(scope, task, &reference.root);
     let unquoted = || template.unquoted.get_or_init(|| words::without_quoted(template.text));
     let is_quoted = || is_shell && !unquoted().contains(text.as_str());
-    if !is_others_word || is_quoted() {
+    if !is_untrusted || is_quoted() {
         return;
     }
     let field = reference.fields.last().map_or("value", String::as_str);

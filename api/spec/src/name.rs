@@ -5,13 +5,13 @@ use quorate_model::{NAME_BYTES_MAX, Name};
 /// The closest known word, if it is close enough to be a typo.
 pub(crate) fn nearest<'w>(word: &str, known: impl IntoIterator<Item = &'w str>) -> Option<&'w str> {
     let length = word.chars().count();
-    let slips_max = (length / 3).clamp(1, 3).min(length.saturating_sub(1));
+    let distance_max = (length / 3).clamp(1, 3).min(length.saturating_sub(1));
     known
         .into_iter()
-        .filter(|other| other.len().abs_diff(word.len()) <= slips_max)
+        .filter(|other| other.len().abs_diff(word.len()) <= distance_max)
         .map(|other| (strsim::osa_distance(&word.to_lowercase(), &other.to_lowercase()), other))
-        .filter(|&(slips, _)| slips <= slips_max)
-        .min_by_key(|&(slips, _)| slips)
+        .filter(|&(distance, _)| distance <= distance_max)
+        .min_by_key(|&(distance, _)| distance)
         .map(|(_, other)| other)
 }
 

@@ -43,11 +43,13 @@ pub(crate) fn in_sequence(drafts: &mut [Draft<'_>], tasks: &mut [TaskDefinition]
         let switch = chosen.get(&*draft.id).copied();
         let declared = draft.needs.iter().filter_map(|need| places.get(&*need.id).copied());
         before[at].extend(declared.chain(switch));
-        if at == 0 || draft.says_needs || switch.is_some() {
+        if at == 0 || draft.has_explicit_needs || switch.is_some() {
             continue;
         }
         let switch = finished_switch(drafts, &chosen, &ends, at);
-        if switch.is_some() && !draft.says_rule && tasks[at].trigger_rule == TriggerRule::default()
+        if switch.is_some()
+            && !draft.has_explicit_rule
+            && tasks[at].trigger_rule == TriggerRule::default()
         {
             tasks[at].trigger_rule = TriggerRule::NoneFailedMinOneSuccess;
         }
@@ -185,8 +187,8 @@ pub(crate) fn unknown(
     let mut found = Diagnostic::new(Severity::Error, Code::UnknownTask, message);
     let ids = ids_within(&need.id, positions);
     if !ids.is_empty() {
-        let asks = need.id.contains(['.', '|', '!']);
-        let rest = if asks { "; use `trigger_rule` to require a result" } else { "" };
+        let has_result_suffix = need.id.contains(['.', '|', '!']);
+        let rest = if has_result_suffix { "; use `trigger_rule` to require a result" } else { "" };
         found = found.with_help(format!("write the tasks as a list: `[{}]`{rest}", ids.join(", ")));
     } else if !reader.report.is_full()
         && let Some(near) = name::nearest(&need.id, positions.keys().copied())

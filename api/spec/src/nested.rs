@@ -162,6 +162,6 @@ fn variable<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> Option<Name> {
 }
 
 /// Whether `root` is the name of the task's `for_each` item or index.
-pub(crate) fn is_of_item(task: &TaskDefinition, root: &str) -> bool {
+pub(crate) fn is_item_variable(task: &TaskDefinition, root: &str) -> bool {
     task.for_each.as_ref().is_some_and(|each| root == INDEX || root == each.name.as_str())
 }

@@ -160,7 +160,7 @@ fn declared<'n>(
     let default = fields.get("default");
     let place = node.place;
     let mut refuse = |code, message: &str, help: &str| {
-        if !fields.is_refused {
+        if !fields.is_rejected {
             reader.report.error_with_help(code, place, path, message.to_owned(), help);
         }
     };

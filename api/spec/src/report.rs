@@ -119,7 +119,7 @@ impl<'t> Report<'t> {
 
     /// Like [`Self::locate`], but prefers a match inside `${{ }}`, because outside it the word is
     /// plain text.
-    pub(crate) fn locate_looked_up(&self, place: Place, word: &str) -> Span {
+    pub(crate) fn locate_reference(&self, place: Place, word: &str) -> Span {
         self.locate_by(place, word, |text| {
             let blocks = words::blocks(text);
             let found = blocks.iter().find_map(|(from, inner)| Some(from + whole(inner, word)?));

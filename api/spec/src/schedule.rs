@@ -205,7 +205,7 @@ fn timing<'n>(
             }
             (!instants.is_empty()).then_some(Timing::At { instants })
         }
-        _ if fields.is_refused => None,
+        _ if fields.is_rejected => None,
         _ => {
             let has_several = declared.iter().flatten().count() > 1;
             let (code, message, help) = if has_several {
@@ -383,10 +383,10 @@ fn check_params(
     around: WorkflowSettings<'_>,
 ) {
     let given = declared.params.value();
-    let lacks = |(name, param): &(&Name, &Param)| {
+    let is_missing = |(name, param): &(&Name, &Param)| {
         param.default.is_none() && given.get(name.as_str()).is_none()
     };
-    for (name, _) in around.params.iter().filter(lacks) {
+    for (name, _) in around.params.iter().filter(is_missing) {
         let message = format!("the schedule does not set required parameter `{name}`");
         let help = format!("add `params: {{{name}: ...}}` to the schedule, or set a default");
         reader.report.error_with_help(Code::MissingParam, node.place, path, message, help);

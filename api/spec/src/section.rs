@@ -91,7 +91,7 @@ pub(crate) struct Fields<'n, 'p> {
     what: &'static str,
     pub(crate) place: Place,
     /// Whether the mapping has an unknown key, which may be a misspelling of a missing one.
-    pub(crate) is_refused: bool,
+    pub(crate) is_rejected: bool,
     parent: &'p Path<'p>,
     found: Vec<(&'static str, &'n Key<'n>, &'n Node<'n>)>,
 }
@@ -121,7 +121,7 @@ pub(crate) struct Reader<'n> {
     pub(crate) report: Report<'n>,
     pub(crate) templates: Vec<Template<'n>>,
     /// Pairs of task indexes: a task, and a task whose state its conditions read.
-    pub(crate) judged: Vec<(usize, usize)>,
+    pub(crate) state_reads: Vec<(usize, usize)>,
     /// The byte offset and key table of each mapping that was read.
     pub(crate) shapes: Vec<(usize, &'static Schema)>,
     /// The keys that were written as aliases.
@@ -134,7 +134,7 @@ pub(crate) struct Respelling {
     /// The position of the key.
     pub(crate) key: Place,
     /// The canonical name.
-    pub(crate) ours: &'static str,
+    pub(crate) canonical: &'static str,
     /// The byte offset where the value ends, and the unit that the alias implies.
     pub(crate) unit: Option<(usize, &'static str)>,
 }
@@ -144,7 +144,7 @@ impl<'n> Reader<'n> {
         Self {
             report: Report::new(source),
             templates: Vec::new(),
-            judged: Vec::new(),
+            state_reads: Vec::new(),
             shapes: Vec::new(),
             respellings: Vec::new(),
         }
@@ -164,10 +164,10 @@ impl<'n> Reader<'n> {
         };
         self.shapes.push((node.place.from, schema));
         let (what, place, found) = (schema.what, node.place, Vec::new());
-        let mut fields = Fields { what, place, is_refused: false, parent: path, found };
+        let mut fields = Fields { what, place, is_rejected: false, parent: path, found };
         for (key, node) in entries {
             let Some(name) = self.known(key, path, schema) else {
-                fields.is_refused = true;
+                fields.is_rejected = true;
                 continue;
             };
             if let Some((_, first, _)) = fields.found.iter().find(|(found, ..)| *found == name) {
@@ -189,7 +189,7 @@ impl<'n> Reader<'n> {
                     matches!(&node.value, Value::Scalar(scalar) if scalar.json().is_number());
                 let unit = implied_unit(&key.text).filter(|_| is_number);
                 let unit = unit.map(|(unit, _)| (node.place.to, unit));
-                self.respellings.push(Respelling { key: key.place, ours: name, unit });
+                self.respellings.push(Respelling { key: key.place, canonical: name, unit });
             }
             fields.found.push((name, key, node));
         }
@@ -243,7 +243,7 @@ impl<'n> Reader<'n> {
         'n: 'p,
     {
         let found = fields.get(key);
-        if found.is_none() && !fields.is_refused {
+        if found.is_none() && !fields.is_rejected {
             let message = format!("{} needs `{key}`", fields.what);
             let (place, path) = (fields.place, fields.parent);
             self.report.error_with_help(Code::MissingKey, place, path, message, help);

@@ -111,7 +111,7 @@ fn one<'n>(
 }
 
 fn file<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>, index: usize) -> Tree {
-    let Some((item, unchanged_for)) = parts_of_arrival(reader, &item) else { return Tree::Null };
+    let Some((item, unchanged_for)) = file_sensor_parts(reader, &item) else { return Tree::Null };
     let path = reader.text(item);
     if let Some(text) = path {
         reader.template(item, text, Role::Env(index));
@@ -125,7 +125,7 @@ pub(crate) fn arrival<'n>(
     reader: &mut Reader<'n>,
     item: Item<'n, '_>,
 ) -> Option<(String, DurationMs)> {
-    let (item, unchanged_for) = parts_of_arrival(reader, &item)?;
+    let (item, unchanged_for) = file_sensor_parts(reader, &item)?;
     let path = reader.fixed(item)?;
     check_path(reader, item, path);
     Some((path.to_owned(), unchanged_for))
@@ -133,7 +133,7 @@ pub(crate) fn arrival<'n>(
 
 /// Reads `/data/in/*.csv` or the mapping form. Returns the path and how long the file must have
 /// been unchanged.
-fn parts_of_arrival<'n: 'p, 'p>(
+fn file_sensor_parts<'n: 'p, 'p>(
     reader: &mut Reader<'n>,
     item: &'p Item<'n, 'p>,
 ) -> Option<(Item<'n, 'p>, DurationMs)> {
@@ -143,7 +143,7 @@ fn parts_of_arrival<'n: 'p, 'p>(
     let fields = reader.fields(item.node, &item.path, &ARRIVAL)?;
     let unchanged_for = fields.get("unchanged_for").and_then(|item| reader.duration(item));
     let path = fields.get("path");
-    if path.is_none() && !fields.is_refused {
+    if path.is_none() && !fields.is_rejected {
         let message = "`file` needs a `path`".to_owned();
         reader.report.error(Code::MissingKey, fields.place, &item.path, message);
     }

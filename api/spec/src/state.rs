@@ -37,19 +37,19 @@ const SPELLINGS: [(&str, &str); 7] = [
 
 /// The invalid state names that the expression compares a task's state with, each with a hint.
 pub(crate) fn unknown(expression: &str) -> Vec<(&str, String)> {
-    let asked = asked(expression).into_iter().flat_map(|asked| asked.states);
-    let unknown = asked.filter(|text| !STATES.contains(text));
-    unknown.map(|text| (text, meant(text))).collect()
+    let compared = state_uses(expression).into_iter().flat_map(|usage| usage.states);
+    let unknown = compared.filter(|text| !STATES.contains(text));
+    unknown.map(|text| (text, suggestion(text))).collect()
 }
 
 /// Whether a condition reads the state of a task.
-pub(crate) fn is_asked(expression: &str) -> bool {
-    !asked(expression).is_empty()
+pub(crate) fn reads_task_state(expression: &str) -> bool {
+    !state_uses(expression).is_empty()
 }
 
 /// Whether a condition may be true because a task failed. False for `tasks.a.state == "succeeded"`.
 pub(crate) fn expects_failure(expression: &str) -> bool {
-    asked(expression).iter().any(|StateUse { states, is_other }| {
+    state_uses(expression).iter().any(|StateUse { states, is_other }| {
         let names = |some: &[&str]| states.iter().any(|state| some.contains(state));
         states.is_empty() || names(if *is_other { &["succeeded"][..] } else { &FAILURES })
     })
@@ -63,7 +63,7 @@ struct StateUse<'t> {
     is_other: bool,
 }
 
-fn asked(expression: &str) -> Vec<StateUse<'_>> {
+fn state_uses(expression: &str) -> Vec<StateUse<'_>> {
     if !expression.contains("state") {
         return Vec::new();
     }
@@ -124,7 +124,7 @@ fn texts<'w, 't>(words: &'w [Word<'t>]) -> impl Iterator<Item = &'t str> + use<'
     items.filter_map(|word| if let Word::Text(text) = word { Some(*text) } else { None })
 }
 
-fn meant(text: &str) -> String {
+fn suggestion(text: &str) -> String {
     let lower = text.to_lowercase();
     let other =
         SPELLINGS.iter().find(|(other, _)| *other == lower).map(|(_, canonical)| *canonical);
@@ -158,7 +158,7 @@ mod tests {
 
     #[test]
     fn detects_conditions_that_expect_a_failure() {
-        for asks in [
+        for condition in [
             "tasks.a.state == 'failed'",
             "'timed_out' == tasks['a'].state",
             "tasks.a.state in ['succeeded', 'failed']",
@@ -172,7 +172,7 @@ mod tests {
             "not (params.x or tasks.a.state == 'succeeded')",
             "not (params.x or not (tasks.a.state == 'failed'))",
         ] {
-            assert!(expects_failure(asks), "{asks}");
+            assert!(expects_failure(condition), "{condition}");
         }
         for other in [
             "tasks.a.state == 'succeeded'",

@@ -174,9 +174,9 @@ pub(crate) struct Draft<'n> {
     /// The branch targets, if the task is a switch.
     pub(crate) targets: Targets<'n>,
     /// Whether the task sets `needs`, even to an empty list.
-    pub(crate) says_needs: bool,
+    pub(crate) has_explicit_needs: bool,
     /// Whether the task or `defaults` sets a trigger rule.
-    pub(crate) says_rule: bool,
+    pub(crate) has_explicit_rule: bool,
 }
 
 /// One entry of a task's `needs`.
@@ -207,7 +207,7 @@ pub(crate) fn read<'n>(
     let when = fields.get("when").map(|item| branch::condition(reader, item, index));
     let declared = fields.get("trigger_rule").map(|item| trigger_rule(reader, item));
     let declared = declared.or(defaults.trigger_rule);
-    let says_rule = declared.is_some();
+    let has_explicit_rule = declared.is_some();
     let task = TaskDefinition {
         id,
         title: title.to_owned(),
@@ -227,9 +227,9 @@ pub(crate) fn read<'n>(
         reader.bad_value(item, Code::Conflict, "a `switch` cannot have `for_each`".to_owned());
     }
     let needs = fields.get("needs").map(|item| needs::ids(reader, item));
-    let says_needs = needs.is_some();
+    let has_explicit_needs = needs.is_some();
     let needs = needs.unwrap_or_default();
-    Some((Draft { id: text, place, needs, targets, says_needs, says_rule }, task))
+    Some((Draft { id: text, place, needs, targets, has_explicit_needs, has_explicit_rule }, task))
 }
 
 /// Like [`id`], for a task whose id is its key in a mapping.
@@ -256,7 +256,7 @@ fn id<'n>(
 ) -> (Cow<'n, str>, Place, Name) {
     let named = fields.get("name").filter(|_| fields.get("id").is_none());
     let Some(item) = fields.get("id").or(named) else {
-        if !fields.is_refused {
+        if !fields.is_rejected {
             let message = "a task needs an `id`".to_owned();
             let help = "for example, add `id: load`";
             let place = fields.place;
@@ -271,7 +271,7 @@ fn id<'n>(
         let made = slug(text);
         let found = match (&read, name::task(&made)) {
             (Ok(_), _) => {
-                reader.respellings.push(Respelling { key: key.place, ours: "id", unit: None });
+                reader.respellings.push(Respelling { key: key.place, canonical: "id", unit: None });
                 let message = "the task has no `id`, so its `name` is used as the id";
                 Diagnostic::new(Severity::Note, Code::OtherSpelling, message)
             }
@@ -428,7 +428,7 @@ fn action_key(
         let help = "a task has one action; split it into two tasks";
         reader.report.error_with_help(Code::Conflict, fields.place, path, message, help);
     }
-    if first.is_none() && !fields.is_refused {
+    if first.is_none() && !fields.is_rejected {
         let message = "the task has no action".to_owned();
         let help = "add `run:` with a shell command";
         reader.report.error_with_help(Code::MissingKey, fields.place, path, message, help);

@@ -153,9 +153,9 @@ fn check_formats(reader: &mut Reader<'_>, template: &Template<'_>, formats: &[&s
     for format in formats {
         let found = match check_format(format) {
             Ok(None) => continue,
-            Ok(Some(meant)) => {
+            Ok(Some(suggestion)) => {
                 let message = "`YYYY` is the week-based year, and `DD` is the day of the year";
-                let help = format!("use {meant:?}");
+                let help = format!("use {suggestion:?}");
                 Diagnostic::new(Severity::Warning, Code::BadValue, message).with_help(help)
             }
             Err(reason) => Diagnostic::new(Severity::Error, Code::TemplateSyntax, reason),
@@ -215,16 +215,16 @@ fn record_state_read(
         return;
     };
     if let Some(&before) = scope.positions.get(id.as_str()).filter(|_| field == "state") {
-        reader.judged.push((task, before));
+        reader.state_reads.push((task, before));
     }
 }
 
 /// Rejects comparisons with a task state that does not exist.
 fn check_states(reader: &mut Reader<'_>, template: &Template<'_>) {
-    for (text, meant) in state::unknown(template.text) {
+    for (text, suggestion) in state::unknown(template.text) {
         let message = format!("unknown task state {text:?}");
         let found = Diagnostic::new(Severity::Error, Code::UnknownReference, message);
-        template.report(reader, found.with_help(meant), text);
+        template.report(reader, found.with_help(suggestion), text);
     }
 }
 
@@ -265,7 +265,7 @@ impl<'n> Template<'n> {
     pub(crate) fn report(&self, reader: &mut Reader<'_>, found: Diagnostic, word: &str) {
         // Locating the word takes linear time, so skip it if the diagnostic will not be shown.
         let span = if reader.report.shows_more(found.severity) {
-            reader.report.locate_looked_up(self.node.place, word)
+            reader.report.locate_reference(self.node.place, word)
         } else {
             self.node.place.span
         };
@@ -310,7 +310,7 @@ fn check_one(
         }
         ("workflow", fields) => check_fields("workflow", fields, &["name", "version", "labels"]),
         (root, _) if AIRFLOW_WORDS.contains(&root) => Ok(()),
-        (root, _) if is_of_item(scope, template.role, root) => Ok(()),
+        (root, _) if is_item_variable(scope, template.role, root) => Ok(()),
         ("secrets", _) => {
             let message = "a secret cannot be used in an expression: only the worker has its value";
             let help = "use the secret on its own: `${{ secrets.NAME }}`".to_owned();
@@ -350,10 +350,10 @@ fn runs_after_result(scope: &Scope<'_>, role: Role) -> bool {
 }
 
 /// Whether `root` names the `for_each` item or its index.
-fn is_of_item(scope: &Scope<'_>, role: Role, root: &str) -> bool {
+fn is_item_variable(scope: &Scope<'_>, role: Role, root: &str) -> bool {
     match role {
         Role::Env(task) | Role::Script(task) | Role::Shell(task) => {
-            scope.tasks.get(task).is_some_and(|task| nested::is_of_item(task, root))
+            scope.tasks.get(task).is_some_and(|task| nested::is_item_variable(task, root))
         }
         Role::WorkflowEnv
         | Role::Condition(_)
@@ -537,7 +537,7 @@ fn check_root(scope: &Scope<'_>, template: &Template<'_>, root: &str) -> Result<
         return Err(BadReference { code: Code::NotSupportedYet, message, help: None });
     }
     if let Role::Condition(task) = template.role
-        && scope.tasks.get(task).is_some_and(|task| nested::is_of_item(task, root))
+        && scope.tasks.get(task).is_some_and(|task| nested::is_item_variable(task, root))
     {
         let message = format!(
             "`{root}` is not available here: the condition is evaluated once for all items"
@@ -554,7 +554,7 @@ fn check_root(scope: &Scope<'_>, template: &Template<'_>, root: &str) -> Result<
     let mut unquoted = condition::unquoted(text);
     let unquoted = unquoted.find(|word| word.split('-').any(|part| part == root));
     let known = ROOTS.into_iter().chain(AIRFLOW_WORDS);
-    let help = match (foreign_syntax::ours(root), unquoted, name::nearest(root, known)) {
+    let help = match (foreign_syntax::equivalent(root), unquoted, name::nearest(root, known)) {
         (Some(help), ..) => help.to_owned(),
         (None, Some(text), _) => condition::quote(text),
         (None, None, Some(near)) => format!("did you mean `{near}`?"),

@@ -71,10 +71,10 @@ fn one<'n>(
     let source = source(reader, item, &fields)?;
     let params = fields.get("params").map(|item| params(reader, item, declared));
     let params = params.unwrap_or_default();
-    let lacks = |(name, param): &(&Name, &Param)| {
+    let is_missing = |(name, param): &(&Name, &Param)| {
         param.default.is_none() && !params.contains_key(name.as_str())
     };
-    for (missing, _) in declared.iter().filter(lacks) {
+    for (missing, _) in declared.iter().filter(is_missing) {
         let message = format!("the trigger does not set required parameter `{missing}`");
         let help =
             format!("add `params: {{{missing}: \"${{{{ event... }}}}\"}}`, or set a default");
@@ -108,7 +108,7 @@ fn source<'n>(
             let (path, unchanged_for) = sensor::arrival(reader, item)?;
             EventSource::File { path, unchanged_for, every: every?.max(PERIOD_MIN) }
         }
-        _ if fields.is_refused => return None,
+        _ if fields.is_rejected => return None,
         _ => {
             let message = "a trigger needs one of `webhook`, `workflow` and `file`".to_owned();
             let help = "for example, `workflow: etl` starts a run after each successful run of etl";
@@ -117,9 +117,11 @@ fn source<'n>(
             return None;
         }
     };
-    let is_of_runs = matches!(source, EventSource::Runs { .. });
-    let is_of_file = matches!(source, EventSource::File { .. });
-    for (key, fits, of) in [("state", is_of_runs, "workflow"), ("poll", is_of_file, "file")] {
+    let is_run_trigger = matches!(source, EventSource::Runs { .. });
+    let is_file_trigger = matches!(source, EventSource::File { .. });
+    for (key, fits, of) in
+        [("state", is_run_trigger, "workflow"), ("poll", is_file_trigger, "file")]
+    {
         if let Some(item) = fields.get(key).filter(|_| !fits) {
             let message = format!("`{key}` only applies to a `{of}` trigger");
             reader.bad_value(item, Code::Conflict, message);

@@ -167,19 +167,19 @@ fn check<'n>(
         let message = format!("too many wait conditions (limit {TERMS_MAX})");
         reader.bad_value(item, Code::Limit, message);
     }
-    let looks = wait.looks();
-    if looks > SENSORS_MAX {
+    let sensor_count = wait.looks();
+    if sensor_count > SENSORS_MAX {
         let message = format!("too many sensors in one wait (limit {SENSORS_MAX})");
         reader.bad_value(item, Code::Limit, message);
     }
-    if let Some(item) = fields.get("poll").filter(|_| looks == 0) {
+    if let Some(item) = fields.get("poll").filter(|_| sensor_count == 0) {
         let message =
             "`poll` has no effect here: the cluster detects this condition without polling";
         let found = Diagnostic::new(Severity::Note, Code::Conflict, message);
         reader.report.add(found.at(item.node.place.span, item.path.to_string()));
     }
     let has_runs = wait.dependencies().next().is_some();
-    if has_runs || looks > 0 {
+    if has_runs || sensor_count > 0 {
         wait.timeout.get_or_insert(TIMEOUT_DEFAULT);
     }
     if !has_runs {
@@ -187,9 +187,9 @@ fn check<'n>(
         return;
     }
     const CHOICES: [(&str, bool); 2] = [("fail", false), ("wait", true)];
-    let patience = fields.get("on_failure");
+    let on_failure = fields.get("on_failure");
     wait.is_patient =
-        patience.is_some_and(|item| reader.one_of(item, &CHOICES, "value for `on_failure`"));
+        on_failure.is_some_and(|item| reader.one_of(item, &CHOICES, "value for `on_failure`"));
 }
 
 /// Returns the key that selects the condition. Exactly one is required.
@@ -206,7 +206,7 @@ fn kind_of(
         let help = "to wait for both, use `all: [{...}, {...}]`; for either, use `any`";
         reader.report.error_with_help(Code::Conflict, place, path, message, help);
     }
-    if first.is_none() && !fields.is_refused {
+    if first.is_none() && !fields.is_rejected {
         let message = "the wait has no condition".to_owned();
         let help = format!("add one of: {}", KINDS.join(", "));
         reader.report.error_with_help(Code::MissingKey, place, path, message, help);
@@ -365,9 +365,9 @@ pub(crate) fn check_own(
 ) {
     let zone = Zone::default();
     let has_itself = |window: &str| {
-        let stretches = Window::read(window).map(|window| window.stretches(SAMPLE_TIME, &zone));
-        let mut stretches = stretches.into_iter().flatten();
-        stretches.any(|(from, to)| (from..to).contains(&SAMPLE_TIME))
+        let intervals = Window::read(window).map(|window| window.stretches(SAMPLE_TIME, &zone));
+        let mut intervals = intervals.into_iter().flatten();
+        intervals.any(|(from, to)| (from..to).contains(&SAMPLE_TIME))
     };
     for (at, (draft, task)) in drafts.iter().zip(tasks).enumerate() {
         let Action::Wait(wait) = &task.action else { continue };

@@ -199,7 +199,7 @@ pub(crate) fn read<'n>(
         let (params, positions) = (&params, &positions);
         let scope = Scope { params, env: &env, positions, tasks: &tasks, ancestors };
         template::check(reader, &scope);
-        branch::judge(&mut tasks, &reader.judged);
+        branch::record_state_reads(&mut tasks, &reader.state_reads);
     }
 
     let labels = fields.get("labels").map(|item| reader.labels(item)).unwrap_or_default();
@@ -268,8 +268,10 @@ fn order<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> Order {
 /// Warns about `steps` without dependencies, because other tools run steps in file order.
 fn check_order(reader: &mut Reader<'_>, fields: &Fields<'_, '_>, drafts: &[Draft<'_>]) {
     let steps = fields.get("tasks").and_then(|item| item.key).filter(|key| key.text == "steps");
-    let is_said = |draft: &Draft<'_>| draft.says_needs || !draft.targets.is_empty();
-    let Some(key) = steps.filter(|_| drafts.len() > 1 && !drafts.iter().any(is_said)) else {
+    let has_dependencies =
+        |draft: &Draft<'_>| draft.has_explicit_needs || !draft.targets.is_empty();
+    let Some(key) = steps.filter(|_| drafts.len() > 1 && !drafts.iter().any(has_dependencies))
+    else {
         return;
     };
     let message = "these steps all start at the same time, because none has `needs`";
@@ -354,12 +356,12 @@ fn tasks<'n>(
                 place: run.node.place,
                 needs: Vec::new(),
                 targets: Vec::new(),
-                says_needs: false,
-                says_rule: false,
+                has_explicit_needs: false,
+                has_explicit_rule: false,
             };
             return (vec![draft], vec![only]);
         }
-        (None, None) if fields.is_refused => {}
+        (None, None) if fields.is_rejected => {}
         (None, None) => {
             let message = "a workflow needs `tasks`, or `run` for a single task".to_owned();
             let help = "the smallest workflow is `run: echo hello`";

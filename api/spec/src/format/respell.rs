@@ -7,12 +7,12 @@ use crate::section::{Reader, Respelling};
 use crate::workflow;
 
 /// Returns the text with canonical key names. Text that cannot be parsed is returned unchanged.
-pub(super) fn ours(text: &str, default_name: Option<&str>) -> String {
+pub(super) fn canonical_keys(text: &str, default_name: Option<&str>) -> String {
     let Ok(root) = document::read(text) else { return text.to_owned() };
     let mut reader = Reader::new(text);
     workflow::read(&mut reader, &root, text, default_name);
     let mut edits = listed(text, &root).unwrap_or_default();
-    for Respelling { key, ours: canonical, unit } in reader.respellings {
+    for Respelling { key, canonical, unit } in reader.respellings {
         // Keep the quotes, so that JSON stays JSON.
         let quote = text[key.from..].chars().next().filter(|first| matches!(first, '"' | '\''));
         let quote = quote.map(String::from).unwrap_or_default();

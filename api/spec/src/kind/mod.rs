@@ -24,9 +24,13 @@ use crate::template::Role;
 
 /// The task kinds besides scripts. To add a kind, add a module, a line here, and its key to the
 /// task key table.
-#[rustfmt::skip]
 pub(super) static KINDS: [Kind; 3] = [
-    Kind { key: "http", response: "status, headers, text, json, url", is_ahead: false, read: http::read },
+    Kind {
+        key: "http",
+        response: "status, headers, text, json, url",
+        is_ahead: false,
+        read: http::read,
+    },
     Kind { key: "sql", response: "rows, count, affected", is_ahead: false, read: sql::read },
     Kind { key: "docker", response: "", is_ahead: true, read: docker::read },
 ];

@@ -93,7 +93,7 @@ fn values<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>, index: usize) -> Map<
 
 /// Reads the statements. A string is split at semicolons; a list has one statement per item.
 fn query<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> Vec<Statement> {
-    let (mut statements, mut bytes, mut is_refused) = (Vec::new(), 0, false);
+    let (mut statements, mut bytes, mut is_rejected) = (Vec::new(), 0, false);
     let is_list = matches!(item.node.value, Value::List(_));
     reader.one_or_more(item, "a string or a list of statements", |reader, item| {
         let Some(text) = reader.text(item) else { return };
@@ -104,7 +104,7 @@ fn query<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> Vec<Statement> {
                 "use a bind parameter such as `:day`, and add `params: {day: ...}` next to `query`";
             let place = item.node.place;
             reader.report.error_with_help(Code::BadValue, place, &item.path, message, help);
-            is_refused = true;
+            is_rejected = true;
             return;
         }
         // List items are not split, because a trigger body can contain semicolons.
@@ -112,7 +112,7 @@ fn query<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> Vec<Statement> {
             Ok(found) => statements.extend(found),
             Err(message) => {
                 reader.bad_value(item, Code::BadValue, message);
-                is_refused = true;
+                is_rejected = true;
             }
         }
     });
@@ -123,7 +123,7 @@ fn query<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> Vec<Statement> {
             statements.len()
         );
         reader.bad_value(item, Code::Limit, message);
-    } else if statements.is_empty() && !is_refused {
+    } else if statements.is_empty() && !is_rejected {
         reader.bad_value(item, Code::BadValue, "`query` is empty".to_owned());
     }
     statements
