@@ -271,7 +271,7 @@ mod tests {
         let reason = "cannot compare the string \"ten\" with 10: it is not a number";
         assert_eq!(error("n.word > 10"), reason);
         assert_eq!(error("n.ten <= n.word"), reason);
-        assert_eq!(error("t.gone > 10"), "undefined value among t.gone");
+        assert_eq!(error("t.gone > 10"), "undefined value in t.gone");
     }
 
     #[test]

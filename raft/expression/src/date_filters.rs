@@ -288,7 +288,7 @@ mod tests {
         for wrong in ["'2027-02-29' | date", "'soon' | add_days(1)", "7 | date", "none | week"] {
             assert!(day(wrong).contains("is not a date or a date-time"), "{wrong}: {}", day(wrong));
         }
-        assert_eq!(day("gone | date"), "error: undefined value among gone");
+        assert_eq!(day("gone | date"), "error: undefined value in gone");
         assert!(day("ds | date(zone='Mars/Phobos')").contains("unknown time zone \"Mars/Phobos\""));
         assert!(day("ds | date('nope')").contains("unknown field"));
         assert!(day("ds | add_days(99999999999)").starts_with("error: add_days"));

@@ -269,7 +269,7 @@ fn failed(
         let names = names();
         let why = names.iter().find_map(|name| missing_outputs_hint(name, context));
         let names: Vec<&str> = names.iter().map(String::as_str).take(NAMES_SHOWN_MAX).collect();
-        reason = format!("{reason} among {}{}", names.join(", "), why.unwrap_or_default());
+        reason = format!("{reason} in {}{}", names.join(", "), why.unwrap_or_default());
     }
     failed_at(reason, error.line().unwrap_or(1))
 }
@@ -418,8 +418,8 @@ mod tests {
 
     #[test]
     fn undefined_name_is_an_error() {
-        assert_eq!(reason("${{ params.month }}"), "undefined value among params.month");
-        assert_eq!(reason("\n${{ nothing }}"), "undefined value among nothing (line 2)");
+        assert_eq!(reason("${{ params.month }}"), "undefined value in params.month");
+        assert_eq!(reason("\n${{ nothing }}"), "undefined value in nothing (line 2)");
         assert_eq!(rendered("${{ params.month | default('may') }}").unwrap(), "may");
     }
 
@@ -497,8 +497,8 @@ mod tests {
             holds("params.list"),
             Err(format!("the condition evaluates to a sequence, {other}"))
         );
-        assert_eq!(holds("params.gone"), Err("undefined value among params.gone".to_owned()));
-        assert_eq!(holds("params.gone > 1"), Err("undefined value among params.gone".to_owned()));
+        assert_eq!(holds("params.gone"), Err("undefined value in params.gone".to_owned()));
+        assert_eq!(holds("params.gone > 1"), Err("undefined value in params.gone".to_owned()));
         assert!(holds("params.n = 3").is_err() && holds("").is_err() && holds("1 2").is_err());
         assert!(holds("${{ true }} ${{ true }}").is_err());
     }

@@ -71,12 +71,12 @@ fn error_explains_that_failed_task_has_no_outputs() {
     let reason = |text| render(text, &context).map_err(|error| error.to_string());
     assert_eq!(
         reason("${{ tasks.load.outputs.why }}").unwrap_err(),
-        "undefined value among tasks.load.outputs.why; `load` is failed, so it has no \
+        "undefined value in tasks.load.outputs.why; `load` is failed, so it has no \
          outputs: add `| default(\"\")`"
     );
     assert_eq!(
         reason("${{ tasks.count.outputs.why }}").unwrap_err(),
-        "undefined value among tasks.count.outputs.why"
+        "undefined value in tasks.count.outputs.why"
     );
     assert_eq!(reason("${{ tasks.load.outputs.why | default(\"\") }}").as_deref(), Ok(""));
 }
