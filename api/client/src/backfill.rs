@@ -50,7 +50,7 @@ impl Client {
     /// # Errors
     ///
     /// See [`Error`].
-    pub async fn backfill_of(&self, id: BackfillId) -> Result<BackfillView, Error> {
+    pub async fn get_backfill(&self, id: BackfillId) -> Result<BackfillView, Error> {
         self.view(self.read(format!("/v1/backfills/{}", id.0))).await
     }
 
@@ -59,7 +59,7 @@ impl Client {
     /// # Errors
     ///
     /// See [`Error`]; `conflict` if the backfill has finished.
-    pub async fn steer_backfill(
+    pub async fn control_backfill(
         &self,
         id: BackfillId,
         verb: &str,

@@ -97,7 +97,7 @@ impl Client {
     /// # Errors
     ///
     /// See [`Error`].
-    pub async fn version_of(&self, name: &str, number: u32) -> Result<WorkflowView, Error> {
+    pub async fn workflow_version(&self, name: &str, number: u32) -> Result<WorkflowView, Error> {
         self.view(self.read(format!("{}/versions/{number}", path(name)))).await
     }
 

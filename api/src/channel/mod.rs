@@ -91,7 +91,7 @@ const SHORT_TEXT: &str =
 
 /// Maximum alerts per payload, and per notification meant for people. Nobody reads more, and some
 /// receivers accept only 4,000 characters.
-const LETTER_ALERTS_MAX: u16 = 50;
+const PAYLOAD_ALERTS_MAX: u16 = 50;
 
 /// All channel kinds.
 #[rustfmt::skip]
@@ -118,9 +118,9 @@ pub const KINDS: &[Kind] = &[
         r#"{"routing_key": ${{ channel.key | json }}, "event_action": ${{ ("resolve" if message.is_over else "trigger") | json }}, "dedup_key": ${{ message.group | json }}, "payload": {"summary": ${{ message.title[:1000] | json }}, "source": "quorate", "severity": ${{ message.severity | json }}, "custom_details": ${{ message | json }}}}"#, None).by_group().with_batch_limit(100),
     http("alertmanager", URL, &[], "${{ channel.url }}/api/v2/alerts",
         "${{ message.labelled | json }}", None).with_batch_limit(NOTIFICATIONS_MAX),
-    Kind { name: "email", needs: &["server", "from", "to"], takes: &["user", "password", "tls"], way: Transport::Mail, seal: None, is_by_group: false, notices_max: LETTER_ALERTS_MAX },
+    Kind { name: "email", needs: &["server", "from", "to"], takes: &["user", "password", "tls"], way: Transport::Mail, seal: None, is_by_group: false, notices_max: PAYLOAD_ALERTS_MAX },
     Kind { name: "script", needs: &["program"], takes: &[], way: Transport::Script, seal: None, is_by_group: false, notices_max: NOTIFICATIONS_MAX },
-    Kind { name: "log", needs: &[], takes: &[], way: Transport::Log, seal: None, is_by_group: false, notices_max: LETTER_ALERTS_MAX },
+    Kind { name: "log", needs: &[], takes: &[], way: Transport::Log, seal: None, is_by_group: false, notices_max: PAYLOAD_ALERTS_MAX },
 ];
 
 const fn http(
@@ -132,7 +132,15 @@ const fn http(
     taken: Option<&'static str>,
 ) -> Kind {
     let way = Transport::Http(RequestTemplate { url, body, taken });
-    Kind { name, needs, takes, way, seal: None, is_by_group: false, notices_max: LETTER_ALERTS_MAX }
+    Kind {
+        name,
+        needs,
+        takes,
+        way,
+        seal: None,
+        is_by_group: false,
+        notices_max: PAYLOAD_ALERTS_MAX,
+    }
 }
 
 /// The option that sets the base URL of links. Every kind accepts it.
@@ -227,10 +235,11 @@ impl Kind {
         check_url(options)
     }
 
-    /// Builds the payloads for `count` alerts, of which `notices` are listed; see [`AlertPayload::new`].
+    /// Builds the payloads for `count` alerts, of which `notices` are listed; see
+    /// [`AlertPayload::new`].
     /// If there are several payloads, they must be sent in order.
     #[must_use]
-    pub fn letters(
+    pub fn payloads(
         &self,
         key: &str,
         cluster: &str,
@@ -241,11 +250,11 @@ impl Kind {
         if self.is_by_group {
             return AlertPayload::by_group(key, cluster, console, notices, count);
         }
-        if notices.len() <= LETTER_ALERTS_MAX.into() {
+        if notices.len() <= PAYLOAD_ALERTS_MAX.into() {
             return vec![AlertPayload::new(key, cluster, console, notices, count)];
         }
         let more = count.saturating_sub(notices.len() as u64);
-        let pieces = notices.chunks(LETTER_ALERTS_MAX.into()).enumerate();
+        let pieces = notices.chunks(PAYLOAD_ALERTS_MAX.into()).enumerate();
         let last = pieces.len().saturating_sub(1);
         let letter = |(at, piece): (usize, &[Notification])| {
             let key = if at == 0 { key.to_owned() } else { format!("{key}-{at}") };
@@ -262,7 +271,7 @@ impl Kind {
     /// # Errors
     ///
     /// If a template fails to evaluate.
-    pub fn telling(
+    pub fn outbound_request(
         &self,
         options: &BTreeMap<String, String>,
         letter: &AlertPayload,
@@ -283,7 +292,7 @@ impl Kind {
     }
 
     /// Renders the request URL, or returns `None` if this kind does not use HTTP. `options` as for
-    /// [`telling`](Self::telling).
+    /// [`outbound_request`](Self::outbound_request).
     ///
     /// # Errors
     ///

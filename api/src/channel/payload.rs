@@ -235,6 +235,7 @@ fn alert(notice: &Notification, cluster: &str, console: &str) -> Value {
     set("url", json!(format!("{console}/{path}")));
     set("group", json!(group(notice, cluster)));
     let sentence = sentence(notice);
+    let detail = quorate_wire::stored_text::reword(detail);
     let text = if detail.is_empty() { sentence } else { format!("{sentence}: {detail}") };
     set("text", json!(text));
     Value::Object(fields)

@@ -15,7 +15,7 @@ use super::error::ApiError;
 use super::inflight::in_progress;
 use super::request::WriteRequest;
 
-/// The result of an operation. A `Rejection` is stored like a success. After a `ApiError`, a
+/// The result of an operation. A `Rejection` is stored like a success. After an `ApiError`, a
 /// repeated request runs the operation again.
 pub(crate) type Outcome = Result<Result<Reply, Rejection>, ApiError>;
 

@@ -90,9 +90,9 @@ struct Artifact {
 async fn artifacts(run: &ArchivedRun, app: &AppState, path: Option<&str>) -> Vec<Artifact> {
     let may_match =
         |file: &Artifact| file.is_pattern() || path.is_none_or(|path| file.path == path);
-    let spec = declared(run).into_iter().filter(may_match).map(|file| file.found(run, app));
+    let lookups = declared(run).into_iter().filter(may_match).map(|file| file.found(run, app));
     // Look up concurrently, because each missing file is searched for on every node in turn.
-    let found = stream::iter(spec.collect::<Vec<_>>()).buffered(SIZES_MAX);
+    let found = stream::iter(lookups.collect::<Vec<_>>()).buffered(SIZES_MAX);
     let mut files: Vec<Artifact> = found.collect::<Vec<_>>().await.concat();
     // A file that matches two patterns is listed once.
     let mut seen = BTreeSet::new();
@@ -104,7 +104,7 @@ async fn artifacts(run: &ArchivedRun, app: &AppState, path: Option<&str>) -> Vec
 /// none.
 fn declared(run: &ArchivedRun) -> Vec<Artifact> {
     let tasks = run.run.tasks.iter().zip(&run.definition.tasks).enumerate();
-    let ended = tasks.filter_map(|(position, (task, declared))| {
+    let ended = tasks.filter_map(|(position, (task, spec))| {
         let last = task.attempts.last()?;
         let is_certain = match last.outcome {
             Outcome::Succeeded { .. } => true,
@@ -115,12 +115,12 @@ fn declared(run: &ArchivedRun) -> Vec<Artifact> {
             | Outcome::Returned
             | Outcome::Lost => return None,
         };
-        Some((position, last.attempt, is_certain, declared))
+        Some((position, last.attempt, is_certain, spec))
     });
-    let files = ended.flat_map(|(position, attempt, is_certain, declared)| {
+    let files = ended.flat_map(|(position, attempt, is_certain, spec)| {
         let artifacts =
             move |path: &String| Artifact { position, attempt, path: path.clone(), is_certain };
-        declared.artifacts.iter().map(artifacts)
+        spec.artifacts.iter().map(artifacts)
     });
     files.collect()
 }

@@ -31,7 +31,7 @@ fn every_body_is_valid_json_for_any_alert_text() {
         let given: Vec<(&str, &str)> = all.map(|name| (*name, "http://x/\"")).collect();
         let given = options(&given);
         assert_eq!(kind.check(&given), Ok(()), "{}", kind.name);
-        let Some(request) = kind.telling(&given, &letter) else { continue };
+        let Some(request) = kind.outbound_request(&given, &letter) else { continue };
         let request = request.unwrap_or_else(|error| panic!("{}: {error}", kind.name));
         let body: Value = serde_json::from_str(&request.body)
             .unwrap_or_else(|error| panic!("{}: {error}: {}", kind.name, request.body));
@@ -49,7 +49,7 @@ fn webhook_uses_the_configured_body_and_headers() {
     ]);
     let kind = Kind::named("webhook").unwrap();
     kind.check(&given).unwrap();
-    let request = kind.telling(&given, &letter(&["a", "b"])).unwrap().unwrap();
+    let request = kind.outbound_request(&given, &letter(&["a", "b"])).unwrap().unwrap();
     assert_eq!(request.headers, options(&[("authorization", "Bearer 1")]));
     assert_eq!(request.body, r#"{"n": 2, "to": "http://x"}"#);
 }
@@ -67,10 +67,11 @@ fn alertmanager_receives_a_thousand_alerts() {
     let kind = Kind::named("alertmanager").unwrap();
     assert_eq!(usize::from(kind.notices_max), notices.len());
     let options = options(&[("url", "http://x")]);
-    let sent = kind.letters("k", "c", "http://x", &notices, 1_000).into_iter().flat_map(|letter| {
-        let request = kind.telling(&options, &letter).unwrap().unwrap();
-        serde_json::from_str::<Vec<Value>>(&request.body).unwrap()
-    });
+    let sent =
+        kind.payloads("k", "c", "http://x", &notices, 1_000).into_iter().flat_map(|letter| {
+            let request = kind.outbound_request(&options, &letter).unwrap().unwrap();
+            serde_json::from_str::<Vec<Value>>(&request.body).unwrap()
+        });
     let nodes = sent.map(|alert| alert["labels"]["node"].as_str().unwrap().to_owned());
     assert!(nodes.eq((1..=1_000).map(|node| node.to_string())));
 }
@@ -93,8 +94,8 @@ fn pagerduty_gets_one_request_per_problem() {
         notice(DiskFreed, 4),
     ];
     let kind = Kind::named("pagerduty").unwrap();
-    let sent = kind.letters("k", "c", "http://x", &notices, 6).into_iter().map(|letter| {
-        let request = kind.telling(&options(&[("key", "r")]), &letter).unwrap().unwrap();
+    let sent = kind.payloads("k", "c", "http://x", &notices, 6).into_iter().map(|letter| {
+        let request = kind.outbound_request(&options(&[("key", "r")]), &letter).unwrap().unwrap();
         let body: Value = serde_json::from_str(&request.body).unwrap();
         let word = |name: &str| body[name].as_str().unwrap().to_owned();
         (
@@ -117,7 +118,7 @@ fn pagerduty_gets_one_request_per_problem() {
         ]
     );
     let slack = Kind::named("slack").unwrap();
-    assert_eq!(slack.letters("k", "c", "http://x", &notices, 6).len(), 1);
+    assert_eq!(slack.payloads("k", "c", "http://x", &notices, 6).len(), 1);
 }
 
 #[test]

@@ -2,7 +2,7 @@
 //! input crashes the parser.
 
 use std::fmt::Write;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use quorate_api::spec::{self, Code, DEPTH_MAX, DOCUMENT_BYTES_MAX, Diagnostic, NODES_MAX};
 use quorate_model::workflow::TERMS_MAX;
@@ -358,8 +358,16 @@ fn reported_errors_are_capped() {
     assert_eq!(found[200].message, "14800 more errors are not shown");
 }
 
-/// The largest workflow parses quickly, even if each task refers to a distant ancestor. An idle
-/// machine needs 0.2 s. The bound only catches quadratic behavior, and must hold on a busy machine.
+/// The CPU time of this thread, which does not grow while other processes keep the machine busy.
+fn cpu_time() -> Duration {
+    let stat = std::fs::read_to_string("/proc/thread-self/stat").unwrap();
+    let fields = stat.rsplit_once(") ").unwrap().1.split(' ');
+    let ticks: u64 = fields.skip(11).take(2).map(|field| field.parse::<u64>().unwrap()).sum();
+    Duration::from_millis(ticks * 10)
+}
+
+/// The largest workflow parses quickly, even if each task refers to a distant ancestor. It takes
+/// 0.2 s in a release build. The bound only catches quadratic behavior.
 #[test]
 fn largest_workflow_parses_quickly() {
     let took_max = Duration::from_secs(if cfg!(debug_assertions) { 10 } else { 2 });
@@ -377,9 +385,9 @@ fn largest_workflow_parses_quickly() {
         .collect();
     let files = [chain(TASKS_MAX), far, format!("tasks:\n{back}"), format!("tasks:\n{unknown}")];
     for (index, file) in files.iter().enumerate() {
-        let began = Instant::now();
+        let began = cpu_time();
         let outcome = spec::parse(file, Some("large"));
-        let took = began.elapsed();
+        let took = cpu_time() - began;
         assert_eq!(outcome.is_ok(), index < 2);
         assert!(took < took_max, "file {index} took {took:?}");
     }
@@ -391,10 +399,11 @@ fn script_with_many_templates_parses_quickly() {
     for filter in ["", " | shell_quote"] {
         let words = (0..5_000).map(|at| format!("      echo ${{{{ vars.v{at}{filter} }}}}\n"));
         let text = format!("tasks:\n  - id: a\n    run: |\n{}", words.collect::<String>());
-        let begun = Instant::now();
+        let began = cpu_time();
         let parsed = spec::parse(&text, Some("limits")).unwrap();
         assert_eq!(parsed.warnings.is_empty(), !filter.is_empty());
-        assert!(begun.elapsed() < Duration::from_secs(10), "it took {:?}", begun.elapsed());
+        let took = cpu_time() - began;
+        assert!(took < Duration::from_secs(10), "it took {took:?}");
     }
 }
 
