@@ -80,7 +80,7 @@ pub(crate) async fn watch<T: Item + Serialize>(
 }
 
 /// Returns the items that are new or changed since the last call.
-fn news<T: Item + Serialize>(
+fn changed_items<T: Item + Serialize>(
     seen: &mut BTreeMap<String, Value>,
     items: Vec<T>,
 ) -> serde_json::Result<Vec<T>> {
