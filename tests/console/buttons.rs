@@ -20,21 +20,21 @@ fn act(browser: &Browser, path: &str) {
 fn run_is_paused_resumed_and_cancelled_and_task_is_killed() {
     let Some((_gate, browser, user, server)) = setup() else { return };
     store_waits(&user);
-    let run = user.types("quorate submit waits").exits(0).word();
+    let run = user.run("quorate submit waits").exits(0).word();
     browser.open(&format!("{}/runs/{run}", server.url));
     browser.until(&format!("{FACTS}.includes('running')"));
     // The page's actions can also be found by name in the search dialog.
-    browser.types("body", "/");
-    browser.types("dialog input", "pause\u{e007}");
-    browser.types("input:focus", "\u{e007}");
+    browser.run("body", "/");
+    browser.run("dialog input", "pause\u{e007}");
+    browser.run("input:focus", "\u{e007}");
     browser.until("document.querySelector('#pause')?.innerText.startsWith('Paused.') == true");
     act(&browser, &format!("/runs/{run}/resume"));
     browser.until("!document.querySelector('#pause')");
-    browser.types("body", "x");
-    browser.types("input:focus", "\u{e007}");
+    browser.run("body", "x");
+    browser.run("input:focus", "\u{e007}");
     browser.until(&format!("{FACTS}.includes('cancelled')"));
 
-    let run = user.types("quorate submit waits").exits(0).word();
+    let run = user.run("quorate submit waits").exits(0).word();
     browser.open(&format!("{}/runs/{run}/tasks/first", server.url));
     act(&browser, &format!("/runs/{run}/tasks/first/kill"));
     browser.until(&format!("{FACTS}.includes('cancelled')"));
@@ -49,7 +49,7 @@ fn worker_is_drained_and_made_eligible_again() {
     let path = browser.value("location.pathname");
     act(&browser, &format!("{}/drain", path.as_str().unwrap()));
     browser.until(&format!("{FACTS}.includes('drained')"));
-    let run = user.types("quorate submit examples/hello.quorate.yaml").exits(0).word();
+    let run = user.run("quorate submit examples/hello.quorate.yaml").exits(0).word();
     browser.open(&format!("{}/runs/{run}", server.url));
     browser.until("document.body.innerText.includes('drained')");
     browser.open(&format!("{}{}", server.url, path.as_str().unwrap()));
@@ -62,7 +62,7 @@ fn worker_is_drained_and_made_eligible_again() {
 #[test]
 fn schedule_is_paused_resumed_and_triggered() {
     let Some((_gate, browser, user, server)) = setup() else { return };
-    user.types("quorate apply -f examples/schedule.quorate.yaml").exits(0);
+    user.run("quorate apply -f examples/schedule.quorate.yaml").exits(0);
     browser.open(&format!("{}/schedules", server.url));
     browser.click("a.row");
     browser.until("location.pathname.startsWith('/schedules/')");
@@ -79,7 +79,7 @@ fn schedule_is_paused_resumed_and_triggered() {
 fn timeline_of_a_running_task_advances_without_events() {
     let Some((_gate, browser, user, server)) = setup() else { return };
     store_waits(&user);
-    let run = user.types("quorate submit waits").exits(0).word();
+    let run = user.run("quorate submit waits").exits(0).word();
     browser.open(&format!("{}/runs/{run}", server.url));
     browser.until("!!document.querySelector('.track [data-state=running]')");
     // The run has just started, and no event has happened since.
@@ -100,10 +100,10 @@ fn session_survives_failover_to_another_node_on_the_same_host() {
             "quorate server --no-worker --listen 127.0.0.1:0 --join {address} --cluster-key \
              {home}/strict/cluster.key --data {home}/{name}"
         );
-        user.begins(&line)
+        user.spawn(&line)
     });
     browser.open(&format!("{}/cluster", server.url));
-    browser.types("input[name='token']", &format!("{token}\u{e007}"));
+    browser.run("input[name='token']", &format!("{token}\u{e007}"));
     browser.until("document.body.innerText.includes('All 3 voters are reachable')");
     let url = server.url.clone();
     drop(server);
@@ -115,19 +115,19 @@ fn session_survives_failover_to_another_node_on_the_same_host() {
 #[test]
 fn double_click_triggers_one_run() {
     let Some((_gate, browser, user, server)) = setup() else { return };
-    user.types("quorate apply -f examples/schedule.quorate.yaml").exits(0);
+    user.run("quorate apply -f examples/schedule.quorate.yaml").exits(0);
     browser.open(&format!("{}/schedules/daily-sales", server.url));
     let press = "document.querySelector(\"form[action$='/trigger'] button\").click()";
     browser.value(&format!("({press}, {press})"));
     browser.until("location.pathname.startsWith('/runs/')");
-    assert_eq!(user.types("quorate ls -q").exits(0).out.lines().count(), 1);
+    assert_eq!(user.run("quorate ls -q").exits(0).out.lines().count(), 1);
 }
 
 #[test]
 fn spinner_respects_reduced_motion() {
     let Some((_gate, browser, user, server)) = setup() else { return };
     store_waits(&user);
-    let run = user.types("quorate submit waits").exits(0).word();
+    let run = user.run("quorate submit waits").exits(0).word();
     browser.open(&format!("{}/runs/{run}", server.url));
     browser.until(&format!("{FACTS}.includes('running')"));
     let turns = "getComputedStyle(document.querySelector('.facts .state svg')).animationName";
@@ -141,7 +141,7 @@ fn spinner_respects_reduced_motion() {
 #[test]
 fn leadership_is_transferred_and_buttons_are_disabled_without_quorum() {
     let Some((_gate, browser, user, server)) = setup() else { return };
-    SEED_COMMANDS.iter().for_each(|line| drop(user.types(&format!("quorate {line}")).exits(0)));
+    SEED_COMMANDS.iter().for_each(|line| drop(user.run(&format!("quorate {line}")).exits(0)));
     let others = join_two_nodes(&browser, &user, &server);
     browser.click("form[action='/cluster/leader'] button");
     browser.until("/^node [^1]/.test(document.querySelector('#quorum small').innerText)");
@@ -165,10 +165,10 @@ fn chosen_theme_overrides_the_system_theme_and_persists() {
     browser.command("Emulation.setEmulatedMedia", &prefers);
     browser.open(&format!("{}/runs", server.url));
     assert_eq!(browser.value(shown), true);
-    browser.types("body", "t");
+    browser.run("body", "t");
     browser.until(&format!("!({shown}) && document.documentElement.dataset.theme == 'light'"));
     browser.open(&format!("{}/workers", server.url));
     assert_eq!(browser.value(shown), false);
-    browser.types("body", "t");
+    browser.run("body", "t");
     browser.until(shown);
 }

@@ -112,7 +112,7 @@ fn setup() -> Option<(Gate, Browser, User, Server)> {
 fn store_waits(user: &User) -> PathBuf {
     let file = user.home.path().join("file");
     let path = user.file("waits.yaml", &WAITS.replace("FILE", &file.display().to_string()));
-    user.types(&format!("quorate apply -f {path}")).exits(0);
+    user.run(&format!("quorate apply -f {path}")).exits(0);
     file
 }
 
@@ -139,7 +139,7 @@ fn run_with_hundreds_of_tasks_updates_live() {
     let tasks: String = chain.chain(rest).collect();
     let script = format!("until [ -e {} ]; do sleep 0.02; done", file.display());
     let text = format!("name: large\ntasks:\n  - {{id: s0, run: \"{script}\"}}\n{tasks}");
-    let run = user.types(&format!("quorate submit {}", user.file("large.yaml", &text)));
+    let run = user.run(&format!("quorate submit {}", user.file("large.yaml", &text)));
     browser.open(&format!("{}/runs/{}", server.url, run.exits(0).word()));
     browser.until("document.querySelector('#node-s0')?.dataset.state == 'running'");
     fs::write(&file, "").unwrap();
@@ -155,8 +155,8 @@ fn run_with_a_hundred_tasks_is_complete_and_usable_over_a_slow_network() {
         (1..100).map(|at| format!("  - {{id: n{at}, needs: n{}, noop: true}}\n", at / 2)).collect();
     let text = format!("name: hundred\ntasks:\n  - {{id: n0, noop: true}}\n{tasks}");
     let path = user.file("hundred.yaml", &text);
-    user.types(&format!("quorate submit {path} --wait")).exits(0);
-    let run = user.types("quorate ls -q").exits(0).word();
+    user.run(&format!("quorate submit {path} --wait")).exits(0);
+    let run = user.run("quorate ls -q").exits(0).word();
     browser.throttle_to_4g();
     browser.open(&format!("{}/runs/{run}", server.url));
     let (_, moved) = browser.painted();
@@ -178,7 +178,7 @@ fn hung_server_is_distinguished_from_an_idle_one() {
     assert!(seen_at.contains(':'), "the banner lacks the time of the last update: {seen_at}");
     signal(&server.child, "CONT");
     browser.until("document.querySelector('#away').hidden");
-    user.types("quorate submit examples/hello.quorate.yaml").exits(0);
+    user.run("quorate submit examples/hello.quorate.yaml").exits(0);
     browser.until("!!document.querySelector('.runs a.row')");
 }
 
@@ -186,7 +186,7 @@ fn hung_server_is_distinguished_from_an_idle_one() {
 fn log_page_updates_live() {
     let Some((_gate, browser, user, server)) = setup() else { return };
     let file = store_waits(&user);
-    let run = user.types("quorate submit waits -p who=you").exits(0).word();
+    let run = user.run("quorate submit waits -p who=you").exits(0).word();
     browser.open(&format!("{}/runs/{run}/tasks/first", server.url));
     browser.until("!!document.querySelector('.log')?.innerText.includes('hello you')");
     fs::write(&file, "").unwrap();
@@ -196,7 +196,7 @@ fn log_page_updates_live() {
     let script =
         format!("until [ -e {} ]; do sleep 0.02; done; echo later; sleep 60", file.display());
     let text = format!("name: talks\ntasks:\n  - {{id: t, run: \"{script}\"}}\n");
-    let run = user.types(&format!("quorate submit {}", user.file("talks.yaml", &text))).word();
+    let run = user.run(&format!("quorate submit {}", user.file("talks.yaml", &text))).word();
     browser.open(&format!("{}/runs/{run}/logs", server.url));
     browser.until("document.body.innerText.includes('no output yet')");
     fs::write(&file, "").unwrap();
@@ -211,7 +211,7 @@ fn long_log_is_followed_to_its_end() {
     let text =
         format!("name: talks\ntasks:\n  - {{id: t, run: \"{script}; seq 100001 100100\"}}\n");
     let path = user.file("talks.yaml", &text);
-    let run = user.types(&format!("quorate submit {path}")).exits(0).word();
+    let run = user.run(&format!("quorate submit {path}")).exits(0).word();
     let page = format!("{}/runs/{run}/tasks/t", server.url);
     browser.open(&page);
     browser.until("document.querySelector('.log')?.innerText.includes('100000') == true");
@@ -228,7 +228,7 @@ fn join_two_nodes(browser: &Browser, user: &User, server: &Server) -> [Running; 
     let others = ["second", "third"].map(|name| {
         let folder = user.home.path().join(name).display().to_string();
         let line = "quorate server --no-tokens --no-worker --listen 127.0.0.1:0";
-        user.begins(&format!("{line} --join {address} --data {folder}"))
+        user.spawn(&format!("{line} --join {address} --data {folder}"))
     });
     browser.open(&format!("{}/cluster", server.url));
     browser.until("document.body.innerText.includes('All 3 voters are reachable')");
@@ -269,7 +269,7 @@ fn leader_change_is_shown_without_a_reload() {
 fn error_line_is_two_clicks_from_the_run_list() {
     let Some((_gate, browser, user, server)) = setup() else { return };
     let path = user.file("fails.yaml", FAILS);
-    user.types(&format!("quorate submit {path} --wait")).exits(3);
+    user.run(&format!("quorate submit {path} --wait")).exits(3);
     browser.open(&format!("{}/runs", server.url));
     browser.click("a.row");
     browser.click(".failure h2 a");
@@ -277,12 +277,12 @@ fn error_line_is_two_clicks_from_the_run_list() {
     let place = "document.querySelector('li:target').getBoundingClientRect()";
     browser.until(&format!("{place}.top > 0 && {place}.bottom < innerHeight"));
     let failed = browser.url();
-    browser.types("body", "r");
+    browser.run("body", "r");
     browser.until("document.activeElement.matches('.act[open] input')");
-    browser.types("input:focus", "\u{e00c}");
+    browser.run("input:focus", "\u{e00c}");
     browser.until("!document.querySelector('.act[open]')");
-    browser.types("body", "r");
-    browser.types("input:focus", "\u{e007}");
+    browser.run("body", "r");
+    browser.run("input:focus", "\u{e007}");
     browser.until("!!document.querySelector('.failure') && !location.pathname.includes('/tasks/')");
     assert!(!failed.starts_with(&browser.url()), "the retry must create a new run");
 }
@@ -291,8 +291,8 @@ fn error_line_is_two_clicks_from_the_run_list() {
 fn task_can_be_retried_with_only_tab_and_enter() {
     let Some((_gate, browser, user, server)) = setup() else { return };
     let path = user.file("fails.yaml", FAILS);
-    user.types(&format!("quorate submit {path} --wait")).exits(3);
-    let run = user.types("quorate ls -q").exits(0).word();
+    user.run(&format!("quorate submit {path} --wait")).exits(3);
+    let run = user.run("quorate ls -q").exits(0).word();
     browser.open(&server.url);
     browser.presses(TAB);
     assert_eq!(browser.value("document.activeElement.innerText"), "Skip to content");
@@ -315,41 +315,41 @@ fn task_can_be_retried_with_only_tab_and_enter() {
 #[test]
 fn approval_and_navigation_work_with_only_the_keyboard() {
     let Some((_gate, browser, user, server)) = setup() else { return };
-    user.types("quorate submit examples/approval.quorate.yaml").exits(0);
+    user.run("quorate submit examples/approval.quorate.yaml").exits(0);
     browser.open(&server.url);
-    browser.types("body", "ga");
+    browser.run("body", "ga");
     browser.until("location.pathname == '/approvals'");
     browser.until("document.body.innerText.includes('Print the report on sales?')");
-    browser.types("input[name='by']", "ann");
-    browser.types("input[name='inputs.copies']", "0\u{e007}");
+    browser.run("input[name='by']", "ann");
+    browser.run("input[name='inputs.copies']", "0\u{e007}");
     browser.until("document.body.innerText.includes('No pending approvals')");
-    browser.types("body", "gr");
+    browser.run("body", "gr");
     browser.until("location.pathname == '/runs'");
-    browser.types("body", "j\u{e007}");
+    browser.run("body", "j\u{e007}");
     browser.until(ALL_GREEN);
-    browser.types("body", "?");
+    browser.run("body", "?");
     browser.until("document.querySelector('dialog').innerText.includes('Run again')");
-    browser.types("dialog", "\u{e00c}");
-    browser.types("body", "\u{e009}k");
-    browser.types("dialog input", "approva");
+    browser.run("dialog", "\u{e00c}");
+    browser.run("body", "\u{e009}k");
+    browser.run("dialog input", "approva");
     browser.until("document.querySelector('dialog').innerText.includes('workflow')");
     let chosen = "getComputedStyle(document.querySelector('[aria-selected=true] a'))";
     let background = "getComputedStyle(document.querySelector('dialog'))";
     browser.until(&format!("{chosen}.backgroundColor != {background}.backgroundColor"));
-    browser.types("dialog input", "x");
+    browser.run("dialog input", "x");
     browser.until("document.querySelector('dialog').innerText.includes('No results.')");
-    browser.types("dialog input", "\u{e00c}");
-    browser.types("body", "/");
+    browser.run("dialog input", "\u{e00c}");
+    browser.run("body", "/");
     browser.until("!!document.querySelector('dialog input')");
-    browser.types("dialog input", "\u{e00c}");
-    browser.types("body", "l");
+    browser.run("dialog input", "\u{e00c}");
+    browser.run("body", "l");
     browser.until("location.pathname.endsWith('/logs')");
 }
 
 #[test]
 fn relative_times_advance_on_an_idle_page() {
     let Some((_gate, browser, user, server)) = setup() else { return };
-    user.types("quorate submit examples/hello.quorate.yaml --wait").exits(0);
+    user.run("quorate submit examples/hello.quorate.yaml --wait").exits(0);
     browser.open(&format!("{}/runs", server.url));
     let age = "parseInt(document.querySelector('.runs .ago').innerText)";
     let drawn = browser.value(age).as_u64().unwrap();
@@ -375,7 +375,7 @@ fn commands_shown_on_pages_are_valid() {
     assert!(lines.len() >= 12, "{lines:#?}");
     for line in lines {
         // Help is printed only if the preceding arguments parse.
-        user.types(&format!("quorate {line} --help")).exits(0);
+        user.run(&format!("quorate {line} --help")).exits(0);
         let mut files = line.split(' ').filter(|word| word.starts_with("examples/"));
         assert!(files.all(|file| folder.join(file).is_file()), "{line}");
     }
@@ -384,10 +384,10 @@ fn commands_shown_on_pages_are_valid() {
 #[test]
 fn live_update_keeps_a_filled_form_bound_to_its_run() {
     let Some((_gate, browser, user, server)) = setup() else { return };
-    let submit = || drop(user.types("quorate submit examples/approval.quorate.yaml").exits(0));
+    let submit = || drop(user.run("quorate submit examples/approval.quorate.yaml").exits(0));
     submit();
     browser.open(&format!("{}/approvals", server.url));
-    browser.types("input[name='comment']", "as agreed");
+    browser.run("input[name='comment']", "as agreed");
     let answers = "document.activeElement.form.action + document.activeElement.value";
     let before = browser.value(answers);
     submit();
@@ -399,7 +399,7 @@ fn live_update_keeps_a_filled_form_bound_to_its_run() {
 fn editor_validates_while_typing() {
     let Some((_gate, browser, _user, server)) = setup() else { return };
     browser.open(&format!("{}/new", server.url));
-    browser.types("textarea", "  - id: last\n    need: wave\n    run: 'true'\n");
+    browser.run("textarea", "  - id: last\n    need: wave\n    run: 'true'\n");
     browser.until("document.querySelector('#findings').innerText.includes('need')");
     browser.click(".found");
     let chosen = "document.activeElement.value.slice(document.activeElement.selectionStart)";
@@ -409,7 +409,7 @@ fn editor_validates_while_typing() {
                    document.activeElement.selectionStart, \
                    document.activeElement.selectionStart + 10, 'end')",
     );
-    browser.types("textarea", " ");
+    browser.run("textarea", " ");
     browser.until("!!document.querySelector('#findings #node-last')");
     browser.click("button.main");
     browser.until("location.pathname == '/workflows/hello'");
@@ -418,10 +418,10 @@ fn editor_validates_while_typing() {
 #[test]
 fn pages_work_on_small_screens_without_scripts_and_after_a_server_restart() {
     let Some((_gate, browser, user, server)) = setup() else { return };
-    SEED_COMMANDS.iter().for_each(|line| drop(user.types(&format!("quorate {line}")).exits(0)));
-    let run = user.types("quorate ls --workflow etl -q").word();
+    SEED_COMMANDS.iter().for_each(|line| drop(user.run(&format!("quorate {line}")).exits(0)));
+    let run = user.run("quorate ls --workflow etl -q").word();
     let path = user.file("fails.yaml", FAILS);
-    let failed = user.types(&format!("quorate submit {path} --wait")).exits(3).word();
+    let failed = user.run(&format!("quorate submit {path} --wait")).exits(3).word();
     browser.open(&format!("{}/runs/{failed}", server.url));
     browser.click(".failure h2 a");
     browser.until("!!document.querySelector('li:target')");
@@ -476,7 +476,7 @@ fn pages_work_on_small_screens_without_scripts_and_after_a_server_restart() {
     browser.until("!document.querySelector('#away').hidden");
     let data = user.home.path().join("data");
     let line = format!("quorate server --dev --listen {address} --data {}", data.display());
-    let _again = user.begins(&line);
+    let _again = user.spawn(&line);
     browser.until("document.querySelector('#away').hidden");
 }
 
@@ -487,12 +487,12 @@ fn admin_signs_in_creates_a_token_and_signs_out() {
     let mut user = User::new();
     let (server, admin) = Server::strict(&mut user);
     browser.open(&format!("{}/tokens", server.url));
-    browser.types("input[name='token']", &format!("{admin}\u{e007}"));
+    browser.run("input[name='token']", &format!("{admin}\u{e007}"));
     browser.until("document.querySelector('h1')?.innerText == 'Tokens'");
-    browser.types("input[name='name']", "ann\u{e007}");
+    browser.run("input[name='name']", "ann\u{e007}");
     browser.until("!!document.querySelector('.ask code')");
     let ann = browser.text(".ask code");
-    user.types(&format!("quorate --token {ann} ls")).exits(0);
+    user.run(&format!("quorate --token {ann} ls")).exits(0);
     browser.open(&format!("{}/audit", server.url));
     browser.until("document.body.innerText.includes('token/ann')");
     browser.click("form[action='/sign-out'] button");

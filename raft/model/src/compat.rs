@@ -343,3 +343,13 @@ impl Wait {
         self.sensor_count()
     }
 }
+
+/// The switch for seeded faults, which are now patches in `tests/mutants`.
+#[doc(hidden)]
+pub mod mutant {
+    /// Always false.
+    #[must_use]
+    pub const fn is(_name: &str) -> bool {
+        false
+    }
+}

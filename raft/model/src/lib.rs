@@ -18,7 +18,6 @@
 mod apply;
 mod compat;
 pub mod format;
-pub mod mutant;
 pub mod plan;
 mod state;
 mod types;
@@ -40,6 +39,8 @@ pub mod workflow {
     pub use crate::types::workflow::*;
 }
 
+#[doc(hidden)]
+pub use compat::mutant;
 #[doc(hidden)]
 pub use compat::root::*;
 
