@@ -324,16 +324,26 @@ impl<'a> Schemas<'a> {
         self.document.pointer(&link[1..]).expect("a reference resolves")
     }
 
+    /// Returns a schema's name and its deprecated aliases. A renamed schema must keep the facts
+    /// that were released under its old name.
+    fn names_of(&self, name: &'a str, link: &str) -> Vec<&'a str> {
+        let aliases = entries(&self.document["components"]["schemas"])
+            .filter(|(_, alias)| alias["deprecated"] == true && alias["$ref"] == link);
+        aliases.map(|(alias, _)| alias.as_str()).chain([name]).collect()
+    }
+
     /// Adds a schema. What one of several alternatives requires is not required overall.
     fn add(&mut self, subject: &str, schema: &'a Value, is_input: bool, is_alternative: bool) {
         self.facts.add(subject, "-");
         if let Some(link) = schema["$ref"].as_str() {
             let name =
                 link.trim_start_matches("#/$defs/").trim_start_matches("#/components/schemas/");
-            self.facts.add(subject, format!("&{name}"));
-            let named = format!("{}:{name}", if is_input { "in" } else { "out" });
-            if self.seen.insert(named.clone()) {
-                self.add(&named, self.target(schema), is_input, false);
+            for name in self.names_of(name, link) {
+                self.facts.add(subject, format!("&{name}"));
+                let named = format!("{}:{name}", if is_input { "in" } else { "out" });
+                if self.seen.insert(named.clone()) {
+                    self.add(&named, self.target(schema), is_input, false);
+                }
             }
         }
         let types = items(&schema["type"]).chain([&schema["type"]]).filter_map(Value::as_str);
@@ -433,4 +443,22 @@ fn only_additions_are_compatible() {
         ["file.a: lost \"x\"", "file.a: lost string"]
     );
     assert_eq!(breaks(json!({"properties": {"b": a}})).len(), 3);
+}
+
+#[test]
+fn renamed_schema_needs_an_alias_and_keeps_its_facts() {
+    let link = |name: &str| format!("#/components/schemas/{name}");
+    let facts = |name: &str, schemas: Value| {
+        input_facts(&json!({"$ref": link(name), "components": {"schemas": schemas}}))
+    };
+    let object = json!({"properties": {"a": {}}});
+    let released = facts("Old", json!({"Old": object}));
+    let breaks = |schemas: Value| facts("New", schemas).breaks(&released);
+    let alias = |name: &str| json!({"$ref": link(name), "deprecated": true});
+    assert!(breaks(json!({"New": object, "Old": alias("New")})).is_empty());
+    assert_eq!(breaks(json!({"New": object})).len(), 3);
+    assert_eq!(breaks(json!({"New": object, "Other": object, "Old": alias("Other")})).len(), 3);
+    assert_eq!(breaks(json!({"New": {}, "Old": alias("New")})), ["in:Old.a: lost -"]);
+    let stricter = json!({"properties": {"a": {}}, "required": ["a"]});
+    assert_eq!(breaks(json!({"New": stricter, "Old": alias("New")})), ["in:Old.a: newly required"]);
 }

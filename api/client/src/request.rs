@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use futures_util::{Stream, TryStreamExt as _};
 use quorate_wire::error::Problem;
 use quorate_wire::header::IDEMPOTENCY_KEY;
@@ -233,7 +234,7 @@ impl Endpoints {
 
     /// Sends a request with retries and returns the whole body.
     pub(crate) async fn bytes(&self, request: Request, deadline: Duration) -> Result<Bytes, Error> {
-        match self.retry(request, deadline, ReadMode::Whole).await? {
+        match self.send(request, deadline, ReadMode::Whole).await? {
             Received::Whole(bytes) => Ok(bytes),
             Received::Head(_) => unreachable!("the whole body was requested"),
         }
@@ -245,7 +246,7 @@ impl Endpoints {
         request: Request,
         deadline: Duration,
     ) -> Result<Response, Error> {
-        match self.retry(request, deadline, ReadMode::Head).await? {
+        match self.send(request, deadline, ReadMode::Head).await? {
             Received::Head(response) => Ok(response),
             Received::Whole(_) => unreachable!("only the head was requested"),
         }
@@ -261,6 +262,16 @@ impl Endpoints {
         let response = self.open(request, deadline).await?;
         let broken = |error: reqwest::Error| Error::Unexpected { reason: root_cause(&error) };
         Ok(response.bytes_stream().map_err(broken))
+    }
+
+    /// Boxes the retry loop, so that its state machine is not embedded in that of every caller.
+    fn send(
+        &self,
+        request: Request,
+        deadline: Duration,
+        mode: ReadMode,
+    ) -> BoxFuture<'_, Result<Received, Error>> {
+        Box::pin(self.retry(request, deadline, mode))
     }
 
     async fn retry(

@@ -14,16 +14,32 @@ use super::error::ApiError;
 use crate::suggest::nearest;
 
 /// Deserializes two types that share a body. A null field is treated as absent.
-pub(crate) fn read<A, B>(mut fields: Map<String, Value>) -> Result<(A, B), ApiError>
+pub(crate) fn read<A, B>(body: &[u8]) -> Result<(A, B), ApiError>
 where
     A: DeserializeOwned,
     B: DeserializeOwned,
 {
-    let (of_a, of_b) = (names::<A>(), names::<B>());
-    refuse_unknown(&fields, &[of_a, of_b].concat())?;
+    let [first, second] = split(body, names::<A>(), names::<B>())?;
+    Ok((part(first)?, part(second)?))
+}
+
+/// Parses a body and divides its fields between two types. Not generic, so it is compiled once.
+fn split(
+    body: &[u8],
+    first: &[&str],
+    second: &[&str],
+) -> Result<[Map<String, Value>; 2], ApiError> {
+    let body = if body.is_empty() { b"{}" } else { body };
+    let mut fields: Map<String, Value> = serde_json::from_slice(body).map_err(|error| {
+        let number = |at: usize| u32::try_from(at).ok();
+        let (line, column) = (number(error.line()), number(error.column()));
+        let issue = ValidationIssue { line, column, ..ValidationIssue::at("", error.to_string()) };
+        ApiError::new(Code::Syntax, "the body is not a JSON object").with_errors(vec![issue])
+    })?;
+    refuse_unknown(&fields, &[first, second].concat())?;
     fields.retain(|_, value| !value.is_null());
-    let (a, b) = fields.into_iter().partition(|(name, _)| of_a.contains(&name.as_str()));
-    Ok((part(a)?, part(b)?))
+    let (first, second) = fields.into_iter().partition(|(name, _)| first.contains(&name.as_str()));
+    Ok([first, second])
 }
 
 fn refuse_unknown(fields: &Map<String, Value>, known: &[&str]) -> Result<(), ApiError> {
@@ -128,7 +144,7 @@ impl<'de> Deserializer<'de> for Listener<'_> {
     }
 
     fn deserialize_any<V: Visitor<'de>>(self, _visitor: V) -> Result<V::Value, Self::Error> {
-        Err(de::Error::custom("it only listens"))
+        Err(de::Error::custom("only the field names are recorded"))
     }
 
     forward_to_deserialize_any! {

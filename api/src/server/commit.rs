@@ -2,6 +2,7 @@
 
 use axum::http::HeaderValue;
 use axum::response::{IntoResponse, Response};
+use futures_util::future::BoxFuture;
 use quorate_model::{Answer, Command, LogIndex, Reply, Request};
 use quorate_wire::error::Code;
 use quorate_wire::header::INDEX;
@@ -31,7 +32,10 @@ impl Applied {
 
     /// Adds the log index and the replay marker to a response's headers.
     pub(crate) fn on(&self, answer: impl IntoResponse) -> Response {
-        let mut response = answer.into_response();
+        self.add_headers(answer.into_response())
+    }
+
+    fn add_headers(&self, mut response: Response) -> Response {
         if let Some(LogIndex(index)) = self.index {
             response.headers_mut().insert(INDEX, HeaderValue::from(index));
         }
@@ -51,10 +55,16 @@ impl Applied {
 impl WriteRequest {
     /// Commits a command. If `command` is a validation error but the same request was accepted
     /// earlier, returns the original result instead of the error.
-    pub(crate) async fn commit(
+    ///
+    /// The future is boxed, so that its state machine is not embedded in that of every handler.
+    pub(crate) fn commit(
         &self,
         command: Result<Command, ApiError>,
-    ) -> Result<Applied, ApiError> {
+    ) -> BoxFuture<'_, Result<Applied, ApiError>> {
+        Box::pin(self.propose(command))
+    }
+
+    async fn propose(&self, command: Result<Command, ApiError>) -> Result<Applied, ApiError> {
         let (backend, caller) = (&self.context.app.backend, &self.context.caller);
         match command {
             Ok(command) => {
@@ -67,7 +77,7 @@ impl WriteRequest {
             Err(failure) => {
                 let Some(key) = &self.key else { return Err(failure) };
                 backend.catch_up().await?;
-                match self.context.app.with_state(|state| state.answered(key)) {
+                match self.context.app.with_state(|state| state.cached_answer(key)) {
                     Some(answer) => Applied::new(None, answer),
                     None => Err(failure),
                 }

@@ -1,7 +1,7 @@
 //! The error type of handlers, and its conversion to a response.
 //!
-//! A handler returns a `ApiError`. The outermost layer adds the request's path and ID and renders it
-//! as a [`Problem`] (RFC 9457).
+//! A handler returns an [`ApiError`]. The outermost layer adds the request's path and ID and
+//! renders it as a [`Problem`] (RFC 9457).
 
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
@@ -97,7 +97,7 @@ impl IntoResponse for ApiError {
 
 impl From<Rejection> for ApiError {
     fn from(rejection: Rejection) -> Self {
-        let detail = rejection.to_string();
+        let detail = quorate_wire::stored_text::reword(&rejection.to_string()).into_owned();
         let (code, run) = match rejection {
             Rejection::NoSuchWorkflow { .. } => (Code::NoSuchWorkflow, None),
             Rejection::NoSuchVersion { .. } => (Code::NoSuchVersion, None),

@@ -18,6 +18,7 @@ pub(crate) mod context;
 pub(crate) mod error;
 pub(crate) mod external_op;
 pub(crate) mod feed;
+pub(crate) mod handler;
 pub(crate) mod inflight;
 pub(crate) mod log_lines;
 pub(crate) mod long_poll;

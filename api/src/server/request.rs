@@ -13,13 +13,12 @@ use axum::http::{HeaderMap, HeaderName, Method, Uri, header};
 use bytes::{Bytes, BytesMut};
 use futures_util::StreamExt;
 use quorate_model::{IdempotencyKey, KEY_BYTES_MAX};
-use quorate_wire::error::{Code, ValidationIssue};
+use quorate_wire::error::Code;
 use quorate_wire::header::IDEMPOTENCY_KEY;
 use quorate_wire::page::{self, PAGE_LIMIT_DEFAULT, PAGE_LIMIT_MAX, Page};
 use quorate_wire::request::Empty;
 use quorate_wire::time::{Span, Time};
 use serde::de::DeserializeOwned;
-use serde_json::{Map, Value};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::body;
@@ -347,14 +346,6 @@ impl WriteRequest {
         A: DeserializeOwned,
         B: DeserializeOwned,
     {
-        let bytes = if self.body.is_empty() { b"{}" } else { &self.body[..] };
-        let fields: Map<String, Value> = serde_json::from_slice(bytes).map_err(|error| {
-            let number = |at: usize| u32::try_from(at).ok();
-            let (line, column) = (number(error.line()), number(error.column()));
-            let fault =
-                ValidationIssue { line, column, ..ValidationIssue::at("", error.to_string()) };
-            ApiError::new(Code::Syntax, "the body is not a JSON object").with_errors(vec![fault])
-        })?;
-        body::read(fields)
+        body::read(&self.body)
     }
 }

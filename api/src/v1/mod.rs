@@ -47,6 +47,7 @@ use quorate_wire::view::{Calendar, Channel, Environment, Secret, Variable};
 
 use crate::server::context::AppState;
 use crate::server::error::ApiError;
+use crate::server::handler::AnyHandler;
 use crate::server::middleware::auth::guard;
 pub(crate) use schema::OPENAPI;
 
@@ -93,7 +94,7 @@ macro_rules! routes {
         pub(crate) fn routes(app: &Arc<AppState>) -> Router<Arc<AppState>> {
             Router::new()
                 $(.route($path, MethodRouter::new()$(
-                    .merge(guard(app, $role, $method($($handler)::+ $(::<$of>)?)))
+                    .merge(guard(app, $role, $method(AnyHandler::new($($handler)::+ $(::<$of>)?))))
                 )+))+
                 .fallback(no_such_route)
                 .method_not_allowed_fallback(method_not_allowed)

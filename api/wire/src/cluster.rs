@@ -42,6 +42,7 @@ pub struct Cluster {
 
 /// The result of comparing state hashes between voters.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct ConsistencyCheck {
     /// The last log index at which a quorum had the same state as this node; 0 if there is none
     /// yet.
@@ -55,6 +56,7 @@ pub struct ConsistencyCheck {
 
 /// The disk status of a node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Storage {
     /// `ok`, `low` (new work is refused), `full` (writes are refused), or `failed` (the
     /// node stops).

@@ -1,49 +1,36 @@
 //! Hex and base64 encoding.
 
+use base64::Engine as _;
+use base64::alphabet;
+use base64::engine::general_purpose::{GeneralPurpose, NO_PAD, STANDARD};
+
+/// Ignores the unused bits of the last digit.
+const LENIENT: GeneralPurpose =
+    GeneralPurpose::new(&alphabet::STANDARD, NO_PAD.with_decode_allow_trailing_bits(true));
+
 /// Decodes a hexadecimal string.
+#[must_use]
 pub fn hex(text: &str) -> Option<Vec<u8>> {
-    let digit = |at: u8| char::from(at).to_digit(16).and_then(|digit| u8::try_from(digit).ok());
-    let pairs = text.as_bytes().chunks(2);
-    pairs.map(|pair| Some(digit(*pair.first()?)? << 4 | digit(*pair.get(1)?)?)).collect()
+    hex::decode(text).ok()
 }
 
-/// Decodes base64, with or without padding.
+/// Decodes base64, with any amount of padding. Bits that do not fill a byte are ignored.
 #[must_use]
 pub fn base64(text: &str) -> Option<Vec<u8>> {
-    let (mut bytes, mut bits, mut count) = (Vec::new(), 0_u32, 0);
-    for digit in text.trim_end_matches('=').bytes() {
-        let value = match digit {
-            b'A'..=b'Z' => digit - b'A',
-            b'a'..=b'z' => digit - b'a' + 26,
-            b'0'..=b'9' => digit - b'0' + 52,
-            b'+' => 62,
-            b'/' => 63,
-            _ => return None,
-        };
-        bits = bits << 6 | u32::from(value);
-        count += 6;
-        if count >= 8 {
-            count -= 8;
-            bytes.push(u8::try_from(bits >> count & 0xff).ok()?);
-        }
+    let digits = text.trim_end_matches('=');
+    if digits.len() % 4 != 1 {
+        return LENIENT.decode(digits).ok();
     }
+    // The library rejects a lone last digit. Complete its byte, and then drop that byte.
+    let mut bytes = LENIENT.decode(format!("{digits}A")).ok()?;
+    bytes.pop();
     Some(bytes)
 }
 
 /// Encodes bytes as padded base64.
 #[must_use]
 pub fn to_base64(bytes: &[u8]) -> String {
-    const DIGITS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
-    let mut text = String::new();
-    for group in bytes.chunks(3) {
-        let bits = group.iter().fold(0, |bits, &byte| bits << 8 | usize::from(byte));
-        let bits = bits << (8 * (3 - group.len()));
-        for at in 0..4 {
-            let digit = DIGITS[bits >> (18 - 6 * at) & 63];
-            text.push(if at <= group.len() { char::from(digit) } else { '=' });
-        }
-    }
-    text
+    STANDARD.encode(bytes)
 }
 
 #[cfg(test)]
@@ -61,5 +48,18 @@ mod tests {
         assert_eq!(base64("/+8").as_deref(), Some(&[255, 239][..]));
         assert_eq!(to_base64(&[255, 239]), "/+8=");
         assert_eq!(base64("Zm 9v"), None);
+    }
+
+    /// Stored webhook secrets may rely on this leniency.
+    #[test]
+    fn base64_ignores_extra_padding_and_leftover_bits() {
+        for (text, bytes) in
+            [("Zg=", "f"), ("Zg====", "f"), ("Zh", "f"), ("Zm9vZ", "foo"), ("Z", "")]
+        {
+            assert_eq!(base64(text).as_deref(), Some(bytes.as_bytes()), "{text}");
+        }
+        for text in ["Zm9v!", "Zg==Zg", "Z=g", "-_8", "Zm9é"] {
+            assert_eq!(base64(text), None, "{text}");
+        }
     }
 }

@@ -127,6 +127,7 @@ impl Code {
 
 /// The body of every error response, sent as `application/problem+json` (RFC 9457).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Problem {
     /// Problem type: `urn:quorate:problem:` followed by the code.
     #[serde(rename = "type")]
@@ -149,6 +150,7 @@ pub struct Problem {
     pub request_id: String,
     /// ID of the run that the error is about, or that caused the conflict.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "schema", schemars(with = "Option<crate::schema::RunId>"))]
     pub run: Option<RunId>,
     /// All validation errors in the workflow file or request body, with their positions.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -158,6 +160,7 @@ pub struct Problem {
 /// A validation error or warning in a workflow file or request body. Lines and columns start at 1,
 /// and the end position is exclusive.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct ValidationIssue {
     /// Machine-readable code.
     #[serde(default)]

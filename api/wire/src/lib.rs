@@ -3,6 +3,7 @@
 //! - [`request`] and [`view`] hold the request and response bodies, and [`error`] the error codes.
 //! - [`header`], [`page`], [`time`], [`token`] and [`encoding`] define the smaller formats.
 //! - [`graph`] and [`diff`] render views, so that the CLI and the console show the same result.
+//! - With the `schema` feature, which only tests enable, the bodies implement `JsonSchema`.
 //!
 //! JSON field names and values are stable: they are only ever added, and clients ignore those they
 //! do not know. This crate has no network code and no async runtime. Routes and handlers are in
@@ -17,6 +18,9 @@ pub mod graph;
 pub mod header;
 pub mod page;
 pub mod request;
+#[cfg(feature = "schema")]
+pub mod schema;
+pub mod stored_text;
 pub mod time;
 pub mod token;
 pub mod view;

@@ -6,8 +6,6 @@
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::encoding::hex;
-
 /// Default page size.
 pub const PAGE_LIMIT_DEFAULT: usize = 50;
 
@@ -16,6 +14,8 @@ pub const PAGE_LIMIT_MAX: usize = 1_000;
 
 /// A page of a list.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "schema", schemars(rename = "{T}Page"))]
 pub struct Page<T> {
     /// Items on this page. A page can be short or empty and still not be the last one.
     pub items: Vec<T>,
@@ -38,12 +38,12 @@ impl<T> Page<T> {
 /// Encodes a position as a page token. `list` identifies the list by its path and filters.
 pub fn encode_token(list: &str, position: &[u8]) -> String {
     let check = checksum(list, position);
-    position.iter().chain(&check).map(|byte| format!("{byte:02x}")).collect()
+    hex::encode([position, &check].concat())
 }
 
 /// Decodes a page token. Returns `None` unless the token was issued for this list.
 pub fn decode_token(list: &str, token: &str) -> Option<Vec<u8>> {
-    let bytes = hex(token)?;
+    let bytes = hex::decode(token).ok()?;
     let (position, check) = bytes.split_at_checked(bytes.len().checked_sub(CHECK_BYTES)?)?;
     (checksum(list, position) == check).then(|| position.to_vec())
 }

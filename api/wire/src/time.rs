@@ -4,7 +4,7 @@ use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;
 
-use jiff::{SpanRelativeTo, Timestamp};
+use jiff::Timestamp;
 use quorate_model::{DurationMs, UnixMs};
 use serde::{Deserialize, Serialize};
 
@@ -113,12 +113,7 @@ pub struct SpanError(String);
 impl FromStr for Span {
     type Err = SpanError;
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let error = || SpanError(text.to_owned());
-        let span: jiff::Span = text.parse().map_err(|_| error())?;
-        // Months are rejected because their length varies.
-        let span = span.to_duration(SpanRelativeTo::days_are_24_hours()).map_err(|_| error())?;
-        let ms = u64::try_from(span.as_millis()).map_err(|_| error())?;
-        Ok(Self(DurationMs(ms)))
+        quorate_spec::parse_duration(text).map(Self).ok_or_else(|| SpanError(text.to_owned()))
     }
 }
 

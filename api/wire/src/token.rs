@@ -3,8 +3,6 @@
 //! The prefix helps secret scanners find leaked tokens. The checksum distinguishes a truncated or
 //! mistyped token from a revoked one.
 
-use std::fmt::Write as _;
-
 use xxhash_rust::xxh3::xxh3_64;
 
 const PREFIX: &str = "qr_";
@@ -24,11 +22,7 @@ const CHECK_DIGITS: usize = 8;
 pub fn mint() -> String {
     let mut random = [0; RANDOM_BYTES];
     getrandom::fill(&mut random).expect("the system random number generator works");
-    let mut text = PREFIX.to_owned();
-    for byte in random {
-        // Writing to a `String` cannot fail.
-        let _ = write!(text, "{byte:02x}");
-    }
+    let text = format!("{PREFIX}{}", hex::encode(random));
     let check = check(&text);
     text + &check
 }

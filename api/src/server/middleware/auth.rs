@@ -168,7 +168,7 @@ fn changes_upgrade_hold(command: &Command) -> bool {
 
 /// Lists the objects that a command changes, each with its workflow.
 fn affected_objects(app: &AppState, command: &Command) -> Result<Vec<AuditAction>, ApiError> {
-    let mut gist = app.with_state(|state| command.gist(state));
+    let mut gist = app.with_state(|state| command.audit_action(state));
     if let Some(gist) = gist.as_mut().filter(|gist| gist.workflow.is_none()) {
         // The state does not know the workflow of a run that has moved to the history.
         let mut words = gist.subject.split('/');

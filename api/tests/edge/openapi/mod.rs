@@ -4,8 +4,9 @@
 //! To regenerate it, run `UPDATE_GOLDENFILES=1 cargo test -p quorate-api --test edge` and review
 //! the diff.
 
+mod aliases;
 mod operation;
-mod source;
+mod schemas;
 
 use std::collections::BTreeMap;
 use std::fs;

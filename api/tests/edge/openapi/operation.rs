@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use quorate_api::error::Code;
 use quorate_api::{PARAMETERS, ROUTES, Route};
 use serde_json::{Map, Value, json};
-use syn::{File, FnArg, Item, ItemFn, Type};
 
-use super::source::{Side, Types, arguments, comment, last};
+use super::aliases;
+use super::schemas::{Schemas, Side, markdown};
 use crate::access::nowhere;
 use crate::site::Site;
 
@@ -51,21 +51,36 @@ fn form(name: &str) -> Option<(&'static str, &'static str)> {
     })
 }
 
+/// Returns the type of a path parameter.
+fn path_type(name: &str) -> &'static str {
+    match name {
+        "attempt" => "AttemptSelector",
+        "backfill" | "member" | "worker" => "u64",
+        "instant" | "path" | "schedule" | "task" => "String",
+        "name" | "trigger" => "Name",
+        "run" => "RunId",
+        "version" => "u32",
+        _ => panic!("add the path parameter {name} to `path_type` in {}", file!()),
+    }
+}
+
 /// Generates the whole OpenAPI document.
 pub(super) async fn describe() -> Value {
-    let mut writer = Writer { types: Types::read(), site: Site::new(), names: BTreeSet::new() };
+    let mut writer = Writer { types: Schemas::new(), site: Site::new(), names: BTreeSet::new() };
     let mut paths: BTreeMap<String, Map<String, Value>> = BTreeMap::new();
     for route in ROUTES {
         let operation = writer.operation(route).await;
         let path = route.path.replace("{*", "{");
         paths.entry(path).or_default().insert(route.method.to_owned(), operation);
     }
-    let problem = writer.types.schema("Problem", Side::Told);
+    let problem = writer.types.schema("Problem", Side::Response);
     let statuses: BTreeSet<u16> = Code::ALL.iter().map(|code| code.status().as_u16()).collect();
     let failures: Map<String, Value> = statuses
         .into_iter()
         .map(|status| (status.to_string(), failure(status, &problem)))
         .collect();
+    let mut schemas = writer.types.into_components();
+    aliases::add(&mut schemas);
     json!({
         "openapi": "3.1.0",
         "info": {
@@ -84,7 +99,7 @@ pub(super) async fn describe() -> Value {
                 "description": "Create a token with `quorate token create`. A server started \
                     with `--dev` on a loopback address does not require one.",
             }},
-            "schemas": writer.types.schemas,
+            "schemas": schemas,
             "responses": failures,
         },
     })
@@ -102,7 +117,7 @@ fn failure(status: u16, problem: &Value) -> Value {
 }
 
 struct Writer {
-    types: Types,
+    types: Schemas,
     /// A test server, used to discover the query parameters of each route.
     site: Site,
     /// Operation IDs used so far.
@@ -117,9 +132,9 @@ impl Writer {
         let handler = Handler::find(handler);
         let names = path.split('/').filter_map(|word| word.strip_prefix('{'));
         let mut parameters = Vec::new();
-        for (name, of) in names.zip(handler.path_types()) {
-            let schema = self.types.of(&of, Side::Asked, &BTreeMap::new());
+        for name in names {
             let name = name.trim_matches(['*', '}']);
+            let schema = self.types.schema(path_type(name), Side::Request);
             let parameter = json!({"name": name, "in": "path", "required": true, "schema": schema});
             parameters.push(parameter);
         }
@@ -173,7 +188,7 @@ impl Writer {
         } else if of.contains(['|', '-']) {
             json!({"type": "string", "enum": of.split('|').collect::<Vec<_>>()})
         } else {
-            self.types.schema(of, Side::Asked)
+            self.types.schema(of, Side::Request)
         };
         json!({"name": name, "in": "query", "description": about, "schema": schema})
     }
@@ -188,7 +203,7 @@ impl Writer {
             }});
         }
         let schemas: Vec<Value> =
-            types.iter().map(|one| self.types.schema(one, Side::Asked)).collect();
+            types.iter().map(|one| self.types.schema(one, Side::Request)).collect();
         let schema = match &schemas[..] {
             [one] => one.clone(),
             several => json!({"allOf": several}),
@@ -218,8 +233,8 @@ impl Writer {
                     Value::Null,
                 ),
                 (None, _) => {
-                    let schema = self.types.schema(of, Side::Told);
-                    ("application/json", self.types.gist(of), schema)
+                    let schema = self.types.schema(of, Side::Response);
+                    ("application/json", self.types.summary(of), schema)
                 }
             };
             let response = responses.entry(status.to_string());
@@ -316,32 +331,31 @@ fn name(route: &Route) -> String {
     words.collect::<Vec<_>>().join("_").replace(['-', '.'], "_")
 }
 
-/// The parsed source of a handler function.
+/// The doc comment of a handler function.
 struct Handler {
-    found: ItemFn,
-    /// The file that defines the handler.
-    file: File,
+    name: String,
+    comment: String,
 }
 
 impl Handler {
     fn find(handler: &str) -> Self {
-        let (module, function) = handler.split_once("::").unwrap();
-        let (module, function) = (module.trim(), function.trim());
+        let name = handler.replace(' ', "");
+        let (module, function) = name.split_once("::").unwrap();
         let path = format!("{}/src/v1/{module}.rs", env!("CARGO_MANIFEST_DIR"));
-        let file = syn::parse_file(&std::fs::read_to_string(path).unwrap()).unwrap();
-        let found = file.items.iter().find_map(|item| {
-            let Item::Fn(found) = item else { return None };
-            (found.sig.ident == function).then(|| found.clone())
-        });
-        let found = found.unwrap_or_else(|| panic!("no function {handler}"));
-        Self { found, file }
+        let source = std::fs::read_to_string(path).unwrap();
+        let signature = |bracket| source.find(&format!("pub(super) async fn {function}{bracket}"));
+        let start = signature('(').or_else(|| signature('<'));
+        let before = &source[..start.unwrap_or_else(|| panic!("no function {name}"))];
+        let header = before.rsplit("\n\n").next().unwrap();
+        let lines: Vec<_> = header.lines().filter_map(|line| line.strip_prefix("///")).collect();
+        Self { name, comment: markdown(&lines.join("\n")) }
     }
 
     /// Splits the doc comment into its first sentence and the remaining paragraphs. The comment
     /// must start with a list of routes that includes `path`.
     fn summary_and_details(&self, path: &str) -> (String, Vec<String>) {
-        let (name, said) = (&self.found.sig.ident, comment(&self.found.attrs));
-        let (routes, text) = said.split_once("`: ").unwrap_or_else(|| {
+        let Self { name, comment } = self;
+        let (routes, text) = comment.split_once("`: ").unwrap_or_else(|| {
             panic!("start the doc comment of {name} with `METHOD /path`: and a verb plus object")
         });
         assert!(routes.contains(path), "the comment of {name} does not name {path}");
@@ -363,23 +377,5 @@ impl Handler {
         let mut letters = summary.chars();
         let summary = letters.next().into_iter().flat_map(char::to_uppercase).chain(letters);
         (summary.collect(), details)
-    }
-
-    /// Returns the types of the path parameters, from an argument such as `Path<(RunId, String)>` or
-    /// an alias of it.
-    fn path_types(&self) -> Vec<Type> {
-        let inputs = self.found.sig.inputs.iter().filter_map(|input| {
-            let FnArg::Typed(input) = input else { return None };
-            let alias = self.file.items.iter().find_map(|item| {
-                let Item::Type(alias) = item else { return None };
-                (alias.ident == last(&input.ty).ident).then_some(&alias.ty)
-            });
-            Some(alias.unwrap_or(&input.ty))
-        });
-        let at = inputs.filter(|of| last(of).ident == "Path").flat_map(|of| arguments(of)).next();
-        match at {
-            Some(Type::Tuple(several)) => several.elems.into_iter().collect(),
-            one => one.into_iter().collect(),
-        }
     }
 }

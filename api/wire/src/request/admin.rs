@@ -10,6 +10,7 @@ use super::{BY_BYTES_MAX, at_most};
 
 /// Changes to a workflow's status. The definition is not affected.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct UpdateWorkflowRequest {
     /// Whether the workflow is paused. While it is paused, its current and future runs start no
     /// tasks.
@@ -18,6 +19,7 @@ pub struct UpdateWorkflowRequest {
 
 /// A request to create or update a notification channel.
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct PutChannelRequest {
     /// Channel kind, such as `slack` or `email`.
     pub kind: String,
@@ -26,6 +28,7 @@ pub struct PutChannelRequest {
     pub options: BTreeMap<String, String>,
     /// Events to send, for the cluster and for workflows without `alerts`. Default: all events that
     /// report a problem.
+    #[cfg_attr(feature = "schema", schemars(with = "Option<BTreeSet<crate::schema::AlertKind>>"))]
     pub when: Option<BTreeSet<AlertKind>>,
     /// Minimum interval between messages, up to `24h`. Default: `1m`.
     pub every: Option<String>,
@@ -33,6 +36,7 @@ pub struct PutChannelRequest {
 
 /// The size of a pool.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct PutPoolRequest {
     /// Number of slots. By default, each running task uses one.
     pub slots: u32,
@@ -40,6 +44,7 @@ pub struct PutPoolRequest {
 
 /// The plaintext value of a secret.
 #[derive(Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct SecretValue {
     /// Value of the secret, from 4 bytes to 32 KiB.
     pub value: String,
@@ -54,6 +59,7 @@ impl fmt::Debug for SecretValue {
 
 /// Who requests an action.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Actor {
     /// Name of the requester. It is not verified.
@@ -63,6 +69,7 @@ pub struct Actor {
 
 /// A request to add a node.
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct AddMemberRequest {
     /// The node's address, as `HOST:PORT`.
     pub address: String,
@@ -72,6 +79,7 @@ pub struct AddMemberRequest {
 
 /// A request to transfer leadership.
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct TransferLeadershipRequest {
     /// The id of the new leader. Default: any other voter.
     pub to: Option<u64>,

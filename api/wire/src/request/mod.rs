@@ -40,10 +40,12 @@ const BY_BYTES_MAX: usize = 128;
 
 /// An empty body.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Empty {}
 
 /// Who requests an action, and why.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Attribution {
     /// Name of the requester. It is not verified.
@@ -56,9 +58,11 @@ pub struct Attribution {
 
 /// A request to create runs for past scheduled times.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct CreateBackfillRequest {
     /// Schedule to backfill. Required unless `failed_of` is set.
+    #[cfg_attr(feature = "schema", schemars(with = "Option<String>"))]
     pub schedule: Option<ScheduleId>,
     /// Start of the range, such as `2026-11-01` or `2026-11-01T09:30`.
     pub from: Option<String>,
@@ -68,6 +72,7 @@ pub struct CreateBackfillRequest {
     /// that day.
     pub instants: Vec<String>,
     /// ID of an earlier backfill. Selects the scheduled times whose runs did not succeed in it.
+    #[cfg_attr(feature = "schema", schemars(with = "Option<u64>"))]
     pub failed_of: Option<BackfillId>,
     /// Order in which the runs start.
     pub order: Order,
@@ -88,6 +93,7 @@ pub struct CreateBackfillRequest {
 
 /// The order in which a backfill starts its runs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum Order {
     /// Oldest first.
@@ -99,14 +105,18 @@ pub enum Order {
 
 /// A request to create an API token.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct CreateTokenRequest {
     /// Unique name of the token.
+    #[cfg_attr(feature = "schema", schemars(with = "crate::schema::Name"))]
     pub name: Name,
     /// Role that the token grants.
+    #[cfg_attr(feature = "schema", schemars(with = "crate::schema::Role"))]
     pub role: Role,
     /// Workflows that the token may change, as names or patterns such as `sales-*`. Empty means
     /// all.
     #[serde(default)]
+    #[cfg_attr(feature = "schema", schemars(with = "Vec<String>"))]
     pub workflows: Vec<WorkflowPattern>,
     /// Lifetime of the token, such as `90d` or `12h`. By default, the token never expires.
     pub expires_in: Option<String>,

@@ -12,6 +12,7 @@ use super::{BY_BYTES_MAX, REASON_BYTES_MAX, at_most};
 // The server parses the keys of `vars` and `labels` as names. The client sends plain strings, so
 // that the server reports an invalid name with its position.
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct StartRunRequest<K: Ord = Name> {
     /// Values for the workflow's parameters.
@@ -33,6 +34,7 @@ pub struct StartRunRequest<K: Ord = Name> {
     /// A value without an offset is in the workflow's time zone. Default: now.
     pub logical_time: Option<String>,
     /// ID for the new run. It must be an unused UUID. By default, one is generated.
+    #[cfg_attr(feature = "schema", schemars(with = "Option<crate::schema::RunId>"))]
     pub run_id: Option<RunId>,
     /// Run only this task and the tasks downstream of it.
     pub from: Option<String>,
@@ -62,6 +64,7 @@ impl<K: Ord> Default for StartRunRequest<K> {
 
 /// The workflow version to run.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct VersionSelector {
     /// Version number, starting at 1. Default: the latest version.
     pub version: Option<u32>,
@@ -69,6 +72,7 @@ pub struct VersionSelector {
 
 /// A workflow sent with the request.
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct InlineWorkflow {
     /// The workflow file, as a string or as a JSON object.
     pub workflow: Value,
@@ -78,6 +82,7 @@ pub struct InlineWorkflow {
 
 /// A request to rerun a finished run.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct RetryRunRequest {
     /// Which tasks to rerun. Set at most one of `scope`, `from` and `only`. Default: `failed`.
@@ -97,6 +102,7 @@ pub struct RetryRunRequest {
 
 /// Which tasks of a run to rerun.
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum RetryScope {
     /// Failed tasks and all tasks downstream of them.
@@ -107,12 +113,14 @@ pub enum RetryScope {
 
 /// Changes to a run's note, labels or priority.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct UpdateRunRequest {
     /// Note to add to the run.
     #[serde(deserialize_with = "at_most::<REASON_BYTES_MAX, _>")]
     pub note: String,
     /// Labels to set. A null value removes the label. Other labels are unchanged.
+    #[cfg_attr(feature = "schema", schemars(with = "BTreeMap<String, Option<String>>"))]
     pub labels: BTreeMap<Name, Option<String>>,
     /// New priority. Tasks of runs with a higher priority are dispatched first. The priority of a
     /// finished run cannot be changed.
@@ -124,6 +132,7 @@ pub struct UpdateRunRequest {
 
 /// Options for cancelling a run.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct CancelOptions {
     /// Kill running tasks immediately, with no grace period. This also works on a run that is

@@ -7,6 +7,7 @@ use super::{BY_BYTES_MAX, Empty, REASON_BYTES_MAX, at_most};
 
 /// A response to an approval request.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct ApprovalResponse {
     /// Name of the person who responds. It is not verified.
@@ -19,6 +20,7 @@ pub struct ApprovalResponse {
 
 /// The form values of an approval.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct ApprovalInputs {
     /// Input values by name. They become the outputs of the task.
@@ -27,6 +29,7 @@ pub struct ApprovalInputs {
 
 /// A manual action on a task.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct TaskActionRequest {
     /// Name of the requester. It is not verified.
@@ -41,6 +44,7 @@ pub struct TaskActionRequest {
 
 /// Outputs for a task that is marked as succeeded.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct TaskOutputs {
     /// Output values by name, for use by downstream tasks.

@@ -11,6 +11,7 @@ use crate::time::{Span, Time};
 
 /// The state of an attempt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum AttemptState {
     /// The attempt is assigned to a worker.
@@ -53,6 +54,7 @@ impl fmt::Display for AttemptState {
 
 /// Why an attempt was asked to stop.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum StopCause {
     /// The run was cancelled or timed out, or a user ended the task.
@@ -75,6 +77,7 @@ impl From<StopReason> for StopCause {
 
 /// One attempt to execute a task.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct AttemptView {
     /// Attempt number, starting at 1.
     pub attempt: u32,
@@ -84,6 +87,7 @@ pub struct AttemptView {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stop: Option<StopCause>,
     /// ID of the assigned worker.
+    #[cfg_attr(feature = "schema", schemars(with = "u64"))]
     pub worker: WorkerId,
     /// Fencing token: the log index of the assignment. It increases with every attempt.
     pub token: u64,
@@ -143,7 +147,12 @@ impl AttemptView {
             Outcome::Succeeded { .. } => (AttemptState::Succeeded, Some(0), None, None),
             Outcome::Exited { code } => (AttemptState::Failed, Some(*code), None, None),
             Outcome::Signalled { signal } => (AttemptState::Failed, None, Some(*signal), None),
-            Outcome::Broken { reason } => (AttemptState::Failed, None, None, Some(reason.clone())),
+            Outcome::Broken { reason } => (
+                AttemptState::Failed,
+                None,
+                None,
+                Some(crate::stored_text::reword(reason).into_owned()),
+            ),
             Outcome::Stopped => (AttemptState::Stopped, None, None, None),
             Outcome::Returned => (AttemptState::Returned, None, None, None),
             Outcome::Lost => (AttemptState::Lost, None, None, None),
@@ -170,6 +179,7 @@ impl AttemptView {
 
 /// Resource usage of an attempt.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct UsageView {
     /// Wall-clock time from start to exit.
     pub wall: String,

@@ -7,6 +7,7 @@ use crate::time::Time;
 
 /// An audit record of one action.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct AuditRecordView {
     /// Sequence number of the record.
     pub number: u64,
@@ -24,6 +25,7 @@ pub struct AuditRecordView {
     pub subject: String,
     /// The affected workflow, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "schema", schemars(with = "Option<crate::schema::Name>"))]
     pub workflow: Option<Name>,
 }
 

@@ -12,10 +12,13 @@ const FAILED_MAX: usize = 10;
 
 /// A backfill: a set of runs for past scheduled times.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct BackfillView {
     /// Backfill ID.
+    #[cfg_attr(feature = "schema", schemars(with = "u64"))]
     pub id: BackfillId,
     /// Schedule being backfilled.
+    #[cfg_attr(feature = "schema", schemars(with = "String"))]
     pub schedule: ScheduleId,
     /// Workflow version that the runs execute.
     pub version: u32,
@@ -23,6 +26,7 @@ pub struct BackfillView {
     pub state: String,
     /// ID of the backfill that must finish before this one starts. Absent once it has finished.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "schema", schemars(with = "Option<u64>"))]
     pub after: Option<BackfillId>,
     /// Number of scheduled times to run.
     pub instants: usize,
@@ -56,13 +60,16 @@ pub struct BackfillView {
 
 /// The status of one scheduled time in a backfill.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct BackfilledView {
     /// Backfill ID.
+    #[cfg_attr(feature = "schema", schemars(with = "u64"))]
     pub backfill: BackfillId,
     /// `waiting`, `running`, `succeeded`, `failed` or `cancelled`.
     pub state: String,
     /// ID of the run. Absent until the backfill reaches this scheduled time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "schema", schemars(with = "Option<crate::schema::RunId>"))]
     pub run: Option<RunId>,
 }
 
@@ -97,7 +104,7 @@ impl BackfillView {
     /// Builds the view from the stored state.
     pub fn of(id: BackfillId, found: &Backfill) -> Self {
         let at = |position: usize| found.instants.get(position).map(|instant| Time(instant.at));
-        let state = match (found.is_over(), found.status) {
+        let state = match (found.is_finished(), found.status) {
             (false, BackfillStatus::Going) if found.after.is_some() => "waiting",
             (false, BackfillStatus::Going) => "running",
             (false, BackfillStatus::Paused) => "paused",
@@ -134,7 +141,9 @@ impl BackfillView {
 
 /// The backfill that was started or changed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct BackfillAccepted {
     /// Backfill ID.
+    #[cfg_attr(feature = "schema", schemars(with = "u64"))]
     pub id: BackfillId,
 }

@@ -13,12 +13,15 @@ use crate::time::Time;
 
 /// The configuration of a notification channel.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Channel {
     /// Channel kind, such as `slack` or `email`.
+    #[cfg_attr(feature = "schema", schemars(with = "crate::schema::Name"))]
     pub kind: Name,
     /// Options for this kind of channel. Secrets appear as references, never as values.
     pub options: BTreeMap<String, String>,
     /// Events to send, for the cluster and for workflows without `alerts`.
+    #[cfg_attr(feature = "schema", schemars(with = "BTreeSet<crate::schema::AlertKind>"))]
     pub when: BTreeSet<AlertKind>,
     /// Minimum interval between messages.
     pub every: String,
@@ -41,6 +44,7 @@ impl Content for Channel {
 
 /// A notification channel and its delivery status.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct ChannelView {
     /// The channel's configuration.
     #[serde(flatten)]
@@ -81,12 +85,15 @@ impl ChannelView {
 
 /// An alert raised for a run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct AlertView {
     /// Event that caused the alert.
+    #[cfg_attr(feature = "schema", schemars(with = "crate::schema::AlertKind"))]
     pub event: AlertKind,
     /// When the event occurred.
     pub at: Time,
     /// Name of the notification channel.
+    #[cfg_attr(feature = "schema", schemars(with = "crate::schema::Name"))]
     pub channel: Name,
     /// Whether the alert is still waiting for delivery.
     pub pending: bool,
@@ -104,7 +111,9 @@ impl AlertView {
 
 /// Confirms that the test notification was delivered.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct ChannelTested {
     /// Name of the notification channel.
+    #[cfg_attr(feature = "schema", schemars(with = "crate::schema::Name"))]
     pub channel: Name,
 }

@@ -8,10 +8,12 @@ use crate::time::Time;
 
 /// A child run, started as an attempt of a sub-workflow or `for_each` task.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct ChildView {
     /// Attempt number, starting at 1.
     pub attempt: u32,
     /// ID of the child run.
+    #[cfg_attr(feature = "schema", schemars(with = "crate::schema::RunId"))]
     pub run: RunId,
     /// When the child run started.
     pub started_at: Time,
@@ -38,10 +40,13 @@ impl ChildView {
 
 /// The task that started a child run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct ParentView {
     /// ID of the parent run.
+    #[cfg_attr(feature = "schema", schemars(with = "crate::schema::RunId"))]
     pub run: RunId,
     /// ID of the parent task.
+    #[cfg_attr(feature = "schema", schemars(with = "crate::schema::Name"))]
     pub task: Name,
     /// Attempt number of the parent task.
     pub attempt: u32,

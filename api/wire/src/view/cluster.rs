@@ -7,6 +7,7 @@ use crate::time::Time;
 
 /// Cluster status as seen by the responding node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct ClusterView {
     /// The cluster id, which is the same on all nodes.
     pub id: String,
@@ -85,6 +86,7 @@ impl ClusterView {
 
 /// The key that encrypts secrets.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct SecretKeyView {
     /// The key id.
     pub id: String,
@@ -95,6 +97,7 @@ pub struct SecretKeyView {
 
 /// A cluster member.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct MemberView {
     /// The node id. It is never reused after the node is removed.
     pub id: u64,
@@ -123,6 +126,7 @@ impl MemberView {
 
 /// The ids that a new node needs to join the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct JoinedView {
     /// The id of the new node.
     pub node: u64,
@@ -132,6 +136,7 @@ pub struct JoinedView {
 
 /// The server's name and version.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct VersionView {
     /// Always `quorate`.
     pub name: String,

@@ -9,6 +9,7 @@ use crate::time::Time;
 /// A Raft log entry. Commands are shown in their internal format, which may gain fields and kinds
 /// in any release.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct EntryView {
     /// Log index.
     pub index: u64,

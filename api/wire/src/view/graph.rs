@@ -6,6 +6,7 @@ use crate::graph::{Graph, Layout};
 
 /// The layout of a workflow's task graph. Units are pixels, and `y` increases downwards.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct GraphView {
     /// Total width.
     pub width: f64,
@@ -19,6 +20,7 @@ pub struct GraphView {
 
 /// The box of a task. `x` and `y` give its upper left corner.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct NodeView {
     /// Task ID.
     pub id: String,
@@ -38,6 +40,7 @@ pub struct NodeView {
 
 /// A dependency between two tasks.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct EdgeView {
     /// ID of the upstream task.
     pub from: String,

@@ -7,8 +7,10 @@ use crate::time::Time;
 
 /// Who paused a run, workflow or schedule, when and why.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct PauseView {
     /// The object that was paused, such as the `run` or its `workflow`.
+    #[cfg_attr(feature = "schema", schemars(with = "crate::schema::PauseScope"))]
     pub scope: PauseScope,
     /// Name given by the requester. It is not verified.
     pub by: String,
@@ -30,8 +32,10 @@ impl PauseView {
 
 /// A manual action on a run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct InterventionView {
     /// The action: `pause`, `resume`, `cancel` or `amend`.
+    #[cfg_attr(feature = "schema", schemars(with = "crate::schema::InterventionKind"))]
     pub act: InterventionKind,
     /// Name given by the requester. It is not verified.
     pub by: String,

@@ -7,6 +7,7 @@ use crate::time::Time;
 
 /// Health metrics of the responding node over one sampling interval.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct MetricsSampleView {
     /// Start of the interval.
     pub at: Time,

@@ -7,8 +7,10 @@ use crate::time::Time;
 
 /// A pool of slots shared by the tasks of all workflows.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct PoolView {
     /// Pool name.
+    #[cfg_attr(feature = "schema", schemars(with = "crate::schema::Name"))]
     pub name: Name,
     /// Total number of slots.
     pub slots: u32,
@@ -28,10 +30,13 @@ pub struct PoolView {
 
 /// A running task that holds slots of a pool.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct HolderView {
     /// Run ID.
+    #[cfg_attr(feature = "schema", schemars(with = "crate::schema::RunId"))]
     pub run: RunId,
     /// Task ID.
+    #[cfg_attr(feature = "schema", schemars(with = "crate::schema::Name"))]
     pub task: Name,
     /// Number of slots held.
     pub slots: u32,
@@ -63,8 +68,10 @@ impl PoolView {
 
 /// The pool that was created or resized. A repeated request gets the same response.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct PoolAccepted {
     /// Pool name.
+    #[cfg_attr(feature = "schema", schemars(with = "crate::schema::Name"))]
     pub name: Name,
     /// New number of slots.
     pub slots: u32,

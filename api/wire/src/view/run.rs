@@ -29,6 +29,7 @@ const AHEAD_MAX: usize = 3;
 
 /// The state of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum RunState {
     /// The run is waiting because its workflow is at its concurrency limit.
@@ -140,6 +141,7 @@ impl FromStr for RunState {
 
 /// The number of a run's tasks in each state.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(default)]
 #[expect(missing_docs, reason = "each field is named after the state that it counts")]
 pub struct TaskCounts {
@@ -198,10 +200,13 @@ impl TaskCounts {
 
 /// A run of a workflow.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct RunView {
     /// Run ID.
+    #[cfg_attr(feature = "schema", schemars(with = "crate::schema::RunId"))]
     pub id: RunId,
     /// Workflow name.
+    #[cfg_attr(feature = "schema", schemars(with = "crate::schema::Name"))]
     pub workflow: Name,
     /// Workflow version.
     pub version: u32,
@@ -237,6 +242,7 @@ pub struct RunView {
     pub retry: Option<RetryOfView>,
     /// For a scheduled or backfill run, the schedule.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "schema", schemars(with = "Option<String>"))]
     pub schedule: Option<ScheduleId>,
     /// Start of the run's data interval. Absent if it equals `logical_time`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -245,6 +251,7 @@ pub struct RunView {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub parent: Option<ParentView>,
     /// Labels, for filtering.
+    #[cfg_attr(feature = "schema", schemars(with = "BTreeMap<String, String>"))]
     pub labels: BTreeMap<Name, String>,
     /// Priority. Tasks of runs with a higher priority are dispatched first.
     #[serde(default)]
@@ -272,6 +279,7 @@ pub struct RunView {
     pub tasks: TaskCounts,
     /// The first 10 tasks that failed, excluding upstream failures.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[cfg_attr(feature = "schema", schemars(with = "Vec<crate::schema::Name>"))]
     pub failed_tasks: Vec<Name>,
     /// Log index at which the run was created.
     pub created_index: u64,
@@ -282,15 +290,18 @@ pub struct RunView {
     pub params: Option<Value>,
     /// State of each task. Present only in lists with `?tasks=true`.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    #[cfg_attr(feature = "schema", schemars(with = "BTreeMap<String, TaskState>"))]
     pub task_states: BTreeMap<Name, TaskState>,
     /// Variables overridden for this run. Omitted in lists.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    #[cfg_attr(feature = "schema", schemars(with = "BTreeMap<String, Value>"))]
     pub vars: BTreeMap<Name, Value>,
     /// Outputs of the run, once it has finished. Omitted in lists.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub outputs: Option<Value>,
     /// Declared outputs that were not produced, each with the reason. Omitted in lists.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    #[cfg_attr(feature = "schema", schemars(with = "BTreeMap<String, String>"))]
     pub missing_outputs: BTreeMap<Name, String>,
 }
 
@@ -400,8 +411,10 @@ fn queued_reason(run: &Run, definition: &Definition) -> String {
 
 /// The origin of a rerun.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct RetryOfView {
     /// ID of the original run.
+    #[cfg_attr(feature = "schema", schemars(with = "crate::schema::RunId"))]
     pub of: RunId,
     /// Name given by the requester. It is not verified.
     pub by: String,
@@ -430,7 +443,8 @@ fn stop(status: &RunStatus) -> (bool, Option<String>) {
         RunStatus::Ending { stop, .. } | RunStatus::Ended { stop, .. } => (false, stop.as_ref()),
     };
     let reason = stop.and_then(|stop| match stop {
-        RunStop::Cancelled { reason } => Some(reason.clone()).filter(|reason| !reason.is_empty()),
+        RunStop::Cancelled { reason } => Some(crate::stored_text::reword(reason).into_owned())
+            .filter(|reason| !reason.is_empty()),
         RunStop::TimedOut => None,
         RunStop::Failed { task } => Some(format!("task {task} failed")),
         RunStop::Replaced { by } => Some(format!("replaced by run {by}")),
@@ -468,10 +482,13 @@ fn failed_tasks(run: &Run, definition: &Definition) -> Vec<Name> {
 
 /// The run that was started. A repeated request gets the same response.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Started {
     /// Run ID.
+    #[cfg_attr(feature = "schema", schemars(with = "crate::schema::RunId"))]
     pub id: RunId,
     /// Workflow name.
+    #[cfg_attr(feature = "schema", schemars(with = "crate::schema::Name"))]
     pub workflow: Name,
     /// Workflow version.
     pub version: u32,
@@ -482,6 +499,7 @@ pub struct Started {
 
 /// A preview of a run, returned for `dry_run`. Nothing is stored.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Preview {
     /// The run as it would start. No run with this ID exists.
     pub run: RunView,
@@ -495,7 +513,9 @@ pub struct Preview {
 /// The run that the request was accepted for. The effect, such as a cancellation, may still be in
 /// progress.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Accepted {
     /// Run ID.
+    #[cfg_attr(feature = "schema", schemars(with = "crate::schema::RunId"))]
     pub id: RunId,
 }

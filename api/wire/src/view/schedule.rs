@@ -29,10 +29,13 @@ const TICKS_MAX: usize = 10_000;
 
 /// A schedule and its status.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct ScheduleView {
     /// Schedule ID, such as `etl`, or `etl:evening` if the workflow has several schedules.
+    #[cfg_attr(feature = "schema", schemars(with = "String"))]
     pub id: ScheduleId,
     /// Workflow name.
+    #[cfg_attr(feature = "schema", schemars(with = "crate::schema::Name"))]
     pub workflow: Name,
     /// Workflow version.
     pub version: u32,
@@ -44,8 +47,10 @@ pub struct ScheduleView {
     pub timezone: String,
     /// Calendar that restricts the days on which the schedule runs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "schema", schemars(with = "Option<crate::schema::Name>"))]
     pub calendar: Option<Name>,
     /// Catch-up policy for missed scheduled times.
+    #[cfg_attr(feature = "schema", schemars(with = "crate::schema::CatchUpMode"))]
     pub catchup: CatchUpMode,
     /// Next scheduled time. Absent while the schedule is paused.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -68,8 +73,10 @@ pub struct ScheduleView {
 
 /// A schedule as defined in the workflow file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct ScheduleDefinitionView {
     /// Schedule name, unique within the workflow.
+    #[cfg_attr(feature = "schema", schemars(with = "crate::schema::Name"))]
     pub name: Name,
     /// Cron expression. Exactly one of `cron`, `every` and `at` is present.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -86,8 +93,10 @@ pub struct ScheduleDefinitionView {
     /// Time zone of the schedule.
     pub timezone: String,
     /// How to handle local times that a daylight saving change skips.
+    #[cfg_attr(feature = "schema", schemars(with = "crate::schema::SkippedTime"))]
     pub skipped_times: SkippedTime,
     /// How to handle local times that a daylight saving change repeats.
+    #[cfg_attr(feature = "schema", schemars(with = "crate::schema::RepeatedTime"))]
     pub repeated_times: RepeatedTime,
     /// No runs are scheduled before this time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -100,6 +109,7 @@ pub struct ScheduleDefinitionView {
     /// Parameters for the runs.
     pub params: Value,
     /// Catch-up policy for missed scheduled times.
+    #[cfg_attr(feature = "schema", schemars(with = "crate::schema::CatchUpMode"))]
     pub catchup: CatchUpMode,
     /// Catch-up ignores scheduled times older than this duration.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -108,6 +118,7 @@ pub struct ScheduleDefinitionView {
     pub catchup_limit: u32,
     /// Calendar that restricts the days on which the schedule runs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "schema", schemars(with = "Option<crate::schema::Name>"))]
     pub calendar: Option<Name>,
 }
 
@@ -157,6 +168,7 @@ impl ScheduleDefinitionView {
 
 /// The catch-up that a paused schedule would perform if it were resumed now.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Backlog {
     /// Number of runs that would start immediately.
     pub starts: u64,
@@ -169,6 +181,7 @@ pub struct Backlog {
 
 /// A scheduled time.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct ScheduledTimeView {
     /// The time in UTC.
     pub at: Time,
@@ -176,6 +189,7 @@ pub struct ScheduledTimeView {
     pub local: String,
     /// Schedule ID. Present only if the list covers several schedules.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "schema", schemars(with = "Option<String>"))]
     pub schedule: Option<ScheduleId>,
 }
 
@@ -225,13 +239,16 @@ pub fn next_of(found: &DueSchedule) -> Option<ScheduledTimeView> {
 
 /// The upcoming times of a schedule.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Forecast {
     /// Schedule name.
+    #[cfg_attr(feature = "schema", schemars(with = "crate::schema::Name"))]
     pub schedule: Name,
     /// The next scheduled times.
     pub next: Vec<ScheduledTimeView>,
     /// Name of the schedule's calendar if it was not found. It may exclude some of these times.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "schema", schemars(with = "Option<crate::schema::Name>"))]
     pub but_for: Option<Name>,
 }
 
@@ -303,7 +320,7 @@ impl ScheduleView {
 }
 
 impl Backlog {
-    /// Computes the catch-up for a resume at `now`, counting up to [`COUNTED_MAX`] times.
+    /// Computes the catch-up for a resume at `now`, counting up to `COUNTED_MAX` times.
     pub fn of(found: &DueSchedule, now: UnixMs) -> Self {
         let (ticks, more) = catch_up_times(found, None, now);
         let mut backlog = Self { more, ..Self::default() };
@@ -341,7 +358,7 @@ fn catch_up_times(
     }
     let Some(spec) = found.definition() else { return (Vec::new(), false) };
     let nothing = Json::new(&serde_json::json!({}));
-    let turns = found.turns(now, TICKS_MAX, COUNTED_MAX, &|_| Ok(nothing.clone().into()));
+    let turns = found.tick_decisions(now, TICKS_MAX, COUNTED_MAX, &|_| Ok(nothing.clone().into()));
     let next = turns.last().and_then(|last| last.next);
     let has_more = next.is_some_and(|next| next.due <= now);
     let tick = |advance: AdvanceSchedule| match advance.turn {
@@ -358,6 +375,7 @@ fn catch_up_times(
 
 /// The outcome of one scheduled time, or of consecutive ones with the same outcome.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct ScheduleOutcomeView {
     /// First scheduled time.
     pub at: ScheduledTimeView,
@@ -374,6 +392,7 @@ pub struct ScheduleOutcomeView {
     pub reason: Option<String>,
     /// ID of the run that was started.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "schema", schemars(with = "Option<crate::schema::RunId>"))]
     pub run: Option<RunId>,
     /// Delay from the scheduled time to the run's creation, including jitter, in milliseconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -474,7 +493,9 @@ fn skip_reason(pass: &SkipReason) -> (&'static str, String) {
         SkipReason::BeyondCatchUp => {
             ("skipped", "it is outside the catch-up window or limit".to_owned())
         }
-        SkipReason::Refused { reason } => ("skipped", reason.clone()),
+        SkipReason::Refused { reason } => {
+            ("skipped", crate::stored_text::reword(reason).into_owned())
+        }
         SkipReason::LeftOut { calendar } => ("skipped", format!("calendar {calendar} excludes it")),
         SkipReason::Replaced => {
             ("skipped", "a new workflow version removed this scheduled time".to_owned())
@@ -489,7 +510,9 @@ fn skip_reason(pass: &SkipReason) -> (&'static str, String) {
 
 /// The schedule that was changed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct ScheduleAccepted {
     /// Schedule ID.
+    #[cfg_attr(feature = "schema", schemars(with = "String"))]
     pub id: ScheduleId,
 }

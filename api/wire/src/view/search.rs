@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 
 /// The kind of a search result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum SearchKind {
     /// A workflow.
@@ -30,6 +31,7 @@ pub enum SearchKind {
 
 /// A search result.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct HitView {
     /// Kind of the resource.
     pub kind: SearchKind,

@@ -11,8 +11,11 @@ use crate::time::Time;
 
 /// A named, cluster-wide setting.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "schema", schemars(rename = "{T}Setting"))]
 pub struct SettingView<T> {
     /// Name, unique among settings of this kind.
+    #[cfg_attr(feature = "schema", schemars(with = "crate::schema::Name"))]
     pub name: Name,
     /// The setting's content.
     #[serde(flatten)]
@@ -38,6 +41,7 @@ pub trait Content: Clone + Serialize + DeserializeOwned + Send + 'static {
 
 /// A variable.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Variable {
     /// Value of `vars.NAME`. It can be any JSON value.
     pub value: Value,
@@ -60,6 +64,7 @@ impl Content for Variable {
 
 /// A named environment.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Environment {
     /// Environment variables for the tasks that use this environment. Values may be templates.
     pub env: BTreeMap<String, String>,
@@ -82,6 +87,7 @@ impl Content for Environment {
 
 /// A secret. Its value is never returned.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Secret {
     /// ID of the key that encrypts the secret.
     pub key: String,
@@ -104,6 +110,7 @@ impl Content for Secret {
 
 /// A calendar that restricts the days on which schedules run.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Calendar {
     /// Days to include, such as `MON-FRI` or `2026-12-24`. Empty means all days.
@@ -111,6 +118,7 @@ pub struct Calendar {
     /// Days to exclude from the included days.
     pub exclude: Vec<String>,
     /// How to handle a scheduled time on a day that is not in the calendar.
+    #[cfg_attr(feature = "schema", schemars(with = "crate::schema::Shift"))]
     pub shift: Shift,
 }
 

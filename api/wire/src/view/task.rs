@@ -31,6 +31,7 @@ const NOT_THERE: &str = "the condition is not met yet";
 
 /// The state of a task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum TaskState {
     /// The task is waiting for upstream tasks, a delay or a wait condition.
@@ -163,8 +164,10 @@ impl fmt::Display for TaskState {
 
 /// A task of a run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct TaskView {
     /// Task ID, unique within the run.
+    #[cfg_attr(feature = "schema", schemars(with = "crate::schema::Name"))]
     pub id: Name,
     /// Position in the workflow, starting at 0.
     pub position: u32,
@@ -187,16 +190,21 @@ pub struct TaskView {
     pub stuck: bool,
     /// For a hook, the point in the run at which it executes. Hooks are not part of the DAG.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "schema", schemars(with = "Option<crate::schema::Hook>"))]
     pub hook: Option<Hook>,
     /// IDs of the upstream tasks.
+    #[cfg_attr(feature = "schema", schemars(with = "Vec<crate::schema::Name>"))]
     pub needs: Vec<Name>,
     /// Which upstream results allow the task to run.
+    #[cfg_attr(feature = "schema", schemars(with = "crate::schema::TriggerRule"))]
     pub trigger_rule: TriggerRule,
     /// Labels that the worker must have.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    #[cfg_attr(feature = "schema", schemars(with = "BTreeMap<String, String>"))]
     pub runs_on: BTreeMap<Name, String>,
     /// Worker resources reserved while the task runs.
     #[serde(default, skip_serializing_if = "is_unset")]
+    #[cfg_attr(feature = "schema", schemars(with = "crate::schema::Resources"))]
     pub resources: Resources,
     /// Number of attempts started, including a running one.
     pub attempts_begun: u32,
@@ -208,25 +216,30 @@ pub struct TaskView {
     pub retries_max: u32,
     /// Action when the worker is lost: `retry`, `fail` or `hold`.
     #[serde(default)]
+    #[cfg_attr(feature = "schema", schemars(with = "crate::schema::OnLost"))]
     pub on_lost: OnLost,
     /// Action when the worker cannot reach a leader for longer than its lease: `stop` or
     /// `continue`.
     #[serde(default)]
+    #[cfg_attr(feature = "schema", schemars(with = "crate::schema::OnMasterLoss"))]
     pub on_master_loss: OnMasterLoss,
     /// For an approval task, the message shown to the approver.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub question: Option<String>,
     /// Input fields of a pending approval.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    #[cfg_attr(feature = "schema", schemars(with = "BTreeMap<String, ParamView>"))]
     pub inputs: BTreeMap<Name, ParamView>,
     /// The latest manual action or approval response.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub decision: Option<DecisionView>,
     /// For a reused task, the run that executed it. That run has the attempts, logs and artifacts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "schema", schemars(with = "Option<crate::schema::RunId>"))]
     pub done_by: Option<RunId>,
     /// ID of the worker that is running the task.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "schema", schemars(with = "Option<u64>"))]
     pub worker: Option<WorkerId>,
     /// When the task last became ready.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -330,7 +343,11 @@ impl TaskView {
             duration: span.map(|span| span.to_string()),
             duration_ms: span.map(|span| span.0.0),
             retry_at: retry_at(&task.status),
-            note: task.note.clone().or_else(|| default_note(task, spec, definition)),
+            note: task
+                .note
+                .as_deref()
+                .map(|note| crate::stored_text::reword(note).into_owned())
+                .or_else(|| default_note(task, spec, definition)),
             is_handled: run.end() == Some(RunEnd::Succeeded)
                 && task.end().is_some_and(TaskEnd::is_failure),
             outputs: task.outputs.as_ref().map(Json::value),
@@ -367,8 +384,10 @@ impl TaskView {
 
 /// A manual action on a task, or a response to an approval.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct DecisionView {
     /// The action taken.
+    #[cfg_attr(feature = "schema", schemars(with = "crate::schema::ManualAction"))]
     pub verdict: ManualAction,
     /// Name given by the requester. It is not verified.
     pub by: String,
@@ -516,10 +535,12 @@ pub(super) fn first_assigned_at(task: &Task) -> Option<UnixMs> {
 
 /// A file that a task produced and that is stored with the run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct ArtifactView {
     /// Path relative to the task's working directory.
     pub path: String,
     /// ID of the task that produced the file.
+    #[cfg_attr(feature = "schema", schemars(with = "crate::schema::Name"))]
     pub task: Name,
     /// Number of the attempt that produced the file.
     pub attempt: u32,
@@ -530,6 +551,7 @@ pub struct ArtifactView {
 
 /// The output stream of a log line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum LogStream {
     /// Standard output.

@@ -11,6 +11,8 @@ use crate::time::Time;
 
 /// The type of a run event. Events from the same log entry are sorted in this order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "schema", schemars(rename = "TransitionKind"))]
 pub enum Transition {
     /// The run was submitted.
     #[serde(rename = "run.created")]
@@ -64,6 +66,7 @@ pub enum Transition {
 
 /// An event of a run or of one of its tasks, derived from the run's stored state.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct TransitionView {
     /// Log index of the event.
     pub index: u64,
@@ -76,6 +79,7 @@ pub struct TransitionView {
     pub event: Transition,
     /// Task ID. Absent for an event of the run itself.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "schema", schemars(with = "Option<crate::schema::Name>"))]
     pub task: Option<Name>,
     /// Position of the task in the workflow.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -85,12 +89,14 @@ pub struct TransitionView {
     pub attempt: Option<u32>,
     /// ID of the attempt's worker.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "schema", schemars(with = "Option<u64>"))]
     pub worker: Option<WorkerId>,
     /// Fencing token of the attempt.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub token: Option<u64>,
     /// ID of the child run.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "schema", schemars(with = "Option<crate::schema::RunId>"))]
     pub child: Option<RunId>,
     /// Final state of the attempt, task or run, or the manual action taken.
     #[serde(default, skip_serializing_if = "Option::is_none")]

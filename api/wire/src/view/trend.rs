@@ -13,8 +13,10 @@ const STRETCHES_MAX: usize = 60;
 
 /// Run statistics of a workflow over time.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct TrendView {
     /// Workflow name.
+    #[cfg_attr(feature = "schema", schemars(with = "crate::schema::Name"))]
     pub workflow: Name,
     /// Time zone that defines the days.
     pub timezone: String,
@@ -26,6 +28,7 @@ pub struct TrendView {
 
 /// The runs whose logical date falls on one day.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct DayView {
     /// The day, such as `2026-11-20`.
     pub day: String,
@@ -37,6 +40,7 @@ pub struct DayView {
 
 /// A bucket of consecutive runs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct TrendBucketView {
     /// When the first run was created.
     pub from: Time,

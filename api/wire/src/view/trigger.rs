@@ -9,8 +9,10 @@ use crate::time::{Span, Time};
 
 /// An event trigger of a workflow.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct TriggerView {
     /// Trigger name, unique within the workflow.
+    #[cfg_attr(feature = "schema", schemars(with = "crate::schema::Name"))]
     pub name: Name,
     /// Human-readable description of the event.
     pub when: String,
@@ -39,7 +41,8 @@ impl TriggerView {
             when: when(source),
             params: params.value(),
             since: state.map(|state| Time(state.since.at)),
-            refusal: refusal.map(|refusal| refusal.reason.clone()),
+            refusal: refusal
+                .map(|refusal| crate::stored_text::reword(&refusal.reason).into_owned()),
             refused_at: refusal.map(|refusal| Time(refusal.mark.at)),
         }
     }
@@ -63,8 +66,10 @@ fn when(source: &EventSource) -> String {
 
 /// The event that started a run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct EventView {
     /// Name of the trigger.
+    #[cfg_attr(feature = "schema", schemars(with = "crate::schema::Name"))]
     pub trigger: Name,
     /// ID of the event. It identifies a run, a file or a webhook request.
     pub id: String,

@@ -6,6 +6,7 @@ use crate::cluster::MemberVersion;
 
 /// The cluster version and the release of each member.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct UpgradeView {
     /// Data format that the cluster writes. A node can run any release that supports it.
     pub cluster_version: u32,
@@ -19,6 +20,7 @@ pub struct UpgradeView {
 
 /// The release that a member runs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct MemberVersionView {
     /// Node ID.
     pub id: u64,

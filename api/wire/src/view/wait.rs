@@ -11,12 +11,14 @@ use crate::time::{Span, Time};
 
 /// The polling settings of a sensor.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct PollView {
     /// Interval between polls.
     pub every: String,
     /// Maximum total time to poll.
     pub timeout: String,
     /// Action when the timeout is reached.
+    #[cfg_attr(feature = "schema", schemars(with = "crate::schema::OnWaitTimeout"))]
     pub on_timeout: OnWaitTimeout,
 }
 

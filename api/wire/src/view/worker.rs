@@ -14,12 +14,16 @@ use crate::time::{Span, Time};
 /// A worker, which executes tasks. This is its state in the log. Only the leader knows whether it
 /// is responding right now.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct WorkerView {
     /// Worker ID. IDs are never reused.
+    #[cfg_attr(feature = "schema", schemars(with = "u64"))]
     pub id: WorkerId,
     /// Display name. It need not be unique.
+    #[cfg_attr(feature = "schema", schemars(with = "crate::schema::Name"))]
     pub name: Name,
     /// Matched against the `runs_on` of tasks.
+    #[cfg_attr(feature = "schema", schemars(with = "BTreeMap<String, String>"))]
     pub labels: BTreeMap<Name, String>,
     /// Whether the worker holds a lease.
     pub state: WorkerState,
@@ -40,6 +44,7 @@ pub struct WorkerView {
     pub quarantine: Option<QuarantineView>,
     /// Why the lease ended, if it has ended.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "schema", schemars(with = "Option<crate::schema::LeaseEnd>"))]
     pub cause: Option<LeaseEnd>,
     /// Maximum number of concurrent tasks.
     pub slots: u32,
@@ -47,17 +52,21 @@ pub struct WorkerView {
     pub slots_free: usize,
     /// Total resources available to tasks that request them.
     #[serde(default)]
+    #[cfg_attr(feature = "schema", schemars(with = "crate::schema::Resources"))]
     pub resources: Resources,
     /// Resources reserved by running tasks.
     #[serde(default)]
+    #[cfg_attr(feature = "schema", schemars(with = "crate::schema::Resources"))]
     pub taken: Resources,
     /// Number of running tasks.
     pub running: usize,
     /// IDs of the runs that those tasks belong to. Omitted in lists.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[cfg_attr(feature = "schema", schemars(with = "Vec<crate::schema::RunId>"))]
     pub runs: Vec<RunId>,
     /// How the worker contains a task's processes. Only `pidns` and `cgroup` guarantee that two
     /// attempts of a task never overlap.
+    #[cfg_attr(feature = "schema", schemars(with = "crate::schema::Containment"))]
     pub containment: Containment,
     /// Lease duration: how long the worker may go without contacting the leader.
     pub lease: String,
@@ -83,6 +92,7 @@ const LACKING: &str = "disk full or a task failed to start; see the worker's log
 
 /// The state of a worker's lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum WorkerState {
     /// The worker holds a lease.
@@ -169,6 +179,7 @@ fn ineligible(worker: &Worker) -> Option<String> {
 
 /// Who drained a worker, when and why.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct DrainView {
     /// Reason for the drain.
     pub reason: String,
@@ -187,6 +198,7 @@ impl DrainView {
 
 /// The quarantine of a worker for clock drift.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct QuarantineView {
     /// Measured drift in parts per million: positive if the clock is fast, negative if it is slow.
     pub drift_ppm: i32,
@@ -202,7 +214,9 @@ impl QuarantineView {
 
 /// The worker that was changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct WorkerAccepted {
     /// Worker ID.
+    #[cfg_attr(feature = "schema", schemars(with = "u64"))]
     pub id: WorkerId,
 }
