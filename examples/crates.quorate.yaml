@@ -13,11 +13,12 @@
 #             ├─ recount ─────────────────────────────────────────────────┤
 #             └─ unchanged ───────────────────────────────────────────────┘
 #
-# Tasks share no files, because they may run on different machines. They pass small tables as
-# outputs (up to 64 KiB per task), which downstream tasks read from environment variables.
+# The scripts in crates/ are shipped to the workers. Tasks pass tables as artifacts and single
+# numbers as outputs.
 name: crates
 description: Reports on the packages and the dependency graph of a Cargo.lock.
 labels: {example: crates}
+files: [crates/]
 
 params:
   lockfile:
@@ -62,12 +63,14 @@ defaults:
 
 tasks:
   - id: lockfile
-    name: Validate and hash the lockfile
+    name: Validate, hash and copy the lockfile
     run: |
       fail() { echo "$1: $LOCKFILE" >&2; exit 1; }
       [[ "$LOCKFILE" = /* ]] || fail "not an absolute path"
       grep -q '^\[\[package\]\]$' "$LOCKFILE" || fail "not a Cargo.lock"
       echo "sha256=$(sha256sum < "$LOCKFILE" | cut -d' ' -f1)" | tee -a "$QUORATE_OUTPUT"
+      cp "$LOCKFILE" Cargo.lock
+    artifacts: [Cargo.lock]
 
   # The counts are invalid if cargo rewrites the file during the run, so check it twice. Attempt 1
   # always fails on purpose, and the retry checks again a second later. This also demonstrates a
@@ -84,273 +87,112 @@ tasks:
   - id: packages
     name: Number the packages
     needs: lockfile
-    run: |
-      awk -F'"' '
-        /^\[/          { inside = $0 == "[[package]]" }
-        !inside        { next }
-        /^name = "/    { name = $2 }
-        /^version = "/ { print ++id, name, $2 }
-      ' "$LOCKFILE" > packages
-      if [ -n "$(cut -d' ' -f2- packages | sort | uniq -d)" ]; then
-        echo "a package comes from two sources in the same version" >&2; exit 1
-      fi
-      echo "count=$(wc -l < packages)" | tee -a "$QUORATE_OUTPUT"
-      { echo "table<<END"; cat packages; echo END; } >> "$QUORATE_OUTPUT"
+    inputs: [lockfile]
+    run: crates/packages.sh
+    artifacts: [packages]
 
   - id: sources
     name: Packages by source
     needs: packages
-    run: |
-      awk -F'"' '
-        /^\[/         { if (name) print source; name = "" }
-        /^name = "/   { name = $2; source = "this workspace" }
-        /^source = "/ { source = $2 }
-        END           { if (name) print source }
-      ' "$LOCKFILE" |
-        sed -e 's|^registry+https://github.com/rust-lang/crates.io-index$|crates.io|' \
-            -e 's|^[a-z]*+||' -e 's|[?#].*||' |
-        sort | uniq -c | sort -k1,1nr -k2 | sed 's/^ *//' | tee sources
-      { echo "table<<END"; cat sources; echo END; } >> "$QUORATE_OUTPUT"
+    inputs: [lockfile]
+    run: crates/sources.sh
+    artifacts: [sources]
 
   - id: duplicates
     name: Crates in several versions
     needs: packages
-    env: {PACKAGES: "${{ tasks.packages.outputs.table }}"}
-    run: |
-      echo "$PACKAGES" | sort -k2,2 -k3,3V | awk '
-        $2 != name { if (count > 1) print name, versions; name = $2; count = 0; versions = "" }
-                   { count++; versions = versions (versions ? ", " : "") $3 }
-        END        { if (count > 1) print name, versions }
-      ' | tee duplicates
-      echo "count=$(wc -l < duplicates)" >> "$QUORATE_OUTPUT"
-      { echo "table<<END"; cat duplicates; echo END; } >> "$QUORATE_OUTPUT"
+    inputs: [packages]
+    run: crates/duplicates.sh
+    artifacts: [duplicates]
 
   - id: edges
     name: List the dependency edges
     needs: packages
-    env: {PACKAGES: "${{ tasks.packages.outputs.table }}"}
-    run: |
-      # The lockfile names a dependency as `name`, `name version` or `name version (source)`.
-      # Convert each to two package numbers: the dependant and the dependency.
-      awk -F'"' '
-        NR == FNR      { split($0, p, " "); number[p[2], p[3]] = p[1]; only[p[2]] = p[1]; next }
-        /^\[/          { inside = $0 == "[[package]]" }
-        !inside        { next }
-        /^name = "/    { name = $2 }
-        /^version = "/ { from = number[name, $2] }
-        /^ "/          { to = split($2, d, " ") > 1 ? number[d[1], d[2]] : only[d[1]]
-                         if (!to) { print "no such package: " $2 > "/dev/stderr"; exit 1 }
-                         print from, to }
-      ' <(echo "$PACKAGES") "$LOCKFILE" > edges
-      [ -s edges ] || { echo "no dependencies, no graph to measure" >&2; exit 1; }
-      echo "count=$(wc -l < edges)" | tee -a "$QUORATE_OUTPUT"
-      { echo "table<<END"; cat edges; echo END; } >> "$QUORATE_OUTPUT"
+    inputs: [lockfile, packages]
+    run: crates/edges.sh
+    artifacts: [edges]
 
   - id: depth
     name: The longest chain
     needs: [packages, edges]
-    env:
-      PACKAGES: ${{ tasks.packages.outputs.table }}
-      EDGES: ${{ tasks.edges.outputs.table }}
-    run: |
-      awk '
-        function height(at,    i, below, best) {
-          if (at in heights) return heights[at]
-          if (at in entered) { print "a cycle through " label[at] > "/dev/stderr"; exit 1 }
-          entered[at] = 1
-          for (i = 1; i <= out[at]; i++) {
-            below = height(to[at, i])
-            if (below > best) { best = below; next_of[at] = to[at, i] }
-          }
-          return heights[at] = best + 1
-        }
-        NR == FNR { label[$1] = $2 " " $3; count = $1; next }
-                  { to[$1, ++out[$1]] = $2 }
-        END {
-          for (id = 1; id <= count; id++) if (height(id) > heights[top]) top = id
-          for (id = top; id; id = next_of[id]) print label[id]
-        }
-      ' <(echo "$PACKAGES") <(echo "$EDGES") | tee chain
-      echo "depth=$(wc -l < chain)" >> "$QUORATE_OUTPUT"
-      { echo "chain<<END"; cat chain; echo END; } >> "$QUORATE_OUTPUT"
+    inputs: [packages, edges]
+    run: crates/depth.sh
+    artifacts: [chain]
 
   - id: direct
     name: Direct dependants of each crate
     needs: edges
-    env: {EDGES: "${{ tasks.edges.outputs.table }}"}
-    run: |
-      echo "$EDGES" | cut -d' ' -f2 | sort | uniq -c | awk '{ print $2, $1 }' > direct
-      { echo "table<<END"; cat direct; echo END; } >> "$QUORATE_OUTPUT"
+    inputs: [edges]
+    run: crates/direct.sh
+    artifacts: [direct]
 
   - id: ends
     name: Roots and leaves of the graph
     needs: [packages, edges]
-    env:
-      PACKAGES: ${{ tasks.packages.outputs.table }}
-      EDGES: ${{ tasks.edges.outputs.table }}
-    run: |
-      echo "$PACKAGES" | cut -d' ' -f1 | sort > all
-      echo "$EDGES" | cut -d' ' -f1 | sort -u > depending
-      echo "$EDGES" | cut -d' ' -f2 | sort -u > depended_on
-      echo "roots=$(comm -23 all depended_on | wc -l)" | tee -a "$QUORATE_OUTPUT"
-      echo "leaves=$(comm -23 all depending | wc -l)" | tee -a "$QUORATE_OUTPUT"
+    inputs: [packages, edges]
+    run: crates/ends.sh
 
   - id: transitive
     name: All dependants of each crate
     needs: edges
-    env: {EDGES: "${{ tasks.edges.outputs.table }}"}
-    run: |
-      echo "$EDGES" | awk '
-        { from[$2, ++in_of[$2]] = $1 }
-        END {
-          for (id in in_of) {
-            split("", seen); stack[depth = 1] = id; seen[id] = 1; reached = 0
-            while (depth > 0) {
-              at = stack[depth--]
-              for (i = 1; i <= in_of[at]; i++) {
-                before = from[at, i]
-                if (!(before in seen)) { seen[before] = 1; reached++; stack[++depth] = before }
-              }
-            }
-            print id, reached
-          }
-        }
-      ' | sort -k2,2nr -k1,1n > transitive
-      echo "first=$(sed -n '1s/ .*//p' transitive)" | tee -a "$QUORATE_OUTPUT"
-      { echo "table<<END"; cat transitive; echo END; } >> "$QUORATE_OUTPUT"
+    inputs: [edges]
+    run: crates/transitive.sh
+    artifacts: [transitive]
 
   - id: report
     name: Write the Markdown report
     needs: [packages, sources, duplicates, edges, depth, direct, ends, transitive]
+    inputs: [packages, sources, duplicates, depth, direct, transitive]
     env:
-      PACKAGES: ${{ tasks.packages.outputs.table }}
       PACKAGE_COUNT: ${{ tasks.packages.outputs.count }}
       EDGE_COUNT: ${{ tasks.edges.outputs.count }}
-      SOURCES: ${{ tasks.sources.outputs.table }}
-      DUPLICATES: ${{ tasks.duplicates.outputs.table }}
       DUPLICATE_COUNT: ${{ tasks.duplicates.outputs.count }}
       DEPTH: ${{ tasks.depth.outputs.depth }}
-      CHAIN: ${{ tasks.depth.outputs.chain }}
       ROOTS: ${{ tasks.ends.outputs.roots }}
       LEAVES: ${{ tasks.ends.outputs.leaves }}
-      DIRECT: ${{ tasks.direct.outputs.table }}
-      TRANSITIVE: ${{ tasks.transitive.outputs.table }}
-    run: |
-      {
-        printf '# Crates\n\n| what | how many |\n|---|---:|\n'
-        echo "| packages | $PACKAGE_COUNT |"
-        echo "| dependencies between them | $EDGE_COUNT |"
-        echo "| packages that no other needs | $ROOTS |"
-        echo "| packages that need no other | $LEAVES |"
-        echo "| crates in several versions | $DUPLICATE_COUNT |"
-        echo "| packages in the longest chain | $DEPTH |"
-        printf '\n## By source\n\n| packages | source |\n|---:|---|\n'
-        echo "$SOURCES" | sed 's/^\([0-9]*\) \(.*\)/| \1 | \2 |/'
-        printf '\n## Most depended-on\n\n| package | direct | all |\n|---|---:|---:|\n'
-        join <(echo "$PACKAGES" | sort) <(echo "$DIRECT" | sort) |
-          join - <(echo "$TRANSITIVE" | sort) |
-          sort -k5,5nr -k4,4nr -k1,1n | sed -n '1,10p' |
-          awk '{ print "| " $2 " " $3 " | " $4 " | " $5 " |" }'
-        printf '\n## In several versions\n\n| crate | versions |\n|---|---|\n'
-        echo "$DUPLICATES" | sed -n 's/^\([^ ]*\) \(.*\)/| \1 | \2 |/p'
-        printf '\n## The longest chain\n\n'
-        echo "$CHAIN" | sed 's/^/1. /'
-      } | tee report.md
-      { echo "markdown<<END"; cat report.md; echo END; } >> "$QUORATE_OUTPUT"
+    run: crates/report.sh
+    artifacts: [report.md]
 
   # The remaining tasks compute the same numbers by other methods to verify the report.
   - id: recount
     name: Count again, without awk
     needs: lockfile
-    run: |
-      sed -n '/^\[\[package\]\]$/,/^$/p' "$LOCKFILE" > blocks
-      index=https://github.com/rust-lang/crates.io-index
-      {
-        echo "packages=$(grep -c '^name = ' blocks)"
-        echo "duplicates=$(grep '^name = ' blocks | sort | uniq -d | wc -l)"
-        echo "edges=$(grep -c '^ "' blocks)"
-        echo "crates_io=$(grep -c "^source = \"registry+$index\"\$" blocks)"
-      } | tee -a "$QUORATE_OUTPUT"
+    inputs: [lockfile]
+    run: crates/recount.sh
 
   - id: layers
     name: Measure the depth again, layer by layer
     needs: [packages, edges]
-    env:
-      PACKAGES: ${{ tasks.packages.outputs.table }}
-      EDGES: ${{ tasks.edges.outputs.table }}
-    run: |
-      # Repeatedly remove all packages without dependencies. The number of rounds is the length of
-      # the longest chain.
-      echo "$PACKAGES" | cut -d' ' -f1 | sort > left
-      echo "$EDGES" | sort -k2,2 > edges
-      rounds=0
-      while [ -s left ]; do
-        cut -d' ' -f1 edges | sort -u > above
-        comm -23 left above > layer
-        [ -s layer ] || { echo "the rest is a cycle" >&2; exit 1; }
-        rounds=$((rounds + 1))
-        echo "layer $rounds: $(wc -l < layer) packages"
-        join -1 2 -v 1 -o 1.1,1.2 edges layer > edges_left
-        mv edges_left edges
-        mv above left
-      done
-      echo "depth=$rounds" >> "$QUORATE_OUTPUT"
+    inputs: [packages, edges]
+    run: crates/layers.sh
 
   - id: reach
     name: Find the dependants of the first crate again
     needs: [edges, transitive]
+    inputs: [edges]
     env:
-      EDGES: ${{ tasks.edges.outputs.table }}
       FIRST: ${{ tasks.transitive.outputs.first }}
-    run: |
-      echo "$EDGES" | sort -k2,2 > edges
-      echo "$FIRST" > seen
-      cp seen new
-      while [ -s new ]; do
-        join -1 2 -o 1.1 edges new | sort -u | comm -23 - seen > newer
-        sort -m seen newer > both
-        mv both seen
-        mv newer new
-      done
-      echo "all=$(($(wc -l < seen) - 1))" | tee -a "$QUORATE_OUTPUT"
+    run: crates/reach.sh
 
   - id: verify
     name: Verify the report
     needs: [report, recount, layers, reach, unchanged]
+    inputs: [report]
     env:
-      REPORT: ${{ tasks.report.outputs.markdown }}
       PACKAGES: ${{ tasks.recount.outputs.packages }}
       EDGES: ${{ tasks.recount.outputs.edges }}
       DUPLICATES: ${{ tasks.recount.outputs.duplicates }}
       CRATES_IO: ${{ tasks.recount.outputs.crates_io }}
       DEPTH: ${{ tasks.layers.outputs.depth }}
       REACH: ${{ tasks.reach.outputs.all }}
-    run: |
-      says() { # label, reported value, recomputed value
-        [ "$2" = "$3" ] || { echo "$1: '$2' in the report, '$3' recomputed" >&2; exit 1; }
-        echo "$1: $2, twice"
-      }
-      cell() { echo "$REPORT" | sed -n "s/^| $1 | \([0-9]*\) |\$/\1/p"; }
-      section() { echo "$REPORT" | sed -n "/^## $1\$/,/^## /p"; }
-      of_crates_io=$(section 'By source' | sed -n 's/^| \([0-9]*\) | crates.io |$/\1/p')
-      of_all=$(section 'By source' | awk '/^\| [0-9]/ { sum += $2 } END { print sum }')
-      links=$(section 'The longest chain' | grep -c '^1\. ')
-      reached=$(section 'Most depended-on' | awk '/[0-9] \|$/ { print $(NF - 1); exit }')
-      says "packages" "$(cell packages)" "$PACKAGES"
-      says "packages of all sources" "$of_all" "$PACKAGES"
-      says "packages of crates.io" "${of_crates_io:-0}" "$CRATES_IO"
-      says "dependencies" "$(cell 'dependencies between them')" "$EDGES"
-      says "crates in several versions" "$(cell 'crates in several versions')" "$DUPLICATES"
-      says "the longest chain" "$(cell 'packages in the longest chain')" "$DEPTH"
-      says "links of that chain" "$links" "$DEPTH"
-      says "dependants of the first crate" "$reached" "$REACH"
+    run: crates/verify.sh
 
   - id: publish
-    name: Save the report as an artifact
+    name: Publish the verified report
     needs: [report, verify]
-    env: {REPORT: "${{ tasks.report.outputs.markdown }}"}
+    inputs: [report]
+    run: cat report.md
     artifacts: [report.md]
-    run: echo "$REPORT" | tee report.md
 
 outputs:
   packages: ${{ tasks.packages.outputs.count }}

@@ -3,6 +3,7 @@
 
 mod ledger;
 mod nodes;
+mod project;
 mod story;
 mod verdict;
 

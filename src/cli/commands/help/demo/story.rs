@@ -7,7 +7,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context as _, anyhow, bail};
 use futures_util::StreamExt as _;
-use quorate_api::client::{Client, Start, WorkflowRef};
+use quorate_api::client::{Client, InlineOptions, Start, WorkflowRef};
 use quorate_api::spec;
 use quorate_api::view::{RunView, TaskView, Transition, TransitionView};
 use quorate_model::{RunId, UnixMs, WorkerId};
@@ -15,6 +15,7 @@ use serde_json::Value;
 
 use super::ledger;
 use super::nodes::{LEASE, Nodes};
+use super::project::{self, SCRIPTS, WORKFLOW};
 use super::verdict::{self, AttemptRecord, Evidence, Finding, TaskRecord};
 use crate::cli::render::display::{self, Display};
 use crate::cli::render::duration;
@@ -23,9 +24,6 @@ use crate::cli::render::progress::Counts;
 use crate::cli::render::stdio::{eprint_line, stdout};
 use crate::cli::session::exit::Exit;
 use crate::cli::session::follow::Follow;
-
-/// The workflow that the demo runs.
-const WORKFLOW: &str = include_str!("../../../../../examples/crates.quorate.yaml");
 
 /// The workflow's input: the lock file that this binary was built from.
 const CARGO_LOCK: &str = include_str!("../../../../../Cargo.lock");
@@ -121,7 +119,16 @@ async fn submit(client: &Client, nodes: &Nodes, ledger: &std::path::Path) -> any
     let (source, name) = (WORKFLOW.to_owned(), parsed.name.to_string());
     let mut start = Start::of(WorkflowRef::Inline { source, name });
     start.params.extend(params.map(|(name, value)| (name.to_owned(), value)));
-    let started = client.start(&start).await?;
+    let archive = nodes.path().join("project.tar");
+    let bundle = project::pack(&archive)?;
+    client.upload_bundle(bundle, &archive, |_| {}).await?;
+    eprint_line(format_args!(
+        "{BOLD}Uploaded {} scripts{PLAIN}; tasks fetch them from the cluster and pass files as \
+         artifacts",
+        SCRIPTS.len()
+    ));
+    let options = InlineOptions::default().with_bundle(Some(bundle));
+    let started = client.start_with(&start, options).await?;
     let packages = CARGO_LOCK.matches("[[package]]").count();
     let tasks = parsed.definition.tasks.len();
     eprint_line(format_args!(
