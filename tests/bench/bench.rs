@@ -1,8 +1,8 @@
 //! The benchmark behind `scripts/bench`. Measures each figure and its baseline in the same run.
 //!
 //! Prints a table, and `--json FILE` also writes it as JSON. `--smoke` runs a small version of
-//! everything, `--schedules` runs only the schedule workloads, and `--tasks` only the others. All
-//! writes are durable, as in production.
+//! everything, `--schedules` runs only the schedule workloads, `--tasks` only the others, and
+//! `--projects` only those for project files and inputs. All writes are durable, as in production.
 
 #![allow(clippy::print_stdout, reason = "a benchmark prints its figures")]
 
@@ -12,6 +12,7 @@ mod browser;
 mod logs;
 mod pages;
 mod paints;
+mod project;
 mod recovery;
 mod report;
 mod schedules;
@@ -41,6 +42,7 @@ const FULL: Scale = Scale {
     seconds: 60,
     at_once: 4_000,
     idle: 100_000,
+    artifact_mib: 1_024,
     limit_factor: 1.0,
 };
 
@@ -57,6 +59,7 @@ const SMOKE: Scale = Scale {
     seconds: 5,
     at_once: 100,
     idle: 2_000,
+    artifact_mib: 128,
     limit_factor: 2.0,
 };
 
@@ -67,7 +70,12 @@ async fn main() -> ExitCode {
     let scale = if has_flag("--smoke") { SMOKE } else { FULL };
     let json =
         arguments.iter().position(|one| one == "--json").and_then(|at| arguments.get(at + 1));
-    match measure(scale, !has_flag("--schedules"), !has_flag("--tasks")).await {
+    let measured = if has_flag("--projects") {
+        projects(scale).await
+    } else {
+        measure(scale, !has_flag("--schedules"), !has_flag("--tasks")).await
+    };
+    match measured {
         Ok(figures) => {
             println!("{}\n\n{}", works::machine(), report::table(&figures));
             let written = json.map_or(ExitCode::SUCCESS, |file| write_json(file, &figures));
@@ -108,6 +116,10 @@ async fn measure(
     Ok(figures)
 }
 
+async fn projects(scale: Scale) -> Result<Vec<Figure>, String> {
+    Ok([project::bundle_start(scale).await?, project::large_input(scale).await?].concat())
+}
+
 async fn tasks(scale: Scale) -> Result<Vec<Figure>, String> {
     let mut figures = vec![works::reading(scale)?];
     figures.extend(state_machine::figures());
@@ -124,7 +136,8 @@ async fn tasks(scale: Scale) -> Result<Vec<Figure>, String> {
     }
     figures.extend(works::failover(scale).await?);
     figures.extend(recovery::lost_worker(scale).await?);
-    // Last, because it leaves a gibibyte for the kernel to write back or discard.
+    // Last, because they leave gibibytes for the kernel to write back or discard.
+    figures.extend(projects(scale).await?);
     figures.extend(logs::ranges(scale).await?);
     Ok(figures)
 }

@@ -73,10 +73,10 @@ pub(crate) fn table(figures: &[Figure]) -> String {
     );
     for figure in figures {
         let against = match (&figure.yardstick, figure.limit) {
+            (_, Some(limit)) if figure.exceeds_limit() => format!("MORE THAN {limit:.2}"),
             (Some(Baseline { name, value, ratio }), _) => {
                 format!("{ratio:.2} x {name} ({value:.2})")
             }
-            (None, Some(limit)) if figure.exceeds_limit() => format!("MORE THAN {limit}"),
             (None, Some(limit)) => format!("at most {limit}"),
             (None, None) => String::new(),
         };

@@ -69,7 +69,7 @@ impl Servers {
         let out = fs::File::create(&printed).map_err(|error| error.to_string())?;
         let mut command = Command::new(sibling_program("quorate")?);
         command.args(["server", "--no-tokens", "--listen", listen]);
-        command.args(["--election-timeout", "300ms"]);
+        command.args(["--election-timeout", "300ms", "--label", &format!("bench=node-{number}")]);
         command.arg("--data").arg(self.folder.path().join(number.to_string())).args(&self.extra);
         command.stdin(Stdio::null()).stdout(out).stderr(log.map_err(|error| error.to_string())?);
         if let Some(first) = self.nodes.first() {

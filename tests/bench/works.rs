@@ -14,7 +14,7 @@ use crate::report::{Figure, median, percentile};
 use crate::servers::{Servers, sibling_program};
 
 /// Timeout for one run.
-const RUN_WITHIN: Duration = Duration::from_secs(300);
+pub(crate) const RUN_WITHIN: Duration = Duration::from_secs(300);
 
 /// Milliseconds allowed for parsing and validating the largest file, so that an editor can show
 /// errors during typing.
@@ -43,12 +43,14 @@ pub(crate) struct Scale {
     pub(crate) at_once: u64,
     /// Schedules that are not due.
     pub(crate) idle: u64,
+    /// The size of the artifact that one task passes to another.
+    pub(crate) artifact_mib: u64,
     /// The factor by which limits are relaxed.
     pub(crate) limit_factor: f64,
 }
 
 /// Submits a workflow, waits for the run, and returns the elapsed time.
-async fn run(client: &Client, name: &str, source: String) -> Result<Duration> {
+pub(crate) async fn run(client: &Client, name: &str, source: String) -> Result<Duration> {
     let what = What::Inline { source, name: name.to_owned() };
     let begun = Instant::now();
     let started = client.start(&Start::of(what)).await.map_err(text)?;
@@ -167,12 +169,12 @@ pub(crate) async fn chain(servers: &Servers, nodes: usize, scale: Scale) -> Resu
 }
 
 /// A shell command that appends the time to a file. Bash does it without another process.
-fn stamp(ledger: &Path) -> String {
+pub(crate) fn stamp(ledger: &Path) -> String {
     format!("echo \"$EPOCHREALTIME\" >> \"{}\"", ledger.display())
 }
 
 /// The times in such a file, in seconds since the epoch.
-fn starts(ledger: &Path) -> Result<Vec<f64>> {
+pub(crate) fn starts(ledger: &Path) -> Result<Vec<f64>> {
     let text = fs::read_to_string(ledger).map_err(text)?;
     text.lines()
         .map(|line| line.parse().map_err(|_| format!("{line:?} is not a timestamp")))
@@ -199,7 +201,7 @@ pub(crate) async fn first_start(
     Ok(vec![Figure::new("W5", nodes, "call to first process, p50", median(&mut waits), "ms")])
 }
 
-fn now() -> f64 {
+pub(crate) fn now() -> f64 {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs_f64()
 }
 
