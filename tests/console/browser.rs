@@ -160,7 +160,7 @@ impl Browser {
     }
 
     /// Types into an element. Use `body` for keyboard shortcuts.
-    pub(crate) fn types(&self, css: &str, text: &str) {
+    pub(crate) fn type_text(&self, css: &str, text: &str) {
         self.post(&format!("element/{}/value", self.element(css)), &json!({ "text": text }));
     }
 

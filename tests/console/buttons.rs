@@ -24,14 +24,14 @@ fn run_is_paused_resumed_and_cancelled_and_task_is_killed() {
     browser.open(&format!("{}/runs/{run}", server.url));
     browser.until(&format!("{FACTS}.includes('running')"));
     // The page's actions can also be found by name in the search dialog.
-    browser.run("body", "/");
-    browser.run("dialog input", "pause\u{e007}");
-    browser.run("input:focus", "\u{e007}");
+    browser.type_text("body", "/");
+    browser.type_text("dialog input", "pause\u{e007}");
+    browser.type_text("input:focus", "\u{e007}");
     browser.until("document.querySelector('#pause')?.innerText.startsWith('Paused.') == true");
     act(&browser, &format!("/runs/{run}/resume"));
     browser.until("!document.querySelector('#pause')");
-    browser.run("body", "x");
-    browser.run("input:focus", "\u{e007}");
+    browser.type_text("body", "x");
+    browser.type_text("input:focus", "\u{e007}");
     browser.until(&format!("{FACTS}.includes('cancelled')"));
 
     let run = user.run("quorate submit waits").exits(0).word();
@@ -103,7 +103,7 @@ fn session_survives_failover_to_another_node_on_the_same_host() {
         user.spawn(&line)
     });
     browser.open(&format!("{}/cluster", server.url));
-    browser.run("input[name='token']", &format!("{token}\u{e007}"));
+    browser.type_text("input[name='token']", &format!("{token}\u{e007}"));
     browser.until("document.body.innerText.includes('All 3 voters are reachable')");
     let url = server.url.clone();
     drop(server);
@@ -165,10 +165,10 @@ fn chosen_theme_overrides_the_system_theme_and_persists() {
     browser.command("Emulation.setEmulatedMedia", &prefers);
     browser.open(&format!("{}/runs", server.url));
     assert_eq!(browser.value(shown), true);
-    browser.run("body", "t");
+    browser.type_text("body", "t");
     browser.until(&format!("!({shown}) && document.documentElement.dataset.theme == 'light'"));
     browser.open(&format!("{}/workers", server.url));
     assert_eq!(browser.value(shown), false);
-    browser.run("body", "t");
+    browser.type_text("body", "t");
     browser.until(shown);
 }

@@ -277,12 +277,12 @@ fn error_line_is_two_clicks_from_the_run_list() {
     let place = "document.querySelector('li:target').getBoundingClientRect()";
     browser.until(&format!("{place}.top > 0 && {place}.bottom < innerHeight"));
     let failed = browser.url();
-    browser.run("body", "r");
+    browser.type_text("body", "r");
     browser.until("document.activeElement.matches('.act[open] input')");
-    browser.run("input:focus", "\u{e00c}");
+    browser.type_text("input:focus", "\u{e00c}");
     browser.until("!document.querySelector('.act[open]')");
-    browser.run("body", "r");
-    browser.run("input:focus", "\u{e007}");
+    browser.type_text("body", "r");
+    browser.type_text("input:focus", "\u{e007}");
     browser.until("!!document.querySelector('.failure') && !location.pathname.includes('/tasks/')");
     assert!(!failed.starts_with(&browser.url()), "the retry must create a new run");
 }
@@ -317,32 +317,32 @@ fn approval_and_navigation_work_with_only_the_keyboard() {
     let Some((_gate, browser, user, server)) = setup() else { return };
     user.run("quorate submit examples/approval.quorate.yaml").exits(0);
     browser.open(&server.url);
-    browser.run("body", "ga");
+    browser.type_text("body", "ga");
     browser.until("location.pathname == '/approvals'");
     browser.until("document.body.innerText.includes('Print the report on sales?')");
-    browser.run("input[name='by']", "ann");
-    browser.run("input[name='inputs.copies']", "0\u{e007}");
+    browser.type_text("input[name='by']", "ann");
+    browser.type_text("input[name='inputs.copies']", "0\u{e007}");
     browser.until("document.body.innerText.includes('No pending approvals')");
-    browser.run("body", "gr");
+    browser.type_text("body", "gr");
     browser.until("location.pathname == '/runs'");
-    browser.run("body", "j\u{e007}");
+    browser.type_text("body", "j\u{e007}");
     browser.until(ALL_GREEN);
-    browser.run("body", "?");
+    browser.type_text("body", "?");
     browser.until("document.querySelector('dialog').innerText.includes('Run again')");
-    browser.run("dialog", "\u{e00c}");
-    browser.run("body", "\u{e009}k");
-    browser.run("dialog input", "approva");
+    browser.type_text("dialog", "\u{e00c}");
+    browser.type_text("body", "\u{e009}k");
+    browser.type_text("dialog input", "approva");
     browser.until("document.querySelector('dialog').innerText.includes('workflow')");
     let chosen = "getComputedStyle(document.querySelector('[aria-selected=true] a'))";
     let background = "getComputedStyle(document.querySelector('dialog'))";
     browser.until(&format!("{chosen}.backgroundColor != {background}.backgroundColor"));
-    browser.run("dialog input", "x");
+    browser.type_text("dialog input", "x");
     browser.until("document.querySelector('dialog').innerText.includes('No results.')");
-    browser.run("dialog input", "\u{e00c}");
-    browser.run("body", "/");
+    browser.type_text("dialog input", "\u{e00c}");
+    browser.type_text("body", "/");
     browser.until("!!document.querySelector('dialog input')");
-    browser.run("dialog input", "\u{e00c}");
-    browser.run("body", "l");
+    browser.type_text("dialog input", "\u{e00c}");
+    browser.type_text("body", "l");
     browser.until("location.pathname.endsWith('/logs')");
 }
 
@@ -387,7 +387,7 @@ fn live_update_keeps_a_filled_form_bound_to_its_run() {
     let submit = || drop(user.run("quorate submit examples/approval.quorate.yaml").exits(0));
     submit();
     browser.open(&format!("{}/approvals", server.url));
-    browser.run("input[name='comment']", "as agreed");
+    browser.type_text("input[name='comment']", "as agreed");
     let answers = "document.activeElement.form.action + document.activeElement.value";
     let before = browser.value(answers);
     submit();
@@ -399,7 +399,7 @@ fn live_update_keeps_a_filled_form_bound_to_its_run() {
 fn editor_validates_while_typing() {
     let Some((_gate, browser, _user, server)) = setup() else { return };
     browser.open(&format!("{}/new", server.url));
-    browser.run("textarea", "  - id: last\n    need: wave\n    run: 'true'\n");
+    browser.type_text("textarea", "  - id: last\n    need: wave\n    run: 'true'\n");
     browser.until("document.querySelector('#findings').innerText.includes('need')");
     browser.click(".found");
     let chosen = "document.activeElement.value.slice(document.activeElement.selectionStart)";
@@ -409,7 +409,7 @@ fn editor_validates_while_typing() {
                    document.activeElement.selectionStart, \
                    document.activeElement.selectionStart + 10, 'end')",
     );
-    browser.run("textarea", " ");
+    browser.type_text("textarea", " ");
     browser.until("!!document.querySelector('#findings #node-last')");
     browser.click("button.main");
     browser.until("location.pathname == '/workflows/hello'");
@@ -487,9 +487,9 @@ fn admin_signs_in_creates_a_token_and_signs_out() {
     let mut user = User::new();
     let (server, admin) = Server::strict(&mut user);
     browser.open(&format!("{}/tokens", server.url));
-    browser.run("input[name='token']", &format!("{admin}\u{e007}"));
+    browser.type_text("input[name='token']", &format!("{admin}\u{e007}"));
     browser.until("document.querySelector('h1')?.innerText == 'Tokens'");
-    browser.run("input[name='name']", "ann\u{e007}");
+    browser.type_text("input[name='name']", "ann\u{e007}");
     browser.until("!!document.querySelector('.ask code')");
     let ann = browser.text(".ask code");
     user.run(&format!("quorate --token {ann} ls")).exits(0);
