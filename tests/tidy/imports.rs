@@ -11,8 +11,9 @@ const LAYERS: &[(&str, &[&[&str]])] = &[
         &[
             &["error"],
             &["platform"],
+            &["types"],
             &["codec"],
-            &["types", "options"],
+            &["options"],
             &["store"],
             &["replica"],
             &["transport"],

@@ -159,7 +159,7 @@ fn unsafe_code_stays_in_the_system_modules() {
 }
 
 #[test]
-fn test_names_state_a_claim() {
+fn tests_have_descriptive_names() {
     let mut problems = Vec::new();
     for source in sources() {
         let mut after_attribute = false;

@@ -19,6 +19,7 @@ mod files;
 mod kinds;
 mod limits;
 mod listing;
+mod live;
 mod nested;
 mod openapi;
 mod pages;

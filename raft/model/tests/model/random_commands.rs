@@ -1,25 +1,25 @@
 //! A random command generator. About half of its commands are valid in the current state. The rest
 //! are stale, repeated or refer to things that never existed.
 
+mod admin;
+
 use quorate_model::command::{
     AdvanceBackfill, AdvanceClock, AdvanceSchedule, AmendRun, AssignTask, BackfillSegment,
-    BeginExternalOp, BeginWait, BeginWorkerShutdown, CancelRun, CancelWorkerShutdown, ChildWork,
-    CompleteExternalOp, CreateToken, DecideTask, DeletePool, DeleteRun, DeleteSetting,
-    DeleteWorkflow, EndLease, FailTask, FireTrigger, ForgetWorker, MintNodeId, NoteTokenUse,
-    PauseRun, PauseSchedule, PauseWorkflow, PreemptTask, PruneHistory, PutSetting, PutWorkflow,
-    RaiseAlert, RecordAudit, RecordClockDrift, RecordDelivery, RefuseEvent, RegisterWorker,
-    ReleaseTask, ReportTask, RequestApproval, ResumeRun, ResumeSchedule, ResumeWorkflow,
-    RevokeToken, RewrapSecrets, SetBackfillStatus, SetEligibility, SetPool, SkipTask,
-    StartBackfill, StartChild, StartRun, TakeBranch, TakeOutputs, TickDecision, WorkflowSource,
+    BeginWait, BeginWorkerShutdown, CancelRun, CancelWorkerShutdown, ChildWork, DecideTask,
+    DeletePool, DeleteRun, DeleteSetting, DeleteWorkflow, EndLease, FailTask, FireTrigger,
+    ForgetWorker, MintNodeId, PauseRun, PauseSchedule, PauseWorkflow, PreemptTask, PruneHistory,
+    PutSetting, PutWorkflow, RecordClockDrift, RefuseEvent, RegisterWorker, ReleaseTask,
+    ReportTask, RequestApproval, ResumeRun, ResumeSchedule, ResumeWorkflow, RewrapSecrets,
+    SetBackfillStatus, SetEligibility, SetPool, SkipTask, StartBackfill, StartChild, StartRun,
+    TakeBranch, TakeOutputs, TickDecision, WorkflowSource,
 };
 use quorate_model::workflow::{Action, Resources, Term};
 use quorate_model::{
-    Actor, AlertKind, AlertRule, Amendment, Attempt, Attribution, AuditAction, BackfillStatus,
-    BackfillTime, Calendar, Channel, Command, Containment, DependencyWindow, Dispatch, DurationMs,
-    Effect, Epoch, FencingToken, IdempotencyKey, Json, KeyId, LeaseEnd, LogIndex, MessageId,
-    Origin, Outcome, Progress, Registration, Reply, Request, ReusedTask, ReusedTasks, Role, RunId,
-    ScheduleId, Sealed, SettingKind, SettingValue, SkipReason, State, TaskEnd, TaskId, TokenDigest,
-    UnixMs, Usage, VersionTag, WorkerId, plan,
+    Actor, AlertKind, AlertRule, Amendment, Attempt, Attribution, BackfillStatus, BackfillTime,
+    Calendar, Channel, Command, Containment, DependencyWindow, Dispatch, DurationMs, Effect, Epoch,
+    FencingToken, IdempotencyKey, Json, KeyId, LeaseEnd, LogIndex, Origin, Outcome, Progress,
+    Registration, Request, ReusedTask, ReusedTasks, RunId, ScheduleId, Sealed, SettingKind,
+    SettingValue, SkipReason, State, TaskEnd, TaskId, UnixMs, Usage, VersionTag, WorkerId, plan,
 };
 use serde_json::json;
 use uuid::Uuid;
@@ -464,50 +464,6 @@ impl RandomCommands {
             }
         };
         Command::PutSetting(PutSetting { name, value, expected })
-    }
-
-    /// Raises an alert, or records the delivery of an outgoing or arbitrary message.
-    fn alert_command(&mut self, state: &State) -> Command {
-        if self.rng.percent(20) {
-            let (kind, detail) = (*self.rng.pick(&AlertKind::ALL), "\u{e4}".repeat(400));
-            return Command::RaiseAlert(RaiseAlert { kind, node: self.rng.below(3), detail });
-        }
-        let in_flight = state.outgoing().next().map(|(name, message)| (name.clone(), message.id));
-        let (channel, message) = in_flight.unwrap_or_else(|| (self.workflow(), MessageId(2)));
-        let failure = self.rng.percent(50).then(String::new);
-        Command::RecordDelivery(RecordDelivery { channel, message, failure })
-    }
-
-    /// Returns a token or audit command.
-    fn token_command(&mut self) -> Command {
-        let name = notation::name(["ann", "bob"][self.rng.index(2)]);
-        match self.rng.below(5) {
-            0 => Command::RevokeToken(RevokeToken { name }),
-            1 => Command::NoteTokenUse(NoteTokenUse { name }),
-            2 => self.audit_command(),
-            _ => {
-                let digest = TokenDigest([u8::from(self.rng.percent(50)); 32]);
-                let role = *self.rng.pick(&Role::ALL);
-                let workflows = self.rng.percent(30).then(|| "w*".parse().expect("a pattern"));
-                let expires_at = self.rng.percent(50).then(|| UnixMs(self.now + 500));
-                let workflows = workflows.into_iter().collect();
-                Command::CreateToken(CreateToken { name, digest, role, workflows, expires_at })
-            }
-        }
-    }
-
-    /// Appends an audit record, or begins or completes an operation outside the log.
-    fn audit_command(&mut self) -> Command {
-        let (gist, claim) = (AuditAction::new("remove", "node", &2), self.rng.below(2));
-        match self.rng.below(3) {
-            0 => Command::NoteDeed(RecordAudit { gist }),
-            1 => Command::BeginDeed(BeginExternalOp { gist, claim }),
-            _ => {
-                let key = "k".repeat(self.rng.index(8));
-                let answer = self.rng.percent(50).then_some(Ok(Reply::Minted { id: 1 }));
-                Command::EndDeed(CompleteExternalOp { key, claim, answer })
-            }
-        }
     }
 
     /// Fires a due or arbitrary run trigger, or records a refusal.
