@@ -6,6 +6,11 @@ use super::exit::{Exit, Failure};
 use super::options::Global;
 use crate::cli::render::stdio::eprint_line;
 
+/// Returns whether a person can answer a prompt.
+pub(crate) fn has_terminal() -> bool {
+    io::stdin().is_terminal() && io::stderr().is_terminal()
+}
+
 /// Asks the user to confirm, unless `--yes` was given.
 ///
 /// # Errors
@@ -18,7 +23,7 @@ pub(crate) fn confirm(global: &Global, question: &str) -> anyhow::Result<()> {
     let refusal = |message: &str| {
         Failure::new(Exit::Usage, message).hint("pass --yes to confirm without a prompt")
     };
-    if !(io::stdin().is_terminal() && io::stderr().is_terminal()) {
+    if !has_terminal() {
         return Err(
             refusal("this action is permanent, and there is no terminal to confirm it").into()
         );

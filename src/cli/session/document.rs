@@ -31,7 +31,8 @@ pub(crate) fn is_file(word: &str) -> bool {
     word == STDIN || word.contains('/') || has_ending(Path::new(word))
 }
 
-fn has_ending(path: &Path) -> bool {
+/// Returns whether a path has the extension of a workflow file.
+pub(crate) fn has_ending(path: &Path) -> bool {
     path.extension().is_some_and(|ending| ENDINGS.iter().any(|known| ending == *known))
 }
 
@@ -50,68 +51,29 @@ pub(crate) fn read(file: &str) -> anyhow::Result<Document> {
     Ok(Document { file: file.to_owned(), source, is_stdin: false })
 }
 
-/// Reads files. A directory expands to its workflow files, sorted by name.
-///
-/// # Errors
-///
-/// Fails if a file cannot be read or a directory contains no workflow files.
-pub(crate) fn read_all(files: &[String]) -> anyhow::Result<Vec<Document>> {
-    let mut documents = Vec::new();
-    for file in files {
-        if !Path::new(file).is_dir() {
-            documents.push(read(file)?);
-            continue;
-        }
-        let before = documents.len();
-        for path in workflow_files(file).with_context(|| format!("could not read {file}"))? {
-            documents.push(read(&path)?);
-        }
-        if documents.len() == before {
-            anyhow::bail!("no workflow files (.yaml, .yml or .json) found in {file}");
-        }
-    }
-    Ok(documents)
-}
-
-fn workflow_files(dir: &str) -> std::io::Result<Vec<String>> {
-    let mut files = Vec::new();
-    for entry in std::fs::read_dir(dir)? {
-        let path = entry?.path();
-        if path.is_file() && has_ending(&path) {
-            files.push(path.to_string_lossy().into_owned());
-        }
-    }
-    files.sort_unstable();
-    Ok(files)
-}
-
 impl Document {
-    /// Parses the workflow without printing anything.
-    ///
-    /// # Errors
-    ///
-    /// Returns all diagnostics if the workflow is invalid.
-    pub(crate) fn check(&self) -> Result<Parsed, Vec<Diagnostic>> {
-        spec::parse(&self.source, spec::name_of_file(&self.file).as_deref())
+    /// Returns the directory that the workflow's paths are relative to.
+    pub(crate) fn dir(&self) -> &Path {
+        let parent = Path::new(&self.file).parent().filter(|dir| !dir.as_os_str().is_empty());
+        parent.unwrap_or_else(|| Path::new("."))
     }
 
-    /// Parses the workflow and prints warnings and errors to stderr.
+    /// Parses the workflow without its project files, and prints warnings and errors to stderr.
     ///
     /// # Errors
     ///
     /// Fails if the workflow is invalid.
     pub(crate) fn parse(&self) -> anyhow::Result<Parsed> {
-        match self.check() {
-            Ok(parsed) => {
-                self.print_diagnostics(&parsed.warnings);
-                Ok(parsed)
-            }
-            Err(found) => {
-                self.print_diagnostics(&found);
-                Err(Failure::new(Exit::Error, format!("{} is not a valid workflow", self.file))
-                    .into())
-            }
-        }
+        let parsed = spec::parse(&self.source, spec::name_of_file(&self.file).as_deref());
+        let parsed = parsed.map_err(|found| self.reject(&found, "workflow"))?;
+        self.print_diagnostics(&parsed.warnings);
+        Ok(parsed)
+    }
+
+    /// Prints diagnostics to stderr, and returns the error that the file is not a valid `what`.
+    pub(crate) fn reject(&self, found: &[Diagnostic], what: &str) -> Failure {
+        self.print_diagnostics(found);
+        Failure::new(Exit::Error, format!("{} is not a valid {what}", self.file))
     }
 
     /// Prints diagnostics to stderr.

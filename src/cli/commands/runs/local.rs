@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
 use futures_util::StreamExt as _;
-use quorate_api::client::{Attribution, Client, Start, WorkflowRef};
-use quorate_api::view::{ArtifactView, RunView};
+use quorate_api::client::{Attribution, Client, InlineOptions, Start, WorkflowRef};
+use quorate_api::view::{ArtifactView, RunView, Started};
 use quorate_expression::secrets;
 use quorate_model::Name;
 use quorate_model::workflow::{Action, Definition, ParamKind, TaskDefinition, Term};
@@ -15,22 +15,28 @@ use serde_json::{Map, Value};
 
 use super::describe::plain;
 use super::logs;
-use super::submit::{ParamArgs, exit_as};
+use super::submit::exit_as;
+use crate::cli::commands::workflows::settings::Declarations;
 use crate::cli::render::display::{self, Display};
 use crate::cli::render::output::{OutputArgs, print_list, print_one};
 use crate::cli::render::stdio::{eprint_line, stdout};
+use crate::cli::session::archive::{self, Upload};
 use crate::cli::session::connect::now_ms;
-use crate::cli::session::document;
 use crate::cli::session::exit::{Exit, ExitCodeOf};
 use crate::cli::session::follow::Follow;
 use crate::cli::session::options::{key_value, user};
+use crate::cli::session::params::ParamArgs;
 use crate::cli::session::scratch::Scratch;
 use crate::cli::session::signals::Interrupts;
-use crate::daemon::config::Overrides;
+use crate::cli::session::{document, project};
+use crate::daemon::config::{Config, Overrides, Size};
 use crate::daemon::{Server, ShutdownMode};
 
 /// How many log lines to show for a failed task.
 const LOG_LINES_SHOWN: u64 = 10;
+
+/// Raises the limit on project files, for a project whose cluster allows more than the default.
+const SIZE_VARIABLE: &str = "QUORATE_BUNDLE_MAX_SIZE";
 
 /// Arguments of `quorate run`.
 #[derive(Clone, Debug, clap::Args)]
@@ -59,11 +65,13 @@ pub(crate) struct RunArgs {
 /// Fails if the workflow is invalid or the node does not start.
 pub(crate) async fn run(args: RunArgs) -> anyhow::Result<Exit> {
     let document = document::read(&args.file)?;
-    let parsed = document.parse()?;
+    let workflow = project::load(&document)?;
+    let (parsed, declared) = (&workflow.parsed, Declarations::for_local_run(document.dir())?);
+    let env = args.params.env()?;
     let params = args.params.read(&args.more_params, &parsed.definition)?;
     let (source, name) = (document.source, parsed.name.to_string());
     let logical_time = args.params.logical_time.clone();
-    let vars = args.params.vars();
+    let vars = args.params.vars(&env, &parsed.definition);
     let start =
         Start { params, vars, logical_time, ..Start::of(WorkflowRef::Inline { source, name }) };
 
@@ -71,13 +79,17 @@ pub(crate) async fn run(args: RunArgs) -> anyhow::Result<Exit> {
     let mut interrupts = Interrupts::new()?;
     crate::logging::init("error");
     let scratch = Scratch::new("quorate-run-")?;
-    let server = Server::start(config(scratch.path())?).await?;
+    let server = Server::start(config(scratch.path(), &env)?).await?;
     let client = Client::new([server.url()])?;
     let outcome = async {
         make_pools(&client, &parsed.definition).await?;
         make_channels(&client, &parsed.definition).await?;
-        set_secrets(&client, &parsed.definition, &start.params).await?;
-        Box::pin(on_node(&client, &start, &args, &mut interrupts)).await
+        set_secrets(&client, &parsed.definition, &start.params, &declared, &env).await?;
+        declared.store_all(&client).await?;
+        let bundle = archive::ship(&client, &workflow, Upload::Quietly).await?;
+        let started =
+            client.start_with(&start, InlineOptions::default().with_bundle(bundle)).await?;
+        Box::pin(on_node(&client, &started, &args, &mut interrupts)).await
     };
     let outcome = outcome.await;
     // Shut down on errors too, so that no task is left running.
@@ -85,12 +97,14 @@ pub(crate) async fn run(args: RunArgs) -> anyhow::Result<Exit> {
     outcome
 }
 
-/// Sets each secret that the workflow references from the environment variable of the same name, if
-/// there is one.
+/// Sets each secret that the workflow references from the entry of the same name in `env` or,
+/// failing that, in this process's environment.
 async fn set_secrets(
     client: &Client,
     definition: &Definition,
     given: &Map<String, Value>,
+    declared: &Declarations,
+    env: &BTreeMap<String, String>,
 ) -> anyhow::Result<()> {
     let search = |term: &Term| match term {
         Term::Look { params, .. } => params.value().to_string(),
@@ -107,6 +121,7 @@ async fn set_secrets(
         task.env.values().cloned().chain([params]).collect::<Vec<_>>()
     };
     let texts = definition.env.values().cloned().chain(definition.tasks.iter().flat_map(of_task));
+    let texts = texts.chain(declared.environment_templates());
     let mut names: BTreeSet<String> =
         texts.flat_map(|text| secrets(&text).map(str::to_owned).collect::<Vec<_>>()).collect();
     let named = definition.params.iter().filter(|(_, param)| param.kind == ParamKind::Secret);
@@ -115,23 +130,35 @@ async fn set_secrets(
         given.or_else(|| Some(param.default.as_ref()?.value()))?.as_str().map(str::to_owned)
     }));
     for name in names {
-        if let Ok(value) = std::env::var(&name) {
+        if let Some(value) = env.get(&name).cloned().or_else(|| std::env::var(&name).ok()) {
             client.put_secret(&name, &value, None).await?;
         }
     }
     Ok(())
 }
 
-fn config(dir: &Path) -> anyhow::Result<crate::daemon::config::Config> {
+fn config(dir: &Path, env: &BTreeMap<String, String>) -> anyhow::Result<Config> {
+    let size_max = std::env::var(SIZE_VARIABLE).ok().map(|size| size.parse::<Size>()).transpose();
     let settings = Overrides {
+        bundle_max_size: size_max.map_err(|error| anyhow::anyhow!("{SIZE_VARIABLE}: {error}"))?,
         dev: Some(true),
         data: Some(dir.to_owned()),
         listen: Some("127.0.0.1:0".to_owned()),
         name: Some("local".to_owned()),
         ..Overrides::default()
     };
-    // Ignore the environment, whose settings are meant for real servers.
-    Ok(settings.complete()?)
+    // Ignore the rest of the environment, whose settings are meant for real servers.
+    let mut config = settings.complete()?;
+    for (name, value) in env {
+        if name.starts_with("LD_") || name.starts_with("QUORATE_") {
+            eprint_line(format_args!(
+                "warning: tasks do not get {name}; LD_* and QUORATE_* are reserved"
+            ));
+        } else {
+            config.task_env.insert(name.clone(), value.clone());
+        }
+    }
+    Ok(config)
 }
 
 /// Creates the pools that tasks use, each sized to the largest single request. The real pool sizes
@@ -162,11 +189,10 @@ async fn make_channels(client: &Client, definition: &Definition) -> anyhow::Resu
 
 async fn on_node(
     client: &Client,
-    start: &Start,
+    started: &Started,
     args: &RunArgs,
     interrupts: &mut Interrupts,
 ) -> anyhow::Result<Exit> {
-    let started = client.start(start).await?;
     // With machine-readable output, keep task logs off stdout.
     let shows_logs = args.output.is_human_readable();
     let mut display = if shows_logs { Display::of_lines() } else { Display::new() };

@@ -4,14 +4,11 @@ use std::io::Write as _;
 use std::str::FromStr;
 use std::time::Duration;
 
-use anyhow::Context as _;
-use quorate_api::client::{self, Attribution, Client, Start, WorkflowRef};
+use quorate_api::client::{self, Attribution, Client, InlineOptions, Start, WorkflowRef};
 use quorate_api::error::ValidationIssue;
-use quorate_api::spec::{self, Diagnostic, Parsed};
-use quorate_api::view::{Preview, RunState, RunView, Started};
-use quorate_model::RunId;
-use quorate_model::workflow::Definition;
-use serde_json::{Map, Value};
+use quorate_api::spec::{self, Parsed};
+use quorate_api::view::{Preview, RunState, RunView, Started, WorkflowView};
+use quorate_model::{Name, RunId, Settings, UNSAVED_VERSION};
 
 use super::logs;
 use crate::cli::commands::workflows::{schedule, workflow};
@@ -20,10 +17,14 @@ use crate::cli::render::output::{OutputArgs, print_id, print_list, print_one};
 use crate::cli::render::rows::TaskRow;
 use crate::cli::render::stdio::{eprint_line, stdout};
 use crate::cli::render::worker_names::WorkerNames;
+use crate::cli::session::archive::{self, Upload};
+use crate::cli::session::confirm::{confirm, has_terminal};
 use crate::cli::session::connect::{self, now_ms};
 use crate::cli::session::exit::{Exit, ExitCodeOf, Failure};
 use crate::cli::session::follow::Follow;
 use crate::cli::session::options::{Global, key_value, user};
+use crate::cli::session::params::ParamArgs;
+use crate::cli::session::project::{self, LocalWorkflow};
 use crate::cli::session::signals::Interrupts;
 use crate::cli::session::{document, last_run};
 
@@ -45,6 +46,9 @@ pub(crate) struct SubmitArgs {
     /// Version of the stored workflow [default: the newest]
     #[arg(long, value_name = "N")]
     version: Option<u32>,
+    /// Run the file without storing it as a new version of its workflow
+    #[arg(long)]
+    no_save: bool,
     /// Add a label to the run (repeatable)
     #[arg(short, long = "label", value_name = "KEY=VALUE", value_parser = key_value)]
     labels: Vec<(String, String)>,
@@ -86,70 +90,6 @@ pub(crate) struct FollowArgs {
     pub(crate) idempotency_key: Option<String>,
 }
 
-/// The parameters of a run.
-#[derive(Clone, Debug, clap::Args)]
-pub(crate) struct ParamArgs {
-    /// Set a parameter (repeatable); @FILE reads the value from a file
-    #[arg(
-        short = 'p',
-        long = "param",
-        value_name = "NAME=VALUE",
-        value_parser = key_value
-    )]
-    params: Vec<(String, String)>,
-    /// Set a variable for this run only, available as vars.NAME (repeatable)
-    #[arg(long = "var", value_name = "NAME=VALUE", value_parser = key_value)]
-    vars: Vec<(String, String)>,
-    /// Logical date of the run, such as 2026-11-20 or 2026-11-20T09:30 [default: now]
-    #[arg(long, value_name = "TIME")]
-    pub(crate) logical_time: Option<String>,
-}
-
-impl ParamArgs {
-    /// Returns the variables. All values are strings.
-    pub(crate) fn vars(&self) -> Map<String, Value> {
-        let vars = self.vars.iter().cloned();
-        vars.map(|(name, text)| (name, Value::String(text))).collect()
-    }
-
-    /// Converts the parameter values to the types that the workflow declares.
-    ///
-    /// # Errors
-    ///
-    /// If a value has the wrong type, a parameter is not declared, or a file cannot be read.
-    pub(crate) fn read(
-        &self,
-        more: &[(String, String)],
-        definition: &Definition,
-    ) -> anyhow::Result<Map<String, Value>> {
-        let given = self.params.iter().chain(more);
-        let given = given.map(|(name, text)| Ok((name.clone(), param_value(name, text)?)));
-        let given: Vec<(String, String)> = given.collect::<anyhow::Result<_>>()?;
-        let read = spec::coerce_all(definition, &given);
-        read.map_err(|mut found| {
-            if let [only] = &mut found[..] {
-                let failure = Failure::new(Exit::Usage, std::mem::take(&mut only.message));
-                return only.help.take().into_iter().fold(failure, Failure::hint).into();
-            }
-            let details = found.into_iter().map(|Diagnostic { message, help, .. }| match help {
-                Some(help) => format!("\n  {message}: {help}"),
-                None => format!("\n  {message}"),
-            });
-            let details: String = details.collect();
-            Failure::new(Exit::Usage, format!("invalid parameters:{details}")).into()
-        })
-    }
-}
-
-/// Returns a parameter's value, reading it from a file for `@FILE`.
-pub(crate) fn param_value(name: &str, text: &str) -> anyhow::Result<String> {
-    match text.strip_prefix('@') {
-        Some(file) => std::fs::read_to_string(file)
-            .with_context(|| format!("could not read {file} for -p {name}")),
-        None => Ok(text.to_owned()),
-    }
-}
-
 /// Starts a run.
 ///
 /// # Errors
@@ -158,35 +98,74 @@ pub(crate) fn param_value(name: &str, text: &str) -> anyhow::Result<String> {
 pub(crate) async fn submit(global: &Global, args: SubmitArgs) -> anyhow::Result<Exit> {
     let client = connect::client(global).await?;
     let (start, file) = start(&client, &args).await?;
-    let before = match &file {
-        Some(parsed) => workflow::find(&client, &parsed.name).await?,
+    let saved = file.as_ref().map(|file| &file.parsed).filter(|_| !args.no_save);
+    let mut before = None;
+    if let Some(parsed) = saved {
+        before = workflow::find(&client, &parsed.name).await?;
+        confirm_removals(global, &args, parsed, before.as_ref())?;
+    }
+    // A preview needs the bundle too, because the server compiles SQL files from it.
+    let bundle = match &file {
+        Some(file) => archive::ship(&client, file, Upload::AndReport).await?,
         None => None,
     };
+    let options = InlineOptions::default().with_bundle(bundle);
+    let options = options.with_save(!(args.no_save && file.is_some()));
     // A changed file becomes a new version, and its schedules take effect.
     let is_new = |version| before.as_ref().is_none_or(|before| before.version != version);
+    let calendars = Settings::default();
     if args.follow_args.dry_run {
-        let preview = client.preview(&start).await?;
-        if let Some(parsed) = file.as_ref().filter(|_| is_new(preview.run.version)) {
-            schedule::report_next_times(&client, parsed, before.as_ref()).await?;
+        let preview = client.preview_with(&start, options).await?;
+        if let Some(parsed) = saved.filter(|_| is_new(preview.run.version)) {
+            schedule::report_next_times(&client, parsed, before.as_ref(), &calendars).await?;
         }
         return show_preview(&args.output, &preview);
     }
     let on_started = async |started: &Started| {
-        if let Some(parsed) = file.as_ref().filter(|_| is_new(started.version)) {
+        if let Some(parsed) = saved.filter(|_| is_new(started.version)) {
             // The run has started, so a failure to print these notes must not fail the command.
-            schedule::report_next_times(&client, parsed, before.as_ref()).await.ok();
+            schedule::report_next_times(&client, parsed, before.as_ref(), &calendars).await.ok();
             schedule::report_pending_catch_up(&client, &parsed.name).await.ok();
         }
     };
     start_and_follow(
         global,
         &client,
-        client.start(&start),
+        client.start_with(&start, options),
         on_started,
         &args.follow_args,
         &args.output,
     )
     .await
+}
+
+/// Warns if storing the file would remove a schedule or a trigger, and asks on a terminal.
+fn confirm_removals(
+    global: &Global,
+    args: &SubmitArgs,
+    parsed: &Parsed,
+    before: Option<&WorkflowView>,
+) -> anyhow::Result<()> {
+    let Some(before) = before.filter(|_| schedule::warn_about_removals(parsed, before)) else {
+        return Ok(());
+    };
+    let WorkflowView { name, version, .. } = before;
+    eprint_line(format_args!(
+        "hint: --no-save runs a file without storing it; `quorate restore {name} {version}` \
+         undoes the change"
+    ));
+    if has_terminal() && !args.follow_args.dry_run {
+        confirm(global, &format!("replace the stored workflow {name}?"))?;
+    }
+    Ok(())
+}
+
+/// Names a workflow with its version, such as `etl v3`.
+fn versioned(workflow: &Name, version: u32) -> String {
+    match version {
+        UNSAVED_VERSION => format!("{workflow} (not saved)"),
+        version => format!("{workflow} v{version}"),
+    }
 }
 
 /// Prints the result of a dry run.
@@ -197,8 +176,8 @@ pub(crate) fn show_preview(output: &OutputArgs, preview: &Preview) -> anyhow::Re
     out.flush()?;
     warn(warnings);
     let (all, left) = (run.tasks.total, run.tasks.total - run.tasks.ended());
-    let (workflow, version) = (&run.workflow, run.version);
-    eprint_line(format_args!("dry run: {workflow} v{version} would run {left} of {all} tasks"));
+    let workflow = versioned(&run.workflow, run.version);
+    eprint_line(format_args!("dry run: {workflow} would run {left} of {all} tasks"));
     Ok(Exit::Done)
 }
 
@@ -244,9 +223,8 @@ pub(crate) async fn start_and_follow(
     }
     let Some(interrupts) = &mut interrupts else {
         let Started { id, workflow, version, .. } = started;
-        eprint_line(format_args!(
-            "submitted {workflow} v{version}; follow it with `quorate wait {id}`"
-        ));
+        let workflow = versioned(&workflow, version);
+        eprint_line(format_args!("submitted {workflow}; follow it with `quorate wait {id}`"));
         return Ok(Exit::Done);
     };
     let Some(run) = follow(client, started.id, global.timeout, interrupts).await? else {
@@ -260,13 +238,16 @@ pub(crate) async fn start_and_follow(
     exit_as(client, &run, args.exit_code).await
 }
 
-/// Builds the start request. Also returns the parsed workflow if it came from a file.
-async fn start(client: &Client, args: &SubmitArgs) -> anyhow::Result<(Start, Option<Parsed>)> {
-    let (what, parsed) = if document::is_file(&args.workflow) {
+/// Builds the start request. Also returns the workflow if it came from a file.
+async fn start(
+    client: &Client,
+    args: &SubmitArgs,
+) -> anyhow::Result<(Start, Option<LocalWorkflow>)> {
+    let (what, workflow) = if document::is_file(&args.workflow) {
         let document = document::read(&args.workflow)?;
-        let parsed = document.parse()?;
-        let (source, name) = (document.source, parsed.name.to_string());
-        (WorkflowRef::Inline { source, name }, parsed)
+        let workflow = project::load(&document)?;
+        let (source, name) = (document.source, workflow.parsed.name.to_string());
+        (WorkflowRef::Inline { source, name }, workflow)
     } else {
         let name = args.workflow.clone();
         let stored = match args.version {
@@ -280,13 +261,25 @@ async fn start(client: &Client, args: &SubmitArgs) -> anyhow::Result<(Start, Opt
             );
             Failure::new(Exit::Error, text).hint(hint)
         })?;
-        (WorkflowRef::Stored { name, version: args.version }, parsed)
+        (WorkflowRef::Stored { name, version: args.version }, LocalWorkflow { parsed, files: None })
     };
     let is_file = matches!(what, WorkflowRef::Inline { .. });
+    let (definition, env) = (&workflow.parsed.definition, args.params.env()?);
+    let vars = args.params.vars(&env, definition);
+    let unused: Vec<&str> =
+        env.keys().map(String::as_str).filter(|name| !vars.contains_key(*name)).collect();
+    if !unused.is_empty() {
+        eprint_line(format_args!(
+            "warning: --env-file sets only the variables that the workflow uses, and not {}\n\
+             hint: pass a value to tasks with `env: {{NAME: \"${{{{ vars.NAME }}}}\"}}`; store a \
+             secret with `quorate secret set NAME`",
+            unused.join(", ")
+        ));
+    }
     let start = Start {
         what,
-        params: args.params.read(&[], &parsed.definition)?,
-        vars: args.params.vars(),
+        params: args.params.read(&[], definition)?,
+        vars,
         labels: args.labels.iter().cloned().collect(),
         priority: args.priority,
         note: Attribution { by: user(), reason: args.note.clone() },
@@ -296,7 +289,7 @@ async fn start(client: &Client, args: &SubmitArgs) -> anyhow::Result<(Start, Opt
         run_id: None,
         key: args.follow_args.idempotency_key.clone(),
     };
-    Ok((start, is_file.then_some(parsed)))
+    Ok((start, is_file.then_some(workflow)))
 }
 
 /// Shows live progress until a run finishes. Returns `None` if the user detaches.

@@ -99,7 +99,8 @@ struct CalendarFile {
     days: Calendar,
 }
 
-fn setting(days: Calendar) -> Setting {
+/// Converts a calendar to its stored form.
+pub(crate) fn setting(days: Calendar) -> Setting {
     let Calendar { include, exclude, shift } = days;
     let value = SettingValue::Calendar(quorate_model::Calendar { include, exclude, shift });
     Setting { value, version: 1, changed: LogStamp::default() }

@@ -1,18 +1,27 @@
-//! `diff`: compares two workflows.
+//! `diff`: compares two workflows, or local files with the cluster.
 
 use std::io::{self, Write};
+use std::path::Path;
 
-use quorate_api::client;
+use quorate_api::client::Client;
 use quorate_api::diff::{self, Change};
 use quorate_api::page::Page;
-use quorate_api::view::WorkflowView;
+use quorate_api::view::{BundleFileView, WorkflowView};
+use quorate_model::Name;
+use serde::Serialize;
 use serde_json::Value;
 use similar::{ChangeTag, TextDiff};
 
-use crate::cli::render::output::{DIM, GREEN, PLAIN, RED, YELLOW, counted, print_json};
+use super::apply::load_all;
+use super::settings::Declarations;
+use super::workflow;
+use crate::cli::render::output::{BOLD, DIM, GREEN, PLAIN, RED, YELLOW, counted, print_json};
 use crate::cli::render::stdio::stdout;
-use crate::cli::session::exit::{self, Exit};
+use crate::cli::session::archive::Archive;
+use crate::cli::session::discovery::{self, Recursion};
+use crate::cli::session::exit::{self, Exit, Failure};
 use crate::cli::session::options::Global;
+use crate::cli::session::project::{self, LocalWorkflow};
 use crate::cli::session::{connect, document, workflow_arg};
 
 /// Lines of context shown around a change in a script.
@@ -25,12 +34,14 @@ const CONTEXT_LINES: usize = 2;
                   if the comparison fails."
 )]
 pub(crate) struct DiffArgs {
-    /// FILE, NAME or NAME@VERSION; a single FILE is compared with the version in the cluster
+    /// FILE, NAME or NAME@VERSION; a single FILE or directory is compared with the cluster
     #[arg(value_name = "OLD")]
     old: String,
     /// FILE, NAME or NAME@VERSION to compare with OLD
     #[arg(value_name = "NEW")]
     new: Option<String>,
+    #[command(flatten)]
+    recursion: Recursion,
     /// Output format
     #[arg(short = 'o', long = "output", value_name = "FORMAT", value_enum, default_value_t)]
     format: DiffFormat,
@@ -51,61 +62,138 @@ enum DiffFormat {
 ///
 /// Fails if stdout cannot be written.
 pub(crate) async fn diff(global: &Global, args: DiffArgs) -> anyhow::Result<Exit> {
-    let sides = match &args.new {
-        Some(new) => both(global, &args.old, new).await,
-        None => with_stored(global, &args.old).await,
+    let sections = match &args.new {
+        Some(new) => between(global, &args.old, new).await,
+        None => with_cluster(global, &args).await,
     };
-    let (before, after) = match sides {
-        Ok(sides) => sides,
+    let mut sections = match sections {
+        Ok(sections) => sections,
         // Exit code 1 is reserved for "the workflows differ".
         Err(error) => {
             let exit = exit::report(&error);
             return Ok(if exit == Exit::Error { Exit::Usage } else { exit });
         }
     };
-    let mut out = stdout();
-    let is_same = match before {
-        Some(before) => {
-            let changes = diff::diff(&before, &after);
-            match args.format {
-                DiffFormat::Text => {
-                    changes.iter().try_for_each(|change| print_change(&mut out, change))?
-                }
-                DiffFormat::Json => print_json(&mut out, &Page::whole(changes.clone()))?,
-            }
-            changes.is_empty()
+    sections.retain(|section| !section.changes.is_empty());
+    let (mut out, has_headings) = (stdout(), Path::new(&args.old).is_dir() && args.new.is_none());
+    match args.format {
+        DiffFormat::Text => {
+            sections.iter().try_for_each(|section| section.print(&mut out, has_headings))?;
         }
-        None => {
-            let (name, tasks) = (&after.name, after.tasks.len());
-            writeln!(out, "{GREEN}+{PLAIN} {name}: new, {}", counted(tasks, "task"))?;
-            false
+        DiffFormat::Json => {
+            let items = sections.iter().flat_map(|Section { workflow, changes, .. }| {
+                changes.iter().map(move |change| Item { workflow: workflow.as_ref(), change })
+            });
+            print_json(&mut out, &Page::whole(items.collect::<Vec<_>>()))?;
         }
-    };
-    out.flush()?;
-    Ok(if is_same { Exit::Done } else { Exit::Error })
-}
-
-/// The old workflow, if it exists, and the new one.
-type Sides = (Option<WorkflowView>, WorkflowView);
-
-async fn both(global: &Global, old: &str, new: &str) -> anyhow::Result<Sides> {
-    Ok((
-        Some(workflow_arg::workflow(global, old).await?),
-        workflow_arg::workflow(global, new).await?,
-    ))
-}
-
-/// Loads a file and the cluster's workflow of the same name.
-async fn with_stored(global: &Global, file: &str) -> anyhow::Result<Sides> {
-    let after = WorkflowView::draft(&document::read(file)?.parse()?);
-    let client = connect::client(global).await?;
-    match client.workflow(after.name.as_str()).await {
-        Ok(before) => Ok((Some(before), after)),
-        Err(client::Error::Problem(problem)) if problem.code == "no-such-workflow" => {
-            Ok((None, after))
-        }
-        Err(error) => Err(error.into()),
     }
+    out.flush()?;
+    Ok(if sections.is_empty() { Exit::Done } else { Exit::Error })
+}
+
+/// The changes to one workflow or, without a name, to the settings.
+struct Section {
+    workflow: Option<Name>,
+    /// The number of tasks, if the workflow is new. Its only change then has an empty path.
+    new_tasks: Option<usize>,
+    changes: Vec<Change>,
+}
+
+/// A change in JSON output.
+#[derive(Serialize)]
+struct Item<'a> {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    workflow: Option<&'a Name>,
+    #[serde(flatten)]
+    change: &'a Change,
+}
+
+/// A workflow and its project files.
+struct Side {
+    view: WorkflowView,
+    files: Vec<BundleFileView>,
+}
+
+impl Side {
+    fn local(workflow: &LocalWorkflow) -> anyhow::Result<Self> {
+        let mut view = WorkflowView::draft(&workflow.parsed);
+        let archive = workflow.files.as_ref().map(Archive::pack).transpose()?;
+        view.bundle = archive.as_ref().map(Archive::id);
+        Ok(Self { view, files: archive.map_or_else(|| Ok(Vec::new()), |archive| archive.files())? })
+    }
+
+    async fn stored(client: &Client, view: WorkflowView) -> anyhow::Result<Self> {
+        let files = match view.bundle {
+            Some(id) => client.bundle_files(id).await?,
+            None => Vec::new(),
+        };
+        Ok(Self { view, files })
+    }
+
+    /// Loads `FILE`, `NAME` or `NAME@VERSION`.
+    async fn named(global: &Global, word: &str) -> anyhow::Result<Self> {
+        if !document::is_file(word) {
+            let view = workflow_arg::workflow(global, word).await?;
+            return Self::stored(&connect::client(global).await?, view).await;
+        }
+        if Path::new(word).is_dir() {
+            let message =
+                format!("{word} is a directory, which can only be compared with the cluster");
+            return Err(Failure::new(Exit::Usage, message)
+                .hint(format!("use `quorate diff {word}`"))
+                .into());
+        }
+        Self::local(&project::load(&document::read(word)?)?)
+    }
+}
+
+impl Section {
+    fn of(before: Option<&Side>, after: &Side) -> anyhow::Result<Self> {
+        let workflow = Some(after.view.name.clone());
+        let Some(before) = before else {
+            let whole = Some(serde_json::to_value(&after.view)?);
+            let changes = vec![Change { path: String::new(), before: None, after: whole }];
+            return Ok(Self { workflow, new_tasks: Some(after.view.tasks.len()), changes });
+        };
+        let changes = diff::diff_with_files(&before.view, &after.view, &before.files, &after.files);
+        Ok(Self { workflow, new_tasks: None, changes })
+    }
+
+    fn print(&self, out: &mut dyn Write, has_heading: bool) -> io::Result<()> {
+        match (&self.workflow, self.new_tasks) {
+            (Some(name), Some(tasks)) => {
+                return writeln!(out, "{GREEN}+{PLAIN} {name}: new, {}", counted(tasks, "task"));
+            }
+            (Some(name), None) if has_heading => writeln!(out, "{BOLD}workflow {name}{PLAIN}")?,
+            (None, _) if has_heading => writeln!(out, "{BOLD}settings{PLAIN}")?,
+            (Some(_) | None, _) => {}
+        }
+        self.changes.iter().try_for_each(|change| print_change(out, change))
+    }
+}
+
+async fn between(global: &Global, old: &str, new: &str) -> anyhow::Result<Vec<Section>> {
+    let (before, after) = (Side::named(global, old).await?, Side::named(global, new).await?);
+    Ok(vec![Section::of(Some(&before), &after)?])
+}
+
+/// Compares files with the cluster's settings and workflows of the same names.
+async fn with_cluster(global: &Global, args: &DiffArgs) -> anyhow::Result<Vec<Section>> {
+    let found = discovery::find(std::slice::from_ref(&args.old), args.recursion)?;
+    let (declared, workflows) = (Declarations::load(&found.projects)?, load_all(&found.workflows)?);
+    let client = connect::client(global).await?;
+    let changes = declared.changes(&client).await?;
+    let mut sections = vec![Section { workflow: None, new_tasks: None, changes }];
+    for local in &workflows {
+        let before = match workflow::find(&client, &local.parsed.name).await? {
+            Some(view) => Some(Side::stored(&client, view).await?),
+            None => None,
+        };
+        sections.push(Section::of(before.as_ref(), &Side::local(local)?)?);
+    }
+    // Under the heading of another section, a new workflow would look like a part of it.
+    sections.sort_by_key(|section| section.new_tasks.is_none());
+    Ok(sections)
 }
 
 fn print_change(out: &mut dyn Write, change: &Change) -> io::Result<()> {

@@ -4,10 +4,11 @@ use std::io::Write as _;
 use std::path::Path;
 
 use anyhow::Context as _;
-use quorate_api::spec;
+use quorate_api::spec::{self, Diagnostic, project};
 
 use crate::cli::render::stdio::{eprint_line, stdout};
-use crate::cli::session::document::{self, Document};
+use crate::cli::session::discovery::{self, Recursion};
+use crate::cli::session::document::Document;
 use crate::cli::session::exit::Exit;
 
 /// Arguments of `quorate fmt`.
@@ -27,6 +28,8 @@ pub(crate) struct FmtArgs {
     /// List unformatted files without changing them; exit with 1 if there are any
     #[arg(long)]
     check: bool,
+    #[command(flatten)]
+    recursion: Recursion,
 }
 
 /// Formats files and prints the names of those that changed.
@@ -37,8 +40,14 @@ pub(crate) struct FmtArgs {
 pub(crate) fn fmt(args: &FmtArgs) -> anyhow::Result<Exit> {
     let mut out = stdout();
     let mut exit = Exit::Done;
-    for document in document::read_all(&args.files)? {
-        let Ok(formatted) = document.format() else {
+    let found = discovery::find(&args.files, args.recursion)?;
+    let projects = found.projects.iter().map(|file| (file, project::format_project(&file.source)));
+    let workflows = found
+        .workflows
+        .iter()
+        .map(|file| (file, spec::format(&file.source, spec::name_of_file(&file.file).as_deref())));
+    for (document, formatted) in projects.chain(workflows) {
+        let Ok(formatted) = formatted.map_err(|found| report_unchanged(document, &found)) else {
             exit = Exit::Error;
             continue;
         };
@@ -59,15 +68,9 @@ pub(crate) fn fmt(args: &FmtArgs) -> anyhow::Result<Exit> {
     Ok(exit)
 }
 
-impl Document {
-    /// Returns the canonical form. Prints diagnostics to stderr on failure.
-    fn format(&self) -> Result<String, ()> {
-        let name = spec::name_of_file(&self.file);
-        spec::format(&self.source, name.as_deref()).map_err(|found| {
-            self.print_diagnostics(&found);
-            eprint_line(format_args!("{}: left unchanged", self.file));
-        })
-    }
+fn report_unchanged(document: &Document, found: &[Diagnostic]) {
+    document.print_diagnostics(found);
+    eprint_line(format_args!("{}: left unchanged", document.file));
 }
 
 /// Replaces a file atomically, so that readers never see a partial file and a full disk does not

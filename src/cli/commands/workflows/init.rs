@@ -1,11 +1,13 @@
-//! `init`: creates a starter workflow file.
+//! `init`: creates a starter workflow file, or a starter project.
 
 use std::fs::OpenOptions;
 use std::io::Write as _;
-use std::path::Path;
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
 use quorate_api::spec::name_of_file;
+use quorate_api::spec::project::PROJECT_FILE;
 
 use crate::cli::render::stdio::eprint_line;
 use crate::cli::session::exit::{Exit, Failure};
@@ -15,7 +17,18 @@ use crate::cli::session::{connect, document};
 /// The template of a new file. [`scaffold`] prepends a line that depends on the current context.
 const SCAFFOLD: &str = include_str!("init/scaffold.yaml");
 
-/// The placeholder for the workflow name in [`SCAFFOLD`].
+/// The workflow of a new project.
+const PROJECT_WORKFLOW: &str = include_str!("init/project.yaml");
+
+/// The other files of a new project: path, mode before the umask, and contents.
+const PROJECT_FILES: [(&str, u32, &str); 4] = [
+    ("scripts/extract.sh", 0o777, include_str!("init/extract.sh")),
+    ("scripts/report.sh", 0o777, include_str!("init/report.sh")),
+    (PROJECT_FILE, 0o666, include_str!("init/settings.yaml")),
+    (".quorateignore", 0o666, include_str!("init/ignore.txt")),
+];
+
+/// The placeholder for the workflow name in the templates.
 const NAME: &str = "scaffold";
 
 /// The default workflow name.
@@ -27,6 +40,9 @@ pub(crate) struct InitArgs {
     /// Workflow name, or path of the file to create
     #[arg(value_name = "NAME", default_value = NAME_DEFAULT)]
     name: String,
+    /// Create a directory NAME with a workflow, its scripts and a project file
+    #[arg(long)]
+    project: bool,
 }
 
 /// Writes a runnable workflow file. Never overwrites an existing file.
@@ -35,7 +51,13 @@ pub(crate) struct InitArgs {
 ///
 /// Fails if the name is invalid, or if the file already exists or cannot be written.
 pub(crate) fn init(global: &Global, args: &InitArgs) -> anyhow::Result<Exit> {
-    let file = if document::is_file(&args.name) {
+    let file = if args.project {
+        let dir = Path::new(&args.name);
+        // For `.`, the name is that of the current directory.
+        let absolute = std::path::absolute(dir)?;
+        let name = absolute.file_name().unwrap_or_default().to_string_lossy();
+        dir.join(format!("{name}.quorate.yaml")).to_string_lossy().into_owned()
+    } else if document::is_file(&args.name) {
         args.name.clone()
     } else {
         format!("{}.quorate.yaml", args.name)
@@ -47,26 +69,38 @@ pub(crate) fn init(global: &Global, args: &InitArgs) -> anyhow::Result<Exit> {
             .hint("use a name such as daily-sales: quorate init daily-sales")
             .into());
     };
-    let text = scaffold(&name, connect::addresses(global)?.first().map_or("", String::as_str));
-    let mut created = match OpenOptions::new().write(true).create_new(true).open(&file) {
-        Ok(created) => created,
-        Err(error) if error.kind() == std::io::ErrorKind::AlreadyExists => {
-            let failure = Failure::new(Exit::Conflict, format!("{file} already exists"));
-            return Err(failure.hint("choose another name, or remove the file").into());
-        }
-        Err(error) => return Err(error).with_context(|| format!("could not write {file}")),
-    };
-    created.write_all(text.as_bytes()).with_context(|| format!("could not write {file}"))?;
-    let shown = Path::new(&file).display();
-    eprint_line(format_args!("wrote {shown}; run it with `quorate run {shown}`"));
+    let template = if args.project { PROJECT_WORKFLOW } else { SCAFFOLD };
+    let addresses = connect::addresses(global)?;
+    let text = scaffold(template, &name, addresses.first().map_or("", String::as_str));
+    let mut files = vec![(PathBuf::from(&file), 0o666, text.as_str())];
+    let dir = Path::new(&args.name);
+    if args.project {
+        files.extend(PROJECT_FILES.map(|(path, mode, text)| (dir.join(path), mode, text)));
+    }
+    if let Some((path, ..)) = files.iter().find(|(path, ..)| path.symlink_metadata().is_ok()) {
+        let failure = Failure::new(Exit::Conflict, format!("{} already exists", path.display()));
+        return Err(failure.hint("choose another name, or remove the file").into());
+    }
+    if args.project {
+        let created = std::fs::create_dir_all(dir.join("scripts"));
+        created.with_context(|| format!("could not create {}", dir.display()))?;
+    }
+    for (path, mode, text) in &files {
+        let created = OpenOptions::new().write(true).create_new(true).mode(*mode).open(path);
+        created
+            .and_then(|mut created| created.write_all(text.as_bytes()))
+            .with_context(|| format!("could not write {}", path.display()))?;
+    }
+    let written: Vec<_> = files.iter().map(|(path, ..)| path.to_string_lossy()).collect();
+    eprint_line(format_args!("wrote {}; run it with `quorate run {file}`", written.join(", ")));
     Ok(Exit::Done)
 }
 
 /// Renders a new workflow file. YAML-aware editors fetch the schema from `address`.
-fn scaffold(name: &str, address: &str) -> String {
+fn scaffold(template: &str, name: &str, address: &str) -> String {
     let address = address.trim_end_matches('/');
     let modeline = format!("# yaml-language-server: $schema={address}/v1/schema/workflow.json\n");
-    modeline + &SCAFFOLD.replacen(&format!("name: {NAME}\n"), &format!("name: {name}\n"), 1)
+    modeline + &template.replacen(&format!("name: {NAME}\n"), &format!("name: {name}\n"), 1)
 }
 
 #[cfg(test)]
@@ -77,7 +111,7 @@ mod tests {
 
     #[test]
     fn a_new_file_is_a_workflow_of_its_name_without_a_remark() {
-        let text = scaffold("daily-sales", "http://127.0.0.1:8780/");
+        let text = scaffold(SCAFFOLD, "daily-sales", "http://127.0.0.1:8780/");
         assert!(text.starts_with(
             "# yaml-language-server: $schema=http://127.0.0.1:8780/v1/schema/workflow.json\n"
         ));

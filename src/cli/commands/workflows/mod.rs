@@ -1,5 +1,6 @@
 //! Commands that write, check, store and schedule workflows.
 
+pub(crate) mod apply;
 pub(crate) mod calendar;
 pub(crate) mod diff;
 pub(crate) mod format;
@@ -7,5 +8,6 @@ pub(crate) mod graph;
 pub(crate) mod init;
 pub(crate) mod schedule;
 pub(crate) mod schema;
+pub(crate) mod settings;
 pub(crate) mod validate;
 pub(crate) mod workflow;

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::fmt::Display;
 use std::io::Write as _;
+use std::sync::Arc;
 
 use quorate_api::client::{Client, Error};
 use quorate_api::page::Page;
@@ -137,6 +138,7 @@ pub(crate) async fn schedule(global: &Global, verb: ScheduleVerb) -> anyhow::Res
         ScheduleVerb::Next(args) => next(global, args).await,
         ScheduleVerb::Pause(PauseArgs { schedule, why, output }) => {
             let client = connect::client(global).await?;
+            let schedule = client.schedule(&schedule).await?.id;
             let accepted = client.pause_schedule(&schedule, &why.words()).await?;
             answer(&output, "schedule", &schedule, &accepted)
         }
@@ -180,6 +182,8 @@ async fn resume(global: &Global, args: ResumeArgs) -> anyhow::Result<Exit> {
     let ResumeArgs { schedule, dry_run, output } = args;
     let client = connect::client(global).await?;
     let view = client.schedule(&schedule).await?;
+    // The server resolves a workflow name to its only schedule.
+    let schedule = view.id.clone();
     let is_held = client.workflow(schedule.workflow.as_str()).await?.pause.is_some();
     let first = is_held.then(|| format!("quorate resume workflow/{}", schedule.workflow));
     print_backlog(&view, first.as_deref());
@@ -250,6 +254,7 @@ async fn next(global: &Global, args: NextArgs) -> anyhow::Result<Exit> {
             let id: ScheduleId = name.as_deref().unwrap_or_default().parse()?;
             let client = connect::client(global).await?;
             let view = client.schedule(&id).await?;
+            let id = view.id;
             if let Some(pause) = view.pause {
                 let resume = recovery_hint(&id, pause.scope);
                 eprint_line(format_args!("warning: {id} is paused; resume it with `{resume}`"));
@@ -342,23 +347,33 @@ pub(crate) async fn report_pending_catch_up(client: &Client, workflow: &Name) ->
     Ok(())
 }
 
-/// Reports on stderr when a file's schedules run next, which stored schedules it removes, and
-/// which of its references are missing.
+/// Warns about the schedules and triggers that a file removes. Returns whether there are any.
+pub(crate) fn warn_about_removals(parsed: &Parsed, before: Option<&WorkflowView>) -> bool {
+    let (Some(before), definition) = (before, &parsed.definition) else { return false };
+    let schedules = before.schedules.iter().map(|schedule| &schedule.name);
+    let schedules = schedules
+        .filter(|name| definition.schedules.iter().all(|kept| kept.name != **name))
+        .map(|name| ScheduleId { workflow: parsed.name.clone(), name: name.clone() })
+        .map(|id| format!("schedule {id}"));
+    let triggers = before.triggers.iter().map(|trigger| &trigger.name);
+    let triggers = triggers
+        .filter(|name| definition.triggers.iter().all(|kept| kept.name != **name))
+        .map(|name| format!("trigger {name} of {}", parsed.name));
+    let removed: Vec<String> = schedules.chain(triggers).collect();
+    for what in &removed {
+        eprint_line(format_args!("warning: this file removes {what}, which it does not define"));
+    }
+    !removed.is_empty()
+}
+
+/// Reports on stderr when a file's schedules run next, and which of its references are missing.
+/// The `declared` calendars take precedence over the cluster's.
 pub(crate) async fn report_next_times(
     client: &Client,
     parsed: &Parsed,
     before: Option<&WorkflowView>,
+    declared: &Settings,
 ) -> Result<(), Error> {
-    let is_reported =
-        |name: &Name| parsed.definition.schedules.iter().any(|message| message.name == *name);
-    for gone in before.iter().flat_map(|before| &before.schedules) {
-        if !is_reported(&gone.name) {
-            let id = ScheduleId { workflow: parsed.name.clone(), name: gone.name.clone() };
-            eprint_line(format_args!(
-                "warning: this file removes schedule {id}, which it does not define"
-            ));
-        }
-    }
     warn_missing_secrets(client, parsed).await?;
     warn_missing_tasks(client, parsed).await?;
     if parsed.definition.schedules.is_empty() {
@@ -369,8 +384,10 @@ pub(crate) async fn report_next_times(
     let paused: BTreeSet<&ScheduleId> = paused.map(|found| &found.id).collect();
     let is_held = before.is_some_and(|before| before.pause.is_some());
     let goes_by_one = parsed.definition.schedules.iter().any(|message| message.calendar.is_some());
-    let calendars =
+    let mut calendars =
         if goes_by_one { calendar::fetch_all(client).await? } else { Settings::default() };
+    let declared = declared.iter().map(|(name, calendar)| (name.clone(), calendar.clone()));
+    Arc::make_mut(&mut calendars).extend(declared);
     for upcoming in forecast(&parsed.definition, &calendars, UnixMs(now_ms()), 1) {
         let id = ScheduleId { workflow: parsed.name.clone(), name: upcoming.schedule };
         if let Some(name) = upcoming.but_for {

@@ -1,20 +1,24 @@
 //! `validate`: checks workflow files and prints diagnostics.
 
+use std::collections::BTreeMap;
 use std::io::{self, Write};
 
 use quorate_api::page::Page;
-use quorate_api::spec::{Diagnostic, Parsed, Severity, render_ansi};
+use quorate_api::spec::{Code, Diagnostic, Parsed, Severity, render_ansi};
 use quorate_api::view::{Forecast, forecast};
 use quorate_model::workflow::Definition;
 use quorate_model::{Settings, UnixMs};
 use serde::Serialize;
 
-use crate::cli::render::output::{BOLD, GREEN, PLAIN, RED, counted, print_json};
+use super::settings::Declarations;
+use crate::cli::render::output::{BOLD, GREEN, PLAIN, RED, counted, print_json, size};
 use crate::cli::render::sarif;
 use crate::cli::render::stdio::{eprint_line, stdout};
 use crate::cli::session::connect::now_ms;
-use crate::cli::session::document::{self, Document};
+use crate::cli::session::discovery::{self, Found, Recursion};
+use crate::cli::session::document::Document;
 use crate::cli::session::exit::Exit;
+use crate::cli::session::project::{self, LocalWorkflow};
 
 /// How many upcoming times to show per schedule: enough to see what its pattern means.
 const FORECAST: usize = 3;
@@ -25,6 +29,11 @@ pub(crate) struct ValidateArgs {
     /// Files, directories, or - for standard input
     #[arg(required = true, value_name = "FILE")]
     files: Vec<String>,
+    #[command(flatten)]
+    recursion: Recursion,
+    /// Treat warnings as errors
+    #[arg(long)]
+    strict: bool,
     /// Output format
     #[arg(short = 'o', long = "output", value_name = "FORMAT", value_enum, default_value_t)]
     format: ReportFormat,
@@ -49,8 +58,11 @@ enum ReportFormat {
 ///
 /// Fails if a file cannot be read or stdout cannot be written.
 pub(crate) fn validate(args: &ValidateArgs) -> anyhow::Result<Exit> {
-    let documents = document::read_all(&args.files)?;
-    let checks: Vec<_> = documents.iter().map(|document| (document, document.check())).collect();
+    let found = discovery::find(&args.files, args.recursion)?;
+    let mut checks = check_all(&found);
+    if args.strict {
+        checks.iter_mut().for_each(|(_, check)| reject_warnings(check));
+    }
     let mut out = stdout();
     match args.format {
         ReportFormat::Text => {
@@ -69,7 +81,8 @@ pub(crate) fn validate(args: &ValidateArgs) -> anyhow::Result<Exit> {
     out.flush()?;
     let refused = checks.iter().filter(|(_, check)| check.is_err()).count();
     if refused == 0 {
-        return Ok(Exit::Done);
+        let is_incomplete = args.strict && !found.subdirectories.is_empty();
+        return Ok(if is_incomplete { Exit::Error } else { Exit::Done });
     }
     if checks.len() > 1 {
         eprint_line(format_args!("{refused} of {} files are invalid", checks.len()));
@@ -77,12 +90,56 @@ pub(crate) fn validate(args: &ValidateArgs) -> anyhow::Result<Exit> {
     Ok(Exit::Error)
 }
 
-type Check = Result<Parsed, Vec<Diagnostic>>;
+/// The contents of a valid file.
+#[derive(Debug)]
+enum Valid {
+    Workflow(Box<LocalWorkflow>),
+    Project { settings: usize, warnings: Vec<Diagnostic> },
+}
+
+type Check = Result<Valid, Vec<Diagnostic>>;
+
+fn check_all(found: &Found) -> Vec<(&Document, Check)> {
+    let (mut checks, mut declared, mut files) =
+        (Vec::new(), Declarations::default(), BTreeMap::new());
+    for document in &found.projects {
+        let added = declared.add(document);
+        checks.push((
+            document,
+            added.map(|(settings, warnings)| Valid::Project { settings, warnings }),
+        ));
+    }
+    for document in &found.workflows {
+        let check = project::check(document).map(|mut workflow| {
+            let too_large = workflow.size_warning(document);
+            let Parsed { name, warnings, .. } = &mut workflow.parsed;
+            warnings.extend(too_large);
+            if let Some(other) = files.insert(name.clone(), &document.file) {
+                let message = format!("{other} also defines workflow `{name}`");
+                let warning = Diagnostic::new(Severity::Warning, Code::Conflict, message);
+                warnings.push(warning.with_help("`apply` needs a different `name` in each file"));
+            }
+            Valid::Workflow(Box::new(workflow))
+        });
+        checks.push((document, check));
+    }
+    checks
+}
+
+fn reject_warnings(check: &mut Check) {
+    let mut found = findings(check).to_vec();
+    for warning in found.iter_mut().filter(|found| found.severity == Severity::Warning) {
+        warning.severity = Severity::Error;
+    }
+    if found.iter().any(|found| found.severity == Severity::Error) {
+        *check = Err(found);
+    }
+}
 
 fn findings(check: &Check) -> &[Diagnostic] {
     match check {
-        Ok(parsed) => &parsed.warnings,
-        Err(found) => found,
+        Ok(Valid::Workflow(workflow)) => &workflow.parsed.warnings,
+        Ok(Valid::Project { warnings: found, .. }) | Err(found) => found,
     }
 }
 
@@ -92,9 +149,16 @@ fn print_check(out: &mut dyn Write, document: &Document, check: &Check) -> io::R
     let Document { file, source, is_stdin: _ } = document;
     out.write_all(render_ansi(findings(check), file, source).as_bytes())?;
     match check {
-        Ok(Parsed { name, definition, .. }) => {
+        Ok(Valid::Project { settings, .. }) => {
+            writeln!(out, "{GREEN}✓{PLAIN} {file}: project file, {}", counted(*settings, "setting"))
+        }
+        Ok(Valid::Workflow(workflow)) => {
+            let Parsed { name, definition, .. } = &workflow.parsed;
             let tasks = counted(definition.tasks.len(), "task");
-            writeln!(out, "{GREEN}✓{PLAIN} {file}: {BOLD}{name}{PLAIN}, {tasks}")?;
+            let files = workflow.files.as_ref().map_or_else(String::new, |files| {
+                format!(", {} ({})", counted(files.files.len(), "file"), size(files.archive_size()))
+            });
+            writeln!(out, "{GREEN}✓{PLAIN} {file}: {BOLD}{name}{PLAIN}, {tasks}{files}")?;
             for Forecast { schedule, next, but_for: except } in upcoming(definition) {
                 let next: Vec<String> = next.into_iter().map(|scheduled| scheduled.local).collect();
                 let except = except.map(|name| format!(" (calendar {name} not applied)"));
@@ -131,10 +195,13 @@ struct Report<'a> {
 
 impl<'a> Report<'a> {
     fn of(document: &'a Document, check: &'a Check) -> Self {
-        let parsed = check.as_ref().ok();
+        let parsed = match check {
+            Ok(Valid::Workflow(workflow)) => Some(&workflow.parsed),
+            Ok(Valid::Project { .. }) | Err(_) => None,
+        };
         Self {
             file: &document.file,
-            valid: parsed.is_some(),
+            valid: check.is_ok(),
             name: parsed.map(|parsed| parsed.name.to_string()),
             tasks: parsed.map(|parsed| parsed.definition.tasks.len()),
             schedules: parsed.map_or_else(Vec::new, |parsed| upcoming(&parsed.definition)),

@@ -1,0 +1,189 @@
+//! `apply`: makes the cluster's settings and workflows match local files.
+//!
+//! Everything that can fail on this machine happens before the first change: the files are
+//! validated, `--prune` is checked, and the bundles are uploaded.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::Write as _;
+
+use quorate_api::client::Client;
+use quorate_api::page::{PAGE_LIMIT_MAX, Page};
+use quorate_api::view::{Put, WorkflowSummary, WorkflowView};
+use quorate_model::{BundleId, Name};
+
+use super::schedule::{report_next_times, report_pending_catch_up, warn_about_removals};
+use super::settings::Declarations;
+use super::workflow::{delete_all, find, warn_about_dependents};
+use crate::cli::render::output::{OutputArgs, print_list};
+use crate::cli::render::stdio::{eprint_line, stdout};
+use crate::cli::session::archive::{self, Upload};
+use crate::cli::session::connect::{self, now_ms};
+use crate::cli::session::discovery::{self, Recursion};
+use crate::cli::session::document::Document;
+use crate::cli::session::exit::{Exit, Failure};
+use crate::cli::session::options::{Global, key_value};
+use crate::cli::session::project::{self, LocalWorkflow};
+
+/// Arguments of `quorate apply`.
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct ApplyArgs {
+    /// Workflow file, project file, directory of files, or - for standard input
+    #[arg(value_name = "FILE", required_unless_present = "files")]
+    paths: Vec<String>,
+    /// Same as the FILE argument (repeatable)
+    #[arg(short, long = "file", value_name = "FILE")]
+    files: Vec<String>,
+    #[command(flatten)]
+    recursion: Recursion,
+    /// Delete every stored workflow that these files do not define
+    #[arg(long)]
+    prune: bool,
+    /// With --prune, delete only workflows that have all of these labels
+    #[arg(
+        short = 'l',
+        long,
+        value_name = "KEY=VALUE",
+        value_delimiter = ',',
+        value_parser = label,
+        requires = "prune"
+    )]
+    selector: Vec<(Name, String)>,
+    /// Show what would change, without changing anything
+    #[arg(long)]
+    dry_run: bool,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+fn label(text: &str) -> Result<(Name, String), String> {
+    let (key, value) = key_value(text)?;
+    let key = key.parse().map_err(|_| format!("{key:?} is not a label name; use KEY=VALUE"))?;
+    Ok((key, value))
+}
+
+/// Stores the settings of project files, then the workflows.
+///
+/// # Errors
+///
+/// If a file is invalid, or the cluster rejects it.
+pub(crate) async fn apply(global: &Global, args: ApplyArgs) -> anyhow::Result<Exit> {
+    let found = discovery::find(&[args.files, args.paths].concat(), args.recursion)?;
+    if args.prune {
+        found.check_complete()?;
+    }
+    let (declared, workflows) = (Declarations::load(&found.projects)?, load_all(&found.workflows)?);
+    let client = connect::client(global).await?;
+    let mut pruned = Vec::new();
+    if args.prune {
+        pruned = undefined(&client, &workflows, &args.selector).await?;
+        found.check_undefined(&pruned)?;
+    }
+    let upload = if args.dry_run { Upload::Skip } else { Upload::AndReport };
+    let bundles = ship_all(&client, &workflows, upload).await?;
+    declared.apply(&client, args.dry_run).await?;
+    let (calendars, mut put) = (declared.calendars(), Vec::new());
+    for ((workflow, document), bundle) in workflows.iter().zip(&found.workflows).zip(bundles) {
+        let (parsed, source) = (&workflow.parsed, &document.source);
+        let before = find(&client, &parsed.name).await?;
+        put.push(if args.dry_run {
+            preview(before.as_ref(), parsed.name.clone(), source, bundle)
+        } else {
+            client.put_workflow_with_bundle(parsed.name.as_str(), source, bundle, None).await?
+        });
+        warn_about_removals(parsed, before.as_ref());
+        report_next_times(&client, parsed, before.as_ref(), &calendars).await?;
+        if !args.dry_run {
+            report_pending_catch_up(&client, &parsed.name).await?;
+        }
+    }
+    if !put.is_empty() || args.output.is_machine_readable() {
+        let (mut out, page) = (stdout(), Page::whole(put));
+        print_list(&mut out, &args.output, &page.items, &page, now_ms())?;
+        out.flush()?;
+    }
+    if args.dry_run {
+        pruned.iter().for_each(|name| eprint_line(format_args!("would delete workflow {name}")));
+        warn_about_dependents(&client, &pruned).await?;
+    } else if !pruned.is_empty() {
+        // Stdout holds the applied workflows, so report deletions only on stderr.
+        delete_all(global, &client, &pruned, &OutputArgs::default()).await?;
+    }
+    Ok(Exit::Done)
+}
+
+/// Compiles workflow files, and prints their diagnostics to stderr.
+///
+/// # Errors
+///
+/// If a file is invalid, or two files define the same workflow.
+pub(crate) fn load_all(documents: &[Document]) -> anyhow::Result<Vec<LocalWorkflow>> {
+    let (mut workflows, mut files) = (Vec::new(), BTreeMap::new());
+    for document in documents {
+        let workflow = project::load(document)?;
+        let (name, file) = (&workflow.parsed.name, &document.file);
+        if let Some(other) = files.insert(name.clone(), file) {
+            let message = format!("{other} and {file} both define workflow {name}");
+            let failure = Failure::new(Exit::Error, message);
+            return Err(failure.hint("set a different `name` in each file").into());
+        }
+        workflows.push(workflow);
+    }
+    Ok(workflows)
+}
+
+/// Returns the bundle of each workflow. Workflows with the same files share the work.
+async fn ship_all(
+    client: &Client,
+    workflows: &[LocalWorkflow],
+    upload: Upload,
+) -> anyhow::Result<Vec<Option<BundleId>>> {
+    let mut bundles: Vec<Option<BundleId>> = Vec::new();
+    for workflow in workflows {
+        let same = workflows.iter().zip(&bundles).find(|(other, _)| other.files == workflow.files);
+        let bundle = match same {
+            Some((_, bundle)) => *bundle,
+            None => archive::ship(client, workflow, upload).await?,
+        };
+        bundles.push(bundle);
+    }
+    Ok(bundles)
+}
+
+/// Predicts the result of storing a file.
+fn preview(
+    before: Option<&WorkflowView>,
+    name: Name,
+    source: &str,
+    bundle: Option<BundleId>,
+) -> Put {
+    let (version, changed) = match before {
+        Some(found) if found.source == source && found.bundle == bundle => (found.version, false),
+        Some(found) => (found.version.saturating_add(1), true),
+        None => (1, true),
+    };
+    Put { name, version, changed, warnings: Vec::new() }
+}
+
+/// Lists the stored workflows that match `selector` and are not among `workflows`.
+async fn undefined(
+    client: &Client,
+    workflows: &[LocalWorkflow],
+    selector: &[(Name, String)],
+) -> anyhow::Result<Vec<String>> {
+    let kept: BTreeSet<&Name> = workflows.iter().map(|workflow| &workflow.parsed.name).collect();
+    let is_undefined = |found: &WorkflowSummary| {
+        !kept.contains(&found.name)
+            && selector.iter().all(|(key, value)| found.labels.get(key) == Some(value))
+    };
+    let (mut names, mut token) = (Vec::new(), None);
+    loop {
+        let page = client.workflows(token.as_deref(), PAGE_LIMIT_MAX).await?;
+        names.extend(
+            page.items.into_iter().filter(is_undefined).map(|found| found.name.to_string()),
+        );
+        token = page.next_page_token;
+        if token.is_none() {
+            return Ok(names);
+        }
+    }
+}

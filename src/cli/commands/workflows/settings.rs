@@ -1,0 +1,281 @@
+//! The settings that project files declare: pools, calendars, variables, environments and channels.
+//!
+//! A declared setting replaces the stored one of the same name. Other settings are never deleted.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+use std::sync::Arc;
+
+use anyhow::Context as _;
+use quorate_api::channel::Kind;
+use quorate_api::client::{Client, Error};
+use quorate_api::diff::Change;
+use quorate_api::spec::project::{self, PROJECT_FILE, Project};
+use quorate_api::spec::{Code, Diagnostic, Severity, parse_duration};
+use quorate_api::time::Span;
+use quorate_api::view::{Calendar, EnvironmentDefinition, Variable};
+use quorate_model::{AlertKind, DurationMs, Name, Settings};
+use serde::Serialize;
+use serde_json::Value;
+
+use super::calendar;
+use crate::cli::render::stdio::eprint_line;
+use crate::cli::session::document::{self, Document};
+use crate::cli::session::ignore_rules::project_dirs;
+
+/// The minimum interval between the messages of a channel that does not set `every`.
+const EVERY_DEFAULT: DurationMs = DurationMs(60_000);
+
+/// The value of a setting. Defaults are filled in, so that equal settings compare equal.
+#[derive(Clone, Debug, PartialEq, Serialize)]
+#[serde(untagged)]
+enum Setting {
+    Pool(u32),
+    Calendar(Calendar),
+    Variable(Value),
+    Environment(EnvironmentDefinition),
+    Channel {
+        kind: String,
+        options: BTreeMap<String, String>,
+        when: BTreeSet<AlertKind>,
+        every: String,
+    },
+}
+
+impl Setting {
+    fn kind(&self) -> &'static str {
+        match self {
+            Self::Pool(_) => "pool",
+            Self::Calendar(_) => "calendar",
+            Self::Variable(_) => "variable",
+            Self::Environment(_) => "environment",
+            Self::Channel { .. } => "channel",
+        }
+    }
+
+    /// Fetches the stored setting of this kind.
+    async fn stored(&self, client: &Client, name: &str) -> Result<Option<Self>, Error> {
+        let found = match self {
+            Self::Pool(_) => client.pool(name).await.map(|pool| Self::Pool(pool.slots)),
+            Self::Calendar(_) => {
+                client.setting(name).await.map(|found| Self::Calendar(found.content))
+            }
+            Self::Variable(_) => client
+                .setting::<Variable>(name)
+                .await
+                .map(|found| Self::Variable(found.content.value)),
+            Self::Environment(_) => {
+                client.setting(name).await.map(|found| Self::Environment(found.content))
+            }
+            Self::Channel { .. } => client.channel(name).await.map(|found| {
+                let found = found.channel.content;
+                let every = Span(DurationMs(found.every_ms)).to_string();
+                let kind = found.kind.to_string();
+                Self::Channel { kind, options: found.options, when: found.when, every }
+            }),
+        };
+        match found {
+            Ok(found) => Ok(Some(found)),
+            Err(Error::Problem(problem)) if problem.status == 404 => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+
+    async fn store(&self, client: &Client, name: &str) -> anyhow::Result<()> {
+        let stored = match self {
+            Self::Pool(slots) => client.set_pool(name, *slots).await.map(drop),
+            Self::Calendar(days) => client.put_calendar(name, days).await.map(drop),
+            Self::Variable(value) => client.put_variable(name, value, None).await.map(drop),
+            Self::Environment(environment) => {
+                client.put_environment_definition(name, environment, None).await.map(drop)
+            }
+            Self::Channel { kind, options, when, every } => {
+                client.put_channel(name, kind, options, Some(when), Some(every)).await.map(drop)
+            }
+        };
+        stored.with_context(|| format!("could not set {} {name}", self.kind()))
+    }
+}
+
+/// A setting and the file that declares it.
+#[derive(Debug)]
+struct Declaration {
+    name: Name,
+    setting: Setting,
+    file: String,
+}
+
+/// The settings of one or more project files.
+#[derive(Debug, Default)]
+pub(crate) struct Declarations(Vec<Declaration>);
+
+impl Declarations {
+    /// Reads project files, and prints their diagnostics to stderr.
+    ///
+    /// # Errors
+    ///
+    /// If a file is invalid, or contradicts another one.
+    pub(crate) fn load(documents: &[Document]) -> anyhow::Result<Self> {
+        let mut declared = Self::default();
+        for document in documents {
+            let added = declared.add(document);
+            let (_, warnings) = added.map_err(|found| document.reject(&found, "project file"))?;
+            document.print_diagnostics(&warnings);
+        }
+        Ok(declared)
+    }
+
+    /// Reads the nearest project file in `dir` or, inside a git repository, above it. Channels are
+    /// left out, because a local run notifies no one.
+    ///
+    /// # Errors
+    ///
+    /// If that file is invalid.
+    pub(crate) fn for_local_run(dir: &Path) -> anyhow::Result<Self> {
+        let dir = dir.canonicalize().unwrap_or_else(|_| dir.to_owned());
+        let mut paths = project_dirs(&dir).into_iter().map(|dir| dir.join(PROJECT_FILE));
+        let Some(path) = paths.find(|path| path.is_file()) else { return Ok(Self::default()) };
+        eprint_line(format_args!("using the settings in {}", path.display()));
+        let mut declared = Self::load(&[document::read(&path.to_string_lossy())?])?;
+        declared.0.retain(|found| !matches!(found.setting, Setting::Channel { .. }));
+        Ok(declared)
+    }
+
+    /// Adds the settings of a project file. Returns their number and the file's warnings.
+    ///
+    /// # Errors
+    ///
+    /// Returns all diagnostics if the file is invalid, or contradicts an earlier one.
+    pub(crate) fn add(
+        &mut self,
+        document: &Document,
+    ) -> Result<(usize, Vec<Diagnostic>), Vec<Diagnostic>> {
+        let mut project = project::read_project(&document.source)?;
+        let mut found = std::mem::take(&mut project.warnings);
+        let error = |code, message: String| Diagnostic::new(Severity::Error, code, message);
+        for (name, channel) in &project.channels {
+            let checked = Kind::named(&channel.kind).and_then(|kind| kind.check(&channel.options));
+            let refused = checked.err().map(|reason| error(Code::BadValue, reason));
+            found.extend(refused.map(|error| error.at(channel.span, format!("/channels/{name}"))));
+        }
+        let settings = settings_of(project);
+        let count = settings.len();
+        for (name, setting) in settings {
+            let kind = setting.kind();
+            match self.0.iter().find(|other| other.name == name && other.setting.kind() == kind) {
+                Some(other) if other.setting == setting => {}
+                Some(Declaration { file, .. }) => {
+                    found.push(error(
+                        Code::Conflict,
+                        format!("{file} declares {kind} `{name}` differently"),
+                    ));
+                }
+                None => self.0.push(Declaration { name, setting, file: document.file.clone() }),
+            }
+        }
+        let is_valid = found.iter().all(|found| found.severity != Severity::Error);
+        if is_valid { Ok((count, found)) } else { Err(found) }
+    }
+
+    /// Returns the declared calendars.
+    pub(crate) fn calendars(&self) -> Settings {
+        let calendars = self.0.iter().filter_map(|Declaration { name, setting, .. }| {
+            let Setting::Calendar(days) = setting else { return None };
+            Some((name.clone(), calendar::setting(days.clone())))
+        });
+        Arc::new(calendars.collect())
+    }
+
+    /// Returns the values and setup scripts of the declared environments.
+    pub(crate) fn environment_templates(&self) -> Vec<String> {
+        let mut templates = Vec::new();
+        for Declaration { setting, .. } in &self.0 {
+            if let Setting::Environment(environment) = setting {
+                templates.extend(environment.env.values().chain(&environment.setup).cloned());
+            }
+        }
+        templates
+    }
+
+    /// Lists the differences from the cluster, with paths such as `pools.warehouse`.
+    ///
+    /// # Errors
+    ///
+    /// If the cluster's settings cannot be read.
+    pub(crate) async fn changes(&self, client: &Client) -> anyhow::Result<Vec<Change>> {
+        let mut changes = Vec::new();
+        for Declaration { name, setting, .. } in &self.0 {
+            let stored = setting.stored(client, name.as_str()).await?;
+            let before = stored.map(serde_json::to_value).transpose()?;
+            let path = format!("{}s.{name}", setting.kind());
+            compare(&mut changes, path, before.as_ref(), Some(&serde_json::to_value(setting)?));
+        }
+        Ok(changes)
+    }
+
+    /// Stores the settings that differ from the cluster's, and reports them on stderr.
+    ///
+    /// # Errors
+    ///
+    /// If the cluster rejects a setting.
+    pub(crate) async fn apply(&self, client: &Client, is_dry: bool) -> anyhow::Result<()> {
+        for Declaration { name, setting, .. } in &self.0 {
+            let verb = match setting.stored(client, name.as_str()).await? {
+                Some(stored) if stored == *setting => continue,
+                Some(_) => "update",
+                None => "create",
+            };
+            if is_dry {
+                eprint_line(format_args!("would {verb} {} {name}", setting.kind()));
+            } else {
+                setting.store(client, name.as_str()).await?;
+                eprint_line(format_args!("{verb}d {} {name}", setting.kind()));
+            }
+        }
+        Ok(())
+    }
+
+    /// Stores all settings without a message.
+    ///
+    /// # Errors
+    ///
+    /// If the cluster rejects a setting.
+    pub(crate) async fn store_all(&self, client: &Client) -> anyhow::Result<()> {
+        for Declaration { name, setting, .. } in &self.0 {
+            setting.store(client, name.as_str()).await?;
+        }
+        Ok(())
+    }
+}
+
+fn settings_of(project: Project) -> Vec<(Name, Setting)> {
+    let Project { pools, calendars, variables, environments, channels, .. } = project;
+    let pools = pools.into_iter().map(|(name, slots)| (name, Setting::Pool(slots)));
+    let calendars = calendars.into_iter().map(|(name, days)| {
+        let quorate_model::Calendar { include, exclude, shift } = days;
+        (name, Setting::Calendar(Calendar { include, exclude, shift }))
+    });
+    let variables = variables.into_iter().map(|(name, value)| (name, Setting::Variable(value)));
+    let environments = environments.into_iter().map(|(name, found)| {
+        (name, Setting::Environment(EnvironmentDefinition { env: found.env, setup: found.setup }))
+    });
+    let channels = channels.into_iter().map(|(name, found)| {
+        let problems = || AlertKind::ALL.into_iter().filter(|kind| kind.is_problem()).collect();
+        let when = found.when.unwrap_or_else(problems);
+        let every = found.every.as_deref().and_then(parse_duration).unwrap_or(EVERY_DEFAULT);
+        let every = Span(every).to_string();
+        (name, Setting::Channel { kind: found.kind, options: found.options, when, every })
+    });
+    pools.chain(calendars).chain(variables).chain(environments).chain(channels).collect()
+}
+
+/// Lists the fields that differ. Unlike in a workflow, an empty value differs from a missing one.
+fn compare(changes: &mut Vec<Change>, path: String, before: Option<&Value>, after: Option<&Value>) {
+    if let (Some(Value::Object(before)), Some(Value::Object(after))) = (before, after) {
+        for key in before.keys().chain(after.keys()).collect::<BTreeSet<_>>() {
+            compare(changes, format!("{path}.{key}"), before.get(key), after.get(key));
+        }
+    } else if before != after {
+        changes.push(Change { path, before: before.cloned(), after: after.cloned() });
+    }
+}

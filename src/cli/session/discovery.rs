@@ -1,0 +1,288 @@
+//! Finds the workflow files and project files that command-line arguments name.
+//!
+//! A file that is named directly is never skipped. In a directory, only a file that is clearly
+//! something else is skipped, so a broken workflow is an error. Everything that was left out is
+//! remembered, because `--prune` must not delete a workflow merely because it was not read.
+
+use std::collections::BTreeSet;
+use std::fs::{self, File};
+use std::io::{self, Read as _};
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context as _, bail};
+use quorate_api::spec::project::{self, FileKind, PROJECT_FILE};
+use quorate_api::spec::{self, DOCUMENT_BYTES_MAX};
+
+use super::document::{self, Document};
+use super::exit::{Exit, Failure};
+use super::ignore_rules::{GIT, IgnoreRules};
+use crate::cli::render::stdio::eprint_line;
+
+/// How many skipped files or directories a message lists.
+const PATHS_SHOWN: usize = 5;
+
+/// The option to read subdirectories.
+#[derive(Clone, Copy, Debug, clap::Args)]
+pub(crate) struct Recursion {
+    /// Also read subdirectories, except hidden and ignored ones
+    #[arg(short = 'R', long)]
+    pub(crate) recursive: bool,
+}
+
+/// The result of a search.
+#[derive(Debug, Default)]
+pub(crate) struct Found {
+    /// The project files, which declare settings.
+    pub(crate) projects: Vec<Document>,
+    /// The workflow files, valid or not.
+    pub(crate) workflows: Vec<Document>,
+    /// Subdirectories with workflows that only `-R` would read.
+    pub(crate) subdirectories: Vec<PathBuf>,
+    /// Files that are not for Quorate.
+    unrelated: Vec<PathBuf>,
+    /// Hidden and ignored directories, and broken links.
+    excluded: Vec<PathBuf>,
+    /// The files and directories that workflows list by name in `files`.
+    shipped: Vec<PathBuf>,
+    /// The files and directories that were read, with links resolved.
+    seen: BTreeSet<PathBuf>,
+}
+
+/// Reads files and directories, and reports on stderr what it skips.
+///
+/// # Errors
+///
+/// Fails if a file cannot be read, or a directory has neither a workflow nor a project file.
+pub(crate) fn find(paths: &[String], recursion: Recursion) -> anyhow::Result<Found> {
+    let (mut found, mut empty) = (Found::default(), None);
+    for path in paths {
+        let dir = Path::new(path);
+        if !dir.is_dir() {
+            found.add(document::read(path)?);
+            continue;
+        }
+        let real = dir.canonicalize().with_context(|| format!("could not read {path}"))?;
+        if found.add_dir(dir, &real, &IgnoreRules::of(&real)?, recursion)? == 0 {
+            empty = Some(path);
+        }
+    }
+    // Another argument may have named a subdirectory or its files.
+    let mut subdirectories = std::mem::take(&mut found.subdirectories);
+    subdirectories.retain(|dir| found.search(dir, &mut BTreeSet::new(), &mut |_| true).is_some());
+    found.subdirectories = subdirectories;
+    found.report();
+    match empty {
+        Some(dir) => bail!("no workflow files (.yaml, .yml or .json) found in {dir}"),
+        None => Ok(found),
+    }
+}
+
+impl Found {
+    fn add(&mut self, document: Document) {
+        let path = Path::new(&document.file);
+        if !document.is_stdin && path.canonicalize().is_ok_and(|real| !self.seen.insert(real)) {
+            return;
+        }
+        match kind(path, &document.source) {
+            FileKind::Project => self.projects.push(document),
+            FileKind::Workflow | FileKind::Unrelated => {
+                let named = project::declared_files(&document.source).into_iter();
+                let named = named.filter(|entry| entry.pattern != ".");
+                let paths = named.map(|entry| path.with_file_name(entry.pattern));
+                self.shipped.extend(paths);
+                self.workflows.push(document);
+            }
+        }
+    }
+
+    /// Classifies a file that was found in a directory. A file that a workflow ships, or that is
+    /// too large for a workflow, is data unless it has tasks.
+    fn kind_in_dir(&self, path: &Path, head: &str) -> FileKind {
+        let is_shipped = self.shipped.iter().any(|shipped| path.starts_with(shipped));
+        let has_tasks = || {
+            ["tasks:", "tasks\"", "run:", "run\""].iter().any(|key| head.contains(key))
+                || spec::parse(head, Some("unnamed")).is_ok()
+        };
+        if (is_shipped || head.len() >= DOCUMENT_BYTES_MAX) && !is_reserved(path) && !has_tasks() {
+            return FileKind::Unrelated;
+        }
+        match kind(path, head) {
+            // Other tools have keys such as `channels` and `variables` too.
+            FileKind::Project if !is_reserved(path) => FileKind::Unrelated,
+            kind @ (FileKind::Project | FileKind::Workflow | FileKind::Unrelated) => kind,
+        }
+    }
+
+    /// Reads a directory, and returns how many workflow and project files it has.
+    fn add_dir(
+        &mut self,
+        dir: &Path,
+        real: &Path,
+        rules: &IgnoreRules,
+        recursion: Recursion,
+    ) -> anyhow::Result<usize> {
+        let unreadable = |path: &Path| format!("could not read {}", path.display());
+        self.seen.insert(real.to_owned());
+        let mut count = 0;
+        for path in entries(dir).with_context(|| unreadable(dir))? {
+            let name = path.file_name().unwrap_or_default();
+            if path.is_file() {
+                let head = head(&path).with_context(|| unreadable(&path))?;
+                if self.kind_in_dir(&path, &head) == FileKind::Unrelated {
+                    self.unrelated.push(path);
+                } else {
+                    self.add(document::read(&path.to_string_lossy())?);
+                    count += 1;
+                }
+            } else if !path.is_dir()
+                || name.as_encoded_bytes().starts_with(b".")
+                || rules.ignores(&real.join(name), true)
+            {
+                self.excluded.push(path);
+            } else if !recursion.recursive {
+                self.subdirectories.push(path);
+            } else if path.canonicalize().is_ok_and(|target| !self.seen.contains(&target)) {
+                // Mark the target too, so that a link to a parent is followed at most once.
+                self.seen.insert(path.canonicalize()?);
+                let inner = real.join(name);
+                count += self.add_dir(&path, &inner, &rules.enter(&inner)?, recursion)?;
+            }
+        }
+        Ok(count)
+    }
+
+    /// Returns the first unread workflow file in or below `dir` whose name is wanted.
+    fn search(
+        &self,
+        dir: &Path,
+        visited: &mut BTreeSet<PathBuf>,
+        is_wanted: &mut dyn FnMut(&str) -> bool,
+    ) -> Option<PathBuf> {
+        let real = dir.canonicalize().ok()?;
+        if self.seen.contains(&real) || !visited.insert(real) {
+            return None;
+        }
+        entries(dir).ok()?.into_iter().find_map(|path| {
+            if path.is_dir() {
+                return self.search(&path, visited, is_wanted);
+            }
+            path.canonicalize().ok().filter(|real| real.is_file() && !self.seen.contains(real))?;
+            let source = head(&path)
+                .ok()
+                .filter(|head| self.kind_in_dir(&path, head) == FileKind::Workflow)?;
+            let default = spec::name_of_file(&path.to_string_lossy());
+            let name = spec::parse(&source, default.as_deref()).map(|found| found.name.to_string());
+            is_wanted(&name.ok().or(default).unwrap_or_default()).then_some(path)
+        })
+    }
+
+    fn report(&self) {
+        if !self.unrelated.is_empty() {
+            eprint_line(format_args!("note: skipped {}: not a workflow", listed(&self.unrelated)));
+        }
+        if !self.subdirectories.is_empty() {
+            eprint_line(format_args!(
+                "warning: skipped the workflows in {}; pass -R to include subdirectories",
+                listed(&self.subdirectories)
+            ));
+        }
+    }
+
+    /// Checks that the search was complete enough to delete the workflows it did not find.
+    ///
+    /// # Errors
+    ///
+    /// Fails if subdirectories with workflows were skipped, or no workflow was found.
+    pub(crate) fn check_complete(&self) -> Result<(), Failure> {
+        if !self.subdirectories.is_empty() {
+            let dirs = listed(&self.subdirectories);
+            let message = format!("--prune would delete the workflows that are defined in {dirs}");
+            return Err(Failure::new(Exit::Usage, message).hint("pass -R to apply them too"));
+        }
+        if self.workflows.is_empty() {
+            let message = "--prune would delete every workflow, because these files define none";
+            let hint = "delete workflows by name with `quorate delete`";
+            return Err(Failure::new(Exit::Usage, message).hint(hint));
+        }
+        Ok(())
+    }
+
+    /// Checks that no skipped file seems to define one of the workflows to delete.
+    ///
+    /// # Errors
+    ///
+    /// Fails if there is such a file.
+    pub(crate) fn check_undefined(&self, names: &[String]) -> Result<(), Failure> {
+        if names.is_empty() {
+            return Ok(());
+        }
+        let mut workflow = String::new();
+        let mut is_wanted = |name: &str| {
+            name.clone_into(&mut workflow);
+            names.iter().any(|doomed| doomed == name)
+        };
+        let file = self.unrelated.iter().chain(&self.excluded).find_map(|path| {
+            if path.is_dir() {
+                return self.search(path, &mut BTreeSet::new(), &mut is_wanted);
+            }
+            is_wanted(&spec::name_of_file(&path.to_string_lossy())?).then(|| path.clone())
+        });
+        let Some(file) = file else { return Ok(()) };
+        let message = format!(
+            "--prune would delete workflow {workflow}, but {} was skipped and may define it",
+            file.display()
+        );
+        let hint = format!("pass that file as an argument too, or run `quorate delete {workflow}`");
+        Err(Failure::new(Exit::Usage, message).hint(hint))
+    }
+}
+
+/// Lists a directory's YAML and JSON files, then its subdirectories, each sorted by name.
+fn entries(dir: &Path) -> io::Result<Vec<PathBuf>> {
+    let paths = fs::read_dir(dir)?.map(|entry| Ok(entry?.path()));
+    let mut paths = paths.collect::<io::Result<Vec<_>>>()?;
+    paths.retain(
+        |path| if path.is_dir() { !is_of_a_tool(path) } else { document::has_ending(path) },
+    );
+    paths.sort_by_cached_key(|path| (path.is_dir(), path.clone()));
+    Ok(paths)
+}
+
+/// Returns whether a directory belongs to git, or holds installed packages or a cache.
+fn is_of_a_tool(dir: &Path) -> bool {
+    [GIT, "node_modules"].iter().any(|name| dir.ends_with(name))
+        || ["pyvenv.cfg", "CACHEDIR.TAG"].iter().any(|marker| dir.join(marker).exists())
+}
+
+/// Reads as much of a file as a workflow can have. Data files can be far larger.
+fn head(path: &Path) -> io::Result<String> {
+    let mut bytes = Vec::new();
+    File::open(path)?.take(DOCUMENT_BYTES_MAX as u64).read_to_end(&mut bytes)?;
+    Ok(String::from_utf8_lossy(&bytes).into_owned())
+}
+
+/// Classifies a file. A name that is reserved for Quorate overrides the contents.
+fn kind(path: &Path, source: &str) -> FileKind {
+    if path.file_stem() == Path::new(PROJECT_FILE).file_stem() {
+        FileKind::Project
+    } else if is_reserved(path) {
+        FileKind::Workflow
+    } else {
+        project::classify(source)
+    }
+}
+
+/// Returns whether a file is named like `etl.quorate.yaml` or like a project file.
+fn is_reserved(path: &Path) -> bool {
+    let stem = path.file_stem().unwrap_or_default();
+    stem.as_encoded_bytes().ends_with(b".quorate")
+        || Path::new(PROJECT_FILE).file_stem() == Some(stem)
+}
+
+fn listed(paths: &[PathBuf]) -> String {
+    let shown: Vec<_> = paths.iter().take(PATHS_SHOWN).map(|path| path.to_string_lossy()).collect();
+    match paths.len() - shown.len() {
+        0 => shown.join(", "),
+        more => format!("{} and {more} more", shown.join(", ")),
+    }
+}

@@ -1,0 +1,66 @@
+//! The rules of `.gitignore` and `.quorateignore` files.
+//!
+//! Only files that are checked in with a project count. The user's global ignore file and
+//! `.git/info/exclude` differ between machines, and would make one commit deploy different files.
+
+use std::path::Path;
+use std::rc::Rc;
+
+use anyhow::Context as _;
+use ignore::gitignore::{Gitignore, GitignoreBuilder};
+
+use super::text_file;
+
+/// The ignore files of one directory. The later one overrides the earlier one.
+const FILES: [&str; 2] = [".gitignore", ".quorateignore"];
+
+/// The name of git's own directory, or of the file that points to it.
+pub(crate) const GIT: &str = ".git";
+
+/// Returns the absolute path `dir` and, inside a git repository, its parents up to the root.
+pub(crate) fn project_dirs(dir: &Path) -> Vec<&Path> {
+    let top = dir.ancestors().position(|dir| dir.join(GIT).exists()).unwrap_or(0);
+    dir.ancestors().take(top + 1).collect()
+}
+
+/// The rules that apply in a directory, outermost first. All paths are absolute.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct IgnoreRules(Vec<Rc<Gitignore>>);
+
+impl IgnoreRules {
+    /// Returns the rules of `dir` and, inside a git repository, of its parents in the repository.
+    ///
+    /// # Errors
+    ///
+    /// Fails if an ignore file cannot be read.
+    pub(crate) fn of(dir: &Path) -> anyhow::Result<Self> {
+        project_dirs(dir).iter().rev().try_fold(Self::default(), |rules, dir| rules.enter(dir))
+    }
+
+    /// Returns the rules of the subdirectory `dir`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if an ignore file cannot be read.
+    pub(crate) fn enter(&self, dir: &Path) -> anyhow::Result<Self> {
+        let mut rules = self.clone();
+        for path in FILES.iter().map(|name| dir.join(name)).filter(|path| path.is_file()) {
+            let mut builder = GitignoreBuilder::new(dir);
+            for line in text_file::read_lossy(&path)?.lines() {
+                // Like git, treat a malformed pattern as one that matches nothing.
+                builder.add_line(None, line).ok();
+            }
+            let built = builder.build();
+            rules
+                .0
+                .push(built.with_context(|| format!("could not use {}", path.display()))?.into());
+        }
+        Ok(rules)
+    }
+
+    /// Returns whether an entry of the directory is ignored.
+    pub(crate) fn ignores(&self, path: &Path, is_dir: bool) -> bool {
+        let mut matches = self.0.iter().rev().map(|rules| rules.matched(path, is_dir));
+        matches.find(|found| !found.is_none()).is_some_and(|found| found.is_ignore())
+    }
+}

@@ -1,0 +1,304 @@
+//! Finds the files that the entries of a workflow's `files` select.
+//!
+//! Ignore rules apply to what a directory or a glob expands to. A path that an entry spells out is
+//! taken even if it is ignored, so that a build result can be shipped. Nothing outside the project
+//! directory and nothing in `.git` is ever selected.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::io::ErrorKind;
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::{Component, Path, PathBuf};
+
+use anyhow::{Context as _, bail};
+use globset::{GlobBuilder, GlobMatcher};
+use quorate_api::bundle::FILES_MAX;
+
+use super::ignore_rules::{GIT, IgnoreRules};
+
+/// The characters that make a path a glob.
+const GLOB: [char; 4] = ['*', '?', '[', '{'];
+
+/// The advice for a file that cannot be packed.
+const IGNORE_IT: &str = "replace it, or list it in .quorateignore";
+
+/// A file to pack.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct SelectedFile {
+    /// Where to read it, with links resolved.
+    pub(crate) source: PathBuf,
+    /// Its size in bytes.
+    pub(crate) size: u64,
+    /// Whether its owner may execute it.
+    pub(crate) is_executable: bool,
+}
+
+/// The files selected so far.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Selection {
+    /// The project directory, with links resolved.
+    root: PathBuf,
+    /// The files, by their path in the project.
+    pub(crate) files: BTreeMap<String, SelectedFile>,
+}
+
+/// The state of the search for one entry.
+#[derive(Default)]
+struct Search {
+    /// How many levels below its start the glob can match, if that is limited.
+    depth_max: Option<usize>,
+    /// The directories being listed, with links resolved.
+    open: Vec<PathBuf>,
+    matched: usize,
+    /// A path that would have been selected if it were not ignored.
+    ignored: Option<PathBuf>,
+}
+
+impl Selection {
+    /// Starts an empty selection in a project directory.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the directory does not exist.
+    pub(crate) fn new(root: &Path) -> anyhow::Result<Self> {
+        let context = || format!("could not read {}", root.display());
+        Ok(Self { root: root.canonicalize().with_context(context)?, files: BTreeMap::new() })
+    }
+
+    /// Returns the size of the tar archive of these files.
+    pub(crate) fn archive_size(&self) -> u64 {
+        const BLOCK: u64 = 512;
+        let entry = |bytes: u64| BLOCK + bytes.next_multiple_of(BLOCK);
+        let sizes = self.files.iter().map(|(path, file)| {
+            // A path that does not fit in the header is an entry of its own.
+            let long_path = if path.len() > 100 { entry(path.len() as u64 + 1) } else { 0 };
+            entry(file.size) + long_path
+        });
+        sizes.sum::<u64>() + 2 * BLOCK
+    }
+
+    /// Adds one file.
+    ///
+    /// # Errors
+    ///
+    /// Fails if `path` is not a regular file in the project.
+    pub(crate) fn add_file(&mut self, path: &str) -> anyhow::Result<()> {
+        let (source, metadata) = self.resolve(Path::new(path))?;
+        if !metadata.is_file() {
+            bail!("`{path}` is not a regular file");
+        }
+        self.insert(Path::new(path), source, &metadata)
+    }
+
+    /// Adds a file, a directory, or the matches of a glob.
+    ///
+    /// # Errors
+    ///
+    /// Fails if `pattern` selects nothing, or something that cannot be packed.
+    pub(crate) fn add(&mut self, pattern: &str) -> anyhow::Result<()> {
+        let is_glob = pattern.contains(GLOB) && !self.root.join(pattern).exists();
+        let parts = || pattern.split('/').filter(|part| *part != ".");
+        let start: PathBuf = parts().take_while(|part| !(is_glob && part.contains(GLOB))).collect();
+        if !self.resolve(&start)?.1.is_dir() {
+            return self.add_file(pattern);
+        }
+        let glob = is_glob.then(|| GlobBuilder::new(pattern).literal_separator(true).build());
+        let glob = glob.transpose()?.map(|glob| glob.compile_matcher());
+        let depth = parts().count() - start.components().count();
+        let depth_max = (!pattern.contains("**")).then_some(depth);
+        let mut search = Search { depth_max, ..Search::default() };
+        let (mut rules, mut dir) = (IgnoreRules::of(&self.root)?, self.root.clone());
+        for part in &start {
+            dir.push(part);
+            rules = rules.enter(&dir)?;
+        }
+        self.walk(&start, &rules, glob.as_ref(), &mut search)?;
+        match (search.matched, search.ignored) {
+            (0, Some(ignored)) => bail!(
+                "`{pattern}` matches only ignored files, such as `{0}`; name the file in `files`, \
+                 or add `!{0}` to .quorateignore",
+                ignored.display()
+            ),
+            (0, None) => bail!("`{pattern}` matches no files in {}", self.root.display()),
+            (1.., _) => Ok(()),
+        }
+    }
+
+    /// Adds the entries of `dir` that match `glob`, or all of them without a glob.
+    fn walk(
+        &mut self,
+        dir: &Path,
+        rules: &IgnoreRules,
+        glob: Option<&GlobMatcher>,
+        search: &mut Search,
+    ) -> anyhow::Result<()> {
+        let (real, _) = self.resolve(dir)?;
+        if search.open.contains(&real) {
+            bail!("`{}` links to a directory that contains it; {IGNORE_IT}", dir.display());
+        }
+        let context = || format!("could not read {}", self.root.join(dir).display());
+        let entries = fs::read_dir(&real).and_then(Iterator::collect::<Result<Vec<_>, _>>);
+        let mut entries = entries.with_context(context)?;
+        entries.sort_by_key(fs::DirEntry::file_name);
+        search.open.push(real);
+        for entry in entries.iter().filter(|entry| entry.file_name() != GIT) {
+            let path = dir.join(entry.file_name());
+            let absolute = self.root.join(&path);
+            let (is_dir, is_match) =
+                (absolute.is_dir(), glob.is_none_or(|glob| glob.is_match(&path)));
+            if rules.ignores(&absolute, is_dir) {
+                search.ignored = search.ignored.take().or_else(|| is_match.then_some(path));
+            } else if is_dir && is_match {
+                self.walk(&path, &rules.enter(&absolute)?, None, search)?;
+            } else if is_dir && self.may_hold_matches(&path, search) {
+                self.walk(&path, &rules.enter(&absolute)?, glob, search)?;
+            } else if is_match {
+                let (source, metadata) = self.resolve(&path)?;
+                // Like git, leave out sockets and pipes.
+                if metadata.is_file() {
+                    self.insert(&path, source, &metadata)?;
+                    search.matched += 1;
+                }
+            }
+        }
+        search.open.pop();
+        Ok(())
+    }
+
+    /// Returns whether a glob must look into a directory that it does not match itself. A link
+    /// that cannot be followed is an error only if it is selected.
+    fn may_hold_matches(&self, dir: &Path, search: &Search) -> bool {
+        search.depth_max.is_none_or(|depth_max| search.open.len() < depth_max)
+            && self.resolve(dir).is_ok_and(|(real, _)| !search.open.contains(&real))
+    }
+
+    /// Follows the links in a path, and checks that it stays in the project.
+    fn resolve(&self, path: &Path) -> anyhow::Result<(PathBuf, fs::Metadata)> {
+        let (shown, absolute) = (path.display(), self.root.join(path));
+        if !path.components().all(|part| matches!(part, Component::Normal(_))) {
+            bail!("`{shown}` is outside the project; move it into {}", self.root.display());
+        }
+        let real = match absolute.canonicalize() {
+            Ok(real) => real,
+            Err(_) if absolute.is_symlink() => bail!("`{shown}` is a broken link; {IGNORE_IT}"),
+            Err(error) if error.kind() == ErrorKind::NotFound => {
+                bail!("`{shown}` does not exist in {}", self.root.display())
+            }
+            Err(error) => bail!("could not read `{shown}`: {error}"),
+        };
+        let Ok(inside) = real.strip_prefix(&self.root) else {
+            bail!("`{shown}` links to {}, outside the project; {IGNORE_IT}", real.display());
+        };
+        if inside.iter().chain(path).any(|part| part == GIT) {
+            bail!("`{shown}` is part of {GIT}, which is never shipped");
+        }
+        let metadata = real.metadata().with_context(|| format!("could not read `{shown}`"))?;
+        Ok((real, metadata))
+    }
+
+    fn insert(&mut self, path: &Path, source: PathBuf, found: &fs::Metadata) -> anyhow::Result<()> {
+        let Some(path) = path.to_str() else {
+            bail!("the name of `{}` is not UTF-8; {IGNORE_IT}", path.display());
+        };
+        let is_executable = found.permissions().mode() & 0o100 != 0;
+        self.files
+            .insert(path.to_owned(), SelectedFile { source, size: found.len(), is_executable });
+        if self.files.len() > FILES_MAX {
+            bail!(
+                "the project has more than {FILES_MAX} files, such as `{path}`; list those that \
+                 tasks do not need in .quorateignore"
+            );
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::symlink;
+
+    use super::*;
+
+    fn tree(files: &[(&str, &str)]) -> tempfile::TempDir {
+        let dir = tempfile::tempdir().unwrap();
+        for (path, text) in files {
+            let path = dir.path().join(path);
+            fs::create_dir_all(path.parent().unwrap()).unwrap();
+            fs::write(path, text).unwrap();
+        }
+        dir
+    }
+
+    /// Returns the selected paths, or the error.
+    fn select(root: &Path, pattern: &str) -> String {
+        let mut selection = Selection::new(root).unwrap();
+        match selection.add(pattern) {
+            Ok(()) => selection.files.into_keys().collect::<Vec<_>>().join(" "),
+            Err(error) => error.to_string(),
+        }
+    }
+
+    #[test]
+    fn globs_match_like_in_a_shell() {
+        let dir = tree(&[("a.py", ""), ("[x].py", ""), ("lib/b.py", ""), ("lib/sub/c.sql", "")]);
+        for (pattern, expected) in [
+            (".", "[x].py a.py lib/b.py lib/sub/c.sql"),
+            ("lib", "lib/b.py lib/sub/c.sql"),
+            ("?.py", "a.py"),
+            ("[x].py", "[x].py"),
+            ("*/*.py", "lib/b.py"),
+            ("**/?.{py,sql}", "a.py lib/b.py lib/sub/c.sql"),
+            ("lib/s*", "lib/sub/c.sql"),
+        ] {
+            assert_eq!(select(dir.path(), pattern), expected, "{pattern}");
+        }
+        assert!(select(dir.path(), "*.sql").contains("matches no files"));
+        assert!(select(dir.path(), "gone").contains("does not exist"));
+    }
+
+    #[test]
+    fn ignore_files_apply_outside_a_repository() {
+        let dir = tree(&[
+            (".gitignore", "\u{feff}*.log\r\ndist/\r\n.*ignore\r\n"),
+            (".quorateignore", "!keep.log\n/notes.md"),
+            ("a.log", ""),
+            ("keep.log", ""),
+            ("notes.md", ""),
+            ("dist/app.jar", ""),
+            ("lib/.gitignore", "b"),
+            ("lib/b", ""),
+            ("lib/notes.md", ""),
+        ]);
+        assert_eq!(select(dir.path(), "."), "keep.log lib/notes.md");
+        assert_eq!(select(dir.path(), "a.log"), "a.log");
+        assert_eq!(select(dir.path(), "dist/*.jar"), "dist/app.jar");
+        assert!(select(dir.path(), "a.*").contains("only ignored files, such as `a.log`"));
+    }
+
+    #[test]
+    fn parent_rules_apply_only_inside_a_repository() {
+        let dir = tree(&[(".gitignore", "/etl/*.pyc"), ("etl/a.py", ""), ("etl/a.pyc", "")]);
+        assert_eq!(select(&dir.path().join("etl"), "."), "a.py a.pyc");
+        fs::write(dir.path().join(GIT), "gitdir: elsewhere").unwrap();
+        assert_eq!(select(&dir.path().join("etl"), "."), "a.py");
+        assert_eq!(select(dir.path(), "."), ".gitignore etl/a.py");
+        assert!(select(dir.path(), GIT).contains("never shipped"));
+    }
+
+    #[test]
+    fn links_are_followed_only_inside_the_project() {
+        let dir = tree(&[("outside/b.py", ""), ("etl/lib/a.py", "")]);
+        let root = dir.path().join("etl");
+        symlink("lib", root.join("alias")).unwrap();
+        assert_eq!(select(&root, "."), "alias/a.py lib/a.py");
+        for (target, problem) in
+            [("../outside", "outside the project"), (".", "contains it"), ("gone", "broken link")]
+        {
+            symlink(target, root.join("link")).unwrap();
+            assert!(select(&root, ".").contains(problem), "{}", select(&root, "."));
+            assert_eq!(select(&root, "**/*.py"), "alias/a.py lib/a.py");
+            fs::remove_file(root.join("link")).unwrap();
+        }
+        assert!(select(&root, "../outside").contains("outside the project"));
+    }
+}

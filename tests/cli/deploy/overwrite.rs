@@ -1,0 +1,98 @@
+//! Commands that could remove something by accident.
+
+use std::io::Write as _;
+use std::process::Stdio;
+
+use super::Repo;
+use crate::gate::Gate;
+use crate::user::{Ran, Running, missing};
+
+const SALES: [(&str, &str); 2] = [
+    (
+        "sales.yaml",
+        "schedule: [{name: nightly, cron: '0 2 1 1 *'}]\ntriggers: {webhook: KEY}\nrun: echo old\n",
+    ),
+    ("draft.yaml", "name: sales\nrun: echo new\n"),
+];
+
+/// Runs a command on a terminal and types `answer`. Both output streams end up in `out`.
+fn on_terminal(repo: &Repo, words: &str, answer: &str) -> Option<Ran> {
+    if repo.user.program("script").arg("--version").output().is_err() {
+        return missing("script");
+    }
+    let line = format!("'{}' {words}", env!("CARGO_BIN_EXE_quorate"));
+    let mut command = repo.user.program("script");
+    command.args(["-qec", &line, "/dev/null"]).env("TERM", "xterm").current_dir(&repo.dir);
+    let mut running = Running::of(command.stdin(Stdio::piped()));
+    let mut keyboard = running.child.stdin.take().unwrap();
+    keyboard.write_all(answer.as_bytes()).unwrap();
+    Some(running.ends())
+}
+
+#[test]
+fn submit_stores_nothing_with_no_save_and_warns_without_it() {
+    let _gate = Gate::one();
+    let repo = Repo::with_server(&SALES);
+    repo.run("quorate apply sales.yaml").exits(0);
+    let tried = repo.run("quorate submit draft.yaml --no-save --watch").exits(0).prints("new");
+    assert!(!tried.err.contains("removes"), "{tried:?}");
+    repo.run("quorate diff sales.yaml").exits(0);
+
+    let replaced = repo.run("quorate submit draft.yaml").exits(0).prints_stderr("restore sales 1");
+    replaced.prints_stderr("removes schedule sales:nightly").prints_stderr("removes trigger");
+    repo.run("quorate diff draft.yaml").exits(0);
+}
+
+#[test]
+fn submit_asks_on_a_terminal() {
+    let _gate = Gate::one();
+    let repo = Repo::with_server(&SALES);
+    repo.run("quorate apply sales.yaml").exits(0);
+    let Some(declined) = on_terminal(&repo, "submit draft.yaml", "n\n") else { return };
+    declined.exits(2).prints("replace the stored workflow sales?");
+    repo.run("quorate diff sales.yaml").exits(0);
+    on_terminal(&repo, "submit draft.yaml", "y\n").unwrap().exits(0);
+    repo.run("quorate diff draft.yaml").exits(0);
+}
+
+#[test]
+fn a_large_upload_shows_progress_only_on_a_terminal() {
+    let _gate = Gate::one();
+    let dump = "x".repeat(8 << 20);
+    let repo = Repo::with_server(&[("w.yaml", "files: .\nrun: 'true'\n"), ("dump.csv", &dump)]);
+    let piped = repo.run("quorate apply .").exits(0);
+    assert_eq!(piped.err, "uploaded 2 files of w (8.0 MiB)\n");
+    repo.write("new.txt", "");
+    let Some(shown) = on_terminal(&repo, "apply .", "") else { return };
+    shown.exits(0).prints("uploading");
+}
+
+#[test]
+fn deleting_a_workflow_names_those_that_need_it() {
+    let _gate = Gate::one();
+    let repo = Repo::with_server(&[
+        ("child.yaml", "run: 'true'\n"),
+        ("parent.yaml", "tasks: [{id: a, workflow: child}]\n"),
+        ("later.yaml", "tasks: [{id: a, wait: {workflow: child}}]\n"),
+    ]);
+    repo.run("quorate apply .").exits(0);
+    repo.run("quorate delete child")
+        .exits(2)
+        .prints_stderr("parent calls")
+        .prints_stderr("later waits");
+    repo.run("quorate apply parent.yaml --prune --dry-run").exits(0).prints_stderr("parent calls");
+    let deleted = repo.run("quorate delete workflow/child parent -y").exits(0);
+    assert!(!deleted.prints_stderr("later waits").err.contains("parent calls"));
+}
+
+#[test]
+fn schedule_commands_take_a_workflow_with_one_schedule() {
+    let _gate = Gate::one();
+    let repo = Repo::with_server(&SALES);
+    repo.run("quorate apply sales.yaml").exits(0);
+    repo.run("quorate schedule pause sales").exits(0).prints("sales:nightly");
+    repo.run("quorate schedule next sales").exits(0).prints_stderr("sales:nightly is paused");
+    repo.run("quorate schedule resume sales").exits(0).prints("sales:nightly");
+    repo.run("quorate schedule history sales").exits(0);
+    repo.run("quorate schedule trigger sales").exits(0);
+}
