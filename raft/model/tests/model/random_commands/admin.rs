@@ -9,6 +9,7 @@ use quorate_model::{
 };
 
 use super::RandomCommands;
+use crate::notation;
 
 impl RandomCommands {
     /// Raises an alert, or records the delivery of an outgoing or arbitrary message.
