@@ -122,6 +122,14 @@ pub(crate) fn check<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>, text: &'n s
     }
 }
 
+/// Finds an Airflow or DolphinScheduler placeholder in text where no template is allowed.
+pub(crate) fn placeholder(text: &str) -> Option<&str> {
+    let dates = between(text, "$[", "]").filter(|(_, _, inner)| date(inner).is_some());
+    let variables = between(text, "${", "}").filter(|(_, _, inner)| variable(inner).is_some());
+    let mut others = dates.chain(variables).map(|(_, whole, _)| whole);
+    braces(text).first().map(|(whole, _)| *whole).or_else(|| others.next())
+}
+
 /// Finds single-line spans between two delimiters. Yields the offset and the span with and without
 /// the delimiters. Scans the text once, however many delimiters it has.
 fn between<'t>(

@@ -14,8 +14,9 @@ mod respell;
 use std::collections::{BTreeSet, HashMap};
 use std::ops::Range;
 
-use crate::diagnostic::{Code, Diagnostic, Severity};
+use crate::diagnostic::{Code, Diagnostic, Severity, Span};
 use crate::document::{self, Key, Marks, Node, Scalar, Style, Value};
+use crate::project::{Project, read_project, settings};
 use crate::section::{Reader, Schema};
 use crate::{parse, workflow};
 
@@ -29,8 +30,9 @@ const INDENT: usize = 2;
 /// Returns diagnostics if the workflow is invalid or its layout cannot be formatted safely.
 pub fn format(text: &str, default_name: Option<&str>) -> Result<String, Vec<Diagnostic>> {
     let before = parse(text, default_name)?;
-    let canonicalize =
-        |text: &str| relayout(&respell::canonical_keys(text, default_name), default_name);
+    let canonicalize = |text: &str| {
+        relayout(&respell::canonical_keys(text, default_name), Grammar::Workflow(default_name))
+    };
     let is_kept = |formatted: &String| {
         let Ok(mut after) = parse(formatted, default_name) else { return false };
         after.definition.source.clone_from(&before.definition.source);
@@ -39,11 +41,41 @@ pub fn format(text: &str, default_name: Option<&str>) -> Result<String, Vec<Diag
             // Formatting must be idempotent.
             && canonicalize(formatted).as_ref() == Some(formatted)
     };
-    canonicalize(text).filter(is_kept).ok_or_else(|| {
-        let message = "file left unchanged: its meaning or comments cannot be kept when formatting";
-        let found = Diagnostic::new(Severity::Error, Code::Syntax, message);
-        vec![found.with_help("indent by two spaces per level and put each key on its own line")]
-    })
+    canonicalize(text).filter(is_kept).ok_or_else(left_unchanged)
+}
+
+/// Formats a project file in canonical form.
+///
+/// # Errors
+///
+/// Returns diagnostics if the file is invalid or its layout cannot be formatted safely.
+pub fn format_project(text: &str) -> Result<String, Vec<Diagnostic>> {
+    let meaning = |mut project: Project| {
+        project.warnings.clear();
+        project.channels.values_mut().for_each(|channel| channel.span = Span::default());
+        project
+    };
+    let before = meaning(read_project(text)?);
+    let is_kept = |formatted: &String| {
+        read_project(formatted).is_ok_and(|after| meaning(after) == before)
+            && comments(formatted) == comments(text)
+            && relayout(formatted, Grammar::Project).as_ref() == Some(formatted)
+    };
+    relayout(text, Grammar::Project).filter(is_kept).ok_or_else(left_unchanged)
+}
+
+fn left_unchanged() -> Vec<Diagnostic> {
+    let message = "file left unchanged: its meaning or comments cannot be kept when formatting";
+    let found = Diagnostic::new(Severity::Error, Code::Syntax, message);
+    vec![found.with_help("indent by two spaces per level and put each key on its own line")]
+}
+
+/// The kind of file, which selects the key tables.
+#[derive(Clone, Copy, Debug)]
+enum Grammar<'a> {
+    /// A workflow, with its default name.
+    Workflow(Option<&'a str>),
+    Project,
 }
 
 /// The comments of a file, sorted because keys may be reordered.
@@ -54,10 +86,13 @@ fn comments(text: &str) -> Vec<String> {
 }
 
 /// Reorders and reindents the lines. Returns `None` for an unsupported layout.
-fn relayout(text: &str, default_name: Option<&str>) -> Option<String> {
+fn relayout(text: &str, grammar: Grammar<'_>) -> Option<String> {
     let root = document::read(text).ok()?;
     let mut reader = Reader::new(text);
-    workflow::read(&mut reader, &root, text, default_name);
+    match grammar {
+        Grammar::Workflow(name) => drop(workflow::read(&mut reader, &root, text, name)),
+        Grammar::Project => drop(settings::read(&mut reader, &root)),
+    }
     let Marks { comment_lines, has_anchors, .. } = document::marks(text);
     let lines: Vec<&str> = text.lines().collect();
     let tables = if has_anchors { HashMap::new() } else { reader.shapes.into_iter().collect() };

@@ -25,11 +25,15 @@ pub(crate) const HOOKS: Schema = Schema {
 pub(crate) const HOOK: Schema = Schema {
     what: "a hook",
     keys: &[
+        "inputs",
         "run",
         "http",
         "sql",
         "workflow",
         "shell",
+        "python",
+        "workdir",
+        "path",
         "environment",
         "secrets",
         "env",

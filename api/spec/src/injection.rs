@@ -5,6 +5,7 @@ use quorate_model::workflow::{Action, ParamKind};
 use serde_json::Value;
 
 use crate::diagnostic::{Code, Diagnostic, Severity};
+use crate::name;
 use crate::reference::Reference;
 use crate::section::Reader;
 use crate::template::{Scope, Template};
@@ -25,7 +26,7 @@ pub(crate) fn check(
         return;
     }
     let field = reference.fields.last().map_or("value", String::as_str);
-    let variable = field.to_ascii_uppercase().replace('-', "_");
+    let variable = name::variable_for(field);
     let message =
         format!("the value of `{text}` is inserted into the script and could run as code");
     let help = match (reference.root == "env", is_shell) {

@@ -45,6 +45,7 @@ mod foreign_syntax;
 mod format;
 mod hooks;
 mod injection;
+mod input;
 mod kind;
 mod name;
 mod needs;
@@ -52,6 +53,7 @@ mod nested;
 mod params;
 mod parts;
 mod placement;
+pub mod project;
 mod reference;
 mod render;
 mod report;
@@ -71,6 +73,7 @@ mod variable;
 mod wait;
 mod worker_loss;
 mod workflow;
+mod workspace;
 
 use quorate_model::Name;
 use quorate_model::workflow::Definition;
@@ -87,8 +90,6 @@ pub use name::{param as check_identifier, variable as check_variable};
 pub use render::{render_ansi, render_text};
 pub use schema::JSON_SCHEMA;
 
-use section::Reader;
-
 /// A valid workflow file, ready to be stored and run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Parsed {
@@ -102,23 +103,12 @@ pub struct Parsed {
 
 /// Parses a workflow file. `default_name` is used if the file has no `name`; see [`name_of_file`].
 ///
+/// A workflow that declares project files is checked as far as possible without them, but its
+/// definition cannot run. Use [`project::compile`] for that.
+///
 /// # Errors
 ///
 /// Returns all errors, warnings and notes in source order if there is at least one error.
 pub fn parse(text: &str, default_name: Option<&str>) -> Result<Parsed, Vec<Diagnostic>> {
-    let root = document::read(text).map_err(|found| vec![found])?;
-    let mut reader = Reader::new(text);
-    let read = workflow::read(&mut reader, &root, text, default_name);
-    let is_rejected = reader.report.has_errors();
-    let mut found = reader.report.finish();
-    let (name, definition) = match read {
-        Some(read) if !is_rejected => read,
-        Some(_) | None => return Err(found),
-    };
-    // The same rules were checked above with positions, but the model is authoritative.
-    if let Err(error) = definition.validate() {
-        found.push(Diagnostic::new(Severity::Error, Code::BadValue, error.to_string()));
-        return Err(found);
-    }
-    Ok(Parsed { name, definition, warnings: found })
+    project::compile(text, default_name, None)
 }

@@ -59,7 +59,7 @@ fn subscripts(expression: &str) -> Vec<Reference> {
             };
             let Some((key, rest)) = rest[1..].split_once(quote) else { continue };
             let text = format!("{root}[{quote}{key}{quote}");
-            let is_word = |c: char| c.is_ascii_alphanumeric() || c == '_';
+            let is_word = |c: char| c.is_alphanumeric() || c == '_';
             let field =
                 rest.strip_prefix("].").and_then(|rest| rest.split(|c: char| !is_word(c)).next());
             let mut fields = vec![key.to_owned()];

@@ -26,20 +26,23 @@ mod tests {
     use super::{JSON_SCHEMA, generate};
     use crate::document::{self, Node};
     use crate::kind::{docker, http, sql};
+    use crate::project::{self, settings};
     use crate::section::Schema;
     use crate::{Code, Severity, name_of_file, parse, render_text};
     use crate::{
-        alerts, approval, branch, concurrency, hooks, nested, params, placement, retry, schedule,
-        sensor, task, trigger, wait, workflow,
+        alerts, approval, branch, concurrency, hooks, input, nested, params, placement, retry,
+        schedule, sensor, task, trigger, wait, workflow, workspace,
     };
 
     /// Each key table, with the JSON pointer of its definition in the schema.
-    const TABLES: [(&str, &Schema); 27] = [
+    const TABLES: [(&str, &Schema); 29] = [
         ("", &workflow::FILE),
         ("/$defs/schedule", &schedule::SCHEDULE),
         ("/$defs/catchup", &schedule::CATCH_UP),
         ("/$defs/trigger", &trigger::TRIGGER),
         ("/$defs/task", &task::TASK),
+        ("/$defs/input", &input::INPUT),
+        ("/$defs/python", &workspace::PYTHON),
         ("/$defs/defaults", &workflow::DEFAULTS),
         ("/$defs/concurrency", &concurrency::CONCURRENCY),
         ("/$defs/resources", &placement::RESOURCES),
@@ -64,19 +67,42 @@ mod tests {
         ("/$defs/declared_param", &params::PARAM),
     ];
 
+    /// The same for the project file.
+    const PROJECT_TABLES: [(&str, &Schema); 5] = [
+        ("", &settings::PROJECT),
+        ("/$defs/pool", &settings::POOL),
+        ("/$defs/calendar", &settings::CALENDAR),
+        ("/$defs/environment", &settings::ENVIRONMENT),
+        ("/$defs/channel", &settings::CHANNEL),
+    ];
+
     fn schema() -> Value {
         serde_json::from_str(JSON_SCHEMA).expect("the schema is valid JSON")
     }
 
     #[test]
     fn schema_and_parser_have_the_same_keys() {
-        let schema = schema();
-        for (pointer, table) in TABLES {
+        assert_same_keys(&schema(), &TABLES);
+    }
+
+    #[test]
+    fn project_schema_matches_the_parser() {
+        let schema: Value = serde_json::from_str(project::JSON_SCHEMA).unwrap();
+        assert_same_keys(&schema, &PROJECT_TABLES);
+        let events = quorate_model::AlertKind::ALL.map(quorate_model::AlertKind::text);
+        assert_eq!(schema["$defs"]["event"]["enum"], serde_json::json!(events[..]));
+        let sample = include_str!("../../testdata/project/complete.yaml");
+        let validator = jsonschema::draft202012::new(&schema).expect("the schema compiles");
+        validator.validate(&json(&document::read(sample).unwrap())).unwrap();
+    }
+
+    fn assert_same_keys(schema: &Value, tables: &[(&str, &Schema)]) {
+        for (pointer, table) in tables {
             let mapping = schema.pointer(pointer).expect("the mapping is described");
             let properties = mapping["properties"].as_object().expect("it has properties");
             let described: BTreeSet<&str> = properties.keys().map(String::as_str).collect();
             let read: BTreeSet<&str> = table.keys.iter().copied().collect();
-            assert_eq!(described, read, "workflow.schema.json{pointer}: {}", table.what);
+            assert_eq!(described, read, "{pointer}: {}", table.what);
         }
     }
 
@@ -88,7 +114,8 @@ mod tests {
             .map(|path| fs::read_to_string(path).expect("a source file is text"))
             .map(|text| text.matches(concat!(": Schema", " = Schema {")).count())
             .sum();
-        assert_eq!(tables, TABLES.len(), "name each table here, and describe its mapping");
+        let listed = TABLES.len() + PROJECT_TABLES.len();
+        assert_eq!(tables, listed, "name each table here, and describe its mapping");
     }
 
     fn sources(folder: &Path) -> Vec<PathBuf> {
@@ -123,7 +150,8 @@ mod tests {
         jsonschema::draft202012::meta::validate(&schema).expect("the schema is valid");
         let validator = jsonschema::draft202012::new(&schema).expect("the schema compiles");
         let root = Path::new(env!("CARGO_MANIFEST_DIR"));
-        let folders = ["", "postgres", "sql"].map(|name| root.join("../../examples").join(name));
+        let folders =
+            ["", "postgres", "project", "sql"].map(|name| root.join("../../examples").join(name));
         let mut checked = 0;
         for folder in folders.iter().chain([&root.join("../testdata/spec")]) {
             for path in fs::read_dir(folder).expect("the directory exists").flatten() {

@@ -8,6 +8,7 @@ use serde_json::json;
 use crate::diagnostic::{Code, Diagnostic, Severity};
 use crate::document::Value;
 use crate::name;
+use crate::project::Mention;
 use crate::report::Path;
 use crate::section::{Item, Reader};
 use crate::template::Role;
@@ -42,6 +43,10 @@ impl<'n> Reader<'n> {
             self.bad_value(item, Code::Limit, message);
         }
         self.template(item, text, Role::Script(index));
+        if let Some(mentions) = &mut self.mentions {
+            let (place, pointer) = (item.node.place, item.path.to_string());
+            mentions.push(Mention { task: index, script: text, place, pointer });
+        }
         text
     }
 
@@ -64,8 +69,14 @@ impl<'n> Reader<'n> {
         self.report.add(found.at(span, item.path.to_string()));
     }
 
-    /// The environment of a workflow or a task.
-    pub(crate) fn env(&mut self, item: Item<'n, '_>, role: Role) -> BTreeMap<String, String> {
+    /// The environment of a workflow or a task. Given the name and the value of a variable, `fix`
+    /// suggests what to write instead of a `$NAME` in the value.
+    pub(crate) fn env(
+        &mut self,
+        item: Item<'n, '_>,
+        role: Role,
+        fix: fn(&str, &str) -> String,
+    ) -> BTreeMap<String, String> {
         let mut env = BTreeMap::new();
         let mut bytes = 0;
         for (key, node) in self.entries(item, "a mapping of names to values").unwrap_or_default() {
@@ -77,6 +88,12 @@ impl<'n> Reader<'n> {
                 Value::Scalar(_) | Value::List(_) | Value::Map(_) => self.text(item).unwrap_or(""),
             };
             self.template(item, text, role);
+            if let Some(reference) = shell_reference(text) {
+                let message = format!("`{reference}` is not expanded: `env` values are literal");
+                let found = Diagnostic::new(Severity::Warning, Code::BadValue, message);
+                let span = self.report.locate(node.place, reference);
+                self.report.add(found.with_help(fix(&key.text, text)).at(span, path.to_string()));
+            }
             bytes += key.text.len() + text.len();
             env.insert(key.text.clone().into_owned(), text.to_owned());
         }
@@ -128,6 +145,34 @@ impl<'n> Reader<'n> {
         }
         json!(program)
     }
+}
+
+/// Finds the first `$NAME` or `${name}` outside templates. A lower-case `$name` is left alone,
+/// because it is common in password hashes and query languages.
+fn shell_reference(text: &str) -> Option<&str> {
+    let word = |text: &str| {
+        let length = text.find(|c: char| !c.is_ascii_alphanumeric() && c != '_');
+        let is_name = text.starts_with(|c: char| c.is_ascii_alphabetic() || c == '_');
+        is_name.then(|| length.unwrap_or(text.len()))
+    };
+    let mut blocks = quorate_expression::words::blocks(text).into_iter().peekable();
+    text.match_indices('$').find_map(|(at, _)| {
+        while blocks.next_if(|(from, inner)| from + inner.len() <= at).is_some() {}
+        if blocks.peek().is_some_and(|(from, _)| *from <= at) {
+            return None;
+        }
+        let rest = &text[at + 1..];
+        let length = match rest.strip_prefix('{') {
+            Some(inner) => {
+                let length = word(inner)?;
+                let after = &inner[length..];
+                let end = if after.starts_with(":-") { after.find('}')? } else { 0 };
+                after[end..].starts_with('}').then_some(length + end + "{}".len())?
+            }
+            None => word(rest).filter(|&end| !rest[..end].contains(char::is_lowercase))?,
+        };
+        Some(&text[at..=at + length])
+    })
 }
 
 /// Converts an interpreter command to arguments that take a script file. Removes the `{0}`

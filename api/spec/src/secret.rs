@@ -4,6 +4,7 @@ use quorate_expression::words;
 use quorate_model::workflow::{Action, ParamKind};
 
 use crate::diagnostic::{Code, Diagnostic, Severity};
+use crate::name;
 use crate::section::Reader;
 use crate::template::{Role, Scope, Template};
 
@@ -29,7 +30,7 @@ pub(crate) fn check(reader: &mut Reader<'_>, scope: &Scope<'_>, template: &Templ
     let (secret, help) = if let Some(secret) = quorate_expression::secrets(template.text).next() {
         (secret, format!("add `secrets: [{secret}]` to the task and use \"${secret}\""))
     } else if let Some(param) = secret_in_script(scope, template) {
-        let name = param.to_ascii_uppercase();
+        let name = name::variable_for(param);
         (param, format!("add `env: {{{name}: \"${{{{ params.{param} }}}}\"}}` and use \"${name}\""))
     } else {
         return;

@@ -7,6 +7,8 @@ use quorate_model::{DurationMs, Name};
 
 use crate::diagnostic::{Code, Diagnostic, Severity};
 use crate::document::{Key, Node, Place, Scalar, Value};
+use crate::input::PendingInput;
+use crate::project::{DeclaredFile, Mention, ProjectFiles};
 use crate::report::{Path, Report};
 use crate::template::Template;
 use crate::{duration, name};
@@ -18,7 +20,7 @@ pub(crate) const LABEL_BYTES_MAX: usize = 256;
 pub(crate) const LABELS_MAX: usize = 16;
 
 /// Key aliases that apply in every mapping, with their canonical names.
-const SPELLINGS: [(&str, &str); 10] = [
+const SPELLINGS: [(&str, &str); 13] = [
     ("command", "run"),
     ("script", "run"),
     ("retries", "retry"),
@@ -29,6 +31,9 @@ const SPELLINGS: [(&str, &str); 10] = [
     ("runs-on", "runs_on"),
     ("worker_selector", "runs_on"),
     ("worker_group", "group"),
+    ("working_dir", "workdir"),
+    ("working-directory", "workdir"),
+    ("cwd", "workdir"),
 ];
 
 /// The keys that a mapping may have.
@@ -126,6 +131,16 @@ pub(crate) struct Reader<'n> {
     pub(crate) shapes: Vec<(usize, &'static Schema)>,
     /// The keys that were written as aliases.
     pub(crate) respellings: Vec<Respelling>,
+    /// The contents of the bundle, if the caller has them.
+    pub(crate) project_files: Option<&'n dyn ProjectFiles>,
+    /// The paths that belong in the bundle.
+    pub(crate) declared_files: Vec<DeclaredFile>,
+    /// The total size of the project files that were copied into the definition.
+    pub(crate) inlined_bytes: usize,
+    /// The inputs to resolve once all tasks are known.
+    pub(crate) inputs: Vec<PendingInput<'n>>,
+    /// The scripts, if the caller wants to search them for paths.
+    pub(crate) mentions: Option<Vec<Mention<'n>>>,
 }
 
 /// A key written as an alias.
@@ -147,6 +162,11 @@ impl<'n> Reader<'n> {
             state_reads: Vec::new(),
             shapes: Vec::new(),
             respellings: Vec::new(),
+            project_files: None,
+            declared_files: Vec::new(),
+            inlined_bytes: 0,
+            inputs: Vec::new(),
+            mentions: None,
         }
     }
 

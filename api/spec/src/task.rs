@@ -2,8 +2,9 @@
 
 use std::borrow::Cow;
 
+use quorate_model::format::Since;
 use quorate_model::workflow::{
-    Action, OnLost, OnMasterLoss, Requirements, Retry, TaskDefinition, TriggerRule,
+    Action, OnLost, OnMasterLoss, Requirements, Retry, TaskDefinition, TriggerRule, WorkspaceSpec,
 };
 use quorate_model::{DurationMs, Json, Name};
 use serde_json::json;
@@ -15,13 +16,9 @@ use crate::kind::{KINDS, Kind};
 use crate::report::Path;
 use crate::section::{Fields, Item, Reader, Respelling, Schema};
 use crate::template::Role;
-use crate::{approval, name, needs, nested, placement, retry, sensor, variable, wait, worker_loss};
-
-/// Maximum number of artifact paths in a task.
-const ARTIFACTS_MAX: usize = 100;
-
-/// Maximum size of an artifact path.
-const ARTIFACT_BYTES_MAX: usize = 512;
+use crate::{
+    approval, name, needs, nested, placement, retry, sensor, variable, wait, worker_loss, workspace,
+};
 
 /// The action keys besides those in [`KINDS`]. Each task has exactly one action key.
 const ACTIONS: [&str; 6] = ["run", "noop", "switch", "approval", "workflow", "wait"];
@@ -57,6 +54,7 @@ pub(crate) const TASK: Schema = Schema {
         "trigger_rule",
         "when",
         "disabled",
+        "inputs",
         "run",
         "http",
         "sql",
@@ -70,6 +68,9 @@ pub(crate) const TASK: Schema = Schema {
         "outputs",
         "shell",
         "capture",
+        "python",
+        "workdir",
+        "path",
         "environment",
         "secrets",
         "env",
@@ -113,9 +114,8 @@ pub(crate) const TASK: Schema = Schema {
     later: &["ssh", "email", "uses", "with", "hooks"],
     hints: &[
         ("params", "parameters are declared for the whole workflow, at the top of the file"),
-        ("inputs", "parameters are declared under `params`, at the top of the file"),
-        ("working-directory", "start the script with `cd DIR`"),
-        ("working_dir", "start the script with `cd DIR`"),
+        ("files", "put `files` at the top of the file; every task gets the project files"),
+        ("requirements", "use `python: {requirements: requirements.txt}`"),
         ("parameters", "parameters are declared under `params`, at the top of the file"),
         ("description", "use `name` for a display name, or write a comment"),
         ("max_parallel", "use `for_each: {items: [a, b], max_parallel: 2}`"),
@@ -136,7 +136,6 @@ pub(crate) const TASK: Schema = Schema {
         ("type", "the task kind is set by its key, such as `run`, `http` or `sql`"),
         ("executor", "the task kind is set by its key, such as `run`, `http` or `sql`"),
         ("interpreter", "use `shell: python3`"),
-        ("cwd", "start the script with `cd DIR`"),
         ("container", "use `run: docker run --rm IMAGE COMMAND`"),
         ("image", "use `run: docker run --rm IMAGE COMMAND`"),
         ("args", "put the arguments after the program: `run: ./load --all`"),
@@ -161,6 +160,8 @@ pub(crate) struct Defaults {
     pub(crate) priority: i32,
     pub(crate) dispatch_timeout: Option<DurationMs>,
     pub(crate) shell: serde_json::Value,
+    /// The top-level `python`, `workdir` and `path`.
+    pub(crate) workspace: WorkspaceSpec,
 }
 
 /// A task's id and dependencies as written, before they are resolved.
@@ -269,21 +270,24 @@ fn id<'n>(
     let read = name::task(text);
     if let Some(key) = named.and_then(|named| named.key) {
         let made = slug(text);
-        let found = match (&read, name::task(&made)) {
-            (Ok(_), _) => {
+        // Only an ASCII name is used as it is. Others keep the id that they have always had.
+        let found = match (read.is_ok() && text.is_ascii(), name::task(&made)) {
+            (true, _) => {
                 reader.respellings.push(Respelling { key: key.place, canonical: "id", unit: None });
                 let message = "the task has no `id`, so its `name` is used as the id";
                 Diagnostic::new(Severity::Note, Code::OtherSpelling, message)
             }
-            (Err(_), Ok(name)) => {
+            (false, Ok(name)) => {
                 let message =
                     format!("the task has no `id`, so `{made}` is derived from its `name`");
                 let found = Diagnostic::new(Severity::Note, Code::OtherSpelling, message);
-                let found = found.with_help(format!("add `id: {made}`"));
+                let id = if text.is_ascii() { None } else { name::unicode_slug(text, '_') };
+                let id = id.filter(|id| name::task(id).is_ok());
+                let found = found.with_help(format!("add `id: {}`", id.as_ref().unwrap_or(&made)));
                 reader.report.add(found.at(place.span, item.path.to_string()));
                 return (made.into(), place, name);
             }
-            (Err(_), Err(_)) => {
+            (false, Err(_)) => {
                 Diagnostic::new(Severity::Error, Code::MissingKey, "a task needs an `id`")
             }
         };
@@ -321,7 +325,9 @@ pub(crate) fn body<'n>(
         Some("wait") => wait::read(reader, fields, index),
         key => (action(reader, fields, path, (key, index), defaults, &mut targets), None),
     };
-    let task = TaskDefinition { poll, ..TaskDefinition::new(placeholder(), action) };
+    let workspace = workspace::of_task(reader, fields, path, (index, &action), &defaults.workspace);
+    let workspace = Since(workspace);
+    let task = TaskDefinition { poll, workspace, ..TaskDefinition::new(placeholder(), action) };
     // This includes a wait that combines a sensor with a time or with other runs.
     let works = matches!(task.action, Action::Work { .. }) || task.poll.is_some();
     if !works {
@@ -360,7 +366,20 @@ pub(crate) fn body<'n>(
         let demand = placement::demand(reader, fields, &Requirements::default());
         return (TaskDefinition { demand, ..task }, targets);
     }
-    let task = TaskDefinition {
+    let task = worker_settings(reader, fields, path, (index, task), defaults);
+    (if task.poll.is_some() { sensor::as_sensor(task) } else { task }, targets)
+}
+
+/// Reads the settings of a task that runs on a worker.
+fn worker_settings<'n>(
+    reader: &mut Reader<'n>,
+    fields: &Fields<'n, '_>,
+    path: &Path<'_>,
+    (index, task): (usize, TaskDefinition),
+    defaults: &Defaults,
+) -> TaskDefinition {
+    let artifacts = fields.get("artifacts").map(|item| workspace::artifacts(reader, item));
+    TaskDefinition {
         // At the top of the file, `environment` applies to the workflow.
         environment: fields
             .get("environment")
@@ -382,10 +401,9 @@ pub(crate) fn body<'n>(
             Some(item) => reader.timeout(item),
             None => defaults.dispatch_timeout,
         },
-        artifacts: fields.get("artifacts").map(|item| artifacts(reader, item)).unwrap_or_default(),
+        artifacts: artifacts.unwrap_or_default(),
         ..task
-    };
-    (if task.poll.is_some() { sensor::as_sensor(task) } else { task }, targets)
+    }
 }
 
 /// Reads any action except `wait`.
@@ -541,26 +559,4 @@ pub(crate) fn trigger_rule<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> T
         ("always", TriggerRule::Always),
     ];
     reader.one_of(item, &RULES, "trigger rule")
-}
-
-fn artifacts<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> Vec<String> {
-    let mut paths = Vec::new();
-    reader.one_or_more(item, "a path or a list of paths", |reader, item| {
-        let Some(path) = reader.fixed(item) else { return };
-        let inside = path.split('/').all(|part| !matches!(part, "" | "." | ".."));
-        if !inside || path.len() > ARTIFACT_BYTES_MAX {
-            let message = format!(
-                "{path:?} must be a path inside the task's working directory, such as \
-                     out/a.csv, and at most {ARTIFACT_BYTES_MAX} bytes"
-            );
-            reader.bad_value(item, Code::BadValue, message);
-        } else {
-            paths.push(path.to_owned());
-        }
-    });
-    if paths.len() > ARTIFACTS_MAX {
-        let message = format!("too many artifacts ({}); the limit is {ARTIFACTS_MAX}", paths.len());
-        reader.bad_value(item, Code::Limit, message);
-    }
-    paths
 }

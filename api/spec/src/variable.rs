@@ -39,7 +39,7 @@ pub(crate) fn env<'n>(
     fields: &Fields<'n, '_>,
     role: Role,
 ) -> BTreeMap<String, String> {
-    let env = fields.get("env").map(|item| reader.env(item, role));
+    let env = fields.get("env").map(|item| reader.env(item, role, instead_of_expansion));
     let mut env = env.unwrap_or_default();
     let Some(item) = fields.get("secrets") else { return env };
     let mut count = 0;
@@ -69,6 +69,16 @@ pub(crate) fn env<'n>(
         );
     }
     env
+}
+
+/// Suggests how to set a variable whose value refers to another one.
+fn instead_of_expansion(name: &str, value: &str) -> String {
+    if name != "PATH" {
+        return format!("set it in the script with `export {name}=...`, or write the full value");
+    }
+    let folders: Vec<&str> = value.split(':').filter(|folder| !folder.contains('$')).collect();
+    let folders = if folders.is_empty() { "FOLDER".to_owned() } else { folders.join(", ") };
+    format!("use `path: [{folders}]` next to `env`; it adds folders in front of PATH")
 }
 
 /// Reads `environment`: a name, or a template that evaluates to a name.

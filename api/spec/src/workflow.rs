@@ -5,9 +5,10 @@ use std::collections::BTreeMap;
 
 use quorate_expression::Zone;
 use quorate_model::Name;
+use quorate_model::format::Since;
 use quorate_model::workflow::validate::{ENV_BYTES_MAX, TASKS_MAX};
 use quorate_model::workflow::{
-    Definition, OnFailure, Param, Requirements, ScheduleDefinition, TaskDefinition,
+    Definition, OnFailure, Param, Requirements, ScheduleDefinition, TaskDefinition, WorkspaceSpec,
 };
 
 use crate::diagnostic::{Code, Diagnostic, Severity};
@@ -18,8 +19,8 @@ use crate::section::{Fields, Item, Reader, Schema};
 use crate::task::{self, Defaults, Draft};
 use crate::template::{self, Role, Scope};
 use crate::{
-    alerts, branch, concurrency, foreign_syntax, hooks, name, needs, params, placement, retry,
-    trigger, variable, wait, worker_loss,
+    alerts, branch, concurrency, foreign_syntax, hooks, input, name, needs, params, placement,
+    retry, trigger, variable, wait, worker_loss, workspace,
 };
 
 /// Maximum number of outputs of a workflow.
@@ -44,6 +45,10 @@ pub(crate) const FILE: Schema = Schema {
         "triggers",
         "params",
         "vars",
+        "files",
+        "python",
+        "workdir",
+        "path",
         "environment",
         "secrets",
         "env",
@@ -98,7 +103,7 @@ pub(crate) const FILE: Schema = Schema {
             "start_date",
             "set `start` in the schedule: `schedule: {cron: \"0 2 * * *\", start: 2026-01-01}`",
         ),
-        ("working_dir", "start the scripts with `cd DIR`"),
+        ("requirements", "use `python: {requirements: requirements.txt}`"),
         (
             "execution_type",
             "use `concurrency: {limit: 1, on_conflict: queue}`, or `skip` or `replace`",
@@ -115,7 +120,6 @@ pub(crate) const FILE: Schema = Schema {
         ("warning_type", "use `alerts: [{when: failure, to: CHANNEL}]`"),
         ("failure_strategy", "use `on_failure: continue`, or `stop`"),
         ("suspend", "use `quorate pause workflow/NAME` to stop new runs"),
-        ("cwd", "start the scripts with `cd DIR`"),
     ],
 };
 
@@ -139,6 +143,9 @@ pub(crate) const DEFAULTS: Schema = Schema {
     later: &[],
     hints: &[
         ("env", "put `env` at the top of the file to apply it to every task"),
+        ("workdir", "put `workdir` at the top of the file to apply it to every script"),
+        ("python", "put `python` at the top of the file to apply it to every script"),
+        ("path", "put `path` at the top of the file to apply it to every script"),
         ("retry_delay", "use `retry: {limit: 3, delay: 5m}`"),
         ("owner", "put it under `labels`, at the top of the file"),
         ("start_date", "set `start` in `schedule`"),
@@ -175,6 +182,7 @@ pub(crate) fn read<'n>(
     let triggers = fields.get("triggers").map(|item| trigger::read(reader, item, &params));
     let triggers = triggers.unwrap_or_default();
     let defaults = fields.get("defaults").map(|item| defaults(reader, item)).unwrap_or_default();
+    let defaults = Defaults { workspace: workspace::of_workflow(reader, &fields), ..defaults };
     let (mut drafts, mut tasks) = tasks(reader, &fields, &defaults);
     match fields.get("order").map(|item| order(reader, item)) {
         Some(Order::Sequential) => needs::in_sequence(&mut drafts, &mut tasks),
@@ -190,6 +198,7 @@ pub(crate) fn read<'n>(
     needs::resolve(reader, &drafts, &mut tasks, &positions);
     branch::resolve(reader, &drafts, &mut tasks, &positions);
     needs::check_cycles(reader, &drafts, &tasks);
+    input::resolve(reader, &drafts, &mut tasks, &positions);
     wait::check_own(reader, of, &drafts, &tasks);
     needs::check_reach(reader, &drafts, &tasks);
     let outputs = fields.get("outputs").map(|item| outputs(reader, item)).unwrap_or_default();
@@ -214,6 +223,7 @@ pub(crate) fn read<'n>(
     let definition = Definition {
         description, labels, params, vars, environment, env, timezone, timeout, deadline,
         on_failure, concurrency, priority, schedules, alerts, triggers, tasks, outputs, source,
+        bundle: Since(None),
     };
     Some((name?, definition))
 }
@@ -288,7 +298,9 @@ fn file_name<'n>(
     if let Some(item) = fields.get("name") {
         let text = reader.fixed(item)?;
         let read = name::workflow(text);
-        let near = name::name_of_file(text).filter(|near| name::workflow(near).is_ok());
+        let near =
+            if text.is_ascii() { name::name_of_file(text) } else { name::unicode_slug(text, '-') };
+        let near = near.filter(|near| name::workflow(near).is_ok());
         if let (Err(message), Some(near)) = (&read, near) {
             let (place, help) = (item.node.place, format!("use `name: {near}`"));
             reader.report.error_with_help(Code::BadName, place, &item.path, message.clone(), help);
@@ -330,6 +342,7 @@ fn defaults<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> Defaults {
             .get("shell")
             .map(|item| reader.shell(item, Role::WorkflowEnv))
             .unwrap_or_default(),
+        workspace: WorkspaceSpec::default(),
     }
 }
 

@@ -10,8 +10,23 @@ use quorate_api::spec::{self, name_of_file};
 
 #[test]
 fn every_file_matches_its_golden_output() {
+    assert_golden("testdata/spec", outcome);
+}
+
+#[test]
+fn every_project_file_matches_its_golden_output() {
+    assert_golden("testdata/project", |file, source| {
+        let (verdict, found) = match spec::project::read_project(source) {
+            Ok(project) => ("valid", project.warnings),
+            Err(found) => ("invalid", found),
+        };
+        format!("{}{verdict}\n", spec::render_text(&found, file, source))
+    });
+}
+
+fn assert_golden(folder: &str, outcome: fn(&str, &str) -> String) {
     let mut wrong = Vec::new();
-    for path in files(&Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata/spec")) {
+    for path in files(&Path::new(env!("CARGO_MANIFEST_DIR")).join(folder)) {
         let source = fs::read_to_string(&path).unwrap();
         let file = path.file_name().unwrap().to_str().unwrap();
         let actual = outcome(file, &source);
@@ -31,6 +46,7 @@ fn every_example_parses_without_warnings() {
     let mut examples = files(&folder);
     examples.extend(files(&folder.join("postgres")));
     examples.extend(files(&folder.join("sql")));
+    examples.push(folder.join("project/etl.quorate.yaml"));
     assert!(examples.len() >= 3, "the examples were not found");
     for path in examples {
         let source = fs::read_to_string(&path).unwrap();

@@ -6,6 +6,7 @@
 pub(super) mod docker;
 pub(super) mod http;
 pub(super) mod sql;
+mod sql_file;
 mod statement;
 
 use std::collections::BTreeSet;

@@ -1,27 +1,33 @@
 //! The `sql` task kind.
 
+use std::collections::BTreeSet;
+
 use serde_json::{Map, Value as Json, json};
 
 use super::statement::{self, Statement};
-use super::{Response, template, tree};
+use super::{Response, sql_file, template, tree};
 use crate::diagnostic::{Code, Diagnostic, Severity};
 use crate::document::Value;
 use crate::name;
 use crate::report::Path;
-use crate::section::{Item, Reader, Schema};
+use crate::section::{Fields, Item, Reader, Schema};
 
 /// Maximum total size of the statements. Longer SQL belongs in a file run by the database's client.
 const QUERY_BYTES_MAX: usize = 256 * 1024;
 
 /// Maximum number of statements in a task.
-const STATEMENTS_MAX: usize = 1_000;
+pub(super) const STATEMENTS_MAX: usize = 1_000;
+
+/// The fix for a template in a statement.
+pub(super) const USE_BIND: &str =
+    "use a bind parameter such as `:day`, and add `params: {day: ...}` next to";
 
 /// Bind parameters that the worker provides, so they need no entry in `params`.
 const BUILT_IN: [&str; 2] = ["quorate_fencing_token", "quorate_idempotency_key"];
 
 pub(crate) const SQL: Schema = Schema {
     what: "`sql`",
-    keys: &["connection", "query", "params", "expect", "transaction", "once"],
+    keys: &["connection", "query", "file", "params", "expect", "transaction", "once"],
     spellings: &[
         ("datasource", "connection"),
         ("database", "connection"),
@@ -49,9 +55,7 @@ pub(super) fn read<'n>(
         params.insert("connection".to_owned(), json!(connection(reader, item, index)));
     }
     let values = fields.get("params").map(|item| (item, values(reader, item, index)));
-    if let Some(item) = reader.need(&fields, "query", "set it to the SQL statements to run") {
-        let statements = query(reader, item);
-        check_names(reader, item, &statements, values.as_ref());
+    if let Some(statements) = statements(reader, &fields, values.as_ref()) {
         params.insert("statements".to_owned(), json!(statements));
     }
     params.extend(values.map(|(_, values)| ("params".to_owned(), values.into())));
@@ -61,6 +65,31 @@ pub(super) fn read<'n>(
         params.extend(flag.map(|flag| (key.to_owned(), json!(flag))));
     }
     params
+}
+
+/// Reads `query` or `file`. Returns `None` if the statements are invalid or not available.
+fn statements<'n>(
+    reader: &mut Reader<'n>,
+    fields: &Fields<'n, '_>,
+    values: Option<&(Item<'_, '_>, Map<String, Json>)>,
+) -> Option<Vec<Statement>> {
+    let Some(item) = fields.get("file") else {
+        let help = "set it to the SQL statements to run, or use `file: load.sql`";
+        let item = reader.need(fields, "query", help)?;
+        let statements = query(reader, item);
+        check_names(reader, (item, None), &statements, values);
+        return Some(statements);
+    };
+    if fields.get("query").is_some() {
+        let message = "`query` and `file` cannot be used together".to_owned();
+        let help = "move the statements into the file, or use two tasks";
+        reader.report.error_with_help(Code::Conflict, item.node.place, &item.path, message, help);
+        return None;
+    }
+    let file = sql_file::load(reader, item)?;
+    let statements = file.statements(reader, item)?;
+    check_names(reader, (item, Some(&file)), &statements, values);
+    Some(statements)
 }
 
 /// Reads the name of a variable that holds a URL, or a URL without a password.
@@ -100,8 +129,7 @@ fn query<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> Vec<Statement> {
         bytes += text.len();
         if quorate_expression::is_template(text) {
             let message = "templates are not allowed in SQL statements".to_owned();
-            let help =
-                "use a bind parameter such as `:day`, and add `params: {day: ...}` next to `query`";
+            let help = format!("{USE_BIND} `query`");
             let place = item.node.place;
             reader.report.error_with_help(Code::BadValue, place, &item.path, message, help);
             is_rejected = true;
@@ -110,8 +138,8 @@ fn query<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> Vec<Statement> {
         // List items are not split, because a trigger body can contain semicolons.
         match statement::split(text, (!is_list).then_some(';')) {
             Ok(found) => statements.extend(found),
-            Err(message) => {
-                reader.bad_value(item, Code::BadValue, message);
+            Err(error) => {
+                reader.bad_value(item, Code::BadValue, error.message);
                 is_rejected = true;
             }
         }
@@ -132,24 +160,25 @@ fn query<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> Vec<Statement> {
 /// Reports bind parameters without a value, and unused values.
 fn check_names(
     reader: &mut Reader<'_>,
-    query: Item<'_, '_>,
+    (query, file): (Item<'_, '_>, Option<&sql_file::SqlFile>),
     statements: &[Statement],
     values: Option<&(Item<'_, '_>, Map<String, Json>)>,
 ) {
     let known = |name: &str| values.is_some_and(|(_, values)| values.contains_key(name));
     let names = || statements.iter().flat_map(|pieces| pieces.iter().skip(1).step_by(2));
-    let mut bound = Vec::new();
+    let key = if file.is_some() { "file" } else { "query" };
+    let mut bound = BTreeSet::new();
     for unknown in names().filter(|name| !known(name) && !BUILT_IN.contains(&name.as_str())) {
-        if bound.contains(&unknown) {
+        if !bound.insert(unknown) || reader.report.is_full() {
             continue;
         }
-        bound.push(unknown);
         let given = values.iter().flat_map(|(_, values)| values.keys()).map(String::as_str);
         let help = match name::nearest(unknown, given) {
             Some(near) => format!("did you mean `:{near}`?"),
-            None => format!("add `params: {{{unknown}: ...}}` next to `query`"),
+            None => format!("add `params: {{{unknown}: ...}}` next to `{key}`"),
         };
-        let message = format!("bind parameter `:{unknown}` has no value");
+        let at = file.map(|file| file.locate_bind(statements, unknown)).unwrap_or_default();
+        let message = format!("{at}bind parameter `:{unknown}` has no value");
         let span = reader.report.locate(query.node.place, &format!(":{unknown}"));
         let found = Diagnostic::new(Severity::Error, Code::UnknownReference, message);
         reader.report.add(found.with_help(help).at(span, query.path.to_string()));

@@ -5,12 +5,20 @@
 /// Alternating SQL fragments and bind parameter names. Starts and ends with a fragment.
 pub(super) type Statement = Vec<String>;
 
+/// SQL that cannot be scanned.
+#[derive(Debug)]
+pub(super) struct ScanError {
+    /// The byte offset of the token.
+    pub(super) at: usize,
+    pub(super) message: String,
+}
+
 /// Splits SQL into statements at `end`. Without `end`, the text is one statement.
 ///
 /// # Errors
 ///
-/// Returns a human-readable message if the text cannot be scanned.
-pub(super) fn split(text: &str, end: Option<char>) -> Result<Vec<Statement>, String> {
+/// Returns the position and the reason if the text cannot be scanned.
+pub(super) fn split(text: &str, end: Option<char>) -> Result<Vec<Statement>, ScanError> {
     let (mut found, mut at) = (Found::default(), 0);
     while let Some(char) = text[at..].chars().next() {
         let rest = &text[at..];
@@ -24,12 +32,13 @@ pub(super) fn split(text: &str, end: Option<char>) -> Result<Vec<Statement>, Str
             at = found.from;
             continue;
         }
-        let comment = comment(rest)?;
+        let here = move |message| ScanError { at, message };
+        let comment = comment(rest).map_err(here)?;
         found.has_words |= comment == 0 && !char.is_whitespace();
         at += match char {
             _ if comment > 0 => comment,
-            '\'' | '"' | '`' => quoted(rest, char)?,
-            '$' if !text[..at].ends_with(is_word) => dollar(rest)?,
+            '\'' | '"' | '`' => quoted(rest, char).map_err(here)?,
+            '$' if !text[..at].ends_with(is_word) => dollar(rest).map_err(here)?,
             // A type cast.
             ':' if rest.starts_with("::") => 2,
             _ => char.len_utf8(),
@@ -133,7 +142,7 @@ mod tests {
     use super::*;
 
     fn names(text: &str) -> Vec<String> {
-        let statements = split(text, Some(';')).unwrap_or_else(|error| panic!("{text}: {error}"));
+        let statements = split(text, Some(';')).unwrap_or_else(|error| panic!("{text}: {error:?}"));
         let names = |statement: Statement| statement.into_iter().skip(1).step_by(2);
         statements.into_iter().flat_map(names).collect()
     }
@@ -178,7 +187,7 @@ mod tests {
             ("do $x$ open $$", "$x$"),
             ("select $1", ":day"),
         ] {
-            let refused = split(text, Some(';')).unwrap_err();
+            let refused = split(text, Some(';')).unwrap_err().message;
             assert!(refused.contains(word), "{text}: {refused}");
         }
         assert!(split(r"select 'C:\\', '\d'", None).is_ok());

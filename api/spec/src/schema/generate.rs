@@ -24,6 +24,12 @@ fn value(root: &Value, node: &Value) -> BoxedStrategy<Value> {
             "#/$defs/task/properties/when" => conditions(),
             // The schema cannot express which timestamps are valid.
             "#/$defs/moment" => select(vec![json!("06:00"), json!("2026-11-20T09:30")]).boxed(),
+            // The schema does not express every rule for paths.
+            "#/$defs/relative_path" => {
+                select(vec![json!("."), json!("./a/"), json!("*.py")]).boxed()
+            }
+            "#/$defs/file_path" => select(vec![json!("a.txt"), json!("./sql/é.sql")]).boxed(),
+            "#/$defs/folder" => select(vec![json!("."), json!("bin/"), json!("/opt/a")]).boxed(),
             // Terms are recursive, so use a fixed value.
             "#/$defs/terms" => Just(json!(["10m", {"any": [{"workflow": "a"}, "06:00"]}])).boxed(),
             path => value(root, resolve(root, path)),
@@ -92,6 +98,8 @@ fn text(node: &Value) -> BoxedStrategy<Value> {
     };
     // The generator does not support look-ahead, so reserved names are filtered out below.
     let pattern = pattern.replace("(?!QUORATE_|LD_)", "");
+    // The schema allows a whole range outside ASCII, but only its letters are valid in names.
+    let pattern = pattern.replace("\u{aa}-\u{ffdc}", "é日");
     let pattern = pattern.trim_start_matches('^').trim_end_matches('$');
     let longest = usize::try_from(node["maxLength"].as_u64().unwrap_or(u64::MAX)).unwrap_or(0);
     let reserved = |text: &str| text.starts_with("QUORATE_") || text.starts_with("LD_");

@@ -1,0 +1,76 @@
+//! Tells workflow files from the other YAML and JSON files in a repository.
+//!
+//! A file that is skipped by mistake may get its workflow pruned, while a file that is read by
+//! mistake only causes an error. So in doubt a file is a workflow.
+
+use super::settings::PROJECT;
+use crate::document::{self, Node, Value};
+use crate::name;
+use crate::workflow::FILE;
+
+/// The kind of a YAML or JSON file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum FileKind {
+    /// A workflow, possibly an invalid one.
+    Workflow,
+    /// A file that has only the keys of a project file.
+    Project,
+    /// A file of another tool.
+    Unrelated,
+}
+
+/// Classifies a file by its top-level keys. Every valid workflow is a [`FileKind::Workflow`].
+#[must_use]
+pub fn classify(source: &str) -> FileKind {
+    let source = source.trim_start_matches('\u{feff}');
+    let Ok(root) = document::read(source) else { return by_lines(source) };
+    match &root.value {
+        Value::Map(_) => by_keys(&keys(&root)),
+        // A list of tasks that lacks the `tasks` key.
+        Value::List(items) if items.iter().any(|item| keys(item).contains(&"run")) => {
+            FileKind::Workflow
+        }
+        Value::List(_) => FileKind::Unrelated,
+        Value::Scalar(_) => FileKind::Workflow,
+    }
+}
+
+fn keys<'n>(node: &'n Node<'_>) -> Vec<&'n str> {
+    match &node.value {
+        Value::Map(entries) => entries.iter().map(|(key, _)| key.text.as_ref()).collect(),
+        Value::List(_) | Value::Scalar(_) => Vec::new(),
+    }
+}
+
+/// Classifies a file that the parser rejects. Other tools use merge keys, tags, templates and
+/// several documents in one file.
+fn by_lines(source: &str) -> FileKind {
+    let starts_key = |c: char| c.is_alphanumeric() || matches!(c, '"' | '\'');
+    let lines = source.lines().filter(|line| line.starts_with(starts_key));
+    let keys =
+        lines.filter_map(|line| Some(line.split_once(':')?.0.trim_matches(['"', '\'', ' '])));
+    let keys: Vec<&str> = keys.collect();
+    if keys.is_empty() && source.lines().any(|line| line.starts_with("- ")) {
+        return FileKind::Unrelated;
+    }
+    by_keys(&keys)
+}
+
+fn by_keys(keys: &[&str]) -> FileKind {
+    const BODY: [&str; 2] = ["tasks", "run"];
+    let is_body = |key: &&str| {
+        FILE.word(key).is_some_and(|word| BODY.contains(&word))
+            || name::nearest(key, BODY).is_some()
+    };
+    let is_setting = |key: &&str| name::nearest(key, PROJECT.keys.iter().copied()).is_some();
+    let known = keys.iter().filter(|key| FILE.word(key).is_some()).count();
+    if keys.contains(&"apiVersion") {
+        FileKind::Unrelated
+    } else if keys.is_empty() || keys.iter().any(is_body) || known * 2 > keys.len() {
+        FileKind::Workflow
+    } else if keys.iter().all(is_setting) {
+        FileKind::Project
+    } else {
+        FileKind::Unrelated
+    }
+}

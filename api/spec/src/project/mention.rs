@@ -1,0 +1,139 @@
+//! Finds the words in scripts that may be paths of project files.
+//!
+//! This is a heuristic for a warning. It does not parse the script, which may be in any language.
+//! The caller drops the candidates that do not exist beside the workflow file.
+
+use std::collections::BTreeSet;
+
+use quorate_model::workflow::{PATH_BYTES_MAX, TaskDefinition};
+
+use crate::diagnostic::{Code, Diagnostic, Severity, Span};
+use crate::document::{self, Place};
+use crate::section::Reader;
+use crate::workflow;
+
+/// Maximum number of candidates. The caller looks up each one on disk.
+const MENTIONS_MAX: usize = 1_000;
+
+/// Characters besides whitespace that end a path in a script.
+const SEPARATORS: &str = "\"'`;|&<>()[],=";
+
+/// A script and its position.
+#[derive(Debug)]
+pub(crate) struct Mention<'n> {
+    pub(crate) task: usize,
+    pub(crate) script: &'n str,
+    pub(crate) place: Place,
+    pub(crate) pointer: String,
+}
+
+/// A word in a script that may be the path of a project file or folder.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct MentionedPath {
+    /// Relative to the workflow file, without `.` or `..` parts.
+    pub path: String,
+    /// Position in the source text.
+    pub span: Span,
+    /// Position in the document as a JSON pointer.
+    pub pointer: String,
+}
+
+impl MentionedPath {
+    /// The warning for a path that exists beside the workflow file but is not in the bundle.
+    #[must_use]
+    pub fn warning(&self) -> Diagnostic {
+        let path = &self.path;
+        let message = format!("`{path}` is not in `files`, so the task will not find it");
+        let help = format!(
+            "tasks start in a folder that holds only the project files; add `files: [{path}]` at \
+             the top of the file, or add the path to the existing list"
+        );
+        let found = Diagnostic::new(Severity::Warning, Code::UnknownReference, message);
+        found.with_help(help).at(self.span, self.pointer.clone())
+    }
+}
+
+/// Lists the relative paths that scripts may read, each at its first use. Paths that the workflow
+/// creates itself, as an artifact or by a redirection, are left out.
+#[must_use]
+pub fn mentioned_paths(source: &str) -> Vec<MentionedPath> {
+    let Ok(root) = document::read(source) else { return Vec::new() };
+    let mut reader = Reader::new(source);
+    reader.mentions = Some(Vec::new());
+    let read = workflow::read(&mut reader, &root, source, Some("workflow"));
+    let Some((_, definition)) = read else { return Vec::new() };
+    let artifacts = definition.tasks.iter().flat_map(|task| &task.artifacts);
+    let artifacts: BTreeSet<&str> = artifacts.map(String::as_str).collect();
+    let (mut seen, mut found) = (BTreeSet::new(), Vec::new());
+    for Mention { task, script, place, pointer } in reader.mentions.take().unwrap_or_default() {
+        let Some(task) = definition.tasks.get(task).filter(|task| !task.disabled) else { continue };
+        for word in read_paths(script) {
+            if found.len() == MENTIONS_MAX {
+                return found;
+            }
+            let is_artifact = artifacts.contains(word.trim_start_matches("./"));
+            let Some(path) = resolve(task, word).filter(|_| !is_artifact) else { continue };
+            if seen.insert(path.clone()) {
+                let span = reader.report.locate(place, word);
+                found.push(MentionedPath { path, span, pointer: pointer.clone() });
+            }
+        }
+    }
+    found
+}
+
+/// The words of a script that look like relative paths, except those it has already written.
+fn read_paths(script: &str) -> Vec<&str> {
+    let is_separator = |c: char| c.is_whitespace() || SEPARATORS.contains(c);
+    let (mut written, mut paths) = (BTreeSet::new(), Vec::new());
+    for line in script.lines() {
+        let (mut previous, mut is_redirected) = ("", false);
+        let mut is_in_template = false;
+        for piece in line.split_inclusive(is_separator) {
+            let word = piece.trim_end_matches(is_separator);
+            if word.starts_with('#') {
+                break;
+            }
+            is_in_template |= word.contains("${{");
+            if is_redirected && !word.is_empty() {
+                written.insert(word.trim_start_matches("./"));
+            }
+            let is_path = word.contains(['/', '.']) || matches!(previous, "cd" | "source" | ".");
+            let is_written = written.contains(word.trim_start_matches("./"));
+            if is_path && is_literal(word) && !is_written && !is_in_template {
+                paths.push(word);
+            }
+            is_in_template &= !word.contains("}}");
+            if !word.is_empty() {
+                (previous, is_redirected) = (word, false);
+            }
+            is_redirected |= piece.ends_with('>');
+        }
+    }
+    paths
+}
+
+/// Whether a word is a relative path that needs no expansion.
+fn is_literal(word: &str) -> bool {
+    (1..=PATH_BYTES_MAX).contains(&word.len())
+        && !word.starts_with(['/', '~', '-'])
+        && !word.contains(['$', '*', '?', '{', '}', ':', '\\'])
+}
+
+/// Resolves a word against the task's `workdir`. Returns `None` unless it is inside the project.
+fn resolve(task: &TaskDefinition, word: &str) -> Option<String> {
+    let workdir = task.workspace.as_deref().and_then(|workspace| workspace.workdir.as_deref());
+    let workdir = workdir.unwrap_or("");
+    if workdir.starts_with('/') {
+        return None;
+    }
+    let mut parts = Vec::new();
+    for part in workdir.split('/').chain(word.split('/')) {
+        match part {
+            "" | "." => {}
+            ".." => parts.truncate(parts.len().checked_sub(1)?),
+            name => parts.push(name),
+        }
+    }
+    (!parts.is_empty()).then(|| parts.join("/"))
+}

@@ -1,0 +1,135 @@
+//! Projects: workflows that ship files, and the project file that declares cluster settings.
+//!
+//! A client packs a project in three steps. [`declared_files`] lists what to pack, the client packs
+//! it into a bundle, and [`compile`] builds the definition that refers to the bundle. The compiler
+//! reads no files itself: it gets their contents through [`ProjectFiles`].
+
+mod classify;
+mod mention;
+pub(crate) mod settings;
+
+use std::{fmt, io};
+
+use quorate_model::BundleId;
+use quorate_model::format::Since;
+
+pub use crate::format::format_project;
+pub use classify::{FileKind, classify};
+pub(crate) use mention::Mention;
+pub use mention::{MentionedPath, mentioned_paths};
+pub use settings::{Channel, Environment, PROJECT_FILE, Project, read_project};
+
+use crate::diagnostic::{Code, Diagnostic, Severity, Span};
+use crate::section::Reader;
+use crate::{Parsed, document, workflow};
+
+/// The JSON Schema of the project file: draft 2020-12.
+pub const JSON_SCHEMA: &str = include_str!("project.schema.json");
+
+/// The bundle of a definition that needs project files but was compiled without them. No archive
+/// has this hash, so a cluster refuses to store or run the definition.
+pub const MISSING_BUNDLE: BundleId = BundleId([0; 32]);
+
+/// Maximum size of a file that the compiler inlines.
+pub const READ_BYTES_MAX: usize = 256 * 1024;
+
+/// The files of a project.
+pub trait ProjectFiles {
+    /// Reads a text file. `path` is relative to the workflow file and has no `.` or `..` parts.
+    ///
+    /// # Errors
+    ///
+    /// [`io::ErrorKind::NotFound`] if the project has no such file. An implementation may also
+    /// fail, or stop reading, once it has read more than [`READ_BYTES_MAX`] bytes.
+    fn read(&self, path: &str) -> io::Result<String>;
+}
+
+impl fmt::Debug for dyn ProjectFiles + '_ {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("ProjectFiles")
+    }
+}
+
+/// The key that declares a file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Origin {
+    /// An entry of `files`: a file, a folder or a glob.
+    Files,
+    /// `sql.file`: the literal path of a file.
+    Sql,
+    /// `python.requirements`: the literal path of a file.
+    Requirements,
+}
+
+/// A path or glob whose files belong in the bundle.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DeclaredFile {
+    /// Relative to the workflow file, without `./` or a trailing `/`. `.` is the whole folder.
+    pub pattern: String,
+    /// The key that declares it.
+    pub origin: Origin,
+    /// Position in the source text.
+    pub span: Span,
+    /// Position in the document as a JSON pointer.
+    pub pointer: String,
+}
+
+impl DeclaredFile {
+    /// Creates a diagnostic at the position of the declaration.
+    #[must_use]
+    pub fn diagnostic(&self, severity: Severity, message: impl Into<String>) -> Diagnostic {
+        Diagnostic::new(severity, Code::BadValue, message).at(self.span, self.pointer.clone())
+    }
+}
+
+/// Lists the entries of `files`, `sql.file` and `python.requirements`, in source order. Invalid
+/// entries are left out; [`compile`] reports them.
+#[must_use]
+pub fn declared_files(source: &str) -> Vec<DeclaredFile> {
+    let Ok(root) = document::read(source) else { return Vec::new() };
+    let mut reader = Reader::new(source);
+    workflow::read(&mut reader, &root, source, None);
+    reader.declared_files.sort_by_key(|file| file.span);
+    reader.declared_files
+}
+
+/// Whether the workflow needs a bundle.
+#[must_use]
+pub fn needs_files(source: &str) -> bool {
+    !declared_files(source).is_empty()
+}
+
+/// Compiles a workflow file with its bundle. `default_name` is used if the file has no `name`.
+///
+/// Without `bundle`, everything except the contents of project files is still checked. If the
+/// workflow declares files, its definition then refers to [`MISSING_BUNDLE`] and cannot run.
+///
+/// # Errors
+///
+/// Returns all errors, warnings and notes in source order if there is at least one error.
+pub fn compile(
+    text: &str,
+    default_name: Option<&str>,
+    bundle: Option<(BundleId, &dyn ProjectFiles)>,
+) -> Result<Parsed, Vec<Diagnostic>> {
+    let root = document::read(text).map_err(|found| vec![found])?;
+    let mut reader = Reader::new(text);
+    if let Some((_, files)) = bundle {
+        reader.project_files = Some(files);
+    }
+    let read = workflow::read(&mut reader, &root, text, default_name);
+    let is_rejected = reader.report.has_errors();
+    let missing = (!reader.declared_files.is_empty()).then_some(MISSING_BUNDLE);
+    let mut found = reader.report.finish();
+    let (name, mut definition) = match read {
+        Some(read) if !is_rejected => read,
+        Some(_) | None => return Err(found),
+    };
+    definition.bundle = Since(bundle.map(|(id, _)| id).or(missing));
+    // The same rules were checked above with positions, but the model is authoritative.
+    if let Err(error) = definition.validate() {
+        found.push(Diagnostic::new(Severity::Error, Code::BadValue, error.to_string()));
+        return Err(found);
+    }
+    Ok(Parsed { name, definition, warnings: found })
+}

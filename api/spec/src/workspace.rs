@@ -1,0 +1,269 @@
+//! The keys that prepare the directory of a task: `files`, `python`, `workdir` and `path`, and the
+//! `artifacts` that are kept from it.
+
+use std::io;
+
+use quorate_model::workflow::{Action, PATH_BYTES_MAX, PATH_ENTRIES_MAX, WorkspaceSpec};
+
+use crate::diagnostic::Code;
+use crate::document::Value;
+use crate::input;
+use crate::project::{DeclaredFile, Origin};
+use crate::report::Path;
+use crate::section::{Fields, Item, Reader, Schema};
+
+/// Maximum number of entries in `files`.
+const FILES_MAX: usize = 1_000;
+
+/// Maximum total size of the entries of one `path`. Every task stores a copy of the workflow's.
+const SEARCH_PATH_BYTES_MAX: usize = 4_096;
+
+/// Maximum number of artifact paths in a task.
+const ARTIFACTS_MAX: usize = 100;
+
+/// Maximum size of an artifact path.
+const ARTIFACT_BYTES_MAX: usize = 512;
+
+/// The task keys that apply only to scripts.
+const SCRIPT_KEYS: [&str; 4] = ["inputs", "python", "workdir", "path"];
+
+pub(crate) const PYTHON: Schema = Schema {
+    what: "`python`",
+    keys: &["requirements"],
+    spellings: &[],
+    later: &[],
+    hints: &[
+        ("version", "the worker's `python3` is used; select a worker with `runs_on`"),
+        ("packages", "list the packages in a file, and use `requirements: requirements.txt`"),
+    ],
+};
+
+/// Reads `files`, and the settings that apply to every script of the workflow.
+pub(crate) fn of_workflow<'n>(reader: &mut Reader<'n>, fields: &Fields<'n, '_>) -> WorkspaceSpec {
+    if let Some(item) = fields.get("files") {
+        files(reader, item);
+    }
+    settings(reader, fields, &WorkspaceSpec::default())
+}
+
+/// Reads the workspace of a task. Its inputs are added once all tasks are known.
+pub(crate) fn of_task<'n>(
+    reader: &mut Reader<'n>,
+    fields: &Fields<'n, '_>,
+    path: &Path<'_>,
+    (index, action): (usize, &Action),
+    shared: &WorkspaceSpec,
+) -> Option<Box<WorkspaceSpec>> {
+    if action.kind() != "run" {
+        for item in SCRIPT_KEYS.iter().filter_map(|key| fields.get(key)) {
+            let message = format!("`{}` only applies to a task with `run`", item.path.label());
+            let place = item.key.map_or(item.node.place, |key| key.place);
+            reader.report.error_with_help(Code::Conflict, place, &item.path, message, "remove it");
+        }
+        return None;
+    }
+    if let Some(item) = fields.get("inputs") {
+        input::read(reader, item, index);
+    }
+    // At the top of the file, the keys were already read for the workflow.
+    let workspace =
+        if matches!(path, Path::Root) { shared.clone() } else { settings(reader, fields, shared) };
+    (workspace != WorkspaceSpec::default()).then(|| Box::new(workspace))
+}
+
+/// Reads `python`, `workdir` and `path`. The first two replace the shared value, and the entries
+/// of `path` go before the shared ones.
+fn settings<'n>(
+    reader: &mut Reader<'n>,
+    fields: &Fields<'n, '_>,
+    shared: &WorkspaceSpec,
+) -> WorkspaceSpec {
+    let mut workspace = shared.clone();
+    if let Some(item) = fields.get("python") {
+        workspace.requirements = requirements(reader, item);
+    }
+    if let Some(item) = fields.get("workdir") {
+        workspace.workdir = folder(reader, item).filter(|folder| folder != ".");
+    }
+    if let Some(item) = fields.get("path") {
+        workspace.path = search_path(reader, item, &shared.path);
+    }
+    workspace
+}
+
+fn files<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) {
+    if let Value::List(items) = &item.node.value
+        && !(1..=FILES_MAX).contains(&items.len())
+    {
+        let message = format!("`files` must have 1 to {FILES_MAX} entries, not {}", items.len());
+        let help = "name folders or globs, or use `files: .` for the whole folder";
+        reader.report.error_with_help(Code::Limit, item.node.place, &item.path, message, help);
+        return;
+    }
+    reader.one_or_more(item, "a path or a list of paths", |reader, item| {
+        let Some(pattern) = declare(reader, item, Origin::Files) else { return };
+        if pattern.starts_with('!') {
+            reader.declared_files.pop();
+            let message = format!("{pattern:?}: `files` does not support exclusions");
+            let help = "list the files to leave out in `.quorateignore`";
+            let place = item.node.place;
+            reader.report.error_with_help(Code::BadValue, place, &item.path, message, help);
+        }
+    });
+}
+
+/// Reads a path in the project, and records that it belongs in the bundle.
+pub(crate) fn declare<'n>(
+    reader: &mut Reader<'n>,
+    item: Item<'n, '_>,
+    origin: Origin,
+) -> Option<String> {
+    let help = "use a path relative to the workflow file, in its folder or below";
+    let pattern = relative(reader, item, "the project", help)?;
+    if pattern == "." && origin != Origin::Files {
+        let message = format!("`{}` must name a file, not a folder", item.path.label());
+        reader.bad_value(item, Code::BadValue, message);
+        return None;
+    }
+    let (span, pointer) = (item.node.place.span, item.path.to_string());
+    reader.declared_files.push(DeclaredFile { pattern: pattern.clone(), origin, span, pointer });
+    Some(pattern)
+}
+
+/// Reports a project file that cannot be read.
+pub(crate) fn unreadable(
+    reader: &mut Reader<'_>,
+    item: Item<'_, '_>,
+    path: &str,
+    error: &io::Error,
+) {
+    let (message, help) = if error.kind() == io::ErrorKind::NotFound {
+        (format!("{path} is not in the project"), "the path is relative to the workflow file")
+    } else {
+        (format!("could not read {path}: {error}"), "it must be a text file in UTF-8")
+    };
+    reader.report.error_with_help(Code::BadValue, item.node.place, &item.path, message, help);
+}
+
+fn requirements<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> Option<String> {
+    let help = "use `python: {requirements: requirements.txt}`";
+    if !matches!(item.node.value, Value::Map(_)) {
+        let message = "`python` must be a mapping".to_owned();
+        let help = format!("{help} to install packages, and `run: python FILE` to run a script");
+        reader.report.error_with_help(Code::WrongType, item.node.place, &item.path, message, help);
+        return None;
+    }
+    let fields = reader.fields(item.node, &item.path, &PYTHON)?;
+    let item = reader.need(&fields, "requirements", help)?;
+    let path = declare(reader, item, Origin::Requirements)?;
+    // Only its existence matters here. The installer accepts more encodings than UTF-8.
+    if let Some(Err(error)) = reader.project_files.map(|files| files.read(&path))
+        && error.kind() == io::ErrorKind::NotFound
+    {
+        unreadable(reader, item, &path, &error);
+    }
+    Some(path)
+}
+
+/// Reads `path` and appends the shared entries.
+fn search_path<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>, shared: &[String]) -> Vec<String> {
+    let mut folders = Vec::new();
+    reader.one_or_more(item, "a folder or a list of folders", |reader, item| {
+        let Some(folder) = folder(reader, item) else { return };
+        if folder.contains(':') {
+            let message = format!("{folder:?} contains ':'");
+            let help = format!("use a list: `path: [{}]`", folder.replace(':', ", "));
+            let place = item.node.place;
+            reader.report.error_with_help(Code::BadValue, place, &item.path, message, help);
+        }
+        folders.push(folder);
+    });
+    let bytes: usize = folders.iter().map(String::len).sum();
+    folders.extend_from_slice(shared);
+    let message = if folders.len() > PATH_ENTRIES_MAX {
+        let count = folders.len();
+        format!("`path` has {count} entries with the workflow's; the limit is {PATH_ENTRIES_MAX}")
+    } else if bytes > SEARCH_PATH_BYTES_MAX {
+        format!("`path` is {bytes} bytes; the limit is {SEARCH_PATH_BYTES_MAX}")
+    } else {
+        return folders;
+    };
+    reader.bad_value(item, Code::Limit, message);
+    Vec::new()
+}
+
+/// Reads a folder on the worker: absolute, or relative to the directory of the attempt.
+fn folder<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> Option<String> {
+    let text = literal(reader, item)?;
+    if text.contains('$') || text.starts_with('~') {
+        let message = format!("{text:?} would be used literally: `$` and `~` are not expanded");
+        let help = if text.contains("$PATH") || text.contains("${PATH}") {
+            "remove `$PATH`; the folders in `path` are added in front of it"
+        } else {
+            "write the full path"
+        };
+        reader.report.error_with_help(Code::BadValue, item.node.place, &item.path, message, help);
+        return None;
+    }
+    if text.starts_with('/') {
+        return Some(text.to_owned());
+    }
+    relative(reader, item, "the task's directory", "remove `..`, or use an absolute path")
+}
+
+/// Reads a path that must stay inside `root`. Removes `./` and repeated or trailing slashes.
+pub(crate) fn relative<'n>(
+    reader: &mut Reader<'n>,
+    item: Item<'n, '_>,
+    root: &str,
+    help: &str,
+) -> Option<String> {
+    let text = literal(reader, item)?;
+    let parts: Vec<&str> = text.split('/').filter(|part| !matches!(*part, "" | ".")).collect();
+    if text.starts_with('/') || text.starts_with("~/") || parts.contains(&"..") {
+        let message = format!("{text:?} leaves {root}");
+        reader.report.error_with_help(Code::BadValue, item.node.place, &item.path, message, help);
+        return None;
+    }
+    Some(if parts.is_empty() { ".".to_owned() } else { parts.join("/") })
+}
+
+/// Reads a path that is not a template and not empty.
+fn literal<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> Option<&'n str> {
+    let text = reader.fixed(item)?;
+    let label = item.path.label();
+    let (code, message) = if text.is_empty() {
+        (Code::BadValue, format!("`{label}` is empty"))
+    } else if text.len() > PATH_BYTES_MAX {
+        (Code::Limit, format!("`{label}` is {} bytes; the limit is {PATH_BYTES_MAX}", text.len()))
+    } else if text.contains(char::is_control) {
+        (Code::BadValue, format!("{text:?} contains a control character; write paths as a list"))
+    } else {
+        return Some(text);
+    };
+    reader.bad_value(item, code, message);
+    None
+}
+
+/// Reads `artifacts`.
+pub(crate) fn artifacts<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> Vec<String> {
+    let mut paths = Vec::new();
+    reader.one_or_more(item, "a path or a list of paths", |reader, item| {
+        let Some(path) = reader.fixed(item) else { return };
+        let inside = path.split('/').all(|part| !matches!(part, "" | "." | ".."));
+        if !inside || path.len() > ARTIFACT_BYTES_MAX {
+            let message = format!(
+                "{path:?} must be a path inside the task's working directory, such as \
+                     out/a.csv, and at most {ARTIFACT_BYTES_MAX} bytes"
+            );
+            reader.bad_value(item, Code::BadValue, message);
+        } else {
+            paths.push(path.to_owned());
+        }
+    });
+    if paths.len() > ARTIFACTS_MAX {
+        let message = format!("too many artifacts ({}); the limit is {ARTIFACTS_MAX}", paths.len());
+        reader.bad_value(item, Code::Limit, message);
+    }
+    paths
+}

@@ -1,0 +1,7 @@
+env:
+  PATH: /opt/tool/bin:$PATH
+  DATA: ${data_home:-/srv}/in
+  PRICE: $5 or 6$
+  HASH: $2b$10$abcDEF
+  QUOTED: "${{ '$' }}HOME ${{ '$USER' }}"
+run: echo "$DATA"
