@@ -7,6 +7,7 @@
 mod command;
 mod ended;
 mod running;
+mod staging;
 
 use std::future::pending;
 use std::io::{self, ErrorKind};
@@ -21,7 +22,8 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use super::attempt::{self, Attempt, Finished, Host, Prepared, Termination, Workspace};
+use super::attempt::{self, Attempt, Finished, Host, Prepared, Termination};
+use super::attempt::{Workspace, WorkspaceGuard};
 use super::keeper::{Exit, KeeperEvent, KeeperRequest, Keepers, Key, Received};
 use super::lease::Refusal;
 use super::lease_handle::LeaseHandle;
@@ -31,6 +33,7 @@ use super::status::Counters;
 use crate::protocol::messages::StartTask;
 use ended::Ended;
 use running::RunningAttempts;
+use staging::Staging;
 
 pub(crate) use command::AgentCommand;
 
@@ -77,6 +80,7 @@ pub(crate) struct Agent {
     is_attached: bool,
     /// Attempts accepted while a keeper or a resource was unavailable.
     waiting: Vec<Waiting>,
+    staging: Staging,
     /// Workspaces of attempts whose reports are only in memory. The next agent may need them to
     /// determine the outcome again.
     unsettled: Vec<Workspace>,
@@ -90,6 +94,8 @@ struct Waiting {
     start: StartTask,
     /// When the attempt is returned to the leader.
     until: Instant,
+    /// The workspace, once the attempt's files are in it.
+    staged: Option<WorkspaceGuard>,
 }
 
 struct Drain {
@@ -109,6 +115,7 @@ impl Agent {
             watched: JoinSet::new(),
             is_attached: false,
             waiting: Vec::new(),
+            staging: Staging::default(),
             unsettled: Vec::new(),
             ended: Ended::default(),
             quiesce: Vec::new(),
@@ -134,6 +141,7 @@ impl Agent {
                     // are killed when the lease expires, or the next agent adopts them.
                     Err(error) => std::panic::resume_unwind(error.into_panic()),
                 },
+                Some(staged) = self.staging.next() => self.finish_staging(staged).await,
                 Ok(()) = self.setup.shortage.changed() => self.handle_shortage().await,
                 () = sleep_until(timer) => self.tick().await,
             }
@@ -147,6 +155,7 @@ impl Agent {
         } else {
             self.setup.keepers.end().await;
         }
+        self.staging.shut_down().await;
         if let Err(error) = self.setup.journal.close(&self.setup.outbox) {
             tracing::warn!(%error, "cannot close the outbox file");
         }
@@ -156,7 +165,7 @@ impl Agent {
         match command {
             AgentCommand::Start(start) => {
                 let until = Instant::now() + WAIT_MAX;
-                self.grant_start(Waiting { start: *start, until }).await;
+                self.grant_start(Waiting { start: *start, until, staged: None }).await;
             }
             AgentCommand::Stop(dispatch, reason) => self.stop(dispatch, reason).await,
             AgentCommand::Quiesce { all, done } => {
@@ -165,7 +174,7 @@ impl Agent {
             }
             AgentCommand::Detach => {} // Handled by the main loop.
             AgentCommand::Drain { patience, done } => {
-                self.return_waiting(|_| true);
+                self.return_unstarted();
                 let until = Some(Instant::now() + patience);
                 self.drain = Some(Drain { until, done: Some(done) });
             }
@@ -174,7 +183,7 @@ impl Agent {
 
     /// Kills the tasks that must not outlive the registration, or every task if `all` is set.
     async fn quiesce(&mut self, all: bool) {
-        self.return_waiting(|_| true);
+        self.return_unstarted();
         let running = self.attempts.mark_killed(all);
         if running == 0 {
             return;
@@ -196,7 +205,7 @@ impl Agent {
     }
 
     /// Starts an attempt, if rule R6 allows it and it was not started before.
-    async fn start(&mut self, Waiting { start, until }: Waiting) {
+    async fn start(&mut self, Waiting { start, until, staged }: Waiting) {
         let dispatch = start.dispatch;
         if let Err(refusal) = self.setup.lease_handle.admits(&dispatch) {
             if refusal == Refusal::Earlier && start.on_master_loss == OnMasterLoss::Continue {
@@ -219,7 +228,9 @@ impl Agent {
             Some("another attempt of the task is still running")
         } else if !self.ended.admits(&dispatch) {
             Some("the fencing token is not newer than that of the previous attempt")
-        } else if self.attempts.count() + self.waiting.len() >= self.setup.slots {
+        } else if self.attempts.count() + self.waiting.len() + self.staging.count()
+            >= self.setup.slots
+        {
             Some("all slots are in use")
         } else {
             None
@@ -231,9 +242,9 @@ impl Agent {
             || !self.is_attached
             || self.setup.shortage.borrow().is_some()
         {
-            self.waiting.push(Waiting { start, until });
+            self.waiting.push(Waiting { start, until, staged });
         } else {
-            self.launch(start).await;
+            self.stage_or_launch(start, staged).await;
         }
     }
 
@@ -254,23 +265,14 @@ impl Agent {
             || self.ended.is(dispatch)
     }
 
-    /// Returns whether this exact attempt is running or waiting to start.
+    /// Returns whether this exact attempt is running, being staged or waiting to start.
     fn is_in_progress(&self, dispatch: &Dispatch) -> bool {
         self.attempts.key_of(dispatch).is_some()
+            || self.staging.has(dispatch)
             || self.waiting.iter().any(|waiting| waiting.start.dispatch == *dispatch)
     }
 
-    /// Returns waiting attempts to the leader. They never started, so they can run elsewhere.
-    fn return_waiting(&mut self, is_due: impl Fn(&Waiting) -> bool) {
-        let due: Vec<Waiting> = self.waiting.extract_if(.., |waiting| is_due(waiting)).collect();
-        for Waiting { start, .. } in due {
-            tracing::info!(dispatch = %start.dispatch, "returning a waiting attempt to the leader");
-            self.setup.host.logs.end(start.dispatch.task, start.dispatch.attempt);
-            self.report_outcome(start.dispatch, Outcome::Returned, Usage::default());
-        }
-    }
-
-    async fn launch(&mut self, start: StartTask) {
+    async fn launch(&mut self, start: StartTask, staged: Option<WorkspaceGuard>) {
         let (dispatch, of, begun) = (start.dispatch, start.on_master_loss, Instant::now());
         // This start makes the keeper forget finished attempts, so persist their reports first.
         if let Err(error) = self.catch_up() {
@@ -278,7 +280,7 @@ impl Agent {
         }
         let key = self.attempts.new_key();
         let Prepared { mut spawn, pipes, attempt } =
-            match attempt::prepare(start, key, &self.setup.host) {
+            match attempt::prepare(start, staged, key, &self.setup.host) {
                 Ok(prepared) => prepared,
                 Err(attempt::Refusal::Task(reason)) => {
                     tracing::info!(%dispatch, %reason, "cannot start the attempt");
@@ -324,7 +326,7 @@ impl Agent {
     }
 
     fn watch(&mut self, key: Key, attempt: Attempt) {
-        let departure = self.attempts.begin(key, attempt.dispatch(), attempt.on_master_loss());
+        let departure = self.attempts.begin(key, &attempt);
         self.watched.spawn(platform::task(attempt.watch(departure)));
         self.setup.counters.started(self.attempts.count());
     }
@@ -374,7 +376,8 @@ impl Agent {
             self.stop_if_running(key, grace).await;
             return;
         }
-        if self.waiting.extract_if(.., |waiting| waiting.start.dispatch == dispatch).count() > 0 {
+        let waiting = self.waiting.extract_if(.., |waiting| waiting.start.dispatch == dispatch);
+        if waiting.count() > 0 || self.staging.remove(&dispatch).is_some() {
             self.setup.host.logs.end(dispatch.task, dispatch.attempt);
         }
         if self.knows(&dispatch) || !self.ended.admits(&dispatch) {
@@ -522,12 +525,6 @@ impl Agent {
             self.setup.ready.send_replace(Some(containment));
         }
         self.grant_waiting().await;
-    }
-
-    async fn grant_waiting(&mut self) {
-        for waiting in std::mem::take(&mut self.waiting) {
-            self.grant_start(waiting).await;
-        }
     }
 
     async fn order(&mut self, of: OnMasterLoss, request: &KeeperRequest) {

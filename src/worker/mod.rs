@@ -27,6 +27,7 @@ mod lease_handle;
 mod logs;
 pub(crate) mod outbox;
 mod pressure;
+mod project;
 mod replicator;
 mod session;
 mod status;
@@ -36,6 +37,7 @@ mod task;
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeMap;
 use std::fs::{self, File, TryLockError};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -54,8 +56,10 @@ use identity::Identity;
 use keeper::Keepers;
 use logs::Logs;
 use outbox::Outbox;
-use replicator::Replicator;
-use session::Session;
+use project::Stager;
+use project::launch::Launcher;
+use replicator::{DurableCopier, Replicator};
+use session::{Session, TrackedServers};
 use status::Probe;
 
 pub(crate) use keeper::{Program, best_containment};
@@ -107,6 +111,10 @@ pub struct WorkerOptions {
     pub(crate) kinds: Settings,
     /// The node in this process, if any. Logs and artifacts are not replicated to it.
     pub(crate) node: Option<u64>,
+    /// Extra variables for every task. A workflow's `env` overrides them.
+    pub(crate) task_env: BTreeMap<String, String>,
+    /// The command that runs `quorate task`, which builds virtual environments.
+    pub(crate) task_command: Vec<String>,
 }
 
 impl WorkerOptions {
@@ -121,6 +129,28 @@ impl WorkerOptions {
             retention: Retention::default(),
             kinds: Settings::default(),
             node: None,
+            task_env: BTreeMap::new(),
+            task_command: task::task_command(),
+        }
+    }
+
+    /// Builds the state that all attempts share. `self.dir` must be canonical.
+    fn host(&self) -> Host {
+        let Self { dir, servers, node, .. } = self;
+        let (attempts, env) = (dir.join(ATTEMPTS), BaseEnv::of_this_process().with(&self.task_env));
+        Host {
+            workspaces: Arc::new(Workspaces::new(dir.clone())),
+            kinds: task::Kinds::new(env.path(), self.kinds.clone()),
+            logs: Arc::new(Logs::new(attempts.clone())),
+            stager: Arc::new(Stager::new(dir, attempts.clone(), Arc::clone(servers))),
+            launcher: Launcher {
+                task_command: self.task_command.clone(),
+                venvs: dir.join(project::VENVS),
+                path: env.path().to_owned(),
+            },
+            copier: Arc::new(DurableCopier { servers: Arc::clone(servers), node: *node }),
+            attempts,
+            env,
         }
     }
 }
@@ -175,20 +205,18 @@ impl Worker {
     /// # Errors
     ///
     /// If the directory cannot be used, or another worker uses it.
-    pub fn start(options: WorkerOptions) -> Result<WorkerHandle, StartError> {
-        let WorkerOptions { dir, profile, servers, keeper, kill_after, retention, kinds, node } =
+    pub fn start(mut options: WorkerOptions) -> Result<WorkerHandle, StartError> {
+        options.dir = create_dir(&options.dir)?;
+        options.servers = Arc::new(TrackedServers::new(options.servers));
+        let host = options.host();
+        let WorkerOptions { dir, profile, servers, keeper, kill_after, retention, node, .. } =
             options;
-        let dir = create_dir(&dir)?;
         let lock = lock(&dir)?;
         let failed = |error| StartError::Directory(dir.clone(), error);
         let identity = Identity::open(&dir).map_err(failed)?;
         let (outbox, journal) = Outbox::open(&dir).map_err(failed)?;
         let (lease_handle, outbox, counters) = (Arc::default(), Arc::new(outbox), Arc::default());
-        let logs = Arc::new(Logs::new(dir.join(ATTEMPTS)));
-        let env = BaseEnv::of_this_process();
-        let kinds = task::Kinds::new(env.path(), kinds);
-        let (attempts, workspaces) = (dir.join(ATTEMPTS), Arc::new(Workspaces::new(dir.clone())));
-        let host = Host { attempts, workspaces, env, kinds, logs: Arc::clone(&logs) };
+        let logs = Arc::clone(&host.logs);
         let (commands, command_receiver) = mpsc::channel(COMMANDS_MAX);
         let (ready, containment) = watch::channel(None);
         platform::spawn(prune_logs(Arc::downgrade(&logs), retention, containment.clone()));

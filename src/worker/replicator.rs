@@ -5,6 +5,8 @@
 //! the queue: any attempt without a `copied` marker is copied, even after an agent restart, until
 //! retention removes it. For an attempt without files, only its id is sent.
 
+mod durable;
+
 use std::collections::{BTreeMap, VecDeque};
 use std::fs::File;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
@@ -20,7 +22,11 @@ use super::attempt::directory::{AttemptDir, Named, open_to_read};
 use super::logs::Logs;
 use super::session::Servers;
 use crate::output::replicas::pack::Packer;
-use crate::output::replicas::{FileConnection, FileRequest, Peer, ask};
+use crate::output::replicas::{
+    FileConnection, FileRequest, PROJECT_ANSWER_MAX, Peer, ProjectRequest, ask,
+};
+
+pub(crate) use durable::DurableCopier;
 
 /// Maximum number of attempts queued in memory, about 0.5 MB. Any others are found on disk once the
 /// queue is empty.
@@ -148,7 +154,10 @@ impl Replicator {
 
     /// Replicates all queued attempts.
     async fn round(&self) -> Result<(), String> {
-        let mut others = self.others().await?;
+        let mut others = PeerSet::find(&*self.servers, self.node).await?;
+        if others.nodes.is_empty() {
+            return Err("there is no other node".to_owned());
+        }
         let waiting = &self.logs.uncopied;
         self.scan_disk().await;
         loop {
@@ -167,30 +176,6 @@ impl Replicator {
             }
         }
         Ok(())
-    }
-
-    /// Gets the other nodes of the cluster from the first server that responds.
-    async fn others(&self) -> Result<PeerSet<'_>, String> {
-        let mut reason = "no server address is known".to_owned();
-        for address in self.servers.addresses() {
-            let asked = async {
-                let mut line = self.servers.files(&address).await?;
-                let answer = ask(&mut line, &FileRequest::Neighbours, ANSWER_MAX).await;
-                answer.map_err(io::Error::other)
-            };
-            match asked.await {
-                Ok(found) => {
-                    let mut nodes: Vec<Peer> = found;
-                    nodes.retain(|neighbour| Some(neighbour.node) != self.node);
-                    if nodes.is_empty() {
-                        return Err("there is no other node".to_owned());
-                    }
-                    return Ok(PeerSet { servers: &*self.servers, nodes, lines: BTreeMap::new() });
-                }
-                Err(error) => reason = format!("{address}: {error}"),
-            }
-        }
-        Err(reason)
     }
 
     /// Scans the disk for attempts that an earlier agent did not copy or that overflowed the queue.
@@ -261,9 +246,34 @@ struct PeerSet<'a> {
     nodes: Vec<Peer>,
     /// Connections by node id. `None` marks a node that has failed in this round.
     lines: BTreeMap<u64, Option<FileConnection>>,
+    /// Whether copies are fsynced and exempt from the size limit, because later tasks need them.
+    is_durable: bool,
 }
 
-impl PeerSet<'_> {
+impl<'a> PeerSet<'a> {
+    /// Gets the nodes of the cluster, except `own`, from the first server that responds.
+    async fn find(servers: &'a dyn Servers, own: Option<u64>) -> Result<Self, String> {
+        let mut reason = "no server address is known".to_owned();
+        for address in servers.file_addresses() {
+            let asked = async {
+                let mut line = servers.files(&address).await?;
+                let answer =
+                    ask::<Vec<Peer>>(&mut line, &FileRequest::Neighbours, ANSWER_MAX).await;
+                answer.map_err(io::Error::other)
+            };
+            match asked.await {
+                // A node that is still joining knows no members.
+                Ok(nodes) if nodes.is_empty() => reason = format!("{address} is not a member yet"),
+                Ok(mut nodes) => {
+                    nodes.retain(|neighbour| Some(neighbour.node) != own);
+                    return Ok(Self { servers, nodes, lines: BTreeMap::new(), is_durable: false });
+                }
+                Err(error) => reason = format!("{address}: {error}"),
+            }
+        }
+        Err(reason)
+    }
+
     /// Orders the nodes by rendezvous hashing, which keeps one run's copies together and spreads
     /// runs evenly. Readers query all nodes, so the order may change at any time.
     fn ranked(&self, run: RunId) -> Vec<Peer> {
@@ -291,7 +301,7 @@ impl PeerSet<'_> {
         if is_copied {
             return Ok(());
         }
-        if bytes > COPY_BYTES_MAX {
+        if bytes > COPY_BYTES_MAX && !self.is_durable {
             tracing::warn!(
                 %task, %attempt, bytes, COPY_BYTES_MAX,
                 "task output is too large to replicate"
@@ -322,7 +332,11 @@ impl PeerSet<'_> {
                 packed.map_err(|error| ReplicationError::Refused(error.to_string()))?;
             let piece = piece.map_err(ReplicationError::Unreadable)?;
             let is_last = piece.is_last;
-            let request = FileRequest::Keep { task, attempt, piece };
+            let request = if self.is_durable {
+                FileRequest::Project(ProjectRequest::KeepDurable { task, attempt, piece })
+            } else {
+                FileRequest::Keep { task, attempt, piece }
+            };
             self.send_request(to, &request).await.map_err(ReplicationError::Refused)?;
             if is_last {
                 return Ok(());
@@ -351,7 +365,8 @@ impl PeerSet<'_> {
         };
         self.lines.insert(to.node, None);
         let mut line = line.ok_or_else(|| format!("{} is unavailable", to.address))?;
-        let answer = ask::<Result<(), String>>(&mut line, request, ANSWER_MAX).await;
+        let timeout = if self.is_durable { PROJECT_ANSWER_MAX } else { ANSWER_MAX };
+        let answer = ask::<Result<(), String>>(&mut line, request, timeout).await;
         answer
             .map_err(|error| error.to_string())?
             .map_err(|why| format!("{}: {why}", to.address))?;
@@ -423,7 +438,9 @@ mod tests {
                 FileRequest::KeepNothing { run, attempts } => {
                     copies.record_empty(run, attempts).await
                 }
-                FileRequest::Copy(_) | FileRequest::Original { .. } => panic!("{request:?}"),
+                FileRequest::Copy(_) | FileRequest::Original { .. } | FileRequest::Project(_) => {
+                    panic!("{request:?}")
+                }
             };
             writer.send(&kept).await.unwrap();
         }

@@ -13,6 +13,7 @@
 //! killing tasks at expiry. Nothing here waits for the disk or for a task.
 
 mod dial;
+mod tracked;
 
 use std::io;
 use std::sync::Arc;
@@ -36,6 +37,8 @@ use super::sys;
 use crate::output::replicas::FileConnection;
 use crate::protocol::messages::{FromWorker, RenewalReceipt, ToWorker};
 use dial::Dial;
+
+pub(crate) use tracked::TrackedServers;
 
 /// The connect timeout. A slower server could not renew the lease in time.
 const CONNECT_MAX: Duration = Duration::from_secs(1);
@@ -63,6 +66,11 @@ pub struct Link {
 pub trait Servers: Send + Sync + 'static {
     /// Returns the addresses, most likely leader first. Called before each connection.
     fn addresses(&self) -> Vec<String>;
+
+    /// Returns the addresses to try for the file service, nearest first.
+    fn file_addresses(&self) -> Vec<String> {
+        self.addresses()
+    }
 
     /// Opens a session connection. The future may be dropped at any time.
     async fn connect(&self, address: &str) -> io::Result<Link>;

@@ -5,8 +5,9 @@ use std::collections::BTreeMap;
 use quorate_model::workflow::OnMasterLoss;
 use quorate_model::{Dispatch, DurationMs, TaskId};
 use tokio::sync::oneshot;
+use tokio_util::sync::CancellationToken;
 
-use crate::worker::attempt::Termination;
+use crate::worker::attempt::{Attempt, Termination};
 use crate::worker::keeper::{Exit, KeeperRequest, Key};
 
 /// See the [module](self).
@@ -33,6 +34,14 @@ struct Live {
     stop: Option<DurationMs>,
     /// The attempt is being killed because the registration was given up.
     is_condemned: bool,
+    /// Ends the wait for a copy of the artifacts, if the attempt needs one.
+    interrupt: Option<CancellationToken>,
+}
+
+impl Live {
+    fn interrupt(&self) {
+        self.interrupt.iter().for_each(CancellationToken::cancel);
+    }
 }
 
 impl RunningAttempts {
@@ -69,12 +78,8 @@ impl RunningAttempts {
     }
 
     /// Adds an attempt. The returned receiver resolves when the attempt ends.
-    pub(super) fn begin(
-        &mut self,
-        key: Key,
-        dispatch: Dispatch,
-        on_master_loss: OnMasterLoss,
-    ) -> oneshot::Receiver<Termination> {
+    pub(super) fn begin(&mut self, key: Key, attempt: &Attempt) -> oneshot::Receiver<Termination> {
+        let (dispatch, on_master_loss) = (attempt.dispatch(), attempt.on_master_loss());
         let (sender, departure) = oneshot::channel();
         let live = Live {
             dispatch,
@@ -84,6 +89,7 @@ impl RunningAttempts {
             departure: Some(sender),
             stop: None,
             is_condemned: false,
+            interrupt: attempt.interrupt(),
         };
         if let Some(overtaken) = self.by_task.insert(dispatch.task, live) {
             // The replaced attempt finished under the previous agent. The keeper only still holds
@@ -123,7 +129,12 @@ impl RunningAttempts {
     /// Tells the attempt's watcher how the attempt ended.
     pub(super) fn notify_termination(&mut self, key: Key, departure: Termination) {
         let live = self.by_key.get(&key).and_then(|task| self.by_task.get_mut(task));
-        if let Some(sender) = live.and_then(|live| live.departure.take()) {
+        let Some(live) = live else { return };
+        if matches!(departure, Termination::KeeperLost) {
+            // No attempt starts until this one has ended, so it must not wait for anything.
+            live.interrupt();
+        }
+        if let Some(sender) = live.departure.take() {
             // The watcher keeps the receiver until this arrives.
             let _ = sender.send(departure);
         }
@@ -133,6 +144,7 @@ impl RunningAttempts {
     pub(super) fn stop(&mut self, key: Key, grace: DurationMs) -> Option<OnMasterLoss> {
         let live = self.by_key.get(&key).and_then(|task| self.by_task.get_mut(task))?;
         live.stop = Some(grace);
+        live.interrupt();
         Some(live.on_master_loss)
     }
 
@@ -140,7 +152,11 @@ impl RunningAttempts {
     /// Returns how many were marked.
     pub(super) fn mark_killed(&mut self, all: bool) -> usize {
         let ends = |live: &&mut Live| all || live.on_master_loss == OnMasterLoss::Stop;
-        self.by_task.values_mut().filter(ends).map(|live| live.is_condemned = true).count()
+        let condemn = |live: &mut Live| {
+            live.is_condemned = true;
+            live.interrupt();
+        };
+        self.by_task.values_mut().filter(ends).map(condemn).count()
     }
 
     /// Returns whether an attempt that is being killed is still running.

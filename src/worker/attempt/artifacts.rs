@@ -13,6 +13,37 @@ use crate::glob;
 /// Maximum number of artifacts per attempt. More files belong in an archive.
 const ARTIFACTS_MAX: usize = 1_000;
 
+/// The working directory of an attempt, to which artifact paths are relative.
+#[derive(Clone, Debug)]
+pub(super) struct Origin {
+    pub(super) directory: PathBuf,
+    /// Whether the directory is removed with the attempt. If not, its files can change later and
+    /// belong to the user, so they are copied and never linked or moved.
+    is_private: bool,
+}
+
+impl Origin {
+    /// The attempt's own directory.
+    pub(super) fn of(workspace: &Workspace) -> Self {
+        Self { directory: workspace.work(), is_private: true }
+    }
+
+    /// The `workdir` of an attempt. It may be a symlink, as `/srv/app/current` often is.
+    pub(super) fn at(workspace: &Workspace, workdir: &str) -> Self {
+        let directory = workspace.work().join(workdir);
+        let directory = fs::canonicalize(&directory).unwrap_or(directory);
+        Self { is_private: directory.starts_with(workspace.work()), directory }
+    }
+
+    fn put_back(&self, new: &Path) -> io::Result<()> {
+        if self.is_private { put_back(new, &self.directory) } else { Ok(()) }
+    }
+
+    fn save(&self, from: &Path, to: &Path) -> io::Result<()> {
+        if self.is_private { share(from, to) } else { fs::copy(from, to).map(drop) }
+    }
+}
+
 /// Saves the artifacts of a successful attempt: either all of them or none.
 ///
 /// If the agent dies before it reports the attempt, the next agent repeats this step. It finds the
@@ -22,11 +53,7 @@ const ARTIFACTS_MAX: usize = 1_000;
 ///
 /// A human-readable reason if an artifact is missing or is not a regular file inside the working
 /// directory.
-pub(super) fn keep(
-    workspace: &Workspace,
-    place: &AttemptDir,
-    paths: &[String],
-) -> Result<(), String> {
+pub(super) fn keep(origin: &Origin, place: &AttemptDir, paths: &[String]) -> Result<(), String> {
     let kept = place.artifacts();
     let is_done = fs::symlink_metadata(&kept).is_ok_and(|kept| kept.is_dir());
     if paths.is_empty() || is_done {
@@ -37,11 +64,11 @@ pub(super) fn keep(
     let failed = |error| format!("cannot save artifacts: {error}");
     let made = place
         .create()
-        .and_then(|()| put_back(&new, &workspace.work()))
+        .and_then(|()| origin.put_back(&new))
         .and_then(|()| remove_all(&new))
         .and_then(|()| fs::create_dir(&new));
     made.map_err(failed)?;
-    gather(&workspace.work(), &new, paths)?;
+    gather(origin, &new, paths)?;
     remove_all(&kept).and_then(|()| fs::rename(&new, &kept)).map_err(failed)
 }
 
@@ -64,12 +91,13 @@ fn put_back(new: &Path, work: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Links the requested files from `work` into `kept`.
+/// Links the requested files from the working directory into `kept`.
 ///
 /// No process of the task is running, so the files cannot change after they are checked. The
 /// matches of each pattern are listed, one per line, in a file named after the pattern, because
 /// readers know only the pattern.
-fn gather(work: &Path, kept: &Path, paths: &[String]) -> Result<(), String> {
+fn gather(origin: &Origin, kept: &Path, paths: &[String]) -> Result<(), String> {
+    let work = &origin.directory;
     let (mut files, mut lists) = (Vec::new(), Vec::new());
     for path in paths {
         if !glob::is_pattern(path) {
@@ -103,7 +131,7 @@ fn gather(work: &Path, kept: &Path, paths: &[String]) -> Result<(), String> {
         let from = find(work, path).map_err(|reason| format!("artifact {path:?} {reason}"))?;
         let to = kept.join(path);
         let shared =
-            to.parent().map_or(Ok(()), fs::create_dir_all).and_then(|()| share(&from, &to));
+            to.parent().map_or(Ok(()), fs::create_dir_all).and_then(|()| origin.save(&from, &to));
         shared.map_err(|error| format!("cannot save artifact {path:?}: {error}"))?;
     }
     for (pattern, found) in lists {
@@ -130,20 +158,20 @@ fn share(from: &Path, to: &Path) -> io::Result<()> {
 }
 
 /// Saves whichever artifacts a failed attempt produced, since they may explain the failure.
-pub(super) fn save_existing(workspace: &Workspace, place: &AttemptDir, paths: &[String]) {
-    let work = workspace.work();
+pub(super) fn save_existing(origin: &Origin, place: &AttemptDir, paths: &[String]) {
+    let work = &origin.directory;
     let is_there = |path: &&String| {
         if glob::is_pattern(path) {
-            glob::find(&work, path, ARTIFACTS_MAX).is_ok()
+            glob::find(work, path, ARTIFACTS_MAX).is_ok()
         } else {
-            find(&work, path).is_ok()
+            find(work, path).is_ok()
         }
     };
     // A file that cannot be moved back counts as missing.
-    let _ = put_back(&place.artifacts().with_extension("new"), &work);
+    let _ = origin.put_back(&place.artifacts().with_extension("new"));
     let found: Vec<String> = paths.iter().filter(is_there).cloned().collect();
     // The attempt has already failed, and that failure is the one to report.
-    let _ = keep(workspace, place, &found);
+    let _ = keep(origin, place, &found);
 }
 
 /// Resolves `path` to a regular file under `root`, without following symlinks or leaving `root`.
@@ -218,10 +246,10 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let (workspace, place) = place(&dir);
         let paths = ["a.csv".to_owned(), "./sub/b.csv".to_owned()];
-        keep(&workspace, &place, &paths).unwrap();
+        keep(&Origin::of(&workspace), &place, &paths).unwrap();
         // The next agent may find the workspace already cleaned.
         fs::remove_dir_all(workspace.work()).unwrap();
-        keep(&workspace, &place, &paths).unwrap();
+        keep(&Origin::of(&workspace), &place, &paths).unwrap();
         assert_eq!(fs::read(place.artifacts().join("a.csv")).unwrap(), b"a");
         assert_eq!(fs::read(place.artifacts().join("sub/b.csv")).unwrap(), b"b");
     }
@@ -235,7 +263,8 @@ mod tests {
         fs::rename(work.join("a.csv"), new.join("a.csv")).unwrap();
         fs::rename(work.join("sub/b.csv"), new.join("sub/b.csv")).unwrap();
         fs::write(new.join("*.csv"), "a.csv").unwrap();
-        keep(&workspace, &place, &["*.csv".to_owned(), "sub/b.csv".to_owned()]).unwrap();
+        keep(&Origin::of(&workspace), &place, &["*.csv".to_owned(), "sub/b.csv".to_owned()])
+            .unwrap();
         assert_eq!(fs::read(place.artifacts().join("*.csv")).unwrap(), b"a.csv");
         assert_eq!(fs::read(place.artifacts().join("a.csv")).unwrap(), b"a");
         assert_eq!(fs::read(place.artifacts().join("sub/b.csv")).unwrap(), b"b");
@@ -250,7 +279,7 @@ mod tests {
         fs::rename(work.join("a.csv"), new.join("a.csv")).unwrap();
         fs::write(new.join("away/planted"), "x").unwrap();
         symlink(dir.path(), work.join("away")).unwrap();
-        save_existing(&workspace, &place, &["a.csv".to_owned()]);
+        save_existing(&Origin::of(&workspace), &place, &["a.csv".to_owned()]);
         assert_eq!(fs::read(place.artifacts().join("a.csv")).unwrap(), b"a");
         assert!(!dir.path().join("planted").exists());
     }
@@ -260,7 +289,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let (workspace, place) = place(&dir);
         let paths = ["missing", "a.csv", "*.txt", "sub/*.csv", "link"].map(str::to_owned);
-        save_existing(&workspace, &place, &paths);
+        save_existing(&Origin::of(&workspace), &place, &paths);
         assert_eq!(fs::read(place.artifacts().join("a.csv")).unwrap(), b"a");
         assert_eq!(fs::read(place.artifacts().join("sub/b.csv")).unwrap(), b"b");
         assert!(!place.artifacts().join("link").exists());
@@ -270,7 +299,7 @@ mod tests {
     fn saves_and_lists_the_matches_of_a_pattern() {
         let dir = tempfile::tempdir().unwrap();
         let (workspace, place) = place(&dir);
-        keep(&workspace, &place, &["**/*.csv".into(), "a.csv".into()]).unwrap();
+        keep(&Origin::of(&workspace), &place, &["**/*.csv".into(), "a.csv".into()]).unwrap();
         let list = fs::read_to_string(place.artifacts().join("**/*.csv")).unwrap();
         assert_eq!(list, "a.csv\nsub/b.csv");
         assert_eq!(fs::read(place.artifacts().join("sub/b.csv")).unwrap(), b"b");
@@ -281,7 +310,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let (workspace, place) = place(&dir);
         let patterns = ["*/*.csv", "*", "*.csv", "*"].map(str::to_owned);
-        keep(&workspace, &place, &patterns).unwrap();
+        keep(&Origin::of(&workspace), &place, &patterns).unwrap();
         let list = |name| fs::read_to_string(place.artifacts().join(name)).unwrap();
         assert_eq!(list("*"), "a.csv\na.csv\nsub/b.csv");
         assert_eq!(list("*.csv"), "a.csv");
@@ -305,12 +334,12 @@ mod tests {
             ("a.csv/x", "does not exist"),
             ("a\0", "does not exist"),
         ] {
-            let reason = keep(&workspace, &place, &[path.to_owned()]).unwrap_err();
+            let reason = keep(&Origin::of(&workspace), &place, &[path.to_owned()]).unwrap_err();
             assert!(reason.contains(word), "{path:?}: {reason}");
             assert!(!place.artifacts().exists());
         }
         symlink(dir.path(), place.artifacts()).unwrap();
-        keep(&workspace, &place, &["a.csv".to_owned()]).unwrap();
+        keep(&Origin::of(&workspace), &place, &["a.csv".to_owned()]).unwrap();
         assert!(place.artifacts().join("a.csv").exists());
         assert!(dir.path().join("secret").exists() && !dir.path().join("a.csv").exists());
     }

@@ -19,8 +19,8 @@ const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin
 /// The variables that tasks inherit from the worker.
 const PASSED_ON: [&str; 5] = ["PATH", "HOME", "LANG", "TZ", "TMPDIR"];
 
-/// The base environment of every task.
-#[derive(Clone, Debug, PartialEq, Eq)]
+/// The base environment of every task. It may contain secrets, so it does not implement `Debug`.
+#[derive(Clone, PartialEq, Eq)]
 pub(crate) struct BaseEnv(BTreeMap<String, String>);
 
 /// The environment of one attempt. It may contain secrets, so it does not implement `Debug`.
@@ -35,7 +35,17 @@ impl BaseEnv {
         let mut env: BTreeMap<_, _> = set.collect();
         env.entry("PATH".to_owned()).or_insert_with(|| PATH.to_owned());
         env.entry("LANG".to_owned()).or_insert_with(|| "C.UTF-8".to_owned());
+        let user = user_name();
+        env.extend(["USER", "LOGNAME"].map(|name| (name.to_owned(), user.clone())));
+        // Python buffers output to a pipe, and loses it when the task is killed.
+        env.insert("PYTHONUNBUFFERED".to_owned(), "1".to_owned());
         Self(env)
+    }
+
+    /// Adds or replaces variables.
+    pub(crate) fn with(mut self, variables: &BTreeMap<String, String>) -> Self {
+        self.0.extend(variables.clone());
+        self
     }
 
     /// Returns the value of `PATH`.
@@ -81,6 +91,22 @@ impl BaseEnv {
     }
 }
 
+/// Returns the name of the worker's user, or else its number. Service managers and containers often
+/// set neither variable.
+fn user_name() -> String {
+    let mut set = ["USER", "LOGNAME"].into_iter().filter_map(|name| std::env::var(name).ok());
+    set.find(|name| !name.is_empty()).unwrap_or_else(|| {
+        let uid = rustix::process::geteuid().as_raw().to_string();
+        let users = std::fs::read_to_string("/etc/passwd").unwrap_or_default();
+        name_in(&users, &uid).map_or_else(|| uid.clone(), str::to_owned)
+    })
+}
+
+/// Looks up a user id in the text of `/etc/passwd`.
+fn name_in<'a>(users: &'a str, uid: &str) -> Option<&'a str> {
+    users.lines().find(|line| line.split(':').nth(2) == Some(uid))?.split(':').next()
+}
+
 /// Rejects invalid and reserved variables. `LD_*` could inject code before the program starts.
 /// `QUORATE_*` identifies the attempt, both to the task and to the keeper that must kill it.
 fn check(name: &str, value: &str) -> Result<(), String> {
@@ -105,6 +131,11 @@ impl Env {
     /// Sets the path of the outputs file.
     pub(super) fn put_output(&mut self, file: &Path) {
         self.0.insert(MARKER.to_owned(), file.to_string_lossy().into_owned());
+    }
+
+    /// Sets the path of the attempt's copy of the project files.
+    pub(super) fn put_project_dir(&mut self, root: &Path) {
+        self.0.insert("QUORATE_PROJECT_DIR".to_owned(), root.to_string_lossy().into_owned());
     }
 
     /// Passes the spec in the environment, because it contains secrets and must not be on disk.
@@ -162,6 +193,13 @@ mod tests {
         assert_eq!(env["QUORATE_WORKFLOW"], "etl");
         assert_eq!(env["QUORATE_RUN_ID"], run.to_string());
         assert_eq!(env["QUORATE_IDEMPOTENCY_KEY"], format!("{run}/load"), "same for all attempts");
+    }
+
+    #[test]
+    fn finds_a_user_by_id() {
+        let users = "root:x:0:0::/root:/bin/sh\netl:x:1000:10::/home/etl:/bin/sh\n";
+        assert_eq!(name_in(users, "1000"), Some("etl"));
+        assert_eq!(name_in(users, "10"), None);
     }
 
     #[test]

@@ -3,6 +3,7 @@
 pub(crate) mod artifacts;
 pub(crate) mod directory;
 mod env;
+mod hint;
 pub(crate) mod outputs;
 mod printed;
 mod workspace;
@@ -18,21 +19,27 @@ use std::time::Duration;
 use quorate_model::command::ReportTask;
 use quorate_model::workflow::OnMasterLoss;
 use quorate_model::{Dispatch, Outcome, Usage};
+use quorate_raft::platform;
 use serde::{Deserialize, Serialize};
 use tokio::net::unix::pipe;
 use tokio::sync::oneshot;
+use tokio_util::sync::CancellationToken;
 
 use super::keeper::{self, Cause, Exit, Key, Spawn, Status};
 use super::logs::{Capture, Checkpoints, Logs};
+use super::project::Stager;
+use super::project::launch::{self, Launcher};
+use super::replicator::DurableCopier;
 use super::task::{Context, Kinds};
 use crate::protocol::mask::Masks;
 use crate::protocol::messages::StartTask;
 use crate::protocol::secret::Secret;
+use artifacts::Origin;
 
 pub(crate) use directory::{AttemptDir, open_plain, run_directory};
 pub(crate) use env::BaseEnv;
 pub(crate) use printed::Printed;
-pub(crate) use workspace::{Workspace, Workspaces};
+pub(crate) use workspace::{Workspace, Workspaces, remove_all};
 
 /// How long to keep reading the pipes after a task has exited. Only a process that escaped the
 /// keeper can still hold them open.
@@ -50,6 +57,12 @@ pub(crate) struct Host {
     pub(crate) kinds: Kinds,
     /// The task logs.
     pub(crate) logs: Arc<Logs>,
+    /// Fetches project files and inputs.
+    pub(crate) stager: Arc<Stager>,
+    /// Adds setup scripts and virtual environments to commands.
+    pub(crate) launcher: Launcher,
+    /// Copies the artifacts that later tasks need.
+    pub(crate) copier: Arc<DurableCopier>,
 }
 
 /// How an attempt ended.
@@ -107,6 +120,32 @@ pub(crate) struct Attempt {
     capture: Capture,
     /// The secrets to mask in the attempt's report.
     masks: Masks,
+    workdir: Option<String>,
+    /// Set if the artifacts must be on another node before the attempt succeeds.
+    replication: Option<Replication>,
+}
+
+struct Replication {
+    copier: Arc<DurableCopier>,
+    interrupt: CancellationToken,
+}
+
+/// The memo's data about project settings. It follows the [`Memo`] as JSON, and only if it is not
+/// the default. The memo's own encoding stays the same, and older agents ignore the extra bytes.
+#[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+struct MemoExtension {
+    workdir: Option<String>,
+    replicate_artifacts: bool,
+}
+
+impl MemoExtension {
+    fn replication(&self, host: &Host) -> Option<Replication> {
+        self.replicate_artifacts.then(|| Replication {
+            copier: Arc::clone(&host.copier),
+            interrupt: CancellationToken::new(),
+        })
+    }
 }
 
 /// The attempt data that the keeper stores so that a later agent can adopt the attempt.
@@ -132,16 +171,22 @@ pub(crate) struct Finished {
     pub(crate) workspace: Workspace,
 }
 
-/// Prepares everything that an attempt needs, without starting it.
+/// Prepares everything that an attempt needs, without starting it. `staged` is the workspace with
+/// its files, if it has any.
 ///
 /// # Errors
 ///
 /// If the attempt cannot be started.
-pub(crate) fn prepare(start: StartTask, key: Key, host: &Host) -> Result<Prepared, Refusal> {
+pub(crate) fn prepare(
+    start: StartTask,
+    staged: Option<WorkspaceGuard>,
+    key: Key,
+    host: &Host,
+) -> Result<Prepared, Refusal> {
     let secrets = start.secrets.as_ref().map(|secrets| secrets.values.values().cloned().collect());
     let secrets: Vec<Secret> = secrets.unwrap_or_default();
     let masks = Masks::new(&secrets);
-    prepare_with(start, key, host, secrets, &masks).map_err(|refusal| match refusal {
+    prepare_with(start, staged, key, host, secrets, &masks).map_err(|refusal| match refusal {
         Refusal::Task(reason) => Refusal::Task(masks.text(&reason)),
         machine @ Refusal::Machine(_) => machine,
     })
@@ -149,6 +194,7 @@ pub(crate) fn prepare(start: StartTask, key: Key, host: &Host) -> Result<Prepare
 
 fn prepare_with(
     start: StartTask,
+    staged: Option<WorkspaceGuard>,
     key: Key,
     host: &Host,
     secrets: Vec<Secret>,
@@ -157,15 +203,19 @@ fn prepare_with(
     #[rustfmt::skip]
     let StartTask {
         dispatch, workflow, id, kind, params, mut env, artifacts, on_master_loss, secrets: told,
+        project,
     } = start;
+    let project = project.0.map(|project| *project).unwrap_or_default();
     let place = AttemptDir::of(&host.attempts, dispatch.task, dispatch.attempt);
     // Do this first, so that an attempt that cannot start has an empty log, not a missing one.
     place.prepare()?;
     let (told, mut params) = (told?, params.value());
     told.fill(&mut params, &mut env)?;
     let mut env = host.env.complete(&dispatch, &workflow, &id, env)?;
-    let workspace = WorkspaceGuard::take(&host.workspaces, on_master_loss)?;
-    let context = Context { workspace: workspace.get(), path: env.path() };
+    let workspace =
+        staged.map_or_else(|| WorkspaceGuard::take(&host.workspaces, on_master_loss), Ok)?;
+    let is_path_pending = launch::changes_path(&project);
+    let context = Context { workspace: workspace.get(), path: env.path(), is_path_pending };
     let invocation = host.kinds.prepare(kind.as_str(), &params, &context)?;
     match invocation.script {
         _ if told.are_in_params() && !invocation.takes_spec => {
@@ -176,42 +226,55 @@ fn prepare_with(
         Some(script) => fs::write(workspace.get().script(), script)?,
         None => {}
     }
+    let mut directory = workspace.get().work();
+    if project.bundle.is_some() {
+        env.put_project_dir(&directory);
+    }
+    directory.extend(&project.workdir);
+    let argv = host.launcher.wrap(invocation.argv, &project, workspace.get(), &directory)?;
     let (stdout, stdout_writer) = pipe()?;
     let (stderr, stderr_writer) = pipe()?;
     let workspace = workspace.keep();
     env.put_output(&workspace.output());
-    let program = keeper::Invocation {
-        argv: invocation.argv,
-        env: env.into_variables(),
-        directory: workspace.work().to_string_lossy().into_owned(),
-    };
+    let directory = directory.to_string_lossy().into_owned();
+    let program = keeper::Invocation { argv, env: env.into_variables(), directory };
+    let replicate_artifacts = project.replicate_artifacts && !artifacts.is_empty();
+    let extension = MemoExtension { workdir: project.workdir, replicate_artifacts };
     let printed = invocation.printed;
     let memo = Memo { dispatch, artifacts, printed, workspace: workspace.number(), secrets };
-    let noted = keeper::Memo(memo.encode());
+    let noted = keeper::Memo(memo.encode(&extension));
     let spawn = Spawn { key, epoch: dispatch.epoch, program, memo: noted, forget: Vec::new() };
     let follow = host.logs.begin(dispatch.task, dispatch.attempt);
     let capture = Capture::new(stdout, stderr, place.clone(), follow, masks)
         .with_checkpoints(Checkpoints::new(workspace.checkpoint(), dispatch, masks));
     let (artifacts, masks) = (memo.artifacts, masks.clone());
+    let (replication, workdir) = (extension.replication(host), extension.workdir);
     #[rustfmt::skip]
     let attempt = Attempt {
-        dispatch, on_master_loss, artifacts, printed, place, workspace, capture, masks,
+        dispatch, on_master_loss, artifacts, printed, place, workspace, capture, masks, workdir,
+        replication,
     };
     Ok(Prepared { spawn, pipes: [stdout_writer, stderr_writer], attempt })
 }
 
 /// A guard that returns its workspace to the pool on drop, unless `keep` is called.
-struct WorkspaceGuard<'a> {
-    workspaces: &'a Arc<Workspaces>,
+pub(crate) struct WorkspaceGuard {
+    workspaces: Arc<Workspaces>,
     workspace: Option<Workspace>,
 }
 
-impl<'a> WorkspaceGuard<'a> {
-    fn take(workspaces: &'a Arc<Workspaces>, on_master_loss: OnMasterLoss) -> io::Result<Self> {
-        Ok(Self { workspaces, workspace: Some(workspaces.take(on_master_loss)?) })
+impl WorkspaceGuard {
+    /// Takes a clean workspace from the pool.
+    pub(crate) fn take(
+        workspaces: &Arc<Workspaces>,
+        on_master_loss: OnMasterLoss,
+    ) -> io::Result<Self> {
+        let workspace = Some(workspaces.take(on_master_loss)?);
+        Ok(Self { workspaces: Arc::clone(workspaces), workspace })
     }
 
-    fn get(&self) -> &Workspace {
+    /// The workspace.
+    pub(crate) fn get(&self) -> &Workspace {
         self.workspace.as_ref().expect("only keep and drop take the workspace")
     }
 
@@ -220,7 +283,7 @@ impl<'a> WorkspaceGuard<'a> {
     }
 }
 
-impl Drop for WorkspaceGuard<'_> {
+impl Drop for WorkspaceGuard {
     fn drop(&mut self) {
         if let Some(workspace) = self.workspace.take() {
             self.workspaces.put_back(workspace);
@@ -234,26 +297,35 @@ impl Drop for WorkspaceGuard<'_> {
 ///
 /// A human-readable reason if the memo cannot be decoded.
 pub fn dispatch_of(memo: &[u8]) -> Result<Dispatch, String> {
-    Memo::decode(memo).map(|memo| memo.dispatch)
+    Memo::decode(memo).map(|(memo, _)| memo.dispatch)
 }
 
 /// Builds the memo for an attempt that a test starts directly, in an otherwise unused workspace.
 #[cfg(test)]
 pub(crate) fn memo_of(dispatch: Dispatch, workspace: u32) -> Vec<u8> {
     let (artifacts, secrets) = (Vec::new(), Vec::new());
-    Memo { dispatch, artifacts, printed: None, workspace, secrets }.encode()
+    Memo { dispatch, artifacts, printed: None, workspace, secrets }
+        .encode(&MemoExtension::default())
 }
 
 impl Memo {
-    fn encode(&self) -> Vec<u8> {
+    fn encode(&self, extension: &MemoExtension) -> Vec<u8> {
         let bytes = bincode::serde::encode_to_vec(self, bincode::config::standard());
-        bytes.expect("encoding a memo into memory cannot fail")
+        let mut bytes = bytes.expect("encoding a memo into memory cannot fail");
+        if *extension != MemoExtension::default() {
+            serde_json::to_writer(&mut bytes, extension).expect("the extension is plain data");
+        }
+        bytes
     }
 
-    fn decode(memo: &[u8]) -> Result<Self, String> {
-        bincode::serde::decode_from_slice(memo, bincode::config::standard())
-            .map(|(memo, _)| memo)
-            .map_err(|error| error.to_string())
+    fn decode(bytes: &[u8]) -> Result<(Self, MemoExtension), String> {
+        let (memo, size) = bincode::serde::decode_from_slice(bytes, bincode::config::standard())
+            .map_err(|error| error.to_string())?;
+        let extension = match &bytes[size..] {
+            [] => MemoExtension::default(),
+            rest => serde_json::from_slice(rest).map_err(|error| error.to_string())?,
+        };
+        Ok((memo, extension))
     }
 }
 
@@ -268,7 +340,9 @@ pub(crate) fn take_over(
     pipes: Vec<OwnedFd>,
     host: &Host,
 ) -> Result<Attempt, String> {
-    let Memo { dispatch, artifacts, printed, workspace, secrets } = Memo::decode(memo)?;
+    let (Memo { dispatch, artifacts, printed, workspace, secrets }, extension) =
+        Memo::decode(memo)?;
+    let (replication, workdir) = (extension.replication(host), extension.workdir);
     let masks = Masks::new(&secrets);
     let pipes = pipes.into_iter().map(pipe::Receiver::from_owned_fd);
     let pipes = pipes.collect::<Result<Vec<_>, _>>().map_err(|error| error.to_string())?;
@@ -282,7 +356,8 @@ pub(crate) fn take_over(
     let capture = Capture::recover(stdout, stderr, place.clone(), follow, checkpoints);
     #[rustfmt::skip]
     let attempt = Attempt {
-        dispatch, on_master_loss, artifacts, printed, place, workspace, capture, masks,
+        dispatch, on_master_loss, artifacts, printed, place, workspace, capture, masks, workdir,
+        replication,
     };
     Ok(attempt)
 }
@@ -308,36 +383,23 @@ impl Attempt {
         self.capture.pipes()
     }
 
+    /// Returns the token that ends the wait for a copy of the artifacts, if there is such a wait.
+    pub(crate) fn interrupt(&self) -> Option<CancellationToken> {
+        self.replication.as_ref().map(|replication| replication.interrupt.clone())
+    }
+
     /// Captures the attempt's output until it ends, then determines its outcome.
     pub(crate) async fn watch(mut self, departure: oneshot::Receiver<Termination>) -> Finished {
-        let departure = self.capture_until(departure).await;
-        let Self { dispatch, artifacts, printed, place, workspace, mut capture, masks, .. } = self;
-        let (outcome, usage) = match departure {
+        let (mut outcome, usage) = match self.capture_until(departure).await {
             Termination::Exited(Exit { status, cause, usage, .. }) => {
                 let outcome = match (cause, status) {
                     (Cause::Stopped, _) => Outcome::Stopped,
                     (Cause::LeaseOver, _) => Outcome::Lost,
                     (Cause::Itself, Status::Code(0)) => {
-                        let mut outputs = std::mem::take(&mut capture.outputs);
-                        if let Some(printed) = printed {
-                            outputs.take_printed(printed, &place.log());
-                        }
-                        let outputs = outputs.finish(&workspace.output());
-                        outputs
-                            .and_then(|outputs| {
-                                artifacts::keep(&workspace, &place, &artifacts).map(|()| outputs)
-                            })
-                            .map(|outputs| outputs.map(|outputs| masks.json(outputs)))
-                            .map_err(|reason| masks.text(&reason))
-                            .map_or_else(broken, |outputs| Outcome::Succeeded { outputs })
+                        let collected = self.collect().await;
+                        collected.unwrap_or_else(|reason| broken(self.masks.text(&reason)))
                     }
-                    (Cause::Itself, failure) => {
-                        artifacts::save_existing(&workspace, &place, &artifacts);
-                        match failure {
-                            Status::Code(code) => Outcome::Exited { code },
-                            Status::Signal(signal) => Outcome::Signalled { signal },
-                        }
-                    }
+                    (Cause::Itself, failure) => self.fail(failure).await,
                 };
                 (outcome, usage)
             }
@@ -348,7 +410,67 @@ impl Attempt {
             Termination::NotBegun => (Outcome::Returned, Usage::default()),
             Termination::KeeperLost => (Outcome::Lost, Usage::default()),
         };
+        let Self { dispatch, on_master_loss, place, workspace, capture, replication, .. } = self;
+        // This completes the log, which is part of the copy.
+        drop(capture);
+        if let Some(Replication { copier, interrupt }) = replication
+            && matches!(outcome, Outcome::Succeeded { .. })
+        {
+            outcome = tokio::select! {
+                biased;
+                copied = Box::pin(copier.copy(dispatch, &place, on_master_loss)) => {
+                    copied.map_or_else(broken, |()| outcome)
+                }
+                () = interrupt.cancelled() => Outcome::Stopped,
+            };
+        }
         Finished { dispatch, outcome, usage, workspace }
+    }
+
+    /// Collects the outputs and artifacts of a process that succeeded.
+    async fn collect(&mut self) -> Result<Outcome, String> {
+        let mut outputs = std::mem::take(&mut self.capture.outputs);
+        if let Some(printed) = self.printed {
+            outputs.take_printed(printed, &self.place.log());
+        }
+        let outputs = outputs.finish(&self.workspace.output())?;
+        self.save_artifacts(artifacts::keep).await??;
+        Ok(Outcome::Succeeded { outputs: outputs.map(|outputs| self.masks.json(outputs)) })
+    }
+
+    /// Saves what may explain a failure.
+    async fn fail(&mut self, status: Status) -> Outcome {
+        // The failure of the task is the one to report.
+        let _ = self.save_artifacts(artifacts::save_existing).await;
+        match status {
+            Status::Code(code) => {
+                let mut directory = self.workspace.work();
+                directory.extend(&self.workdir);
+                // An absolute `workdir` has files of its own.
+                if !self.workdir.as_ref().is_some_and(|workdir| workdir.starts_with('/'))
+                    && let Some(hint) = hint::missing_file(&self.place.log(), &directory)
+                {
+                    self.capture.note(&hint);
+                }
+                Outcome::Exited { code }
+            }
+            Status::Signal(signal) => Outcome::Signalled { signal },
+        }
+    }
+
+    /// Runs `save`. With a `workdir` it may copy large files, so it leaves the agent's thread.
+    async fn save_artifacts<T: Send + 'static>(
+        &mut self,
+        save: fn(&Origin, &AttemptDir, &[String]) -> T,
+    ) -> Result<T, String> {
+        let paths = std::mem::take(&mut self.artifacts);
+        let Some(workdir) = self.workdir.clone().filter(|_| !paths.is_empty()) else {
+            return Ok(save(&Origin::of(&self.workspace), &self.place, &paths));
+        };
+        let (workspace, place) = (self.workspace.clone(), self.place.clone());
+        let saved =
+            platform::blocking(move || save(&Origin::at(&workspace, &workdir), &place, &paths));
+        saved.await.map_err(|error| format!("cannot save artifacts: {error}"))
     }
 
     async fn capture_until(&mut self, departure: oneshot::Receiver<Termination>) -> Termination {

@@ -2,7 +2,9 @@
 //!
 //! ```text
 //! workspaces/<number>, or lasting/workspaces/<number> for on_master_loss: continue
-//! ├── work        the working directory, empty when an attempt starts
+//! ├── work        the attempt's directory: empty at first, then its project files and inputs
+//! ├── setup       the setup script, if any
+//! ├── python      the spec of the virtual environment, if any
 //! ├── script      the script, unless it is passed on the command line
 //! ├── checkpoint  the state of the log capture; later attempts overwrite it
 //! └── output      the task's outputs
@@ -143,7 +145,7 @@ impl Workspace {
         self.number
     }
 
-    /// The attempt's working directory.
+    /// The attempt's directory, which is its working directory unless it has a `workdir`.
     pub(crate) fn work(&self) -> PathBuf {
         self.directory.join("work")
     }
@@ -151,6 +153,16 @@ impl Workspace {
     /// The script file, used when the script is not passed on the command line.
     pub(crate) fn script(&self) -> PathBuf {
         self.directory.join("script")
+    }
+
+    /// The file from which the setup script is sourced.
+    pub(crate) fn setup(&self) -> PathBuf {
+        self.directory.join("setup")
+    }
+
+    /// The file that describes the virtual environment.
+    pub(crate) fn python_spec(&self) -> PathBuf {
+        self.directory.join("python")
     }
 
     /// The file to which the task writes its outputs.
@@ -207,7 +219,7 @@ impl Workspace {
 }
 
 /// Removes a directory tree if it exists.
-pub(super) fn remove_all(directory: &Path) -> io::Result<()> {
+pub(crate) fn remove_all(directory: &Path) -> io::Result<()> {
     flatten(directory);
     let mut removed = fs::remove_dir_all(directory);
     if removed.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::PermissionDenied) {

@@ -157,6 +157,13 @@ impl Capture {
         })
     }
 
+    /// Adds a line of the worker's own to the log, as stderr.
+    pub(crate) fn note(&mut self, text: &str) {
+        let mut line = Vec::new();
+        emit(&mut line, Timestamp::now(), "stderr", 'F', text.as_bytes());
+        self.log.write(&line);
+    }
+
     /// Reads until both pipes are closed. Cancel-safe.
     pub(crate) async fn pump(&mut self) {
         loop {

@@ -58,6 +58,9 @@ impl AttemptIdentity {
 
 /// Runs a built-in task in this process. Reads the spec from [`SPEC`] if set, or else from `spec`.
 pub(crate) fn run(kind: &str, spec: &Path) -> ExitCode {
+    if kind == super::python::KIND {
+        return super::python::run(spec);
+    }
     let done = read(spec).and_then(|spec| {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         let runtime = runtime.map_err(|error| Failure::transient(error.to_string()))?;

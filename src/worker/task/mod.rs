@@ -4,6 +4,7 @@
 mod child;
 mod file;
 mod http;
+pub(super) mod python;
 mod sensor;
 mod shell;
 #[cfg(feature = "sql")]
@@ -43,12 +44,24 @@ pub(crate) struct Context<'a> {
     pub(crate) workspace: &'a Workspace,
     /// The attempt's `PATH`.
     pub(crate) path: &'a str,
+    /// Whether `PATH` changes before the program starts, for example in a setup script.
+    pub(crate) is_path_pending: bool,
+}
+
+impl Context<'_> {
+    /// Finds a program. If `PATH` is pending, returns its name, to be looked up at the start.
+    fn find_program(&self, name: &str) -> Result<String, String> {
+        if self.is_path_pending && !name.is_empty() && !name.contains('/') {
+            return Ok(name.to_owned());
+        }
+        find_program(name, self.path)
+    }
 }
 
 /// How to start an attempt. It may contain secrets, so it does not implement `Debug`.
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) struct Invocation {
-    /// A program, by absolute path, and its arguments.
+    /// A program and its arguments. The path is absolute unless [`Context::is_path_pending`].
     pub(crate) argv: Vec<String>,
     /// Written to [`Workspace::script`] before the program starts.
     pub(crate) script: Option<String>,
@@ -67,11 +80,16 @@ static PROGRAM: LazyLock<String> = LazyLock::new(|| {
     found.unwrap_or_else(|| "/proc/self/exe".to_owned())
 });
 
+/// Returns the command that runs `quorate task`.
+pub(crate) fn task_command() -> Vec<String> {
+    vec![PROGRAM.clone(), "task".to_owned()]
+}
+
 impl Invocation {
     /// Returns an invocation of this executable that runs `spec`.
     fn of_child(kind: &str, spec: &Value, context: &Context<'_>) -> Self {
         let file = context.workspace.script().to_string_lossy().into_owned();
-        let argv = vec![PROGRAM.clone(), "task".to_owned(), kind.to_owned(), file];
+        let argv = [task_command(), vec![kind.to_owned(), file]].concat();
         Self { argv, script: Some(spec.to_string()), takes_spec: true, printed: None }
     }
 }

@@ -52,7 +52,8 @@ pub(super) struct Shell {
 impl Shell {
     /// Looks for the default shell in `path`.
     pub(super) fn new(path: &str) -> Self {
-        let default = bash(path).or_else(|_| sh(path));
+        let default =
+            find_program("bash", path).map(bash).or_else(|_| find_program("sh", path).map(sh));
         if let Err(reason) = &default {
             tracing::warn!(%reason, "no default shell found; `run` tasks that need it will fail");
         }
@@ -60,12 +61,12 @@ impl Shell {
     }
 }
 
-fn bash(path: &str) -> Result<Vec<String>, String> {
-    Ok(vec![find_program("bash", path)?, "-euo".to_owned(), "pipefail".to_owned()])
+fn bash(program: String) -> Vec<String> {
+    vec![program, "-euo".to_owned(), "pipefail".to_owned()]
 }
 
-fn sh(path: &str) -> Result<Vec<String>, String> {
-    Ok(vec![find_program("sh", path)?, "-eu".to_owned()])
+fn sh(program: String) -> Vec<String> {
+    vec![program, "-eu".to_owned()]
 }
 
 impl TaskKind for Shell {
@@ -77,19 +78,18 @@ impl TaskKind for Shell {
         let Params { run, shell, capture: printed } = Params::deserialize(params)
             .map_err(|error| format!("invalid parameters for a run task: {error}"))?;
         check(&run)?;
-        let Context { workspace, path } = *context;
         let (mut argv, takes_text) = match shell {
             None => (self.default.clone()?, true),
             Some(Interpreter::Name(name)) => match name.as_str() {
-                "bash" => (bash(path)?, true),
-                "sh" => (sh(path)?, true),
+                "bash" => (bash(context.find_program("bash")?), true),
+                "sh" => (sh(context.find_program("sh")?), true),
                 // Run from a file, so that tracebacks can show source lines.
-                "python" => (vec![find_program("python3", path)?], false),
-                other => (vec![find_program(other, path)?], false),
+                "python" => (vec![context.find_program("python3")?], false),
+                other => (vec![context.find_program(other)?], false),
             },
             Some(Interpreter::Argv(mut argv)) => {
                 let program = argv.first_mut().ok_or("`shell` must not be an empty list")?;
-                *program = find_program(program, path)?;
+                *program = context.find_program(program)?;
                 (argv, false)
             }
         };
@@ -97,7 +97,7 @@ impl TaskKind for Shell {
             argv.extend(["-c".to_owned(), run]);
             return Ok(Invocation { argv, script: None, takes_spec: false, printed });
         }
-        argv.push(workspace.script().to_string_lossy().into_owned());
+        argv.push(context.workspace.script().to_string_lossy().into_owned());
         Ok(Invocation { argv, script: Some(run), takes_spec: false, printed })
     }
 }

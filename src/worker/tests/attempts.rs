@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::sync::Arc;
 
 use quorate_api::backend::{ReadError, ReadFrom};
 use quorate_model::{Dispatch, Json, Name, Outcome, SecretPlace, SecretSlot};
@@ -11,22 +10,20 @@ use tokio::sync::oneshot;
 
 use super::fixture::*;
 use crate::protocol::secret::{Secret, Secrets};
-use crate::worker::attempt::{BaseEnv, Host, Prepared, Termination, Workspaces, memo_of, prepare};
+use crate::worker::attempt::{Prepared, Termination, memo_of, prepare};
 use crate::worker::keeper::Key;
-use crate::worker::logs::Logs;
-use crate::worker::task::{Kinds, Settings};
 
 async fn outcome_of(line: &mut Connection, script: &str, token: u64) -> Outcome {
     line.start(task(dispatch(0, 1, token), script)).await;
     line.outcome().await
 }
 
-fn reason(outcome: Outcome) -> String {
+pub(super) fn reason(outcome: Outcome) -> String {
     let Outcome::Broken { reason } = outcome else { panic!("not broken: {outcome:?}") };
     reason
 }
 
-async fn log(line: &mut Connection, dispatch: Dispatch) -> Vec<String> {
+pub(super) async fn log(line: &mut Connection, dispatch: Dispatch) -> Vec<String> {
     let chunk = line.read(log_of(dispatch, ReadFrom::Offset(0), 0)).await.unwrap();
     let text = String::from_utf8(chunk.bytes).unwrap();
     text.lines().map(|line| line.split_once(' ').unwrap().1.to_owned()).collect()
@@ -57,11 +54,13 @@ async fn has_a_directory_and_an_environment_of_its_own() {
     for name in names {
         let expected = name.starts_with("QUORATE_")
             || ["GREETING", "PATH", "HOME", "LANG", "TZ", "TMPDIR"].contains(&name)
+            || ["USER", "LOGNAME", "PYTHONUNBUFFERED"].contains(&name)
             || ["PWD", "OLDPWD", "SHLVL", "_"].contains(&name);
         assert!(expected, "{name} leaks into tasks");
     }
     for line in [
         "GREETING=hello world",
+        "PYTHONUNBUFFERED=1",
         "QUORATE_ATTEMPT=2",
         "QUORATE_FENCING_TOKEN=11",
         "QUORATE_TASK=t3",
@@ -295,16 +294,9 @@ async fn three_hundred_starts_leak_nothing() {
 #[tokio::test]
 async fn start_after_lease_expiry_is_returned() {
     let dir = tempfile::tempdir().unwrap();
-    let (attempts, env) = (dir.path().join("attempts"), BaseEnv::of_this_process());
-    let host = Host {
-        workspaces: Arc::new(Workspaces::new(dir.path().to_owned())),
-        kinds: Kinds::new(env.path(), Settings::default()),
-        logs: Arc::new(Logs::new(attempts.clone())),
-        env,
-        attempts,
-    };
+    let host = options(dir.path().to_owned(), lines().0).host();
     let start = task(dispatch(0, 1, 11), "exit 1");
-    let Prepared { pipes, attempt, .. } = prepare(start, Key(1), &host).unwrap();
+    let Prepared { pipes, attempt, .. } = prepare(start, None, Key(1), &host).unwrap();
     drop(pipes);
     let (sender, departure) = oneshot::channel();
     assert!(sender.send(Termination::NotBegun).is_ok());

@@ -12,11 +12,13 @@ use std::time::Duration;
 use async_trait::async_trait;
 use quorate_api::backend::{Chunk, Read, ReadError, ReadFrom};
 use quorate_model::command::ReportTask;
+use quorate_model::format::Since;
 use quorate_model::workflow::{OnMasterLoss, Resources};
 use quorate_model::{
     Attempt, Containment, Dispatch, DurationMs, Epoch, FencingToken, Json, Outcome, RunId,
     StopReason, TaskId, WorkerId,
 };
+use quorate_raft::ClusterId;
 use serde_json::{Value, json};
 use tokio::sync::mpsc;
 use uuid::Uuid;
@@ -91,8 +93,9 @@ pub(super) async fn until(what: &str, mut is_so: impl FnMut() -> bool) {
     tokio::time::timeout(PATIENCE, waiting).await.unwrap_or_else(|_| panic!("timed out: {what}"));
 }
 
-/// A server list in which every address connects to the test.
-struct Lines(mpsc::UnboundedSender<Connection>);
+/// A server list in which every address connects to the test. The second field is the address of
+/// the file service, if there is one.
+struct Lines(mpsc::UnboundedSender<Connection>, Option<String>);
 
 #[async_trait]
 impl Servers for Lines {
@@ -116,7 +119,8 @@ impl Servers for Lines {
     }
 
     async fn files(&self, _address: &str) -> io::Result<replicas::FileConnection> {
-        Err(io::ErrorKind::ConnectionRefused.into())
+        let address = self.1.as_ref().ok_or(io::ErrorKind::ConnectionRefused)?;
+        replicas::connect(address, ClusterId::NONE.into()).await.map_err(io::Error::other)
     }
 }
 
@@ -221,6 +225,7 @@ pub(super) struct Harness {
     sender: mpsc::UnboundedSender<Connection>,
     pub(super) lease: DurationMs,
     containment: Containment,
+    files: Option<String>,
 }
 
 impl Harness {
@@ -231,9 +236,18 @@ impl Harness {
 
     /// Like `new`, with the given containment mode.
     pub(super) fn new_with(lease: DurationMs, containment: Containment) -> Self {
+        Self::with_files(lease, containment, None)
+    }
+
+    /// Like `new_with`, with the address of a file service.
+    pub(super) fn with_files(
+        lease: DurationMs,
+        containment: Containment,
+        files: Option<String>,
+    ) -> Self {
         let (sender, lines) = mpsc::unbounded_channel();
         let dir = tempfile::tempdir().unwrap();
-        let mut harness = Self { dir, worker: None, lines, sender, lease, containment };
+        let mut harness = Self { dir, worker: None, lines, sender, lease, containment, files };
         harness.start_worker();
         harness
     }
@@ -246,7 +260,8 @@ impl Harness {
     }
 
     pub(super) fn options(&self) -> WorkerOptions {
-        let mut options = options(self.worker_dir(), Arc::new(Lines(self.sender.clone())));
+        let mut options =
+            options(self.worker_dir(), Arc::new(Lines(self.sender.clone(), self.files.clone())));
         options.keeper.containment = self.containment;
         options
     }
@@ -339,7 +354,14 @@ impl Harness {
 pub(super) fn options(dir: PathBuf, servers: Arc<dyn Servers>) -> WorkerOptions {
     let (name, labels) = ("test".parse().unwrap(), BTreeMap::new());
     let profile = Profile { name, labels, slots: 4, resources: Resources::default() };
+    let program = std::env::current_exe().unwrap();
+    let entry = ["--exact", "worker::tests::task_process", "--nocapture", "--", "--task"];
     WorkerOptions {
+        task_command: [program.to_str().unwrap()]
+            .into_iter()
+            .chain(entry)
+            .map(Into::into)
+            .collect(),
         keeper: keeper_program(),
         kill_after: DurationMs(300),
         ..WorkerOptions::new(dir, profile, servers)
@@ -349,7 +371,7 @@ pub(super) fn options(dir: PathBuf, servers: Arc<dyn Servers>) -> WorkerOptions 
 /// Returns a server list for [`options`] and a receiver of the connections made to it.
 pub(super) fn lines() -> (Arc<dyn Servers>, mpsc::UnboundedReceiver<Connection>) {
     let (sender, lines) = mpsc::unbounded_channel();
-    (Arc::new(Lines(sender)), lines)
+    (Arc::new(Lines(sender, None)), lines)
 }
 
 /// The lines of a file, none if there is no file.
@@ -385,6 +407,7 @@ pub(super) fn with_params(dispatch: Dispatch, params: &Value) -> StartTask {
         artifacts: Vec::new(),
         on_master_loss: OnMasterLoss::Stop,
         secrets: Ok(Secrets::default()),
+        project: Since(None),
     }
 }
 

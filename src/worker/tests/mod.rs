@@ -5,12 +5,15 @@
 
 mod attempts;
 mod cost;
+mod environment;
 mod fixture;
 mod keeper;
 mod lasting;
 mod lease;
+mod node;
 mod orders;
 mod processes;
+mod project;
 
 /// Not a test: the entry point of a keeper process.
 #[test]
@@ -29,6 +32,15 @@ fn worker_process() {
     if let Some(dir) = fixture::argument_after("--worker") {
         let containment = fixture::argument_after("--contain").unwrap();
         processes::run_worker(dir.as_ref(), containment.parse().unwrap());
+    }
+}
+
+/// Not a test: the entry point of `quorate task python`.
+#[test]
+fn task_process() {
+    if fixture::argument_after("--task").is_some() {
+        let spec = fixture::argument_after("python").unwrap();
+        assert_eq!(super::run_child("python", spec.as_ref()), std::process::ExitCode::SUCCESS);
     }
 }
 

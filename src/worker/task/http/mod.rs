@@ -165,7 +165,7 @@ impl Requester<'_> {
         let (began, method) = (Instant::now(), question.method.clone());
         question.headers.insert(FENCING_TOKEN, value(&self.told.token)?);
         if method != Method::GET && method != Method::HEAD {
-            question.headers.insert(IDEMPOTENCY_KEY, value(&self.told.key)?);
+            question.headers.insert(IDEMPOTENCY_KEY, value(&ascii_key(&self.told.key))?);
         }
         let response = self.way.ask(question).await?;
         let ((from, bytes), ms) = (response.source(), began.elapsed().as_millis());
@@ -176,6 +176,15 @@ impl Requester<'_> {
 
 fn value(text: &str) -> Result<HeaderValue, Failure> {
     HeaderValue::from_str(text).map_err(|error| Failure::permanent(format!("{text:?}: {error}")))
+}
+
+/// Percent-encodes the non-ASCII letters of a task id, which many servers reject in a header.
+fn ascii_key(key: &str) -> String {
+    let encode = |byte: u8| match byte.is_ascii() {
+        true => char::from(byte).to_string(),
+        false => format!("%{byte:02X}"),
+    };
+    key.bytes().map(encode).collect()
 }
 
 /// Builds the request from the parameters.

@@ -1,0 +1,91 @@
+//! Copies the artifacts of upstream tasks into an attempt's working directory.
+
+use std::fs::{self, Permissions};
+use std::io::{self, BufReader};
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::{Component, Path};
+
+use quorate_model::Dispatch;
+use tempfile::NamedTempFile;
+use tokio_util::sync::CancellationToken;
+
+use super::source::{FetchError, Source};
+use super::{BUFFER_BYTES, Cancellable, blocking, check};
+use crate::output::replicas::ProjectRequest;
+use crate::protocol::project::InputFile;
+use crate::worker::attempt::directory::open_to_read;
+use crate::worker::attempt::{AttemptDir, artifacts};
+
+/// Fetches every input of an attempt. `attempts` holds this worker's own artifacts.
+pub(super) async fn fetch(
+    dispatch: Dispatch,
+    directory: &Path,
+    attempts: &Path,
+    source: &mut Source,
+) -> Result<(), String> {
+    let inputs: Vec<InputFile> = match source.ask(ProjectRequest::Inputs(dispatch)).await {
+        Ok(inputs) => inputs,
+        Err(FetchError::NotFound(reason)) => return Err(reason),
+        Err(error) => return Err(format!("cannot list the task's inputs: {error}")),
+    };
+    for input in inputs {
+        fetch_one(&input, directory, attempts, source).await.map_err(|error| match error {
+            FetchError::NotFound(reason) | FetchError::Unavailable(reason) => input.lost(&reason),
+            FetchError::Local(error) => format!(
+                "cannot write input {:?} from task {} on this worker: {error}",
+                input.destination, input.producer
+            ),
+        })?;
+    }
+    Ok(())
+}
+
+/// Writes to a temporary file first. An absolute `workdir` outlives the attempt, and must not be
+/// left with half a file.
+async fn fetch_one(
+    input: &InputFile,
+    directory: &Path,
+    attempts: &Path,
+    source: &mut Source,
+) -> Result<(), FetchError> {
+    let is_plain = |part| matches!(part, Component::Normal(_) | Component::CurDir);
+    if !Path::new(&input.destination).components().all(is_plain) {
+        return Err(io::Error::other("the path leaves the working directory").into());
+    }
+    let (artifact, target) = (&input.artifact, directory.join(&input.destination));
+    let own = AttemptDir::of(attempts, artifact.task, artifact.attempt).artifacts();
+    let (beside, path, cancel) = (target.clone(), artifact.path.clone(), source.cancel.clone());
+    let begun = blocking(move || {
+        let mut file = temporary_beside(&beside)?;
+        if copy_own(&own, &path, &mut file, &cancel) {
+            return Ok((file, true));
+        }
+        drop(file);
+        Ok((temporary_beside(&beside)?, false))
+    });
+    let (mut file, is_complete) = begun.await?;
+    if !is_complete {
+        let request = |offset| ProjectRequest::Artifact { artifact: artifact.clone(), offset };
+        file = source.download(file, &request).await?;
+    }
+    let cancel = source.cancel.clone();
+    blocking(move || check(&cancel).and_then(|()| Ok(file.persist(target)?))).await?;
+    Ok(())
+}
+
+fn temporary_beside(target: &Path) -> io::Result<NamedTempFile> {
+    let folder = target.parent().ok_or(io::ErrorKind::InvalidInput)?;
+    fs::create_dir_all(folder)?;
+    let permissions = Permissions::from_mode(0o644);
+    tempfile::Builder::new().prefix(".quorate-input-").permissions(permissions).tempfile_in(folder)
+}
+
+/// Copies an artifact that this worker produced, and returns whether that worked. A hard link would
+/// let the consumer change the original.
+fn copy_own(own: &Path, path: &str, file: &mut NamedTempFile, cancel: &CancellationToken) -> bool {
+    let original = artifacts::find(own, path).ok().and_then(|found| open_to_read(&found).ok());
+    original.is_some_and(|original| {
+        let mut reader = BufReader::with_capacity(BUFFER_BYTES, Cancellable(original, cancel));
+        io::copy(&mut reader, file).is_ok()
+    })
+}

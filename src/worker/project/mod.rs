@@ -1,0 +1,137 @@
+//! Staging: puts an attempt's project files and inputs into its workspace before it starts.
+//!
+//! Staging runs beside the agent's main loop, starts no process and can be cancelled between any
+//! two file operations. It grants nothing: the agent checks rule R6 again afterwards. The steps
+//! that do start processes, a setup script and a virtual environment, are part of the task's own
+//! command and so run under the keeper; see [`launch`].
+
+mod bundles;
+mod inputs;
+pub(super) mod launch;
+mod source;
+
+use std::fs;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use quorate_model::{BundleId, Dispatch};
+use quorate_raft::platform;
+use tokio_util::sync::CancellationToken;
+
+use super::session::Servers;
+use crate::protocol::messages::StartTask;
+use bundles::BundleCache;
+use source::Source;
+
+/// The subdirectory of the worker directory that holds the bundle cache.
+pub(super) const BUNDLES: &str = "bundles";
+
+/// The subdirectory of the worker directory that holds the virtual environments.
+pub(super) const VENVS: &str = "venvs";
+
+/// The buffer size for copying files.
+const BUFFER_BYTES: usize = 256 * 1024;
+
+/// What must be staged for an attempt.
+#[derive(Debug)]
+pub(crate) struct Plan {
+    dispatch: Dispatch,
+    bundle: Option<BundleId>,
+    workdir: Option<String>,
+    has_inputs: bool,
+}
+
+impl Plan {
+    /// Returns the plan for an attempt, or `None` if it needs no staging.
+    pub(crate) fn of(start: &StartTask) -> Option<Self> {
+        // Without its secrets the attempt fails anyway.
+        let project = start.project.as_deref().filter(|_| start.secrets.is_ok())?;
+        let reads_files =
+            project.setup.is_some() || !matches!(start.kind.as_str(), "http" | "file");
+        let bundle = project.bundle.filter(|_| reads_files);
+        let (workdir, has_inputs) = (project.workdir.clone(), project.has_inputs);
+        let is_needed = bundle.is_some() || workdir.is_some() || has_inputs;
+        is_needed.then_some(Self { dispatch: start.dispatch, bundle, workdir, has_inputs })
+    }
+}
+
+/// Stages attempts. One is shared by all attempts of a worker.
+pub(crate) struct Stager {
+    servers: Arc<dyn Servers>,
+    bundles: BundleCache,
+    /// The directory with this worker's own artifacts.
+    attempts: PathBuf,
+}
+
+impl Stager {
+    /// Creates the stager of the worker directory `dir`. It touches no file until it is used.
+    pub(crate) fn new(dir: &Path, attempts: PathBuf, servers: Arc<dyn Servers>) -> Self {
+        Self { servers, bundles: BundleCache::new(dir.join(BUNDLES)), attempts }
+    }
+
+    /// Fills the empty directory `root`. Nothing writes to it any more once this returns.
+    ///
+    /// # Errors
+    ///
+    /// A human-readable reason if the attempt cannot run, or if `cancel` fired.
+    pub(crate) async fn stage(
+        &self,
+        plan: Plan,
+        root: PathBuf,
+        cancel: CancellationToken,
+    ) -> Result<(), String> {
+        let Plan { dispatch, bundle, workdir, has_inputs } = plan;
+        let mut source = Source::new(Arc::clone(&self.servers), cancel);
+        if let Some(id) = bundle {
+            self.bundles.copy_to(id, &root, &mut source).await?;
+        }
+        let directory = match workdir {
+            Some(workdir) => blocking(move || Ok(working_directory(&root, &workdir))).await,
+            None => Ok(Ok(root)),
+        };
+        let directory = directory.map_err(|error| error.to_string())??;
+        if has_inputs {
+            inputs::fetch(dispatch, &directory, &self.attempts, &mut source).await?;
+        }
+        Ok(())
+    }
+}
+
+/// Creates a relative `workdir`. An absolute one must exist, since it may be a missing mount.
+fn working_directory(root: &Path, workdir: &str) -> Result<PathBuf, String> {
+    let directory = root.join(workdir);
+    if !Path::new(workdir).is_absolute() {
+        fs::create_dir_all(&directory)
+            .map_err(|error| format!("cannot create workdir {workdir:?}: {error}"))?;
+    } else if !directory.is_dir() {
+        return Err(format!(
+            "workdir {workdir:?} is not a directory on this worker; create it, or use a path \
+             relative to the project"
+        ));
+    }
+    Ok(directory)
+}
+
+/// Runs file operations off the agent's thread. Always await the result, so that no write outlives
+/// the staging.
+async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> io::Result<T> + Send + 'static,
+) -> io::Result<T> {
+    platform::blocking(work).await.map_err(io::Error::other)?
+}
+
+/// Fails if the staging was cancelled.
+fn check(cancel: &CancellationToken) -> io::Result<()> {
+    if cancel.is_cancelled() { Err(io::Error::other("the attempt was stopped")) } else { Ok(()) }
+}
+
+/// A reader that fails once the staging is cancelled.
+struct Cancellable<'a, R>(R, &'a CancellationToken);
+
+impl<R: io::Read> io::Read for Cancellable<'_, R> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        check(self.1)?;
+        self.0.read(buffer)
+    }
+}

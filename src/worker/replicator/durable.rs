@@ -1,0 +1,107 @@
+//! Makes the artifacts that a later task takes durable, before their attempt is reported.
+//!
+//! The attempt counts as running meanwhile. If the agent exits, the keeper hands the finished
+//! attempt to the next agent, which starts again.
+
+use std::collections::BTreeSet;
+use std::fs::File;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_model::Dispatch;
+use quorate_model::workflow::OnMasterLoss;
+use quorate_raft::platform;
+use tokio::time::Instant;
+
+use super::{PeerSet, ReplicationError};
+use crate::worker::attempt::directory::{AttemptDir, open_to_read};
+use crate::worker::session::Servers;
+
+/// How long to retry before the attempt fails. It covers the restart of a node.
+const PATIENCE: Duration = Duration::from_secs(300);
+
+/// The first pause between rounds. It doubles up to [`PAUSE_MAX`].
+const PAUSE_MIN: Duration = Duration::from_millis(50);
+
+const PAUSE_MAX: Duration = Duration::from_secs(5);
+
+/// See the [module](self).
+pub(crate) struct DurableCopier {
+    /// Where to ask for other nodes.
+    pub(crate) servers: Arc<dyn Servers>,
+    /// The node in this process, if any. It shares this disk, so it receives no copies.
+    pub(crate) node: Option<u64>,
+}
+
+impl DurableCopier {
+    /// Fsyncs an attempt's files here, and on another node if the cluster has one. Cancel-safe.
+    ///
+    /// # Errors
+    ///
+    /// A human-readable reason if the files cannot be read, or no node accepts them in time.
+    pub(crate) async fn copy(
+        &self,
+        dispatch: Dispatch,
+        place: &AttemptDir,
+        on_master_loss: OnMasterLoss,
+    ) -> Result<(), String> {
+        // Simulated servers store no copies. The marker is from an earlier agent.
+        if platform::simulated().is_some() || place.copied().exists() {
+            return Ok(());
+        }
+        let unreadable = |error: io::Error| format!("cannot save artifacts: {error}");
+        let own = place.clone();
+        let synced = platform::blocking(move || sync(&own)).await.map_err(io::Error::other);
+        synced.flatten().map_err(unreadable)?;
+        let (mut deadline, mut pause) = (None, PAUSE_MIN);
+        loop {
+            let reason = match self.send(dispatch, place).await {
+                Ok(()) => return Ok(()),
+                Err(ReplicationError::Unreadable(error)) => return Err(unreadable(error)),
+                Err(ReplicationError::Refused(reason)) => reason,
+            };
+            if deadline.is_none() {
+                tracing::warn!(%dispatch, reason, "cannot replicate artifacts; will retry");
+            }
+            let is_late =
+                *deadline.get_or_insert_with(|| Instant::now() + PATIENCE) < Instant::now();
+            // A task that may outlive the cluster's absence waits for it as long as it takes.
+            if is_late && on_master_loss == OnMasterLoss::Stop {
+                return Err(format!(
+                    "a later task needs the artifacts, but no other node took a copy: {reason}; \
+                     check `quorate cluster health` and the free disk space"
+                ));
+            }
+            tokio::time::sleep(pause).await;
+            pause = (2 * pause).min(PAUSE_MAX);
+        }
+    }
+
+    async fn send(&self, dispatch: Dispatch, place: &AttemptDir) -> Result<(), ReplicationError> {
+        let others = PeerSet::find(&*self.servers, self.node).await;
+        let mut others = others.map_err(ReplicationError::Refused)?;
+        if others.nodes.is_empty() {
+            return Ok(());
+        }
+        others.is_durable = true;
+        others.deliver(dispatch.task, dispatch.attempt, place.clone()).await?;
+        // Without the marker, the files are merely sent again in the background.
+        let _ = File::create(place.copied());
+        Ok(())
+    }
+}
+
+/// Fsyncs an attempt's artifacts and the directories that lead to them.
+fn sync(place: &AttemptDir) -> io::Result<()> {
+    let (files, _) = place.files()?;
+    let artifacts = place.artifacts();
+    // Above it are the directories of the attempt, the run and all runs.
+    let top = artifacts.ancestors().nth(3).ok_or(io::ErrorKind::InvalidInput)?;
+    let mut folders = BTreeSet::new();
+    for (_, file) in files.iter().filter(|(name, _)| name.is_some()) {
+        open_to_read(file)?.sync_all()?;
+        folders.extend(file.ancestors().skip(1).take_while(|folder| folder.starts_with(top)));
+    }
+    folders.into_iter().try_for_each(|folder| File::open(folder)?.sync_all())
+}
