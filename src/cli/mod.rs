@@ -24,11 +24,11 @@ use commands::admin::{
 };
 use commands::help::{about, complete, demo, usage};
 use commands::runs::{
-    amend, approval, backfill, control, decision, describe, events, get, list, local, logs, retry,
-    submit, top, why,
+    amend, approval, artifacts, backfill, control, decision, describe, events, get, list, local,
+    logs, retry, submit, top, why,
 };
 use commands::workflows::{
-    calendar, diff, format, graph, init, schedule, schema, validate, workflow,
+    apply, calendar, diff, format, graph, init, schedule, schema, validate, workflow,
 };
 use render::output;
 use session::exit::{self, Exit};
@@ -71,7 +71,7 @@ enum Verb {
     #[command(visible_alias = "trigger")]
     Submit(submit::SubmitArgs),
     /// Create or update workflows from files
-    Apply(workflow::ApplyArgs),
+    Apply(apply::ApplyArgs),
     /// Roll back a workflow to an earlier version
     Restore(workflow::RestoreArgs),
     /// Delete workflows or finished runs
@@ -100,6 +100,9 @@ enum Verb {
     Why(why::WhyArgs),
     /// Print task logs
     Logs(logs::LogsArgs),
+    /// List and download the files that tasks produced
+    #[command(subcommand)]
+    Artifacts(artifacts::ArtifactsVerb),
     /// Cancel runs
     #[command(visible_alias = "stop")]
     Cancel(control::CancelArgs),
@@ -117,7 +120,7 @@ enum Verb {
     /// Manage calendars, which restrict schedules to certain days
     #[command(subcommand)]
     Calendar(calendar::CalendarVerb),
-    /// Run a workflow for past scheduled times
+    /// Run a workflow for past dates
     Backfill(Box<backfill::BackfillArgs>),
     /// Resolve a held task whose outcome is unknown
     Decide(decision::DecideArgs),
@@ -139,7 +142,7 @@ enum Verb {
     /// Manage variables shared by all workflows
     #[command(subcommand)]
     Variable(setting::VariableVerb),
-    /// Manage named sets of environment variables
+    /// Manage named sets of environment variables and setup scripts
     #[command(subcommand)]
     Environment(setting::EnvironmentVerb),
     /// Manage secrets and their encryption keys
@@ -251,7 +254,7 @@ fn dispatch(global: &Global, verb: Verb) -> anyhow::Result<Exit> {
         Verb::Demo(args) => block_on(demo::demo(args)),
         Verb::Run(args) => block_on(local::run(args)),
         Verb::Submit(args) => block_on(submit::submit(global, args)),
-        Verb::Apply(args) => block_on(workflow::apply(global, args)),
+        Verb::Apply(args) => block_on(apply::apply(global, args)),
         Verb::Restore(args) => block_on(workflow::restore(global, args)),
         Verb::Delete(args) => block_on(amend::delete(global, args)),
         Verb::Ls(args) => block_on(list::ls(global, args)),
@@ -259,6 +262,7 @@ fn dispatch(global: &Global, verb: Verb) -> anyhow::Result<Exit> {
         Verb::Describe(args) => block_on(describe::describe(global, args)),
         Verb::Why(args) => block_on(why::why(global, args)),
         Verb::Logs(args) => block_on(logs::logs(global, args)),
+        Verb::Artifacts(verb) => block_on(artifacts::artifacts(global, verb)),
         Verb::Cancel(args) => block_on(control::cancel(global, args)),
         Verb::Pause(args) => block_on(control::pause(global, args)),
         Verb::Resume(args) => block_on(control::resume(global, args)),

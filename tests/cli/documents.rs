@@ -139,7 +139,8 @@ impl Reader {
         let workflow = fenced(README, "yaml")[0];
         fs::write(self.folder().join("count-rows.quorate.yaml"), workflow).unwrap();
         self.follows_section(README, "## Run a workflow on a server");
-        self.run("quorate logs @last").exits(0).prints("got 7 rows");
+        self.run("quorate logs $(quorate ls -W count-rows -q)").exits(0).prints("got 7 rows");
+        self.run("cat report.md").exits(0).prints("| United States | 29 |");
         // The tutorial starts from scratch.
         let mut server = self.started.pop().unwrap();
         server.signal("INT");
@@ -219,17 +220,25 @@ fn pages(folder: &Path) -> Vec<PathBuf> {
     paths.filter(|path| path.extension().is_some_and(|it| it == "md")).collect()
 }
 
-/// A block that starts with `- ` is a list of tasks. Any other block is a complete workflow.
+/// A block that starts with `- ` is a list of tasks. Any other block is a complete workflow,
+/// or the project file if its first line says so.
 #[test]
 fn every_yaml_block_in_the_docs_is_a_valid_workflow() {
     let (root, user) = (Path::new(env!("CARGO_MANIFEST_DIR")), User::new());
     let top = ["README.md", "CONTRIBUTING.md", "CHANGELOG.md"].map(|name| root.join(name));
     let nested = ["docs", "examples", "raft"].map(|name| pages(&root.join(name))).concat();
+    // The files that the examples ship.
+    let project = root.join("examples/project/.");
+    assert!(
+        Command::new("cp").arg("-r").args([&project, user.home.path()]).status().unwrap().success()
+    );
     let mut validated = 0;
     for page in top.iter().chain(&nested) {
         for block in fenced(&fs::read_to_string(page).unwrap(), "yaml") {
             let header = if block.starts_with("- ") { "tasks:\n" } else { "" };
-            let file = user.file("block.quorate.yaml", &format!("{header}{block}"));
+            let is_project = block.starts_with("# quorate.project.yaml\n");
+            let name = if is_project { "quorate.project.yaml" } else { "block.quorate.yaml" };
+            let file = user.file(name, &format!("{header}{block}"));
             let Ran { code, out, err } = user.run(&format!("quorate validate {file}"));
             assert_eq!(code, Some(0), "{}:\n{block}\n{out}{err}", page.display());
             validated += 1;

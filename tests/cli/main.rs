@@ -4,8 +4,10 @@
 
 mod access;
 mod alerts;
+mod artifacts;
 mod backup;
 mod control;
+mod deploy;
 mod documents;
 mod examples;
 mod files;
@@ -14,7 +16,9 @@ mod limits;
 #[path = "../api/mask.rs"]
 mod mask;
 mod monitoring;
+mod names;
 mod output;
+mod project;
 mod schedules;
 mod settings;
 mod transcript;
@@ -43,7 +47,7 @@ fn assert_golden(name: &str, text: &str) {
 }
 
 /// The commands whose help is in `help.golden`.
-const VERBS: [&str; 56] = [
+const VERBS: [&str; 59] = [
     "demo",
     "run",
     "server",
@@ -63,6 +67,8 @@ const VERBS: [&str; 56] = [
     "describe",
     "why",
     "logs",
+    "artifacts ls",
+    "artifacts get",
     "cancel",
     "pause",
     "resume",
@@ -78,6 +84,7 @@ const VERBS: [&str; 56] = [
     "wait",
     "variable",
     "environment",
+    "environment set",
     "secret",
     "token",
     "audit",
@@ -439,6 +446,7 @@ fn demo_passes_and_cleans_up() {
     let user = User::new();
     let demo = user.run("quorate demo").exits(0);
     let demo = demo
+        .prints_stderr("Uploaded 13 scripts")
         .prints_stderr("kill -9 ")
         .prints_stderr("ms after the kill")
         .prints_stderr("crates succeeded");

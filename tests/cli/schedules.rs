@@ -176,7 +176,7 @@ fn a_backfill_runs_past_scheduled_times() {
     let file = user.file("plain.yaml", "name: plain\nrun: \"true\"\n");
     user.run(&format!("quorate apply -f {file}")).exits(0);
     let line = "quorate backfill plain --from 2026-01-01";
-    user.run(line).exits(6).prints_stderr("plain has no schedule; add one");
+    user.run(line).exits(6).prints_stderr("plain has no schedule; give an interval");
 }
 
 #[test]

@@ -9,7 +9,7 @@ use indicatif::{MultiProgress, ProgressBar, ProgressStyle};
 use quorate_api::view::{RunView, TaskState};
 
 use super::duration;
-use super::output::{BOLD, DIM, PLAIN, counted, paint};
+use super::output::{BOLD, DIM, PLAIN, counted, padded, paint};
 use super::progress::{Progress, TaskNow};
 use super::stdio::eprint_line;
 
@@ -79,7 +79,7 @@ impl Drop for Display {
 
 fn line(task: &TaskNow, width: usize) -> String {
     let (mark, paint) = (task.mark(), paint(task.state.text()));
-    format!("{paint}{mark}{PLAIN} {:<width$}  {paint}{}{PLAIN}", task.id, task.sentence())
+    format!("{paint}{mark}{PLAIN} {}  {paint}{}{PLAIN}", padded(&task.id, width), task.sentence())
 }
 
 struct Bars {
@@ -139,7 +139,7 @@ fn spinner(all: &MultiProgress, total: &ProgressBar, task: &TaskNow, width: usiz
     // Backdate the bar, because the task may have started before we began to watch.
     let bar = ProgressBar::new_spinner()
         .with_style(style("{spinner} {prefix}  {msg}  {elapsed}"))
-        .with_prefix(format!("{:<width$}", task.id))
+        .with_prefix(padded(&task.id, width))
         .with_message(task.sentence())
         .with_elapsed(Duration::from_millis(task.took_ms.unwrap_or(0)));
     let bar = all.insert_before(total, bar);

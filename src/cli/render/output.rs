@@ -346,6 +346,11 @@ pub(crate) fn print_line(out: &mut dyn Write, body: &impl Serialize) -> io::Resu
     writeln!(out)
 }
 
+/// Pads `text` with spaces to `width` terminal columns. A Chinese character takes two columns.
+pub(crate) fn padded(text: &str, width: usize) -> String {
+    format!("{text}{}", " ".repeat(width.saturating_sub(text.width())))
+}
+
 /// A borderless table. Columns are two spaces apart and aligned by display width, and lines have
 /// no trailing spaces.
 #[derive(Debug)]

@@ -5,6 +5,7 @@ use std::fmt::Write as _;
 
 use quorate_api::view::{AttemptState, AttemptView, TaskState, TaskView};
 use quorate_model::WorkerId;
+use unicode_width::UnicodeWidthStr as _;
 
 use super::duration;
 
@@ -168,7 +169,7 @@ impl Progress {
             return false;
         }
         let news = is_new_state(before, &task);
-        self.id_width = self.id_width.max(task.id.chars().count());
+        self.id_width = self.id_width.max(task.id.width());
         self.tasks.insert(position, task);
         news
     }

@@ -8,6 +8,7 @@ use quorate_api::view::{
     ArtifactView, HolderView, MemberView, PauseView, PoolView, Put, QueuedView, RunView, TaskState,
     TaskView, WorkerState, WorkerView, WorkflowSummary, WorkflowView,
 };
+use quorate_model::UNSAVED_VERSION;
 use serde::Serialize;
 
 use super::output::{Cell, Item};
@@ -51,7 +52,7 @@ impl Item for RunView {
             age(self.created_at, now_ms),
             took(self.duration_ms, Some(self.created_at), now_ms),
             local_time::show(self.logical_time).into(),
-            format!("v{}", self.version).into(),
+            Cell::maybe((self.version != UNSAVED_VERSION).then(|| format!("v{}", self.version))),
             self.trigger.clone().into(),
             local_time::show(self.created_at).into(),
             labels(&self.labels),

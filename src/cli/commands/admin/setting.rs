@@ -5,7 +5,7 @@ use std::io::Write as _;
 use anyhow::Context as _;
 use quorate_api::client::{Client, Error};
 use quorate_api::page::Page;
-use quorate_api::view::{Content, Environment, SettingView, Variable};
+use quorate_api::view::{Content, EnvironmentDefinition, SettingView, Variable};
 use quorate_model::{LogIndex, VersionTag};
 use serde::Serialize;
 use serde_json::Value;
@@ -34,9 +34,9 @@ pub(crate) enum VariableVerb {
 /// Subcommands of `quorate environment`.
 #[derive(Clone, Debug, clap::Subcommand)]
 pub(crate) enum EnvironmentVerb {
-    /// Set variables in an environment, keeping its other variables
+    /// Set variables or the setup script of an environment, keeping the rest
     Set(SetEnvironmentArgs),
-    /// Print the variables of an environment
+    /// Print the variables and the setup script of an environment
     Get(GetArgs),
     /// List environments
     Ls(OutputArgs),
@@ -69,6 +69,12 @@ pub(crate) struct SetEnvironmentArgs {
     /// Remove a variable (repeatable)
     #[arg(long, value_name = "NAME")]
     unset: Vec<String>,
+    /// Shell script to source before each task, or @FILE to read it from a file
+    #[arg(long, value_name = "SCRIPT")]
+    setup: Option<String>,
+    /// Remove the setup script
+    #[arg(long, conflicts_with = "setup")]
+    unset_setup: bool,
     #[command(flatten)]
     output: OutputArgs,
 }
@@ -119,23 +125,32 @@ pub(crate) async fn environment(global: &Global, verb: EnvironmentVerb) -> anyho
     match verb {
         EnvironmentVerb::Set(args) => set_environment(&client, args).await,
         EnvironmentVerb::Get(args) => {
-            let found = client.setting::<Environment>(&args.name).await?;
+            let found = client.setting::<EnvironmentDefinition>(&args.name).await?;
             let lines = found.content.env.iter().map(|(name, value)| format!("{name}={value}\n"));
-            print(&args.output, &found, &lines.collect::<String>())
+            let mut text: String = lines.collect();
+            if let Some(setup) = &found.content.setup {
+                text += &format!("# setup script\n{}\n", setup.trim_end());
+            }
+            print(&args.output, &found, &text)
         }
-        EnvironmentVerb::Ls(output) => ls::<Environment>(&client, &output).await,
-        EnvironmentVerb::Rm(args) => rm::<Environment>(&client, &args).await,
+        EnvironmentVerb::Ls(output) => ls::<EnvironmentDefinition>(&client, &output).await,
+        EnvironmentVerb::Rm(args) => rm::<EnvironmentDefinition>(&client, &args).await,
+    }
+}
+
+/// Returns the argument, or the content of the file if it is `@FILE`.
+fn text_or_file(argument: String) -> anyhow::Result<String> {
+    match argument.strip_prefix('@') {
+        Some(file) => {
+            std::fs::read_to_string(file).with_context(|| format!("could not read {file}"))
+        }
+        None => Ok(argument),
     }
 }
 
 async fn set_variable(client: &Client, args: SetVariableArgs) -> anyhow::Result<Exit> {
     let SetVariableArgs { name, value, json, output } = args;
-    let text = match value.strip_prefix('@') {
-        Some(file) => {
-            std::fs::read_to_string(file).with_context(|| format!("could not read {file}"))?
-        }
-        None => value,
-    };
+    let text = text_or_file(value)?;
     let value = if json {
         serde_json::from_str(&text).map_err(|error| {
             let failure =
@@ -152,15 +167,18 @@ async fn set_variable(client: &Client, args: SetVariableArgs) -> anyhow::Result<
 
 /// Updates an environment. Fails if another client changes it between our read and our write.
 async fn set_environment(client: &Client, args: SetEnvironmentArgs) -> anyhow::Result<Exit> {
-    let SetEnvironmentArgs { name, env, unset, output } = args;
-    let (mut now, seen) = match client.setting::<Environment>(&name).await {
-        Ok(found) => (found.content.env, VersionTag::new(found.version, LogIndex(found.index))),
+    let SetEnvironmentArgs { name, env, unset, setup, unset_setup, output } = args;
+    let (mut now, seen) = match client.setting::<EnvironmentDefinition>(&name).await {
+        Ok(found) => (found.content, VersionTag::new(found.version, LogIndex(found.index))),
         Err(Error::Problem(problem)) if problem.code == "no-such-setting" => Default::default(),
         Err(error) => return Err(error.into()),
     };
-    now.extend(env);
-    now.retain(|name, _| !unset.contains(name));
-    let put = client.put_environment(&name, &now, Some(seen)).await?;
+    now.env.extend(env);
+    now.env.retain(|name, _| !unset.contains(name));
+    if setup.is_some() || unset_setup {
+        now.setup = setup.map(text_or_file).transpose()?;
+    }
+    let put = client.put_environment_definition(&name, &now, Some(seen)).await?;
     print_id(&mut stdout(), &output, "environment", &name, &put)?;
     Ok(Exit::Done)
 }
@@ -216,7 +234,7 @@ impl Item for SettingView<Variable> {
     }
 }
 
-impl Item for SettingView<Environment> {
+impl Item for SettingView<EnvironmentDefinition> {
     const KIND: &'static str = "environment";
     const HEADINGS: &'static [&'static str] = &["ENVIRONMENT", "VARIABLES", "VERSION", "UPDATED"];
     const WIDE: usize = 0;
@@ -226,7 +244,8 @@ impl Item for SettingView<Environment> {
     }
 
     fn cells(&self, now_ms: u64) -> Vec<Cell> {
-        let names: Vec<&str> = self.content.env.keys().map(String::as_str).collect();
+        let mut names: Vec<&str> = self.content.env.keys().map(String::as_str).collect();
+        names.extend(self.content.setup.as_ref().map(|_| "(setup script)"));
         vec![self.id().into(), names.join(" ").into(), version(self), age(self.updated_at, now_ms)]
     }
 }

@@ -57,11 +57,13 @@ pub(crate) fn answer() {
 /// Attaches completers to the arguments that name a cluster resource.
 fn with_names(command: clap::Command) -> clap::Command {
     let (is_retry, is_graph) = (command.get_name() == "retry", command.get_name() == "graph");
+    let takes_bare_names = ["describe", "pause", "resume"].contains(&command.get_name());
     let command = command.mut_args(|arg| {
         let completer = match arg.get_id().as_str() {
             "task" => ArgValueCompleter::new(tasks),
             "from" | "only" if is_retry => ArgValueCompleter::new(tasks),
             "run" | "runs" => ArgValueCompleter::new(runs),
+            "what" if takes_bare_names => ArgValueCompleter::new(things_and_names),
             "what" => ArgValueCompleter::new(things),
             "workflow" if is_graph => ArgValueCompleter::new(drawn),
             "workflow" | "workflows" => ArgValueCompleter::new(workflows_and_files),
@@ -91,6 +93,15 @@ fn things(typed: &OsStr) -> Vec<CompletionCandidate> {
         ("worker/", query_cluster(worker_names)),
     ];
     kinds.into_iter().flat_map(|(kind, names)| offer(typed, kind, names)).collect()
+}
+
+/// Like [`things`], and offers bare workflow names once the user has typed something.
+fn things_and_names(typed: &OsStr) -> Vec<CompletionCandidate> {
+    let mut found = things(typed);
+    if !typed.is_empty() {
+        found.extend(offer(typed, "", query_cluster(names)));
+    }
+    found
 }
 
 fn workflows_and_files(typed: &OsStr) -> Vec<CompletionCandidate> {

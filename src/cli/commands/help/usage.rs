@@ -23,7 +23,10 @@ pub(crate) const GROUPS: [(&str, &[&str]); 9] = [
         "Run commands",
         &["submit", "wait", "cancel", "pause", "resume", "retry", "amend", "schedule", "backfill"],
     ),
-    ("Inspection commands", &["ls", "get", "describe", "logs", "why", "top", "events"]),
+    (
+        "Inspection commands",
+        &["ls", "get", "describe", "logs", "artifacts", "why", "top", "events"],
+    ),
     ("Task commands", &["approve", "reject", "skip", "kill", "mark-success", "decide"]),
     (
         "Shared resource commands",
@@ -51,7 +54,7 @@ pub(crate) const TOPICS: [(&str, &str); 6] = [
 ];
 
 /// Hidden aliases for the spellings that other tools use. They apply at every level.
-const ALIASES: [(&str, &str); 13] = [
+const ALIASES: [(&str, &str); 15] = [
     ("ls", "list"),
     ("rm", "delete"),
     ("rm", "remove"),
@@ -59,6 +62,8 @@ const ALIASES: [(&str, &str); 13] = [
     ("backfill", "backfills"),
     ("variable", "variables"),
     ("environment", "environments"),
+    ("environment", "env"),
+    ("artifacts", "artifact"),
     ("secret", "secrets"),
     ("pool", "pools"),
     ("calendar", "calendars"),

@@ -1,8 +1,9 @@
-//! `backfill`: runs a workflow for past scheduled times.
+//! `backfill`: runs a workflow for past dates.
 
 use std::io::Write as _;
 
 use quorate_api::client::{CreateBackfillRequest, Order};
+use quorate_api::request::BackfillTimes;
 use quorate_api::view::{BackfillView, ScheduledTimeView};
 use quorate_model::{BackfillId, ScheduleId};
 use serde::Serialize;
@@ -71,11 +72,11 @@ struct SteerArgs {
 
 #[derive(Clone, Debug, clap::Args)]
 struct StartArgs {
-    /// Schedule to backfill: WORKFLOW or WORKFLOW:NAME
+    /// Workflow to backfill, or WORKFLOW:NAME if it has several schedules
     #[arg(required_unless_present = "failed_of")]
     schedule: Option<ScheduleId>,
     /// Start of the range in the schedule's time zone, such as 2026-11-01 or 2026-11-01T09:30
-    #[arg(long, value_name = "TIME", required_unless_present_any = ["at", "failed_of"])]
+    #[arg(long, value_name = "TIME", required_unless_present_any = ["at", "dates", "failed_of"])]
     from: Option<String>,
     /// End of the range; a date includes the whole day [default: now]
     #[arg(long, value_name = "TIME", requires = "from")]
@@ -83,8 +84,19 @@ struct StartArgs {
     /// One scheduled time, or all scheduled times of a date (repeatable)
     #[arg(long, value_name = "TIME", conflicts_with = "from")]
     at: Vec<String>,
+    /// Step through the range at this interval, such as 1d, for a workflow without a schedule
+    #[arg(long, value_name = "INTERVAL", requires = "from", conflicts_with = "at")]
+    every: Option<String>,
+    /// Logical dates to run, separated by commas, for a workflow without a schedule
+    #[arg(
+        long,
+        value_name = "TIME",
+        value_delimiter = ',',
+        conflicts_with_all = ["from", "to", "at", "every"]
+    )]
+    dates: Vec<String>,
     /// Rerun the logical dates that did not succeed in this backfill
-    #[arg(long, value_name = "ID", conflicts_with_all = ["schedule", "from", "at"])]
+    #[arg(long, value_name = "ID", conflicts_with_all = ["schedule", "from", "at", "every", "dates"])]
     failed_of: Option<BackfillId>,
     /// Maximum number of concurrent runs
     #[arg(
@@ -162,15 +174,19 @@ async fn start(global: &Global, args: StartArgs) -> anyhow::Result<Exit> {
         by: words.by,
         reason: words.reason,
     };
+    let times = match args.every {
+        Some(every) => BackfillTimes::every(every),
+        None => BackfillTimes::dates(args.dates),
+    };
     let client = connect::client(global).await?;
     if args.dry_run {
-        let (mut out, page) = (stdout(), client.plan_backfill(&request).await?);
+        let (mut out, page) = (stdout(), client.plan_backfill_with(&request, &times).await?);
         let rows: Vec<Planned<'_>> = page.items.iter().map(Planned).collect();
         print_list(&mut out, &widened(&args.output, &page), &rows, &page, connect::now_ms())?;
         out.flush()?;
         return Ok(Exit::Done);
     }
-    let accepted = client.backfill(&request).await?;
+    let accepted = client.backfill_with(&request, &times).await?;
     let mut out = stdout();
     print_id(&mut out, &args.output, "backfill", &accepted.id, &accepted)?;
     out.flush()?;

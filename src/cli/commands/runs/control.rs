@@ -5,6 +5,7 @@ use std::io::Write as _;
 use quorate_api::client::Attribution;
 use quorate_api::time::Span;
 
+use super::target::{self, Target};
 use crate::cli::commands::workflows::schedule::report_backlogs;
 use crate::cli::render::output::{OutputArgs, print_id};
 use crate::cli::render::stdio::{eprint_line, stdout};
@@ -34,7 +35,7 @@ pub(crate) struct CancelArgs {
 /// Arguments of `quorate pause`.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct PauseArgs {
-    /// Run IDs, unique parts of IDs, @last, or workflow/NAME for all runs of a workflow
+    /// Run IDs, unique parts of IDs, @last, or a workflow (NAME or workflow/NAME) for all its runs
     #[arg(value_name = "TARGET", required = true)]
     what: Vec<String>,
     #[command(flatten)]
@@ -95,13 +96,15 @@ pub(crate) async fn pause(global: &Global, args: PauseArgs) -> anyhow::Result<Ex
     let client = connect::client(global).await?;
     let (mut out, words) = (stdout(), args.why.words());
     for what in &args.what {
-        if let Some(name) = what.strip_prefix("workflow/") {
-            let accepted = client.pause_workflow(name, &words).await?;
-            print_id(&mut out, &args.output, "workflow", &name, &accepted)?;
-        } else {
-            let id = connect::find_run(&client, what).await?;
-            let accepted = client.pause(id, &words).await?;
-            print_id(&mut out, &args.output, "run", &id, &accepted)?;
+        match target::resolve(&client, what).await? {
+            Target::Workflow(name) => {
+                let accepted = client.pause_workflow(name, &words).await?;
+                print_id(&mut out, &args.output, "workflow", &name, &accepted)?;
+            }
+            Target::Run(id) => {
+                let accepted = client.pause(id, &words).await?;
+                print_id(&mut out, &args.output, "run", &id, &accepted)?;
+            }
         }
         out.flush()?;
     }
@@ -119,21 +122,23 @@ pub(crate) async fn resume(global: &Global, args: ResumeArgs) -> anyhow::Result<
     let client = connect::client(global).await?;
     let (mut out, words) = (stdout(), args.why.words());
     for what in &args.what {
-        if let Some(name) = what.strip_prefix("workflow/") {
-            report_backlogs(&client, name).await?;
-            if dry_run {
-                continue;
+        match target::resolve(&client, what).await? {
+            Target::Workflow(name) => {
+                report_backlogs(&client, name).await?;
+                if dry_run {
+                    continue;
+                }
+                let accepted = client.resume_workflow(name).await?;
+                print_id(&mut out, &args.output, "workflow", &name, &accepted)?;
             }
-            let accepted = client.resume_workflow(name).await?;
-            print_id(&mut out, &args.output, "workflow", &name, &accepted)?;
-        } else {
-            let id = connect::find_run(&client, what).await?;
-            if dry_run {
-                eprint_line(format_args!("would resume run {id}"));
-                continue;
+            Target::Run(id) => {
+                if dry_run {
+                    eprint_line(format_args!("would resume run {id}"));
+                    continue;
+                }
+                let accepted = client.resume(id, &words).await?;
+                print_id(&mut out, &args.output, "run", &id, &accepted)?;
             }
-            let accepted = client.resume(id, &words).await?;
-            print_id(&mut out, &args.output, "run", &id, &accepted)?;
         }
         out.flush()?;
     }

@@ -5,30 +5,34 @@ use std::io::{self, Write};
 use quorate_api::client::{Client, Error, RunQuery};
 use quorate_api::time::Time;
 use quorate_api::view::{
-    AlertView, ArtifactView, InterventionView, ParamView, ParentView, RetryOfView, RunView,
-    TaskView, WorkerView, WorkflowView,
+    AlertView, ArtifactView, BundleFileView, InterventionView, ParamView, ParentView, RetryOfView,
+    RunView, TaskView, WorkerView, WorkflowView,
 };
-use quorate_model::{AlertRule, BackfillId, Name};
+use quorate_model::{AlertRule, BackfillId, BundleId, Name, UNSAVED_VERSION};
 use serde_json::Value;
 
 use super::submit;
+use super::target::{self, Target};
 use crate::cli::commands::admin::worker;
 use crate::cli::render::output::{
-    BOLD, Cell, OutputArgs, PLAIN, Table, paint, print_list, print_one,
+    BOLD, Cell, Format, OutputArgs, PLAIN, Table, counted, paint, print_list, print_one, size,
 };
 use crate::cli::render::progress::why;
 use crate::cli::render::rows::{TaskRow, state_of};
-use crate::cli::render::stdio::stdout;
+use crate::cli::render::stdio::{eprint_line, stdout};
 use crate::cli::render::worker_names::WorkerNames;
 use crate::cli::render::{duration, local_time};
 use crate::cli::session::connect::{self, now_ms};
 use crate::cli::session::exit::{Exit, Failure};
 use crate::cli::session::options::Global;
 
+/// How many project files of a workflow are listed by default.
+const FILES_SHOWN: usize = 20;
+
 /// Arguments of `quorate describe`.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct DescribeArgs {
-    /// Run ID (or a unique part of it), @last, workflow/NAME or worker/NAME
+    /// Run ID (or a unique part of it), @last, a workflow (NAME or workflow/NAME) or worker/NAME
     #[arg(value_name = "RESOURCE", default_value = "@last")]
     what: String,
     /// Name or ID, if the first argument is a kind: run, workflow or worker
@@ -50,16 +54,15 @@ pub(crate) async fn describe(global: &Global, mut args: DescribeArgs) -> anyhow:
     if args.what.starts_with("worker/") {
         return describe_worker(&client, &args).await;
     }
-    if let Some(name) = args.what.strip_prefix("workflow/") {
-        return describe_workflow(&client, name, &args).await;
-    }
     let recovery_hint = elsewhere(&args.what);
-    let id = match (connect::find_run(&client, &args.what).await, recovery_hint) {
+    let id = match (target::resolve(&client, &args.what).await, recovery_hint) {
+        (Ok(Target::Run(id)), _) => id,
+        (Ok(Target::Workflow(name)), _) => return describe_workflow(&client, name, &args).await,
         (Err(error), Some(recovery_hint)) if args.what.contains('/') || is_no_run(&error) => {
             let failure = Failure::new(Exit::Usage, format!("{} is not a run", args.what));
             return Err(failure.hint(recovery_hint).into());
         }
-        (found, _) => found?,
+        (Err(error), _) => return Err(error),
     };
     let run = client.run(id).await?;
     let mut out = stdout();
@@ -78,9 +81,11 @@ pub(crate) async fn describe(global: &Global, mut args: DescribeArgs) -> anyhow:
     let artifacts = client.artifacts(id).await.unwrap_or_default();
     let query = RunQuery { retry_of: Some(id), ..RunQuery::default() };
     let again = client.runs(&query).await?.items;
-    let zone =
-        client.workflow_version(run.workflow.as_str(), run.version).await.map(|one| one.timezone);
-    print_run(&mut out, &run, zone.ok().as_deref(), &again, now_ms())?;
+    let version = match run.version {
+        UNSAVED_VERSION => None,
+        version => client.workflow_version(run.workflow.as_str(), version).await.ok(),
+    };
+    print_run(&mut out, &run, version.as_ref(), &again, now_ms())?;
     let names = WorkerNames::for_tasks(&client, &tasks).await;
     print_tasks(&mut out, &args.output, &tasks, &names, &artifacts, now_ms())?;
     if !children.is_empty() {
@@ -124,6 +129,17 @@ async fn describe_workflow(
         print_one(&mut out, &args.output, &view, now_ms())?;
     } else {
         print_workflow(&mut out, &view)?;
+        if let Some(bundle) = view.bundle {
+            // The bundle may be unavailable while nodes are down. Show the rest anyway.
+            match client.bundle_files(bundle).await {
+                Ok(files) => {
+                    print_files(&mut out, bundle, &files, args.output.format == Format::Wide)?
+                }
+                Err(error) => {
+                    eprint_line(format_args!("warning: could not list the project files: {error}"))
+                }
+            }
+        }
     }
     out.flush()?;
     Ok(Exit::Done)
@@ -178,6 +194,27 @@ fn print_workflow(out: &mut dyn Write, view: &WorkflowView) -> io::Result<()> {
         field("Output", format!("{name}={text}"))?;
     }
     Ok(())
+}
+
+/// Lists the project files of a version. Only the wide format lists all of a large project.
+fn print_files(
+    out: &mut dyn Write,
+    bundle: BundleId,
+    files: &[BundleFileView],
+    is_wide: bool,
+) -> io::Result<()> {
+    let mut field = |name: &str, value: String| writeln!(out, "{BOLD}{name:<13}{PLAIN}{value}");
+    let total = size(files.iter().map(|file| file.size).sum());
+    field("Bundle", format!("{bundle} ({}, {total})", counted(files.len(), "file")))?;
+    let shown = if is_wide { files.len() } else { files.len().min(FILES_SHOWN) };
+    for file in &files[..shown] {
+        let mode = if file.executable { ", executable" } else { "" };
+        field("File", format!("{} ({}{mode})", file.path, size(file.size)))?;
+    }
+    match files.len() - shown {
+        0 => Ok(()),
+        more => field("", format!("and {more} more; -o wide lists all")),
+    }
 }
 
 /// Describes the type and constraints of a parameter.
@@ -279,7 +316,8 @@ fn print_tasks(
 
 /// Formats the logical date. Templates evaluate it in the workflow's zone, where it may fall on
 /// another day, so that time is shown too if it differs.
-fn logical_date(run: &RunView, workflow_zone: Option<&str>) -> String {
+fn logical_date(run: &RunView, version: Option<&WorkflowView>) -> String {
+    let workflow_zone = version.map(|version| version.timezone.as_str());
     let local = local_time::show(run.logical_time);
     match workflow_zone.and_then(|zone| local_time::in_other_zone(run.logical_time, zone)) {
         Some(there) => format!("{local} (workflow time: {there})"),
@@ -287,16 +325,26 @@ fn logical_date(run: &RunView, workflow_zone: Option<&str>) -> String {
     }
 }
 
+fn workflow_and_version(run: &RunView) -> String {
+    match run.version {
+        UNSAVED_VERSION => format!("{} (not saved)", run.workflow),
+        version => format!("{} v{version}", run.workflow),
+    }
+}
+
 fn print_run(
     out: &mut dyn Write,
     run: &RunView,
-    workflow_zone: Option<&str>,
+    version: Option<&WorkflowView>,
     again: &[RunView],
     now_ms: u64,
 ) -> io::Result<()> {
     let mut field = |name: &str, value: String| writeln!(out, "{BOLD}{name:<14}{PLAIN}{value}");
     field("Run", run.id.to_string())?;
-    field("Workflow", format!("{} v{}", run.workflow, run.version))?;
+    field("Workflow", workflow_and_version(run))?;
+    if let Some(bundle) = version.and_then(|version| version.bundle) {
+        field("Bundle", bundle.to_string())?;
+    }
     let state = run.state.text();
     field("State", format!("{}{state}{PLAIN}", paint(state)))?;
     if let Some(what) = &run.waits_for {
@@ -324,7 +372,7 @@ fn print_run(
         let (at, pending) = (local_time::show(*at), if *pending { " (pending)" } else { "" });
         field("Alert", format!("{} at {at} to {channel}{pending}", event.text()))?;
     }
-    field("Logical date", logical_date(run, workflow_zone))?;
+    field("Logical date", logical_date(run, version))?;
     if let Some(since) = run.data_since {
         field("Data since", local_time::show(since))?;
     }

@@ -2,6 +2,7 @@
 
 pub(crate) mod amend;
 pub(crate) mod approval;
+pub(crate) mod artifacts;
 pub(crate) mod backfill;
 pub(crate) mod control;
 pub(crate) mod decision;
@@ -13,5 +14,6 @@ pub(crate) mod local;
 pub(crate) mod logs;
 pub(crate) mod retry;
 pub(crate) mod submit;
+mod target;
 pub(crate) mod top;
 pub(crate) mod why;

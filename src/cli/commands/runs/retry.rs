@@ -5,11 +5,12 @@ use serde_json::{Map, Value};
 
 use super::control::ReasonArgs;
 use super::decision;
-use super::submit::{FollowArgs, param_value, show_preview, start_and_follow};
+use super::submit::{FollowArgs, show_preview, start_and_follow};
 use crate::cli::render::output::OutputArgs;
 use crate::cli::session::connect;
 use crate::cli::session::exit::{Exit, Failure};
 use crate::cli::session::options::{Global, key_value};
+use crate::cli::session::params::param_value;
 
 /// Arguments of `quorate retry`.
 #[derive(Clone, Debug, clap::Args)]

@@ -1,0 +1,274 @@
+//! `artifacts`: lists and downloads the files that the tasks of a run produced.
+
+use std::collections::BTreeMap;
+use std::fs::{self, Permissions};
+use std::io::{self, Write};
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::{Component, Path, PathBuf};
+
+use anyhow::{Context as _, bail};
+use futures_util::StreamExt as _;
+use quorate_api::client::Client;
+use quorate_api::page::Page;
+use quorate_api::view::ArtifactView;
+use quorate_model::RunId;
+
+use crate::cli::render::output::{OutputArgs, print_list};
+use crate::cli::render::stdio::{eprint_line, stdout};
+use crate::cli::session::connect::{self, now_ms};
+use crate::cli::session::exit::{Exit, Failure};
+use crate::cli::session::options::Global;
+use crate::cli::session::signals::Interrupts;
+use crate::cli::session::transfer;
+
+/// Subcommands of `quorate artifacts`.
+#[derive(Clone, Debug, clap::Subcommand)]
+pub(crate) enum ArtifactsVerb {
+    /// List the artifacts of a run
+    Ls(LsArgs),
+    /// Download artifacts of a run
+    Get(GetArgs),
+}
+
+/// Arguments of `quorate artifacts ls`.
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct LsArgs {
+    /// Run ID, a unique part of one, or @last
+    #[arg(default_value = "@last")]
+    run: String,
+    /// List only the artifacts of this task
+    #[arg(long)]
+    task: Option<String>,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+/// Arguments of `quorate artifacts get`.
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct GetArgs {
+    /// Run ID, a unique part of one, or @last
+    run: String,
+    /// Artifacts or folders of artifacts; without PATH and --task, all are saved as TASK/PATH
+    #[arg(value_name = "PATH")]
+    paths: Vec<String>,
+    /// Download only artifacts of this task
+    #[arg(long)]
+    task: Option<String>,
+    /// Directory to save the files in
+    #[arg(long, value_name = "DIR", default_value = ".")]
+    to: PathBuf,
+    /// Overwrite existing files
+    #[arg(long)]
+    force: bool,
+    /// Write one artifact to standard output instead of a file
+    #[arg(long, conflicts_with_all = ["to", "force"])]
+    stdout: bool,
+}
+
+/// Runs an `artifacts` subcommand.
+///
+/// # Errors
+///
+/// If the run, task or artifact does not exist, a download fails, or a target file exists.
+pub(crate) async fn artifacts(global: &Global, verb: ArtifactsVerb) -> anyhow::Result<Exit> {
+    let client = connect::client(global).await?;
+    match verb {
+        ArtifactsVerb::Ls(args) => {
+            let run = connect::find_run(&client, &args.run).await?;
+            let page = Page::whole(list(&client, run, args.task.as_deref()).await?);
+            let mut out = stdout();
+            print_list(&mut out, &args.output, &page.items, &page, now_ms())?;
+            out.flush()?;
+            Ok(Exit::Done)
+        }
+        ArtifactsVerb::Get(args) => {
+            let mut interrupts = Interrupts::new()?;
+            // Dropping the download removes its partial file.
+            tokio::select! {
+                result = get(&client, &args) => result,
+                () = interrupts.next() => Ok(Exit::Interrupted),
+            }
+        }
+    }
+}
+
+/// Lists the artifacts of a run, or of one of its tasks.
+async fn list(
+    client: &Client,
+    run: RunId,
+    task: Option<&str>,
+) -> anyhow::Result<Vec<ArtifactView>> {
+    let mut tasks = client.tasks(run).await?;
+    let mut artifacts = client.artifacts(run).await?;
+    if let Some(task) = task {
+        tasks.retain(|view| view.id.as_str() == task);
+        artifacts.retain(|artifact| artifact.task.as_str() == task);
+        if tasks.is_empty() {
+            let failure = Failure::new(Exit::NotFound, format!("run {run} has no task {task}"));
+            return Err(failure
+                .hint(format!("list its tasks with `quorate ls tasks {run}`"))
+                .into());
+        }
+    }
+    let mut reused = BTreeMap::<RunId, Vec<&str>>::new();
+    for view in &tasks {
+        if let Some(earlier) = view.done_by {
+            reused.entry(earlier).or_default().push(view.id.as_str());
+        }
+    }
+    for (earlier, ids) in reused {
+        eprint_line(format_args!(
+            "note: run {earlier} has the artifacts of the reused tasks: {}",
+            ids.join(", ")
+        ));
+    }
+    if tasks.iter().any(|view| !view.runs.is_empty()) {
+        eprint_line(format_args!(
+            "note: sub-workflows and for_each items keep their artifacts in child runs; list \
+             those with `quorate ls --of {run}`"
+        ));
+    }
+    Ok(artifacts)
+}
+
+async fn get(client: &Client, args: &GetArgs) -> anyhow::Result<Exit> {
+    let run = connect::find_run(client, &args.run).await?;
+    let all = list(client, run, args.task.as_deref()).await?;
+    let selected = select(&all, &args.paths, run)?;
+    if args.stdout {
+        let [artifact] = selected[..] else {
+            let message = format!("--stdout takes one artifact, but {} match", selected.len());
+            return Err(Failure::new(Exit::Usage, message).hint("give a PATH and --task").into());
+        };
+        // Not `stdout()`, which strips escape sequences and would corrupt binary files.
+        let mut out = io::stdout();
+        download(client, run, artifact, &mut out).await?;
+        out.flush()?;
+        return Ok(Exit::Done);
+    }
+    let is_by_task = args.paths.is_empty() && args.task.is_none();
+    // Check every target first, so that a refusal leaves nothing half downloaded.
+    let mut targets = BTreeMap::new();
+    for artifact in selected {
+        let task = if is_by_task { artifact.task.as_str() } else { "" };
+        let target = target(&args.to, &Path::new(task).join(&artifact.path), args.force)?;
+        if let Some(other) = targets.insert(target, artifact) {
+            let (first, second, path) = (&other.task, &artifact.task, &artifact.path);
+            let message = format!("tasks {first} and {second} both produced {path}");
+            let hint = "choose one with --task, or omit PATH to get one folder per task";
+            return Err(Failure::new(Exit::Usage, message).hint(hint).into());
+        }
+    }
+    let mut out = stdout();
+    for (target, artifact) in targets {
+        let saved = save(client, run, artifact, &target, args.force).await;
+        saved.with_context(|| format!("could not save {}", target.display()))?;
+        writeln!(out, "{}", target.display())?;
+        out.flush()?;
+    }
+    Ok(Exit::Done)
+}
+
+/// Returns the artifacts at or below `paths`, or all of them if there are no paths.
+fn select<'a>(
+    all: &'a [ArtifactView],
+    paths: &[String],
+    run: RunId,
+) -> Result<Vec<&'a ArtifactView>, Failure> {
+    let is_below = |artifact: &ArtifactView, path: &str| {
+        Path::new(&artifact.path).starts_with(path.trim_start_matches("./"))
+    };
+    if let Some(path) = paths.iter().find(|path| !all.iter().any(|one| is_below(one, path))) {
+        let failure = Failure::new(Exit::NotFound, format!("run {run} has no artifact {path}"));
+        return Err(failure.hint(format!("list them with `quorate artifacts ls {run}`")));
+    }
+    if all.is_empty() {
+        let failure = Failure::new(Exit::NotFound, format!("found no artifacts in run {run}"));
+        return Err(failure.hint("a finished task has the files that its `artifacts` key lists"));
+    }
+    let is_selected = |artifact: &&ArtifactView| {
+        paths.is_empty() || paths.iter().any(|path| is_below(artifact, path))
+    };
+    Ok(all.iter().filter(is_selected).collect())
+}
+
+/// Returns `folder/relative` if it is safe to write. The path comes from the server, so it must
+/// not lead out of `folder`, either by itself or through a link.
+fn target(folder: &Path, relative: &Path, force: bool) -> anyhow::Result<PathBuf> {
+    let mut path = folder.to_owned();
+    for component in relative.components().filter(|&part| part != Component::CurDir) {
+        let Component::Normal(name) = component else {
+            bail!("refusing to save {}, which is outside the target folder", relative.display());
+        };
+        path.push(name);
+        if path.is_symlink() {
+            let message = format!("refusing to write through the link {}", path.display());
+            let hint = "remove the link, or choose another folder with --to";
+            return Err(Failure::new(Exit::Conflict, message).hint(hint).into());
+        }
+    }
+    if !force && path.exists() {
+        let failure = Failure::new(Exit::Conflict, format!("{} already exists", path.display()));
+        let hint = "pass --force to overwrite it, or choose another folder with --to";
+        return Err(failure.hint(hint).into());
+    }
+    Ok(path)
+}
+
+/// Downloads to a temporary file and then renames it, so that `target` is never partial.
+async fn save(
+    client: &Client,
+    run: RunId,
+    artifact: &ArtifactView,
+    target: &Path,
+    force: bool,
+) -> anyhow::Result<()> {
+    let parent = target.parent().context("the path has no parent directory")?;
+    fs::create_dir_all(parent)?;
+    let mut file = tempfile::Builder::new()
+        .prefix(".quorate-")
+        .permissions(Permissions::from_mode(0o666))
+        .tempfile_in(parent)?;
+    download(client, run, artifact, &mut file).await?;
+    let renamed = if force { file.persist(target) } else { file.persist_noclobber(target) };
+    renamed.map_err(|failed| failed.error)?;
+    Ok(())
+}
+
+async fn download(
+    client: &Client,
+    run: RunId,
+    artifact: &ArtifactView,
+    out: &mut dyn Write,
+) -> anyhow::Result<()> {
+    let chunks = client.artifact(run, &artifact.path, Some(artifact.task.as_str())).await?;
+    let mut chunks = std::pin::pin!(chunks);
+    let bar = transfer::bar(&artifact.path, artifact.size.unwrap_or(0));
+    let mut received = 0;
+    while let Some(chunk) = chunks.next().await {
+        let chunk = chunk?;
+        out.write_all(&chunk)?;
+        received += chunk.len() as u64;
+        bar.set_position(received);
+    }
+    if let Some(size) = artifact.size.filter(|&size| size != received) {
+        bail!("received {received} of {size} bytes of {}; try again", artifact.path);
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_target_never_leaves_the_folder() {
+        let folder = tempfile::tempdir().unwrap();
+        let folder = folder.path();
+        std::os::unix::fs::symlink("elsewhere", folder.join("link")).unwrap();
+        for path in ["../up", "a/../../up", "/absolute", "link", "link/below"] {
+            assert!(target(folder, Path::new(path), true).is_err(), "{path}");
+        }
+        assert_eq!(target(folder, Path::new("./a/b"), false).unwrap(), folder.join("a/b"));
+    }
+}

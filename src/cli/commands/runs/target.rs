@@ -1,0 +1,62 @@
+//! Resolves an argument that refers to a run or to a workflow.
+
+use quorate_api::client::{Client, Error};
+use quorate_model::{Name, RunId};
+
+use crate::cli::render::stdio::eprint_line;
+use crate::cli::session::connect;
+use crate::cli::session::exit::{Exit, Failure};
+
+/// The subject of `describe`, `pause` or `resume`.
+#[derive(Debug)]
+pub(super) enum Target<'a> {
+    Run(RunId),
+    Workflow(&'a str),
+}
+
+/// Resolves a run ID, a unique part of one, `@last`, `workflow/NAME` or a bare workflow name.
+/// A word that identifies a run means that run, even if a workflow has the same name.
+///
+/// # Errors
+///
+/// If nothing matches, or the cluster is unreachable.
+pub(super) async fn resolve<'a>(client: &Client, word: &'a str) -> anyhow::Result<Target<'a>> {
+    if let Some(name) = word.strip_prefix("workflow/") {
+        return Ok(Target::Workflow(name));
+    }
+    if connect::is_run(word) || word.parse::<Name>().is_err() {
+        return connect::find_run(client, word).await.map(Target::Run);
+    }
+    let is_workflow = match client.workflow(word).await {
+        Ok(_) => true,
+        // A token that is limited to other workflows may still use a part of a run ID.
+        Err(error) if matches!(error.status(), Some(403 | 404)) => false,
+        Err(error) => return Err(error.into()),
+    };
+    match client.find_run(word).await {
+        Ok(run) => {
+            if is_workflow {
+                eprint_line(format_args!(
+                    "warning: {word} is a part of run ID {run}; for the workflow, write \
+                     workflow/{word}"
+                ));
+            }
+            Ok(Target::Run(run))
+        }
+        Err(Error::NoSuchRun(_) | Error::Ambiguous { .. }) if is_workflow => {
+            Ok(Target::Workflow(word))
+        }
+        // The word is not a valid part of a run ID.
+        Err(error) if error.status() == Some(400) && is_workflow => Ok(Target::Workflow(word)),
+        Err(error) if error.status() == Some(400) && !is_hexadecimal(word) => {
+            let failure =
+                Failure::new(Exit::NotFound, format!("no run or workflow matches {word}"));
+            Err(failure.hint("list them with `quorate ls` and `quorate ls workflows`").into())
+        }
+        Err(error) => Err(error.into()),
+    }
+}
+
+fn is_hexadecimal(word: &str) -> bool {
+    word.bytes().all(|byte| byte.is_ascii_hexdigit() || byte == b'-')
+}
