@@ -1,13 +1,11 @@
 //! Replaying the format 1 log gives the same states as in the released binary, byte for byte.
-//!
-//! `State::hash` is not compared, because it may change between versions.
 
 use std::fs;
 
-use quorate_model::{LogIndex, State};
+use quorate_model::{FormatVersion, LogIndex, State};
 use quorate_raft::{ENTRIES_MAX, Logged, Node, Options, Start};
 
-use crate::harness::{DEADLINE, Sandbox, fixture};
+use crate::harness::{DEADLINE, Sandbox, fixture, fixture_json};
 
 /// Returns the encoded states that the released binary wrote, by index: the snapshot's, then the
 /// backup's.
@@ -73,6 +71,21 @@ fn released_backup_decodes_without_loss() {
     let sandbox = Sandbox::with(&[]);
     let unpacked = quorate_raft::unpack(&sandbox.path("backup.snapshot"), &sandbox.path("history"));
     assert_encodes_as(&unpacked.expect("the backup is intact").state, &last);
+}
+
+/// Nodes of different releases compare their hashes during an upgrade. The hash depends on the
+/// architecture, and the fixture was made on a 64-bit little-endian one.
+#[test]
+#[cfg(all(target_pointer_width = "64", target_endian = "little"))]
+fn released_state_keeps_its_hash_and_its_format() {
+    let sandbox = Sandbox::with(&[]);
+    let unpacked = quorate_raft::unpack(&sandbox.path("backup.snapshot"), &sandbox.path("history"));
+    let state = unpacked.expect("the backup is intact").state;
+    let released = fixture_json("cluster.json");
+    assert_eq!(format!("{:016x}", state.hash()), released["backup"]["state_hash"]);
+    for &run in state.runs().keys() {
+        assert_eq!(state.worker_format(run), FormatVersion::V1, "an old worker can execute {run}");
+    }
 }
 
 #[test]

@@ -334,6 +334,18 @@ mod tests {
     }
 
     #[test]
+    fn names_may_use_any_script() {
+        let text = "${{ params.日期 }} ${{ [params.हिन्दी * 2][0] }}";
+        assert_eq!(names(text), ["params.हिन्दी", "params.日期"]);
+        let mut context = Context::default();
+        context.set("params", &serde_json::json!({"日期": "今天", "हिन्दी": 2}));
+        assert_eq!(render(text, &context).as_deref(), Ok("今天 4"));
+        assert_eq!(evaluate_condition("params.日期 == '今天'", &context), Ok(true));
+        assert!(render("${{ params.月份 }}", &context).unwrap_err().to_string().contains("月份"));
+        assert_eq!(words::words("हिन्दी"), [words::Word::Name("हिन्दी")]);
+    }
+
+    #[test]
     fn a_statement_makes_a_template() {
         let text = "A${% if 1 < 2 %}yes${% endif %}${%- set x = 1 %}";
         assert_eq!(render(text, &Context::default()).as_deref(), Ok("Ayes"));

@@ -102,7 +102,7 @@ pub(crate) fn placed(inner: &str) -> Vec<(Range<usize>, Word<'_>)> {
     let (mut words, mut at) = (Vec::new(), 0);
     while let Some(char) = inner[at..].chars().next() {
         let rest = &inner[at..];
-        let is_part = |c: char| c.is_alphanumeric() || c == '_';
+        let is_part = |c: char| c.is_alphanumeric() || unicode_ident::is_xid_continue(c);
         let (length, word) = if is_part(char) {
             let length = rest.find(|c| !is_part(c)).unwrap_or(rest.len());
             (length, Word::Name(&rest[..length]))

@@ -17,6 +17,7 @@ use crate::types::task::{
 };
 use crate::types::timer::Timer;
 use crate::types::token::TOKENS_MAX;
+use crate::types::workflow::validate::SCHEDULES_MAX;
 use crate::types::workflow::{Action, DefinitionId, Hook, PoolShare, Resources, TaskDefinition};
 
 impl State {
@@ -27,6 +28,8 @@ impl State {
     /// Describes the first violated invariant.
     pub fn check(&self) -> Result<(), String> {
         self.check_definitions()?;
+        self.check_bundles()?;
+        self.check_removed_schedules()?;
         self.check_queue()?;
         self.check_workers()?;
         self.check_pools()?;
@@ -58,6 +61,26 @@ impl State {
             self.stored_definitions().iter().map(|(&id, stored)| (id, stored.uses)).collect();
         ensure(uses == counted, || {
             format!("definition use counts are {counted:?}, expected {uses:?}")
+        })
+    }
+
+    /// The bundle of every stored definition is listed, and marked as used.
+    fn check_bundles(&self) -> Result<(), String> {
+        self.bundles_in_use().iter().try_for_each(|id| {
+            let is_used = self.bundles.get(id).is_some_and(|found| found.last_used.is_some());
+            ensure(is_used, || format!("bundle {id} is in use, but not listed as used"))
+        })
+    }
+
+    /// Removed schedules belong to a stored workflow, and no name is defined or remembered twice.
+    fn check_removed_schedules(&self) -> Result<(), String> {
+        self.removed_schedules.iter().try_for_each(|(workflow, removed)| {
+            let found = self.workflows.get(workflow);
+            let mut names: BTreeSet<_> = found.iter().flat_map(|w| w.schedules.keys()).collect();
+            let is_valid = found.is_some()
+                && (1..=SCHEDULES_MAX).contains(&removed.len())
+                && removed.iter().all(|one| names.insert(&one.name));
+            ensure(is_valid, || format!("the removed schedules of {workflow} are {removed:?}"))
         })
     }
 

@@ -65,8 +65,8 @@ impl State {
         Ok(TaskProject { bundle, workspace, owner })
     }
 
-    /// Whether a later task takes this task's artifacts as an input. The consumer may be in the same
-    /// run, or name a `for_each` or sub-workflow task of an ancestor that contains this task.
+    /// Whether a later task takes this task's artifacts as an input. The consumer may be in the
+    /// same run, or name a `for_each` or sub-workflow task of an ancestor that contains this task.
     #[must_use]
     pub fn are_artifacts_taken(&self, task: TaskId) -> bool {
         self.task_definition(task).is_ok_and(|spec| !spec.artifacts.is_empty())

@@ -134,9 +134,9 @@ pub const NAME_UTF8_BYTES_MAX: usize = 240;
 /// The name of a workflow, a task, a label, a parameter or an output: a letter, a digit or `_`,
 /// followed by letters, digits, `.`, `_` or `-`.
 ///
-/// Letters and digits may be of any script, and may carry combining marks. A name must be in Unicode
-/// normalization form C, so that names are compared byte by byte. A name that is not ASCII needs
-/// format 2.
+/// Letters and digits may be of any script, and may carry combining marks. A name must be in
+/// Unicode normalization form C, so that names can be compared byte by byte. A name that is not
+/// ASCII needs format 2.
 ///
 /// Unicode tables differ between releases, so only parsing a string or JSON consults them. Apply
 /// never does, and binary decoding accepts any character outside ASCII.

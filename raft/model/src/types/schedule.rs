@@ -263,8 +263,8 @@ impl Schedule {
         }
     }
 
-    /// Continues a removed schedule at `now`, with its history and its own pause. The times at which
-    /// it was not defined are not its scheduled times, so they are neither run nor recorded.
+    /// Continues a removed schedule at `now`, with its history and its own pause. Times at which it
+    /// was not defined are not its scheduled times, so they are neither run nor recorded.
     pub(crate) fn restored(&self, now: UnixMs) -> Self {
         Self {
             cursor: self.cursor.max(now),

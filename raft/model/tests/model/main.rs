@@ -5,6 +5,7 @@ mod life_cycle;
 mod notation;
 mod performance;
 mod poison;
+mod project;
 mod random_commands;
 mod replicas;
 mod rng;

@@ -22,6 +22,8 @@
 //!   sensor (`?NAME`), which also needs `poll`. Join terms with `&` or `|`; `&` binds tighter. The
 //!   timeout is optional and may be followed by `/skip`, `/patient`, `/failed` or `/ended`.
 //! - `poll=1000/3000`: polls every second for up to three seconds. `/skip` may follow.
+//! - `keep`: the task has artifacts. `take=a,b`: its inputs. `glob=` and `to=` apply to the last.
+//! - `workdir=`, and `pip=` for a requirements file.
 //!
 //! `wide=300/10` is a workflow of 300 tasks, each of which needs the ten before it.
 
@@ -29,8 +31,8 @@ use std::collections::BTreeMap;
 
 use quorate_model::workflow::{
     Action, Approval, Arm, Call, Definition, Dependency, EventSource, ExpectedResult, ForEach,
-    Node, OnTimeout, OnWaitTimeout, Param, ParamKind, Poll, PoolShare, RetryCause, Rules, Switch,
-    TaskDefinition, Term, TriggerDefinition, Wait,
+    Input, Node, OnTimeout, OnWaitTimeout, Param, ParamKind, Poll, PoolShare, RetryCause, Rules,
+    Switch, TaskDefinition, Term, TriggerDefinition, Wait,
 };
 use quorate_model::{DurationMs, Json, Name};
 use serde_json::json;
@@ -108,6 +110,7 @@ fn set(line: &str, task: &mut TaskDefinition, option: &str) -> Result<(), String
     let Some((key, value)) = option.split_once('=') else {
         match option {
             "noop" => task.action = Action::Noop,
+            "keep" => task.artifacts = vec!["out".to_owned()],
             "disabled" => task.disabled = true,
             "continue" => task.continue_on_failure = true,
             rule => {
@@ -158,6 +161,27 @@ fn set(line: &str, task: &mut TaskDefinition, option: &str) -> Result<(), String
         "pool" => task.demand.pool = Some(pool(value)?),
         "priority" => task.priority = value.parse().map_err(|error| format!("{key}: {error}"))?,
         "offer" => task.dispatch_timeout = Some(DurationMs(number()?)),
+        _ => set_workspace(line, task, key, value)?,
+    }
+    Ok(())
+}
+
+fn set_workspace(
+    line: &str,
+    task: &mut TaskDefinition,
+    key: &str,
+    value: &str,
+) -> Result<(), String> {
+    let (workspace, text) = (task.workspace.0.get_or_insert_default(), Some(value.to_owned()));
+    match key {
+        "workdir" => workspace.workdir = text,
+        "pip" => workspace.requirements = text,
+        "take" => {
+            let input = |task| Input { task, path: None, to: None };
+            workspace.inputs.extend(positions(line, value)?.into_iter().map(input));
+        }
+        "glob" => workspace.inputs.last_mut().ok_or("glob needs take")?.path = text,
+        "to" => workspace.inputs.last_mut().ok_or("to needs take")?.to = text,
         _ => return Err(format!("no option {key}")),
     }
     Ok(())

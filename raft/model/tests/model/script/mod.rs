@@ -9,10 +9,12 @@
 //!     [schedule=LINE]                      see `schedule_notation`
 //!     [output=TEXT] [outputs=N]            a workflow output, and the number of copies
 //!     [triggers=NAME[/failed],...]         starts a run when a run of NAME ends
+//!     [bundle=N]                           the project files
 //! delete NAME [expect=VERSION]
 //! start RUN NAME [LINE] [version=N] [params=JSON] [vars=JSON] [about=MS] [key=KEY] [priority=N]
 //!     [LABEL=VALUE]... [from=TASK] [until=TASK], or [behind=TASK:END,...] [first=TASK]
 //!                                          LINE: an inline workflow; about: the logical date
+//!     [bundle=N] [save=false]              only with LINE
 //! again RUN EARLIER failed|all|from=TASK|only=TASK               reruns a finished run
 //! cancel RUN [REASON]
 //! pause RUN|WORKFLOW [BY] [REASON] · resume RUN|WORKFLOW [BY] [REASON]
@@ -29,7 +31,7 @@
 //! drain WORKER [REASON] · eligible WORKER · withdraw WORKER [epoch=N] · return WORKER
 //! clock WORKER sound|unsound [ppm=N] [epoch=N]
 //! set variable NAME JSON [expect=VERSION]
-//! set environment NAME [VARIABLE=VALUE]... [expect=VERSION]
+//! set environment NAME [VARIABLE=VALUE]... [setup=SCRIPT] [expect=VERSION]
 //! set secret NAME [key=N] [bytes=N]
 //! set calendar NAME [include=DAYS] [exclude=DAYS] [shift=next|previous]
 //! unset variable|environment|secret|calendar NAME [expect=VERSION]
@@ -44,6 +46,10 @@
 //! pool NAME SLOTS [expect=VERSION] · unpool NAME [expect=VERSION]
 //! upgrade VERSION [release_hold=true] · version      raises the cluster version; shows it
 //! plan_mixed WORKER RUN                    the plan if that worker is too old for that run
+//! upload N [bytes=N] · collect N... [unused_since=MS]            lists and removes bundles
+//! bundles · unused MS                      unused: the plan for this retention of the history
+//! project TASK · formats                   what a worker prepares; the format that it needs
+//! users WORKFLOW · intervals               its dependents; the data interval of each run
 //! tick · prune RUN... · mint
 //! advance SCHEDULE fire|pass|wait [AT] [after=MS] [version=N] [next=MS]
 //! pause_schedule SCHEDULE [BY] [REASON] · resume_schedule SCHEDULE
@@ -78,6 +84,7 @@ mod answer;
 mod matrix;
 mod names;
 mod operator;
+mod project;
 mod propose;
 mod schedule;
 mod setting;
@@ -96,6 +103,7 @@ use quorate_model::{
 
 use crate::replicas::Replicas;
 use names::Names;
+pub(crate) use project::bundle_id;
 
 pub(crate) type Outcome<T> = Result<T, Box<dyn Error>>;
 
@@ -154,6 +162,9 @@ impl goldenscript::Runner for Script {
             "interventions" => self.show_interventions(args.next_pos())?,
             "version" => operator::show_version(&self.replicas.state),
             "plan_mixed" => self.show_mixed_plan(&mut args)?,
+            verb @ ("bundles" | "unused" | "project" | "formats" | "intervals" | "users") => {
+                self.show_project(verb, &mut args)?
+            }
             "hash" => self.compare_hashes(),
             "status" => {
                 self.statuses.push(matrix::case(&mut args)?);
@@ -208,7 +219,7 @@ impl goldenscript::Runner for Script {
             }
         };
         args.reject_next()?;
-        Ok(self.names.shorten(&out))
+        Ok(project::shorten(self.names.shorten(&out)))
     }
 
     fn end_script(&mut self) -> Outcome<()> {

@@ -27,7 +27,7 @@ use serde_json::json;
 use super::answer::{answer_line, consequences};
 use super::operator::{amend, delete_run, eligibility, set_pool, upgrade};
 use super::schedule::{refuse_event, steer};
-use super::{Outcome, Script, alert, names, setting, token};
+use super::{Outcome, Script, alert, names, project, setting, token};
 use crate::{notation, schedule_notation};
 
 pub(super) type Args<'a> = ArgumentConsumer<'a>;
@@ -155,6 +155,7 @@ impl Script {
             "forget" => Command::ForgetWorker(ForgetWorker { worker: next(args, "worker")? }),
             "delete_run" => Command::DeleteRun(delete_run(args)?),
             "upgrade" => Command::UpgradeCluster(upgrade(args)?),
+            "upload" | "collect" => self.bundle_command(verb, args)?,
             "mint" => Command::MintNodeId(MintNodeId {}),
             "advance" => Command::AdvanceSchedule(Box::new(self.advance(args)?)),
             "backfill" => Command::StartBackfill(Box::new(self.backfill(args)?)),
@@ -193,7 +194,7 @@ impl Script {
         let name: Name = next(args, "workflow")?;
         let state = &self.replicas.state;
         let source = match args.next_pos() {
-            Some(line) => WorkflowSource::Inline { name, definition: notation::workflow(line)? },
+            Some(line) => project::inline(name, line, args)?,
             None => {
                 let latest = || state.workflows().get(&name).map_or(1, |found| found.latest().0);
                 let version = take(args, "version")?.unwrap_or_else(latest);
@@ -202,6 +203,7 @@ impl Script {
         };
         let definition = match &source {
             WorkflowSource::Inline { definition, .. }
+            | WorkflowSource::Unsaved { definition, .. }
             | WorkflowSource::Executed { definition, .. } => Some(definition.clone()),
             WorkflowSource::Stored { name, version } => {
                 let workflow = state.workflows().get(name);
@@ -430,6 +432,7 @@ fn put(args: &mut Args<'_>) -> Outcome<PutWorkflow> {
         let param = Param { kind, default, rules: Rules::default(), description: String::new() };
         definition.params.insert(name.parse()?, param);
     }
+    definition.bundle = project::bundle(args)?;
     definition.vars = setting::variables(args)?;
     definition.environment = args.take_key("environment").map(str::to_owned);
     if let Some(value) = args.take_key("env") {

@@ -39,10 +39,11 @@ pub(super) fn set(args: &mut Args<'_>) -> Outcome<PutSetting> {
             None => Json::new(&serde_json::from_str(required(args, "value")?)?),
         }),
         SettingKind::Environment => {
+            let setup = take(args, "setup")?;
             let mut env = BTreeMap::new();
             env.extend(bytes.map(|bytes| ("A".to_owned(), "x".repeat(bytes - 1))));
             env.extend(labels(args)?.into_iter().map(|(name, value)| (name.to_string(), value)));
-            SettingValue::Environment(env)
+            SettingValue::environment(env, setup)
         }
         SettingKind::Calendar => {
             let days = |text: Option<&str>| {

@@ -286,7 +286,9 @@ fn plan_line(command: &Command) -> String {
                     .secrets
                     .iter()
                     .map(|slot| format!(" {} in {:?} at {}", slot.secret, slot.place, slot.at));
-                format!(": {} {:?}{}", details.params, details.env, secrets.collect::<String>())
+                let setup = details.setup.iter().map(|setup| format!(" after {setup:?}"));
+                let extras: String = secrets.chain(setup).collect();
+                format!(": {} {:?}{extras}", details.params, details.env)
             });
             format!("assign {} to {}{}\n", assign.task, assign.worker, details.unwrap_or_default())
         }
@@ -313,6 +315,8 @@ fn plan_line(command: &Command) -> String {
         | Command::PruneHistory(_)
         | Command::MintNodeId(_)
         | Command::UpgradeCluster(_)
+        | Command::PutBundle(_)
+        | Command::DeleteBundles(_)
         | Command::DecideTask(_)
         | Command::SetEligibility(_)
         | Command::WithdrawWorker(_)
