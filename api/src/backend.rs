@@ -7,9 +7,10 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use quorate_model::command::RewrapSecrets;
 use quorate_model::{
-    Answer, ArchivedRun, Attempt, AuditRecord, DurationMs, Event, KeyId, LogIndex, Name, Request,
-    RunEnd, RunId, RunSummary, Sealed, State, TaskId, UnixMs, WorkerId,
+    Answer, ArchivedRun, Attempt, AuditRecord, BundleId, DurationMs, Event, KeyId, LogIndex, Name,
+    Request, RunEnd, RunId, RunSummary, Sealed, State, TaskId, UnixMs, WorkerId,
 };
+use quorate_wire::bundle;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{broadcast, mpsc};
 
@@ -114,6 +115,27 @@ pub trait Backend: Send + Sync + 'static {
     /// Reads part of an attempt's log or artifact from a worker that has it.
     async fn read(&self, read: Read) -> Result<Chunk, ReadError>;
 
+    /// Stores the archive of a bundle. Returns once its hash and contents are valid and a quorum of
+    /// voters has it on disk; the caller then proposes `PutBundle`. An error in the stream aborts
+    /// the upload. By default, bundles are not supported.
+    async fn put_bundle(
+        &self,
+        _id: BundleId,
+        _archive: ByteStream,
+    ) -> Result<bundle::Summary, BundleError> {
+        Err(BundleError::Storage("this server does not store bundles".to_owned()))
+    }
+
+    /// Opens the archive of a bundle at its start, after fetching it from a peer if necessary.
+    async fn open_bundle(&self, id: BundleId) -> Result<std::fs::File, BundleError> {
+        Err(BundleError::NotFound(format!("bundle {id} not found")))
+    }
+
+    /// Returns the maximum size of an uploaded archive, in bytes.
+    fn bundle_max_size(&self) -> u64 {
+        bundle::SIZE_MAX_DEFAULT
+    }
+
     /// Encrypts a secret with the cluster's key, or with this node's newest key if there are no
     /// secrets yet.
     ///
@@ -168,6 +190,26 @@ pub enum LogReadError {
     /// Reading from disk failed.
     #[error(transparent)]
     Store(#[from] StoreError),
+}
+
+/// An error from storing or opening a bundle.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum BundleError {
+    /// The upload is not a valid bundle, or does not match its id.
+    #[error("{0}")]
+    Invalid(String),
+    /// No node has the bundle.
+    #[error("{0}")]
+    NotFound(String),
+    /// Too few nodes could be reached. Try again.
+    #[error("{0}")]
+    Unavailable(String),
+    /// Reading or writing this node's disk failed.
+    #[error("{0}")]
+    Storage(String),
+    /// The cluster cannot accept the bundle now, for example because a disk is full.
+    #[error(transparent)]
+    Propose(#[from] ProposeError),
 }
 
 /// A file streamed in chunks.

@@ -29,11 +29,11 @@ use axum::{Router, middleware};
 pub use quorate_client as client;
 pub use quorate_spec as spec;
 pub use quorate_wire::header::{
-    APPLIED, IDEMPOTENCY_KEY, INDEX, KNOWN_LEADER, LAST_CONTACT, LOG_OFFSET, NODE, REPLAYED,
-    REQUEST_ID,
+    APPLIED, DEPENDENTS, IDEMPOTENCY_KEY, INDEX, KNOWN_LEADER, LAST_CONTACT, LOG_OFFSET, NODE,
+    REPLAYED, REQUEST_ID,
 };
 pub use quorate_wire::request::{WAIT_DEFAULT, WAIT_MAX};
-pub use quorate_wire::{diff, encoding, error, graph, page, request, time, token, view};
+pub use quorate_wire::{bundle, diff, encoding, error, graph, page, request, time, token, view};
 pub use server::auth_mode::AuthMode;
 pub use server::context::{STREAMS_MAX, WAITS_MAX};
 pub use server::feed::EVENTS_KEPT_MAX;

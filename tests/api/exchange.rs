@@ -8,6 +8,7 @@ pub(crate) mod mask;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
+use quorate_api::bundle::Writer;
 use quorate_api::{ROUTES, Route};
 use serde_json::Value;
 
@@ -72,7 +73,7 @@ impl Play {
 
     /// Parses a line, filling in the values saved so far.
     pub(crate) fn step(&self, line: &str) -> Step {
-        let filled = self.names.iter().fold(line.to_owned(), |text, (name, value)| {
+        let filled = self.names.iter().fold(with_bundle(line), |text, (name, value)| {
             text.replace(&format!("{{{name}}}"), value)
         });
         let signed = filled.strip_prefix("signed ");
@@ -139,6 +140,15 @@ impl Play {
     }
 }
 
+/// Fills in `{archive}` and `{bundle}` with a small bundle and its ID.
+fn with_bundle(line: &str) -> String {
+    let mut writer = Writer::new(Vec::new());
+    writer.add("scripts/hello.sh", true, 8, &b"echo hi\n"[..]).expect("the file is valid");
+    let (summary, archive) = writer.finish().expect("the archive is in memory");
+    let archive = String::from_utf8(archive).expect("a tar of ASCII files is ASCII");
+    line.replace("{bundle}", &summary.id.to_string()).replace("{archive}", &archive)
+}
+
 /// The most specific route that matches a request.
 #[track_caller]
 pub(crate) fn route(ask: &Ask) -> &'static Route {
@@ -187,8 +197,8 @@ fn show(answer: &Answer, json: Option<Value>, out: &mut String) {
             }
         }
         _ => match std::str::from_utf8(&answer.body) {
-            Ok(text) => text.lines().take(LINES_MAX).for_each(write_line),
-            Err(_) => write_line("(bytes)"),
+            Ok(text) if !text.contains('\0') => text.lines().take(LINES_MAX).for_each(write_line),
+            Ok(_) | Err(_) => write_line("(bytes)"),
         },
     }
 }

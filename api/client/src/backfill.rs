@@ -2,7 +2,7 @@
 
 use quorate_model::BackfillId;
 use quorate_wire::page::Page;
-use quorate_wire::request::{Attribution, CreateBackfillRequest};
+use quorate_wire::request::{Attribution, BackfillTimes, CreateBackfillRequest};
 use quorate_wire::view::{BackfillAccepted, BackfillView, ScheduledTimeView};
 use reqwest::Method;
 
@@ -34,6 +34,33 @@ impl Client {
     ) -> Result<Page<ScheduledTimeView>, Error> {
         let request = Request::write(Method::POST, "/v1/backfills").query("dry_run", &true);
         self.view(request.json(options)).await
+    }
+
+    /// Starts a backfill of a workflow that has no schedule. `options.schedule` names the workflow.
+    ///
+    /// # Errors
+    ///
+    /// See [`Error`].
+    pub async fn backfill_with(
+        &self,
+        options: &CreateBackfillRequest,
+        times: &BackfillTimes,
+    ) -> Result<BackfillAccepted, Error> {
+        self.view(Request::write(Method::POST, "/v1/backfills").fields(options, times)).await
+    }
+
+    /// Lists the logical dates that [`backfill_with`](Self::backfill_with) would run.
+    ///
+    /// # Errors
+    ///
+    /// See [`Error`].
+    pub async fn plan_backfill_with(
+        &self,
+        options: &CreateBackfillRequest,
+        times: &BackfillTimes,
+    ) -> Result<Page<ScheduledTimeView>, Error> {
+        let request = Request::write(Method::POST, "/v1/backfills").query("dry_run", &true);
+        self.view(request.fields(options, times)).await
     }
 
     /// Lists all retained backfills, newest first.

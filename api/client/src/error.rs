@@ -1,5 +1,7 @@
 //! The client's error type.
 
+use std::path::PathBuf;
+
 use quorate_model::RunId;
 use quorate_wire::error::Problem;
 
@@ -51,6 +53,22 @@ pub enum Error {
         /// Some of the matching runs.
         found: Vec<RunId>,
     },
+}
+
+/// An error from uploading a file.
+#[derive(Debug, thiserror::Error)]
+pub enum UploadError {
+    /// The file could not be read.
+    #[error("cannot read {}", path.display())]
+    Read {
+        /// The file.
+        path: PathBuf,
+        /// The cause.
+        source: std::io::Error,
+    },
+    /// The request failed.
+    #[error(transparent)]
+    Api(#[from] Error),
 }
 
 impl Error {

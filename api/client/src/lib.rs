@@ -27,6 +27,7 @@
 //! ```
 
 mod backfill;
+mod bundle;
 mod channel;
 mod cluster;
 mod compat;
@@ -41,6 +42,7 @@ mod setting;
 mod stream;
 mod token;
 mod upgrade;
+mod upload;
 mod workflow;
 
 use std::sync::Arc;
@@ -50,13 +52,15 @@ use bytes::Bytes;
 use futures_util::Stream;
 use serde::de::DeserializeOwned;
 
-pub use error::Error;
+pub use error::{Error, UploadError};
 pub use retry::{Part, Retry};
-pub use run::{ApprovalDecision, RunQuery, Start, TaskDecision, WorkflowRef};
+pub use run::{ApprovalDecision, InlineOptions, RunQuery, Start, TaskDecision, WorkflowRef};
 pub use stream::{LogQuery, Watch};
 pub use token::AuditQuery;
 
-pub use quorate_wire::request::{Attribution, CreateBackfillRequest, CreateTokenRequest, Order};
+pub use quorate_wire::request::{
+    Attribution, BackfillTimes, CreateBackfillRequest, CreateTokenRequest, Order,
+};
 
 #[doc(hidden)]
 pub use compat::*;

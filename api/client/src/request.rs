@@ -9,9 +9,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::{Stream, TryStreamExt as _};
+pub(crate) use quorate_wire::encoding::percent_encode as segment;
 use quorate_wire::error::Problem;
 use quorate_wire::header::IDEMPOTENCY_KEY;
-use reqwest::header::{AUTHORIZATION, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
+use reqwest::header::{
+    AUTHORIZATION, CONTENT_LENGTH, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue,
+};
 use reqwest::{Method, Response, StatusCode, Url};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -20,6 +23,7 @@ use tokio::time::{Instant, sleep, timeout};
 use uuid::Uuid;
 
 use crate::error::Error;
+use crate::upload::Upload;
 
 /// Timeout of one try, on top of any long-poll wait. It is a second longer than the server's own
 /// timeout, so that the server gets to report the outcome.
@@ -36,6 +40,9 @@ const BACKOFF_MAX: Duration = Duration::from_secs(1);
 
 /// Maximum size of a buffered response, in bytes: enough for 1,000 tasks with full outputs.
 const RESPONSE_BYTES_MAX: usize = 256 * 1024 * 1024;
+
+/// Tries per address whose duration does not count against the deadline of an upload.
+const UPLOAD_ROUNDS: usize = 2;
 
 /// The server addresses and the HTTP client. Shared by the clones of a client.
 #[derive(Debug)]
@@ -55,6 +62,8 @@ pub(crate) struct Request {
     query: Vec<(Cow<'static, str>, String)>,
     headers: Vec<(HeaderName, String)>,
     body: Option<Bytes>,
+    /// A file that is sent instead of `body`.
+    upload: Option<Arc<Upload>>,
     /// How long the server is asked to hold the request in a long poll.
     long_poll: Duration,
     /// Whether it is safe to retry when the outcome of a try is unknown.
@@ -69,6 +78,7 @@ impl Request {
             query: Vec::new(),
             headers: Vec::new(),
             body: None,
+            upload: None,
             long_poll: Duration::ZERO,
             is_repeatable: true,
         }
@@ -139,6 +149,13 @@ impl Request {
     /// Sets a body of the given media type.
     pub(crate) fn body(self, media: &str, body: impl Into<Bytes>) -> Self {
         Self { body: Some(body.into()), ..self.header(CONTENT_TYPE, media) }
+    }
+
+    /// Streams a file of the given media type as the body.
+    pub(crate) fn upload(self, media: &str, upload: Arc<Upload>) -> Self {
+        let request =
+            self.header(CONTENT_TYPE, media).header(CONTENT_LENGTH, upload.size.to_string());
+        Self { upload: Some(upload), ..request }
     }
 
     /// Returns the path and query for logging. Headers and body may contain secrets.
@@ -280,7 +297,7 @@ impl Endpoints {
         deadline: Duration,
         take: ReadMode,
     ) -> Result<Received, Error> {
-        let deadline = Instant::now() + deadline + request.long_poll;
+        let mut deadline = Instant::now() + deadline + request.long_poll;
         let (mut backoff, mut tries, mut in_doubt) = (BACKOFF_MIN, 0, false);
         let mut at = self.preferred.load(Ordering::Relaxed);
         // The most severe error so far, and the longest time a server took to return an error.
@@ -295,10 +312,11 @@ impl Endpoints {
                 self.addresses[at],
                 request.target()
             );
-            let outcome = timeout(time, self.try_once(&request, at, take)).await;
-            let lost =
-                |_| TryOutcome::Lost(format!("{} did not respond in time", self.addresses[at]));
-            let outcome = outcome.unwrap_or_else(lost);
+            let outcome = self.try_within(time, &request, at, take).await;
+            let mut took = now.elapsed();
+            if request.upload.is_some() && tries < UPLOAD_ROUNDS * self.urls.len() {
+                deadline += std::mem::take(&mut took);
+            }
             let node = &self.addresses[at];
             tracing::debug!(
                 "{} {node}{}: {outcome} in {:.1?}",
@@ -317,7 +335,7 @@ impl Endpoints {
                     if !problem.retryable || (in_doubt && !request.is_repeatable) {
                         return Err(Error::Problem(problem));
                     }
-                    refusal = refusal.max(now.elapsed());
+                    refusal = refusal.max(took);
                     Error::Problem(problem)
                 }
                 TryOutcome::Unheard(reason) => self.connection_error(in_doubt, reason),
@@ -353,6 +371,26 @@ impl Endpoints {
         Error::Unreachable { addresses: self.addresses.join(", "), reason }
     }
 
+    /// Makes one try. An upload is limited by its progress, and any other request by `time`.
+    async fn try_within(
+        &self,
+        time: Duration,
+        request: &Request,
+        at: usize,
+        take: ReadMode,
+    ) -> TryOutcome {
+        let attempt = Box::pin(self.try_once(request, at, take));
+        let outcome = match &request.upload {
+            Some(upload) => upload.unless_idle(attempt).await,
+            None => timeout(time, attempt).await.ok(),
+        };
+        if request.upload.as_ref().is_some_and(|upload| upload.is_unreadable()) {
+            return TryOutcome::Odd("cannot read the file to upload".to_owned());
+        }
+        let lost = || TryOutcome::Lost(format!("{} did not respond in time", self.addresses[at]));
+        outcome.unwrap_or_else(lost)
+    }
+
     async fn try_once(&self, ask: &Request, at: usize, take: ReadMode) -> TryOutcome {
         let mut url = self.urls[at].clone();
         url.set_path(&ask.path);
@@ -362,6 +400,9 @@ impl Endpoints {
         }
         if let Some(body) = &ask.body {
             request = request.body(body.clone());
+        }
+        if let Some(upload) = &ask.upload {
+            request = request.body(upload.body());
         }
         let response = match request.send().await {
             Ok(response) => response,
@@ -448,19 +489,6 @@ fn merge(parts: [serde_json::Result<Value>; 2]) -> Map<String, Value> {
         Ok(_) | Err(_) => unreachable!("request bodies are structs with string keys"),
     };
     parts.into_iter().flat_map(fields).collect()
-}
-
-/// Percent-encodes a path segment.
-pub(crate) fn segment(text: &str) -> String {
-    let mut encoded = String::with_capacity(text.len());
-    for byte in text.bytes() {
-        if byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) {
-            encoded.push(char::from(byte));
-        } else {
-            encoded.push_str(&format!("%{byte:02X}"));
-        }
-    }
-    encoded
 }
 
 #[cfg(test)]

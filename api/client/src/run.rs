@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::Stream;
-use quorate_model::{ManualAction, RunId};
+use quorate_model::{BundleId, ManualAction, RunId};
 use quorate_wire::page::{PAGE_LIMIT_DEFAULT, Page};
 use quorate_wire::request::{
     ApprovalInputs, ApprovalResponse, Attribution, InlineWorkflow, StartRunRequest,
@@ -21,6 +21,7 @@ use serde_json::{Map, Value};
 use tokio::time::Instant;
 
 use crate::Client;
+use crate::bundle::with_bundle;
 use crate::error::Error;
 use crate::request::{Request, segment};
 use crate::workflow::path as path_of_workflow;
@@ -87,6 +88,36 @@ pub enum WorkflowRef {
         /// The name to use if the file has none.
         name: String,
     },
+}
+
+/// Options for running a [`WorkflowRef::Inline`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct InlineOptions {
+    /// The uploaded bundle of the workflow's project files.
+    pub bundle: Option<BundleId>,
+    /// Whether to store the file as a new version. Default: true. An unsaved run has version 0.
+    pub save: bool,
+}
+
+impl Default for InlineOptions {
+    fn default() -> Self {
+        Self { bundle: None, save: true }
+    }
+}
+
+impl InlineOptions {
+    /// Sets the bundle.
+    #[must_use]
+    pub fn with_bundle(self, bundle: Option<BundleId>) -> Self {
+        Self { bundle, ..self }
+    }
+
+    /// Sets whether the file is stored as a new version.
+    #[must_use]
+    pub fn with_save(self, save: bool) -> Self {
+        Self { save, ..self }
+    }
 }
 
 /// An operator's action on a task.
@@ -170,7 +201,20 @@ impl Client {
     ///
     /// See [`Error`].
     pub async fn start(&self, start: &Start) -> Result<Started, Error> {
-        self.view(start_request(start, false)).await
+        self.start_with(start, InlineOptions::default()).await
+    }
+
+    /// Starts a run, with options that apply if the workflow is inline.
+    ///
+    /// # Errors
+    ///
+    /// See [`Error`].
+    pub async fn start_with(
+        &self,
+        start: &Start,
+        options: InlineOptions,
+    ) -> Result<Started, Error> {
+        self.view(start_request(start, options, false)).await
     }
 
     /// Previews a run without starting it.
@@ -179,7 +223,20 @@ impl Client {
     ///
     /// See [`Error`].
     pub async fn preview(&self, start: &Start) -> Result<Preview, Error> {
-        self.view(start_request(start, true)).await
+        self.preview_with(start, InlineOptions::default()).await
+    }
+
+    /// Previews a run, with options that apply if the workflow is inline.
+    ///
+    /// # Errors
+    ///
+    /// See [`Error`].
+    pub async fn preview_with(
+        &self,
+        start: &Start,
+        options: InlineOptions,
+    ) -> Result<Preview, Error> {
+        self.view(start_request(start, options, true)).await
     }
 
     /// Lists a page of runs, newest first.
@@ -388,7 +445,7 @@ impl Client {
     }
 }
 
-fn start_request(start: &Start, dry_run: bool) -> Request {
+fn start_request(start: &Start, options: InlineOptions, dry_run: bool) -> Request {
     #[rustfmt::skip]
     let Start {
         what, params, vars, labels, priority, note, logical_time, from, until, run_id, key,
@@ -413,7 +470,8 @@ fn start_request(start: &Start, dry_run: bool) -> Request {
         }
         WorkflowRef::Inline { source, name } => {
             let workflow = InlineWorkflow { workflow: Value::String(source), name: Some(name) };
-            Request::write(Method::POST, "/v1/runs").fields(&body, &workflow)
+            let request = Request::write(Method::POST, "/v1/runs").fields(&body, &workflow);
+            with_bundle(request, options.bundle).query_if("save", (!options.save).then_some(false))
         }
     };
     match key {

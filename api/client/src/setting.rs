@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use quorate_model::VersionTag;
 use quorate_wire::request::{Empty, SecretValue};
 use quorate_wire::view::{
-    Calendar, Content, Environment, Put, Secret, SecretKeyView, SettingView, Variable,
+    Calendar, Content, Environment, EnvironmentDefinition, Put, Secret, SecretKeyView, SettingView,
+    Variable,
 };
 use reqwest::Method;
 use serde::Serialize;
@@ -61,6 +62,20 @@ impl Client {
         expected: Option<VersionTag>,
     ) -> Result<Put, Error> {
         self.put::<Environment>(name, &Environment { env: env.clone() }, expected).await
+    }
+
+    /// Like [`put_environment`](Self::put_environment), with an optional setup script.
+    ///
+    /// # Errors
+    ///
+    /// See [`Error`].
+    pub async fn put_environment_definition(
+        &self,
+        name: &str,
+        environment: &EnvironmentDefinition,
+        expected: Option<VersionTag>,
+    ) -> Result<Put, Error> {
+        self.put::<EnvironmentDefinition>(name, environment, expected).await
     }
 
     /// Creates or replaces a calendar.

@@ -1,13 +1,16 @@
 //! Workflows.
 
-use quorate_model::VersionTag;
+use quorate_model::{BundleId, VersionTag};
 use quorate_wire::page::Page;
 use quorate_wire::request::Empty;
-use quorate_wire::view::{Put, ValidationResult, VersionSummary, WorkflowSummary, WorkflowView};
+use quorate_wire::view::{
+    DependentView, Put, ValidationResult, VersionSummary, WorkflowSummary, WorkflowView,
+};
 use reqwest::Method;
 use reqwest::header::{IF_MATCH, IF_NONE_MATCH};
 
 use crate::Client;
+use crate::bundle::with_bundle;
 use crate::error::Error;
 use crate::request::{Request, segment};
 
@@ -49,8 +52,23 @@ impl Client {
         source: &str,
         expected: Option<VersionTag>,
     ) -> Result<Put, Error> {
+        self.put_workflow_with_bundle(name, source, None, expected).await
+    }
+
+    /// Like [`put_workflow`](Self::put_workflow), with the uploaded bundle of its project files.
+    ///
+    /// # Errors
+    ///
+    /// See [`Error`].
+    pub async fn put_workflow_with_bundle(
+        &self,
+        name: &str,
+        source: &str,
+        bundle: Option<BundleId>,
+        expected: Option<VersionTag>,
+    ) -> Result<Put, Error> {
         let request = Request::write(Method::PUT, path(name)).body(YAML, source.to_owned());
-        self.view(expecting(request, expected)).await
+        self.view(expecting(with_bundle(request, bundle), expected)).await
     }
 
     /// Restores an earlier version as the latest.
@@ -75,6 +93,16 @@ impl Client {
     ) -> Result<(), Error> {
         let request = expecting(Request::write(Method::DELETE, path(name)), expected);
         self.endpoints.bytes(request, self.deadline).await.map(drop)
+    }
+
+    /// Lists the workflows that call a workflow, wait for it or are triggered by it.
+    ///
+    /// # Errors
+    ///
+    /// See [`Error`]; `no-such-route` from a server of an older release.
+    pub async fn workflow_dependents(&self, name: &str) -> Result<Vec<DependentView>, Error> {
+        let request = self.read(format!("{}/dependents", path(name)));
+        self.view(request).await.map(|page: Page<DependentView>| page.items)
     }
 
     /// Lists a page of a workflow's versions, newest first.
@@ -107,9 +135,22 @@ impl Client {
     ///
     /// See [`Error`].
     pub async fn validate(&self, source: &str) -> Result<ValidationResult, Error> {
+        self.validate_with_bundle(source, None).await
+    }
+
+    /// Like [`validate`](Self::validate), with the uploaded bundle of its project files.
+    ///
+    /// # Errors
+    ///
+    /// See [`Error`].
+    pub async fn validate_with_bundle(
+        &self,
+        source: &str,
+        bundle: Option<BundleId>,
+    ) -> Result<ValidationResult, Error> {
         let request =
             Request::write(Method::POST, "/v1/workflows/validate").body(YAML, source.to_owned());
-        self.view(request).await
+        self.view(with_bundle(request, bundle)).await
     }
 }
 

@@ -8,6 +8,7 @@ use axum::extract::ConnectInfo;
 use axum::http::request::Parts;
 use axum::http::{HeaderName, HeaderValue, Method, Request, header};
 use axum::response::{IntoResponse, Response};
+use quorate_wire::encoding::ascii_url;
 use quorate_wire::error::{Code, Problem};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -100,7 +101,7 @@ impl Api {
         headers: &[(HeaderName, &str)],
         body: Body,
     ) -> Result<Response, PageError> {
-        let mut request = Request::builder().method(method).uri(uri);
+        let mut request = Request::builder().method(method).uri(ascii_url(uri));
         for (name, value) in headers {
             request = request.header(name, *value);
         }

@@ -3,6 +3,7 @@
 use axum::extract::{FromRequest, Request};
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
+use quorate_wire::encoding::ascii_url;
 
 use super::Console;
 use super::api::PageError;
@@ -32,7 +33,7 @@ impl Form {
 pub(crate) fn back_to(path: &str) -> Response {
     // Browsers treat `//host` and `/\host` as other sites.
     let is_ours = path.starts_with('/') && !path[1..].starts_with(['/', '\\']);
-    let path = HeaderValue::from_str(path).ok().filter(|_| is_ours);
+    let path = HeaderValue::from_str(&ascii_url(path)).ok().filter(|_| is_ours);
     let path = path.unwrap_or_else(|| HeaderValue::from_static("/"));
     (StatusCode::SEE_OTHER, [(header::LOCATION, path)]).into_response()
 }
@@ -45,6 +46,7 @@ mod tests {
     fn never_redirects_to_another_site() {
         let goes_to = |path| back_to(path).headers()[header::LOCATION].clone();
         assert_eq!(goes_to("/runs?state=failed"), "/runs?state=failed");
+        assert_eq!(goes_to("/workflows/日%E6%8A%A5"), "/workflows/%E6%97%A5%E6%8A%A5");
         for elsewhere in ["//evil.example", "/\\evil.example", "https://evil.example", "", "/\n"] {
             assert_eq!(goes_to(elsewhere), "/", "{elsewhere:?}");
         }

@@ -35,7 +35,7 @@ use crate::server::middleware::compression;
 use api::Api;
 use fragment::FragmentCache;
 use pages::{
-    approval, audit, backfill, channel, cluster, docs, editor, home, log, pool, run, runs,
+    approval, audit, backfill, channel, cluster, docs, editor, files, home, log, pool, run, runs,
     schedule, setting, start, task, token, trend, version, worker, workflow,
 };
 use widgets::picture::LayoutCache;
@@ -73,6 +73,7 @@ pub(crate) fn router(api: Router, app: Arc<AppState>) -> Router {
         .route("/workflows/{name}", get(workflow::page))
         .route("/workflows/{name}/trend", get(trend::page))
         .route("/workflows/{name}/versions", get(version::page))
+        .route("/workflows/{name}/files", get(files::page))
         .route("/workflows/{name}/edit", get(editor::page).post(editor::save))
         .route("/workflows/{name}/run", get(start::page).post(start::submit))
         .route("/workflows/{name}/{act}", post(actions::send))

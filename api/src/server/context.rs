@@ -8,6 +8,7 @@ use quorate_wire::error::Code;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::auth_mode::AuthMode;
+use super::bundle::BundleReader;
 use super::error::ApiError;
 use super::feed::Feed;
 use super::inflight::Inflight;
@@ -18,6 +19,9 @@ pub const STREAMS_MAX: usize = 1_000;
 
 /// Maximum blocking queries per node. Each costs little more than a connection.
 pub const WAITS_MAX: usize = 10_000;
+
+/// Maximum concurrent bundle uploads per node. Each may fill a temporary file up to the size limit.
+const UPLOADS_MAX: usize = 16;
 
 /// Timeout for connecting to the leader.
 const CONNECT_MAX: Duration = Duration::from_secs(2);
@@ -35,6 +39,8 @@ pub(crate) struct AppState {
     pub(crate) inflight: Arc<Inflight>,
     /// HTTP client for requests to other nodes.
     pub(crate) http: reqwest::Client,
+    pub(crate) bundles: Arc<BundleReader>,
+    uploads: Arc<Semaphore>,
     streams: Arc<Semaphore>,
     waits: Arc<Semaphore>,
 }
@@ -73,6 +79,8 @@ impl AppState {
             token_use,
             inflight,
             http,
+            bundles: BundleReader::new(),
+            uploads: Arc::new(Semaphore::new(UPLOADS_MAX)),
             streams,
             waits,
         }
@@ -99,6 +107,11 @@ impl AppState {
     /// Acquires a permit to hold while a stream is open.
     pub(crate) fn open_stream(&self) -> Result<OwnedSemaphorePermit, ApiError> {
         permit(&self.streams, STREAMS_MAX)
+    }
+
+    /// Acquires a permit to hold while a bundle is uploaded.
+    pub(crate) fn open_upload(&self) -> Result<OwnedSemaphorePermit, ApiError> {
+        permit(&self.uploads, UPLOADS_MAX)
     }
 
     /// Acquires a permit to hold while a request waits for a change.

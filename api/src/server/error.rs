@@ -9,7 +9,7 @@ use quorate_model::{Name, Rejection, RunId};
 use quorate_wire::error::{Code, Problem, ValidationIssue};
 use quorate_wire::header::REPLAYED;
 
-use crate::backend::{KeyError, LogReadError, ProposeError, ReadError, StoreError};
+use crate::backend::{BundleError, KeyError, LogReadError, ProposeError, ReadError, StoreError};
 
 /// Value of `Retry-After`, in seconds: about the duration of an election.
 const RETRY_AFTER_SECONDS: &str = "1";
@@ -110,6 +110,7 @@ impl From<Rejection> for ApiError {
             | Rejection::BadPool { .. }
             | Rejection::BadScope { .. }
             | Rejection::BadBackfill { .. } => (Code::Validation, None),
+            Rejection::NoSuchBundle { .. } => (Code::NoSuchBundle, None),
             Rejection::NoSuchPool { .. } => (Code::NoSuchPool, None),
             Rejection::NoSuchToken { .. } => (Code::NoSuchToken, None),
             Rejection::TokenExists { .. } => (Code::TokenExists, None),
@@ -149,6 +150,7 @@ impl From<Rejection> for ApiError {
             | Rejection::NoFreeSlot { .. }
             | Rejection::TooManySettings { .. }
             | Rejection::TooManyTokens
+            | Rejection::TooManyBundles { .. }
             | Rejection::SecretsChanged
             | Rejection::Ineligible { .. }
             | Rejection::ScheduleMovedOn { .. }
@@ -199,6 +201,18 @@ impl From<LogReadError> for ApiError {
             LogReadError::NotKept(detail) => Self::new(Code::NoSuchEntry, detail),
             LogReadError::Propose(error) => error.into(),
             LogReadError::Store(error) => error.into(),
+        }
+    }
+}
+
+impl From<BundleError> for ApiError {
+    fn from(error: BundleError) -> Self {
+        match error {
+            BundleError::Invalid(detail) => Self::new(Code::Validation, detail),
+            BundleError::NotFound(detail) => Self::new(Code::NoSuchBundle, detail),
+            BundleError::Unavailable(detail) => Self::new(Code::BundleUnavailable, detail),
+            BundleError::Storage(detail) => Self::new(Code::Internal, detail),
+            BundleError::Propose(error) => error.into(),
         }
     }
 }

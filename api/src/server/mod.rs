@@ -13,6 +13,7 @@
 
 pub(crate) mod auth_mode;
 pub(crate) mod body;
+pub(crate) mod bundle;
 pub(crate) mod commit;
 pub(crate) mod context;
 pub(crate) mod error;

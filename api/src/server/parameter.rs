@@ -80,6 +80,18 @@ pub const PARAMETERS: &[Parameter] = &[
     ("before", "Time", "Return only actions performed before this time."),
     ("name", "Name", "Workflow name to use if the file does not set one."),
     (
+        "bundle",
+        "BundleId",
+        "ID of the uploaded bundle that holds the workflow's project files. Required to store or \
+         run a workflow that has `files`, `python.requirements` or `sql.file`.",
+    ),
+    (
+        "save",
+        "bool",
+        "Pass `false` to run the file without storing a version. The run has version 0. Default: \
+         `true`.",
+    ),
+    (
         "format",
         "yaml|json",
         "`yaml` returns the file as submitted, and `json` the parsed workflow. Default: chosen by \

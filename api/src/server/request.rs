@@ -250,10 +250,16 @@ impl FromRequest<Arc<AppState>> for WriteRequest {
     async fn from_request(request: Request, app: &Arc<AppState>) -> Result<Self, ApiError> {
         let (mut parts, body) = request.into_parts();
         let context = RequestContext::from_request_parts(&mut parts, app).await?;
-        let body = read_body_with_timeout(body).await?;
+        Self::new(context, read_body_with_timeout(body).await?).await
+    }
+}
+
+impl WriteRequest {
+    /// Waits until no other request with the same idempotency key is in progress.
+    pub(crate) async fn new(context: RequestContext, body: Bytes) -> Result<Self, ApiError> {
         let key = context.key(&body)?;
         let guard = match &key {
-            Some(key) => Some(Arc::new(app.inflight.begin(&key.key).await?)),
+            Some(key) => Some(Arc::new(context.app.inflight.begin(&key.key).await?)),
             None => None,
         };
         Ok(Self { context, body, key, _guard: guard })

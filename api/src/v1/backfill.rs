@@ -1,27 +1,29 @@
 //! Backfills: runs for past scheduled times.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use axum::Json;
 use axum::http::StatusCode;
 use axum::response::IntoResponse as _;
+use jiff::civil::DateTime;
 use quorate_expression::{RunFacts, Zone};
 use quorate_model::command::{BackfillSegment, SetBackfillStatus, StartBackfill};
 use quorate_model::plan::{DueSchedule, Ticks, Variables, dependent_workflows};
+use quorate_model::workflow::Definition;
 use quorate_model::{
-    BACKFILL_TIMES_MAX, Backfill, BackfillId, BackfillStatus, BackfillTime, Command, Name, Reply,
-    RunId, ScheduleId, SettingKind, UnixMs,
+    BACKFILL_TIMES_MAX, Backfill, BackfillId, BackfillStatus, BackfillTime, Command, MAIN, Name,
+    Reply, RunId, ScheduleId, SettingKind, UnixMs,
 };
 use quorate_wire::error::Code;
 use quorate_wire::page::Page;
-use quorate_wire::request::{Attribution, CreateBackfillRequest, Empty, Order};
-use quorate_wire::time::{Time, now};
+use quorate_wire::request::{Attribution, BackfillTimes, CreateBackfillRequest, Order};
+use quorate_wire::time::{Span, Time, now};
 use quorate_wire::view::{BackfillAccepted, BackfillView, ScheduledTimeView, zone_of};
 use serde_json::{Map, Value};
 
 use super::document::refused;
-use super::schedule::{has_no_schedule, no_such_schedule};
+use super::schedule::{missing_schedule, no_such_schedule, resolve};
 use crate::server::body::invalid;
 use crate::server::context::AppState;
 use crate::server::error::ApiError;
@@ -29,6 +31,8 @@ use crate::server::feed::Topic;
 use crate::server::long_poll::READ_PARAMETERS;
 use crate::server::request::{Path, RequestContext, WriteRequest};
 use crate::server::response::{ApiResult, found};
+
+const DAY_MS: u64 = 24 * 3_600_000;
 
 /// `GET /v1/backfills`: list backfills, newest first. Finished backfills are included while they
 /// are retained.
@@ -71,13 +75,14 @@ fn find(app: &AppState, id: BackfillId) -> Result<Arc<Backfill>, ApiError> {
     found.ok_or_else(|| ApiError::new(Code::NoSuchBackfill, format!("backfill {id} not found")))
 }
 
-/// `POST /v1/backfills`: start a backfill.
+/// `POST /v1/backfills`: start a backfill. For a workflow without a schedule, set `every` or
+/// `dates`.
 pub(super) async fn create(write: WriteRequest) -> ApiResult {
     let query = write.context.query(&["dry_run"])?;
     let is_dry = query.flag("dry_run")?;
-    let (body, Empty {}) = write.fields()?;
+    let (body, times) = write.fields()?;
     write.context.app.backend.catch_up().await?;
-    let planned = plan(&write.context.app, body);
+    let planned = plan(&write.context.app, body, &times);
     if is_dry {
         return Ok(
             Json(Page::whole(scheduled_times(&write.context.app, &planned?))).into_response()
@@ -95,7 +100,13 @@ fn scheduled_times(app: &AppState, start: &StartBackfill) -> Vec<ScheduledTimeVi
     let times = portions.flat_map(|portion| {
         let id = &portion.schedule;
         let found = app.with_state(|state| DueSchedule::find(state, id));
-        let zone = found.and_then(|found| found.definition().map(zone_of)).unwrap_or_default();
+        let zone = found.and_then(|found| found.definition().map(zone_of)).or_else(|| {
+            app.with_state(|state| {
+                let (_, latest) = state.workflows().get(&id.workflow)?.latest();
+                Some(workflow_zone(state.definition(latest.definition)))
+            })
+        });
+        let zone = zone.unwrap_or_default();
         let schedule = Some(id).filter(|_| !start.dependents.is_empty());
         let view = |at: &BackfillTime| ScheduledTimeView::of(at.at, &zone).of_schedule(schedule);
         portion.instants.iter().map(view).collect::<Vec<_>>()
@@ -104,38 +115,31 @@ fn scheduled_times(app: &AppState, start: &StartBackfill) -> Vec<ScheduledTimeVi
 }
 
 /// Validates the request against the current workflow and builds the command.
-fn plan(app: &AppState, body: CreateBackfillRequest) -> Result<StartBackfill, ApiError> {
+fn plan(
+    app: &AppState,
+    body: CreateBackfillRequest,
+    times: &BackfillTimes,
+) -> Result<StartBackfill, ApiError> {
     let earlier = body.failed_of.map(|id| find(app, id)).transpose()?;
     let schedule: ScheduleId = match &earlier {
         Some(earlier) => earlier.schedule.clone(),
-        None => body
-            .schedule
-            .clone()
-            .ok_or_else(|| invalid("schedule", "is required unless failed_of is set"))?,
-    };
-    let found = app.with_state(|state| DueSchedule::find(state, &schedule));
-    let missing = || app.with_state(|state| has_no_schedule(state, &schedule));
-    let found = found.ok_or_else(missing)?;
-    let definition = found.definition().ok_or_else(|| no_such_schedule(&schedule))?;
-    let ticks = found.ticks().map_err(|reason| ApiError::new(Code::Conflict, reason))?;
-    let is_descending = body.order == Order::Descending;
-    let zone = zone_of(definition);
-    let (mut instants, mut span) = (Vec::new(), None);
-    if let Some(earlier) = &earlier {
-        let at = |&position: &u32| earlier.instants.get(position as usize).copied();
-        instants.extend(earlier.failed.iter().filter_map(at));
-    } else if !body.instants.is_empty() {
-        if body.instants.len() > BACKFILL_TIMES_MAX {
-            return Err(invalid(
-                "instants",
-                format!("at most {BACKFILL_TIMES_MAX} scheduled times are allowed"),
-            ));
+        None => {
+            let id = body.schedule.as_ref();
+            let id =
+                id.ok_or_else(|| invalid("schedule", "is required unless failed_of is set"))?;
+            app.with_state(|state| resolve(state, id))
         }
-        instants = parse_times(&body.instants, &ticks, &zone)?;
-    } else {
-        let asked = TimeRange::read(&body, &zone)?;
-        (instants, span) = (asked.instants(&ticks)?, Some(asked));
-    }
+    };
+    let failed = earlier.as_ref().map(|earlier| {
+        let at = |&position: &u32| earlier.instants.get(position as usize).copied();
+        earlier.failed.iter().filter_map(at).collect()
+    });
+    let Selection { version, definition, params, mut instants, mut spans } =
+        match app.with_state(|state| DueSchedule::find(state, &schedule)) {
+            Some(found) => Selection::scheduled(&found, &body, times, failed)?,
+            None => Selection::unscheduled(app, &schedule, &body, times, failed)?,
+        };
+    let is_descending = body.order == Order::Descending;
     if is_descending {
         instants.reverse();
     }
@@ -143,35 +147,128 @@ fn plan(app: &AppState, body: CreateBackfillRequest) -> Result<StartBackfill, Ap
         let detail = format!("{schedule} has no scheduled times in this range");
         return Err(ApiError::new(Code::NoSuchInstant, detail));
     };
-    let params = earlier.as_ref().map_or(&definition.params, |earlier| &earlier.params);
-    let params = merge_params(body.params, &found, params.value())?;
-    check(app, &found, &params, first)?;
+    let params = earlier.as_ref().map_or(params, |earlier| earlier.params.value());
+    let params = merge_params(body.params, &definition, params)?;
+    check(app, &schedule.workflow, &definition, &params, first)?;
     let dependents = if body.dependents {
-        let mut spans = match span {
-            Some(span) => vec![span],
-            None => instants.iter().map(|one| TimeRange::until_next(one.at, &ticks)).collect(),
-        };
         spans.sort_unstable_by_key(|span| span.from);
         dependents(app, &schedule.workflow, &spans, is_descending)?
     } else {
         Vec::new()
     };
-    let (version, params) = (found.version, quorate_model::Json::new(&params));
+    let params = quorate_model::Json::new(&params);
     let first = BackfillSegment { schedule, version, instants, params };
     let word = quorate_model::Attribution { by: body.by, reason: body.reason };
     Ok(StartBackfill { first, dependents, parallel: body.parallel.unwrap_or(1), word })
 }
 
-/// Overrides the schedule's parameters with the requested ones.
+/// The runs that a request selects.
+struct Selection {
+    version: u32,
+    definition: Arc<Definition>,
+    /// The parameters that apply unless the request overrides them.
+    params: Value,
+    instants: Vec<BackfillTime>,
+    /// The periods that a backfill of dependent workflows covers.
+    spans: Vec<TimeRange>,
+}
+
+impl Selection {
+    /// Selects times of a schedule. `failed` holds the failed times of an earlier backfill.
+    fn scheduled(
+        found: &DueSchedule,
+        body: &CreateBackfillRequest,
+        times: &BackfillTimes,
+        failed: Option<Vec<BackfillTime>>,
+    ) -> Result<Self, ApiError> {
+        if *times != BackfillTimes::default() {
+            let why = format!(
+                "applies only to a workflow without a schedule; select times of the schedule {} \
+                 by a range or by instants",
+                found.id
+            );
+            return Err(invalid(if times.every.is_some() { "every" } else { "dates" }, why));
+        }
+        let schedule = found.definition().ok_or_else(|| no_such_schedule(&found.id))?;
+        let ticks = found.ticks().map_err(|reason| ApiError::new(Code::Conflict, reason))?;
+        let (zone, mut spans) = (zone_of(schedule), Vec::new());
+        let instants = if let Some(failed) = failed {
+            failed
+        } else if body.instants.is_empty() {
+            let range = TimeRange::read(body, &zone)?;
+            spans.push(range);
+            range.instants(&ticks)?
+        } else {
+            check_count("instants", &body.instants)?;
+            parse_times(&body.instants, &ticks, &zone)?
+        };
+        if spans.is_empty() && body.dependents {
+            spans.extend(instants.iter().map(|one| TimeRange::until_next(one.at, &ticks)));
+        }
+        let (version, definition) = (found.version, Arc::clone(&found.definition));
+        Ok(Self { version, definition, params: schedule.params.value(), instants, spans })
+    }
+
+    /// Selects logical dates for a workflow that has no schedule.
+    fn unscheduled(
+        app: &AppState,
+        id: &ScheduleId,
+        body: &CreateBackfillRequest,
+        times: &BackfillTimes,
+        failed: Option<Vec<BackfillTime>>,
+    ) -> Result<Self, ApiError> {
+        let (version, definition) = app.with_state(|state| {
+            let found = state.workflows().get(&id.workflow);
+            let found =
+                found.filter(|found| found.schedules.is_empty() && id.name.as_str() == MAIN);
+            let (number, version) = found.ok_or_else(|| missing_schedule(state, id))?.latest();
+            Ok::<_, ApiError>((number, Arc::clone(state.definition(version.definition))))
+        })?;
+        let (zone, mut spans) = (workflow_zone(&definition), Vec::new());
+        // Without a schedule, `instants` means the same as `dates`.
+        let dates = [&times.dates[..], &body.instants[..]].concat();
+        let has_range = body.from.is_some() || body.to.is_some();
+        let instants = match (failed, &times.every, dates.is_empty()) {
+            (Some(failed), None, true) => failed,
+            (None, Some(every), true) => {
+                let range = TimeRange::read(body, &zone)?;
+                spans.push(range);
+                range.every(every, &zone)?
+            }
+            (None, None, false) if !has_range => parse_dates(&dates, &zone)?,
+            (None, None, true) => {
+                let detail = format!(
+                    "workflow {id} has no schedule; give an interval, as in `quorate backfill {id} \
+                     --from 2026-11-01 --every 1d`, or a list of dates"
+                );
+                return Err(ApiError::new(Code::NoSuchSchedule, detail));
+            }
+            _ => {
+                let why = "set only one of dates, failed_of, and a range with every";
+                return Err(invalid(if dates.is_empty() { "every" } else { "dates" }, why));
+            }
+        };
+        if spans.is_empty() && body.dependents {
+            spans.extend(instants.iter().map(|&one| TimeRange::covered_by(one, &zone)));
+        }
+        Ok(Self { version, definition, params: Value::Object(Map::new()), instants, spans })
+    }
+}
+
+fn workflow_zone(definition: &Definition) -> Zone {
+    definition.timezone.as_deref().and_then(Zone::named).unwrap_or_default()
+}
+
+/// Overrides the default parameters with the requested ones.
 fn merge_params(
     given: Map<String, Value>,
-    found: &DueSchedule,
+    definition: &Definition,
     mut params: Value,
 ) -> Result<Value, ApiError> {
     for (name, value) in given {
         // Strings are converted to the parameter's type, as on the command line.
         let value = match value.as_str() {
-            Some(text) => quorate_spec::coerce(&found.definition, &name, text)
+            Some(text) => quorate_spec::coerce(definition, &name, text)
                 .map_err(|found| refused(vec![found]))?,
             None => value,
         };
@@ -204,11 +301,14 @@ fn dependents(
             instants.extend(span.instants(&ticks)?);
             at_most(instants.len())?;
         }
+        // Spans may overlap.
+        instants.sort_unstable_by_key(|time| time.at);
+        instants.dedup_by_key(|time| time.at);
         if is_descending {
             instants.reverse();
         }
         let Some(first) = instants.first().copied() else { continue };
-        check(app, one, &definition.params.value(), first)?;
+        check(app, &one.id.workflow, &one.definition, &definition.params.value(), first)?;
         let (schedule, version, params) = (one.id.clone(), one.version, definition.params.clone());
         portions.push(BackfillSegment { schedule, version, instants, params });
     }
@@ -218,22 +318,22 @@ fn dependents(
 /// Checks that the first run could start, so that invalid parameters are reported now.
 fn check(
     app: &AppState,
-    found: &DueSchedule,
+    workflow: &Name,
+    definition: &Definition,
     params: &Value,
     first: BackfillTime,
 ) -> Result<(), ApiError> {
-    let definition = &found.definition;
     let facts = RunFacts {
         id: RunId::default().to_string(),
         trigger: "backfill".to_owned(),
         logical_time_ms: first.at.0,
         data_since_ms: first.since.0,
-        zone: definition.timezone.as_deref().and_then(Zone::named).unwrap_or_default(),
+        zone: workflow_zone(definition),
     };
     let given = params.as_object().cloned().unwrap_or_default();
     let of_all = app.with_state(|state| state.settings(SettingKind::Variable));
     let vars = Variables::new(of_all, definition, &BTreeMap::new());
-    let checked = quorate_spec::given_to_run(&found.id.workflow, definition, &given, &facts, vars);
+    let checked = quorate_spec::given_to_run(workflow, definition, &given, &facts, vars);
     checked.map(drop).map_err(refused)
 }
 
@@ -270,6 +370,50 @@ fn parse_times(
     Ok(named.into_iter().map(|at| past(ticks, at)).collect())
 }
 
+/// Parses explicit logical dates. As in a manual run, their data interval is empty.
+fn parse_dates(texts: &[String], zone: &Zone) -> Result<Vec<BackfillTime>, ApiError> {
+    check_count("dates", texts)?;
+    let mut dates = BTreeSet::new();
+    for text in texts {
+        let at = point("dates", text, zone.unix_ms(text))?;
+        if at > now() {
+            let why = format!("{text} is in the future; a backfill covers only past times");
+            return Err(invalid("dates", why));
+        }
+        dates.insert(at);
+    }
+    Ok(dates.into_iter().map(|at| BackfillTime { at, since: at }).collect())
+}
+
+fn check_count(field: &str, texts: &[String]) -> Result<(), ApiError> {
+    if texts.len() > BACKFILL_TIMES_MAX {
+        let why = format!("at most {BACKFILL_TIMES_MAX} scheduled times are allowed");
+        return Err(invalid(field, why));
+    }
+    Ok(())
+}
+
+/// Returns the wall-clock time in a zone, in whole seconds.
+fn wall_clock(at: UnixMs, zone: &Zone) -> Option<DateTime> {
+    zone.date_time(at.0).get(.."2026-11-20T09:30:00".len())?.parse().ok()
+}
+
+/// Adds `count` intervals to a time. Whole days keep the time of day across clock changes.
+fn add_intervals(from: UnixMs, count: i64, interval_ms: u64, zone: &Zone) -> Option<UnixMs> {
+    if count == 0 || !interval_ms.is_multiple_of(DAY_MS) {
+        let ms = count.checked_mul(i64::try_from(interval_ms).ok()?)?;
+        return from.0.checked_add_signed(ms).map(UnixMs);
+    }
+    let mut wall = wall_clock(from, zone)?;
+    // A day whose midnight was skipped starts at 01:00, but the other days do not.
+    if zone.unix_ms(&wall.date().to_string()) == Some(from.0) {
+        wall = wall.start_of_day();
+    }
+    let days = count.checked_mul(i64::try_from(interval_ms / DAY_MS).ok()?)?;
+    let wall = wall.checked_add(jiff::Span::new().try_days(days).ok()?).ok()?;
+    zone.unix_ms(&wall.to_string()).map(|ms| UnixMs(ms + from.0 % 1_000))
+}
+
 fn past(ticks: &Ticks<'_>, at: UnixMs) -> BackfillTime {
     BackfillTime { at, since: ticks.previous(at).unwrap_or(at) }
 }
@@ -301,6 +445,33 @@ impl TimeRange {
     fn until_next(from: UnixMs, ticks: &Ticks<'_>) -> Self {
         let next = ticks.next_included(from).map(|next| UnixMs(next.0.saturating_sub(1)));
         Self { from, to: next.map_or_else(now, |to| to.min(now())) }
+    }
+
+    /// Returns the range that a run without a schedule stands for: up to the next logical date if
+    /// it has an interval, or else the rest of its day.
+    fn covered_by(BackfillTime { at, since }: BackfillTime, zone: &Zone) -> Self {
+        let end = if since < at {
+            Some(at.0 + at.since(since).0 - 1)
+        } else {
+            wall_clock(at, zone).and_then(|wall| zone.end_unix_ms(&wall.date().to_string()))
+        };
+        Self { from: at, to: end.map_or(at, UnixMs).min(now()) }
+    }
+
+    /// Lists the times in this range at a fixed interval, counted from its start.
+    fn every(self, interval: &str, zone: &Zone) -> Result<Vec<BackfillTime>, ApiError> {
+        let Span(interval) = interval.parse().map_err(|error| invalid("every", error))?;
+        if interval.0 < 1_000 {
+            return Err(invalid("every", "must be at least 1s"));
+        }
+        let nth = |count| add_intervals(self.from, count, interval.0, zone);
+        let instants = (0..).map_while(|count| {
+            let at = nth(count).filter(|at| *at <= self.to)?;
+            Some(BackfillTime { at, since: nth(count - 1).unwrap_or(at) })
+        });
+        let instants: Vec<_> = instants.take(BACKFILL_TIMES_MAX + 1).collect();
+        at_most(instants.len())?;
+        Ok(instants)
     }
 
     /// Lists the scheduled times in this range, except those that the calendar excludes.

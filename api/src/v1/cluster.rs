@@ -46,6 +46,7 @@ pub(super) async fn get(context: RequestContext) -> ApiResult {
         view.workers_live = state.workers().values().filter(|worker| worker.is_live()).count();
         view.state_hash = with_hash.then(|| format!("{:016x}", State::hash(state)));
     });
+    view.bundle_max_size = Some(context.app.backend.bundle_max_size());
     view.secret_key = context
         .app
         .with_state(State::secret_key)

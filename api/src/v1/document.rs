@@ -1,12 +1,14 @@
 //! Parsing of workflow files in request bodies.
 
 use quorate_model::workflow::Definition;
-use quorate_model::{Name, Settings};
+use quorate_model::{BundleId, Name, Settings};
+use quorate_spec::project::{self, DeclaredFile, MISSING_BUNDLE, Origin, ProjectFiles};
 use quorate_spec::{Diagnostic, Parsed, Severity};
 use quorate_wire::error::{Code, ValidationIssue};
 use quorate_wire::time::now;
 use quorate_wire::view::{ValidationResult, forecast};
 
+use crate::server::bundle::OpenBundle;
 use crate::server::error::ApiError;
 use crate::server::request::WriteRequest;
 
@@ -29,25 +31,58 @@ impl Document {
     pub(super) async fn of(
         write: &WriteRequest,
         default_name: Option<String>,
+        bundle: Option<BundleId>,
     ) -> Result<Self, ApiError> {
-        Self::parse(write, default_name).await?.map_err(refused)
+        Self::parse(write, default_name, bundle).await?.map_err(refused)?.with_files()
+    }
+
+    /// Fails if the workflow needs project files and the request named no bundle.
+    pub(super) fn with_files(self) -> Result<Self, ApiError> {
+        if self.definition.bundle.0 != Some(MISSING_BUNDLE) {
+            return Ok(self);
+        }
+        let message = "this workflow needs project files, but the request has none; deploy it with \
+                       `quorate apply`, or upload a bundle and pass its ID as `bundle`";
+        let declared = project::declared_files(&self.definition.source);
+        let first = declared.first().map(|file| file.diagnostic(Severity::Error, message));
+        let errors = first.into_iter().map(ValidationIssue::from).collect();
+        Err(ApiError::new(Code::Validation, message).with_errors(errors))
     }
 
     /// Parses the body as a workflow file, and returns the diagnostics if it is invalid.
     pub(super) async fn parse(
         write: &WriteRequest,
         default_name: Option<String>,
+        bundle: Option<BundleId>,
     ) -> Result<Read, ApiError> {
         // YAML is a superset of JSON, so one parser reads both. The content type is still checked.
         write.format()?;
-        Self::read(write.text()?.to_owned(), default_name).await
+        Self::read(write, write.text()?.to_owned(), default_name, bundle).await
     }
 
     /// Parses a workflow file on a blocking thread, because a large file takes a while.
-    pub(super) async fn read(text: String, default_name: Option<String>) -> Result<Read, ApiError> {
+    pub(super) async fn read(
+        write: &WriteRequest,
+        text: String,
+        default_name: Option<String>,
+        bundle: Option<BundleId>,
+    ) -> Result<Read, ApiError> {
+        let app = &write.context.app;
+        let bundle = match bundle {
+            Some(id) => {
+                // The bundle may just have been uploaded through another node.
+                if app.with_state(|state| !state.bundles().contains_key(&id)) {
+                    app.backend.catch_up().await?;
+                }
+                Some(app.bundles.open(&*app.backend, id).await?)
+            }
+            None => None,
+        };
         let read = move || {
-            let Parsed { name, definition, warnings } =
-                quorate_spec::parse(&text, default_name.as_deref())?;
+            let files = bundle.as_ref().map(|bundle| (bundle.id, bundle as &dyn ProjectFiles));
+            let Parsed { name, definition, mut warnings } =
+                project::compile(&text, default_name.as_deref(), files)?;
+            warnings.extend(bundle.iter().flat_map(|bundle| unpacked_files(&text, bundle)));
             let warnings = warnings.into_iter().map(ValidationIssue::from).collect();
             Ok(Self { name, definition, warnings })
         };
@@ -56,6 +91,22 @@ impl Document {
             ApiError::new(Code::Internal, format!("cannot parse the workflow file: {error}"))
         })
     }
+}
+
+/// Warns about entries of `files` that the bundle lacks. Globs are not checked.
+fn unpacked_files(source: &str, bundle: &OpenBundle) -> Vec<Diagnostic> {
+    let is_missing = |file: &&DeclaredFile| {
+        let is_literal = file.pattern != "." && !file.pattern.contains(['*', '?', '[', '{', '!']);
+        matches!(file.origin, Origin::Files) && is_literal && !bundle.contains(&file.pattern)
+    };
+    let warn = |file: &DeclaredFile| {
+        let message = format!(
+            "{} is not among the uploaded project files; deploy the project with `quorate apply`",
+            file.pattern
+        );
+        file.diagnostic(Severity::Warning, message)
+    };
+    project::declared_files(source).iter().filter(is_missing).map(warn).collect()
 }
 
 /// Converts diagnostics to an API error.

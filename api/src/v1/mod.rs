@@ -5,6 +5,7 @@ mod approval;
 mod artifact;
 mod audit;
 mod backfill;
+mod bundle;
 mod channel;
 mod cluster;
 mod decision;
@@ -43,7 +44,7 @@ use axum::http::{Method, Uri};
 use axum::routing::{MethodRouter, delete, get, patch, post, put};
 use quorate_model::Role;
 use quorate_wire::error::Code;
-use quorate_wire::view::{Calendar, Channel, Environment, Secret, Variable};
+use quorate_wire::view::{Calendar, Channel, EnvironmentDefinition, Secret, Variable};
 
 use crate::server::context::AppState;
 use crate::server::error::ApiError;
@@ -116,6 +117,7 @@ routes! {
     "/v1/workflows/{name}/versions": get VIEWER workflow::versions => 200 Page<VersionSummary>;
     "/v1/workflows/{name}/versions/{version}": get VIEWER workflow::version => 200 WorkflowView | 200 Yaml | 304;
     "/v1/workflows/{name}/versions/{version}/restore": post AUTHOR workflow::restore(Empty) => 200 Put;
+    "/v1/workflows/{name}/dependents": get VIEWER workflow::dependents => 200 Page<DependentView>;
     "/v1/workflows/{name}/graph": get VIEWER workflow::graph => 200 Picture | 200 GraphView | 200 Text;
     "/v1/workflows/{name}/trend": get VIEWER trend::get => 200 TrendView;
     "/v1/workflows/{name}/pause": post OPERATOR pause::workflow(Attribution) => 200 WorkflowAccepted;
@@ -124,6 +126,13 @@ routes! {
     "/v1/workflows/{name}/runs":
         get VIEWER listing::of_workflow => 200 Page<RunView>,
         post OPERATOR start::stored(StartRunRequest, VersionSelector) => 201 Started | 200 Preview;
+    "/v1/bundles": get VIEWER bundle::list => 200 Page<BundleView>;
+    "/v1/bundles/{bundle}":
+        get VIEWER bundle::get => 200 BundleView,
+        put AUTHOR bundle::put(Archive) => 200 BundleView;
+    "/v1/bundles/{bundle}/archive": get VIEWER bundle::archive => 200 Archive;
+    "/v1/bundles/{bundle}/files": get VIEWER bundle::files => 200 Page<BundleFileView>;
+    "/v1/bundles/{bundle}/files/{*path}": get VIEWER bundle::file => 200 Attachment;
     "/v1/runs":
         get VIEWER listing::all => 200 Page<RunView>,
         post AUTHOR start::inline(StartRunRequest, InlineWorkflow) => 201 Started | 200 Preview;
@@ -161,7 +170,7 @@ routes! {
     "/v1/schedules/{schedule}/trigger": post OPERATOR start::of_schedule(StartRunRequest) => 201 Started | 200 Preview;
     "/v1/backfills":
         get VIEWER backfill::list => 200 Page<BackfillView>,
-        post OPERATOR backfill::create(CreateBackfillRequest) => 201 BackfillAccepted | 200 Page<ScheduledTimeView>;
+        post OPERATOR backfill::create(CreateBackfillRequest, BackfillTimes) => 201 BackfillAccepted | 200 Page<ScheduledTimeView>;
     "/v1/backfills/{backfill}": get VIEWER backfill::get => 200 BackfillView;
     "/v1/backfills/{backfill}/pause": post OPERATOR backfill::pause(Attribution) => 200 BackfillAccepted;
     "/v1/backfills/{backfill}/resume": post OPERATOR backfill::resume(Attribution) => 200 BackfillAccepted;
@@ -171,11 +180,11 @@ routes! {
         get VIEWER setting::get::<Variable> => 200 SettingView<Variable> | 304,
         put AUTHOR setting::put_variable(Variable) => 201 Put | 200 Put,
         delete AUTHOR setting::delete::<Variable> => 204;
-    "/v1/environments": get VIEWER setting::list::<Environment> => 200 Page<SettingView<Environment>>;
+    "/v1/environments": get VIEWER setting::list::<EnvironmentDefinition> => 200 Page<SettingView<EnvironmentDefinition>>;
     "/v1/environments/{name}":
-        get VIEWER setting::get::<Environment> => 200 SettingView<Environment> | 304,
-        put AUTHOR setting::put_environment(Environment) => 201 Put | 200 Put,
-        delete AUTHOR setting::delete::<Environment> => 204;
+        get VIEWER setting::get::<EnvironmentDefinition> => 200 SettingView<EnvironmentDefinition> | 304,
+        put AUTHOR setting::put_environment(EnvironmentDefinition) => 201 Put | 200 Put,
+        delete AUTHOR setting::delete::<EnvironmentDefinition> => 204;
     "/v1/secrets": get VIEWER setting::list::<Secret> => 200 Page<SettingView<Secret>>;
     "/v1/secrets/{name}":
         get VIEWER setting::get::<Secret> => 200 SettingView<Secret> | 304,

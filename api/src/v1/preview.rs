@@ -2,7 +2,7 @@
 
 use axum::Json;
 use axum::response::IntoResponse as _;
-use quorate_model::command::{StartRun, WorkflowSource};
+use quorate_model::command::{PutBundle, StartRun, WorkflowSource};
 use quorate_model::workflow::Definition;
 use quorate_model::{Command, Entry, LogIndex, State};
 use quorate_wire::error::ValidationIssue;
@@ -21,9 +21,11 @@ pub(super) fn preview(
 ) -> ApiResult {
     let run = start.run;
     let source = app.with_state(|state| self_contained(state, start.source));
+    let upload = app.with_state(|state| upload_of(state, &source));
     let command = Command::StartRun(Box::new(StartRun { source, ..start }));
+    let requests = upload.into_iter().chain([command]).map(Into::into).collect();
     let mut state = State::default();
-    let entry = Entry { proposed_at: now(), requests: vec![command.into()] };
+    let entry = Entry { proposed_at: now(), requests };
     let applied = state.apply(LogIndex(1), entry);
     for answer in applied.answers {
         answer.reply?;
@@ -31,6 +33,19 @@ pub(super) fn preview(
     let found = live_run(&state, run).ok_or_else(|| ApiError::no_such_run(run))?;
     let tasks = (0..found.run.tasks.len()).filter_map(|at| TaskView::of(&found, at)).collect();
     Ok(Json(Preview { run: RunView::full(&found), tasks, warnings }).into_response())
+}
+
+/// Returns the command that lists the definition's bundle in the scratch state, if the cluster has
+/// that bundle.
+fn upload_of(state: &State, source: &WorkflowSource) -> Option<Command> {
+    let id = match source {
+        WorkflowSource::Stored { .. } => None,
+        WorkflowSource::Inline { definition, .. }
+        | WorkflowSource::Executed { definition, .. }
+        | WorkflowSource::Unsaved { definition, .. } => definition.bundle.0,
+    }?;
+    let bundle = state.bundles().get(&id)?;
+    Some(Command::PutBundle(PutBundle { id, bytes: bundle.bytes, files: bundle.files }))
 }
 
 /// Embeds the definition in the source, because the scratch state has no workflows.
@@ -55,6 +70,6 @@ fn self_contained(state: &State, source: WorkflowSource) -> WorkflowSource {
             };
             WorkflowSource::Executed { name, version, definition }
         }
-        executed @ WorkflowSource::Executed { .. } => executed,
+        whole @ (WorkflowSource::Executed { .. } | WorkflowSource::Unsaved { .. }) => whole,
     }
 }

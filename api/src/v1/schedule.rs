@@ -9,7 +9,7 @@ use quorate_expression::Zone;
 use quorate_model::command::{PauseSchedule, ResumeSchedule};
 use quorate_model::plan::DueSchedule;
 use quorate_model::workflow::ScheduleDefinition;
-use quorate_model::{Command, LogIndex, Name, Next, Pause, ScheduleId, State, Tick, UnixMs};
+use quorate_model::{Command, LogIndex, MAIN, Name, Next, Pause, ScheduleId, State, Tick, UnixMs};
 use quorate_wire::error::Code;
 use quorate_wire::page::Page;
 use quorate_wire::request::{Attribution, Empty};
@@ -145,18 +145,46 @@ pub(super) fn no_such_schedule(id: &ScheduleId) -> ApiError {
     ApiError::new(Code::NoSuchSchedule, format!("schedule {id} not found"))
 }
 
-/// Returns the error for a missing schedule, with a hint if the workflow has no schedules at all.
-pub(super) fn has_no_schedule(state: &State, id: &ScheduleId) -> ApiError {
-    let found = state.workflows().get(&id.workflow);
-    if found.is_none_or(|found| !found.schedules.is_empty()) {
+/// Resolves a bare workflow name to the workflow's only schedule, whatever that is called.
+pub(super) fn resolve(state: &State, id: &ScheduleId) -> ScheduleId {
+    let schedules = state.workflows().get(&id.workflow).map(|found| &found.schedules);
+    let only = schedules.filter(|all| all.len() == 1).and_then(|all| all.keys().next());
+    let name = only.filter(|_| id.name.as_str() == MAIN).unwrap_or(&id.name);
+    ScheduleId { workflow: id.workflow.clone(), name: name.clone() }
+}
+
+/// Returns the error for a missing schedule. It names the schedules that the workflow does have.
+pub(super) fn missing_schedule(state: &State, id: &ScheduleId) -> ApiError {
+    let names =
+        state.workflows().get(&id.workflow).into_iter().flat_map(|found| found.schedules.keys());
+    let ids = names.map(|name| ScheduleId { workflow: id.workflow.clone(), name: name.clone() });
+    let ids: Vec<String> = ids.map(|id| id.to_string()).collect();
+    if ids.is_empty() {
         return no_such_schedule(id);
     }
-    let name = &id.workflow;
-    let detail = format!(
-        "workflow {name} has no schedule; add one, or start a run for each logical date with \
-         `quorate submit {name} --logical-time 2026-11-20`"
-    );
+    let detail = format!("schedule {id} not found; use {}", ids.join(" or "));
     ApiError::new(Code::NoSuchSchedule, detail)
+}
+
+/// Commits a command for the schedule named in the path.
+async fn change(
+    write: &WriteRequest,
+    id: &ScheduleId,
+    command: impl FnOnce(ScheduleId) -> Command,
+) -> ApiResult {
+    let app = &write.context.app;
+    if app.with_state(|state| DueSchedule::find(state, id).is_none()) {
+        // This node may not have applied the latest version yet.
+        app.backend.catch_up().await?;
+    }
+    let id = app.with_state(|state| resolve(state, id));
+    let done = write.commit(Ok(command(id.clone()))).await.map_err(|error| {
+        if error.code != Code::NoSuchSchedule {
+            return error;
+        }
+        ApiError { detail: app.with_state(|state| missing_schedule(state, &id)).detail, ..error }
+    })?;
+    Ok(done.on(Json(ScheduleAccepted { id })))
 }
 
 /// Reads the schedule named in the path, with the index of the last change to any schedule.
@@ -167,13 +195,16 @@ async fn one(
 ) -> Result<(LogIndex, (DueSchedule, Option<PauseView>)), ApiError> {
     let fetch = || {
         let changed = context.app.feed.changed(Topic::Schedules);
-        let found = context.app.with_state(|state| find_schedule(state, id));
-        found.map(|found| (changed, found)).ok_or_else(|| no_such_schedule(id))
+        context.app.with_state(|state| {
+            let found = find_schedule(state, &resolve(state, id));
+            found.map(|found| (changed, found)).ok_or_else(|| missing_schedule(state, id))
+        })
     };
     context.read(context.query(&[known, &READ_PARAMETERS].concat())?, Topic::Schedules, fetch).await
 }
 
-/// `GET /v1/schedules/{schedule}`: get a schedule.
+/// `GET /v1/schedules/{schedule}`: get a schedule. A schedule is written `WORKFLOW:NAME`. On every
+/// route, the workflow name alone selects its schedule `main`, or its only schedule.
 pub(super) async fn get(Path(id): Path<ScheduleId>, context: RequestContext) -> ApiResult {
     let (index, (schedule, pause)) = one(&context, &id, &[]).await?;
     let is_paused = pause.is_some();
@@ -233,7 +264,7 @@ pub(super) async fn instant(
         let wanted = "use a format like 2026-11-20T09:30 or 2026-11-20T09:30:00Z";
         ApiError::new(Code::BadPath, format!("invalid time {text:?}; {wanted}"))
     })?;
-    let backfills = context.app.with_state(|state| BackfilledView::all(state, &id, at));
+    let backfills = context.app.with_state(|state| BackfilledView::all(state, &schedule.id, at));
     let view = match outcome_at(&context.app, &schedule, definition, pause.is_some(), at) {
         Err(_) if !backfills.is_empty() => {
             ScheduleOutcomeView::without_record(at, definition, "backfilled")
@@ -308,16 +339,13 @@ fn is_scheduled_time(state: &State, schedule: &DueSchedule, at: UnixMs) -> bool 
 /// `POST /v1/schedules/{schedule}/pause`: pause a schedule.
 pub(super) async fn pause(Path(schedule): Path<ScheduleId>, write: WriteRequest) -> ApiResult {
     let Attribution { by, reason } = write.read()?;
-    let command = PauseSchedule { schedule: schedule.clone(), by, reason };
-    let done = write.commit(Ok(Command::PauseSchedule(command))).await?;
-    Ok(done.on(Json(ScheduleAccepted { id: schedule })))
+    let command = |schedule| Command::PauseSchedule(PauseSchedule { schedule, by, reason });
+    change(&write, &schedule, command).await
 }
 
 /// `POST /v1/schedules/{schedule}/resume`: resume a schedule. Its catch-up policy applies to the
 /// scheduled times that passed during the pause.
 pub(super) async fn resume(Path(schedule): Path<ScheduleId>, write: WriteRequest) -> ApiResult {
     let Empty {} = write.read()?;
-    let command = ResumeSchedule { schedule: schedule.clone() };
-    let done = write.commit(Ok(Command::ResumeSchedule(command))).await?;
-    Ok(done.on(Json(ScheduleAccepted { id: schedule })))
+    change(&write, &schedule, |schedule| Command::ResumeSchedule(ResumeSchedule { schedule })).await
 }

@@ -13,7 +13,7 @@ use quorate_spec::{check_identifier, check_variable};
 use quorate_wire::error::Code;
 use quorate_wire::page::Page;
 use quorate_wire::request::SecretValue;
-use quorate_wire::view::{Calendar, Content, Environment, Put, SettingView, Variable};
+use quorate_wire::view::{Calendar, Content, EnvironmentDefinition, Put, SettingView, Variable};
 
 use super::precondition::{Precondition, etag};
 use crate::server::body::invalid;
@@ -84,13 +84,16 @@ pub(super) async fn put_variable(Path(name): Path<Name>, write: WriteRequest) ->
 
 /// `PUT /v1/environments/{name}`: create or replace an environment.
 pub(super) async fn put_environment(Path(name): Path<Name>, write: WriteRequest) -> ApiResult {
-    let Environment { env } = write.read()?;
+    let EnvironmentDefinition { env, setup } = write.read()?;
+    if setup.as_ref().is_some_and(|setup| setup.contains('\0')) {
+        return Err(invalid("setup", "a script cannot contain a NUL character"));
+    }
     for (name, text) in &env {
         check_variable(name).map_err(|reason| invalid("env", reason))?;
         quorate_expression::references(text)
             .map_err(|error| invalid("env", format!("{name} is not a valid template: {error}")))?;
     }
-    put(&write, name, Ok(SettingValue::Environment(env))).await
+    put(&write, name, Ok(SettingValue::environment(env, setup))).await
 }
 
 /// `PUT /v1/secrets/{name}`: set a secret. The receiving node encrypts the value before it is

@@ -24,7 +24,7 @@ use uuid::Uuid;
 use super::document::{Document, refused};
 use super::preview::preview;
 use super::references;
-use super::schedule::no_such_schedule;
+use super::schedule::{missing_schedule, resolve};
 use crate::server::body::invalid;
 use crate::server::context::AppState;
 use crate::server::error::{ApiError, no_such_workflow};
@@ -80,6 +80,7 @@ pub(super) async fn of_schedule(Path(id): Path<ScheduleId>, write: WriteRequest)
     let mut body: StartRunRequest = write.read()?;
     check_request(&body)?;
     write.context.app.backend.catch_up().await?;
+    let id = write.context.app.with_state(|state| resolve(state, &id));
     let name = id.workflow.clone();
     let spec = |definition: &Definition| {
         let spec = definition.schedules.iter().find(|spec| spec.name == id.name)?;
@@ -94,20 +95,23 @@ pub(super) async fn of_schedule(Path(id): Path<ScheduleId>, write: WriteRequest)
                 let source = WorkflowSource::Stored { name: name.clone(), version };
                 plan_run(body, &write, source, &definition).await
             }
-            None => Err(no_such_schedule(&id)),
+            None => Err(write.context.app.with_state(|state| missing_schedule(state, &id))),
         },
         Err(failure) => Err(failure),
     };
     begin(&write, start, is_dry, name, Vec::new()).await
 }
 
-/// `POST /v1/runs`: store an inline workflow and start a run of it.
+/// `POST /v1/runs`: store an inline workflow and start a run of it. With `save=false`, the
+/// workflow is not stored.
 pub(super) async fn inline(write: WriteRequest) -> ApiResult {
-    let query = write.context.query(&["name"])?;
+    let query = write.context.query(&["name", "bundle", "save"])?;
+    let (bundle, is_saved) =
+        (query.parsed("bundle")?, query.one("save")?.is_none() || query.flag("save")?);
     let name = query.one("name")?.map(str::to_owned);
     let (document, body) = match write.format()? {
         Format::Yaml => {
-            (Document::of(&write, Some(or_inline(name))).await?, StartRunRequest::default())
+            (Document::of(&write, Some(or_inline(name)), bundle).await?, StartRunRequest::default())
         }
         Format::Json => {
             let (body, inline): (StartRunRequest, InlineWorkflow) = write.fields()?;
@@ -121,14 +125,19 @@ pub(super) async fn inline(write: WriteRequest) -> ApiResult {
                 return Err(ApiError::new(Code::Validation, detail));
             }
             let text = tree.as_str().map_or_else(|| tree.to_string(), str::to_owned);
-            let read = Document::read(text, Some(or_inline(inline.name.or(name)))).await?;
-            (read.map_err(refused)?, body)
+            let read =
+                Document::read(&write, text, Some(or_inline(inline.name.or(name))), bundle).await?;
+            (read.map_err(refused)?.with_files()?, body)
         }
     };
     let Document { name, definition, warnings } = document;
     let definition = Arc::new(definition);
     let spec = Definition::clone(&definition);
-    let source = WorkflowSource::Inline { name: name.clone(), definition: spec };
+    let source = if is_saved {
+        WorkflowSource::Inline { name: name.clone(), definition: spec }
+    } else {
+        WorkflowSource::Unsaved { name: name.clone(), definition: spec }
+    };
     let is_dry = body.dry_run;
     let start = plan_run(body, &write, source, &definition).await;
     begin(&write, start, is_dry, name, warnings).await
@@ -178,7 +187,7 @@ async fn plan_run(
     let StartRunRequest { params, vars, labels, priority, note, by, logical_time, .. } = body;
     let app = &write.context.app;
     let mut named = references::pools(definition);
-    if matches!(source, WorkflowSource::Inline { .. }) {
+    if matches!(source, WorkflowSource::Inline { .. } | WorkflowSource::Unsaved { .. }) {
         named.append(&mut references::channels(definition));
         named.append(&mut references::calendars(definition));
     }

@@ -10,12 +10,14 @@ use quorate_model::command::{DeleteWorkflow, PutWorkflow};
 use quorate_model::workflow::{Definition, Workflow};
 use quorate_model::{Command, LogIndex, Name, Reply, SettingKind, State, VersionTag};
 use quorate_spec::Parsed;
+use quorate_wire::encoding::ascii_url;
 use quorate_wire::error::{Code, ValidationIssue};
 use quorate_wire::graph::{Graph, layout};
+use quorate_wire::header::DEPENDENTS;
 use quorate_wire::page::Page;
 use quorate_wire::request::Empty;
 use quorate_wire::view::{
-    GraphView, Put, ValidationResult, VersionSummary, WorkflowSummary, WorkflowView,
+    DependentView, GraphView, Put, ValidationResult, VersionSummary, WorkflowSummary, WorkflowView,
 };
 
 use super::document::{Document, refused, validity};
@@ -28,6 +30,9 @@ use crate::server::feed::Topic;
 use crate::server::long_poll::READ_PARAMETERS;
 use crate::server::request::{Path, Query, RequestContext, WriteRequest, bad_query};
 use crate::server::response::{ApiResult, found};
+
+/// Maximum names in the [`DEPENDENTS`] header. Proxies limit the size of headers.
+const DEPENDENTS_SHOWN_MAX: usize = 10;
 
 /// Filters for listing workflows.
 #[derive(Clone, Debug)]
@@ -102,8 +107,8 @@ fn summary(state: &State, name: &Name, workflow: &Workflow) -> WorkflowSummary {
 
 /// `POST /v1/workflows`: create a workflow.
 pub(super) async fn create(write: WriteRequest) -> ApiResult {
-    write.context.query(&[])?;
-    let document = Document::of(&write, None).await?;
+    let bundle = write.context.query(&["bundle"])?.parsed("bundle")?;
+    let document = Document::of(&write, None, bundle).await?;
     commit(&write, document, Ok(Some(VersionTag::default()))).await.map_err(|failure| {
         // The request named no version, so a mismatch means that the name is taken.
         let exists = failure.code == Code::VersionMismatch;
@@ -112,11 +117,11 @@ pub(super) async fn create(write: WriteRequest) -> ApiResult {
 }
 
 /// `PUT /v1/workflows/{name}`: create or update a workflow. A new version is added only if the file
-/// differs from the latest version.
+/// or its bundle differs from the latest version.
 pub(super) async fn put(Path(name): Path<Name>, write: WriteRequest) -> ApiResult {
-    write.context.query(&[])?;
+    let bundle = write.context.query(&["bundle"])?.parsed("bundle")?;
     let precondition = Precondition::of(&write.context)?;
-    let document = Document::of(&write, Some(name.to_string())).await?;
+    let document = Document::of(&write, Some(name.to_string()), bundle).await?;
     if document.name != name {
         let detail =
             format!("the file names the workflow {}, but the path names {name}", document.name);
@@ -171,24 +176,42 @@ async fn commit(
 }
 
 /// `DELETE /v1/workflows/{name}`: delete a workflow and all its versions. Its active runs continue.
+///
+/// Workflows that depend on it do not prevent the deletion. The `Quorate-Dependents` header of the
+/// response names the first 10.
 pub(super) async fn delete(Path(name): Path<Name>, write: WriteRequest) -> ApiResult {
     write.context.query(&[])?;
     let expected = match Precondition::for_existing(&write.context)? {
         Precondition::Version(tag) => Some(tag),
         Precondition::None | Precondition::Present | Precondition::Absent => None,
     };
-    let command = Ok(Command::DeleteWorkflow(DeleteWorkflow { name, expected }));
+    let command = Ok(Command::DeleteWorkflow(DeleteWorkflow { name: name.clone(), expected }));
     let done = write.commit(command).await?;
-    Ok(done.on(StatusCode::NO_CONTENT))
+    let users = write.context.app.with_state(|state| state.users_of(&name));
+    let mut names: Vec<&str> = users.iter().map(|(name, _)| name.as_str()).collect();
+    names.dedup();
+    names.truncate(DEPENDENTS_SHOWN_MAX);
+    let headers = (!names.is_empty()).then(|| [(DEPENDENTS, text(&names.join(",")))]);
+    Ok(done.on((StatusCode::NO_CONTENT, headers, ())))
+}
+
+/// `GET /v1/workflows/{name}/dependents`: list the workflows that depend on a workflow. These call
+/// it, wait for it or are triggered by it in their latest version. The workflow itself need not
+/// exist.
+pub(super) async fn dependents(Path(name): Path<Name>, context: RequestContext) -> ApiResult {
+    let index = context.refresh_list(context.query(&READ_PARAMETERS)?, Topic::Workflows).await?;
+    let users = context.app.with_state(|state| state.users_of(&name));
+    let views = users.into_iter().map(|(workflow, relation)| DependentView::of(workflow, relation));
+    Ok(found(index, &Page::whole(views.collect())))
 }
 
 /// `POST /v1/workflows/validate`: validate a workflow file. An invalid file also returns 200, with
 /// the errors in the body.
 pub(super) async fn validate(write: WriteRequest) -> ApiResult {
-    let query = write.context.query(&["name", "graph"])?;
+    let query = write.context.query(&["name", "graph", "bundle"])?;
     let name = query.one("name")?.map(str::to_owned);
     let is_drawn = query.flag("graph")?;
-    let read = Document::parse(&write, name).await?;
+    let read = Document::parse(&write, name, query.parsed("bundle")?).await?;
     let graph = match &read {
         Ok(Document { name, definition, .. }) if is_drawn => {
             let (name, definition) = (name.clone(), definition.clone());
@@ -261,7 +284,7 @@ fn view(state: &State, name: &Name, version: Option<u32>) -> Result<WorkflowView
 }
 
 /// `POST /v1/workflows/{name}/versions/{version}/restore`: restore an earlier version as the
-/// latest.
+/// latest. Its project files are restored with it.
 pub(super) async fn restore(
     Path((name, version)): Path<(Name, u32)>,
     write: WriteRequest,
@@ -321,6 +344,7 @@ pub(super) async fn versions(Path(name): Path<Name>, context: RequestContext) ->
             created_at: quorate_wire::time::Time(version.created_at),
             index: version.created_index.0,
             tasks: state.definition(version.definition).tasks.len(),
+            bundle: state.definition(version.definition).bundle.0,
         });
         let items: Vec<_> = items.collect();
         let last = items.last().filter(|_| rest.next().is_some());
@@ -339,5 +363,5 @@ async fn latest_tag(context: &RequestContext, name: &Name) -> Result<VersionTag,
 }
 
 fn text(value: &str) -> HeaderValue {
-    HeaderValue::from_str(value).expect("names and numbers are valid in a header")
+    HeaderValue::from_str(&ascii_url(value)).expect("percent-encoded names are valid in a header")
 }

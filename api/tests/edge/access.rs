@@ -17,7 +17,8 @@ use crate::exchange::{Play, Step, route};
 use crate::site::{Answer, ONE, SOON, Site};
 
 /// Values for path parameters that match no existing object.
-const PLACEHOLDERS: [(&str, &str); 9] = [
+const PLACEHOLDERS: [(&str, &str); 10] = [
+    ("{bundle}", "9999999999999999999999999999999999999999999999999999999999999999"),
     ("{run}", "019ab000-0000-7000-8000-000000000001"),
     ("{worker}", "9"),
     ("{schedule}", "none"),
@@ -191,6 +192,10 @@ async fn scoped_token_cannot_change_other_workflows() {
         let refused = send(Method::POST, &path, &body).await.refused(403, "forbidden");
         assert!(refused["detail"].as_str().unwrap().contains("one*"), "{refused}");
     }
+    // A deployment needs a bundle, although that belongs to no workflow.
+    let (id, archive) = crate::bundle_store::pack(&[("a", "1")]);
+    let (path, bearer) = (format!("/v1/bundles/{id}"), format!("Bearer {ours}"));
+    site.send(Method::PUT, &path, &[("authorization", &bearer)], archive).await.is(200);
     // Shared settings are outside every workflow scope.
     let set = json!({"value": 1});
     send(Method::PUT, "/v1/variables/v", &set).await.refused(403, "forbidden");

@@ -6,18 +6,21 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use quorate_api::backend::{
-    Backend, ByteStream, Chunk, Cluster, Committed, CommittedEntry, FinishedQuery, Join, Joined,
-    KeyError, LogReadError, Member, MetricsSample, ProposeError, Read, ReadError, ReadFrom,
-    StoreError, WorkerLiveness,
+    Backend, BundleError, ByteStream, Chunk, Cluster, Committed, CommittedEntry, FinishedQuery,
+    Join, Joined, KeyError, LogReadError, Member, MetricsSample, ProposeError, Read, ReadError,
+    ReadFrom, StoreError, WorkerLiveness,
 };
+use quorate_api::bundle::Summary;
 use quorate_model::command::{AdvanceClock, AssignTask, RegisterWorker, ReportTask, RewrapSecrets};
 use quorate_model::workflow::Resources;
 use quorate_model::{
-    ArchivedRun, Attempt, AuditRecord, Command, Containment, DurationMs, Entry, Epoch, Event,
-    FencingToken, Json, KeyId, LogIndex, MessageId, Name, Outcome, Reply, Request, RunId,
+    ArchivedRun, Attempt, AuditRecord, BundleId, Command, Containment, DurationMs, Entry, Epoch,
+    Event, FencingToken, Json, KeyId, LogIndex, MessageId, Name, Outcome, Reply, Request, RunId,
     RunSummary, Sealed, SettingKind, State, TaskId, UnixMs, Usage, WorkerId, plan,
 };
 use tokio::sync::{Notify, broadcast, mpsc};
+
+use crate::bundle_store::{self, BundleStore};
 
 /// How many events a receiver may lag behind.
 const EVENTS: usize = 256;
@@ -27,6 +30,7 @@ pub(crate) struct Bare {
     inner: Mutex<Inner>,
     events: broadcast::Sender<(LogIndex, Event)>,
     written: Notify,
+    pub(crate) bundles: BundleStore,
 }
 
 #[derive(Default)]
@@ -92,6 +96,7 @@ impl Bare {
             inner: Mutex::new(inner),
             events: broadcast::Sender::new(EVENTS),
             written: Notify::new(),
+            bundles: BundleStore::new(),
         }
     }
 
@@ -465,6 +470,18 @@ impl Backend for Bare {
             }
             let _ = tokio::time::timeout_at(deadline, written).await;
         }
+    }
+
+    async fn put_bundle(&self, id: BundleId, archive: ByteStream) -> Result<Summary, BundleError> {
+        self.bundles.put(id, archive).await
+    }
+
+    async fn open_bundle(&self, id: BundleId) -> Result<std::fs::File, BundleError> {
+        self.bundles.open(id)
+    }
+
+    fn bundle_max_size(&self) -> u64 {
+        bundle_store::SIZE_MAX
     }
 
     fn seal(&self, _: &Name, value: &str) -> Result<Sealed, KeyError> {

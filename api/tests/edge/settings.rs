@@ -116,3 +116,14 @@ async fn a_run_shows_the_variables_that_it_was_given() {
     let run = site.get(&format!("/v1/runs/{}", started["id"].as_str().unwrap())).await.is(200);
     assert_eq!((&run["vars"], &run["params"]), (&json!({"zone": "eu"}), &json!({"day": "monday"})));
 }
+
+#[tokio::test]
+async fn environment_keeps_its_setup_script_until_it_is_replaced() {
+    let (site, path) = (Site::new(), "/v1/environments/spark");
+    let put = async |body: &str| site.send(Method::PUT, path, &[], body.to_owned()).await;
+    put(r#"{"env": {}, "setup": ". /opt/spark/env.sh"}"#).await.is(201);
+    assert_eq!(site.get(path).await.is(200)["setup"], ". /opt/spark/env.sh");
+    put(r#"{"env": {}, "setup": "a\u0000"}"#).await.refused(422, "validation");
+    put(r#"{"env": {}}"#).await.is(200);
+    assert_eq!(site.get(path).await.is(200).get("setup"), None);
+}

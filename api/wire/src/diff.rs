@@ -1,11 +1,11 @@
 //! Semantic diff of two workflows. Formatting is ignored.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
 use serde_json::{Map, Value};
 
-use crate::view::WorkflowView;
+use crate::view::{BundleFileView, WorkflowView};
 
 /// Workflow fields that hold metadata or status. They do not affect behavior.
 const ABOUT: [&str; 5] = ["version", "created_at", "index", "source", "pause"];
@@ -35,6 +35,41 @@ pub fn diff(before: &WorkflowView, after: &WorkflowView) -> Vec<Change> {
     let mut changes = Vec::new();
     compare(&mut changes, String::new(), Some(&to_tree(before)), Some(&to_tree(after)));
     changes
+}
+
+/// Like [`diff`], but also names each project file that was added, changed or removed, with a path
+/// such as `files.scripts/load.py`. A version without a bundle has no files.
+#[must_use]
+pub fn diff_with_files(
+    before: &WorkflowView,
+    after: &WorkflowView,
+    files_before: &[BundleFileView],
+    files_after: &[BundleFileView],
+) -> Vec<Change> {
+    let mut sides: BTreeMap<&str, [Option<&BundleFileView>; 2]> = BTreeMap::new();
+    for (side, files) in [files_before, files_after].into_iter().enumerate() {
+        for file in files {
+            sides.entry(&file.path).or_default()[side] = Some(file);
+        }
+    }
+    sides.retain(|_, [before, after]| before != after);
+    let mut changes = diff(before, after);
+    // The bundle's id says nothing more than the files, unless only their packing differs.
+    changes.retain(|change| change.path != "bundle" || sides.is_empty());
+    changes.extend(sides.into_iter().map(|(path, [before, after])| Change {
+        path: format!("files.{path}"),
+        before: before.map(describe),
+        after: after.map(describe),
+    }));
+    changes
+}
+
+/// Summarizes a file, such as `120 bytes, executable, sha256 9f86d081884c`.
+fn describe(file: &BundleFileView) -> Value {
+    let BundleFileView { size, executable, sha256, .. } = file;
+    let unit = if *size == 1 { "byte" } else { "bytes" };
+    let mode = if *executable { ", executable" } else { "" };
+    format!("{size} {unit}{mode}, sha256 {sha256:.12}").into()
 }
 
 /// Converts a view to a JSON tree in which tasks, schedules and triggers are keyed by name.
@@ -171,11 +206,39 @@ tasks:
     }
 
     #[test]
+    fn added_changed_and_removed_files_are_named() {
+        let file = |path: &str, executable, digit: &str| BundleFileView {
+            path: path.to_owned(),
+            size: 2,
+            executable,
+            sha256: digit.repeat(64),
+        };
+        let of =
+            |byte| WorkflowView { bundle: Some(quorate_model::BundleId([byte; 32])), ..view(OLD) };
+        let same = file("same", false, "0");
+        let old = [
+            file("edit", false, "1"),
+            file("gone", false, "1"),
+            file("mode", false, "1"),
+            same.clone(),
+        ];
+        let new =
+            [file("edit", false, "2"), file("mode", true, "1"), file("new", false, "1"), same];
+        let found = diff_with_files(&of(1), &of(2), &old, &new);
+        let paths: Vec<&str> = found.iter().map(|change| change.path.as_str()).collect();
+        assert_eq!(paths, ["files.edit", "files.gone", "files.mode", "files.new"]);
+        assert_eq!((&found[1].after, &found[3].before), (&None, &None));
+        assert_eq!(found[2].after, Some(json!("2 bytes, executable, sha256 111111111111")));
+        assert_eq!(diff_with_files(&of(1), &of(2), &old, &old)[0].path, "bundle");
+    }
+
+    #[test]
     fn workflow_level_fields_are_compared() {
         let task = "run: echo\n";
         let old = format!("schedule: 0 2 * * *\ncatchup: last\n{task}");
         for (old, new, path) in [
             (task, "deadline: 2h\n", "deadline"),
+            (task, "workdir: /srv\n", "tasks.main.workspace"),
             (task, "on_failure: stop\n", "on_failure"),
             (task, "schedule: 0 2 * * *\n", "schedules"),
             (task, "triggers: [{webhook: HOOK}]\n", "triggers"),

@@ -1,4 +1,4 @@
-//! Hex and base64 encoding.
+//! Hex, base64 and percent encoding.
 
 use base64::Engine as _;
 use base64::alphabet;
@@ -31,6 +31,31 @@ pub fn base64(text: &str) -> Option<Vec<u8>> {
 #[must_use]
 pub fn to_base64(bytes: &[u8]) -> String {
     STANDARD.encode(bytes)
+}
+
+/// Percent-encodes a path segment or a query value.
+#[must_use]
+pub fn percent_encode(text: &str) -> String {
+    escape(text, |byte| byte.is_ascii_alphanumeric() || b"-._~".contains(&byte))
+}
+
+/// Percent-encodes only the characters outside ASCII. This makes a URL that was built from names
+/// valid in a request line or a header, and leaves an encoded URL unchanged.
+#[must_use]
+pub fn ascii_url(url: &str) -> String {
+    escape(url, |byte| byte.is_ascii())
+}
+
+fn escape(text: &str, is_kept: fn(u8) -> bool) -> String {
+    let mut encoded = String::with_capacity(text.len());
+    for byte in text.bytes() {
+        if is_kept(byte) {
+            encoded.push(char::from(byte));
+        } else {
+            encoded.push_str(&format!("%{byte:02X}"));
+        }
+    }
+    encoded
 }
 
 #[cfg(test)]

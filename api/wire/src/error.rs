@@ -103,6 +103,8 @@ codes! {
     WorkerUnreachable = "worker-unreachable" 503 true "Worker is unreachable",
     DiskFull = "disk-full" 503 true "Not enough disk space for new work",
     CommitUnknown = "commit-unknown" 504 true "Outcome of the write is unknown",
+    NoSuchBundle = "no-such-bundle" 404 false "Bundle not found",
+    BundleUnavailable = "bundle-unavailable" 503 true "Bundle cannot be stored or read now",
 }
 
 impl Code {

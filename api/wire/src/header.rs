@@ -28,3 +28,7 @@ pub const REQUEST_ID: HeaderName = HeaderName::from_static("request-id");
 
 /// Header that identifies a request across retries.
 pub const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
+
+/// After a workflow is deleted, the first 10 workflows that still depend on it. The names are
+/// percent-encoded and separated by commas.
+pub const DEPENDENTS: HeaderName = HeaderName::from_static("quorate-dependents");

@@ -2,6 +2,7 @@
 //!
 //! - [`request`] and [`view`] hold the request and response bodies, and [`error`] the error codes.
 //! - [`header`], [`page`], [`time`], [`token`] and [`encoding`] define the smaller formats.
+//! - [`bundle`] packs and unpacks the project files of a workflow.
 //! - [`graph`] and [`diff`] render views, so that the CLI and the console show the same result.
 //! - With the `schema` feature, which only tests enable, the bodies implement `JsonSchema`.
 //!
@@ -9,6 +10,7 @@
 //! do not know. This crate has no network code and no async runtime. Routes and handlers are in
 //! `quorate-api`, and the HTTP client is in `quorate-client`.
 
+pub mod bundle;
 pub mod cluster;
 mod compat;
 pub mod diff;

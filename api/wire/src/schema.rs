@@ -37,7 +37,17 @@ pub struct Name;
 #[derive(Clone, Copy, Debug)]
 pub struct RunId;
 
-string_schema!(Name, "pattern": "^[A-Za-z0-9_][A-Za-z0-9._-]{0,127}$");
+/// The ID of a bundle: the SHA-256 of its archive.
+#[derive(Clone, Copy, Debug)]
+pub struct BundleId;
+
+// Names may have letters of any script. Many regular expression engines lack `\p{L}`, so the
+// pattern only excludes the ASCII characters that are not allowed.
+string_schema!(
+    Name,
+    "pattern": r"^[^\x00-/:-@\x5b-\x5e`{-\x7f][^\x00-,/:-@\x5b-\x5e`{-\x7f]{0,127}$"
+);
+string_schema!(BundleId, "pattern": "^[0-9a-f]{64}$");
 string_schema!(RunId, "format": "uuid");
 string_schema!(Span, "pattern": "^[0-9]{1,4}(ms|s|m|h)$");
 string_schema!(Time, "format": "date-time");

@@ -9,6 +9,7 @@ pub(crate) mod channel;
 pub(crate) mod cluster;
 pub(crate) mod docs;
 pub(crate) mod editor;
+pub(crate) mod files;
 pub(crate) mod home;
 pub(crate) mod log;
 pub(crate) mod pool;

@@ -2,7 +2,7 @@
 
 use askama::Template;
 use futures_util::future::try_join_all;
-use quorate_model::Name;
+use quorate_model::{Name, UNSAVED_VERSION};
 use quorate_wire::page::Page;
 use quorate_wire::view::{RunView, ScheduleView, ScheduledTimeView, WorkflowSummary, WorkflowView};
 
@@ -21,6 +21,9 @@ const LIMIT: &str = "25";
 
 /// Maximum schedules fetched for the page, to find each workflow's next scheduled time.
 const SCHEDULES: &str = "1000";
+
+/// Maximum workflow names in one query. A percent-encoded name can take 720 bytes of the URL.
+const NAMES_PER_QUERY: usize = 15;
 
 /// Recent runs shown per workflow.
 const LATEST: &str = "14";
@@ -50,7 +53,8 @@ impl Listed {
         workflow: WorkflowSummary,
     ) -> Result<Self, PageError> {
         let path = format!("/v1/workflows/{}/runs", workflow.name);
-        let runs: Page<RunView> = context.get(&path, &[("limit", LATEST)]).await?;
+        let mut runs: Page<RunView> = context.get(&path, &[("limit", LATEST)]).await?;
+        runs.items.retain(is_saved);
         let own = schedules.iter().filter(|schedule| schedule.workflow == workflow.name);
         let coming = own.filter_map(|schedule| schedule.next.clone()).min_by_key(|next| next.at);
         let newest = runs.items.first().cloned();
@@ -63,16 +67,25 @@ impl Listed {
     }
 }
 
+/// An unsaved run says nothing about the health of the stored workflow with its name.
+fn is_saved(run: &RunView) -> bool {
+    run.version != UNSAVED_VERSION
+}
+
 /// `GET /workflows`. `q` filters by part of the name, and `label` by label.
 pub(crate) async fn list(context: PageContext) -> PageResult {
     let pairs = ["q", "label", "page_token"].map(|name| (name, context.param(name)));
     let pairs = pairs.into_iter().filter(|(_, value)| !value.is_empty());
     let query: Vec<_> = pairs.chain([("limit", LIMIT)]).collect();
     let found: Page<WorkflowSummary> = context.get("/v1/workflows", &query).await?;
-    let names = found.items.iter().map(|workflow| ("workflow", workflow.name.as_str()));
-    let query: Vec<_> = names.chain([("limit", SCHEDULES)]).collect();
-    let schedules: Page<ScheduleView> = context.get("/v1/schedules", &query).await?;
-    let (context, schedules) = (&context, &schedules.items);
+    let mut schedules = Vec::new();
+    for workflows in found.items.chunks(NAMES_PER_QUERY) {
+        let names = workflows.iter().map(|workflow| ("workflow", workflow.name.as_str()));
+        let query: Vec<_> = names.chain([("limit", SCHEDULES)]).collect();
+        let page: Page<ScheduleView> = context.get("/v1/schedules", &query).await?;
+        schedules.extend(page.items);
+    }
+    let (context, schedules) = (&context, &schedules);
     let listed = found.items.into_iter().map(|workflow| Listed::of(context, schedules, workflow));
     let workflows = try_join_all(listed).await?;
     render(&WorkflowsPage { context, workflows, next: found.next_page_token })
@@ -97,7 +110,9 @@ pub(crate) async fn page(Path(name): Path<Name>, context: PageContext) -> PageRe
     let workflow: WorkflowView = context.get(&format!("/v1/workflows/{name}"), &[]).await?;
     let limit = RUNS_MAX.to_string();
     let path = format!("/v1/workflows/{name}/runs");
-    let runs: Page<RunView> = context.get(&path, &[("tasks", "true"), ("limit", &limit)]).await?;
+    let mut runs: Page<RunView> =
+        context.get(&path, &[("tasks", "true"), ("limit", &limit)]).await?;
+    runs.items.retain(is_saved);
     let schedules: Page<ScheduleView> =
         context.get("/v1/schedules", &[("workflow", name.as_str())]).await?;
     let mut schedules = schedules.items;

@@ -134,7 +134,8 @@ impl Caller {
             let detail = format!("only an admin may change the variable {UPGRADE_HOLD}");
             return Err(ApiError::new(Code::Forbidden, detail));
         }
-        if self.workflows.is_empty() {
+        // A bundle belongs to no workflow, and has no effect until a version uses it.
+        if self.workflows.is_empty() || matches!(command, Command::PutBundle(_)) {
             return Ok(());
         }
         // The target run may not have been applied on this node yet.

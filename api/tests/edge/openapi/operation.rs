@@ -38,6 +38,8 @@ const SETTINGS: [(&str, &str, &str); 5] = [
 /// Returns the media type and description of a response format that has no Rust type.
 fn form(name: &str) -> Option<(&'static str, &'static str)> {
     Some(match name {
+        "Archive" => ("application/x-tar", "An uncompressed tar archive of project files."),
+        "Attachment" => ("application/octet-stream", "The content of the file."),
         "Bytes" => ("application/octet-stream", "A backup file for `quorate snapshot restore`."),
         "Events" => ("text/event-stream", "Server-sent events."),
         "File" => ("*/*", "The file, or the requested byte range."),
@@ -56,6 +58,7 @@ fn path_type(name: &str) -> &'static str {
     match name {
         "attempt" => "AttemptSelector",
         "backfill" | "member" | "worker" => "u64",
+        "bundle" => "BundleId",
         "instant" | "path" | "schedule" | "task" => "String",
         "name" | "trigger" => "Name",
         "run" => "RunId",
@@ -194,6 +197,12 @@ impl Writer {
     }
 
     fn body(&mut self, types: &[&str]) -> Value {
+        if let ["Archive"] = types
+            && let Some((media, about)) = form("Archive")
+        {
+            let content = json!({media: {"schema": {"type": "string", "format": "binary"}}});
+            return json!({"required": true, "description": about, "content": content});
+        }
         if types == ["Document"] {
             let file = "A workflow file. See `/v1/schema/workflow.json` for its schema.";
             let example = json!({"name": "hello", "tasks": [{"id": "hi", "run": "echo hi"}]});

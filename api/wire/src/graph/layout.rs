@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use rust_sugiyama::configure::Config;
 use rust_sugiyama::from_vertices_and_edges;
+use unicode_width::UnicodeWidthStr as _;
 
 use super::{Graph, Node};
 
@@ -88,8 +89,9 @@ pub fn layout(graph: &Graph) -> Layout {
 
 /// Returns the width and height of a node's box.
 fn size(node: &Node) -> (f64, f64) {
-    let chars = node.title.chars().count().min(TITLE_CHARS_MAX + 1);
-    ((chars as f64 * CHAR_WIDTH + PADDING).max(WIDTH_MIN), HEIGHT)
+    // A Chinese character takes two columns.
+    let columns = node.label().width();
+    ((columns as f64 * CHAR_WIDTH + PADDING).max(WIDTH_MIN), HEIGHT)
 }
 
 /// Computes the center of each box with Sugiyama's algorithm. Returns `None` on panic or timeout.

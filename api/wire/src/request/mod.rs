@@ -61,7 +61,8 @@ pub struct Attribution {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct CreateBackfillRequest {
-    /// Schedule to backfill. Required unless `failed_of` is set.
+    /// Schedule to backfill, or a workflow that has at most one schedule. Required unless
+    /// `failed_of` is set.
     #[cfg_attr(feature = "schema", schemars(with = "Option<String>"))]
     pub schedule: Option<ScheduleId>,
     /// Start of the range, such as `2026-11-01` or `2026-11-01T09:30`.
@@ -89,6 +90,35 @@ pub struct CreateBackfillRequest {
     /// Reason for the backfill.
     #[serde(deserialize_with = "at_most::<REASON_BYTES_MAX, _>")]
     pub reason: String,
+}
+
+/// The logical dates for a backfill of a workflow that has no schedule.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+#[non_exhaustive]
+pub struct BackfillTimes {
+    /// Interval between the logical dates, such as `1d` or `6h`. They start at `from` and end at
+    /// `to`. Whole days are calendar days in the workflow's time zone.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub every: Option<String>,
+    /// Logical dates to use instead of a range, such as `2026-11-01` or `2026-11-01T09:30`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub dates: Vec<String>,
+}
+
+impl BackfillTimes {
+    /// Selects logical dates at a fixed interval, such as `1d`.
+    #[must_use]
+    pub fn every(interval: impl Into<String>) -> Self {
+        Self { every: Some(interval.into()), dates: Vec::new() }
+    }
+
+    /// Selects a list of logical dates.
+    #[must_use]
+    pub fn dates(dates: Vec<String>) -> Self {
+        Self { every: None, dates }
+    }
 }
 
 /// The order in which a backfill starts its runs.

@@ -43,6 +43,9 @@ pub struct ClusterView {
     /// The key that encrypts secrets, if any secrets exist.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub secret_key: Option<SecretKeyView>,
+    /// The maximum size of a bundle that this node accepts, in bytes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub bundle_max_size: Option<u64>,
     /// The number of active runs.
     pub runs_live: usize,
     /// The number of tasks waiting for a worker.
@@ -76,6 +79,7 @@ impl ClusterView {
             storage: cluster.storage,
             agreement: cluster.agreement,
             secret_key: None,
+            bundle_max_size: None,
             runs_live: 0,
             tasks_queued: 0,
             workers_live: 0,

@@ -7,10 +7,12 @@
 mod attempt;
 mod audit;
 mod backfill;
+mod bundle;
 mod change;
 mod channel;
 mod child;
 mod cluster;
+mod dependent;
 mod entry;
 mod graph;
 mod intervention;
@@ -30,14 +32,17 @@ mod upgrade;
 mod wait;
 mod worker;
 mod workflow;
+mod workspace;
 
 pub use attempt::{AttemptState, AttemptView, StopCause, UsageView};
 pub use audit::AuditRecordView;
 pub use backfill::{BackfillAccepted, BackfillView, BackfilledView};
+pub use bundle::{BundleFileView, BundleView};
 pub use change::ChangeView;
 pub use channel::{AlertView, Channel, ChannelTested, ChannelView};
 pub use child::{ChildView, ParentView};
 pub use cluster::{ClusterView, JoinedView, MemberView, SecretKeyView, VersionView};
+pub use dependent::DependentView;
 pub use entry::EntryView;
 pub use graph::{EdgeView, GraphView, NodeView};
 pub use intervention::{InterventionView, PauseView};
@@ -52,7 +57,9 @@ pub use schedule::{
     ScheduledTimeView, forecast, next_instants, next_of, simulate_catch_up, zone_of,
 };
 pub use search::{HitView, SearchKind};
-pub use setting::{Calendar, Content, Environment, Secret, SettingView, Variable};
+pub use setting::{
+    Calendar, Content, Environment, EnvironmentDefinition, Secret, SettingView, Variable,
+};
 pub use task::{
     ArtifactView, DecisionView, LogLine, LogStream, TaskState, TaskStateError, TaskView,
 };
@@ -67,6 +74,7 @@ pub use workflow::{
     ConcurrencyView, ForEachView, ParamView, Put, RetryView, TaskDefinitionView, ValidationResult,
     VersionSummary, WorkflowAccepted, WorkflowSummary, WorkflowView,
 };
+pub use workspace::{InputView, WorkspaceView};
 
 #[doc(hidden)]
 pub use crate::compat::view::*;

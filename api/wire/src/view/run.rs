@@ -208,7 +208,7 @@ pub struct RunView {
     /// Workflow name.
     #[cfg_attr(feature = "schema", schemars(with = "crate::schema::Name"))]
     pub workflow: Name,
-    /// Workflow version.
+    /// Workflow version, or 0 if the workflow file was run without being saved.
     pub version: u32,
     /// State of the run.
     pub state: RunState,
@@ -490,7 +490,7 @@ pub struct Started {
     /// Workflow name.
     #[cfg_attr(feature = "schema", schemars(with = "crate::schema::Name"))]
     pub workflow: Name,
-    /// Workflow version.
+    /// Workflow version, or 0 if the workflow file was run without being saved.
     pub version: u32,
     /// Warnings, for example about an inline workflow file.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]

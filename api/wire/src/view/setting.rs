@@ -55,6 +55,7 @@ impl Content for Variable {
         match value {
             SettingValue::Variable(value) => Some(Self { value: value.value() }),
             SettingValue::Environment(_)
+            | SettingValue::EnvironmentWithSetup { .. }
             | SettingValue::Secret(_)
             | SettingValue::Channel(_)
             | SettingValue::Calendar(_) => None,
@@ -62,9 +63,8 @@ impl Content for Variable {
     }
 }
 
-/// A named environment.
+/// The variables of a named environment. [`EnvironmentDefinition`] also has its setup script.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Environment {
     /// Environment variables for the tasks that use this environment. Values may be templates.
     pub env: BTreeMap<String, String>,
@@ -75,13 +75,28 @@ impl Content for Environment {
     const PATH: &'static str = "environments";
 
     fn of(value: &SettingValue) -> Option<Self> {
-        match value {
-            SettingValue::Environment(env) => Some(Self { env: env.clone() }),
-            SettingValue::Variable(_)
-            | SettingValue::Secret(_)
-            | SettingValue::Channel(_)
-            | SettingValue::Calendar(_) => None,
-        }
+        Some(Self { env: value.env()?.clone() })
+    }
+}
+
+/// A named environment.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "schema", schemars(rename = "Environment"))]
+pub struct EnvironmentDefinition {
+    /// Environment variables for the tasks that use this environment. Values may be templates.
+    pub env: BTreeMap<String, String>,
+    /// Shell commands that are sourced before each task. They are not a template.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub setup: Option<String>,
+}
+
+impl Content for EnvironmentDefinition {
+    const KIND: SettingKind = Environment::KIND;
+    const PATH: &'static str = Environment::PATH;
+
+    fn of(value: &SettingValue) -> Option<Self> {
+        Some(Self { env: value.env()?.clone(), setup: value.setup().map(str::to_owned) })
     }
 }
 
@@ -102,6 +117,7 @@ impl Content for Secret {
             SettingValue::Secret(sealed) => Some(Self { key: sealed.key.to_string() }),
             SettingValue::Variable(_)
             | SettingValue::Environment(_)
+            | SettingValue::EnvironmentWithSetup { .. }
             | SettingValue::Channel(_)
             | SettingValue::Calendar(_) => None,
         }
@@ -134,6 +150,7 @@ impl Content for Calendar {
             }
             SettingValue::Variable(_)
             | SettingValue::Environment(_)
+            | SettingValue::EnvironmentWithSetup { .. }
             | SettingValue::Secret(_)
             | SettingValue::Channel(_) => None,
         }

@@ -8,7 +8,7 @@ use quorate_model::workflow::{
     OnLost, OnMasterLoss, Param, ParamKind, PoolShare, Requirements, Resources, Retry, RetryCause,
     Switch, TaskDefinition, TriggerRule, Version, Workflow,
 };
-use quorate_model::{AlertKind, AlertRule, Json, LogIndex, Name, UnixMs};
+use quorate_model::{AlertKind, AlertRule, BundleId, Json, LogIndex, Name, UnixMs};
 use quorate_spec::Parsed;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -19,6 +19,7 @@ use super::schedule::{Forecast, ScheduleDefinitionView};
 use super::text_and_ms;
 use super::trigger::TriggerView;
 use super::wait::PollView;
+use super::workspace::WorkspaceView;
 use crate::error::ValidationIssue;
 use crate::time::{Span, Time};
 
@@ -76,6 +77,10 @@ pub struct VersionSummary {
     pub index: u64,
     /// Number of tasks.
     pub tasks: usize,
+    /// ID of the bundle that holds the project files. Absent if there are none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "schema", schemars(with = "Option<crate::schema::BundleId>"))]
+    pub bundle: Option<BundleId>,
 }
 
 /// A version of a workflow.
@@ -150,6 +155,10 @@ pub struct WorkflowView {
     pub created_at: Time,
     /// Log index at which this version was created.
     pub index: u64,
+    /// ID of the bundle that holds the project files. Absent if there are none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "schema", schemars(with = "Option<crate::schema::BundleId>"))]
+    pub bundle: Option<BundleId>,
     /// The workflow file as submitted.
     pub source: String,
 }
@@ -198,6 +207,7 @@ impl WorkflowView {
             tasks,
             outputs,
             source,
+            bundle,
         } = spec;
         let ((timeout, timeout_ms), (deadline, deadline_ms)) =
             (text_and_ms(*timeout), text_and_ms(*deadline));
@@ -226,6 +236,7 @@ impl WorkflowView {
             pause: workflow.pause.as_ref().map(PauseView::of),
             created_at: Time(version.created_at),
             index: version.created_index.0,
+            bundle: bundle.0,
             source: source.clone(),
         }
     }
@@ -406,6 +417,9 @@ pub struct TaskDefinitionView {
     /// Polling settings, if the task is a sensor.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub poll: Option<PollView>,
+    /// Working directory, tools and inputs, if the task has any.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub workspace: Option<WorkspaceView>,
 }
 
 impl TaskDefinitionView {
@@ -436,6 +450,7 @@ impl TaskDefinitionView {
             dispatch_timeout,
             artifacts,
             poll,
+            workspace,
         } = task;
         let (timeout, timeout_ms) = text_and_ms(*timeout);
         let name = |&need: &u32| workflow.tasks.get(need as usize).map(|need| need.id.clone());
@@ -467,6 +482,7 @@ impl TaskDefinitionView {
             dispatch_timeout_ms: dispatch_timeout.map(|timeout| timeout.0),
             artifacts: artifacts.clone(),
             poll: poll.map(PollView::of),
+            workspace: workspace.0.as_deref().map(|found| WorkspaceView::of(found, workflow)),
         }
     }
 }

@@ -1,0 +1,231 @@
+//! Bundles: the project files of workflows.
+
+use std::fs::File;
+use std::io;
+use std::ops::Bound;
+use std::time::Duration;
+
+use axum::Json;
+use axum::body::Body;
+use axum::http::{HeaderValue, header};
+use axum::response::IntoResponse;
+use bytes::Bytes;
+use futures_util::{StreamExt as _, stream};
+use quorate_model::command::{DeleteBundles, PutBundle};
+use quorate_model::{BundleId, Command, FormatVersion, State, UnixMs};
+use quorate_wire::bundle::{BundleFile, MEDIA_TYPE, Summary};
+use quorate_wire::encoding::percent_encode;
+use quorate_wire::error::Code;
+use quorate_wire::page::Page;
+use quorate_wire::time::Span;
+use quorate_wire::view::{BundleFileView, BundleView};
+use tokio::io::AsyncReadExt as _;
+use tokio::sync::mpsc;
+use tokio::time::timeout;
+
+use crate::backend::{BundleError, ProposeError};
+use crate::server::bundle::{find, read_blocking, seek_verified};
+use crate::server::context::AppState;
+use crate::server::error::ApiError;
+use crate::server::request::{Path, RequestContext, WriteRequest, read_body_with_timeout};
+use crate::server::response::{ApiResult, found};
+
+/// An upload fails if no data arrives for this long. Its total time is not limited.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Chunks of an upload that may wait for the disk.
+const QUEUED_CHUNKS_MAX: usize = 4;
+
+/// Size of the chunks of a download.
+const CHUNK_BYTES: usize = 128 * 1024;
+
+/// `GET /v1/bundles`: list bundles.
+pub(super) async fn list(context: RequestContext) -> ApiResult {
+    let query = context.query(&["limit", "page_token", "count", "stale"])?;
+    let (limit, position) = (query.limit()?, query.page_position()?);
+    let after = position.and_then(|position| position.try_into().ok()).map(BundleId);
+    let after = after.map_or(Bound::Unbounded, Bound::Excluded);
+    context.refresh(query).await?;
+    let (index, page) = context.app.with_state(|state| {
+        let mut rest = state.bundles().range((after, Bound::Unbounded));
+        let items = rest.by_ref().take(limit).map(|(&id, bundle)| BundleView::of(id, bundle));
+        let items: Vec<_> = items.collect();
+        let end = items.last().filter(|_| rest.next().is_some()).map(|last| last.id.0);
+        let total = query.total(|| state.bundles().len())?;
+        let page = query.page(items, end.as_ref().map(|end| &end[..]));
+        Ok::<_, ApiError>((state.applied(), Page { total, ..page }))
+    })?;
+    Ok(found(index, &page))
+}
+
+/// `GET /v1/bundles/{bundle}`: get a bundle. Use this to find out whether it must be uploaded.
+pub(super) async fn get(Path(id): Path<BundleId>, context: RequestContext) -> ApiResult {
+    context.refresh(context.query(&["stale"])?).await?;
+    let bundle = find(&*context.app.backend, id)?;
+    // If every node has lost the archive, clients must upload it again.
+    if let Err(lost @ BundleError::NotFound(_)) = context.app.backend.open_bundle(id).await {
+        return Err(lost.into());
+    }
+    Ok(found(context.app.applied(), &BundleView::of(id, &bundle)))
+}
+
+/// `PUT /v1/bundles/{bundle}`: upload a bundle. Its ID is the SHA-256 of the archive. A quorum of
+/// nodes has the bundle on disk when the request succeeds.
+///
+/// To use the bundle, pass its ID as `bundle` with a workflow file. A bundle that is never used is
+/// deleted after one day.
+pub(super) async fn put(
+    Path(id): Path<BundleId>,
+    context: RequestContext,
+    body: Body,
+) -> ApiResult {
+    if let Err(error) = check_upload(&context).await {
+        // Many clients do not read the response until they have sent everything.
+        drop(read_body_with_timeout(body).await);
+        return Err(error);
+    }
+    let Summary { bytes, files, .. } = store(&context.app, id, body).await?;
+    // The path identifies the content, so the idempotency key need not cover the body.
+    let write = WriteRequest::new(context, Bytes::new()).await?;
+    let done = write.commit(Ok(Command::PutBundle(PutBundle { id, bytes, files }))).await?;
+    let bundle = find(&*write.context.app.backend, id)?;
+    Ok(done.on(Json(BundleView::of(id, &bundle))))
+}
+
+/// Refuses an upload that cannot succeed, before anything is written.
+async fn check_upload(context: &RequestContext) -> Result<(), ApiError> {
+    context.query(&[])?;
+    let app = &context.app;
+    let length = context.header(&header::CONTENT_LENGTH)?.and_then(|text| text.parse::<u64>().ok());
+    let limit = app.backend.bundle_max_size();
+    if length.is_some_and(|length| length > limit) {
+        return Err(too_large(limit));
+    }
+    if app.with_state(State::cluster_version) >= FormatVersion::V2 {
+        return Ok(());
+    }
+    // The state may be behind, and a new cluster gets its version only with its first entry. A
+    // command that needs version 2 and changes nothing settles it, and its refusal names the nodes.
+    let probe = DeleteBundles { ids: Vec::new(), unused_since: UnixMs(0) };
+    let result = app.backend.propose(Command::DeleteBundles(probe).into()).await;
+    if let Err(ProposeError::UpgradeRequired(reason)) = &result {
+        let detail = format!("cannot store project files: {reason}");
+        return Err(ApiError::new(Code::UpgradeRequired, detail));
+    }
+    Ok(result.map(drop)?)
+}
+
+fn too_large(limit: u64) -> ApiError {
+    let detail = format!(
+        "the bundle exceeds the limit of {limit} bytes; leave large files out, or raise \
+         bundle_max_size on the servers"
+    );
+    ApiError::new(Code::BodyTooLarge, detail)
+}
+
+/// Streams the body to the backend.
+async fn store(app: &AppState, id: BundleId, body: Body) -> Result<Summary, ApiError> {
+    let _permit = app.open_upload()?;
+    let (sender, archive) = mpsc::channel(QUEUED_CHUNKS_MAX);
+    let receive = async move {
+        let received = forward(body, &sender, app.backend.bundle_max_size()).await;
+        if let Err(error) = &received {
+            // The backend may have given up already.
+            drop(sender.send(Err(io::Error::other(error.detail.clone()))).await);
+        }
+        received
+    };
+    let (received, stored) = tokio::join!(receive, app.backend.put_bundle(id, archive));
+    received?;
+    Ok(stored?)
+}
+
+/// Passes the body on until it ends. If the backend gives up, the rest is read and discarded, so
+/// that the client gets to see the backend's error.
+async fn forward(
+    body: Body,
+    sender: &mpsc::Sender<io::Result<Bytes>>,
+    limit: u64,
+) -> Result<(), ApiError> {
+    let (mut chunks, mut bytes) = (body.into_data_stream(), 0);
+    loop {
+        let chunk = timeout(IDLE_TIMEOUT, chunks.next()).await.map_err(|_| {
+            let detail = format!("the upload sent no data for {}", Span::from(IDLE_TIMEOUT));
+            ApiError::new(Code::BodyTimeout, detail)
+        })?;
+        let Some(chunk) = chunk else { return Ok(()) };
+        let chunk = chunk.map_err(|error| {
+            ApiError::new(Code::Syntax, format!("cannot read the request body: {error}"))
+        })?;
+        bytes += chunk.len() as u64;
+        if bytes > limit {
+            return Err(too_large(limit));
+        }
+        drop(sender.send(Ok(chunk)).await);
+    }
+}
+
+/// `GET /v1/bundles/{bundle}/archive`: download a bundle.
+pub(super) async fn archive(Path(id): Path<BundleId>, context: RequestContext) -> ApiResult {
+    context.refresh(context.query(&["stale"])?).await?;
+    let size = find(&*context.app.backend, id)?.bytes;
+    let archive = context.app.backend.open_bundle(id).await?;
+    let path = format!("{id}.tar");
+    let whole = BundleFile { path, size, executable: false, sha256: id.0, offset: 0 };
+    download(&context.app, id, archive, whole, MEDIA_TYPE).await
+}
+
+/// `GET /v1/bundles/{bundle}/files`: list the files of a bundle, sorted by path.
+pub(super) async fn files(Path(id): Path<BundleId>, context: RequestContext) -> ApiResult {
+    let query = context.query(&["limit", "page_token", "count", "stale"])?;
+    let (limit, after) = (query.limit()?, query.page_position()?.unwrap_or_default());
+    context.refresh(query).await?;
+    let files = context.app.bundles.open(&*context.app.backend, id).await?.files;
+    let rest = &files[files.partition_point(|file| file.path.as_bytes() <= after.as_slice())..];
+    let items = rest.iter().take(limit).map(BundleFileView::from).collect();
+    let end = (rest.len() > limit).then(|| rest[limit - 1].path.as_bytes());
+    let total = query.total(|| files.len())?;
+    Ok(found(context.app.applied(), &Page { total, ..query.page(items, end) }))
+}
+
+/// `GET /v1/bundles/{bundle}/files/{*path}`: download a file of a bundle.
+pub(super) async fn file(
+    Path((id, path)): Path<(BundleId, String)>,
+    context: RequestContext,
+) -> ApiResult {
+    context.refresh(context.query(&["stale"])?).await?;
+    let bundle = context.app.bundles.open(&*context.app.backend, id).await?;
+    let missing = || ApiError::new(Code::NoSuchFile, format!("bundle {id} has no file {path}"));
+    let file = bundle.file(&path).ok_or_else(missing)?.clone();
+    download(&context.app, id, bundle.archive, file, "application/octet-stream").await
+}
+
+/// Streams a range of the archive as an attachment.
+async fn download(
+    app: &AppState,
+    id: BundleId,
+    mut archive: File,
+    file: BundleFile,
+    media: &'static str,
+) -> ApiResult {
+    let permit = app.open_stream()?;
+    let BundleFile { path, size, sha256, offset, .. } = file;
+    let verify = move || seek_verified(&mut archive, offset, size, sha256).map(|()| archive);
+    let content = tokio::fs::File::from_std(read_blocking(id, verify).await?).take(size);
+    let chunks = stream::try_unfold((content, permit), |(mut content, permit)| async move {
+        let mut chunk = Vec::with_capacity(CHUNK_BYTES);
+        let read = content.read_buf(&mut chunk).await?;
+        Ok::<_, io::Error>((read > 0).then(|| (Bytes::from(chunk), (content, permit))))
+    });
+    let name = percent_encode(path.rsplit('/').next().unwrap_or_default());
+    let disposition = HeaderValue::try_from(format!("attachment; filename*=UTF-8''{name}"));
+    // Project files are untrusted. A browser must never run them as part of this site.
+    let headers = [
+        (header::CONTENT_TYPE, HeaderValue::from_static(media)),
+        (header::CONTENT_LENGTH, HeaderValue::from(size)),
+        (header::CONTENT_DISPOSITION, disposition.expect("the name is percent-encoded")),
+        (header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff")),
+        (header::CONTENT_SECURITY_POLICY, HeaderValue::from_static("sandbox")),
+    ];
+    Ok((headers, Body::from_stream(chunks)).into_response())
+}
