@@ -22,7 +22,7 @@ pub(crate) fn log_requests(verbosity: u8) {
         1 => "debug",
         2.. => "trace",
     };
-    let filter = EnvFilter::new(format!("quorate_api::client={level}"));
+    let filter = EnvFilter::new(format!("quorate_client={level}"));
     let subscriber = tracing_subscriber::fmt().with_env_filter(filter).with_ansi(false);
     let subscriber = subscriber.without_time().with_level(false).with_target(false);
     drop(subscriber.with_writer(std::io::stderr).try_init());
