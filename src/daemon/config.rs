@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use quorate_api::bundle;
 use quorate_model::Containment;
+use quorate_model::workflow::Resources;
 use quorate_raft::SNAPSHOT_AFTER_DEFAULT;
 use serde::Deserialize;
 
@@ -84,6 +86,11 @@ pub(crate) struct Config {
     pub(crate) election_timeout: Duration,
     /// Log entries between snapshots. This is also roughly how far back past state can be read.
     pub(crate) snapshot_after: u64,
+    /// The largest bundle of project files that this node accepts, in bytes.
+    pub(crate) bundle_max_size: u64,
+    /// Extra environment variables for every task of the embedded worker. Only a local run sets
+    /// them, from `--env-file`. They may hold secrets, so never log them.
+    pub(crate) task_env: BTreeMap<String, String>,
 }
 
 /// A partial configuration from one source. Also the format of the configuration file.
@@ -137,6 +144,30 @@ pub(crate) struct Overrides {
     pub(crate) election_timeout: Option<Span>,
     /// See [`Config::snapshot_after`]: a number of entries.
     pub(crate) snapshot_after: Option<u64>,
+    /// See [`Config::bundle_max_size`]: a size with a unit, such as `256Mi`.
+    pub(crate) bundle_max_size: Option<Size>,
+}
+
+/// A human-readable number of bytes: `256Mi`, `1G`, `1GiB`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[serde(try_from = "String")]
+pub(crate) struct Size(pub u64);
+
+impl std::str::FromStr for Size {
+    type Err = String;
+    fn from_str(text: &str) -> Result<Self, String> {
+        let compact = text.replace(' ', "");
+        let bytes = Resources::parse_memory(compact.strip_suffix('B').unwrap_or(&compact));
+        let invalid = || format!("invalid size {text:?}; expected a value such as 256Mi or 1G");
+        bytes.map(Self).ok_or_else(invalid)
+    }
+}
+
+impl TryFrom<String> for Size {
+    type Error = String;
+    fn try_from(text: String) -> Result<Self, String> {
+        text.parse()
+    }
 }
 
 /// A human-readable duration: `300ms`, `10s`, `1m 30s`.
@@ -269,6 +300,7 @@ impl Overrides {
             "QUORATE_LEASE" => self.lease = Some(parse(value)?),
             "QUORATE_ELECTION_TIMEOUT" => self.election_timeout = Some(parse(value)?),
             "QUORATE_SNAPSHOT_AFTER" => self.snapshot_after = Some(parse(value)?),
+            "QUORATE_BUNDLE_MAX_SIZE" => self.bundle_max_size = Some(parse(value)?),
             _ => {}
         }
         Ok(())
@@ -300,6 +332,7 @@ impl Overrides {
             lease: self.lease.or(other.lease),
             election_timeout: self.election_timeout.or(other.election_timeout),
             snapshot_after: self.snapshot_after.or(other.snapshot_after),
+            bundle_max_size: self.bundle_max_size.or(other.bundle_max_size),
         }
     }
 
@@ -343,6 +376,8 @@ impl Overrides {
             lease: self.lease.map_or(LEASE_DEFAULT, |span| span.0),
             election_timeout: self.election_timeout.map_or(ELECTION_TIMEOUT_DEFAULT, |span| span.0),
             snapshot_after: self.snapshot_after.unwrap_or(SNAPSHOT_AFTER_DEFAULT),
+            bundle_max_size: self.bundle_max_size.map_or(bundle::SIZE_MAX_DEFAULT, |size| size.0),
+            task_env: BTreeMap::new(),
         };
         config.check()?;
         Ok(config)
@@ -436,6 +471,16 @@ mod tests {
         assert!(toml::from_str::<Overrides>("liste = 'a'").is_err());
         let error = toml::from_str::<Overrides>("lease = '10'").expect_err("no unit");
         assert!(error.to_string().contains("10s"), "{error}");
+    }
+
+    #[test]
+    fn bundle_size_takes_a_unit() {
+        let size = |text: &str| text.parse::<Size>().map(|size| size.0);
+        for text in ["256Mi", "256MiB", "256 MiB"] {
+            assert_eq!(size(text), Ok(bundle::SIZE_MAX_DEFAULT), "{text}");
+        }
+        assert_eq!(size("1GB"), Ok(1_000_000_000));
+        assert!(size("large").unwrap_err().contains("256Mi"));
     }
 
     #[test]

@@ -30,7 +30,8 @@ use crate::output::replicas::ReplicaStore;
 use crate::output::retention::{Retention, enforce_retention};
 use crate::protocol::secret::Secret;
 use crate::server::acceptor::{Acceptor, FIRST_BYTES_MAX};
-use crate::server::backend::NodeBackend;
+use crate::server::backend::{FileStores, NodeBackend};
+use crate::server::bundles::Bundles;
 use crate::server::file_triggers;
 use crate::server::health_monitor;
 use crate::server::keyring::{KeyError, Keyring};
@@ -166,11 +167,7 @@ impl Server {
             None
         };
         let probe = worker.as_ref().map(WorkerHandle::probe);
-        let copies = config.data.join(COPIES);
-        let copies = ReplicaStore::open(copies.clone())
-            .map_err(|error| StartError::Copies(copies, error))?;
-        let copies = Arc::new(copies);
-        tokio::spawn(enforce_retention(Arc::downgrade(&copies), Retention::default()));
+        let files = open_files(&config, &node)?;
         let notifier = Arc::new(notifier(&config, &node, &advertised, Arc::clone(&keyring)));
         let samples = MetricsHistory::default();
         let backend = Arc::new(NodeBackend::new(
@@ -179,7 +176,7 @@ impl Server {
             keyring,
             Arc::clone(&notifier),
             probe,
-            copies,
+            files.clone(),
             samples.clone(),
         ));
 
@@ -191,6 +188,7 @@ impl Server {
         let acceptor = Acceptor::new(node.clone(), Arc::clone(&sessions), backend, app);
         tasks.spawn(Arc::new(acceptor).accept(listener, stop.clone()));
         tasks.spawn(samples.watch(node.clone(), Arc::clone(&sessions), stop.clone()));
+        tasks.spawn(files.maintain(node.clone(), stop.clone()));
         tasks.spawn(file_triggers::watch(node.clone(), stop.clone()));
         tasks.spawn(leader::run(node.clone(), sessions, Arc::clone(&notifier), stop.clone()));
         tasks.spawn(health_monitor::run(
@@ -232,6 +230,17 @@ impl Server {
         self.stop.cancel();
         self.tasks.wait().await;
     }
+}
+
+/// Opens the node's stores of bundles, and of replicas of logs and artifacts.
+fn open_files(config: &Config, node: &Node) -> Result<FileStores, StartError> {
+    let copies = config.data.join(COPIES);
+    let copies =
+        ReplicaStore::open(copies.clone()).map_err(|error| StartError::Copies(copies, error))?;
+    let copies = Arc::new(copies);
+    tokio::spawn(enforce_retention(Arc::downgrade(&copies), Retention::default()));
+    let bundles = Bundles::open(node.clone(), config.data.clone(), config.bundle_max_size);
+    Ok(FileStores { copies, bundles: Arc::new(bundles) })
 }
 
 /// Returns the address that others use to reach this node.
@@ -356,5 +365,6 @@ fn worker_options(
     options.node = Some(node.id());
     options.keeper.containment = config.containment;
     options.kinds.http_allow.clone_from(&config.http_allow);
+    options.task_env.clone_from(&config.task_env);
     Ok(options)
 }

@@ -227,8 +227,12 @@ async fn decision_too_large_for_the_log_fails_its_task() {
     let (source, name) = ("run: echo".to_owned(), "w".to_owned());
     let run = client.start(&Start::of(WorkflowRef::Inline { source, name })).await.unwrap().id;
     let env = [("TEXT".to_owned(), "x".repeat(REQUEST_BYTES_MAX))].into();
-    let rendered =
-        Some(Rendered { params: Json::new(&serde_json::json!({})), env, secrets: Vec::new() });
+    let rendered = Some(Rendered {
+        params: Json::new(&serde_json::json!({})),
+        env,
+        secrets: Vec::new(),
+        setup: Default::default(),
+    });
     let task = TaskId { run, index: 0 };
     let assign = Command::AssignTask(AssignTask { task, worker, epoch, rendered });
     let term = server.node.status().term;

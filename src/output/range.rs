@@ -5,6 +5,8 @@ use std::io;
 
 use quorate_api::backend::{Chunk, READ_BYTES_MAX, ReadFrom};
 
+use crate::protocol::project::{FilePart, PART_BYTES_MAX};
+
 /// The block size for scanning backwards for the last lines.
 const TAIL_STEP_BYTES: u64 = 64 * 1024;
 
@@ -60,6 +62,19 @@ pub(crate) fn read(
     let mut bytes = vec![0; usize::try_from(length).unwrap_or(0)];
     source.read_exact_at(&mut bytes, offset.min(size))?;
     Ok(Chunk { offset, bytes, size, complete })
+}
+
+/// Reads at most [`PART_BYTES_MAX`] bytes at `offset`.
+///
+/// # Errors
+///
+/// Fails if the source cannot be read.
+pub(crate) fn read_part(source: &dyn Source, offset: u64) -> io::Result<FilePart> {
+    let size = source.size()?;
+    let left = usize::try_from(size.saturating_sub(offset)).unwrap_or(usize::MAX);
+    let mut bytes = vec![0; left.min(PART_BYTES_MAX)];
+    source.read_exact_at(&mut bytes, offset.min(size))?;
+    Ok(FilePart { bytes: bytes.into(), size })
 }
 
 /// Returns the offset of the last `lines` lines.

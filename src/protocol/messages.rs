@@ -7,12 +7,14 @@ use std::collections::BTreeMap;
 
 use quorate_api::backend::{Chunk, Read, ReadError};
 use quorate_model::command::ReportTask;
+use quorate_model::format::Since;
 use quorate_model::workflow::{OnMasterLoss, Resources};
 use quorate_model::{
     Containment, Dispatch, DurationMs, Epoch, Json, Name, Registration, StopReason, WorkerId,
 };
 use serde::{Deserialize, Serialize};
 
+use super::project::Project;
 use super::secret::Secrets;
 
 /// A message from a worker to the leader.
@@ -168,4 +170,7 @@ pub struct StartTask {
     pub on_master_loss: OnMasterLoss,
     /// The secrets for `params` and `env`, or why they are unavailable. Only this worker gets them.
     pub secrets: Result<Secrets, String>,
+    /// The files and tools to prepare. `None` if the task needs none.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub project: Since<2, Option<Box<Project>>>,
 }

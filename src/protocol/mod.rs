@@ -10,5 +10,6 @@ mod fuzz;
 pub(crate) mod link;
 pub(crate) mod mask;
 pub(crate) mod messages;
+pub(crate) mod project;
 pub(crate) mod secret;
 pub(crate) mod status;

@@ -267,6 +267,7 @@ fn subscribed_channels(node: &Node, kind: AlertKind) -> Vec<Destination> {
             SettingValue::Channel(channel) => kind.is_included_in(&channel.when),
             SettingValue::Variable(_)
             | SettingValue::Environment(_)
+            | SettingValue::EnvironmentWithSetup { .. }
             | SettingValue::Secret(_)
             | SettingValue::Calendar(_) => false,
         };

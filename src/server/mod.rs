@@ -1,5 +1,5 @@
 //! The services of a node on top of the replicated state: the leader's loops, the API backend,
-//! notifications, file triggers and metrics.
+//! bundles and inputs, notifications, file triggers and metrics.
 //!
 //! The state changes only through committed Raft entries. This layer runs no tasks and never
 //! imports the worker; it reaches workers through the [`protocol`](crate::protocol).
@@ -7,8 +7,10 @@
 
 pub(crate) mod acceptor;
 pub(crate) mod backend;
+pub(crate) mod bundles;
 pub(crate) mod file_triggers;
 pub(crate) mod health_monitor;
+mod inputs;
 pub(crate) mod keyring;
 pub(crate) mod leader;
 pub(crate) mod metrics;

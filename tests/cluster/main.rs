@@ -8,6 +8,7 @@
 mod alerts;
 mod bad_data;
 mod bad_input;
+mod bundles;
 mod chaos;
 mod conformance;
 mod deposed_leader;
@@ -19,6 +20,7 @@ mod exchanges;
 mod failover;
 mod harness;
 mod idempotency;
+mod inputs;
 mod judge;
 mod load;
 mod members;

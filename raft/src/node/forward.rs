@@ -3,10 +3,11 @@
 //! Forwarding takes one hop: the receiver responds as leader, or reports that it is not the leader.
 //! On the wire, a request is `(timeout in ms, ForwardRequest)`.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use quorate_model::format::since;
-use quorate_model::{LogIndex, Request};
+use quorate_model::{BundleId, LogIndex, Request};
 use serde::{Deserialize, Serialize};
 use tokio::sync::Mutex;
 use tokio::time::Instant;
@@ -72,6 +73,9 @@ pub(crate) enum ForwardRequest {
     /// The release that the node runs. Any node responds.
     #[serde(serialize_with = "since::<2, _, _>")]
     Release(()),
+    /// The bundles on the node's disk. Any node responds.
+    #[serde(serialize_with = "since::<2, _, _>")]
+    Bundles(()),
 }
 
 /// The response to a [`ForwardRequest`].
@@ -91,6 +95,9 @@ pub(crate) enum ForwardResponse {
     /// The id and the release of the responding node.
     #[serde(serialize_with = "since::<2, _, _>")]
     Release((u64, Release)),
+    /// The id and the stored bundles of the responding node.
+    #[serde(serialize_with = "since::<2, _, _>")]
+    Bundles((u64, BTreeSet<BundleId>)),
 }
 
 /// Sends requests over a lazily opened connection, which is reused while the address is the same.

@@ -20,6 +20,7 @@ use crate::node::tasks::divergence::ConsistencyCheck;
 use crate::platform;
 use crate::replica::Raft;
 use crate::replica::state_machine::Replica;
+use crate::store::bundles::BundleStore;
 use crate::store::health::Storage;
 use crate::store::log_store::LogStore;
 use crate::store::peers::Peers;
@@ -35,6 +36,7 @@ pub(crate) struct Inner {
     /// The log, for reading past entries. `None` once the node has stopped.
     pub(crate) log: Mutex<Option<LogStore>>,
     pub(crate) storage: Storage,
+    pub(crate) bundles: BundleStore,
     pub(crate) proposals: Arc<Proposals>,
     pub(crate) reads: Reads,
     pub(crate) forwarder: Forwarder,
@@ -77,6 +79,7 @@ impl Inner {
         replica: Arc<Replica>,
         peers: Arc<Peers>,
         log: LogStore,
+        bundles: BundleStore,
     ) -> Self {
         Self {
             id,
@@ -85,6 +88,7 @@ impl Inner {
             reads: Reads::start(raft.clone()),
             raft,
             storage: replica.storage.clone(),
+            bundles,
             replica,
             peers,
             log: Mutex::new(Some(log)),

@@ -326,9 +326,9 @@ impl Inner {
         }
     }
 
-    /// Promotes the learners that are marked for it and have caught up.
+    /// Promotes the learners that are marked for it, have caught up and have every bundle.
     pub(crate) async fn promote_learners(&self) {
-        let ready = ready_learners(&self.raft);
+        let ready = self.with_all_bundles(ready_learners(&self.raft)).await;
         if ready.is_empty() {
             return;
         }

@@ -16,6 +16,7 @@
 //! The body of an `async fn` is compiled again in every crate that awaits it. Large bodies
 //! therefore live in `*_boxed` functions, which are never inlined and so are compiled only here.
 
+mod bundles;
 pub(crate) mod forward;
 mod inner;
 pub(crate) mod leadership;
@@ -499,6 +500,7 @@ impl ForwardRequest {
             | Self::Room
             | Self::Clock
             | Self::Release(())
+            | Self::Bundles(())
             | Self::Digest { .. }
             | Self::Move { .. }
             | Self::Promote { .. } => true,

@@ -29,6 +29,7 @@ use crate::platform::cluster_id::ClusterId;
 use crate::replica::Raft;
 use crate::replica::digests::Digests;
 use crate::replica::state_machine::{Replica, StateMachine};
+use crate::store::bundles::BundleStore;
 use crate::store::identity::{Identity, IdentityError};
 use crate::store::log_store::LogStore;
 use crate::store::peers::Peers;
@@ -70,7 +71,8 @@ pub(crate) async fn open(options: Options) -> Result<Node, OpenError> {
         bootstrap_cluster(&raft, &options.advertise_address).await?;
     }
     let election_max = options.timing.election_max;
-    let inner = Inner::new((id, credentials), election_max, raft, replica, peers, log);
+    let bundles = BundleStore::new(&options.dir);
+    let inner = Inner::new((id, credentials), election_max, raft, replica, peers, log, bundles);
     let inner = Arc::new(inner);
     start_tasks(&inner, &options);
     tracing::info!(node = id, %cluster, dir = %options.dir.display(), "node opened");

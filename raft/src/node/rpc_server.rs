@@ -381,6 +381,9 @@ impl Inner {
             ForwardRequest::Release(()) => {
                 Ok(ForwardResponse::Release((self.id, Release::current())))
             }
+            ForwardRequest::Bundles(()) => {
+                Ok(ForwardResponse::Bundles((self.id, self.stored_bundles().await?)))
+            }
             ForwardRequest::Clock => Ok(ForwardResponse::Clock(self.replica.clock.reading())),
             ForwardRequest::Room => {
                 self.has_space().then_some(ForwardResponse::Done).ok_or_else(|| self.disk_full())

@@ -97,7 +97,8 @@ impl Node {
     }
 
     /// Streams a backup from this node, which keeps running. It has everything committed before
-    /// this call, or the state at index `at`. An error item ends the stream.
+    /// this call, or the state at index `at`. An error item ends the stream, for example if a
+    /// bundle is missing from [`bundles`](Self::bundles).
     ///
     /// # Errors
     ///
@@ -134,12 +135,16 @@ impl Node {
             if has_gaps && !self.inner.peer_addresses().is_empty() {
                 return Err(LogReadError::Refilling);
             }
+            let (store, listed) = (self.inner.bundles.clone(), state.bundles().clone());
             Ok(platform::blocking_series(CHUNKS_AHEAD, move |emit| {
                 let (meta, state) = match at {
                     Some(at) if at < last => state_at(&replica, &log, at)?,
                     Some(_) | None => (meta, state),
                 };
-                backup::write(&meta, &state, &replica.history, emit)
+                // An earlier state may list bundles that have been collected since.
+                let ids = state.bundles().keys().copied().filter(|id| listed.contains_key(id));
+                let ids: Vec<_> = ids.collect();
+                backup::write(&meta, &state, &replica.history, (&store, &ids), emit)
             }))
         })
     }

@@ -23,6 +23,7 @@ use crate::platform::cluster_id::ClusterId;
 use crate::platform::disk::{create_directory, sync_directory};
 use crate::replica::digests::Digests;
 use crate::replica::state_machine::Replica;
+use crate::store::bundles::BundleStore;
 use crate::store::identity::Identity;
 use crate::store::log_store::LogStore;
 use crate::store::snapshot::{SnapshotFile, SnapshotReader, SnapshotStore};
@@ -110,7 +111,9 @@ fn restore_boxed<'a>(
         let pauses = paused_by.map(|by| pauses(&state, &by)).unwrap_or_default();
         let seed = SeedState::new(&meta, &mut state, pauses, String::new());
         let meta = seed.meta();
-        let write = move |store: &SnapshotStore| store.write_with_history(&meta, &state, reader);
+        let bundles = BundleStore::new(dir);
+        let write =
+            move |store: &SnapshotStore| store.write_with_history(&meta, &state, reader, &bundles);
         let cluster = seed.stage(dir, write).await?;
         move_into_place(dir)?;
         Ok(seed.successor(cluster))
@@ -130,7 +133,8 @@ pub async fn local_data(dir: &Path) -> Result<LocalData, OpenError> {
 /// Makes the stopped node in `dir` the only node of a new cluster.
 ///
 /// The whole log is applied, including entries not known to be committed, because another node may
-/// have acknowledged them to a client. The old files move to the folder that is returned.
+/// have acknowledged them to a client. The old files move to the folder that is returned. The
+/// history and the bundles stay in place.
 ///
 /// # Errors
 ///

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `wal`, `log_store` | Votes and entries in a write-ahead log, and its adapter to openraft |
 //! | `snapshot` | Snapshot files and backups |
+//! | `bundles` | The archives of project files |
 //! | `history` | Finished runs and audit records |
 //! | [`identity`], `peers` | Node ids and watermarks, which detect a wiped or rolled-back node |
 //! | `health` | Whether the disk is full or has failed |
@@ -17,6 +18,7 @@
 //!
 //! This layer does not decide which entries are committed, and does not use the network.
 
+pub(crate) mod bundles;
 pub(crate) mod health;
 pub(crate) mod history;
 pub mod identity;

@@ -3,20 +3,25 @@
 //! ```text
 //! copies/<run>/<task index>-<attempt>   a [pack] of the log and the artifacts
 //!              nothing                  attempts with neither: task index and attempt, u32 LE
+//!              needed                   empty marker: a later task takes artifacts of this run
 //! ```
 //! A worker pushes a copy when an attempt ends, regardless of the run's state. Like the originals,
 //! copies are not fsynced. A copy damaged by a power failure is treated as missing.
+//!
+//! The exception is an attempt whose artifacts a later task takes. Its copy is fsynced before the
+//! attempt succeeds, and retention keeps it while a live run needs it.
 
 pub(crate) mod pack;
 
+use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use quorate_api::backend::{Chunk, Read};
-use quorate_model::{Attempt, RunId, TaskId, WorkerId};
+use quorate_model::{Attempt, BundleId, Dispatch, RunId, TaskId, WorkerId};
 use quorate_raft::codec::{self, Connection, Credentials, FrameError, Service};
 use quorate_raft::{DiskPressure, DiskUsage, platform};
 use serde::de::DeserializeOwned;
@@ -25,6 +30,7 @@ use tempfile::NamedTempFile;
 
 use super::range;
 use super::retention::RunDirectories;
+use crate::protocol::project::{ArtifactId, FilePart};
 use pack::{Pack, Piece};
 
 /// The connect timeout. It is short so that a down node does not delay trying others.
@@ -32,6 +38,16 @@ const CONNECT_MAX: Duration = Duration::from_secs(2);
 
 /// The file that lists a run's attempts with no log and no artifacts.
 const NOTHING: &str = "nothing";
+
+/// The file that marks a run with durable copies. Its modification time is that of the last one.
+const NEEDED: &str = "needed";
+
+/// How long a durable copy is always kept. It covers the delay of [`ReplicaStore::set_needed`].
+const NEW_COPY_KEPT: Duration = Duration::from_secs(600);
+
+/// A durable copy is fsynced after this many bytes, which keeps the last fsync short and leaves the
+/// disk free for the Raft log in between.
+const UNSYNCED_BYTES_MAX: usize = 32 << 20;
 
 /// A request of [`Service::Files`]. Each gets one response, of the type named on its variant.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -63,7 +79,44 @@ pub(crate) enum FileRequest {
         /// Pairs of task index and attempt.
         attempts: Vec<(u32, Attempt)>,
     },
+    /// A request about project files.
+    #[serde(serialize_with = "quorate_model::format::since::<2, _, _>")]
+    Project(ProjectRequest),
 }
+
+/// A request about bundles or inputs. Any node answers it.
+///
+/// `ReadError::NotFound` is permanent. After `ReadError::Unavailable`, try again or ask another
+/// node. Wait up to [`PROJECT_ANSWER_MAX`] for a response, and send the requests for one file on
+/// one connection, because the node keeps the file open.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) enum ProjectRequest {
+    /// Reads a range of a bundle. The node first fetches the bundle if its own copy is missing or
+    /// corrupt. `Result<FilePart, ReadError>`.
+    Bundle { id: BundleId, offset: u64 },
+    /// Lists the input files of a running attempt. `Result<Vec<InputFile>, ReadError>`.
+    Inputs(Dispatch),
+    /// Reads a range of an artifact from a copy on any node, or else from the worker that produced
+    /// it. `Result<FilePart, ReadError>`.
+    Artifact { artifact: ArtifactId, offset: u64 },
+    /// Like [`FileRequest::Keep`], but the copy is fsynced before the last piece is acknowledged,
+    /// and is kept while a live run needs it. `Result<(), String>`.
+    KeepDurable { task: TaskId, attempt: Attempt, piece: Piece },
+    /// Reads a range of an artifact from a copy on the receiving node. `Option<FilePart>`.
+    ArtifactCopy { artifact: ArtifactId, offset: u64 },
+    /// Reads a range of a bundle from the receiving node's own disk.
+    /// `Result<FilePart, ReadError>`.
+    BundleCopy { id: BundleId, offset: u64 },
+    /// Asks whether the receiving node has an intact copy of a bundle. If so, the node keeps it for
+    /// at least as long as a new upload. `bool`.
+    ClaimBundle(BundleId),
+    /// Stores the next piece of a bundle. The response to the last piece confirms that the bundle
+    /// is verified and fsynced. `Result<(), String>`.
+    KeepBundle { id: BundleId, piece: Piece },
+}
+
+/// The response timeout of a [`ProjectRequest`]. The node may have to fetch or fsync a large file.
+pub(crate) const PROJECT_ANSWER_MAX: Duration = Duration::from_secs(120);
 
 /// A node that can store copies.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -107,6 +160,8 @@ pub(crate) async fn ask<T: DeserializeOwned>(
 #[derive(Debug)]
 pub(crate) struct ReplicaStore {
     folder: PathBuf,
+    /// The runs whose artifacts a live run may still take. `None` while that is unknown.
+    needed: Mutex<Option<BTreeSet<RunId>>>,
 }
 
 impl RunDirectories for ReplicaStore {
@@ -114,9 +169,14 @@ impl RunDirectories for ReplicaStore {
         &self.folder
     }
 
-    /// No check is needed: an incoming copy makes its run the most recently changed.
-    fn is_in_use(&self, _run: RunId) -> bool {
-        false
+    /// Protects only durable copies. Any other incoming copy makes its run the most recently
+    /// changed, which is enough.
+    fn is_in_use(&self, run: RunId) -> bool {
+        let marked = fs::metadata(self.run(run).join(NEEDED)).and_then(|mark| mark.modified());
+        marked.is_ok_and(|at| {
+            at.elapsed().unwrap_or_default() < NEW_COPY_KEPT
+                || self.needed().as_ref().is_none_or(|needed| needed.contains(&run))
+        })
     }
 }
 
@@ -126,6 +186,15 @@ pub(crate) struct Incoming {
     task: TaskId,
     attempt: Attempt,
     file: NamedTempFile,
+    /// The number of bytes written since the last fsync.
+    unsynced: usize,
+}
+
+/// Whether a copy must survive a power failure.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Durability {
+    BestEffort,
+    Fsynced,
 }
 
 impl ReplicaStore {
@@ -136,7 +205,16 @@ impl ReplicaStore {
     /// Fails if the directory cannot be created.
     pub(crate) fn open(folder: PathBuf) -> io::Result<Self> {
         fs::create_dir_all(&folder)?;
-        Ok(Self { folder })
+        Ok(Self { folder, needed: Mutex::default() })
+    }
+
+    fn needed(&self) -> MutexGuard<'_, Option<BTreeSet<RunId>>> {
+        self.needed.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Sets the runs whose durable copies retention must keep. `None` keeps all of them.
+    pub(crate) fn set_needed(&self, runs: Option<BTreeSet<RunId>>) {
+        *self.needed() = runs;
     }
 
     fn run(&self, run: RunId) -> PathBuf {
@@ -159,10 +237,40 @@ impl ReplicaStore {
         attempt: Attempt,
         piece: Piece,
     ) -> Result<(), String> {
+        self.receive(incoming, (task, attempt), piece, Durability::BestEffort).await
+    }
+
+    /// Like [`keep`](Self::keep), but the copy is on disk when the last piece returns, and
+    /// retention keeps it while a live run needs it.
+    ///
+    /// # Errors
+    ///
+    /// As for [`keep`](Self::keep).
+    pub(crate) async fn keep_durable(
+        self: &Arc<Self>,
+        incoming: &mut Option<Incoming>,
+        task: TaskId,
+        attempt: Attempt,
+        piece: Piece,
+    ) -> Result<(), String> {
+        self.receive(incoming, (task, attempt), piece, Durability::Fsynced).await
+    }
+
+    async fn receive(
+        self: &Arc<Self>,
+        incoming: &mut Option<Incoming>,
+        (task, attempt): (TaskId, Attempt),
+        piece: Piece,
+        durability: Durability,
+    ) -> Result<(), String> {
         let (copies, begun) = (Arc::clone(self), incoming.take());
         let begun = begun.filter(|begun| (begun.task, begun.attempt) == (task, attempt));
-        let kept = platform::blocking(move || copies.append(begun, task, attempt, &piece)).await;
-        *incoming = kept.map_err(|error| error.to_string())??;
+        let kept = platform::blocking(move || {
+            copies.check_disk_space(durability)?;
+            let appended = copies.append(begun, (task, attempt), &piece, durability);
+            appended.map_err(|error| format!("could not write the copy: {error}"))
+        });
+        *incoming = kept.await.map_err(|error| error.to_string())??;
         Ok(())
     }
 
@@ -170,36 +278,49 @@ impl ReplicaStore {
     fn append(
         &self,
         begun: Option<Incoming>,
-        task: TaskId,
-        attempt: Attempt,
+        (task, attempt): (TaskId, Attempt),
         piece: &Piece,
-    ) -> Result<Option<Incoming>, String> {
-        self.check_disk_space()?;
-        let append = || -> io::Result<Option<Incoming>> {
-            let mut incoming = match begun {
-                Some(begun) => begun,
-                None => {
-                    let run = self.run(task.run);
-                    fs::create_dir_all(&run)?;
-                    Incoming { task, attempt, file: NamedTempFile::new_in(run)? }
-                }
-            };
-            incoming.file.write_all(&piece.bytes)?;
-            if !piece.is_last {
-                return Ok(Some(incoming));
+        durability: Durability,
+    ) -> io::Result<Option<Incoming>> {
+        let run = self.run(task.run);
+        let mut incoming = match begun {
+            Some(begun) => begun,
+            None => {
+                fs::create_dir_all(&run)?;
+                Incoming { task, attempt, file: NamedTempFile::new_in(&run)?, unsynced: 0 }
             }
-            Pack::open(incoming.file.reopen()?)?;
-            incoming.file.persist(self.pack(task, attempt))?;
-            Ok(None)
         };
-        append().map_err(|error| format!("could not write the copy: {error}"))
+        incoming.file.write_all(&piece.bytes)?;
+        incoming.unsynced += piece.bytes.len();
+        // A copy that is sent again must not replace a durable one with a weaker one.
+        let is_durable = durability == Durability::Fsynced
+            || (piece.is_last && run.join(NEEDED).exists() && self.pack(task, attempt).exists());
+        if is_durable && (piece.is_last || incoming.unsynced >= UNSYNCED_BYTES_MAX) {
+            incoming.file.as_file().sync_data()?;
+            incoming.unsynced = 0;
+        }
+        if !piece.is_last {
+            return Ok(Some(incoming));
+        }
+        Pack::open(incoming.file.reopen()?)?;
+        if is_durable {
+            File::create(run.join(NEEDED))?;
+        }
+        incoming.file.persist(self.pack(task, attempt))?;
+        if is_durable {
+            let mut folders = run.ancestors().take(3).filter(|folder| *folder != Path::new(""));
+            folders.try_for_each(|folder| File::open(folder)?.sync_all())?;
+        }
+        Ok(None)
     }
 
-    /// Refuses copies as soon as disk space is low, since they are the least important data.
-    fn check_disk_space(&self) -> Result<(), String> {
+    /// Refuses ordinary copies as soon as disk space is low, since they are the least important
+    /// data. A running task waits for a durable copy, so that is accepted until the disk is full.
+    fn check_disk_space(&self, durability: Durability) -> Result<(), String> {
         let usage = DiskUsage::of(&self.folder).map_err(|error| error.to_string())?;
         match usage.pressure(DiskPressure::Ample) {
             DiskPressure::Ample => Ok(()),
+            DiskPressure::Low if durability == Durability::Fsynced => Ok(()),
             DiskPressure::Low | DiskPressure::Full => {
                 Err("this node is low on disk space".to_owned())
             }
@@ -225,7 +346,7 @@ impl ReplicaStore {
             let path = folder.join(NOTHING);
             File::options().append(true).create(true).open(path)?.write_all(&records)
         };
-        self.check_disk_space()?;
+        self.check_disk_space(Durability::BestEffort)?;
         let noted = platform::blocking(note).await.map_err(|error| error.to_string())?;
         noted.map_err(|error| error.to_string())
     }
@@ -243,6 +364,26 @@ impl ReplicaStore {
             })
         });
         found.await.ok().flatten()
+    }
+
+    /// Reads a part of an artifact. Returns `None` if this node has no readable copy.
+    pub(crate) async fn read_artifact(
+        &self,
+        artifact: &ArtifactId,
+        offset: u64,
+    ) -> Option<FilePart> {
+        let (pack, path) = (self.pack(artifact.task, artifact.attempt), artifact.path.clone());
+        let read = platform::blocking(move || {
+            let pack = Pack::open(File::open(pack)?)?;
+            pack.find(Some(&path)).map(|found| range::read_part(&found, offset)).transpose()
+        });
+        read.await.ok()?.unwrap_or_else(|error| {
+            if error.kind() != io::ErrorKind::NotFound {
+                let task = artifact.task;
+                tracing::warn!(%task, %error, "could not read the copy of an artifact");
+            }
+            None
+        })
     }
 
     fn find(&self, read: &Read) -> io::Result<Option<Chunk>> {
@@ -337,6 +478,29 @@ mod tests {
             None,
             "only attempt 2 of this task was recorded as empty"
         );
+    }
+
+    #[tokio::test]
+    async fn durable_copy_is_protected_while_a_live_run_needs_it() {
+        let (dir, copies) = store();
+        let (run, file) = (task(1).run, piece(dir.path(), Some("a.csv"), "1,2"));
+        copies.keep(&mut None, task(1), Attempt(1), file.clone()).await.unwrap();
+        assert!(!copies.is_in_use(run), "an ordinary copy is not protected");
+        copies.keep_durable(&mut None, task(2), Attempt(1), file).await.unwrap();
+        let (attempt, worker, path) = (Attempt(1), WorkerId(1), "a.csv".to_owned());
+        let part =
+            copies.read_artifact(&ArtifactId { task: task(2), attempt, worker, path }, 1).await;
+        assert_eq!(part, Some(FilePart { bytes: ",2".into(), size: 3 }));
+
+        copies.set_needed(Some([].into()));
+        assert!(copies.is_in_use(run), "the set may predate a new copy");
+        let mark = File::create(copies.run(run).join(NEEDED)).unwrap();
+        mark.set_modified(std::time::SystemTime::now() - 2 * NEW_COPY_KEPT).unwrap();
+        assert!(!copies.is_in_use(run));
+        for needed in [Some([run].into()), None] {
+            copies.set_needed(needed);
+            assert!(copies.is_in_use(run));
+        }
     }
 
     #[tokio::test]

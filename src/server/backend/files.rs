@@ -10,6 +10,7 @@ use quorate_raft::codec::{Connection, FrameError};
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use super::NodeBackend;
+use super::project::Transfer;
 use crate::output::replicas::{self, FileRequest, Peer};
 
 /// Extra time allowed for a read through the leader, on top of the read's own wait.
@@ -56,7 +57,11 @@ impl NodeBackend {
     }
 
     /// Reads from a worker through the leader, which holds the worker sessions.
-    async fn ask_worker(&self, worker: WorkerId, read: Read) -> Result<Chunk, ReadError> {
+    pub(super) async fn ask_worker(
+        &self,
+        worker: WorkerId,
+        read: Read,
+    ) -> Result<Chunk, ReadError> {
         let leadership = self.node.leadership().borrow().clone();
         if leadership.leads {
             return self.sessions.read(worker, read).await;
@@ -91,7 +96,7 @@ impl NodeBackend {
 
     /// Returns the error for a file that has no copy. It is retryable only if the worker is still
     /// live.
-    fn lost(&self, worker: WorkerId, missing: ReadError) -> ReadError {
+    pub(super) fn lost(&self, worker: WorkerId, missing: ReadError) -> ReadError {
         let is_live =
             |state: &State| state.workers().get(&worker).is_some_and(|worker| worker.is_live());
         if matches!(missing, ReadError::NotFound(_)) || self.node.with_state(is_live) {
@@ -111,7 +116,7 @@ impl NodeBackend {
         replicas::ask(&mut connection, request, timeout).await
     }
 
-    fn peers(&self) -> Vec<Peer> {
+    pub(super) fn peers(&self) -> Vec<Peer> {
         let members = self.node.status().members.into_iter();
         members.map(|member| Peer { node: member.id, address: member.address }).collect()
     }
@@ -126,7 +131,7 @@ impl NodeBackend {
         S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
     {
         let (mut reader, mut writer) = connection.split();
-        let mut incoming = None;
+        let (mut incoming, mut transfer) = (None, Transfer::default());
         while let Some(request) = reader.next().await? {
             match request {
                 // Never forward this again: two nodes could otherwise forward it in a loop.
@@ -141,6 +146,9 @@ impl NodeBackend {
                 }
                 FileRequest::KeepNothing { run, attempts } => {
                     writer.send(&self.copies.record_empty(run, attempts).await).await?;
+                }
+                FileRequest::Project(request) => {
+                    Box::pin(self.serve_project(request, &mut transfer, &mut writer)).await?;
                 }
             }
         }

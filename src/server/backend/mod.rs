@@ -1,6 +1,7 @@
 //! The API server's backend. Requests are served by this node or forwarded to the leader.
 
 mod files;
+mod project;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,20 +9,25 @@ use std::time::{Duration, SystemTime};
 
 use async_trait::async_trait;
 use quorate_api::backend::{
-    Backend, ByteStream, Chunk, Cluster, Committed, CommittedEntry, ConsistencyCheck,
+    Backend, BundleError, ByteStream, Chunk, Cluster, Committed, CommittedEntry, ConsistencyCheck,
     FinishedQuery, Join, Joined, KeyError, LogReadError, Member, MemberVersion, MetricsSample,
     ProposeError, Read, ReadError, Storage, StoreError, WorkerLiveness,
 };
+use quorate_api::bundle;
 use quorate_api::encoding::base64;
 use quorate_model::command::RewrapSecrets;
 use quorate_model::{
-    AlertKind, ArchivedRun, AuditRecord, Event, KeyId, LogIndex, Name, Notification, Request,
-    RunId, RunSummary, Sealed, SettingKind, SettingValue, State, Subject, UnixMs, WorkerId,
+    AlertKind, ArchivedRun, AuditRecord, BundleId, Event, KeyId, LogIndex, Name, Notification,
+    Request, RunId, RunSummary, Sealed, SettingKind, SettingValue, State, Subject, UnixMs,
+    WorkerId,
 };
 use quorate_raft::{History, HistoryQuery, MemberRelease, Node, Release};
 use ring::hmac;
 use tokio::sync::broadcast;
+use tokio_util::sync::CancellationToken;
 
+use super::bundles::Bundles;
+use super::inputs;
 use super::keyring::{self, Keyring};
 use super::leader::Sessions;
 use super::metrics;
@@ -39,6 +45,26 @@ const DEADLINE: Duration = Duration::from_secs(5);
 /// Timeout of a membership change.
 const MEMBERSHIP_DEADLINE: Duration = Duration::from_secs(20);
 
+/// The files that a node stores beside the log.
+#[derive(Clone, Debug)]
+pub(crate) struct FileStores {
+    /// Replicas of logs and artifacts.
+    pub(crate) copies: Arc<ReplicaStore>,
+    /// Project files.
+    pub(crate) bundles: Arc<Bundles>,
+}
+
+impl FileStores {
+    /// Keeps both stores in line with the state until `stop` is cancelled.
+    pub(crate) async fn maintain(self, node: Node, stop: CancellationToken) {
+        tokio::select! {
+            () = stop.cancelled() => {}
+            () = self.bundles.synchronize() => {}
+            () = inputs::protect_copies(&node, &self.copies) => {}
+        }
+    }
+}
+
 /// Implements the API's [`Backend`] on top of this node.
 #[derive(Debug)]
 pub(crate) struct NodeBackend {
@@ -49,6 +75,7 @@ pub(crate) struct NodeBackend {
     /// The worker of this process, if it has one.
     worker: Option<Box<dyn WorkerProbe>>,
     copies: Arc<ReplicaStore>,
+    bundles: Arc<Bundles>,
     run_metrics: RunMetrics,
     vitals: MetricsHistory,
 }
@@ -62,11 +89,21 @@ impl NodeBackend {
         keyring: Arc<Keyring>,
         notifier: Arc<Notifier>,
         worker: Option<Box<dyn WorkerProbe>>,
-        copies: Arc<ReplicaStore>,
+        FileStores { copies, bundles }: FileStores,
         samples: MetricsHistory,
     ) -> Self {
         let run_metrics = RunMetrics::begin(&node);
-        Self { node, sessions, keyring, notifier, worker, copies, run_metrics, vitals: samples }
+        Self {
+            node,
+            sessions,
+            keyring,
+            notifier,
+            worker,
+            copies,
+            bundles,
+            run_metrics,
+            vitals: samples,
+        }
     }
 }
 
@@ -152,6 +189,8 @@ impl Backend for NodeBackend {
     }
 
     async fn backup(&self, at: Option<LogIndex>) -> Result<ByteStream, LogReadError> {
+        self.catch_up().await?;
+        self.bundles.complete().await.map_err(|error| StoreError(error.to_string()))?;
         self.node.backup(at, DEADLINE).await.map_err(log_read_error)
     }
 
@@ -170,6 +209,22 @@ impl Backend for NodeBackend {
 
     async fn read(&self, read: Read) -> Result<Chunk, ReadError> {
         self.find(read).await
+    }
+
+    async fn put_bundle(
+        &self,
+        id: BundleId,
+        archive: ByteStream,
+    ) -> Result<bundle::Summary, BundleError> {
+        self.bundles.upload(id, archive).await
+    }
+
+    async fn open_bundle(&self, id: BundleId) -> Result<std::fs::File, BundleError> {
+        self.bundles.get(id).await
+    }
+
+    fn bundle_max_size(&self) -> u64 {
+        self.bundles.size_max()
     }
 
     fn seal(&self, name: &Name, value: &str) -> Result<Sealed, KeyError> {

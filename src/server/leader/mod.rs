@@ -111,7 +111,7 @@ fn begin(
 }
 
 /// Finds a run in the live state or in the history.
-fn find_run(node: &Node, id: RunId) -> Result<Option<ArchivedRun>, HistoryError> {
+pub(super) fn find_run(node: &Node, id: RunId) -> Result<Option<ArchivedRun>, HistoryError> {
     let live = node.with_state(|state| {
         let run = Arc::clone(state.runs().get(&id)?);
         let definition = Arc::clone(state.definition(run.definition));

@@ -52,9 +52,8 @@ fn draft(
     let can_run = |worker: WorkerId, run: RunId| {
         // No stored definition is newer than the cluster.
         let format = outdated.get(&worker).filter(|&&format| format < state.cluster_version());
-        let (Some(&format), Some(run)) = (format, state.runs().get(&run)) else { return true };
-        let of_run = || FormatVersion::required_by(state.definition(run.definition));
-        *required.borrow_mut().entry(run.definition).or_insert_with(of_run) <= format
+        let Some(&format) = format else { return true };
+        *required.borrow_mut().entry(run).or_insert_with(|| state.worker_format(run)) <= format
     };
     Draft::for_mixed_workers(state, available, &can_run)
 }

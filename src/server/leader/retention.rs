@@ -1,9 +1,10 @@
-//! Prunes finished runs from the history according to the retention policy.
+//! Prunes finished runs from the history according to the retention policy, and collects the
+//! bundles that nothing uses any more.
 
 use std::time::Duration;
 
 use quorate_model::command::PruneHistory;
-use quorate_model::plan::{PRUNE_MAX, Retention, prunable};
+use quorate_model::plan::{PRUNE_MAX, Retention, prunable, unused_bundles};
 use quorate_model::{Command, RunId, State};
 use quorate_raft::{Node, platform};
 use tokio_util::sync::CancellationToken;
@@ -23,6 +24,7 @@ pub(super) async fn run(node: Node, term: u64, stop: CancellationToken) {
             () = stop.cancelled() => return,
             () = tokio::time::sleep(wait) => {}
         }
+        collect_bundles(&node, term, policy).await;
         let runs = find_prunable(&node, policy).await;
         // A full batch means that more runs may remain, so continue immediately.
         wait = if runs.len() >= PRUNE_MAX { Duration::ZERO } else { CHECK_EVERY };
@@ -35,6 +37,19 @@ pub(super) async fn run(node: Node, term: u64, stop: CancellationToken) {
             debug!(%error, "could not prune the history");
             wait = CHECK_EVERY;
         }
+    }
+}
+
+/// Removes unused bundles from the state. Each node deletes their files later.
+async fn collect_bundles(node: &Node, term: u64, policy: Retention) {
+    let kept = policy.keep_age.max(policy.few_age);
+    // The state's own clock stands still while the cluster is idle.
+    let now = node.log_time();
+    let Some(unused) = node.with_state(|state| unused_bundles(state, now, kept)) else { return };
+    info!(bundles = unused.ids.len(), "collecting unused bundles");
+    let request = Command::DeleteBundles(unused).into();
+    if let Err(error) = node.propose_as(term, &[request], DEADLINE).await {
+        debug!(%error, "could not collect unused bundles");
     }
 }
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::fault_record::{FaultRecord, Outcome, tally};
 use super::plan::{Fault, Part, Planned, Target};
-use super::{CALM_STARTS, CLIENTS, NODES};
+use super::{CALM_STARTS, CLIENTS, NODES, project};
 use crate::harness::Cluster;
 use crate::judge::{Coverage, History};
 use crate::verdict::seen;
@@ -65,6 +65,7 @@ pub(super) fn coverage(
         seen("starts after the last fault", *after, CALM_STARTS),
         seen("runs", history.runs.len(), CLIENTS),
         seen("runs of a schedule", fired, seconds / 20),
+        seen("tasks that took inputs", project::inputs_taken(history), 1),
         seen("task observations", history.observations.len(), 50),
         seen("linearizable reads", history.accesses.len(), 20),
         seen("attempts lost with their workers", history.losses(), usize::from(expects_losses)),

@@ -7,6 +7,7 @@ mod evidence;
 mod fault_record;
 mod nemesis;
 mod plan;
+mod project;
 mod shape;
 mod timeline;
 mod tools;
@@ -217,6 +218,7 @@ fn run_chaos(
         give_up(seed, evidence, "the cluster healed, but its history cannot be read");
     };
     wrongs.append(&mut proofs.failures);
+    wrongs.extend(project::wrong_files(&testbed.cluster));
     history.wrongs = wrongs;
     let snapshots = testbed.has_snapshots.then(|| snapshots_installed(&testbed.cluster));
     let measurements = Measurements { lasted: lasts, calm, terms, snapshots, proofs };

@@ -10,12 +10,13 @@ use quorate_api::time::Time;
 use quorate_model::UnixMs;
 use serde_json::{Value, json};
 
+use super::project;
 use crate::harness::client::Client;
 use crate::harness::seed::Seed;
 use crate::harness::wait::within;
 use crate::harness::{Cluster, Request, Response};
 use crate::judge::{ALONE, Access, AccessResult, ONCE, Observation, ScheduleHistory};
-use crate::load::submit_until_stopped;
+use crate::load::{SUBMIT_LIMIT, run_until_stopped};
 use crate::tasks::{chain, failing, task};
 
 /// Clients that each keep one run active.
@@ -136,9 +137,12 @@ pub(super) fn work(
             let (run, span) = (run.clone(), [sent_at, began.elapsed()]);
             cancels.push(Access { run, span, found: AccessResult::Cancelled(index) });
         }
-        workflow(&mut rng)
+        if rng.below(6) == 0 {
+            return project::submit(client, rng.below(1 << 30));
+        }
+        client.submit_within(&workflow(&mut rng), SUBMIT_LIMIT)
     };
-    submit_until_stopped(client, next, stop);
+    run_until_stopped(client, next, stop);
     cancels
 }
 

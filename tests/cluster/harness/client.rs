@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
+use super::bundle::Bundle;
 use super::http::{NoResponse, Request, Response};
 use super::wait::within;
 use crate::judge::{Submit, SubmitOutcome};
@@ -35,11 +36,18 @@ pub(crate) struct Client {
     submits: Arc<Mutex<Vec<Submit>>>,
     /// The ledger's directory.
     proof: PathBuf,
+    /// The id of the bundle that its submits use.
+    bundle: Option<String>,
 }
 
 impl Client {
     pub(crate) fn new(addresses: Vec<SocketAddr>, proof: PathBuf) -> Self {
-        Self { addresses, first: Arc::default(), submits: Arc::default(), proof }
+        Self { addresses, first: Arc::default(), submits: Arc::default(), proof, bundle: None }
+    }
+
+    /// Returns a clone whose submits use an uploaded bundle.
+    pub(crate) fn with_bundle(&self, bundle: &Bundle) -> Self {
+        Self { bundle: Some(bundle.id.clone()), ..self.clone() }
     }
 
     /// Adds a node to try.
@@ -117,7 +125,7 @@ impl Client {
         let name = format!("s{}", SUBMITS.fetch_add(1, Ordering::Relaxed));
         let proof = self.proof.display().to_string();
         let text = format!("name: {name}\nenv: {{PROOF: {proof:?}}}\ntasks:\n{tasks}");
-        Workflow { name, text }
+        Workflow { name, text, bundle: self.bundle.clone() }
     }
 
     /// Starts a run, retrying with the same idempotency key until it is acknowledged.
@@ -216,12 +224,15 @@ pub(crate) struct Workflow {
     /// Also the idempotency key of its submit.
     pub(crate) name: String,
     text: String,
+    bundle: Option<String>,
 }
 
 impl Workflow {
     /// The request that starts a run.
     pub(crate) fn request(&self) -> Request {
-        Request::post("/v1/runs").header("idempotency-key", &self.name).yaml(&self.text)
+        let query = self.bundle.as_ref().map(|id| format!("?bundle={id}")).unwrap_or_default();
+        let request = Request::post(format!("/v1/runs{query}"));
+        request.header("idempotency-key", &self.name).yaml(&self.text)
     }
 
     /// The YAML source.

@@ -3,6 +3,7 @@
 //! The harness treats Quorate as a black box. It configures nodes with flags, queries them over
 //! HTTP, and kills, freezes or partitions them or removes their disks.
 
+pub(crate) mod bundle;
 pub(crate) mod client;
 pub(crate) mod cluster;
 pub(crate) mod disk;

@@ -439,7 +439,8 @@ fn no_process_is_left(history: &History) -> Vec<String> {
     }
 }
 
-/// Nodes exit when their disk fails, and recover from every other fault.
+/// Nodes exit when their disk fails, recover from every other fault, and start no task with wrong
+/// project files or inputs.
 fn nodes_behave_under_faults(history: &History) -> Vec<String> {
     history.wrongs.clone()
 }

@@ -299,7 +299,11 @@ impl History {
     }
 
     /// Whether runs were lost that another node may have.
-    pub(crate) fn is_missing_runs(&self) -> Result<bool, HistoryError> {
+    ///
+    /// # Errors
+    ///
+    /// If the history cannot be read.
+    pub fn is_missing_runs(&self) -> Result<bool, HistoryError> {
         self.trees()?.meta.contains(MISSING)
     }
 

@@ -2,7 +2,8 @@
 //!
 //! A backup has the same format as a snapshot sent to a peer. A peer also receives the log after
 //! the snapshot, which corrects a history that is behind or ahead of the state. No log follows a
-//! backup, so its history must end exactly where its state does.
+//! backup, so its history must end exactly where its state does. No peer supplies the bundles
+//! either, so a backup ends with their archives.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -11,7 +12,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quorate_model::{FormatVersion, State, UnixMs};
+use quorate_model::{BundleId, FormatVersion, State, UnixMs};
 use serde::Serialize;
 
 use super::{
@@ -19,6 +20,7 @@ use super::{
     emit_history,
 };
 use crate::codec;
+use crate::store::bundles::{self, BundleStore, IncomingBundle};
 use crate::store::history::{History, Record};
 use crate::types::SnapshotMeta;
 
@@ -108,11 +110,12 @@ pub fn unpack(file: &Path, folder: &Path) -> io::Result<Unpacked> {
 }
 
 /// Streams a backup of `state`, described by `meta`, to `sink`. The history must contain every run
-/// archived up to that point. Blocks.
+/// archived up to that point, and `store` every bundle in `ids`. Blocks.
 pub(crate) fn write(
     meta: &SnapshotMeta,
     state: &State,
     history: &History,
+    (store, ids): (&BundleStore, &[BundleId]),
     sink: &mut dyn FnMut(Bytes) -> io::Result<()>,
 ) -> io::Result<()> {
     let carried = HistoryCoverage::of(history)?;
@@ -125,7 +128,40 @@ pub(crate) fn write(
     pieces.finish()?;
     let is_wanted = |record: &Record| is_archived_in(state, record);
     emit_history(history, carried, is_wanted, |section| outgoing.push(&section))?;
+    ids.iter().try_for_each(|&id| emit_bundle(store, id, &mut outgoing))?;
     outgoing.push(&Section::End(outgoing.sections))
+}
+
+fn emit_bundle(store: &BundleStore, id: BundleId, outgoing: &mut Outgoing<'_>) -> io::Result<()> {
+    match store.open(id)? {
+        Some(mut file) => bundles::for_each_piece(&mut file, &mut |piece| {
+            outgoing.push(&Section::Bundle((id, Bytes::copy_from_slice(piece))))
+        }),
+        None if store.is_lost(id) => {
+            tracing::warn!(bundle = %id, "the backup omits a bundle that no node has");
+            Ok(())
+        }
+        None => Err(io::Error::other(format!(
+            "this node does not have bundle {id} yet; try again, or use another node"
+        ))),
+    }
+}
+
+/// Verifies and stores the bundles of a backup whose history has been read.
+fn restore_bundles(backup: &mut SnapshotReader, store: &BundleStore) -> io::Result<()> {
+    let mut current: Option<IncomingBundle> = None;
+    while let Section::Bundle((id, piece)) = &backup.section {
+        if let Some(complete) = current.take_if(|incoming| incoming.id() != *id) {
+            complete.commit()?;
+        }
+        let incoming = match &mut current {
+            Some(incoming) => incoming,
+            None => current.insert(store.receive(*id)?),
+        };
+        incoming.append(piece)?;
+        backup.advance()?;
+    }
+    current.map_or(Ok(()), IncomingBundle::commit)
 }
 
 /// Frames and counts the sections of a backup.
@@ -160,12 +196,14 @@ impl SnapshotFile {
 }
 
 impl SnapshotStore {
-    /// Writes a snapshot of `state`, with the history of the backup that it was read from.
+    /// Writes a snapshot of `state`, with the history of the backup that it was read from. The
+    /// backup's bundles go to `bundles`.
     pub(crate) fn write_with_history(
         &self,
         meta: &SnapshotMeta,
         state: &State,
         mut backup: SnapshotReader,
+        bundles: &BundleStore,
     ) -> io::Result<()> {
         let mut incoming = self.begin("restored")?;
         incoming.push(&Section::Head(Head::new(meta, state, HistoryCoverage::Whole)))?;
@@ -174,6 +212,7 @@ impl SnapshotStore {
             incoming.push(&backup.section)?;
             backup.advance()?;
         }
+        restore_bundles(&mut backup, bundles)?;
         backup.end()?;
         incoming.end().map(drop)
     }

@@ -1,8 +1,9 @@
 //! Snapshot files. They hold the state and, when sent to a peer or used as a backup, the history.
+//! A backup also holds the bundles.
 //!
 //! ```text
 //! file    = "QRTSNAP1" | format: u32 LE | frame(section)…        (frames: see codec)
-//! section = Head | State… | History… | End
+//! section = Head | State… | History… | Bundle… | End
 //! ```
 //!
 //! A file is written under a temporary name, fsynced and renamed. A file with its final name is
@@ -17,8 +18,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quorate_model::format::Since;
-use quorate_model::{FormatVersion, LogIndex, State};
+use quorate_model::format::{Since, since};
+use quorate_model::{BundleId, FormatVersion, LogIndex, State};
 use serde::{Deserialize, Serialize};
 
 use crate::codec;
@@ -59,6 +60,9 @@ pub(crate) enum Section {
     History(Bytes),
     /// The last section: the number of sections before it.
     End(u64),
+    /// A chunk of the archive of a bundle. Only a backup has these, after its history.
+    #[serde(serialize_with = "since::<2, _, _>")]
+    Bundle((BundleId, Bytes)),
 }
 
 /// The metadata of a snapshot. It avoids openraft's types, whose encoding may change.
@@ -261,7 +265,11 @@ impl SnapshotWriter {
             &Section::End(sections) if sections == self.sections && !self.ended => {
                 self.ended = true;
             }
-            Section::Head(_) | Section::State(_) | Section::History(_) | Section::End(_) => {
+            Section::Head(_)
+            | Section::State(_)
+            | Section::History(_)
+            | Section::End(_)
+            | Section::Bundle(_) => {
                 return Err(broken("a snapshot section is missing or out of order"));
             }
         }

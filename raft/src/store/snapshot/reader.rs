@@ -81,14 +81,18 @@ impl SnapshotReader {
         codec::decode_from(&mut stream, bytes).map(Some)
     }
 
-    /// Skips the remaining history and verifies the end marker. Call this last.
+    /// Skips the remaining history and bundles, and verifies the end marker. Call this last.
     pub(crate) fn end(mut self) -> io::Result<()> {
-        while matches!(self.section, Section::History(_)) {
+        while matches!(self.section, Section::History(_) | Section::Bundle(_)) {
             self.advance()?;
         }
         match self.section {
             Section::End(sections) if sections + 1 == self.sections => Ok(()),
-            Section::End(_) | Section::Head(_) | Section::State(_) | Section::History(_) => {
+            Section::End(_)
+            | Section::Head(_)
+            | Section::State(_)
+            | Section::History(_)
+            | Section::Bundle(_) => {
                 Err(broken("the end marker is missing or has the wrong section count"))
             }
         }
@@ -116,7 +120,11 @@ impl BufRead for Stream<'_> {
                     self.reader.used >= piece.len()
                 }
                 (
-                    Section::State(_) | Section::History(_) | Section::Head(_) | Section::End(_),
+                    Section::State(_)
+                    | Section::History(_)
+                    | Section::Head(_)
+                    | Section::End(_)
+                    | Section::Bundle(_),
                     _,
                 ) => {
                     return Ok(&[]);
@@ -129,7 +137,7 @@ impl BufRead for Stream<'_> {
         }
         match &self.reader.section {
             Section::State(piece) | Section::History(piece) => Ok(&piece[self.reader.used..]),
-            Section::Head(_) | Section::End(_) => Ok(&[]),
+            Section::Head(_) | Section::End(_) | Section::Bundle(_) => Ok(&[]),
         }
     }
 

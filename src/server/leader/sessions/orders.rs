@@ -3,8 +3,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use quorate_model::format::Since;
 use quorate_model::workflow::Action;
-use quorate_model::{Dispatch, Effect, Name, Sealed, SecretSlot, State};
+use quorate_model::{
+    Dispatch, Effect, FormatVersion, Name, Sealed, SecretSlot, State, TaskId, TaskProject,
+};
 use quorate_raft::Effects;
 use tokio::sync::broadcast;
 use tokio::sync::broadcast::error::RecvError;
@@ -13,6 +16,7 @@ use tracing::warn;
 
 use super::Sessions;
 use crate::protocol::messages::{StartTask, ToWorker};
+use crate::protocol::project::Project;
 use crate::protocol::secret::Secrets;
 
 impl Sessions {
@@ -57,6 +61,9 @@ impl Sessions {
             Effect::Stop(dispatch, reason) => Some(ToWorker::Stop { dispatch, reason }),
             Effect::Start(dispatch) => {
                 lookup(dispatch).map(|SealedStart { mut task, slots, sealed }| {
+                    if session.format < FormatVersion::V2 && needs_format_2(&task) {
+                        return ToWorker::Start(Box::new(refused(task)));
+                    }
                     task.secrets = self.open_secrets(slots, sealed);
                     ToWorker::Start(Box::new(task))
                 })
@@ -124,6 +131,8 @@ fn start_task(state: &State, dispatch: Dispatch) -> Option<SealedStart> {
     let secret =
         |slot: &SecretSlot| (slot.secret.clone(), state.secret(slot.secret.as_str()).cloned());
     let sealed = slots.iter().map(secret).collect();
+    let setup = flight.rendered.as_ref().and_then(|rendered| rendered.setup.0.clone());
+    let project = project(state, dispatch.task, setup);
     let task = StartTask {
         dispatch,
         workflow: run.workflow.clone(),
@@ -134,6 +143,77 @@ fn start_task(state: &State, dispatch: Dispatch) -> Option<SealedStart> {
         artifacts: task.artifacts.clone(),
         on_master_loss: task.on_master_loss,
         secrets: Ok(Secrets::default()),
+        project: Since(project.map(Box::new)),
     };
     Some(SealedStart { task, slots, sealed })
+}
+
+/// Returns what the worker must prepare for a task, or `None` if there is nothing.
+fn project(state: &State, task: TaskId, setup: Option<String>) -> Option<Project> {
+    let TaskProject { bundle, workspace, .. } = state.task_project(task).ok()?;
+    let project = Project {
+        bundle,
+        workdir: workspace.and_then(|workspace| workspace.workdir.clone()),
+        requirements: workspace.and_then(|workspace| workspace.requirements.clone()),
+        path: workspace.map(|workspace| workspace.path.clone()).unwrap_or_default(),
+        setup,
+        has_inputs: workspace.is_some_and(|workspace| !workspace.inputs.is_empty()),
+        replicate_artifacts: state.are_artifacts_taken(task),
+    };
+    (project != Project::default()).then_some(project)
+}
+
+fn needs_format_2(task: &StartTask) -> bool {
+    task.project.is_some()
+        || FormatVersion::required_by(&(&task.workflow, &task.id)) > FormatVersion::V1
+}
+
+/// Turns an order that an old worker cannot read into one that it fails without running anything.
+///
+/// The planner avoids such workers, but one may have been downgraded after the assignment. Every
+/// release fails an attempt whose secrets are an error, and reports the error as the reason.
+fn refused(task: StartTask) -> StartTask {
+    let reason = "the worker is too old for this task, which uses project files, inputs, a setup \
+                  script or a non-ASCII name; upgrade the worker to 0.2.0 or later";
+    StartTask {
+        workflow: task.kind.clone(),
+        id: task.kind.clone(),
+        secrets: Err(reason.to_owned()),
+        project: Since(None),
+        ..task
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_model::workflow::OnMasterLoss;
+    use quorate_model::{Attempt, Epoch, FencingToken, Json, WorkerId};
+
+    use super::*;
+
+    #[test]
+    fn old_worker_gets_a_failure_instead_of_a_task_without_its_project() {
+        let (task, attempt, token) = (TaskId::default(), Attempt(1), FencingToken(7));
+        let plain = StartTask {
+            dispatch: Dispatch { task, attempt, token, worker: WorkerId(2), epoch: Epoch(3) },
+            workflow: "etl".parse().unwrap(),
+            id: "load".parse().unwrap(),
+            kind: "shell".parse().unwrap(),
+            params: Json::new(&serde_json::json!({})),
+            env: BTreeMap::new(),
+            artifacts: Vec::new(),
+            on_master_loss: OnMasterLoss::Stop,
+            secrets: Ok(Secrets::default()),
+            project: Since(None),
+        };
+        assert!(!needs_format_2(&plain));
+        let project = Project { setup: Some(". /opt/env".to_owned()), ..Project::default() };
+        let with_setup = StartTask { project: Since(Some(Box::new(project))), ..plain.clone() };
+        for task in [with_setup, StartTask { id: "加载".parse().unwrap(), ..plain }] {
+            assert!(needs_format_2(&task));
+            let sent = refused(task);
+            assert_eq!(FormatVersion::required_by(&sent), FormatVersion::V1);
+            assert!(sent.secrets.unwrap_err().contains("upgrade the worker"));
+        }
+    }
 }

@@ -1,0 +1,244 @@
+//! Serves bundles and inputs to workers, and copies of them to other nodes.
+
+use std::fs::File;
+use std::sync::Arc;
+
+use futures_util::StreamExt as _;
+use futures_util::stream::{self, FuturesUnordered};
+use quorate_api::backend::{BundleError, READ_BYTES_MAX, Read, ReadError, ReadFrom};
+use quorate_model::{Attempt, BundleId, Dispatch, DurationMs, TaskId};
+use quorate_raft::codec::{FrameError, FrameWriter};
+use quorate_raft::{IncomingBundle, platform};
+use tokio::io::AsyncWrite;
+
+use super::{DEADLINE, NodeBackend};
+use crate::output::range;
+use crate::output::replicas::{self, FileConnection, FileRequest, Incoming, ProjectRequest};
+use crate::protocol::project::{ArtifactId, FilePart, InputFile};
+use crate::server::inputs::{self, Placement, Producer};
+
+/// How many producers are asked at a time for the files that their patterns matched.
+const LISTINGS_MAX: usize = 16;
+
+/// The timeout for a peer to read a part of a copy.
+const COPY_MAX: std::time::Duration = std::time::Duration::from_secs(15);
+
+/// What a connection is in the middle of.
+#[derive(Default)]
+pub(super) struct Transfer {
+    /// The verified archive that is being read.
+    bundle: Option<(BundleId, Arc<File>)>,
+    /// Where the artifacts of an attempt were last found.
+    source: Option<((TaskId, Attempt), Source)>,
+    incoming_copy: Option<Incoming>,
+    incoming_bundle: Option<IncomingBundle>,
+}
+
+/// A place that has the artifacts of an attempt.
+enum Source {
+    OwnCopy,
+    PeerCopy(Box<FileConnection>),
+    Worker,
+}
+
+impl NodeBackend {
+    /// Answers one request.
+    pub(super) async fn serve_project<W: AsyncWrite + Unpin>(
+        &self,
+        request: ProjectRequest,
+        transfer: &mut Transfer,
+        writer: &mut FrameWriter<W>,
+    ) -> Result<(), FrameError> {
+        match request {
+            ProjectRequest::Bundle { id, offset } => {
+                writer.send(&read_bundle(transfer, id, offset, self.bundles.get(id)).await).await
+            }
+            // Never fetch for a peer: two nodes could otherwise wait for each other.
+            ProjectRequest::BundleCopy { id, offset } => {
+                let missing = || BundleError::NotFound(format!("bundle {id} not found"));
+                let open = async { self.bundles.local(id).await?.ok_or_else(missing) };
+                writer.send(&read_bundle(transfer, id, offset, open).await).await
+            }
+            ProjectRequest::ClaimBundle(id) => writer.send(&self.bundles.claim(id).await).await,
+            ProjectRequest::KeepBundle { id, piece } => {
+                let kept = self.bundles.keep(&mut transfer.incoming_bundle, id, piece).await;
+                writer.send(&kept.map_err(|error| error.to_string())).await
+            }
+            ProjectRequest::Inputs(dispatch) => writer.send(&self.inputs(dispatch).await).await,
+            ProjectRequest::Artifact { artifact, offset } => {
+                writer.send(&self.read_artifact(transfer, &artifact, offset).await).await
+            }
+            ProjectRequest::ArtifactCopy { artifact, offset } => {
+                writer.send(&self.copies.read_artifact(&artifact, offset).await).await
+            }
+            ProjectRequest::KeepDurable { task, attempt, piece } => {
+                let incoming = &mut transfer.incoming_copy;
+                writer.send(&self.copies.keep_durable(incoming, task, attempt, piece).await).await
+            }
+        }
+    }
+
+    /// Lists the files that a running attempt takes from upstream tasks.
+    async fn inputs(&self, dispatch: Dispatch) -> Result<Vec<InputFile>, ReadError> {
+        // The worker heard from the leader, and this node may be behind it.
+        let caught_up = self.node.catch_up(DEADLINE).await;
+        caught_up.map_err(|error| ReadError::Unavailable(error.to_string()))?;
+        let node = self.node.clone();
+        let resolved = platform::blocking(move || inputs::resolve(&node, dispatch)).await;
+        let mut placement = Placement::default();
+        for input in resolved.map_err(|_| stopping())?? {
+            let listings: Vec<_> =
+                input.producers.iter().map(|producer| self.artifacts_of(producer)).collect();
+            let mut listings = stream::iter(listings).buffered(LISTINGS_MAX);
+            let mut count = 0;
+            for producer in &input.producers {
+                let paths = listings.next().await.ok_or_else(stopping)?;
+                let paths = paths.map_err(|(pattern, error)| input.lost(pattern, error))?;
+                count += placement.add(&input, producer, paths)?;
+            }
+            input.check_match(count)?;
+        }
+        placement.finish()
+    }
+
+    /// Returns the paths of a producer's artifacts. The matches of each pattern are stored as an
+    /// artifact that is named after the pattern. On failure, also returns that pattern.
+    async fn artifacts_of<'a>(
+        &self,
+        producer: &'a Producer,
+    ) -> Result<Vec<String>, (&'a str, ReadError)> {
+        let (mut paths, mut transfer) = (producer.literal_paths(), Transfer::default());
+        for pattern in producer.listed_patterns() {
+            let artifact = producer.artifact(pattern.to_owned());
+            let list = self.read_artifact(&mut transfer, &artifact, 0).await;
+            let list = list.map_err(|error| (pattern, error))?;
+            // A worker limits the list to one read, and a pattern without a match fails its task.
+            if list.bytes.is_empty() || list.bytes.len() as u64 != list.size {
+                let reason = "the list of matching files is damaged".to_owned();
+                return Err((pattern, ReadError::NotFound(reason)));
+            }
+            paths.extend(String::from_utf8_lossy(&list.bytes).split('\n').map(str::to_owned));
+        }
+        Ok(paths)
+    }
+
+    /// Reads a part of an artifact. Copies come first: they have checksums, and reading them does
+    /// not load the session that renews the worker's lease.
+    async fn read_artifact(
+        &self,
+        transfer: &mut Transfer,
+        artifact: &ArtifactId,
+        offset: u64,
+    ) -> Result<FilePart, ReadError> {
+        let key = (artifact.task, artifact.attempt);
+        if let Some((_, source)) = transfer.source.as_mut().filter(|(known, _)| *known == key) {
+            let part = match source {
+                Source::OwnCopy => self.copies.read_artifact(artifact, offset).await,
+                Source::PeerCopy(peer) => ask_copy(peer, artifact, offset).await.ok().flatten(),
+                Source::Worker => self.read_original(artifact, offset).await.ok(),
+            };
+            if let Some(part) = part {
+                return Ok(part);
+            }
+        }
+        transfer.source = None;
+        let (source, part) = self.find_artifact(artifact, offset).await?;
+        transfer.source = Some((key, source));
+        Ok(part)
+    }
+
+    async fn find_artifact(
+        &self,
+        artifact: &ArtifactId,
+        offset: u64,
+    ) -> Result<(Source, FilePart), ReadError> {
+        if let Some(part) = self.copies.read_artifact(artifact, offset).await {
+            return Ok((Source::OwnCopy, part));
+        }
+        let members = self.peers();
+        let others = members.iter().filter(|other| other.node != self.node.id()).cloned();
+        let mut answers: FuturesUnordered<_> = others
+            .map(|other| async move {
+                let answer = async {
+                    let mut peer =
+                        replicas::connect(&other.address, self.node.credentials()).await?;
+                    let part = ask_copy(&mut peer, artifact, offset).await?;
+                    Ok::<_, FrameError>(part.map(|part| (Source::PeerCopy(Box::new(peer)), part)))
+                };
+                answer.await.map_err(|_| other.node)
+            })
+            .collect();
+        let mut silent = None;
+        while let Some(answer) = answers.next().await {
+            match answer {
+                Ok(Some(found)) => return Ok(found),
+                Ok(None) => {}
+                Err(node) => silent = Some(node),
+            }
+        }
+        let missing = match self.read_original(artifact, offset).await {
+            Ok(part) => return Ok((Source::Worker, part)),
+            Err(missing) => missing,
+        };
+        // A node that is behind the log may not know the worker, or the member that has the copy.
+        if self.node.catch_up(DEADLINE).await.is_err() || self.peers() != members {
+            return Err(ReadError::Unavailable(missing.to_string()));
+        }
+        let missing = self.lost(artifact.worker, missing);
+        Err(match silent {
+            Some(node) => ReadError::Unavailable(format!(
+                "{missing}; node {node} may have a copy, but does not respond"
+            )),
+            None => missing,
+        })
+    }
+
+    async fn read_original(&self, id: &ArtifactId, offset: u64) -> Result<FilePart, ReadError> {
+        let read = Read {
+            task: id.task,
+            attempt: id.attempt,
+            artifact: Some(id.path.clone()),
+            from: ReadFrom::Offset(offset),
+            bytes_max: READ_BYTES_MAX,
+            wait: DurationMs(0),
+        };
+        let chunk = self.ask_worker(id.worker, read).await?;
+        Ok(FilePart { bytes: chunk.bytes.into(), size: chunk.size })
+    }
+}
+
+/// Reads a part of an archive. `open` verifies the archive, and is awaited when a read starts.
+async fn read_bundle(
+    transfer: &mut Transfer,
+    id: BundleId,
+    offset: u64,
+    open: impl Future<Output = Result<File, BundleError>>,
+) -> Result<FilePart, ReadError> {
+    let file = match transfer.bundle.take().filter(|(known, _)| *known == id && offset > 0) {
+        Some((_, file)) => file,
+        None => Arc::new(open.await.map_err(|error| {
+            if let BundleError::NotFound(reason) = error {
+                ReadError::NotFound(reason)
+            } else {
+                ReadError::Unavailable(error.to_string())
+            }
+        })?),
+    };
+    transfer.bundle = Some((id, Arc::clone(&file)));
+    let part = platform::blocking(move || range::read_part(&*file, offset)).await;
+    let failed = |error| ReadError::Unavailable(format!("could not read bundle {id}: {error}"));
+    part.map_err(|_| stopping())?.map_err(failed)
+}
+
+async fn ask_copy(
+    peer: &mut FileConnection,
+    artifact: &ArtifactId,
+    offset: u64,
+) -> Result<Option<FilePart>, FrameError> {
+    let request = ProjectRequest::ArtifactCopy { artifact: artifact.clone(), offset };
+    replicas::ask(peer, &FileRequest::Project(request), COPY_MAX).await
+}
+
+fn stopping() -> ReadError {
+    ReadError::Unavailable("the node is stopping".to_owned())
+}

@@ -1,0 +1,464 @@
+//! Resolves a task's `inputs` to files: which attempts produced them, and where each one lands.
+//!
+//! An input names a task. That task may have been reused from an earlier run, or may stand for the
+//! tasks of a child run, which has usually moved to the history by then. Only a successful attempt
+//! supplies files. The result depends only on the state and the history, so any node can answer.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+use std::time::Duration;
+
+use quorate_api::backend::ReadError;
+use quorate_model::workflow::{Action, Input};
+use quorate_model::{
+    ArchivedRun, Attempt, Dispatch, ManualAction, Outcome, RunId, State, Task, TaskEnd, TaskId,
+    WorkerId,
+};
+use quorate_raft::{HistoryError, Node, platform};
+
+use super::leader::find_run;
+use crate::glob;
+use crate::output::replicas::ReplicaStore;
+use crate::protocol::project::{ArtifactId, InputFile, lost_input};
+
+/// Maximum number of input files of an attempt.
+const FILES_MAX: usize = 50_000;
+
+/// Maximum total size of their paths. With [`FILES_MAX`], this keeps the list within one frame.
+const PATH_BYTES_MAX: usize = 16 << 20;
+
+/// How often to recompute which copies live runs need.
+const PROTECT_EVERY: Duration = Duration::from_secs(60);
+
+/// Timeout for confirming that the state is up to date.
+const CATCH_UP_MAX: Duration = Duration::from_secs(5);
+
+/// One entry of a task's `inputs`, with the attempts that supply its files.
+#[derive(Debug)]
+pub(super) struct ResolvedInput {
+    /// The id of the task that the entry names, and the run of that task.
+    name: String,
+    run: RunId,
+    /// The glob that selects artifacts.
+    filter: Option<String>,
+    /// Whether it is an error if no file is selected.
+    expects_files: bool,
+    pub(super) producers: Vec<Producer>,
+}
+
+/// A successful attempt that has artifacts.
+#[derive(Debug)]
+pub(super) struct Producer {
+    task: TaskId,
+    attempt: Attempt,
+    worker: WorkerId,
+    /// The paths and patterns in the task's `artifacts`.
+    declared: Vec<String>,
+    /// The destination folder, relative to the consumer's working directory.
+    folder: String,
+}
+
+impl Producer {
+    pub(super) fn artifact(&self, path: String) -> ArtifactId {
+        ArtifactId { task: self.task, attempt: self.attempt, worker: self.worker, path }
+    }
+
+    pub(super) fn literal_paths(&self) -> Vec<String> {
+        self.declared.iter().filter(|path| !glob::is_pattern(path)).cloned().collect()
+    }
+
+    /// Returns the patterns that have a list of matches. A list is a file, so the worker merges the
+    /// list of `*/*.csv` into that of `*`.
+    pub(super) fn listed_patterns(&self) -> Vec<&str> {
+        let patterns = self.declared.iter().filter(|path| glob::is_pattern(path));
+        let mut patterns: Vec<&str> = patterns.map(String::as_str).collect();
+        patterns.sort_unstable_by_key(|pattern| Path::new(*pattern));
+        patterns.dedup_by(|below, above| Path::new(*below).starts_with(*above));
+        patterns
+    }
+}
+
+impl ResolvedInput {
+    /// Adds the task to rerun to an error from reading `path`.
+    pub(super) fn lost(&self, path: &str, error: ReadError) -> ReadError {
+        let explain = |reason: String| lost_input(path, &self.name, self.run, &reason);
+        match error {
+            ReadError::NotFound(reason) => ReadError::NotFound(explain(reason)),
+            ReadError::Unavailable(reason) => ReadError::Unavailable(explain(reason)),
+        }
+    }
+
+    /// Fails if the entry selected no file although its task succeeded.
+    pub(super) fn check_match(&self, selected: usize) -> Result<(), ReadError> {
+        let Self { name, filter, producers, .. } = self;
+        if selected > 0 || !self.expects_files {
+            return Ok(());
+        }
+        Err(ReadError::NotFound(match (filter, producers.first()) {
+            (Some(filter), Some(first)) => format!(
+                "input path {filter:?} matches no artifact of task {name}, which declares {}; \
+                 correct `inputs.path`",
+                first.declared.join(", ")
+            ),
+            (None, _) | (_, None) => format!(
+                "task {name} has no artifacts to take as inputs; declare `artifacts` on the tasks \
+                 that it runs"
+            ),
+        }))
+    }
+
+    /// A glob selects the files that it matches, and everything under the folders that it matches.
+    fn selects(&self, path: &str) -> bool {
+        let Some(filter) = self.filter.as_deref().filter(|filter| !filter.is_empty()) else {
+            return true;
+        };
+        let folders = path.match_indices('/').map(|(end, _)| &path[..end]);
+        folders.chain([path]).any(|prefix| glob::matches_path(filter, prefix))
+    }
+}
+
+/// Finds the producers of each input of a running attempt. Blocks.
+///
+/// # Errors
+///
+/// `NotFound` with the reason to fail the attempt, or `Unavailable` if another node may know more.
+pub(super) fn resolve(node: &Node, dispatch: Dispatch) -> Result<Vec<ResolvedInput>, ReadError> {
+    let declared = node.with_state(|state| {
+        let running = state.task(dispatch.task).ok()?.running_attempt()?;
+        let project = state.task_project(dispatch.task).ok()?;
+        let inputs = project.workspace.map(|workspace| workspace.inputs.clone());
+        (running.token == dispatch.token).then(|| (project.owner.run, inputs.unwrap_or_default()))
+    });
+    let ended = || ReadError::NotFound("the attempt is no longer running".to_owned());
+    let (run, inputs) = declared.ok_or_else(ended)?;
+    let unavailable = |error: HistoryError| ReadError::Unavailable(error.to_string());
+    let find = |id| match find_run(node, id).map_err(unavailable)? {
+        None if node.history().is_missing_runs().map_err(unavailable)? => {
+            Err(ReadError::Unavailable(format!("node {} is repairing its history", node.id())))
+        }
+        found => Ok(found),
+    };
+    let run = find(run)?.ok_or_else(ended)?;
+    inputs.iter().map(|input| resolve_input(&find, &run, input)).collect()
+}
+
+/// Looks up a run in the state or the history.
+type FindRun<'a> = &'a dyn Fn(RunId) -> Result<Option<ArchivedRun>, ReadError>;
+
+fn resolve_input(
+    find: FindRun<'_>,
+    run: &ArchivedRun,
+    input: &Input,
+) -> Result<ResolvedInput, ReadError> {
+    let position = input.task as usize;
+    let (Some(task), Some(spec)) =
+        (run.run.tasks.get(position), run.definition.tasks.get(position))
+    else {
+        return Err(ReadError::NotFound("an input names a task that does not exist".to_owned()));
+    };
+    let name = spec.id.to_string();
+    if task.end() == Some(TaskEnd::Disabled) && !spec.disabled {
+        return Err(ReadError::NotFound(format!(
+            "cannot get inputs from task {name}: this run excludes it; start a run that includes \
+             {name}"
+        )));
+    }
+    let is_call = matches!(spec.action, Action::Workflow(_));
+    let default = if is_call || spec.for_each.is_some() { name.as_str() } else { "" };
+    let mut search = Search { find, name: &name, run: run.id, producers: Vec::new() };
+    search.visit(run, input.task, join("", input.to.as_deref().unwrap_or(default)))?;
+    let producers = search.producers;
+    // A sub-workflow whose tasks with artifacts were all skipped is like a skipped task.
+    let is_empty_call = is_call
+        && spec.for_each.is_none()
+        && task.end() == Some(TaskEnd::Succeeded)
+        && !declares_artifacts(find, task)?;
+    Ok(ResolvedInput {
+        name,
+        run: run.id,
+        filter: input.path.as_deref().map(|path| join("", path)),
+        expects_files: !producers.is_empty() || is_empty_call,
+        producers,
+    })
+}
+
+/// Whether the child run of a task has a task that could produce artifacts.
+fn declares_artifacts(find: FindRun<'_>, task: &Task) -> Result<bool, ReadError> {
+    let child = task.children.last().map(|child| find(child.run)).transpose()?.flatten();
+    Ok(child.is_none_or(|child| {
+        let mut tasks = child.definition.tasks.iter();
+        tasks.any(|spec| !spec.artifacts.is_empty() || matches!(spec.action, Action::Workflow(_)))
+    }))
+}
+
+/// The search for the attempts behind one input.
+struct Search<'a> {
+    find: FindRun<'a>,
+    /// The id and the run of the task that the input names.
+    name: &'a str,
+    run: RunId,
+    producers: Vec<Producer>,
+}
+
+impl Search<'_> {
+    /// Adds the producers behind a task. The model limits the nesting of runs, and an origin is
+    /// always an earlier run, so the recursion ends.
+    fn visit(&mut self, run: &ArchivedRun, index: u32, folder: String) -> Result<(), ReadError> {
+        let position = index as usize;
+        let (Some(task), Some(spec)) =
+            (run.run.tasks.get(position), run.definition.tasks.get(position))
+        else {
+            return Err(self.gone(&format!("run {} does not have the reused task", run.id)));
+        };
+        let is_nested = spec.for_each.is_some() || matches!(spec.action, Action::Workflow(_));
+        let has_succeeded = task.end() == Some(TaskEnd::Succeeded);
+        // A `for_each` task that failed still supplies the items that succeeded.
+        let has_items = spec.for_each.is_some() && task.end().is_some();
+        if !(has_succeeded || has_items) || (!is_nested && spec.artifacts.is_empty()) {
+            return Ok(());
+        }
+        if let Some(origin) = task.reused_from() {
+            return self.visit(&self.load(origin.run)?, index, folder);
+        }
+        if matches!(&spec.action, Action::Workflow(call) if !call.is_awaited) {
+            return Err(ReadError::NotFound(format!(
+                "cannot get inputs from task {}: {} does not wait for its sub-workflow",
+                self.name, spec.id
+            )));
+        }
+        if let Some(child) = task.children.last() {
+            return self.visit_child(&self.load(child.run)?, &folder);
+        }
+        let was_marked =
+            task.decision.as_ref().is_some_and(|by| by.verdict == ManualAction::Succeeded);
+        let mut attempts = task.attempts.iter().rev();
+        match attempts.find(|record| matches!(record.outcome, Outcome::Succeeded { .. })) {
+            Some(record) => self.producers.push(Producer {
+                task: TaskId { run: run.id, index },
+                attempt: record.attempt,
+                worker: record.worker,
+                declared: spec.artifacts.clone(),
+                folder,
+            }),
+            // The list of items was empty, or the task was skipped.
+            None if is_nested && !was_marked => {}
+            None => {
+                let id = &spec.id;
+                return Err(
+                    self.gone(&format!("{id} was marked as succeeded and has no artifacts"))
+                );
+            }
+        }
+        Ok(())
+    }
+
+    fn visit_child(&mut self, child: &ArchivedRun, folder: &str) -> Result<(), ReadError> {
+        for (index, spec) in (0_u32..).zip(&child.definition.tasks) {
+            let name =
+                if child.run.items().is_some() { index.to_string() } else { spec.id.to_string() };
+            self.visit(child, index, join(folder, &name))?;
+        }
+        if self.producers.len() > FILES_MAX { Err(too_many()) } else { Ok(()) }
+    }
+
+    fn load(&self, id: RunId) -> Result<ArchivedRun, ReadError> {
+        (self.find)(id)?.ok_or_else(|| self.gone(&format!("run {id} is no longer in the history")))
+    }
+
+    fn gone(&self, reason: &str) -> ReadError {
+        let Self { name, run, .. } = self;
+        ReadError::NotFound(format!(
+            "cannot get inputs from task {name}: {reason}; rerun that task with \
+             `quorate retry {run} --from {name}`"
+        ))
+    }
+}
+
+/// Joins two relative paths, and drops their empty and `.` components.
+fn join(folder: &str, path: &str) -> String {
+    let parts = folder.split('/').chain(path.split('/'));
+    parts.filter(|part| !matches!(*part, "" | ".")).collect::<Vec<_>>().join("/")
+}
+
+fn too_many() -> ReadError {
+    ReadError::NotFound(format!(
+        "the inputs exceed the limit of {FILES_MAX} files or {} MiB of paths; select fewer with \
+         `inputs.path`, or pack them into archives",
+        PATH_BYTES_MAX >> 20
+    ))
+}
+
+/// The input files of an attempt, by destination.
+#[derive(Debug, Default)]
+pub(super) struct Placement {
+    files: BTreeMap<String, InputFile>,
+    path_bytes: usize,
+}
+
+impl Placement {
+    /// Adds those of a producer's `paths` that the input selects, and returns their number.
+    ///
+    /// # Errors
+    ///
+    /// If a different file has the same destination, or there are too many files.
+    pub(super) fn add(
+        &mut self,
+        input: &ResolvedInput,
+        producer: &Producer,
+        paths: Vec<String>,
+    ) -> Result<usize, ReadError> {
+        let mut selected = 0;
+        for path in paths.into_iter().map(|path| join("", &path)).filter(|path| input.selects(path))
+        {
+            selected += 1;
+            let destination = join(&producer.folder, &path);
+            let file = InputFile {
+                producer: input.name.clone(),
+                run: input.run,
+                artifact: producer.artifact(path),
+                destination: destination.clone(),
+            };
+            match self.files.get(&destination) {
+                Some(known) if known.artifact == file.artifact => continue,
+                Some(known) => return Err(collision(known, &file)),
+                None => {}
+            }
+            self.path_bytes += file.producer.len() + file.artifact.path.len() + destination.len();
+            self.files.insert(destination, file);
+            if self.files.len() > FILES_MAX || self.path_bytes > PATH_BYTES_MAX {
+                return Err(too_many());
+            }
+        }
+        Ok(selected)
+    }
+
+    /// Returns the files in the order of their destinations.
+    ///
+    /// # Errors
+    ///
+    /// If one file is in the place of a folder that another one needs.
+    pub(super) fn finish(self) -> Result<Vec<InputFile>, ReadError> {
+        for (path, file) in &self.files {
+            let mut folders = path.match_indices('/').map(|(end, _)| &path[..end]);
+            if let Some(known) = folders.find_map(|folder| self.files.get(folder)) {
+                return Err(collision(known, file));
+            }
+        }
+        Ok(self.files.into_values().collect())
+    }
+}
+
+fn collision(one: &InputFile, other: &InputFile) -> ReadError {
+    ReadError::NotFound(format!(
+        "inputs from tasks {} and {} both use the path {:?}; give one of them another folder \
+         with `to`",
+        one.producer, other.producer, one.destination
+    ))
+}
+
+/// Keeps retention from removing the copies that live runs may still take as inputs. Never returns.
+pub(super) async fn protect_copies(node: &Node, copies: &ReplicaStore) {
+    loop {
+        tokio::time::sleep(PROTECT_EVERY).await;
+        let mut needed = None;
+        if node.catch_up(CATCH_UP_MAX).await.is_ok() {
+            let node = node.clone();
+            let found = platform::blocking(move || needed_runs(&node)).await;
+            needed = found.ok().and_then(Result::ok);
+        }
+        copies.set_needed(needed);
+    }
+}
+
+/// Returns the unfinished runs that have inputs, with their descendants and the runs that they
+/// reuse. Blocks.
+fn needed_runs(node: &Node) -> Result<BTreeSet<RunId>, HistoryError> {
+    let mut open = node.with_state(consumers);
+    let mut needed = BTreeSet::new();
+    while let Some(id) = open.pop() {
+        if !needed.insert(id) {
+            continue;
+        }
+        for task in find_run(node, id)?.iter().flat_map(|found| &found.run.tasks) {
+            open.extend(task.origin.map(|origin| origin.run));
+            open.extend(task.children.iter().map(|child| child.run));
+        }
+    }
+    Ok(needed)
+}
+
+fn consumers(state: &State) -> Vec<RunId> {
+    let mut has_inputs = BTreeMap::new();
+    let runs = state.runs().iter().filter(|(_, run)| {
+        let tasks = &state.definition(run.definition).tasks;
+        let any = || tasks.iter().any(|task| !task.inputs().is_empty());
+        !run.has_ended() && *has_inputs.entry(run.definition).or_insert_with(any)
+    });
+    runs.map(|(&id, _)| id).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn producer(index: u32, folder: &str, declared: &[&str]) -> Producer {
+        Producer {
+            task: TaskId { index, ..TaskId::default() },
+            attempt: Attempt(1),
+            worker: WorkerId(1),
+            declared: declared.iter().map(|&path| path.to_owned()).collect(),
+            folder: folder.to_owned(),
+        }
+    }
+
+    /// Places the literal artifacts of each producer, and returns the destinations.
+    fn place(filter: Option<&str>, producers: Vec<Producer>) -> Result<Vec<String>, String> {
+        let input = ResolvedInput {
+            name: "extract".to_owned(),
+            run: TaskId::default().run,
+            filter: filter.map(|filter| join("", filter)),
+            expects_files: true,
+            producers,
+        };
+        let place = || {
+            let (mut placement, mut count) = (Placement::default(), 0);
+            for producer in &input.producers {
+                count += placement.add(&input, producer, producer.literal_paths())?;
+            }
+            input.check_match(count)?;
+            placement.finish()
+        };
+        let files = place().map_err(|error| error.to_string())?;
+        Ok(files.into_iter().map(|file| file.destination).collect())
+    }
+
+    #[test]
+    fn path_selects_files_and_folders() {
+        let declared = ["./a.csv", "a.csv", "b.txt", "out/c.csv", "out/deep/d.csv"];
+        let placed = |filter| place(filter, vec![producer(0, "in", &declared)]);
+        assert_eq!(placed(None).unwrap().len(), 4, "a file declared twice is placed once");
+        assert_eq!(placed(Some(".")), placed(None));
+        assert_eq!(placed(Some("./*.csv")).unwrap(), ["in/a.csv"]);
+        assert_eq!(placed(Some("out/")).unwrap(), ["in/out/c.csv", "in/out/deep/d.csv"]);
+        assert_eq!(placed(Some("**/*.csv")).unwrap().len(), 3);
+        let error = placed(Some("*.json")).unwrap_err();
+        assert!(error.contains(r#""*.json" matches no artifact of task extract"#), "{error}");
+    }
+
+    #[test]
+    fn two_files_cannot_share_a_path() {
+        for other in ["out", "out/a.csv"] {
+            let producers = vec![producer(0, "", &["out"]), producer(1, "", &[other])];
+            let error = place(None, producers).unwrap_err();
+            assert!(error.contains(r#"both use the path "out""#), "{error}");
+        }
+        let apart = vec![producer(0, "0", &["out"]), producer(1, "1", &["out"])];
+        assert_eq!(place(None, apart).unwrap(), ["0/out", "1/out"]);
+    }
+
+    #[test]
+    fn nested_patterns_share_the_outer_list() {
+        let producer = producer(0, "", &["*/*.csv", "*.csv", "a", "*", "*"]);
+        assert_eq!(producer.listed_patterns(), ["*", "*.csv"]);
+    }
+}
