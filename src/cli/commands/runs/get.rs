@@ -4,7 +4,7 @@ use std::io::Write as _;
 
 use clap::ValueEnum;
 use quorate_api::client::Client;
-use quorate_api::view::{Calendar, Environment, Secret, Variable};
+use quorate_api::view::{Calendar, EnvironmentDefinition, Secret, Variable};
 use serde::Serialize;
 
 use super::list::{self, Kind, ListOptions, LsArgs};
@@ -91,7 +91,7 @@ async fn show(client: &Client, kind: Kind, name: &str, output: &OutputArgs) -> a
         Kind::Pools => print(output, &client.pool(name).await?),
         Kind::Channels => print(output, &client.channel(name).await?),
         Kind::Variables => print(output, &client.setting::<Variable>(name).await?),
-        Kind::Environments => print(output, &client.setting::<Environment>(name).await?),
+        Kind::Environments => print(output, &client.setting::<EnvironmentDefinition>(name).await?),
         Kind::Secrets => print(output, &client.setting::<Secret>(name).await?),
         Kind::Calendars => print(output, &client.setting::<Calendar>(name).await?),
         Kind::Queue | Kind::Tokens | Kind::Nodes => {

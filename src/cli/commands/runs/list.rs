@@ -5,7 +5,9 @@ use std::time::Duration;
 use quorate_api::client::{Client, Error, RunQuery};
 use quorate_api::page::{PAGE_LIMIT_DEFAULT, PAGE_LIMIT_MAX, Page};
 use quorate_api::time::Time;
-use quorate_api::view::{Calendar, Content, Environment, RunState, Secret, SettingView, Variable};
+use quorate_api::view::{
+    Calendar, Content, EnvironmentDefinition, RunState, Secret, SettingView, Variable,
+};
 use quorate_model::UnixMs;
 use serde::Serialize;
 
@@ -169,7 +171,7 @@ pub(crate) async fn ls(global: &Global, args: LsArgs) -> anyhow::Result<Exit> {
         Kind::Channels => whole(client, &args, async || client.channels().await).await,
         Kind::Nodes => whole(client, &args, async || client.members().await).await,
         Kind::Variables => settings::<Variable>(client, &args).await,
-        Kind::Environments => settings::<Environment>(client, &args).await,
+        Kind::Environments => settings::<EnvironmentDefinition>(client, &args).await,
         Kind::Secrets => settings::<Secret>(client, &args).await,
         Kind::Calendars => settings::<Calendar>(client, &args).await,
         Kind::Tasks => {
