@@ -88,6 +88,27 @@ fn walk(
     below
 }
 
+/// Returns whether [`find`] would return a file at this relative path.
+pub(crate) fn matches_path(pattern: &str, path: &str) -> bool {
+    let parts: Vec<&str> = pattern.split('/').collect();
+    let (folders, file) = path.rsplit_once('/').map_or((None, path), |(at, name)| (Some(at), name));
+    let fitting = |mut places: BTreeSet<usize>, name: &str| {
+        for (place, part) in parts.iter().enumerate() {
+            if *part == "**" && places.contains(&place) {
+                places.insert(place + 1);
+            }
+        }
+        places.retain(|&place| parts.get(place).is_some_and(|part| matches(part, name)));
+        places
+    };
+    let next = |place| if parts[place] == "**" { place } else { place + 1 };
+    let folders = folders.into_iter().flat_map(|folders| folders.split('/'));
+    let places = folders.fold(BTreeSet::from([0]), |places, name| {
+        fitting(places, name).into_iter().map(next).collect()
+    });
+    fitting(places, file).contains(&(parts.len() - 1))
+}
+
 /// Returns whether a pattern without a slash matches the whole name.
 fn matches(pattern: &str, name: &str) -> bool {
     let (pattern, name): (Vec<char>, Vec<char>) =
