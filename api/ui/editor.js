@@ -11,7 +11,7 @@ let asked = 0
 let isChecked = true
 
 /** Highlighted YAML: comments, templates, strings, keys. */
-const WORDS = /(?<=^|\s)(#.*$)|(\$\{\{.*?\}\})|("[^"\n]*"|'[^'\n]*')|([\w.-]+)(?=:(?:\s|$))/gm
+const WORDS = /(?<=^|\s)(#.*$)|(\$\{\{.*?\}\})|("[^"\n]*"|'[^'\n]*')|([\p{L}\p{M}\p{N}_.-]+)(?=:(?:\s|$))/gmu
 const KINDS = ['note', 'template', 'text', 'key']
 const [numbers, paper] = ['numbers', 'paint'].map(name => {
   const layer = document.createElement('pre')

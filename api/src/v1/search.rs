@@ -1,6 +1,7 @@
 //! Search by partial name or run ID.
 
 use quorate_model::{SettingKind, State, WorkerId};
+use quorate_wire::encoding::ascii_url;
 use quorate_wire::page::Page;
 use quorate_wire::view::{HitView, RunState, SearchKind};
 
@@ -53,7 +54,7 @@ fn distance(name: &str, wanted: &str) -> u8 {
 
 fn hit(kind: SearchKind, id: &impl ToString, about: String, folder: &str) -> HitView {
     let id = id.to_string();
-    HitView { kind, path: format!("/v1/{folder}/{id}"), id, about }
+    HitView { kind, path: ascii_url(&format!("/v1/{folder}/{id}")), id, about }
 }
 
 /// Finds all resources whose name contains `wanted`.
