@@ -28,7 +28,7 @@ pub(crate) struct Document {
 
 /// Returns whether a command-line argument names a file rather than a workflow.
 pub(crate) fn is_file(word: &str) -> bool {
-    word == STDIN || word.contains('/') || has_ending(Path::new(word))
+    [STDIN, ".", ".."].contains(&word) || word.contains('/') || has_ending(Path::new(word))
 }
 
 /// Returns whether a path has the extension of a workflow file.
@@ -46,6 +46,11 @@ pub(crate) fn read(file: &str) -> anyhow::Result<Document> {
         let mut source = String::new();
         std::io::stdin().read_to_string(&mut source).context("could not read standard input")?;
         return Ok(Document { file: "stdin".to_owned(), source, is_stdin: true });
+    }
+    if Path::new(file).is_dir() {
+        let failure = Failure::new(Exit::Error, format!("{file} is a directory"));
+        let hint = format!("name one workflow file; `quorate validate {file}` lists them");
+        return Err(failure.hint(hint).into());
     }
     let source = std::fs::read_to_string(file).with_context(|| format!("could not read {file}"))?;
     Ok(Document { file: file.to_owned(), source, is_stdin: false })

@@ -112,6 +112,7 @@ fn a_new_project_is_valid_and_runs() {
     repo.run("quorate validate -R --strict sales").exits(0).prints("project file, 1 setting");
     repo.run("quorate fmt --check sales").exits(0);
     repo.run("quorate run sales/sales.quorate.yaml").exits(0).prints("total: 250 EUR");
+    repo.run("quorate run .").exits(1).prints_stderr("name one workflow file");
     repo.run("quorate init --project taken").exits(7).prints_stderr("already exists");
     assert_eq!(std::fs::read_dir(repo.dir.join("taken")).unwrap().count(), 1);
 }

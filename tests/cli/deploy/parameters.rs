@@ -12,7 +12,7 @@ fn parameters_come_from_files_and_flags_override_them() {
         ("w.yaml", workflow),
         ("p.yaml", "\u{feff}# Saved on Windows\r\nrelease: 1.10\r\nrows: 1\r\n"),
         ("p.json", "{\"rows\": 2}"),
-        ("p.env", "release='@next'\nrows=TODO\n"),
+        ("p.env", "release='@next'\nrows=later\n"),
         ("typo.yaml", "relaese: 1\n"),
     ]);
     repo.run("quorate run w.yaml --params-file p.yaml").exits(0).prints("1.10 2");
