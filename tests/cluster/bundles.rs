@@ -145,8 +145,9 @@ fn new_member_votes_only_once_it_has_every_bundle() {
     // A later node is promoted while the one that cannot store bundles is passed over.
     cluster.add_node(&options(false), &[]);
     let voters = || {
-        let members = cluster.client.list("/v1/cluster/members");
-        members.iter().map(|member| member["voter"] == true).collect::<Vec<_>>()
+        let members = cluster.client.get("/v1/cluster/members");
+        let members = members["items"].as_array().into_iter().flatten();
+        members.map(|member| member["voter"] == true).collect::<Vec<_>>()
     };
     until(SOON, "the last node votes", || voters().get(2).copied().filter(|&votes| votes));
     assert!(bundle.is_on(&cluster.nodes[2]));
@@ -194,7 +195,7 @@ fn restored_backup_and_recovered_node_run_the_project() {
     assert_project_runs(&cluster, &bundle);
     let folder = cluster.folder().to_owned();
     let server = format!("http://{}", cluster.nodes[0].address());
-    quorate(&["snapshot", "save", "backup", "--server", &server], &folder);
+    quorate(&["snapshot", "save", "backup", "--address", &server], &folder);
     cluster.nodes[0].power_off();
     fs::remove_dir_all(&cluster.nodes[0].setup.home).expect("the data can be removed");
 
@@ -220,8 +221,8 @@ fn bundle_that_no_node_has_fails_tasks_but_not_backups() {
     assert!(stored.is_ok(), "{}", stored.text());
     fs::remove_file(bundle.path_on(&cluster.nodes[0])).expect("the archive exists");
 
-    let start = serde_json::json!({"workflow": workflow.name});
-    let started = cluster.client.request(&Request::post("/v1/runs").json(&start));
+    let start = Request::post(format!("/v1/workflows/{}/runs", workflow.name));
+    let started = cluster.client.request(&start.json(&serde_json::json!({})));
     let run =
         started.json()["id"].as_str().unwrap_or_else(|| panic!("{}", started.text())).to_owned();
     assert_eq!(cluster.client.await_end(&run), "failed");
@@ -231,7 +232,7 @@ fn bundle_that_no_node_has_fails_tasks_but_not_backups() {
         "{tasks}"
     );
     let server = format!("http://{}", cluster.nodes[0].address());
-    quorate(&["snapshot", "save", "backup", "--server", &server], cluster.folder());
+    quorate(&["snapshot", "save", "backup", "--address", &server], cluster.folder());
 
     // A client uploads only what the cluster reports as missing.
     assert_eq!(

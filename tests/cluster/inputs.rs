@@ -116,7 +116,8 @@ fn items_and_sub_workflows_get_one_folder_each_also_in_a_rerun() {
     needs: [seed]
     inputs: [seed]
     for_each: [a, b]
-    run: echo $(cat s.txt) {{ item }} > i.txt
+    env: {ITEM: '${{ item }}'}
+    run: echo $(cat s.txt) $ITEM > i.txt
     artifacts: [i.txt]
   - {id: call, workflow: child}
   - {id: never, if: 'false', run: touch n.txt, artifacts: [n.txt]}
