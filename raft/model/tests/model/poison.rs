@@ -155,7 +155,7 @@ fn an_empty_entry_only_moves_the_clock() {
 
 #[test]
 fn names_are_checked_when_they_are_read() {
-    for text in ["", ".", "-a", "a/b", "a b", "ä", "a\0", &"a".repeat(129)] {
+    for text in ["", ".", "-a", "a/b", "a b", "ä/", "a\0", &"a".repeat(129), &"ä".repeat(121)] {
         let written = bincode::serde::encode_to_vec(text, bincode::config::standard()).unwrap();
         let read =
             bincode::serde::decode_from_slice::<Name, _>(&written, bincode::config::standard());
@@ -165,7 +165,7 @@ fn names_are_checked_when_they_are_read() {
 }
 
 #[test]
-fn a_name_has_at_most_128_bytes() {
+fn ascii_name_has_at_most_128_bytes() {
     assert!("a".repeat(NAME_BYTES_MAX).parse::<Name>().is_ok());
     assert!("a".repeat(NAME_BYTES_MAX + 1).parse::<Name>().is_err());
 }

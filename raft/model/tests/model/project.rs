@@ -8,8 +8,8 @@ use quorate_model::workflow::{
     Definition, INPUTS_MAX, Input, PATH_BYTES_MAX, PATH_ENTRIES_MAX, WorkspaceSpec,
 };
 use quorate_model::{
-    BUNDLES_MAX, Command, Entry, FormatVersion, LogIndex, NAME_CHARS_MAX, Name, Rejection, RunId,
-    ScheduleId, SettingValue, State, UnixMs, WorkflowPattern,
+    Command, FormatVersion, NAME_CHARS_MAX, Name, Rejection, RunId, ScheduleId, SettingValue,
+    WorkflowPattern,
 };
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -36,10 +36,6 @@ where
     assert_eq!(decode::<T>(&encode(FormatVersion::V2, value).unwrap()).as_ref(), Some(value));
 }
 
-fn upload(number: u32) -> Command {
-    Command::PutBundle(PutBundle { id: bundle_id(number), bytes: 1, files: 1 })
-}
-
 fn input(task: u32) -> Input {
     Input { task, path: None, to: None }
 }
@@ -50,7 +46,7 @@ fn format_1_refuses_every_addition() {
     assert_eq!(FormatVersion::required_by(&plain), FormatVersion::V1);
     assert_needs_format_2(&Definition { bundle: Since(Some(bundle_id(1))), ..plain.clone() });
     assert_needs_format_2(&notation::workflow("a:workdir=x").unwrap());
-    assert_needs_format_2(&upload(1));
+    assert_needs_format_2(&Command::PutBundle(PutBundle { id: bundle_id(1), bytes: 1, files: 1 }));
     let unsaved = WorkflowSource::Unsaved { name: name("w"), definition: plain };
     assert_needs_format_2(&StartRun::new(RunId::default(), unsaved));
     let value = SettingValue::environment([].into(), Some("true".to_owned()));
@@ -63,7 +59,7 @@ fn format_1_refuses_every_addition() {
 }
 
 #[test]
-fn environment_without_setup_stays_in_format_1() {
+fn environment_without_setup_needs_no_new_format() {
     for setup in [None, Some(String::new())] {
         let value = SettingValue::environment([].into(), setup);
         assert_eq!(value, SettingValue::Environment([].into()));
@@ -116,18 +112,6 @@ fn stored_name_decodes_without_the_unicode_tables_of_its_writer() {
     for bad in ["", "..", "日/报", "a b"] {
         assert_eq!(decode::<Name>(&encode(FormatVersion::V2, &bad).unwrap()), None, "{bad:?}");
     }
-}
-
-#[test]
-fn bundles_are_limited_but_a_known_one_can_be_renewed() {
-    let limit = u32::try_from(BUNDLES_MAX).unwrap();
-    let requests = (0..=limit).chain([0]).map(|number| upload(number).into()).collect();
-    let mut state = State::default();
-    let answers = state.apply(LogIndex(1), Entry { proposed_at: UnixMs(1), requests }).answers;
-    let rejected = answers.iter().enumerate().filter(|(_, answer)| answer.reply.is_err());
-    let rejected: Vec<_> = rejected.map(|(at, answer)| (at, answer.reply.clone())).collect();
-    let too_many = Rejection::TooManyBundles { bundles_max: limit.into() };
-    assert_eq!(rejected, [(BUNDLES_MAX, Err(too_many))]);
 }
 
 #[test]

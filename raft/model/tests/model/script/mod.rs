@@ -47,6 +47,7 @@
 //! upgrade VERSION [release_hold=true] · version      raises the cluster version; shows it
 //! plan_mixed WORKER RUN                    the plan if that worker is too old for that run
 //! upload N [bytes=N] · collect N... [unused_since=MS]            lists and removes bundles
+//! uploads COUNT                            lists the bundles 1 to COUNT in one entry
 //! bundles · unused MS                      unused: the plan for this retention of the history
 //! project TASK · formats                   what a worker prepares; the format that it needs
 //! users WORKFLOW · intervals               its dependents; the data interval of each run
@@ -165,6 +166,7 @@ impl goldenscript::Runner for Script {
             verb @ ("bundles" | "unused" | "project" | "formats" | "intervals" | "users") => {
                 self.show_project(verb, &mut args)?
             }
+            "uploads" => tally(&self.apply(project::uploads(&mut args)?, context)),
             "hash" => self.compare_hashes(),
             "status" => {
                 self.statuses.push(matrix::case(&mut args)?);

@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 
 use quorate_model::Amendment;
-use quorate_model::command::{AmendRun, DeleteRun, SetEligibility, SetPool, UpgradeCluster};
+use quorate_model::command::{
+    AmendRun, DeleteRun, PruneHistory, SetEligibility, SetPool, UpgradeCluster,
+};
 use quorate_model::{FormatVersion, State};
 
 use super::propose::{Args, expected, next, required, take};
@@ -31,6 +33,11 @@ pub(super) fn eligibility(args: &mut Args<'_>, is_eligible: bool) -> Outcome<Set
 
 pub(super) fn delete_run(args: &mut Args<'_>) -> Outcome<DeleteRun> {
     Ok(DeleteRun { run: names::run(required(args, "run")?)?, workflow: next(args, "workflow")? })
+}
+
+pub(super) fn prune(args: &mut Args<'_>) -> Outcome<PruneHistory> {
+    let runs = std::iter::from_fn(|| args.next_pos()).map(names::run);
+    Ok(PruneHistory { runs: runs.collect::<Outcome<_>>()? })
 }
 
 pub(super) fn set_pool(args: &mut Args<'_>) -> Outcome<SetPool> {

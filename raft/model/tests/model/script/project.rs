@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use quorate_model::command::{DeleteBundles, PutBundle, WorkflowSource};
 use quorate_model::format::Since;
 use quorate_model::{
-    BundleId, Command, DurationMs, Name, RunId, TaskId, TaskProject, UnixMs, plan,
+    BundleId, Command, DurationMs, Name, Request, RunId, TaskId, TaskProject, UnixMs, plan,
 };
 
 use super::propose::{Args, next, required, take};
@@ -39,20 +39,26 @@ pub(super) fn inline(name: Name, line: &str, args: &mut Args<'_>) -> Outcome<Wor
     })
 }
 
-impl Script {
-    /// Builds the command of a verb that changes the list of bundles.
-    pub(super) fn bundle_command(&self, verb: &str, args: &mut Args<'_>) -> Outcome<Command> {
-        if verb == "upload" {
-            let id = bundle_id(next(args, "bundle")?);
-            let bytes = take(args, "bytes")?.unwrap_or(1_024);
-            return Ok(Command::PutBundle(PutBundle { id, bytes, files: 1 }));
-        }
-        let unused_since = take(args, "unused_since")?.map_or(self.now, UnixMs);
-        let numbers = std::iter::from_fn(|| args.next_pos()).map(|at| at.parse().map(bundle_id));
-        let ids = numbers.collect::<Result<_, _>>()?;
-        Ok(Command::DeleteBundles(DeleteBundles { ids, unused_since }))
-    }
+/// Parses `upload NUMBER [bytes=N]`.
+pub(super) fn upload(args: &mut Args<'_>) -> Outcome<PutBundle> {
+    let id = bundle_id(next(args, "bundle")?);
+    Ok(PutBundle { id, bytes: take(args, "bytes")?.unwrap_or(1_024), files: 1 })
+}
 
+/// Parses `uploads COUNT`. `repeat` would parse a line for each, which is too slow at the limit.
+pub(super) fn uploads(args: &mut Args<'_>) -> Outcome<Vec<Request>> {
+    let upload = |at| Command::PutBundle(PutBundle { id: bundle_id(at), bytes: 1, files: 1 });
+    Ok((1..=next::<u32>(args, "count")?).map(upload).map(Request::from).collect())
+}
+
+/// Parses `collect NUMBER... [unused_since=MS]`.
+pub(super) fn collect(args: &mut Args<'_>, now: UnixMs) -> Outcome<DeleteBundles> {
+    let unused_since = take(args, "unused_since")?.map_or(now, UnixMs);
+    let numbers = std::iter::from_fn(|| args.next_pos()).map(|at| at.parse().map(bundle_id));
+    Ok(DeleteBundles { ids: numbers.collect::<Result<_, _>>()?, unused_since })
+}
+
+impl Script {
     /// Answers a verb that inspects the state.
     pub(super) fn show_project(&self, verb: &str, args: &mut Args<'_>) -> Outcome<String> {
         let state = &self.replicas.state;

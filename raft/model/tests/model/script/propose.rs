@@ -11,7 +11,7 @@ use quorate_model::command::{
     AdvanceBackfill, AdvanceClock, AssignTask, BeginWait, BeginWorkerShutdown, CancelRun,
     CancelWorkerShutdown, ChildWork, DecideTask, DeletePool, DeleteWorkflow, FailTask,
     ForgetWorker, MintNodeId, NoteTokenUse, PauseRun, PauseSchedule, PauseWorkflow, PreemptTask,
-    PruneHistory, PutWorkflow, ReleaseTask, ReportTask, RequestApproval, ResumeRun, ResumeSchedule,
+    PutWorkflow, ReleaseTask, ReportTask, RequestApproval, ResumeRun, ResumeSchedule,
     ResumeWorkflow, RevokeToken, SkipTask, StartChild, StartRun, TakeBranch, TakeOutputs,
     WorkflowSource,
 };
@@ -25,7 +25,7 @@ use quorate_model::{
 use serde_json::json;
 
 use super::answer::{answer_line, consequences};
-use super::operator::{amend, delete_run, eligibility, set_pool, upgrade};
+use super::operator::{amend, delete_run, eligibility, prune, set_pool, upgrade};
 use super::schedule::{refuse_event, steer};
 use super::{Outcome, Script, alert, names, project, setting, token};
 use crate::{notation, schedule_notation};
@@ -141,11 +141,7 @@ impl Script {
             "eligible" => Command::SetEligibility(eligibility(args, true)?),
             "return" | "withdraw" => self.stops(verb, args)?,
             "clock" => Command::JudgeClock(self.judge(args)?),
-            "prune" => {
-                let runs: Result<_, _> =
-                    std::iter::from_fn(|| args.next_pos()).map(names::run).collect();
-                Command::PruneHistory(PruneHistory { runs: runs? })
-            }
+            "prune" => Command::PruneHistory(prune(args)?),
             "pool" => Command::SetPool(set_pool(args)?),
             "unpool" => {
                 let (name, expected) = (next(args, "pool")?, expected(args)?);
@@ -155,7 +151,8 @@ impl Script {
             "forget" => Command::ForgetWorker(ForgetWorker { worker: next(args, "worker")? }),
             "delete_run" => Command::DeleteRun(delete_run(args)?),
             "upgrade" => Command::UpgradeCluster(upgrade(args)?),
-            "upload" | "collect" => self.bundle_command(verb, args)?,
+            "upload" => Command::PutBundle(project::upload(args)?),
+            "collect" => Command::DeleteBundles(project::collect(args, self.now)?),
             "mint" => Command::MintNodeId(MintNodeId {}),
             "advance" => Command::AdvanceSchedule(Box::new(self.advance(args)?)),
             "backfill" => Command::StartBackfill(Box::new(self.backfill(args)?)),
