@@ -196,6 +196,7 @@ impl From<ServerArgs> for Overrides {
             cluster_key: args.cluster_key,
             secret_keys: args.secret_keys,
             secret_key: None,
+            bundle_max_size: None,
             tokens: args.no_tokens.then_some(false),
             insecure: args.insecure.then_some(true),
             learner: args.learner.then_some(true),
