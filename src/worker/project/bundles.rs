@@ -253,7 +253,9 @@ fn verify(
         let mut file = open_to_read(path)?;
         // File times are coarse. With an old modification time, even a write in the same clock
         // tick changes the stamp.
-        file.set_modified(SystemTime::UNIX_EPOCH)?;
+        if file.metadata()?.modified()? != SystemTime::UNIX_EPOCH {
+            file.set_modified(SystemTime::UNIX_EPOCH)?;
+        }
         let stamp = Stamp::of(&file)?;
         if bundle::hash(Cancellable(&file, cancel))? != id {
             return Err(io::Error::other("the content does not match its hash"));

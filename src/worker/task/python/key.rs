@@ -38,6 +38,8 @@ pub(super) fn of(spec: &Spec, interpreter: &str) -> io::Result<String> {
         hasher.update(bytes);
     };
     add(interpreter.as_bytes());
+    // An environment holds its own path, so it does not survive a move of the worker directory.
+    add(spec.venvs.as_os_str().as_encoded_bytes());
     let (mut pending, mut seen) = (vec![spec.root.join(&spec.requirements)], BTreeSet::new());
     while let Some(file) = pending.pop() {
         let name = file.strip_prefix(&spec.root).unwrap_or(&file).display().to_string();
@@ -146,7 +148,7 @@ mod tests {
             fs::write(dir.path().join(name), text).unwrap();
         }
         let spec = Spec {
-            venvs: dir.path().join("venvs"),
+            venvs: "/venvs".into(),
             root: dir.path().to_owned(),
             requirements: files[0].0.to_owned(),
             bundle: Some(BundleId([bundle; 32])),
