@@ -93,7 +93,7 @@ fn definition_compiled_without_its_files_refers_to_no_real_bundle() {
 }
 
 #[test]
-fn workflow_without_the_new_keys_stays_in_format_1() {
+fn workflow_without_the_new_keys_stays_in_the_old_format() {
     let format = |source| {
         assert!(!project::needs_files(source));
         FormatVersion::required_by(&spec::parse(source, Some("w")).unwrap().definition)

@@ -63,7 +63,9 @@ fn by_keys(keys: &[&str]) -> FileKind {
             || name::nearest(key, BODY).is_some()
     };
     let is_setting = |key: &&str| name::nearest(key, PROJECT.keys.iter().copied()).is_some();
-    let known = keys.iter().filter(|key| FILE.word(key).is_some()).count();
+    // Task keys such as `resources` are common in other files, and mean nothing without `run`.
+    let is_own = |word: &&str| FILE.keys.iter().take_while(|key| **key != "run").any(|k| k == word);
+    let known = keys.iter().filter_map(|key| FILE.word(key)).filter(is_own).count();
     if keys.contains(&"apiVersion") {
         FileKind::Unrelated
     } else if keys.is_empty() || keys.iter().any(is_body) || known * 2 > keys.len() {

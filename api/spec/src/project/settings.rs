@@ -46,8 +46,13 @@ pub(crate) const PROJECT: Schema = Schema {
     ],
 };
 
-pub(crate) const POOL: Schema =
-    Schema { what: "a pool", keys: &["slots"], spellings: &[], later: &[], hints: &[] };
+pub(crate) const POOL: Schema = Schema {
+    what: "a pool",
+    keys: &["slots"],
+    spellings: &[],
+    later: &[],
+    hints: &[("size", "use `slots`"), ("limit", "use `slots`")],
+};
 
 pub(crate) const CALENDAR: Schema = Schema {
     what: "a calendar",
