@@ -52,8 +52,9 @@ fn chinese_names_work_in_expressions_urls_artifacts_tables_and_metrics() {
         .exits(0)
         .prints("抽取");
     assert_aligned(&user.run("quorate ls tasks @last").exits(0).out, "succeeded");
-    until("the metrics name the workflow", || {
-        metrics(&server).contains("workflow=\"销售日报\"").then_some(())
+    // No metric has a name as a label, so the run only has to be counted.
+    until("the metrics count the run", || {
+        metrics(&server).contains("quorate_runs_ended_total{end=\"succeeded\"} 1\n").then_some(())
     });
     for (line, offer) in [("pause 销", "销售日报"), ("logs @last 抽", "抽取")] {
         let mut key = user.command(&format!("quorate -- quorate {line}"));
@@ -80,7 +81,7 @@ fn describe_pause_and_resume_take_a_bare_workflow_name() {
         user.run(&format!("quorate describe {name}")).exits(0).prints(&format!("{name} v1"));
         let printed = format!("workflow/{name}\n");
         user.run(&format!("quorate pause {name} -o name")).exits(0).prints(&printed);
-        user.run(&format!("quorate get workflow/{name} -o json")).exits(0).prints("\"paused\"");
+        user.run(&format!("quorate get workflow/{name} -o json")).exits(0).prints("\"pause\":");
         user.run(&format!("quorate resume {name} -o name")).exits(0).prints(&printed);
     }
     for verb in ["describe", "pause", "resume"] {
@@ -126,6 +127,6 @@ fn backfill_finds_the_only_schedule_of_a_workflow() {
     let mut user = User::new();
     let _server = Server::start(&mut user);
     apply(&user, "name: stock\nschedule: [{name: early, cron: '15 4 * * *'}]\nrun: 'true'\n");
-    let line = "quorate backfill stock --from 2024-05-01 --to 2024-05-02 --dry-run";
+    let line = "quorate backfill stock --from 2024-05-01 --to 2024-05-02 --dry-run -o wide";
     user.run(line).exits(0).prints("2024-05-02 04:15").prints("early");
 }

@@ -126,7 +126,8 @@ fn env_values_stay_literal_and_path_extends_the_search_path() {
     let user = User::new();
     let file = user.file("literal.yaml", "env: {OUT: $HOME/out}\nrun: echo \"to $OUT\"\n");
     user.run(&format!("quorate run {file}")).exits(0).prints("to $HOME/out");
-    let checked = user.run(&format!("quorate validate --strict {file}")).exits(1);
+    user.run(&format!("quorate validate --strict {file}")).exits(1);
+    let checked = user.run(&format!("quorate validate {file}")).exits(0);
     let printed = checked.out + &checked.err;
     assert!(printed.contains("warning") && printed.contains("$HOME"), "{printed}");
 
