@@ -52,14 +52,7 @@ fn channels_deliver_alerts_and_report_failures() {
         "{request}"
     );
 
-    user.run("quorate channel set odd slak url=x").exits(1).prints_stderr("slack");
-    user.run("quorate channel set odd slack").exits(1).prints_stderr("url=");
-    user.run("quorate channel set odd script program=../x").exits(0);
-    user.run("quorate channel test odd").exits(1).prints_stderr("not the name of a file");
-    user.run("quorate channel set file script program=tell").exits(0);
-    user.run("quorate channel test file").exits(0);
-    let payload: Value = serde_json::from_slice(&std::fs::read(payload_file).unwrap()).unwrap();
-    assert_eq!(payload["alerts"][0]["event"], "test");
+    script_channels_are_validated_and_run(&user, &payload_file);
     user.run("quorate channel rm broken moved lies signed odd file").exits(0);
 
     let _silent = set_dead(&user);
@@ -95,6 +88,19 @@ fn channels_deliver_alerts_and_report_failures() {
     user.run("quorate channel rm good")
         .exits(7)
         .prints_stderr("channel good is used by workflow told");
+}
+
+fn script_channels_are_validated_and_run(user: &User, payload_file: &std::path::Path) {
+    user.run("quorate channel set odd slak url=x").exits(1).prints_stderr("slack");
+    user.run("quorate channel set odd slack").exits(1).prints_stderr("url=");
+    user.run("quorate channel set odd script program=../x").exits(0);
+    user.run("quorate channel test odd").exits(1).prints_stderr("not the name of a file");
+    user.run("quorate channel set file script program=tell").exits(0);
+    user.run("quorate channel test file").exits(0);
+    let payload: Value =
+        serde_json::from_slice(&std::fs::read(payload_file).expect("the script ran"))
+            .expect("it is JSON");
+    assert_eq!(payload["alerts"][0]["event"], "test");
 }
 
 #[test]

@@ -84,7 +84,8 @@ fn a_seed_keeps_every_promise() {
 
 /// Writes directly to standard output, bypassing test capture, so it is also shown on success.
 fn print_line(what: std::fmt::Arguments<'_>) {
-    writeln!(std::io::stdout(), "{what}").unwrap();
+    let mut stdout = std::io::stdout().lock();
+    writeln!(stdout, "{what}").expect("stdout is open");
 }
 
 /// The counters that a process reports for its seed.

@@ -98,77 +98,82 @@ impl IntoResponse for ApiError {
 impl From<Rejection> for ApiError {
     fn from(rejection: Rejection) -> Self {
         let detail = quorate_wire::stored_text::reword(&rejection.to_string()).into_owned();
-        let (code, run) = match rejection {
-            Rejection::NoSuchWorkflow { .. } => (Code::NoSuchWorkflow, None),
-            Rejection::NoSuchVersion { .. } => (Code::NoSuchVersion, None),
-            Rejection::VersionMismatch { .. }
-            | Rejection::SettingMismatch { .. }
-            | Rejection::PoolMismatch { .. } => (Code::VersionMismatch, None),
-            Rejection::BadDefinition(_)
-            | Rejection::BadSlots { .. }
-            | Rejection::BadHeadStart { .. }
-            | Rejection::BadPool { .. }
-            | Rejection::BadScope { .. }
-            | Rejection::BadBackfill { .. } => (Code::Validation, None),
-            Rejection::NoSuchBundle { .. } => (Code::NoSuchBundle, None),
-            Rejection::NoSuchPool { .. } => (Code::NoSuchPool, None),
-            Rejection::NoSuchToken { .. } => (Code::NoSuchToken, None),
-            Rejection::TokenExists { .. } => (Code::TokenExists, None),
-            Rejection::PoolInUse { .. } => (Code::PoolInUse, None),
-            Rejection::OtherKey { .. } => (Code::NoKey, None),
-            Rejection::SettingInUse { .. } => (Code::SettingInUse, None),
-            Rejection::NoSuchSetting { .. } => (Code::NoSuchSetting, None),
-            Rejection::ParamsTooLarge { .. }
-            | Rejection::OutputsTooLarge { .. }
-            | Rejection::SettingTooLarge { .. } => (Code::BodyTooLarge, None),
-            Rejection::RunExists { run } => (Code::RunExists, Some(run)),
-            Rejection::NoSuchRun { run } => (Code::NoSuchRun, Some(run)),
-            Rejection::RunGoesOn { run } => (Code::RunGoesOn, Some(run)),
-            Rejection::RunEnded { run } => (Code::RunEnded, Some(run)),
-            Rejection::RunSkipped { run, .. } => (Code::RunSkipped, Some(run)),
-            Rejection::EventRepeated { .. } => (Code::EventRepeated, None),
-            Rejection::RunStopping { run } | Rejection::RunPaused { run } => {
-                (Code::Conflict, Some(run))
-            }
-            Rejection::NoSuchTask { task } => (Code::NoSuchTask, Some(task.run)),
-            Rejection::NotReady { task, .. }
-            | Rejection::NotHeld { task, .. }
-            | Rejection::TaskEnded { task, .. }
-            | Rejection::NotDeciding { task, .. }
-            | Rejection::NoSuchBranch { task }
-            | Rejection::NestedTooDeep { task }
-            | Rejection::TooManyItems { task }
-            | Rejection::StaleAttempt { task, .. }
-            | Rejection::TokenNotNewer { task }
-            | Rejection::LabelsDiffer { task, .. }
-            | Rejection::ResourcesTaken { task, .. }
-            | Rejection::PoolTaken { task, .. } => (Code::Conflict, Some(task.run)),
-            Rejection::NoSuchWorker { .. } => (Code::NoSuchWorker, None),
-            Rejection::QueueFull { .. }
-            | Rejection::CalendarNeeded { .. }
-            | Rejection::StaleEpoch { .. }
-            | Rejection::NoFreeSlot { .. }
-            | Rejection::TooManySettings { .. }
-            | Rejection::TooManyTokens
-            | Rejection::TooManyBundles { .. }
-            | Rejection::SecretsChanged
-            | Rejection::Ineligible { .. }
-            | Rejection::ScheduleMovedOn { .. }
-            | Rejection::RunsMovedOn { .. }
-            | Rejection::NotTriggered { .. }
-            | Rejection::BackfillOver { .. }
-            | Rejection::BackfillMovedOn { .. }
-            | Rejection::NoSuchMessage { .. }
-            | Rejection::WorkerLive { .. }
-            | Rejection::TooManyBackfills => (Code::Conflict, None),
-            Rejection::MembershipRefused { .. } => (Code::Membership, None),
-            Rejection::ChannelRefused { .. } => (Code::ChannelFailed, None),
-            Rejection::KeyReused { .. } => (Code::KeyReused, None),
-            Rejection::BadKey { .. } => (Code::BadKey, None),
-            Rejection::NoSuchBackfill { .. } => (Code::NoSuchBackfill, None),
-            Rejection::NoSuchSchedule { .. } => (Code::NoSuchSchedule, None),
-        };
+        let (code, run) = classify(&rejection);
         Self { run, ..Self::new(code, detail) }
+    }
+}
+
+/// Returns the error code of a rejection, and the run that it concerns.
+fn classify(rejection: &Rejection) -> (Code, Option<RunId>) {
+    match *rejection {
+        Rejection::NoSuchWorkflow { .. } => (Code::NoSuchWorkflow, None),
+        Rejection::NoSuchVersion { .. } => (Code::NoSuchVersion, None),
+        Rejection::VersionMismatch { .. }
+        | Rejection::SettingMismatch { .. }
+        | Rejection::PoolMismatch { .. } => (Code::VersionMismatch, None),
+        Rejection::BadDefinition(_)
+        | Rejection::BadSlots { .. }
+        | Rejection::BadHeadStart { .. }
+        | Rejection::BadPool { .. }
+        | Rejection::BadScope { .. }
+        | Rejection::BadBackfill { .. } => (Code::Validation, None),
+        Rejection::NoSuchBundle { .. } => (Code::NoSuchBundle, None),
+        Rejection::NoSuchPool { .. } => (Code::NoSuchPool, None),
+        Rejection::NoSuchToken { .. } => (Code::NoSuchToken, None),
+        Rejection::TokenExists { .. } => (Code::TokenExists, None),
+        Rejection::PoolInUse { .. } => (Code::PoolInUse, None),
+        Rejection::OtherKey { .. } => (Code::NoKey, None),
+        Rejection::SettingInUse { .. } => (Code::SettingInUse, None),
+        Rejection::NoSuchSetting { .. } => (Code::NoSuchSetting, None),
+        Rejection::ParamsTooLarge { .. }
+        | Rejection::OutputsTooLarge { .. }
+        | Rejection::SettingTooLarge { .. } => (Code::BodyTooLarge, None),
+        Rejection::RunExists { run } => (Code::RunExists, Some(run)),
+        Rejection::NoSuchRun { run } => (Code::NoSuchRun, Some(run)),
+        Rejection::RunGoesOn { run } => (Code::RunGoesOn, Some(run)),
+        Rejection::RunEnded { run } => (Code::RunEnded, Some(run)),
+        Rejection::RunSkipped { run, .. } => (Code::RunSkipped, Some(run)),
+        Rejection::EventRepeated { .. } => (Code::EventRepeated, None),
+        Rejection::RunStopping { run } | Rejection::RunPaused { run } => {
+            (Code::Conflict, Some(run))
+        }
+        Rejection::NoSuchTask { task } => (Code::NoSuchTask, Some(task.run)),
+        Rejection::NotReady { task, .. }
+        | Rejection::NotHeld { task, .. }
+        | Rejection::TaskEnded { task, .. }
+        | Rejection::NotDeciding { task, .. }
+        | Rejection::NoSuchBranch { task }
+        | Rejection::NestedTooDeep { task }
+        | Rejection::TooManyItems { task }
+        | Rejection::StaleAttempt { task, .. }
+        | Rejection::TokenNotNewer { task }
+        | Rejection::LabelsDiffer { task, .. }
+        | Rejection::ResourcesTaken { task, .. }
+        | Rejection::PoolTaken { task, .. } => (Code::Conflict, Some(task.run)),
+        Rejection::NoSuchWorker { .. } => (Code::NoSuchWorker, None),
+        Rejection::QueueFull { .. }
+        | Rejection::CalendarNeeded { .. }
+        | Rejection::StaleEpoch { .. }
+        | Rejection::NoFreeSlot { .. }
+        | Rejection::TooManySettings { .. }
+        | Rejection::TooManyTokens
+        | Rejection::TooManyBundles { .. }
+        | Rejection::SecretsChanged
+        | Rejection::Ineligible { .. }
+        | Rejection::ScheduleMovedOn { .. }
+        | Rejection::RunsMovedOn { .. }
+        | Rejection::NotTriggered { .. }
+        | Rejection::BackfillOver { .. }
+        | Rejection::BackfillMovedOn { .. }
+        | Rejection::NoSuchMessage { .. }
+        | Rejection::WorkerLive { .. }
+        | Rejection::TooManyBackfills => (Code::Conflict, None),
+        Rejection::MembershipRefused { .. } => (Code::Membership, None),
+        Rejection::ChannelRefused { .. } => (Code::ChannelFailed, None),
+        Rejection::KeyReused { .. } => (Code::KeyReused, None),
+        Rejection::BadKey { .. } => (Code::BadKey, None),
+        Rejection::NoSuchBackfill { .. } => (Code::NoSuchBackfill, None),
+        Rejection::NoSuchSchedule { .. } => (Code::NoSuchSchedule, None),
     }
 }
 

@@ -59,9 +59,9 @@ struct Marks {
 impl BundleStore {
     /// Returns the store of a data directory. Its folder is created with the first archive.
     #[must_use]
-    pub fn new(data: &Path) -> Self {
+    pub fn new(data_dir: &Path) -> Self {
         let (next_partial, marks) = (AtomicU64::new(0), Mutex::default());
-        Self(Arc::new(Shared { folder: data.join(FOLDER), next_partial, marks }))
+        Self(Arc::new(Shared { folder: data_dir.join(FOLDER), next_partial, marks }))
     }
 
     fn path(&self, id: BundleId) -> PathBuf {

@@ -140,12 +140,8 @@ impl RpcClient {
             open.insert(number, sender);
             waiting.unanswered_since.get_or_insert_with(Instant::now);
         }
-        let pending = Pending {
-            number,
-            format,
-            receiver: receiver,
-            waiting: Arc::clone(&self.inner.waiting),
-        };
+        let pending =
+            Pending { number, format, receiver, waiting: Arc::clone(&self.inner.waiting) };
         match self.inner.frames.send(frame).await {
             Ok(()) => Ok(pending),
             Err(_) => Err(CallError::NotSent(FrameError::Torn)),

@@ -45,11 +45,11 @@ pub(crate) struct Bundles {
 
 impl Bundles {
     /// Opens the bundles of `node`, which accepts uploads of up to `size_max` bytes.
-    pub(crate) fn open(node: Node, data: PathBuf, size_max: u64) -> Self {
+    pub(crate) fn open(node: Node, data_dir: PathBuf, size_max: u64) -> Self {
         if let Err(error) = node.bundles().remove_partial() {
             warn!(%error, "could not remove partly received bundles");
         }
-        Self { node, data, size_max, fetches: Mutex::default() }
+        Self { node, data: data_dir, size_max, fetches: Mutex::default() }
     }
 
     /// The largest upload, in bytes.
@@ -195,9 +195,9 @@ impl Bundles {
         mut incoming: IncomingBundle,
         piece: Bytes,
     ) -> Result<IncomingBundle, BundleError> {
-        let data = self.data.clone();
+        let data_dir = self.data.clone();
         let appended = self.on_disk(move |_| {
-            if DiskUsage::of(&data)?.pressure(DiskPressure::Ample) == DiskPressure::Full {
+            if DiskUsage::of(&data_dir)?.pressure(DiskPressure::Ample) == DiskPressure::Full {
                 return Err(io::ErrorKind::StorageFull.into());
             }
             incoming.append(&piece).map(|()| incoming)

@@ -31,7 +31,7 @@ pub(super) fn missing_file(log: &Path, directory: &Path) -> Option<String> {
 /// Finds the path in an error message of a shell, Python or a common tool.
 fn missing_path(text: &str) -> Option<&str> {
     if let Some(before) =
-        text.strip_suffix(": command not found").or(text.strip_suffix(": not found"))
+        text.strip_suffix(": command not found").or_else(|| text.strip_suffix(": not found"))
     {
         // A name such as `jq` is a program to install, not a project file.
         let name = before.rsplit(": ").next()?;

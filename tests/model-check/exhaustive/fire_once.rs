@@ -315,10 +315,7 @@ impl Model for FireModel {
             Property::always(NONE_PASSED_OVER, |model: &Self, state: &State| {
                 let cursor = state.facts.cursor;
                 let is_in_flight = |tick| {
-                    let of = |proposal: &Proposal| {
-                        let Proposal::Create(run) = proposal else { return false };
-                        run.tick == tick
-                    };
+                    let of = |p: &Proposal| matches!(p, Proposal::Create(run) if run.tick == tick);
                     !model.has(Rule::OneEntry) && state.proposals.iter().any(of)
                 };
                 state

@@ -69,6 +69,7 @@ fn a_copy_of_the_state_does_not_copy_the_runs() {
 #[test]
 fn a_copy_of_ten_thousand_tasks_has_the_same_digest() {
     let state = workloads::a_thousand_runs_of_ten_tasks().state;
-    assert_eq!(state.hash(), state.clone().hash());
+    let copy = state.clone();
+    assert_eq!(copy.hash(), state.hash());
     assert_ne!(state.hash(), State::default().hash());
 }

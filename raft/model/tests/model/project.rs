@@ -33,7 +33,8 @@ where
 {
     assert_eq!(FormatVersion::required_by(value), FormatVersion::V2, "{value:?}");
     assert_eq!(encode(FormatVersion::V1, value), None, "{value:?}");
-    assert_eq!(decode::<T>(&encode(FormatVersion::V2, value).unwrap()).as_ref(), Some(value));
+    let bytes = encode(FormatVersion::V2, value).expect("format 2 holds it");
+    assert_eq!(decode::<T>(&bytes).as_ref(), Some(value));
 }
 
 fn input(task: u32) -> Input {

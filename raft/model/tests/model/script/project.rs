@@ -96,8 +96,9 @@ impl Script {
     fn bundle_lines(&self) -> Vec<String> {
         let in_use = self.replicas.state.bundles_in_use();
         let lines = self.replicas.state.bundles().iter().map(|(id, found)| {
-            let used =
-                found.last_used.map_or("never used".to_owned(), |at| format!("used at {at}"));
+            let used = found
+                .last_used
+                .map_or_else(|| "never used".to_owned(), |at| format!("used at {at}"));
             let in_use = if in_use.contains(id) { ", in use" } else { "" };
             format!("{id}: {} bytes, uploaded at {}, {used}{in_use}", found.bytes, found.created_at)
         });
@@ -107,7 +108,7 @@ impl Script {
     fn project_line(&self, task: TaskId) -> Outcome<String> {
         let state = &self.replicas.state;
         let TaskProject { bundle, workspace, owner } = state.task_project(task)?;
-        let bundle = bundle.map_or("no bundle".to_owned(), |id| format!("bundle {id}"));
+        let bundle = bundle.map_or_else(|| "no bundle".to_owned(), |id| format!("bundle {id}"));
         let workdir = workspace.and_then(|found| found.workdir.as_ref());
         let workdir = workdir.map(|folder| format!(", in {folder}")).unwrap_or_default();
         let inputs = workspace.iter().flat_map(|found| &found.inputs);
