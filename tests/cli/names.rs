@@ -127,6 +127,6 @@ fn backfill_finds_the_only_schedule_of_a_workflow() {
     let mut user = User::new();
     let _server = Server::start(&mut user);
     apply(&user, "name: stock\nschedule: [{name: early, cron: '15 4 * * *'}]\nrun: 'true'\n");
-    let line = "quorate backfill stock --from 2024-05-01 --to 2024-05-02 --dry-run -o wide";
-    user.run(line).exits(0).prints("2024-05-02 04:15").prints("early");
+    let line = "quorate backfill stock --from 2024-05-01 --to 2024-05-02";
+    user.run(line).exits(0).prints_stderr("backfilling stock:early for 2 logical dates");
 }
