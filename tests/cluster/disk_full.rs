@@ -290,6 +290,9 @@ fn disk_filling_under_load_loses_no_acknowledged_run() {
             free_space(&ballast);
             testbed.await_storage(victim, "ok");
         }
+        until(SOON, "enough runs are acknowledged", || {
+            (testbed.cluster.client.acknowledged().len() >= 20).then_some(())
+        });
     });
     testbed.cluster.await_all_runs();
     testbed.cluster.await_voters(3);

@@ -10,7 +10,7 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 use crate::exchange::{Answer, Ask, Play, Step};
-use crate::harness::{Cluster, Options, Request, SOON, skip, until};
+use crate::harness::{Cluster, LONG_LEASE, Options, Request, SOON, skip, until};
 use crate::tasks::SHORT;
 
 /// HMAC-SHA256 of the only signed body, `{"id": 7}`, keyed with the secret `HOOK`.
@@ -168,7 +168,8 @@ fn streams_beyond_the_limit_are_rejected_with_retry_after() {
     if !raised.is_ok_and(|status| status.success()) {
         return skip("cannot raise the open file limit to the stream limit");
     }
-    let cluster = Cluster::start(1, &Options::default());
+    // Sending each event to thousands of streams can delay a lease renewal in a debug build.
+    let cluster = Cluster::start(1, &Options { lease: LONG_LEASE, ..Options::default() });
     let node = cluster.nodes[0].address();
     let open = || {
         let mut stream = TcpStream::connect(node).expect("the node listens");
