@@ -1,6 +1,7 @@
 //! Notifications, sent to local mock servers that succeed, fail, redirect or misreport success.
 
 use std::net::TcpListener;
+use std::os::unix::fs::PermissionsExt;
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
@@ -21,8 +22,7 @@ fn channels_deliver_alerts_and_report_failures() {
     let payload_file = scripts.join("told");
     let program = scripts.join("tell");
     std::fs::write(&program, "#!/bin/sh\nexec cat > told\n").unwrap();
-    let mode = std::os::unix::fs::PermissionsExt::from_mode(0o755);
-    std::fs::set_permissions(&program, mode).unwrap();
+    std::fs::set_permissions(&program, PermissionsExt::from_mode(0o755)).unwrap();
     let folder = scripts.display().to_string();
     let _server = Server::start_with(&mut user, &["--alert-scripts", &folder]);
     let site = Site::start(|request| match request.path.as_str() {

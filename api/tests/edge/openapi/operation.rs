@@ -198,8 +198,10 @@ impl Writer {
 
     fn body(&mut self, types: &[&str]) -> Value {
         if let ["Archive"] = types
-            && let Some((media, about)) = form("Archive")
+            && let Some((_, about)) = form("Archive")
         {
+            // The server ignores the media type, and client generators support only this one.
+            let media = "application/octet-stream";
             let content = json!({media: {"schema": {"type": "string", "format": "binary"}}});
             return json!({"required": true, "description": about, "content": content});
         }
