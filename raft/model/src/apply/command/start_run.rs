@@ -41,7 +41,7 @@ pub struct StartRun {
     /// Labels for filtering.
     pub labels: BTreeMap<Name, String>,
     /// Ready tasks of runs with a higher priority are dispatched first. `None` uses the workflow's
-    /// priority. The lowest priority is [preemptible](gives_way).
+    /// priority. The lowest priority is preemptible.
     pub priority: Option<i32>,
     /// What started the run.
     pub trigger: Trigger,
