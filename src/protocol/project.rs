@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 /// The most bytes in a [`FilePart`].
 pub(crate) const PART_BYTES_MAX: usize = 1 << 20;
 
-/// What a worker prepares before it starts an attempt.
+/// The files and settings that a worker prepares before it starts an attempt.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Project {
     /// The files to copy into the attempt's directory.

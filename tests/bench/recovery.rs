@@ -1,4 +1,4 @@
-//! F2: checks how soon the task of a dead worker restarts, and how fast work goes on afterwards.
+//! F2: checks how soon the task of a dead worker restarts, and how fast tasks run afterwards.
 
 use std::fmt::Write as _;
 use std::fs;

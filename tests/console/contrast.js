@@ -19,7 +19,7 @@ function luminance(colours) {
 function backgrounds(element) {
   const colours = []
   for (let at = element; at; at = at.parentElement) {
-    // In SVG, the background of a text is a sibling rect.
+    // In SVG, the background of a text element is a sibling rect.
     const box = at instanceof SVGElement && at !== element && at.querySelector(':scope > rect')
     colours.unshift(getComputedStyle(at).backgroundColor)
     if (box) colours.splice(1, 0, getComputedStyle(box).fill)

@@ -74,7 +74,7 @@ impl Archive {
     }
 }
 
-/// What to do with packed files.
+/// The action to take with packed files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Upload {
     /// Only compute the bundle's ID.

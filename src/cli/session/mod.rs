@@ -1,4 +1,4 @@
-//! What one invocation of the CLI needs besides its command: global options, the selected context,
+//! The shared state of one CLI invocation: global options, the selected context,
 //! the connection, local files, signals and the exit code.
 //!
 //! A context's token is sent only to that context's addresses. This layer defines no commands.

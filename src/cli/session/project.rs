@@ -158,7 +158,7 @@ impl LocalWorkflow {
     }
 }
 
-/// What to do about project files that are too large.
+/// Advice for project files that are too large.
 pub(crate) const SIZE_ADVICE: &str = "list files that tasks do not need in .quorateignore, or \
     raise the servers' `bundle_max_size` (for `quorate run`, set QUORATE_BUNDLE_MAX_SIZE)";
 

@@ -23,7 +23,7 @@ const LISTINGS_MAX: usize = 16;
 /// The timeout for a peer to read a part of a copy.
 const COPY_MAX: std::time::Duration = std::time::Duration::from_secs(15);
 
-/// What a connection is in the middle of.
+/// The state of the operation in progress on a connection.
 #[derive(Default)]
 pub(super) struct Transfer {
     /// The verified archive that is being read.

@@ -23,7 +23,7 @@ const BACKOFF: (Duration, Duration) = (Duration::from_millis(500), Duration::fro
 /// Timeout for confirming that the state is up to date.
 const CATCH_UP_MAX: Duration = Duration::from_secs(5);
 
-/// What the loop remembers between passes.
+/// The state that the loop keeps between passes.
 #[derive(Debug, Default)]
 struct Progress {
     /// The archives that were on disk at the last sweep, or were fetched since.

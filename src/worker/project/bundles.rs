@@ -58,7 +58,7 @@ struct Slots {
     uses: u64,
 }
 
-/// What is known about one bundle. Its lock is held during a fetch, and a clone of it marks the
+/// The cache state of one bundle. Its lock is held during a fetch, and a clone of it marks the
 /// bundle as in use.
 type Slot = Arc<tokio::sync::Mutex<Option<Arc<Verified>>>>;
 

@@ -33,7 +33,7 @@ pub(super) const VENVS: &str = "venvs";
 /// The buffer size for copying files.
 const BUFFER_BYTES: usize = 256 * 1024;
 
-/// What must be staged for an attempt.
+/// The files to stage for an attempt.
 #[derive(Debug)]
 pub(crate) struct Plan {
     dispatch: Dispatch,

@@ -13,7 +13,7 @@ use crate::protocol::project::Project;
 
 const WHEEL: &str = "greeting-1.0-py3-none-any.whl";
 
-/// Stands in for `uv`. It records its calls, and installs once the file `$GATE` exists.
+/// A mock of `uv`. It records its calls, and installs once the file `$GATE` exists.
 const UV: &[u8] = br#"#!/bin/sh
 set -e
 echo "$1" >> "$LEDGER"

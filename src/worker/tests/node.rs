@@ -19,7 +19,7 @@ use crate::protocol::project::{FilePart, InputFile, Project};
 /// Small, so that every file takes several requests.
 const PART_BYTES: usize = 1_000;
 
-/// What the node stores and how it behaves.
+/// The mock node's contents and behaviour.
 #[derive(Default)]
 pub(super) struct Files {
     pub(super) bundles: BTreeMap<BundleId, Vec<u8>>,

@@ -12,7 +12,7 @@ use crate::types::run::Run;
 use crate::types::setting::SettingKind;
 use crate::types::workflow::{Definition, WorkspaceSpec};
 
-/// What a worker must prepare before it starts a task.
+/// The files and settings that a worker must prepare before it starts a task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TaskProject<'a> {
     /// The project files of the run's own version.

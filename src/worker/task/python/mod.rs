@@ -41,7 +41,7 @@ const UNUSED_MAX: Duration = Duration::from_secs(30 * 24 * 3_600);
 /// The lowest descriptor for the lock that the task inherits. Scripts reuse the low numbers.
 const LOCK_DESCRIPTOR_MIN: i32 = 100;
 
-/// What to run, and in which environment.
+/// A command and the virtual environment that it runs in.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Spec {
     /// The directory of the worker's virtual environments.
