@@ -20,7 +20,7 @@ const FILES_MAX: usize = 100;
 /// The endings of package files.
 const ARCHIVES: [&str; 6] = [".whl", ".zip", ".tar", ".gz", ".tgz", ".bz2"];
 
-/// A reference in a requirements file.
+/// The references found in a requirements file.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct References {
     /// Other requirements or constraints files, relative to this one.
