@@ -52,15 +52,19 @@ pub(super) enum HostFault {
 impl ActiveFault {
     pub(super) fn begin(&self, cluster: &Cluster) {
         match self {
-            Self::Links(links, line) => links.iter().for_each(|(a, b)| line.begin(a, b, cluster)),
-            Self::Host(host, disk_fault) => disk_fault.begin(host, cluster),
+            Self::Links(links, link_fault) => {
+                links.iter().for_each(|(a, b)| link_fault.begin(a, b, cluster))
+            }
+            Self::Host(host, host_fault) => host_fault.begin(host, cluster),
         }
     }
 
     pub(super) fn end(&self, cluster: &mut Cluster, rng: &mut Rng) {
         match self {
-            Self::Links(links, line) => links.iter().for_each(|(a, b)| line.end(a, b, cluster)),
-            Self::Host(host, disk_fault) => disk_fault.end(host, cluster, rng),
+            Self::Links(links, link_fault) => {
+                links.iter().for_each(|(a, b)| link_fault.end(a, b, cluster))
+            }
+            Self::Host(host, host_fault) => host_fault.end(host, cluster, rng),
         }
     }
 }

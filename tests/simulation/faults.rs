@@ -254,8 +254,8 @@ impl Nemesis {
         let (kind, rhythm) = self.menu[self.rng.index(self.menu.len())].clone();
         let until = now + Duration::from_millis(self.rng.pick(&LASTS_MS));
         let active_faults = match kind {
-            Kind::Network(shape, line) => {
-                vec![ActiveFault::Links(self.links(shape, cluster), line)]
+            Kind::Network(shape, link_fault) => {
+                vec![ActiveFault::Links(self.links(shape, cluster), link_fault)]
             }
             Kind::Server(fault) => self.inject_server_fault(fault, cluster),
             Kind::Worker(fault) => self.inject_worker_fault(fault, cluster).into_iter().collect(),
@@ -277,19 +277,19 @@ impl Nemesis {
         let names = cluster.servers.names.clone();
         let leader = cluster.servers.leader().filter(|_| self.rng.percent(40));
         let server = leader.unwrap_or_else(|| self.one_of(&names));
-        let mut disk_fault = HostFault::Down;
+        let mut host_fault = HostFault::Down;
         match fault {
             ServerFault::Crash => cluster.crash(&server, self.rng.percent(60)),
             ServerFault::CrashAll => {
                 names.iter().for_each(|name| cluster.crash(name, self.rng.percent(80)));
-                return names.into_iter().map(|name| ActiveFault::Host(name, disk_fault)).collect();
+                return names.into_iter().map(|name| ActiveFault::Host(name, host_fault)).collect();
             }
-            ServerFault::Pause => disk_fault = HostFault::Paused(self.rng.within(STEPS)),
-            ServerFault::Starve => disk_fault = HostFault::Paused(0),
-            ServerFault::SlowDisk => disk_fault = HostFault::SlowDisk(self.rng.ms(10..=2_000)),
-            ServerFault::FullDisk => disk_fault = HostFault::FullDisk(self.rng.pick(&BYTES_LEFT)),
+            ServerFault::Pause => host_fault = HostFault::Paused(self.rng.within(STEPS)),
+            ServerFault::Starve => host_fault = HostFault::Paused(0),
+            ServerFault::SlowDisk => host_fault = HostFault::SlowDisk(self.rng.ms(10..=2_000)),
+            ServerFault::FullDisk => host_fault = HostFault::FullDisk(self.rng.pick(&BYTES_LEFT)),
             ServerFault::WallClock => {
-                disk_fault = HostFault::WallClock(self.rng.pick(&CLOCK_JUMPS_S))
+                host_fault = HostFault::WallClock(self.rng.pick(&CLOCK_JUMPS_S))
             }
             ServerFault::BrokenDisk => {
                 let after = self.rng.within(0..=20);
@@ -318,7 +318,7 @@ impl Nemesis {
                 return Vec::new();
             }
         }
-        vec![ActiveFault::Host(server, disk_fault)]
+        vec![ActiveFault::Host(server, host_fault)]
     }
 
     fn may_lose_a_history(&self, Cluster { servers, .. }: &Cluster) -> bool {
@@ -331,7 +331,7 @@ impl Nemesis {
         cluster: &mut Cluster,
     ) -> Option<ActiveFault> {
         let worker = self.one_of(&cluster.worker_names);
-        let mut disk_fault = HostFault::Down;
+        let mut host_fault = HostFault::Down;
         match fault {
             WorkerFault::Crash => cluster.crash(&worker, self.rng.percent(50)),
             WorkerFault::KillKeepers => {
@@ -345,12 +345,12 @@ impl Nemesis {
             }
             WorkerFault::Leave => cluster.departures.ask(&worker),
             // An agent takes far fewer steps than a node.
-            WorkerFault::PauseAgent => disk_fault = HostFault::Paused(self.rng.within(STEPS) / 10),
-            WorkerFault::PauseKeepers => disk_fault = HostFault::KeepersPaused,
-            WorkerFault::Starve => disk_fault = HostFault::Paused(0),
-            WorkerFault::FullDisk => disk_fault = HostFault::FullDisk(self.rng.pick(&BYTES_LEFT)),
+            WorkerFault::PauseAgent => host_fault = HostFault::Paused(self.rng.within(STEPS) / 10),
+            WorkerFault::PauseKeepers => host_fault = HostFault::KeepersPaused,
+            WorkerFault::Starve => host_fault = HostFault::Paused(0),
+            WorkerFault::FullDisk => host_fault = HostFault::FullDisk(self.rng.pick(&BYTES_LEFT)),
         }
-        Some(ActiveFault::Host(worker, disk_fault))
+        Some(ActiveFault::Host(worker, host_fault))
     }
 
     fn one_of(&mut self, hosts: &[String]) -> String {

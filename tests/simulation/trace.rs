@@ -76,7 +76,9 @@ impl Trace {
         // Turmoil's spans name each line's host but cost a fifth of the run time, so they are
         // enabled only when the trace is printed.
         let spans = if show { "turmoil=info" } else { "turmoil=warn" };
-        let filter = filter.unwrap_or_else(|| format!("quorate=debug,quorate_raft=debug,{spans}"));
+        // The simulated keepers and CPUs log from this crate, and some of their events are counted.
+        let simulator = env!("CARGO_CRATE_NAME");
+        let filter = filter.unwrap_or_else(|| format!("quorate=debug,{simulator}=debug,{spans}"));
         let subscriber = tracing_subscriber::fmt()
             .with_env_filter(EnvFilter::new(filter))
             .with_ansi(false)
