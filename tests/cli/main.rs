@@ -20,6 +20,7 @@ mod names;
 mod output;
 mod project;
 mod schedules;
+mod scripts;
 mod settings;
 mod transcript;
 mod user;
