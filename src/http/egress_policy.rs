@@ -31,6 +31,12 @@ pub(crate) const LOOPBACK: [Network; 2] = [
     Network(IpNet::new_assert(IpAddr::V6(Ipv6Addr::LOCALHOST), 128)),
 ];
 
+/// Every address, for a destination that the node's operator chose.
+pub(super) const EVERYWHERE: [Network; 2] = [
+    Network(IpNet::new_assert(IpAddr::V4(Ipv4Addr::UNSPECIFIED), 0)),
+    Network(IpNet::new_assert(IpAddr::V6(Ipv6Addr::UNSPECIFIED), 0)),
+];
+
 impl FromStr for Network {
     type Err = String;
 

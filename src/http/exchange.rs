@@ -1,34 +1,26 @@
 //! Sends one HTTP request and follows redirects up to a limit.
 
-use std::collections::BTreeMap;
-use std::net::SocketAddr;
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use http_body_util::{BodyExt as _, Full};
 use hyper::body::Incoming;
-use hyper::header::{self, HeaderMap};
+use hyper::header::{self, HeaderMap, HeaderName};
 use hyper::{Method, Request, StatusCode, http};
-use hyper_util::rt::TokioIo;
-use quorate_expression::Context;
 use quorate_model::UnixMs;
-use quorate_model::plan::RESPONSE;
-use serde_json::{Value, json};
-use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
-use tokio_rustls::TlsConnector;
-use tokio_rustls::client::TlsStream;
-use tokio_rustls::rustls::pki_types::{ServerName, UnixTime};
+use tokio_rustls::rustls::pki_types::UnixTime;
 use url::{Position, Url};
 
-use super::egress_policy::{self, Network};
+use super::connection::{self, Io, origin};
+use super::egress_policy::Network;
 use super::failure::Failure;
+use super::proxy::{Proxies, Proxy};
+use super::response::{RESPONSE_BYTES_MAX, Response, too_large};
 use super::tls::TlsOptions;
 
-/// The maximum response size, since the body is held in memory. Larger downloads belong in a `run`
-/// task with an artifact.
-const RESPONSE_BYTES_MAX: usize = 4 * 1024 * 1024;
+/// The statuses that ask a client to go to `Location` by itself. 300 and 304 do not.
+const REDIRECTS: [u16; 5] = [301, 302, 303, 307, 308];
 
 /// A request.
 #[derive(Clone, Debug)]
@@ -39,42 +31,32 @@ pub(crate) struct HttpRequest {
     pub(crate) body: Bytes,
 }
 
-/// A response.
-#[derive(Debug)]
-pub(crate) struct Response {
-    pub(crate) status: StatusCode,
-    headers: BTreeMap<String, String>,
-    body: Vec<u8>,
-    url: Url,
-}
-
-impl Response {
-    /// Returns the expression context that defines `response`.
-    pub(crate) fn known(&self) -> Context {
-        let text = self.text();
-        let mut response = json!({
-            "status": self.status.as_u16(),
-            "headers": self.headers,
-            "url": self.url.as_str(),
-        });
-        // A body that is not JSON has no `json` field, so that referring to it is an error.
-        if let Ok(body) = serde_json::from_str::<Value>(&text) {
-            response["json"] = body;
+impl HttpRequest {
+    /// Turns the request into a GET. Removes the body, and the headers that only make sense with
+    /// the old method or body.
+    pub(crate) fn change_to_get(&mut self) {
+        let is_of_the_write = |name: &&HeaderName| {
+            let prefixes = ["content-", "if-", "x-http-method", "x-method-override"];
+            prefixes.iter().any(|prefix| name.as_str().starts_with(prefix))
+                || matches!(name.as_str(), "digest" | "expect" | "transfer-encoding")
+        };
+        let names: Vec<HeaderName> = self.headers.keys().filter(is_of_the_write).cloned().collect();
+        for name in names {
+            self.headers.remove(name);
         }
-        response["text"] = text.into();
-        let mut context = Context::default();
-        context.set(RESPONSE, &response);
-        context
+        self.method = Method::GET;
+        self.body = Bytes::new();
     }
 
-    /// Returns the URL without its query, and the body size in bytes, for logging.
-    pub(crate) fn source(&self) -> (&str, usize) {
-        (&self.url[..Position::AfterPath], self.body.len())
-    }
-
-    /// Returns the body as text, with invalid UTF-8 replaced.
-    pub(crate) fn text(&self) -> String {
-        String::from_utf8_lossy(&self.body).into_owned()
+    /// Changes the URL. Another origin gets no header but `Accept`, because any other may hold a
+    /// secret.
+    pub(crate) fn change_url(&mut self, to: Url) {
+        if self.url.origin() != to.origin() {
+            let accept = self.headers.remove(header::ACCEPT);
+            self.headers.clear();
+            self.headers.extend(accept.map(|accept| (header::ACCEPT, accept)));
+        }
+        self.url = to;
     }
 }
 
@@ -91,29 +73,45 @@ pub(crate) struct RequestOptions<'a> {
 }
 
 impl RequestOptions<'_> {
-    /// Sends a request and follows redirects.
+    /// Sends a request with this node's proxy settings, and follows redirects.
     ///
     /// # Errors
     ///
     /// Fails if there is no response, or if the target or a redirect is not allowed.
     pub(crate) async fn ask(&self, outgoing: HttpRequest) -> Result<Response, Failure> {
-        let shown = outgoing.url.clone();
-        let result = tokio::time::timeout(self.timeout, self.follow(outgoing)).await;
+        self.ask_through(&Proxies::of_node(), outgoing).await
+    }
+
+    /// Like [`Self::ask`], with the given proxy settings.
+    ///
+    /// # Errors
+    ///
+    /// As for [`Self::ask`].
+    pub(crate) async fn ask_through(
+        &self,
+        proxies: &Proxies,
+        outgoing: HttpRequest,
+    ) -> Result<Response, Failure> {
+        let (server, timeout) = (origin(&outgoing.url), self.timeout);
+        let result = tokio::time::timeout(timeout, Box::pin(self.follow(proxies, outgoing))).await;
         result.unwrap_or_else(|_| {
-            let timeout = self.timeout;
-            Err(Failure::transient(format!(
-                "{} did not respond within {timeout:?}",
-                origin(&shown)
-            )))
+            Err(Failure::transient(format!("{server} did not respond within {timeout:?}")))
         })
     }
 
-    async fn follow(&self, mut outgoing: HttpRequest) -> Result<Response, Failure> {
+    async fn follow(
+        &self,
+        proxies: &Proxies,
+        mut outgoing: HttpRequest,
+    ) -> Result<Response, Failure> {
+        let method = outgoing.method.clone();
         for _ in 0..=self.redirects_max {
-            let response = self.exchange(&outgoing).await?;
-            let to = match response.headers.get("location") {
-                Some(to) if response.status.is_redirection() && self.redirects_max > 0 => to,
-                Some(_) | None => return Ok(response),
+            let mut response = self.exchange(proxies, &outgoing).await?;
+            let is_followed =
+                REDIRECTS.contains(&response.status.as_u16()) && self.redirects_max > 0;
+            let Some(to) = response.header("location").filter(|_| is_followed) else {
+                response.is_redirected_to_get = outgoing.method != method;
+                return response.decompress();
             };
             let to = outgoing.url.join(to).map_err(|error| {
                 Failure::permanent(format!("invalid redirect location {to:?}: {error}"))
@@ -123,30 +121,30 @@ impl RequestOptions<'_> {
         Err(Failure::permanent(format!("more than {} redirects", self.redirects_max)))
     }
 
-    async fn exchange(&self, outgoing: &HttpRequest) -> Result<Response, Failure> {
-        let url = &outgoing.url;
-        let stream = self.connect(url).await?;
-        if url.scheme() == "http" {
-            return send_request(stream, outgoing).await;
-        }
-        let (stream, _) = self.secure(url, stream).await?;
-        send_request(stream, outgoing).await
-    }
-
-    /// Performs the TLS handshake and verifies the server.
-    async fn secure(
+    async fn exchange(
         &self,
-        url: &Url,
-        stream: TcpStream,
-    ) -> Result<(TlsStream<TcpStream>, ServerName<'static>), Failure> {
-        let failed = |error: &dyn std::fmt::Display| {
-            Failure::transient(format!("TLS handshake with {} failed: {error}", origin(url)))
-        };
-        let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']).to_owned();
-        let name = ServerName::try_from(host).map_err(|error| failed(&error))?;
-        let connector = TlsConnector::from(Arc::new(self.trust.config()?));
-        let secured = connector.connect(name.clone(), stream).await;
-        Ok((secured.map_err(|error| failed(&error))?, name))
+        proxies: &Proxies,
+        outgoing: &HttpRequest,
+    ) -> Result<Response, Failure> {
+        let url = &outgoing.url;
+        let mut proxy = proxies.select(url)?;
+        let mut stream = connection::open(self.allowed, url, proxy.as_ref()).await?;
+        if url.scheme() == "https" {
+            stream = Box::new(connection::secure(self.trust, url, stream).await?.0);
+            // The tunnel leads to the server, which must not see the proxy's credentials.
+            proxy = None;
+        }
+        let request = request(outgoing, proxy.as_ref());
+        let request = request.map_err(|error| Failure::permanent(error.to_string()))?;
+        let peer = proxy.as_ref().map_or(url, |proxy| &proxy.url);
+        let (response, _connection) = connection::round_trip(stream, request, peer).await?;
+        let (head, body) = response.into_parts();
+        if let Some(proxy) = &proxy
+            && head.status == StatusCode::PROXY_AUTHENTICATION_REQUIRED
+        {
+            return Err(connection::refused(proxy, url, head.status));
+        }
+        Ok(Response::new(head.status, &head.headers, read(body, peer).await?, url.clone()))
     }
 
     /// Returns when the server's certificate expires, if that is before `before`.
@@ -157,57 +155,33 @@ impl RequestOptions<'_> {
     pub(crate) async fn certificate_expiry(
         &self,
         url: &Url,
-        stream: TcpStream,
+        stream: impl Io,
         before: UnixMs,
     ) -> Result<Option<UnixMs>, Failure> {
-        let (stream, name) = self.secure(url, stream).await?;
+        let (stream, name) = connection::secure(self.trust, url, stream).await?;
         let chain = stream.get_ref().1.peer_certificates().unwrap_or_default();
         let before = UnixTime::since_unix_epoch(Duration::from_millis(before.0));
         let lapse = self.trust.certificate_expiry(chain, &name, before)?;
         Ok(lapse.map(|at| UnixMs(at.as_secs().saturating_mul(1_000))))
     }
 
-    /// Connects to an allowed address. It uses the checked address and does not resolve again.
+    /// Connects to an allowed address without a proxy, for protocols other than HTTP.
     ///
     /// # Errors
     ///
     /// Fails if no address is allowed or none accepts the connection.
     pub(crate) async fn connect(&self, url: &Url) -> Result<TcpStream, Failure> {
-        let port = url.port_or_known_default().unwrap_or(80);
-        let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']);
-        let mut last = None;
-        for address in resolve_host(self.allowed, host, port).await? {
-            match TcpStream::connect(address).await {
-                Ok(stream) => return Ok(stream),
-                Err(error) => last = Some(error),
-            }
-        }
-        let why = last.map_or_else(|| "no address found".to_owned(), |error| error.to_string());
-        Err(Failure::transient(format!("could not connect to {}: {why}", origin(url))))
+        connection::direct(self.allowed, url).await
     }
-}
 
-/// Resolves a host and returns the addresses that the egress policy allows.
-///
-/// # Errors
-///
-/// Fails if the host does not resolve or all its addresses are blocked.
-pub(crate) async fn resolve_host(
-    allowed: &[Network],
-    host: &str,
-    port: u16,
-) -> Result<Vec<SocketAddr>, Failure> {
-    let found = tokio::net::lookup_host((host, port)).await;
-    let unknown = |error| Failure::transient(format!("could not resolve {host}: {error}"));
-    let (reachable, denied): (Vec<SocketAddr>, Vec<SocketAddr>) =
-        found.map_err(unknown)?.partition(|address| egress_policy::admits(allowed, address.ip()));
-    match denied.first() {
-        Some(address) if reachable.is_empty() => Err(Failure::permanent(format!(
-            "{host} resolves to {address}, which is blocked for tasks and alerts; to allow it, \
-             start the node with --http-allow {address}",
-            address = address.ip()
-        ))),
-        Some(_) | None => Ok(reachable),
+    /// Connects to the server of an `https` URL by the route that [`Self::ask`] would take.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the server is not allowed or cannot be reached.
+    pub(crate) async fn connect_for_https(&self, url: &Url) -> Result<Box<dyn Io>, Failure> {
+        let proxy = Proxies::of_node().select(url)?;
+        Box::pin(connection::open(self.allowed, url, proxy.as_ref())).await
     }
 }
 
@@ -231,13 +205,8 @@ pub(crate) fn address(text: &str) -> Result<Url, Failure> {
     Ok(url)
 }
 
-/// Returns a URL's origin, omitting the parts that may contain secrets.
-fn origin(url: &Url) -> String {
-    url.origin().ascii_serialization()
-}
-
-/// Rewrites a request to follow a redirect.
-fn redirect(outgoing: &mut HttpRequest, status: StatusCode, to: Url) -> Result<(), Failure> {
+/// Rewrites a request to follow a redirect (RFC 9110, section 15.4).
+fn redirect(outgoing: &mut HttpRequest, status: StatusCode, mut to: Url) -> Result<(), Failure> {
     if !matches!(to.scheme(), "http" | "https") {
         return Err(Failure::permanent(format!(
             "refused a redirect to unsupported scheme {}:",
@@ -248,89 +217,57 @@ fn redirect(outgoing: &mut HttpRequest, status: StatusCode, to: Url) -> Result<(
         let message = format!("refused a redirect from HTTPS to unencrypted {}", origin(&to));
         return Err(Failure::permanent(message));
     }
-    let keeps_body =
-        matches!(status, StatusCode::TEMPORARY_REDIRECT | StatusCode::PERMANENT_REDIRECT);
-    if !keeps_body && outgoing.method != Method::HEAD {
-        outgoing.method = Method::GET;
-        outgoing.body = Bytes::new();
-        outgoing.headers.remove(header::CONTENT_TYPE);
+    let becomes_get = match status {
+        StatusCode::SEE_OTHER => !matches!(outgoing.method, Method::GET | Method::HEAD),
+        StatusCode::MOVED_PERMANENTLY | StatusCode::FOUND => outgoing.method == Method::POST,
+        _ => false,
+    };
+    if becomes_get {
+        outgoing.change_to_get();
     }
-    if outgoing.url.origin() != to.origin() {
-        // Never send one origin's headers or body to another: they may contain credentials.
-        if !outgoing.body.is_empty() {
-            let message =
-                format!("refused a redirect that would send the request body to {}", origin(&to));
-            return Err(Failure::permanent(message));
-        }
-        let accept = outgoing.headers.remove(header::ACCEPT);
-        outgoing.headers.clear();
-        outgoing.headers.extend(accept.map(|accept| (header::ACCEPT, accept)));
+    // Like the headers, the body may hold a secret.
+    if outgoing.url.origin() != to.origin() && !outgoing.body.is_empty() {
+        return Err(Failure::permanent(format!(
+            "refused a redirect that would send the request body to {}; if you trust that \
+             server, use it in `url`",
+            origin(&to)
+        )));
     }
-    outgoing.url = to;
+    // Credentials in a URL are never sent, and must not reach the log. Every HTTP URL has a host,
+    // so this cannot fail.
+    let _ = (to.set_username(""), to.set_password(None));
+    outgoing.change_url(to);
     Ok(())
 }
 
-async fn send_request<S>(stream: S, outgoing: &HttpRequest) -> Result<Response, Failure>
-where
-    S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
-{
-    let url = &outgoing.url;
-    let failed = |error: hyper::Error| {
-        Failure::transient(format!("connection to {} failed: {error}", origin(url)))
-    };
-    let handshake = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await;
-    let (mut sender, connection) = handshake.map_err(failed)?;
-    let connection = tokio::spawn(connection);
-    let request = request(outgoing).map_err(|error| Failure::permanent(error.to_string()))?;
-    let response = sender.send_request(request).await.map_err(failed)?;
-    let (status, headers) = (response.status(), header_strings(response.headers()));
-    let body = read(response.into_body(), url).await;
-    connection.abort();
-    Ok(Response { status, headers, body: body?, url: url.clone() })
-}
-
-fn request(outgoing: &HttpRequest) -> http::Result<Request<Full<Bytes>>> {
+/// Builds the message for the server, or for a proxy that forwards it.
+fn request(outgoing: &HttpRequest, proxy: Option<&Proxy>) -> http::Result<Request<Full<Bytes>>> {
     let HttpRequest { method, url, headers, body } = outgoing;
-    let host = &url[Position::BeforeHost..Position::AfterPort];
+    let start = if proxy.is_some() { Position::BeforeScheme } else { Position::BeforePath };
     let mut request = Request::builder()
         .method(method)
-        .uri(&url[Position::BeforePath..Position::AfterQuery])
-        .header(header::HOST, host)
+        .uri(&url[start..Position::AfterQuery])
+        .header(header::HOST, &url[Position::BeforeHost..Position::AfterPort])
         .header(header::USER_AGENT, concat!("quorate/", env!("CARGO_PKG_VERSION")))
         .body(Full::new(body.clone()))?;
-    for (name, value) in headers {
-        request.headers_mut().insert(name, value.clone());
+    let sent = request.headers_mut();
+    sent.extend(headers.clone());
+    let credentials = proxy.and_then(|proxy| proxy.authorization.clone());
+    sent.extend(credentials.map(|value| (header::PROXY_AUTHORIZATION, value)));
+    // hyper omits the length of an empty body, and many servers respond with 411 to that.
+    if body.is_empty() && matches!(*method, Method::POST | Method::PUT | Method::PATCH) {
+        sent.insert(header::CONTENT_LENGTH, 0.into());
     }
     Ok(request)
 }
 
-/// Converts headers to strings. Values of a repeated header are joined with commas.
-fn header_strings(headers: &HeaderMap) -> BTreeMap<String, String> {
-    let mut texts: BTreeMap<String, String> = BTreeMap::new();
-    for (name, value) in headers {
-        let value = String::from_utf8_lossy(value.as_bytes());
-        let text = texts.entry(name.as_str().to_owned()).or_default();
-        if !text.is_empty() {
-            text.push_str(", ");
-        }
-        text.push_str(&value);
-    }
-    texts
-}
-
-async fn read(mut body: Incoming, url: &Url) -> Result<Vec<u8>, Failure> {
+async fn read(mut body: Incoming, peer: &Url) -> Result<Vec<u8>, Failure> {
     let mut bytes = Vec::new();
     while let Some(frame) = body.frame().await {
-        let frame = frame.map_err(|error| {
-            Failure::transient(format!("connection to {} failed: {error}", origin(url)))
-        })?;
+        let frame = frame.map_err(|error| connection::broken(peer, &error))?;
         bytes.extend_from_slice(frame.data_ref().map_or(&[], |read| read));
         if bytes.len() > RESPONSE_BYTES_MAX {
-            return Err(Failure::permanent(format!(
-                "the response is larger than {} MiB; download it in a task of kind `run` and save \
-                 it as an artifact",
-                RESPONSE_BYTES_MAX / 1024 / 1024
-            )));
+            return Err(too_large("response"));
         }
     }
     Ok(bytes)

@@ -1,5 +1,7 @@
 //! The error of a call to an external service.
 
+use hyper::StatusCode;
+
 /// An error message, and whether the call is worth retrying.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Failure {
@@ -16,6 +18,18 @@ impl Failure {
     /// Creates a transient failure, which a retry may fix.
     pub(crate) fn transient(message: impl Into<String>) -> Self {
         Self { message: message.into(), may_pass: true }
+    }
+
+    /// Classifies an unexpected HTTP status. 5xx and 429 are transient, and all others are
+    /// permanent.
+    pub(crate) fn of_status(status: StatusCode, message: String) -> Self {
+        let may_pass = status.is_server_error() || status == StatusCode::TOO_MANY_REQUESTS;
+        Self { message, may_pass }
+    }
+
+    /// Puts the step that failed in front of the message.
+    pub(super) fn prefixed(self, step: &str) -> Self {
+        Self { message: format!("{step}: {}", self.message), ..self }
     }
 
     /// Returns whether a retry may succeed.

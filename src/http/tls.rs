@@ -14,13 +14,14 @@ use tokio_rustls::rustls::{
     CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme,
 };
 
+use super::certificate::verify_trusted;
 use super::failure::Failure;
 
 /// The `tls` parameter of a task.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct TlsOptions {
-    /// A file on the worker with CA certificates to trust instead of the system's.
+    /// A file on the worker with CA or server certificates to trust instead of the system's.
     #[serde(default)]
     ca: Option<String>,
     /// Whether to verify the server's certificate.
@@ -54,12 +55,8 @@ impl TlsOptions {
         let provider = Arc::new(crypto::ring::default_provider());
         let builder = ClientConfig::builder_with_provider(Arc::clone(&provider));
         let builder = builder.with_safe_default_protocol_versions().map_err(failed)?;
-        let builder = if self.verify {
-            builder.with_webpki_verifier(self.verifier(provider)?)
-        } else {
-            let verifier = Arc::new(AcceptAnyCertificate(provider));
-            builder.dangerous().with_custom_certificate_verifier(verifier)
-        };
+        let verifier = Arc::new(self.verifier(provider)?);
+        let builder = builder.dangerous().with_custom_certificate_verifier(verifier);
         let (Some(cert), Some(key)) = (&self.cert, &self.key) else {
             return Ok(builder.with_no_client_auth());
         };
@@ -94,50 +91,91 @@ impl TlsOptions {
         Ok(Some(not_after))
     }
 
-    fn verifier(
-        &self,
-        provider: Arc<CryptoProvider>,
-    ) -> Result<Arc<WebPkiServerVerifier>, Failure> {
-        let roots = Arc::new(self.roots()?);
-        let verifier = WebPkiServerVerifier::builder_with_provider(roots, provider).build();
-        verifier.map_err(|error| {
+    fn verifier(&self, provider: Arc<CryptoProvider>) -> Result<Verifier, Failure> {
+        if !self.verify {
+            return Ok(Verifier { provider, trust: None });
+        }
+        let (roots, certificates) = self.roots()?;
+        let chains =
+            WebPkiServerVerifier::builder_with_provider(Arc::new(roots), Arc::clone(&provider));
+        let chains = chains.build().map_err(|error| {
             Failure::permanent(format!("no trusted CA certificates found: {error}"))
-        })
+        })?;
+        Ok(Verifier { provider, trust: Some(Trust { chains, certificates }) })
     }
 
-    fn roots(&self) -> Result<RootCertStore, Failure> {
+    /// Returns the trusted certificates, as trust anchors and as they were read.
+    fn roots(&self) -> Result<(RootCertStore, Vec<CertificateDer<'static>>), Failure> {
         let mut roots = RootCertStore::empty();
         let Some(ca) = &self.ca else {
+            let certificates = rustls_native_certs::load_native_certs().certs;
             // Some system stores contain invalid certificates, so skip those.
-            roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-            return Ok(roots);
+            roots.add_parsable_certificates(certificates.iter().cloned());
+            return Ok((roots, certificates));
         };
         let failed = |error: &dyn std::fmt::Display| {
             Failure::permanent(format!("could not load CA certificates from {ca}: {error}"))
         };
-        let found = CertificateDer::pem_file_iter(ca).map_err(|error| failed(&error))?;
-        for certificate in found {
-            let certificate = certificate.map_err(|error| failed(&error))?;
-            roots.add(certificate).map_err(|error| failed(&error))?;
+        let found = CertificateDer::pem_file_iter(ca).and_then(Iterator::collect);
+        let certificates: Vec<CertificateDer<'static>> = found.map_err(|error| failed(&error))?;
+        for certificate in &certificates {
+            roots.add(certificate.clone()).map_err(|error| failed(&error))?;
         }
-        Ok(roots)
+        Ok((roots, certificates))
     }
 }
 
-/// Accepts any server certificate, but still verifies handshake signatures.
-#[derive(Debug)]
-struct AcceptAnyCertificate(Arc<CryptoProvider>);
+/// Returns advice to append to a handshake error, if there is any.
+pub(super) fn hint(error: &std::io::Error) -> &'static str {
+    // rustls has no variant of its own for most of these errors.
+    let text = error.to_string();
+    if text.contains("UnknownIssuer") || text.contains("CaUsedAsEndEntity") {
+        "; to trust a private CA or a self-signed certificate, set `tls.ca` in a task, or \
+         SSL_CERT_FILE on the server for a channel"
+    } else if text.contains("UnsupportedCertVersion") {
+        "; the server needs an X.509 version 3 certificate, so issue one with a subjectAltName"
+    } else {
+        ""
+    }
+}
 
-impl ServerCertVerifier for AcceptAnyCertificate {
+/// Verifies a server's certificate, and always its handshake signatures.
+#[derive(Debug)]
+struct Verifier {
+    provider: Arc<CryptoProvider>,
+    /// `None` accepts any certificate.
+    trust: Option<Trust>,
+}
+
+#[derive(Debug)]
+struct Trust {
+    chains: Arc<WebPkiServerVerifier>,
+    /// The trusted certificates. A server may present one of them as its own.
+    certificates: Vec<CertificateDer<'static>>,
+}
+
+impl ServerCertVerifier for Verifier {
     fn verify_server_cert(
         &self,
-        _: &CertificateDer<'_>,
-        _: &[CertificateDer<'_>],
-        _: &ServerName<'_>,
-        _: &[u8],
-        _: UnixTime,
+        own: &CertificateDer<'_>,
+        others: &[CertificateDer<'_>],
+        name: &ServerName<'_>,
+        ocsp: &[u8],
+        now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        Ok(ServerCertVerified::assertion())
+        let Some(Trust { chains, certificates }) = &self.trust else {
+            return Ok(ServerCertVerified::assertion());
+        };
+        chains.verify_server_cert(own, others, name, ocsp, now).or_else(|error| {
+            let is_for_other_uses = matches!(
+                error,
+                Error::InvalidCertificate(CertificateError::InvalidPurposeContext { .. })
+            );
+            if is_for_other_uses || !certificates.iter().any(|trusted| trusted[..] == own[..]) {
+                return Err(error);
+            }
+            verify_trusted(own, name, now).map(|()| ServerCertVerified::assertion())
+        })
     }
 
     fn verify_tls12_signature(
@@ -146,7 +184,7 @@ impl ServerCertVerifier for AcceptAnyCertificate {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        let known = &self.0.signature_verification_algorithms;
+        let known = &self.provider.signature_verification_algorithms;
         crypto::verify_tls12_signature(message, certificate, signature, known)
     }
 
@@ -156,11 +194,11 @@ impl ServerCertVerifier for AcceptAnyCertificate {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        let known = &self.0.signature_verification_algorithms;
+        let known = &self.provider.signature_verification_algorithms;
         crypto::verify_tls13_signature(message, certificate, signature, known)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.0.signature_verification_algorithms.supported_schemes()
+        self.provider.signature_verification_algorithms.supported_schemes()
     }
 }

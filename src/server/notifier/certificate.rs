@@ -57,6 +57,12 @@ impl Notifier {
             redirects_max: 0,
             timeout: TIMEOUT,
         };
+        if matches!(kind.way, By::Http(_)) {
+            let connected = way.connect_for_https(&url).await;
+            let stream = connected.map_err(|failure| failure.message().to_owned())?;
+            let lapse = way.certificate_expiry(&url, stream, before).await;
+            return lapse.map_err(|failure| failure.message().to_owned());
+        }
         let connected = way.connect(&url).await;
         let mut stream = connected.map_err(|failure| failure.message().to_owned())?;
         if uses_starttls {

@@ -8,6 +8,7 @@ use quorate_model::{Dispatch, Name};
 
 use super::super::keeper::MARKER;
 use super::super::task::SPEC;
+use crate::http::Proxies;
 
 /// Maximum total size of names and values. The kernel allows more, but copies the environment into
 /// every process that the task starts.
@@ -136,6 +137,12 @@ impl Env {
     /// Sets the path of the attempt's copy of the project files.
     pub(super) fn put_project_dir(&mut self, root: &Path) {
         self.0.insert("QUORATE_PROJECT_DIR".to_owned(), root.to_string_lossy().into_owned());
+    }
+
+    /// Passes the worker's proxy settings. They may hold a password, so they are not in the spec,
+    /// which can be on disk.
+    pub(super) fn put_worker_proxies(&mut self) {
+        self.0.extend(Proxies::for_task());
     }
 
     /// Passes the spec in the environment, because it contains secrets and must not be on disk.

@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_model::command::ReportTask;
-use quorate_model::workflow::OnMasterLoss;
+use quorate_model::workflow::{OnMasterLoss, SENSOR_KIND};
 use quorate_model::{Dispatch, Outcome, Usage};
 use quorate_raft::platform;
 use serde::{Deserialize, Serialize};
@@ -217,6 +217,9 @@ fn prepare_with(
     let is_path_pending = launch::changes_path(&project);
     let context = Context { workspace: workspace.get(), path: env.path(), is_path_pending };
     let invocation = host.kinds.prepare(kind.as_str(), &params, &context)?;
+    if matches!(kind.as_str(), "http" | SENSOR_KIND) {
+        env.put_worker_proxies();
+    }
     match invocation.script {
         _ if told.are_in_params() && !invocation.takes_spec => {
             let reason = "a secret cannot be used directly in a script; pass it through `env`";

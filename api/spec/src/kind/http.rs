@@ -59,7 +59,7 @@ pub(crate) const TLS: Schema = Schema {
 
 pub(crate) const JOB: Schema = Schema {
     what: "`job`",
-    keys: &["poll", "every", "done", "failed"],
+    keys: &["poll", "every", "done", "failed", "headers"],
     spellings: &[("url", "poll"), ("interval", "every")],
     later: &["cancel"],
     hints: &[],
@@ -233,5 +233,9 @@ fn job<'n>(
     response.condition(reader, "done", done);
     response.condition(reader, "failed", fields.get("failed"));
     let every = fields.get("every").and_then(|item| reader.timeout(item));
-    Some(json!({ "poll": poll, "every_ms": every.map(|every| every.0) }))
+    let mut job = json!({ "poll": poll, "every_ms": every.map(|every| every.0) });
+    if let Some(item) = fields.get("headers") {
+        job["headers"] = headers(reader, item, index);
+    }
+    Some(job)
 }

@@ -5,15 +5,14 @@
 //! its worker, so this attempt only waits for it. Otherwise this attempt sends the start request.
 //! If two start requests race, the server can deduplicate them by `Idempotency-Key`.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use bytes::Bytes;
-use hyper::header::{ACCEPT, AUTHORIZATION, HeaderMap};
-use hyper::{Method, StatusCode};
+use hyper::StatusCode;
 use serde::Deserialize;
 
 use super::super::child::{Failure, log_line};
-use super::{Expected, Requester, holds, judge, of_status, show};
+use super::{Expected, Requester, header_map, holds, judge, show};
 use crate::http::{HttpRequest, Response, address};
 
 /// Default poll interval.
@@ -21,6 +20,9 @@ const EVERY_DEFAULT_MS: u64 = 5_000;
 
 /// Consecutive poll failures that are tolerated, for example during a server restart.
 const FAILED_LOOKS_MAX: u32 = 10;
+
+/// The longest pause between polls that a server can ask for.
+const RETRY_AFTER_MAX: Duration = Duration::from_secs(3_600);
 
 /// The `job` parameter.
 #[derive(Debug, Deserialize)]
@@ -30,12 +32,9 @@ pub(super) struct Job {
     poll: String,
     #[serde(default)]
     every_ms: Option<u64>,
-}
-
-/// The result of one poll.
-enum PollResult {
-    Absent,
-    There(Response),
+    /// Headers for the polls only.
+    #[serde(default)]
+    headers: BTreeMap<String, String>,
 }
 
 /// Starts the job unless it already exists, waits for it to finish, and returns its last status.
@@ -45,86 +44,90 @@ pub(super) async fn start_and_wait(
     start: HttpRequest,
     expected: &Expected,
 ) -> Result<Response, Failure> {
-    let poll = poll(job, &start.headers)?;
-    let mut look = steadily(requester, &poll, job).await?;
-    if matches!(look, PollResult::Absent) {
-        let response = requester.ask(start).await?;
-        judge(&response, expected, &response.known())?;
+    let poll = poll(job, &start)?;
+    let mut latest = steadily(requester, &poll, job).await?;
+    if latest.status == StatusCode::NOT_FOUND {
+        latest = requester.ask_patiently(&start, expected).await?;
+        judge(&latest, expected, &latest.known())?;
         log_line(format_args!("started job {}", poll.url));
     } else {
         log_line(format_args!("job {} already exists; waiting for it to finish", poll.url));
+        if has_ended(&latest, expected)? {
+            return Ok(latest);
+        }
     }
     loop {
-        if let PollResult::There(response) = look
-            && has_ended(&response, expected)?
-        {
-            return Ok(response);
+        tokio::time::sleep(job.pause(Some(&latest))).await;
+        latest = steadily(requester, &poll, job).await?;
+        if latest.status != StatusCode::NOT_FOUND && has_ended(&latest, expected)? {
+            return Ok(latest);
         }
-        tokio::time::sleep(job.every()).await;
-        look = steadily(requester, &poll, job).await?;
     }
 }
 
 impl Job {
-    fn every(&self) -> Duration {
-        Duration::from_millis(self.every_ms.unwrap_or(EVERY_DEFAULT_MS))
+    /// Returns the time until the next poll. `Retry-After` can only make it longer.
+    fn pause(&self, latest: Option<&Response>) -> Duration {
+        let asked = latest.and_then(Response::retry_after).unwrap_or_default();
+        let every = Duration::from_millis(self.every_ms.unwrap_or(EVERY_DEFAULT_MS));
+        every.max(asked.min(RETRY_AFTER_MAX))
     }
 }
 
-/// Builds the poll request, reusing the start request's `Accept` and `Authorization` headers.
-fn poll(job: &Job, headers: &HeaderMap) -> Result<HttpRequest, Failure> {
-    let mut kept = HeaderMap::new();
-    for name in [ACCEPT, AUTHORIZATION] {
-        if let Some(value) = headers.get(&name) {
-            kept.insert(name, value.clone());
-        }
+/// Builds the poll request. It has the start request's headers only if both have the same origin.
+fn poll(job: &Job, start: &HttpRequest) -> Result<HttpRequest, Failure> {
+    let mut poll = start.clone();
+    poll.change_to_get();
+    let header_count = poll.headers.len();
+    poll.change_url(address(&job.poll)?);
+    if poll.headers.len() < header_count && job.headers.is_empty() {
+        log_line(
+            "`job.poll` has another origin than `url`, so polls do not carry `headers`; set \
+             `job.headers` if they need any",
+        );
     }
-    let url = address(&job.poll)?;
-    Ok(HttpRequest { method: Method::GET, url, headers: kept, body: Bytes::new() })
+    poll.headers.extend(header_map(&job.headers)?);
+    Ok(poll)
 }
 
-/// Polls the job, retrying transient failures.
+/// Polls the job, retrying transient failures. Returns a success or a 404.
 async fn steadily(
     requester: &Requester<'_>,
     poll: &HttpRequest,
     job: &Job,
-) -> Result<PollResult, Failure> {
+) -> Result<Response, Failure> {
     let mut failed = 0;
     loop {
-        let found = poll_once(requester, poll).await;
-        match found {
-            Err(failure) if failure.is_transient() && failed < FAILED_LOOKS_MAX => {
-                failed += 1;
-                log_line(failure.message());
-                tokio::time::sleep(job.every()).await;
+        let (failure, pause) = match requester.ask(poll.clone()).await {
+            Ok(response) => {
+                let status = response.status;
+                if status.is_success() || status == StatusCode::NOT_FOUND {
+                    return Ok(response);
+                }
+                show(&response);
+                let message = format!("polling the job returned HTTP {status}");
+                (Failure::of_status(status, message), job.pause(Some(&response)))
             }
-            found => return found,
+            Err(failure) => (failure, job.pause(None)),
+        };
+        if !failure.is_transient() || failed == FAILED_LOOKS_MAX {
+            return Err(failure);
         }
+        failed += 1;
+        log_line(failure.message());
+        tokio::time::sleep(pause).await;
     }
-}
-
-async fn poll_once(requester: &Requester<'_>, poll: &HttpRequest) -> Result<PollResult, Failure> {
-    let response = requester.ask(poll.clone()).await?;
-    let status = response.status;
-    if status == StatusCode::NOT_FOUND {
-        return Ok(PollResult::Absent);
-    }
-    if !status.is_success() {
-        show(&response);
-        return Err(of_status(status, format!("polling the job returned HTTP {status}")));
-    }
-    Ok(PollResult::There(response))
 }
 
 fn has_ended(response: &Response, expected: &Expected) -> Result<bool, Failure> {
     let known = response.known();
     if let Some(failed) = &expected.failed
-        && holds(failed, &known)?
+        && holds(failed, response, &known)?
     {
         show(response);
         return Err(Failure::permanent(format!(
             "the job failed; its status matches the `failed` condition: {failed}"
         )));
     }
-    expected.done.as_ref().map_or(Ok(true), |done| holds(done, &known))
+    expected.done.as_ref().map_or(Ok(true), |done| holds(done, response, &known))
 }

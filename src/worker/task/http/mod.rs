@@ -18,7 +18,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use hyper::header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
+use hyper::header::{CONTENT_LENGTH, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
 use hyper::{Method, StatusCode};
 use quorate_expression::Context as Known;
 use serde::Deserialize;
@@ -26,13 +26,19 @@ use serde_json::{Value, json};
 
 use super::child::{AttemptIdentity, Failure, Outputs, evaluate, log_line};
 use super::{Context, Invocation, TaskKind};
-use crate::http::{HttpRequest, Network, RequestOptions, Response, TlsOptions, address};
+use crate::http::{HttpRequest, Network, Proxies, RequestOptions, Response, TlsOptions, address};
 
 /// Default request timeout.
 const TIMEOUT_DEFAULT_MS: u64 = 30_000;
 
 /// Default maximum number of redirects to follow.
 const REDIRECTS_DEFAULT: u32 = 5;
+
+/// How often a request is repeated at the server's invitation, with `Retry-After`.
+const REPEATS_MAX: u32 = 3;
+
+/// The total wait for `Retry-After` in a request without a `timeout`.
+const WAIT_DEFAULT: Duration = Duration::from_secs(300);
 
 /// Lets a server distinguish an older attempt from a newer one.
 const FENCING_TOKEN: HeaderName = HeaderName::from_static("quorate-fencing-token");
@@ -98,6 +104,15 @@ struct Expected {
     failed: Option<String>,
 }
 
+impl Expected {
+    fn accepts(&self, status: StatusCode) -> bool {
+        match self.status.as_slice() {
+            [] => status.is_success(),
+            some => some.contains(&status.as_u16()),
+        }
+    }
+}
+
 /// The spec for the child process.
 #[derive(Debug, Deserialize)]
 struct Spec {
@@ -141,23 +156,54 @@ pub(super) async fn execute(spec: Value, identity: &AttemptIdentity) -> Result<O
         redirects_max: params.redirects.unwrap_or(REDIRECTS_DEFAULT),
         timeout: Duration::from_millis(params.timeout_ms.unwrap_or(TIMEOUT_DEFAULT_MS)),
     };
-    let way = Requester { way, told: identity };
+    let wait_max = params.timeout_ms.map_or(WAIT_DEFAULT, Duration::from_millis);
+    let way = Requester { way, proxies: Proxies::of_task(), told: identity, wait_max };
     let question = question(&params)?;
     let response = match &params.job {
-        None => way.ask(question).await?,
+        None => way.ask_patiently(&question, &params.response).await?,
         Some(job) => job::start_and_wait(job, &way, question, &params.response).await?,
     };
     let known = response.known();
     if params.job.is_none() {
         judge(&response, &params.response, &known)?;
     }
-    evaluate(&params.response.outputs, &known)
+    outputs(&params.response.outputs, &response, &known)
+}
+
+/// Evaluates the outputs. Refuses one in which undecodable bytes were replaced.
+fn outputs(
+    texts: &BTreeMap<String, String>,
+    response: &Response,
+    known: &Known,
+) -> Result<Outputs, Failure> {
+    let outputs = evaluate(texts, known).map_err(|failure| {
+        let why = texts.values().find_map(|text| response.why_missing(text));
+        explained(failure.message(), why)
+    })?;
+    let is_altered = |value: &Value| value.to_string().contains(char::REPLACEMENT_CHARACTER);
+    if let Some((name, _)) = outputs.iter().find(|(_, value)| is_altered(value))
+        && let Some(charset) = response.violated_charset()
+    {
+        return Err(Failure::permanent(format!(
+            "outputs.{name}: the response is not valid {charset}; the server must name its \
+             charset in Content-Type, or else download it in a task of kind `run`"
+        )));
+    }
+    Ok(outputs)
+}
+
+/// The failure of an expression, with its likely cause.
+fn explained(message: &str, why: Option<String>) -> Failure {
+    Failure::permanent(why.map_or_else(|| message.to_owned(), |why| format!("{message}; {why}")))
 }
 
 /// Sends an attempt's requests, adding its identifying headers and logging each response.
 struct Requester<'a> {
     way: RequestOptions<'a>,
+    proxies: Proxies,
     told: &'a AttemptIdentity,
+    /// The longest total wait for `Retry-After` in one call of [`Self::ask_patiently`].
+    wait_max: Duration,
 }
 
 impl Requester<'_> {
@@ -167,10 +213,50 @@ impl Requester<'_> {
         if method != Method::GET && method != Method::HEAD {
             question.headers.insert(IDEMPOTENCY_KEY, value(&ascii_key(&self.told.key))?);
         }
-        let response = self.way.ask(question).await?;
+        let response = self.way.ask_through(&self.proxies, question).await?;
+        let method = match response.is_redirected_to_get {
+            true => format!("{method} was redirected to GET"),
+            false => method.to_string(),
+        };
         let ((from, bytes), ms) = (response.source(), began.elapsed().as_millis());
         log_line(format_args!("{method} {from}: {}, {bytes} bytes in {ms} ms", response.status));
         Ok(response)
+    }
+
+    /// Sends a request. If an unexpected 429 or 503 has `Retry-After`, waits that long, and repeats
+    /// the request if that is safe. It waits even without a repeat, so that the task's next attempt
+    /// or poll does not come too early.
+    async fn ask_patiently(
+        &self,
+        question: &HttpRequest,
+        expected: &Expected,
+    ) -> Result<Response, Failure> {
+        let (mut repeats, mut left) = (0, self.wait_max);
+        loop {
+            let response = self.ask(question.clone()).await?;
+            let status = response.status;
+            let is_throttled = status == StatusCode::TOO_MANY_REQUESTS;
+            let is_busy = is_throttled || status == StatusCode::SERVICE_UNAVAILABLE;
+            let wait = response.retry_after().filter(|_| is_busy && !expected.accepts(status));
+            let Some(wait) = wait else { return Ok(response) };
+            let seconds = wait.as_secs_f64().ceil();
+            let Some(rest) = left.checked_sub(wait) else {
+                log_line(format_args!(
+                    "Retry-After asks for {seconds}s, but this request may wait only {left:?} \
+                     more; raise `http.timeout` or the task's retry delay"
+                ));
+                return Ok(response);
+            };
+            log_line(format_args!("waiting {seconds}s, as Retry-After asks"));
+            tokio::time::sleep(wait).await;
+            // After a 503 or a redirect to GET, the server may have done the work already.
+            let is_safe =
+                question.method.is_idempotent() || (is_throttled && !response.is_redirected_to_get);
+            if !is_safe || repeats == REPEATS_MAX {
+                return Ok(response);
+            }
+            (repeats, left) = (repeats + 1, rest);
+        }
     }
 }
 
@@ -210,48 +296,49 @@ fn question(params: &Params) -> Result<HttpRequest, Failure> {
             text.extend_pairs(fields).finish().into()
         }
     };
-    for (name, value) in &params.headers {
+    headers.extend(header_map(&params.headers)?);
+    // The server would read only a part of the body, or wait for more.
+    if headers.get(CONTENT_LENGTH).is_some_and(|given| *given != HeaderValue::from(body.len())) {
+        return Err(Failure::permanent(format!(
+            "the Content-Length header does not match the body of {} bytes; remove the header",
+            body.len()
+        )));
+    }
+    Ok(HttpRequest { method, url, headers, body })
+}
+
+fn header_map(texts: &BTreeMap<String, String>) -> Result<HeaderMap, Failure> {
+    let mut headers = HeaderMap::new();
+    for (name, value) in texts {
         // Omit the value, which may be a secret.
         let failed = || Failure::permanent(format!("invalid name or value in header {name:?}"));
         let name = HeaderName::from_bytes(name.as_bytes()).map_err(|_| failed())?;
         headers.insert(name, HeaderValue::from_bytes(value.as_bytes()).map_err(|_| failed())?);
     }
-    Ok(HttpRequest { method, url, headers, body })
+    Ok(headers)
 }
 
 fn judge(response: &Response, expected: &Expected, known: &Known) -> Result<(), Failure> {
     let status = response.status;
-    let is_expected = match expected.status.as_slice() {
-        [] => status.is_success(),
-        some => some.contains(&status.as_u16()),
-    };
-    if !is_expected {
+    if !expected.accepts(status) {
         show(response);
         let wanted: Vec<_> = expected.status.iter().map(u16::to_string).collect();
         let wanted = if wanted.is_empty() { "200 to 299".to_owned() } else { wanted.join(" or ") };
         let message = format!("unexpected HTTP status {status}; expected {wanted}");
-        return Err(of_status(status, message));
+        return Err(Failure::of_status(status, message));
     }
     let Some(condition) = &expected.condition else { return Ok(()) };
-    if holds(condition, known)? {
+    if holds(condition, response, known)? {
         return Ok(());
     }
     show(response);
     Err(Failure::permanent(format!("the response does not meet the condition: {condition}")))
 }
 
-fn holds(condition: &str, known: &Known) -> Result<bool, Failure> {
-    quorate_expression::evaluate_condition(condition, known)
-        .map_err(|error| Failure::permanent(format!("{condition}: {error}")))
-}
-
-/// Classifies an unexpected status. 5xx and 429 are transient, and all others are permanent.
-fn of_status(status: StatusCode, message: String) -> Failure {
-    if status.is_server_error() || status == StatusCode::TOO_MANY_REQUESTS {
-        Failure::transient(message)
-    } else {
-        Failure::permanent(message)
-    }
+fn holds(condition: &str, response: &Response, known: &Known) -> Result<bool, Failure> {
+    quorate_expression::evaluate_condition(condition, known).map_err(|error| {
+        explained(&format!("{condition}: {error}"), response.why_missing(condition))
+    })
 }
 
 fn show(response: &Response) {
@@ -305,6 +392,7 @@ mod tests {
             (json!({"url": "http://x", "method": "G T"}), "invalid HTTP method"),
             (json!({"url": "http://x", "headers": {"a b": "1"}}), "a b"),
             (json!({"url": "http://x", "headers": {"a": "1\n2"}}), "value"),
+            (json!({"url": "http://x", "headers": {"Content-Length": "1"}}), "body of 0 bytes"),
             (json!({"url": "http://x", "urn": 1}), "urn"),
         ] {
             let refused = question_of(&params).unwrap_err();
