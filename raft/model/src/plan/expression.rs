@@ -28,6 +28,10 @@ use crate::types::workflow::{Action, Definition, ParamKind, SENSOR_KIND, TaskDef
 /// leader leaves it unevaluated.
 pub const RESPONSE: &str = "response";
 
+/// Maximum nesting of a value that an expression puts into a JSON request body, including the
+/// levels around it. The worker cannot read parameters beyond 128 levels.
+const BODY_DEPTH_MAX: usize = 100;
+
 /// A template that failed to evaluate.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{place}: {reason}")]
@@ -384,6 +388,31 @@ impl ParamPath {
         let step = field.replace('~', "~0").replace('/', "~1");
         Self { name: format!("{name}.{field}"), pointer: format!("{pointer}/{step}") }
     }
+
+    /// Whether this is in the `json` body of an HTTP task or of a sensor's HTTP check.
+    fn is_in_json_body(&self) -> bool {
+        let steps: Vec<&str> = self.pointer.split('/').skip(1).take(5).collect();
+        matches!(steps[..], ["body", "json", ..] | ["looks", _, "params", "body", "json"])
+    }
+}
+
+/// Whether a string is exactly one `${{ ... }}`, without whitespace control.
+fn is_one_expression(text: &str) -> bool {
+    let inner = text.strip_prefix("${{").and_then(|rest| rest.strip_suffix("}}"));
+    inner.is_some_and(|inner| {
+        !inner.starts_with(['-', '+', '#'])
+            && quorate_expression::references_of_condition(inner).is_ok()
+    })
+}
+
+/// Whether lists and maps are nested in `value` to more than `levels` levels.
+fn is_deeper_than(value: &Value, levels: usize) -> bool {
+    let is_deep = |inner| is_deeper_than(inner, levels - 1);
+    match value {
+        Value::Array(items) => levels == 0 || items.iter().any(is_deep),
+        Value::Object(fields) => levels == 0 || fields.values().any(is_deep),
+        Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => false,
+    }
 }
 
 impl RenderPass {
@@ -501,7 +530,27 @@ impl RenderPass {
         }
     }
 
-    /// Renders every string in a tree.
+    /// Whether a string is one expression other than a secret, which is always a string.
+    fn has_type(&self, text: &str) -> bool {
+        let named = |expression: &str| self.named.get(expression).map(String::as_str);
+        matches!(pieces_with(text, named)[..], [Piece::Text(_)]) && is_one_expression(text)
+    }
+
+    /// Replaces an expression in a JSON request body with its value.
+    fn body_value(&mut self, place: &ParamPath, value: &mut Value) -> Result<(), TemplateError> {
+        self.value(&place.name, value)?;
+        let around = place.pointer.matches('/').count();
+        if !is_deeper_than(value, BODY_DEPTH_MAX.saturating_sub(around)) {
+            return Ok(());
+        }
+        let reason = format!(
+            "the value exceeds the nesting limit of {BODY_DEPTH_MAX} levels; send it as `body`, \
+             with the `json` filter"
+        );
+        Err(TemplateError { place: place.name.clone(), reason: ExpressionError::Failed { reason } })
+    }
+
+    /// Renders every string in a tree. In a JSON request body, a single expression keeps its type.
     fn strings(
         &mut self,
         state: &State,
@@ -509,6 +558,9 @@ impl RenderPass {
         value: &mut Value,
     ) -> Result<(), TemplateError> {
         match value {
+            Value::String(text) if place.is_in_json_body() && self.has_type(text) => {
+                self.body_value(place, value)?;
+            }
             Value::String(text) => {
                 let slot = SecretPlace::Params(place.pointer.clone());
                 *text = self.text_with_secrets(state, &place.name, &slot, text)?;
