@@ -1,12 +1,39 @@
-//! Explains a failure that comes from a file which was never sent to the worker.
+//! Notes for the task log that explain a surprising end: a file that was never sent to the worker,
+//! a broken pipe, or killed background processes.
 
 use std::io::{Read as _, Seek as _, SeekFrom};
 use std::path::Path;
 
 use super::directory::open_to_read;
+use crate::worker::keeper::{Exit, LEFTOVER_GRACE};
 
 /// How much of the end of the log is searched.
 const TAIL_BYTES: u64 = 2_048;
+
+/// Returns a hint if `code` is how a shell reports a command that died of SIGPIPE.
+pub(super) fn broken_pipe(code: i32) -> Option<&'static str> {
+    (code == 128 + libc::SIGPIPE).then_some(
+        "quorate: hint: exit code 141 usually means SIGPIPE: a command wrote to a pipe whose \
+         reader, such as `head` or `grep -q`, had already exited. The default shell sets pipefail, \
+         so that fails the script; put `set +o pipefail` before the pipeline to allow it",
+    )
+}
+
+/// Returns a warning if processes were killed because they outlived the main process.
+pub(super) fn killed_processes(exit: &Exit) -> Option<String> {
+    let processes = match *exit.usage.killed_processes {
+        0 => return None,
+        1 => "1 background process".to_owned(),
+        count => format!("{count} background processes"),
+    };
+    let names = exit.killed_names.join(", ");
+    let names = if names.is_empty() { names } else { format!(" ({names})") };
+    Some(format!(
+        "quorate: warning: killed {processes}{names} still running {}s after the script ended; \
+         unfinished work is lost. Use `wait` or `kill` in the script",
+        LEFTOVER_GRACE.0 / 1_000
+    ))
+}
 
 /// Returns a hint if the end of the log says that a file in `directory` is missing.
 pub(super) fn missing_file(log: &Path, directory: &Path) -> Option<String> {

@@ -394,7 +394,11 @@ impl Attempt {
     /// Captures the attempt's output until it ends, then determines its outcome.
     pub(crate) async fn watch(mut self, departure: oneshot::Receiver<Termination>) -> Finished {
         let (mut outcome, usage) = match self.capture_until(departure).await {
-            Termination::Exited(Exit { status, cause, usage, .. }) => {
+            Termination::Exited(exit) => {
+                if let Some(warning) = hint::killed_processes(&exit) {
+                    self.capture.note(&self.masks.text(&warning));
+                }
+                let Exit { status, cause, usage, .. } = exit;
                 let outcome = match (cause, status) {
                     (Cause::Stopped, _) => Outcome::Stopped,
                     (Cause::LeaseOver, _) => Outcome::Lost,
@@ -434,6 +438,11 @@ impl Attempt {
     async fn collect(&mut self) -> Result<Outcome, String> {
         let mut outputs = std::mem::take(&mut self.capture.outputs);
         if let Some(printed) = self.printed {
+            if self.capture.has_lost_stdout {
+                return Err("cannot capture stdout: the task log exceeded 10 MiB or could not be \
+                            written; print less, or write the outputs to $QUORATE_OUTPUT"
+                    .to_owned());
+            }
             outputs.take_printed(printed, &self.place.log());
         }
         let outputs = outputs.finish(&self.workspace.output())?;
@@ -454,6 +463,9 @@ impl Attempt {
                     && let Some(hint) = hint::missing_file(&self.place.log(), &directory)
                 {
                     self.capture.note(&hint);
+                }
+                if let Some(hint) = hint::broken_pipe(code) {
+                    self.capture.note(hint);
                 }
                 Outcome::Exited { code }
             }
