@@ -4,6 +4,7 @@
 
 use std::fmt::{self, Display};
 
+use quorate_expression::{loses_digits, quote_numbers};
 use quorate_wire::error::{Code, ValidationIssue};
 use serde::de::value::{MapAccessDeserializer, StrDeserializer};
 use serde::de::{self, DeserializeOwned, DeserializeSeed, Deserializer, MapAccess, Visitor};
@@ -30,6 +31,10 @@ fn split(
     second: &[&str],
 ) -> Result<[Map<String, Value>; 2], ApiError> {
     let body = if body.is_empty() { b"{}" } else { body };
+    // A parameter or variable may hold a number that would be rounded, such as a 25-digit id.
+    let exact =
+        str::from_utf8(body).map(|text| quote_numbers(text, |number, _| loses_digits(number)));
+    let body = exact.as_ref().map_or(body, |text| text.as_bytes());
     let mut fields: Map<String, Value> = serde_json::from_slice(body).map_err(|error| {
         let number = |at: usize| u32::try_from(at).ok();
         let (line, column) = (number(error.line()), number(error.column()));

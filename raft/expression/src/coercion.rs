@@ -47,7 +47,7 @@ fn coerce(value: &Item, other: &Item, is_ordering: bool) -> Result<Item, Error> 
 }
 
 fn number(text: &str) -> Option<Item> {
-    let integer = text.parse::<i64>().map(Item::from);
+    let integer = text.parse::<i128>().map(Item::from);
     let float = || text.parse::<f64>().ok().filter(|number| number.is_finite()).map(Item::from);
     integer.ok().or_else(float)
 }
@@ -255,6 +255,8 @@ mod tests {
             "0 < n.half < 1",
             "t.zero < n.ten * 2 - 1 and n.ten + 1 > t.ten",
             "t.ten == n.ten // 1 ** 2",
+            "'18446744073709551615' == 18446744073709551615",
+            "'18446744073709551615' > 18446744073709551614",
         ] {
             assert!(holds(text), "{text}: {}", coerce_expression(text));
         }

@@ -157,7 +157,7 @@ fn is_collection(value: &Item) -> bool {
 
 /// Parses a JSON string.
 fn from_json(text: &str) -> Result<Item, Error> {
-    let value: serde_json::Value = serde_json::from_str(text)
+    let value = crate::parse_json(text)
         .map_err(|error| invalid(format!("from_json: invalid JSON: {error}")))?;
     Ok(Item::from(minijinja::value::Serde(value)))
 }

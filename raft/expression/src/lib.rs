@@ -30,6 +30,7 @@ mod date_format;
 mod days;
 mod engine;
 mod filter;
+mod json;
 mod limits;
 mod sandbox;
 mod secret;
@@ -47,6 +48,7 @@ pub use engine::{
     render,
 };
 pub use filter::FILTERS;
+pub use json::{loses_digits, parse_json, quote_numbers};
 pub use limits::{
     EXPRESSION_BYTES_MAX, EXPRESSION_DEPTH_MAX, FUEL, ITEM_VISITS_MAX, RENDERED_BYTES_MAX,
     TASK_FUEL_MAX, VALUE_BYTES_MAX, VALUE_DEPTH_MAX, fuel_used, with_task_fuel,

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate_expression::ExpressionError;
+use quorate_expression::{ExpressionError, parse_json};
 use serde_json::Value;
 use sha2::{Digest, Sha256};
 use uuid::Builder;
@@ -104,7 +104,7 @@ fn items(
     let place = "for_each.items";
     let value = rendering.value(state, task, place, each.items.value())?;
     // Outputs are strings, which may contain JSON.
-    let read = value.as_str().and_then(|text| serde_json::from_str(text).ok());
+    let read = value.as_str().and_then(|text| parse_json(text).ok());
     let list = read.unwrap_or(value);
     let Value::Array(items) = list else {
         let mut shown = list.to_string();
