@@ -1,9 +1,10 @@
 //! Validates the parameters of a run against the declarations in its workflow.
 
+use std::cell::LazyCell;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use quorate_expression::{Context, RunFacts, Zone, evaluate, with_task_fuel};
+use quorate_expression::{Context, RunFacts, Zone, evaluate, quote_numbers, with_task_fuel};
 use quorate_model::command::ResolvedParams;
 use quorate_model::plan::{Variables, concurrency_key};
 use quorate_model::workflow::{Definition, Param, ParamKind};
@@ -11,8 +12,9 @@ use quorate_model::{Json, Name};
 use serde_json::{Map, Value, json};
 
 use crate::diagnostic::{Code, Diagnostic, Severity};
-use crate::value::{broken, kind_name, of_kind, of_text};
-use crate::{default, name};
+use crate::usage::{Subject, Usages};
+use crate::value::{broken, kind_name, of_kind, of_text, spelled_number};
+use crate::{default, name, number};
 
 /// The model's limit on the total size of a run's parameters.
 const PARAMS_BYTES_MAX: usize = quorate_model::command::PARAMS_BYTES_MAX;
@@ -54,9 +56,15 @@ pub fn resolve_params(
 ) -> Result<Json, Vec<Diagnostic>> {
     let zone = definition.timezone.as_deref().and_then(Zone::named).unwrap_or_default();
     let (mut found, mut resolved, mut open) = (Vec::new(), Map::new(), Vec::new());
+    let usages = LazyCell::new(|| Usages::of_source(&definition.source));
     for (name, param) in &definition.params {
         let value = match (given.get(name.as_str()), &param.default) {
-            (Some(value), _) => typed(name, param, value, &zone),
+            (Some(value), _) => {
+                let keeps = |text| usages.get(Subject::Param(name.as_str())).keeps(text);
+                let number = spelled_number(param.kind, value)
+                    .filter(|_| !value.as_str().is_some_and(keeps));
+                typed(name, param, number.as_ref().unwrap_or(value), &zone)
+            }
             (None, Some(default)) => {
                 let default = default.value();
                 let waits_for = default::params_of(&default);
@@ -107,7 +115,8 @@ fn complete(
         // If none is ready, the defaults form a cycle, which validation rejects.
         let at = open.iter().position(|one| !waits(one)).unwrap_or(0);
         let Open { name, param, mut default, .. } = open.remove(at);
-        if default::is_template(&default) {
+        let is_template = default::is_template(&default);
+        if is_template {
             context.set("params", &Value::Object(resolved.clone()));
             let evaluated = default::evaluate(&mut default, &|text| evaluate(text, &context));
             if let Err(error) = evaluated {
@@ -120,7 +129,7 @@ fn complete(
             }
         }
         // A template may evaluate to a string even if the parameter has another type.
-        let text = default.as_str().filter(|_| param.kind != ParamKind::String);
+        let text = default.as_str().filter(|_| is_template && param.kind != ParamKind::String);
         let read = text.and_then(|text| of_text(param.kind, text, zone));
         match typed(name, param, &read.unwrap_or(default), zone) {
             Ok(value) => drop(resolved.insert(name.to_string(), value)),
@@ -131,6 +140,9 @@ fn complete(
 
 /// Parses the value of `-p key=text` as the declared type. Lists and maps are parsed as JSON.
 ///
+/// A number such as `007` or `3.10` stays a string, unless the parameter has an explicit numeric
+/// `type` or the workflow needs a number.
+///
 /// # Errors
 ///
 /// Fails if the parameter does not exist or the text is not valid for its type.
@@ -139,7 +151,17 @@ pub fn coerce(definition: &Definition, key: &str, text: &str) -> Result<Value, D
         return Err(unknown(definition, key));
     };
     let zone = definition.timezone.as_deref().and_then(Zone::named).unwrap_or_default();
-    of_text(param.kind, text, &zone).ok_or_else(|| {
+    let usage = LazyCell::new(|| Usages::of_source(&definition.source).get(Subject::Param(key)));
+    let keeps = |number: &str, depth: usize| {
+        number::respelled(number).is_some() && usage.inside(depth).keeps(number)
+    };
+    let value = if matches!(param.kind, ParamKind::List | ParamKind::Map) {
+        of_text(param.kind, &quote_numbers(text, keeps), &zone)
+    } else {
+        let value = of_text(param.kind, text, &zone);
+        value.map(|value| if value.is_number() && keeps(text, 0) { text.into() } else { value })
+    };
+    value.ok_or_else(|| {
         let message = format!("{text:?} is not a valid value for parameter `{name}`");
         let help = format!("for example: {}", example(name, param));
         about(Code::WrongType, name.as_str(), message).with_help(help)
@@ -189,13 +211,18 @@ fn missing(name: &Name, param: &Param) -> Diagnostic {
     about(Code::MissingParam, name.as_str(), message).with_help(help)
 }
 
+/// Checks the type and the constraints of a value. A number that is kept as written stays a string.
 pub(crate) fn typed(
     name: &Name,
     param: &Param,
     value: &Value,
     zone: &Zone,
 ) -> Result<Value, Diagnostic> {
-    let Some(value) = of_kind(param.kind, value, zone) else {
+    let read = match spelled_number(param.kind, value) {
+        Some(number) => of_kind(param.kind, &number, zone).map(|_| value.clone()),
+        None => of_kind(param.kind, value, zone),
+    };
+    let Some(value) = read else {
         let message = format!("parameter `{name}` must be of type {}", kind_name(param.kind));
         let help = format!("for example: {}", example(name, param));
         return Err(about(Code::WrongType, name.as_str(), message).with_help(help));

@@ -4,7 +4,7 @@
 //! because the serde interface stops at the first type error and we report all errors.
 
 use std::borrow::Cow;
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::rc::Rc;
 
 use serde_saphyr::granit_parser::{
@@ -12,6 +12,7 @@ use serde_saphyr::granit_parser::{
 };
 
 use crate::diagnostic::{Code, Diagnostic, Severity, Span};
+use crate::number;
 
 /// Maximum document size in bytes. It equals the API's limit for a request body.
 pub const DOCUMENT_BYTES_MAX: usize = 4 * 1024 * 1024;
@@ -50,6 +51,8 @@ pub(crate) enum Value<'t> {
 pub(crate) struct Key<'t> {
     pub(crate) text: Cow<'t, str>,
     pub(crate) place: Place,
+    /// Whether this is the merge key `<<`. Only [`read_unmerged`] leaves such keys in the tree.
+    pub(crate) is_merge: bool,
 }
 
 /// A scalar as written. It is interpreted later, when the expected type is known.
@@ -57,6 +60,8 @@ pub(crate) struct Key<'t> {
 pub(crate) struct Scalar<'t> {
     pub(crate) text: Cow<'t, str>,
     pub(crate) style: Style,
+    /// Whether a tag such as `!!float` states the type.
+    pub(crate) has_tag: bool,
 }
 
 /// How a scalar is written.
@@ -88,11 +93,17 @@ impl Scalar<'_> {
         if self.style != Style::Plain {
             return self.text.as_ref().into();
         }
+        self.unquoted()
+    }
+
+    /// Interprets the scalar as if it had no quotes. This is for keys that take a number or a
+    /// boolean, because programs that generate files often quote every value.
+    pub(crate) fn unquoted(&self) -> serde_json::Value {
         match self.text.as_ref() {
             "" | "~" | "null" | "Null" | "NULL" => serde_json::Value::Null,
             "true" | "True" | "TRUE" => true.into(),
             "false" | "False" | "FALSE" => false.into(),
-            text => number(text).map_or_else(|| text.into(), serde_json::Value::Number),
+            text => number::parse(text).map_or_else(|| text.into(), serde_json::Value::Number),
         }
     }
 
@@ -101,27 +112,21 @@ impl Scalar<'_> {
     }
 }
 
-fn number(text: &str) -> Option<serde_json::Number> {
-    if let Some(digits) = text.strip_prefix("0x") {
-        return u64::from_str_radix(digits, 16).ok().map(Into::into);
-    }
-    if let Some(digits) = text.strip_prefix("0o") {
-        return u64::from_str_radix(digits, 8).ok().map(Into::into);
-    }
-    // Rust also parses inf, nan and infinity, which the schema does not allow.
-    if !text.bytes().all(|b| b.is_ascii_digit() || matches!(b, b'+' | b'-' | b'.' | b'e' | b'E')) {
-        return None;
-    }
-    let whole = text.parse().map(i64::into).ok().or_else(|| text.parse().map(u64::into).ok());
-    whole.or_else(|| serde_json::Number::from_f64(text.parse().ok()?))
-}
-
-/// Reads a document.
+/// Reads a document and expands its merge keys.
 ///
 /// # Errors
 ///
 /// Returns the first syntax error or exceeded limit.
 pub(crate) fn read(text: &str) -> Result<Node<'_>, Diagnostic> {
+    build(text, Builder::default())
+}
+
+/// Like [`read`], but keeps merge keys as entries, so that the tree matches the text.
+pub(crate) fn read_unmerged(text: &str) -> Result<Node<'_>, Diagnostic> {
+    build(text, Builder { keeps_merge_keys: true, ..Builder::default() })
+}
+
+fn build<'t>(text: &'t str, mut builder: Builder<'t>) -> Result<Node<'t>, Diagnostic> {
     if text.len() > DOCUMENT_BYTES_MAX {
         let bytes = text.len();
         let message = format!("the file is too large: {bytes} bytes, limit {DOCUMENT_BYTES_MAX}");
@@ -129,12 +134,11 @@ pub(crate) fn read(text: &str) -> Result<Node<'_>, Diagnostic> {
     }
     let mut options = yaml::Options::default();
     options.set_emit_comments(false);
-    let mut builder = Builder::default();
     for event in Parser::new_from_str_with_options(text, options) {
         let (event, span) = event.map_err(|error| malformed(text, &error))?;
         builder.take(event, place(&span), tag_place(&span))?;
     }
-    let nothing = Value::Scalar(Scalar { text: "".into(), style: Style::Plain });
+    let nothing = Value::Scalar(Scalar { text: "".into(), style: Style::Plain, has_tag: false });
     let span = Span { line: 1, column: 1, end_line: 1, end_column: 1 };
     let place = Place { span, ..Place::default() };
     Ok(builder.root.unwrap_or(Node { value: nothing, place }))
@@ -227,6 +231,7 @@ struct Builder<'t> {
     anchors: HashMap<usize, Node<'t>>,
     nodes: usize,
     aliased_bytes: usize,
+    keeps_merge_keys: bool,
 }
 
 /// A list or mapping that is still being read.
@@ -268,7 +273,7 @@ impl<'t> Builder<'t> {
                     ScalarStyle::Literal => Style::Literal,
                     ScalarStyle::Folded => Style::Folded,
                 };
-                let value = Value::Scalar(Scalar { text, style });
+                let value = Value::Scalar(Scalar { text, style, has_tag: tag.is_some() });
                 self.add(Node { value, place }, anchor)
             }
             Event::SequenceStart(_, anchor, tag) => {
@@ -309,7 +314,8 @@ impl<'t> Builder<'t> {
         (place.span.end_line, place.span.end_column) = (end.span.end_line, end.span.end_column);
         let value = match content {
             Content::List(items) => Value::List(Rc::new(items)),
-            Content::Map(entries, _) => Value::Map(Rc::new(entries)),
+            Content::Map(entries, _) if self.keeps_merge_keys => Value::Map(Rc::new(entries)),
+            Content::Map(entries, _) => Value::Map(Rc::new(merge(entries)?)),
         };
         self.add(Node { value, place }, anchor)
     }
@@ -344,19 +350,46 @@ impl<'t> Builder<'t> {
                 entries.extend(key.take().zip(Some(node)))
             }
             Some(Content::Map(_, key @ None)) => {
-                let Node { value: Value::Scalar(Scalar { text, style }), place } = node else {
+                let Node { value: Value::Scalar(Scalar { text, style, .. }), place } = node else {
                     return Err(error_at(Code::Syntax, "a key must be a string", node.place.span));
                 };
-                if text == "<<" && style == Style::Plain {
-                    let message = "merge keys are not part of YAML 1.2";
-                    return Err(error_at(Code::Syntax, message, place.span)
-                        .with_help("repeat the keys, or set them for all tasks under `defaults`"));
-                }
-                *key = Some(Key { text, place });
+                let is_merge = text == "<<" && style == Style::Plain;
+                *key = Some(Key { text, place, is_merge });
             }
         }
         Ok(())
     }
+}
+
+/// Replaces the merge key with the entries of its mapping, or of its list of mappings. The mapping's
+/// own keys win, and then those of the earlier mapping. Values are not merged recursively.
+fn merge<'t>(
+    mut entries: Vec<(Key<'t>, Node<'t>)>,
+) -> Result<Vec<(Key<'t>, Node<'t>)>, Diagnostic> {
+    let Some(at) = entries.iter().position(|(key, _)| key.is_merge) else { return Ok(entries) };
+    let (_, merged) = entries.remove(at);
+    if let Some((second, _)) = entries.iter().find(|(key, _)| key.is_merge) {
+        return Err(error_at(Code::DuplicateKey, "duplicate merge key `<<`", second.place.span)
+            .with_help("merge several mappings with a list: `<<: [*first, *second]`"));
+    }
+    let sources = match &merged.value {
+        Value::List(items) => items.as_slice(),
+        Value::Map(_) | Value::Scalar(_) => std::slice::from_ref(&merged),
+    };
+    let mut taken: HashSet<&str> = entries.iter().map(|(key, _)| key.text.as_ref()).collect();
+    let mut added = Vec::new();
+    for source in sources {
+        let Value::Map(fields) = &source.value else {
+            let message = "the merge key `<<` needs a mapping or a list of mappings";
+            return Err(error_at(Code::Syntax, message, source.place.span)
+                .with_help("mark a mapping with `&name`, and merge it with `<<: *name`"));
+        };
+        // Duplicates within one mapping are kept, so that they are reported.
+        added.extend(fields.iter().filter(|(key, _)| !taken.contains(key.text.as_ref())).cloned());
+        taken.extend(fields.iter().map(|(key, _)| key.text.as_ref()));
+    }
+    entries.splice(at..at, added);
+    Ok(entries)
 }
 
 /// Counts the size that an alias adds, and fails if a limit is exceeded.

@@ -87,12 +87,13 @@ fn comments(text: &str) -> Vec<String> {
 
 /// Reorders and reindents the lines. Returns `None` for an unsupported layout.
 fn relayout(text: &str, grammar: Grammar<'_>) -> Option<String> {
-    let root = document::read(text).ok()?;
+    let merged = document::read(text).ok()?;
     let mut reader = Reader::new(text);
     match grammar {
-        Grammar::Workflow(name) => drop(workflow::read(&mut reader, &root, text, name)),
-        Grammar::Project => drop(settings::read(&mut reader, &root)),
+        Grammar::Workflow(name) => drop(workflow::read(&mut reader, &merged, text, name)),
+        Grammar::Project => drop(settings::read(&mut reader, &merged)),
     }
+    let root = document::read_unmerged(text).ok()?;
     let Marks { comment_lines, has_anchors, .. } = document::marks(text);
     let lines: Vec<&str> = text.lines().collect();
     let tables = if has_anchors { HashMap::new() } else { reader.shapes.into_iter().collect() };
@@ -149,7 +150,7 @@ impl<'t> Format<'t> {
         let mut order: Vec<usize> = (0..entries.len()).collect();
         if let Some(table) = self.tables.get(&node.place.from) {
             let rank = |at: &usize| table.keys.iter().position(|key| *key == entries[*at].0.text);
-            // Unknown keys are errors, so such files never get here.
+            // Only a merge key has no rank, because unknown keys are errors.
             order.sort_by_key(|at| rank(at).unwrap_or(usize::MAX));
         }
         if dash.is_none() && order.first() != Some(&0) {
@@ -425,6 +426,25 @@ mod tests {
     fn anchor_stays_before_its_alias() {
         let text = "tasks:\n  - run: &hello echo hello\n    id: a\n  - {id: b, run: *hello}\n";
         assert_eq!(formatted(text), text);
+    }
+
+    #[test]
+    fn merge_keys_are_kept() {
+        let text = "tasks:\n- &base\n  id: a\n  command: x\n- <<: *base\n  id: b\n";
+        let expected = "tasks:\n  - &base\n    id: a\n    run: x\n  - <<: *base\n    id: b\n";
+        assert_eq!(formatted(text), expected);
+        let inline = "tasks:\n  <<: {a: {run: x}}\n  b: {run: y}\n";
+        assert_eq!(formatted(inline), inline);
+    }
+
+    #[test]
+    fn numbers_keep_their_spelling() {
+        let text = "params:\n  zip: 01234\nvars: {python: 3.10, rate: 1e3}\nrun: x\n";
+        assert_eq!(formatted(text), text);
+        assert_eq!(
+            formatted("run: x\ntimeout_sec: \"30\"\n"),
+            formatted("run: x\ntimeout: \"30s\"\n")
+        );
     }
 
     #[test]

@@ -9,6 +9,7 @@ use crate::document::Value;
 use crate::report::Path;
 use crate::section::{Item, Reader, Schema};
 use crate::template::{AIRFLOW_WORDS, LATER_ROOTS, ROOTS, Role};
+use crate::usage::{Subject, Usage};
 use crate::{kind, name};
 
 pub(crate) const CALL: Schema = Schema {
@@ -34,7 +35,7 @@ pub(crate) const EACH: Schema = Schema {
 };
 
 /// The default template names of the item and its index.
-const ITEM: &str = "item";
+pub(crate) const ITEM: &str = "item";
 pub(crate) const INDEX: &str = "index";
 
 /// `workflow: bulk-load`, or a mapping.
@@ -61,7 +62,10 @@ pub(crate) fn call<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>, index: usize
         for (key, node) in reader.entries(item, "a mapping of names to values").unwrap_or_default()
         {
             let path = Path::Key(&item.path, &key.text);
-            let value = kind::value(reader, Item { node, key: Some(key), path }, Role::Env(index));
+            let param = Item { node, key: Some(key), path };
+            let mut value = kind::value(reader, param, Role::Env(index));
+            // The sub-workflow converts a string to the type of its parameter.
+            reader.keep_spelling(param, &mut value, Subject::Known(Usage::PRINTED));
             if let Some(name) = reader.name(name::param(&key.text), key.place, &path) {
                 params.insert(name.to_string(), value);
             }
@@ -80,7 +84,7 @@ fn named<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> Option<Name> {
 /// `latest`, or a number.
 fn version<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> Option<u32> {
     let what = "`latest` or a positive integer";
-    let value = reader.scalar(item, what)?.json();
+    let value = reader.scalar(item, what)?.unquoted();
     if value == "latest" {
         return None;
     }
@@ -104,14 +108,15 @@ pub(crate) fn for_each<'n>(
         parallel: None,
         fail_fast: false,
     };
+    let subject = Subject::Items(item.node.place.from);
     let Value::Map(_) = item.node.value else {
-        each.items = items(reader, item, index)?;
+        each.items = items(reader, item, index, subject)?;
         return Some(each);
     };
     let fields = reader.fields(item.node, &item.path, &EACH)?;
     let help = "for example, add `items: [eu, us]` or `items: \"${{ params.regions }}\"`";
     if let Some(item) = reader.need(&fields, "items", help) {
-        each.items = items(reader, item, index)?;
+        each.items = items(reader, item, index, subject)?;
     }
     if let Some(item) = fields.get("as") {
         each.name = variable(reader, item).unwrap_or(each.name);
@@ -128,8 +133,14 @@ pub(crate) fn for_each<'n>(
 }
 
 /// Reads a list, or a template that evaluates to a list.
-fn items<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>, index: usize) -> Option<Json> {
-    let value = kind::value(reader, item, Role::Items(index));
+fn items<'n>(
+    reader: &mut Reader<'n>,
+    item: Item<'n, '_>,
+    index: usize,
+    subject: Subject<'_>,
+) -> Option<Json> {
+    let mut value = kind::value(reader, item, Role::Items(index));
+    reader.keep_spelling(item, &mut value, subject);
     let is_template = value.as_str().is_some_and(|text| text.contains("${{"));
     if !is_template && !value.is_array() {
         reader.wrong_type(item, "a list, or a template such as \"${{ params.regions }}\"");

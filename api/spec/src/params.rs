@@ -12,6 +12,7 @@ use crate::document::{Node, Scalar, Value};
 use crate::report::Path;
 use crate::section::{Fields, Item, Reader, Schema};
 use crate::template::Role;
+use crate::usage::{Subject, Usage};
 use crate::value::{KINDS, broken, compare, compile, kind_name, kind_of, of_kind};
 use crate::{default, name};
 
@@ -96,9 +97,11 @@ pub(crate) fn read<'n>(
         let path = Path::Key(&item.path, &key.text);
         let name = reader.name(name::param(&key.text), key.place, &path);
         let param = match &node.value {
-            Value::Map(_) => declared(reader, node, &path, zone),
-            Value::Scalar(scalar) if !scalar.is_null() => default_only(reader, node, &path),
-            Value::List(_) => default_only(reader, node, &path),
+            Value::Map(_) => declared(reader, &key.text, node, &path, zone),
+            Value::Scalar(scalar) if !scalar.is_null() => {
+                default_only(reader, &key.text, node, &path)
+            }
+            Value::List(_) => default_only(reader, &key.text, node, &path),
             Value::Scalar(_) => {
                 let message = format!("parameter `{}` has no default", key.text);
                 let help = format!("use `{}: {{type: string, required: true}}`", key.text);
@@ -138,17 +141,33 @@ fn check_cycles(reader: &mut Reader<'_>, item: Item<'_, '_>, params: &BTreeMap<N
 }
 
 /// `region: eu`.
-fn default_only<'n>(reader: &mut Reader<'n>, node: &'n Node<'n>, path: &Path<'_>) -> Option<Param> {
+fn default_only<'n>(
+    reader: &mut Reader<'n>,
+    name: &str,
+    node: &'n Node<'n>,
+    path: &Path<'_>,
+) -> Option<Param> {
     let item = Item { node, key: None, path: *path };
-    let default = reader.json(item)?;
-    let kind = kind_of(&default);
+    let default = reader.json_of(item, Subject::Param(name))?;
+    let kind = inferred(node);
     let (rules, description) = (Rules::default(), String::new());
     Some(Param { kind, default: Some(Json::new(&default)), rules, description })
+}
+
+/// The type of a parameter that has this default and no `type`. `007` is an integer, even if its
+/// spelling is kept.
+fn inferred(default: &Node<'_>) -> ParamKind {
+    match &default.value {
+        Value::Scalar(scalar) => kind_of(&scalar.json()),
+        Value::List(_) => ParamKind::List,
+        Value::Map(_) => ParamKind::Map,
+    }
 }
 
 /// `region: {type: string, default: eu}`.
 fn declared<'n>(
     reader: &mut Reader<'n>,
+    name: &str,
     node: &'n Node<'n>,
     path: &Path<'_>,
     zone: &Zone,
@@ -185,13 +204,15 @@ fn declared<'n>(
         }
         _ => {}
     }
+    let is_number = matches!(kind, Some(Some(ParamKind::Int | ParamKind::Float)));
+    let subject = if is_number { Subject::Known(Usage::Declared) } else { Subject::Param(name) };
     let given = default;
     let default = match given {
-        Some(item) => Some(self::default(reader, item, kind, zone)?),
+        Some(item) => Some(self::default(reader, item, kind, zone, subject)?),
         None => None,
     };
-    let kind = kind.flatten().or_else(|| default.as_ref().map(kind_of))?;
-    let rules = rules(reader, &fields, kind, zone);
+    let kind = kind.flatten().or_else(|| given.map(|item| inferred(item.node)))?;
+    let rules = rules(reader, &fields, kind, zone, subject);
     if let (Some(item), Some(value)) = (given, default.as_ref())
         && !default::is_template(value)
         && let Some(rule) = broken(&rules, kind, value, zone)
@@ -242,7 +263,7 @@ fn kind<'n>(
 fn flag<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> bool {
     let what = "true or false";
     let Some(scalar) = reader.scalar(item, what) else { return false };
-    scalar.json().as_bool().unwrap_or_else(|| {
+    scalar.unquoted().as_bool().unwrap_or_else(|| {
         reader.wrong_type(item, what);
         false
     })
@@ -255,6 +276,7 @@ fn default<'n>(
     item: Item<'n, '_>,
     kind: Option<Option<ParamKind>>,
     zone: &Zone,
+    subject: Subject<'_>,
 ) -> Option<serde_json::Value> {
     let value = match (&item.node.value, kind) {
         // A declared string is kept as written: `1.10` stays `1.10`.
@@ -263,7 +285,11 @@ fn default<'n>(
             reader.template(item, text, Role::Default);
             text.into()
         }
-        _ => reader.json(item)?,
+        (
+            Value::Scalar(scalar),
+            Some(Some(ParamKind::Int | ParamKind::Float | ParamKind::Bool)),
+        ) if !scalar.unquoted().is_string() => scalar.unquoted(),
+        _ => reader.json_of(item, subject)?,
     };
     match kind {
         Some(None) => None,
@@ -285,6 +311,7 @@ fn rules<'n>(
     fields: &Fields<'n, '_>,
     kind: ParamKind,
     zone: &Zone,
+    subject: Subject<'_>,
 ) -> Rules {
     let mut rules = Rules::default();
     let is_text = kind == ParamKind::String;
@@ -306,7 +333,7 @@ fn rules<'n>(
             continue;
         }
         match key {
-            "enum" => rules.choices = choices(reader, item, kind, zone),
+            "enum" => rules.choices = choices(reader, item, kind, zone, subject),
             "pattern" => rules.pattern = pattern(reader, item),
             "min" => rules.min = limit(reader, item, kind, zone),
             "max" => rules.max = limit(reader, item, kind, zone),
@@ -334,6 +361,7 @@ fn choices<'n>(
     item: Item<'n, '_>,
     kind: ParamKind,
     zone: &Zone,
+    subject: Subject<'_>,
 ) -> Vec<Json> {
     let nodes = reader.list(item, "a list of values").unwrap_or_default();
     if nodes.is_empty() || nodes.len() > CHOICES_MAX {
@@ -344,7 +372,14 @@ fn choices<'n>(
     let mut choices = Vec::with_capacity(nodes.len());
     for (index, node) in nodes.iter().enumerate() {
         let path = Path::Index(&item.path, index);
-        choices.extend(limit(reader, Item { node, key: None, path }, kind, zone));
+        let item = Item { node, key: None, path };
+        let Some(mut choice) = limit(reader, item, kind, zone).as_ref().map(Json::value) else {
+            continue;
+        };
+        if choice.is_number() {
+            reader.keep_spelling(item, &mut choice, subject);
+        }
+        choices.push(Json::new(&choice));
     }
     choices
 }
@@ -358,7 +393,7 @@ fn limit<'n>(
 ) -> Option<Json> {
     let text = reader.fixed(item)?;
     let scalar = reader.scalar(item, "a value")?;
-    let value = if kind == ParamKind::String { text.into() } else { scalar.json() };
+    let value = if kind == ParamKind::String { text.into() } else { scalar.unquoted() };
     let read = of_kind(kind, &value, zone);
     if read.is_none() {
         reader.wrong_type(item, &format!("of type {}", kind_name(kind)));
@@ -377,8 +412,26 @@ fn pattern<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> Option<String> {
 }
 
 impl<'n> Reader<'n> {
-    /// A value of any type.
+    /// A value of any type, for the parameter that the item's key names.
     pub(crate) fn json(&mut self, item: Item<'n, '_>) -> Option<serde_json::Value> {
+        self.json_of(
+            item,
+            item.key.map_or(Subject::Known(Usage::JSON), |key| Subject::Param(&key.text)),
+        )
+    }
+
+    /// A value of any type. The usage of `subject` decides whether `007` is a string or a number.
+    pub(crate) fn json_of(
+        &mut self,
+        item: Item<'n, '_>,
+        subject: Subject<'_>,
+    ) -> Option<serde_json::Value> {
+        let mut value = self.tree(item)?;
+        self.keep_spelling(item, &mut value, subject);
+        Some(value)
+    }
+
+    fn tree(&mut self, item: Item<'n, '_>) -> Option<serde_json::Value> {
         match &item.node.value {
             Value::Scalar(scalar) if scalar.is_null() => Some(serde_json::Value::Null),
             Value::Scalar(scalar) => {
@@ -390,7 +443,7 @@ impl<'n> Reader<'n> {
                 let mut values = Vec::with_capacity(items.len());
                 for (index, node) in items.iter().enumerate() {
                     let path = Path::Index(&item.path, index);
-                    values.push(self.json(Item { node, key: None, path })?);
+                    values.push(self.tree(Item { node, key: None, path })?);
                 }
                 Some(values.into())
             }
@@ -398,7 +451,7 @@ impl<'n> Reader<'n> {
                 let mut values = serde_json::Map::new();
                 for (key, node) in self.entries(item, "a mapping")? {
                     let path = Path::Key(&item.path, &key.text);
-                    let value = self.json(Item { node, key: Some(key), path })?;
+                    let value = self.tree(Item { node, key: Some(key), path })?;
                     values.insert(key.text.clone().into_owned(), value);
                 }
                 Some(values.into())

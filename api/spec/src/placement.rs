@@ -122,7 +122,7 @@ fn pool<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> Option<PoolShare> {
 /// Reads a priority. Higher values run first.
 pub(crate) fn priority<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> i32 {
     let Some(scalar) = reader.scalar(item, "an integer") else { return 0 };
-    let number = scalar.json().as_i64().and_then(|number| i32::try_from(number).ok());
+    let number = scalar.unquoted().as_i64().and_then(|number| i32::try_from(number).ok());
     let number = number.filter(|number| (-PRIORITY_MAX..=PRIORITY_MAX).contains(number));
     if number.is_none() {
         let message =

@@ -67,7 +67,7 @@ pub(crate) fn read<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> Retry {
 
 fn jitter<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> u32 {
     let Some(scalar) = reader.scalar(item, "a number") else { return 0 };
-    match scalar.json().as_f64().filter(|share| (0.0..=1.0).contains(share)) {
+    match scalar.unquoted().as_f64().filter(|share| (0.0..=1.0).contains(share)) {
         #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "0 to 1")]
         Some(share) => (share * 1_000.0).round() as u32,
         None => {
@@ -103,7 +103,7 @@ fn cause<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> Option<RetryCause> 
 
 fn backoff<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> u32 {
     let Some(scalar) = reader.scalar(item, "a number") else { return 1_000 };
-    match scalar.json().as_f64().filter(|factor| (1.0..=BACKOFF_MAX).contains(factor)) {
+    match scalar.unquoted().as_f64().filter(|factor| (1.0..=BACKOFF_MAX).contains(factor)) {
         #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "1 to 100")]
         Some(factor) => (factor * 1_000.0).round() as u32,
         None => {

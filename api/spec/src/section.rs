@@ -1,16 +1,18 @@
 //! Reads typed values and mappings from the document tree and reports invalid ones.
 
+use std::cell::OnceCell;
 use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, HashMap};
 
 use quorate_model::{DurationMs, Name};
 
 use crate::diagnostic::{Code, Diagnostic, Severity};
-use crate::document::{Key, Node, Place, Scalar, Value};
+use crate::document::{Key, Node, Place, Scalar, Style, Value};
 use crate::input::PendingInput;
 use crate::project::{DeclaredFile, Mention, ProjectFiles};
 use crate::report::{Path, Report};
 use crate::template::Template;
+use crate::usage::Usages;
 use crate::{duration, name};
 
 /// Maximum size of a label value or a title.
@@ -65,6 +67,13 @@ impl Schema {
             words.clone().find(|(other, _)| folded(other) == text).filter(|_| !is_hint())
         });
         found.map(|(_, canonical)| canonical)
+    }
+
+    /// Whether `text` is a spelling of the key `canonical`. Faster than [`Self::word`].
+    pub(crate) fn is_key(&self, text: &str, canonical: &str) -> bool {
+        let aliases = self.spellings.iter().filter(|(_, key)| *key == canonical);
+        let text = folded(text);
+        aliases.map(|(alias, _)| *alias).chain([canonical]).any(|key| folded(key) == text)
     }
 }
 
@@ -123,6 +132,9 @@ impl<'n, 'p> Fields<'n, 'p> {
 /// The parser's state: the diagnostics so far, and the templates to check at the end.
 #[derive(Debug)]
 pub(crate) struct Reader<'n> {
+    pub(crate) source: &'n str,
+    /// How the templates use values. Computed on first use.
+    pub(crate) usages: OnceCell<Usages>,
     pub(crate) report: Report<'n>,
     pub(crate) templates: Vec<Template<'n>>,
     /// Pairs of task indexes: a task, and a task whose state its conditions read.
@@ -157,6 +169,8 @@ pub(crate) struct Respelling {
 impl<'n> Reader<'n> {
     pub(crate) fn new(source: &'n str) -> Self {
         Self {
+            source,
+            usages: OnceCell::new(),
             report: Report::new(source),
             templates: Vec::new(),
             state_reads: Vec::new(),
@@ -205,10 +219,8 @@ impl<'n> Reader<'n> {
                 continue;
             }
             if key.text != name {
-                let is_number =
-                    matches!(&node.value, Value::Scalar(scalar) if scalar.json().is_number());
-                let unit = implied_unit(&key.text).filter(|_| is_number);
-                let unit = unit.map(|(unit, _)| (node.place.to, unit));
+                let unit = implied_unit(&key.text).map(|(unit, _)| unit);
+                let unit = end_of_number(node).zip(unit);
                 self.respellings.push(Respelling { key: key.place, canonical: name, unit });
             }
             fields.found.push((name, key, node));
@@ -411,7 +423,7 @@ impl<'n> Reader<'n> {
 
     /// A boolean. Returns `false` for an invalid value.
     pub(crate) fn flag(&mut self, item: Item<'n, '_>) -> bool {
-        let flag = self.scalar(item, "true or false").map(|scalar| scalar.json().as_bool());
+        let flag = self.scalar(item, "true or false").map(|scalar| scalar.unquoted().as_bool());
         if flag == Some(None) {
             self.wrong_type(item, "true or false");
         }
@@ -421,7 +433,7 @@ impl<'n> Reader<'n> {
     /// An integer from 0 to `max`.
     pub(crate) fn whole(&mut self, item: Item<'n, '_>, max: u32) -> Option<u32> {
         let what = "an integer";
-        let number = self.scalar(item, what)?.json();
+        let number = self.scalar(item, what)?.unquoted();
         let Some(number) = number.as_number() else {
             self.wrong_type(item, what);
             return None;
@@ -439,7 +451,7 @@ impl<'n> Reader<'n> {
     pub(crate) fn duration(&mut self, item: Item<'n, '_>) -> Option<DurationMs> {
         let scalar = self.scalar(item, "a duration such as 90s")?;
         let unit_ms = item.key.and_then(|key| implied_unit(&key.text)).map(|(_, ms)| ms);
-        let count = scalar.json().as_f64();
+        let count = scalar.unquoted().as_f64();
         let read = match unit_ms.zip(count) {
             Some((unit_ms, count)) => {
                 let help = "for example: 90s, 1h 30m or PT5M".to_owned();
@@ -529,6 +541,13 @@ impl<'n> Reader<'n> {
     ) -> Option<T> {
         read.map_err(|message| self.report.error(Code::BadName, place, path, message)).ok()
     }
+}
+
+/// The byte offset after the last digit of a number, which may be in quotes.
+fn end_of_number(node: &Node<'_>) -> Option<usize> {
+    let Value::Scalar(scalar) = &node.value else { return None };
+    let quote = usize::from(scalar.style == Style::Quoted && !scalar.has_tag);
+    scalar.unquoted().is_number().then(|| node.place.to.saturating_sub(quote))
 }
 
 /// The unit that a key alias implies, and its length in milliseconds.

@@ -2,13 +2,13 @@
 
 use std::cmp::Ordering;
 
-use quorate_expression::{Zone, read_date, read_date_time};
+use quorate_expression::{Zone, parse_json, read_date, read_date_time};
 use quorate_model::Json;
 use quorate_model::workflow::{ParamKind, Rules};
 use regex::{Regex, RegexBuilder};
 use serde_json::Value;
 
-use crate::name;
+use crate::{name, number};
 
 /// Memory limit of a compiled pattern, in bytes. Matching takes linear time.
 const PATTERN_COMPILED_MAX: usize = 1 << 20;
@@ -65,16 +65,21 @@ pub(crate) fn of_kind(kind: ParamKind, value: &Value, zone: &Zone) -> Option<Val
     fits.then(|| value.clone())
 }
 
+/// Returns the number behind a value of a numeric type that is kept as written, such as `"007"`.
+pub(crate) fn spelled_number(kind: ParamKind, value: &Value) -> Option<Value> {
+    let text = value.as_str().filter(|_| matches!(kind, ParamKind::Int | ParamKind::Float))?;
+    number::respelled(text).map(Value::Number)
+}
+
 /// Parses a string as the given type. Lists and maps are parsed as JSON.
 pub(crate) fn of_text(kind: ParamKind, text: &str, zone: &Zone) -> Option<Value> {
     let value: Value = match kind {
         ParamKind::String | ParamKind::Date | ParamKind::Datetime | ParamKind::Secret => {
             text.into()
         }
-        ParamKind::Int => text.parse::<i64>().ok()?.into(),
-        ParamKind::Float => serde_json::Number::from_f64(text.parse().ok()?)?.into(),
+        ParamKind::Int | ParamKind::Float => number::parse(text)?.into(),
         ParamKind::Bool => text.parse::<bool>().ok()?.into(),
-        ParamKind::List | ParamKind::Map => serde_json::from_str(text).ok()?,
+        ParamKind::List | ParamKind::Map => parse_json(text).ok()?,
     };
     of_kind(kind, &value, zone)
 }
@@ -132,6 +137,8 @@ pub(crate) fn compile(pattern: &str) -> Result<Regex, String> {
 
 /// How two values of an ordered type compare.
 pub(crate) fn compare(kind: ParamKind, a: &Value, b: &Value, zone: &Zone) -> Option<Ordering> {
+    let numbers = (spelled_number(kind, a), spelled_number(kind, b));
+    let (a, b) = (numbers.0.as_ref().unwrap_or(a), numbers.1.as_ref().unwrap_or(b));
     match kind {
         ParamKind::Int => {
             let whole = |value: &Value| match value.as_i64() {

@@ -8,6 +8,7 @@ use crate::diagnostic::Code;
 use crate::report::Path;
 use crate::section::{Fields, Item, Reader};
 use crate::template::Role;
+use crate::usage::Subject;
 use crate::{default, name};
 
 /// Maximum number of variables in a workflow.
@@ -19,7 +20,8 @@ pub(crate) fn read<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> BTreeMap<
     for (key, node) in reader.entries_up_to(VARS_MAX, item, "a mapping of names to values") {
         let path = Path::Key(&item.path, &key.text);
         let name = reader.name(name::param(&key.text), key.place, &path);
-        let Some(value) = reader.json(Item { node, key: Some(key), path }) else { continue };
+        let item = Item { node, key: Some(key), path };
+        let Some(value) = reader.json_of(item, Subject::Var(&key.text)) else { continue };
         if default::is_template(&value) {
             let message = format!("variable `{}` cannot be a template", key.text);
             let help = "use the template as a parameter's default, or where the value is needed";

@@ -11,7 +11,8 @@ pub(super) fn canonical_keys(text: &str, default_name: Option<&str>) -> String {
     let Ok(root) = document::read(text) else { return text.to_owned() };
     let mut reader = Reader::new(text);
     workflow::read(&mut reader, &root, text, default_name);
-    let mut edits = listed(text, &root).unwrap_or_default();
+    let unmerged = document::read_unmerged(text).ok();
+    let mut edits = unmerged.and_then(|root| listed(text, &root)).unwrap_or_default();
     for Respelling { key, canonical, unit } in reader.respellings {
         // Keep the quotes, so that JSON stays JSON.
         let quote = text[key.from..].chars().next().filter(|first| matches!(first, '"' | '\''));
@@ -36,6 +37,9 @@ fn listed(text: &str, root: &Node<'_>) -> Option<Vec<(Range<usize>, String)>> {
     let is_tasks = |key: &Key<'_>| matches!(key.text.as_ref(), "tasks" | "jobs" | "steps");
     let tasks = keys.iter().find(|(key, _)| is_tasks(key)).map(|(_, tasks)| tasks)?;
     let Value::Map(entries) = &tasks.value else { return None };
+    if entries.iter().any(|(key, _)| key.is_merge) {
+        return None;
+    }
     let opens = |node: &Node<'_>| text[node.place.from..].starts_with('{');
     let mut edits = Vec::new();
     let dash = if opens(tasks) {

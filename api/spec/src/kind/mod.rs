@@ -22,6 +22,7 @@ use crate::name;
 use crate::report::Path;
 use crate::section::{Item, Reader};
 use crate::template::Role;
+use crate::usage::{Subject, Usage};
 
 /// The task kinds besides scripts. To add a kind, add a module, a line here, and its key to the
 /// task key table.
@@ -169,10 +170,12 @@ fn templates<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>, index: usize) -> M
 
 /// Reads any value. The leader evaluates the strings in it.
 fn tree<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>, index: usize) -> Json {
-    value(reader, item, Role::Env(index))
+    let mut tree = value(reader, item, Role::Env(index));
+    reader.keep_spelling(item, &mut tree, Subject::Known(Usage::JSON));
+    tree
 }
 
-/// Like [`tree`], for templates in another role.
+/// Like [`tree`], for templates in another role. The caller restores the spelling of numbers.
 pub(super) fn value<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>, role: Role) -> Json {
     match &item.node.value {
         Value::Scalar(scalar) => {
