@@ -8,9 +8,9 @@
 use std::borrow::Cow;
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use quorate_api::encoding::to_base64;
-use quorate_model::Json;
 use serde_json::Value;
 
 use super::secret::Secret;
@@ -36,6 +36,8 @@ pub(crate) struct Masks {
     nodes: Arc<[Node]>,
     /// The patterns themselves, for matching a suffix whose start an earlier agent read.
     texts: Arc<[Vec<u8>]>,
+    /// Whether any text was masked. Shared by all clones.
+    is_applied: Arc<AtomicBool>,
 }
 
 impl std::fmt::Debug for Masks {
@@ -71,7 +73,7 @@ impl Masks {
         if texts.is_empty() {
             return Self::default();
         }
-        Self { nodes: automaton(&texts).into(), texts: texts.into() }
+        Self { nodes: automaton(&texts).into(), texts: texts.into(), is_applied: Arc::default() }
     }
 
     /// Masks a complete string.
@@ -86,39 +88,38 @@ impl Masks {
         String::from_utf8_lossy(&out).into_owned()
     }
 
-    /// Masks a task's outputs.
-    pub(crate) fn json(&self, outputs: Json) -> Json {
-        if self.nodes.is_empty() {
-            return outputs;
-        }
-        let mut tree = outputs.value();
-        self.tree(&mut tree);
-        Json::new(&tree)
+    /// Whether a string contains a secret.
+    pub(crate) fn is_in_text(&self, text: &str) -> bool {
+        let mut at = 0;
+        !self.nodes.is_empty()
+            && text.bytes().any(|byte| {
+                at = step(&self.nodes, at, byte);
+                self.nodes[at as usize].hides > 0
+            })
     }
 
-    /// Masks every string, key and number in a JSON value.
-    fn tree(&self, value: &mut Value) {
+    /// Whether any string, key or number in a JSON value contains a secret.
+    pub(crate) fn is_in(&self, value: &Value) -> bool {
         match value {
-            Value::String(text) => *text = self.text(text),
-            Value::Array(items) => items.iter_mut().for_each(|item| self.tree(item)),
+            Value::String(text) => self.is_in_text(text),
+            Value::Array(items) => items.iter().any(|item| self.is_in(item)),
             Value::Object(fields) => {
-                *fields = std::mem::take(fields)
-                    .into_iter()
-                    .map(|(name, mut field)| {
-                        self.tree(&mut field);
-                        (self.text(&name), field)
-                    })
-                    .collect();
+                fields.iter().any(|(name, field)| self.is_in_text(name) || self.is_in(field))
             }
-            Value::Number(number) => {
-                let text = number.to_string();
-                let masked = self.text(&text);
-                if masked != text {
-                    *value = masked.into();
-                }
-            }
-            Value::Null | Value::Bool(_) => {}
+            Value::Number(number) => self.is_in_text(&number.to_string()),
+            Value::Null | Value::Bool(_) => false,
         }
+    }
+
+    /// Whether these masks, or a clone of them, may have replaced any text. If not, every [`MASK`]
+    /// in a masked stream was printed by the task itself.
+    pub(crate) fn is_applied(&self) -> bool {
+        !self.nodes.is_empty() && self.is_applied.load(Ordering::Relaxed)
+    }
+
+    /// Records that text was masked, or that an earlier agent may have masked some.
+    pub(crate) fn set_applied(&self) {
+        self.is_applied.store(true, Ordering::Relaxed);
     }
 
     /// Returns how many leading bytes of `text` are the suffix of a pattern whose start was not
@@ -365,6 +366,7 @@ impl Masked {
         if !is_hidden {
             out.push(byte);
         } else if !self.is_hiding {
+            self.masks.set_applied();
             out.extend_from_slice(MASK.as_bytes());
         }
         self.is_hiding = is_hidden;
@@ -420,6 +422,9 @@ mod tests {
         }
         out.extend_from_slice(&masked.pass(&[], true));
         assert_eq!(out, plainly(&masks, text), "{input:?}");
+        if let Ok(text) = str::from_utf8(text) {
+            assert_eq!(masks.is_in_text(text), masks.is_applied(), "{input:?}");
+        }
         if out == text { "left as it is".to_owned() } else { "hidden".to_owned() }
     }
 

@@ -347,6 +347,7 @@ pub(crate) fn take_over(
         Memo::decode(memo)?;
     let (replication, workdir) = (extension.replication(host), extension.workdir);
     let masks = Masks::new(&secrets);
+    masks.set_applied();
     let pipes = pipes.into_iter().map(pipe::Receiver::from_owned_fd);
     let pipes = pipes.collect::<Result<Vec<_>, _>>().map_err(|error| error.to_string())?;
     let Ok([stdout, stderr]) = <[_; 2]>::try_from(pipes) else {
@@ -445,9 +446,9 @@ impl Attempt {
             }
             outputs.take_printed(printed, &self.place.log());
         }
-        let outputs = outputs.finish(&self.workspace.output())?;
+        let outputs = outputs.finish_checked(&self.workspace.output(), &self.masks)?;
         self.save_artifacts(artifacts::keep).await??;
-        Ok(Outcome::Succeeded { outputs: outputs.map(|outputs| self.masks.json(outputs)) })
+        Ok(Outcome::Succeeded { outputs })
     }
 
     /// Saves what may explain a failure.

@@ -9,17 +9,22 @@
 //! ```
 //! A task can also print `::output key=value` lines on stdout; the file takes precedence. Values
 //! are strings, except in JSON.
+//!
+//! An output that contains a secret fails the task. It cannot be stored in clear, and masking it
+//! would hand a wrong value to the next task.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::{self, Read as _};
 use std::path::Path;
 
+use quorate_expression::{loses_digits, quote_numbers};
 use quorate_model::{Json, Name, OUTPUT_BYTES_MAX};
 use serde_json::Value;
 
 use super::directory::open_plain;
 use super::printed::{self, Printed};
+use crate::protocol::mask::{MASK, Masks};
 
 /// The prefix of a stdout line that sets an output.
 pub(crate) const LINE_PREFIX: &[u8] = b"::output ";
@@ -35,6 +40,8 @@ pub(crate) const OUTPUT_DEPTH_MAX: usize = 100;
 #[derive(Debug, Default)]
 pub(crate) struct Outputs {
     values: BTreeMap<String, Value>,
+    /// The keys whose values came from stdout, which is masked before it is parsed.
+    from_stdout: BTreeSet<String>,
     bytes: usize,
     /// The first error.
     fault: Option<String>,
@@ -58,7 +65,10 @@ impl Outputs {
     pub(super) fn take_printed(&mut self, printed: Printed, log: &Path) {
         let taken = printed::read(log, FILE_BYTES_MAX).and_then(|text| match printed {
             Printed::Stdout => self.insert("stdout", text.trim_end_matches(['\r', '\n']).into()),
-            Printed::Json => self.parse_object("the task's stdout", &text),
+            Printed::Json => self.parse_object("the task's stdout", &text).map_err(|reason| {
+                let hint = format!("; it contains {MASK}, which may be a masked secret");
+                reason + if text.contains(MASK) { hint.as_str() } else { "" }
+            }),
         });
         if let Err(reason) = taken {
             self.fault(reason);
@@ -74,13 +84,27 @@ impl Outputs {
     ///
     /// # Errors
     ///
-    /// A human-readable reason if the outputs are malformed or too large.
-    pub(crate) fn finish(mut self, file: &Path) -> Result<Option<Json>, String> {
+    /// A human-readable reason if the outputs are malformed, too large or contain a secret. The
+    /// reason itself is not masked.
+    pub(crate) fn finish_checked(
+        mut self,
+        file: &Path,
+        masks: &Masks,
+    ) -> Result<Option<Json>, String> {
+        self.from_stdout = self.values.keys().cloned().collect();
         if let Some(text) = read(file)? {
             self.parse(&text)?;
         }
         if let Some(fault) = self.fault {
             return Err(fault);
+        }
+        for (key, value) in &self.values {
+            let is_masked = masks.is_applied()
+                && self.from_stdout.contains(key)
+                && value.to_string().contains(MASK);
+            if is_masked || masks.is_in_text(key) || masks.is_in(value) {
+                return Err(contains_secret(key, is_masked));
+            }
         }
         if self.values.is_empty() {
             return Ok(None);
@@ -90,15 +114,22 @@ impl Outputs {
         if bytes > OUTPUT_BYTES_MAX { Err(too_large(bytes)) } else { Ok(Some(outputs)) }
     }
 
+    /// Like [`Self::finish_checked`], for a task without secrets.
+    #[cfg(test)]
+    pub(crate) fn finish(self, file: &Path) -> Result<Option<Json>, String> {
+        self.finish_checked(file, &Masks::default())
+    }
+
     fn parse(&mut self, text: &str) -> Result<(), String> {
         if text.trim_start().starts_with('{') {
             return self.parse_object("$QUORATE_OUTPUT", text);
         }
-        let mut lines = text.lines();
+        let mut lines = text.split_terminator('\n');
         while let Some(line) = lines.next() {
+            let (line, is_crlf) = (without_cr(line), line.ends_with('\r'));
             let heredoc = line.split_once("<<").filter(|(key, _)| !key.contains('='));
             if let Some((key, end)) = heredoc {
-                let value = until(&mut lines, end.trim()).ok_or_else(|| {
+                let value = until(&mut lines, end.trim(), is_crlf).ok_or_else(|| {
                     format!("output {key:?} is missing its closing delimiter {end:?}")
                 })?;
                 self.insert(key.trim(), value.into())?;
@@ -112,7 +143,8 @@ impl Outputs {
     }
 
     fn parse_object(&mut self, what: &str, text: &str) -> Result<(), String> {
-        let object: BTreeMap<String, Value> = serde_json::from_str(text)
+        let text = quote_numbers(text, |number, _| loses_digits(number));
+        let object: BTreeMap<String, Value> = serde_json::from_str(&text)
             .map_err(|error| format!("{what} is not a JSON object: {error}"))?;
         object.into_iter().try_for_each(|(key, value)| self.insert(&key, value))
     }
@@ -132,6 +164,7 @@ impl Outputs {
             self.values.clear();
             return Err(too_large(self.bytes));
         }
+        self.from_stdout.remove(key);
         self.values.insert(key.to_owned(), value);
         Ok(())
     }
@@ -146,16 +179,21 @@ fn depth(value: &Value) -> usize {
     }
 }
 
-/// Joins the lines before `end`. Returns `None` if `end` is missing.
-fn until(lines: &mut std::str::Lines<'_>, end: &str) -> Option<String> {
+/// Joins the lines before `end`. Returns `None` if `end` is missing. A carriage return is part of
+/// the value, unless the heredoc's first line ends with one too.
+fn until<'t>(lines: impl Iterator<Item = &'t str>, end: &str, is_crlf: bool) -> Option<String> {
     let mut value = Vec::new();
     for line in lines {
-        if line == end {
+        if without_cr(line) == end {
             return Some(value.join("\n"));
         }
-        value.push(line);
+        value.push(if is_crlf { without_cr(line) } else { line });
     }
     None
+}
+
+fn without_cr(line: &str) -> &str {
+    line.strip_suffix('\r').unwrap_or(line)
 }
 
 fn read(path: &Path) -> Result<Option<String>, String> {
@@ -179,6 +217,18 @@ fn too_large(bytes: usize) -> String {
     )
 }
 
+fn contains_secret(key: &str, is_masked: bool) -> String {
+    let reason = format!(
+        "output {key:?} contains a secret, and outputs are stored in clear; leave the secret out, \
+         or use a variable if its value is not confidential"
+    );
+    if is_masked {
+        format!("{reason}; if the task printed {MASK} itself, write the output to $QUORATE_OUTPUT")
+    } else {
+        reason
+    }
+}
+
 fn no_key(line: &str) -> String {
     let shown: String = line.chars().take(80).collect();
     format!("invalid output {shown:?}; use key=value, key<<END or a JSON object")
@@ -187,6 +237,7 @@ fn no_key(line: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::protocol::secret::Secret;
 
     fn outputs_of(lines: &[&str], file: Option<&str>) -> Result<Option<String>, String> {
         let dir = tempfile::tempdir().unwrap();
@@ -216,6 +267,49 @@ mod tests {
         assert_eq!(of_file(lines), Ok(Some(expected.to_owned())));
         let json = r#" {"n": 3, "list": [1, "x"]}"#;
         assert_eq!(of_file(json), Ok(Some(r#"{"list":[1,"x"],"n":3}"#.to_owned())));
+    }
+
+    #[test]
+    fn heredoc_keeps_carriage_returns_unless_the_file_has_crlf_line_ends() {
+        assert_eq!(of_file("a<<E\nx\r\ny\r\nE\n"), Ok(Some(r#"{"a":"x\r\ny\r"}"#.to_owned())));
+        let crlf = of_file("a<<E\r\nx\r\ny\r\nE\r\nb=1\r\n");
+        assert_eq!(crlf, Ok(Some(r#"{"a":"x\ny","b":"1"}"#.to_owned())));
+    }
+
+    #[test]
+    fn numbers_keep_every_digit() {
+        let json = r#"{"id": 123456789012345678901234, "n": 9007199254740993, "x": 1.50}"#;
+        let kept = r#"{"id":"123456789012345678901234","n":9007199254740993,"x":1.5}"#;
+        assert_eq!(of_file(json), Ok(Some(kept.to_owned())));
+        assert_eq!(of_file("a=007\nb=1.10"), Ok(Some(r#"{"a":"007","b":"1.10"}"#.to_owned())));
+    }
+
+    #[test]
+    fn output_with_a_secret_is_refused() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("output");
+        let finish = |stdout: &str, file: &str| {
+            let masks = Masks::new(&[Secret::new("prod"), Secret::new("4711")]);
+            let mut outputs = Outputs::default();
+            stdout.lines().for_each(|line| outputs.line(masks.text(line).as_bytes()));
+            std::fs::write(&path, file).unwrap();
+            outputs.finish_checked(&path, &masks).map(|json| json.unwrap().to_string())
+        };
+        for (stdout, file) in [
+            ("a=products", ""),
+            ("", "a=products"),
+            ("", "a=cHJvZA=="),
+            ("", r#"{"a": [{"prod": 1}]}"#),
+            ("", r#"{"a": 147110}"#),
+            ("", r#"{"a": "\u0070rod"}"#),
+        ] {
+            let reason = finish(stdout, file).unwrap_err();
+            assert!(reason.starts_with("output \"a\" contains a secret"), "{reason}");
+        }
+        assert!(finish("", "prod_rows=1").unwrap_err().contains("contains a secret"));
+        // Asterisks are ordinary text if no secret was masked, or if they come from the file.
+        assert_eq!(finish("a=***", "").unwrap(), r#"{"a":"***"}"#);
+        assert_eq!(finish("a=products", "a=***").unwrap(), r#"{"a":"***"}"#);
     }
 
     #[test]

@@ -99,20 +99,29 @@ async fn secrets_reach_the_task_but_not_logs_or_outputs() {
     let values = BTreeMap::from([(name.clone(), Secret::new("hunter2"))]);
     let at = dispatch(0, 1, 11);
     let script = "[ ${#URL} = 17 ]; echo \"$URL\"; printf hun >&2; sleep 0.05; echo ter2 >&2
-        echo \"url=$URL\" >> $QUORATE_OUTPUT; echo \"::output b=$(printf $URL | base64)\"";
+        echo \"size=${#URL}\" >> $QUORATE_OUTPUT";
     let mut start = task(at, script);
     start.env.insert("URL".to_owned(), "http://@db".to_owned());
     start.secrets = Ok(Secrets { values: values.clone(), slots });
     assert!(!format!("{start:?}").contains("hunter2"));
-    line.start(start).await;
+    line.start(start.clone()).await;
     let Outcome::Succeeded { outputs: Some(outputs) } = line.outcome().await else {
         panic!("the task should receive the secret and succeed")
     };
-    assert_eq!(outputs.value()["url"], "http://***@db");
+    assert_eq!(outputs.value()["size"], "17");
     let log = log(&mut line, at).await;
     assert!(log.contains(&"stdout F http://***@db".to_owned()), "{log:?}");
     assert!(log.contains(&"stderr F ***".to_owned()), "{log:?}");
-    assert!(!outputs.as_str().contains("aHR0cDovL2h1bnRlcjJAZGI"), "{outputs}");
+
+    for (at, script) in [
+        (dispatch(1, 1, 21), "echo url=$URL >> $QUORATE_OUTPUT"),
+        (dispatch(2, 1, 22), "echo ::output url=$(printf $URL | base64)"),
+    ] {
+        let (env, secrets) = (start.env.clone(), start.secrets.clone());
+        line.start(StartTask { env, secrets, ..task(at, script) }).await;
+        let reason = reason(line.outcome().await);
+        assert!(reason.starts_with("output \"url\" contains a secret"), "{reason}");
+    }
 
     // A secret in a script would be visible in the machine's process list.
     let slots = vec![slot(SecretPlace::Params("/run".to_owned()), 0)];
