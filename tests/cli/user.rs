@@ -7,6 +7,8 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
+use quorate_test_support::proxy;
+
 /// Timeout for one command. Most take milliseconds; the demo takes ten seconds.
 const DEADLINE: Duration = Duration::from_secs(120);
 
@@ -108,7 +110,7 @@ impl User {
         for (name, _) in std::env::vars().filter(|(name, _)| name.starts_with("QUORATE_")) {
             command.env_remove(name);
         }
-        command
+        proxy::without_inherited(&mut command)
             .env_remove("COLUMNS")
             .env("TZ", "UTC")
             .env("QUORATE_ADDR", &self.address)
@@ -232,6 +234,7 @@ impl Server {
     pub(crate) fn of(user: &mut User, command: &mut Command) -> Self {
         let printed = user.home.path().join("server.out");
         let out = fs::File::create(&printed).unwrap();
+        proxy::without_inherited(command);
         let child = command.stdin(Stdio::null()).stdout(out).stderr(Stdio::null()).spawn().unwrap();
         let url = until("the server listens", || {
             let text = fs::read_to_string(&printed).ok()?;
@@ -249,6 +252,7 @@ impl Server {
         let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
         command.args(["server", "--listen", "127.0.0.1:0", "--no-worker", "--data"]);
         command.arg(user.home.path().join("strict")).stdin(Stdio::null()).stderr(Stdio::null());
+        proxy::without_inherited(&mut command);
         let child = command.stdout(fs::File::create(&printed).unwrap()).spawn().unwrap();
         let (url, token) = until("the server listens", || {
             let text = fs::read_to_string(&printed).ok()?;

@@ -258,6 +258,7 @@ fn command(setup: &Setup) -> Command {
             command
         }
     };
+    quorate_test_support::proxy::without_inherited(&mut command);
     for (name, _) in std::env::vars_os() {
         if name.to_string_lossy().starts_with("QUORATE_") {
             command.env_remove(name);

@@ -2,4 +2,5 @@
 
 pub mod book;
 pub mod gate;
+pub mod proxy;
 pub mod site;
