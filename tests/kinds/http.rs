@@ -5,13 +5,14 @@ use std::net::TcpListener;
 use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering};
 
+use quorate_test_support::proxy;
 use serde_json::{Value, json};
 
 use crate::site::{RecordedRequest, Site, ok};
 use crate::user::{Ran, Running, User, until};
 
 /// Runs a workflow with these tasks and outputs.
-fn run(user: &User, tasks: &Value, outputs: &Value) -> Ran {
+pub(crate) fn run(user: &User, tasks: &Value, outputs: &Value) -> Ran {
     let file = json!({"name": "site", "tasks": tasks, "outputs": outputs});
     let path = user.file("site.json", &file.to_string());
     user.run(&format!("quorate run {path}"))
@@ -20,6 +21,17 @@ fn run(user: &User, tasks: &Value, outputs: &Value) -> Ran {
 /// Runs one task of kind `http`.
 fn run_http(user: &User, http: &Value) -> Ran {
     run(user, &json!([{"id": "ask", "http": http}]), &json!({}))
+}
+
+/// Returns the process that a worker starts for these parameters. It needs no server.
+pub(crate) fn child_command(user: &User, params: &Value) -> Command {
+    let spec = json!({"params": params, "allowed": ["127.0.0.1"]});
+    user.command(&format!("quorate task http {}", user.file("spec.json", &spec.to_string())))
+}
+
+/// Runs [`child_command`].
+pub(crate) fn run_child(user: &User, params: &Value) -> Ran {
+    Running::of(&mut child_command(user, params)).ends()
 }
 
 #[test]
@@ -66,7 +78,7 @@ fn request_is_templated_and_response_becomes_outputs() {
 }
 
 #[test]
-fn secret_is_sent_but_masked_in_outputs() {
+fn secret_is_sent_but_refused_in_outputs() {
     let user = User::new();
     let site =
         Site::start(|request| ok(&json!({"got": request.headers["authorization"]}).to_string()));
@@ -80,7 +92,8 @@ fn secret_is_sent_but_masked_in_outputs() {
     let path = user.file("site.json", &file.to_string());
     let mut command = user.command(&format!("quorate run {path}"));
     command.env("SITE", "hunter2");
-    Running::of(&mut command).ends().exits(0).prints("got=Bearer ***");
+    let ran = Running::of(&mut command).ends().exits(3).prints_stderr("contains a secret");
+    assert!(!ran.out.contains("hunter2") && !ran.err.contains("hunter2"), "{ran:?}");
     assert_eq!(site.requests()[0].headers["authorization"], "Bearer hunter2");
 }
 
@@ -156,11 +169,7 @@ fn transient_and_permanent_errors_have_different_exit_codes() {
         "/busy" => (503, Vec::new(), String::new()),
         _ => (400, Vec::new(), String::new()),
     });
-    let code = |url: &str| {
-        let spec = json!({"params": {"url": url}, "allowed": ["127.0.0.1"]});
-        let spec = user.file("spec.json", &spec.to_string());
-        user.run(&format!("quorate task http {spec}")).code
-    };
+    let code = |url: &str| run_child(&user, &json!({"url": url})).code;
     assert_eq!(code(&site.url("/busy")), Some(75));
     assert_eq!(code(&site.url("/wrong")), Some(1));
     // Nothing listens on a port that was just released.
@@ -208,15 +217,20 @@ fn redirects_are_limited_and_leak_nothing_to_other_origins() {
 }
 
 /// A server without `--dev`, which blocks requests from tasks to its own machine.
-struct Strict(Child);
+pub(crate) struct Strict(Child);
 
 impl Strict {
     fn start(user: &mut User, flags: &[&str]) -> Self {
+        Self::start_in(user, flags, &[])
+    }
+
+    pub(crate) fn start_in(user: &mut User, flags: &[&str], env: &[(&str, &str)]) -> Self {
         let printed = user.home.path().join("strict.out");
         let out = std::fs::File::create(&printed).unwrap();
         let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
         command.args(["server", "--no-tokens", "--listen", "127.0.0.1:0", "--data"]);
         command.arg(tempfile::tempdir_in(user.home.path()).unwrap().keep()).args(flags);
+        proxy::without_inherited(&mut command).envs(env.iter().copied());
         let child = command.stdin(Stdio::null()).stdout(out).stderr(Stdio::null()).spawn();
         let strict = Self(child.unwrap());
         user.address = until("the server listens", || {

@@ -5,8 +5,10 @@ use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, OnceLock};
 
+use quorate_test_support::proxy;
 use serde_json::json;
 
+use crate::http::run;
 use crate::site::{Site, ok};
 use crate::user::{Server, User, until};
 
@@ -18,7 +20,7 @@ impl Worker {
         let server = server.trim_start_matches("http://");
         command.args(["worker", "--http-allow", "127.0.0.1", "--name", name, "--server", server]);
         command.arg("--data").arg(home.join(name)).stdin(Stdio::null()).stderr(Stdio::null());
-        Self(command.spawn().unwrap())
+        Self(proxy::without_inherited(&mut command).spawn().unwrap())
     }
 
     /// Simulates a lost machine. The keeper kills the tasks when the lease expires.
@@ -117,4 +119,37 @@ fn failed_job_fails_its_task() {
     let path = user.file("far.json", &file.to_string());
     let ran = user.run(&format!("quorate run {path}"));
     ran.exits(3).prints("the job failed").prints("no rows");
+}
+
+#[test]
+fn polls_carry_the_headers_only_on_the_same_origin() {
+    let user = User::new();
+    let [site, other] = [(); 2].map(|()| {
+        let polls = AtomicU32::new(0);
+        Site::start(move |request| {
+            let is_first = request.method == "GET" && polls.fetch_add(1, Ordering::Relaxed) == 0;
+            (if is_first { 404 } else { 200 }, Vec::new(), String::new())
+        })
+    });
+    let task = |id: &str, poll: String| {
+        let headers = json!({"X-API-Key": "k", "Authorization": "Bearer b", "Accept": "text/plain",
+                             "If-None-Match": "*"});
+        let job = json!({"poll": poll, "every": "20ms", "done": "true",
+                         "headers": {"X-Own": "${{ 1 + 1 }}"}});
+        let http = json!({"method": "PUT", "url": site.url("/jobs"), "headers": headers,
+                          "json": 1, "job": job});
+        json!({"id": id, "http": http})
+    };
+    let tasks = json!([task("near", site.url("/state")), task("far", other.url("/state"))]);
+    run(&user, &tasks, &json!({})).exits(0).prints("`job.poll` has another origin");
+    let common = ["accept", "host", "quorate-fencing-token", "user-agent", "x-own"];
+    for (server, more) in [(&site, &["authorization", "x-api-key"][..]), (&other, &[][..])] {
+        let mut expected = [&common[..], more].concat();
+        expected.sort_unstable();
+        assert_eq!(server.count("GET", "/state"), 2);
+        for poll in server.requests().iter().filter(|request| request.method == "GET") {
+            assert_eq!(poll.headers.keys().map(String::as_str).collect::<Vec<_>>(), expected);
+            assert_eq!(poll.headers["x-own"], "2");
+        }
+    }
 }

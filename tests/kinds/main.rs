@@ -6,7 +6,9 @@
 mod database;
 mod fence;
 mod http;
+mod http_standards;
 mod job;
+mod proxy;
 #[cfg(feature = "sql")]
 mod sql;
 mod tls;

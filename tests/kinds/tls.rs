@@ -20,16 +20,17 @@ use tokio_rustls::rustls::server::WebPkiClientVerifier;
 use tokio_rustls::rustls::{RootCertStore, ServerConfig};
 
 use crate::gate::Gate;
+use crate::http::run_child;
 use crate::site::{Site, ok};
 use crate::user::{Ran, Server, User, missing, until};
 
 /// A file with a test-only certificate or key. The certificates are valid for a hundred years.
-fn file(name: &str) -> PathBuf {
+pub(crate) fn file(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/kinds/tls").join(name)
 }
 
 /// Starts an HTTPS server that responds with `hello`, and may require a client certificate.
-fn start(requires_client_cert: bool) -> SocketAddr {
+pub(crate) fn start(requires_client_cert: bool) -> SocketAddr {
     serve([file("cert.pem"), file("key.pem")], requires_client_cert, None)
 }
 
@@ -174,6 +175,34 @@ fn server_certificate_is_verified() {
     ask("localhost", &json!({})).exits(3).prints(&refused);
     ask("127.0.0.1", &json!({"verify": false})).exits(0).prints("said=hello");
     ask("localhost", &json!({"ca": "/nowhere.pem"})).exits(3).prints("/nowhere.pem");
+}
+
+/// Creates self-signed certificates in the usual way, which marks them as CAs.
+const SELF_SIGNED: &str = "
+new='openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:prime256v1 -nodes -subj /CN=localhost'
+$new -keyout plain.key -out plain.pem && $new -keyout twin.key -out twin.pem &&
+$new -addext subjectAltName=IP:127.0.0.1 -keyout named.key -out named.pem";
+
+#[test]
+fn self_signed_certificate_is_trusted_only_as_given_and_for_its_name() {
+    let user = User::new();
+    let own = |name: &str, extension: &str| user.home.path().join(name).with_extension(extension);
+    let mut make = Command::new("sh");
+    make.args(["-c", SELF_SIGNED]).current_dir(user.home.path());
+    if !make.stderr(Stdio::null()).status().is_ok_and(|made| made.success()) {
+        return missing("openssl").unwrap_or_default();
+    }
+    let ask = |host: &str, served: &str, trusted: &str| {
+        let port = serve([own(served, "pem"), own(served, "key")], false, None).port();
+        let tls = json!({"ca": own(trusted, "pem")});
+        run_child(&user, &json!({"url": format!("https://{host}:{port}/"), "tls": tls}))
+    };
+    ask("localhost", "plain", "plain").exits(0);
+    ask("127.0.0.1", "named", "named").exits(0);
+    ask("127.0.0.1", "plain", "plain").exits(75).prints_stderr("not valid for name");
+    // Alternative names replace the common name.
+    ask("localhost", "named", "named").exits(75).prints_stderr("not valid for name");
+    ask("localhost", "twin", "plain").exits(75).prints_stderr("set `tls.ca`");
 }
 
 /// Creates a CA and a certificate for `localhost` that expires in a week.
