@@ -27,7 +27,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, warn};
 use uuid::Uuid;
 
-use crate::glob::find_files;
+use crate::glob::{Directories, find_files};
 
 /// How often to check which triggers are due.
 const POLL_EVERY: Duration = Duration::from_secs(1);
@@ -87,8 +87,13 @@ async fn poll(
     else {
         return POLL_EVERY;
     };
-    let Ok(files) = platform::blocking(move || find_files(&path)).await else {
-        return Duration::from_millis(every.0);
+    let files = match platform::blocking(move || find_files(&path, Directories::WithSlash)).await {
+        Ok(Ok(files)) => files,
+        Ok(Err(reason)) => {
+            record_refusal(node, trigger, reason, false).await;
+            return Duration::from_millis(every.0);
+        }
+        Err(_) => return Duration::from_millis(every.0),
     };
     let now = unix_ms(SystemTime::now());
     let since = known.since.at;
@@ -106,19 +111,23 @@ async fn poll(
             continue;
         }
         let has_started = handled.contains(&name) || known.has_started_run(&name);
-        if has_started || changed < oldest {
-            late += u32::from(!has_started);
+        if has_started {
             seen.insert(name);
             continue;
         }
-        let event = Event {
-            about: json!({"path": file, "size": metadata.len()}),
-            id: name.clone(),
-            logical_time: now,
-            since: now,
-            depth: 0,
+        let about = json!({"path": file, "size": metadata.len()});
+        let is_accepted = trigger.accepts(&about);
+        if is_accepted == Ok(false) || changed < oldest {
+            late += u32::from(is_accepted != Ok(false));
+            seen.insert(name);
+            continue;
+        }
+        let event = Event { about, id: name.clone(), logical_time: now, since: now, depth: 0 };
+        let is_handled = match is_accepted {
+            Ok(_) => start(node, trigger, event, vars, &mut blocked_keys).await,
+            Err(error) => record_refusal(node, trigger, error.to_string(), false).await,
         };
-        if start(node, trigger, event, vars, &mut blocked_keys).await {
+        if is_handled {
             seen.insert(name);
         }
     }

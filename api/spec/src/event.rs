@@ -14,6 +14,28 @@ use xxhash_rust::xxh3::xxh3_128;
 use crate::arguments::{coerce, given_to_run};
 use crate::diagnostic::{Code, Diagnostic, Severity};
 
+/// Parts of header names that indicate a credential or a signature.
+const SECRET_HEADER_PARTS: [&str; 15] = [
+    "assertion",
+    "auth",
+    "bypass",
+    "cert",
+    "cookie",
+    "credential",
+    "hmac",
+    "jwt",
+    "key",
+    "oidc",
+    "passw",
+    "secret",
+    "session",
+    "signature",
+    "token",
+];
+
+/// Headers that contain one of these parts, but only describe the event.
+const PUBLIC_HEADERS: [&str; 2] = ["idempotency-key", "x-event-key"];
+
 /// An event that matches a workflow's trigger.
 #[derive(Clone, Debug)]
 pub struct Event {
@@ -30,6 +52,14 @@ pub struct Event {
 }
 
 impl Event {
+    /// Whether `event.headers` includes the header with this lower-case name. Credentials and
+    /// signatures are left out, because a run's parameters are stored and any viewer can read them.
+    #[must_use]
+    pub fn shows_header(name: &str) -> bool {
+        PUBLIC_HEADERS.contains(&name)
+            || !SECRET_HEADER_PARTS.iter().any(|part| name.contains(part))
+    }
+
     /// The idempotency key of the event. While the key is retained, the event starts one run of the
     /// workflow, no matter how often or by which server it is reported.
     #[must_use]
@@ -40,7 +70,8 @@ impl Event {
     }
 }
 
-/// Builds the command that starts a run of the trigger's workflow for an event.
+/// Builds the command that starts a run of the trigger's workflow for an event. Check the trigger's
+/// condition first, with [`ResolvedTrigger::accepts`].
 ///
 /// # Errors
 ///

@@ -1,17 +1,20 @@
 //! The `triggers` key: events that start runs.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_model::workflow::validate::{PERIOD_MIN, TRIGGERS_MAX};
+use quorate_expression::words::{self, Word};
+use quorate_model::format::Since;
+use quorate_model::workflow::validate::{CONDITION_BYTES_MAX, PERIOD_MIN, TRIGGERS_MAX};
 use quorate_model::workflow::{EventSource, Param, TriggerDefinition};
 use quorate_model::{DurationMs, Json, MAIN, Name};
 use serde_json::{Map, Value as Tree};
 
 use crate::diagnostic::Code;
 use crate::document::Value;
+use crate::event::Event;
 use crate::report::Path;
 use crate::section::{Fields, Item, Reader, Schema};
-use crate::{name, sensor, wait};
+use crate::{condition, name, sensor, wait};
 
 /// The default poll interval of a file trigger.
 const POLL_DEFAULT: DurationMs = DurationMs(30_000);
@@ -21,8 +24,15 @@ const EVENT: &str = "event";
 
 pub(crate) const TRIGGER: Schema = Schema {
     what: "a trigger",
-    keys: &["name", "webhook", "workflow", "state", "file", "poll", "params"],
-    spellings: &[("secret", "webhook"), ("path", "file"), ("interval", "poll")],
+    keys: &["name", "webhook", "workflow", "state", "file", "poll", "when", "params"],
+    spellings: &[
+        ("secret", "webhook"),
+        ("path", "file"),
+        ("interval", "poll"),
+        ("if", "when"),
+        ("filter", "when"),
+        ("condition", "when"),
+    ],
     later: &[],
     hints: &[("cron", "put `cron` under `schedule`"), ("schedule", "put it next to `triggers`")],
 };
@@ -69,7 +79,9 @@ fn one<'n>(
         name = reader.name(name::any(text), item.node.place, &item.path)?;
     }
     let source = source(reader, item, &fields)?;
-    let params = fields.get("params").map(|item| params(reader, item, declared));
+    let mut scope = EventScope { source: &source, reads_headers: false };
+    let when = fields.get("when").and_then(|item| when(reader, item, &mut scope));
+    let params = fields.get("params").map(|item| params(reader, item, declared, &mut scope));
     let params = params.unwrap_or_default();
     let is_missing = |(name, param): &(&Name, &Param)| {
         param.default.is_none() && !params.contains_key(name.as_str())
@@ -81,7 +93,102 @@ fn one<'n>(
         let place = fields.place;
         reader.report.error_with_help(Code::MissingParam, place, &item.path, message, help);
     }
-    Some(TriggerDefinition { name, source, params: Json::new(&params.into()) })
+    let (when, reads_headers) = (Since(when), Since(scope.reads_headers));
+    Some(TriggerDefinition { name, source, params: Json::new(&params.into()), when, reads_headers })
+}
+
+/// The event that a trigger's templates can read.
+struct EventScope<'s> {
+    source: &'s EventSource,
+    /// Whether a template has read `event.headers` so far.
+    reads_headers: bool,
+}
+
+/// Reads `when`: a condition on the event, with or without `${{ }}` around it.
+fn when<'n>(
+    reader: &mut Reader<'n>,
+    item: Item<'n, '_>,
+    scope: &mut EventScope<'_>,
+) -> Option<String> {
+    let text = reader.text(item)?;
+    if text.len() > CONDITION_BYTES_MAX {
+        let bytes = text.len();
+        let message = format!("the condition is {bytes} bytes; the limit is {CONDITION_BYTES_MAX}");
+        reader.bad_value(item, Code::Limit, message);
+        return None;
+    }
+    let problem = match quorate_expression::references_of_condition(text) {
+        Ok(names) => check_headers(text, scope)
+            .or_else(|| unknown_in_condition(text, &names, scope.source))
+            .map(|(message, help)| (Code::UnknownReference, message, help)),
+        Err(error) => {
+            let mut hints = condition::hints(text);
+            if hints.is_empty() {
+                hints.push("for example: `event.body.ref == 'refs/heads/main'`".to_owned());
+            }
+            let message = format!("invalid condition: {}", error.reason);
+            Some((Code::TemplateSyntax, message, hints.join("; ")))
+        }
+    };
+    if let Some((code, message, help)) = problem {
+        reader.report.error_with_help(code, item.node.place, &item.path, message, help);
+    }
+    Some(text.to_owned())
+}
+
+/// Finds a name that the event of this source does not have. Returns a message and a hint.
+fn unknown_in_condition(
+    text: &str,
+    names: &BTreeSet<String>,
+    source: &EventSource,
+) -> Option<(String, String)> {
+    let fields: &[&str] = match source {
+        EventSource::Webhook { .. } => &["id", "body", "headers"],
+        EventSource::Runs { .. } => {
+            &["run", "workflow", "version", "state", "logical_time", "params", "outputs"]
+        }
+        EventSource::File { .. } => &["path", "size"],
+    };
+    let unknown = names.iter().find(|name| {
+        let mut parts = name.split('.');
+        parts.next() != Some(EVENT) || parts.next().is_some_and(|field| !fields.contains(&field))
+    })?;
+    let available = || format!("this trigger can read `event.{}`", fields.join("`, `event."));
+    let help = condition::unquoted(text).next().map_or_else(available, condition::quote);
+    Some((format!("`{unknown}` is not available in this trigger's condition"), help))
+}
+
+/// Notes whether an expression reads `event.headers`, and finds a header that can never be there.
+/// Returns a message and a hint.
+fn check_headers(expression: &str, scope: &mut EventScope<'_>) -> Option<(String, String)> {
+    use Word::{Name, Sign, Text};
+    if !matches!(scope.source, EventSource::Webhook { .. }) {
+        return None;
+    }
+    let words = words::words(expression);
+    (0..words.len()).find_map(|at| {
+        let ([Name(EVENT), Sign('.'), Name("headers"), rest @ ..]
+        | [Name(EVENT), Sign('['), Text("headers"), Sign(']'), rest @ ..]) = &words[at..]
+        else {
+            return None;
+        };
+        scope.reads_headers = true;
+        let header = match rest {
+            [Sign('.'), Name(_), Sign('-'), Name(_), ..] => {
+                let message = "a header name with `-` cannot follow a dot".to_owned();
+                return Some((message, "write `event.headers['x-github-event']`".to_owned()));
+            }
+            [Sign('['), Text(header), Sign(']'), ..] | [Sign('.'), Name(header), ..] => *header,
+            _ => return None,
+        };
+        let lower = header.to_ascii_lowercase();
+        if !Event::shows_header(&lower) {
+            let message = format!("header {header} is not available: it may hold a credential");
+            return Some((message, "send the value in the body or in another header".to_owned()));
+        }
+        let message = "the names in `event.headers` are in lower case".to_owned();
+        (lower != header).then(|| (message, format!("write `event.headers['{lower}']`")))
+    })
 }
 
 /// Reads whichever of `webhook`, `workflow` and `file` is set.
@@ -136,6 +243,7 @@ fn params<'n>(
     reader: &mut Reader<'n>,
     item: Item<'n, '_>,
     declared: &BTreeMap<Name, Param>,
+    scope: &mut EventScope<'_>,
 ) -> Map<String, Tree> {
     let mut given = Map::new();
     let entries = reader.entries(item, "a mapping of parameters to values").unwrap_or_default();
@@ -157,21 +265,26 @@ fn params<'n>(
             let message = format!("the workflow has no parameter `{}`", key.text);
             reader.report.error_with_help(Code::UnknownParam, key.place, &path, message, help);
         }
-        check_templates(reader, at, &value);
+        check_templates(reader, at, &value, scope);
         given.insert(key.text.clone().into_owned(), value);
     }
     given
 }
 
 /// Reports template references to anything but the event.
-fn check_templates(reader: &mut Reader<'_>, item: Item<'_, '_>, value: &Tree) {
+fn check_templates(
+    reader: &mut Reader<'_>,
+    item: Item<'_, '_>,
+    value: &Tree,
+    scope: &mut EventScope<'_>,
+) {
     let text = match value {
         Tree::String(text) => text,
         Tree::Array(items) => {
-            return items.iter().for_each(|one| check_templates(reader, item, one));
+            return items.iter().for_each(|one| check_templates(reader, item, one, scope));
         }
         Tree::Object(fields) => {
-            return fields.values().for_each(|one| check_templates(reader, item, one));
+            return fields.values().for_each(|one| check_templates(reader, item, one, scope));
         }
         Tree::Null | Tree::Bool(_) | Tree::Number(_) => return,
     };
@@ -183,6 +296,12 @@ fn check_templates(reader: &mut Reader<'_>, item: Item<'_, '_>, value: &Tree) {
             return;
         }
     };
+    let mut blocks = words::blocks(text).into_iter();
+    if let Some((message, help)) = blocks.find_map(|(_, inner)| check_headers(inner, scope)) {
+        let place = item.node.place;
+        reader.report.error_with_help(Code::UnknownReference, place, &item.path, message, help);
+        return;
+    }
     let unknown = names.iter().find(|name| name.split('.').next() != Some(EVENT));
     if let Some(unknown) = unknown {
         let message =

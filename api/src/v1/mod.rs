@@ -122,7 +122,7 @@ routes! {
     "/v1/workflows/{name}/trend": get VIEWER trend::get => 200 TrendView;
     "/v1/workflows/{name}/pause": post OPERATOR pause::workflow(Attribution) => 200 WorkflowAccepted;
     "/v1/workflows/{name}/resume": post OPERATOR pause::resume_workflow(Empty) => 200 WorkflowAccepted;
-    "/v1/workflows/{name}/triggers/{trigger}": post ANYONE trigger::fire(Value) => 201 Started;
+    "/v1/workflows/{name}/triggers/{trigger}": post ANYONE trigger::fire(Value) => 201 Started | 200 IgnoredEvent;
     "/v1/workflows/{name}/runs":
         get VIEWER listing::of_workflow => 200 Page<RunView>,
         post OPERATOR start::stored(StartRunRequest, VersionSelector) => 201 Started | 200 Preview;

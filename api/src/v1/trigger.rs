@@ -1,16 +1,21 @@
 //! Inbound webhook triggers.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use axum::http::HeaderName;
+use axum::Json as Body;
+use axum::http::{HeaderMap, HeaderName, header};
+use axum::response::IntoResponse;
+use quorate_expression::parse_json;
 use quorate_model::command::RefuseEvent;
 use quorate_model::plan::ResolvedTrigger;
 use quorate_model::workflow::EventSource;
 use quorate_model::{Command, Name, RunId, SettingKind};
-use quorate_spec::{Event, run_of_event};
+use quorate_spec::{Diagnostic, Event, Severity, run_of_event};
 use quorate_wire::encoding::{base64, hex};
 use quorate_wire::error::Code;
 use quorate_wire::time::now;
+use quorate_wire::view::IgnoredEvent;
 use serde::de::IgnoredAny;
 use serde_json::{Value, json};
 use uuid::Uuid;
@@ -34,6 +39,15 @@ const SIGNATURE: HeaderName = HeaderName::from_static("webhook-signature");
 /// GitHub and Gitea header. The signature covers only the body.
 const HUB_SIGNATURE: HeaderName = HeaderName::from_static("x-hub-signature-256");
 
+/// The kind of a GitHub event, such as `push`.
+const GITHUB_EVENT: HeaderName = HeaderName::from_static("x-github-event");
+
+/// The start of a form in which GitHub sends its JSON.
+const PAYLOAD: &[u8] = b"payload=";
+
+/// The most fields of a form. A body with more is passed on as a string.
+const FORM_FIELDS_MAX: usize = 1_000;
+
 /// A webhook's signed content and signatures.
 struct Signed {
     /// The event ID. It is covered by the signature.
@@ -44,7 +58,9 @@ struct Signed {
 }
 
 /// `POST /v1/workflows/{name}/triggers/{trigger}`: trigger a run with a signed webhook. Each event
-/// starts at most one run. The request body is available as `event.body`.
+/// starts at most one run. The request is available as `event.body` and `event.headers`. The body
+/// may have up to 4 MiB. A GitHub ping, or an event that fails the trigger's `when` condition,
+/// starts no run and gets status 200.
 pub(super) async fn fire(
     Path((name, trigger)): Path<(Name, Name)>,
     write: WriteRequest,
@@ -70,13 +86,23 @@ pub(super) async fn fire(
         let detail = format!("the signature does not match secret {secret}");
         return Err(ApiError::new(Code::BadSignature, detail));
     }
-    let body = serde_json::from_slice(&write.body)
-        .unwrap_or_else(|_| Value::from(String::from_utf8_lossy(&write.body)));
-    let about = json!({"id": id, "body": body});
+    let body = decode_body(&write.context.headers, &write.body);
+    if is_ping(&write.context.headers, &body) {
+        return ignored("the request is a GitHub ping, and its signature is valid");
+    }
+    let mut about = json!({"id": id, "headers": shown_headers(&write.context.headers)});
+    about["body"] = body;
+    let is_accepted = found.accepts(&about).map_err(|error| {
+        vec![Diagnostic::new(Severity::Error, quorate_spec::Code::BadValue, error.to_string())]
+    });
+    if matches!(is_accepted, Ok(false)) {
+        return ignored("the trigger's `when` condition is false");
+    }
     let event = Event { id, about, logical_time: now(), since: now(), depth: 0 };
     let key = event.key(&found);
     let vars = app.with_state(|state| state.settings(SettingKind::Variable));
-    let start = run_of_event(&found, RunId(Uuid::now_v7()), event, &vars).map_err(refused);
+    let start = is_accepted.and_then(|_| run_of_event(&found, RunId(Uuid::now_v7()), event, &vars));
+    let start = start.map_err(refused);
     let mut write = write;
     write.key = Some(key);
     // The caller is identified by the name of the secret.
@@ -97,6 +123,62 @@ pub(super) async fn fire(
         }
     }
     begun
+}
+
+/// Answers with success, so that the sender neither retries nor reports a failed delivery.
+fn ignored(reason: &str) -> ApiResult {
+    Ok(Body(IgnoredEvent { ignored: reason.to_owned() }).into_response())
+}
+
+/// Whether this is the test request that GitHub sends when a webhook is created. The body is checked
+/// too, because the header is not signed and could be changed in a replay.
+fn is_ping(headers: &HeaderMap, body: &Value) -> bool {
+    headers.get(GITHUB_EVENT).is_some_and(|kind| kind == "ping")
+        || ["zen", "hook_id", "hook"].iter().all(|field| body.get(field).is_some())
+}
+
+/// Returns the value of `event.body`: JSON, the JSON in a form's `payload` field, the fields of any
+/// other form, or else the body as a string.
+fn decode_body(headers: &HeaderMap, body: &[u8]) -> Value {
+    // JSON comes first, because `curl --data` declares every body as a form.
+    let payload = || {
+        let is_only_field = body.starts_with(PAYLOAD) && !body.contains(&b'&');
+        let (_, json) = form_urlencoded::parse(body).next().filter(|_| is_only_field)?;
+        parse_json(&json).ok()
+    };
+    let decoded = str::from_utf8(body).ok().and_then(|text| parse_json(text).ok()).or_else(payload);
+    decoded.or_else(|| form(headers, body)).unwrap_or_else(|| String::from_utf8_lossy(body).into())
+}
+
+/// Decodes a form into a map. A repeated field becomes a list.
+fn form(headers: &HeaderMap, body: &[u8]) -> Option<Value> {
+    let media = headers.get(header::CONTENT_TYPE)?.to_str().ok()?.split(';').next()?.trim();
+    let mut pairs = body.split(|byte| *byte == b'&').enumerate();
+    let is_form = media.eq_ignore_ascii_case("application/x-www-form-urlencoded")
+        && pairs.all(|(at, pair)| at < FORM_FIELDS_MAX && pair.contains(&b'='));
+    if !is_form {
+        return None;
+    }
+    let mut fields: BTreeMap<String, Vec<Value>> = BTreeMap::new();
+    for (name, value) in form_urlencoded::parse(body) {
+        fields.entry(name.into_owned()).or_default().push(value.into());
+    }
+    let fields = fields.into_iter().map(|(name, mut values)| {
+        (name, if values.len() == 1 { values.remove(0) } else { Value::Array(values) })
+    });
+    Some(fields.collect())
+}
+
+/// Returns the value of `event.headers`. The values of a repeated header are joined with commas.
+fn shown_headers(headers: &HeaderMap) -> Value {
+    let names = headers.keys().filter(|name| Event::shows_header(name.as_str()));
+    let shown = names.map(|name| {
+        let values = headers.get_all(name).iter();
+        let values: Vec<_> =
+            values.map(|value| String::from_utf8_lossy(value.as_bytes())).collect();
+        (name.as_str(), values.join(", "))
+    });
+    shown.collect()
 }
 
 /// Extracts the signature in either supported scheme.
@@ -132,7 +214,7 @@ fn signed(write: &WriteRequest) -> Result<Signed, ApiError> {
     })?;
     // A Standard Webhooks message is neither JSON nor such a form, so a captured one cannot be
     // replayed under this scheme.
-    let is_meant = write.body.starts_with(b"payload=")
+    let is_meant = write.body.starts_with(PAYLOAD)
         || serde_json::from_slice::<IgnoredAny>(&write.body).is_ok();
     if !is_meant {
         let detail =

@@ -3,8 +3,8 @@
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use axum::http::Method;
-use quorate_model::DurationMs;
-use serde_json::json;
+use quorate_model::{DurationMs, FormatVersion};
+use serde_json::{Value, json};
 
 use crate::site::{Answer, Site};
 
@@ -130,6 +130,20 @@ async fn changing_the_path_of_a_file_trigger_ignores_older_files() {
     assert!(seen[0].is_string() && seen[0] == seen[1] && seen[1] != seen[2], "{seen:?}");
 }
 
+/// Otherwise the files that the old condition filtered out would start runs after a restart.
+#[tokio::test]
+async fn changing_the_condition_of_a_file_trigger_ignores_older_files() {
+    let site = Site::new();
+    let mut seen = Vec::new();
+    for size in [10, 0] {
+        let text = format!("triggers: [{{file: /in/*, when: event.size > {size}}}]\nrun: echo");
+        site.put_yaml("/v1/workflows/inbox", &[], &text).await;
+        seen.push(site.get("/v1/workflows/inbox").await.is(200)["triggers"][0]["since"].clone());
+        site.bare.pass(DurationMs(1_000));
+    }
+    assert!(seen[0].is_string() && seen[0] != seen[1], "{seen:?}");
+}
+
 /// A captured request without a timestamp can be replayed at any time.
 #[tokio::test]
 async fn event_replayed_after_days_is_rejected() {
@@ -139,4 +153,143 @@ async fn event_replayed_after_days_is_rejected() {
     site.bare.pass(DurationMs(3 * 24 * 3_600_000));
     send(&site, &hub, "{\"id\": 1}").await.refused(409, "event-repeated");
     send(&site, &hub, "{\"id\": 2}").await.is(201);
+}
+
+const GITHUB: &str = "\
+name: orders
+params: {seen: {type: map, default: {}}}
+triggers:
+  - {webhook: HOOK, params: {seen: \"${{ event }}\"}}
+run: echo
+";
+
+const FORM: (&str, &str) = ("content-type", "application/x-www-form-urlencoded");
+const HUB: (&str, &str) = ("x-hub-signature-256", SIGNED_HUB);
+
+async fn site_of(workflow: &str) -> Site {
+    let site = Site::new();
+    site.put_yaml("/v1/workflows/orders", &[], workflow).await.is(201);
+    site
+}
+
+/// Sends a request that starts a run, and returns the run's parameter `seen`.
+async fn seen(site: &Site, headers: &[(&str, &str)], body: &str) -> Value {
+    let started = send(site, headers, body).await.is(201);
+    let run = site.get(&format!("/v1/runs/{}", started["id"].as_str().unwrap())).await.is(200);
+    run["params"]["seen"].clone()
+}
+
+#[tokio::test]
+async fn github_ping_is_acknowledged_without_a_run() {
+    let site = site_of(GITHUB).await;
+    let (ping, push) = (("x-github-event", "ping"), ("x-github-event", "push"));
+    let body = r#"{"zen":"Hello.","hook_id":1,"hook":{}}"#;
+    let form = format!("payload={}", body.replace('"', "%22"));
+    for (kind, body) in [(ping, body), (ping, &form), (ping, "{}"), (push, body)] {
+        let answer = send(&site, &[HUB, kind], body).await.is(200);
+        assert!(answer["ignored"].as_str().unwrap().contains("ping"), "{answer}");
+    }
+    // A ping with the wrong secret must fail, or the setup would look correct.
+    let wrong = ("x-hub-signature-256", "sha256=00");
+    send(&site, &[wrong, ping], body).await.refused(401, "bad-signature");
+    assert_eq!(site.bare.live_runs(), 0);
+}
+
+#[tokio::test]
+async fn form_is_decoded() {
+    let site = site_of(GITHUB).await;
+    let form = "payload=%7B%22title%22%3A%22caf%C3%A9+a%2Bb+%26+c%22%7D";
+    assert_eq!(seen(&site, &[HUB, FORM], form).await["body"], json!({"title": "café a+b & c"}));
+    // `curl --data` declares JSON and plain text as a form too.
+    assert_eq!(seen(&site, &[HUB, FORM], r#"{"a":"b=c+d"}"#).await["body"], json!({"a": "b=c+d"}));
+    let now = seconds().to_string();
+    for (id, body, expected) in [
+        ("e1", "to=a+b&tag=01&tag=2", json!({"to": "a b", "tag": ["01", "2"]})),
+        ("e2", "plain text", json!("plain text")),
+        ("e3", &["a="; 1_001].join("&"), json!(["a="; 1_001].join("&"))),
+    ] {
+        let headers =
+            [("webhook-id", id), ("webhook-timestamp", &now), ("webhook-signature", SIGNED), FORM];
+        assert_eq!(seen(&site, &headers, body).await["body"], expected);
+    }
+}
+
+#[tokio::test]
+async fn event_has_headers_but_no_credentials() {
+    let site = site_of(GITHUB).await;
+    let headers = [
+        HUB,
+        ("X-GitHub-Event", "push"),
+        ("x-event-key", "repo:push"),
+        ("x-hub-signature", "sha1=00"),
+        ("proxy-authorization", "Basic eDp5"),
+        ("cookie", "a=b"),
+        ("x-api-key", "k"),
+        ("x-gitlab-token", "t"),
+    ];
+    let event = seen(&site, &headers, "{}").await;
+    let shown = &event["headers"];
+    assert_eq!(shown["x-github-event"], "push");
+    assert_eq!(shown["x-event-key"], "repo:push");
+    for (name, _) in [&headers[..1], &headers[3..]].concat() {
+        assert!(shown.get(name).is_none(), "{shown}");
+    }
+}
+
+const MAIN_ONLY: &str = "\
+name: orders
+params: {seen: none}
+triggers:
+  - webhook: HOOK
+    when: event.headers['x-github-event'] == 'push' and event.body.ref == 'main'
+    params: {seen: \"${{ event.body.after }}\"}
+run: echo
+";
+
+#[tokio::test]
+async fn condition_selects_the_events_that_start_runs() {
+    let site = site_of(MAIN_ONLY).await;
+    let trigger = async || site.get("/v1/workflows/orders").await.is(200)["triggers"][0].clone();
+    let (push, issue) = (("x-github-event", "push"), ("x-github-event", "issues"));
+    // Neither has the field that `params` reads.
+    for (kind, body) in [(issue, "{}"), (push, r#"{"ref": "topic"}"#)] {
+        let answer = send(&site, &[HUB, kind], body).await.is(200);
+        assert_eq!(answer["ignored"], "the trigger's `when` condition is false");
+    }
+    assert_eq!((site.bare.live_runs(), &trigger().await["refusal"]), (0, &Value::Null));
+    assert_eq!(seen(&site, &[HUB, push], r#"{"ref": "main", "after": "abc"}"#).await, "abc");
+
+    // A condition that cannot be evaluated is reported, not taken as false.
+    send(&site, &[HUB, push], r#"{"other": 1}"#).await.refused(422, "validation");
+    let trigger = trigger().await;
+    assert!(trigger["refusal"].as_str().unwrap().contains("when: "), "{trigger}");
+    assert!(trigger["when"].as_str().unwrap().ends_with("event.body.ref == 'main'"), "{trigger}");
+}
+
+#[tokio::test]
+async fn body_may_be_as_large_as_the_stated_limit() {
+    let site = site_of(MAIN_ONLY).await;
+    let body = |bytes: usize| {
+        let start = r#"{"ref": "main", "after": "abc", "rest": ""#;
+        format!("{start}{}\"}}", "x".repeat(bytes - start.len() - 2))
+    };
+    let (headers, limit) = ([HUB, ("x-github-event", "push")], quorate_api::BODY_BYTES_MAX);
+    assert_eq!(seen(&site, &headers, &body(limit)).await, "abc");
+    let answer = send(&site, &headers, &body(limit + 1)).await.is(413);
+    assert_eq!(answer["detail"], "the request body exceeds the limit of 4 MiB");
+}
+
+/// Nodes of format 1 would ignore the condition, and have no headers to offer.
+#[test]
+fn condition_and_headers_need_cluster_version_2() {
+    for (keys, format) in [
+        ("params: {a: \"${{ event.body.headers }}\"}", FormatVersion::V1),
+        ("params: {a: \"${{ event.headers.host | default('') }}\"}", FormatVersion::V2),
+        ("params: {a: \"${{ event['headers']['host'] }}\"}", FormatVersion::V2),
+        ("when: event.body.ok", FormatVersion::V2),
+    ] {
+        let text = format!("params: {{a: x}}\ntriggers: {{webhook: HOOK, {keys}}}\nrun: echo");
+        let parsed = quorate_spec::parse(&text, Some("w")).unwrap();
+        assert_eq!(FormatVersion::required_by(&parsed.definition), format, "{keys}");
+    }
 }

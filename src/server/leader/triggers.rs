@@ -2,6 +2,7 @@
 
 use quorate_api::spec::{Event, one_line, run_of_event};
 use quorate_model::command::{FireTrigger, StartRun};
+use quorate_model::format::Since;
 use quorate_model::plan::{ResolvedTrigger, event_of_run};
 use quorate_model::{CHAIN_MAX, Command, Name, RunId, Settings, Trigger};
 use quorate_raft::Node;
@@ -16,18 +17,26 @@ pub(super) type Due = (RunId, (Name, Name), Option<ResolvedTrigger>);
 pub(super) fn fire(node: &Node, due: Due, vars: &Settings) -> Command {
     let (of, (workflow, trigger), found) = due;
     let start = found.ok_or_else(|| "the trigger no longer exists".to_owned());
-    let start = start.and_then(|found| start_run(node, of, &found, vars)).map(Box::new);
-    Command::FireTrigger(FireTrigger { of, workflow, trigger, start })
+    let start = start.and_then(|found| start_run(node, of, &found, vars)).transpose();
+    let is_filtered = Since(start.is_none());
+    let start = start.unwrap_or_else(|| Err("the `when` condition is false".to_owned()));
+    let start = start.map(Box::new);
+    Command::FireTrigger(FireTrigger { of, workflow, trigger, start, is_filtered })
 }
 
+/// Returns `None` if the trigger's `when` condition is false.
 fn start_run(
     node: &Node,
     of: RunId,
     found: &ResolvedTrigger,
     vars: &Settings,
-) -> Result<StartRun, String> {
+) -> Result<Option<StartRun>, String> {
     let ended = find_run(node, of).map_err(|error| error.to_string())?;
     let ended = ended.ok_or_else(|| format!("run {of} is no longer in the history"))?;
+    let about = event_of_run(&ended);
+    if !found.accepts(&about).map_err(|error| error.to_string())? {
+        return Ok(None);
+    }
     let depth = match &ended.run.trigger {
         Trigger::Event { depth, .. } => depth.saturating_add(1),
         Trigger::Manual
@@ -44,7 +53,7 @@ fn start_run(
     }
     let event = Event {
         id: of.to_string(),
-        about: event_of_run(&ended),
+        about,
         logical_time: ended.run.logical_time,
         since: ended.run.data_since(),
         depth,
@@ -52,5 +61,5 @@ fn start_run(
     let start = run_of_event(found, RunId(Uuid::now_v7()), event, vars).map_err(one_line)?;
     // A run triggered by a preemptible run is preemptible too.
     let priority = ended.run.is_preemptible().then_some(ended.run.priority);
-    Ok(StartRun { priority, ..start })
+    Ok(Some(StartRun { priority, ..start }))
 }

@@ -66,7 +66,7 @@ pub use task::{
 pub use token::{CallerView, NewToken, TokenView};
 pub use transition::{Transition, TransitionKey, TransitionView};
 pub use trend::{DayView, TrendBucketView, TrendView, decile};
-pub use trigger::{EventView, TriggerView};
+pub use trigger::{EventView, IgnoredEvent, TriggerView};
 pub use upgrade::{MemberVersionView, UpgradeView};
 pub use wait::PollView;
 pub use worker::{DrainView, QuarantineView, WorkerAccepted, WorkerState, WorkerView};

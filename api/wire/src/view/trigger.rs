@@ -14,7 +14,7 @@ pub struct TriggerView {
     /// Trigger name, unique within the workflow.
     #[cfg_attr(feature = "schema", schemars(with = "crate::schema::Name"))]
     pub name: Name,
-    /// Human-readable description of the event.
+    /// Human-readable description of the event, with the trigger's condition if it has one.
     pub when: String,
     /// Parameters for the runs. Strings may be templates that refer to `event`.
     #[serde(default)]
@@ -33,12 +33,13 @@ pub struct TriggerView {
 impl TriggerView {
     /// Combines a trigger's definition with its status in the latest version.
     pub(super) fn of(spec: &TriggerDefinition, workflow: &Workflow) -> Self {
-        let TriggerDefinition { name, source, params } = spec;
+        let TriggerDefinition { name, source, params, when: condition, .. } = spec;
+        let condition = condition.as_deref().map(|text| format!(", when {}", text.trim()));
         let state = workflow.triggers.get(name);
         let refusal = state.and_then(|state| state.refusal.as_ref());
         Self {
             name: name.clone(),
-            when: when(source),
+            when: when(source) + &condition.unwrap_or_default(),
             params: params.value(),
             since: state.map(|state| Time(state.since.at)),
             refusal: refusal
@@ -62,6 +63,14 @@ fn when(source: &EventSource) -> String {
             format!("a file {path}{left}, polled every {}", Span(*every))
         }
     }
+}
+
+/// A valid webhook request that starts no run.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct IgnoredEvent {
+    /// Why no run started: the request is a ping, or the trigger's `when` condition is false.
+    pub ignored: String,
 }
 
 /// The event that started a run.

@@ -58,12 +58,17 @@ impl State {
             self.workflows.get_mut(workflow).map(|found| std::mem::take(&mut found.triggers));
         let mut before = before.unwrap_or_default();
         let earlier = self.previous_triggers(workflow);
-        let is_unchanged = |name: &Name, source: &EventSource| {
-            earlier.iter().any(|one| one.name == *name && one.source.watches_same_events(source))
+        let is_unchanged = |new: &TriggerDefinition| {
+            earlier.iter().any(|old| {
+                old.name == new.name
+                    && old.when == new.when
+                    && old.source.watches_same_events(&new.source)
+            })
         };
-        for TriggerDefinition { name, source, .. } in definitions {
+        for definition in definitions {
+            let is_unchanged = is_unchanged(&definition);
+            let TriggerDefinition { name, source, .. } = definition;
             let id = (workflow.clone(), name.clone());
-            let is_unchanged = is_unchanged(&name, &source);
             match source {
                 EventSource::Webhook { .. } => {}
                 EventSource::File { .. } => drop(self.file_triggers.insert(id)),
@@ -73,7 +78,7 @@ impl State {
             }
             let state = match before.remove(&name) {
                 Some(state) if is_unchanged => state,
-                // The source changed, so ignore events from before this version.
+                // The source or the condition changed, so ignore events from before this version.
                 other => TriggerState {
                     since,
                     refusal: None,

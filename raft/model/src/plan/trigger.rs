@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use quorate_expression::{Context, with_task_fuel};
+use quorate_expression::{Context, evaluate_condition, with_task_fuel};
 use serde_json::{Value, json};
 
 use super::expression::{RenderPass, TemplateError, render_outputs};
@@ -41,6 +41,21 @@ impl ResolvedTrigger {
     #[must_use]
     pub fn definition(&self) -> Option<&TriggerDefinition> {
         self.definition.triggers.iter().find(|trigger| trigger.name == self.name)
+    }
+
+    /// Whether `event` meets the trigger's `when` condition. Without a condition, every event does.
+    ///
+    /// # Errors
+    ///
+    /// If the condition fails to evaluate.
+    pub fn accepts(&self, event: &Value) -> Result<bool, TemplateError> {
+        let Some(when) = self.definition().and_then(|trigger| trigger.when.as_deref()) else {
+            return Ok(true);
+        };
+        let mut context = Context::default();
+        context.set("event", event);
+        evaluate_condition(when, &context)
+            .map_err(|reason| TemplateError { place: "when".to_owned(), reason })
     }
 
     /// Evaluates the parameters for a run triggered by `event`, as a JSON object.

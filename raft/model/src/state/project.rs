@@ -93,7 +93,13 @@ impl State {
         // The definition of a `for_each` run holds neither workspaces nor environments.
         let owner = for_each_task(run).and_then(|task| self.runs.get(&task.run)).unwrap_or(run);
         let definition = self.definition(owner.definition);
-        let format = FormatVersion::required_by(&(&run.workflow, definition));
+        // Workers never see triggers. Copying a definition is costly, so do it only if they matter.
+        let format = if FormatVersion::required_by(&definition.triggers) > FormatVersion::V1 {
+            let rest = Definition { triggers: Vec::new(), ..Definition::clone(definition) };
+            FormatVersion::required_by(&(&run.workflow, rest))
+        } else {
+            FormatVersion::required_by(&(&run.workflow, definition))
+        };
         if self.is_run_input(id) || self.may_use_setup(definition) {
             format.max(FormatVersion::V2)
         } else {

@@ -29,6 +29,7 @@
 
 use std::collections::BTreeMap;
 
+use quorate_model::format::Since;
 use quorate_model::workflow::{
     Action, Approval, Arm, Call, Definition, Dependency, EventSource, ExpectedResult, ForEach,
     Input, Node, OnTimeout, OnWaitTimeout, Param, ParamKind, Poll, PoolShare, RetryCause, Rules,
@@ -198,13 +199,15 @@ fn call(text: &str) -> Result<Call, String> {
     })
 }
 
-/// A trigger for runs of a workflow: `NAME`, or `NAME/failed`.
+/// A trigger for runs of a workflow: `NAME`, or `NAME/failed`. `?CONDITION` may follow.
 #[allow(dead_code, reason = "not every test has triggers")]
 pub(crate) fn trigger(text: &str) -> TriggerDefinition {
+    let (text, when) = text.split_once('?').map_or((text, None), |(text, when)| (text, Some(when)));
     let (workflow, word) = text.split_once('/').unwrap_or((text, ""));
     let wanted = if word == "failed" { ExpectedResult::Failed } else { ExpectedResult::Succeeded };
     let source = EventSource::Runs { workflow: name(workflow), wanted };
-    TriggerDefinition { name: name("main"), source, params: Json::new(&json!({})) }
+    let when = Since(when.map(str::to_owned));
+    TriggerDefinition { when, ..TriggerDefinition::new(name("main"), source) }
 }
 
 fn wait(text: &str) -> Result<Wait, String> {

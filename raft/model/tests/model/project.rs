@@ -5,7 +5,8 @@ use quorate_model::command::{PutBundle, PutSetting, StartRun, WorkflowSource};
 use quorate_model::format::Since;
 use quorate_model::workflow::validate::{DefinitionError, TASKS_MAX};
 use quorate_model::workflow::{
-    Definition, INPUTS_MAX, Input, PATH_BYTES_MAX, PATH_ENTRIES_MAX, WorkspaceSpec,
+    Definition, INPUTS_MAX, Input, PATH_BYTES_MAX, PATH_ENTRIES_MAX, TriggerDefinition,
+    WorkspaceSpec,
 };
 use quorate_model::{
     Command, FormatVersion, NAME_CHARS_MAX, Name, Rejection, RunId, ScheduleId, SettingValue,
@@ -54,6 +55,11 @@ fn format_1_refuses_every_addition() {
     assert_needs_format_2(&PutSetting { name: name("e"), value, expected: None });
     assert_needs_format_2(&Rejection::NoSuchBundle { bundle: bundle_id(1) });
     assert_needs_format_2(&DefinitionError::BadWorkspace { id: name("a"), why: String::new() });
+    assert_needs_format_2(&notation::trigger("up?true"));
+    assert_needs_format_2(&TriggerDefinition {
+        reads_headers: Since(true),
+        ..notation::trigger("up")
+    });
     assert_needs_format_2(&name("抽取"));
     assert_needs_format_2(&"etl:夜间".parse::<ScheduleId>().unwrap());
     assert_needs_format_2(&"日报-*".parse::<WorkflowPattern>().unwrap());

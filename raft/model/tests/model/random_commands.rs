@@ -13,6 +13,7 @@ use quorate_model::command::{
     SetBackfillStatus, SetEligibility, SetPool, SkipTask, StartBackfill, StartChild, StartRun,
     TakeBranch, TakeOutputs, TickDecision, WorkflowSource,
 };
+use quorate_model::format::Since;
 use quorate_model::workflow::{Action, Resources, Term};
 use quorate_model::{
     Actor, AlertKind, AlertRule, Amendment, Attempt, Attribution, BackfillStatus, BackfillTime,
@@ -481,7 +482,8 @@ impl RandomCommands {
             let (reason, is_meant) = ("x".repeat(self.rng.index(8)), self.rng.percent(50));
             return Command::RefuseEvent(RefuseEvent { workflow, trigger, reason, is_meant });
         }
-        Command::FireTrigger(FireTrigger { of, workflow, trigger, start })
+        let is_filtered = Since(false);
+        Command::FireTrigger(FireTrigger { of, workflow, trigger, start, is_filtered })
     }
 
     /// Makes a worker ineligible for tasks, or eligible again.

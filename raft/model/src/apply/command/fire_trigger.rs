@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 use super::{RefuseEvent, StartRun};
 use crate::apply::output::Output;
 use crate::apply::stored_text;
+use crate::format::Since;
 use crate::state::State;
 use crate::types::id::{Name, RunId};
 use crate::types::rejection::Rejection;
@@ -21,13 +22,21 @@ pub struct FireTrigger {
     pub trigger: Name,
     /// The run to start, or the reason it cannot start.
     pub start: Result<Box<StartRun>, String>,
+    /// Whether the trigger's `when` condition is false. The event is then consumed without a run, a
+    /// refusal or an alert, and `start` is ignored.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub is_filtered: Since<2, bool>,
 }
 
 impl FireTrigger {
     pub(super) fn apply(self, state: &mut State, output: &mut Output) -> Result<Reply, Rejection> {
-        let Self { of, workflow, trigger, start } = self;
+        let Self { of, workflow, trigger, start, is_filtered } = self;
         if !state.due_triggers.remove(&(of, (workflow.clone(), trigger.clone()))) {
             return Err(Rejection::NotTriggered { workflow, run: of });
+        }
+
+        if *is_filtered {
+            return Ok(Reply::Done);
         }
 
         // This entry consumes the event, whether or not the run starts.

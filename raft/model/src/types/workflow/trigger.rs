@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::ExpectedResult;
+use crate::format::Since;
 use crate::types::id::{DurationMs, Json, Name};
 
 /// A trigger that starts a run for each event.
@@ -14,6 +15,22 @@ pub struct TriggerDefinition {
     pub source: EventSource,
     /// The parameters of the runs, as a JSON object. Strings may be templates that use `event`.
     pub params: Json,
+    /// A condition on `event`. An event for which it is false starts no run.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub when: Since<2, Option<String>>,
+    /// Whether a template reads `event.headers`. Nodes of format 1 do not provide the headers, so
+    /// this keeps the trigger out of a cluster that may still have such nodes.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub reads_headers: Since<2, bool>,
+}
+
+impl TriggerDefinition {
+    /// Creates a trigger that starts a run without parameters for every event.
+    #[must_use]
+    pub fn new(name: Name, source: EventSource) -> Self {
+        let params = Json::new(&serde_json::json!({}));
+        Self { name, source, params, when: Since(None), reads_headers: Since(false) }
+    }
 }
 
 /// The source of a trigger's events.

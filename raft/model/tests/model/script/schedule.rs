@@ -4,6 +4,7 @@ use quorate_model::command::{
     AdvanceSchedule, BackfillSegment, FireTrigger, RefuseEvent, SetBackfillStatus, StartBackfill,
     StartRun, TickDecision, WorkflowSource,
 };
+use quorate_model::format::Since;
 use quorate_model::{
     Attribution, BackfillTime, Command, DurationMs, Json, Name, ScheduleId, SkipReason, Trigger,
     UnixMs, Upcoming,
@@ -69,7 +70,8 @@ impl Script {
             Some(reason) => Err(reason.to_owned()),
             None => Ok(Box::new(start)),
         };
-        Ok(FireTrigger { of, workflow, trigger, start })
+        let is_filtered = Since(take(args, "filtered")?.unwrap_or(false));
+        Ok(FireTrigger { of, workflow, trigger, start, is_filtered })
     }
 
     /// Fires a file trigger, as the node that finds the file would.
