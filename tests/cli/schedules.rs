@@ -54,6 +54,53 @@ fn previews_a_cron_expression_without_a_server() {
 }
 
 #[test]
+fn preview_warns_where_dialects_disagree() {
+    let user = User::new();
+    let next = |flags: &str| {
+        let line = format!("quorate schedule next --from 2027-01-01 --count 2 -q {flags}");
+        let mut command = user.command(&line);
+        Running::of(command.args(["--cron", "0 16 */2 * SAT"]).stdin(Stdio::null())).ends().exits(0)
+    };
+    next("").prints("2027-01-01T16").prints_stderr("dialect: vixie");
+    let vixie = next("--dialect vixie");
+    assert_eq!(vixie.err, "");
+    vixie.prints("2027-01-09T16").prints("2027-01-23T16");
+}
+
+#[test]
+fn trigger_conditions_filter_runs_and_files() {
+    let _gate = Gate::one();
+    let mut user = User::new();
+    let _server = Server::start(&mut user);
+    let inbox = user.home.path().join("inbox");
+    std::fs::create_dir(&inbox).unwrap();
+    let up = user.file("up.yaml", "name: up\nparams: {rows: 0}\ntasks: [{id: a, noop: true}]\n");
+    let down = format!(
+        "name: down\ntasks: [{{id: a, noop: true}}]\ntriggers:\n\
+         - {{workflow: up, when: event.params.rows > 0}}\n\
+         - {{name: inbox, file: {}/*.csv, poll: 1s, when: event.size > 0}}\n",
+        inbox.display()
+    );
+    let down = user.file("down.yaml", &down);
+    user.run(&format!("quorate apply -f {up}")).exits(0);
+    user.run(&format!("quorate apply -f {down}")).exits(0);
+
+    // Each filtered event comes first, so it has been handled once the other has started its run.
+    user.run("quorate submit up --wait").exits(0);
+    user.run("quorate submit up -p rows=1 --wait").exits(0);
+    std::fs::write(inbox.join("a.csv"), "").unwrap();
+    std::fs::write(inbox.join("b.csv"), "1").unwrap();
+    let runs = until("a file has started a run", || {
+        let runs = user.run("quorate ls --workflow down -o json").exits(0).out;
+        let count = serde_json::from_str::<Value>(&runs).unwrap()["items"].as_array()?.len();
+        (count >= 2 && runs.contains("b.csv")).then_some((count, runs))
+    });
+    assert!(runs.0 == 2 && !runs.1.contains("a.csv"), "{}", runs.1);
+    let workflow = user.run("quorate get workflow/down -o json").exits(0).out;
+    assert!(workflow.contains("event.size > 0") && !workflow.contains("refusal"), "{workflow}");
+}
+
+#[test]
 fn a_schedule_starts_runs_and_explains_them() {
     let _gate = Gate::one();
     let mut user = User::new();

@@ -2,7 +2,10 @@
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+mod cron;
 mod golden;
 mod limits;
 mod params;
+mod pasted;
 mod project;
+mod values;

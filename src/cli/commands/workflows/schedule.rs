@@ -72,7 +72,7 @@ pub(crate) struct NextArgs {
     /// Time zone of the cron expression
     #[arg(long, value_name = "ZONE", requires = "cron")]
     timezone: Option<String>,
-    /// Cron dialect: posix or quartz
+    /// Cron dialect: posix, vixie or quartz
     #[arg(long, requires = "cron")]
     dialect: Option<String>,
     /// How to treat times that daylight saving skips or repeats: shift, skip, first, last, both
@@ -328,11 +328,18 @@ fn pattern(cron: &str, args: &NextArgs) -> anyhow::Result<Parsed> {
     }
     let document = json!({"schedule": schedule, "run": "true"}).to_string();
     let name = args.workflow.as_deref().unwrap_or("pattern");
-    spec::parse(&document, Some(name)).map_err(|found| {
+    let parsed = spec::parse(&document, Some(name)).map_err(|found| {
         let first = found.into_iter().find(|found| found.severity == Severity::Error);
         let Diagnostic { message, help, .. } = first.expect("a rejected file has an error");
-        Failure::new(Exit::Usage, message).hint(help.unwrap_or_default()).into()
-    })
+        Failure::new(Exit::Usage, message).hint(help.unwrap_or_default())
+    })?;
+    for found in parsed.warnings.iter().filter(|found| found.severity == Severity::Warning) {
+        eprint_line(format_args!("warning: {}", found.message));
+        if let Some(help) = &found.help {
+            eprint_line(format_args!("hint: {help}"));
+        }
+    }
+    Ok(parsed)
 }
 
 /// After storing a version, reports the pending catch-up of its paused schedules.

@@ -1,5 +1,8 @@
 //! The `schedule` and `catchup` keys.
 
+mod cron_advice;
+mod cron_dialect;
+
 use std::collections::BTreeMap;
 
 use quorate_expression::{Cron, Dialect, Zone};
@@ -11,6 +14,7 @@ use quorate_model::workflow::{
 use quorate_model::{DurationMs, Json, MAIN, Name, UnixMs};
 use serde_json::Map;
 
+use self::cron_dialect::Syntax;
 use crate::arguments::typed;
 use crate::diagnostic::{Code, Diagnostic, Severity};
 use crate::document::{Node, Value};
@@ -136,7 +140,8 @@ fn one<'n>(
         calendar: None,
     };
     if let Value::Scalar(_) = item.node.value {
-        declared.timing = pattern(reader, item, Dialect::Posix, around)?;
+        declared.timezone = zone_prefix(reader, item, None).or(declared.timezone);
+        declared.timing = pattern(reader, item, None, around)?;
         declared.clock_change = clock_change(&declared.timing);
         check_params(reader, item.node, &item.path, &declared, around);
         return check_fires(reader, item, declared);
@@ -146,9 +151,12 @@ fn one<'n>(
         let text = reader.fixed(item)?;
         declared.name = reader.name(name::any(text), item.node.place, &item.path)?;
     }
-    if let Some(item) = fields.get("timezone") {
-        declared.timezone = workflow::timezone(reader, item).map(str::to_owned);
+    let own = fields.get("timezone").map(|item| workflow::timezone(reader, item));
+    if let Some(own) = own {
+        declared.timezone = own.map(str::to_owned);
     }
+    let prefix = fields.get("cron").and_then(|item| zone_prefix(reader, item, own.flatten()));
+    declared.timezone = prefix.or(declared.timezone);
     let zone = declared.timezone.as_deref().and_then(Zone::named).unwrap_or_default();
     declared.start =
         fields.get("start").and_then(|item| instant(reader, item, &zone, Zone::unix_ms));
@@ -183,11 +191,12 @@ fn timing<'n>(
     zone: &Zone,
     around: WorkflowSettings<'_>,
 ) -> Option<Timing> {
-    const DIALECTS: [(&str, Dialect); 2] = [("posix", Dialect::Posix), ("quartz", Dialect::Quartz)];
+    const DIALECTS: [(&str, Syntax); 3] =
+        [("posix", Syntax::Posix), ("vixie", Syntax::Vixie), ("quartz", Syntax::Quartz)];
     let dialect = fields.get("dialect").map(|item| reader.one_of(item, &DIALECTS, "dialect"));
     let declared = [fields.get("cron"), fields.get("every"), fields.get("at")];
     match declared {
-        [Some(item), None, None] => pattern(reader, item, dialect.unwrap_or_default(), around),
+        [Some(item), None, None] => pattern(reader, item, dialect, around),
         [None, Some(item), None] => every(reader, item),
         [None, None, Some(item)] => {
             let mut instants = Vec::new();
@@ -226,49 +235,56 @@ fn timing<'n>(
     }
 }
 
-/// `0 2 * * *`, `@daily` or `@every 10m`.
+/// `0 2 * * *`, `@daily` or `@every 10m`. `dialect` is `None` if the file does not set it.
 fn pattern<'n>(
     reader: &mut Reader<'n>,
     item: Item<'n, '_>,
-    dialect: Dialect,
+    dialect: Option<Syntax>,
     around: WorkflowSettings<'_>,
 ) -> Option<Timing> {
-    let text = reader.short(item)?;
-    if let Some(period) = text.trim().strip_prefix("@every ") {
+    let (_, text) = cron_dialect::split_zone(reader.short(item)?);
+    let place = item.node.place;
+    if let Some(period) = text.strip_prefix("@every ") {
         let period = duration::parse(period).map_err(|(message, help)| {
-            let place = item.node.place;
             reader.report.error_with_help(Code::BadDuration, place, &item.path, message, help);
         });
         return at_least(reader, item, period.ok()?);
     }
     // A standard cron alias.
-    let text = if text.trim() == "@midnight" { "@daily" } else { text };
-    let pattern = cron_hash::expand(text, around.workflow);
-    if let Err(error) = Cron::read(&pattern, dialect) {
-        let (message, help) = match text.trim() {
-            "@reboot" => (
-                "`@reboot` is not supported, because it is not a time".to_owned(),
-                "use a time such as @daily, or start runs on events with `triggers`".to_owned(),
-            ),
-            text => (error.to_string(), cron_hint(text)),
-        };
-        let place = item.node.place;
+    let text = if text.eq_ignore_ascii_case("@midnight") { "@daily" } else { text };
+    let syntax = dialect.unwrap_or_default();
+    let is_quartz = syntax == Syntax::Quartz;
+    let written = cron_hash::expand(text, around.workflow, is_quartz);
+    let pattern = cron_advice::checked(&written, syntax).map_err(|(message, help)| {
         reader.report.error_with_help(Code::BadValue, place, &item.path, message, help);
-        return None;
+    });
+    let pattern = pattern.ok()?;
+    for (message, help) in cron_advice::warnings(&written, dialect) {
+        let found = Diagnostic::new(Severity::Warning, Code::BadValue, message).with_help(help);
+        reader.report.add(found.at(place.span, item.path.to_string()));
     }
-    Some(Timing::Cron { pattern, is_quartz: dialect == Dialect::Quartz })
+    Some(Timing::Cron { pattern, is_quartz })
 }
 
-/// The hint for an invalid cron expression.
-fn cron_hint(text: &str) -> String {
-    if let Some(period) = text.strip_prefix("every ") {
-        return format!("use @every {}", period.trim());
-    }
-    let mut parts = text.split([' ', ',']);
-    match parts.find(|part| part.starts_with("L-") || part.starts_with("l-")) {
-        Some(part) => format!("{part} is not supported; use L for the last day, or a number"),
-        None => "for example, \"0 2 * * MON-FRI\" runs at 02:00 on weekdays".to_owned(),
-    }
+/// Reads the time zone of a `CRON_TZ=` or `TZ=` prefix. `own` is the schedule's `timezone`.
+fn zone_prefix(reader: &mut Reader<'_>, item: Item<'_, '_>, own: Option<&str>) -> Option<String> {
+    let Value::Scalar(scalar) = &item.node.value else { return None };
+    let zone = cron_dialect::split_zone(&scalar.text).0?;
+    let (code, message, help) = match own {
+        _ if Zone::named(zone).is_none() => (
+            Code::BadValue,
+            format!("unknown time zone {zone:?}"),
+            "use an IANA name, such as `Europe/Paris` or `Asia/Shanghai`",
+        ),
+        Some(own) if own != zone => (
+            Code::Conflict,
+            format!("the pattern sets the time zone {zone}, but `timezone` is {own}"),
+            "remove one of them",
+        ),
+        Some(_) | None => return Some(zone.to_owned()),
+    };
+    reader.report.error_with_help(code, item.node.place, &item.path, message, help);
+    None
 }
 
 fn every<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> Option<Timing> {
