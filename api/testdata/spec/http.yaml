@@ -24,5 +24,6 @@ tasks:
       job:
         poll: "http://jobs/${{ run.id }}"
         every: 2s
+        headers: {X-Day: "${{ params.day }}"}
         done: response.json.state == "done"
         failed: response.json.state == "failed"
