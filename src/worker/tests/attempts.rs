@@ -117,8 +117,9 @@ async fn secrets_reach_the_task_but_not_logs_or_outputs() {
         (dispatch(1, 1, 21), "echo url=$URL >> $QUORATE_OUTPUT"),
         (dispatch(2, 1, 22), "echo ::output url=$(printf $URL | base64)"),
     ] {
-        let (env, secrets) = (start.env.clone(), start.secrets.clone());
-        line.start(StartTask { env, secrets, ..task(at, script) }).await;
+        let mut leak = task(at, script);
+        (leak.env, leak.secrets) = (start.env.clone(), start.secrets.clone());
+        line.start(leak).await;
         let reason = reason(line.outcome().await);
         assert!(reason.starts_with("output \"url\" contains a secret"), "{reason}");
     }
