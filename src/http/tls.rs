@@ -1,5 +1,7 @@
 //! TLS client configuration and certificate verification.
 
+use std::fs::File;
+use std::io;
 use std::sync::Arc;
 
 use serde::Deserialize;
@@ -16,6 +18,10 @@ use tokio_rustls::rustls::{
 
 use super::certificate::verify_trusted;
 use super::failure::Failure;
+use crate::text_file;
+
+/// The maximum size of a PEM file. A system's whole CA bundle has about 200 KiB.
+const PEM_BYTES_MAX: usize = 4 * 1024 * 1024;
 
 /// The `tls` parameter of a task.
 #[derive(Clone, Debug, Deserialize)]
@@ -63,9 +69,10 @@ impl TlsOptions {
         let unusable = |file: &str, error: &dyn std::fmt::Display| {
             Failure::permanent(format!("could not load {file}: {error}"))
         };
-        let chain = CertificateDer::pem_file_iter(cert).and_then(Iterator::collect);
-        let chain = chain.map_err(|error| unusable(cert, &error))?;
-        let secret = PrivateKeyDer::from_pem_file(key).map_err(|error| unusable(key, &error))?;
+        let chain = read_certificates(cert).map_err(|error| unusable(cert, &error))?;
+        let secret = read_pem(key).map_err(|error| unusable(key, &error))?;
+        let secret = PrivateKeyDer::from_pem_slice(&secret);
+        let secret = secret.map_err(|error| unusable(key, &error))?;
         builder.with_client_auth_cert(chain, secret).map_err(|error| unusable(key, &error))
     }
 
@@ -116,8 +123,7 @@ impl TlsOptions {
         let failed = |error: &dyn std::fmt::Display| {
             Failure::permanent(format!("could not load CA certificates from {ca}: {error}"))
         };
-        let found = CertificateDer::pem_file_iter(ca).and_then(Iterator::collect);
-        let certificates: Vec<CertificateDer<'static>> = found.map_err(|error| failed(&error))?;
+        let certificates = read_certificates(ca).map_err(|error| failed(&error))?;
         for certificate in &certificates {
             roots.add(certificate.clone()).map_err(|error| failed(&error))?;
         }
@@ -125,8 +131,25 @@ impl TlsOptions {
     }
 }
 
+/// Reads a PEM file, without its byte-order mark. Comments may be in any encoding.
+fn read_pem(file: &str) -> io::Result<Vec<u8>> {
+    let bytes = text_file::bytes(File::open(file)?, PEM_BYTES_MAX)?;
+    Ok(text_file::decode(&bytes).map_or(bytes, String::into_bytes))
+}
+
+/// Reads a PEM file that holds at least one certificate.
+fn read_certificates(file: &str) -> io::Result<Vec<CertificateDer<'static>>> {
+    let pem = read_pem(file)?;
+    let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&pem).collect();
+    let found = found.map_err(io::Error::other)?;
+    if found.is_empty() {
+        return Err(io::Error::other("the file has no line -----BEGIN CERTIFICATE-----; use PEM"));
+    }
+    Ok(found)
+}
+
 /// Returns advice to append to a handshake error, if there is any.
-pub(super) fn hint(error: &std::io::Error) -> &'static str {
+pub(super) fn hint(error: &io::Error) -> &'static str {
     // rustls has no variant of its own for most of these errors.
     let text = error.to_string();
     if text.contains("UnknownIssuer") || text.contains("CaUsedAsEndEntity") {

@@ -177,6 +177,22 @@ fn server_certificate_is_verified() {
     ask("localhost", &json!({"ca": "/nowhere.pem"})).exits(3).prints("/nowhere.pem");
 }
 
+#[test]
+fn pem_files_may_have_a_byte_order_mark_and_windows_line_ends() {
+    let user = User::new();
+    let saved = |name: &str| {
+        let text = std::fs::read_to_string(file(name)).unwrap();
+        user.file(name, &format!("\u{feff}{}", text.replace('\n', "\r\n")))
+    };
+    let url = format!("https://localhost:{}/", start(true).port());
+    let tls =
+        json!({"ca": saved("ca.pem"), "cert": saved("client.pem"), "key": saved("client-key.pem")});
+    run_child(&user, &json!({"url": url, "tls": tls})).exits(0);
+    run_child(&user, &json!({"url": url, "tls": {"ca": file("key.pem")}}))
+        .exits(1)
+        .prints_stderr("key.pem: the file has no line -----BEGIN CERTIFICATE-----");
+}
+
 /// Creates self-signed certificates in the usual way, which marks them as CAs.
 const SELF_SIGNED: &str = "
 new='openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:prime256v1 -nodes -subj /CN=localhost'
