@@ -35,6 +35,9 @@ async function goOn(list, path) {
         last?.remove()
         last = null
         list.insertAdjacentHTML('beforeend', line)
+        // A progress bar is sent again whenever it changes.
+        const before = list.lastElementChild?.previousElementSibling
+        if (before?.id === list.lastElementChild?.id) before?.remove()
         while (list.childElementCount > ROWS_MAX) list.firstElementChild?.remove()
         // Scroll once per frame.
         cancelAnimationFrame(frame)

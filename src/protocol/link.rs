@@ -46,11 +46,26 @@ where
     O: Serialize + Send + Sync + 'static,
     S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
 {
+    from_connection_with(connection, |_, _| {})
+}
+
+/// Like [`from_connection`], but calls `fit` to adapt each outgoing message to the link's format.
+pub(crate) fn from_connection_with<I, O, S>(
+    connection: Connection<S>,
+    fit: fn(&mut O, FormatVersion),
+) -> Link<I, O>
+where
+    I: DeserializeOwned + Send + 'static,
+    O: Serialize + Send + Sync + 'static,
+    S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
+{
     let (mut ours, mut theirs) = Link::<I, O>::pair();
-    ours.format = connection.format();
+    let format = connection.format();
+    ours.format = format;
     let (mut reader, mut writer) = connection.split();
     platform::spawn(async move {
-        while let Some(message) = theirs.incoming.recv().await {
+        while let Some(mut message) = theirs.incoming.recv().await {
+            fit(&mut message, format);
             if let Err(error) = writer.send(&message).await {
                 debug!(%error, "connection lost");
                 return;

@@ -10,12 +10,21 @@ use quorate_model::command::ReportTask;
 use quorate_model::format::Since;
 use quorate_model::workflow::{OnMasterLoss, Resources};
 use quorate_model::{
-    Containment, Dispatch, DurationMs, Epoch, Json, Name, Registration, StopReason, WorkerId,
+    Containment, Dispatch, DurationMs, Epoch, FormatVersion, Json, Name, Registration, StopReason,
+    WorkerId,
 };
 use serde::{Deserialize, Serialize};
 
 use super::project::Project;
 use super::secret::Secrets;
+
+/// Removes the details of a report that `format` cannot hold. During an upgrade, the outcome must
+/// reach the log without them.
+pub(crate) fn fit_report(report: &mut ReportTask, format: FormatVersion) {
+    if format < FormatVersion::V2 {
+        report.usage.killed_processes = Since::default();
+    }
+}
 
 /// A message from a worker to the leader.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -173,4 +182,29 @@ pub struct StartTask {
     /// The files and tools to prepare. `None` if the task needs none.
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     pub project: Since<2, Option<Box<Project>>>,
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_model::{Attempt, FencingToken, Outcome, TaskId, Usage};
+
+    use super::*;
+
+    #[test]
+    fn report_keeps_only_the_details_that_its_format_can_hold() {
+        for (format, kept) in [(FormatVersion::V1, 0), (FormatVersion::V2, 3)] {
+            let mut report = ReportTask {
+                task: TaskId::default(),
+                attempt: Attempt(1),
+                token: FencingToken(1),
+                worker: WorkerId(1),
+                epoch: Epoch(1),
+                outcome: Outcome::Succeeded { outputs: None },
+                usage: Usage { killed_processes: Since(3), ..Usage::default() },
+            };
+            fit_report(&mut report, format);
+            assert_eq!(FormatVersion::required_by(&report), format);
+            assert_eq!(*report.usage.killed_processes, kept);
+        }
+    }
 }

@@ -11,6 +11,7 @@ use quorate_raft::codec::{self, Credentials, Service};
 
 use crate::output::replicas::{self, FileConnection};
 use crate::protocol::link;
+use crate::protocol::messages::{FromWorker, fit_report};
 use crate::worker::{Link, Profile, Servers, default_slots};
 
 /// The connect timeout, after which the next server is tried.
@@ -40,7 +41,11 @@ impl Servers for SeedServers {
         let connection = codec::connect(address, self.credentials, Service::Worker, CONNECT_MAX)
             .await
             .map_err(io::Error::other)?;
-        let link = link::from_connection(connection);
+        let link = link::from_connection_with(connection, |message: &mut FromWorker, format| {
+            if let FromWorker::Report { report, .. } = message {
+                fit_report(report, format);
+            }
+        });
         Ok(Link { to_leader: link.outgoing, from_leader: link.incoming })
     }
 

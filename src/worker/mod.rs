@@ -24,6 +24,7 @@ mod identity;
 pub(crate) mod keeper;
 pub(crate) mod lease;
 mod lease_handle;
+mod local_format;
 mod logs;
 pub(crate) mod outbox;
 mod pressure;

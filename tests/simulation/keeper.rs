@@ -17,6 +17,7 @@ use quorate::internal::keeper::{
     MESSAGE_BYTES_MAX, Memo, Spawn, Status, VERSION, decode, dispatch_of, encode,
 };
 use quorate::internal::sys;
+use quorate_model::format::Since;
 use quorate_model::{Containment, DurationMs, Usage};
 
 use crate::processes::{Processes, Running};
@@ -160,7 +161,7 @@ impl Keeper {
         let term = self.term.filter(|(_, is_over)| !is_over).map(|(term, _)| term);
         say(&agent, &KeeperEvent::Welcome { version, containment, term }, &[]);
         for (&key, held) in &self.held {
-            let (memo, exit) = (held.memo.clone(), held.exit);
+            let (memo, exit) = (held.memo.clone(), held.exit.clone());
             say(&agent, &KeeperEvent::Held { key, memo, exit }, &held.pipes);
         }
         say(&agent, &KeeperEvent::Ready, &[]);
@@ -292,8 +293,9 @@ impl Keeper {
         let exits: Vec<Exit> = due
             .filter_map(|(&key, held)| {
                 let (status, cause) = held.task.take()?.end;
-                let exit = Exit { key, status, cause, usage: Usage::default() };
-                held.exit = Some(exit);
+                let (usage, killed_names) = (Usage::default(), Since::default());
+                let exit = Exit { key, status, cause, usage, killed_names };
+                held.exit = Some(exit.clone());
                 Some(exit)
             })
             .collect();

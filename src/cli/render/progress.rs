@@ -28,6 +28,8 @@ pub(crate) struct TaskNow {
     pub(crate) took_ms: Option<u64>,
     /// A human-readable reason for a failure or a wait.
     pub(crate) note: Option<String>,
+    /// Describes the background processes that were killed in the latest attempt.
+    killed: Option<String>,
 }
 
 impl TaskNow {
@@ -51,6 +53,7 @@ impl TaskNow {
                 .or_else(|| held(task))
                 .or_else(|| stuck(task))
                 .or_else(|| latest.and_then(why)),
+            killed: latest.and_then(AttemptView::killed_warning),
         }
     }
 
@@ -97,6 +100,9 @@ impl TaskNow {
         let details = self.state != TaskState::Succeeded || self.attempt == 0;
         if let Some(note) = self.note.as_ref().filter(|_| details) {
             write_to(&mut sentence, format_args!(": {note}"));
+        }
+        if let Some(killed) = &self.killed {
+            write_to(&mut sentence, format_args!(" ({killed})"));
         }
         sentence
     }
@@ -211,7 +217,8 @@ mod tests {
 
     fn task(state: TaskState, attempt: u32) -> TaskNow {
         let (id, held, stuck) = ("a".to_owned(), false, false);
-        TaskNow { id, state, held, stuck, attempt, worker: None, took_ms: None, note: None }
+        let (worker, took_ms, note, killed) = (None, None, None, None);
+        TaskNow { id, state, held, stuck, attempt, worker, took_ms, note, killed }
     }
 
     #[test]

@@ -28,7 +28,7 @@ use super::DEADLINE;
 use super::drift::Clocks;
 use super::leases::Leases;
 use crate::protocol::link::Link;
-use crate::protocol::messages::{FromWorker, ToWorker};
+use crate::protocol::messages::{FromWorker, ToWorker, fit_report};
 use crate::server::keyring::Keyring;
 use renewals::Renewal;
 
@@ -389,9 +389,10 @@ impl Sessions {
         term: u64,
         outgoing: &mpsc::Sender<ToWorker>,
         sequence: u64,
-        report: ReportTask,
+        mut report: ReportTask,
     ) {
         let task = report.task;
+        fit_report(&mut report, self.node.cluster_version());
         let request = Command::ReportTask(report).into();
         match self.node.propose_as(term, &[request], DEADLINE).await {
             Ok(committed) => {

@@ -14,7 +14,8 @@
 //! - If the keeper cannot do that because it is stopped, frozen or starved, a kernel timer kills it
 //!   when the lease expires, and the sandboxes die with it. The timer is set before any task
 //!   starts, so no Quorate code has to run.
-//! - It reports that a task has exited only after all of the task's processes are gone.
+//! - It reports that a task has exited only after all of the task's processes are gone. Processes
+//!   that outlive the task's main process are killed after [`LEFTOVER_GRACE`].
 //! - If the agent dies, the keeper continues until the lease expires. The next agent connects to
 //!   its socket and receives the running tasks, the finished tasks and the lease.
 //! - A *lasting* keeper runs `on_master_loss: continue` tasks. It also starts them only under a
@@ -79,6 +80,10 @@ pub(crate) const WORKSPACES: &str = "workspaces";
 /// exit statuses and lets a healthy keeper survive the expiry.
 pub const LEAD: DurationMs = DurationMs(100);
 
+/// How long a task's other processes may keep running after its main process has exited. A shell
+/// does not wait for a process substitution such as `>(gzip > out.gz)`, which still has to write.
+pub(crate) const LEFTOVER_GRACE: DurationMs = DurationMs(5_000);
+
 /// Retry interval for a lock that another keeper holds, in milliseconds.
 const LOCK_RETRY_MS: i32 = 10;
 
@@ -96,7 +101,17 @@ const DEAF_TO: [i32; 3] = [libc::SIGTERM, libc::SIGINT, libc::SIGHUP];
 /// The first agent is connected on stdin. Tasks get the strongest available containment up to
 /// `wanted`. If `is_lasting` is set, tasks are not killed when the lease expires.
 pub(crate) fn run(dir: &Path, wanted: Containment, is_lasting: bool) -> ExitCode {
-    match EventLoop::new(dir, wanted, is_lasting).map(EventLoop::run) {
+    run_with_grace(dir, wanted, is_lasting, LEFTOVER_GRACE)
+}
+
+/// Like [`run`], with `grace` in place of [`LEFTOVER_GRACE`].
+pub(super) fn run_with_grace(
+    dir: &Path,
+    wanted: Containment,
+    is_lasting: bool,
+    grace: DurationMs,
+) -> ExitCode {
+    match EventLoop::new(dir, wanted, is_lasting, grace).map(EventLoop::run) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             tracing::error!(dir = %dir.display(), %error, "cannot start the keeper");
@@ -153,7 +168,12 @@ enum End {
 }
 
 impl EventLoop {
-    fn new(dir: &Path, wanted: Containment, is_lasting: bool) -> io::Result<Self> {
+    fn new(
+        dir: &Path,
+        wanted: Containment,
+        is_lasting: bool,
+        grace: DurationMs,
+    ) -> io::Result<Self> {
         // This fails only if the process already leads a group, and then it is not needed.
         let _ = sys::start_session();
         sys::become_subreaper()?;
@@ -164,7 +184,7 @@ impl EventLoop {
         let agent = sys::take_stdin()?;
         let lock = lock(dir, &agent)?;
         survivors::kill(dir, &dir.join(WORKSPACES).to_string_lossy());
-        let sandboxes = Sandboxes::new(dir, wanted, files)?;
+        let sandboxes = Sandboxes::new(dir, wanted, files, grace)?;
         let mut keeper = Self {
             agent: None,
             listener: sys::listen(dir, SOCKET)?,
@@ -271,7 +291,7 @@ impl EventLoop {
         let term = self.term.filter(|(_, phase)| *phase != Phase::Over).map(|(term, _)| term);
         agent.send_or_queue(&KeeperEvent::Welcome { version, containment, term }, &[])?;
         for (key, held) in self.sandboxes.held() {
-            let (memo, exit) = (held.memo.clone(), held.exit);
+            let (memo, exit) = (held.memo.clone(), held.exit.clone());
             agent.send_or_queue(&KeeperEvent::Held { key, memo, exit }, &held.pipes)?;
         }
         agent.send_or_queue(&KeeperEvent::Ready, &[])

@@ -1,7 +1,9 @@
 //! A sandbox: the process that is the ancestor and reaper of all processes of a task.
 //!
 //! A sandbox is forked from the keeper and runs one task at a time. It reports a task's exit once
-//! all of the task's processes are gone.
+//! all of the task's processes are gone. Processes that outlive the main process get a grace period
+//! to finish, and are then killed. The task counts as running until then, so a stop request or the
+//! end of the lease cuts that period short.
 //!
 //! In a PID namespace the sandbox is PID 1: no process can escape it, and the kernel kills the rest
 //! when it dies. Otherwise the sandbox is a subreaper, which inherits orphans and kills them. If
@@ -13,6 +15,7 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::process::{Command, ExitStatus, Stdio};
 
+use quorate_model::format::Since;
 use quorate_model::{Containment, DurationMs, Usage};
 use serde::{Deserialize, Serialize};
 
@@ -22,11 +25,18 @@ use super::drain;
 use super::peer::is_retryable;
 use super::wire::{Invocation, MESSAGE_BYTES_MAX, Status, decode, encode, is_shortage};
 
+/// How many killed processes are reported by name.
+const NAMES_MAX: usize = 5;
+
 /// A message from the keeper to a sandbox.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum ToSandbox {
     /// Start a task in an idle sandbox. The write ends of its stdout and stderr are attached.
-    Start(Invocation),
+    Start {
+        program: Invocation,
+        /// How long the task's other processes may outlive its main process.
+        leftover_grace: DurationMs,
+    },
     /// Send SIGTERM to every process of the task.
     Stop,
 }
@@ -50,7 +60,9 @@ pub(super) enum FromSandbox {
     Ended {
         /// The exit status of the main process.
         status: Status,
-        /// The task's resource usage.
+        /// The names of some of the leftover processes that were killed.
+        killed_names: Vec<String>,
+        /// The task's resource usage. It comes last, because its encoding varies in length.
         usage: Usage,
     },
 }
@@ -70,6 +82,11 @@ struct Task {
     is_stopping: bool,
     /// Set once the main process has exited.
     left: Option<(Status, Usage)>,
+    leftover_grace: DurationMs,
+    /// When the remaining processes are killed. Set if the main process exits before a stop
+    /// request. After such a request, the keeper enforces the deadline of the request.
+    kill_at: Option<BootNs>,
+    killed_names: Vec<String>,
 }
 
 /// The keeper has died or has closed this sandbox.
@@ -88,8 +105,8 @@ pub(super) fn live(
     while is_open.is_ok() {
         let wanted =
             [Poll::readable(sandbox.socket.as_fd()), Poll::readable(sandbox.children.as_fd())];
-        let ready = sys::poll(&wanted, -1);
-        if ready[1] {
+        let ready = sys::poll(&wanted, sandbox.timeout_ms());
+        if ready[1] || sandbox.timeout_ms() == 0 {
             is_open = sandbox.reap();
         }
         if ready[0] && is_open.is_ok() {
@@ -110,13 +127,15 @@ impl Sandbox {
             Err(_) => return Err(Disconnected),
         };
         match decode(&buffer[..size]) {
-            Ok(ToSandbox::Start(program)) => match start(program, pipes) {
-                Ok(task) => self.task = Some(task),
-                Err(error) => {
-                    let (reason, is_shortage) = (error.to_string(), is_shortage(&error));
-                    return self.send_or_queue(&FromSandbox::Failed { reason, is_shortage });
+            Ok(ToSandbox::Start { program, leftover_grace }) => {
+                match start(program, pipes, leftover_grace) {
+                    Ok(task) => self.task = Some(task),
+                    Err(error) => {
+                        let (reason, is_shortage) = (error.to_string(), is_shortage(&error));
+                        return self.send_or_queue(&FromSandbox::Failed { reason, is_shortage });
+                    }
                 }
-            },
+            }
             Ok(ToSandbox::Stop) => {
                 if let Some(task) = &mut self.task {
                     task.is_stopping = true;
@@ -128,41 +147,63 @@ impl Sandbox {
         Ok(())
     }
 
-    /// Reaps all exited children.
+    /// Reaps all exited children, and kills the others if their grace period is over.
     fn reap(&mut self) -> Result<(), Disconnected> {
         drain(&mut self.children);
         loop {
             match sys::reap() {
                 Children::Reaped(child) => self.note(child),
-                Children::Alive if self.is_left_over() => self.kill_all(),
+                Children::Alive if self.task.is_none() => self.kill_all(),
+                Children::Alive if self.timeout_ms() == 0 => self.kill_leftovers(),
                 Children::Alive => return Ok(()),
                 Children::None => return self.settle(),
             }
         }
     }
 
-    /// Returns whether the remaining processes must be killed because the main process exited by
-    /// itself. After a stop request, they may use the rest of the grace period instead.
-    fn is_left_over(&self) -> bool {
-        self.task.as_ref().is_none_or(|task| task.left.is_some() && !task.is_stopping)
+    /// Returns the time until leftover processes are killed, or -1 if there is no such deadline.
+    fn timeout_ms(&self) -> i32 {
+        let Some(kill_at) = self.task.as_ref().and_then(|task| task.kill_at) else { return -1 };
+        i32::try_from(kill_at.since(sys::boottime()).as_millis()).unwrap_or(i32::MAX)
+    }
+
+    /// Kills the processes that outlived the grace period, and records them for the report.
+    fn kill_leftovers(&mut self) {
+        let mut names = descendant_names();
+        self.kill_all();
+        let Some(Task { left: Some((_, usage)), killed_names, .. }) = &mut self.task else {
+            return;
+        };
+        // At least one process was alive, even if `/proc` did not show it.
+        usage.killed_processes = Since(u32::try_from(names.len()).unwrap_or(u32::MAX).max(1));
+        names.sort();
+        names.dedup();
+        names.truncate(NAMES_MAX);
+        *killed_names = names;
     }
 
     fn note(&mut self, child: Reaped) {
-        let Some(task) = self.task.as_mut().filter(|task| task.pid == child.pid) else { return };
+        // A leftover process may reuse the pid of the main process.
+        let is_main = |task: &&mut Task| task.pid == child.pid && task.left.is_none();
+        let Some(task) = self.task.as_mut().filter(is_main) else { return };
         let status = ExitStatus::from_raw(child.status);
         let status = match (status.signal(), status.code()) {
             (Some(signal), _) => Status::Signal(signal),
             (None, code) => Status::Code(code.expect("a reaped process has a signal or a code")),
         };
         task.left = Some((status, usage(&child, task.started)));
+        task.kill_at = (!task.is_stopping).then(|| sys::boottime().after(task.leftover_grace));
     }
 
     /// Reports the task's exit once no child remains.
     fn settle(&mut self) -> Result<(), Disconnected> {
-        match self.task.take().and_then(|task| task.left) {
-            Some((status, usage)) => self.send_or_queue(&FromSandbox::Ended { status, usage }),
-            None => Ok(()),
-        }
+        let Some(Task { left: Some((status, usage)), started, killed_names, .. }) =
+            self.task.take()
+        else {
+            return Ok(());
+        };
+        let usage = Usage { wall: elapsed(started), ..usage };
+        self.send_or_queue(&FromSandbox::Ended { status, killed_names, usage })
     }
 
     /// Kills all processes of the task and waits until they are gone.
@@ -180,7 +221,10 @@ impl Sandbox {
     fn signal_all(&self, signal: i32) {
         match self.containment {
             Containment::Pidns => sys::signal_namespace(signal),
-            Containment::Cgroup | Containment::Pgroup => signal_below(std::process::id(), signal),
+            Containment::Cgroup | Containment::Pgroup => {
+                // This fails if the process is gone or belongs to another user.
+                visit_below(std::process::id(), |pid| drop(sys::signal_process(pid, signal)));
+            }
         }
     }
 
@@ -191,7 +235,7 @@ impl Sandbox {
     }
 }
 
-fn start(program: Invocation, pipes: Vec<OwnedFd>) -> io::Result<Task> {
+fn start(program: Invocation, pipes: Vec<OwnedFd>, leftover_grace: DurationMs) -> io::Result<Task> {
     let Invocation { argv, env, directory } = program;
     let invalid = |what| io::Error::new(io::ErrorKind::InvalidInput, what);
     let Ok([stdout, stderr]) = <[OwnedFd; 2]>::try_from(pipes) else {
@@ -207,23 +251,47 @@ fn start(program: Invocation, pipes: Vec<OwnedFd>) -> io::Result<Task> {
     command.stdin(Stdio::null()).stdout(stdout).stderr(stderr).process_group(0);
     let started = sys::boottime();
     let pid = command.spawn()?.id();
-    Ok(Task { pid, started, is_stopping: false, left: None })
+    let (left, kill_at, killed_names) = (None, None, Vec::new());
+    Ok(Task { pid, started, is_stopping: false, left, leftover_grace, kill_at, killed_names })
 }
 
 /// Returns the resource usage of a task that started at `started`, from its reaped process.
 pub(super) fn usage(child: &Reaped, started: BootNs) -> Usage {
-    let wall = sys::boottime().since(started).as_millis();
     Usage {
-        wall: DurationMs(u64::try_from(wall).unwrap_or(u64::MAX)),
+        wall: elapsed(started),
         user_us: child.user_us,
         system_us: child.system_us,
         memory_kib_max: child.memory_kib_max,
+        killed_processes: Since(0),
     }
 }
 
-/// Signals all descendants of a process. A process forked during the scan may be missed, so repeat
+fn elapsed(started: BootNs) -> DurationMs {
+    DurationMs(u64::try_from(sys::boottime().since(started).as_millis()).unwrap_or(u64::MAX))
+}
+
+/// Returns the name of each living descendant of this process.
+fn descendant_names() -> Vec<String> {
+    let mut names = Vec::new();
+    // If the sandbox could not mount its own `/proc`, it has another pid there than 1.
+    let own = fs::read_link("/proc/self").ok().and_then(|own| own.to_str()?.parse().ok());
+    if let Some(own) = own {
+        visit_below(own, |pid| names.extend(name_if_alive(pid)));
+    }
+    names
+}
+
+fn name_if_alive(pid: u32) -> Option<String> {
+    let stat = fs::read(format!("/proc/{pid}/stat")).ok()?;
+    let stat = String::from_utf8_lossy(&stat);
+    // The name is in parentheses and may contain any character. The state follows it.
+    let (name, fields) = stat.split_once('(')?.1.rsplit_once(") ")?;
+    (!fields.starts_with('Z')).then(|| name.replace(char::is_control, "?"))
+}
+
+/// Visits all descendants of a process. A process forked during the scan may be missed, so repeat
 /// the call to be sure.
-fn signal_below(pid: u32, signal: i32) {
+fn visit_below(pid: u32, mut visit: impl FnMut(u32)) {
     // Children before their parent, without recursion: a task decides how deep its tree is.
     let mut path = vec![(pid, children(pid).into_iter())];
     while let Some((parent, left)) = path.last_mut() {
@@ -232,8 +300,7 @@ fn signal_below(pid: u32, signal: i32) {
             continue;
         }
         if *parent != pid {
-            // This fails if the process is gone or belongs to another user.
-            let _ = sys::signal_process(*parent, signal);
+            visit(*parent);
         }
         path.pop();
     }

@@ -5,6 +5,7 @@ use std::io;
 use std::os::fd::{AsFd as _, BorrowedFd, OwnedFd};
 use std::path::Path;
 
+use quorate_model::format::Since;
 use quorate_model::{Containment, DurationMs, Usage};
 
 use super::super::lease::BootNs;
@@ -28,6 +29,8 @@ const RECHECK: DurationMs = DurationMs(20);
 #[derive(Debug)]
 pub(super) struct Sandboxes {
     settings: SandboxSettings,
+    /// How long a task's other processes may outlive its main process.
+    leftover_grace: DurationMs,
     sandboxes: BTreeMap<u32, Sandbox>,
     held: BTreeMap<Key, Held>,
     /// Tasks whose sandbox was killed. Their orphans may have been reparented to this process.
@@ -51,7 +54,8 @@ struct Sandbox {
 /// A running task.
 ///
 /// ```text
-/// started ──────────────── main process exits ──► the rest is killed ──► empty: Exited
+/// started ──────────────── main process exits ──► the others are killed after
+///    │                                            the leftover grace  ──► empty: Exited
 ///    └─ asked to stop ──── main process exits ──► the others may use the rest
 ///         (SIGTERM)   └──► timeout: sandbox killed   of the grace period ──► empty: Exited
 /// ```
@@ -91,15 +95,20 @@ pub(super) enum SandboxEvent {
 
 impl Sandboxes {
     /// Selects the containment mode and opens the first sandbox.
-    pub(super) fn new(dir: &Path, wanted: Containment, files: FileLimit) -> io::Result<Self> {
+    pub(super) fn new(
+        dir: &Path,
+        wanted: Containment,
+        files: FileLimit,
+        leftover_grace: DurationMs,
+    ) -> io::Result<Self> {
         let registry = SandboxRegistry::create(dir)?;
         let (settings, first) = SandboxSettings::find(wanted, files)?;
         if let Some(group) = settings.group() {
             survivors::note_group(dir, group)?;
         }
         let (sandboxes, held) = (BTreeMap::new(), BTreeMap::new());
-        let buffer = vec![0; MESSAGE_BYTES_MAX];
-        let mut new = Self { settings, sandboxes, held, dying: Vec::new(), registry, buffer };
+        let (dying, buffer) = (Vec::new(), vec![0; MESSAGE_BYTES_MAX]);
+        let mut new = Self { settings, leftover_grace, sandboxes, held, dying, registry, buffer };
         new.insert(first);
         Ok(new)
     }
@@ -166,7 +175,7 @@ impl Sandboxes {
         pipes: &[OwnedFd; 2],
         task: Task,
     ) -> io::Result<()> {
-        let request = encode(&ToSandbox::Start(program))?;
+        let request = encode(&ToSandbox::Start { program, leftover_grace: self.leftover_grace })?;
         let idle =
             |(_, sandbox): &(&u32, &Sandbox)| sandbox.socket.is_some() && sandbox.task.is_none();
         let pid = match self.sandboxes.iter().find(idle) {
@@ -238,9 +247,11 @@ impl Sandboxes {
             Err(error) if is_retryable(&error) => return None,
             Err(_) => None,
         };
-        let (status, usage) = match said {
+        let (status, usage, killed_names) = match said {
             Some(FromSandbox::Open { .. }) => return None,
-            Some(FromSandbox::Ended { status, usage }) => (status, usage),
+            Some(FromSandbox::Ended { status, killed_names, usage }) => {
+                (status, usage, killed_names)
+            }
             Some(FromSandbox::Failed { reason, is_shortage }) => {
                 let task = sandbox.task.take()?;
                 if task.is_killed {
@@ -265,18 +276,18 @@ impl Sandboxes {
         if idle >= IDLE_MAX || task.is_killed {
             sandbox.socket = None;
         }
-        Some(SandboxEvent::Exited(self.ended(&task, status, usage)))
+        Some(SandboxEvent::Exited(self.ended(&task, status, usage, killed_names)))
     }
 
     fn idle_count(&self) -> usize {
         self.sandboxes.values().filter(|sandbox| sandbox.task.is_none()).count()
     }
 
-    fn ended(&mut self, task: &Task, status: Status, usage: Usage) -> Exit {
+    fn ended(&mut self, task: &Task, status: Status, usage: Usage, killed: Vec<String>) -> Exit {
         let cause = task.stop.map_or(Cause::Itself, |(cause, _)| cause);
-        let exit = Exit { key: task.key, status, cause, usage };
+        let exit = Exit { key: task.key, status, cause, usage, killed_names: Since(killed) };
         if let Some(held) = self.held.get_mut(&task.key) {
-            held.exit = Some(exit);
+            held.exit = Some(exit.clone());
         }
         exit
     }
@@ -297,7 +308,7 @@ impl Sandboxes {
             let mut usage = usage(&child, task.started);
             usage.user_us = usage.user_us.saturating_sub(user_us);
             usage.system_us = usage.system_us.saturating_sub(system_us);
-            let exit = self.ended(&task, Status::Signal(libc::SIGKILL), usage);
+            let exit = self.ended(&task, Status::Signal(libc::SIGKILL), usage, Vec::new());
             if !task.is_killed {
                 tracing::error!(
                     pid = child.pid,

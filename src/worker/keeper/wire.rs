@@ -6,14 +6,17 @@
 
 use std::{fmt, io};
 
+use quorate_model::format::Since;
 use quorate_model::{Containment, DurationMs, Epoch, Usage, WorkerId};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::super::lease::BootNs;
+use super::super::local_format;
 
 /// The protocol version. Raise it with every change except new events at the end, which are safe
-/// because an agent is never older than its keeper. [`KeeperEvent::Welcome`] must never change.
+/// because an agent is never older than its keeper, and [`Since`] fields at the end of a message,
+/// which older agents ignore. [`KeeperEvent::Welcome`] must never change.
 pub const VERSION: u32 = 2;
 
 /// The largest message. It must fit in the socket's send buffer, which is 208 KiB by default.
@@ -168,8 +171,8 @@ pub enum KeeperEvent {
     },
 }
 
-/// How a task ended.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// How a task ended. It must stay the last field of every event that carries it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Exit {
     /// The task.
     pub key: Key,
@@ -179,6 +182,9 @@ pub struct Exit {
     pub cause: Cause,
     /// Its resource usage, including the children that it waited for.
     pub usage: Usage,
+    /// The names of some of the processes that [`Usage::killed_processes`] counts.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub killed_names: Since<2, Vec<String>>,
 }
 
 /// The exit status of a process.
@@ -215,8 +221,7 @@ pub(super) fn is_shortage(error: &io::Error) -> bool {
 ///
 /// If the message is larger than [`MESSAGE_BYTES_MAX`].
 pub fn encode<T: Serialize>(message: &T) -> io::Result<Vec<u8>> {
-    let bytes = bincode::serde::encode_to_vec(message, bincode::config::standard());
-    let bytes = bytes.map_err(io::Error::other)?;
+    let bytes = local_format::encode(message).map_err(io::Error::other)?;
     if bytes.len() > MESSAGE_BYTES_MAX {
         let (bytes, kib_max) = (bytes.len(), MESSAGE_BYTES_MAX / 1024);
         let reason =
@@ -233,8 +238,7 @@ pub fn encode<T: Serialize>(message: &T) -> io::Result<Vec<u8>> {
 /// If the bytes are not a valid message.
 pub fn decode<T: DeserializeOwned>(message: &[u8]) -> io::Result<T> {
     let config = bincode::config::standard().with_limit::<DECODED_BYTES_MAX>();
-    bincode::serde::decode_from_slice(message, config)
-        .map(|(value, _)| value)
+    local_format::decode(message, config)
         .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))
 }
 
@@ -274,5 +278,28 @@ mod tests {
         assert_eq!(encode(&held).unwrap(), [1, 1, 2, 7, 8, 0]);
         let expected = *b"\x01\x01\x02\x01\x01a\x01\x01b\x01c\x01d\x01\x07\x00";
         assert_eq!(encode(&start).unwrap(), expected);
+    }
+
+    /// After a rollback, an agent of release 0.1.0 adopts the tasks of a newer keeper.
+    #[test]
+    fn killed_processes_are_sent_in_bytes_that_older_agents_ignore() {
+        let (key, status, cause) = (Key(1), Status::Code(0), Cause::Itself);
+        let usage = Usage { user_us: 9, ..Usage::default() };
+        let plain = Exit { key, status, cause, usage, killed_names: Since::default() };
+        let usage = Usage { killed_processes: Since(1), ..usage };
+        let killed = Exit { usage, killed_names: Since(vec!["xz".to_owned()]), ..plain };
+        let old = encode(&KeeperEvent::Exited(plain.clone())).unwrap();
+        assert_eq!(old, [5, 1, 0, 0, 0, 0, 9, 0, 0]);
+
+        let events = |exit: Exit| {
+            let held = KeeperEvent::Held { key, memo: Memo(vec![7]), exit: Some(exit.clone()) };
+            [held, KeeperEvent::Exited(exit)]
+        };
+        for (plain, killed) in events(plain).into_iter().zip(events(killed)) {
+            let (old, new) = (encode(&plain).unwrap(), encode(&killed).unwrap());
+            assert_eq!(new, [old.as_slice(), b"\x01\x01\x02xz"].concat());
+            assert_eq!(decode::<KeeperEvent>(&old).unwrap(), plain);
+            assert_eq!(decode::<KeeperEvent>(&new).unwrap(), killed);
+        }
     }
 }

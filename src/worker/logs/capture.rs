@@ -1,6 +1,7 @@
 //! Captures a running task's stdout and stderr into its log file, line by line.
 
 mod checkpoint;
+mod progress;
 
 use std::cell::RefCell;
 use std::fs::File;
@@ -10,6 +11,7 @@ use std::sync::Arc;
 
 use jiff::Timestamp;
 use tokio::net::unix::pipe;
+use tokio::time::Instant;
 
 use super::Follow;
 use crate::protocol::mask::{Masked, Masks};
@@ -53,8 +55,10 @@ struct Stream {
     partial: Vec<u8>,
     /// Part of the current line is already in the log.
     is_split: bool,
-    /// That part, if an earlier agent wrote it when it exited.
+    /// The start of that part, if an earlier agent wrote it or the line is an `::output` line.
     carried: Vec<u8>,
+    /// That part has a carriage return, so the rest of the line is shown as progress too.
+    is_progress: bool,
     /// Masks secrets in the stream.
     masked: Masked,
 }
@@ -66,8 +70,12 @@ pub(crate) struct Capture {
     stderr: Stream,
     log: Log,
     checkpoints: Option<Checkpoints>,
+    /// When pending progress is written to the log.
+    progress_due: Option<Instant>,
     /// The outputs that the task printed on stdout.
     pub(crate) outputs: Outputs,
+    /// Part of stdout may be missing from the log, because the log is full or cannot be written.
+    pub(crate) has_lost_stdout: bool,
 }
 
 impl Capture {
@@ -83,7 +91,16 @@ impl Capture {
             Log { place, file: None, bytes: 0, state: Writing::Open, end: Vec::new(), follow };
         let stream = |name, pipe| Stream::new(name, pipe, Masked::new(masks.clone()));
         let (stdout, stderr) = (stream("stdout", stdout), stream("stderr", stderr));
-        Self { stdout, stderr, log, checkpoints: None, outputs: Outputs::default() }
+        let (outputs, has_lost_stdout) = (Outputs::default(), false);
+        Self {
+            stdout,
+            stderr,
+            log,
+            checkpoints: None,
+            progress_due: None,
+            outputs,
+            has_lost_stdout,
+        }
     }
 
     /// Resumes a capture that an earlier agent began.
@@ -107,6 +124,7 @@ impl Capture {
                 new.log.state = Writing::Over;
             }
         }
+        new.has_lost_stdout = new.log.state != Writing::Open;
         new
     }
 
@@ -167,16 +185,14 @@ impl Capture {
     /// Reads until both pipes are closed. Cancel-safe.
     pub(crate) async fn pump(&mut self) {
         loop {
-            let Self { stdout, stderr, .. } = self;
-            let (is_stdout, ready) = match (&stdout.pipe, &stderr.pipe) {
-                (Some(out), Some(err)) => tokio::select! {
-                    ready = out.readable() => (true, ready),
-                    ready = err.readable() => (false, ready),
+            let ready = match self.show_due_progress() {
+                Some(due) => match tokio::time::timeout_at(due, self.readable()).await {
+                    Ok(ready) => ready,
+                    Err(_) => continue,
                 },
-                (Some(out), None) => (true, out.readable().await),
-                (None, Some(err)) => (false, err.readable().await),
-                (None, None) => return,
+                None => self.readable().await,
             };
+            let Some((is_stdout, ready)) = ready else { return };
             let read =
                 READ.with_borrow_mut(|buffer| ready.and_then(|()| self.read(is_stdout, buffer)));
             let stream = if is_stdout { &mut self.stdout } else { &mut self.stderr };
@@ -189,6 +205,20 @@ impl Capture {
                 }
             }
         }
+    }
+
+    /// Waits until a pipe is readable, and returns whether it is stdout. Returns `None` if both
+    /// pipes are closed.
+    async fn readable(&self) -> Option<(bool, io::Result<()>)> {
+        Some(match (&self.stdout.pipe, &self.stderr.pipe) {
+            (Some(out), Some(err)) => tokio::select! {
+                ready = out.readable() => (true, ready),
+                ready = err.readable() => (false, ready),
+            },
+            (Some(out), None) => (true, out.readable().await),
+            (None, Some(err)) => (false, err.readable().await),
+            (None, None) => return None,
+        })
     }
 
     /// Reads the available data. Returns whether the pipe is closed.
@@ -224,6 +254,7 @@ impl Capture {
         stream.split(&read, bytes.is_empty(), outputs, &mut lines);
         if !lines.is_empty() {
             self.log.write(&lines);
+            self.has_lost_stdout |= is_stdout && self.log.state != Writing::Open;
         }
     }
 }
@@ -252,7 +283,8 @@ impl Drop for Capture {
 impl Stream {
     fn new(name: &'static str, pipe: pipe::Receiver, masked: Masked) -> Self {
         let (partial, carried) = (Vec::new(), Vec::new());
-        Self { name, pipe: Some(pipe), partial, is_split: false, carried, masked }
+        let (is_split, is_progress) = (false, false);
+        Self { name, pipe: Some(pipe), partial, is_split, carried, is_progress, masked }
     }
 
     /// A full log is only guaranteed to keep complete `::output` lines. If the carried text may be
@@ -291,7 +323,11 @@ impl Stream {
     /// Writes the full-size pieces of an overlong line.
     fn pieces(&mut self, now: Timestamp, lines: &mut Vec<u8>) {
         while self.partial.len() > LINE_BYTES_MAX {
-            let rest = self.partial.split_off(LINE_BYTES_MAX);
+            let rest = self.partial.split_off(whole_characters(&self.partial[..LINE_BYTES_MAX]));
+            if self.may_be_output() {
+                self.carried.extend_from_slice(&self.partial);
+                self.carried.truncate(LINE_BYTES_MAX + 1);
+            }
             emit(lines, now, self.name, 'P', &self.partial);
             self.is_split = true;
             self.partial = rest;
@@ -311,16 +347,28 @@ impl Stream {
         }
         self.partial.clear();
         self.carried.clear();
-        self.is_split = false;
+        (self.is_split, self.is_progress) = (false, false);
     }
 }
 
-/// Records the output in a line, if the line is an `::output` line within the length limit.
+/// Returns the length of `text` without an incomplete UTF-8 character at its end. Readers decode
+/// each piece of a line by itself.
+fn whole_characters(text: &[u8]) -> usize {
+    let is_incomplete = |at: &usize| {
+        str::from_utf8(&text[*at..])
+            .is_err_and(|error| error.valid_up_to() == 0 && error.error_len().is_none())
+    };
+    (text.len().saturating_sub(3)..text.len()).find(is_incomplete).unwrap_or(text.len())
+}
+
+/// Records the output in a line, if the line is an `::output` line.
 fn output_in(line: &[u8], outputs: &mut Outputs) {
-    if line.len() <= LINE_BYTES_MAX
-        && let Some(text) = line.strip_prefix(LINE_PREFIX)
-    {
+    let Some(text) = line.strip_prefix(LINE_PREFIX) else { return };
+    if line.len() <= LINE_BYTES_MAX {
         outputs.line(text);
+    } else {
+        let reason = "an ::output line is longer than 16 KiB; write it to $QUORATE_OUTPUT";
+        outputs.fault(reason.to_owned());
     }
 }
 
@@ -577,6 +625,51 @@ mod tests {
         let pieces = [format!("stdout P {piece}"), format!("stdout P {piece}")];
         assert_eq!(lines[..2], pieces);
         assert_eq!(lines[2..], ["stdout F xxxxx", "stdout F next"]);
+    }
+
+    #[tokio::test]
+    async fn long_line_is_split_between_characters() {
+        let script = script();
+        let piece = "x".repeat(LINE_BYTES_MAX - 2);
+        script.stdout.as_ref().unwrap().write_all(format!("{piece}错误\n").as_bytes()).unwrap();
+        assert_eq!(script.end().await, [format!("stdout P {piece}"), "stdout F 错误".to_owned()]);
+    }
+
+    #[tokio::test]
+    async fn progress_piece_ends_between_characters() {
+        let mut script = script();
+        let (first, rest) = "\r1% █\n".as_bytes().split_at(6);
+        script.stdout.as_ref().unwrap().write_all(first).unwrap();
+        script.capture.stdout.pipe.as_ref().unwrap().readable().await.unwrap();
+        script.capture.read(true, &mut vec![0; READ_BYTES]).unwrap();
+        script.capture.show_progress();
+        script.stdout.as_ref().unwrap().write_all(rest).unwrap();
+        assert_eq!(script.end().await, ["stdout P \r1% ", "stdout F █"]);
+    }
+
+    #[tokio::test]
+    async fn only_lines_with_a_carriage_return_are_shown_early() {
+        let mut script = script();
+        for text in ["\r", "1%", "\nha", "lf\n::output a=1\r", "\n"] {
+            script.prints(text).await;
+            script.capture.show_progress();
+        }
+        let expected = ["P \r", "P 1%", "F ", "F half", "F ::output a=1\r"];
+        let log = std::fs::read_to_string(script.log()).unwrap();
+        let lines = log.split_terminator('\n').map(|line| line.split_once(" stdout ").unwrap().1);
+        assert_eq!(lines.collect::<Vec<_>>(), expected);
+    }
+
+    #[tokio::test]
+    async fn overlong_output_line_is_an_error() {
+        for is_handed_over in [false, true] {
+            let mut script = script();
+            script.prints(&format!("::output a={}\n", "x".repeat(2 * LINE_BYTES_MAX))).await;
+            let mut script = if is_handed_over { script.handed_over() } else { script };
+            let outputs = std::mem::take(&mut script.capture.outputs);
+            let error = outputs.finish(&script.dir.path().join("output")).unwrap_err();
+            assert!(error.contains("longer than 16 KiB"), "{error}");
+        }
     }
 
     #[tokio::test]

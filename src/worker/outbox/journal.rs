@@ -16,6 +16,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use super::Outbox;
+use crate::worker::local_format;
 
 const FILE: &str = "outbox";
 const MAGIC: &[u8; 8] = b"QOUTBOX1";
@@ -186,8 +187,7 @@ fn rewrite(
 }
 
 fn encode(record: &Record, into: &mut Vec<u8>) -> io::Result<()> {
-    let payload = bincode::serde::encode_to_vec(record, bincode::config::standard());
-    let payload = payload.map_err(io::Error::other)?;
+    let payload = local_format::encode(record).map_err(io::Error::other)?;
     let length = u32::try_from(payload.len()).map_err(io::Error::other)?;
     into.extend_from_slice(&length.to_le_bytes());
     into.extend_from_slice(&crc32c::crc32c(&payload).to_le_bytes());
@@ -231,8 +231,8 @@ fn decode(bytes: &[u8]) -> Option<(Record, &[u8])> {
     if crc32c::crc32c(payload) != crc {
         return None;
     }
-    let decoded = bincode::serde::decode_from_slice(payload, bincode::config::standard());
-    decoded.ok().map(|(record, _)| (record, rest))
+    let record = local_format::decode(payload, bincode::config::standard()).ok()?;
+    Some((record, rest))
 }
 
 #[cfg(test)]
@@ -262,6 +262,21 @@ mod tests {
     fn tokens(outbox: &Outbox) -> Vec<u64> {
         outbox.send_all_again();
         std::iter::from_fn(|| outbox.next_to_send()).map(|(_, report)| report.token.0).collect()
+    }
+
+    #[test]
+    fn killed_processes_are_stored_in_bytes_that_older_releases_ignore() {
+        let mut killed = report(1);
+        killed.usage.killed_processes.0 = 2;
+        let mut bytes = MAGIC.to_vec();
+        encode(&Record::Added { sequence: 1, report: killed.clone() }, &mut bytes).unwrap();
+        encode(&Record::Added { sequence: 2, report: report(2) }, &mut bytes).unwrap();
+        assert_eq!(read(&bytes), BTreeMap::from([(1, killed), (2, report(2))]));
+
+        let first = &bytes[MAGIC.len() + HEAD_BYTES..];
+        let (old, _): (Record, _) =
+            bincode::serde::decode_from_slice(first, bincode::config::standard()).unwrap();
+        assert!(matches!(old, Record::Added { report: old, .. } if old == report(1)));
     }
 
     #[test]

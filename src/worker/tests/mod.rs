@@ -10,6 +10,7 @@ mod fixture;
 mod keeper;
 mod lasting;
 mod lease;
+mod leftovers;
 mod node;
 mod orders;
 mod processes;
@@ -22,7 +23,10 @@ fn keeper_process() {
         crate::logging::init("warn");
         let containment = fixture::argument_after("--containment").unwrap();
         let is_lasting = std::env::args().any(|argument| argument == "--lasting");
-        super::keeper::run(dir.as_ref(), containment.parse().unwrap(), is_lasting);
+        // Many tests leave processes behind, and should not wait long for them.
+        let grace = fixture::argument_after("--grace").map_or(50, |grace| grace.parse().unwrap());
+        let (containment, grace) = (containment.parse().unwrap(), quorate_model::DurationMs(grace));
+        super::keeper::run_with_grace(dir.as_ref(), containment, is_lasting, grace);
     }
 }
 

@@ -33,8 +33,8 @@ const LEAD_BYTES: u64 = 8 * 1_024;
 /// Words that indicate an error line.
 const ERROR_WORDS: [&str; 6] = ["error", "fatal", "panic", "exception", "failed", "denied"];
 
-/// Prefix of the worker's log truncation notice, which is not task output.
-const NOTICE: &str = "quorate: output beyond ";
+/// Prefixes of the worker's notices that do not explain a failure.
+const NOTICES: [&str; 2] = ["quorate: output beyond ", "quorate: warning: killed "];
 
 /// A line of a log.
 #[derive(Clone, Debug, Template)]
@@ -64,7 +64,8 @@ impl Row {
 
     /// Whether the line is non-blank output of the task itself.
     fn is_output(&self) -> bool {
-        !self.plain.trim().is_empty() && !self.plain.starts_with(NOTICE)
+        let is_notice = NOTICES.iter().any(|notice| self.plain.starts_with(notice));
+        !self.plain.trim().is_empty() && !is_notice
     }
 
     /// Whether the line contains an error word.
@@ -97,25 +98,43 @@ impl LineDecoder {
             self.open.extend_from_slice(piece);
             if piece.ends_with(b"\n") {
                 let json = std::mem::take(&mut self.open);
-                lines.extend(serde_json::from_slice(&json).ok().and_then(|line| self.add(line)));
+                if let Ok(line) = serde_json::from_slice(&json) {
+                    self.add(line, &mut lines);
+                }
             }
         }
         lines
     }
 
-    fn add(&mut self, line: LogLine) -> Option<(u64, LogLine)> {
+    fn add(&mut self, line: LogLine, lines: &mut Vec<(u64, LogLine)>) {
         let begin = std::mem::replace(&mut self.at, line.next);
         let (begin, line) = match self.partial.take() {
             Some((begin, open)) if open.stream == line.stream => {
                 (begin, LogLine { line: open.line + &line.line, ts: open.ts, ..line })
             }
-            _ => (begin, line),
+            // A line of the other stream ends the row.
+            interrupted => {
+                lines.extend(interrupted);
+                (begin, line)
+            }
         };
         if line.partial {
             self.partial = Some((begin, line));
-            return None;
+        } else {
+            lines.push((begin, line));
         }
-        Some((begin, line))
+    }
+
+    /// Returns a provisional row if the incomplete line is a progress bar. Later rows with the
+    /// same offset replace it.
+    fn progress_row(&mut self) -> Option<Row> {
+        let (at, open) = self.partial.as_ref().filter(|(_, open)| open.line.contains('\r'))?;
+        let line = ansi::last_write(&open.line).to_owned();
+        let latest = (*at, LogLine { ts: open.ts.clone(), line, ..*open });
+        let style = self.style;
+        let row = self.row(latest);
+        self.style = style;
+        Some(row)
     }
 
     fn row(&mut self, (at, line): (u64, LogLine)) -> Row {
@@ -271,9 +290,13 @@ async fn next((mut body, mut decoder): Follower) -> Option<(Result<Bytes, Error>
         // Abort the response too. The page then reconnects from its current offset.
         Err(error) => return Some((Err(error), (body, decoder))),
     };
-    let mut text = String::new();
-    for line in decoder.push(&bytes) {
-        text.push_str(&decoder.row(line).render().unwrap_or_default());
+    let (mut text, before) = (String::new(), decoder.at);
+    let mut rows: Vec<_> = decoder.push(&bytes).into_iter().map(|line| decoder.row(line)).collect();
+    if decoder.at > before {
+        rows.extend(decoder.progress_row());
+    }
+    for row in rows {
+        text.push_str(&row.render().unwrap_or_default());
         text.push('\n');
     }
     if text.is_empty() {
@@ -305,6 +328,26 @@ mod tests {
             let shown: Vec<_> = found.iter().map(|row| (row.at, row.text.0.as_str())).collect();
             assert_eq!(shown, [(0, "&lt;ab&gt;"), (20, "c")]);
             assert_eq!(found[0].time, "09:30:00.123");
+        }
+    }
+
+    #[test]
+    fn partial_line_is_kept_when_the_other_stream_interrupts_it() {
+        let text = json("E:10%", 10, true) + &json("a", 20, false);
+        let lines = LineDecoder::default().push(text.as_bytes());
+        let shown: Vec<_> = lines.iter().map(|(at, line)| (*at, line.line.as_str())).collect();
+        assert_eq!(shown, [(0, "E:10%"), (10, "a")]);
+    }
+
+    #[tokio::test]
+    async fn followed_progress_bar_is_sent_as_the_same_row() {
+        let pieces = [json("1%\\r", 1, true), json("2%\\r", 2, true), json("done", 3, false)];
+        let body = Body::from_stream(stream::iter(pieces.map(Ok::<_, Error>))).into_data_stream();
+        let chunks: Vec<_> = stream::unfold((body, LineDecoder::default()), next).collect().await;
+        assert_eq!(chunks.len(), 3);
+        for (chunk, text) in chunks.into_iter().zip([">1%<", ">2%<", ">done<"]) {
+            let row = String::from_utf8(chunk.unwrap().to_vec()).unwrap();
+            assert!(row.starts_with("<li id=\"b0\"") && row.contains(text), "{row}");
         }
     }
 

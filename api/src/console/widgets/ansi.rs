@@ -48,7 +48,7 @@ pub(crate) fn plain(line: &str) -> String {
 }
 
 /// Returns the text after the last carriage return, because progress bars overwrite themselves.
-fn last_write(line: &str) -> &str {
+pub(crate) fn last_write(line: &str) -> &str {
     let line = line.trim_end_matches('\r');
     line.rsplit('\r').next().unwrap_or(line)
 }

@@ -114,6 +114,10 @@ pub struct AttemptView {
     /// Resource usage, if the worker reported it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub usage: Option<UsageView>,
+    /// Number of background processes that the worker killed because they were still running after
+    /// the script and the grace period had ended. Their work may be incomplete. Absent if zero.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub killed_processes: Option<u32>,
 }
 
 impl AttemptView {
@@ -121,6 +125,13 @@ impl AttemptView {
     pub fn all(task: &Task) -> Vec<Self> {
         let ended = task.attempts.iter().map(Self::ended);
         ended.chain(task.running_attempt().map(Self::in_flight)).collect()
+    }
+
+    /// Describes the killed background processes, if there were any.
+    #[must_use]
+    pub fn killed_warning(&self) -> Option<String> {
+        let count = self.killed_processes?;
+        Some(format!("killed {count} background process{}", if count == 1 { "" } else { "es" }))
     }
 
     fn in_flight(flight: &RunningAttempt) -> Self {
@@ -138,6 +149,7 @@ impl AttemptView {
             signal: None,
             reason: None,
             usage: None,
+            killed_processes: None,
         }
     }
 
@@ -173,6 +185,7 @@ impl AttemptView {
             signal,
             reason,
             usage,
+            killed_processes: Some(*record.usage.killed_processes).filter(|&count| count > 0),
         }
     }
 }
@@ -195,7 +208,7 @@ pub struct UsageView {
 
 impl From<Usage> for UsageView {
     fn from(usage: Usage) -> Self {
-        let Usage { wall: DurationMs(wall_ms), user_us, system_us, memory_kib_max } = usage;
+        let Usage { wall: DurationMs(wall_ms), user_us, system_us, memory_kib_max, .. } = usage;
         let wall = Span(usage.wall).to_string();
         Self { wall, wall_ms, user_us, system_us, memory_kib_max }
     }

@@ -449,6 +449,9 @@ pub struct Usage {
     pub system_us: u64,
     /// Peak resident set size in KiB.
     pub memory_kib_max: u64,
+    /// The number of processes that the worker killed because they outlived the main process.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub killed_processes: Since<2, u32>,
 }
 
 // Stored text: part of format 1, do not reword.

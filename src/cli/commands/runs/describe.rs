@@ -412,23 +412,28 @@ pub(crate) fn plain(value: &Value) -> String {
     value.as_str().map_or_else(|| value.to_string(), str::to_owned)
 }
 
-/// Lists every attempt of the tasks that had more than one.
+/// Lists every attempt of the tasks that had more than one, or that had processes killed.
 fn print_attempts(out: &mut dyn Write, tasks: &[TaskView], names: &WorkerNames) -> io::Result<()> {
     let mut table =
         Table::new(&["ATTEMPT", "STATE", "WORKER", "ASSIGNED", "ENDED", "REASON"], true);
-    let tried_again: Vec<_> = tasks.iter().filter(|task| task.attempts_begun > 1).collect();
-    if tried_again.is_empty() {
+    let is_notable = |task: &&TaskView| {
+        task.attempts_begun > 1 || task.attempts.iter().any(|one| one.killed_processes.is_some())
+    };
+    let notable: Vec<_> = tasks.iter().filter(is_notable).collect();
+    if notable.is_empty() {
         return Ok(());
     }
-    for task in tried_again {
+    for task in notable {
         for attempt in &task.attempts {
+            let reasons: Vec<_> =
+                why(attempt).into_iter().chain(attempt.killed_warning()).collect();
             table.push(vec![
                 format!("{} #{}", task.id, attempt.attempt).into(),
                 Cell::state(attempt.state.text()),
                 names.of(attempt.worker).into(),
                 format!("@{}", attempt.token).into(),
                 Cell::maybe(attempt.ended_index.map(|index| format!("@{index}"))),
-                why(attempt).unwrap_or_default().into(),
+                reasons.join("; ").into(),
             ]);
         }
     }

@@ -316,6 +316,8 @@ struct Printer<W> {
     prefix: bool,
     /// The task and stream of the current unterminated line.
     open: Option<(String, LogStream)>,
+    /// A carriage return has moved the cursor in front of the prefix of that line.
+    is_rewound: bool,
 }
 
 impl<W: Write> Printer<W> {
@@ -326,6 +328,7 @@ impl<W: Write> Printer<W> {
             timestamps: args.timestamps,
             prefix: args.prefix || args.task.is_none(),
             open: None,
+            is_rewound: false,
         }
     }
 
@@ -338,7 +341,14 @@ impl<W: Write> Printer<W> {
             self.end_line()?;
             self.begin_line(task, line)?;
         }
-        self.out.write_all(line.line.as_bytes())?;
+        for text in line.line.split_inclusive('\r') {
+            // A progress bar would otherwise overwrite the prefix.
+            if self.is_rewound && text != "\r" {
+                self.begin_line(task, line)?;
+            }
+            self.out.write_all(text.as_bytes())?;
+            self.is_rewound = text.ends_with('\r');
+        }
         if line.partial {
             self.open = Some((task.to_owned(), line.stream));
         } else {
@@ -349,6 +359,7 @@ impl<W: Write> Printer<W> {
     }
 
     fn begin_line(&mut self, task: &str, line: &LogLine) -> io::Result<()> {
+        self.is_rewound = false;
         if self.timestamps {
             write!(self.out, "{DIM}{}{PLAIN} ", line.ts)?;
         }
@@ -381,8 +392,7 @@ mod tests {
     use super::*;
 
     fn printed(prefix: bool, lines: &[(&str, LogStream, &str, bool)]) -> String {
-        let (out, format) = (Vec::new(), LogFormat::Text);
-        let mut printer = Printer { out, format, timestamps: false, prefix, open: None };
+        let mut printer = Printer { prefix, ..Printer::new(&LogsArgs::default(), Vec::new()) };
         for &(task, stream, line, partial) in lines {
             let (ts, line) = (String::new(), line.to_owned());
             printer.print(task, &LogLine { ts, stream, line, partial, next: 0 }).unwrap();
@@ -396,6 +406,14 @@ mod tests {
         use LogStream::Stdout;
         let lines = [("a", Stdout, "one ", true), ("a", Stdout, "line", false)];
         assert_eq!(printed(true, &lines), "a | one line\n");
+    }
+
+    #[test]
+    fn progress_is_redrawn_behind_the_prefix() {
+        use LogStream::Stdout;
+        let lines = [("a", Stdout, "1%\r2%\r", true), ("a", Stdout, "3%\r", false)];
+        assert_eq!(printed(true, &lines), "a | 1%\ra | 2%\ra | 3%\r\n");
+        assert_eq!(printed(false, &lines), "1%\r2%\r3%\r\n");
     }
 
     #[test]

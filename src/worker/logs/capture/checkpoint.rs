@@ -222,6 +222,16 @@ impl Capture {
         self.checkpoint(Step::Idle);
     }
 
+    /// Runs `write`, which moves text from the incomplete lines to the log. If the agent dies
+    /// meanwhile, the next agent undoes the move, because an empty chunk is always in the pipe.
+    pub(super) fn write_partial_lines(&mut self, write: impl FnOnce(&mut Self)) {
+        if let Some(chunk) = self.checkpoints.as_ref().map(|saved| saved.chunk(true, &[])) {
+            self.checkpoint(Step::Writing(chunk));
+        }
+        write(self);
+        self.checkpoint(Step::Idle);
+    }
+
     /// Removes as many bytes from a pipe as `buffer` holds.
     fn consume(&self, is_stdout: bool, mut buffer: &mut [u8]) {
         let stream = if is_stdout { &self.stdout } else { &self.stderr };
@@ -368,6 +378,40 @@ mod tests {
             assert_eq!(lines.len(), 3, "{steps}: {lines:?}");
             assert_eq!(outputs, r#"{"a":"1","b":"2"}"#, "{steps}");
         }
+    }
+
+    #[tokio::test]
+    async fn kill_while_showing_progress_neither_loses_nor_repeats_it() {
+        for steps in 0..4 {
+            let mut task = Task::new();
+            task.print("::output a=1\n10%\r20% ", None).await;
+            task.capture.checkpoints.as_mut().unwrap().steps_left = Some(steps);
+            assert!(catch_unwind(AssertUnwindSafe(|| task.capture.show_progress())).is_err());
+            let (lines, outputs) = task.restart(std::mem::forget).exit("ok\n::output b=2\n").await;
+            let progress = lines[1..lines.len() - 1].iter().map(|line| &line["stdout P ".len()..]);
+            assert_eq!(progress.collect::<String>(), "10%\r20% ok", "{steps}");
+            assert_eq!(outputs, r#"{"a":"1","b":"2"}"#, "{steps}");
+        }
+    }
+
+    #[tokio::test]
+    async fn progress_never_shows_the_start_of_a_secret() {
+        let mut task = Task::new();
+        task.print("::output a=1\n\rkey: hunt", None).await;
+        task.capture.show_progress();
+        let (lines, _) = task.exit("er2.\n").await;
+        assert_eq!(lines[1..], ["stdout P \rkey: ", "stdout F ***."]);
+    }
+
+    #[tokio::test]
+    async fn output_that_an_earlier_agent_began_is_not_split_as_progress() {
+        let mut task = Task::new();
+        task.print("::output a=", None).await;
+        let mut task = task.restart(drop);
+        task.print("1\r2", None).await;
+        task.capture.show_progress();
+        let (lines, _) = task.exit("3\n").await;
+        assert_eq!(lines, ["stdout P ::output a=", "stdout F 1\r23"]);
     }
 
     #[tokio::test]
