@@ -393,7 +393,16 @@ fn limit<'n>(
 ) -> Option<Json> {
     let text = reader.fixed(item)?;
     let scalar = reader.scalar(item, "a value")?;
-    let value = if kind == ParamKind::String { text.into() } else { scalar.unquoted() };
+    let value = match kind {
+        ParamKind::String => text.into(),
+        ParamKind::Int | ParamKind::Float => scalar.unquoted(),
+        ParamKind::Bool
+        | ParamKind::Date
+        | ParamKind::Datetime
+        | ParamKind::List
+        | ParamKind::Map
+        | ParamKind::Secret => scalar.json(),
+    };
     let read = of_kind(kind, &value, zone);
     if read.is_none() {
         reader.wrong_type(item, &format!("of type {}", kind_name(kind)));
