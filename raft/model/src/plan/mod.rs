@@ -9,6 +9,7 @@ mod draft;
 mod expression;
 mod placement;
 mod preemption;
+mod render_pass;
 mod rerun;
 mod retention;
 mod schedule;

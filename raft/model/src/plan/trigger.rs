@@ -5,7 +5,8 @@ use std::sync::Arc;
 use quorate_expression::{Context, evaluate_condition, with_task_fuel};
 use serde_json::{Value, json};
 
-use super::expression::{RenderPass, TemplateError, render_outputs};
+use super::expression::{TemplateError, render_outputs};
+use super::render_pass::RenderPass;
 use crate::state::State;
 use crate::types::id::{Json, Name, RunId};
 use crate::types::run::{ArchivedRun, Run};

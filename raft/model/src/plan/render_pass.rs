@@ -1,0 +1,277 @@
+//! Renders the strings of one task under a shared size limit, and records where its secrets go.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use quorate_expression::{
+    Context, ExpressionError, Piece, RENDERED_BYTES_MAX, is_template, pieces_with,
+};
+use serde_json::Value;
+
+use super::expression::TemplateError;
+use crate::state::State;
+use crate::types::secret::{SecretPlace, SecretSlot};
+use crate::types::setting::SettingKind;
+use crate::types::workflow::{Definition, TaskDefinition};
+
+/// Maximum nesting of a value that an expression puts into a JSON request body, including the
+/// levels around it. The worker cannot read parameters beyond 128 levels.
+const BODY_DEPTH_MAX: usize = 100;
+
+/// Renders strings under a shared size limit of [`RENDERED_BYTES_MAX`].
+pub(super) struct RenderPass {
+    pub(super) context: Context,
+    /// The bytes counted against the limit so far.
+    bytes: usize,
+    /// Maps expressions that refer to a secret to the secret's name.
+    named: Arc<BTreeMap<String, String>>,
+    /// The positions where secrets must be inserted.
+    pub(super) secrets: Vec<SecretSlot>,
+    /// The distinct setup scripts of the environments selected so far.
+    pub(super) setups: Vec<String>,
+}
+
+/// The location of a string in a task's parameters.
+pub(super) struct ParamPath {
+    /// Human-readable: `http.headers.accept`.
+    name: String,
+    /// As a JSON pointer: `/headers/accept`.
+    pointer: String,
+}
+
+impl ParamPath {
+    pub(super) fn of_kind(kind: &str) -> Self {
+        Self { name: kind.to_owned(), pointer: String::new() }
+    }
+
+    fn item(&self, at: usize) -> Self {
+        let (name, pointer) = (&self.name, &self.pointer);
+        Self { name: format!("{name}[{at}]"), pointer: format!("{pointer}/{at}") }
+    }
+
+    fn field(&self, field: &str) -> Self {
+        let (name, pointer) = (&self.name, &self.pointer);
+        let step = field.replace('~', "~0").replace('/', "~1");
+        Self { name: format!("{name}.{field}"), pointer: format!("{pointer}/{step}") }
+    }
+
+    /// Whether this is in the `json` body of an HTTP task or of a sensor's HTTP check.
+    fn is_in_json_body(&self) -> bool {
+        let steps: Vec<&str> = self.pointer.split('/').skip(1).take(5).collect();
+        matches!(steps[..], ["body", "json", ..] | ["looks", _, "params", "body", "json"])
+    }
+}
+
+/// Whether a string is exactly one `${{ ... }}`, without whitespace control.
+fn is_one_expression(text: &str) -> bool {
+    let inner = text.strip_prefix("${{").and_then(|rest| rest.strip_suffix("}}"));
+    inner.is_some_and(|inner| {
+        !inner.starts_with(['-', '+', '#'])
+            && quorate_expression::references_of_condition(inner).is_ok()
+    })
+}
+
+/// Whether lists and maps are nested in `value` to more than `levels` levels.
+fn is_deeper_than(value: &Value, levels: usize) -> bool {
+    let is_deep = |inner| is_deeper_than(inner, levels - 1);
+    match value {
+        Value::Array(items) => levels == 0 || items.iter().any(is_deep),
+        Value::Object(fields) => levels == 0 || fields.values().any(is_deep),
+        Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => false,
+    }
+}
+
+impl RenderPass {
+    pub(super) fn new(context: Context) -> Self {
+        Self::with_named_secrets(context, Arc::default())
+    }
+
+    pub(super) fn with_named_secrets(
+        context: Context,
+        named: Arc<BTreeMap<String, String>>,
+    ) -> Self {
+        Self { context, bytes: 0, named, secrets: Vec::new(), setups: Vec::new() }
+    }
+
+    /// Renders a string for a worker. Secrets are omitted and their positions recorded.
+    fn text_with_secrets(
+        &mut self,
+        state: &State,
+        place: &str,
+        slot: &SecretPlace,
+        text: &str,
+    ) -> Result<String, TemplateError> {
+        let mut rendered = String::new();
+        let named = Arc::clone(&self.named);
+        let named = |expression: &str| named.get(expression).map(String::as_str);
+        for piece in pieces_with(text, named) {
+            match piece {
+                Piece::Text(text) => rendered.push_str(&self.text(place, text)?),
+                Piece::Secret(secret) => {
+                    let at = u32::try_from(rendered.len()).unwrap_or(u32::MAX);
+                    let settings = state.settings(SettingKind::Secret);
+                    let (secret, _) = settings.get_key_value(secret).ok_or_else(|| {
+                        let reason =
+                            format!("secret {secret} not found; run `quorate secret set {secret}`");
+                        let reason = ExpressionError::Failed { reason };
+                        TemplateError { place: place.to_owned(), reason }
+                    })?;
+                    let (secret, place) = (secret.clone(), slot.clone());
+                    self.secrets.push(SecretSlot { secret, place, at });
+                }
+            }
+        }
+        Ok(rendered)
+    }
+
+    /// Renders a task's environment. Overridden values are not evaluated.
+    pub(super) fn env(
+        &mut self,
+        state: &State,
+        definition: &Definition,
+        task: &TaskDefinition,
+    ) -> Result<BTreeMap<String, String>, TemplateError> {
+        let mut texts = BTreeMap::new();
+        for (picked, own) in
+            [(&definition.environment, &definition.env), (&task.environment, &task.env)]
+        {
+            let picked = picked.as_ref().map(|name| self.environment(state, name)).transpose()?;
+            texts.extend(picked.into_iter().flatten().chain(own));
+        }
+        let render = |(name, text): (&String, &String)| {
+            let slot = SecretPlace::Env(name.clone());
+            Ok((name.clone(), self.text_with_secrets(state, &format!("env.{name}"), &slot, text)?))
+        };
+        texts.into_iter().map(render).collect()
+    }
+
+    /// Looks up the named environment that a workflow or task selects.
+    fn environment<'s>(
+        &mut self,
+        state: &'s State,
+        name: &str,
+    ) -> Result<&'s BTreeMap<String, String>, TemplateError> {
+        let place = "environment";
+        let name = self.text(place, name)?;
+        let setup = state.environment_setup(&name).map(str::to_owned);
+        if let Some(setup) = setup.filter(|setup| !self.setups.contains(setup)) {
+            self.setups.push(setup);
+        }
+        state.environment(&name).ok_or_else(|| {
+            let reason = format!(
+                "environment {name:?} not found; create it with `quorate environment set \
+                 {name} NAME=VALUE`"
+            );
+            TemplateError { place: place.to_owned(), reason: ExpressionError::Failed { reason } }
+        })
+    }
+
+    pub(super) fn text(&mut self, place: &str, text: &str) -> Result<String, TemplateError> {
+        let failed = |reason| TemplateError { place: place.to_owned(), reason };
+        let rendered = quorate_expression::render(text, &self.context).map_err(failed)?;
+        // Count only the growth. The template is already in the log, and may be long.
+        self.count(place, rendered.len().saturating_sub(text.len()))?;
+        Ok(rendered)
+    }
+
+    fn count(&mut self, place: &str, bytes: usize) -> Result<(), TemplateError> {
+        self.bytes = self.bytes.saturating_add(bytes);
+        if self.bytes <= RENDERED_BYTES_MAX {
+            return Ok(());
+        }
+        let reason = ExpressionError::TooLarge { bytes: self.bytes };
+        Err(TemplateError { place: place.to_owned(), reason })
+    }
+
+    /// Evaluates every string in a tree.
+    pub(super) fn value(&mut self, place: &str, value: &mut Value) -> Result<(), TemplateError> {
+        match value {
+            Value::String(text) if is_template(text) => {
+                let failed = |reason| TemplateError { place: place.to_owned(), reason };
+                *value = quorate_expression::evaluate(text, &self.context).map_err(failed)?;
+                self.count(place, value.to_string().len())
+            }
+            Value::Array(items) => {
+                let mut items = items.iter_mut().enumerate();
+                items.try_for_each(|(at, item)| self.value(&format!("{place}[{at}]"), item))
+            }
+            Value::Object(fields) => {
+                let mut fields = fields.iter_mut();
+                fields.try_for_each(|(name, field)| self.value(&format!("{place}.{name}"), field))
+            }
+            Value::String(_) | Value::Null | Value::Bool(_) | Value::Number(_) => Ok(()),
+        }
+    }
+
+    /// Whether a string is one expression other than a secret, which is always a string.
+    fn has_type(&self, text: &str) -> bool {
+        let named = |expression: &str| self.named.get(expression).map(String::as_str);
+        matches!(pieces_with(text, named)[..], [Piece::Text(_)]) && is_one_expression(text)
+    }
+
+    /// Replaces an expression in a JSON request body with its value.
+    fn body_value(&mut self, place: &ParamPath, value: &mut Value) -> Result<(), TemplateError> {
+        self.value(&place.name, value)?;
+        let around = place.pointer.matches('/').count();
+        if !is_deeper_than(value, BODY_DEPTH_MAX.saturating_sub(around)) {
+            return Ok(());
+        }
+        let reason = format!(
+            "the value exceeds the nesting limit of {BODY_DEPTH_MAX} levels; send it as `body`, \
+             with the `json` filter"
+        );
+        Err(TemplateError { place: place.name.clone(), reason: ExpressionError::Failed { reason } })
+    }
+
+    /// Renders every string in a tree. In a JSON request body, a single expression keeps its type.
+    pub(super) fn strings(
+        &mut self,
+        state: &State,
+        place: &ParamPath,
+        value: &mut Value,
+    ) -> Result<(), TemplateError> {
+        match value {
+            Value::String(text) if place.is_in_json_body() && self.has_type(text) => {
+                self.body_value(place, value)?;
+            }
+            Value::String(text) => {
+                let slot = SecretPlace::Params(place.pointer.clone());
+                *text = self.text_with_secrets(state, &place.name, &slot, text)?;
+            }
+            Value::Array(items) => {
+                for (at, item) in items.iter_mut().enumerate() {
+                    self.strings(state, &place.item(at), item)?;
+                }
+            }
+            Value::Object(fields) => {
+                for (name, field) in fields {
+                    self.strings(state, &place.field(name), field)?;
+                }
+            }
+            Value::Null | Value::Bool(_) | Value::Number(_) => {}
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn size_limit_is_shared_by_all_strings_of_a_task() {
+        let mut context = Context::default();
+        context.set("params", &json!({"long": "x".repeat(200_000)}));
+        let text = "${{ params.long }}";
+        let mut pass = RenderPass::new(context);
+        let known = "y".repeat(300_000);
+        let added = pass.text("known", &format!("{known}${{{{ 1 }}}}"));
+        assert!(added == Ok(format!("{known}1")), "template text does not count");
+        assert_eq!(pass.text("first", text).map(|text| text.len()), Ok(200_000));
+        let place = "second".to_owned();
+        let reason = ExpressionError::TooLarge { bytes: 400_000 - 2 * text.len() };
+        assert_eq!(pass.text("second", text), Err(TemplateError { place, reason }));
+    }
+}
