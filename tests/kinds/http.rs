@@ -26,7 +26,10 @@ fn run_http(user: &User, http: &Value) -> Ran {
 /// Returns the process that a worker starts for these parameters. It needs no server.
 pub(crate) fn child_command(user: &User, params: &Value) -> Command {
     let spec = json!({"params": params, "allowed": ["127.0.0.1"]});
-    user.command(&format!("quorate task http {}", user.file("spec.json", &spec.to_string())))
+    let spec = user.file("spec.json", &spec.to_string());
+    let mut command = user.command(&format!("quorate task http {spec}"));
+    command.env("QUORATE_FENCING_TOKEN", "1").env("QUORATE_IDEMPOTENCY_KEY", "run/ask");
+    command
 }
 
 /// Runs [`child_command`].

@@ -8,7 +8,7 @@ use std::sync::{Arc, OnceLock};
 use quorate_test_support::proxy;
 use serde_json::json;
 
-use crate::http::run;
+use crate::http::{run, run_child};
 use crate::site::{Site, ok};
 use crate::user::{Server, User, until};
 
@@ -141,7 +141,7 @@ fn polls_carry_the_headers_only_on_the_same_origin() {
         json!({"id": id, "http": http})
     };
     let tasks = json!([task("near", site.url("/state")), task("far", other.url("/state"))]);
-    run(&user, &tasks, &json!({})).exits(0).prints("`job.poll` has another origin");
+    run(&user, &tasks, &json!({})).exits(0);
     let common = ["accept", "host", "quorate-fencing-token", "user-agent", "x-own"];
     for (server, more) in [(&site, &["authorization", "x-api-key"][..]), (&other, &[][..])] {
         let mut expected = [&common[..], more].concat();
@@ -152,4 +152,8 @@ fn polls_carry_the_headers_only_on_the_same_origin() {
             assert_eq!(poll.headers["x-own"], "2");
         }
     }
+    let job = json!({"poll": other.url("/state")});
+    run_child(&user, &json!({"url": site.url("/jobs"), "headers": {"x-key": "k"}, "job": job}))
+        .exits(0)
+        .prints_stderr("set `job.headers`");
 }
