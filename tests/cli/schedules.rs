@@ -57,12 +57,12 @@ fn previews_a_cron_expression_without_a_server() {
 fn preview_warns_where_dialects_disagree() {
     let user = User::new();
     let next = |flags: &str| {
-        let line = format!("quorate schedule next --from 2027-01-01 --count 2 -q {flags}");
+        let line = format!("quorate schedule next --from 2027-01-01 --count 2 {flags}");
         let mut command = user.command(&line);
         Running::of(command.args(["--cron", "0 16 */2 * SAT"]).stdin(Stdio::null())).ends().exits(0)
     };
-    next("").prints("2027-01-01T16").prints_stderr("dialect: vixie");
-    let vixie = next("--dialect vixie");
+    next("-q").prints("2027-01-01T16").prints_stderr("dialect: vixie");
+    let vixie = next("-q --dialect vixie");
     assert_eq!(vixie.err, "");
     vixie.prints("2027-01-09T16").prints("2027-01-23T16");
 }

@@ -281,7 +281,7 @@ async fn body_may_be_as_large_as_the_stated_limit() {
 
 /// Nodes of format 1 would ignore the condition, and have no headers to offer.
 #[test]
-fn condition_and_headers_need_cluster_version_2() {
+fn condition_and_headers_need_the_new_cluster_version() {
     for (keys, format) in [
         ("params: {a: \"${{ event.body.headers }}\"}", FormatVersion::V1),
         ("params: {a: \"${{ event.headers.host | default('') }}\"}", FormatVersion::V2),

@@ -188,6 +188,8 @@ pub(super) fn rewrite(pattern: &str, syntax: Syntax) -> String {
     let rewrite_field = |field: &Field<'_>| {
         let items = field.text.split(',').map(|item| {
             let rewritten = match syntax {
+                // The evaluator accepts a bare `*` only as the whole field.
+                _ if item == "*" && field.text != "*" => Some("*/1".to_owned()),
                 Syntax::Quartz => field.quartz_item(item),
                 Syntax::Posix | Syntax::Vixie => field.crontab_item(item, syntax),
             };
