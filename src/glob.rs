@@ -1,11 +1,27 @@
-//! Shell-style file globs. `*` and `?` match within a name, and `**` matches directories at any
-//! depth. Wildcards do not match a leading dot.
+//! Finds files by shell-style patterns.
+//!
+//! `*`, `?` and `[a-z]` match within a name, `**` matches directories at any depth, `{a,b}` lists
+//! alternatives, and `\` escapes a character. Wildcards do not match a leading dot. Brackets,
+//! braces and backslashes also match themselves, so a path such as `/in/[old]/*.csv` needs no
+//! escaping.
+
+mod braces;
+mod name;
 
 use std::collections::BTreeSet;
-use std::fs::{self, Metadata};
+use std::fs::{self, FileType, Metadata};
 use std::path::{Path, PathBuf};
 
-/// Returns whether a path contains a wildcard.
+use name::NamePattern;
+
+/// Maximum number of matches of [`find_files`].
+const FILES_MAX: usize = 100_000;
+
+/// Maximum number of directories that one search visits. Symlinks can form cycles.
+const DIRECTORIES_MAX: usize = 1_000_000;
+
+/// Returns whether an artifact is a pattern. Its list of matches is stored under the pattern's
+/// name, so a name with only brackets or braces must remain an ordinary file.
 pub(crate) fn is_pattern(path: &str) -> bool {
     path.contains(['*', '?'])
 }
@@ -16,127 +32,202 @@ pub(crate) fn is_pattern(path: &str) -> bool {
 ///
 /// A human-readable reason if no file matches, or more than `files_max` do.
 pub(crate) fn find(root: &Path, pattern: &str, files_max: usize) -> Result<Vec<String>, String> {
-    let parts: Vec<&str> = pattern.split('/').collect();
-    let mut found = Vec::new();
-    // A work list instead of recursion: a task can create directories thousands of levels deep.
-    let mut pending = vec![(String::new(), BTreeSet::from([0]))];
-    while let Some((at, places)) = pending.pop().filter(|_| found.len() <= files_max) {
-        pending.extend(walk(root, &at, &parts, places, files_max, &mut found));
-    }
-    found.sort_unstable();
-    match found.len() {
-        0 => Err(format!("no file matches {pattern:?}")),
-        count if count > files_max => Err(format!("more than {files_max} files match {pattern:?}")),
-        _ => Ok(found),
-    }
+    let search = Search { root, follows_links: false, files_max, shown: pattern };
+    let found = search.run(&Pattern::new(pattern, Directories::Never)?)?;
+    if found.is_empty() { Err(format!("no file matches {pattern:?}")) } else { Ok(found) }
 }
 
-/// The limit of [`find_files`]. A pattern with more matches is treated as having none.
-const FILES_MAX: usize = 10_000;
+/// When a pattern matches directories as well as files.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Directories {
+    Never,
+    /// Only if the pattern ends with `/`.
+    WithSlash,
+    /// Unless the pattern's last name is just `*` or `**`. A subdirectory such as `done` must not
+    /// satisfy a wait for `/inbox/*`.
+    UnlessBare,
+}
 
-/// Returns the files that match an absolute path or pattern, sorted by path.
-pub(crate) fn find_files(path: &str) -> Vec<(PathBuf, Metadata)> {
+/// Returns the matches of an absolute path or pattern, sorted by path. Symlinks are followed,
+/// except by `**`.
+///
+/// # Errors
+///
+/// A human-readable reason if the search exceeds a limit.
+pub(crate) fn find_files(
+    path: &str,
+    directories: Directories,
+) -> Result<Vec<(PathBuf, Metadata)>, String> {
     let metadata = |file: PathBuf| fs::metadata(&file).ok().map(|metadata| (file, metadata));
-    if !is_pattern(path) {
-        return metadata(PathBuf::from(path)).into_iter().collect();
+    if !is_pattern(path)
+        && let Some(found) = metadata(PathBuf::from(path))
+    {
+        return Ok(vec![found]);
     }
-    // The components before the first wildcard name the root directory.
-    let folder = path.split('/').take_while(|part| !is_pattern(part)).collect::<Vec<_>>().join("/");
-    let Some((root, pattern)) = path.split_at_checked(folder.len() + 1) else { return Vec::new() };
-    let files = find(Path::new(root), pattern, FILES_MAX).unwrap_or_default();
-    files.into_iter().filter_map(|file| metadata(Path::new(root).join(file))).collect()
-}
-
-/// Reads the directory `at` and returns the subdirectories to visit. `places` holds the indexes of
-/// the parts that may match next, so each directory is read once however many `**` there are.
-fn walk(
-    root: &Path,
-    at: &str,
-    parts: &[&str],
-    mut places: BTreeSet<usize>,
-    files_max: usize,
-    found: &mut Vec<String>,
-) -> Vec<(String, BTreeSet<usize>)> {
-    let mut below = Vec::new();
-    for (place, part) in parts.iter().enumerate() {
-        // `**` also matches zero directories.
-        if *part == "**" && places.contains(&place) {
-            places.insert(place + 1);
-        }
-    }
-    // Unreadable directories are skipped.
-    for entry in fs::read_dir(root.join(at)).into_iter().flatten().flatten() {
-        let (name, kind) = (entry.file_name(), entry.file_type());
-        // A name with a wildcard could later be mistaken for a pattern.
-        let Some(name) = name.to_str().filter(|name| !is_pattern(name)) else { continue };
-        if found.len() > files_max {
-            break;
-        }
-        let fits = |place: &usize| parts.get(*place).is_some_and(|part| matches(part, name));
-        let fitting: BTreeSet<usize> = places.iter().copied().filter(fits).collect();
-        let path = if at.is_empty() { name.to_owned() } else { format!("{at}/{name}") };
-        if kind.as_ref().is_ok_and(fs::FileType::is_dir) {
-            let next = |place| if parts[place] == "**" { place } else { place + 1 };
-            let places: BTreeSet<usize> = fitting.into_iter().map(next).collect();
-            if places.iter().any(|&place| place < parts.len()) {
-                below.push((path, places));
-            }
-        } else if fitting.contains(&(parts.len() - 1)) && kind.is_ok_and(|kind| kind.is_file()) {
-            found.push(path);
-        }
-    }
-    below
+    let Some(pattern) = path.strip_prefix('/') else { return Ok(Vec::new()) };
+    let root = Path::new("/");
+    let search = Search { root, follows_links: true, files_max: FILES_MAX, shown: path };
+    let found = search.run(&Pattern::new(pattern, directories)?)?;
+    Ok(found.into_iter().filter_map(|file| metadata(format!("/{file}").into())).collect())
 }
 
 /// Returns whether [`find`] would return a file at this relative path.
 pub(crate) fn matches_path(pattern: &str, path: &str) -> bool {
-    let parts: Vec<&str> = pattern.split('/').collect();
-    let (folders, file) = path.rsplit_once('/').map_or((None, path), |(at, name)| (Some(at), name));
-    let fitting = |mut places: BTreeSet<usize>, name: &str| {
-        for (place, part) in parts.iter().enumerate() {
-            if *part == "**" && places.contains(&place) {
-                places.insert(place + 1);
-            }
-        }
-        places.retain(|&place| parts.get(place).is_some_and(|part| matches(part, name)));
-        places
-    };
-    let next = |place| if parts[place] == "**" { place } else { place + 1 };
-    let folders = folders.into_iter().flat_map(|folders| folders.split('/'));
-    let places = folders.fold(BTreeSet::from([0]), |places, name| {
-        fitting(places, name).into_iter().map(next).collect()
-    });
-    fitting(places, file).contains(&(parts.len() - 1))
+    let Ok(pattern) = Pattern::new(pattern, Directories::Never) else { return false };
+    let step = |places: Places, name: &str| pattern.step(&places, name, true);
+    let places = path.split('/').fold(pattern.starts.clone(), step);
+    pattern.accepts(&places, false)
 }
 
-/// Returns whether a pattern without a slash matches the whole name.
-fn matches(pattern: &str, name: &str) -> bool {
-    let (pattern, name): (Vec<char>, Vec<char>) =
-        (pattern.chars().collect(), name.chars().collect());
-    if name.first() == Some(&'.') && pattern.first() != Some(&'.') {
-        return false;
-    }
-    let (mut at, mut from) = (0, 0);
-    // The position of the last `*`, and the end of the text that it has consumed.
-    let mut star: Option<(usize, usize)> = None;
-    while from < name.len() {
-        match (pattern.get(at), star) {
-            (Some('*'), _) => {
-                star = Some((at, from));
-                at += 1;
+/// The indexes of the parts that may match the next name. Tracking all of them at once means that
+/// each directory is read once, however many `**` and alternatives there are.
+type Places = BTreeSet<usize>;
+
+/// A pattern with its braces expanded.
+#[derive(Debug, Default)]
+struct Pattern {
+    /// The parts of all alternatives. Each alternative closes with [`Part::End`].
+    parts: Vec<Part>,
+    starts: Places,
+}
+
+#[derive(Debug)]
+enum Part {
+    Name(NamePattern),
+    /// `**`.
+    AnyDepth,
+    End {
+        takes_files: bool,
+        takes_directories: bool,
+    },
+}
+
+impl Pattern {
+    fn new(text: &str, directories: Directories) -> Result<Self, String> {
+        let mut pattern = Self::default();
+        for alternative in braces::expand(text)? {
+            let (start, trimmed) = (pattern.parts.len(), alternative.trim_end_matches('/'));
+            let mut names: Vec<&str> = trimmed.split('/').collect();
+            if names.last() == Some(&"**") {
+                names.push("*");
             }
-            (Some(&one), _) if one == '?' || one == name[from] => {
-                at += 1;
-                from += 1;
-            }
-            (_, Some((before, taken))) => {
-                star = Some((before, taken + 1));
-                (at, from) = (before + 1, taken + 1);
-            }
-            (_, None) => return false,
+            let has_slash = trimmed.len() < alternative.len();
+            let takes_directories = match directories {
+                Directories::Never => false,
+                Directories::WithSlash => has_slash,
+                Directories::UnlessBare => has_slash || names.last() != Some(&"*"),
+            };
+            pattern.parts.extend(names.into_iter().map(|name| match name {
+                "**" => Part::AnyDepth,
+                name => Part::Name(NamePattern::new(name)),
+            }));
+            pattern.parts.push(Part::End { takes_files: !has_slash, takes_directories });
+            enter(&pattern.parts, start, &mut pattern.starts);
         }
+        Ok(pattern)
     }
-    pattern[at..].iter().all(|&rest| rest == '*')
+
+    /// Returns the places after an entry. `**` passes only through real directories.
+    fn step(&self, places: &Places, name: &str, is_real_directory: bool) -> Places {
+        let mut next = Places::new();
+        for &place in places {
+            match &self.parts[place] {
+                Part::Name(part) if part.matches(name) => enter(&self.parts, place + 1, &mut next),
+                Part::AnyDepth
+                    if is_real_directory && !name.starts_with('.') && !name.is_empty() =>
+                {
+                    enter(&self.parts, place, &mut next);
+                }
+                Part::Name(_) | Part::AnyDepth | Part::End { .. } => {}
+            }
+        }
+        next
+    }
+
+    fn accepts(&self, places: &Places, is_directory: bool) -> bool {
+        places.iter().any(|&place| match self.parts[place] {
+            Part::End { takes_directories, .. } if is_directory => takes_directories,
+            Part::End { takes_files, .. } => takes_files,
+            Part::Name(_) | Part::AnyDepth => false,
+        })
+    }
+}
+
+/// Adds a place and, because `**` also matches zero directories, the places that it may skip to.
+fn enter(parts: &[Part], mut place: usize, places: &mut Places) {
+    while places.insert(place) && matches!(parts[place], Part::AnyDepth) {
+        place += 1;
+    }
+}
+
+#[derive(Debug)]
+struct Search<'a> {
+    root: &'a Path,
+    /// If not, only entries that directories list are matched, so the search stays under `root`.
+    follows_links: bool,
+    files_max: usize,
+    /// The pattern as the user wrote it.
+    shown: &'a str,
+}
+
+impl Search<'_> {
+    /// Returns the matches, relative to the root and sorted.
+    fn run(&self, pattern: &Pattern) -> Result<Vec<String>, String> {
+        let Self { files_max, shown, .. } = *self;
+        let (mut found, mut visited) = (Vec::new(), 0);
+        // A work list instead of recursion: a task can create directories thousands of levels deep.
+        let mut pending = vec![(String::new(), pattern.starts.clone())];
+        while let Some((prefix, places)) = pending.pop() {
+            for (name, kind) in self.entries(&prefix, pattern, &places) {
+                let mut next = pattern.step(&places, &name, kind.is_dir());
+                let path = format!("{prefix}{name}");
+                let is_followed = self.follows_links && kind.is_symlink() && !next.is_empty();
+                let target =
+                    is_followed.then(|| fs::metadata(self.root.join(&path)).ok()).flatten();
+                let kind = target.map_or(kind, |target| target.file_type());
+                let is_match = pattern.accepts(&next, kind.is_dir());
+                next.retain(|&place| !matches!(pattern.parts[place], Part::End { .. }));
+                if kind.is_dir() && !next.is_empty() {
+                    pending.push((format!("{path}/"), next));
+                    visited += 1;
+                }
+                if is_match && (kind.is_file() || kind.is_dir()) {
+                    found.push(path);
+                }
+            }
+            if found.len() > files_max {
+                return Err(format!("more than {files_max} files match {shown:?}"));
+            }
+            if visited > DIRECTORIES_MAX {
+                return Err(format!("{shown:?} spans more than {DIRECTORIES_MAX} directories"));
+            }
+        }
+        found.sort_unstable();
+        Ok(found)
+    }
+
+    /// Lists the entries of a directory that may match. An unreadable directory has none.
+    fn entries(&self, prefix: &str, pattern: &Pattern, places: &Places) -> Vec<(String, FileType)> {
+        let directory = self.root.join(prefix);
+        let literal = |place: &usize| match &pattern.parts[*place] {
+            Part::Name(name) if self.follows_links => name.literal(),
+            Part::Name(_) | Part::AnyDepth | Part::End { .. } => None,
+        };
+        // A lookup also finds `..`, and works in a directory that we may enter but not list.
+        let named: BTreeSet<&str> = places.iter().filter_map(literal).collect();
+        let looked_up = named.iter().filter_map(|name| {
+            Some(((*name).to_owned(), fs::symlink_metadata(directory.join(name)).ok()?.file_type()))
+        });
+        let needs_listing = places.iter().any(|place| literal(place).is_none());
+        let listing = needs_listing.then(|| fs::read_dir(&directory).ok()).flatten();
+        let listed = listing.into_iter().flatten().flatten().filter_map(|entry| {
+            let name = entry.file_name().into_string().ok()?;
+            // An artifact with a wildcard in its name would later be mistaken for a pattern.
+            let is_usable = self.follows_links || !is_pattern(&name);
+            (is_usable && !named.contains(name.as_str())).then_some((name, entry.file_type().ok()?))
+        });
+        looked_up.chain(listed).collect()
+    }
 }
 
 #[cfg(test)]
@@ -145,18 +236,68 @@ mod tests {
 
     use super::*;
 
+    /// Creates a tree with links, and returns a search in it that lists relative paths.
+    fn inbox() -> impl Fn(&str, Directories) -> String {
+        let root = tempfile::tempdir().unwrap();
+        for file in ["2026-01/a.csv", "2026-02/b.tsv", "2026-02/why?.csv", "[old]/c.csv", "d.csv"] {
+            let path = root.path().join(file);
+            fs::create_dir_all(path.parent().unwrap()).unwrap();
+            fs::write(path, "").unwrap();
+        }
+        for (target, link) in [("2026-01", "current"), ("d.csv", "e.csv"), ("gone", "f.csv")] {
+            symlink(target, root.path().join(link)).unwrap();
+        }
+        symlink(".", root.path().join("2026-02/loop")).unwrap();
+        move |pattern: &str, directories| {
+            let start = format!("{}/", root.path().display());
+            let found = find_files(&format!("{start}{pattern}"), directories).unwrap();
+            let paths = found.iter().map(|(path, _)| path.to_str().unwrap().replace(&start, ""));
+            paths.collect::<Vec<_>>().join(" ")
+        }
+    }
+
     #[test]
-    fn names_match_as_in_a_shell() {
-        for (pattern, name) in
-            [("*", "a"), ("*.csv", "a.b.csv"), ("a*b*c", "aXbYbZc"), ("?", "\u{e4}"), (".*", ".a")]
-        {
-            assert!(matches(pattern, name), "{pattern} {name}");
+    fn absolute_patterns_match_as_in_a_shell() {
+        let find = inbox();
+        for (pattern, expected) in [
+            ("2026-*", "2026-01 2026-02"),
+            ("202[0-9]-01/a.csv", "2026-01/a.csv"),
+            ("2026-{01..02}/?.{csv,tsv}", "2026-01/a.csv 2026-02/b.tsv"),
+            ("*.csv", "d.csv e.csv"),
+            ("*/a.csv", "2026-01/a.csv current/a.csv"),
+            ("**/*.tsv", "2026-02/b.tsv"),
+            ("2026-02/w*", "2026-02/why?.csv"),
+            ("[old]/*", "[old]/c.csv"),
+            ("[old]/c.csv", "[old]/c.csv"),
+            ("*-01//./../d.csv", "2026-01//./../d.csv"),
+            ("[cd]*/", "current"),
+            ("202[0-5]-01", ""),
+        ] {
+            assert_eq!(find(pattern, Directories::UnlessBare), expected, "{pattern}");
         }
-        for (pattern, name) in
-            [("*", ".a"), ("*.csv", "a.csvx"), ("a?", "a"), ("a*b", "ac"), ("", "a")]
-        {
-            assert!(!matches(pattern, name), "{pattern} {name}");
+    }
+
+    #[test]
+    fn a_subdirectory_is_not_mistaken_for_a_new_file() {
+        let find = inbox();
+        assert_eq!(find("*", Directories::UnlessBare), "d.csv e.csv");
+        assert_eq!(find("2026-*", Directories::WithSlash), "");
+        assert_eq!(find("2026-*/", Directories::WithSlash), "2026-01 2026-02");
+    }
+
+    #[test]
+    fn artifact_patterns_have_classes_and_stay_under_the_root() {
+        let root = tempfile::tempdir().unwrap();
+        let work = root.path().join("work");
+        fs::create_dir(&work).unwrap();
+        for file in ["outside.csv", "work/1.csv", "work/2.tsv", "work/x.csv"] {
+            fs::write(root.path().join(file), "").unwrap();
         }
+        assert_eq!(find(&work, "[0-9]*.{csv,tsv}", 9).unwrap(), ["1.csv", "2.tsv"]);
+        let escaping = format!("{{..,.,{}}}/*.csv", root.path().display());
+        assert!(find(&work, &escaping, 9).unwrap_err().contains("no file matches"));
+        assert!(matches_path("**/[0-9].{csv,tsv}", "a/b/2.tsv"));
+        assert!(!matches_path("**/[0-9].{csv,tsv}", "a/b/x.tsv"));
     }
 
     #[test]

@@ -171,7 +171,7 @@ fn check(
 
 /// Whether two globs may match the same file. Compares only the parts before the first wildcard.
 fn may_overlap(a: &str, b: &str) -> bool {
-    let is_literal = |part: &str| !part.contains(['*', '?']);
+    let is_literal = |part: &str| !part.contains(['*', '?', '[', '{', '\\']);
     let pairs = a.split('/').zip(b.split('/'));
     pairs.take_while(|(a, b)| is_literal(a) && is_literal(b)).all(|(a, b)| a == b)
 }

@@ -128,7 +128,7 @@ fn gather(origin: &Origin, kept: &Path, paths: &[String]) -> Result<(), String> 
         ));
     }
     for path in &files {
-        let from = find(work, path).map_err(|reason| format!("artifact {path:?} {reason}"))?;
+        let from = find(work, path).map_err(|reason| unusable(path, &reason))?;
         let to = kept.join(path);
         let shared =
             to.parent().map_or(Ok(()), fs::create_dir_all).and_then(|()| origin.save(&from, &to));
@@ -149,6 +149,12 @@ fn gather(origin: &Origin, kept: &Path, paths: &[String]) -> Result<(), String> 
             .map_err(|error| format!("cannot save artifacts: {error}"))?;
     }
     Ok(())
+}
+
+fn unusable(path: &str, reason: &str) -> String {
+    let hint = "; brackets and braces match other names only in a pattern that has `*` or `?`";
+    let hint = if path.contains(['[', '{']) { hint } else { "" };
+    format!("artifact {path:?} {reason}{hint}")
 }
 
 /// Hard-links a file, or moves it if linking fails. A container may have written the file as

@@ -3,9 +3,9 @@
 //! ```json
 //! { "path": "/data/in/*.csv", "unchanged_for_ms": 30000 }
 //! ```
-//! Succeeds if any file matches. Outputs the `path` and `size` of the first match by name, and the
-//! `count` of matches. With `unchanged_for_ms`, no match may have been modified within that time,
-//! which indicates that the writer has finished.
+//! Succeeds if any file or directory matches. Outputs the `path` and `size` of the first match by
+//! name, and the `count` of matches. With `unchanged_for_ms`, no match may have been modified
+//! within that time, which indicates that the writer has finished.
 
 use std::path::Path;
 use std::time::{Duration, SystemTime};
@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 
 use super::child::{Failure, Outputs};
 use super::{Context, Invocation, TaskKind};
-use crate::glob::find_files;
+use crate::glob::{Directories, find_files};
 
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -51,7 +51,7 @@ fn read(params: &Value) -> Result<Params, String> {
 /// Checks for the file and returns the outputs.
 pub(super) fn execute(params: &Value) -> Result<Outputs, Failure> {
     let Params { path, unchanged_for_ms } = read(params).map_err(Failure::permanent)?;
-    let found = find_files(&path);
+    let found = find_files(&path, Directories::UnlessBare).map_err(Failure::permanent)?;
     let quiet = Duration::from_millis(unchanged_for_ms);
     for (file, about) in &found {
         // A modification time in the future counts as now: the writer's clock is ahead.
