@@ -11,7 +11,7 @@
 //! | `daemon` | Configures and starts a server process, with its embedded worker |
 //! | `server`, `worker` | Scheduling and execution; neither imports the other |
 //! | `output` | Storage of task logs and artifacts |
-//! | `protocol`, `http`, `glob`, `logging` | Session messages and shared building blocks |
+//! | `protocol`, `http`, `glob`, `text_file`, `logging` | Session messages and shared code |
 //!
 //! The state machine is in `quorate-model`, replication in `quorate-raft`, and the HTTP API in
 //! `quorate-api`.
@@ -28,6 +28,7 @@ mod logging;
 mod output;
 mod protocol;
 mod server;
+mod text_file;
 mod worker;
 
 #[doc(hidden)]

@@ -4,6 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use quorate_raft::codec::ClusterKey;
+use tracing::warn;
 
 use super::config::Config;
 use crate::server::keyring::{KeyError, add_key, read_keys, write_keys};
@@ -17,7 +18,16 @@ const FILE: &str = "cluster.key";
 ///
 /// Fails if the file cannot be read or is readable by other users.
 pub(crate) fn read(file: &Path) -> Result<ClusterKey, KeyError> {
-    read_keys(file).map(|text| ClusterKey::of(&text))
+    let text = read_keys(file)?;
+    // Removing the mark would change the key, and so split a cluster during a rolling upgrade.
+    if text.starts_with('\u{feff}') {
+        warn!(
+            file = %file.display(),
+            "the cluster key file starts with a byte-order mark, which is part of the key; remove \
+             it unless the file of every node has one"
+        );
+    }
+    Ok(ClusterKey::of(&text))
 }
 
 /// Returns the path of the key file in a data directory.

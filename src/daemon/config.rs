@@ -13,6 +13,7 @@ use serde::Deserialize;
 use crate::http::{LOOPBACK, Network};
 use crate::protocol::secret::Secret;
 use crate::server::keyring::KeySource;
+use crate::text_file;
 use crate::worker::capacity::{Cores, Memory};
 
 /// A sample file with every server setting, at its default value where there is one.
@@ -252,10 +253,9 @@ impl Config {
 }
 
 fn read(path: &Path) -> Result<Overrides, ConfigError> {
-    let text = std::fs::read_to_string(path)
+    let text = text_file::read(path)
         .map_err(|source| ConfigError::Read { path: path.to_owned(), source })?;
-    toml::from_str(&text)
-        .map_err(|error| ConfigError::Parse { path: path.to_owned(), reason: error.to_string() })
+    text_file::toml(&text).map_err(|reason| ConfigError::Parse { path: path.to_owned(), reason })
 }
 
 impl Overrides {

@@ -12,12 +12,14 @@ use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 
+use quorate_api::spec::text::unix_lines;
 use quorate_model::{KeyId, Name, Sealed};
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use ring::digest::{SHA256, digest};
 use ring::rand::{SecureRandom as _, SystemRandom};
 
 use crate::protocol::secret::Secret;
+use crate::text_file;
 
 /// The key length in bytes.
 const KEY_BYTES: usize = 32;
@@ -249,7 +251,7 @@ impl KeySource {
             Self::File(path) | Self::Own(path) => read_keys(path)?,
             Self::Given(keys) => keys.reveal().replace(',', "\n"),
         };
-        let mut keys = Vec::new();
+        let (text, mut keys) = (unix_lines(text.trim_start_matches('\u{feff}')), Vec::new());
         for (line, text) in text.lines().zip(1..).map(|(text, line)| (line, text.trim())) {
             if !text.is_empty() && !text.starts_with('#') {
                 let bytes = bytes(text).ok_or(KeyError::Malformed { line })?;
@@ -271,7 +273,8 @@ pub(crate) fn read_keys(path: &Path) -> Result<String, KeyError> {
     if mode & 0o077 != 0 {
         return Err(KeyError::Exposed { path: path.to_owned() });
     }
-    fs::read_to_string(path).map_err(failed)
+    let bytes = File::open(path).and_then(|file| text_file::bytes(file, text_file::BYTES_MAX));
+    bytes.and_then(text_file::decode_verbatim).map_err(failed)
 }
 
 /// Prepends a new key to a key file, creating the file if needed.

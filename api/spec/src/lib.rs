@@ -66,8 +66,10 @@ mod secret;
 mod section;
 mod sensor;
 mod state;
+mod stray_syntax;
 mod task;
 mod template;
+pub mod text;
 mod trigger;
 mod usage;
 mod value;
@@ -87,6 +89,9 @@ pub use duration::{DURATION_MAX, parse_duration};
 pub use event::{Event, run_of_event};
 pub use format::format;
 pub use kind::ahead_of_workers;
+// For the worker, which reads SQL again once it knows the dialect. Not a stable interface.
+#[doc(hidden)]
+pub use kind::statement as sql;
 pub use name::name_of_file;
 pub use name::{param as check_identifier, variable as check_variable};
 pub use number::json_text_of;

@@ -139,6 +139,9 @@ pub(crate) fn unreadable(
 ) {
     let (message, help) = if error.kind() == io::ErrorKind::NotFound {
         (format!("{path} is not in the project"), "the path is relative to the workflow file")
+    } else if error.kind() == io::ErrorKind::FileTooLarge {
+        let help = "list the file in `files`, and pass it to the database's client in a `run` task";
+        (format!("could not read {path}: {error}"), help)
     } else {
         (format!("could not read {path}: {error}"), "it must be a text file in UTF-8")
     };

@@ -121,13 +121,14 @@ impl ProjectFiles for OpenBundle {
         let missing = || io::Error::new(io::ErrorKind::NotFound, "the bundle has no such file");
         let file = self.file(path).ok_or_else(missing)?;
         if file.size > READ_BYTES_MAX as u64 {
-            let message = format!("the file is larger than {READ_BYTES_MAX} bytes");
+            let message = format!("the file is larger than the limit of {READ_BYTES_MAX} bytes");
             return Err(io::Error::new(io::ErrorKind::FileTooLarge, message));
         }
-        let (mut archive, mut text) = (self.archive.try_clone()?, String::new());
+        let (mut archive, mut bytes) = (self.archive.try_clone()?, Vec::new());
         seek_verified(&mut archive, file.offset, file.size, file.sha256)?;
-        archive.take(file.size).read_to_string(&mut text)?;
-        Ok(text)
+        archive.take(file.size).read_to_end(&mut bytes)?;
+        let text = quorate_spec::text::decode(&bytes).map(String::from);
+        text.map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))
     }
 }
 

@@ -1,6 +1,7 @@
 //! Extractors for the query, headers and body of a request. Unknown or invalid input is rejected,
 //! so that a typo never widens a listing or a deletion.
 
+use std::borrow::Cow;
 use std::fmt::Display;
 use std::str::FromStr;
 use std::sync::Arc;
@@ -334,10 +335,16 @@ impl WriteRequest {
         }
     }
 
-    /// Returns the body as a string.
-    pub(crate) fn text(&self) -> Result<&str, ApiError> {
-        std::str::from_utf8(&self.body)
-            .map_err(|error| ApiError::new(Code::Syntax, format!("the body is not UTF-8: {error}")))
+    /// Returns the body as a string. It is often a file, so it is decoded like one.
+    pub(crate) fn text(&self) -> Result<Cow<'_, str>, ApiError> {
+        let text = quorate_spec::text::decode(&self.body).map_err(|error| {
+            ApiError::new(Code::Syntax, format!("cannot read the body as text: {error}"))
+        })?;
+        // Otherwise a failed export would pass for a request that omits its body on purpose.
+        if text.is_empty() && !self.body.is_empty() {
+            return Err(ApiError::new(Code::Syntax, "the body has only a byte-order mark"));
+        }
+        Ok(text)
     }
 
     /// Parses a JSON body on a route without query parameters. An empty body is treated as `{}`.
@@ -352,6 +359,6 @@ impl WriteRequest {
         A: DeserializeOwned,
         B: DeserializeOwned,
     {
-        body::read(&self.body)
+        body::read(self.text()?.as_bytes())
     }
 }

@@ -57,7 +57,7 @@ impl Document {
     ) -> Result<Read, ApiError> {
         // YAML is a superset of JSON, so one parser reads both. The content type is still checked.
         write.format()?;
-        Self::read(write, write.text()?.to_owned(), default_name, bundle).await
+        Self::read(write, write.text()?.into_owned(), default_name, bundle).await
     }
 
     /// Parses a workflow file on a blocking thread, because a large file takes a while.

@@ -186,3 +186,21 @@ async fn lists_workflows_by_name_a_page_at_a_time() {
     let foreign = site.get(&format!("/v1/workers?page_token={token}")).await;
     foreign.refused(400, "bad-page-token");
 }
+
+#[tokio::test]
+async fn a_body_is_decoded_like_a_file() {
+    let site = Site::new();
+    let put = async |path, content_type, body: Vec<u8>| {
+        site.send(Method::PUT, path, &[("content-type", content_type)], body).await
+    };
+    let text = ["\u{feff}", CHAIN].concat();
+    let utf16 = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
+    put("/v1/workflows/chain", "application/yaml", utf16).await.is(201);
+    assert_eq!(site.put_yaml("/v1/workflows/chain", &[], CHAIN).await.is(200)["changed"], false);
+    let marked = "\u{feff}{\"slots\": 1}".into();
+    assert_eq!(put("/v1/pools/a", "application/json", marked).await.json()["slots"], 1);
+
+    let latin1 = b"run: ls\ndescription: caf\xe9\n".to_vec();
+    let refused = put("/v1/workflows/a", "application/yaml", latin1).await.refused(400, "syntax");
+    assert!(refused["detail"].as_str().unwrap().contains("line 2 is not valid UTF-8"), "{refused}");
+}

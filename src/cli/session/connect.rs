@@ -3,7 +3,6 @@
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use anyhow::Context as _;
 use quorate_api::client::{self, Client};
 use quorate_model::RunId;
 
@@ -11,6 +10,7 @@ use super::context::{Cluster, Contexts};
 use super::exit::{Exit, Failure};
 use super::last_run;
 use super::options::Global;
+use super::text_file;
 use crate::logging;
 
 /// The default server address.
@@ -107,9 +107,7 @@ pub(crate) fn client_for(global: &Global, addresses: Vec<String>) -> anyhow::Res
     };
     let Some(message) = message else { return Ok(client) };
     let token = match message.strip_prefix('@') {
-        Some(file) => {
-            std::fs::read_to_string(file).with_context(|| format!("could not read {file}"))?
-        }
+        Some(file) => text_file::read(file)?,
         None => message,
     };
     Ok(client.with_token(token.trim())?)

@@ -8,11 +8,12 @@ use std::path::PathBuf;
 use std::process::{Command, Stdio};
 use std::sync::OnceLock;
 
-use anyhow::Context as _;
+use anyhow::{Context as _, anyhow};
 use serde::Deserialize;
 
 use super::connect;
 use super::exit::{Exit, Failure};
+use crate::text_file;
 
 /// The contents of `$XDG_CONFIG_HOME/quorate/config.toml`, by default under `~/.config`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
@@ -95,10 +96,9 @@ impl Contexts {
     /// If the file is unreadable or invalid.
     pub(crate) fn read() -> anyhow::Result<Self> {
         let Some(path) = path() else { return Ok(Self::default()) };
-        match fs::read_to_string(&path) {
-            Ok(text) => {
-                toml::from_str(&text).with_context(|| format!("invalid {}", path.display()))
-            }
+        match text_file::read(&path) {
+            Ok(text) => text_file::toml(&text)
+                .map_err(|reason| anyhow!("invalid {}: {reason}", path.display())),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Self::default()),
             Err(error) => Err(error).with_context(|| format!("could not read {}", path.display())),
         }

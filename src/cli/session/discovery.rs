@@ -5,12 +5,13 @@
 //! remembered, because `--prune` must not delete a workflow merely because it was not read.
 
 use std::collections::BTreeSet;
+use std::ffi::OsStr;
 use std::fs::{self, File};
-use std::io::{self, Read as _};
+use std::io;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail};
-use quorate_api::spec::project::{self, FileKind, PROJECT_FILE};
+use quorate_api::spec::project::{FileKind, PROJECT_FILE};
 use quorate_api::spec::{self, DOCUMENT_BYTES_MAX};
 
 use super::document::{self, Document};
@@ -42,6 +43,8 @@ pub(crate) struct Found {
     unrelated: Vec<PathBuf>,
     /// Hidden and ignored directories, and broken links.
     excluded: Vec<PathBuf>,
+    /// Paths in skipped subdirectories that could not be checked for workflows.
+    unreadable: Vec<PathBuf>,
     /// The files and directories that workflows list by name in `files`.
     shipped: Vec<PathBuf>,
     /// The files and directories that were read, with links resolved.
@@ -83,12 +86,12 @@ impl Found {
         if !document.is_stdin && path.canonicalize().is_ok_and(|real| !self.seen.insert(real)) {
             return;
         }
-        match kind(path, &document.source) {
+        match kind(&document) {
             FileKind::Project => self.projects.push(document),
             FileKind::Workflow | FileKind::Unrelated => {
-                let named = project::declared_files(&document.source).into_iter();
+                let named = document.inspection().declared.iter();
                 let named = named.filter(|entry| entry.pattern != ".");
-                let paths = named.map(|entry| path.with_file_name(entry.pattern));
+                let paths = named.map(|entry| path.with_file_name(&entry.pattern));
                 self.shipped.extend(paths);
                 self.workflows.push(document);
             }
@@ -97,16 +100,17 @@ impl Found {
 
     /// Classifies a file that was found in a directory. A file that a workflow ships, or that is
     /// too large for a workflow, is data unless it has tasks.
-    fn kind_in_dir(&self, path: &Path, head: &str) -> FileKind {
+    fn kind_in_dir(&self, document: &Document) -> FileKind {
+        let (path, head) = (Path::new(&document.file), &document.source);
         let is_shipped = self.shipped.iter().any(|shipped| path.starts_with(shipped));
         let has_tasks = || {
             ["tasks:", "tasks\"", "run:", "run\""].iter().any(|key| head.contains(key))
-                || spec::parse(head, Some("unnamed")).is_ok()
+                || document.inspection().compiled.is_ok()
         };
         if (is_shipped || head.len() >= DOCUMENT_BYTES_MAX) && !is_reserved(path) && !has_tasks() {
             return FileKind::Unrelated;
         }
-        match kind(path, head) {
+        match kind(document) {
             // Other tools have keys such as `channels` and `variables` too.
             FileKind::Project if !is_reserved(path) => FileKind::Unrelated,
             kind @ (FileKind::Project | FileKind::Workflow | FileKind::Unrelated) => kind,
@@ -127,19 +131,17 @@ impl Found {
         for path in entries(dir).with_context(|| unreadable(dir))? {
             let name = path.file_name().unwrap_or_default();
             if path.is_file() {
-                let head = head(&path).with_context(|| unreadable(&path))?;
-                if self.kind_in_dir(&path, &head) == FileKind::Unrelated {
+                let document = open(&path).with_context(|| unreadable(&path))?;
+                if self.kind_in_dir(&document) == FileKind::Unrelated {
                     self.unrelated.push(path);
                 } else {
-                    self.add(document::read(&path.to_string_lossy())?);
+                    self.add(document);
                     count += 1;
                 }
-            } else if !path.is_dir()
-                || name.as_encoded_bytes().starts_with(b".")
-                || rules.ignores(&real.join(name), true)
-            {
+            } else if !path.is_dir() || is_excluded(&real.join(name), rules) {
                 self.excluded.push(path);
             } else if !recursion.recursive {
+                self.unreadable.extend(first_unreadable(&path, &real.join(name), rules));
                 self.subdirectories.push(path);
             } else if path.canonicalize().is_ok_and(|target| !self.seen.contains(&target)) {
                 // Mark the target too, so that a link to a parent is followed at most once.
@@ -167,18 +169,22 @@ impl Found {
                 return self.search(&path, visited, is_wanted);
             }
             path.canonicalize().ok().filter(|real| real.is_file() && !self.seen.contains(real))?;
-            let source = head(&path)
-                .ok()
-                .filter(|head| self.kind_in_dir(&path, head) == FileKind::Workflow)?;
-            let default = spec::name_of_file(&path.to_string_lossy());
-            let name = spec::parse(&source, default.as_deref()).map(|found| found.name.to_string());
-            is_wanted(&name.ok().or(default).unwrap_or_default()).then_some(path)
+            let document = open(&path).ok();
+            let document =
+                document.filter(|found| self.kind_in_dir(found) == FileKind::Workflow)?;
+            let name = document.inspection().compiled.as_ref().map(|found| found.name.to_string());
+            let name = name.ok().or_else(|| spec::name_of_file(&document.file));
+            is_wanted(&name.unwrap_or_default()).then_some(path)
         })
     }
 
     fn report(&self) {
         if !self.unrelated.is_empty() {
             eprint_line(format_args!("note: skipped {}: not a workflow", listed(&self.unrelated)));
+        }
+        if !self.unreadable.is_empty() {
+            let paths = listed(&self.unreadable);
+            eprint_line(format_args!("warning: could not read {paths} to look for workflows"));
         }
         if !self.subdirectories.is_empty() {
             eprint_line(format_args!(
@@ -211,10 +217,16 @@ impl Found {
     ///
     /// # Errors
     ///
-    /// Fails if there is such a file.
+    /// Fails if there is such a file, or a skipped subdirectory could not be read.
     pub(crate) fn check_undefined(&self, names: &[String]) -> Result<(), Failure> {
-        if names.is_empty() {
-            return Ok(());
+        let Some(first) = names.first() else { return Ok(()) };
+        if !self.unreadable.is_empty() {
+            let message = format!(
+                "--prune would delete workflow {first}, but {} could not be read and may define it",
+                listed(&self.unreadable)
+            );
+            let hint = "make it readable, or list its directory in .quorateignore";
+            return Err(Failure::new(Exit::Usage, message).hint(hint));
         }
         let mut workflow = String::new();
         let mut is_wanted = |name: &str| {
@@ -241,9 +253,11 @@ impl Found {
 fn entries(dir: &Path) -> io::Result<Vec<PathBuf>> {
     let paths = fs::read_dir(dir)?.map(|entry| Ok(entry?.path()));
     let mut paths = paths.collect::<io::Result<Vec<_>>>()?;
-    paths.retain(
-        |path| if path.is_dir() { !is_of_a_tool(path) } else { document::has_ending(path) },
-    );
+    paths.retain(|path| {
+        // macOS stores the metadata of `a.yaml` in `._a.yaml` on foreign disks and in archives.
+        let is_metadata = path.file_name().is_some_and(|name| starts_with(name, "._"));
+        if path.is_dir() { !is_of_a_tool(path) } else { document::has_ending(path) && !is_metadata }
+    });
     paths.sort_by_cached_key(|path| (path.is_dir(), path.clone()));
     Ok(paths)
 }
@@ -254,21 +268,54 @@ fn is_of_a_tool(dir: &Path) -> bool {
         || ["pyvenv.cfg", "CACHEDIR.TAG"].iter().any(|marker| dir.join(marker).exists())
 }
 
-/// Reads as much of a file as a workflow can have. Data files can be far larger.
-fn head(path: &Path) -> io::Result<String> {
-    let mut bytes = Vec::new();
-    File::open(path)?.take(DOCUMENT_BYTES_MAX as u64).read_to_end(&mut bytes)?;
-    Ok(String::from_utf8_lossy(&bytes).into_owned())
+fn starts_with(name: &OsStr, prefix: &str) -> bool {
+    name.as_encoded_bytes().starts_with(prefix.as_bytes())
+}
+
+/// Returns whether `-R` leaves out the directory with this absolute path.
+fn is_excluded(real: &Path, rules: &IgnoreRules) -> bool {
+    real.file_name().is_some_and(|name| starts_with(name, ".")) || rules.ignores(real, true)
+}
+
+/// Returns the first directory or file in or below `dir` that `-R` would fail to read. `rules` are
+/// those of its parent.
+fn first_unreadable(dir: &Path, real: &Path, rules: &IgnoreRules) -> Option<PathBuf> {
+    let mut visited = BTreeSet::new();
+    let mut pending = vec![(dir.to_owned(), real.to_owned(), rules.clone())];
+    while let Some((dir, real, rules)) = pending.pop() {
+        // Resolving `.` needs the permission to enter the directory, which listing does not.
+        let (Ok(_), Ok(paths)) = (dir.join(".").metadata(), entries(&dir)) else {
+            return Some(dir);
+        };
+        if !visited.insert(dir.canonicalize().unwrap_or_else(|_| dir.clone())) {
+            continue;
+        }
+        let rules = rules.enter(&real).unwrap_or(rules);
+        for path in paths {
+            let inner = real.join(path.file_name().unwrap_or_default());
+            if path.is_file() && File::open(&path).is_err() {
+                return Some(path);
+            } else if path.is_dir() && !is_excluded(&inner, &rules) {
+                pending.push((path, inner, rules.clone()));
+            }
+        }
+    }
+    None
+}
+
+fn open(path: &Path) -> io::Result<Document> {
+    Document::read(&path.to_string_lossy(), File::open(path)?)
 }
 
 /// Classifies a file. A name that is reserved for Quorate overrides the contents.
-fn kind(path: &Path, source: &str) -> FileKind {
+fn kind(document: &Document) -> FileKind {
+    let path = Path::new(&document.file);
     if path.file_stem() == Path::new(PROJECT_FILE).file_stem() {
         FileKind::Project
     } else if is_reserved(path) {
         FileKind::Workflow
     } else {
-        project::classify(source)
+        document.inspection().kind
     }
 }
 

@@ -1,10 +1,13 @@
 //! Reads and parses local workflow files.
 
-use std::io::Read as _;
+use std::fs::File;
+use std::io::{self, Read};
 use std::path::Path;
+use std::sync::OnceLock;
 
 use anyhow::Context as _;
-use quorate_api::spec::{self, Diagnostic, Parsed};
+use quorate_api::spec::project::{self, Inspection};
+use quorate_api::spec::{self, Code, DOCUMENT_BYTES_MAX, Diagnostic, Parsed, Severity, text};
 
 use super::exit::{Exit, Failure};
 use crate::cli::render::stdio::eprint_line;
@@ -15,15 +18,21 @@ const STDIN: &str = "-";
 /// File extensions of workflow files.
 const ENDINGS: [&str; 3] = ["yaml", "yml", "json"];
 
-/// An unparsed workflow file.
+/// How much of a file is read. The largest workflow takes twice its size in UTF-16.
+const READ_BYTES_MAX: usize = 2 * DOCUMENT_BYTES_MAX + 2;
+
+/// A workflow file or a project file.
 #[derive(Clone, Debug)]
 pub(crate) struct Document {
     /// The file name to show in messages.
     pub(crate) file: String,
-    /// The file's contents.
+    /// The file's contents. They are only fit for display unless [`Self::check_text`] passes.
     pub(crate) source: String,
     /// Whether it came from standard input.
     pub(crate) is_stdin: bool,
+    /// Why `source` is not the exact text of the file.
+    defect: Option<Diagnostic>,
+    inspection: OnceLock<Inspection>,
 }
 
 /// Returns whether a command-line argument names a file rather than a workflow.
@@ -33,30 +42,73 @@ pub(crate) fn is_file(word: &str) -> bool {
 
 /// Returns whether a path has the extension of a workflow file.
 pub(crate) fn has_ending(path: &Path) -> bool {
-    path.extension().is_some_and(|ending| ENDINGS.iter().any(|known| ending == *known))
+    path.extension()
+        .is_some_and(|ending| ENDINGS.iter().any(|known| ending.eq_ignore_ascii_case(known)))
 }
 
 /// Reads a file, or standard input for `-`.
 ///
 /// # Errors
 ///
-/// Fails if the input cannot be read or is not UTF-8.
+/// Fails if the input cannot be read. A wrong encoding is reported when the file is parsed.
 pub(crate) fn read(file: &str) -> anyhow::Result<Document> {
     if file == STDIN {
-        let mut source = String::new();
-        std::io::stdin().read_to_string(&mut source).context("could not read standard input")?;
-        return Ok(Document { file: "stdin".to_owned(), source, is_stdin: true });
+        let read = Document::read("stdin", io::stdin()).context("could not read standard input")?;
+        return Ok(Document { is_stdin: true, ..read });
     }
     if Path::new(file).is_dir() {
         let failure = Failure::new(Exit::Error, format!("{file} is a directory"));
         let hint = format!("name one workflow file; `quorate validate {file}` lists them");
         return Err(failure.hint(hint).into());
     }
-    let source = std::fs::read_to_string(file).with_context(|| format!("could not read {file}"))?;
-    Ok(Document { file: file.to_owned(), source, is_stdin: false })
+    let read = File::open(file).and_then(|opened| Document::read(file, opened));
+    read.with_context(|| format!("could not read {file}"))
 }
 
 impl Document {
+    /// Reads and decodes the contents of `file`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if `input` cannot be read.
+    pub(crate) fn read(file: &str, input: impl Read) -> io::Result<Self> {
+        let mut bytes = Vec::new();
+        input.take(READ_BYTES_MAX as u64 + 1).read_to_end(&mut bytes)?;
+        let decoded = if bytes.len() > READ_BYTES_MAX {
+            let message = format!("the file is too large: the limit is {DOCUMENT_BYTES_MAX} bytes");
+            Err(Diagnostic::new(Severity::Error, Code::Limit, message))
+        } else {
+            text::decode(&bytes).map_err(|error| error.diagnostic())
+        };
+        // Without its NUL characters, UTF-16 that has no byte-order mark can still be classified.
+        let lossy = || text::decode_lossy(&bytes).replace('\0', "");
+        let defect = decoded.as_ref().err().cloned();
+        let source = decoded.map_or_else(|_| lossy(), String::from);
+        let (file, inspection) = (file.to_owned(), OnceLock::new());
+        Ok(Self { file, source, is_stdin: false, defect, inspection })
+    }
+
+    /// Checks that the whole file was decoded.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the file is too large or is not text.
+    pub(crate) fn check_text(&self) -> Result<(), Vec<Diagnostic>> {
+        self.defect.clone().map_or(Ok(()), |defect| Err(vec![defect]))
+    }
+
+    /// Returns the file as the compiler sees it without project files. It is parsed only once.
+    pub(crate) fn inspection(&self) -> &Inspection {
+        self.inspection.get_or_init(|| {
+            let name = spec::name_of_file(&self.file);
+            let mut found = project::inspect(&self.source, name.as_deref());
+            if let Err(defect) = self.check_text() {
+                (found.declared, found.compiled) = (Vec::new(), Err(defect));
+            }
+            found
+        })
+    }
+
     /// Returns the directory that the workflow's paths are relative to.
     pub(crate) fn dir(&self) -> &Path {
         let parent = Path::new(&self.file).parent().filter(|dir| !dir.as_os_str().is_empty());
@@ -69,7 +121,7 @@ impl Document {
     ///
     /// Fails if the workflow is invalid.
     pub(crate) fn parse(&self) -> anyhow::Result<Parsed> {
-        let parsed = spec::parse(&self.source, spec::name_of_file(&self.file).as_deref());
+        let parsed = self.inspection().compiled.clone();
         let parsed = parsed.map_err(|found| self.reject(&found, "workflow"))?;
         self.print_diagnostics(&parsed.warnings);
         Ok(parsed)

@@ -56,7 +56,7 @@ pub(crate) fn starts_with_assignment(text: &str) -> bool {
 fn split(line: &str) -> Option<(&str, &str)> {
     let (name, value) = line.split_once('=')?;
     let name = name.trim();
-    let exported = name.strip_prefix("export").filter(|rest| rest.starts_with([' ', '\t']));
+    let exported = name.strip_prefix("export").filter(|rest| rest.starts_with(char::is_whitespace));
     let name = exported.map_or(name, str::trim_start);
     let is_name =
         !name.is_empty() && name.chars().all(|c| c.is_alphanumeric() || "_.-".contains(c));

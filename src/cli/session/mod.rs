@@ -7,6 +7,7 @@ pub(crate) mod archive;
 pub(crate) mod confirm;
 pub(crate) mod connect;
 pub(crate) mod context;
+pub(crate) mod day_list;
 pub(crate) mod discovery;
 pub(crate) mod document;
 pub(crate) mod env_file;

@@ -10,7 +10,7 @@ use serde_json::{Map, Value};
 
 use super::exit::{Exit, Failure};
 use super::options::key_value;
-use super::{env_file, params_file};
+use super::{env_file, params_file, text_file};
 
 /// The parameters of a run.
 #[derive(Clone, Debug, clap::Args)]
@@ -100,8 +100,7 @@ impl ParamArgs {
 /// Returns a parameter's value, reading it from a file for `@FILE`.
 pub(crate) fn param_value(name: &str, text: &str) -> anyhow::Result<String> {
     match text.strip_prefix('@') {
-        Some(file) => std::fs::read_to_string(file)
-            .with_context(|| format!("could not read {file} for -p {name}")),
+        Some(file) => text_file::read_value(file).with_context(|| format!("invalid -p {name}")),
         None => Ok(text.to_owned()),
     }
 }

@@ -3,6 +3,7 @@
 use std::fmt;
 use std::path::Path;
 
+use quorate_api::spec::{Diagnostic, json_text_of, text};
 use quorate_model::workflow::{Definition, ParamKind};
 use serde::Deserializer as _;
 use serde::de::{Error as _, MapAccess, Visitor};
@@ -10,6 +11,7 @@ use serde_json::Value;
 
 use super::exit::{Exit, Failure};
 use super::{env_file, text_file};
+use crate::text_file::describe;
 
 /// Returns each parameter with its value as it would be written after `-p NAME=`.
 ///
@@ -21,9 +23,18 @@ pub(crate) fn read(path: &Path, definition: &Definition) -> anyhow::Result<Vec<(
     if env_file::starts_with_assignment(&text) {
         return env_file::assignments(path, &text);
     }
+    let invalid = |cause: Diagnostic| {
+        let line = cause.span.map_or(1, |span| span.line);
+        Failure::new(Exit::Usage, format!("{}:{line}: {}", path.display(), describe(cause)))
+    };
+    // The YAML parser would read a comment after a number as part of the value.
+    if let Some(comment) = text::json_comment(&text) {
+        return Err(invalid(comment).into());
+    }
     mapping(&text, definition).map_err(|error| {
         let message = format!("invalid parameter file {}: {error}", path.display());
         let hint = "write one `NAME: VALUE` per line, or a JSON object";
+        let hint = text::likely_cause(&text).map_or_else(|| hint.to_owned(), describe);
         Failure::new(Exit::Usage, message).hint(hint).into()
     })
 }
@@ -44,12 +55,13 @@ fn mapping(
         with_snippet: false,
     };
     serde_saphyr::with_deserializer_from_str_with_options(text, options, |yaml| {
-        yaml.deserialize_map(Params(definition))
+        yaml.deserialize_map(Params(definition, text))
     })
 }
 
 /// Reads each value by its declared type, so that the string `1.10` does not become `1.1`.
-struct Params<'a>(&'a Definition);
+/// The second field is the text of the file.
+struct Params<'a>(&'a Definition, &'a str);
 
 impl<'de> Visitor<'de> for Params<'_> {
     type Value = Vec<(String, String)>;
@@ -63,7 +75,9 @@ impl<'de> Visitor<'de> for Params<'_> {
         while let Some(name) = map.next_key::<String>()? {
             let kind = self.0.params.get(name.as_str()).map(|param| param.kind);
             let text = if matches!(kind, None | Some(ParamKind::List | ParamKind::Map)) {
-                map.next_value::<Option<Value>>()?.map(|value| value.to_string())
+                let value = map.next_value::<Option<Value>>()?;
+                let spelled = kind.and_then(|_| json_text_of(self.1, &name));
+                value.map(|value| spelled.unwrap_or_else(|| value.to_string()))
             } else {
                 map.next_value::<Option<String>>().map_err(|_| {
                     A::Error::custom(format!("parameter `{name}` takes a single value"))
@@ -92,7 +106,9 @@ mod tests {
 
     fn params(text: &str) -> Result<Value, String> {
         let workflow = "params: {s: {type: string}, n: {type: int}, b: {type: bool}, \
-                        l: {type: list}}\nrun: 'true'";
+                        l: {type: list}}\n\
+                        tasks: [{id: a, for_each: '${{ params.l }}', env: {V: '${{ item }}'}, \
+                        run: 'true'}]";
         let definition = spec::parse(workflow, Some("w")).unwrap().definition;
         let given = mapping(text, &definition).map_err(|error| error.to_string())?;
         spec::coerce_all(&definition, &given).map(Value::Object).map_err(spec::one_line)
@@ -105,6 +121,7 @@ mod tests {
         let json = "{\n\t\"s\": \"1.10\",\n\t\"n\": 3, \"b\": true, \"l\": [\"no\", 2]\n}";
         assert_eq!(params(json).unwrap(), expected);
         assert_eq!(params("s: 007").unwrap(), json!({"s": "007"}));
+        assert_eq!(params("l: [3.10, 007]").unwrap(), json!({"l": ["3.10", "007"]}));
         assert_eq!(params("s: ''").unwrap(), json!({"s": ""}));
         assert_eq!(params("# nothing yet\n").unwrap(), json!({}));
     }

@@ -1,16 +1,19 @@
 //! Compiles a workflow file together with the project files that it names.
 
 use std::fs::File;
-use std::io::{self, Read as _};
+use std::io;
 use std::path::Path;
 
 use quorate_api::bundle::{self, SIZE_MAX_DEFAULT};
-use quorate_api::spec::project::{self, DeclaredFile, Origin, ProjectFiles};
+use quorate_api::spec::project::{
+    self, DeclaredFile, Inspection, MentionedPath, Origin, ProjectFiles,
+};
 use quorate_api::spec::{self, Diagnostic, Parsed, Severity};
 
 use super::document::Document;
 use super::selection::Selection;
 use crate::cli::render::output::size;
+use crate::text_file;
 
 /// How many files a message lists.
 const FILES_SHOWN: usize = 5;
@@ -45,13 +48,20 @@ pub(crate) struct LocalWorkflow {
 ///
 /// Returns all diagnostics if the workflow is invalid or names a file that cannot be shipped.
 pub(crate) fn check(document: &Document) -> Result<LocalWorkflow, Vec<Diagnostic>> {
-    let (declared, mut found) = (project::declared_files(&document.source), Vec::new());
-    let files = select(document.dir(), &declared, &mut found);
+    let (Inspection { declared, compiled, .. }, mut found) = (document.inspection(), Vec::new());
+    let files = select(document.dir(), declared, &mut found);
     let is_complete = found.iter().all(|found| found.severity != Severity::Error);
-    let readable = files.as_ref().filter(|_| is_complete);
-    let readable = readable.map(|files| (project::MISSING_BUNDLE, files as &dyn ProjectFiles));
-    let name = spec::name_of_file(&document.file);
-    let mut parsed = match project::compile(&document.source, name.as_deref(), readable) {
+    // The compiler reads only SQL files. `select` has checked that the others exist.
+    let has_sql = declared.iter().any(|entry| entry.origin == Origin::Sql);
+    let compiled = match files.as_ref().filter(|_| is_complete && has_sql) {
+        Some(files) => {
+            let bundle = (project::MISSING_BUNDLE, files as &dyn ProjectFiles);
+            let name = spec::name_of_file(&document.file);
+            project::compile(&document.source, name.as_deref(), Some(bundle))
+        }
+        None => compiled.clone(),
+    };
+    let mut parsed = match compiled {
         Ok(parsed) => parsed,
         Err(mut errors) => {
             // An entry that is wrong as written needs no second error from the file system.
@@ -128,7 +138,7 @@ fn is_credential_name(path: &str) -> bool {
 
 /// Finds PEM and OpenSSH keys, also inside the JSON key of a service account.
 fn has_private_key(path: &Path) -> bool {
-    let text = std::fs::read_to_string(path).unwrap_or_default();
+    let text = super::text_file::read_lossy(path).unwrap_or_default();
     text.split("PRIVATE KEY-----").skip(1).any(|rest| {
         let body = rest.trim_start_matches("\\n").trim_start();
         let is_base64 = |c: &char| c.is_ascii_alphanumeric() || "+/".contains(*c);
@@ -142,10 +152,10 @@ fn unshipped(document: &Document, files: Option<&Selection>) -> Vec<Diagnostic> 
         let mut shipped = files.iter().flat_map(|files| files.files.keys());
         shipped.any(|file| Path::new(file).starts_with(path))
     };
-    let mentioned = project::mentioned_paths(&document.source).into_iter();
+    let mentioned = document.inspection().mentioned.iter();
     mentioned
         .filter(|found| document.dir().join(&found.path).exists() && !is_shipped(&found.path))
-        .map(|found| found.warning())
+        .map(MentionedPath::warning)
         .collect()
 }
 
@@ -153,7 +163,7 @@ impl LocalWorkflow {
     /// Warns if a cluster with the default limit would refuse the files.
     pub(crate) fn size_warning(&self, document: &Document) -> Option<Diagnostic> {
         let excess = excess(self.files.as_ref()?, SIZE_MAX_DEFAULT)?;
-        let first = project::declared_files(&document.source).into_iter().next()?;
+        let first = document.inspection().declared.first()?;
         Some(first.diagnostic(Severity::Warning, excess).with_help(SIZE_ADVICE))
     }
 }
@@ -184,9 +194,7 @@ pub(crate) fn excess(files: &Selection, size_max: u64) -> Option<String> {
 impl ProjectFiles for Selection {
     fn read(&self, path: &str) -> io::Result<String> {
         let file = self.files.get(path).ok_or(io::ErrorKind::NotFound)?;
-        let (bytes_max, mut text) = (project::READ_BYTES_MAX as u64 + 1, String::new());
-        File::open(&file.source)?.take(bytes_max).read_to_string(&mut text)?;
-        Ok(text)
+        text_file::decode(&text_file::bytes(File::open(&file.source)?, project::READ_BYTES_MAX)?)
     }
 }
 

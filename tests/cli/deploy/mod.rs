@@ -4,6 +4,8 @@ mod directories;
 mod files;
 mod overwrite;
 mod parameters;
+mod saved;
+mod values;
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;

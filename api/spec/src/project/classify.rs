@@ -22,10 +22,12 @@ pub enum FileKind {
 /// Classifies a file by its top-level keys. Every valid workflow is a [`FileKind::Workflow`].
 #[must_use]
 pub fn classify(source: &str) -> FileKind {
-    let source = source.trim_start_matches('\u{feff}');
-    let Ok(root) = document::read(source) else { return by_lines(source) };
+    document::read(source).map_or_else(|_| by_lines(source), |root| by_tree(&root))
+}
+
+pub(super) fn by_tree(root: &Node<'_>) -> FileKind {
     match &root.value {
-        Value::Map(_) => by_keys(&keys(&root)),
+        Value::Map(_) => by_keys(&keys(root)),
         // A list of tasks that lacks the `tasks` key.
         Value::List(items) if items.iter().any(|item| keys(item).contains(&"run")) => {
             FileKind::Workflow
@@ -42,9 +44,10 @@ fn keys<'n>(node: &'n Node<'_>) -> Vec<&'n str> {
     }
 }
 
-/// Classifies a file that the parser rejects. Other tools use merge keys, tags, templates and
-/// several documents in one file.
-fn by_lines(source: &str) -> FileKind {
+/// Classifies a file that the parser rejects. Other tools use tags, templates and several
+/// documents in one file.
+pub(super) fn by_lines(source: &str) -> FileKind {
+    let source = source.trim_start_matches('\u{feff}');
     let starts_key = |c: char| c.is_alphanumeric() || matches!(c, '"' | '\'');
     let lines = source.lines().filter(|line| line.starts_with(starts_key));
     let keys =

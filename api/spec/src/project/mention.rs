@@ -5,12 +5,11 @@
 
 use std::collections::BTreeSet;
 
-use quorate_model::workflow::{PATH_BYTES_MAX, TaskDefinition};
+use quorate_model::workflow::{Definition, PATH_BYTES_MAX, TaskDefinition};
 
 use crate::diagnostic::{Code, Diagnostic, Severity, Span};
-use crate::document::{self, Place};
-use crate::section::Reader;
-use crate::workflow;
+use crate::document::Place;
+use crate::report::Report;
 
 /// Maximum number of candidates. The caller looks up each one on disk.
 const MENTIONS_MAX: usize = 1_000;
@@ -57,16 +56,21 @@ impl MentionedPath {
 /// creates itself, as an artifact or by a redirection, are left out.
 #[must_use]
 pub fn mentioned_paths(source: &str) -> Vec<MentionedPath> {
-    let Ok(root) = document::read(source) else { return Vec::new() };
-    let mut reader = Reader::new(source);
-    reader.mentions = Some(Vec::new());
-    let read = workflow::read(&mut reader, &root, source, Some("workflow"));
-    let Some((_, definition)) = read else { return Vec::new() };
+    super::inspect(source, Some("workflow")).mentioned
+}
+
+pub(super) fn paths_in(
+    scripts: &[Mention<'_>],
+    definition: &Definition,
+    report: &Report<'_>,
+) -> Vec<MentionedPath> {
     let artifacts = definition.tasks.iter().flat_map(|task| &task.artifacts);
     let artifacts: BTreeSet<&str> = artifacts.map(String::as_str).collect();
     let (mut seen, mut found) = (BTreeSet::new(), Vec::new());
-    for Mention { task, script, place, pointer } in reader.mentions.take().unwrap_or_default() {
-        let Some(task) = definition.tasks.get(task).filter(|task| !task.disabled) else { continue };
+    for Mention { task, script, place, pointer } in scripts {
+        let Some(task) = definition.tasks.get(*task).filter(|task| !task.disabled) else {
+            continue;
+        };
         for word in read_paths(script) {
             if found.len() == MENTIONS_MAX {
                 return found;
@@ -74,7 +78,7 @@ pub fn mentioned_paths(source: &str) -> Vec<MentionedPath> {
             let is_artifact = artifacts.contains(word.trim_start_matches("./"));
             let Some(path) = resolve(task, word).filter(|_| !is_artifact) else { continue };
             if seen.insert(path.clone()) {
-                let span = reader.report.locate(place, word);
+                let span = report.locate(*place, word);
                 found.push(MentionedPath { path, span, pointer: pointer.clone() });
             }
         }

@@ -10,8 +10,9 @@ pub(crate) mod settings;
 
 use std::{fmt, io};
 
-use quorate_model::BundleId;
 use quorate_model::format::Since;
+use quorate_model::workflow::Definition;
+use quorate_model::{BundleId, Name};
 
 pub use crate::format::format_project;
 pub use classify::{FileKind, classify};
@@ -20,8 +21,9 @@ pub use mention::{MentionedPath, mentioned_paths};
 pub use settings::{Channel, Environment, PROJECT_FILE, Project, read_project};
 
 use crate::diagnostic::{Code, Diagnostic, Severity, Span};
+use crate::document::Node;
 use crate::section::Reader;
-use crate::{Parsed, document, workflow};
+use crate::{Parsed, document, stray_syntax, workflow};
 
 /// The JSON Schema of the project file: draft 2020-12.
 pub const JSON_SCHEMA: &str = include_str!("project.schema.json");
@@ -112,20 +114,81 @@ pub fn compile(
     default_name: Option<&str>,
     bundle: Option<(BundleId, &dyn ProjectFiles)>,
 ) -> Result<Parsed, Vec<Diagnostic>> {
-    let root = document::read(text).map_err(|found| vec![found])?;
+    let root = stray_syntax::read(text)?;
     let mut reader = Reader::new(text);
-    if let Some((_, files)) = bundle {
-        reader.project_files = Some(files);
+    reader.project_files = bundle.map(|(_, files)| files);
+    let read = read_workflow(&mut reader, &root, text, default_name);
+    finish(reader, read, text, bundle.map(|(id, _)| id))
+}
+
+/// Everything that can be known about a file without its project files.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Inspection {
+    /// The result of [`classify()`].
+    pub kind: FileKind,
+    /// The result of [`declared_files`].
+    pub declared: Vec<DeclaredFile>,
+    /// The result of [`mentioned_paths`].
+    pub mentioned: Vec<MentionedPath>,
+    /// The result of [`compile`] without a bundle.
+    pub compiled: Result<Parsed, Vec<Diagnostic>>,
+}
+
+/// Classifies and compiles a file and lists the paths that it names, parsing it only once.
+#[must_use]
+pub fn inspect(text: &str, default_name: Option<&str>) -> Inspection {
+    let root = match stray_syntax::read(text) {
+        Ok(root) => root,
+        Err(found) => {
+            let (kind, compiled) = (classify::by_lines(text), Err(found));
+            return Inspection { kind, declared: Vec::new(), mentioned: Vec::new(), compiled };
+        }
+    };
+    let mut reader = Reader::new(text);
+    let read = read_workflow(&mut reader, &root, text, default_name);
+    let scripts = reader.mentions.as_deref().unwrap_or_default();
+    let mentioned =
+        read.as_ref().map(|(_, found)| mention::paths_in(scripts, found, &reader.report));
+    let mut declared = reader.declared_files.clone();
+    declared.sort_by_key(|file| file.span);
+    Inspection {
+        kind: classify::by_tree(&root),
+        declared,
+        mentioned: mentioned.unwrap_or_default(),
+        compiled: finish(reader, read, text, None),
     }
-    let read = workflow::read(&mut reader, &root, text, default_name);
+}
+
+fn read_workflow<'n>(
+    reader: &mut Reader<'n>,
+    root: &'n Node<'n>,
+    text: &str,
+    default_name: Option<&str>,
+) -> Option<(Name, Definition)> {
+    reader.mentions = Some(Vec::new());
+    let read = workflow::read(reader, root, text, default_name);
+    if !reader.report.has_errors() {
+        let scripts = reader.mentions.as_deref().unwrap_or_default();
+        stray_syntax::warn(text, root, scripts, &mut reader.report);
+    }
+    read
+}
+
+fn finish(
+    reader: Reader<'_>,
+    read: Option<(Name, Definition)>,
+    text: &str,
+    bundle: Option<BundleId>,
+) -> Result<Parsed, Vec<Diagnostic>> {
     let is_rejected = reader.report.has_errors();
     let missing = (!reader.declared_files.is_empty()).then_some(MISSING_BUNDLE);
     let mut found = reader.report.finish();
     let (name, mut definition) = match read {
         Some(read) if !is_rejected => read,
-        Some(_) | None => return Err(found),
+        Some(_) | None => return Err(stray_syntax::explain(text, found)),
     };
-    definition.bundle = Since(bundle.map(|(id, _)| id).or(missing));
+    definition.bundle = Since(bundle.or(missing));
     // The same rules were checked above with positions, but the model is authoritative.
     if let Err(error) = definition.validate() {
         found.push(Diagnostic::new(Severity::Error, Code::BadValue, error.to_string()));

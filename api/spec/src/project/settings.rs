@@ -10,11 +10,11 @@ use quorate_model::{
 };
 
 use crate::diagnostic::{Code, Diagnostic, Severity, Span};
-use crate::document::{self, Node, Value};
+use crate::document::{Node, Value};
 use crate::report::Path;
 use crate::section::{Item, Reader, Schema};
 use crate::template::Role;
-use crate::{default, name};
+use crate::{default, name, stray_syntax};
 
 /// The name of the project file.
 pub const PROJECT_FILE: &str = "quorate.project.yaml";
@@ -126,12 +126,15 @@ pub struct Channel {
 ///
 /// Returns all errors, warnings and notes in source order if there is at least one error.
 pub fn read_project(source: &str) -> Result<Project, Vec<Diagnostic>> {
-    let root = document::read(source).map_err(|found| vec![found])?;
+    let root = stray_syntax::read(source)?;
     let mut reader = Reader::new(source);
     let project = read(&mut reader, &root).unwrap_or_default();
     let is_rejected = reader.report.has_errors();
-    let warnings = reader.report.finish();
-    if is_rejected { Err(warnings) } else { Ok(Project { warnings, ..project }) }
+    if is_rejected {
+        return Err(stray_syntax::explain(source, reader.report.finish()));
+    }
+    stray_syntax::warn(source, &root, &[], &mut reader.report);
+    Ok(Project { warnings: reader.report.finish(), ..project })
 }
 
 /// Reads the whole file. Returns `None` if it is empty or not a mapping.

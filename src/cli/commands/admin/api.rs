@@ -1,13 +1,16 @@
 //! `api`: sends a raw API request, for operations that have no command.
 
-use std::io::{Read as _, Write as _};
+use std::fs::File;
+use std::io::{Read, Write as _};
 
 use anyhow::Context as _;
 use futures_util::StreamExt as _;
+use quorate_api::BODY_BYTES_MAX;
 
 use crate::cli::session::connect;
 use crate::cli::session::exit::{Exit, Failure};
 use crate::cli::session::options::Global;
+use crate::text_file;
 
 /// Arguments of `quorate api`.
 #[derive(Clone, Debug, clap::Args)]
@@ -49,15 +52,12 @@ pub(crate) async fn api(global: &Global, args: ApiArgs) -> anyhow::Result<Exit> 
 }
 
 fn read(text: String) -> anyhow::Result<String> {
+    let body = |input: &mut dyn Read| text_file::decode(&text_file::bytes(input, BODY_BYTES_MAX)?);
     match text.strip_prefix('@') {
-        Some("-") => {
-            let mut body = String::new();
-            std::io::stdin().read_to_string(&mut body).context("could not read standard input")?;
-            Ok(body)
-        }
-        Some(file) => {
-            std::fs::read_to_string(file).with_context(|| format!("could not read {file}"))
-        }
+        Some("-") => body(&mut std::io::stdin()).context("could not read standard input"),
+        Some(file) => File::open(file)
+            .and_then(|mut opened| body(&mut opened))
+            .with_context(|| format!("could not read {file}")),
         None => Ok(text),
     }
 }

@@ -1,9 +1,10 @@
 //! `secret`: manages secrets and their encryption keys.
 
 use std::ffi::OsString;
-use std::io::{self, Read as _, Write as _};
+use std::io::{self, Write as _};
 use std::path::PathBuf;
 
+use anyhow::Context as _;
 use clap::error::ErrorKind;
 use console::Term;
 use quorate_api::view::{Secret, SecretKeyView, SettingView};
@@ -19,6 +20,7 @@ use crate::cli::session::connect::{self, now_ms};
 use crate::cli::session::exit::{Exit, Failure};
 use crate::cli::session::options::Global;
 use crate::server::keyring;
+use crate::text_file;
 
 const VALUE_HINT: &str = "the value is never an argument: run `quorate secret set NAME` and enter \
                           it at the prompt, or pass it on standard input";
@@ -153,16 +155,18 @@ pub(crate) fn secret(global: &Global, verb: SecretVerb) -> anyhow::Result<Exit> 
 /// If the value is empty or cannot be read.
 pub(crate) fn prompt_secret(what: &str, command: &str) -> anyhow::Result<String> {
     let terminal = Term::stderr();
-    let mut value = String::new();
-    if io::IsTerminal::is_terminal(&io::stdin()) && terminal.is_term() {
+    let value = if io::IsTerminal::is_terminal(&io::stdin()) && terminal.is_term() {
         write!(&terminal, "Enter {what} (hidden): ")?;
-        value = terminal.read_secure_line()?;
+        terminal.read_secure_line()?
     } else {
-        io::stdin().read_to_string(&mut value)?;
+        let bytes = text_file::bytes(io::stdin(), text_file::BYTES_MAX);
+        let text = bytes.and_then(text_file::decode_verbatim);
+        let text = text.context("could not read standard input")?;
+        let text = text.strip_prefix('\u{feff}').unwrap_or(&text);
         // Strip the trailing newline that `echo` adds.
-        let line = value.strip_suffix('\n').map(|line| line.strip_suffix('\r').unwrap_or(line));
-        value = line.unwrap_or(&value).to_owned();
-    }
+        let line = text.strip_suffix('\n').map(|line| line.strip_suffix('\r').unwrap_or(line));
+        line.unwrap_or(text).to_owned()
+    };
     if value.is_empty() {
         let failure = Failure::new(Exit::Usage, format!("missing {what}"));
         let hint = format!("pass it on standard input: `quorate {command} < FILE`");

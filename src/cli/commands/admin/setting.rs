@@ -1,8 +1,8 @@
 //! `variable` and `environment`: named settings shared by all workflows.
 
 use std::io::Write as _;
+use std::path::PathBuf;
 
-use anyhow::Context as _;
 use quorate_api::client::{Client, Error};
 use quorate_api::page::Page;
 use quorate_api::view::{Content, EnvironmentDefinition, SettingView, Variable};
@@ -17,6 +17,7 @@ use crate::cli::render::stdio::stdout;
 use crate::cli::session::connect::{self, now_ms};
 use crate::cli::session::exit::{Exit, Failure};
 use crate::cli::session::options::{Global, key_value};
+use crate::cli::session::{env_file, text_file};
 
 /// Subcommands of `quorate variable`.
 #[derive(Clone, Debug, clap::Subcommand)]
@@ -63,9 +64,9 @@ pub(crate) struct SetVariableArgs {
 pub(crate) struct SetEnvironmentArgs {
     /// Environment name; a workflow or a task selects it with `environment: NAME`
     name: String,
-    /// Variables to set; values can be templates
-    #[arg(value_name = "NAME=VALUE", value_parser = key_value)]
-    env: Vec<(String, String)>,
+    /// Variables to set, or @FILE to read NAME=VALUE lines; values can be templates
+    #[arg(value_name = "NAME=VALUE", value_parser = assignments)]
+    env: Vec<Assignments>,
     /// Remove a variable (repeatable)
     #[arg(long, value_name = "NAME")]
     unset: Vec<String>,
@@ -77,6 +78,20 @@ pub(crate) struct SetEnvironmentArgs {
     unset_setup: bool,
     #[command(flatten)]
     output: OutputArgs,
+}
+
+/// An argument that sets variables of an environment.
+#[derive(Clone, Debug)]
+enum Assignments {
+    One(String, String),
+    File(PathBuf),
+}
+
+fn assignments(text: &str) -> Result<Assignments, String> {
+    match text.strip_prefix('@') {
+        Some(file) => Ok(Assignments::File(file.into())),
+        None => key_value(text).map(|(name, value)| Assignments::One(name, value)),
+    }
 }
 
 /// Arguments of a `get` subcommand.
@@ -138,21 +153,11 @@ pub(crate) async fn environment(global: &Global, verb: EnvironmentVerb) -> anyho
     }
 }
 
-/// Returns the argument, or the content of the file if it is `@FILE`.
-fn text_or_file(argument: String) -> anyhow::Result<String> {
-    match argument.strip_prefix('@') {
-        Some(file) => {
-            std::fs::read_to_string(file).with_context(|| format!("could not read {file}"))
-        }
-        None => Ok(argument),
-    }
-}
-
 async fn set_variable(client: &Client, args: SetVariableArgs) -> anyhow::Result<Exit> {
     let SetVariableArgs { name, value, json, output } = args;
-    let text = text_or_file(value)?;
+    let text = value.strip_prefix('@').map(text_file::read_value).transpose()?.unwrap_or(value);
     let value = if json {
-        serde_json::from_str(&text).map_err(|error| {
+        quorate_expression::parse_json(&text).map_err(|error| {
             let failure =
                 Failure::new(Exit::Usage, format!("the value is not valid JSON: {error}"));
             failure.hint("omit --json to store it as a string")
@@ -173,10 +178,16 @@ async fn set_environment(client: &Client, args: SetEnvironmentArgs) -> anyhow::R
         Err(Error::Problem(problem)) if problem.code == "no-such-setting" => Default::default(),
         Err(error) => return Err(error.into()),
     };
-    now.env.extend(env);
+    for assignments in env {
+        now.env.extend(match assignments {
+            Assignments::One(name, value) => vec![(name, value)],
+            Assignments::File(path) => env_file::read(&path)?,
+        });
+    }
     now.env.retain(|name, _| !unset.contains(name));
     if setup.is_some() || unset_setup {
-        now.setup = setup.map(text_or_file).transpose()?;
+        let file = setup.as_deref().and_then(|script| script.strip_prefix('@'));
+        now.setup = file.map(text_file::read).transpose()?.or(setup);
     }
     let put = client.put_environment_definition(&name, &now, Some(seen)).await?;
     print_id(&mut stdout(), &output, "environment", &name, &put)?;

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::io::Write as _;
+use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::Context as _;
@@ -16,9 +17,9 @@ use crate::cli::commands::admin::setting::{GetArgs, RmArgs, ls, print, rm, versi
 use crate::cli::render::output::{Cell, Item, OutputArgs, print_id};
 use crate::cli::render::rows::age;
 use crate::cli::render::stdio::stdout;
-use crate::cli::session::connect;
 use crate::cli::session::exit::{Exit, Failure};
 use crate::cli::session::options::Global;
+use crate::cli::session::{connect, day_list, text_file};
 
 /// Subcommands of `quorate calendar`.
 #[derive(Clone, Debug, clap::Subcommand)]
@@ -39,7 +40,7 @@ pub(crate) struct SetArgs {
     /// Calendar name
     name: String,
     /// Days to include: MON-FRI, 12-24 (every year), 2026-12-24 or 2026-12-24..2027-01-02; @FILE
-    /// reads one per line [default: all days]
+    /// reads one per line, or a CSV file with a date column [default: all days]
     #[arg(long, value_name = "DAYS", value_delimiter = ',')]
     include: Vec<String>,
     /// Days to exclude, in the same format as --include
@@ -128,8 +129,7 @@ pub(crate) async fn named(
 ) -> anyhow::Result<Settings> {
     let mut known = BTreeMap::new();
     for file in files {
-        let text =
-            std::fs::read_to_string(file).with_context(|| format!("could not read {file}"))?;
+        let text = text_file::read(file)?;
         let CalendarFile { name, days } = serde_json::from_str(&text)
             .with_context(|| format!("{file} is not a valid calendar"))?;
         let words = days.include.iter().chain(&days.exclude);
@@ -155,18 +155,14 @@ pub(crate) async fn named(
     }
 }
 
-/// Expands each `@FILE` argument to the lines of the file. `#` starts a comment.
-fn days(message: Vec<String>) -> anyhow::Result<Vec<String>> {
+/// Expands each `@FILE` argument to the days in the file.
+fn days(words: Vec<String>) -> anyhow::Result<Vec<String>> {
     let mut days = Vec::new();
-    for word in message {
-        let Some(file) = word.strip_prefix('@') else {
-            days.push(word);
-            continue;
-        };
-        let text =
-            std::fs::read_to_string(file).with_context(|| format!("could not read {file}"))?;
-        let lines = text.lines().map(|line| line.split('#').next().unwrap_or_default().trim());
-        days.extend(lines.filter(|line| !line.is_empty()).map(str::to_owned));
+    for word in words {
+        match word.strip_prefix('@') {
+            Some(file) => days.extend(day_list::read(Path::new(file))?),
+            None => days.push(word),
+        }
     }
     Ok(days)
 }

@@ -47,6 +47,7 @@ pub(crate) fn fmt(args: &FmtArgs) -> anyhow::Result<Exit> {
         .iter()
         .map(|file| (file, spec::format(&file.source, spec::name_of_file(&file.file).as_deref())));
     for (document, formatted) in projects.chain(workflows) {
+        let formatted = document.check_text().and(formatted);
         let Ok(formatted) = formatted.map_err(|found| report_unchanged(document, &found)) else {
             exit = Exit::Error;
             continue;

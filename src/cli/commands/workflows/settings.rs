@@ -150,6 +150,7 @@ impl Declarations {
         &mut self,
         document: &Document,
     ) -> Result<(usize, Vec<Diagnostic>), Vec<Diagnostic>> {
+        document.check_text()?;
         let mut project = project::read_project(&document.source)?;
         let mut found = std::mem::take(&mut project.warnings);
         let error = |code, message: String| Diagnostic::new(Severity::Error, code, message);

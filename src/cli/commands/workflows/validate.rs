@@ -146,7 +146,7 @@ fn findings(check: &Check) -> &[Diagnostic] {
 /// Prints a file's diagnostics and a summary. Diagnostics go to stdout, because they are this
 /// command's result.
 fn print_check(out: &mut dyn Write, document: &Document, check: &Check) -> io::Result<()> {
-    let Document { file, source, is_stdin: _ } = document;
+    let Document { file, source, .. } = document;
     out.write_all(render_ansi(findings(check), file, source).as_bytes())?;
     match check {
         Ok(Valid::Project { settings, .. }) => {
