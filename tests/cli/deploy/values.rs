@@ -56,7 +56,7 @@ tasks:
     let started = repo.run("quorate api POST /v1/workflows/parent/runs -d @body.json").exits(0);
     let started: serde_json::Value = started.out.parse().unwrap();
     let run = started["id"].as_str().unwrap();
-    repo.run(&format!("quorate get {run} -o json")).exits(0).prints(&format!("\"{id}\""));
+    repo.run(&format!("quorate get run/{run} -o json")).exits(0).prints(&format!("\"{id}\""));
 }
 
 #[test]
