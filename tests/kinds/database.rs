@@ -66,6 +66,38 @@ fn command(program: &Path) -> Command {
     command
 }
 
+#[cfg(feature = "sql")]
+fn free_port() -> u16 {
+    std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port()
+}
+
+/// The path of a test certificate or key.
+pub(crate) fn tls_file(name: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/kinds/tls").join(name)
+}
+
+/// Creates a directory that the server's user owns.
+fn server_home() -> tempfile::TempDir {
+    let home = tempfile::tempdir().unwrap();
+    if is_root() {
+        chown(home.path(), Some(NOBODY), Some(NOBODY)).unwrap();
+    }
+    home
+}
+
+/// Copies the certificate for `localhost` and its key to where a server can read them.
+fn install_certificate(folder: &Path) {
+    for (from, to) in [("cert.pem", "server.crt"), ("key.pem", "server.key")] {
+        let to = folder.join(to);
+        fs::copy(tls_file(from), &to).unwrap();
+        // PostgreSQL rejects a key that others can read.
+        fs::set_permissions(&to, fs::Permissions::from_mode(0o600)).unwrap();
+        if is_root() {
+            chown(&to, Some(NOBODY), Some(NOBODY)).unwrap();
+        }
+    }
+}
+
 impl Postgres {
     /// Starts a server. Returns `None` if PostgreSQL is not installed.
     pub(crate) fn start() -> Option<Self> {
@@ -75,16 +107,12 @@ impl Postgres {
     /// Starts a server that also listens on `localhost` with TLS.
     #[cfg(feature = "sql")]
     pub(crate) fn start_with_tls() -> Option<Self> {
-        let free = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
-        Self::start_at(free.port(), &["listen_addresses=127.0.0.1", "ssl=on"])
+        Self::start_at(free_port(), &["listen_addresses=127.0.0.1", "ssl=on"])
     }
 
     fn start_at(port: u16, settings: &[&str]) -> Option<Self> {
         let Some(programs) = programs() else { return missing("PostgreSQL") };
-        let home = tempfile::tempdir().unwrap();
-        if is_root() {
-            chown(home.path(), Some(NOBODY), Some(NOBODY)).unwrap();
-        }
+        let home = server_home();
         let cluster = home.path().join("data");
         let initdb = command(&programs.join("initdb"))
             .args(["--auth=trust", "--username=quorate", "--no-sync", "--pgdata"])
@@ -92,16 +120,7 @@ impl Postgres {
             .output()
             .unwrap();
         assert!(initdb.status.success(), "{}", String::from_utf8_lossy(&initdb.stderr));
-        for (from, to) in [("cert.pem", "server.crt"), ("key.pem", "server.key")] {
-            let from = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/kinds/tls").join(from);
-            let to = cluster.join(to);
-            fs::copy(from, &to).unwrap();
-            // PostgreSQL rejects a key that others can read.
-            fs::set_permissions(&to, fs::Permissions::from_mode(0o600)).unwrap();
-            if is_root() {
-                chown(&to, Some(NOBODY), Some(NOBODY)).unwrap();
-            }
-        }
+        install_certificate(&cluster);
         let server = command(&programs.join("postgres"))
             .args(["-F", "-p", &port.to_string(), "-c", "listen_addresses="])
             .args(settings.iter().flat_map(|setting| ["-c", setting]))
@@ -130,14 +149,17 @@ impl Postgres {
         command(&self.programs.join(program)).args(args).output().unwrap()
     }
 
-    pub(crate) fn sql(&self, options: &str, statement: &str) -> Output {
-        command(&self.programs.join("psql"))
-            .args(["-XAtq", "-v", "ON_ERROR_STOP=1", "-U", "quorate", "-d", "postgres", "-h"])
+    fn psql(&self, options: &str) -> Command {
+        let mut psql = command(&self.programs.join("psql"));
+        psql.args(["-XAtq", "-v", "ON_ERROR_STOP=1", "-U", "quorate", "-d", "postgres", "-h"])
             .arg(self.home.path())
-            .args(["-p", &self.port.to_string(), "-c", statement])
-            .env("PGOPTIONS", options)
-            .output()
-            .unwrap()
+            .args(["-p", &self.port.to_string()])
+            .env("PGOPTIONS", options);
+        psql
+    }
+
+    pub(crate) fn sql(&self, options: &str, statement: &str) -> Output {
+        self.psql(options).args(["-c", statement]).output().unwrap()
     }
 
     /// The connection URL.
@@ -149,9 +171,24 @@ impl Postgres {
     /// The connection URL with TLS, through a local host name.
     #[cfg(feature = "sql")]
     pub(crate) fn url_with_tls(&self, host: &str) -> String {
-        let ca = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/kinds/tls/ca.pem");
-        let (port, ca) = (self.port, ca.display());
-        format!("postgres://quorate@{host}:{port}/postgres?sslmode=verify-full&sslrootcert={ca}")
+        let ca = tls_file("ca.pem");
+        format!("{}?sslmode=verify-full&sslrootcert={}", self.tcp_url(host), ca.display())
+    }
+
+    /// The connection URL through a local host name, without options.
+    #[cfg(feature = "sql")]
+    pub(crate) fn tcp_url(&self, host: &str) -> String {
+        format!("postgres://quorate@{host}:{}/postgres", self.port)
+    }
+
+    /// Runs a script with psql, which splits it into statements, and returns its output.
+    #[cfg(feature = "sql")]
+    pub(crate) fn client(&self, options: &str, script: &str) -> String {
+        let file = self.home.path().join("script.sql");
+        fs::write(&file, script).unwrap();
+        let output = self.psql(options).stdin(fs::File::open(file).unwrap()).output().unwrap();
+        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+        String::from_utf8(output.stdout).unwrap().trim().to_owned()
     }
 
     /// Runs a query and returns its output.
@@ -162,15 +199,17 @@ impl Postgres {
     }
 }
 
-/// A MariaDB server, which is Debian's replacement for MySQL. Killed on drop.
+/// A MariaDB or MySQL server. It listens on a Unix socket, and on `localhost` with optional TLS.
+/// Killed on drop.
 #[cfg(feature = "sql")]
-pub(crate) struct MariaDb {
+pub(crate) struct MySql {
     home: tempfile::TempDir,
+    port: u16,
     server: Child,
 }
 
 #[cfg(feature = "sql")]
-impl Drop for MariaDb {
+impl Drop for MySql {
     fn drop(&mut self) {
         drop(self.server.kill());
         drop(self.server.wait());
@@ -178,44 +217,92 @@ impl Drop for MariaDb {
 }
 
 #[cfg(feature = "sql")]
-impl MariaDb {
-    /// Starts a server. Returns `None` if MariaDB is not installed.
-    pub(crate) fn start() -> Option<Self> {
+impl MySql {
+    /// Starts MariaDB. Returns `None` if it is not installed.
+    pub(crate) fn start_mariadb() -> Option<Self> {
         let (install, server) =
             (Path::new("/usr/bin/mariadb-install-db"), Path::new("/usr/sbin/mariadbd"));
         if !install.is_file() || !server.is_file() {
             return missing("MariaDB");
         }
-        let home = tempfile::tempdir().unwrap();
-        if is_root() {
-            chown(home.path(), Some(NOBODY), Some(NOBODY)).unwrap();
-        }
-        let folder = format!("--datadir={}", home.path().join("data").display());
+        let install = (install, "--auth-root-authentication-method=normal");
+        Some(Self::start(install, server, &[], server_home(), command))
+    }
+
+    /// Starts the `mysqld` that `QUORATE_TEST_MYSQLD` names. Returns `None` if it is not set.
+    pub(crate) fn start_mysql() -> Option<Self> {
+        let Some(server) = std::env::var_os("QUORATE_TEST_MYSQLD").map(PathBuf::from) else {
+            return missing("MySQL (set QUORATE_TEST_MYSQLD to the path of mysqld)");
+        };
+        // The program may be in a folder that only the current user can read.
+        let command = |program: &Path| {
+            let mut command = Command::new(program);
+            command.stdin(Stdio::null());
+            command
+        };
+        let mut flags = vec!["--mysqlx=off", "--skip-log-bin", "--innodb-flush-method=nosync"];
+        flags.extend(is_root().then_some("--user=root"));
+        let install = (server.as_path(), "--initialize-insecure");
+        Some(Self::start(install, &server, &flags, tempfile::tempdir().unwrap(), command))
+    }
+
+    fn start(
+        (install, install_flag): (&Path, &str),
+        server: &Path,
+        flags: &[&str],
+        home: tempfile::TempDir,
+        command: impl Fn(&Path) -> Command,
+    ) -> Self {
+        let path =
+            |flag: &str, name: &str| format!("--{flag}={}", home.path().join(name).display());
         let installed = command(install)
-            .args(["--no-defaults", "--auth-root-authentication-method=normal", &folder])
+            .args(["--no-defaults", install_flag, &path("datadir", "data")])
+            .args(flags)
             .output()
             .unwrap();
         assert!(installed.status.success(), "{}", String::from_utf8_lossy(&installed.stderr));
-        let socket = home.path().join("socket");
+        install_certificate(home.path());
+        let port = free_port();
         let server = command(server)
-            .args(["--no-defaults", "--skip-networking", &folder])
-            .arg(format!("--socket={}", socket.display()))
+            .args(["--no-defaults", "--bind-address=127.0.0.1", &format!("--port={port}")])
+            .args([path("datadir", "data"), path("socket", "socket")])
+            .args([path("ssl-cert", "server.crt"), path("ssl-key", "server.key")])
+            .args(flags)
             .stdout(Stdio::null())
             .stderr(Stdio::null())
             .spawn()
             .unwrap();
-        let mariadb = Self { home, server };
+        let started = Self { home, port, server };
         let deadline = Instant::now() + TIMEOUT;
-        // The socket appears once the server is ready.
-        while !socket.exists() {
-            assert!(Instant::now() < deadline, "MariaDB does not listen");
+        // Once the server listens, a connection waits until it is ready.
+        while std::os::unix::net::UnixStream::connect(started.home.path().join("socket")).is_err() {
+            assert!(Instant::now() < deadline, "the database server does not listen");
             thread::sleep(POLL);
         }
-        Some(mariadb)
+        started
     }
 
-    /// The connection URL.
-    pub(crate) fn url(&self) -> String {
-        format!("mysql://root@localhost/mysql?socket={}/socket", self.home.path().display())
+    /// The connection URL for `root`.
+    pub(crate) fn url(&self, database: &str) -> String {
+        format!("mysql://root@localhost/{database}?socket={}/socket", self.home.path().display())
+    }
+
+    /// The connection URL over TCP, without options. `login` is `USER:PASSWORD`.
+    pub(crate) fn tcp_url(&self, login: &str) -> String {
+        format!("mysql://{login}@localhost:{}/", self.port)
+    }
+
+    /// Runs a script with MariaDB's own client, and returns its output.
+    pub(crate) fn client(&self, database: &str, script: &str) -> String {
+        let file = self.home.path().join("script.sql");
+        fs::write(&file, script).unwrap();
+        let output = Command::new("mariadb")
+            .args(["--no-defaults", "--user=root", "--skip-column-names", database])
+            .arg(format!("--socket={}/socket", self.home.path().display()))
+            .stdin(fs::File::open(file).unwrap())
+            .output()
+            .unwrap();
+        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+        String::from_utf8(output.stdout).unwrap().trim().to_owned()
     }
 }

@@ -11,6 +11,8 @@ mod job;
 mod proxy;
 #[cfg(feature = "sql")]
 mod sql;
+#[cfg(feature = "sql")]
+mod sql_client;
 mod tls;
 #[allow(dead_code, reason = "these tests use only part of the module")]
 #[path = "../cli/user.rs"]

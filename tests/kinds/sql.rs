@@ -6,7 +6,7 @@ use std::process::{Command, Stdio};
 
 use serde_json::{Value, json};
 
-use crate::database::{MariaDb, Postgres};
+use crate::database::{MySql, Postgres};
 use crate::user::{Running, User, until};
 
 /// A workflow that gives the same results on every database.
@@ -88,8 +88,14 @@ fn assert_sensor_waits(url: &str) {
     ran.prints(r#"there={"day":"2026-11-23","files":7}"#);
 }
 
+fn assert_example_runs(url: &str) {
+    let example = format!("quorate run examples/sql/shop.quorate.yaml -p shop={url}");
+    let ran = User::new().run(&example).exits(0).prints("total=117.5");
+    assert!(!ran.out.contains("warning") && !ran.err.contains("warning"), "{}", ran.out);
+}
+
 /// The command that runs one attempt of a `sql` task.
-fn attempt(user: &User, spec: &Value, token: u32) -> Command {
+pub(crate) fn attempt(user: &User, spec: &Value, token: u32) -> Command {
     let spec = user.file(&format!("spec-{token}.json"), &spec.to_string());
     let mut command = user.command(&format!("quorate task sql {spec}"));
     command
@@ -226,8 +232,7 @@ fn sqlite_tasks_work() {
     assert_runs_queries(&url("sales.db"));
     assert_sensor_waits(&url("arrivals.db"));
     assert_commits_once(&url("visits.db"));
-    let example = format!("quorate run examples/sql/shop.quorate.yaml -p shop={}", url("shop.db"));
-    User::new().run(&example).exits(0).prints("total=117.5");
+    assert_example_runs(&url("shop.db"));
 }
 
 #[test]
@@ -237,6 +242,7 @@ fn postgresql_tasks_work() {
     assert_runs_queries(&url);
     assert_sensor_waits(&url);
     assert_commits_once(&url);
+    assert_example_runs(&url);
     let sleep = "select pg_sleep(600)";
     let asleep = "select count(*) as n from pg_stat_activity where wait_event = 'PgSleep'";
     let waits = "select count(*) as n from pg_stat_activity where wait_event_type = 'Lock'";
@@ -292,6 +298,10 @@ fn server_certificate_is_verified() {
         query_one(&user, &postgres.url_with_tls("localhost"), encrypted),
         json!({"ssl": true})
     );
+    // With its own CA, a task runs in a second process, which must be stopped too.
+    let asleep = "select count(*) as n from pg_stat_activity where wait_event = 'PgSleep'";
+    assert_cancels_statements(&postgres.url_with_tls("localhost"), "select pg_sleep(600)", asleep);
+    assert_runs_queries(&postgres.url_with_tls("localhost"));
     let spec =
         json!({"connection": postgres.url_with_tls("127.0.0.1"), "statements": [[encrypted]]});
     Running::of(&mut attempt(&user, &spec, 1)).ends().exits(75).prints_stderr("not valid for name");
@@ -299,11 +309,12 @@ fn server_certificate_is_verified() {
 
 #[test]
 fn mariadb_tasks_work() {
-    let Some(mariadb) = MariaDb::start() else { return };
-    let url = mariadb.url();
+    let Some(mariadb) = MySql::start_mariadb() else { return };
+    let url = mariadb.url("mysql");
     assert_runs_queries(&url);
     assert_sensor_waits(&url);
     assert_commits_once(&url);
+    assert_example_runs(&url);
     let sleep = "select sleep(600)";
     let asleep =
         "select count(*) as n from information_schema.processlist where state = 'User sleep'";

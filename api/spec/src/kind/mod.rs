@@ -7,7 +7,9 @@ pub(super) mod docker;
 pub(super) mod http;
 pub(super) mod sql;
 mod sql_file;
-mod statement;
+mod sql_readings;
+mod sql_token;
+pub mod statement;
 
 use std::collections::BTreeSet;
 

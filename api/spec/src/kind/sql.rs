@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 
 use serde_json::{Map, Value as Json, json};
 
-use super::statement::{self, Statement};
+use super::sql_readings::{Readings, Setting, Source};
+use super::statement::{Dialect, Statement};
 use super::{Response, sql_file, template, tree};
 use crate::diagnostic::{Code, Diagnostic, Severity};
 use crate::document::Value;
@@ -51,18 +52,29 @@ pub(super) fn read<'n>(
     let mut params = Map::new();
     let Some(fields) = reader.fields(item.node, &item.path, &SQL) else { return params };
     let help = "set it to the name of an `env` or `secrets` entry that holds the database URL";
+    let mut dialect = None;
     if let Some(item) = reader.need(&fields, "connection", help) {
-        params.insert("connection".to_owned(), json!(connection(reader, item, index)));
+        let connection = connection(reader, item, index);
+        dialect = connection.and_then(Dialect::of_url);
+        params.insert("connection".to_owned(), json!(connection));
     }
     let values = fields.get("params").map(|item| (item, values(reader, item, index)));
-    if let Some(statements) = statements(reader, &fields, values.as_ref()) {
-        params.insert("statements".to_owned(), json!(statements));
-    }
+    params.extend(statements(reader, &fields, dialect, values.as_ref()).map(Readings::into_param));
     params.extend(values.map(|(_, values)| ("params".to_owned(), values.into())));
     response.condition(reader, "condition", fields.get("expect"));
     for key in ["transaction", "once"] {
         let flag = fields.get(key).map(|item| reader.flag(item));
         params.extend(flag.map(|flag| (key.to_owned(), json!(flag))));
+    }
+    let flag = |key: &str| params.get(key).and_then(Json::as_bool);
+    if let Some(item) = fields.get("once")
+        && (flag("once"), flag("transaction")) == (Some(true), Some(false))
+    {
+        let message = "with `transaction: false`, `once` cannot keep a retry from repeating the \
+             statements of an interrupted attempt";
+        let found = Diagnostic::new(Severity::Warning, Code::Conflict, message.to_owned());
+        let found = found.with_help("remove one of the two, or make the statements safe to repeat");
+        reader.report.add(found.at(item.node.place.span, item.path.to_string()));
     }
     params
 }
@@ -71,14 +83,18 @@ pub(super) fn read<'n>(
 fn statements<'n>(
     reader: &mut Reader<'n>,
     fields: &Fields<'n, '_>,
+    dialect: Option<Dialect>,
     values: Option<&(Item<'_, '_>, Map<String, Json>)>,
-) -> Option<Vec<Statement>> {
+) -> Option<Readings> {
+    let given = values.iter().flat_map(|(_, values)| values.keys()).map(String::as_str);
+    let bound: Vec<&str> = given.chain(BUILT_IN).collect();
+    let setting = Setting { dialect, bound: &bound };
     let Some(item) = fields.get("file") else {
         let help = "set it to the SQL statements to run, or use `file: load.sql`";
         let item = reader.need(fields, "query", help)?;
-        let statements = query(reader, item);
-        check_names(reader, (item, None), &statements, values);
-        return Some(statements);
+        let readings = query(reader, item, setting).unwrap_or_default();
+        check_names(reader, (item, None), &readings, values);
+        return Some(readings);
     };
     if fields.get("query").is_some() {
         let message = "`query` and `file` cannot be used together".to_owned();
@@ -87,9 +103,9 @@ fn statements<'n>(
         return None;
     }
     let file = sql_file::load(reader, item)?;
-    let statements = file.statements(reader, item)?;
-    check_names(reader, (item, Some(&file)), &statements, values);
-    Some(statements)
+    let readings = file.statements(reader, item, setting)?;
+    check_names(reader, (item, Some(&file)), &readings, values);
+    Some(readings)
 }
 
 /// Reads the name of a variable that holds a URL, or a URL without a password.
@@ -121,54 +137,66 @@ fn values<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>, index: usize) -> Map<
 }
 
 /// Reads the statements. A string is split at semicolons; a list has one statement per item.
-fn query<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> Vec<Statement> {
-    let (mut statements, mut bytes, mut is_rejected) = (Vec::new(), 0, false);
-    let is_list = matches!(item.node.value, Value::List(_));
+fn query<'n>(
+    reader: &mut Reader<'n>,
+    item: Item<'n, '_>,
+    setting: Setting<'_>,
+) -> Option<Readings> {
+    let (mut texts, mut is_rejected) = (Vec::new(), false);
     reader.one_or_more(item, "a string or a list of statements", |reader, item| {
         let Some(text) = reader.text(item) else { return };
-        bytes += text.len();
         if quorate_expression::is_template(text) {
             let message = "templates are not allowed in SQL statements".to_owned();
             let help = format!("{USE_BIND} `query`");
             let place = item.node.place;
             reader.report.error_with_help(Code::BadValue, place, &item.path, message, help);
             is_rejected = true;
-            return;
         }
-        // List items are not split, because a trigger body can contain semicolons.
-        match statement::split(text, (!is_list).then_some(';')) {
-            Ok(found) => statements.extend(found),
-            Err(error) => {
-                reader.bad_value(item, Code::BadValue, error.message);
-                is_rejected = true;
-            }
-        }
+        texts.push(text);
     });
-    if bytes > QUERY_BYTES_MAX || statements.len() > STATEMENTS_MAX {
-        let message = format!(
-            "`query` has {} statements and {bytes} bytes; the limits are {STATEMENTS_MAX} \
-                 statements and {QUERY_BYTES_MAX} bytes",
-            statements.len()
-        );
-        reader.bad_value(item, Code::Limit, message);
-    } else if statements.is_empty() && !is_rejected {
-        reader.bad_value(item, Code::BadValue, "`query` is empty".to_owned());
+    if is_rejected {
+        return None;
     }
-    statements
+    let bytes: usize = texts.iter().map(|text| text.len()).sum();
+    if bytes > QUERY_BYTES_MAX {
+        let message = format!("`query` has {bytes} bytes; the limit is {QUERY_BYTES_MAX}");
+        reader.bad_value(item, Code::Limit, message);
+        return None;
+    }
+    let source = match (&item.node.value, texts.as_slice()) {
+        (Value::Scalar(_), &[text]) => Source::Script(text),
+        _ => Source::List(&texts),
+    };
+    let (code, message) = match Readings::of(source, setting) {
+        Err(error) => (Code::BadValue, error.message),
+        Ok(readings) => match readings.count() {
+            0 => (Code::BadValue, "`query` is empty".to_owned()),
+            1..=STATEMENTS_MAX => return Some(readings),
+            count => (
+                Code::Limit,
+                format!("`query` has {count} statements; the limit is {STATEMENTS_MAX}"),
+            ),
+        },
+    };
+    reader.bad_value(item, code, message);
+    None
 }
 
 /// Reports bind parameters without a value, and unused values.
 fn check_names(
     reader: &mut Reader<'_>,
     (query, file): (Item<'_, '_>, Option<&sql_file::SqlFile>),
-    statements: &[Statement],
+    readings: &Readings,
     values: Option<&(Item<'_, '_>, Map<String, Json>)>,
 ) {
     let known = |name: &str| values.is_some_and(|(_, values)| values.contains_key(name));
-    let names = || statements.iter().flat_map(|pieces| pieces.iter().skip(1).step_by(2));
+    let is_missing = |name: &&str| !known(name) && !BUILT_IN.contains(name);
+    // A value is missing only if it is missing in every dialect.
+    let statements = readings.each().min_by_key(|found| names(found).filter(is_missing).count());
+    let statements = statements.unwrap_or_default();
     let key = if file.is_some() { "file" } else { "query" };
     let mut bound = BTreeSet::new();
-    for unknown in names().filter(|name| !known(name) && !BUILT_IN.contains(&name.as_str())) {
+    for unknown in names(statements).filter(is_missing) {
         if !bound.insert(unknown) || reader.report.is_full() {
             continue;
         }
@@ -184,10 +212,15 @@ fn check_names(
         reader.report.add(found.with_help(help).at(span, query.path.to_string()));
     }
     let Some((item, values)) = values else { return };
-    for unused in values.keys().filter(|name| !names().any(|used| used == *name)) {
+    let used: BTreeSet<&str> = readings.each().flat_map(names).collect();
+    for unused in values.keys().filter(|name| !used.contains(name.as_str())) {
         let message = format!("bind parameter `:{unused}` is not used by any statement");
         let found = Diagnostic::new(Severity::Warning, Code::UnknownReference, message);
         let span = reader.report.locate(item.node.place, unused);
         reader.report.add(found.at(span, item.path.to_string()));
     }
+}
+
+fn names(statements: &[Statement]) -> impl Iterator<Item = &str> {
+    statements.iter().flat_map(Statement::names)
 }

@@ -3,6 +3,7 @@
 //! A diagnostic can only point into the workflow file, so each message starts with `FILE:LINE`.
 
 use super::sql::{STATEMENTS_MAX, USE_BIND};
+use super::sql_readings::{Readings, Setting, Source};
 use super::statement::{self, Statement};
 use crate::diagnostic::{Code, Diagnostic, Severity};
 use crate::document::DOCUMENT_BYTES_MAX;
@@ -48,11 +49,12 @@ impl SqlFile {
         &self,
         reader: &mut Reader<'_>,
         item: Item<'_, '_>,
-    ) -> Option<Vec<Statement>> {
+        setting: Setting<'_>,
+    ) -> Option<Readings> {
         let mut report = |found: Diagnostic| {
             reader.report.add(found.at(item.node.place.span, item.path.to_string()));
         };
-        let statements = self.split().map_err(|found| report(*found)).ok()?;
+        let statements = self.split(setting).map_err(|found| report(*found)).ok()?;
         if let Some(placeholder) = foreign_syntax::placeholder(&self.text) {
             let at = self.locate(self.text.find(placeholder).unwrap_or(0));
             let message =
@@ -63,7 +65,7 @@ impl SqlFile {
         Some(statements)
     }
 
-    fn split(&self) -> Result<Vec<Statement>, Box<Diagnostic>> {
+    fn split(&self, setting: Setting<'_>) -> Result<Readings, Box<Diagnostic>> {
         let Self { path, text } = self;
         let error = |code, message: String| Diagnostic::new(Severity::Error, code, message);
         let found = if let Some(at) = text.find('\0') {
@@ -74,13 +76,13 @@ impl SqlFile {
             let message = format!("{at}templates are not allowed in SQL statements");
             error(Code::BadValue, message).with_help(format!("{USE_BIND} `file`"))
         } else {
-            match statement::split(text, Some(';')) {
+            match Readings::of(Source::Script(text), setting) {
                 Err(bad) => error(Code::BadValue, self.locate(bad.at) + &bad.message),
-                Ok(statements) if statements.is_empty() => {
+                Ok(statements) if statements.count() == 0 => {
                     error(Code::BadValue, format!("{path} contains no SQL statement"))
                 }
-                Ok(statements) if statements.len() > STATEMENTS_MAX => {
-                    let count = statements.len();
+                Ok(statements) if statements.count() > STATEMENTS_MAX => {
+                    let count = statements.count();
                     let message =
                         format!("{path} has {count} statements; the limit is {STATEMENTS_MAX}");
                     error(Code::Limit, message)
@@ -95,12 +97,9 @@ impl SqlFile {
     pub(super) fn locate_bind(&self, statements: &[Statement], name: &str) -> String {
         // The same word may also occur in a comment or a string, so search for it with the SQL
         // that precedes it in its statement.
-        let found = statements.iter().find_map(|pieces| {
+        let found = statements.iter().find_map(|Statement { pieces, .. }| {
             let position = (1..pieces.len()).step_by(2).find(|&at| pieces[at] == name)?;
-            let mut sql = String::new();
-            for pair in pieces[..=position].chunks(2) {
-                sql.push_str(&pair.join(":"));
-            }
+            let sql = statement::source(&pieces[..=position]);
             Some(self.text.find(&sql)? + sql.len())
         });
         self.locate(found.unwrap_or(0))

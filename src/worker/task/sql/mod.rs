@@ -11,6 +11,8 @@
 //! ```
 //! A statement alternates between SQL text and parameter names. Values are always bound, never
 //! interpolated. `connection` is a URL, or the name of an environment variable that holds one.
+//! If the statements depend on the dialect, `query` replaces `statements` and holds the SQL as
+//! written: a script, or a list with one statement per item.
 //!
 //! If an attempt loses its worker, its database session can survive. The next attempt finds that
 //! session through a lock named after the task.
@@ -20,16 +22,21 @@
 //! commit or to fetch the rows, so the next attempt terminates the old session and runs the
 //! statements again.
 
+mod connection;
 mod mysql;
 mod once;
+mod own_ca;
 mod postgres;
+mod postgres_value;
 mod session;
 mod sqlite;
+mod transaction;
 mod value;
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
+use quorate_api::spec::sql::{self, Dialect, Scanner, Statement};
 use quorate_expression::Context as Known;
 use quorate_model::plan::RESPONSE;
 use quorate_model::{Name, OUTPUT_BYTES_MAX};
@@ -40,8 +47,10 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use super::super::lease::WARNING_MAX;
 use super::child::{AttemptIdentity, Failure, Outputs, evaluate, log_line};
 use super::{Context, Invocation, TaskKind};
+use connection::Target;
 use once::CompletionRecord;
 use session::{Session, StatementResult, Values, failure};
+use transaction::Effect;
 
 /// How many times to try to terminate the session of an earlier attempt.
 const CLAIMS_MAX: u32 = 100;
@@ -59,7 +68,10 @@ const SHOWN_CHARS_MAX: usize = 60;
 #[serde(deny_unknown_fields)]
 struct Params {
     connection: String,
+    #[serde(default)]
     statements: Vec<Vec<String>>,
+    #[serde(default)]
+    query: Option<Query>,
     #[serde(default)]
     params: Values,
     #[serde(default)]
@@ -68,6 +80,14 @@ struct Params {
     once: bool,
     #[serde(default)]
     response: Expected,
+}
+
+/// SQL that the compiler could not split without knowing the dialect.
+#[derive(Debug, Deserialize)]
+#[serde(untagged)]
+enum Query {
+    Script(String),
+    List(Vec<String>),
 }
 
 /// Checks and outputs for the result. The expressions are evaluated against `response`.
@@ -81,17 +101,63 @@ struct Expected {
     outputs: Option<BTreeMap<String, String>>,
 }
 
-impl Params {
-    /// Returns whether the statements run in one transaction.
+/// A task whose SQL has been read in the dialect of its database.
+struct Task<'p> {
+    params: &'p Params,
+    dialect: Dialect,
+    statements: Vec<Statement>,
+}
+
+impl<'p> Task<'p> {
+    /// Reads the statements and checks that they can do what the task says.
+    fn new(params: &'p Params, dialect: Dialect) -> Result<Self, Failure> {
+        let bound: Vec<&str> = params.params.keys().map(String::as_str).collect();
+        let scanner = Scanner { dialect, bound: &bound };
+        let statements = match &params.query {
+            Some(Query::Script(text)) => scanner.script(text).map(|read| read.statements),
+            Some(Query::List(items)) => scanner.list(items).map(|read| read.statements),
+            None => scanner.stored(&params.statements),
+        };
+        let statements = statements.map_err(|error| Failure::permanent(error.message))?;
+        let is_missing = |name: &&str| !params.params.contains_key(*name);
+        if let Some(name) = statements.iter().flat_map(Statement::names).find(is_missing) {
+            let message = format!("bind parameter `:{name}` has no value; add it to `params`");
+            return Err(Failure::permanent(message));
+        }
+        let task = Self { params, dialect, statements };
+        transaction::check(&task).map(|()| task)
+    }
+
+    fn effects(&self) -> impl Iterator<Item = (&Statement, Effect)> {
+        self.statements.iter().map(|statement| (statement, Effect::of(statement, self.dialect)))
+    }
+
+    /// Returns the key that relies on the worker's commit, if there is one.
+    fn guard(&self) -> Option<&'static str> {
+        let expect = self.params.response.condition.as_ref().map(|_| "expect");
+        expect.or_else(|| self.params.once.then_some("once"))
+    }
+
+    /// Returns whether the statements run in a transaction that the worker commits.
     fn is_transaction(&self) -> bool {
-        let is_judged = self.response.condition.is_some();
-        self.transaction.unwrap_or(self.statements.len() > 1 || is_judged) || self.once
+        let is_needed = self.statements.len() > 1 || self.guard().is_some();
+        self.params.transaction.unwrap_or(is_needed)
+    }
+
+    /// Returns whether this is a final `COMMIT`, which waits until the result has been checked.
+    fn is_deferred(&self, at: usize) -> bool {
+        let is_last = at + 1 == self.statements.len();
+        is_last && self.is_transaction() && transaction::is_plain_commit(&self.statements[at])
     }
 
     /// Returns whether the server may commit on its own, because no later check can fail the task.
-    fn needs_no_judge(&self) -> bool {
-        let nothing = StatementResult { rows: Vec::new(), affected: 1 };
-        self.response.condition.is_none() && judge(nothing, &self.response).is_ok()
+    fn can_hand_over(&self) -> bool {
+        let (response, nothing) = (&self.params.response, Vec::new());
+        self.is_transaction()
+            && !self.statements.is_empty()
+            && self.effects().all(|(_, effect)| effect.can_hand_over())
+            && response.condition.is_none()
+            && judge(StatementResult { rows: nothing, affected: 1 }, response).is_ok()
     }
 }
 
@@ -113,34 +179,32 @@ impl TaskKind for Sql {
 /// Runs the statements and returns the outputs.
 pub(super) async fn execute(spec: Value, identity: &AttemptIdentity) -> Result<Outputs, Failure> {
     let mut params =
-        Params::deserialize(spec).map_err(|error| Failure::permanent(error.to_string()))?;
+        Params::deserialize(&spec).map_err(|error| Failure::permanent(error.to_string()))?;
     params.params.insert("quorate_fencing_token".to_owned(), json!(identity.token));
     params.params.insert("quorate_idempotency_key".to_owned(), json!(identity.key));
-    let url = address(&params.connection)?;
-    match url.split(':').next().unwrap_or_default() {
-        "postgres" | "postgresql" => {
-            start_and_wait::<postgres::Postgres>(&url, &params, identity).await
+    let target = connection::resolve(&params.connection, |name| std::env::var(name).ok())?;
+    if target.has_own_ca && own_ca::has_system_cas() {
+        return own_ca::run(&spec, identity).await;
+    }
+    match target.dialect {
+        Dialect::Postgres => start_and_wait::<postgres::Postgres>(&target, &params, identity).await,
+        Dialect::MySql | Dialect::MySqlWithoutEscapes => {
+            start_and_wait::<mysql::MySql>(&target, &params, identity).await
         }
-        "mysql" | "mariadb" => start_and_wait::<mysql::MySql>(&url, &params, identity).await,
-        "sqlite" => start_and_wait::<sqlite::Sqlite>(&url, &params, identity).await,
-        // Do not echo the URL: even the part before the colon may be a password.
-        _ => Err(Failure::permanent(
-            "the database URL must start with postgres:, mysql: or sqlite:".to_owned(),
-        )),
+        Dialect::Sqlite => start_and_wait::<sqlite::Sqlite>(&target, &params, identity).await,
     }
 }
 
-/// Resolves `connection` to a URL.
-fn address(connection: &str) -> Result<String, Failure> {
-    if connection.contains(':') {
-        return Ok(connection.to_owned());
-    }
-    std::env::var(connection).map_err(|_| {
-        Failure::permanent(format!(
-            "environment variable {connection} is not set; set it to the database URL in \
-             the task's `env`"
+async fn connect<S: Session>(target: &Target, identity: &AttemptIdentity) -> Result<S, Failure> {
+    let opened = tokio::time::timeout(target.connect_timeout, S::open(target, identity)).await;
+    let opened = opened.map_err(|_| {
+        Failure::transient(format!(
+            "could not connect to the database within {} s; check its address, or set \
+             connect_timeout in the URL",
+            target.connect_timeout.as_secs()
         ))
-    })
+    })?;
+    opened.map_err(|error| failure(&error))
 }
 
 /// Runs the task in its own database session, and terminates that session if the task is stopped.
@@ -149,17 +213,17 @@ fn address(connection: &str) -> Result<String, Failure> {
 /// shortly afterwards, and work that the server runs on its own must be left for the next attempt.
 /// So with `once`, the session is terminated only if the task outlives the lease warning period.
 async fn start_and_wait<S: Session>(
-    url: &str,
+    target: &Target,
     params: &Params,
     identity: &AttemptIdentity,
 ) -> Result<Outputs, Failure> {
     let mut stopped = signal(SignalKind::terminate()).map_err(|error| {
         Failure::transient(format!("cannot install the SIGTERM handler: {error}"))
     })?;
-    let mut session = S::open(url, identity).await.map_err(|error| failure(&error))?;
+    let mut session = connect::<S>(target, identity).await?;
     let done = tokio::select! {
         done = work(&mut session, params, identity) => done,
-        ended = end_when_stopped::<S>(&mut stopped, url, params, identity) => ended.and_then(|()| {
+        ended = end_when_stopped::<S>(&mut stopped, target, params, identity) => ended.and_then(|()| {
             Err(Failure::transient("the task was stopped and its statement was cancelled"))
         }),
     };
@@ -172,12 +236,12 @@ async fn start_and_wait<S: Session>(
 
 async fn end_when_stopped<S: Session>(
     stopped: &mut Signal,
-    url: &str,
+    target: &Target,
     params: &Params,
     identity: &AttemptIdentity,
 ) -> Result<(), Failure> {
     stopped.recv().await;
-    let mut other = S::open(url, identity).await.map_err(|error| failure(&error))?;
+    let mut other = connect::<S>(target, identity).await?;
     if params.once {
         log_line(
             "asked to stop; the statement will be cancelled unless the cause is a lease expiry",
@@ -192,55 +256,103 @@ async fn work<S: Session>(
     params: &Params,
     identity: &AttemptIdentity,
 ) -> Result<Outputs, Failure> {
+    let task = Task::new(params, session.dialect())?;
     claim(session, identity).await?;
-    if params.once {
-        once::prepare(session).await?;
-        if let Some(note) = once::find(session, &params.params).await? {
+    let table = if params.once { Some(once::prepare(session).await?) } else { None };
+    if let Some(table) = &table {
+        if let Some(note) = once::find(session, table, &params.params).await? {
             log_line("an earlier attempt already committed; skipping the statements");
             return note.outputs(&params.response);
         }
-        if params.needs_no_judge()
-            && let Some(note) = hand_over(session, params).await?
+        if task.can_hand_over()
+            && let Some(note) = hand_over(session, &task, table).await?
         {
             return note.outputs(&params.response);
         }
     }
-    let is_transaction = params.is_transaction();
-    if is_transaction {
-        session.run(&[S::BEGIN], &Values::new()).await?;
+    let (answer, is_open) = run_statements(session, &task).await?;
+    let outputs = judge(answer, &params.response)?;
+    if task.is_transaction() || params.once {
+        if !is_open {
+            session.command(S::BEGIN).await?;
+        }
+        if let Some(table) = &table {
+            once::keep(session, table, &params.params, &outputs).await?;
+        }
+        session.command("COMMIT").await?;
     }
-    let mut answer = StatementResult::default();
-    for statement in &params.statements {
+    Ok(outputs)
+}
+
+/// Runs the statements, and starts a new transaction whenever one of them ends the task's. Returns
+/// the last rows with the sum of all changes, and whether a transaction is open.
+async fn run_statements<S: Session>(
+    session: &mut S,
+    task: &Task<'_>,
+) -> Result<(StatementResult, bool), Failure> {
+    let (mut total, mut is_open) = (StatementResult::default(), false);
+    for (at, (statement, effect)) in task.effects().enumerate() {
+        if task.is_transaction() && !is_open && effect.needs_transaction(task.dialect) {
+            session.command(S::BEGIN).await?;
+            is_open = true;
+        }
+        // The other databases accept `BEGIN` inside a transaction.
+        let is_nested = effect == Effect::Begin && is_open && task.dialect == Dialect::Sqlite;
+        if is_nested || task.is_deferred(at) {
+            total.rows.clear();
+            continue;
+        }
         let began = Instant::now();
-        let affected = answer.affected;
-        answer = session.run(statement, &params.params).await?;
+        let answer = run_statement(session, task, (statement, effect), is_open).await?;
         let (rows, changed) = (answer.rows.len(), answer.affected);
         let (shown, ms) = (shown(statement), began.elapsed().as_millis());
         log_line(format_args!("{shown}: {rows} rows returned, {changed} affected in {ms} ms"));
-        answer.affected += affected;
+        total = StatementResult { rows: answer.rows, affected: total.affected + changed };
+        let has_ended =
+            matches!(effect, Effect::Commit | Effect::Rollback | Effect::ImplicitCommit);
+        is_open = effect == Effect::Begin || is_open && !has_ended;
     }
-    let outputs = judge(answer, &params.response)?;
-    if params.once {
-        once::keep(session, &params.params, &outputs).await?;
+    Ok((total, is_open))
+}
+
+/// Runs one statement, and warns if MySQL commits it although the task relies on a rollback.
+async fn run_statement<S: Session>(
+    session: &mut S,
+    task: &Task<'_>,
+    (statement, effect): (&Statement, Effect),
+    is_open: bool,
+) -> Result<StatementResult, Failure> {
+    let guard = task.guard().filter(|_| task.is_transaction() && task.dialect.is_mysql());
+    // A commit inside a procedure removes the savepoint.
+    let is_watched = guard.is_some() && effect == Effect::Indirect;
+    if is_watched {
+        session.command("SAVEPOINT quorate_guard").await?;
     }
-    if is_transaction {
-        session.run(&["COMMIT"], &Values::new()).await?;
+    let answer = session.run(statement, &task.params.params, is_open).await?;
+    let has_committed = effect == Effect::ImplicitCommit
+        || is_watched && session.command("RELEASE SAVEPOINT quorate_guard").await.is_err();
+    if let Some(guard) = guard.filter(|_| has_committed) {
+        log_line(format_args!(
+            "warning: `{}` ended the transaction, so `{guard}` covers only the statements after it",
+            shown(statement)
+        ));
     }
-    Ok(outputs)
+    Ok(answer)
 }
 
 /// Lets the server run and commit all statements on its own, if it can.
 async fn hand_over<S: Session>(
     session: &mut S,
-    params: &Params,
+    task: &Task<'_>,
+    table: &str,
 ) -> Result<Option<CompletionRecord>, Failure> {
-    let began = Instant::now();
-    if !session.hand_over(&params.statements, &params.params).await? {
+    let (began, values) = (Instant::now(), &task.params.params);
+    if !session.hand_over(&task.statements, values, table).await? {
         return Ok(None);
     }
-    let note = once::find(session, &params.params).await?;
+    let note = once::find(session, table, values).await?;
     let note = note.ok_or_else(|| Failure::permanent("no row for this task in quorate_once"))?;
-    let (first, ms) = (shown(&params.statements[0]), began.elapsed().as_millis());
+    let (first, ms) = (shown(&task.statements[0]), began.elapsed().as_millis());
     log_line(format_args!("committed by the database server in {ms} ms: {first}"));
     Ok(Some(note))
 }
@@ -273,12 +385,10 @@ async fn claim<S: Session>(session: &mut S, identity: &AttemptIdentity) -> Resul
 }
 
 /// Returns the beginning of a statement for logging, without parameter values.
-fn shown(statement: &[String]) -> String {
-    let pieces = statement.iter().enumerate();
-    let text: String = pieces
-        .map(|(at, piece)| if at % 2 == 0 { piece.clone() } else { format!(":{piece}") })
-        .collect();
-    let mut words = text.split_whitespace().collect::<Vec<_>>().join(" ");
+fn shown(statement: &Statement) -> String {
+    let text = sql::source(&statement.pieces);
+    let mut words =
+        text[statement.leading_bytes..].split_whitespace().collect::<Vec<_>>().join(" ");
     if let Some((end, _)) = words.char_indices().nth(SHOWN_CHARS_MAX) {
         words.truncate(end);
         words.push_str("...");

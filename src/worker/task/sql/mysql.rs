@@ -3,17 +3,20 @@
 use std::fmt::Write as _;
 use std::str::FromStr as _;
 
-use serde_json::Value;
+use quorate_api::spec::sql::{Dialect, Statement};
+use serde_json::{Number, Value};
 use sqlx::mysql::{
     self, MySqlConnectOptions, MySqlConnection, MySqlDatabaseError, MySqlQueryResult, MySqlValueRef,
 };
 use sqlx::{
     AssertSqlSafe, ConnectOptions as _, Connection as _, Decode, Error, Executor as _,
-    SqlSafeStr as _, Statement as _, TypeInfo as _, ValueRef as _,
+    SqlSafeStr as _, Statement as _, Type, TypeInfo as _, ValueRef as _,
 };
 
 use super::super::child::{AttemptIdentity, Failure};
+use super::connection::Target;
 use super::session::{Session, StatementResult, Values, bind, collect_rows, failure, text};
+use super::transaction::changes_rows;
 use super::value::{decimal, float, hex};
 
 /// Sets session variables that let triggers distinguish an older attempt from a newer one.
@@ -32,38 +35,70 @@ const HANDED_OVER: &str = "SELECT COUNT(*) FROM information_schema.processlist \
 /// MySQL supports compound statements only in stored programs.
 const HAS_BLOCKS: &str = "SELECT CAST(VERSION() LIKE '%MariaDB%' AS SIGNED)";
 
-/// Error number for a statement that cannot be prepared, such as `CREATE PROCEDURE`.
-const NOT_PREPARED: u16 = 1295;
+const HAS_ESCAPES: &str = "SELECT CAST(@@sql_mode NOT LIKE '%NO_BACKSLASH_ESCAPES%' AS SIGNED)";
+
+const IS_UTC: &str = "SELECT CAST(@@time_zone IN ('+00:00', 'UTC') AS SIGNED)";
+
+const ONCE_TABLE: &str = "SELECT CONCAT('`', REPLACE(DATABASE(), '`', '``'), '`.quorate_once')";
+
+/// Error numbers for a statement that cannot be prepared, such as `CREATE PROCEDURE`, and for one
+/// that is empty because it is a comment for a later version.
+const NOT_PREPARED: [u16; 2] = [1295, 1065];
+
+/// The maximum number of digits after the point in a `DECIMAL`.
+const SCALE_MAX: usize = 30;
 
 /// Error number for killing a session that has already ended.
 const NO_SUCH_THREAD: u16 = 1094;
 
-pub(super) struct MySql(MySqlConnection);
+pub(super) struct MySql {
+    connection: MySqlConnection,
+    dialect: Dialect,
+    /// Whether the session's time zone, in which the server sends a `TIMESTAMP`, is UTC.
+    is_utc: bool,
+}
 
 impl Session for MySql {
-    const BEGIN: &'static str = "START TRANSACTION";
+    /// Unlike `START TRANSACTION`, this still applies after DDL or a procedure has committed, and
+    /// it keeps the locks of `LOCK TABLES`.
+    const BEGIN: &'static str = "SET autocommit = 0";
 
-    async fn open(url: &str, identity: &AttemptIdentity) -> Result<Self, Error> {
+    /// The server's defaults may ignore the case of a task id, or lack some of its characters.
+    const TABLE_OPTIONS: &'static str = " CHARACTER SET utf8mb4 COLLATE utf8mb4_bin";
+
+    async fn open(target: &Target, identity: &AttemptIdentity) -> Result<Self, Error> {
         // Keep the server's SQL mode, in which `||` may not mean concatenation.
-        let options = MySqlConnectOptions::from_str(url)?
+        let mut options = MySqlConnectOptions::from_str(&target.url)?
             .pipes_as_concat(false)
             .no_engine_substitution(false)
             .disable_statement_logging();
+        if let Some(pem) = target.pem("ssl-ca")? {
+            options = options.ssl_ca_from_pem(pem);
+        }
+        if let (Some(cert), Some(key)) = (target.pem("ssl-cert")?, target.pem("ssl-key")?) {
+            options = options.ssl_client_cert_from_pem(cert).ssl_client_key_from_pem(key);
+        }
         let mut connection = options.connect().await?;
+        // The server may be configured otherwise, which would discard the work of a task.
+        connection.execute("SET autocommit = 1").await?;
         let token: Option<i64> = identity.token.parse().ok();
         sqlx::query(TELL).bind(token).bind(&identity.key).execute(&mut connection).await?;
-        Ok(Self(connection))
+        let has_escapes = holds(&mut connection, HAS_ESCAPES).await?;
+        let dialect = if has_escapes { Dialect::MySql } else { Dialect::MySqlWithoutEscapes };
+        let is_utc = holds(&mut connection, IS_UTC).await?;
+        Ok(Self { connection, dialect, is_utc })
     }
 
     async fn claims(&mut self, key: &str) -> Result<bool, Error> {
         let claimed = sqlx::query_scalar::<_, Option<i64>>(CLAIM).bind(key);
-        claimed.fetch_one(&mut self.0).await.map(|claimed| claimed == Some(1))
+        claimed.fetch_one(&mut self.connection).await.map(|claimed| claimed == Some(1))
     }
 
     async fn end_claimant(&mut self, key: &str) -> Result<(), Error> {
         let claimant = sqlx::query_scalar::<_, Option<i64>>(CLAIMANT).bind(key);
-        let Some(thread) = claimant.fetch_one(&mut self.0).await? else { return Ok(()) };
-        let killed = sqlx::raw_sql(AssertSqlSafe(format!("KILL {thread}"))).execute(&mut self.0);
+        let Some(thread) = claimant.fetch_one(&mut self.connection).await? else { return Ok(()) };
+        let killed =
+            sqlx::raw_sql(AssertSqlSafe(format!("KILL {thread}"))).execute(&mut self.connection);
         match killed.await {
             Err(error) if number(&error) == Some(NO_SUCH_THREAD) => Ok(()),
             killed => killed.map(drop),
@@ -71,76 +106,129 @@ impl Session for MySql {
     }
 
     async fn is_handed_over(&mut self, key: &str) -> Result<bool, Error> {
-        let at_work = sqlx::query_scalar::<_, i64>(HANDED_OVER).bind(key).fetch_one(&mut self.0);
+        let at_work =
+            sqlx::query_scalar::<_, i64>(HANDED_OVER).bind(key).fetch_one(&mut self.connection);
         at_work.await.map(|sessions| sessions > 0)
+    }
+
+    fn dialect(&self) -> Dialect {
+        self.dialect
+    }
+
+    async fn once_table(&mut self) -> Result<String, Error> {
+        sqlx::query_scalar(ONCE_TABLE).fetch_one(&mut self.connection).await
     }
 
     async fn hand_over(
         &mut self,
-        statements: &[Vec<String>],
+        statements: &[Statement],
         values: &Values,
+        table: &str,
     ) -> Result<bool, Failure> {
-        let has_blocks = sqlx::query_scalar::<_, i64>(HAS_BLOCKS).fetch_one(&mut self.0).await;
-        if has_blocks.map_err(|error| failure(&error))? == 0 {
+        if !holds(&mut self.connection, HAS_BLOCKS).await.map_err(|error| failure(&error))? {
             return Ok(false);
         }
         for (at, statement) in statements.iter().enumerate() {
-            let (text, _) = text(statement, |_| "?".to_owned());
-            let prepared = self.0.prepare(AssertSqlSafe(text.clone()).into_sql_str()).await;
-            if !prepared.is_ok_and(|prepared| prepared.columns().is_empty()) {
+            let sql = sql(statement, values);
+            let prepared = self.connection.prepare(AssertSqlSafe(sql.clone()).into_sql_str()).await;
+            // MariaDB describes no columns for `RETURNING`.
+            let returns = statement.has(&["returning"]);
+            if returns || !prepared.is_ok_and(|prepared| prepared.columns().is_empty()) {
                 return Ok(false);
             }
-            let text = Values::from([("text".to_owned(), text.into())]);
-            self.run(&[&*format!("SET @quorate_statement_{at} = "), "text", ""], &text).await?;
+            let set = Statement::of(&[&format!("SET @quorate_statement_{at} = "), "text", ""]);
+            self.run(&set, &Values::from([("text".to_owned(), sql.into())]), false).await?;
         }
         for (at, name) in values.keys().enumerate() {
-            self.run(&[&*format!("SET @quorate_value_{at} = "), name, ""], values).await?;
+            let set = Statement::of(&[&format!("SET @quorate_value_{at} = "), name, ""]);
+            self.run(&set, values, false).await?;
         }
-        let done =
-            sqlx::raw_sql(AssertSqlSafe(block(statements, values))).execute(&mut self.0).await;
+        self.command(Self::BEGIN).await?;
+        let done = self.connection.execute(AssertSqlSafe(block(statements, values, table))).await;
         done.map(|_| true).map_err(|error| failure(&error))
     }
 
-    async fn run<P: AsRef<str>>(
+    async fn run(
         &mut self,
-        statement: &[P],
+        statement: &Statement,
         values: &Values,
+        _in_transaction: bool,
     ) -> Result<StatementResult, Failure> {
-        let (text, names) = text(statement, |_| "?".to_owned());
-        let prepared = self.0.prepare(AssertSqlSafe(text.clone()).into_sql_str()).await;
-        if prepared.is_err_and(|error| number(&error) == Some(NOT_PREPARED)) {
-            let done = sqlx::raw_sql(AssertSqlSafe(text)).execute(&mut self.0).await;
-            let affected = done.map_err(|error| failure(&error))?.rows_affected();
-            return Ok(StatementResult { rows: Vec::new(), affected });
+        // A prepared statement keeps using the database that was selected when it was prepared.
+        self.connection.clear_cached_statements().await.map_err(|error| failure(&error))?;
+        let sql = sql(statement, values);
+        let is_text = match self.connection.prepare(AssertSqlSafe(sql.clone()).into_sql_str()).await
+        {
+            Ok(_) => false,
+            Err(error) if number(&error).is_some_and(|found| NOT_PREPARED.contains(&found)) => true,
+            Err(error) => return Err(failure(&error)),
+        };
+        let format = Format { is_text, is_utc: self.is_utc };
+        let found = if is_text {
+            self.connection.fetch_many(AssertSqlSafe(sql))
+        } else {
+            let query = sqlx::query::<mysql::MySql>(AssertSqlSafe(sql));
+            self.connection
+                .fetch_many(bind(query, statement, values, |number| scale(number).is_none()))
+        };
+        let affected = MySqlQueryResult::rows_affected;
+        let mut answer =
+            collect_rows::<mysql::MySql>(found, affected, |raw| read(raw, format)).await?;
+        if changes_rows(statement) {
+            // With `RETURNING`, MariaDB sends the changed rows instead of their number.
+            answer.affected = answer.affected.max(answer.rows.len() as u64);
         }
-        let query = bind(sqlx::query::<mysql::MySql>(AssertSqlSafe(text)), &names, values);
-        collect_rows::<mysql::MySql>(&mut self.0, query, MySqlQueryResult::rows_affected, |raw| {
-            read(raw).map_err(|error| error.to_string())
-        })
-        .await
+        if statement.word(0) == "set" && statement.has(&["time_zone", "@@time_zone"]) {
+            self.is_utc =
+                holds(&mut self.connection, IS_UTC).await.map_err(|error| failure(&error))?;
+        }
+        Ok(answer)
     }
 
     async fn close(self) -> Result<(), Error> {
-        self.0.close().await
+        self.connection.close().await
     }
+}
+
+async fn holds(connection: &mut MySqlConnection, query: &'static str) -> Result<bool, Error> {
+    sqlx::query_scalar::<_, i64>(query).fetch_one(connection).await.map(|found| found != 0)
+}
+
+/// Returns the text that the server receives for a statement.
+fn sql(statement: &Statement, values: &Values) -> String {
+    let mut sql = text(statement, |_, name| {
+        let number = values.get(name).and_then(Value::as_number).filter(|number| !number.is_i64());
+        // As a literal, such a number would be an exact decimal and not a double.
+        let scale = number.and_then(scale);
+        scale.map_or_else(|| "?".to_owned(), |scale| format!(" CAST(? AS DECIMAL(65, {scale}))"))
+    });
+    // The client removes a leading `--comment`, which the server accepts only with a space.
+    if sql[..statement.leading_bytes].contains("--") {
+        sql.drain(..statement.leading_bytes);
+    }
+    sql
+}
+
+/// Returns the number of digits after the point, or `None` if the number needs an exponent.
+fn scale(number: &Number) -> Option<usize> {
+    let text = number.to_string();
+    let scale = text.split_once('.').map_or(0, |(_, fraction)| fraction.len());
+    (!text.contains('e') && scale <= SCALE_MAX).then_some(scale)
 }
 
 /// Builds a block that runs the statements and records completion. The statements and their values
 /// are already in session variables. The block is one message, so the server commits it before it
 /// can notice that the client is gone.
-fn block(statements: &[Vec<String>], values: &Values) -> String {
-    let mut block = "BEGIN NOT ATOMIC DECLARE quorate_changed, quorate_affected BIGINT DEFAULT 0; \
-         START TRANSACTION; "
-        .to_owned();
-    // An unknown name maps to the index past the last variable, which is unset and so NULL.
-    let variable = |name: &&str| {
-        let at = values.keys().take_while(|known| known != name).count();
+fn block(statements: &[Statement], values: &Values, table: &str) -> String {
+    let mut block =
+        "BEGIN NOT ATOMIC DECLARE quorate_changed, quorate_affected BIGINT DEFAULT 0; ".to_owned();
+    let variable = |name: &str| {
+        let at = values.keys().take_while(|known| *known != name).count();
         format!("@quorate_value_{at}")
     };
     for (at, statement) in statements.iter().enumerate() {
-        let (_, names) = text(statement, |_| String::new());
-        let variables: Vec<String> = names.iter().map(variable).collect();
-        let using = if names.is_empty() { "" } else { " USING " };
+        let variables: Vec<String> = statement.names().map(variable).collect();
+        let using = if variables.is_empty() { "" } else { " USING " };
         let _ = write!(
             block,
             "PREPARE quorate FROM @quorate_statement_{at}; EXECUTE quorate{using}{}; \
@@ -149,8 +237,9 @@ fn block(statements: &[Vec<String>], values: &Values) -> String {
             variables.join(", ")
         );
     }
-    block.push_str(
-        "INSERT INTO quorate_once (task, fencing_token, outputs) VALUES \
+    let _ = write!(
+        block,
+        "INSERT INTO {table} (task, fencing_token, outputs) VALUES \
          (@quorate_idempotency_key, @quorate_fencing_token, quorate_affected); COMMIT; END",
     );
     block
@@ -162,33 +251,51 @@ fn number(error: &Error) -> Option<u16> {
     Some(error.number())
 }
 
-fn read(raw: MySqlValueRef<'_>) -> Result<Value, sqlx::error::BoxDynError> {
+/// How the server encodes the values of a result.
+#[derive(Clone, Copy)]
+struct Format {
+    /// The text protocol, used for statements that cannot be prepared.
+    is_text: bool,
+    is_utc: bool,
+}
+
+fn read(raw: MySqlValueRef<'_>, format: Format) -> Result<Value, sqlx::error::BoxDynError> {
     fn as_<'r, T: Decode<'r, mysql::MySql>>(
         raw: MySqlValueRef<'r>,
     ) -> Result<T, sqlx::error::BoxDynError> {
         T::decode(raw)
     }
-    let kind = raw.type_info().name().to_owned();
-    Ok(match kind.as_str() {
+    // `is_null` would also be true for the date 0000-00-00.
+    let Ok(bytes) = as_::<&[u8]>(raw.clone()) else { return Ok(Value::Null) };
+    let info = raw.type_info().into_owned();
+    Ok(match info.name() {
+        "BIT" | "YEAR" => as_::<u64>(raw)?.into(),
+        _ if <u64 as Type<mysql::MySql>>::compatible(&info) => as_::<u64>(raw)?.into(),
         // BOOLEAN is TINYINT(1), so it can hold values other than 0 and 1.
         "BOOLEAN" | "TINYINT" | "SMALLINT" | "MEDIUMINT" | "INT" | "BIGINT" => {
             as_::<i64>(raw)?.into()
         }
-        "TINYINT UNSIGNED" | "SMALLINT UNSIGNED" | "MEDIUMINT UNSIGNED" | "INT UNSIGNED"
-        | "BIGINT UNSIGNED" | "YEAR" => as_::<u64>(raw)?.into(),
         // Convert through the decimal form, so that 0.1 does not become 0.10000000149011612.
         "FLOAT" => float(as_::<f32>(raw)?.to_string().parse()?),
         "DOUBLE" => float(as_::<f64>(raw)?),
         "DECIMAL" => decimal(as_::<&str>(raw)?),
-        "JSON" => serde_json::from_slice(as_::<&[u8]>(raw)?)?,
-        "DATE" | "DATETIME" | "TIMESTAMP" | "TIME" => {
-            let bytes = as_::<&[u8]>(raw)?;
-            time(&kind, bytes).ok_or("invalid date or time value")?.into()
+        "JSON" => quorate_expression::parse_json(as_::<&str>(raw)?)?,
+        kind @ ("DATE" | "DATETIME" | "TIMESTAMP" | "TIME") => {
+            let time = if format.is_text {
+                str::from_utf8(bytes)?.replacen(' ', "T", 1)
+            } else {
+                time(kind, bytes).ok_or("invalid date or time value")?
+            };
+            let zone = if kind == "TIMESTAMP" && format.is_utc { "Z" } else { "" };
+            (time + zone).into()
         }
-        // Text with a binary collation has the same type name as binary data.
+        _ if <str as Type<mysql::MySql>>::compatible(&info) => as_::<&str>(raw)?.into(),
+        // Many functions return text as a binary string. Keep it if it cannot be taken for hex.
         _ => {
-            let bytes = as_::<&[u8]>(raw)?;
-            str::from_utf8(bytes).map_or_else(|_| hex(bytes), Value::from)
+            let is_binary = |char: char| char.is_control() && !char.is_ascii_whitespace();
+            let text = str::from_utf8(bytes).ok();
+            let text = text.filter(|text| !text.contains(is_binary) && !text.starts_with("\\x"));
+            text.map_or_else(|| hex(bytes), Value::from)
         }
     })
 }
@@ -212,10 +319,9 @@ fn time(kind: &str, bytes: &[u8]) -> Option<String> {
     }
     let [low, high, month, day, hours, minutes, seconds] = parts[..7] else { return None };
     let date = format!("{:04}-{month:02}-{day:02}", u16::from_le_bytes([low, high]));
-    let zone = if kind == "TIMESTAMP" { "Z" } else { "" };
     Some(match kind {
         "DATE" => date,
-        _ => format!("{date}T{hours:02}:{minutes:02}:{seconds:02}{}{zone}", fraction(word(7))),
+        _ => format!("{date}T{hours:02}:{minutes:02}:{seconds:02}{}", fraction(word(7))),
     })
 }
 
@@ -229,7 +335,7 @@ mod tests {
         assert_eq!(time("DATE", &[4, 0xEA, 7, 11, 23]), "2026-11-23");
         assert_eq!(time("DATETIME", &[4, 0xEA, 7, 11, 23]), "2026-11-23T00:00:00");
         let fraction = [11, 0xEA, 7, 11, 23, 9, 8, 7, 0x90, 0xD0, 3, 0];
-        assert_eq!(time("TIMESTAMP", &fraction), "2026-11-23T09:08:07.250000Z");
+        assert_eq!(time("TIMESTAMP", &fraction), "2026-11-23T09:08:07.250000");
         assert_eq!(time("TIME", &[8, 1, 1, 0, 0, 0, 2, 3, 4]), "-26:03:04");
         assert_eq!(time("TIME", &[0]), "00:00:00");
     }

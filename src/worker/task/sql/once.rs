@@ -5,11 +5,12 @@
 //! idempotency key that all its attempts share. A later attempt finds the record and returns the
 //! outputs that the first attempt produced or would have produced.
 
+use quorate_api::spec::sql::Statement;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::super::child::{Failure, Outputs};
-use super::session::{Session, StatementResult, Values};
+use super::session::{Session, StatementResult, Values, failure};
 use super::{Expected, judge};
 
 /// The completion record of committed work.
@@ -34,45 +35,33 @@ impl CompletionRecord {
     }
 }
 
-const LOOK: [&str; 1] = ["SELECT outputs FROM quorate_once WHERE 1 = 0"];
+const LOOK: &str = "SELECT outputs FROM quorate_once WHERE 1 = 0";
 
-const CREATE: [&str; 1] = ["CREATE TABLE quorate_once (task varchar(200) PRIMARY KEY, \
-     fencing_token bigint NOT NULL, outputs text NOT NULL)"];
+const CREATE: &str = "CREATE TABLE quorate_once (task varchar(200) PRIMARY KEY, \
+     fencing_token bigint NOT NULL, outputs text NOT NULL)";
 
-const FIND: [&str; 3] =
-    ["SELECT outputs FROM quorate_once WHERE task = ", "quorate_idempotency_key", ""];
-
-const KEEP: [&str; 7] = [
-    "INSERT INTO quorate_once (task, fencing_token, outputs) VALUES (",
-    "quorate_idempotency_key",
-    ", ",
-    "quorate_fencing_token",
-    ", ",
-    "outputs",
-    ")",
-];
-
-/// Creates the table if it is missing. Checks first, because a user who may write to the table may
-/// lack the privilege to create it.
-pub(super) async fn prepare<S: Session>(session: &mut S) -> Result<(), Failure> {
-    let none = Values::new();
-    if session.run(&LOOK, &none).await.is_ok() {
-        return Ok(());
+/// Creates the table if it is missing, and returns its qualified name. Checks first, because a user
+/// who may write to the table may lack the privilege to create it.
+pub(super) async fn prepare<S: Session>(session: &mut S) -> Result<String, Failure> {
+    if session.command(LOOK).await.is_err() {
+        let created = session.command(&format!("{CREATE}{}", S::TABLE_OPTIONS)).await;
+        // Another session may have created it concurrently.
+        if let Err(failure) = session.command(LOOK).await {
+            return created.and(Err(failure));
+        }
     }
-    let created = session.run(&CREATE, &none).await;
-    // Another session may have created it concurrently.
-    match session.run(&LOOK, &none).await {
-        Ok(_) => Ok(()),
-        Err(failure) => created.map(drop).and(Err(failure)),
-    }
+    session.once_table().await.map_err(|error| failure(&error))
 }
 
 /// Returns the task's completion record, if there is one.
 pub(super) async fn find<S: Session>(
     session: &mut S,
+    table: &str,
     values: &Values,
 ) -> Result<Option<CompletionRecord>, Failure> {
-    let answer = session.run(&FIND, values).await?;
+    let select = format!("SELECT outputs FROM {table} WHERE task = ");
+    let select = Statement::of(&[&select, "quorate_idempotency_key", ""]);
+    let answer = session.run(&select, values, false).await?;
     let found = answer.rows.first().and_then(|row| row["outputs"].as_str());
     let Some(text) = found else { return Ok(None) };
     serde_json::from_str(text).map(Some).map_err(|error| {
@@ -80,13 +69,17 @@ pub(super) async fn find<S: Session>(
     })
 }
 
-/// Inserts the task's completion record.
+/// Inserts the task's completion record, inside the open transaction.
 pub(super) async fn keep<S: Session>(
     session: &mut S,
+    table: &str,
     values: &Values,
     outputs: &Outputs,
 ) -> Result<(), Failure> {
     let mut values = values.clone();
     values.insert("outputs".to_owned(), json!(Value::from(outputs.clone()).to_string()));
-    session.run(&KEEP, &values).await.map(drop)
+    let insert = format!("INSERT INTO {table} (task, fencing_token, outputs) VALUES (");
+    let (key, token) = ("quorate_idempotency_key", "quorate_fencing_token");
+    let insert = Statement::of(&[&insert, key, ", ", token, ", ", "outputs", ")"]);
+    session.run(&insert, &values, true).await.map(drop)
 }

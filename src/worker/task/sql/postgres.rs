@@ -1,19 +1,21 @@
 //! PostgreSQL.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::str::FromStr as _;
 
+use quorate_api::spec::sql::{Dialect, Statement};
 use serde_json::{Value, json};
-use sqlx::postgres::{
-    PgColumn, PgConnectOptions, PgConnection, PgQueryResult, PgTypeInfo, PgTypeKind,
-};
+use sqlx::postgres::{PgColumn, PgConnectOptions, PgConnection, PgQueryResult};
 use sqlx::{
     AssertSqlSafe, Column as _, ConnectOptions as _, Connection as _, Either, Error, Executor as _,
     SqlSafeStr as _, Statement as _, TypeInfo as _, ValueRef as _,
 };
 
 use super::super::child::{AttemptIdentity, Failure};
+use super::connection::Target;
+use super::postgres_value::{WireFormat, form, literal, read};
 use super::session::{Session, StatementResult, Values, collect_rows, failure, text};
-use super::value::{self, decimal, float, format_timestamp, hex};
+use super::transaction::changes_rows;
 
 /// Sets session variables that let triggers distinguish an older attempt from a newer one.
 const TELL: &str = "SELECT set_config('quorate.fencing_token', $1, false), \
@@ -64,27 +66,48 @@ BEGIN
             quorate_affected := quorate_affected + quorate_changed;
         END IF;
     END LOOP;
-    INSERT INTO quorate_once (task, fencing_token, outputs) VALUES (
+    EXECUTE 'INSERT INTO ' || (quorate_work->>'table') || \
+        ' (task, fencing_token, outputs) VALUES ($1, $2, $3)' USING
         current_setting('quorate.idempotency_key'),
         current_setting('quorate.fencing_token')::bigint,
-        quorate_affected
-    );
+        quorate_affected;
 END $quorate$";
 
 /// Returns a type's name for use in a cast. Without the -1 modifier, `character` would mean
 /// `character(1)`.
 const TYPE: &str = "SELECT format_type($1::bigint::oid, -1)";
 
+/// Returns the qualified name of the table of completion records.
+const ONCE_TABLE: &str = "SELECT relnamespace::regnamespace::text || '.quorate_once' FROM pg_class \
+     WHERE oid = 'quorate_once'::regclass";
+
+/// The driver sets these when it connects, which overrides the URL's `options`.
+const SET_BY_DRIVER: [&str; 2] = ["timezone", "datestyle"];
+
+/// How many times a statement is prepared to find the types of its parameters.
+const PROBES_MAX: usize = 200;
+
 pub(super) struct Postgres(PgConnection);
 
 impl Session for Postgres {
     const BEGIN: &'static str = "BEGIN";
 
-    async fn open(url: &str, identity: &AttemptIdentity) -> Result<Self, Error> {
-        let options = PgConnectOptions::from_str(url)?
-            .application_name(&format!("quorate {}", identity.key))
-            .disable_statement_logging();
+    async fn open(target: &Target, identity: &AttemptIdentity) -> Result<Self, Error> {
+        let mut options = PgConnectOptions::from_str(&target.url)?.disable_statement_logging();
+        if options.get_application_name().is_none() {
+            options = options.application_name(&format!("quorate {}", identity.key));
+        }
+        if let Some(pem) = target.pem("ssl-ca")? {
+            options = options.ssl_root_cert_from_pem(pem);
+        }
+        if let (Some(cert), Some(key)) = (target.pem("ssl-cert")?, target.pem("ssl-key")?) {
+            options = options.ssl_client_cert_from_pem(cert).ssl_client_key_from_pem(key);
+        }
         let mut connection = options.connect().await?;
+        for (name, value) in overridden(options.get_options().unwrap_or_default()) {
+            let set = sqlx::query("SELECT set_config($1, $2, false)").bind(name).bind(value);
+            set.execute(&mut connection).await?;
+        }
         sqlx::query(TELL)
             .bind(&identity.token)
             .bind(&identity.key)
@@ -108,15 +131,24 @@ impl Session for Postgres {
         at_work.await.map(|sessions| sessions > 0)
     }
 
+    fn dialect(&self) -> Dialect {
+        Dialect::Postgres
+    }
+
+    async fn once_table(&mut self) -> Result<String, Error> {
+        sqlx::query_scalar(ONCE_TABLE).fetch_one(&mut self.0).await
+    }
+
     async fn hand_over(
         &mut self,
-        statements: &[Vec<String>],
+        statements: &[Statement],
         values: &Values,
+        table: &str,
     ) -> Result<bool, Failure> {
         let (mut given, mut works) = (Vec::new(), Vec::new());
         for statement in statements {
-            let (plain, names) = text(statement, |at| format!("${}", at + 1));
-            let Ok(StatementInfo { types, columns }) = self.outline(plain).await else {
+            let Ok(StatementInfo { types, columns }) = self.outline(statement, values, false).await
+            else {
                 return Ok(false);
             };
             // A void function still returns one column, of type void.
@@ -124,44 +156,48 @@ impl Session for Postgres {
                 return Ok(false);
             }
             let before = given.len();
-            let cast = |at: usize| format!("($1)[{}]::{}", before + at + 1, types[at]);
-            works.push(json!({"text": text(statement, cast).0, "counts": columns.is_empty()}));
-            given.extend(literals(&names, &types, values));
+            let slot = |number: usize| format!("($1)[{}]", before + number);
+            let (sql, literals) = cast(statement, &types, values, slot);
+            works.push(
+                json!({"text": sql, "counts": columns.is_empty() || changes_rows(statement)}),
+            );
+            given.extend(literals);
         }
-        let work = json!({"statements": works, "values": given}).to_string();
+        let work = json!({"statements": works, "values": given, "table": table}).to_string();
         let work = sqlx::query(GIVE).bind(work).execute(&mut self.0);
         work.await.map_err(|error| failure(&error))?;
         let done = sqlx::raw_sql(WORK).execute(&mut self.0).await;
         done.map(|_| true).map_err(|error| failure(&error))
     }
 
-    async fn run<P: AsRef<str>>(
+    async fn run(
         &mut self,
-        statement: &[P],
+        statement: &Statement,
         values: &Values,
+        in_transaction: bool,
     ) -> Result<StatementResult, Failure> {
-        let (plain, names) = text(statement, |at| format!("${}", at + 1));
-        let StatementInfo { types, columns } =
-            self.outline(plain).await.map_err(|error| failure(&error))?;
+        // After DDL or `SET search_path`, the same text can have other types.
+        self.0.clear_cached_statements().await.map_err(|error| failure(&error))?;
+        let outline = self.outline(statement, values, in_transaction).await;
+        let StatementInfo { types, columns } = outline.map_err(|error| failure(&error))?;
         check(&columns)?;
-        // Bind values as text and cast them, so that the server parses them like literals.
-        let cast = |at: usize| format!("${}::text::{}", at + 1, types[at]);
-        let (cast, _) = text(statement, cast);
-        let mut query = sqlx::query(AssertSqlSafe(cast));
-        for value in literals(&names, &types, values) {
-            query = query.bind(value);
-        }
-        collect_rows::<sqlx::Postgres>(&mut self.0, query, PgQueryResult::rows_affected, |raw| {
+        let (sql, literals) = cast(statement, &types, values, |number| format!("${number}::text"));
+        let query = literals
+            .into_iter()
+            .fold(sqlx::query(AssertSqlSafe(sql)), |query, literal| query.bind(literal));
+        let found = self.0.fetch_many(query);
+        let answer = collect_rows::<sqlx::Postgres>(found, PgQueryResult::rows_affected, |raw| {
+            if raw.is_null() {
+                return Ok(Value::Null);
+            }
             let form = form(&raw.type_info()).ok_or("unsupported type")?;
-            let bytes = raw.as_bytes().map_err(|error| error.to_string())?;
-            read(&form, bytes).ok_or_else(|| "the value does not match its type".to_owned())
-        })
-        .await
-        .map(|answer| match answer.rows.len() {
-            0 => answer,
-            // PostgreSQL also counts returned rows as affected.
-            _ => StatementResult { affected: 0, ..answer },
-        })
+            let value = read(&form, raw.as_bytes()?);
+            Ok(value.ok_or("the value is out of range; cast it with ::text")?)
+        });
+        let answer = answer.await?;
+        // PostgreSQL also reports a count for a query, which changes no rows.
+        let is_query = !answer.rows.is_empty() && !changes_rows(statement);
+        Ok(if is_query { StatementResult { affected: 0, ..answer } } else { answer })
     }
 
     async fn close(self) -> Result<(), Error> {
@@ -169,104 +205,164 @@ impl Session for Postgres {
     }
 }
 
+/// Returns the settings in `options`, such as `-c timezone=CET`, that the driver overrides.
+fn overridden(options: &str) -> Vec<(String, String)> {
+    // Arguments are separated by spaces, unless the space follows a backslash.
+    let options = options.replace("\\ ", "\0");
+    let settings = options.split_whitespace().filter_map(|argument| {
+        let setting = argument.trim_start_matches("--").trim_start_matches("-c");
+        let (name, value) = setting.split_once('=')?;
+        Some((name.to_ascii_lowercase(), value.replace('\0', " ")))
+    });
+    settings.filter(|(name, _)| SET_BY_DRIVER.contains(&name.as_str())).collect()
+}
+
 /// The server's description of a statement.
 struct StatementInfo {
-    /// The parameter types, named as in a cast.
+    /// The type at each use of a parameter, named as in a cast.
     types: Vec<String>,
     columns: Vec<PgColumn>,
 }
 
 impl Postgres {
-    async fn outline(&mut self, statement: String) -> Result<StatementInfo, Error> {
-        let prepared = self.0.prepare(AssertSqlSafe(statement).into_sql_str()).await?;
-        let mut types = Vec::new();
-        if let Some(Either::Left(found)) = prepared.parameters() {
-            for found in found {
-                let oid = found.oid().map_or(0, |oid| i64::from(oid.0));
-                types.push(sqlx::query_scalar(TYPE).bind(oid).fetch_one(&mut self.0).await?);
+    /// Asks the server to describe a statement.
+    async fn outline(
+        &mut self,
+        statement: &Statement,
+        values: &Values,
+        in_transaction: bool,
+    ) -> Result<StatementInfo, Error> {
+        let mut probe = Probe { names: statement.names().collect(), ..Probe::default() };
+        // A probe that fails would abort the transaction.
+        let has_savepoint = in_transaction && !probe.names.is_empty();
+        if has_savepoint {
+            self.0.execute("SAVEPOINT quorate_probe").await?;
+        }
+        let mut probes = 0;
+        let (prepared, numbers) = loop {
+            let numbers = probe.numbers();
+            let sql = text(statement, |at, name| {
+                if probe.untyped.contains(&at) {
+                    return format!("(${}::{})", numbers[at], natural_type(values.get(name)));
+                }
+                format!(" ${}", numbers[at])
+            });
+            probes += 1;
+            match self.0.prepare(AssertSqlSafe(sql).into_sql_str()).await {
+                Ok(prepared) => break (prepared, numbers),
+                Err(error) if probes < PROBES_MAX && probe.adapt(&error, &numbers) => {}
+                Err(error) => return Err(error),
             }
+            if has_savepoint {
+                self.0.execute("ROLLBACK TO quorate_probe").await?;
+            }
+        };
+        if has_savepoint {
+            self.0.execute("RELEASE quorate_probe").await?;
+        }
+        let found = prepared.parameters().and_then(Either::left).unwrap_or_default();
+        let (mut types, mut known) = (Vec::new(), BTreeMap::<i64, String>::new());
+        for number in numbers {
+            let found = found.get(number - 1).ok_or_else(|| {
+                let message =
+                    "PostgreSQL does not accept bind parameters in this kind of statement";
+                Error::InvalidArgument(message.to_owned())
+            })?;
+            let oid = found.oid().map_or(0, |oid| i64::from(oid.0));
+            let name = match known.get(&oid) {
+                Some(name) => name.clone(),
+                None => sqlx::query_scalar(TYPE).bind(oid).fetch_one(&mut self.0).await?,
+            };
+            types.push(name.clone());
+            known.insert(oid, name);
         }
         Ok(StatementInfo { types, columns: prepared.columns().to_vec() })
     }
 }
 
-/// Returns a statement's values in PostgreSQL's text format.
-fn literals<'v>(
-    names: &'v [&str],
-    types: &'v [String],
-    values: &'v Values,
-) -> impl Iterator<Item = Option<String>> + use<'v> {
-    let typed = names.iter().zip(types);
-    typed.map(|(name, kind)| values.get(*name).and_then(|value| literal(value, kind)))
+/// A way to number the parameters of a statement so that the server can infer their types.
+///
+/// Each use of a name first gets its own number, because like a literal it may have a different
+/// type in each place. That fails if the server must see that two uses are equal, as in `GROUP BY`.
+#[derive(Default)]
+struct Probe<'s> {
+    /// The name at each use.
+    names: Vec<&'s str>,
+    /// The uses whose context implies no type, such as `:x IS NULL`.
+    untyped: BTreeSet<usize>,
+    /// Whether the uses of a name share a number.
+    is_shared: bool,
 }
 
-/// Returns a value in PostgreSQL's text format, or `None` for null.
-fn literal(value: &Value, kind: &str) -> Option<String> {
-    if value.is_null() {
-        return None;
+impl Probe<'_> {
+    fn numbers(&self) -> Vec<usize> {
+        let uses = self.names.iter().enumerate();
+        number(uses.map(|(at, name)| {
+            (name, self.untyped.contains(&at), if self.is_shared { 0 } else { at })
+        }))
     }
-    let text = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
-    if !kind.ends_with("[]") {
-        return Some(text);
-    }
-    // Convert a JSON array to an array literal. Any other string may already be such a literal.
-    let Ok(Value::Array(items)) = serde_json::from_str(&text) else { return Some(text) };
-    let items = items.iter().map(|item| {
-        if item.is_null() {
-            return "NULL".to_owned();
+
+    /// Changes the probe to avoid an error. Returns `false` if no change would help.
+    fn adapt(&mut self, error: &Error, numbers: &[usize]) -> bool {
+        const NEVER_TYPED: &str = "42P18";
+        const TYPED_LATER: &str = "42P08";
+        /// An expression is missing from `GROUP BY` or from the list of `SELECT DISTINCT`.
+        const NOT_EQUAL: [&str; 2] = ["42803", "42P10"];
+        let Some(error) = error.as_database_error() else { return false };
+        let code = error.code().unwrap_or_default();
+        if NOT_EQUAL.contains(&&*code) {
+            return !self.names.is_empty() && !std::mem::replace(&mut self.is_shared, true);
         }
-        let text = item.as_str().map_or_else(|| item.to_string(), str::to_owned);
-        format!("\"{}\"", text.replace('\\', r"\\").replace('"', "\\\""))
-    });
-    Some(format!("{{{}}}", items.collect::<Vec<_>>().join(",")))
-}
-
-/// The wire format of a value.
-#[derive(Debug, PartialEq)]
-enum WireFormat {
-    Bool,
-    Int,
-    Float,
-    Numeric,
-    Text,
-    Json,
-    /// JSON preceded by a version byte.
-    Jsonb,
-    Date,
-    DateTime,
-    Instant,
-    Time,
-    Uuid,
-    Bytes,
-    Nothing,
-    List(Box<Self>),
-}
-
-fn form(kind: &PgTypeInfo) -> Option<WireFormat> {
-    match kind.kind() {
-        PgTypeKind::Domain(of) => return form(of),
-        PgTypeKind::Array(of) => return form(of).map(|of| WireFormat::List(Box::new(of))),
-        PgTypeKind::Enum(_) => return Some(WireFormat::Text),
-        PgTypeKind::Composite(_) | PgTypeKind::Range(_) => return None,
-        PgTypeKind::Simple | PgTypeKind::Pseudo => {}
+        if code != NEVER_TYPED && code != TYPED_LATER {
+            return false;
+        }
+        // The message names the parameter as `$2` in every language.
+        let after = error.message().rsplit_once('$').map_or("", |(_, after)| after);
+        let named = after.split(|char: char| !char.is_ascii_digit()).next();
+        let named = named.and_then(|digits| digits.parse().ok());
+        let uses = (0..numbers.len()).filter(|&at| Some(numbers[at]) == named);
+        let before = self.untyped.len();
+        self.untyped.extend(uses.take(if code == TYPED_LATER { 1 } else { usize::MAX }));
+        self.untyped.len() > before
     }
-    Some(match kind.name() {
-        "BOOL" => WireFormat::Bool,
-        "INT2" | "INT4" | "INT8" => WireFormat::Int,
-        "FLOAT4" | "FLOAT8" => WireFormat::Float,
-        "NUMERIC" => WireFormat::Numeric,
-        "TEXT" | "VARCHAR" | "CHAR" | "NAME" | "UNKNOWN" | "citext" => WireFormat::Text,
-        "JSON" => WireFormat::Json,
-        "JSONB" => WireFormat::Jsonb,
-        "DATE" => WireFormat::Date,
-        "TIMESTAMP" => WireFormat::DateTime,
-        "TIMESTAMPTZ" => WireFormat::Instant,
-        "TIME" => WireFormat::Time,
-        "UUID" => WireFormat::Uuid,
-        "BYTEA" => WireFormat::Bytes,
-        "VOID" => WireFormat::Nothing,
-        _ => return None,
-    })
+}
+
+/// Numbers the distinct keys from 1, and returns the number of each key.
+fn number<K: Ord>(keys: impl Iterator<Item = K>) -> Vec<usize> {
+    let mut known = BTreeMap::new();
+    let numbers = keys.map(|key| {
+        let next = known.len() + 1;
+        *known.entry(key).or_insert(next)
+    });
+    numbers.collect()
+}
+
+/// Returns the type for a value whose context implies none.
+fn natural_type(value: Option<&Value>) -> &'static str {
+    match value {
+        Some(Value::Bool(_)) => "boolean",
+        Some(Value::Number(_)) => "numeric",
+        Some(Value::Array(_) | Value::Object(_)) => "jsonb",
+        Some(Value::String(_) | Value::Null) | None => "text",
+    }
+}
+
+/// Returns a statement's SQL and its values. The values are sent as text and cast, so that the
+/// server parses them like literals. Uses of a name that have the same type share one value.
+fn cast(
+    statement: &Statement,
+    types: &[String],
+    values: &Values,
+    slot: impl Fn(usize) -> String,
+) -> (String, Vec<Option<String>>) {
+    let numbers = number(statement.names().zip(types));
+    let mut literals = Vec::new();
+    for ((name, kind), &number) in statement.names().zip(types).zip(&numbers) {
+        if number > literals.len() {
+            literals.push(values.get(name).and_then(|value| literal(value, kind)));
+        }
+    }
+    (text(statement, |at, _| format!("({}::{})", slot(numbers[at]), types[at])), literals)
 }
 
 /// Rejects unsupported column types before the statement runs.
@@ -278,147 +374,4 @@ fn check(columns: &[PgColumn]) -> Result<(), Failure> {
             "column {name:?} has unsupported type {kind}; cast it with {name}::text"
         )))
     })
-}
-
-fn read(form: &WireFormat, bytes: &[u8]) -> Option<Value> {
-    let number = || -> Option<i64> {
-        Some(match bytes.len() {
-            2 => i16::from_be_bytes(bytes.try_into().ok()?).into(),
-            4 => i32::from_be_bytes(bytes.try_into().ok()?).into(),
-            _ => i64::from_be_bytes(bytes.try_into().ok()?),
-        })
-    };
-    let text = || str::from_utf8(bytes).ok();
-    Some(match form {
-        WireFormat::Bool => (bytes == [1]).into(),
-        WireFormat::Int => number()?.into(),
-        WireFormat::Float => match bytes.try_into().map(f32::from_be_bytes) {
-            // Convert through the decimal form, so that 0.1 does not become 0.10000000149011612.
-            Ok(single) => float(single.to_string().parse().ok()?),
-            Err(_) => float(f64::from_be_bytes(bytes.try_into().ok()?)),
-        },
-        WireFormat::Numeric => decimal(&numeric(bytes)?),
-        WireFormat::Text => text()?.into(),
-        WireFormat::Json => serde_json::from_str(text()?).ok()?,
-        WireFormat::Jsonb => serde_json::from_slice(bytes.get(1..)?).ok()?,
-        WireFormat::Date => match number()? {
-            // The extreme values stand for positive and negative infinity.
-            days if days.unsigned_abs() >= i32::MAX.unsigned_abs().into() => infinity(days),
-            days => format_timestamp(days * 86_400_000_000, value::TimestampFormat::Date)?,
-        },
-        WireFormat::DateTime | WireFormat::Instant => match (number()?, form) {
-            (micros @ (i64::MIN | i64::MAX), _) => infinity(micros),
-            (micros, WireFormat::Instant) => {
-                format_timestamp(micros, value::TimestampFormat::Instant)?
-            }
-            (micros, _) => format_timestamp(micros, value::TimestampFormat::DateTime)?,
-        },
-        WireFormat::Time => {
-            let since_midnight = format_timestamp(number()?, value::TimestampFormat::DateTime)?;
-            since_midnight.as_str()?.split_once('T')?.1.into()
-        }
-        WireFormat::Uuid => uuid::Uuid::from_slice(bytes).ok()?.to_string().into(),
-        WireFormat::Bytes => hex(bytes),
-        WireFormat::Nothing => Value::Null,
-        WireFormat::List(of) => list(of, bytes)?,
-    })
-}
-
-fn infinity(sign: i64) -> Value {
-    if sign < 0 { "-infinity".into() } else { "infinity".into() }
-}
-
-/// Consumes a big-endian `i32` from the front.
-fn take(bytes: &mut &[u8]) -> Option<i32> {
-    let (number, rest) = bytes.split_first_chunk()?;
-    *bytes = rest;
-    Some(i32::from_be_bytes(*number))
-}
-
-/// Decodes an array: the dimension count, a has-nulls flag, the element type, the length and lower
-/// bound of each dimension, and then the elements.
-fn list(of: &WireFormat, mut bytes: &[u8]) -> Option<Value> {
-    let dimensions = take(&mut bytes)?;
-    take(&mut bytes)?;
-    take(&mut bytes)?;
-    let mut lengths = Vec::new();
-    for _ in 0..dimensions {
-        lengths.push(usize::try_from(take(&mut bytes)?).ok()?);
-        take(&mut bytes)?;
-    }
-    let mut items = Vec::new();
-    while !bytes.is_empty() {
-        let Ok(length) = usize::try_from(take(&mut bytes)?) else {
-            items.push(Value::Null);
-            continue;
-        };
-        let (item, rest) = bytes.split_at_checked(length)?;
-        bytes = rest;
-        items.push(read(of, item)?);
-    }
-    // Nest the elements, starting with the innermost dimension.
-    for length in lengths.into_iter().skip(1).rev() {
-        items = items.chunks(length.max(1)).map(|row| row.to_vec().into()).collect();
-    }
-    Some(items.into())
-}
-
-/// Decodes a `numeric`: the digit count, the weight of the first digit, the sign, the display
-/// scale, and then the base-10,000 digits.
-fn numeric(bytes: &[u8]) -> Option<String> {
-    let mut words = bytes.chunks_exact(2).map(|word| i16::from_be_bytes([word[0], word[1]]));
-    let (_, power, sign, decimals) = (words.next()?, words.next()?, words.next()?, words.next()?);
-    let sign = match u16::from_be_bytes(sign.to_be_bytes()) {
-        0 => "",
-        0x4000 => "-",
-        0xC000 => return Some("NaN".to_owned()),
-        0xD000 => return Some("Infinity".to_owned()),
-        _ => return Some("-Infinity".to_owned()),
-    };
-    let digits: Vec<i16> = words.collect();
-    let digit = |power_of: i32| {
-        let at = usize::try_from(i32::from(power) - power_of).ok();
-        at.and_then(|at| digits.get(at)).copied().unwrap_or(0)
-    };
-    let whole: String =
-        (0..=i32::from(power)).rev().map(|at| format!("{:04}", digit(at))).collect();
-    let whole = whole.trim_start_matches('0');
-    let whole = if whole.is_empty() { "0" } else { whole };
-    let decimals = usize::try_from(decimals).ok()?;
-    if decimals == 0 {
-        return Some(format!("{sign}{whole}"));
-    }
-    let groups = i32::try_from(decimals.div_ceil(4)).ok()?;
-    let mut rest: String = (1..=groups).map(|at| format!("{:04}", digit(-at))).collect();
-    rest.truncate(decimals);
-    Some(format!("{sign}{whole}.{rest}"))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn of_words(words: &[i16]) -> String {
-        let bytes: Vec<u8> = words.iter().flat_map(|word| word.to_be_bytes()).collect();
-        numeric(&bytes).unwrap()
-    }
-
-    #[test]
-    fn numbers_keep_their_digits() {
-        assert_eq!(of_words(&[2, 0, 0, 2, 249, 5000]), "249.50");
-        assert_eq!(of_words(&[1, 1, 0, 0, 12]), "120000");
-        assert_eq!(of_words(&[1, -2, 0x4000, 8, 1]), "-0.00000001");
-        assert_eq!(of_words(&[0, 0, 0, 0]), "0");
-        assert_eq!(of_words(&[2, 1, 0, 3, 1, 2]), "10002.000");
-    }
-
-    #[test]
-    fn encodes_lists_as_array_literals() {
-        let list = json!(["a", "b \"c\"", null, 3]);
-        assert_eq!(literal(&list, "text[]").unwrap(), r#"{"a","b \"c\"",NULL,"3"}"#);
-        assert_eq!(literal(&json!("[1, 2]"), "integer[]").unwrap(), r#"{"1","2"}"#);
-        assert_eq!(literal(&json!("{1,2}"), "integer[]").unwrap(), "{1,2}");
-        assert_eq!(literal(&json!("[1, 2]"), "jsonb").unwrap(), "[1, 2]");
-        assert_eq!(literal(&Value::Null, "text"), None);
-    }
 }

@@ -3,15 +3,16 @@
 use std::collections::BTreeMap;
 
 use futures_util::TryStreamExt as _;
-use serde_json::{Map, Value};
+use futures_util::stream::BoxStream;
+use quorate_api::spec::sql::{Dialect, Statement};
+use serde_json::{Map, Number, Value};
+use sqlx::error::BoxDynError;
 use sqlx::mysql::MySqlDatabaseError;
 use sqlx::query::Query;
-use sqlx::{
-    Column as _, ColumnIndex, Database, Either, Encode, Error, Executor, IntoArguments, Row as _,
-    Type, ValueRef as _,
-};
+use sqlx::{Column as _, ColumnIndex, Database, Either, Encode, Error, Row as _, Type};
 
-use super::super::child::{AttemptIdentity, Failure};
+use super::super::child::{AttemptIdentity, Failure, log_line};
+use super::connection::Target;
 
 /// Approximate size limit for the rows of one statement, which are held in memory. A larger result
 /// belongs in a file.
@@ -33,8 +34,11 @@ pub(super) trait Session: Sized {
     /// Begins a transaction.
     const BEGIN: &'static str;
 
+    /// The options for creating the table of completion records.
+    const TABLE_OPTIONS: &'static str = "";
+
     /// Connects and identifies the attempt to the server.
-    async fn open(url: &str, told: &AttemptIdentity) -> Result<Self, Error>;
+    async fn open(target: &Target, told: &AttemptIdentity) -> Result<Self, Error>;
 
     /// Tries to take the task's lock for the rest of this session. Returns `false` if another
     /// session holds it.
@@ -46,6 +50,13 @@ pub(super) trait Session: Sized {
     /// Returns whether the session that holds the task's lock is running handed-over work.
     async fn is_handed_over(&mut self, key: &str) -> Result<bool, Error>;
 
+    /// Returns the rules by which the server reads SQL.
+    fn dialect(&self) -> Dialect;
+
+    /// Returns a name for the table of completion records that stays valid if a statement selects
+    /// another schema.
+    async fn once_table(&mut self) -> Result<String, Error>;
+
     /// Lets the server run all statements, record completion and commit. This is one message, so
     /// it completes even if the client disconnects.
     ///
@@ -53,57 +64,58 @@ pub(super) trait Session: Sized {
     /// fetch them, and each statement must be preparable before the earlier ones have run.
     async fn hand_over(
         &mut self,
-        statements: &[Vec<String>],
+        statements: &[Statement],
         values: &Values,
+        table: &str,
     ) -> Result<bool, Failure>;
 
     /// Runs a statement with its values bound.
-    async fn run<P: AsRef<str>>(
+    async fn run(
         &mut self,
-        statement: &[P],
+        statement: &Statement,
         values: &Values,
+        in_transaction: bool,
     ) -> Result<StatementResult, Failure>;
+
+    /// Runs one of the worker's own statements, which has no parameters.
+    async fn command(&mut self, sql: &str) -> Result<(), Failure> {
+        self.run(&Statement::of(&[sql]), &Values::new(), false).await.map(drop)
+    }
 
     /// Closes the connection gracefully.
     async fn close(self) -> Result<(), Error>;
 }
 
-/// Returns the SQL text of a statement and its parameter names in binding order.
-pub(super) fn text<P: AsRef<str>>(
-    statement: &[P],
-    placeholder: impl Fn(usize) -> String,
-) -> (String, Vec<&str>) {
-    let (mut text, mut names) = (String::new(), Vec::new());
-    for (at, piece) in statement.iter().enumerate() {
-        if at % 2 == 0 {
-            text.push_str(piece.as_ref());
-        } else {
-            text.push_str(&placeholder(names.len()));
-            names.push(piece.as_ref());
-        }
-    }
-    (text, names)
+/// Returns the SQL text of a statement. `placeholder` gets the position and name of each parameter.
+pub(super) fn text(statement: &Statement, placeholder: impl Fn(usize, &str) -> String) -> String {
+    let pieces = statement.pieces.iter().enumerate();
+    pieces
+        .map(|(at, piece)| if at % 2 == 0 { piece.clone() } else { placeholder(at / 2, piece) })
+        .collect()
 }
 
 /// Binds a statement's values by their JSON type. Arrays and objects are bound as JSON strings.
+/// A number that is not an `i64` is bound as a string too, unless `is_float` accepts it.
 pub(super) fn bind<'q, D: Database>(
     mut query: Query<'q, D, D::Arguments>,
-    names: &[&str],
+    statement: &Statement,
     values: &Values,
+    is_float: impl Fn(&Number) -> bool,
 ) -> Query<'q, D, D::Arguments>
 where
     for<'t> Option<i64>: Encode<'t, D> + Type<D>,
     for<'t> f64: Encode<'t, D> + Type<D>,
     for<'t> String: Encode<'t, D> + Type<D>,
 {
-    for name in names {
-        query = match values.get(*name).unwrap_or(&Value::Null) {
+    for name in statement.names() {
+        query = match values.get(name).unwrap_or(&Value::Null) {
             Value::Null => query.bind(None::<i64>),
             Value::Bool(flag) => query.bind(Some(i64::from(*flag))),
             Value::String(text) => query.bind(text.clone()),
             Value::Number(number) => match (number.as_i64(), number.as_f64()) {
-                (None, Some(number)) => query.bind(number),
-                (whole, _) => query.bind(whole),
+                (Some(whole), _) => query.bind(Some(whole)),
+                (None, Some(float)) if is_float(number) => query.bind(float),
+                (None, _) => query.bind(number.to_string()),
             },
             tree @ (Value::Array(_) | Value::Object(_)) => query.bind(tree.to_string()),
         };
@@ -111,20 +123,19 @@ where
     query
 }
 
-/// Runs a query and collects its result.
+/// The end of a statement, or one of its rows.
+type Fetched<D> = Either<<D as Database>::QueryResult, <D as Database>::Row>;
+
+/// Collects the result of a query.
 pub(super) async fn collect_rows<D: Database>(
-    connection: &mut D::Connection,
-    query: Query<'_, D, D::Arguments>,
+    mut found: BoxStream<'_, Result<Fetched<D>, Error>>,
     affected: impl Fn(&D::QueryResult) -> u64,
-    value: impl Fn(D::ValueRef<'_>) -> Result<Value, String>,
+    value: impl Fn(D::ValueRef<'_>) -> Result<Value, BoxDynError>,
 ) -> Result<StatementResult, Failure>
 where
-    for<'c> &'c mut D::Connection: Executor<'c, Database = D>,
     usize: ColumnIndex<D::Row>,
-    D::Arguments: IntoArguments<D>,
 {
     let (mut answer, mut bytes) = (StatementResult::default(), 0);
-    let mut found = connection.fetch_many(query);
     while let Some(found) = found.try_next().await.map_err(|error| failure(&error))? {
         let row = match found {
             Either::Left(done) => {
@@ -137,12 +148,19 @@ where
         for column in row.columns() {
             let name = column.name();
             let raw = row.try_get_raw(column.ordinal()).map_err(|error| failure(&error))?;
-            let read = if raw.is_null() { Ok(Value::Null) } else { value(raw) };
-            let read = read.map_err(|reason| {
+            let read = value(raw).map_err(|reason| {
                 Failure::permanent(format!("cannot read column {name:?}: {reason}"))
             })?;
-            bytes += name.len() + read.as_str().map_or(8, str::len);
-            fields.insert(name.to_owned(), read);
+            let is_tree = read.is_array() || read.is_object();
+            bytes +=
+                if is_tree { read.to_string().len() } else { read.as_str().map_or(8, str::len) };
+            bytes += name.len();
+            if fields.insert(name.to_owned(), read).is_some() && answer.rows.is_empty() {
+                log_line(format_args!(
+                    "warning: several columns are named {name:?}, and only the last is kept; add \
+                     aliases"
+                ));
+            }
         }
         answer.rows.push(fields);
         if bytes > ROWS_BYTES_MAX {
@@ -190,10 +208,9 @@ mod tests {
 
     #[test]
     fn builds_a_statement_with_placeholders() {
-        let pieces = ["a = ", "x", " and b = ", "y", " or ", "x", ""];
-        let (text, names) = text(&pieces, |at| format!("${}", at + 1));
-        assert_eq!(text, "a = $1 and b = $2 or $3");
-        assert_eq!(names, ["x", "y", "x"]);
+        let statement = Statement::of(&["a = ", "x", " and b = ", "y", " or ", "x", ""]);
+        let text = text(&statement, |at, name| format!("{name}{at}"));
+        assert_eq!(text, "a = x0 and b = y1 or x2");
     }
 
     #[test]

@@ -3,14 +3,16 @@
 use std::str::FromStr as _;
 use std::time::Duration;
 
-use serde_json::Value;
+use quorate_api::spec::sql::{Dialect, Statement};
+use serde_json::{Number, Value};
 use sqlx::sqlite::{self, SqliteConnectOptions, SqliteConnection, SqliteValueRef};
 use sqlx::{
-    AssertSqlSafe, ConnectOptions as _, Connection as _, Decode, Error, TypeInfo as _,
-    ValueRef as _,
+    AssertSqlSafe, ConnectOptions as _, Connection as _, Decode, Error, Executor as _,
+    TypeInfo as _, ValueRef as _,
 };
 
 use super::super::child::{AttemptIdentity, Failure};
+use super::connection::Target;
 use super::session::{Session, StatementResult, Values, bind, collect_rows, failure, text};
 use super::value::{float, hex};
 
@@ -26,9 +28,9 @@ impl Session for Sqlite {
     /// Takes the write lock up front, so no writer can run between our read and our write.
     const BEGIN: &'static str = "BEGIN IMMEDIATE";
 
-    async fn open(url: &str, _identity: &AttemptIdentity) -> Result<Self, Error> {
-        let mut options = SqliteConnectOptions::from_str(url)?;
-        if !url.contains("mode=") {
+    async fn open(target: &Target, _identity: &AttemptIdentity) -> Result<Self, Error> {
+        let mut options = SqliteConnectOptions::from_str(&target.url)?;
+        if !target.url.contains("mode=") {
             options = options.create_if_missing(true);
         }
         let options = options.busy_timeout(BUSY_MAX).disable_statement_logging();
@@ -47,25 +49,30 @@ impl Session for Sqlite {
         Ok(false)
     }
 
-    async fn hand_over(&mut self, _: &[Vec<String>], _: &Values) -> Result<bool, Failure> {
+    fn dialect(&self) -> Dialect {
+        Dialect::Sqlite
+    }
+
+    async fn once_table(&mut self) -> Result<String, Error> {
+        Ok("main.quorate_once".to_owned())
+    }
+
+    async fn hand_over(&mut self, _: &[Statement], _: &Values, _: &str) -> Result<bool, Failure> {
         Ok(false)
     }
 
-    async fn run<P: AsRef<str>>(
+    async fn run(
         &mut self,
-        statement: &[P],
+        statement: &Statement,
         values: &Values,
+        _in_transaction: bool,
     ) -> Result<StatementResult, Failure> {
         let before = self.changes().await?;
-        let (text, names) = text(statement, |_| "?".to_owned());
-        let query = bind(sqlx::query::<sqlite::Sqlite>(AssertSqlSafe(text)), &names, values);
-        let answer = collect_rows::<sqlite::Sqlite>(
-            &mut self.0,
-            query,
-            |_| 0,
-            |raw| read(raw).map_err(|error| error.to_string()),
-        );
-        let answer = answer.await?;
+        // After DDL, the same text can have other columns, so the statement is not cached.
+        let sql = AssertSqlSafe(text(statement, |_, _| "?".to_owned()));
+        let query = sqlx::query::<sqlite::Sqlite>(sql).persistent(false);
+        let found = self.0.fetch_many(bind(query, statement, values, Number::is_f64));
+        let answer = collect_rows::<sqlite::Sqlite>(found, |_| 0, read).await?;
         let affected = self.changes().await?.saturating_sub(before);
         Ok(StatementResult { affected, ..answer })
     }
@@ -87,6 +94,9 @@ fn read(raw: SqliteValueRef<'_>) -> Result<Value, sqlx::error::BoxDynError> {
         raw: SqliteValueRef<'r>,
     ) -> Result<T, sqlx::error::BoxDynError> {
         T::decode(raw)
+    }
+    if raw.is_null() {
+        return Ok(Value::Null);
     }
     let kind = raw.type_info().name().to_owned();
     Ok(match kind.as_str() {

@@ -1,7 +1,6 @@
 //! Converts database values to JSON.
 
-use jiff::tz::Offset;
-use jiff::{SignedDuration, Timestamp};
+use jiff::SignedDuration;
 use serde_json::Value;
 
 /// The number of decimal digits that every JSON parser preserves.
@@ -40,14 +39,13 @@ pub(super) enum TimestampFormat {
 
 /// Formats a timestamp given in microseconds since 2000, the PostgreSQL epoch.
 pub(super) fn format_timestamp(micros: i64, format: TimestampFormat) -> Option<Value> {
-    const EPOCH_SECONDS: i64 = 946_684_800;
-    let epoch = Timestamp::from_second(EPOCH_SECONDS).ok()?;
-    let at = epoch.checked_add(SignedDuration::from_micros(micros)).ok()?;
-    let civil = Offset::UTC.to_datetime(at);
+    // A `jiff::Timestamp` ends before 9999-12-31, which is a common value for "no end".
+    let epoch = jiff::civil::date(2000, 1, 1).at(0, 0, 0, 0);
+    let civil = epoch.checked_add(SignedDuration::from_micros(micros)).ok()?;
     Some(match format {
         TimestampFormat::Date => civil.date().to_string().into(),
         TimestampFormat::DateTime => civil.to_string().into(),
-        TimestampFormat::Instant => at.to_string().into(),
+        TimestampFormat::Instant => format!("{civil}Z").into(),
     })
 }
 
