@@ -12,11 +12,20 @@ env:
   SHOP: ${{ params.shop }}
 
 tasks:
-  - id: load
+  # MySQL cannot roll back DDL, so the tables get a task of their own.
+  - id: tables
     sql:
       connection: SHOP
       query: |
         create table if not exists orders (day date, country varchar(2), amount decimal(10, 2));
+        create table if not exists ledger (day date, total decimal(10, 2));
+
+  # Replaces the whole day in one transaction.
+  - id: load
+    needs: tables
+    sql:
+      connection: SHOP
+      query: |
         delete from orders where day = :day;
         insert into orders values (:day, 'fr', 19.90), (:day, 'us', 64.50), (:day, 'de', 33.10);
       params: {day: "${{ params.day }}"}
@@ -36,9 +45,7 @@ tasks:
     sql:
       connection: SHOP
       once: true
-      query: |
-        create table if not exists ledger (day date, total decimal(10, 2));
-        insert into ledger values (:day, :total)
+      query: insert into ledger values (:day, :total)
       params: {day: "${{ params.day }}", total: "${{ tasks.revenue.outputs.total }}"}
 
   - id: report
