@@ -54,10 +54,13 @@ pub use state::idempotency::{IdempotencyKey, KEY_BYTES_MAX};
 pub use state::project::TaskProject;
 pub use state::ready_queue::QueueKey;
 pub use state::usage::WorkflowUse;
-pub use types::alert::{ALERTS_KEPT_MAX, Alert, AlertKind, AlertRule, Notification, Subject};
+pub use types::alert::{
+    ALERTS_KEPT_MAX, Alert, AlertKind, AlertRule, DETAIL_BYTES_MAX, Notification, Subject,
+};
 pub use types::alert_key::AlertKey;
 pub use types::alert_outbox::{
-    AlertOutbox, CHANNELS_MAX, Channel, DeliveryError, NOTIFICATIONS_MAX, NotificationBatch,
+    AlertOutbox, CHANNELS_MAX, Channel, DeliveryError, DroppedMessages, NOTIFICATIONS_MAX,
+    NotificationBatch, OPEN_PROBLEMS_MAX, Problem,
 };
 pub use types::audit::{Actor, AuditAction, AuditRecord};
 pub use types::backfill::{

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use crate::apply::child;
 use crate::state::State;
-use crate::types::alert::{ALERTS_KEPT_MAX, AlertKind, AlertRule, Subject};
+use crate::types::alert::{ALERTS_KEPT_MAX, AlertKind, AlertRule, Notification, Subject};
 use crate::types::id::{Name, RunId, TaskId, UnixMs};
 use crate::types::run::{Run, RunEnd, RunStatus};
 use crate::types::schedule::ScheduleId;
@@ -53,6 +53,7 @@ pub(crate) fn run_ended(state: &mut State, run: RunId, end: RunEnd) {
     if state.runs.get(&run).is_none_or(is_reported) {
         return;
     }
+    resolve_by_run(state, run, end);
     match end {
         RunEnd::Succeeded => {
             for_top_level_run(state, run, AlertKind::Success, |_, _| String::new())
@@ -64,6 +65,45 @@ pub(crate) fn run_ended(state: &mut State, run: RunId, end: RunEnd) {
         RunEnd::TimedOut => for_top_level_run(state, run, AlertKind::Timeout, |_, _| String::new()),
         RunEnd::Cancelled => {}
     }
+}
+
+/// Resolves the problems that end with a run: its approvals and, if it succeeded, the problems of
+/// its workflow. A run that had already started when another run failed proves nothing.
+fn resolve_by_run(state: &mut State, id: RunId, end: RunEnd) {
+    if state.outboxes.values().all(|outbox| outbox.open.is_empty()) {
+        return;
+    }
+    let Some(run) = state.runs.get(&id).filter(|run| !run.is_awaited()) else { return };
+    let (workflow, started) = (run.workflow.clone(), run.timed_from);
+    state.resolve_problems(|notice| {
+        let is_own = matches!(notice.about, Subject::Run { run, .. } if run == id);
+        if notice.kind == AlertKind::Approval {
+            return is_own;
+        }
+        let is_earlier = notice.workflow() == Some(&workflow) && notice.at <= started;
+        end == RunEnd::Succeeded && (is_own || is_earlier)
+    });
+}
+
+/// Resolves the alert about an approval that is no longer needed.
+pub(crate) fn approval_ended(state: &mut State, task: TaskId) {
+    let name = state.task_definition(task).ok().map(|spec| spec.id.clone());
+    let Some((_, _, about)) = outermost(state, task.run, name) else { return };
+    state.resolve_problems(|notice| notice.kind == AlertKind::Approval && notice.about == about);
+}
+
+/// Returns the outermost run that awaits a run, and the subject of alerts about the run or `task`.
+fn outermost(
+    state: &State,
+    mut id: RunId,
+    mut task: Option<Name>,
+) -> Option<(RunId, &Run, Subject)> {
+    let mut run = state.runs.get(&id)?;
+    while let Some(parent) = run.parent.as_ref().filter(|parent| parent.is_awaited) {
+        let Some(ancestor) = state.runs.get(&parent.task.run) else { break };
+        (id, task, run) = (parent.task.run, Some(parent.name.clone()), ancestor);
+    }
+    Some((id, run, Subject::Run { workflow: run.workflow.clone(), run: id, task }))
 }
 
 /// Raises an alert about a run, unless it is an awaited child run: its parent reports instead.
@@ -93,22 +133,17 @@ pub(crate) fn for_task(state: &mut State, task: TaskId, kind: AlertKind, detail:
 /// and uses its rules.
 fn for_run(
     state: &mut State,
-    mut id: RunId,
-    mut task: Option<Name>,
+    id: RunId,
+    task: Option<Name>,
     kind: AlertKind,
     detail: impl FnOnce(&State, &Run) -> String,
 ) {
-    let Some(mut run) = state.runs.get(&id) else { return };
-    let inner = run;
-    while let Some(parent) = run.parent.as_ref().filter(|parent| parent.is_awaited) {
-        let Some(ancestor) = state.runs.get(&parent.task.run) else { break };
-        (id, task, run) = (parent.task.run, Some(parent.name.clone()), ancestor);
-    }
+    let Some(inner) = state.runs.get(&id) else { return };
+    let Some((id, run, about)) = outermost(state, id, task) else { return };
     let to = state.recipients(state.definition(run.definition).alerts.as_deref(), kind);
     if to.is_empty() {
         return;
     }
-    let about = Subject::Run { workflow: run.workflow.clone(), run: id, task };
     let detail = detail(state, inner);
     let queued = state.notify(&to, kind, about, detail);
     let alerts = &mut state.run_mut(id).alerts;
@@ -152,5 +187,10 @@ pub(crate) fn for_cluster(state: &mut State, kind: AlertKind, about: Subject, de
     if let Subject::Channel(name) = &about {
         to.remove(name);
     }
-    state.notify(&to, kind, about, detail);
+    state.notify(&to, kind, about.clone(), detail);
+    if kind.ended().is_some() {
+        // A channel that no longer subscribes to the problem still needs its resolution.
+        let recovery = Notification { kind, at: state.now(), about, detail: String::new() };
+        state.resolve_problems(|notice| notice.alert_key() == recovery.alert_key());
+    }
 }

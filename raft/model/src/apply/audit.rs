@@ -76,6 +76,7 @@ impl Command {
             | Self::TakeOutputs(_)
             | Self::RaiseAlert(_)
             | Self::RecordDelivery(_)
+            | Self::DropMessage(_)
             | Self::NoteTokenUse(_)
             | Self::BeginWait(_)
             | Self::FireTrigger(_)

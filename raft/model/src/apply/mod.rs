@@ -18,6 +18,7 @@
 
 mod alert;
 mod alert_outbox;
+mod alert_problem;
 mod attempt;
 mod audit;
 mod backfill;

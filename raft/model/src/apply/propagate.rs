@@ -230,11 +230,15 @@ fn mark_ended(state: &mut State, output: &mut Output, task: TaskId, end: TaskEnd
     let stamp = state.stamp();
     let run = state.run_mut(task.run);
     let Some(found) = run.tasks.get_mut(task.position()) else { return };
+    let was_asking = matches!(found.status, TaskStatus::Asking { .. });
     found.status = TaskStatus::Ended(end);
     found.ended = Some(stamp);
     // A cancelled task keeps its reused work for the next rerun.
     found.origin = found.origin.filter(|_| end == TaskEnd::Cancelled);
     run.tasks_open = run.tasks_open.saturating_sub(1);
+    if was_asking {
+        alert::approval_ended(state, task);
+    }
     output.events.push(Event::Task(task));
     wait::mark_changed(state, output, task.run);
 }

@@ -8,7 +8,7 @@ use crate::types::id::{MessageId, Name, RunId, UnixMs, WorkerId};
 use crate::types::schedule::ScheduleId;
 
 /// Maximum size of an alert's detail in bytes. Longer text is truncated.
-pub(crate) const DETAIL_BYTES_MAX: usize = 512;
+pub const DETAIL_BYTES_MAX: usize = 512;
 
 /// Maximum number of alerts kept per run; the oldest is dropped.
 pub const ALERTS_KEPT_MAX: usize = 32;

@@ -42,6 +42,16 @@ impl Notification {
         };
         AlertKey { kind, about }
     }
+
+    /// Returns the workflow that the notification is about, if any.
+    #[must_use]
+    pub fn workflow(&self) -> Option<&Name> {
+        match &self.about {
+            Subject::Run { workflow, .. } | Subject::Trigger { workflow, .. } => Some(workflow),
+            Subject::Schedule { schedule, .. } => Some(&schedule.workflow),
+            Subject::Worker { .. } | Subject::Node(_) | Subject::Channel(_) => None,
+        }
+    }
 }
 
 impl AlertKind {

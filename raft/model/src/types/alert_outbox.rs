@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
+use crate::format::Since;
 use crate::types::alert::{AlertKind, Notification};
 use crate::types::id::{DurationMs, MessageId, Name, UnixMs};
 use crate::types::task::LogStamp;
@@ -14,10 +15,14 @@ pub const CHANNELS_MAX: usize = 100;
 /// Maximum number of notifications in a message. Further notifications are only counted.
 pub const NOTIFICATIONS_MAX: u16 = 1_000;
 
+/// Maximum number of open problems per channel. The oldest is forgotten without a resolution.
+pub const OPEN_PROBLEMS_MAX: usize = 1_000;
+
 /// A notification channel, which delivers alerts to people or programs.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Channel {
-    /// The channel type. Only the API and the sender interpret it.
+    /// The channel type. Apart from [`Channel::tracks_problems`], only the API and the sender
+    /// interpret it.
     pub kind: Name,
     /// The options for the channel type. Values may contain secret placeholders.
     pub options: BTreeMap<String, String>,
@@ -30,10 +35,18 @@ pub struct Channel {
     pub notices_max: u16,
 }
 
+impl Channel {
+    /// Whether the receiver shows each problem until Quorate resolves it.
+    #[must_use]
+    pub fn tracks_problems(&self) -> bool {
+        matches!(self.kind.as_str(), "alertmanager" | "pagerduty")
+    }
+}
+
 /// A channel's delivery queue and statistics.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct AlertOutbox {
-    /// The message in flight. It is resent unchanged until it is delivered.
+    /// The message in flight. It is resent unchanged until it is delivered or dropped.
     pub going: Option<NotificationBatch>,
     /// The message that collects new notifications in the meantime.
     pub gathering: Option<NotificationBatch>,
@@ -47,6 +60,34 @@ pub struct AlertOutbox {
     pub last_sent: Option<LogStamp>,
     /// The error of the last delivery attempt, if it failed.
     pub trouble: Option<DeliveryError>,
+    /// The problems whose resolution has not been sent yet, oldest first.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub open: Since<2, Vec<Problem>>,
+    /// The messages that could not be delivered.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub dropped: Since<2, DroppedMessages>,
+}
+
+/// A problem that a channel was alerted about.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Problem {
+    /// The latest alert about the problem.
+    pub notice: Notification,
+    /// When the problem ended, if it has.
+    pub resolved_at: Option<UnixMs>,
+}
+
+/// The messages that a receiver rejected for good, in whole or in part.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct DroppedMessages {
+    /// The number of such messages.
+    pub count: u64,
+    /// The ids of the latest ones, oldest first.
+    pub latest: Vec<MessageId>,
+    /// Why the last one was dropped.
+    pub error: Option<DeliveryError>,
+    /// Whether the other channels were alerted, and no message has been delivered since.
+    pub is_reported: bool,
 }
 
 /// A batch of notifications.
@@ -63,6 +104,10 @@ pub struct NotificationBatch {
     pub failures: u32,
     /// When to send or resend. `None` means now, or after the previous message is delivered.
     pub due: Option<UnixMs>,
+    /// The problems that this message resolves: the last alert about each, with the time of the
+    /// resolution. None of them has the key of one of `notices`.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub resolved: Since<2, Vec<Notification>>,
 }
 
 /// A delivery error.
@@ -76,7 +121,14 @@ pub struct DeliveryError {
 
 impl NotificationBatch {
     pub(crate) fn new(id: MessageId) -> Self {
-        Self { id, notices: Vec::new(), count: 0, failures: 0, due: None }
+        Self {
+            id,
+            notices: Vec::new(),
+            count: 0,
+            failures: 0,
+            due: None,
+            resolved: Since::default(),
+        }
     }
 
     pub(crate) fn add(&mut self, notification: Notification, notices_max: u16) {
@@ -119,6 +171,11 @@ impl AlertOutbox {
     #[must_use]
     pub fn message(&self, id: MessageId) -> Option<&NotificationBatch> {
         self.messages().find(|message| message.id == id)
+    }
+
+    /// Returns the latest alert about each unresolved problem.
+    pub fn firing(&self) -> impl Iterator<Item = &Notification> {
+        self.open.iter().filter(|known| known.resolved_at.is_none()).map(|known| &known.notice)
     }
 
     /// Returns the undelivered messages.

@@ -457,7 +457,7 @@ impl RandomCommands {
                 SettingValue::Secret(Sealed { key, wrapped: Vec::new(), body: Vec::new() })
             }
             SettingKind::Channel => {
-                let (kind, options) = (notation::name("webhook"), [].into());
+                let (kind, options) = (notation::name("alertmanager"), [].into());
                 let when = [*self.rng.pick(&AlertKind::ALL), AlertKind::Failure].into();
                 let pace = DurationMs(*self.rng.pick(&[0, 60_000, u64::MAX]));
                 let notices_max = *self.rng.pick(&[0, 1, 50, u16::MAX]);

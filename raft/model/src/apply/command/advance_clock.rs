@@ -67,6 +67,7 @@ fn fire(state: &mut State, output: &mut Output, timer: Timer) {
         Timer::Retire(run) => state.archive_run(output, run),
         Timer::ForgetWorker(worker, _) => {
             state.workers.remove(&worker);
+            state.resolve_worker(worker);
             output.events.push(Event::Worker(worker));
         }
         Timer::Tell(message) => state.mark_sendable(message),

@@ -39,6 +39,7 @@ impl DeleteWorkflow {
         for version in workflow.iter().flat_map(|found| found.versions.values()) {
             state.release_definition(version.definition);
         }
+        state.resolve_problems(|notice| notice.workflow() == Some(&name));
         output.events.push(Event::Workflows);
         wait::on_workflow_deleted(state, output, &name);
         Ok(Reply::Done)

@@ -33,6 +33,7 @@ impl ForgetWorker {
         if let Some((at, epoch)) = gone.and_then(|gone| Some((gone.removed_at()?, gone.epoch))) {
             state.unset_timer(at, Timer::ForgetWorker(worker, epoch));
         }
+        state.resolve_worker(worker);
         output.events.push(Event::Worker(worker));
         Ok(Reply::Done)
     }

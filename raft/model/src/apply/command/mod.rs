@@ -18,6 +18,7 @@ mod delete_pool;
 mod delete_run;
 mod delete_setting;
 mod delete_workflow;
+mod drop_message;
 mod end_lease;
 mod fail_task;
 mod fire_trigger;
@@ -84,6 +85,7 @@ pub use delete_pool::DeletePool;
 pub use delete_run::DeleteRun;
 pub use delete_setting::DeleteSetting;
 pub use delete_workflow::DeleteWorkflow;
+pub use drop_message::DropMessage;
 pub use end_lease::EndLease;
 pub use fail_task::FailTask;
 pub use fire_trigger::FireTrigger;
@@ -245,6 +247,9 @@ pub enum Command {
     /// See [`DeleteBundles`].
     #[serde(serialize_with = "crate::format::since::<2, _, _>")]
     DeleteBundles(DeleteBundles),
+    /// See [`DropMessage`].
+    #[serde(serialize_with = "crate::format::since::<2, _, _>")]
+    DropMessage(DropMessage),
 }
 
 /// Maximum size of a stored reason in bytes. Reasons are human-readable and stay in memory with
@@ -284,6 +289,7 @@ impl Command {
                 | Self::DeleteSetting(_)
                 | Self::RewrapSecrets(_)
                 | Self::RecordDelivery(_)
+                | Self::DropMessage(_)
                 | Self::CreateToken(_)
                 | Self::RevokeToken(_)
                 | Self::NoteTokenUse(_)
@@ -348,6 +354,7 @@ impl Command {
             Self::UpgradeCluster(c) => c.apply(state, output),
             Self::PutBundle(c) => c.apply(state),
             Self::DeleteBundles(c) => c.apply(state),
+            Self::DropMessage(c) => c.apply(state),
         }
     }
 }

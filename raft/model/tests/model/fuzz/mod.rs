@@ -5,7 +5,7 @@ mod template;
 use std::path::Path;
 
 use quorate_fuzz::Fuzz;
-use quorate_model::{Entry, LogIndex, State, UnixMs};
+use quorate_model::{Entry, FormatVersion, LogIndex, State, UnixMs};
 
 use crate::random_commands::RandomCommands;
 use crate::rng::Rng;
@@ -37,7 +37,7 @@ fn apply_entries(input: &[u8]) -> String {
         }
     }
     assert_eq!(state.hash(), again.hash(), "a replay produced a different state");
-    let (format, plain) = (quorate_model::FormatVersion::LATEST, bincode::config::standard());
+    let (format, plain) = (FormatVersion::LATEST, bincode::config::standard());
     let written = format.scope(|| bincode::serde::encode_to_vec(&state, plain));
     let written = written.expect("a state can be written");
     let (read, _) = format
@@ -53,7 +53,9 @@ fn seeds() -> Vec<Vec<u8>> {
     let seed = |seed| {
         let (mut commands, mut state) = (RandomCommands::new(Rng::new(seed)), State::default());
         let entries = (1..=SEED_ENTRIES).flat_map(|index| {
-            let (at, requests) = commands.entry(&state);
+            let (at, mut requests) = commands.entry(&state);
+            // The inputs, like the stored corpus, are in format 1.
+            requests.retain(|request| FormatVersion::required_by(request) == FormatVersion::V1);
             let entry = Entry { proposed_at: UnixMs(at), requests };
             commands.remember(state.apply(LogIndex(index), entry.clone()).effects);
             bincode::serde::encode_to_vec(&entry, config()).expect("an entry can be written")

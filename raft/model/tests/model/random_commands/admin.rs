@@ -1,11 +1,12 @@
 //! Random commands for alerts, tokens and the audit trail.
 
 use quorate_model::command::{
-    BeginExternalOp, CompleteExternalOp, CreateToken, NoteTokenUse, RaiseAlert, RecordAudit,
-    RecordDelivery, RevokeToken,
+    BeginExternalOp, CompleteExternalOp, CreateToken, DropMessage, NoteTokenUse, RaiseAlert,
+    RecordAudit, RecordDelivery, RevokeToken, UpgradeCluster,
 };
 use quorate_model::{
-    AlertKind, AuditAction, Command, MessageId, Reply, Role, State, TokenDigest, UnixMs,
+    AlertKind, AuditAction, Command, FormatVersion, MessageId, Reply, Role, State, TokenDigest,
+    UnixMs,
 };
 
 use super::RandomCommands;
@@ -20,6 +21,14 @@ impl RandomCommands {
         }
         let in_flight = state.outgoing().next().map(|(name, message)| (name.clone(), message.id));
         let (channel, message) = in_flight.unwrap_or_else(|| (self.workflow(), MessageId(2)));
+        // Open problems and dropped messages need format 2.
+        if self.rng.percent(30) {
+            let to = FormatVersion::V2;
+            if state.cluster_version() < to {
+                return Command::UpgradeCluster(UpgradeCluster { to, release_hold: false });
+            }
+            return Command::DropMessage(DropMessage { channel, message, reason: String::new() });
+        }
         let failure = self.rng.percent(50).then(String::new);
         Command::RecordDelivery(RecordDelivery { channel, message, failure })
     }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
-use quorate_model::command::{RaiseAlert, RecordDelivery};
+use quorate_model::command::{DropMessage, RaiseAlert, RecordDelivery};
 use quorate_model::{
     AlertKind, AlertOutbox, AlertRule, Channel, DurationMs, Name, Notification, NotificationBatch,
     State, Subject,
@@ -40,7 +40,8 @@ pub(super) fn channel(args: &mut Args<'_>) -> Outcome<Channel> {
     let url = args.take_key("url").unwrap_or("http://x").to_owned();
     let options = [("url".to_owned(), url)].into();
     let notices_max = take(args, "notices")?.unwrap_or(50);
-    Ok(Channel { kind: notation::name("webhook"), options, when, pace, notices_max })
+    let kind = notation::name(args.take_key("kind").unwrap_or("webhook"));
+    Ok(Channel { kind, options, when, pace, notices_max })
 }
 
 pub(super) fn raise(args: &mut Args<'_>) -> Outcome<RaiseAlert> {
@@ -58,6 +59,12 @@ pub(super) fn deliver(state: &State, args: &mut Args<'_>) -> Outcome<RecordDeliv
     Ok(RecordDelivery { channel, message, failure })
 }
 
+/// Drops the message in flight, unless the line names another.
+pub(super) fn drop(state: &State, args: &mut Args<'_>) -> Outcome<DropMessage> {
+    let RecordDelivery { channel, message, failure } = deliver(state, args)?;
+    Ok(DropMessage { channel, message, reason: failure.unwrap_or_default() })
+}
+
 impl Script {
     pub(super) fn show_mailboxes(&self) -> String {
         let mailboxes = self.replicas.state.outboxes();
@@ -73,10 +80,20 @@ fn mailbox(name: &Name, found: &AlertOutbox) -> String {
     let AlertOutbox { sent, failed, .. } = found;
     let mut out = format!("{name}: {sent} sent, {failed} failed{}\n", trouble.unwrap_or_default());
     for (state, message) in [("going", &found.going), ("gathering", &found.gathering)] {
-        let Some(NotificationBatch { id, notices, count, due, .. }) = message else { continue };
+        let Some(NotificationBatch { id, notices, count, due, resolved, .. }) = message else {
+            continue;
+        };
         let due = due.map(|at| format!(" at {at}")).unwrap_or_default();
         let _ = writeln!(out, "  {id} {state}{due}: {count}");
         out.extend(notices.iter().map(notice));
+        out.extend(resolved.iter().map(|one| format!("    resolves {}", notice(one).trim_start())));
+    }
+    for problem in found.open.iter() {
+        let state = if problem.resolved_at.is_some() { "resolved" } else { "firing" };
+        let _ = write!(out, "  {state}: {}", notice(&problem.notice).trim_start());
+    }
+    if let Some(error) = &found.dropped.error {
+        let _ = writeln!(out, "  {} dropped, {:?}", found.dropped.count, error.reason);
     }
     out
 }

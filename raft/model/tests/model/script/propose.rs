@@ -175,6 +175,7 @@ impl Script {
             "unset" => Command::DeleteSetting(setting::unset(args)?),
             "raise" => Command::RaiseAlert(alert::raise(args)?),
             "deliver" => Command::RecordDelivery(alert::deliver(&self.replicas.state, args)?),
+            "drop" => Command::DropMessage(alert::drop(&self.replicas.state, args)?),
             "token" => Command::CreateToken(token::create(args)?),
             "revoke" => Command::RevokeToken(RevokeToken { name: next(args, "name")? }),
             "use" => Command::NoteTokenUse(NoteTokenUse { name: next(args, "name")? }),

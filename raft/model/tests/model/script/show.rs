@@ -338,6 +338,7 @@ fn plan_line(command: &Command) -> String {
         | Command::RewrapSecrets(_)
         | Command::RaiseAlert(_)
         | Command::RecordDelivery(_)
+        | Command::DropMessage(_)
         | Command::CreateToken(_)
         | Command::RevokeToken(_)
         | Command::NoteTokenUse(_)
