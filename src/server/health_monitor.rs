@@ -13,7 +13,8 @@ use futures_util::future::join_all;
 use quorate_api::time::Span;
 use quorate_model::command::RaiseAlert;
 use quorate_model::{
-    AlertKind, Command, IdempotencyKey, Notification, Request, SettingKind, SettingValue, Subject,
+    AlertKind, Command, IdempotencyKey, Notification, Request, SettingKind, SettingValue, State,
+    Subject,
 };
 use quorate_raft::{CLOCK_JUMP_ACCEPTED_AFTER, ClockJump, Node, Status, StorageState};
 use tokio::task::{AbortHandle, JoinSet};
@@ -21,7 +22,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
-use super::notifier::{Batch, Destination, Notifier};
+use super::notifier::{Batch, Destination, Notifier, Outcome, Progress};
 
 /// The interval between checks.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
@@ -55,6 +56,8 @@ pub(crate) async fn run(
         let status = node.status();
         let lost = node.with_state(|state| state.lost_nodes().clone());
         let found = monitor.check(Instant::now(), &status, &lost);
+        let found =
+            found.or_else(|| monitor.check_open_disks(&status, &node.with_state(open_disks)));
         while deliveries.try_join_next().is_some() {}
         if let Some(found) = found.or_else(|| monitor.check_clock(node.clock_jump())) {
             let HealthChange { kind, other, detail } = &found;
@@ -97,6 +100,8 @@ struct HealthMonitor {
     heard: Instant,
     quorum_alerted: bool,
     disk_alerted: bool,
+    /// Whether a disk alert from before this process started has been looked for.
+    disk_recalled: bool,
     clock_alerted: bool,
     /// When this node became the leader.
     leads_since: Option<Instant>,
@@ -110,6 +115,7 @@ impl HealthMonitor {
             heard: now,
             quorum_alerted: false,
             disk_alerted: false,
+            disk_recalled: false,
             clock_alerted: false,
             leads_since: None,
             divergence_alerted: false,
@@ -157,6 +163,21 @@ impl HealthMonitor {
         let free = status.storage.usage.bytes_free / (1024 * 1024);
         let detail = format!("{free} MiB free; storage state is {}", status.storage.state.as_str());
         has_changed.then(|| HealthChange::new(kind, detail))
+    }
+
+    /// Finds the disk alerts that no running process would resolve: this node's from before its
+    /// restart, and those of removed nodes. `open` holds the nodes with an unresolved disk alert.
+    fn check_open_disks(&mut self, status: &Status, open: &BTreeSet<u64>) -> Option<HealthChange> {
+        if !status.quorate || status.applied_index < status.committed_index {
+            return None;
+        }
+        if !std::mem::replace(&mut self.disk_recalled, true) {
+            self.disk_alerted |= open.contains(&status.node);
+        }
+        let is_gone = |node: &&u64| status.members.iter().all(|member| member.id != **node);
+        let gone = open.iter().find(is_gone).filter(|_| status.leads)?;
+        let detail = "the node was removed from the cluster".to_owned();
+        Some(HealthChange { kind: AlertKind::DiskFreed, other: Some(*gone), detail })
     }
 
     /// Reports a clock jump once, because only an operator can tell which time is correct.
@@ -227,12 +248,50 @@ async fn raise_alert(node: Node, notifier: Arc<Notifier>, term: u64, found: Heal
     let HealthChange { kind, other, detail } = found;
     let node_id = other.unwrap_or_else(|| node.id());
     let at = node.log_time();
-    let key = format!("alert-{}-{}-{at}", kind.text(), node.id());
-    let key = Some(IdempotencyKey { key, request_hash: 0 });
     let notice = Notification { kind, at, about: Subject::Node(node_id), detail };
+    // The leader cannot send this alert again, because it is not in the log.
+    let remind = async {
+        if kind == AlertKind::NoQuorum {
+            let channels = subscribed_channels(&node, kind);
+            join_all(
+                channels.iter().map(|to| remind_without_quorum(&node, &notifier, to, &notice)),
+            )
+            .await;
+        }
+    };
+    let raise = commit_or_deliver(&node, &notifier, term, &notice, other);
+    tokio::join!(raise, remind);
+}
+
+async fn remind_without_quorum(
+    node: &Node,
+    notifier: &Notifier,
+    to: &Destination,
+    notice: &Notification,
+) {
+    let Some(every) = to.resend_every() else { return };
+    loop {
+        tokio::time::sleep(every).await;
+        if node.status().quorate {
+            return;
+        }
+        notifier.remind(to, std::slice::from_ref(notice), node.log_time()).await;
+    }
+}
+
+async fn commit_or_deliver(
+    node: &Node,
+    notifier: &Notifier,
+    term: u64,
+    notice: &Notification,
+    other: Option<u64>,
+) {
+    let (kind, node_id) = (notice.kind, other.unwrap_or_else(|| node.id()));
+    let key = format!("alert-{}-{}-{}", kind.text(), node.id(), notice.at);
+    let key = Some(IdempotencyKey { key, request_hash: 0 });
     // A new leader starts a new term, so all nodes without a quorum now share this key.
     let batch_key = notifier.key(format_args!("{}-{term}", kind.text()));
-    let batch = Batch { key: &batch_key, notices: std::slice::from_ref(&notice), count: 1 };
+    let batch = Batch { key: &batch_key, notices: std::slice::from_ref(notice), count: 1 };
     let mut pending = None;
     loop {
         if node.status().quorate {
@@ -248,15 +307,31 @@ async fn raise_alert(node: Node, notifier: Arc<Notifier>, term: u64, found: Heal
             // The next leader will detect it again.
             return;
         }
-        let to = pending.get_or_insert_with(|| subscribed_channels(&node, kind));
-        let results = join_all(to.iter().map(|to| notifier.deliver(to, batch))).await;
-        let mut is_refused = results.iter().map(Result::is_err);
-        to.retain(|_| is_refused.next().unwrap_or(false));
+        let to: &mut Vec<_> = pending.get_or_insert_with(|| {
+            let channels = subscribed_channels(node, kind).into_iter();
+            channels.map(|to| (to, Progress::default())).collect()
+        });
+        let mut attempts = Vec::new();
+        for (to, progress) in to.iter_mut() {
+            attempts.push(notifier.attempt(to, batch, &[], progress));
+        }
+        let mut outcomes = join_all(attempts).await.into_iter();
+        to.retain(|_| matches!(outcomes.next(), Some(Outcome::Failed { .. })));
         if to.is_empty() {
             return;
         }
         tokio::time::sleep(RETRY_AFTER).await;
     }
+}
+
+/// Returns the nodes whose disk alert is unresolved on some channel.
+fn open_disks(state: &State) -> BTreeSet<u64> {
+    let firing = state.outboxes().values().flat_map(|outbox| outbox.firing());
+    let disks = firing.filter(|notice| notice.kind == AlertKind::Disk);
+    let node = |notice: &Notification| {
+        if let Subject::Node(node) = notice.about { Some(node) } else { None }
+    };
+    disks.filter_map(node).collect()
 }
 
 /// Returns the channels subscribed to an alert kind, according to this node's local state.
@@ -307,6 +382,25 @@ mod tests {
         assert_eq!(check(112, false, Low), Some(AlertKind::NoQuorum));
         assert_eq!(check(113, false, Low), Some(AlertKind::Disk));
         assert_eq!(check(120, false, Low), None);
+    }
+
+    #[tokio::test]
+    async fn disk_alert_is_resolved_after_a_restart_or_removal_of_its_node() {
+        let dir = tempfile::tempdir().unwrap();
+        let options = Options::new(dir.path(), "127.0.0.1:1", Start::Bootstrap);
+        let node = Node::open(options).await.unwrap();
+        let mut status = node.status();
+        node.shutdown().await;
+        (status.quorate, status.leads, status.storage.state) = (true, false, StorageState::Ok);
+        status.committed_index = status.applied_index;
+        let mut monitor = HealthMonitor::new(Instant::now(), Duration::from_secs(9));
+        for expected in [Some(AlertKind::DiskFreed), None] {
+            assert_eq!(monitor.check_open_disks(&status, &[status.node, 77].into()), None);
+            assert_eq!(monitor.check_disk(&status).map(|found| found.kind), expected);
+        }
+        status.leads = true;
+        let found = monitor.check_open_disks(&status, &[77].into()).unwrap();
+        assert_eq!((found.kind, found.other), (AlertKind::DiskFreed, Some(77)));
     }
 
     #[tokio::test]

@@ -99,7 +99,7 @@ struct Syncs(SyncTimes);
 impl Collector for Syncs {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), std::fmt::Error> {
         let Self(SyncTimes { counts, total, .. }) = self;
-        let bounds = SYNC_BOUNDS.iter().map(Duration::as_secs_f64).chain([f64::MAX]);
+        let bounds = SYNC_BOUNDS.iter().map(Duration::as_secs_f64).chain([f64::INFINITY]);
         let buckets: Vec<(f64, u64)> = bounds.zip(counts.iter().copied()).collect();
         let (name, help) = ("log_sync_seconds", "Duration of Raft log fsyncs");
         encoder
@@ -222,6 +222,11 @@ fn read_work(counted: StateCounts) -> Vec<Reading> {
         gauge("slots_total", "Total slots of live workers", length(counted.slots)),
         counter("alerts_sent", "Alert messages delivered", counted.alerts_sent),
         counter("alerts_failed", "Failed alert delivery attempts", counted.alerts_failed),
+        counter(
+            "alerts_dropped",
+            "Alert messages dropped as undeliverable, in whole or in part",
+            counted.alerts_dropped,
+        ),
         gauge("alerts_pending", "Alerts waiting for delivery", number(counted.alerts_pending)),
         gauge("channels_failing", "Channels whose last delivery failed", length(counted.failing)),
     ];
@@ -300,6 +305,7 @@ struct StateCounts {
     slots: usize,
     alerts_sent: u64,
     alerts_failed: u64,
+    alerts_dropped: u64,
     alerts_pending: u64,
     /// Channels whose last delivery failed.
     failing: usize,
@@ -324,6 +330,7 @@ fn count(state: &State) -> StateCounts {
         slots: live().map(|worker| worker.slots as usize).sum(),
         alerts_sent: mailboxes().map(|found| found.sent).sum(),
         alerts_failed: mailboxes().map(|found| found.failed).sum(),
+        alerts_dropped: mailboxes().map(|found| found.dropped.count).sum(),
         alerts_pending: mailboxes().flat_map(AlertOutbox::messages).map(|one| one.count).sum(),
         failing: mailboxes().filter(|found| found.trouble.is_some()).count(),
         contained: Containment::ALL

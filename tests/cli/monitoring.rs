@@ -3,10 +3,11 @@
 use std::collections::BTreeSet;
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
+use std::process::Command;
 
 use crate::assert_golden;
 use crate::gate::Gate;
-use crate::user::{Server, User};
+use crate::user::{Running, Server, User, missing};
 
 /// Fetches `/metrics`.
 pub(crate) fn metrics(server: &Server) -> String {
@@ -84,4 +85,30 @@ fn example_alerts_and_dashboard_use_existing_metrics() {
     let dashboard = std::fs::read("examples/monitoring/dashboard.json").unwrap();
     let dashboard: serde_json::Value = serde_json::from_slice(&dashboard).unwrap();
     assert!(dashboard["panels"].as_array().is_some_and(|panels| !panels.is_empty()));
+}
+
+/// Parses a file strictly, and prints the name and the last bucket bound of each histogram.
+const PARSE: &str = "
+import sys
+from prometheus_client.openmetrics.parser import text_string_to_metric_families
+for family in text_string_to_metric_families(open(sys.argv[1]).read()):
+    if family.type == 'histogram':
+        print(family.name, [one.labels['le'] for one in family.samples if 'le' in one.labels][-1])
+";
+
+#[test]
+fn openmetrics_parser_accepts_the_metrics_and_every_histogram_ends_at_infinity() {
+    let python = |args: &[&str]| Command::new("python3").args(args).output();
+    if !python(&["-c", "import prometheus_client"]).is_ok_and(|ended| ended.status.success()) {
+        missing::<()>("the Python package prometheus_client");
+        return;
+    }
+    let _gate = Gate::one();
+    let mut user = User::new();
+    let server = Server::start(&mut user);
+    user.run("quorate submit examples/hello.quorate.yaml --wait").exits(0);
+    let file = user.file("metrics.txt", &metrics(&server));
+    let parsed = Running::of(Command::new("python3").args(["-c", PARSE, &file])).ends().exits(0);
+    assert!(parsed.out.lines().all(|line| line.ends_with(" +Inf")), "{}", parsed.out);
+    parsed.prints("quorate_log_sync_seconds +Inf").prints("quorate_worker_start_seconds +Inf");
 }

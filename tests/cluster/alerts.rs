@@ -28,6 +28,10 @@ fn alerts_are_delivered_after_leader_and_quorum_loss() {
     let channel = json!({"kind": "webhook", "options": {"url": site.url("/")}, "every": "0s"});
     let put = Request::new("PUT", "/v1/channels/ops").json(&channel);
     assert!(cluster.client.request(&put).is_ok());
+    let alertmanager = Site::start(|_| ok(""));
+    let options = json!({"url": alertmanager.url(""), "resend": "1s"});
+    let channel = json!({"kind": "alertmanager", "options": options, "when": ["no_quorum"]});
+    assert!(cluster.client.request(&Request::new("PUT", "/v1/channels/am").json(&channel)).is_ok());
     let text = "name: told\nalerts: [{when: success, to: ops}]\ntasks: [{id: a, noop: true}]\n";
     let run = cluster.client.request(&Request::post("/v1/runs").yaml(text)).json()["id"].clone();
 
@@ -62,6 +66,12 @@ fn alerts_are_delivered_after_leader_and_quorum_loss() {
     cluster.nodes[next].kill();
     let last = until(SOON, "the no_quorum alert arrives", || alerts_of("no_quorum").pop());
     assert!(key(&last).contains("no_quorum"), "{last:?}");
+    let is_reminder = |request: &RecordedRequest| {
+        key(request).contains("firing") && request.body.contains("quorate_no_quorum")
+    };
+    until(SOON, "the no_quorum alert is sent again", || {
+        alertmanager.requests().into_iter().find(is_reminder)
+    });
 }
 
 fn key(request: &RecordedRequest) -> &str {

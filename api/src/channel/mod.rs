@@ -5,16 +5,23 @@
 //! of [`KINDS`], and a new kind needs only a new row.
 
 mod payload;
+mod retry;
+mod text;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::time::Duration;
 
 use axum::http::Uri;
 use quorate_expression::{Context, Piece, is_template, pieces, references, secrets};
-use quorate_model::{NOTIFICATIONS_MAX, Notification};
+use quorate_model::{AlertKind, NOTIFICATIONS_MAX, Notification, UnixMs};
+use quorate_wire::time::Span;
 use serde_json::Value;
 
 pub use payload::AlertPayload;
+use payload::{Builder, PAYLOAD_ALERTS_MAX, Phase};
+use retry::ErrorCodes;
+pub use retry::Retry;
 
 #[doc(hidden)]
 pub use crate::compat::channel::*;
@@ -67,7 +74,15 @@ pub enum Transport {
 #[derive(Clone, Copy, Debug)]
 pub struct RequestTemplate {
     url: &'static str,
+    /// The API path, which is added to the URL unless it is already there.
+    path: &'static str,
     body: &'static str,
+    /// The most bytes of text that one request may carry. Longer messages are split.
+    text_max: usize,
+    /// Whether the receiver needs firing alerts again, which gives it the `resend` option.
+    needs_reminders: bool,
+    /// How the receiver reports errors in the response body.
+    codes: Option<&'static ErrorCodes>,
     /// An extra success condition, for receivers that return 200 even for errors.
     taken: Option<&'static str>,
 }
@@ -82,18 +97,16 @@ pub const SIGNATURE: &str = "signature";
 
 /// DingTalk and Feishu bots without a signature accept only messages that contain their keyword,
 /// so the text starts with `quorate`.
-const TEXT: &str = r#"{"msgtype": "text", "text": {"content": ${{ ("quorate: " ~ message.text[:2000]) | json }}}}"#;
+const TEXT: &str =
+    r#"{"msgtype": "text", "text": {"content": ${{ ("quorate: " ~ message.text) | json }}}}"#;
 
-/// A shorter body for WeCom, which rejects more than 2,048 bytes. Its messages are often Chinese,
-/// with three bytes per character.
-const SHORT_TEXT: &str =
-    r#"{"msgtype": "text", "text": {"content": ${{ ("quorate: " ~ message.text[:670]) | json }}}}"#;
-
-/// Maximum alerts per payload, and per notification meant for people. Nobody reads more, and some
-/// receivers accept only 4,000 characters.
-const PAYLOAD_ALERTS_MAX: u16 = 50;
+/// The text limit for receivers without one of their own. A payload holds its text three times, and
+/// must stay below the size limit of a rendered template.
+const TEXT_BYTES_MAX: usize = 40_000;
 
 /// All channel kinds.
+// DingTalk takes 20,000 bytes and Feishu 20 KB per request. WeCom takes 2,048 bytes and Telegram
+// 4,096 characters of text. Slack may split text of more than 4,000 characters inside a link.
 #[rustfmt::skip]
 pub const KINDS: &[Kind] = &[
     // A generic webhook. `header.NAME` options set headers.
@@ -101,23 +114,27 @@ pub const KINDS: &[Kind] = &[
         "${{ message | json }}", None).with_batch_limit(NOTIFICATIONS_MAX),
     // Slack treats `&`, `<` and `>` as markup, as in `<!channel>`.
     http("slack", URL, &[], "${{ channel.url }}",
-        r#"{"text": ${{ message.text | replace("&", "&amp;") | replace("<", "&lt;") | replace(">", "&gt;") | json }}}"#, None),
+        r#"{"text": ${{ message.text | replace("&", "&amp;") | replace("<", "&lt;") | replace(">", "&gt;") | json }}}"#, None).with_text_limit(4_000),
     http("dingtalk", URL, SECRET, "${{ channel.url }}${{ channel.signature | default('') }}",
-        TEXT, Some("response.json.errcode == 0")).signed(SignatureScheme::DingTalk),
+        TEXT, Some("response.json.errcode == 0")).signed(SignatureScheme::DingTalk)
+        .with_text_limit(19_000).with_codes(&retry::DINGTALK),
     http("wecom", URL, &[], "${{ channel.url }}",
-        SHORT_TEXT, Some("response.json.errcode == 0")),
+        TEXT, Some("response.json.errcode == 0")).with_text_limit(2_048).with_codes(&retry::WECOM),
     http("feishu", URL, SECRET, "${{ channel.url }}",
         r#"{${{ channel.signature | default('') }}"msg_type": "text", "content": {"text": ${{ ("quorate: " ~ message.text) | json }}}}"#,
-        Some("response.json.code | default(response.json.StatusCode) == 0")).signed(SignatureScheme::Feishu),
+        Some("response.json.code | default(response.json.StatusCode) == 0")).signed(SignatureScheme::Feishu)
+        .with_text_limit(19_000).with_codes(&retry::FEISHU),
     http("telegram", &["token", "chat"], URL,
-        "${{ channel.url | default('https://api.telegram.org') }}/bot${{ channel.token }}/sendMessage",
-        r#"{"chat_id": ${{ channel.chat | json }}, "text": ${{ message.text[:4000] | json }}}"#,
-        Some("response.json.ok")),
+        "${{ channel.url | default('https://api.telegram.org') | trim('/') }}/bot${{ channel.token }}/sendMessage",
+        r#"{"chat_id": ${{ channel.chat | json }}, "text": ${{ message.text | json }}}"#,
+        Some("response.json.ok")).with_text_limit(4_096),
     http("pagerduty", &["key"], URL,
-        "${{ channel.url | default('https://events.pagerduty.com') }}/v2/enqueue",
-        r#"{"routing_key": ${{ channel.key | json }}, "event_action": ${{ ("resolve" if message.is_over else "trigger") | json }}, "dedup_key": ${{ message.group | json }}, "payload": {"summary": ${{ message.title[:1000] | json }}, "source": "quorate", "severity": ${{ message.severity | json }}, "custom_details": ${{ message | json }}}}"#, None).by_group().with_batch_limit(100),
-    http("alertmanager", URL, &[], "${{ channel.url }}/api/v2/alerts",
-        "${{ message.labelled | json }}", None).with_batch_limit(NOTIFICATIONS_MAX),
+        "${{ channel.url | default('https://events.pagerduty.com') }}",
+        r#"{"routing_key": ${{ channel.key | json }}, "event_action": ${{ ("resolve" if message.is_over else "trigger") | json }}, "dedup_key": ${{ message.group | json }}, "payload": {"summary": ${{ message.title | json }}, "source": "quorate", "severity": ${{ message.severity | json }}, "custom_details": ${{ message | json }}}}"#, None)
+        .with_path("/v2/enqueue").by_group().with_batch_limit(100),
+    http("alertmanager", URL, &[], "${{ channel.url }}",
+        "${{ message.labelled | json }}", None).with_path("/api/v2/alerts")
+        .with_reminders().with_batch_limit(NOTIFICATIONS_MAX),
     Kind { name: "email", needs: &["server", "from", "to"], takes: &["user", "password", "tls"], way: Transport::Mail, seal: None, is_by_group: false, notices_max: PAYLOAD_ALERTS_MAX },
     Kind { name: "script", needs: &["program"], takes: &[], way: Transport::Script, seal: None, is_by_group: false, notices_max: NOTIFICATIONS_MAX },
     Kind { name: "log", needs: &[], takes: &[], way: Transport::Log, seal: None, is_by_group: false, notices_max: PAYLOAD_ALERTS_MAX },
@@ -131,7 +148,15 @@ const fn http(
     body: &'static str,
     taken: Option<&'static str>,
 ) -> Kind {
-    let way = Transport::Http(RequestTemplate { url, body, taken });
+    let way = Transport::Http(RequestTemplate {
+        url,
+        path: "",
+        body,
+        text_max: TEXT_BYTES_MAX,
+        needs_reminders: false,
+        codes: None,
+        taken,
+    });
     Kind {
         name,
         needs,
@@ -151,6 +176,15 @@ const HEADER: &str = "header.";
 
 /// The webhook option that holds the body template.
 const BODY: &str = "body";
+
+/// The option that sets how often a receiver gets the firing alerts again.
+const RESEND: &str = "resend";
+
+/// The interval at which Prometheus sends firing alerts again.
+const RESEND_DEFAULT: Duration = Duration::from_secs(60);
+
+/// An alert that was sent again lasts for an hour, so three tries in a row may fail.
+const RESEND_MAX: Duration = Duration::from_secs(15 * 60);
 
 /// A rendered notification request. It may contain secrets, so `Debug` hides its fields.
 #[derive(Clone, PartialEq, Eq)]
@@ -186,6 +220,42 @@ impl Kind {
         Self { notices_max, ..self }
     }
 
+    const fn with_path(mut self, path: &'static str) -> Self {
+        if let Transport::Http(template) = &mut self.way {
+            template.path = path;
+        }
+        self
+    }
+
+    const fn with_text_limit(mut self, text_max: usize) -> Self {
+        if let Transport::Http(template) = &mut self.way {
+            template.text_max = text_max;
+        }
+        self
+    }
+
+    const fn with_codes(mut self, codes: &'static ErrorCodes) -> Self {
+        if let Transport::Http(template) = &mut self.way {
+            template.codes = Some(codes);
+        }
+        self
+    }
+
+    const fn with_reminders(mut self) -> Self {
+        if let Transport::Http(template) = &mut self.way {
+            template.needs_reminders = true;
+        }
+        self
+    }
+
+    fn needs_reminders(&self) -> bool {
+        self.template().is_some_and(|template| template.needs_reminders)
+    }
+
+    fn template(&self) -> Option<&RequestTemplate> {
+        if let Transport::Http(template) = &self.way { Some(template) } else { None }
+    }
+
     /// Looks up a kind by name.
     ///
     /// # Errors
@@ -211,7 +281,8 @@ impl Kind {
                 self.name
             ));
         }
-        let known: Vec<&str> = [self.needs, self.takes, &[CONSOLE]].concat();
+        let mut known: Vec<&str> = [self.needs, self.takes, &[CONSOLE]].concat();
+        known.extend(self.needs_reminders().then_some(RESEND));
         for (name, value) in options {
             let is_header = is_http && name.starts_with(HEADER);
             if !is_header && !known.contains(&name.as_str()) {
@@ -223,6 +294,8 @@ impl Kind {
             }
             if name == BODY {
                 check_body(value)?;
+            } else if name == RESEND {
+                parse_resend(value)?;
             } else if pieces(value)
                 .iter()
                 .any(|piece| matches!(piece, Piece::Text(text) if is_template(text)))
@@ -247,21 +320,75 @@ impl Kind {
         notices: &[Notification],
         count: u64,
     ) -> Vec<AlertPayload> {
+        let builder = Builder::new(cluster, console);
+        let mut payloads = self.build(builder, key, notices, count);
+        if self.is_by_group && notices.iter().any(|notice| notice.kind == AlertKind::Test) {
+            // No later event would close the incident of a test.
+            let tests = notices.iter().filter(|notice| notice.kind == AlertKind::Test);
+            let tests: Vec<_> = tests.cloned().collect();
+            payloads.extend(self.resolutions(key, cluster, console, &tests));
+        }
+        payloads
+    }
+
+    /// Builds the payloads that resolve problems, from the last alert about each. There are none
+    /// if the receiver does not track problems.
+    #[must_use]
+    pub fn resolutions(
+        &self,
+        key: &str,
+        cluster: &str,
+        console: &str,
+        resolved: &[Notification],
+    ) -> Vec<AlertPayload> {
+        if resolved.is_empty() || !(self.is_by_group || self.needs_reminders()) {
+            return Vec::new();
+        }
+        let builder = Builder { phase: Phase::Resolved, ..Builder::new(cluster, console) };
+        self.build(builder, &format!("{key}-resolved"), resolved, resolved.len() as u64)
+    }
+
+    /// Builds the payloads that say that problems still exist at `now`.
+    #[must_use]
+    pub fn reminders(
+        &self,
+        key: &str,
+        cluster: &str,
+        console: &str,
+        firing: &[Notification],
+        now: UnixMs,
+    ) -> Vec<AlertPayload> {
+        let builder = Builder { phase: Phase::Ongoing(now), ..Builder::new(cluster, console) };
+        self.build(builder, key, firing, firing.len() as u64)
+    }
+
+    fn build(
+        &self,
+        builder: Builder<'_>,
+        key: &str,
+        notices: &[Notification],
+        count: u64,
+    ) -> Vec<AlertPayload> {
+        let text_max = self.template().map_or(usize::MAX, |template| template.text_max);
+        let builder = Builder { text_max, ..builder };
         if self.is_by_group {
-            return AlertPayload::by_group(key, cluster, console, notices, count);
+            builder.by_group(key, notices, count)
+        } else {
+            builder.split(key, notices, count)
         }
-        if notices.len() <= PAYLOAD_ALERTS_MAX.into() {
-            return vec![AlertPayload::new(key, cluster, console, notices, count)];
-        }
-        let more = count.saturating_sub(notices.len() as u64);
-        let pieces = notices.chunks(PAYLOAD_ALERTS_MAX.into()).enumerate();
-        let last = pieces.len().saturating_sub(1);
-        let letter = |(at, piece): (usize, &[Notification])| {
-            let key = if at == 0 { key.to_owned() } else { format!("{key}-{at}") };
-            let more = if at == last { more } else { 0 };
-            AlertPayload::new(&key, cluster, console, piece, piece.len() as u64 + more)
-        };
-        pieces.map(letter).collect()
+    }
+
+    /// Returns how often the receiver needs [reminders](Self::reminders), if it does.
+    #[must_use]
+    pub fn resend_every(&self, options: &BTreeMap<String, String>) -> Option<Duration> {
+        let given = || options.get(RESEND).and_then(|text| parse_resend(text).ok());
+        self.needs_reminders().then(|| given().unwrap_or(RESEND_DEFAULT))
+    }
+
+    /// Returns how often to try a request, given a response that did not confirm its delivery.
+    #[must_use]
+    pub fn retry(&self, status: u16, body: &str) -> Retry {
+        retry::classify(self.template().and_then(|template| template.codes), status, body)
     }
 
     /// Renders the request for a payload, or returns `None` if this kind does not use HTTP.
@@ -276,9 +403,11 @@ impl Kind {
         options: &BTreeMap<String, String>,
         letter: &AlertPayload,
     ) -> Option<Result<OutboundRequest, String>> {
-        let Transport::Http(RequestTemplate { body, taken, .. }) = self.way else { return None };
+        let Transport::Http(RequestTemplate { body, taken, text_max, .. }) = self.way else {
+            return None;
+        };
         let mut context = Context::default();
-        context.set("message", letter.value());
+        context.set("message", &letter.shortened(text_max));
         context.set("channel", &Value::from_iter(options.clone()));
         let headers = options.iter().filter_map(|(name, value)| {
             Some((name.strip_prefix(HEADER)?.to_ascii_lowercase(), value.clone()))
@@ -299,11 +428,29 @@ impl Kind {
     /// If the template fails to evaluate.
     #[must_use]
     pub fn url(&self, options: &BTreeMap<String, String>) -> Option<Result<String, String>> {
-        let Transport::Http(RequestTemplate { url, .. }) = self.way else { return None };
+        let Transport::Http(RequestTemplate { url, path, .. }) = self.way else { return None };
         let mut context = Context::default();
         context.set("channel", &Value::from_iter(options.clone()));
-        Some(render("url", url, &context))
+        Some(render("url", url, &context).map(|url| with_path(&url, path)))
     }
+}
+
+/// Adds an API path to a base URL, which may end in a slash, have a query, or include the path.
+fn with_path(url: &str, path: &str) -> String {
+    if path.is_empty() {
+        return url.to_owned();
+    }
+    let url = url.trim();
+    let (base, query) = url.split_at(url.find('?').unwrap_or(url.len()));
+    let base = base.trim_end_matches('/');
+    format!("{}{path}{query}", base.strip_suffix(path).unwrap_or(base))
+}
+
+fn parse_resend(text: &str) -> Result<Duration, String> {
+    let span: Span = text.parse().map_err(|error| format!("{RESEND}: {error}"))?;
+    let is_valid = (Duration::from_secs(1)..=RESEND_MAX).contains(&span.duration());
+    let why = || format!("{RESEND}: {text} is out of range; use a duration from 1s to 15m");
+    is_valid.then(|| span.duration()).ok_or_else(why)
 }
 
 fn render(name: &str, text: &str, context: &Context) -> Result<String, String> {

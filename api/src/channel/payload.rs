@@ -1,8 +1,50 @@
 //! Alert payloads: human-readable text and structured fields.
 
-use quorate_model::{AlertKind, DurationMs, Notification, ScheduleId, Subject};
+use quorate_model::{AlertKind, DurationMs, Notification, ScheduleId, Subject, UnixMs};
 use quorate_wire::time::Time;
 use serde_json::{Map, Value, json};
+use xxhash_rust::xxh3::xxh3_128;
+
+use super::text::{shorten, size, without_cut_link};
+
+/// Maximum alerts per payload, and per notification meant for people. Nobody reads more.
+pub(super) const PAYLOAD_ALERTS_MAX: u16 = 50;
+
+/// Maximum alerts listed in a payload about one problem. The latest ones are kept.
+const GROUP_ALERTS_MAX: usize = 10;
+
+/// Space in a payload's text for the `quorate: ` prefix, the heading and the last line.
+const FRAME_BYTES: usize = 80;
+
+/// `PagerDuty` rejects a summary of more than 1,024 characters.
+const TITLE_BYTES_MAX: usize = 1_000;
+
+/// `PagerDuty` rejects a longer deduplication key.
+const GROUP_BYTES_MAX: usize = 255;
+
+const HOUR_MS: u64 = 3_600_000;
+
+/// What a payload says about its alerts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Phase {
+    /// The events have just happened.
+    Raised,
+    /// The problems still exist at this time.
+    Ongoing(UnixMs),
+    /// The problems ended at the times of the notifications.
+    Resolved,
+}
+
+/// Builds the payloads of one message.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Builder<'a> {
+    pub(super) cluster: &'a str,
+    /// The base URL of links.
+    pub(super) console: &'a str,
+    pub(super) phase: Phase,
+    /// The receiver's limit for the [`size`] of a payload's text.
+    pub(super) text_max: usize,
+}
 
 /// The payload of a notification, with one or more alerts.
 ///
@@ -18,26 +60,23 @@ use serde_json::{Map, Value, json};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AlertPayload(Value);
 
-impl AlertPayload {
-    /// Builds the payload for `count` alerts, of which `notices` are listed. Links point to
-    /// `console`.
-    #[must_use]
-    pub fn new(
-        key: &str,
-        cluster: &str,
-        console: &str,
-        notices: &[Notification],
-        count: u64,
-    ) -> Self {
+impl<'a> Builder<'a> {
+    /// Returns a builder for new alerts, without a size limit.
+    pub(super) fn new(cluster: &'a str, console: &'a str) -> Self {
         let console = console.trim_end_matches('/');
-        let alerts: Vec<Value> =
-            notices.iter().map(|notice| alert(notice, cluster, console)).collect();
+        Self { cluster, console, phase: Phase::Raised, text_max: usize::MAX }
+    }
+
+    /// Builds one payload for `count` alerts, of which `notices` are listed.
+    fn one(&self, key: &str, notices: &[Notification], count: u64) -> AlertPayload {
+        let alerts: Vec<Value> = notices.iter().map(|notice| self.alert(notice)).collect();
         let labelled = notices.iter().zip(&alerts);
         let labelled: Vec<Value> =
-            labelled.map(|(notice, alert)| to_prometheus(notice.kind, alert, cluster)).collect();
+            labelled.map(|(notice, alert)| self.to_prometheus(notice, alert)).collect();
         let text_of = |alert: &Value| alert["text"].as_str().unwrap_or_default().to_owned();
         let first = alerts.first().map(text_of).unwrap_or_default();
         let title = if count > 1 { format!("{count} alerts: {first}") } else { first };
+        let title = shorten(&title, TITLE_BYTES_MAX);
         let text = match &alerts[..] {
             [one] if count <= 1 => lines(one, ""),
             all => {
@@ -53,26 +92,53 @@ impl AlertPayload {
         let is_last =
             |at: usize| alerts[at + 1..].iter().all(|later| later["group"] != alerts[at]["group"]);
         let mut kinds = notices.iter().map(|notice| notice.kind).enumerate();
-        let is_over = kinds.all(|(at, kind)| kind.ended().is_some() || !is_last(at));
+        let is_over = self.phase == Phase::Resolved
+            || kinds.all(|(at, kind)| kind.ended().is_some() || !is_last(at));
         let group = alerts.first().map(|alert| alert["group"].clone()).unwrap_or_default();
-        Self(json!({
+        AlertPayload(json!({
             "key": key, "title": title, "text": text, "count": count, "severity": worst.text(),
             "group": group, "is_over": is_over, "alerts": alerts, "labelled": labelled,
         }))
     }
 
-    /// Builds one payload per `group`, for receivers that accept one problem at a time.
-    #[must_use]
-    pub fn by_group(
+    /// Builds as many payloads as the limits on size and on the number of alerts require.
+    pub(super) fn split(
+        &self,
         key: &str,
-        cluster: &str,
-        console: &str,
         notices: &[Notification],
         count: u64,
-    ) -> Vec<Self> {
+    ) -> Vec<AlertPayload> {
+        let (mut pieces, mut start, mut used) = (Vec::new(), 0, FRAME_BYTES);
+        for (at, notice) in notices.iter().enumerate() {
+            let needed = size(&lines(&self.alert(notice), "\n- "));
+            let is_full = at - start >= PAYLOAD_ALERTS_MAX.into() || used + needed > self.text_max;
+            if is_full && at > start {
+                pieces.push(&notices[start..at]);
+                (start, used) = (at, FRAME_BYTES);
+            }
+            used += needed;
+        }
+        pieces.push(&notices[start..]);
+        let more = count.saturating_sub(notices.len() as u64);
+        let last = pieces.len() - 1;
+        let payload = |(at, piece): (usize, &[Notification])| {
+            let key = if at == 0 { key.to_owned() } else { format!("{key}-{at}") };
+            let more = if at == last { more } else { 0 };
+            self.one(&key, piece, piece.len() as u64 + more)
+        };
+        pieces.into_iter().enumerate().map(payload).collect()
+    }
+
+    /// Builds one payload per `group`.
+    pub(super) fn by_group(
+        &self,
+        key: &str,
+        notices: &[Notification],
+        count: u64,
+    ) -> Vec<AlertPayload> {
         let mut groups: Vec<(String, Vec<Notification>)> = Vec::new();
         for notice in notices {
-            let name = group(notice, cluster);
+            let name = group(notice, self.cluster);
             match groups.iter_mut().find(|(known, _)| *known == name) {
                 Some((_, others)) => others.push(notice.clone()),
                 None => groups.push((name, vec![notice.clone()])),
@@ -84,9 +150,67 @@ impl AlertPayload {
         let last = groups.len().saturating_sub(1);
         let letter = |(at, (_, notices)): (usize, &(String, Vec<Notification>))| {
             let count = notices.len() as u64 + if at == last { more } else { 0 };
-            Self::new(&format!("{key}-{at}"), cluster, console, notices, count)
+            let listed = &notices[notices.len().saturating_sub(GROUP_ALERTS_MAX)..];
+            self.one(&format!("{key}-{at}"), listed, count)
         };
         groups.iter().enumerate().map(letter).collect()
+    }
+
+    /// Returns an alert's fields. Its text is shortened to fit into one payload with its link.
+    fn alert(&self, notice: &Notification) -> Value {
+        let mut alert = alert(notice, self.cluster, self.console);
+        let field = |name: &str| alert[name].as_str().unwrap_or_default();
+        let prefix = if self.phase == Phase::Resolved { "resolved: " } else { "" };
+        let room = self.text_max.saturating_sub(FRAME_BYTES + size("\n- \n") + size(field("url")));
+        let text = shorten(&format!("{prefix}{}", field("text")), room.max(FRAME_BYTES));
+        alert["text"] = text.into();
+        alert
+    }
+
+    /// Converts an alert to the Prometheus format. A resolution gets the labels of its problem.
+    fn to_prometheus(self, notice: &Notification, alert: &Value) -> Value {
+        let problem = notice.kind.ended().unwrap_or(notice.kind);
+        let mut converted = json!({
+            "labels": labels(problem, alert, self.cluster),
+            "annotations": {"summary": alert["text"]}, "generatorURL": alert["url"],
+        });
+        let expires_at = match self.phase {
+            Phase::Raised if problem == notice.kind => Some(notice.at.after(lifetime(problem))),
+            Phase::Ongoing(now) => Some(now.after(DurationMs(HOUR_MS))),
+            Phase::Raised | Phase::Resolved => None,
+        };
+        if expires_at.is_some() {
+            converted["startsAt"] = json!(Time(notice.at));
+        }
+        converted["endsAt"] = json!(Time(expires_at.unwrap_or(notice.at)));
+        converted
+    }
+}
+
+impl AlertPayload {
+    /// Builds the payload for `count` alerts, of which `notices` are listed. Links point to
+    /// `console`.
+    #[must_use]
+    pub fn new(
+        key: &str,
+        cluster: &str,
+        console: &str,
+        notices: &[Notification],
+        count: u64,
+    ) -> Self {
+        Builder::new(cluster, console).one(key, notices, count)
+    }
+
+    /// Builds one payload per `group`, for receivers that accept one problem at a time.
+    #[must_use]
+    pub fn by_group(
+        key: &str,
+        cluster: &str,
+        console: &str,
+        notices: &[Notification],
+        count: u64,
+    ) -> Vec<Self> {
+        Builder::new(cluster, console).by_group(key, notices, count)
     }
 
     /// Returns the payload as JSON.
@@ -122,6 +246,13 @@ impl AlertPayload {
         let more = self.0["count"].as_u64().unwrap_or_default().saturating_sub(lines.len() as u64);
         lines.extend((more > 0).then(|| format!("and {more} more")));
         lines
+    }
+
+    /// Returns the payload as JSON, with its text shortened to a [`size`] of `text_max`.
+    pub(super) fn shortened(&self, text_max: usize) -> Value {
+        let mut value = self.0.clone();
+        value["text"] = shorten(self.text(), text_max.saturating_sub("quorate: ".len())).into();
+        value
     }
 
     fn field(&self, name: &str) -> &str {
@@ -232,23 +363,36 @@ fn alert(notice: &Notification, cluster: &str, console: &str) -> Value {
     set("event", json!(kind.text()));
     set("at", json!(Time(*at)));
     set("severity", json!(severity(*kind).text()));
-    set("url", json!(format!("{console}/{path}")));
+    set("url", json!(format!("{console}/{}", encode_path(&path))));
     set("group", json!(group(notice, cluster)));
     let sentence = sentence(notice);
-    let detail = quorate_wire::stored_text::reword(detail);
+    let detail = without_cut_link(detail);
+    let detail = quorate_wire::stored_text::reword(&detail);
     let text = if detail.is_empty() { sentence } else { format!("{sentence}: {detail}") };
     set("text", json!(text));
     Value::Object(fields)
 }
 
-/// Returns the key shared by all alerts about one problem, including its resolution.
-fn group(notice: &Notification, cluster: &str) -> String {
-    format!("{cluster}/{}", notice.alert_key())
+/// Percent-encodes non-ASCII names, at which chat clients would end a link.
+fn encode_path(path: &str) -> String {
+    let encode = |byte: u8| {
+        if byte.is_ascii() { char::from(byte).to_string() } else { format!("%{byte:02X}") }
+    };
+    path.bytes().map(encode).collect()
 }
 
-/// Converts an alert to the Prometheus format. A resolution gets the labels of its problem.
-fn to_prometheus(kind: AlertKind, alert: &Value, cluster: &str) -> Value {
-    let problem = kind.ended().unwrap_or(kind);
+/// Returns the key shared by all alerts about one problem, including its resolution.
+fn group(notice: &Notification, cluster: &str) -> String {
+    let group = format!("{cluster}/{}", notice.alert_key());
+    if group.len() <= GROUP_BYTES_MAX {
+        return group;
+    }
+    let hash = format!("-{:032x}", xxh3_128(group.as_bytes()));
+    format!("{}{hash}", &group[..group.floor_char_boundary(GROUP_BYTES_MAX - hash.len())])
+}
+
+/// Returns the labels by which Alertmanager identifies a problem.
+fn labels(problem: AlertKind, alert: &Value, cluster: &str) -> Map<String, Value> {
     let mut labels = Map::new();
     labels.insert("alertname".to_owned(), json!(format!("quorate_{}", problem.text())));
     labels.insert("cluster".to_owned(), json!(cluster));
@@ -260,25 +404,20 @@ fn to_prometheus(kind: AlertKind, alert: &Value, cluster: &str) -> Value {
     if let Some(node) = alert.get("node").filter(|_| !problem.is_node_independent()) {
         labels.insert("node".to_owned(), json!(node.to_string()));
     }
-    let mut converted = json!({
-        "labels": labels, "annotations": {"summary": alert["text"]}, "generatorURL": alert["url"],
-    });
-    if problem == kind {
-        converted["startsAt"] = alert["at"].clone();
-        converted["endsAt"] = json!(expires_at(kind, alert));
-    } else {
-        converted["endsAt"] = alert["at"].clone();
-    }
-    converted
+    labels
 }
 
-/// Returns when an alert expires if no resolution follows. Without this, Alertmanager resolves it
-/// after a few minutes, because it expects Prometheus to repeat active alerts.
-fn expires_at(kind: AlertKind, alert: &Value) -> Option<Time> {
-    const DAY: DurationMs = DurationMs(24 * 3_600_000);
-    let has_end = AlertKind::ALL.iter().any(|other| other.ended() == Some(kind));
-    let Time(at) = alert["at"].as_str()?.parse().ok()?;
-    Some(Time(at.after(if has_end { DurationMs(30 * DAY.0) } else { DAY })))
+/// Returns how long Alertmanager keeps a new alert that is neither resolved nor sent again.
+fn lifetime(kind: AlertKind) -> DurationMs {
+    const DAY_MS: u64 = 24 * HOUR_MS;
+    // `no_quorum` is missing on purpose. Only the memory of the node that reported it leads to its
+    // recovery alert, so it has to expire if that node restarts.
+    let has_recovery = matches!(
+        kind,
+        AlertKind::WorkerLost | AlertKind::NodeLost | AlertKind::Disk | AlertKind::Channel
+    );
+    let days = if has_recovery { 30 } else { 1 };
+    DurationMs(if kind == AlertKind::Test { 5 * 60_000 } else { days * DAY_MS })
 }
 
 fn sentence(notice: &Notification) -> String {

@@ -2,7 +2,7 @@
 
 use axum::body::Body;
 use axum::http::Method;
-use quorate_model::command::RecordDelivery;
+use quorate_model::command::{DropMessage, RecordDelivery};
 use quorate_model::{Command, DurationMs, KeyId};
 use serde_json::json;
 
@@ -21,6 +21,7 @@ async fn channel_options_are_validated_by_kind() {
         (json!({"kind": "slak"}), "slack"),
         (json!({"kind": "slack"}), "url="),
         (json!({"kind": "log", "options": {"url": "x"}}), "no option \"url\""),
+        (json!({"kind": "alertmanager", "options": {"url": "http://x", "resend": "1h"}}), "15m"),
         (json!({"kind": "log", "when": ["failed"]}), "failed"),
         (json!({"kind": "log", "every": "5"}), "unit"),
         (json!({"kind": "log", "every": "25h"}), "24h"),
@@ -108,4 +109,27 @@ async fn run_shows_its_alerts_and_their_delivery() {
     site.put_yaml("/v1/workflows/told", &[], ALERTS).await.is(200);
     let remove = site.send(Method::DELETE, "/v1/channels/ops", &[], Body::empty()).await;
     remove.refused(409, "setting-in-use");
+}
+
+#[tokio::test]
+async fn dropped_message_shows_on_its_channel_and_its_run() {
+    let site = Site::new();
+    put(&site, "/v1/channels/ops", &[], json!({"kind": "log", "every": "0s"})).await.is(201);
+    let yaml = [("content-type", "application/yaml")];
+    let run = site.send(Method::POST, "/v1/runs", &yaml, ALERTS).await.is(201)["id"].take();
+    let run = run.as_str().unwrap();
+    site.bare.pass(DurationMs(1_000));
+    let (channel, message) = ("ops".parse().unwrap(), site.bare.going());
+    site.bare.commit(Command::DropMessage(DropMessage {
+        channel,
+        message,
+        reason: "too long".into(),
+    }));
+
+    let found = site.get("/v1/channels/ops").await.is(200);
+    assert_eq!([&found["pending"], &found["sent"], &found["dropped"]], [0, 0, 1]);
+    assert_eq!(found["drop_reason"], "too long");
+    assert!(site.get("/channels").await.text.contains("1 dropped"));
+    assert_eq!(site.get(&format!("/v1/runs/{run}")).await.is(200)["alerts"][0]["dropped"], true);
+    assert!(site.get(&format!("/runs/{run}")).await.text.contains("</a> (dropped)"));
 }

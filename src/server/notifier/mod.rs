@@ -5,6 +5,7 @@
 
 mod certificate;
 mod mail;
+mod progress;
 mod script;
 mod signature;
 
@@ -17,12 +18,15 @@ use futures_util::future::join_all;
 use hyper::header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
 use hyper::{Method, StatusCode};
 use quorate_api::channel::{
-    AlertPayload, Kind, OutboundRequest, SIGNATURE, Transport as By, secrets_of,
+    AlertPayload, Kind, OutboundRequest, Retry, SIGNATURE, Transport as By, secrets_of,
 };
 use quorate_expression::{Piece, evaluate_condition, pieces};
-use quorate_model::{Channel, Name, Notification, Sealed, State};
+use quorate_model::{AlertKind, Channel, Name, Notification, Sealed, State, UnixMs};
 use quorate_raft::platform;
 use tracing::{info, warn};
+
+pub(crate) use progress::{Outcome, Progress};
+use progress::{Part, SendError};
 
 use super::keyring::Keyring;
 use crate::http::{HttpRequest, Network, RequestOptions, Response, TlsOptions, address};
@@ -55,7 +59,7 @@ pub struct Notifier {
 }
 
 /// A channel, with the secrets that it references.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Destination {
     name: Name,
     channel: Channel,
@@ -72,6 +76,16 @@ impl Destination {
         let secrets = secrets.collect();
         Some(Self { name: name.clone(), channel, secrets })
     }
+
+    /// Returns how often the receiver needs the firing alerts again, if it does.
+    pub(crate) fn resend_every(&self) -> Option<Duration> {
+        resend_every(&self.channel)
+    }
+}
+
+/// Returns how often a channel's receiver needs the firing alerts again, if it does.
+pub(crate) fn resend_every(channel: &Channel) -> Option<Duration> {
+    Kind::named(channel.kind.as_str()).ok()?.resend_every(&channel.options)
 }
 
 /// A batch of notifications that are delivered together.
@@ -83,6 +97,15 @@ pub(crate) struct Batch<'a> {
     pub(crate) notices: &'a [Notification],
     /// The total number of notifications in the batch.
     pub(crate) count: u64,
+}
+
+/// A channel whose secrets are filled in.
+#[derive(Clone, Copy)]
+struct Receiver<'a> {
+    kind: Kind,
+    name: &'a Name,
+    options: &'a BTreeMap<String, String>,
+    masks: &'a Masks,
 }
 
 impl Notifier {
@@ -102,36 +125,98 @@ impl Notifier {
         format!("{}-{payload}", self.cluster)
     }
 
-    /// Delivers a batch to a channel.
+    /// Tries once to deliver a batch to a channel.
     ///
     /// # Errors
     ///
     /// Returns a human-readable reason, with secrets masked.
     pub(crate) async fn deliver(&self, to: &Destination, batch: Batch<'_>) -> Result<(), String> {
-        let (options, masks) = self.open(to)?;
-        let console = options.get("console").unwrap_or(&self.console);
-        let Batch { key, notices, count } = batch;
-        let kind = Kind::named(to.channel.kind.as_str())?;
-        let payloads = kind.payloads(key, &self.cluster, console, notices, count);
-        // Send all messages even if one is rejected. On a retry, the accepted ones are
-        // deduplicated.
-        let at_once = if kind.is_by_group { AT_ONCE } else { 1 };
-        let mut result = Ok(());
-        for chunk in payloads.chunks(at_once) {
-            let sends = chunk.iter().map(|payload| self.send_one(kind, to, &options, payload));
-            let Ok(answers) = tokio::time::timeout(TIMEOUT, join_all(sends)).await else {
-                // The remaining messages would time out too.
-                result = Err(format!("delivery timed out after {TIMEOUT:?}"));
-                break;
-            };
-            let taken = answers.into_iter().collect();
-            result = result.and(taken);
+        match self.attempt(to, batch, &[], &mut Progress::default()).await {
+            Outcome::Delivered => Ok(()),
+            Outcome::Failed { reason, .. } | Outcome::Dropped { reason } => Err(reason),
         }
-        result.map_err(|reason| {
-            let reason = masks.text(&reason);
+    }
+
+    /// Sends the parts of a batch, and of the resolutions that go with it, that are not finished
+    /// yet. Secrets are masked in the outcome.
+    pub(crate) async fn attempt(
+        &self,
+        to: &Destination,
+        batch: Batch<'_>,
+        resolved: &[Notification],
+        progress: &mut Progress,
+    ) -> Outcome {
+        let Batch { key, notices, count } = batch;
+        let build = |kind: Kind, console: &str| {
+            let mut payloads = kind.resolutions(key, &self.cluster, console, resolved);
+            if !notices.is_empty() {
+                payloads.splice(..0, kind.payloads(key, &self.cluster, console, notices, count));
+            }
+            payloads
+        };
+        // The resolution of a test must follow its alert.
+        let is_ordered = notices.iter().any(|notice| notice.kind == AlertKind::Test);
+        self.send(to, build, is_ordered, progress).await
+    }
+
+    /// Sends the alerts that still fire at `now` again. A failure is only logged, because the next
+    /// reminder follows soon.
+    pub(crate) async fn remind(&self, to: &Destination, firing: &[Notification], now: UnixMs) {
+        let key = self.key(format_args!("firing-{now}"));
+        let build = |kind: Kind, url: &str| kind.reminders(&key, &self.cluster, url, firing, now);
+        self.send(to, build, true, &mut Progress::default()).await;
+    }
+
+    /// Sends the payloads that `build` makes for the channel's kind and console URL.
+    async fn send(
+        &self,
+        to: &Destination,
+        build: impl FnOnce(Kind, &str) -> Vec<AlertPayload>,
+        is_ordered: bool,
+        progress: &mut Progress,
+    ) -> Outcome {
+        let outcome = match self
+            .open(to)
+            .and_then(|open| Ok((Kind::named(to.channel.kind.as_str())?, open)))
+        {
+            Ok((kind, (options, masks))) => {
+                let payloads = build(kind, options.get("console").unwrap_or(&self.console));
+                let at_once = if kind.is_by_group && !is_ordered { AT_ONCE } else { 1 };
+                let receiver = Receiver { kind, name: &to.name, options: &options, masks: &masks };
+                self.send_all(receiver, payloads, at_once, progress).await
+            }
+            Err(reason) => Outcome::Failed { reason, wait: Duration::ZERO },
+        };
+        if let Outcome::Failed { reason, .. } | Outcome::Dropped { reason } = &outcome {
             warn!(channel = %to.name, %reason, "alert delivery failed");
-            reason
-        })
+        }
+        outcome
+    }
+
+    async fn send_all(
+        &self,
+        to: Receiver<'_>,
+        mut payloads: Vec<AlertPayload>,
+        at_once: usize,
+        progress: &mut Progress,
+    ) -> Outcome {
+        payloads.retain(|payload| !progress.is_finished(payload.key()));
+        for chunk in payloads.chunks(at_once) {
+            let sent = join_all(chunk.iter().map(|one| self.send_one(to, one, progress))).await;
+            let mut must_stop = false;
+            for (part, result) in sent.into_iter().flatten() {
+                let mask =
+                    |error: SendError| SendError { reason: to.masks.text(&error.reason), ..error };
+                let retry = progress.record((part, result.map_err(mask)));
+                // The remaining payloads would meet the same outage or rate limit, or overtake
+                // this one.
+                must_stop |= retry.is_some_and(|retry| retry == Retry::Forever || at_once == 1);
+            }
+            if must_stop {
+                break;
+            }
+        }
+        progress.end_attempt()
     }
 
     /// Returns a channel's options with secrets filled in, and the masks that hide those secrets.
@@ -163,37 +248,59 @@ impl Notifier {
         self.keyring.open(name, sealed).map_err(|error| error.to_string())
     }
 
+    /// Sends a payload. An email has a part for each recipient; any other payload is one part.
     async fn send_one(
         &self,
-        kind: Kind,
-        to: &Destination,
-        options: &BTreeMap<String, String>,
+        to: Receiver<'_>,
         payload: &AlertPayload,
-    ) -> Result<(), String> {
-        match kind.way {
-            By::Http(_) => {
-                let mut options = options.clone();
-                if let Some((seal, secret)) = kind.seal.zip(options.get("secret")) {
-                    let signature = signature::sign(seal, secret, platform::wall_clock());
-                    options.insert(SIGNATURE.to_owned(), signature);
+        progress: &Progress,
+    ) -> Vec<Part> {
+        let whole = |result| vec![(payload.key().to_owned(), result)];
+        let send = async {
+            match to.kind.way {
+                By::Http(_) => whole(self.post(to, payload).await),
+                By::Mail => {
+                    let sent = mail::send(&self.allowed, to.options, payload, progress).await;
+                    sent.unwrap_or_else(|error| whole(Err(error)))
                 }
-                let request = kind.outbound_request(&options, payload).transpose()?;
-                self.post(request.ok_or("this channel kind does not use HTTP")?, payload.key())
-                    .await
-            }
-            By::Mail => mail::send(&self.allowed, options, payload).await,
-            By::Script => script::run(self.scripts.as_deref(), options, payload).await,
-            By::Log => {
-                for sentence in payload.sentences() {
-                    info!(channel = %to.name, "alert: {sentence}");
+                By::Script => {
+                    whole(script::run(self.scripts.as_deref(), to.options, payload).await)
                 }
-                Ok(())
+                By::Log => {
+                    for sentence in payload.sentences() {
+                        info!(channel = %to.name, "alert: {sentence}");
+                    }
+                    whole(Ok(()))
+                }
             }
-        }
+        };
+        let timed_out = || SendError::outage(format!("delivery timed out after {TIMEOUT:?}"));
+        let sent = tokio::time::timeout(TIMEOUT, Box::pin(send)).await;
+        sent.unwrap_or_else(|_| whole(Err(timed_out())))
     }
 
-    async fn post(&self, request: OutboundRequest, key: &str) -> Result<(), String> {
-        let OutboundRequest { url, headers: more, body, taken } = request;
+    async fn post(&self, to: Receiver<'_>, payload: &AlertPayload) -> Result<(), SendError> {
+        let mut options = to.options.clone();
+        if let Some((seal, secret)) = to.kind.seal.zip(options.get("secret")) {
+            let signature = signature::sign(seal, secret, platform::wall_clock());
+            options.insert(SIGNATURE.to_owned(), signature);
+        }
+        let request = to.kind.outbound_request(&options, payload);
+        let request =
+            request.ok_or_else(|| SendError::outage("this channel kind does not use HTTP"))?;
+        // A template gives the same error for the same message.
+        let request = request.map_err(|reason| SendError::new(reason, Retry::NEVER))?;
+        let taken = request.taken;
+        let response = self.ask(request, payload.key()).await.map_err(SendError::outage)?;
+        check_response(&response, taken, to.masks).map_err(|reason| SendError {
+            reason,
+            retry: to.kind.retry(response.status.as_u16(), &response.text()),
+            wait: response.retry_after().unwrap_or_default(),
+        })
+    }
+
+    async fn ask(&self, request: OutboundRequest, key: &str) -> Result<Response, String> {
+        let OutboundRequest { url, headers: more, body, .. } = request;
         let url = address(&url).map_err(|failure| failure.message().to_owned())?;
         let mut headers = HeaderMap::new();
         headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
@@ -211,15 +318,15 @@ impl Notifier {
         let timeout = 2 * TIMEOUT;
         let way =
             RequestOptions { allowed: &self.allowed, trust: &trust, redirects_max: 0, timeout };
-        let response = way.ask(question).await.map_err(|failure| failure.message().to_owned())?;
-        check_response(&response, taken)
+        way.ask(question).await.map_err(|failure| failure.message().to_owned())
     }
 }
 
 /// Checks that a response confirms delivery.
-fn check_response(response: &Response, taken: Option<&str>) -> Result<(), String> {
+fn check_response(response: &Response, taken: Option<&str>, masks: &Masks) -> Result<(), String> {
     let status: StatusCode = response.status;
-    let text = response.text();
+    // Mask first, because half of a secret would not be recognized.
+    let text = masks.text(&response.text());
     let shown: String = text.trim().chars().take(SHOWN_CHARS_MAX).collect();
     if status.is_redirection() {
         return Err(format!(
@@ -239,7 +346,7 @@ fn check_response(response: &Response, taken: Option<&str>) -> Result<(), String
 
 #[cfg(test)]
 mod tests {
-    use quorate_model::{AlertKind, DurationMs, Subject, UnixMs};
+    use quorate_model::{DurationMs, Subject};
     use tokio::net::TcpListener;
 
     use super::*;
@@ -315,7 +422,9 @@ mod tests {
             Channel { kind, options: options.into(), when, pace: DurationMs(0), notices_max: 50 };
         let to = Destination { name: name.clone(), channel, secrets: [(name, sealed)].into() };
         let notifier = Notifier { keyring, ..Notifier::default() };
-        let batch = Batch { key: "k", notices: &[], count: 0 };
+        let (kind, detail) = (AlertKind::Test, String::new());
+        let notices = [Notification { kind, at: UnixMs(0), about: Subject::Node(1), detail }];
+        let batch = Batch { key: "k", notices: &notices, count: 1 };
         let reason = notifier.deliver(&to, batch).await.unwrap_err();
         assert!(reason.contains("invalid email address") && !reason.contains("secret"), "{reason}");
     }

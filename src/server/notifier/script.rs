@@ -5,9 +5,11 @@ use std::collections::BTreeMap;
 use std::path::{Component, Path};
 use std::process::Stdio;
 
-use quorate_api::channel::AlertPayload;
+use quorate_api::channel::{AlertPayload, Retry};
 use tokio::io::AsyncWriteExt as _;
 use tokio::process::Command;
+
+use super::SendError;
 
 /// The only environment variable that scripts get. The node's own environment may contain keys.
 const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
@@ -21,17 +23,20 @@ pub(super) async fn run(
     folder: Option<&Path>,
     options: &BTreeMap<String, String>,
     payload: &AlertPayload,
-) -> Result<(), String> {
+) -> Result<(), SendError> {
     let name = options.get("program").map_or("", String::as_str);
-    let folder = folder.ok_or(
-        "alert scripts are disabled on the leader; start every node with --alert-scripts DIR",
-    )?;
+    let folder = folder.ok_or_else(|| {
+        SendError::outage(
+            "alert scripts are disabled on the leader; start every node with --alert-scripts DIR",
+        )
+    })?;
     let mut parts = Path::new(name).components();
     let is_plain = matches!((parts.next(), parts.next()), (Some(Component::Normal(_)), None));
     if !is_plain {
-        return Err(format!("{name:?} is not the name of a file in {}", folder.display()));
+        let reason = format!("{name:?} is not the name of a file in {}", folder.display());
+        return Err(SendError::outage(reason));
     }
-    let failed = |error: std::io::Error| format!("{name}: {error}");
+    let failed = |error: std::io::Error| SendError::outage(format!("{name}: {error}"));
     let mut command = Command::new(folder.join(name));
     command.env_clear().env("PATH", PATH).current_dir(folder).kill_on_drop(true);
     // The script's stderr goes to the node's log.
@@ -42,5 +47,6 @@ pub(super) async fn run(
         drop(stdin.write_all(payload.value().to_string().as_bytes()).await);
     }
     let status = child.wait().await.map_err(failed)?;
-    if status.success() { Ok(()) } else { Err(format!("{name}: {status}")) }
+    let refused = || SendError::new(format!("{name}: {status}"), Retry::FOR_A_DAY);
+    status.success().then_some(()).ok_or_else(refused)
 }

@@ -58,12 +58,22 @@ pub struct ChannelView {
     /// When the last message was delivered.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_sent_at: Option<Time>,
-    /// Error of the last delivery attempt, if it failed. The message is retried.
+    /// Error of the last delivery attempt, if it failed. The message is retried unless it was
+    /// dropped.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub trouble: Option<String>,
     /// When that delivery attempt failed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub trouble_at: Option<Time>,
+    /// Number of messages that were dropped as undeliverable, in whole or in part.
+    #[serde(default)]
+    pub dropped: u64,
+    /// Why the last of those messages was dropped.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub drop_reason: Option<String>,
+    /// When that message was dropped.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub dropped_at: Option<Time>,
 }
 
 impl ChannelView {
@@ -71,6 +81,7 @@ impl ChannelView {
     pub fn of(name: &Name, setting: &Setting, mailbox: Option<&AlertOutbox>) -> Option<Self> {
         let trouble = mailbox.and_then(|found| found.trouble.as_ref());
         let last_sent = mailbox.and_then(|found| found.last_sent);
+        let last_drop = mailbox.and_then(|found| found.dropped.error.as_ref());
         Some(Self {
             channel: SettingView::of(name, setting)?,
             pending: mailbox.map_or(0, |found| found.messages().map(|one| one.count).sum()),
@@ -79,6 +90,9 @@ impl ChannelView {
             last_sent_at: last_sent.map(|mark| Time(mark.at)),
             trouble: trouble.map(|trouble| trouble.reason.clone()),
             trouble_at: trouble.map(|trouble| Time(trouble.mark.at)),
+            dropped: mailbox.map_or(0, |found| found.dropped.count),
+            drop_reason: last_drop.map(|error| error.reason.clone()),
+            dropped_at: last_drop.map(|error| Time(error.mark.at)),
         })
     }
 }
@@ -97,6 +111,10 @@ pub struct AlertView {
     pub channel: Name,
     /// Whether the alert is still waiting for delivery.
     pub pending: bool,
+    /// Whether the alert's message was dropped, in whole or in part. Known for the last 100 dropped
+    /// messages of a channel.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub dropped: bool,
 }
 
 impl AlertView {
@@ -105,7 +123,8 @@ impl AlertView {
         let Alert { kind, at, channel, message } = alert;
         let mailbox = state.outboxes().get(channel);
         let pending = mailbox.is_some_and(|found| found.message(*message).is_some());
-        Self { event: *kind, at: Time(*at), channel: channel.clone(), pending }
+        let dropped = mailbox.is_some_and(|found| found.dropped.latest.contains(message));
+        Self { event: *kind, at: Time(*at), channel: channel.clone(), pending, dropped }
     }
 }
 

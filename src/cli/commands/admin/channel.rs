@@ -132,6 +132,11 @@ fn print(out: &mut dyn std::io::Write, found: &ChannelView) -> std::io::Result<(
     let last = last_sent_at.map(|at| format!(", most recently at {at}")).unwrap_or_default();
     field("Sent", format!("{sent}{last}"))?;
     field("Failed", failed.to_string())?;
+    if let Some((at, reason)) =
+        found.dropped_at.map(local_time::show).zip(found.drop_reason.as_ref())
+    {
+        field("Dropped", format!("{}, most recently at {at}: {reason}", found.dropped))?;
+    }
     problem.as_ref().map_or(Ok(()), |problem| field("Error", problem.clone()))
 }
 

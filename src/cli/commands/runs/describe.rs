@@ -368,8 +368,9 @@ fn print_run(
         let reason = if reason.is_empty() { String::new() } else { format!(": {reason}") };
         field("Action", format!("{act}{by} at {}{reason}", local_time::show(*at)))?;
     }
-    for AlertView { event, at, channel, pending } in &run.alerts {
-        let (at, pending) = (local_time::show(*at), if *pending { " (pending)" } else { "" });
+    for AlertView { event, at, channel, pending, dropped } in &run.alerts {
+        let state = if *dropped { " (dropped)" } else { "" };
+        let (at, pending) = (local_time::show(*at), if *pending { " (pending)" } else { state });
         field("Alert", format!("{} at {at} to {channel}{pending}", event.text()))?;
     }
     field("Logical date", logical_date(run, version))?;
