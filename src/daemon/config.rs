@@ -75,8 +75,16 @@ pub(crate) struct Config {
     pub(crate) secret_keys: KeySource,
     /// Whether clients need a token. Defaults to true, except in development mode on loopback.
     pub(crate) tokens: Option<bool>,
-    /// Whether the node may listen on a non-loopback address without encryption.
+    /// Whether the node allows plaintext on a non-loopback address.
     pub(crate) insecure: bool,
+    /// Whether the node requires TLS on a loopback address too.
+    pub(crate) tls: bool,
+    /// The certificate chain for HTTPS, in PEM. By default the cluster CA issues one.
+    pub(crate) tls_cert: Option<PathBuf>,
+    /// The private key of `tls_cert`, in PEM.
+    pub(crate) tls_key: Option<PathBuf>,
+    /// Extra host names and IP addresses for the certificate that the cluster CA issues.
+    pub(crate) tls_names: Vec<String>,
     /// Whether the node joins as a learner and stays one until promoted.
     pub(crate) learner: bool,
     /// Whether the node runs tasks.
@@ -135,6 +143,14 @@ pub(crate) struct Overrides {
     pub(crate) tokens: Option<bool>,
     /// See [`Config::insecure`].
     pub(crate) insecure: Option<bool>,
+    /// See [`Config::tls`].
+    pub(crate) tls: Option<bool>,
+    /// See [`Config::tls_cert`].
+    pub(crate) tls_cert: Option<PathBuf>,
+    /// See [`Config::tls_key`].
+    pub(crate) tls_key: Option<PathBuf>,
+    /// See [`Config::tls_names`].
+    pub(crate) tls_names: Option<Vec<String>>,
     /// See [`Config::learner`].
     pub(crate) learner: Option<bool>,
     /// See [`Config::worker`].
@@ -250,6 +266,11 @@ impl Config {
     pub(crate) fn requires_tokens(&self, is_loopback: bool) -> bool {
         self.tokens.unwrap_or(!(self.dev && is_loopback))
     }
+
+    /// Returns whether the node refuses plaintext, except HTTP from its own machine.
+    pub(crate) fn is_strict(&self, is_loopback: bool) -> bool {
+        !self.insecure && (self.tls || self.tls_cert.is_some() || !is_loopback)
+    }
 }
 
 fn read(path: &Path) -> Result<Overrides, ConfigError> {
@@ -295,6 +316,10 @@ impl Overrides {
             "QUORATE_SECRET_KEY" => self.secret_key = Some(Secret::new(value)),
             "QUORATE_TOKENS" => self.tokens = Some(parse(value)?),
             "QUORATE_INSECURE" => self.insecure = Some(parse(value)?),
+            "QUORATE_TLS" => self.tls = Some(parse(value)?),
+            "QUORATE_TLS_CERT" => self.tls_cert = Some(value.into()),
+            "QUORATE_TLS_KEY" => self.tls_key = Some(value.into()),
+            "QUORATE_TLS_NAMES" => self.tls_names = Some(list().map(str::to_owned).collect()),
             "QUORATE_LEARNER" => self.learner = Some(parse(value)?),
             "QUORATE_WORKER" => self.worker = Some(parse(value)?),
             "QUORATE_LEASE" => self.lease = Some(parse(value)?),
@@ -327,6 +352,10 @@ impl Overrides {
             secret_key: self.secret_key.or(other.secret_key),
             tokens: self.tokens.or(other.tokens),
             insecure: self.insecure.or(other.insecure),
+            tls: self.tls.or(other.tls),
+            tls_cert: self.tls_cert.or(other.tls_cert),
+            tls_key: self.tls_key.or(other.tls_key),
+            tls_names: self.tls_names.or(other.tls_names),
             learner: self.learner.or(other.learner),
             worker: self.worker.or(other.worker),
             lease: self.lease.or(other.lease),
@@ -371,6 +400,10 @@ impl Overrides {
             secret_keys,
             tokens: self.tokens,
             insecure: self.insecure.unwrap_or(false),
+            tls: self.tls.unwrap_or(false),
+            tls_cert: self.tls_cert,
+            tls_key: self.tls_key,
+            tls_names: self.tls_names.unwrap_or_default(),
             learner: self.learner.unwrap_or(false),
             worker: self.worker.unwrap_or(true),
             lease: self.lease.map_or(LEASE_DEFAULT, |span| span.0),
@@ -403,6 +436,9 @@ impl Config {
                 "snapshot interval of {} entries is too small; the minimum is {SNAPSHOT_AFTER_MIN}",
                 self.snapshot_after
             ));
+        }
+        if self.tls && self.insecure {
+            return range("--tls and --insecure contradict each other; remove one".to_owned());
         }
         if self.dev && !self.join.is_empty() {
             let text = "--dev starts a single-node cluster and cannot be used with --join";

@@ -18,9 +18,9 @@ use std::time::Duration;
 
 use futures_util::future;
 use quorate_api::backend::Backend;
-use quorate_raft::codec::{self, ClusterKey, Service};
+use quorate_raft::codec::{self, Endpoint, Security, Service};
 use quorate_raft::store::identity::Identity;
-use quorate_raft::{ClusterId, Node, Options, Start, Timing};
+use quorate_raft::{ClusterId, Node, Options, Start, Timing, ask_to_join_secured};
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -76,12 +76,6 @@ pub(crate) enum StartError {
         #[source]
         source: io::Error,
     },
-    /// Traffic to the address would cross the network unencrypted.
-    #[error(
-        "traffic to {0} is not encrypted, including tokens and secrets: listen on loopback, or \
-         pass --insecure on a trusted network"
-    )]
-    Insecure(SocketAddr),
     /// The node's own token or the cluster's first token could not be stored.
     #[error("could not create a token: {0}")]
     Token(String),
@@ -149,15 +143,11 @@ impl Server {
         // Listening again only changes the backlog, which `bind` cannot set.
         rustix::net::listen(&listener, LISTEN_BACKLOG).map_err(|error| listen(error.into()))?;
         let address = listener.local_addr().map_err(listen)?;
-        if !address.ip().is_loopback() && !config.insecure {
-            return Err(StartError::Insecure(address));
-        }
         let advertised = advertised(&config, address)?;
         let stop = CancellationToken::new();
         let is_first = config.join.is_empty() && identity.is_none();
-        let requires_auth = config.requires_tokens(address.ip().is_loopback());
-        let key = cluster_key::of_node(&config, requires_auth, is_first)?;
-        let node = open(&config, identity, key, &advertised).await?;
+        let security = cluster_key::of_node(&config, address.ip().is_loopback(), is_first)?;
+        let node = open(&config, identity, security, &advertised).await?;
         let sessions = Sessions::new(node.clone(), Arc::clone(&keyring), config.lease);
         let sessions = Arc::new(sessions);
         // The worker connects before this node accepts; the connection waits in the listen backlog.
@@ -187,6 +177,7 @@ impl Server {
         let app = quorate_api::router(api_backend, tokens.gate());
         let acceptor = Acceptor::new(node.clone(), Arc::clone(&sessions), backend, app);
         tasks.spawn(Arc::new(acceptor).accept(listener, stop.clone()));
+        tasks.spawn(follow_keys(&config, &node, stop.clone()));
         tasks.spawn(samples.watch(node.clone(), Arc::clone(&sessions), stop.clone()));
         tasks.spawn(files.maintain(node.clone(), stop.clone()));
         tasks.spawn(file_triggers::watch(node.clone(), stop.clone()));
@@ -232,6 +223,20 @@ impl Server {
     }
 }
 
+/// Returns the task that reloads the node's cluster keys.
+fn follow_keys(
+    config: &Config,
+    node: &Node,
+    stop: CancellationToken,
+) -> impl Future<Output = Option<()>> + use<> {
+    let stored = cluster_key::file_in(&config.data);
+    let (file, stored) = match config.cluster_key.clone() {
+        Some(given) => (given, Some(stored)),
+        None => (stored, None),
+    };
+    stop.run_until_cancelled_owned(cluster_key::follow(file, stored, node.security().clone()))
+}
+
 /// Opens the node's stores of bundles, and of replicas of logs and artifacts.
 fn open_files(config: &Config, node: &Node) -> Result<FileStores, StartError> {
     let copies = config.data.join(COPIES);
@@ -274,7 +279,7 @@ async fn existing_identity(config: &Config) -> Result<Option<Identity>, StartErr
 async fn open(
     config: &Config,
     identity: Option<Identity>,
-    key: Option<ClusterKey>,
+    security: Security,
     advertised: &str,
 ) -> Result<Node, StartError> {
     let is_known = identity.is_some();
@@ -283,45 +288,39 @@ async fn open(
     } else if config.join.is_empty() {
         Start::Bootstrap
     } else {
-        join(config, key, advertised).await?
+        join(config, &security, advertised).await?
     };
     cluster_key::keep(config)?;
     // Release the lock, because the node locks the directory itself.
     drop(identity);
     let max = config.election_timeout;
     let mut options = Options::new(&config.data, advertised, start);
-    options.cluster_key = key;
     options.snapshot_after_entries = config.snapshot_after;
     options.timing = Timing { heartbeat: max / 6, election_min: max / 2, election_max: max };
-    let node = Node::open(options).await?;
+    let node = Node::open_secured(options, security).await?;
     if is_known {
-        tokio::spawn(warn_on_refused_handshakes(config.join.clone(), node.credentials()));
+        tokio::spawn(warn_on_refused_handshakes(config.join.clone(), node.endpoint().clone()));
     }
     Ok(node)
 }
 
 /// Warns if a `--join` node refuses the handshake, for example because its key differs. Otherwise
 /// this node would only appear to be waiting for its peers.
-async fn warn_on_refused_handshakes(seeds: Vec<String>, own: codec::Credentials) {
+async fn warn_on_refused_handshakes(seeds: Vec<String>, own: Endpoint) {
     for seed in seeds {
-        let handshake = codec::connect(&seed, own, Service::Forward, FIRST_BYTES_MAX).await;
+        let handshake = codec::dial(&seed, &own, Service::Forward, FIRST_BYTES_MAX).await;
         if let Err(codec::FrameError::Refused(reason)) = handshake {
             warn!(%seed, %reason, "handshake with a node given in --join was refused");
         }
     }
 }
 
-async fn join(
-    config: &Config,
-    key: Option<ClusterKey>,
-    advertised: &str,
-) -> Result<Start, StartError> {
+async fn join(config: &Config, security: &Security, advertised: &str) -> Result<Start, StartError> {
     let mut refusal = String::new();
     for _ in 0..JOIN_ROUNDS_MAX {
         for seed in &config.join {
-            match quorate_raft::ask_to_join(seed, key, advertised, !config.learner, JOIN_DEADLINE)
-                .await
-            {
+            let (security, voter) = (security.clone(), !config.learner);
+            match ask_to_join_secured(seed, security, advertised, voter, JOIN_DEADLINE).await {
                 Ok(joined) => {
                     let (node_id, cluster_id) = (joined.node, joined.cluster);
                     return Ok(Start::Join { node_id, cluster_id });
@@ -360,7 +359,7 @@ fn worker_options(
     let resources = capacity::offered(config.cpu, config.memory);
     let (name, labels) = (config.name.as_deref(), &config.labels);
     let profile = discovery::profile(name, labels, config.slots, resources)?;
-    let servers = SeedServers::new(vec![advertised.to_owned()], node.credentials());
+    let servers = SeedServers::secured(vec![advertised.to_owned()], node.endpoint().clone());
     let mut options = WorkerOptions::new(config.data.join("worker"), profile, Arc::new(servers));
     options.node = Some(node.id());
     options.keeper.containment = config.containment;

@@ -1,5 +1,6 @@
 //! The node's single port. HTTP, Raft, worker sessions and file transfers share it, and a
-//! connection's first bytes select the protocol.
+//! connection's first bytes select the protocol. With TLS, the protocol that the client offers
+//! (ALPN) separates nodes and workers from HTTPS.
 
 use std::io;
 use std::net::SocketAddr;
@@ -7,17 +8,24 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::extract::ConnectInfo;
+use axum::http::{StatusCode, header};
+use axum::response::{IntoResponse as _, Response};
 use hyper::Request;
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
+use quorate_api::error::{PROBLEM_JSON, Problem};
 use quorate_raft::Node;
-use quorate_raft::codec::{self, Service};
+use quorate_raft::codec::{self, Accepted, Connection, FrameError, Hello, Service};
+use quorate_raft::platform::Stream;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::Interest;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
+use tokio::time::timeout;
+use tokio_rustls::LazyConfigAcceptor;
+use tokio_rustls::rustls::{self, ServerConfig};
 use tokio_util::sync::CancellationToken;
 use tower::ServiceExt as _;
 use tracing::{debug, warn};
@@ -46,6 +54,18 @@ const ACCEPT_RETRY: Duration = Duration::from_millis(100);
 /// unanswered probes.
 const KEEPALIVE: Duration = Duration::from_secs(30);
 
+/// The first byte of a TLS connection: the type of a handshake record.
+const TLS_HANDSHAKE: u8 = 22;
+
+/// The protocol that a connection starts with.
+#[derive(Clone, Copy, Debug)]
+enum Protocol {
+    /// The protocol of nodes and workers, in plaintext.
+    Internal,
+    Tls,
+    Http,
+}
+
 /// Accepts connections and routes them to the services.
 #[derive(Debug)]
 pub(crate) struct Acceptor {
@@ -53,6 +73,7 @@ pub(crate) struct Acceptor {
     sessions: Arc<Sessions>,
     backend: Arc<NodeBackend>,
     app: axum::Router,
+    https: Option<Arc<ServerConfig>>,
     free: Arc<Semaphore>,
 }
 
@@ -64,7 +85,14 @@ impl Acceptor {
         backend: Arc<NodeBackend>,
         app: axum::Router,
     ) -> Self {
-        Self { node, sessions, backend, app, free: Arc::new(Semaphore::new(CONNECTIONS_MAX)) }
+        Self {
+            node,
+            sessions,
+            backend,
+            app,
+            https: None,
+            free: Arc::new(Semaphore::new(CONNECTIONS_MAX)),
+        }
     }
 
     /// Serves the connections of `listener` until `stop` is cancelled.
@@ -102,20 +130,60 @@ impl Acceptor {
         // Without keepalive, a peer that vanishes would hold its connection until this node stops.
         let keepalive = TcpKeepalive::new().with_time(KEEPALIVE).with_interval(KEEPALIVE);
         drop(SockRef::from(&stream).set_tcp_keepalive(&keepalive));
-        match tokio::time::timeout(FIRST_BYTES_MAX, begins_with_magic(&stream)).await {
-            Ok(Ok(true)) => match self.serve_internal(stream).await {
-                Ok(()) => {}
-                Err(error @ codec::FrameError::Left) => debug!(%from, %error, "connection lost"),
-                Err(error) => warn!(%from, %error, "connection refused"),
-            },
-            Ok(Ok(false)) => self.serve_http(stream, from).await,
-            Ok(Err(error)) => debug!(%from, %error, "connection lost"),
-            Err(_) => debug!(%from, "connection timed out before sending any data"),
+        let served = match timeout(FIRST_BYTES_MAX, detect_protocol(&stream)).await {
+            Ok(Ok(Protocol::Internal)) => self.serve_plain(Box::new(stream)).await,
+            // Boxed, so that other connections do not reserve memory for the TLS state.
+            Ok(Ok(Protocol::Tls)) => Box::pin(self.serve_tls(stream, from)).await,
+            Ok(Ok(Protocol::Http)) => return self.serve_http(Box::new(stream), from, false).await,
+            Ok(Err(error)) => return debug!(%from, %error, "connection lost"),
+            Err(_) => return debug!(%from, "connection timed out before sending any data"),
+        };
+        match served {
+            Ok(()) => {}
+            Err(error @ FrameError::Left) => debug!(%from, %error, "connection lost"),
+            Err(error) if error.is_tls_required() => debug!(%from, "refused plaintext"),
+            Err(error) => warn!(%from, %error, "connection refused"),
         }
     }
 
-    async fn serve_http(&self, stream: TcpStream, from: SocketAddr) {
-        let app = self.app.clone().map_request(move |mut request: Request<Incoming>| {
+    async fn serve_tls(&self, stream: TcpStream, from: SocketAddr) -> Result<(), FrameError> {
+        let start = LazyConfigAcceptor::new(rustls::server::Acceptor::default(), stream);
+        let Ok(Ok(start)) = timeout(FIRST_BYTES_MAX, start).await else {
+            debug!(%from, "received no valid TLS ClientHello");
+            return Ok(());
+        };
+        if codec::is_internal(&start.client_hello()) {
+            let (own, version) = (self.node.endpoint(), self.node.cluster_version());
+            return match codec::accept_tls(start, own, version, FIRST_BYTES_MAX).await? {
+                Accepted::Member(connection, hello) => self.serve_member(connection, hello).await,
+                Accepted::Unverified(_) => {
+                    Err(FrameError::Refused("the caller has no cluster key".to_owned()))
+                }
+            };
+        }
+        let Some(config) = self.https_config() else {
+            debug!(%from, "refused HTTPS, because this node has no certificate");
+            return Ok(());
+        };
+        match timeout(FIRST_BYTES_MAX, start.into_stream(config)).await {
+            Ok(Ok(stream)) => self.serve_http(Box::new(stream), from, true).await,
+            Ok(Err(error)) => debug!(%from, %error, "TLS handshake failed"),
+            Err(_) => debug!(%from, "TLS handshake timed out"),
+        }
+        Ok(())
+    }
+
+    fn https_config(&self) -> Option<Arc<ServerConfig>> {
+        self.https.clone()
+    }
+
+    async fn serve_http(&self, stream: Box<dyn Stream>, from: SocketAddr, is_encrypted: bool) {
+        let app = if is_encrypted || allows_plain_http(self.node.security().is_strict(), from) {
+            self.app.clone()
+        } else {
+            axum::Router::new().fallback(async || https_required())
+        };
+        let app = app.map_request(move |mut request: Request<Incoming>| {
             request.extensions_mut().insert(ConnectInfo(from));
             request
         });
@@ -130,14 +198,19 @@ impl Acceptor {
         }
     }
 
-    async fn serve_internal(&self, stream: TcpStream) -> Result<(), codec::FrameError> {
-        let (connection, hello) = codec::accept_for(
-            stream,
-            self.node.credentials(),
-            self.node.cluster_version(),
-            FIRST_BYTES_MAX,
-        )
-        .await?;
+    async fn serve_plain(&self, stream: Box<dyn Stream>) -> Result<(), FrameError> {
+        let (own, version) = (self.node.endpoint(), self.node.cluster_version());
+        let (connection, hello) =
+            codec::accept_plain(stream, own, version, FIRST_BYTES_MAX).await?;
+        self.serve_member(connection, hello).await
+    }
+
+    /// Serves a caller that has the cluster key, or any caller if the cluster has no key.
+    async fn serve_member(
+        &self,
+        connection: Connection<Box<dyn Stream>>,
+        hello: Hello,
+    ) -> Result<(), FrameError> {
         match hello.service {
             Service::Raft | Service::Forward => self.node.serve(connection, hello).await,
             Service::Worker => {
@@ -149,17 +222,61 @@ impl Acceptor {
     }
 }
 
-/// Whether a connection speaks the protocol of nodes and workers; otherwise it is HTTP.
-async fn begins_with_magic(stream: &TcpStream) -> io::Result<bool> {
+/// Whether to serve unencrypted HTTP. A strict node serves it only to its own machine.
+fn allows_plain_http(is_strict: bool, from: SocketAddr) -> bool {
+    !is_strict || from.ip().to_canonical().is_loopback()
+}
+
+/// The response to plain HTTP that is not allowed. It is no redirect, because a client that
+/// followed one would keep sending its token unencrypted first.
+fn https_required() -> Response {
+    let status = StatusCode::UPGRADE_REQUIRED;
+    let problem = Problem {
+        kind: "urn:quorate:problem:https-required".to_owned(),
+        title: "HTTPS required".to_owned(),
+        status: status.as_u16(),
+        detail: "this server requires HTTPS: use https:// in its address".to_owned(),
+        code: "https-required".to_owned(),
+        ..Problem::default()
+    };
+    let headers = [(header::CONTENT_TYPE, PROBLEM_JSON), (header::CONNECTION, "close")];
+    (status, headers, axum::Json(problem)).into_response()
+}
+
+/// Detects a connection's protocol without consuming any bytes.
+async fn detect_protocol(stream: &TcpStream) -> io::Result<Protocol> {
     let mut first = [0; codec::MAGIC.len()];
     loop {
         // Check for EOF before peeking, so that the peek sees all the bytes that were sent.
         let is_closed = stream.ready(Interest::READABLE).await?.is_read_closed();
         let length = stream.peek(&mut first).await?;
         if is_closed || length == first.len() || !codec::MAGIC.starts_with(&first[..length]) {
-            return Ok(first == codec::MAGIC);
+            return Ok(match first {
+                codec::MAGIC => Protocol::Internal,
+                [TLS_HANDSHAKE, ..] => Protocol::Tls,
+                _ => Protocol::Http,
+            });
         }
         // Only part of the magic has arrived. The socket is already readable, so poll for the rest.
         tokio::time::sleep(PEEK_AGAIN).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn strict_node_serves_plain_http_only_to_loopback() {
+        for (from, is_local) in [
+            ("127.0.0.1:1", true),
+            ("[::1]:1", true),
+            ("[::ffff:127.0.0.1]:1", true),
+            ("192.0.2.1:1", false),
+            ("[::ffff:192.0.2.1]:1", false),
+        ] {
+            assert_eq!(allows_plain_http(true, from.parse().unwrap()), is_local, "{from}");
+            assert!(allows_plain_http(false, from.parse().unwrap()), "{from}");
+        }
     }
 }

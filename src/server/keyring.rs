@@ -67,8 +67,8 @@ pub(crate) enum KeyError {
     /// The configured cluster key differs from the stored one.
     #[error(
         "cluster key {given} differs from this node's stored key {own}; omit --cluster-key to \
-         keep the stored key, or, to change the cluster's key, stop all nodes and replace \
-         cluster.key on each"
+         keep the stored key, or replace the stored file if the cluster's key was rotated while \
+         this node was down"
     )]
     Another {
         /// The file with the stored key.
@@ -76,6 +76,21 @@ pub(crate) enum KeyError {
         /// The file with the configured key.
         given: PathBuf,
     },
+    /// A cluster key file is invalid.
+    #[error("invalid cluster key file {path}: {reason}")]
+    Invalid {
+        /// The file.
+        path: PathBuf,
+        /// The cause and the fix.
+        reason: String,
+    },
+    /// A node that requires TLS has no cluster key, or an empty one.
+    #[error(
+        "TLS needs a cluster key, and this node has none; pass --cluster-key FILE, a copy of \
+         cluster.key from the data directory of any node, or create a key with `quorate cluster \
+         key new FILE` if the cluster has none"
+    )]
+    NeededForTls,
     /// A line is not a valid key.
     #[error("invalid secret key on line {line}: expected 64 hexadecimal digits")]
     Malformed {
@@ -309,7 +324,7 @@ pub(crate) fn write_keys(path: &Path, text: &str) -> Result<(), KeyError> {
 }
 
 /// Generates a random key, encoded as hex.
-fn new_key() -> Secret {
+pub(crate) fn new_key() -> Secret {
     let key: [u8; KEY_BYTES] = random();
     Secret::new(hex::encode(key))
 }

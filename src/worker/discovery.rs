@@ -7,7 +7,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use quorate_model::Name;
 use quorate_model::workflow::Resources;
-use quorate_raft::codec::{self, Credentials, Service};
+use quorate_raft::codec::{self, Credentials, Endpoint, Service};
 
 use crate::output::replicas::{self, FileConnection};
 use crate::protocol::link;
@@ -21,13 +21,18 @@ const CONNECT_MAX: Duration = Duration::from_secs(2);
 #[derive(Clone, Debug)]
 pub struct SeedServers {
     addresses: Vec<String>,
-    credentials: Credentials,
+    endpoint: Endpoint,
 }
 
 impl SeedServers {
     /// Creates a seed list with the credentials for connecting to it.
     pub fn new(addresses: Vec<String>, credentials: Credentials) -> Self {
-        Self { addresses, credentials }
+        Self::secured(addresses, credentials.into())
+    }
+
+    /// Like [`new`](Self::new), for a worker that may have several keys or be strict.
+    pub fn secured(addresses: Vec<String>, endpoint: Endpoint) -> Self {
+        Self { addresses, endpoint }
     }
 }
 
@@ -38,7 +43,7 @@ impl Servers for SeedServers {
     }
 
     async fn connect(&self, address: &str) -> io::Result<Link> {
-        let connection = codec::connect(address, self.credentials, Service::Worker, CONNECT_MAX)
+        let connection = codec::dial(address, &self.endpoint, Service::Worker, CONNECT_MAX)
             .await
             .map_err(io::Error::other)?;
         let link = link::from_connection_with(connection, |message: &mut FromWorker, format| {
@@ -50,7 +55,7 @@ impl Servers for SeedServers {
     }
 
     async fn files(&self, address: &str) -> io::Result<FileConnection> {
-        replicas::connect(address, self.credentials).await.map_err(io::Error::other)
+        replicas::connect(address, &self.endpoint).await.map_err(io::Error::other)
     }
 }
 

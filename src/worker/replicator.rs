@@ -411,7 +411,7 @@ mod tests {
         }
 
         async fn files(&self, address: &str) -> io::Result<FileConnection> {
-            replicas::connect(address, ClusterId::NONE.into()).await.map_err(io::Error::other)
+            replicas::connect(address, &ClusterId::NONE.into()).await.map_err(io::Error::other)
         }
     }
 

@@ -6,11 +6,15 @@
 //! frame      = length: u32 LE | crc32c(payload): u32 LE | payload: bincode
 //! ```
 //!
-//! Raft peers and worker sessions both use it. This module guarantees that frames arrive intact and
-//! from the right cluster. Each service defines its own messages.
+//! Raft peers and worker sessions both use it, in plaintext or inside TLS (see [`Security`]). This
+//! module guarantees that frames arrive intact and from the right cluster. Each service defines its
+//! own messages.
 
 mod encoding;
+mod handshake;
 pub(crate) mod proof;
+mod security;
+mod tls;
 mod version;
 
 use std::io;
@@ -21,31 +25,34 @@ use quorate_model::FormatVersion;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadHalf, WriteHalf};
+use tokio_util::sync::CancellationToken;
 
 use crate::platform::cluster_id::ClusterId;
-use crate::platform::{self, Stream};
 
 use encoding::encoding;
 pub(crate) use encoding::{
     decode, decode_entry, decode_from, decode_prefix, encode, encode_entry, encode_into,
     encode_oldest,
 };
-use proof::ChallengeResponse;
+pub use handshake::{
+    Accepted, Unverified, accept, accept_for, accept_plain, accept_tls, connect, dial,
+    dial_unverified,
+};
 pub use proof::{Challenge, ClusterKey, Credentials, Proof};
+use security::HeldKey;
+pub use security::{Endpoint, Security};
+pub use tls::is_internal;
 pub use version::{PROTOCOL, PROTOCOL_MIN};
 
 // The name in earlier releases. It is here because `compat` can only add names to the crate root.
 #[doc(hidden)]
 pub use HelloResponse as Greeting;
 
-/// The first bytes of every framed connection. Any other connection is HTTP.
+/// The first bytes of every framed connection. With TLS, they follow its handshake.
 pub const MAGIC: [u8; 8] = *b"QUORATE1";
 
 /// The largest payload of a frame: twice the largest log entry.
 pub const FRAME_BYTES_MAX: usize = 24 * 1024 * 1024;
-
-/// Size limit for handshake frames, so that an unauthenticated peer cannot make us allocate much.
-const HELLO_BYTES_MAX: usize = 4 * 1024;
 
 /// Bytes before the payload: length and checksum.
 const HEADER_BYTES: usize = 8;
@@ -95,11 +102,6 @@ pub enum HelloResponse {
     /// The connection is refused because the accepting node belongs to this other cluster.
     Elsewhere(ClusterId),
 }
-
-/// The error message for a missing or wrong cluster key.
-const KEY_REQUIRED: &str = "this cluster requires a key: start nodes and workers with \
-                            --cluster-key FILE, a copy of cluster.key from the data directory of \
-                            any node";
 
 /// Why a connection could not be established or was lost.
 #[derive(Debug, thiserror::Error)]
@@ -166,19 +168,10 @@ impl<S: AsyncRead + AsyncWrite> Connection<S> {
         Self { reader: FrameReader::new(read), writer: FrameWriter::new(write), cluster }
     }
 
-    /// Challenges the caller. Returns our own proof, or the reason to refuse the caller.
-    async fn authenticate(
-        &mut self,
-        key: &ClusterKey,
-        hello: Hello,
-    ) -> Result<Result<Proof, String>, FrameError> {
-        let challenge = Challenge::random()?;
-        self.writer.send(&HelloResponse::Challenge(challenge)).await?;
-        let Some(answer) = self.reader.next::<ChallengeResponse>().await? else {
-            return Err(FrameError::Left);
-        };
-        Ok(proof::verify_response(key, challenge, &answer, hello)
-            .ok_or_else(|| KEY_REQUIRED.to_owned()))
+    /// Makes the connection fail once the key that authenticated it is removed.
+    fn close_with(&mut self, key: &HeldKey) {
+        self.reader.key_removed = Some(key.removed.clone());
+        self.writer.key_removed = Some(key.removed.clone());
     }
 
     /// The format of the messages on this connection: the newest that both ends support.
@@ -196,146 +189,8 @@ impl<S: AsyncRead + AsyncWrite> Connection<S> {
     }
 }
 
-/// Connects to a node with `TCP_NODELAY` and performs the handshake.
-///
-/// # Errors
-///
-/// If `deadline` expires, the node refuses the connection, or the node does not have the key.
-pub async fn connect(
-    address: &str,
-    own: impl Into<Credentials>,
-    service: Service,
-    deadline: Duration,
-) -> Result<Connection<Box<dyn Stream>>, FrameError> {
-    let own = own.into();
-    let attempt = async {
-        let mut protocol = PROTOCOL;
-        loop {
-            let greeted = greet(platform::connect(address).await?, own, service, protocol).await;
-            let Err(FrameError::Refused(reason)) = &greeted else { return greeted };
-            let Some(older) = version::fallback(protocol, reason) else { return greeted };
-            protocol = older;
-        }
-    };
-    tokio::time::timeout(deadline, attempt).await.map_err(|_| FrameError::Late(deadline))?
-}
-
-async fn greet<S: AsyncRead + AsyncWrite>(
-    stream: S,
-    own: Credentials,
-    service: Service,
-    protocol: u32,
-) -> Result<Connection<S>, FrameError> {
-    let refused = |reason: &str| FrameError::Refused(reason.to_owned());
-    let mut connection = Connection::new(stream, own.cluster);
-    let hello = Hello { protocol, cluster: own.cluster, service };
-    connection.writer.io.write_all(&MAGIC).await?;
-    connection.writer.send(&hello).await?;
-    connection.reader.bytes_max = HELLO_BYTES_MAX;
-    let mut greeting = connection.reader.next::<HelloResponse>().await?.ok_or(FrameError::Torn)?;
-    let mut asked = None;
-    if let HelloResponse::Challenge(challenge) = greeting {
-        let key = own.key.ok_or_else(|| refused(KEY_REQUIRED))?;
-        let (answer, questions) = proof::answer(&key, challenge, hello)?;
-        connection.writer.send(&answer).await?;
-        asked = Some(questions);
-        greeting = connection.reader.next().await?.ok_or(FrameError::Torn)?;
-    }
-    connection.reader.bytes_max = FRAME_BYTES_MAX;
-    let (cluster, proof) = match greeting {
-        HelloResponse::Welcome { cluster, proof } => (cluster, proof),
-        HelloResponse::Refusal(reason) => return Err(FrameError::Refused(reason)),
-        HelloResponse::Elsewhere(asked) => {
-            return Err(FrameError::OtherCluster { asked, asker: own.cluster });
-        }
-        HelloResponse::Challenge(_) => {
-            return Err(refused("the server asked for the cluster key twice"));
-        }
-    };
-    if let Some(key) = own.key {
-        let is_proven = asked.zip(proof);
-        let is_proven =
-            is_proven.is_some_and(|(asked, it)| proof::is_host(&key, &it, &asked, hello));
-        if !is_proven {
-            return Err(refused(
-                "the peer does not have this cluster's key: start it with --cluster-key",
-            ));
-        }
-    }
-    connection.set_format(version::format_of(protocol).unwrap_or_default());
-    Ok(Connection { cluster, ..connection })
-}
-
-/// Performs the accepting side of the handshake. The magic must still be unread, so callers that
-/// inspect it must peek.
-///
-/// # Errors
-///
-/// If the caller uses another protocol, belongs to another cluster, or does not have the key. A
-/// Quorate caller receives the reason before the connection closes.
-pub async fn accept<S: AsyncRead + AsyncWrite>(
-    stream: S,
-    own: impl Into<Credentials>,
-    deadline: Duration,
-) -> Result<(Connection<S>, Hello), FrameError> {
-    accept_for(stream, own, FormatVersion::V1, deadline).await
-}
-
-/// Like [`accept`], but also refuses a member that is too old for the cluster version.
-///
-/// # Errors
-///
-/// As for [`accept`].
-pub async fn accept_for<S: AsyncRead + AsyncWrite>(
-    stream: S,
-    own: impl Into<Credentials>,
-    cluster_version: FormatVersion,
-    deadline: Duration,
-) -> Result<(Connection<S>, Hello), FrameError> {
-    let own = own.into();
-    let mut connection = Connection::new(stream, own.cluster);
-    let greet = async {
-        let mut magic = [0; MAGIC.len()];
-        connection.reader.io.read_exact(&mut magic).await?;
-        if magic != MAGIC {
-            return Err(FrameError::NotQuorate);
-        }
-        connection.reader.bytes_max = HELLO_BYTES_MAX;
-        let hello = connection.reader.next::<Hello>().await?.ok_or(FrameError::Torn)?;
-        let format = version::check(hello, cluster_version);
-        let verified = match (format.clone().map(drop), own.key) {
-            (Ok(()), _) if !is_cluster_allowed(hello, own.cluster) => {
-                connection.writer.send(&HelloResponse::Elsewhere(own.cluster)).await?;
-                let (asked, asker) = (own.cluster, hello.cluster);
-                return Err(FrameError::OtherCluster { asked, asker });
-            }
-            (Ok(()), Some(key)) => connection.authenticate(&key, hello).await?.map(Some),
-            (verified, _) => verified.map(|()| None),
-        };
-        connection.reader.bytes_max = FRAME_BYTES_MAX;
-        match verified {
-            Ok(proof) => {
-                let welcome = HelloResponse::Welcome { cluster: own.cluster, proof };
-                connection.writer.send(&welcome).await?;
-                connection.set_format(format.unwrap_or_default());
-                Ok(hello)
-            }
-            Err(reason) => {
-                connection.writer.send(&HelloResponse::Refusal(reason.clone())).await?;
-                Err(FrameError::Refused(reason))
-            }
-        }
-    };
-    let greeted = tokio::time::timeout(deadline, greet).await;
-    let hello = greeted.map_err(|_| FrameError::Late(deadline))??;
-    Ok((connection, hello))
-}
-
-/// Whether the caller belongs to this cluster, or has none yet and uses a service that allows that.
-fn is_cluster_allowed(hello: Hello, cluster: ClusterId) -> bool {
-    let allows_no_cluster =
-        matches!(hello.service, Service::Worker | Service::Forward | Service::Files);
-    hello.cluster == cluster || (hello.cluster == ClusterId::NONE && allows_no_cluster)
+fn key_removed() -> FrameError {
+    FrameError::Refused("the cluster key of this connection was removed".to_owned())
 }
 
 /// The incoming direction of a connection.
@@ -345,12 +200,19 @@ pub struct FrameReader<R> {
     buffer: BytesMut,
     bytes_max: usize,
     format: FormatVersion,
+    key_removed: Option<CancellationToken>,
 }
 
 impl<R: AsyncRead + Unpin> FrameReader<R> {
     /// Reads frames from `io`.
     pub fn new(io: R) -> Self {
-        Self { io, buffer: BytesMut::new(), bytes_max: FRAME_BYTES_MAX, format: FormatVersion::V1 }
+        Self {
+            io,
+            buffer: BytesMut::new(),
+            bytes_max: FRAME_BYTES_MAX,
+            format: FormatVersion::V1,
+            key_removed: None,
+        }
     }
 
     /// Returns the next message, or `None` if the connection closed between frames. Cancel safe.
@@ -369,9 +231,22 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
             if let Some(payload) = self.take_frame()? {
                 return Ok(Some(payload));
             }
-            if self.io.read_buf(&mut self.buffer).await? == 0 {
+            if self.read_more().await? == 0 {
                 return if self.buffer.is_empty() { Ok(None) } else { Err(FrameError::Torn) };
             }
+        }
+    }
+
+    async fn read_more(&mut self) -> Result<usize, FrameError> {
+        let read = self.io.read_buf(&mut self.buffer);
+        let read = match &self.key_removed {
+            Some(removed) => removed.run_until_cancelled(read).await.ok_or_else(key_removed)?,
+            None => read.await,
+        };
+        match read {
+            // Peers close without a TLS alert. Frames have a length, so truncation is detected.
+            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(0),
+            read => Ok(read?),
         }
     }
 
@@ -408,12 +283,13 @@ pub struct FrameWriter<W> {
     io: W,
     buffer: Vec<u8>,
     format: FormatVersion,
+    key_removed: Option<CancellationToken>,
 }
 
 impl<W: AsyncWrite + Unpin> FrameWriter<W> {
     /// Writes frames to `io`.
     pub fn new(io: W) -> Self {
-        Self { io, buffer: Vec::new(), format: FormatVersion::V1 }
+        Self { io, buffer: Vec::new(), format: FormatVersion::V1, key_removed: None }
     }
 
     /// Sends a message and flushes it.
@@ -429,11 +305,18 @@ impl<W: AsyncWrite + Unpin> FrameWriter<W> {
 
     /// Sends frames made by [`append_frame`].
     pub(crate) async fn send_frames(&mut self, frames: &[u8]) -> Result<(), FrameError> {
+        self.check_key()?;
         self.io.write_all(frames).await?;
         Ok(self.io.flush().await?)
     }
 
+    fn check_key(&self) -> Result<(), FrameError> {
+        let is_removed = self.key_removed.as_ref().is_some_and(CancellationToken::is_cancelled);
+        if is_removed { Err(key_removed()) } else { Ok(()) }
+    }
+
     async fn flush_buffer(&mut self) -> Result<(), FrameError> {
+        self.check_key()?;
         self.io.write_all(&self.buffer).await?;
         self.io.flush().await?;
         if self.buffer.capacity() > READ_BYTES {
@@ -468,11 +351,9 @@ pub(crate) fn append_frame<T: Serialize + ?Sized>(
 
 #[cfg(test)]
 mod tests {
-    use tokio::io::{DuplexStream, duplex};
+    use tokio::io::duplex;
 
     use super::*;
-
-    const TIMEOUT: Duration = Duration::from_secs(10);
 
     fn frame(message: &impl Serialize) -> Vec<u8> {
         let mut frame = Vec::new();
@@ -529,107 +410,5 @@ mod tests {
         let too_large = vec![0_u8; FRAME_BYTES_MAX + 1];
         let error = append_frame(&mut Vec::new(), &too_large).unwrap_err();
         assert!(matches!(error, FrameError::TooLarge { .. }), "{error}");
-    }
-
-    async fn send_hello(
-        hello: Hello,
-        cluster: ClusterId,
-    ) -> (HelloResponse, Result<Hello, FrameError>) {
-        let (near, far): (DuplexStream, DuplexStream) = duplex(1024);
-        let client = tokio::spawn(async move {
-            let mut connection = Connection::new(near, hello.cluster);
-            connection.writer.io.write_all(&MAGIC).await.unwrap();
-            connection.writer.send(&hello).await.unwrap();
-            connection.reader.next::<HelloResponse>().await.unwrap().unwrap()
-        });
-        let accepted = accept(far, cluster, TIMEOUT).await.map(|(_, hello)| hello);
-        (client.await.unwrap(), accepted)
-    }
-
-    #[tokio::test]
-    async fn accepts_only_own_cluster_and_joining_callers() {
-        let (own, other) = (ClusterId(1), ClusterId(2));
-        let hello = |cluster, service| Hello { protocol: PROTOCOL, cluster, service };
-        for welcome in [
-            hello(own, Service::Raft),
-            hello(own, Service::Worker),
-            hello(ClusterId::NONE, Service::Worker),
-            hello(ClusterId::NONE, Service::Forward),
-        ] {
-            let (greeting, accepted) = send_hello(welcome, own).await;
-            assert_eq!(greeting, HelloResponse::Welcome { cluster: own, proof: None });
-            assert_eq!(accepted.unwrap(), welcome);
-        }
-        for unwelcome in [hello(other, Service::Raft), hello(ClusterId::NONE, Service::Raft)] {
-            let (greeting, accepted) = send_hello(unwelcome, own).await;
-            assert_eq!(greeting, HelloResponse::Elsewhere(own));
-            assert!(matches!(accepted, Err(FrameError::OtherCluster { .. })), "{accepted:?}");
-        }
-        let newer = Hello { protocol: PROTOCOL + 1, ..hello(other, Service::Raft) };
-        let (greeting, accepted) = send_hello(newer, own).await;
-        assert!(matches!(greeting, HelloResponse::Refusal(_)), "{greeting:?}");
-        assert!(matches!(accepted, Err(FrameError::Refused(_))), "{accepted:?}");
-    }
-
-    #[tokio::test]
-    async fn cluster_mismatch_is_reported_before_key_mismatch() {
-        let (near, far) = duplex(1024);
-        let [caller, host] = [(1, "a"), (2, "b")].map(|(id, key)| Credentials {
-            cluster: ClusterId(id),
-            key: Some(ClusterKey::of(key)),
-        });
-        let (greeted, _) = tokio::join!(
-            greet(near, caller, Service::Forward, PROTOCOL),
-            accept(far, host, TIMEOUT)
-        );
-        assert!(matches!(greeted, Err(FrameError::OtherCluster { .. })), "{greeted:?}");
-    }
-
-    #[tokio::test]
-    async fn both_sides_have_the_key_or_neither() {
-        let key = |text| Some(ClusterKey::of(text));
-        for (caller, host, succeeds) in [
-            (None, None, true),
-            (key("a"), key("a\n"), true),
-            (key("a"), key("b"), false),
-            (None, key("a"), false),
-            (key("a"), None, false),
-        ] {
-            let (near, far) = duplex(1024);
-            let cluster = ClusterId(1);
-            let accepted = accept(far, Credentials { cluster, key: host }, TIMEOUT);
-            let own = Credentials { cluster: ClusterId::NONE, key: caller };
-            let (greeted, accepted) =
-                tokio::join!(greet(near, own, Service::Worker, PROTOCOL), accepted);
-            assert_eq!(greeted.is_ok(), succeeds, "{greeted:?}");
-            // A host without a key cannot know that the caller will disconnect.
-            assert_eq!(accepted.is_ok(), succeeds || host.is_none(), "{accepted:?}");
-            if let Err(error) = greeted {
-                assert!(error.to_string().contains("--cluster-key"), "{error}");
-            }
-        }
-    }
-
-    #[tokio::test]
-    async fn proof_cannot_be_replayed() {
-        let key = ClusterKey::of("a");
-        let hello = Hello { protocol: PROTOCOL, cluster: ClusterId(1), service: Service::Raft };
-        let asked = Challenge::random().unwrap();
-        let (answer, questions) = proof::answer(&key, asked, hello).unwrap();
-        let proof = proof::verify_response(&key, asked, &answer, hello).unwrap();
-        assert!(proof::is_host(&key, &proof, &questions, hello));
-        let later = Challenge::random().unwrap();
-        assert!(proof::verify_response(&key, later, &answer, hello).is_none());
-        let other = Hello { service: Service::Worker, ..hello };
-        assert!(proof::verify_response(&key, asked, &answer, other).is_none());
-        let (_, questions) = proof::answer(&key, asked, hello).unwrap();
-        assert!(!proof::is_host(&key, &proof, &questions, hello));
-    }
-
-    #[tokio::test]
-    async fn handshake_times_out() {
-        let (_silent, far) = duplex(1024);
-        let accepted = accept(far, ClusterId(1), Duration::from_millis(1)).await;
-        assert!(matches!(accepted, Err(FrameError::Late(_))));
     }
 }

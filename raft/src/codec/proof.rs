@@ -7,15 +7,17 @@
 //!   Answer { c, HMAC(h, c) } ──►
 //!                            ◄──  Greeting::Welcome { HMAC(h, c) }
 //! ```
-//! The key is never sent, and a proof is valid only for its own connection. Later traffic is
-//! neither signed nor encrypted, so this does not protect against an active man-in-the-middle.
+//! The key is never sent, and a proof is valid only for its own connection. Inside TLS, a proof
+//! also covers the channel binding, and so authenticates all later traffic. In plaintext, later
+//! traffic is not protected against a man-in-the-middle.
 
 use std::fmt;
 use std::io;
 
-use ring::{digest, hmac};
+use ring::{digest, hkdf, hmac};
 use serde::{Deserialize, Serialize};
 
+use super::tls::Binding;
 use super::{Hello, encode};
 use crate::platform;
 use crate::platform::cluster_id::ClusterId;
@@ -33,16 +35,47 @@ impl ClusterKey {
         Self(key)
     }
 
+    /// Derives an independent secret for the purpose that `label` names, with HKDF-SHA-256.
+    #[must_use]
+    #[allow(clippy::missing_panics_doc, reason = "HKDF fails only for a longer output")]
+    pub fn derive(&self, label: &[u8]) -> [u8; 32] {
+        let key = hkdf::Salt::new(hkdf::HKDF_SHA256, b"quorate cluster key").extract(&self.0);
+        let (info, mut secret) = ([label], [0; 32]);
+        let filled = key.expand(&info, hkdf::HKDF_SHA256).and_then(|it| it.fill(&mut secret));
+        filled.expect("SHA-256 has 32 bytes");
+        secret
+    }
+
+    /// Returns the HMAC key and input of a proof. TLS has its own key, so that a proof made in
+    /// plaintext is never valid there, nor the reverse.
+    fn claim(&self, side: Side, challenges: &Challenges, context: Context) -> (hmac::Key, Vec<u8>) {
+        let mut input = encode(&(side, challenges, context.hello));
+        let key = match context.binding {
+            Some(binding) => {
+                input.extend_from_slice(&binding);
+                self.derive(b"quorate tls proof")
+            }
+            None => self.0,
+        };
+        (hmac::Key::new(hmac::HMAC_SHA256, &key), input)
+    }
+
     /// Computes the proof that `side` has this key.
-    fn prove(&self, side: Side, challenges: &Challenges, hello: Hello) -> Proof {
-        let key = hmac::Key::new(hmac::HMAC_SHA256, &self.0);
-        let tag = hmac::sign(&key, &encode(&(side, challenges, hello)));
+    fn prove(&self, side: Side, challenges: &Challenges, context: Context) -> Proof {
+        let (key, input) = self.claim(side, challenges, context);
+        let tag = hmac::sign(&key, &input);
         Proof(tag.as_ref().try_into().expect("HMAC-SHA-256 has 32 bytes"))
     }
 
-    fn is_proven(&self, proof: &Proof, side: Side, challenges: &Challenges, hello: Hello) -> bool {
-        let key = hmac::Key::new(hmac::HMAC_SHA256, &self.0);
-        hmac::verify(&key, &encode(&(side, challenges, hello)), &proof.0).is_ok()
+    fn is_proven(
+        &self,
+        proof: &Proof,
+        side: Side,
+        challenges: &Challenges,
+        context: Context,
+    ) -> bool {
+        let (key, input) = self.claim(side, challenges, context);
+        hmac::verify(&key, &input, &proof.0).is_ok()
     }
 }
 
@@ -96,6 +129,14 @@ enum Side {
     Host,
 }
 
+/// The connection that a proof is valid for.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Context {
+    pub(super) hello: Hello,
+    /// `None` in plaintext.
+    pub(super) binding: Option<Binding>,
+}
+
 /// The challenges of both sides.
 #[derive(Clone, Copy, Debug, Serialize)]
 pub(super) struct Challenges {
@@ -107,10 +148,10 @@ pub(super) struct Challenges {
 pub(super) fn answer(
     key: &ClusterKey,
     by_host: Challenge,
-    hello: Hello,
+    context: Context,
 ) -> io::Result<(ChallengeResponse, Challenges)> {
     let questions = Challenges { by_host, by_caller: Challenge::random()? };
-    let proof = key.prove(Side::Caller, &questions, hello);
+    let proof = key.prove(Side::Caller, &questions, context);
     Ok((ChallengeResponse { challenge: questions.by_caller, proof }, questions))
 }
 
@@ -119,11 +160,11 @@ pub(super) fn verify_response(
     key: &ClusterKey,
     by_host: Challenge,
     answer: &ChallengeResponse,
-    hello: Hello,
+    context: Context,
 ) -> Option<Proof> {
     let questions = Challenges { by_host, by_caller: answer.challenge };
-    let is_proven = key.is_proven(&answer.proof, Side::Caller, &questions, hello);
-    is_proven.then(|| key.prove(Side::Host, &questions, hello))
+    let is_proven = key.is_proven(&answer.proof, Side::Caller, &questions, context);
+    is_proven.then(|| key.prove(Side::Host, &questions, context))
 }
 
 /// Verifies the host's proof.
@@ -131,7 +172,7 @@ pub(super) fn is_host(
     key: &ClusterKey,
     proof: &Proof,
     challenges: &Challenges,
-    hello: Hello,
+    context: Context,
 ) -> bool {
-    key.is_proven(proof, Side::Host, challenges, hello)
+    key.is_proven(proof, Side::Host, challenges, context)
 }

@@ -60,7 +60,7 @@ impl Inner {
     async fn bundles_of(&self, learner: u64) -> Option<BTreeSet<BundleId>> {
         let address = self.member(learner).ok()?.address;
         let client =
-            RpcClient::open(&address, self.credentials, Service::Forward, PROBE_DEADLINE).await;
+            RpcClient::open(&address, &self.endpoint, Service::Forward, PROBE_DEADLINE).await;
         let (client, request) = (client.ok()?, (0_u64, ForwardRequest::Bundles(())));
         let response =
             client.call::<_, Result<ForwardResponse, ProposeError>>(&request, PROBE_DEADLINE).await;

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
-use crate::codec::{Credentials, Service};
+use crate::codec::{Endpoint, Service};
 use crate::error::ProposeError;
 use crate::node::membership::Joined;
 use crate::node::proposals::Committed;
@@ -116,13 +116,13 @@ impl Forwarder {
     /// Sends a request to the node at `address`, and waits for the response until `until`.
     pub(crate) async fn call(
         &self,
-        credentials: Credentials,
+        endpoint: &Endpoint,
         address: &str,
         request: &ForwardRequest,
         until: Instant,
     ) -> Result<ForwardResponse, ProposeError> {
         let no_leader = || ProposeError::NoLeader { leader: Some(address.to_owned()) };
-        let client = self.client_for(credentials, address, until).await.ok_or_else(no_leader)?;
+        let client = self.client_for(endpoint, address, until).await.ok_or_else(no_leader)?;
         let wait = until.saturating_duration_since(Instant::now());
         // The peer times out first, so that a definite "no effect" arrives instead of no response.
         let remote_wait = wait.saturating_sub(RESPONSE_MARGIN.min(wait / 10));
@@ -146,7 +146,7 @@ impl Forwarder {
 
     async fn client_for(
         &self,
-        credentials: Credentials,
+        endpoint: &Endpoint,
         address: &str,
         until: Instant,
     ) -> Option<RpcClient> {
@@ -164,7 +164,7 @@ impl Forwarder {
         }
         let remaining = until.saturating_duration_since(Instant::now());
         let deadline = remaining.min(CONNECT_DEADLINE);
-        match RpcClient::open(address, credentials, Service::Forward, deadline).await {
+        match RpcClient::open(address, endpoint, Service::Forward, deadline).await {
             Ok(client) => {
                 cached.client = Some((address.to_owned(), client.clone()));
                 Some(client)

@@ -10,7 +10,7 @@ use tokio::sync::watch;
 use tokio::task::AbortHandle;
 use tokio_util::sync::CancellationToken;
 
-use crate::codec::Credentials;
+use crate::codec::Endpoint;
 use crate::node::forward::Forwarder;
 use crate::node::leadership::Leadership;
 use crate::node::proposals::Proposals;
@@ -28,7 +28,7 @@ use crate::store::peers::Peers;
 /// A node, shared by its handles.
 pub(crate) struct Inner {
     pub(crate) id: u64,
-    pub(crate) credentials: Credentials,
+    pub(crate) endpoint: Endpoint,
     pub(crate) election_max: Duration,
     pub(crate) raft: Raft,
     pub(crate) replica: Arc<Replica>,
@@ -59,7 +59,7 @@ pub(crate) struct Inner {
 
 impl std::fmt::Debug for Inner {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let cluster = self.credentials.cluster;
+        let cluster = self.endpoint.cluster;
         f.debug_struct("Node").field("id", &self.id).field("cluster", &cluster).finish()
     }
 }
@@ -73,7 +73,7 @@ impl Drop for Inner {
 
 impl Inner {
     pub(crate) fn new(
-        (id, credentials): (u64, Credentials),
+        (id, endpoint): (u64, Endpoint),
         election_max: Duration,
         raft: Raft,
         replica: Arc<Replica>,
@@ -83,7 +83,7 @@ impl Inner {
     ) -> Self {
         Self {
             id,
-            credentials,
+            endpoint,
             election_max,
             reads: Reads::start(raft.clone()),
             raft,

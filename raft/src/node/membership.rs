@@ -76,7 +76,7 @@ impl Inner {
         // Commit even a no-op change: it proves that this node leads and has the current members.
         self.change_member(node, member, until).await?;
         tracing::info!(node, address, "previously added node joined");
-        Ok(Joined { node, cluster: self.credentials.cluster })
+        Ok(Joined { node, cluster: self.endpoint.cluster })
     }
 
     /// Takes the id of the learner added in advance for `address`. The id is handed out only once,
@@ -111,7 +111,7 @@ impl Inner {
         let member = MemberNode { address: address.to_owned(), wants_vote: voter };
         self.change(&Change::AddNodes(BTreeMap::from([(node, member)])), until).await?;
         tracing::info!(node, address, voter, "node added");
-        Ok(Joined { node, cluster: self.credentials.cluster })
+        Ok(Joined { node, cluster: self.endpoint.cluster })
     }
 
     /// Marks a node for promotion to voter, which happens once it has caught up.

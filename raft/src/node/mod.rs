@@ -38,7 +38,7 @@ use quorate_model::{ArchivedRun, Event, LogIndex, Request, State, UnixMs};
 use tokio::sync::{broadcast, watch};
 use tokio::time::Instant;
 
-use crate::codec::{self, ClusterKey, Credentials, Service};
+use crate::codec::{self, ClusterKey, Credentials, Endpoint, Security, Service};
 use crate::error::{JoinError, OpenError, ProposeError};
 use crate::node::forward::{ForwardRequest, ForwardResponse, Forwarder};
 use crate::node::leadership::Leadership;
@@ -76,12 +76,25 @@ impl Node {
     ///
     /// If the directory is corrupt, holds no node, or holds a different node than requested.
     pub async fn open(options: Options) -> Result<Self, OpenError> {
-        Self::open_boxed(options).await
+        let security = Security::lenient(options.cluster_key);
+        Self::open_boxed(options, security).await
+    }
+
+    /// Like [`open`](Self::open), with `security` in place of [`Options::cluster_key`].
+    ///
+    /// # Errors
+    ///
+    /// As for [`open`](Self::open).
+    pub async fn open_secured(options: Options, security: Security) -> Result<Self, OpenError> {
+        Self::open_boxed(options, security).await
     }
 
     #[inline(never)]
-    fn open_boxed(options: Options) -> BoxFuture<'static, Result<Self, OpenError>> {
-        Box::pin(open::open(options))
+    fn open_boxed(
+        options: Options,
+        security: Security,
+    ) -> BoxFuture<'static, Result<Self, OpenError>> {
+        Box::pin(open::open(options, security))
     }
 
     /// The node's id. Ids are never reused.
@@ -93,13 +106,25 @@ impl Node {
     /// The id of the node's cluster.
     #[must_use]
     pub fn cluster(&self) -> ClusterId {
-        self.inner.credentials.cluster
+        self.inner.endpoint.cluster
     }
 
-    /// The credentials that the node presents to peers and requires from them.
+    /// The node's cluster and primary key. To connect as this node, use [`Self::endpoint`].
     #[must_use]
     pub fn credentials(&self) -> Credentials {
-        self.inner.credentials
+        Credentials { cluster: self.cluster(), key: self.security().keys().first().copied() }
+    }
+
+    /// The node's end of its connections to peers and workers.
+    #[must_use]
+    pub fn endpoint(&self) -> &Endpoint {
+        &self.inner.endpoint
+    }
+
+    /// The node's keys and TLS policy.
+    #[must_use]
+    pub fn security(&self) -> &Security {
+        &self.inner.endpoint.security
     }
 
     /// Commits a request through the leader and returns once it is applied there and on this node.
@@ -467,7 +492,7 @@ impl Node {
                 self.inner.handle_forwarded(request, until).await
             }
             Some((_, address)) => {
-                self.inner.forwarder.call(self.inner.credentials, &address, request, until).await
+                self.inner.forwarder.call(&self.inner.endpoint, &address, request, until).await
             }
             None => Err(ProposeError::NoLeader { leader: None }),
         }
@@ -524,13 +549,28 @@ pub async fn ask_to_join(
     voter: bool,
     deadline: Duration,
 ) -> Result<Joined, JoinError> {
-    ask_to_join_boxed(seed, key, advertise_address, voter, deadline).await
+    ask_to_join_boxed(seed, Security::lenient(key), advertise_address, voter, deadline).await
+}
+
+/// Like [`ask_to_join`], for a node that may have several keys or be strict.
+///
+/// # Errors
+///
+/// See [`JoinError`].
+pub async fn ask_to_join_secured(
+    seed: &str,
+    security: Security,
+    advertise_address: &str,
+    voter: bool,
+    deadline: Duration,
+) -> Result<Joined, JoinError> {
+    ask_to_join_boxed(seed, security, advertise_address, voter, deadline).await
 }
 
 #[inline(never)]
 fn ask_to_join_boxed<'a>(
     seed: &'a str,
-    key: Option<ClusterKey>,
+    security: Security,
     advertise_address: &'a str,
     voter: bool,
     deadline: Duration,
@@ -538,15 +578,15 @@ fn ask_to_join_boxed<'a>(
     Box::pin(async move {
         let request = ForwardRequest::Join { address: advertise_address.to_owned(), voter };
         let until = Instant::now() + deadline;
-        let own = Credentials { cluster: ClusterId::NONE, key };
+        let own = Endpoint { cluster: ClusterId::NONE, security };
         // Connect first to get a precise error. The forwarder only reports that there was no response.
-        if let Err(error) = codec::connect(seed, own, Service::Forward, CONNECT_DEADLINE).await {
+        if let Err(error) = codec::dial(seed, &own, Service::Forward, CONNECT_DEADLINE).await {
             return Err(JoinError::Unreachable {
                 seed: seed.to_owned(),
                 reason: error.to_string(),
             });
         }
-        let response = Forwarder::default().call(own, seed, &request, until).await;
+        let response = Forwarder::default().call(&own, seed, &request, until).await;
         match response {
             Ok(ForwardResponse::Joined(joined)) => Ok(joined),
             Ok(other) => Err(JoinError::Failed(unexpected(&other))),

@@ -11,7 +11,7 @@ use openraft::storage::RaftLogStorage;
 use openraft::{Config, SnapshotPolicy};
 use tokio::sync::watch;
 
-use crate::codec::Credentials;
+use crate::codec::{Endpoint, Security};
 use crate::error::OpenError;
 use crate::node::leadership::watch_leadership;
 use crate::node::proposals::run_batcher;
@@ -40,7 +40,7 @@ use crate::types::{MemberNode, TypeConfig};
 /// The id of the node that creates a cluster. Log entries allocate all other ids, from 2 up.
 pub(crate) const FIRST_NODE_ID: u64 = 1;
 
-pub(crate) async fn open(options: Options) -> Result<Node, OpenError> {
+pub(crate) async fn open(options: Options, security: Security) -> Result<Node, OpenError> {
     let (dir, start) = (options.dir.clone(), options.start);
     let identity = blocking(move || open_identity(&dir, start)).await?;
     let storage = identity.storage().clone();
@@ -64,15 +64,15 @@ pub(crate) async fn open(options: Options) -> Result<Node, OpenError> {
 
     let (id, cluster) = (identity.node(), identity.cluster());
     let peers = Arc::new(Peers::open(&identity).map_err(|error| refused(&error))?);
-    let credentials = Credentials { cluster, key: options.cluster_key };
-    let network = Network::new(credentials, Arc::clone(&replica), Arc::clone(&peers));
+    let endpoint = Endpoint { cluster, security };
+    let network = Network::new(endpoint.clone(), Arc::clone(&replica), Arc::clone(&peers));
     let raft = start_raft(&options, id, log.clone(), network).await?;
     if id == FIRST_NODE_ID {
         bootstrap_cluster(&raft, &options.advertise_address).await?;
     }
     let election_max = options.timing.election_max;
     let bundles = BundleStore::new(&options.dir);
-    let inner = Inner::new((id, credentials), election_max, raft, replica, peers, log, bundles);
+    let inner = Inner::new((id, endpoint), election_max, raft, replica, peers, log, bundles);
     let inner = Arc::new(inner);
     start_tasks(&inner, &options);
     tracing::info!(node = id, %cluster, dir = %options.dir.display(), "node opened");
@@ -122,7 +122,7 @@ async fn start_raft(
     network: Network,
 ) -> Result<Raft, OpenError> {
     let raft_error = |error: &dyn std::error::Error| OpenError::Raft(error.to_string());
-    let config = config(options, network.credentials.cluster).validate();
+    let config = config(options, network.endpoint.cluster).validate();
     let config = config.map_err(|error| raft_error(&error))?;
     let machine = StateMachine(Arc::clone(&network.replica));
     let raft = Raft::new(id, Arc::new(config), network, log, machine).await;

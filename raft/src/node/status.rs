@@ -111,7 +111,7 @@ impl Inner {
         });
         Status {
             node: self.id,
-            cluster: self.credentials.cluster,
+            cluster: self.endpoint.cluster,
             term: metrics.current_term,
             leader: metrics.current_leader,
             leads,

@@ -160,7 +160,7 @@ impl Inner {
     /// Uses a new connection, so that the result describes the process that runs there now.
     async fn probe(&self, id: u64, address: &str) -> Option<Release> {
         let client =
-            RpcClient::open(address, self.credentials, Service::Forward, PROBE_DEADLINE).await;
+            RpcClient::open(address, &self.endpoint, Service::Forward, PROBE_DEADLINE).await;
         let client = client.ok()?;
         if client.format() == FormatVersion::V1 {
             return Some(Release::first());

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::task::JoinSet;
 
-use crate::codec::{Credentials, Service};
+use crate::codec::{Endpoint, Service};
 use crate::platform;
 use crate::replica::state_machine::Replica;
 use crate::store::peers::Peers;
@@ -55,12 +55,12 @@ impl PeerConnection {
             return Ok(client.clone());
         }
         if self.opening.is_empty() {
-            let Network { credentials, peers, replica, .. } = network.clone();
+            let Network { endpoint, peers, replica, .. } = network.clone();
             let (id, address) = to;
             // The peer's address may have changed since this client was created.
             let address = replica.address_of(id).unwrap_or_else(|| address.to_owned());
             self.opening.spawn(platform::task(async move {
-                connect(credentials, &peers, &replica, id, &address).await
+                connect(&endpoint, &peers, &replica, id, &address).await
             }));
         }
         let opened = self.opening.join_next().await.expect("one was spawned");
@@ -72,7 +72,7 @@ impl PeerConnection {
 /// Connects to a peer and exchanges greetings. On success, each node has verified the other's
 /// identity and that the other has lost no acknowledged data.
 pub(crate) async fn connect(
-    own: Credentials,
+    own: &Endpoint,
     peers: &Arc<Peers>,
     replica: &Replica,
     node: u64,

@@ -23,7 +23,7 @@ use openraft::raft::{
 };
 use tokio::sync::{Mutex as AsyncMutex, mpsc};
 
-use crate::codec::Credentials;
+use crate::codec::Endpoint;
 use crate::platform;
 use crate::replica::state_machine::Replica;
 use crate::store::peers::Peers;
@@ -57,7 +57,7 @@ const SECTIONS_AHEAD: usize = 4;
 /// The client factory for openraft.
 #[derive(Clone, Debug)]
 pub(crate) struct Network {
-    pub(crate) credentials: Credentials,
+    pub(crate) endpoint: Endpoint,
     pub(crate) replica: Arc<Replica>,
     pub(super) peers: Arc<Peers>,
     acknowledged: Arc<Acknowledged>,
@@ -66,9 +66,9 @@ pub(crate) struct Network {
 }
 
 impl Network {
-    pub(crate) fn new(credentials: Credentials, replica: Arc<Replica>, peers: Arc<Peers>) -> Self {
+    pub(crate) fn new(endpoint: Endpoint, replica: Arc<Replica>, peers: Arc<Peers>) -> Self {
         Self {
-            credentials,
+            endpoint,
             replica,
             peers,
             acknowledged: Arc::default(),

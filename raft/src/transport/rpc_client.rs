@@ -16,7 +16,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
-use crate::codec::{self, Credentials, FrameError, FrameReader, FrameWriter, Service};
+use crate::codec::{self, Endpoint, FrameError, FrameReader, FrameWriter, Service};
 use crate::platform;
 
 /// How many pings are sent per timeout period while a peer is monitored.
@@ -77,11 +77,11 @@ impl RpcClient {
     /// Connects to a node.
     pub(crate) async fn open(
         address: &str,
-        credentials: Credentials,
+        endpoint: &Endpoint,
         service: Service,
         deadline: Duration,
     ) -> Result<Self, FrameError> {
-        let connection = codec::connect(address, credentials, service, deadline).await?;
+        let connection = codec::dial(address, endpoint, service, deadline).await?;
         let format = connection.format();
         let (reader, writer) = connection.split();
         let (frames, queued) = mpsc::channel(FRAMES_QUEUED_MAX);
@@ -263,7 +263,8 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
         let cluster = ClusterId(1);
-        let open = RpcClient::open(&address, cluster.into(), Service::Raft, TIMEOUT);
+        let own = cluster.into();
+        let open = RpcClient::open(&address, &own, Service::Raft, TIMEOUT);
         let accept = async {
             let (stream, _) = listener.accept().await.unwrap();
             codec::accept(stream, cluster, TIMEOUT).await.unwrap().0

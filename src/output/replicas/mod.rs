@@ -22,7 +22,7 @@ use std::time::Duration;
 
 use quorate_api::backend::{Chunk, Read};
 use quorate_model::{Attempt, BundleId, Dispatch, RunId, TaskId, WorkerId};
-use quorate_raft::codec::{self, Connection, Credentials, FrameError, Service};
+use quorate_raft::codec::{self, Connection, Endpoint, FrameError, Service};
 use quorate_raft::{DiskPressure, DiskUsage, platform};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -135,8 +135,8 @@ pub(crate) type FileConnection = Connection<Box<dyn platform::Stream>>;
 /// # Errors
 ///
 /// Fails if the connection times out or is refused.
-pub(crate) async fn connect(address: &str, own: Credentials) -> Result<FileConnection, FrameError> {
-    codec::connect(address, own, Service::Files, CONNECT_MAX).await
+pub(crate) async fn connect(address: &str, own: &Endpoint) -> Result<FileConnection, FrameError> {
+    codec::dial(address, own, Service::Files, CONNECT_MAX).await
 }
 
 /// Sends a request and waits up to `timeout` for the response.

@@ -112,7 +112,7 @@ impl NodeBackend {
         request: &FileRequest,
         timeout: Duration,
     ) -> Result<T, FrameError> {
-        let mut connection = replicas::connect(address, self.node.credentials()).await?;
+        let mut connection = replicas::connect(address, self.node.endpoint()).await?;
         replicas::ask(&mut connection, request, timeout).await
     }
 

@@ -160,8 +160,7 @@ impl NodeBackend {
         let mut answers: FuturesUnordered<_> = others
             .map(|other| async move {
                 let answer = async {
-                    let mut peer =
-                        replicas::connect(&other.address, self.node.credentials()).await?;
+                    let mut peer = replicas::connect(&other.address, self.node.endpoint()).await?;
                     let part = ask_copy(&mut peer, artifact, offset).await?;
                     Ok::<_, FrameError>(part.map(|part| (Source::PeerCopy(Box::new(peer)), part)))
                 };

@@ -227,7 +227,7 @@ impl Bundles {
     }
 
     async fn connect(&self, peer: &Member) -> Result<FileConnection, FrameError> {
-        replicas::connect(&peer.address, self.node.credentials()).await
+        replicas::connect(&peer.address, self.node.endpoint()).await
     }
 }
 

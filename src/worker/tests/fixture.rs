@@ -120,7 +120,7 @@ impl Servers for Lines {
 
     async fn files(&self, _address: &str) -> io::Result<replicas::FileConnection> {
         let address = self.1.as_ref().ok_or(io::ErrorKind::ConnectionRefused)?;
-        replicas::connect(address, ClusterId::NONE.into()).await.map_err(io::Error::other)
+        replicas::connect(address, &ClusterId::NONE.into()).await.map_err(io::Error::other)
     }
 }
 

@@ -52,7 +52,7 @@ impl Inner {
         for peer in self.peer_addresses() {
             let until = Instant::now() + DEADLINE;
             result =
-                Forwarder::default().call(self.credentials, &peer, &request, until).await.map(drop);
+                Forwarder::default().call(&self.endpoint, &peer, &request, until).await.map(drop);
             if result.is_ok() {
                 break;
             }

@@ -44,9 +44,8 @@ impl Inner {
 
     async fn fetch_clock(&self, address: &str) -> Option<ClockReading> {
         let until = Instant::now() + REQUEST_TIMEOUT;
-        let response = Forwarder::default()
-            .call(self.credentials, address, &ForwardRequest::Clock, until)
-            .await;
+        let response =
+            Forwarder::default().call(&self.endpoint, address, &ForwardRequest::Clock, until).await;
         if let Ok(ForwardResponse::Clock(reading)) = response { Some(reading) } else { None }
     }
 }

@@ -112,7 +112,7 @@ impl Inner {
         for (voter, address) in others {
             let until = Instant::now() + REQUEST_TIMEOUT;
             let response = Forwarder::default()
-                .call(self.credentials, &address, &ForwardRequest::Room, until)
+                .call(&self.endpoint, &address, &ForwardRequest::Room, until)
                 .await;
             if let Err(error) = response {
                 tracing::debug!(voter, %error, "voter cannot take over leadership");

@@ -77,7 +77,7 @@ async fn repair_from(inner: &Inner, peer: &str) -> Result<(), RepairError> {
     loop {
         let request = ForwardRequest::History { after, applied };
         let until = Instant::now() + PAGE_DEADLINE;
-        let response = forwarder.call(inner.credentials, peer, &request, until).await?;
+        let response = forwarder.call(&inner.endpoint, peer, &request, until).await?;
         has_gaps |= matches!(response, ForwardResponse::Remains(_));
         let (ForwardResponse::Records(records) | ForwardResponse::Remains(records)) = response
         else {

@@ -16,8 +16,8 @@ pub(crate) async fn report_watermark(node: Weak<Inner>) {
         tokio::time::sleep(REMIND_EVERY).await;
         let Some(inner) = node.upgrade() else { return };
         for (voter, address) in inner.voters_by_progress() {
-            let Inner { credentials, peers, replica, .. } = &*inner;
-            if let Err(reason) = connect(*credentials, peers, replica, voter, &address).await {
+            let Inner { endpoint, peers, replica, .. } = &*inner;
+            if let Err(reason) = connect(endpoint, peers, replica, voter, &address).await {
                 tracing::debug!(
                     voter,
                     reason,

@@ -7,6 +7,7 @@ use quorate_api::client::{Client, Error};
 use quorate_api::page::Page;
 use quorate_api::view::{ClusterView, MemberView, SecretKeyView, UpgradeView};
 
+use super::cluster_keys::{self, KeyVerb};
 use super::health;
 use super::upgrade::{self, UpgradeVerb};
 use crate::cli::render::output::{
@@ -41,6 +42,9 @@ pub(crate) enum ClusterVerb {
     /// Show, hold or finalize a rolling upgrade
     #[command(subcommand)]
     Upgrade(UpgradeVerb),
+    /// Create, rotate and check the cluster key
+    #[command(subcommand)]
+    Key(KeyVerb),
 }
 
 /// Arguments of `quorate cluster add`.
@@ -93,6 +97,9 @@ enum LeaderVerb {
 ///
 /// If the cluster is unreachable or rejects the request.
 pub(crate) async fn cluster(global: &Global, verb: ClusterVerb) -> anyhow::Result<Exit> {
+    if let ClusterVerb::Key(verb) = verb {
+        return cluster_keys::run(verb).await;
+    }
     let client = connect::client(global).await?;
     let mut out = stdout();
     match verb {
@@ -114,6 +121,7 @@ pub(crate) async fn cluster(global: &Global, verb: ClusterVerb) -> anyhow::Resul
         }
         ClusterVerb::Health(args) => return health::health(global, &args).await,
         ClusterVerb::Upgrade(verb) => upgrade::run(&mut out, global, &client, verb).await?,
+        ClusterVerb::Key(_) => unreachable!("handled above, because it needs no client"),
         ClusterVerb::Debug => return health::debug(global).await,
         ClusterVerb::Promote(args) => {
             client.promote_member(args.node).await?;

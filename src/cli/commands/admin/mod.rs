@@ -5,6 +5,7 @@ pub(crate) mod at;
 pub(crate) mod audit;
 pub(crate) mod channel;
 pub(crate) mod cluster;
+pub(crate) mod cluster_keys;
 pub(crate) mod config;
 pub(crate) mod doctor;
 pub(crate) mod health;

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use quorate_model::Containment;
 use quorate_raft::ClusterId;
-use quorate_raft::codec::Credentials;
+use quorate_raft::codec::{Endpoint, Security};
 
 use super::worker;
 use crate::cli::render::stdio::{eprint_line, stdout};
@@ -62,9 +62,22 @@ pub(crate) struct ServerArgs {
     /// Disable authentication; anyone who can reach this node has full access
     #[arg(long)]
     no_tokens: bool,
-    /// Allow a non-loopback listen address; traffic is not encrypted, so use a trusted network
+    /// Allow unencrypted traffic on a non-loopback listen address; use only on a trusted network
     #[arg(long)]
     insecure: bool,
+    /// Require TLS on a loopback listen address too, as on any other address
+    #[arg(long)]
+    tls: bool,
+    /// Certificate chain for HTTPS, in PEM, instead of one from the cluster CA; reloaded when it
+    /// changes
+    #[arg(long, value_name = "FILE")]
+    tls_cert: Option<PathBuf>,
+    /// Private key of --tls-cert
+    #[arg(long, value_name = "FILE")]
+    tls_key: Option<PathBuf>,
+    /// Extra host name or IP address for this node's certificate (repeatable)
+    #[arg(long = "tls-name", value_name = "NAME", value_delimiter = ',')]
+    tls_names: Vec<String>,
     /// Join as a non-voting replica; `quorate cluster promote` makes it a voter
     #[arg(long)]
     learner: bool,
@@ -199,6 +212,10 @@ impl From<ServerArgs> for Overrides {
             bundle_max_size: None,
             tokens: args.no_tokens.then_some(false),
             insecure: args.insecure.then_some(true),
+            tls: args.tls.then_some(true),
+            tls_cert: args.tls_cert,
+            tls_key: args.tls_key,
+            tls_names: (!args.tls_names.is_empty()).then_some(args.tls_names),
             learner: args.learner.then_some(true),
             worker: args.no_worker.then_some(false),
             lease: args.lease,
@@ -262,6 +279,16 @@ fn not_started(error: StartError) -> anyhow::Error {
     error.into()
 }
 
+/// Reads a worker's cluster keys, and reloads them when the file changes.
+fn worker_endpoint(key_file: Option<PathBuf>) -> anyhow::Result<Endpoint> {
+    let keys = key_file.as_deref().map(cluster_key::read).transpose()?;
+    let security = Security::lenient(keys.unwrap_or_default());
+    if let Some(file) = key_file {
+        tokio::spawn(cluster_key::follow(file, None, security.clone()));
+    }
+    Ok(Endpoint { cluster: ClusterId::NONE, security })
+}
+
 /// Runs a worker until it receives a stop signal.
 ///
 /// # Errors
@@ -277,9 +304,7 @@ pub(crate) async fn worker(global: &Global, args: WorkerArgs) -> anyhow::Result<
     let profile = discovery::profile(name.as_deref(), &labels, slots, resources)?;
     let servers = if args.server.is_empty() { connect::addresses(global)? } else { args.server };
     let servers = servers.iter().map(|server| connect::host_and_port(server)).collect();
-    let key = args.cluster_key.as_deref().map(cluster_key::read).transpose()?;
-    let own = Credentials { cluster: ClusterId::NONE, key };
-    let servers = Arc::new(SeedServers::new(servers, own));
+    let servers = Arc::new(SeedServers::secured(servers, worker_endpoint(args.cluster_key)?));
     let mut stops = Stops::new()?;
     let mut options = WorkerOptions::new(args.data, profile, servers);
     options.keeper.containment = containment.unwrap_or(options.keeper.containment);
