@@ -121,6 +121,8 @@ fn classify(rejection: &Rejection) -> (Code, Option<RunId>) {
         Rejection::NoSuchPool { .. } => (Code::NoSuchPool, None),
         Rejection::NoSuchToken { .. } => (Code::NoSuchToken, None),
         Rejection::TokenExists { .. } => (Code::TokenExists, None),
+        Rejection::NoSuchWorkerCredential { .. } => (Code::NoSuchCredential, None),
+        Rejection::WorkerCredentialExists { .. } => (Code::CredentialExists, None),
         Rejection::PoolInUse { .. } => (Code::PoolInUse, None),
         Rejection::OtherKey { .. } => (Code::NoKey, None),
         Rejection::SettingInUse { .. } => (Code::SettingInUse, None),
@@ -157,6 +159,8 @@ fn classify(rejection: &Rejection) -> (Code, Option<RunId>) {
         | Rejection::NoFreeSlot { .. }
         | Rejection::TooManySettings { .. }
         | Rejection::TooManyTokens
+        | Rejection::TooManyWorkerCredentials { .. }
+        | Rejection::LabelNotAllowed { .. }
         | Rejection::TooManyBundles { .. }
         | Rejection::SecretsChanged
         | Rejection::Ineligible { .. }

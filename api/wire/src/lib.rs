@@ -2,6 +2,7 @@
 //!
 //! - [`request`] and [`view`] hold the request and response bodies, and [`error`] the error codes.
 //! - [`header`], [`page`], [`time`], [`token`] and [`encoding`] define the smaller formats.
+//! - [`worker_credential`] defines the credential of a worker, and its proofs.
 //! - [`bundle`] packs and unpacks the project files of a workflow.
 //! - [`graph`] and [`diff`] render views, so that the CLI and the console show the same result.
 //! - With the `schema` feature, which only tests enable, the bodies implement `JsonSchema`.
@@ -26,3 +27,4 @@ pub mod stored_text;
 pub mod time;
 pub mod token;
 pub mod view;
+pub mod worker_credential;

@@ -20,17 +20,26 @@ const CHECK_DIGITS: usize = 8;
 /// If the system random number generator fails.
 #[must_use]
 pub fn mint() -> String {
+    mint_with(PREFIX)
+}
+
+/// Generates a secret in the token format, with another prefix.
+pub(crate) fn mint_with(prefix: &str) -> String {
     let mut random = [0; RANDOM_BYTES];
     getrandom::fill(&mut random).expect("the system random number generator works");
-    let text = format!("{PREFIX}{}", hex::encode(random));
+    let text = format!("{prefix}{}", hex::encode(random));
     let check = check(&text);
     text + &check
 }
 
 /// Whether `text` has the token prefix and a valid checksum.
 pub fn is_well_formed(text: &str) -> bool {
+    is_well_formed_with(PREFIX, text)
+}
+
+pub(crate) fn is_well_formed_with(prefix: &str, text: &str) -> bool {
     let parts = text.len().checked_sub(CHECK_DIGITS).and_then(|at| text.split_at_checked(at));
-    parts.is_some_and(|(rest, digits)| rest.starts_with(PREFIX) && check(rest) == digits)
+    parts.is_some_and(|(rest, digits)| rest.starts_with(prefix) && check(rest) == digits)
 }
 
 fn check(text: &str) -> String {

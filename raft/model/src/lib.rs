@@ -108,3 +108,6 @@ pub use types::wait::{DEPENDENCY_WINDOWS_MAX, DependencyWindow, ObservedRun, Pro
 pub use types::worker::{
     Containment, Drain, LeaseEnd, Quarantine, Registration, Worker, WorkerStatus,
 };
+pub use types::worker_credential::{
+    CredentialId, CredentialVerifier, WORKER_CREDENTIALS_MAX, WorkerCredential,
+};

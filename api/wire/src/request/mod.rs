@@ -8,6 +8,7 @@
 mod admin;
 mod run;
 mod task;
+mod worker_credential;
 
 use std::time::Duration;
 
@@ -25,6 +26,7 @@ pub use run::{
 };
 use serde::de::Error as _;
 pub use task::{ApprovalInputs, ApprovalResponse, TaskActionRequest, TaskOutputs};
+pub use worker_credential::CreateWorkerCredentialRequest;
 
 /// Maximum wait time of a blocking query, as in Nomad.
 pub const WAIT_MAX: Duration = Duration::from_secs(300);

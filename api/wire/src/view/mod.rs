@@ -31,6 +31,7 @@ mod trigger;
 mod upgrade;
 mod wait;
 mod worker;
+mod worker_credential;
 mod workflow;
 mod workspace;
 
@@ -70,6 +71,7 @@ pub use trigger::{EventView, IgnoredEvent, TriggerView};
 pub use upgrade::{MemberVersionView, UpgradeView};
 pub use wait::PollView;
 pub use worker::{DrainView, QuarantineView, WorkerAccepted, WorkerState, WorkerView};
+pub use worker_credential::{NewWorkerCredential, WorkerCredentialView};
 pub use workflow::{
     ConcurrencyView, ForEachView, ParamView, Put, RetryView, TaskDefinitionView, ValidationResult,
     VersionSummary, WorkflowAccepted, WorkflowSummary, WorkflowView,

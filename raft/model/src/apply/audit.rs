@@ -52,6 +52,8 @@ impl Command {
             Self::RewrapSecrets(rewrap) => AuditAction::new("rotate", "secret-key", &rewrap.key),
             Self::CreateToken(create) => AuditAction::new("create", "token", &create.name),
             Self::RevokeToken(revoke) => AuditAction::new("revoke", "token", &revoke.name),
+            Self::CreateWorkerCredential(create) => credential_action("create", &create.name),
+            Self::RevokeWorkerCredential(revoke) => credential_action("revoke", &revoke.name),
             Self::UpgradeCluster(upgrade) => AuditAction::new("upgrade", "cluster", &upgrade.to),
             Self::PutBundle(put) => AuditAction::new("upload", "bundle", &put.id),
             Self::NoteDeed(note) => note.gist.clone(),
@@ -60,6 +62,7 @@ impl Command {
             | Self::FailTask(_)
             | Self::ReportTask(_)
             | Self::RegisterWorker(_)
+            | Self::RegisterWithCredential(_)
             | Self::EndLease(_)
             | Self::AdvanceClock(_)
             | Self::PruneHistory(_)
@@ -87,6 +90,10 @@ impl Command {
             | Self::PreemptTask(_) => return None,
         })
     }
+}
+
+fn credential_action(verb: &str, name: &Name) -> AuditAction {
+    AuditAction::new(verb, "worker-credential", name)
 }
 
 fn start_action(start: &StartRun) -> AuditAction {

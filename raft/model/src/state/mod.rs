@@ -51,6 +51,7 @@ use crate::types::timer::Timer;
 use crate::types::token::Token;
 use crate::types::trigger::TriggerName;
 use crate::types::worker::Worker;
+use crate::types::worker_credential::WorkerCredential;
 use crate::types::workflow::{Definition, DefinitionId, Graph, TaskDefinition, Workflow};
 
 /// The replicated state of a cluster.
@@ -121,6 +122,8 @@ pub struct State {
     /// The schedules that newer versions removed, by workflow, oldest first.
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     pub(crate) removed_schedules: Since<2, BTreeMap<Name, Vec<RemovedSchedule>>>,
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub(crate) worker_credentials: Since<2, BTreeMap<Name, WorkerCredential>>,
 }
 
 /// A definition, shared by the versions and runs that use it.
@@ -222,6 +225,12 @@ impl State {
     #[must_use]
     pub fn workers(&self) -> &BTreeMap<WorkerId, Worker> {
         &self.workers
+    }
+
+    /// Returns the worker credentials by name.
+    #[must_use]
+    pub fn worker_credentials(&self) -> &BTreeMap<Name, WorkerCredential> {
+        &self.worker_credentials
     }
 
     /// Returns the pools by name.

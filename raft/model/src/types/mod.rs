@@ -38,4 +38,5 @@ pub(crate) mod trigger;
 pub(crate) mod version_tag;
 pub(crate) mod wait;
 pub(crate) mod worker;
+pub(crate) mod worker_credential;
 pub(crate) mod workflow;

@@ -521,6 +521,39 @@ pub enum Rejection {
         #[serde(serialize_with = "crate::format::since::<2, _, _>")]
         bundles_max: u64,
     },
+    /// A worker credential with this name already exists.
+    #[error("worker credential {credential} already exists; revoke it or choose another name")]
+    WorkerCredentialExists {
+        /// The credential name.
+        #[serde(serialize_with = "crate::format::since::<2, _, _>")]
+        credential: Name,
+    },
+    /// The worker credential does not exist, or was revoked.
+    #[error("worker credential {credential} not found")]
+    NoSuchWorkerCredential {
+        /// The credential name.
+        #[serde(serialize_with = "crate::format::since::<2, _, _>")]
+        credential: Name,
+    },
+    /// The limit on worker credentials is reached.
+    #[error("too many worker credentials (limit {credentials_max}); revoke an unused one")]
+    TooManyWorkerCredentials {
+        /// The limit.
+        #[serde(serialize_with = "crate::format::since::<2, _, _>")]
+        credentials_max: u64,
+    },
+    /// A worker registered with a label that its credential does not allow.
+    #[error(
+        "worker credential {credential} does not allow the worker's label {label}; start the \
+         worker with the labels that `quorate worker credential ls` shows"
+    )]
+    LabelNotAllowed {
+        /// The credential name.
+        #[serde(serialize_with = "crate::format::since::<2, _, _>")]
+        credential: Name,
+        /// The key of the label.
+        label: Name,
+    },
 }
 
 impl Rejection {

@@ -5,6 +5,7 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
+use crate::format::Since;
 use crate::types::id::{DurationMs, Epoch, Name, TaskId, UnixMs, WorkerId};
 use crate::types::task::LogStamp;
 use crate::types::workflow::Resources;
@@ -52,6 +53,9 @@ pub struct Worker {
     pub quarantine: Option<Quarantine>,
     /// The last change to the worker, not counting task assignments.
     pub changed: LogStamp,
+    /// The worker credential of the latest registration; `None` for the cluster key.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub credential: Since<2, Option<Name>>,
 }
 
 /// A user's request to assign no more tasks to a worker.

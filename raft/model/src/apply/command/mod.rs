@@ -12,6 +12,7 @@ mod cancel_run;
 mod cancel_worker_shutdown;
 mod complete_external_op;
 mod create_token;
+mod create_worker_credential;
 mod decide_task;
 mod delete_bundles;
 mod delete_pool;
@@ -38,6 +39,7 @@ mod record_audit;
 mod record_clock_drift;
 mod record_delivery;
 mod refuse_event;
+mod register_with_credential;
 mod register_worker;
 mod release_task;
 mod report_task;
@@ -46,6 +48,7 @@ mod resume_run;
 mod resume_schedule;
 mod resume_workflow;
 mod revoke_token;
+mod revoke_worker_credential;
 mod rewrap_secrets;
 mod set_backfill_status;
 mod set_eligibility;
@@ -79,6 +82,7 @@ pub use cancel_run::CancelRun;
 pub use cancel_worker_shutdown::CancelWorkerShutdown;
 pub use complete_external_op::CompleteExternalOp;
 pub use create_token::CreateToken;
+pub use create_worker_credential::CreateWorkerCredential;
 pub use decide_task::DecideTask;
 pub use delete_bundles::DeleteBundles;
 pub use delete_pool::DeletePool;
@@ -105,6 +109,7 @@ pub use record_audit::RecordAudit;
 pub use record_clock_drift::RecordClockDrift;
 pub use record_delivery::RecordDelivery;
 pub use refuse_event::RefuseEvent;
+pub use register_with_credential::RegisterWithCredential;
 pub use register_worker::RegisterWorker;
 pub use release_task::ReleaseTask;
 pub use report_task::ReportTask;
@@ -113,6 +118,7 @@ pub use resume_run::ResumeRun;
 pub use resume_schedule::ResumeSchedule;
 pub use resume_workflow::ResumeWorkflow;
 pub use revoke_token::RevokeToken;
+pub use revoke_worker_credential::RevokeWorkerCredential;
 pub use rewrap_secrets::RewrapSecrets;
 pub use set_backfill_status::SetBackfillStatus;
 pub use set_eligibility::SetEligibility;
@@ -250,6 +256,15 @@ pub enum Command {
     /// See [`DropMessage`].
     #[serde(serialize_with = "crate::format::since::<2, _, _>")]
     DropMessage(DropMessage),
+    /// See [`CreateWorkerCredential`].
+    #[serde(serialize_with = "crate::format::since::<2, _, _>")]
+    CreateWorkerCredential(CreateWorkerCredential),
+    /// See [`RevokeWorkerCredential`].
+    #[serde(serialize_with = "crate::format::since::<2, _, _>")]
+    RevokeWorkerCredential(RevokeWorkerCredential),
+    /// See [`RegisterWithCredential`].
+    #[serde(serialize_with = "crate::format::since::<2, _, _>")]
+    RegisterWithCredential(RegisterWithCredential),
 }
 
 /// Maximum size of a stored reason in bytes. Reasons are human-readable and stay in memory with
@@ -293,9 +308,12 @@ impl Command {
                 | Self::CreateToken(_)
                 | Self::RevokeToken(_)
                 | Self::NoteTokenUse(_)
+                | Self::CreateWorkerCredential(_)
+                | Self::RevokeWorkerCredential(_)
         )
     }
 
+    #[expect(clippy::too_many_lines, reason = "one line per command")]
     fn dispatch(self, state: &mut State, output: &mut Output) -> Result<Reply, Rejection> {
         match self {
             Self::PutWorkflow(c) => c.apply(state, output),
@@ -355,6 +373,9 @@ impl Command {
             Self::PutBundle(c) => c.apply(state),
             Self::DeleteBundles(c) => c.apply(state),
             Self::DropMessage(c) => c.apply(state),
+            Self::CreateWorkerCredential(c) => c.apply(state),
+            Self::RevokeWorkerCredential(c) => c.apply(state),
+            Self::RegisterWithCredential(c) => c.apply(state, output),
         }
     }
 }

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::apply::output::Output;
 use crate::apply::{alert, attempt};
+use crate::format::Since;
 use crate::state::State;
 use crate::types::alert::{AlertKind, Subject};
 use crate::types::effect::Event;
@@ -81,6 +82,7 @@ impl RegisterWorker {
         let new = Worker {
             name, labels, slots, resources, taken, containment, lease, epoch, registered, status,
             running, drain, leaving: None, quarantine, changed: registered,
+            credential: Since(None),
         };
         state.workers.insert(worker, new);
         output.events.push(Event::Worker(worker));

@@ -39,6 +39,8 @@
 //! set channel NAME [when=KIND,...] [pace=MS] · unset channel NAME
 //! raise KIND NODE [DETAIL] · deliver CHANNEL [FAILURE] [message=N]
 //! token NAME ROLE [PATTERN]... [expires=MS] [text=TEXT] [patterns=N] · revoke NAME · use NAME
+//! credential NAME [text=TEXT] [group=GROUP] · uncredential NAME      worker credentials
+//! admit NAME [text=TEXT] ...               like register, with that credential
 //! note VERB KIND ID                        appends an audit record
 //! begin VERB KIND ID claim=N · end KEY claim=N [node=N | members=REASON | channel=REASON]
 //!                                          claims and completes an operation outside the log
@@ -82,6 +84,7 @@
 
 mod alert;
 mod answer;
+mod credential;
 mod matrix;
 mod names;
 mod operator;

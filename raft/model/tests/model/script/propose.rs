@@ -27,7 +27,7 @@ use serde_json::json;
 use super::answer::{answer_line, consequences};
 use super::operator::{amend, delete_run, eligibility, prune, set_pool, upgrade};
 use super::schedule::{refuse_event, steer};
-use super::{Outcome, Script, alert, names, project, setting, token};
+use super::{Outcome, Script, alert, credential, names, project, setting, token};
 use crate::{notation, schedule_notation};
 
 pub(super) type Args<'a> = ArgumentConsumer<'a>;
@@ -179,6 +179,9 @@ impl Script {
             "token" => Command::CreateToken(token::create(args)?),
             "revoke" => Command::RevokeToken(RevokeToken { name: next(args, "name")? }),
             "use" => Command::NoteTokenUse(NoteTokenUse { name: next(args, "name")? }),
+            "credential" => Command::CreateWorkerCredential(credential::create(args)?),
+            "uncredential" => Command::RevokeWorkerCredential(credential::revoke(args)?),
+            "admit" => Command::RegisterWithCredential(self.admit(args)?),
             "note" => Command::NoteDeed(token::note(args)?),
             "begin" => Command::BeginDeed(token::begin(args)?),
             "end" => Command::EndDeed(token::end(args)?),

@@ -1,0 +1,19 @@
+//! The request body for worker credentials.
+
+use std::collections::BTreeMap;
+
+use quorate_model::Name;
+use serde::{Deserialize, Serialize};
+
+/// A request to create a worker credential.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct CreateWorkerCredentialRequest {
+    /// Unique name of the credential.
+    #[cfg_attr(feature = "schema", schemars(with = "crate::schema::Name"))]
+    pub name: Name,
+    /// The only labels that its workers may have. Empty means that any label is allowed.
+    #[serde(default)]
+    #[cfg_attr(feature = "schema", schemars(with = "BTreeMap<String, String>"))]
+    pub labels: BTreeMap<Name, String>,
+}
