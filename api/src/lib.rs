@@ -33,9 +33,11 @@ pub use quorate_wire::header::{
     REPLAYED, REQUEST_ID,
 };
 pub use quorate_wire::request::{WAIT_DEFAULT, WAIT_MAX};
+pub use quorate_wire::worker_credential;
 pub use quorate_wire::{bundle, diff, encoding, error, graph, page, request, time, token, view};
 pub use server::auth_mode::AuthMode;
 pub use server::context::{STREAMS_MAX, WAITS_MAX};
+pub use server::encryption::{Encrypted, NodeTls};
 pub use server::feed::EVENTS_KEPT_MAX;
 pub use server::inflight::PATIENCE;
 pub use server::parameter::{PARAMETERS, Parameter};
@@ -51,10 +53,26 @@ use server::context::AppState;
 use server::middleware::{compression, forward};
 use server::response;
 
+/// Optional settings of the router.
+#[derive(Clone, Debug, Default)]
+pub struct RouterOptions {
+    /// How to reach the other nodes over TLS. Without it, requests to them use plain HTTP.
+    pub node_tls: Option<NodeTls>,
+}
+
 /// Builds the router for the API and the console. Must be called within a Tokio runtime, because it
 /// spawns a task that follows the backend's events until the backend is dropped.
 pub fn router(backend: Arc<dyn Backend>, auth_mode: AuthMode) -> Router {
-    let app = Arc::new(AppState::new(backend, auth_mode));
+    router_with(backend, auth_mode, RouterOptions::default())
+}
+
+/// Like [`router`], with optional settings.
+pub fn router_with(
+    backend: Arc<dyn Backend>,
+    auth_mode: AuthMode,
+    options: RouterOptions,
+) -> Router {
+    let app = Arc::new(AppState::new(backend, auth_mode, options.node_tls));
     let finalize = middleware::from_fn_with_state(Arc::clone(&app), response::finalize);
     let forward = middleware::from_fn_with_state(Arc::clone(&app), forward::forward);
     let api = v1::routes(&app).layer(forward).layer(finalize).with_state(Arc::clone(&app));

@@ -17,7 +17,7 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
 use quorate_api::error::{PROBLEM_JSON, Problem};
 use quorate_raft::Node;
-use quorate_raft::codec::{self, Accepted, Connection, FrameError, Hello, Service};
+use quorate_raft::codec::{self, Accepted, Connection, FrameError, Hello, Service, Unverified};
 use quorate_raft::platform::Stream;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::Interest;
@@ -31,6 +31,7 @@ use tower::ServiceExt as _;
 use tracing::{debug, warn};
 
 use super::backend::NodeBackend;
+use super::credential;
 use super::leader::Sessions;
 use crate::protocol::link;
 
@@ -156,9 +157,7 @@ impl Acceptor {
             let (own, version) = (self.node.endpoint(), self.node.cluster_version());
             return match codec::accept_tls(start, own, version, FIRST_BYTES_MAX).await? {
                 Accepted::Member(connection, hello) => self.serve_member(connection, hello).await,
-                Accepted::Unverified(_) => {
-                    Err(FrameError::Refused("the caller has no cluster key".to_owned()))
-                }
+                Accepted::Unverified(connection) => self.serve_credential(connection).await,
             };
         }
         let Some(config) = self.https_config() else {
@@ -203,6 +202,23 @@ impl Acceptor {
         let (connection, hello) =
             codec::accept_plain(stream, own, version, FIRST_BYTES_MAX).await?;
         self.serve_member(connection, hello).await
+    }
+
+    /// Serves a worker that has a worker credential.
+    async fn serve_credential(&self, connection: Unverified) -> Result<(), FrameError> {
+        let service = connection.hello().service;
+        let (connection, principal) = credential::authenticate(&self.node, connection).await?;
+        match service {
+            Service::Worker => {
+                let link = link::from_connection(connection);
+                Arc::clone(&self.sessions).serve_as(link, Some(principal)).await;
+                Ok(())
+            }
+            Service::Files => self.backend.serve_worker_files(connection, principal).await,
+            Service::Raft | Service::Forward => {
+                Err(FrameError::Refused("only nodes may use this service".to_owned()))
+            }
+        }
     }
 
     /// Serves a caller that has the cluster key, or any caller if the cluster has no key.

@@ -8,6 +8,7 @@
 pub(crate) mod acceptor;
 pub(crate) mod backend;
 pub(crate) mod bundles;
+mod credential;
 pub(crate) mod file_triggers;
 pub(crate) mod health_monitor;
 mod inputs;

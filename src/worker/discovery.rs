@@ -46,17 +46,22 @@ impl Servers for SeedServers {
         let connection = codec::dial(address, &self.endpoint, Service::Worker, CONNECT_MAX)
             .await
             .map_err(io::Error::other)?;
-        let link = link::from_connection_with(connection, |message: &mut FromWorker, format| {
-            if let FromWorker::Report { report, .. } = message {
-                fit_report(report, format);
-            }
-        });
-        Ok(Link { to_leader: link.outgoing, from_leader: link.incoming })
+        Ok(session_link(connection))
     }
 
     async fn files(&self, address: &str) -> io::Result<FileConnection> {
         replicas::connect(address, &self.endpoint).await.map_err(io::Error::other)
     }
+}
+
+/// Starts to exchange session messages over an authenticated connection.
+pub(super) fn session_link(connection: FileConnection) -> Link {
+    let link = link::from_connection_with(connection, |message: &mut FromWorker, format| {
+        if let FromWorker::Report { report, .. } = message {
+            fit_report(report, format);
+        }
+    });
+    Link { to_leader: link.outgoing, from_leader: link.incoming }
 }
 
 /// Builds a worker's profile. The name defaults to the hostname, and the default number of slots

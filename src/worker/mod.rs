@@ -19,6 +19,7 @@
 mod agent;
 pub(crate) mod attempt;
 pub(crate) mod capacity;
+pub(crate) mod credential;
 pub(crate) mod discovery;
 mod identity;
 pub(crate) mod keeper;

@@ -25,6 +25,7 @@ use crate::output::replicas::pack::Packer;
 use crate::output::replicas::{
     FileConnection, FileRequest, PROJECT_ANSWER_MAX, Peer, ProjectRequest, ask,
 };
+use crate::protocol::credential::FOREIGN_ATTEMPT;
 
 pub(crate) use durable::DurableCopier;
 
@@ -208,6 +209,11 @@ impl Replicator {
         let place = self.logs.place(task, attempt);
         match others.deliver(task, attempt, place.clone()).await {
             Ok(()) => {}
+            // The run was deleted, or the worker has changed its credential since.
+            Err(ReplicationError::Refused(reason)) if reason == FOREIGN_ATTEMPT => {
+                tracing::debug!(%task, %attempt, reason, "task output is not replicated");
+                return Ok(());
+            }
             Err(ReplicationError::Refused(reason)) => return Err(reason),
             Err(ReplicationError::Unreadable(error)) => {
                 // Missing files were removed by retention.
@@ -311,7 +317,9 @@ impl<'a> PeerSet<'a> {
         let mut refusal = String::new();
         for to in self.ranked(task.run) {
             match self.deliver_to(&to, task, attempt, files.to_vec()).await {
-                Err(ReplicationError::Refused(reason)) => refusal = reason,
+                Err(ReplicationError::Refused(reason)) if reason != FOREIGN_ATTEMPT => {
+                    refusal = reason
+                }
                 settled => return settled,
             }
         }
@@ -367,11 +375,13 @@ impl<'a> PeerSet<'a> {
         let mut line = line.ok_or_else(|| format!("{} is unavailable", to.address))?;
         let timeout = if self.is_durable { PROJECT_ANSWER_MAX } else { ANSWER_MAX };
         let answer = ask::<Result<(), String>>(&mut line, request, timeout).await;
-        answer
-            .map_err(|error| error.to_string())?
-            .map_err(|why| format!("{}: {why}", to.address))?;
-        self.lines.insert(to.node, Some(line));
-        Ok(())
+        match answer.map_err(|error| error.to_string())? {
+            Err(why) if why != FOREIGN_ATTEMPT => Err(format!("{}: {why}", to.address)),
+            answer => {
+                self.lines.insert(to.node, Some(line));
+                answer
+            }
+        }
     }
 }
 
@@ -391,6 +401,9 @@ mod tests {
     use super::*;
     use crate::output::replicas::{self, ReplicaStore};
     use crate::worker::session::Link;
+
+    /// The index of a task whose copies the nodes refuse permanently.
+    const FOREIGN: u32 = 9;
 
     /// Fake nodes that only store copies. Each can be set to reject them.
     #[derive(Default)]
@@ -432,6 +445,9 @@ mod tests {
                     continue;
                 }
                 _ if refuses.load(Ordering::Relaxed) => Err("no room".to_owned()),
+                FileRequest::Keep { task, .. } if task.index == FOREIGN => {
+                    Err(FOREIGN_ATTEMPT.to_owned())
+                }
                 FileRequest::Keep { task, attempt, piece } => {
                     copies.keep(&mut incoming, task, attempt, piece).await
                 }
@@ -540,6 +556,18 @@ mod tests {
         replicator.round().await.unwrap();
         assert_eq!(kept(&nodes, task(1)).await, [None, None, Some("one".to_owned())]);
         assert_eq!(kept(&nodes, task(2)).await, [None, None, Some(String::new())]);
+    }
+
+    #[tokio::test]
+    async fn attempt_of_another_credential_does_not_block_the_queue() {
+        let dir = tempfile::tempdir().unwrap();
+        let nodes = nodes(dir.path(), 2).await;
+        let replicator = replicator(dir.path(), &nodes);
+        end(&replicator, task(FOREIGN), "old");
+        end(&replicator, task(1), "one");
+        replicator.round().await.unwrap();
+        assert_eq!(kept(&nodes, task(FOREIGN)).await, [None, None]);
+        assert_eq!(kept(&nodes, task(1)).await, [None, Some("one".to_owned())]);
     }
 
     #[tokio::test]

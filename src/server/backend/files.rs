@@ -5,13 +5,13 @@ use std::time::Duration;
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use quorate_api::backend::{Backend as _, Chunk, Read, ReadError, StoreError};
-use quorate_model::{AttemptRecord, State, Task, WorkerId};
-use quorate_raft::codec::{Connection, FrameError};
+use quorate_model::{Attempt, AttemptRecord, State, Task, WorkerId};
+use quorate_raft::codec::{Connection, FrameError, FrameWriter};
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use super::NodeBackend;
 use super::project::Transfer;
-use crate::output::replicas::{self, FileRequest, Peer};
+use crate::output::replicas::{self, FileRequest, Incoming, Peer};
 
 /// Extra time allowed for a read through the leader, on top of the read's own wait.
 const READ_MARGIN: Duration = Duration::from_secs(7);
@@ -41,16 +41,16 @@ impl NodeBackend {
     }
 
     fn origin(&self, read: &Read) -> Result<Origin, ReadError> {
-        let live = self
-            .node
-            .with_state(|state| state.task(read.task).ok().map(|t| attempt_origin(t, read)));
+        let live = self.node.with_state(|state| {
+            state.task(read.task).ok().map(|t| attempt_origin(t, read.attempt))
+        });
         let found = match live {
             Some(found) => found,
             None => {
                 let unavailable = |error: StoreError| ReadError::Unavailable(error.to_string());
                 let run = self.finished_run(read.task.run).map_err(unavailable)?;
                 let task = run.as_ref().and_then(|run| run.run.tasks.get(read.task.position()));
-                task.and_then(|task| attempt_origin(task, read))
+                task.and_then(|task| attempt_origin(task, read.attempt))
             }
         };
         found.ok_or_else(|| ReadError::NotFound("attempt not found".to_owned()))
@@ -121,7 +121,7 @@ impl NodeBackend {
         members.map(|member| Peer { node: member.id, address: member.address }).collect()
     }
 
-    /// Serves a connection that reads files or uploads copies.
+    /// Serves a connection that reads files or uploads copies, for a peer with the cluster key.
     ///
     /// # Errors
     ///
@@ -133,33 +133,49 @@ impl NodeBackend {
         let (mut reader, mut writer) = connection.split();
         let (mut incoming, mut transfer) = (None, Transfer::default());
         while let Some(request) = reader.next().await? {
-            match request {
-                // Never forward this again: two nodes could otherwise forward it in a loop.
-                FileRequest::Original { worker, read } => {
-                    writer.send(&self.sessions.read(worker, read).await).await?;
-                }
-                FileRequest::Copy(read) => writer.send(&self.copies.read(read).await).await?,
-                FileRequest::Neighbours => writer.send(&self.peers()).await?,
-                FileRequest::Keep { task, attempt, piece } => {
-                    let kept = self.copies.keep(&mut incoming, task, attempt, piece).await;
-                    writer.send(&kept).await?;
-                }
-                FileRequest::KeepNothing { run, attempts } => {
-                    writer.send(&self.copies.record_empty(run, attempts).await).await?;
-                }
-                FileRequest::Project(request) => {
-                    Box::pin(self.serve_project(request, &mut transfer, &mut writer)).await?;
-                }
+            self.serve_file_request(request, &mut incoming, &mut transfer, &mut writer).await?;
+        }
+        Ok(())
+    }
+
+    /// Answers one request. The caller has checked that the peer may send it.
+    pub(super) async fn serve_file_request<W: AsyncWrite + Unpin>(
+        &self,
+        request: FileRequest,
+        incoming: &mut Option<Incoming>,
+        transfer: &mut Transfer,
+        writer: &mut FrameWriter<W>,
+    ) -> Result<(), FrameError> {
+        match request {
+            // Never forward this again: two nodes could otherwise forward it in a loop.
+            FileRequest::Original { worker, read } => {
+                writer.send(&self.sessions.read(worker, read).await).await?;
+            }
+            FileRequest::Copy(read) => writer.send(&self.copies.read(read).await).await?,
+            FileRequest::Neighbours => writer.send(&self.peers()).await?,
+            FileRequest::Keep { task, attempt, piece } => {
+                let kept = self.copies.keep(incoming, task, attempt, piece).await;
+                writer.send(&kept).await?;
+            }
+            FileRequest::KeepNothing { run, attempts } => {
+                writer.send(&self.copies.record_empty(run, attempts).await).await?;
+            }
+            FileRequest::Project(request) => {
+                Box::pin(self.serve_project(request, transfer, writer)).await?;
             }
         }
         Ok(())
     }
 }
 
-/// Returns the worker that ran the requested attempt.
-fn attempt_origin(task: &Task, read: &Read) -> Option<Origin> {
-    let in_flight = task.running_attempt().filter(|flight| flight.attempt == read.attempt);
-    let ended = || task.attempts.iter().find(|one: &&AttemptRecord| one.attempt == read.attempt);
+/// Returns the worker that ran an attempt, or is running it.
+pub(super) fn attempt_worker(task: &Task, attempt: Attempt) -> Option<WorkerId> {
+    attempt_origin(task, attempt).map(|origin| origin.worker)
+}
+
+fn attempt_origin(task: &Task, attempt: Attempt) -> Option<Origin> {
+    let in_flight = task.running_attempt().filter(|flight| flight.attempt == attempt);
+    let ended = || task.attempts.iter().find(|one: &&AttemptRecord| one.attempt == attempt);
     let in_flight = in_flight.map(|flight| Origin { worker: flight.worker, has_ended: false });
     in_flight.or_else(|| ended().map(|one| Origin { worker: one.worker, has_ended: true }))
 }

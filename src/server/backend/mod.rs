@@ -2,6 +2,7 @@
 
 mod files;
 mod project;
+mod worker_files;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

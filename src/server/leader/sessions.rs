@@ -4,6 +4,7 @@
 //! is committed, sends it start and stop orders, and proposes its reports. It renews a lease only
 //! after a quorum has confirmed that it is still the leader (R2).
 
+mod credentials;
 mod orders;
 mod reads;
 mod renewals;
@@ -15,8 +16,7 @@ use std::time::Duration;
 use quorate_api::backend::{Chunk, ReadError, WorkerLiveness};
 use quorate_model::command::{RegisterWorker, ReportTask};
 use quorate_model::{
-    Answer, Command, DurationMs, Epoch, FormatVersion, IdempotencyKey, Rejection, Reply, Request,
-    State, WorkerId,
+    Answer, Command, DurationMs, Epoch, FormatVersion, Rejection, Reply, State, WorkerId,
 };
 use quorate_raft::{Node, platform};
 use tokio::sync::{mpsc, oneshot, watch};
@@ -29,6 +29,7 @@ use super::drift::Clocks;
 use super::leases::Leases;
 use crate::protocol::link::Link;
 use crate::protocol::messages::{FromWorker, ToWorker, fit_report};
+use crate::server::credential::{Principal, is_revoked, revoked};
 use crate::server::keyring::Keyring;
 use renewals::Renewal;
 
@@ -56,7 +57,8 @@ struct Open {
     sessions: BTreeMap<WorkerId, Session>,
     leases: Leases,
     clocks: Clocks,
-    reads: BTreeMap<u64, oneshot::Sender<Result<Chunk, ReadError>>>,
+    /// Keyed by the worker too, so that no worker can answer a read that was sent to another.
+    reads: BTreeMap<(WorkerId, u64), oneshot::Sender<Result<Chunk, ReadError>>>,
     /// The last id given to a session or a read.
     serial: u64,
 }
@@ -72,6 +74,8 @@ struct Session {
     serial: u64,
     epoch: Epoch,
     outgoing: mpsc::Sender<ToWorker>,
+    /// `None` if the worker has the cluster key.
+    principal: Option<Principal>,
     /// The newest format that the worker supports.
     format: FormatVersion,
     /// The worker cannot start tasks, so it gets none.
@@ -160,24 +164,38 @@ impl Sessions {
         self.open.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Serves one connection of a worker until either side ends it.
-    pub async fn serve(self: Arc<Self>, mut link: WorkerLink) {
+    /// Serves one connection of a worker that has the cluster key, until either side ends it.
+    pub async fn serve(self: Arc<Self>, link: WorkerLink) {
+        self.serve_as(link, None).await;
+    }
+
+    /// Like [`serve`](Self::serve). With a `principal`, the connection acts only as the workers of
+    /// that credential, and ends when the credential is revoked.
+    pub(crate) async fn serve_as(
+        self: Arc<Self>,
+        mut link: WorkerLink,
+        principal: Option<Principal>,
+    ) {
+        let principal = principal.as_ref();
         let Some(term) = self.open().term.clone() else {
             return self.redirect_to_leader(&link).await;
         };
         let handshake = loop {
             let message = tokio::time::timeout(HANDSHAKE_TIMEOUT, link.incoming.recv()).await;
             let Ok(Some(message)) = message else { return };
+            if is_revoked(&self.node, principal) {
+                return;
+            }
             // A report needs no session: the state machine checks its token and epoch (I9).
             let FromWorker::Report { sequence, report } = message else { break message };
-            self.record(term.number, &link.outgoing, sequence, report).await;
+            self.record(term.number, principal, &link.outgoing, sequence, report).await;
         };
         let admitted = tokio::select! {
             () = term.end.cancelled() => return self.redirect_to_leader(&link).await,
-            admitted = self.admit(term.number, handshake) => admitted,
+            admitted = self.admit(term.number, principal, handshake) => admitted,
         };
         match admitted {
-            Ok(admitted) => self.run_session(&term, admitted, link).await,
+            Ok(admitted) => self.run_session(&term, admitted, principal, link).await,
             // The worker reads the refusal and disconnects. A send error means it already has.
             Err(refusal) => drop(link.outgoing.send(refusal).await),
         }
@@ -190,17 +208,24 @@ impl Sessions {
         drop(link.outgoing.send(refusal).await);
     }
 
-    async fn admit(&self, term: u64, handshake: FromWorker) -> Result<Admitted, ToWorker> {
+    async fn admit(
+        &self,
+        term: u64,
+        principal: Option<&Principal>,
+        handshake: FromWorker,
+    ) -> Result<Admitted, ToWorker> {
         match handshake {
             FromWorker::Register { key, last, name, labels, slots, resources, containment } => {
-                let (lease, key) = (self.lease, IdempotencyKey { key, request_hash: 0 });
+                let lease = self.lease;
                 #[rustfmt::skip]
                 let register = RegisterWorker {
                     last, name, labels, slots, resources, containment, lease,
                 };
-                self.register(term, key, register).await
+                self.register(term, principal, key, register).await
             }
-            FromWorker::Resume { worker, epoch } => self.resume(term, worker, epoch).await,
+            FromWorker::Resume { worker, epoch } => {
+                self.resume(term, principal, worker, epoch).await
+            }
             FromWorker::Renew { .. }
             | FromWorker::Report { .. }
             | FromWorker::Leaving
@@ -216,11 +241,12 @@ impl Sessions {
     async fn register(
         &self,
         term: u64,
-        key: IdempotencyKey,
+        principal: Option<&Principal>,
+        key: String,
         command: RegisterWorker,
     ) -> Result<Admitted, ToWorker> {
         let lease = command.lease;
-        let request = Request { key: Some(key), ..Command::RegisterWorker(command).into() };
+        let request = credentials::registration(key, command, principal);
         let committed = self.node.propose_as(term, &[request], DEADLINE).await;
         let answer = committed.ok().and_then(|mut committed| committed.pop()).map(|one| one.answer);
         let Some(Answer { reply, replayed }) = answer else {
@@ -252,6 +278,7 @@ impl Sessions {
     async fn resume(
         &self,
         term: u64,
+        principal: Option<&Principal>,
         worker: WorkerId,
         epoch: Epoch,
     ) -> Result<Admitted, ToWorker> {
@@ -262,6 +289,9 @@ impl Sessions {
         confirmed.map_err(|_| ToWorker::NotLeader { leader: None })?;
         let held = self.node.with_state(|state| {
             let found = state.workers().get(&worker);
+            // A worker that changes its credential registers again, which records the new owner.
+            let credential = principal.map(|principal| &principal.name);
+            let found = found.filter(|found| found.credential.as_ref() == credential);
             found.filter(|found| found.is_live() && found.epoch == epoch).map(|found| found.lease)
         });
         held.map(|lease| Admitted { worker, epoch, lease }).ok_or_else(|| ToWorker::Refused {
@@ -270,32 +300,45 @@ impl Sessions {
         })
     }
 
-    async fn run_session(self: Arc<Self>, term: &Term, admitted: Admitted, mut link: WorkerLink) {
+    async fn run_session(
+        self: Arc<Self>,
+        term: &Term,
+        admitted: Admitted,
+        principal: Option<&Principal>,
+        mut link: WorkerLink,
+    ) {
         let Admitted { worker, epoch, lease } = admitted;
         // Send this before entering the session, so that it precedes every order.
         if link.outgoing.send(ToWorker::Registered { worker, epoch, lease }).await.is_err() {
             return;
         }
-        let Some(session) = self.enter(term, worker, epoch, &link) else {
+        let Some(session) = self.enter(term, admitted, principal, &link) else {
             return self.redirect_to_leader(&link).await;
         };
         let outstanding = self.node.with_state(|state| state.outstanding_of(worker));
         outstanding.iter().for_each(|effect| self.order(effect));
         self.arrivals.send_modify(|count| *count += 1);
+        let mut revocation = std::pin::pin!(revoked(&self.node, principal));
         loop {
             tokio::select! {
                 () = session.end.cancelled() => break,
+                () = &mut revocation => break,
                 () = term.end.cancelled() => {
                     self.redirect_to_leader(&link).await;
                     break;
                 }
                 said = link.incoming.recv() => match said {
-                    Some(said) => self.handle_message(term.number, admitted, &link.outgoing, said),
-                    None => break,
+                    Some(said) if self.may_act_as(principal, worker) => {
+                        self.handle_message(term.number, admitted, principal, &link.outgoing, said);
+                    }
+                    Some(_) | None => break,
                 }
             }
         }
         self.leave(worker, session.serial);
+        if is_revoked(&self.node, principal) {
+            info!(%worker, "disconnected a worker whose credential was revoked");
+        }
         debug!(%worker, "worker session ended");
     }
 
@@ -303,8 +346,8 @@ impl Sessions {
     fn enter(
         &self,
         term: &Term,
-        worker: WorkerId,
-        epoch: Epoch,
+        Admitted { worker, epoch, .. }: Admitted,
+        principal: Option<&Principal>,
         link: &WorkerLink,
     ) -> Option<Session> {
         let mut open = self.open();
@@ -314,8 +357,9 @@ impl Sessions {
         open.serial += 1;
         let (serial, end) = (open.serial, term.end.child_token());
         let (outgoing, is_lacking, is_leaving) = (link.outgoing.clone(), false, false);
-        let format = link.format;
-        let session = Session { serial, epoch, outgoing, format, is_lacking, is_leaving, end };
+        let (format, principal) = (link.format, principal.cloned());
+        let session =
+            Session { serial, epoch, outgoing, principal, format, is_lacking, is_leaving, end };
         if let Some(old) = open.sessions.insert(worker, session.clone()) {
             old.end.cancel();
         }
@@ -335,6 +379,7 @@ impl Sessions {
         self: &Arc<Self>,
         term: u64,
         from: Admitted,
+        principal: Option<&Principal>,
         outgoing: &mpsc::Sender<ToWorker>,
         message: FromWorker,
     ) {
@@ -347,8 +392,9 @@ impl Sessions {
                 });
             }
             FromWorker::Report { sequence, report } => {
+                let principal = principal.cloned();
                 platform::spawn(async move {
-                    sessions.record(term, &outgoing, sequence, report).await;
+                    sessions.record(term, principal.as_ref(), &outgoing, sequence, report).await;
                 });
             }
             FromWorker::Leaving => {
@@ -363,7 +409,7 @@ impl Sessions {
             }
             FromWorker::Lacking(is_lacking) => self.set_lacking(from, is_lacking),
             FromWorker::ReadDone { request, result } => {
-                let waiting = self.open().reads.remove(&request);
+                let waiting = self.open().reads.remove(&(from.worker, request));
                 if let Some(waiting) = waiting {
                     // The send fails only if the client has disconnected.
                     drop(waiting.send(result));
@@ -387,11 +433,20 @@ impl Sessions {
     async fn record(
         &self,
         term: u64,
+        principal: Option<&Principal>,
         outgoing: &mpsc::Sender<ToWorker>,
         sequence: u64,
         mut report: ReportTask,
     ) {
         let task = report.task;
+        let Some(is_allowed) = self.may_report(term, principal, report.worker).await else {
+            return;
+        };
+        if !is_allowed {
+            let credential = principal.map(|principal| principal.name.as_str());
+            warn!(%task, credential, "refused a report for a worker of another credential");
+            return drop(outgoing.send(ToWorker::Recorded { sequence }).await);
+        }
         fit_report(&mut report, self.node.cluster_version());
         let request = Command::ReportTask(report).into();
         match self.node.propose_as(term, &[request], DEADLINE).await {

@@ -57,6 +57,10 @@ impl Sessions {
         let Some(session) = session.filter(|session| session.epoch >= dispatch.epoch) else {
             return;
         };
+        // The session of a revoked credential may take a moment to close.
+        if !self.may_act_as(session.principal.as_ref(), dispatch.worker) {
+            return;
+        }
         let order = match *effect {
             Effect::Stop(dispatch, reason) => Some(ToWorker::Stop { dispatch, reason }),
             Effect::Start(dispatch) => {

@@ -43,14 +43,14 @@ impl Sessions {
             if session.outgoing.try_send(order).is_err() {
                 return Err(unavailable(format!("worker {worker} is too far behind")));
             }
-            open.reads.insert(request, answer);
+            open.reads.insert((worker, request), answer);
             request
         };
         match tokio::time::timeout(wait, answered).await {
             Ok(Ok(result)) => result,
             Ok(Err(_)) => Err(unavailable("the leader changed; try again".to_owned())),
             Err(_) => {
-                self.open().reads.remove(&request);
+                self.open().reads.remove(&(worker, request));
                 Err(unavailable(format!("worker {worker} did not respond in time")))
             }
         }
