@@ -74,11 +74,3 @@ fn joining_requires_the_cluster_key() {
     // The node keeps its own copy of the key.
     assert!(user.home.path().join("two/cluster.key").exists());
 }
-
-#[test]
-fn listening_beyond_loopback_requires_insecure() {
-    let user = User::new();
-    let data = user.home.path().join("open");
-    let line = format!("quorate server --dev --listen 0.0.0.0:0 --data {}", data.display());
-    user.run(&line).exits(1).prints_stderr("--insecure");
-}

@@ -9,6 +9,7 @@ mod backup;
 mod control;
 mod deploy;
 mod documents;
+mod encryption;
 mod examples;
 mod files;
 mod interface;
