@@ -40,6 +40,7 @@ pub use server::context::{STREAMS_MAX, WAITS_MAX};
 pub use server::encryption::{Encrypted, NodeTls};
 pub use server::feed::EVENTS_KEPT_MAX;
 pub use server::inflight::PATIENCE;
+pub use server::middleware::scope::ReadCheck;
 pub use server::parameter::{PARAMETERS, Parameter};
 pub use server::request::{BODY_BYTES_MAX, BODY_TIME_MAX};
 pub use server::response::HEADER_BYTES_MAX;

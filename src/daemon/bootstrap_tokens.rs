@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use quorate_api::{AuthMode, token};
 use quorate_model::command::CreateToken;
+use quorate_model::format::Since;
 use quorate_model::{Command, Role, TokenDigest};
 use quorate_raft::Node;
 
@@ -65,6 +66,7 @@ impl Tokens {
             role: Role::Admin,
             workflows: Vec::new(),
             expires_at: None,
+            readable: Since::default(),
         });
         let created = node.propose(create.into(), DEADLINE).await;
         let answer = created.map_err(|error| error.to_string())?.answer;

@@ -134,10 +134,13 @@ impl ProjectFiles for OpenBundle {
 
 /// Looks a bundle up in this node's state.
 pub(crate) fn find(backend: &dyn Backend, id: BundleId) -> Result<Bundle, ApiError> {
-    read_state(backend, |state| state.bundles().get(&id).copied()).ok_or_else(|| {
-        let detail = format!("bundle {id} not found; upload it with PUT /v1/bundles/{id}");
-        ApiError::new(Code::NoSuchBundle, detail)
-    })
+    read_state(backend, |state| state.bundles().get(&id).copied()).ok_or_else(|| no_such_bundle(id))
+}
+
+/// Returns the error for a bundle that does not exist.
+pub(crate) fn no_such_bundle(id: BundleId) -> ApiError {
+    let detail = format!("bundle {id} not found; upload it with PUT /v1/bundles/{id}");
+    ApiError::new(Code::NoSuchBundle, detail)
 }
 
 /// Checks the SHA-256 of a range of the archive, and seeks to the start of that range.

@@ -1,7 +1,6 @@
 //! State shared by all handlers.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use quorate_model::{ArchivedRun, LogIndex, RunId, State};
 use quorate_wire::error::Code;
@@ -9,9 +8,12 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::auth_mode::AuthMode;
 use super::bundle::BundleReader;
+use super::encryption::{NodeClient, NodeTls};
 use super::error::ApiError;
 use super::feed::Feed;
 use super::inflight::Inflight;
+use super::middleware::throttle::Throttle;
+use super::refusals::Refusals;
 use crate::backend::{Backend, read_state};
 
 /// Maximum open log and event streams per node. Each costs a connection and a few buffers.
@@ -23,9 +25,6 @@ pub const WAITS_MAX: usize = 10_000;
 /// Maximum concurrent bundle uploads per node. Each may fill a temporary file up to the size limit.
 const UPLOADS_MAX: usize = 16;
 
-/// Timeout for connecting to the leader.
-const CONNECT_MAX: Duration = Duration::from_secs(2);
-
 /// The backend and the API server's own state.
 #[derive(Debug)]
 pub(crate) struct AppState {
@@ -35,10 +34,13 @@ pub(crate) struct AppState {
     pub(crate) auth_mode: AuthMode,
     /// Allows one proposal at a time to record a token's last use.
     pub(crate) token_use: Arc<Semaphore>,
+    /// Rate limits for failed authentication.
+    pub(crate) throttle: Throttle,
+    pub(crate) refusals: Refusals,
     /// Writes in progress, by idempotency key.
     pub(crate) inflight: Arc<Inflight>,
     /// HTTP client for requests to other nodes.
-    pub(crate) http: reqwest::Client,
+    pub(crate) nodes: NodeClient,
     pub(crate) bundles: Arc<BundleReader>,
     uploads: Arc<Semaphore>,
     streams: Arc<Semaphore>,
@@ -64,12 +66,14 @@ impl std::ops::Deref for SharedBackend {
 
 impl AppState {
     /// Subscribes to the backend's events. Must be called within a Tokio runtime.
-    pub(crate) fn new(backend: Arc<dyn Backend>, auth_mode: AuthMode) -> Self {
+    pub(crate) fn new(
+        backend: Arc<dyn Backend>,
+        auth_mode: AuthMode,
+        node_tls: Option<NodeTls>,
+    ) -> Self {
         let feed = Feed::follow(&backend);
         let (streams, waits) = (Semaphore::new(STREAMS_MAX), Semaphore::new(WAITS_MAX));
         let (streams, waits) = (Arc::new(streams), Arc::new(waits));
-        let http = reqwest::Client::builder().no_proxy().connect_timeout(CONNECT_MAX).build();
-        let http = http.expect("building a client without TLS cannot fail");
         let token_use = Arc::new(Semaphore::new(1));
         let inflight = Arc::default();
         Self {
@@ -77,8 +81,10 @@ impl AppState {
             feed,
             auth_mode,
             token_use,
+            throttle: Throttle::default(),
+            refusals: Refusals::default(),
             inflight,
-            http,
+            nodes: NodeClient::new(node_tls),
             bundles: BundleReader::new(),
             uploads: Arc::new(Semaphore::new(UPLOADS_MAX)),
             streams,

@@ -26,11 +26,20 @@ pub(crate) struct ApiError {
     pub(crate) errors: Vec<ValidationIssue>,
     /// Whether this is the replayed response to an earlier request with the same idempotency key.
     pub(crate) replayed: bool,
+    /// The value of `Retry-After`, if it differs from the default for the code.
+    pub(crate) retry_after_seconds: Option<u64>,
 }
 
 impl ApiError {
     pub(crate) fn new(code: Code, detail: impl Into<String>) -> Self {
-        Self { code, detail: detail.into(), run: None, errors: Vec::new(), replayed: false }
+        Self {
+            code,
+            detail: detail.into(),
+            run: None,
+            errors: Vec::new(),
+            replayed: false,
+            retry_after_seconds: None,
+        }
     }
 
     pub(crate) fn of_run(self, run: RunId) -> Self {
@@ -47,7 +56,7 @@ impl ApiError {
 
     /// Converts to a problem. The caller fills in the request's path and ID.
     pub(crate) fn problem(self) -> Problem {
-        let Self { code, detail, run, errors, replayed: _ } = self;
+        let Self { code, detail, run, errors, .. } = self;
         Problem {
             kind: format!("urn:quorate:problem:{}", code.text()),
             title: code.title().to_owned(),
@@ -80,7 +89,8 @@ impl IntoResponse for ApiError {
         if self.code.is_retryable() {
             let is_full = self.code == Code::DiskFull;
             let seconds = if is_full { RETRY_AFTER_FULL_SECONDS } else { RETRY_AFTER_SECONDS };
-            let seconds = HeaderValue::from_static(seconds);
+            let seconds =
+                self.retry_after_seconds.map_or(HeaderValue::from_static(seconds), Into::into);
             response.headers_mut().insert(header::RETRY_AFTER, seconds);
         }
         if self.code.status() == StatusCode::UNAUTHORIZED {

@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use axum::Json;
-use axum::extract::{Request, State};
+use axum::extract::{MatchedPath, Request, State};
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
-use quorate_model::LogIndex;
+use quorate_model::{Actor, LogIndex};
 use quorate_wire::error::{Code, PROBLEM_JSON};
 use quorate_wire::header::{APPLIED, INDEX, KNOWN_LEADER, LAST_CONTACT, NODE, REQUEST_ID};
 use serde::Serialize;
@@ -15,7 +15,9 @@ use uuid::Uuid;
 
 use super::context::AppState;
 use super::error::ApiError;
+use super::middleware::auth::address;
 use super::middleware::csrf::check_origin;
+use super::refusals;
 
 /// Maximum length of a client-supplied request ID, in bytes.
 const REQUEST_ID_BYTES_MAX: usize = 128;
@@ -44,6 +46,7 @@ pub(crate) async fn finalize(
     let applied = app.backend.cluster().applied_index;
     let path = request.uri().path().to_owned();
     let method = request.method().clone();
+    let (from, route) = (address(&request), request.extensions().get::<MatchedPath>().cloned());
     let mut response = match checked {
         Ok(()) => next.run(request).await,
         Err(failure) => failure.into_response(),
@@ -53,6 +56,10 @@ pub(crate) async fn finalize(
             let detail = failure.detail.as_str();
             tracing::error!(%method, path, request_id = ?id, detail, "internal server error");
         }
+        let actor = response.extensions_mut().remove();
+        let actor = actor.unwrap_or(Actor { who: String::new(), from });
+        let route = route.as_ref().map_or("unknown route", MatchedPath::as_str);
+        refusals::record(&app, failure.code, actor, route);
         response = render_problem(response, failure, path, &id);
     }
     let cluster = app.backend.cluster();

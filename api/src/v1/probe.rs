@@ -51,5 +51,6 @@ pub(super) async fn metrics(context: RequestContext) -> ApiResult {
     context.query(&[])?;
     let media = "application/openmetrics-text; version=1.0.0; charset=utf-8";
     let headers = [(header::CONTENT_TYPE, HeaderValue::from_static(media))];
-    Ok((headers, context.app.backend.metrics()).into_response())
+    let text = context.app.refusals.metrics() + &context.app.backend.metrics();
+    Ok((headers, text).into_response())
 }

@@ -8,11 +8,15 @@ use axum::http::{StatusCode, header};
 use axum::response::IntoResponse;
 use quorate_expression::DaySet;
 use quorate_model::command::{DeleteSetting, PutSetting};
-use quorate_model::{Command, Json, LogIndex, Name, Reply, SettingKind, SettingValue, VersionTag};
+use quorate_model::format::Since;
+use quorate_model::{
+    Command, Json, LogIndex, Name, PATTERNS_MAX, Reply, Setting, SettingKind, SettingValue,
+    VersionTag, WorkflowPattern,
+};
 use quorate_spec::{check_identifier, check_variable};
 use quorate_wire::error::Code;
 use quorate_wire::page::Page;
-use quorate_wire::request::SecretValue;
+use quorate_wire::request::{SecretScope, SecretValue};
 use quorate_wire::view::{Calendar, Content, EnvironmentDefinition, Put, SettingView, Variable};
 
 use super::precondition::{Precondition, etag};
@@ -46,13 +50,15 @@ pub(super) async fn list<T: Content>(context: RequestContext) -> ApiResult {
     };
     let index = context.refresh_list(query, Topic::Settings).await?;
     let settings = context.app.with_state(|state| state.settings(T::KIND));
-    let mut rest = settings.range::<str, _>((after, Bound::Unbounded));
+    let is_visible =
+        |(_, setting): &(&Name, &Setting)| context.caller.may_see_setting(&setting.workflows);
+    let mut rest = settings.range::<str, _>((after, Bound::Unbounded)).filter(is_visible);
     let items = rest.by_ref().take(limit);
     let items: Vec<SettingView<T>> =
         items.filter_map(|(name, setting)| SettingView::of(name, setting)).collect();
     let last = items.last().filter(|_| rest.next().is_some());
     let end = last.map(|last| last.name.to_string());
-    let total = query.total(|| settings.len())?;
+    let total = query.total(|| settings.iter().filter(is_visible).count())?;
     let page = query.page(items, end.as_deref().map(str::as_bytes));
     Ok(found(index, &Page { total, ..page }))
 }
@@ -63,6 +69,7 @@ pub(super) async fn get<T: Content>(Path(name): Path<Name>, context: RequestCont
     let fetch = || {
         let settings = context.app.with_state(|state| state.settings(T::KIND));
         let view = settings.get(&name).and_then(|setting| SettingView::<T>::of(&name, setting));
+        let view = view.filter(|view| context.caller.may_see_setting(&view.workflows));
         view.map(|view| (LogIndex(view.index), view)).ok_or_else(|| no_such::<T>(&name))
     };
     let (index, view) =
@@ -101,7 +108,11 @@ pub(super) async fn put_environment(Path(name): Path<Name>, write: WriteRequest)
 pub(super) async fn put_secret(Path(name): Path<Name>, write: WriteRequest) -> ApiResult {
     check_variable(name.as_str()).map_err(|reason| ApiError::new(Code::Validation, reason))?;
     let write = write.without_body_hash()?;
-    let SecretValue { value } = write.read()?;
+    write.context.query(&[])?;
+    let (SecretValue { value }, SecretScope { workflows }) = write.fields()?;
+    if workflows.as_ref().is_some_and(|patterns| patterns.len() > PATTERNS_MAX) {
+        return Err(invalid("workflows", format!("at most {PATTERNS_MAX} patterns are allowed")));
+    }
     if !(SECRET_BYTES_MIN..=SECRET_BYTES_MAX).contains(&value.len()) {
         let bytes = value.len();
         let why = format!(
@@ -112,7 +123,8 @@ pub(super) async fn put_secret(Path(name): Path<Name>, write: WriteRequest) -> A
     }
     write.context.app.backend.catch_up().await?;
     let sealed = write.context.app.backend.seal(&name, &value);
-    put(&write, name, sealed.map(SettingValue::Secret).map_err(ApiError::from)).await
+    put_limited(&write, name, sealed.map(SettingValue::Secret).map_err(ApiError::from), workflows)
+        .await
 }
 
 /// `PUT /v1/calendars/{name}`: create or replace a calendar.
@@ -132,6 +144,15 @@ pub(super) async fn put(
     name: Name,
     value: Result<SettingValue, ApiError>,
 ) -> ApiResult {
+    put_limited(write, name, value, None).await
+}
+
+async fn put_limited(
+    write: &WriteRequest,
+    name: Name,
+    value: Result<SettingValue, ApiError>,
+    workflows: Option<Vec<WorkflowPattern>>,
+) -> ApiResult {
     write.context.query(&[])?;
     let kind = value.as_ref().map_or(SettingKind::Secret, SettingValue::kind);
     let expected = match Precondition::of(&write.context)? {
@@ -149,7 +170,12 @@ pub(super) async fn put(
     };
     let command = expected.and_then(|expected| {
         let name = name.clone();
-        Ok(Command::PutSetting(PutSetting { name, value: value?, expected }))
+        Ok(Command::PutSetting(PutSetting {
+            name,
+            value: value?,
+            expected,
+            workflows: Since(workflows),
+        }))
     });
     let done = write.commit(command).await?;
     let Reply::SettingPut { tag, changed } = done.reply else { return Err(done.unexpected()) };

@@ -6,10 +6,11 @@ use axum::Json;
 use axum::http::StatusCode;
 use axum::response::IntoResponse;
 use quorate_model::command::{CreateToken, RevokeToken};
+use quorate_model::format::Since;
 use quorate_model::{Command, DurationMs, Name, Token, TokenDigest, UnixMs};
 use quorate_wire::error::Code;
 use quorate_wire::page::Page;
-use quorate_wire::request::CreateTokenRequest;
+use quorate_wire::request::{CreateTokenRequest, ReadScope};
 use quorate_wire::time::{Span, SpanError, Time, now};
 use quorate_wire::token::mint;
 use quorate_wire::view::{CallerView, NewToken, TokenView};
@@ -51,12 +52,21 @@ pub(super) async fn list(context: RequestContext) -> ApiResult {
 
 /// `POST /v1/tokens`: create a token. Its value is returned only in this response.
 pub(super) async fn create(write: WriteRequest) -> ApiResult {
-    let CreateTokenRequest { name, role, workflows, expires_in } = write.read()?;
+    write.context.query(&[])?;
+    let (CreateTokenRequest { name, role, workflows, expires_in }, ReadScope { readable }) =
+        write.fields()?;
     let lifetime = expires_in.map(|text| lifetime(&text)).transpose()?;
     let expires_at: Option<UnixMs> = lifetime.map(|lifetime| now().after(lifetime));
     let text = mint();
     let digest = TokenDigest::of(&text);
-    let create = CreateToken { name: name.clone(), digest, role, workflows, expires_at };
+    let create = CreateToken {
+        name: name.clone(),
+        digest,
+        role,
+        workflows,
+        expires_at,
+        readable: Since(readable),
+    };
     let done = write.commit(Ok(Command::CreateToken(create))).await?;
     if done.replayed {
         let detail = format!(
@@ -87,6 +97,6 @@ pub(super) async fn revoke(Path(name): Path<Name>, write: WriteRequest) -> ApiRe
 /// `GET /v1/auth/me`: get the identity and role of the caller.
 pub(super) async fn me(context: RequestContext) -> ApiResult {
     context.query(&[])?;
-    let Caller { asker, role, workflows } = context.caller;
-    Ok(Json(CallerView { name: asker.who, role, workflows }).into_response())
+    let Caller { asker, role, workflows, readable } = context.caller;
+    Ok(Json(CallerView { name: asker.who, role, workflows, readable }).into_response())
 }

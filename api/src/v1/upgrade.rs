@@ -3,7 +3,7 @@
 use axum::Json;
 use axum::response::IntoResponse;
 use quorate_model::command::{PutSetting, UpgradeCluster};
-use quorate_model::format::UPGRADE_HOLD;
+use quorate_model::format::{Since, UPGRADE_HOLD};
 use quorate_model::{Command, FormatVersion, SettingValue};
 use quorate_wire::request::Empty;
 use quorate_wire::view::UpgradeView;
@@ -24,7 +24,8 @@ pub(super) async fn hold(write: WriteRequest) -> ApiResult {
     let Empty {} = write.read()?;
     let name = UPGRADE_HOLD.parse().expect("the constant is a valid name");
     let value = SettingValue::Variable(quorate_model::Json::new(&true.into()));
-    let hold = Command::PutSetting(PutSetting { name, value, expected: None });
+    let hold =
+        Command::PutSetting(PutSetting { name, value, expected: None, workflows: Since(None) });
     let done = write.commit(Ok(hold)).await?;
     // Report an upgrade that the leader proposed just before it saw the hold.
     write.context.app.backend.catch_up().await?;

@@ -53,6 +53,7 @@ impl Site {
             role,
             workflows: pattern.map(|one| one.parse().unwrap()).into_iter().collect(),
             expires_at: None,
+            readable: Default::default(),
         }));
         text
     }
@@ -166,6 +167,7 @@ async fn expired_token_is_rejected() {
         role: Role::Admin,
         workflows: Vec::new(),
         expires_at: Some(UnixMs(1)),
+        readable: Default::default(),
     }));
     let refused = site.with(&text, Method::GET, "/v1/runs", &Value::Null).await;
     assert!(refused.refused(401, "unauthorized")["detail"].to_string().contains("expired"));

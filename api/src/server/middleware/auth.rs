@@ -1,8 +1,7 @@
-//! Authentication and authorization.
+//! Authentication, and the role check.
 //!
 //! Every route in `v1` has a minimum role, which a guard checks before the handler runs. A token
-//! may also be restricted to some workflows. That is checked in `commit`, because only the command
-//! shows which workflows a request changes.
+//! may also be restricted to some workflows; see `scope`.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -12,17 +11,15 @@ use axum::http::header;
 use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
 use axum::routing::MethodRouter;
-use quorate_model::command::{BackfillSegment, NoteTokenUse};
-use quorate_model::format::UPGRADE_HOLD;
-use quorate_model::{
-    Actor, AuditAction, Command, DurationMs, Name, Role, SettingKind, Token, TokenDigest,
-    WorkflowPattern,
-};
+use quorate_model::command::NoteTokenUse;
+use quorate_model::{Actor, Command, DurationMs, Name, Role, Token, TokenDigest, WorkflowPattern};
 use quorate_wire::error::Code;
 use quorate_wire::time::now;
 use quorate_wire::token;
 
 use super::csrf::cookie;
+use super::scope::{self, ReadCheck};
+use super::throttle;
 use crate::server::auth_mode::AuthMode;
 use crate::server::context::AppState;
 use crate::server::error::ApiError;
@@ -41,44 +38,53 @@ const LAST_USED_RESOLUTION: DurationMs = DurationMs(3_600_000);
 pub(crate) struct Caller {
     pub(crate) asker: Actor,
     pub(crate) role: Role,
-    /// Workflows that the caller may change. Empty means all.
+    /// Workflows that the caller may change. Empty means all that it may read.
     pub(crate) workflows: Vec<WorkflowPattern>,
+    /// If not empty, the caller may read only these workflows and those in `workflows`.
+    pub(crate) readable: Vec<WorkflowPattern>,
 }
 
-/// A guard's state: the shared state and the route's minimum role (`None` for a public route).
-type GuardState = (Arc<AppState>, Option<Role>);
+/// A guard's state: the shared state, the route's minimum role (`None` for a public route), and
+/// its check of read limits.
+type GuardState = (Arc<AppState>, Option<Role>, ReadCheck);
 
 /// Wraps a handler in a role check.
 pub(crate) fn guard(
     app: &Arc<AppState>,
     role: Option<Role>,
+    check: ReadCheck,
     handler: MethodRouter<Arc<AppState>>,
 ) -> MethodRouter<Arc<AppState>> {
-    let state: GuardState = (Arc::clone(app), role);
+    let state: GuardState = (Arc::clone(app), role, check);
     handler.route_layer(middleware::from_fn_with_state(state, authorize))
 }
 
 async fn authorize(
-    State((app, role)): State<GuardState>,
-    mut request: Request,
+    State((app, role, check)): State<GuardState>,
+    request: Request,
     next: Next,
-) -> Response {
+) -> Result<Response, ApiError> {
     // Copy these before awaiting: the body is not `Sync`, so the request cannot stay borrowed.
     let (text, from) = (bearer_token(&request), address(&request));
     let caller = match role {
-        Some(role) => Caller::of(&app, text, from).await.and_then(|caller| caller.with(role)),
-        None => {
-            let asker = Actor { who: String::new(), from };
-            Ok(Caller { asker, ..Caller::default() })
-        }
+        Some(_) => Caller::of(&app, text, from).await?,
+        None => Caller { asker: Actor { who: String::new(), from }, ..Caller::default() },
     };
-    match caller {
+    let (asker, (mut parts, body)) = (caller.asker.clone(), request.into_parts());
+    let admitted = match caller.with(role.unwrap_or_default()) {
+        Ok(caller) => scope::admit(&app, &caller, check, &mut parts).await.map(|()| caller),
+        Err(failure) => Err(failure),
+    };
+    let mut response = match admitted {
         Ok(caller) => {
-            request.extensions_mut().insert(caller);
-            next.run(request).await
+            parts.extensions.insert(caller);
+            next.run(Request::from_parts(parts, body)).await
         }
         Err(failure) => failure.into_response(),
-    }
+    };
+    // Names the caller in the record of a refusal.
+    response.extensions_mut().insert(asker);
+    Ok(response)
 }
 
 impl Caller {
@@ -86,7 +92,7 @@ impl Caller {
     async fn of(app: &Arc<AppState>, text: Option<String>, from: String) -> Result<Self, ApiError> {
         let AuthMode::Tokens(own) = app.auth_mode else {
             let asker = Actor { who: String::new(), from };
-            return Ok(Self { asker, role: Role::Admin, workflows: Vec::new() });
+            return Ok(Self { asker, role: Role::Admin, ..Self::default() });
         };
         let text = text.ok_or_else(|| {
             let detail = "authentication required; pass a token with --token, QUORATE_TOKEN or the \
@@ -96,20 +102,23 @@ impl Caller {
         let digest = TokenDigest::of(&text);
         if digest == own {
             let asker = Actor { who: NODE_CALLER.to_owned(), from };
-            return Ok(Self { asker, role: Role::Admin, workflows: Vec::new() });
+            return Ok(Self { asker, role: Role::Admin, ..Self::default() });
         }
+        let reject = |detail: String| {
+            app.throttle.reject(&from, digest, ApiError::new(Code::Unauthorized, detail))
+        };
         if !token::is_well_formed(&text) {
             let detail = "the token is malformed or incomplete; copy it again";
-            return Err(ApiError::new(Code::Unauthorized, detail));
+            return Err(reject(detail.to_owned()));
         }
-        let (name, token) = find(app, digest).await?;
+        let (name, token) = find(app, &from, digest).await?;
         if token.has_expired(now()) {
             let detail = format!("token {name} has expired; ask an admin to create a new one");
-            return Err(ApiError::new(Code::Unauthorized, detail));
+            return Err(reject(detail));
         }
         record_use(app, &name, &token);
         let asker = Actor { who: name.to_string(), from };
-        Ok(Self { asker, role: token.role, workflows: token.workflows })
+        Ok(Self { asker, role: token.role, workflows: token.workflows, readable: token.readable.0 })
     }
 
     fn with(self, role: Role) -> Result<Self, ApiError> {
@@ -123,72 +132,10 @@ impl Caller {
         );
         Err(ApiError::new(Code::Forbidden, detail))
     }
-
-    /// Rejects a command that changes something outside the token's workflows.
-    pub(crate) async fn check_scope(
-        &self,
-        app: &AppState,
-        command: &Command,
-    ) -> Result<(), ApiError> {
-        if self.role < Role::Admin && changes_upgrade_hold(command) {
-            let detail = format!("only an admin may change the variable {UPGRADE_HOLD}");
-            return Err(ApiError::new(Code::Forbidden, detail));
-        }
-        // A bundle belongs to no workflow, and has no effect until a version uses it.
-        if self.workflows.is_empty() || matches!(command, Command::PutBundle(_)) {
-            return Ok(());
-        }
-        // The target run may not have been applied on this node yet.
-        app.backend.catch_up().await?;
-        let all = affected_objects(app, command)?;
-        let covers = |name: &Name| self.workflows.iter().any(|one| one.covers(name));
-        let forbidden = all.iter().find(|gist| !gist.workflow.as_ref().is_some_and(covers));
-        if forbidden.is_none() && !all.is_empty() {
-            return Ok(());
-        }
-        let patterns: Vec<String> = self.workflows.iter().map(ToString::to_string).collect();
-        let (who, patterns) = (&self.asker.who, patterns.join(", "));
-        let subject = forbidden.map(|gist| gist.subject.as_str()).unwrap_or_default();
-        let detail =
-            format!("token {who} may change only workflows matching {patterns}, not {subject}");
-        Err(ApiError::new(Code::Forbidden, detail))
-    }
-}
-
-/// Removing the hold lets the cluster version rise, which cannot be undone.
-fn changes_upgrade_hold(command: &Command) -> bool {
-    let (kind, name) = if let Command::PutSetting(put) = command {
-        (put.value.kind(), &put.name)
-    } else if let Command::DeleteSetting(delete) = command {
-        (delete.kind, &delete.name)
-    } else {
-        return false;
-    };
-    kind == SettingKind::Variable && name.as_str() == UPGRADE_HOLD
-}
-
-/// Lists the objects that a command changes, each with its workflow.
-fn affected_objects(app: &AppState, command: &Command) -> Result<Vec<AuditAction>, ApiError> {
-    let mut gist = app.with_state(|state| command.audit_action(state));
-    if let Some(gist) = gist.as_mut().filter(|gist| gist.workflow.is_none()) {
-        // The state does not know the workflow of a run that has moved to the history.
-        let mut words = gist.subject.split('/');
-        let is_of_run = matches!(words.next(), Some("run" | "task"));
-        let run = words.next().filter(|_| is_of_run).and_then(|id| id.parse().ok());
-        let found = run.map(|run| app.run(run)).transpose()?.flatten();
-        gist.workflow = found.map(|found| found.run.workflow.clone());
-    }
-    let start = if let Command::StartBackfill(start) = command { Some(start) } else { None };
-    let dependents = start.map_or(&[][..], |start| &start.dependents);
-    let dependents = dependents.iter().map(|BackfillSegment { schedule, .. }| AuditAction {
-        workflow: Some(schedule.workflow.clone()),
-        ..AuditAction::new("backfill", "schedule", schedule)
-    });
-    Ok(gist.into_iter().chain(dependents).collect())
 }
 
 /// Returns the client's IP address, or an empty string for an in-process request.
-fn address(request: &Request) -> String {
+pub(crate) fn address(request: &Request) -> String {
     let from = request.extensions().get::<ConnectInfo<SocketAddr>>();
     from.map(|ConnectInfo(from)| from.ip().to_string()).unwrap_or_default()
 }
@@ -208,20 +155,13 @@ fn bearer_token(request: &Request) -> Option<String> {
     }
 }
 
-/// Looks up a token by digest. On a miss, catches up and retries, because the token may just have
-/// been created through another node.
-async fn find(app: &AppState, digest: TokenDigest) -> Result<(Name, Token), ApiError> {
-    let lookup = || {
-        app.with_state(|state| {
-            let (name, token) = state.token(digest)?;
-            Some((name.clone(), token.clone()))
-        })
+/// Looks up a token by digest.
+async fn find(app: &AppState, from: &str, digest: TokenDigest) -> Result<(Name, Token), ApiError> {
+    let lookup = |state: &quorate_model::State| {
+        let (name, token) = state.token(digest)?;
+        Some((name.clone(), token.clone()))
     };
-    if let Some(found) = lookup() {
-        return Ok(found);
-    }
-    app.backend.catch_up().await?;
-    lookup().ok_or_else(|| {
+    throttle::find(app, from, digest, lookup).await?.ok_or_else(|| {
         let detail = "unknown token; it was revoked or belongs to another cluster";
         ApiError::new(Code::Unauthorized, detail)
     })

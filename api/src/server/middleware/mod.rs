@@ -4,3 +4,5 @@ pub(crate) mod auth;
 pub(crate) mod compression;
 pub(crate) mod csrf;
 pub(crate) mod forward;
+pub(crate) mod scope;
+pub(crate) mod throttle;

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use quorate_model::AlertKind;
+use quorate_model::{AlertKind, WorkflowPattern};
 use serde::{Deserialize, Serialize};
 
 use super::{BY_BYTES_MAX, at_most};
@@ -55,6 +55,28 @@ impl fmt::Debug for SecretValue {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("SecretValue").finish_non_exhaustive()
     }
+}
+
+/// The workflows that may use a secret.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct SecretScope {
+    /// Names or patterns such as `sales-*`. An empty list means all workflows. By default, an
+    /// existing secret keeps its limit and a new secret has none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "schema", schemars(with = "Option<Vec<String>>"))]
+    pub workflows: Option<Vec<WorkflowPattern>>,
+}
+
+/// The workflows that a token may read.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct ReadScope {
+    /// Names or patterns such as `sales-*`. The token can read only these workflows and those in
+    /// `workflows`. Empty means all.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[cfg_attr(feature = "schema", schemars(with = "Vec<String>"))]
+    pub readable: Vec<WorkflowPattern>,
 }
 
 /// Who requests an action.

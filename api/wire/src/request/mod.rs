@@ -17,8 +17,8 @@ use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::{Map, Value};
 
 pub use admin::{
-    Actor, AddMemberRequest, PutChannelRequest, PutPoolRequest, SecretValue,
-    TransferLeadershipRequest, UpdateWorkflowRequest,
+    Actor, AddMemberRequest, PutChannelRequest, PutPoolRequest, ReadScope, SecretScope,
+    SecretValue, TransferLeadershipRequest, UpdateWorkflowRequest,
 };
 pub use run::{
     CancelOptions, InlineWorkflow, RetryRunRequest, RetryScope, StartRunRequest, UpdateRunRequest,
@@ -146,7 +146,7 @@ pub struct CreateTokenRequest {
     #[cfg_attr(feature = "schema", schemars(with = "crate::schema::Role"))]
     pub role: Role,
     /// Workflows that the token may change, as names or patterns such as `sales-*`. Empty means
-    /// all.
+    /// all that it may read.
     #[serde(default)]
     #[cfg_attr(feature = "schema", schemars(with = "Vec<String>"))]
     pub workflows: Vec<WorkflowPattern>,

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate_model::{Name, Setting, SettingKind, SettingValue, Shift};
+use quorate_model::{Name, Setting, SettingKind, SettingValue, Shift, WorkflowPattern};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -20,6 +20,10 @@ pub struct SettingView<T> {
     /// The setting's content.
     #[serde(flatten)]
     pub content: T,
+    /// Workflows that may use the setting. Absent means all. Only a secret can be limited.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[cfg_attr(feature = "schema", schemars(with = "Vec<String>"))]
+    pub workflows: Vec<WorkflowPattern>,
     /// Version, starting at 1 and incremented by every change.
     pub version: u32,
     /// When the setting was last changed.
@@ -163,6 +167,7 @@ impl<T: Content> SettingView<T> {
         Some(Self {
             name: name.clone(),
             content: T::of(&setting.value)?,
+            workflows: setting.workflows.0.clone(),
             version: setting.version,
             updated_at: Time(setting.changed.at),
             index: setting.changed.index.0,

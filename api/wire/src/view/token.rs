@@ -15,10 +15,14 @@ pub struct TokenView {
     /// Role that the token grants.
     #[cfg_attr(feature = "schema", schemars(with = "crate::schema::Role"))]
     pub role: Role,
-    /// Workflows that the token may change. Absent means all.
+    /// Workflows that the token may change. Absent means all that it may read.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[cfg_attr(feature = "schema", schemars(with = "Vec<String>"))]
     pub workflows: Vec<WorkflowPattern>,
+    /// Workflows that the token may read, in addition to `workflows`. Absent means all.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[cfg_attr(feature = "schema", schemars(with = "Vec<String>"))]
+    pub readable: Vec<WorkflowPattern>,
     /// When the token expires. Absent if it never expires.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expires_at: Option<Time>,
@@ -36,11 +40,12 @@ pub struct TokenView {
 impl TokenView {
     /// Builds the view from the stored state.
     pub fn of(name: &Name, token: &Token, now: UnixMs) -> Self {
-        let Token { digest: _, role, workflows, expires_at, created, used_at } = token;
+        let Token { digest: _, role, workflows, expires_at, created, used_at, readable } = token;
         Self {
             name: name.clone(),
             role: *role,
             workflows: workflows.clone(),
+            readable: readable.0.clone(),
             expires_at: expires_at.map(Time),
             expired: token.has_expired(now),
             used_at: used_at.map(Time),
@@ -76,8 +81,12 @@ pub struct CallerView {
     /// Role of the caller.
     #[cfg_attr(feature = "schema", schemars(with = "crate::schema::Role"))]
     pub role: Role,
-    /// Workflows that the caller may change. Absent means all.
+    /// Workflows that the caller may change. Absent means all that it may read.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[cfg_attr(feature = "schema", schemars(with = "Vec<String>"))]
     pub workflows: Vec<WorkflowPattern>,
+    /// Workflows that the caller may read, in addition to `workflows`. Absent means all.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[cfg_attr(feature = "schema", schemars(with = "Vec<String>"))]
+    pub readable: Vec<WorkflowPattern>,
 }

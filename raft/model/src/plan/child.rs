@@ -8,6 +8,7 @@ use sha2::{Digest, Sha256};
 use uuid::Builder;
 
 use super::expression::{Rendering, TaskScope, TemplateError, render_outputs};
+use super::secret::check_call;
 use crate::apply::command::{ChildWork, Command, StartChild, TakeOutputs};
 use crate::state::State;
 use crate::types::child::NESTING_MAX;
@@ -74,16 +75,21 @@ fn workflow(
         return Err(failed("workflow", reason));
     };
     let version = version.unwrap_or_else(|| found.latest().0);
-    if !found.versions.contains_key(&version) {
+    let Some(pinned) = found.versions.get(&version) else {
         let latest = found.latest().0;
         let reason =
             format!("workflow {workflow} has no version {version}; the latest is {latest}");
         return Err(failed("workflow", reason));
+    };
+    let definition = state.definition(pinned.definition);
+    if let Some(run) = state.runs().get(&task.run) {
+        let checked = check_call(state, &run.workflow, workflow, definition);
+        checked.map_err(|reason| failed("workflow", reason))?;
     }
     let params = Json::new(&rendering.value(state, task, "workflow.params", params.value())?);
     let env = rendering.child_env(state, task)?;
-    if let (false, Some(pinned)) = (env.is_empty(), found.versions.get(&version)) {
-        let called = state.definition(pinned.definition).called_with(&BTreeMap::new(), &env);
+    if !env.is_empty() {
+        let called = definition.called_with(&BTreeMap::new(), &env);
         called.map_err(|error| failed("env", error.to_string()))?;
     }
     Ok(ChildWork::Workflow {

@@ -6,11 +6,13 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use crate::format::Since;
 use crate::types::alert_outbox::{CHANNELS_MAX, Channel};
 use crate::types::calendar::Calendar;
 use crate::types::id::{Json, Name};
 use crate::types::secret::Sealed;
 use crate::types::task::LogStamp;
+use crate::types::token::WorkflowPattern;
 use crate::types::version_tag::VersionTag;
 
 /// Maximum number of settings of one kind. Every node and every snapshot holds all of them.
@@ -144,9 +146,18 @@ pub struct Setting {
     pub version: u32,
     /// When the setting was last changed.
     pub changed: LogStamp,
+    /// The workflows that may use a secret. Empty means all, and other kinds are always empty.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub workflows: Since<2, Vec<WorkflowPattern>>,
 }
 
 impl Setting {
+    /// Whether a workflow may use the setting.
+    #[must_use]
+    pub fn is_available_to(&self, workflow: &Name) -> bool {
+        self.workflows.is_empty() || self.workflows.iter().any(|one| one.covers(workflow))
+    }
+
     /// Returns the version tag for optimistic concurrency control.
     #[must_use]
     pub fn tag(&self) -> VersionTag {

@@ -6,6 +6,7 @@ use std::str::FromStr;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use sha2::{Digest as _, Sha256};
 
+use crate::format::Since;
 use crate::types::id::{Name, NameError, NameParser, UnixMs, deserialize_names, serialize_names};
 use crate::types::task::LogStamp;
 
@@ -96,6 +97,15 @@ impl WorkflowPattern {
             None => *workflow.as_str() == *self.0,
         }
     }
+
+    /// Whether some workflow name matches both patterns.
+    #[must_use]
+    pub fn overlaps(&self, other: &Self) -> bool {
+        let includes = |wide: &Self, narrow: &Self| {
+            wide.0.strip_suffix('*').is_some_and(|beginning| narrow.0.starts_with(beginning))
+        };
+        self == other || includes(self, other) || includes(other, self)
+    }
 }
 
 impl TryFrom<String> for WorkflowPattern {
@@ -144,7 +154,7 @@ pub struct Token {
     /// The token's permissions.
     pub role: Role,
     /// The workflows that the token may change, including their runs and schedules. Empty means
-    /// all. The token can still read other workflows.
+    /// all that it may read.
     pub workflows: Vec<WorkflowPattern>,
     /// When the token expires.
     pub expires_at: Option<UnixMs>,
@@ -152,6 +162,9 @@ pub struct Token {
     pub created: LogStamp,
     /// When the token was last used, accurate to an hour.
     pub used_at: Option<UnixMs>,
+    /// If not empty, the token may read only these workflows and those in `workflows`.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub readable: Since<2, Vec<WorkflowPattern>>,
 }
 
 impl Token {
@@ -165,6 +178,25 @@ impl Token {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn patterns_overlap_if_a_name_matches_both() {
+        for (one, other, expected) in [
+            ("a", "a", true),
+            ("a*", "a", true),
+            ("a*", "ab*", true),
+            ("a", "ab", false),
+            ("a", "ab*", false),
+            ("ab*", "ac*", false),
+        ] {
+            let [one, other] = [one, other].map(|text| text.parse::<WorkflowPattern>().unwrap());
+            assert_eq!(
+                [one.overlaps(&other), other.overlaps(&one)],
+                [expected; 2],
+                "{one} {other}"
+            );
+        }
+    }
 
     #[test]
     fn pattern_matches_a_name_or_a_prefix() {

@@ -52,7 +52,12 @@ fn format_1_refuses_every_addition() {
     let unsaved = WorkflowSource::Unsaved { name: name("w"), definition: plain };
     assert_needs_format_2(&StartRun::new(RunId::default(), unsaved));
     let value = SettingValue::environment([].into(), Some("true".to_owned()));
-    assert_needs_format_2(&PutSetting { name: name("e"), value, expected: None });
+    assert_needs_format_2(&PutSetting {
+        name: name("e"),
+        value,
+        expected: None,
+        workflows: Since(None),
+    });
     assert_needs_format_2(&Rejection::NoSuchBundle { bundle: bundle_id(1) });
     assert_needs_format_2(&DefinitionError::BadWorkspace { id: name("a"), why: String::new() });
     assert_needs_format_2(&notation::trigger("up?true"));

@@ -464,7 +464,7 @@ impl RandomCommands {
                 SettingValue::Channel(Channel { kind, options, when, pace, notices_max })
             }
         };
-        Command::PutSetting(PutSetting { name, value, expected })
+        Command::PutSetting(PutSetting { name, value, expected, workflows: Since(None) })
     }
 
     /// Fires a due or arbitrary run trigger, or records a refusal.

@@ -9,6 +9,7 @@ use anyhow::Context as _;
 use quorate_api::client::{Client, Error};
 use quorate_api::view::{Calendar, SettingView};
 use quorate_expression::DaySet;
+use quorate_model::format::Since;
 use quorate_model::workflow::Definition;
 use quorate_model::{LogStamp, Name, Setting, SettingValue, Settings, Shift};
 use serde::Deserialize;
@@ -104,7 +105,7 @@ struct CalendarFile {
 pub(crate) fn setting(days: Calendar) -> Setting {
     let Calendar { include, exclude, shift } = days;
     let value = SettingValue::Calendar(quorate_model::Calendar { include, exclude, shift });
-    Setting { value, version: 1, changed: LogStamp::default() }
+    Setting { value, version: 1, changed: LogStamp::default(), workflows: Since::default() }
 }
 
 /// Fetches the cluster's calendars.

@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::format::Since;
 use crate::state::State;
 use crate::types::id::{Name, UnixMs};
 use crate::types::rejection::Rejection;
@@ -21,12 +22,16 @@ pub struct CreateToken {
     pub workflows: Vec<WorkflowPattern>,
     /// When the token expires, by the clock of the node that received the request.
     pub expires_at: Option<UnixMs>,
+    /// As in [`Token::readable`]; at most [`PATTERNS_MAX`]. Empty for an admin.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub readable: Since<2, Vec<WorkflowPattern>>,
 }
 
 impl CreateToken {
     pub(super) fn apply(self, state: &mut State) -> Result<Reply, Rejection> {
-        let Self { name, digest, role, workflows, expires_at } = self;
-        if workflows.len() > PATTERNS_MAX || (role == Role::Admin && !workflows.is_empty()) {
+        let Self { name, digest, role, workflows, expires_at, readable } = self;
+        let patterns = workflows.len().max(readable.len());
+        if patterns > PATTERNS_MAX || (role == Role::Admin && patterns > 0) {
             return Err(Rejection::BadScope { token: name });
         }
         let (now, created) = (state.now(), state.stamp());
@@ -39,7 +44,7 @@ impl CreateToken {
         }
 
         state.tokens.retain(|_, token| !token.has_expired(now));
-        let token = Token { digest, role, workflows, expires_at, created, used_at: None };
+        let token = Token { digest, role, workflows, expires_at, created, used_at: None, readable };
         state.tokens.insert(name, token);
         Ok(Reply::Done)
     }

@@ -4,11 +4,13 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use crate::format::Since;
 use crate::state::State;
 use crate::types::id::Name;
 use crate::types::rejection::Rejection;
 use crate::types::reply::Reply;
 use crate::types::setting::{SETTING_BYTES_MAX, Setting, SettingKind, SettingValue};
+use crate::types::token::WorkflowPattern;
 use crate::types::version_tag::VersionTag;
 
 /// Creates or updates a setting. An unchanged value keeps its version.
@@ -20,11 +22,15 @@ pub struct PutSetting {
     pub value: SettingValue,
     /// The expected version: 0 if the setting must not exist, or `None` to skip the check.
     pub expected: Option<VersionTag>,
+    /// As in [`Setting::workflows`]. `None` keeps the current limit, so that a new value does not
+    /// lift it.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub workflows: Since<2, Option<Vec<WorkflowPattern>>>,
 }
 
 impl PutSetting {
     pub(super) fn apply(self, state: &mut State) -> Result<Reply, Rejection> {
-        let Self { name, value, expected } = self;
+        let Self { name, value, expected, workflows } = self;
         let (kind, bytes) = (value.kind(), value.bytes());
         if bytes > SETTING_BYTES_MAX {
             let (bytes, bytes_max) = (bytes as u64, SETTING_BYTES_MAX as u64);
@@ -38,7 +44,11 @@ impl PutSetting {
         if found.is_none() && settings.len() >= kind.count_max() {
             return Err(Rejection::TooManySettings { kind });
         }
-        if let Some(found) = found.filter(|found| found.value == value) {
+        let workflows = workflows.0.filter(|_| kind == SettingKind::Secret).map(Since);
+        let workflows = workflows.or_else(|| Some(found?.workflows.clone())).unwrap_or_default();
+        if let Some(found) =
+            found.filter(|found| found.value == value && found.workflows == workflows)
+        {
             return Ok(Reply::SettingPut { tag: found.tag(), changed: false });
         }
         let current = found.map_or(0, |found| found.version);
@@ -51,7 +61,7 @@ impl PutSetting {
 
         let (version, changed) = (current.saturating_add(1), state.stamp());
         let settings = Arc::make_mut(state.settings.entry(kind).or_default());
-        let setting = Setting { value, version, changed };
+        let setting = Setting { value, version, changed, workflows };
         let tag = setting.tag();
         settings.insert(name.clone(), setting);
         if kind == SettingKind::Channel {

@@ -4,6 +4,7 @@ use quorate_model::command::{
     BeginExternalOp, CompleteExternalOp, CreateToken, DropMessage, NoteTokenUse, RaiseAlert,
     RecordAudit, RecordDelivery, RevokeToken, UpgradeCluster,
 };
+use quorate_model::format::Since;
 use quorate_model::{
     AlertKind, AuditAction, Command, FormatVersion, MessageId, Reply, Role, State, TokenDigest,
     UnixMs,
@@ -46,7 +47,14 @@ impl RandomCommands {
                 let workflows = self.rng.percent(30).then(|| "w*".parse().expect("a pattern"));
                 let expires_at = self.rng.percent(50).then(|| UnixMs(self.now + 500));
                 let workflows = workflows.into_iter().collect();
-                Command::CreateToken(CreateToken { name, digest, role, workflows, expires_at })
+                Command::CreateToken(CreateToken {
+                    name,
+                    digest,
+                    role,
+                    workflows,
+                    expires_at,
+                    readable: Since::default(),
+                })
             }
         }
     }

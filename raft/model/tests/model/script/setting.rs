@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use quorate_model::command::{DeleteSetting, PutSetting, RewrapSecrets};
+use quorate_model::format::Since;
 use quorate_model::{Calendar, Json, KeyId, Name, Sealed, SettingKind, SettingValue, State};
 use serde_json::json;
 
@@ -63,7 +64,7 @@ pub(super) fn set(args: &mut Args<'_>) -> Outcome<PutSetting> {
         }
         SettingKind::Channel => SettingValue::Channel(alert::channel(args)?),
     };
-    Ok(PutSetting { name, value, expected })
+    Ok(PutSetting { name, value, expected, workflows: Since(None) })
 }
 
 /// Rewraps all secrets under a new key, optionally leaving one out.

@@ -4,6 +4,7 @@ use std::fmt::Write as _;
 
 use goldenscript::ArgumentConsumer;
 use quorate_model::command::{BeginExternalOp, CompleteExternalOp, CreateToken, RecordAudit};
+use quorate_model::format::Since;
 use quorate_model::{Actor, AuditAction, AuditRecord, Name, Rejection, Reply, State, TokenDigest};
 
 use super::Outcome;
@@ -18,7 +19,7 @@ pub(super) fn create(args: &mut ArgumentConsumer<'_>) -> Outcome<CreateToken> {
     let mut workflows = patterns.map(str::parse).collect::<Result<Vec<_>, _>>()?;
     let count = take::<usize>(args, "patterns")?.unwrap_or_default();
     workflows.extend((0..count).filter_map(|number| format!("w{number}").parse().ok()));
-    Ok(CreateToken { name, digest, role, workflows, expires_at })
+    Ok(CreateToken { name, digest, role, workflows, expires_at, readable: Since::default() })
 }
 
 pub(super) fn note(args: &mut ArgumentConsumer<'_>) -> Outcome<RecordAudit> {

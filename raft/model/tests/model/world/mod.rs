@@ -477,5 +477,5 @@ fn channel() -> Command {
     let channel =
         Channel { kind, options: [].into(), when: AlertKind::ALL.into(), pace, notices_max: 50 };
     let (name, value) = (notation::name("ops"), SettingValue::Channel(channel));
-    Command::PutSetting(PutSetting { name, value, expected: None })
+    Command::PutSetting(PutSetting { name, value, expected: None, workflows: Default::default() })
 }

@@ -1,0 +1,105 @@
+//! Decides which workflows may use a secret that is limited to workflow patterns.
+
+use std::collections::BTreeSet;
+
+use serde_json::Value;
+
+use crate::state::State;
+use crate::types::id::{Json, Name};
+use crate::types::setting::SettingKind;
+use crate::types::workflow::{Action, Definition, EventSource, ParamKind, Term};
+
+/// Checks that a workflow may use a secret. A secret that does not exist passes.
+///
+/// # Errors
+///
+/// A message for the user, if the secret is limited to other workflows.
+pub fn check_secret(state: &State, workflow: &Name, secret: &str) -> Result<(), String> {
+    let secrets = state.settings(SettingKind::Secret);
+    if secrets.get(secret).is_none_or(|found| found.is_available_to(workflow)) {
+        return Ok(());
+    }
+    Err(format!(
+        "workflow {workflow} may not use secret {secret}, which is limited to other workflows; \
+         add it with `quorate secret set {secret} --workflow PATTERN`"
+    ))
+}
+
+/// Returns the secrets that a definition names, directly or through an environment. A run can
+/// select more, with a secret parameter or with an environment name that is a template.
+#[must_use]
+pub fn secrets_named_by(state: &State, definition: &Definition) -> BTreeSet<String> {
+    let mut found = BTreeSet::new();
+    let selected = environments(definition).filter_map(|name| state.environment(name));
+    let own = definition.tasks.iter().map(|task| &task.env).chain([&definition.env]);
+    for text in own.chain(selected).flat_map(|env| env.values()) {
+        found.extend(quorate_expression::secrets(text).map(str::to_owned));
+    }
+    for task in &definition.tasks {
+        if let Action::Work { params, .. } = &task.action {
+            collect(params, &mut found);
+        }
+        for term in task.action.wait().into_iter().flat_map(|wait| wait.terms()) {
+            if let Term::Look { params, .. } = term {
+                collect(params, &mut found);
+            }
+        }
+    }
+    for trigger in &definition.triggers {
+        if let EventSource::Webhook { secret } = &trigger.source {
+            found.insert(secret.to_string());
+        }
+    }
+    let params = definition.params.values().filter(|param| param.kind == ParamKind::Secret);
+    let defaults = params.filter_map(|param| param.default.as_ref().map(Json::value));
+    found.extend(defaults.filter_map(|name| name.as_str().map(str::to_owned)));
+    found
+}
+
+fn collect(params: &Json, found: &mut BTreeSet<String>) {
+    if !params.as_str().contains("secrets.") {
+        return;
+    }
+    let mut rest = vec![params.value()];
+    while let Some(value) = rest.pop() {
+        match value {
+            Value::String(text) => {
+                found.extend(quorate_expression::secrets(&text).map(str::to_owned));
+            }
+            Value::Array(items) => rest.extend(items),
+            Value::Object(fields) => rest.extend(fields.into_iter().map(|(_, field)| field)),
+            Value::Null | Value::Bool(_) | Value::Number(_) => {}
+        }
+    }
+}
+
+fn environments(definition: &Definition) -> impl Iterator<Item = &str> {
+    let of_tasks = definition.tasks.iter().map(|task| &task.environment);
+    of_tasks.chain([&definition.environment]).filter_map(Option::as_deref)
+}
+
+/// Refuses a call that could reach a secret that the caller may not use. A caller sets the
+/// parameters and the environment of the called tasks, which is enough to read their secrets.
+pub(super) fn check_call(
+    state: &State,
+    caller: &Name,
+    called: &Name,
+    definition: &Definition,
+) -> Result<(), String> {
+    let secrets = state.settings(SettingKind::Secret);
+    let gained = secrets
+        .iter()
+        .filter(|(_, secret)| !secret.is_available_to(caller) && secret.is_available_to(called));
+    let gained: Vec<&Name> = gained.map(|(name, _)| name).collect();
+    let Some(first) = gained.first() else { return Ok(()) };
+    let named = secrets_named_by(state, definition);
+    let may_use_any = definition.params.values().any(|param| param.kind == ParamKind::Secret)
+        || environments(definition).any(quorate_expression::is_template)
+        || definition.tasks.iter().any(|task| matches!(task.action, Action::Workflow(_)));
+    let used = gained.iter().find(|name| named.contains(name.as_str()));
+    let Some(secret) = used.or(may_use_any.then_some(first)) else { return Ok(()) };
+    Err(format!(
+        "workflow {caller} may not call {called}, which can use the limited secret {secret}; add \
+         {caller} to the workflows of that secret"
+    ))
+}
