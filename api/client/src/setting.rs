@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use quorate_model::VersionTag;
-use quorate_wire::request::{Empty, SecretValue};
+use quorate_model::{VersionTag, WorkflowPattern};
+use quorate_wire::request::{Empty, SecretScope, SecretValue};
 use quorate_wire::view::{
     Calendar, Content, Environment, EnvironmentDefinition, Put, Secret, SecretKeyView, SettingView,
     Variable,
@@ -87,7 +87,7 @@ impl Client {
         self.put::<Calendar>(name, calendar, None).await
     }
 
-    /// Sets a secret. `expected` works as for variables.
+    /// Sets a secret and keeps its workflow limit. `expected` works as for variables.
     ///
     /// # Errors
     ///
@@ -99,6 +99,24 @@ impl Client {
         expected: Option<VersionTag>,
     ) -> Result<Put, Error> {
         self.put::<Secret>(name, &SecretValue { value: value.to_owned() }, expected).await
+    }
+
+    /// Sets a secret that only the matching workflows may use. An empty list means all workflows.
+    ///
+    /// # Errors
+    ///
+    /// See [`Error`].
+    pub async fn put_limited_secret(
+        &self,
+        name: &str,
+        value: &str,
+        workflows: &[WorkflowPattern],
+        expected: Option<VersionTag>,
+    ) -> Result<Put, Error> {
+        let value = SecretValue { value: value.to_owned() };
+        let scope = SecretScope { workflows: Some(workflows.to_vec()) };
+        let request = Request::write(Method::PUT, path::<Secret>(name)).fields(&value, &scope);
+        self.view(expecting(request, expected)).await
     }
 
     /// Re-encrypts all secrets with the responding node's newest key.

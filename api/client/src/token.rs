@@ -1,7 +1,8 @@
 //! API tokens and the audit trail.
 
+use quorate_model::WorkflowPattern;
 use quorate_wire::page::Page;
-use quorate_wire::request::CreateTokenRequest;
+use quorate_wire::request::{CreateTokenRequest, ReadScope};
 use quorate_wire::time::Time;
 use quorate_wire::view::{AuditRecordView, CallerView, NewToken, TokenView};
 use reqwest::Method;
@@ -44,6 +45,21 @@ impl Client {
     /// See [`Error`].
     pub async fn create_token(&self, options: &CreateTokenRequest) -> Result<NewToken, Error> {
         self.view(Request::write(Method::POST, "/v1/tokens").json(options)).await
+    }
+
+    /// Creates a token that can read only the `readable` workflows and those that it may change.
+    /// An empty list sets no limit.
+    ///
+    /// # Errors
+    ///
+    /// See [`Error`].
+    pub async fn create_limited_token(
+        &self,
+        options: &CreateTokenRequest,
+        readable: &[WorkflowPattern],
+    ) -> Result<NewToken, Error> {
+        let scope = ReadScope { readable: readable.to_vec() };
+        self.view(Request::write(Method::POST, "/v1/tokens").fields(options, &scope)).await
     }
 
     /// Revokes a token.

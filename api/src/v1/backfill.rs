@@ -51,8 +51,10 @@ pub(super) async fn list(context: RequestContext) -> ApiResult {
     let index = context.refresh_list(query, Topic::Schedules).await?;
     let (mut rest, all): (Vec<(BackfillId, Arc<Backfill>)>, usize) =
         context.app.with_state(|state| {
-            let rest = state.backfills().range(..before).rev().take(limit + 1);
-            (rest.map(|(&id, found)| (id, Arc::clone(found))).collect(), state.backfills().len())
+            let all = state.backfills().iter().rev();
+            let all = all.filter(|(_, found)| context.caller.may_read(&found.schedule.workflow));
+            let rest = all.clone().filter(|(id, _)| **id < before).take(limit + 1);
+            (rest.map(|(&id, found)| (id, Arc::clone(found))).collect(), all.count())
         });
     let is_last = rest.len() <= limit;
     rest.truncate(limit);
@@ -80,9 +82,10 @@ fn find(app: &AppState, id: BackfillId) -> Result<Arc<Backfill>, ApiError> {
 pub(super) async fn create(write: WriteRequest) -> ApiResult {
     let query = write.context.query(&["dry_run"])?;
     let is_dry = query.flag("dry_run")?;
-    let (body, times) = write.fields()?;
+    let (body, times): (CreateBackfillRequest, _) = write.fields()?;
+    write.context.caller.check_backfill_request(&write.context.app, &body).await?;
     write.context.app.backend.catch_up().await?;
-    let planned = plan(&write.context.app, body, &times);
+    let planned = plan(&write.context, body, &times);
     if is_dry {
         return Ok(
             Json(Page::whole(scheduled_times(&write.context.app, &planned?))).into_response()
@@ -116,7 +119,7 @@ fn scheduled_times(app: &AppState, start: &StartBackfill) -> Vec<ScheduledTimeVi
 
 /// Validates the request against the current workflow and builds the command.
 fn plan(
-    app: &AppState,
+    RequestContext { app, caller, .. }: &RequestContext,
     body: CreateBackfillRequest,
     times: &BackfillTimes,
 ) -> Result<StartBackfill, ApiError> {
@@ -151,6 +154,7 @@ fn plan(
     let params = merge_params(body.params, &definition, params)?;
     check(app, &schedule.workflow, &definition, &params, first)?;
     let dependents = if body.dependents {
+        caller.check_dependents(app, &schedule.workflow)?;
         spans.sort_unstable_by_key(|span| span.from);
         dependents(app, &schedule.workflow, &spans, is_descending)?
     } else {

@@ -47,11 +47,15 @@ pub(super) async fn list(context: RequestContext) -> ApiResult {
     let after = after.map_or(Bound::Unbounded, Bound::Excluded);
     context.refresh(query).await?;
     let (index, page) = context.app.with_state(|state| {
-        let mut rest = state.bundles().range((after, Bound::Unbounded));
+        let caller = &context.caller;
+        let readable = caller.is_read_limited().then(|| caller.readable_bundles(state));
+        let is_readable = |id: &BundleId| readable.as_ref().is_none_or(|ids| ids.contains(id));
+        let mut rest =
+            state.bundles().range((after, Bound::Unbounded)).filter(|(id, _)| is_readable(id));
         let items = rest.by_ref().take(limit).map(|(&id, bundle)| BundleView::of(id, bundle));
         let items: Vec<_> = items.collect();
         let end = items.last().filter(|_| rest.next().is_some()).map(|last| last.id.0);
-        let total = query.total(|| state.bundles().len())?;
+        let total = query.total(|| state.bundles().keys().filter(|id| is_readable(id)).count())?;
         let page = query.page(items, end.as_ref().map(|end| &end[..]));
         Ok::<_, ApiError>((state.applied(), Page { total, ..page }))
     })?;

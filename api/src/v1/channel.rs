@@ -50,6 +50,7 @@ pub(super) async fn list(context: RequestContext) -> ApiResult {
         let mut rest = channels.range::<str, _>((after, Bound::Unbounded));
         let view = |(name, channel): (&Name, &Setting)| {
             ChannelView::of(name, channel, state.outboxes().get(name))
+                .map(|view| for_caller(&context, view))
         };
         let items: Vec<_> = rest.by_ref().take(limit).filter_map(view).collect();
         let last = items.last().filter(|_| rest.next().is_some());
@@ -66,7 +67,7 @@ pub(super) async fn get(Path(name): Path<Name>, context: RequestContext) -> ApiR
     let fetch = || {
         let changed = context.app.feed.changed(Topic::All);
         let view = context.app.with_state(|state| view(state, &name));
-        view.map(|view| (changed, view)).ok_or_else(|| no_such(&name))
+        view.map(|view| (changed, for_caller(&context, view))).ok_or_else(|| no_such(&name))
     };
     let (index, view) = context.read(context.query(&READ_PARAMETERS)?, Topic::All, fetch).await?;
     Ok(found(index, &view))
@@ -75,6 +76,15 @@ pub(super) async fn get(Path(name): Path<Name>, context: RequestContext) -> ApiR
 fn view(state: &State, name: &Name) -> Option<ChannelView> {
     let channels = state.settings(SettingKind::Channel);
     ChannelView::of(name, channels.get(name)?, state.outboxes().get(name))
+}
+
+/// Hides delivery errors from a read-limited caller, because they can quote another team's alert.
+fn for_caller(context: &RequestContext, view: ChannelView) -> ChannelView {
+    if !context.caller.is_read_limited() {
+        return view;
+    }
+    let hide = |text: Option<String>| text.map(|_| "delivery failed; ask an admin".to_owned());
+    ChannelView { trouble: hide(view.trouble), drop_reason: hide(view.drop_reason), ..view }
 }
 
 fn no_such(name: &Name) -> ApiError {

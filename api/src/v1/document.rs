@@ -74,6 +74,7 @@ impl Document {
                 if app.with_state(|state| !state.bundles().contains_key(&id)) {
                     app.backend.catch_up().await?;
                 }
+                write.context.caller.check_bundle(app, id, false).await?;
                 Some(app.bundles.open(&*app.backend, id).await?)
             }
             None => None,

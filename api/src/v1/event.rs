@@ -23,6 +23,7 @@ use tokio::time::{Instant, timeout_at};
 use crate::server::context::{AppState, live_run};
 use crate::server::error::ApiError;
 use crate::server::feed::{Cursor, Overrun, Topic};
+use crate::server::middleware::auth::Caller;
 use crate::server::request::{Query, RequestContext, bad_header, bad_query};
 use crate::server::response::ApiResult;
 
@@ -55,6 +56,7 @@ pub(super) async fn stream(context: RequestContext) -> ApiResult {
     let cursor = app.feed.after(known);
     let streaming = EventStream {
         app,
+        caller: context.caller.clone(),
         topics,
         is_ndjson,
         cursor,
@@ -154,6 +156,7 @@ impl Topics {
 /// The state of one open stream.
 struct EventStream {
     app: Arc<AppState>,
+    caller: Caller,
     topics: Topics,
     is_ndjson: bool,
     cursor: Result<Cursor, Overrun>,
@@ -269,7 +272,9 @@ impl EventStream {
         let run = |id| {
             let live = found.runs.get(&id).cloned();
             let run = live.or_else(|| self.app.backend.finished_run(id).ok().flatten());
-            run.filter(|run| self.topics.matches_run(run))
+            run.filter(|run| {
+                self.topics.matches_run(run) && self.caller.may_read(&run.run.workflow)
+            })
         };
         match event {
             Event::Run(id) => {
@@ -288,6 +293,7 @@ impl EventStream {
                 let all = if all.is_empty() { vec![None] } else { all };
                 let all =
                     all.into_iter().filter(|name| self.topics.matches_workflow(name.as_ref()));
+                let all = all.filter(|name| name.iter().all(|name| self.caller.may_read(name)));
                 all.map(|name| ChangeView::Workflow { index, name }).collect()
             }
             Event::Worker(id) => {

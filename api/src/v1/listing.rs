@@ -18,6 +18,7 @@ use crate::server::context::{AppState, live_run};
 use crate::server::error::ApiError;
 use crate::server::feed::Topic;
 use crate::server::long_poll::READ_PARAMETERS;
+use crate::server::middleware::auth::Caller;
 use crate::server::request::{Path, Query, RequestContext, bad_query};
 use crate::server::response::{ApiResult, found};
 
@@ -75,7 +76,7 @@ pub(super) async fn of_workflow(Path(name): Path<Name>, context: RequestContext)
 }
 
 async fn list(context: &RequestContext, query: Query<'_>, workflow: Option<Name>) -> ApiResult {
-    let mut filter = Filter::of(query, workflow)?;
+    let mut filter = Filter::of(&context.caller, query, workflow)?;
     let (limit, position) = (query.limit()?, query.page_position()?);
     let before = position.and_then(|position| SortKey::read(&position));
     let index = context.refresh_list(query, Topic::Runs).await?;
@@ -98,12 +99,14 @@ async fn list(context: &RequestContext, query: Query<'_>, workflow: Option<Name>
 }
 
 /// Returns the newest runs whose ID starts or ends with `piece`, or none if `piece` is invalid.
-pub(super) async fn by_id(app: &Arc<AppState>, piece: &str, limit: usize) -> Vec<ArchivedRun> {
+pub(super) async fn by_id(context: &RequestContext, piece: &str, limit: usize) -> Vec<ArchivedRun> {
+    let (app, caller) = (&context.app, context.caller.clone());
     if let Ok(id) = Uuid::try_parse(piece) {
-        return app.run(RunId(id)).ok().flatten().into_iter().collect();
+        let found = app.run(RunId(id)).ok().flatten();
+        return found.filter(|found| caller.may_read(&found.run.workflow)).into_iter().collect();
     }
     let Ok(piece) = digits(piece) else { return Vec::new() };
-    let filter = Filter { id: Some(piece), children: true, ..Filter::default() };
+    let filter = Filter { caller, id: Some(piece), children: true, ..Filter::default() };
     let app = Arc::clone(app);
     let read = move || Listing { app: &app, filter: &filter, limit }.page(None);
     let read = tokio::task::spawn_blocking(read).await;
@@ -156,6 +159,8 @@ pub(super) fn labels_match(labels: &BTreeMap<Name, String>, wanted: &Labels) -> 
 /// A run must match every filter. Within one filter, any value matches.
 #[derive(Clone, Debug, Default)]
 struct Filter {
+    /// Only runs that this caller may read.
+    caller: Caller,
     workflows: Vec<Name>,
     states: Vec<RunState>,
     /// Values from [`TRIGGERS`].
@@ -176,12 +181,13 @@ struct Filter {
 }
 
 impl Filter {
-    fn of(query: Query<'_>, workflow: Option<Name>) -> Result<Self, ApiError> {
+    fn of(caller: &Caller, query: Query<'_>, workflow: Option<Name>) -> Result<Self, ApiError> {
         if query.one("order_by")?.is_some_and(|order| order != "-created_at") {
             return Err(bad_query("order_by", "only -created_at is supported"));
         }
         let mut workflows: Vec<Name> = query.each("workflow")?;
         workflows.extend(workflow);
+        workflows.iter().try_for_each(|name| caller.check_readable(name))?;
         let triggers: Vec<String> = query.all("trigger").map(str::to_owned).collect();
         if !triggers.iter().all(|one| TRIGGERS.contains(&one.as_str())) {
             return Err(bad_query("trigger", format!("must be one of {}", TRIGGERS.join(", "))));
@@ -193,6 +199,7 @@ impl Filter {
         let named = id.is_some() || parent.is_some();
         let children = named || asking || query.flag("children")?;
         Ok(Self {
+            caller: caller.clone(),
             workflows,
             states: query.each("state")?,
             triggers,
@@ -210,7 +217,8 @@ impl Filter {
     /// Narrows a `retry_of` scan: a rerun is newer than the original and has the same workflow.
     fn narrow(&mut self, app: &AppState) -> Result<(), ApiError> {
         let Some(earlier) = self.retry_of else { return Ok(()) };
-        let Some(earlier) = app.run(earlier)? else { return Ok(()) };
+        let earlier = app.run(earlier)?.filter(|found| self.caller.may_read(&found.run.workflow));
+        let Some(earlier) = earlier else { return Ok(()) };
         if self.workflows.is_empty() {
             self.workflows.push(earlier.run.workflow.clone());
         }
@@ -221,7 +229,8 @@ impl Filter {
     fn matches(&self, id: RunId, run: &Run) -> bool {
         let state = RunState::from(run);
         let created = run.created.at;
-        (self.workflows.is_empty() || self.workflows.contains(&run.workflow))
+        self.caller.may_read(&run.workflow)
+            && (self.workflows.is_empty() || self.workflows.contains(&run.workflow))
             && (self.children || !run.is_awaited())
             && (self.states.is_empty() || self.states.contains(&state))
             && (self.triggers.is_empty() || self.triggers.contains(&run.trigger.to_string()))
@@ -241,6 +250,7 @@ impl Filter {
     /// Whether the history can apply all of the filters itself.
     fn is_known_to_history(&self) -> bool {
         self.labels.is_empty()
+            && (!self.caller.is_read_limited() || !self.workflows.is_empty())
             && self.triggers.is_empty()
             && self.id.is_none()
             && self.retry_of.is_none()
@@ -298,6 +308,9 @@ impl Listing<'_> {
         before: Option<SortKey>,
     ) -> Result<(Vec<ArchivedRun>, Option<SortKey>), ApiError> {
         let around = run::find(self.app, parent)?;
+        if !self.filter.caller.may_read(&around.run.workflow) {
+            return Err(ApiError::no_such_run(parent));
+        }
         let tasks = around.run.tasks.iter().flat_map(|task| &task.children);
         let mut places: Vec<SortKey> =
             tasks.map(|child| SortKey(child.begun.at, child.run)).collect();
@@ -325,6 +338,7 @@ impl Listing<'_> {
         let mut runs = self.live(before);
         let stopped =
             if self.filter.is_for_live_only() { None } else { self.finished(before, &mut runs)? };
+        let stopped = stopped.map(|stopped| self.without_run_id(stopped, before));
         if let Some(stopped) = stopped {
             runs.retain(|&place, _| place >= stopped);
         }
@@ -333,6 +347,14 @@ impl Listing<'_> {
         page.truncate(self.limit);
         let end = if more { page.last().map(SortKey::of) } else { stopped };
         Ok((page, end))
+    }
+
+    /// Keeps the ID of a run that the caller may not read out of the page token. The next page
+    /// scans that millisecond again, unless the list would then never advance.
+    fn without_run_id(self, stopped: SortKey, before: Option<SortKey>) -> SortKey {
+        let rounded = SortKey(UnixMs(stopped.0.0.saturating_add(1)), RunId::default());
+        let advances = before.is_none_or(|before| rounded < before);
+        if self.filter.caller.is_read_limited() && advances { rounded } else { stopped }
     }
 
     /// Collects matching live runs, up to one more than the page size.

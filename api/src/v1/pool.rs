@@ -16,6 +16,7 @@ use super::precondition::{Precondition, etag, etag_as_of};
 use crate::server::error::ApiError;
 use crate::server::feed::Topic;
 use crate::server::long_poll::READ_PARAMETERS;
+use crate::server::middleware::auth::Caller;
 use crate::server::request::{Path, RequestContext, WriteRequest};
 use crate::server::response::{ApiResult, found};
 
@@ -51,9 +52,9 @@ pub(super) async fn list(context: RequestContext) -> ApiResult {
 pub(super) async fn get(Path(name): Path<Name>, context: RequestContext) -> ApiResult {
     let fetch = || {
         let changed = context.app.feed.changed(Topic::All);
-        let view = context
-            .app
-            .with_state(|state| Ok::<_, ApiError>((state.applied(), view(state, &name)?)))?;
+        let view = context.app.with_state(|state| {
+            Ok::<_, ApiError>((state.applied(), view(state, &context.caller, &name)?))
+        })?;
         Ok((changed, view))
     };
     let (index, (applied, view)) =
@@ -99,8 +100,10 @@ pub(super) async fn delete(Path(name): Path<Name>, write: WriteRequest) -> ApiRe
     Ok(done.on(StatusCode::NO_CONTENT))
 }
 
-fn view(state: &State, name: &Name) -> Result<PoolView, ApiError> {
-    find(state, name).map(|pool| PoolView::full(state, name, pool))
+fn view(state: &State, caller: &Caller, name: &Name) -> Result<PoolView, ApiError> {
+    let mut view = PoolView::full(state, name, find(state, name)?);
+    view.held_by.retain(|holder| caller.may_read_run(state, holder.run));
+    Ok(view)
 }
 
 fn find<'a>(state: &'a State, name: &Name) -> Result<&'a Pool, ApiError> {

@@ -1,12 +1,15 @@
 //! The queue of ready tasks, and what each is waiting for.
 
-use quorate_model::QueueKey;
+use std::collections::BTreeSet;
+
+use quorate_model::{QueueKey, State};
 use quorate_wire::page::Page;
 use quorate_wire::view::QueuedView;
 
 use crate::server::error::ApiError;
 use crate::server::feed::Topic;
 use crate::server::long_poll::READ_PARAMETERS;
+use crate::server::middleware::auth::Caller;
 use crate::server::request::RequestContext;
 use crate::server::response::{ApiResult, found};
 
@@ -30,9 +33,9 @@ pub(super) async fn list(context: RequestContext) -> ApiResult {
         let view = |place: &QueueKey| QueuedView::of(state, place.task);
         let is_stuck = |place: &QueueKey| view(place).is_some_and(|task| task.stuck);
         let all: Vec<QueueKey> = if only_stuck {
-            state.ready_heads().into_iter().filter(is_stuck).collect()
+            heads(state, &context.caller).into_iter().filter(is_stuck).collect()
         } else {
-            state.ready_keys()
+            readable(state, &context.caller)
         };
         let mut rest = all.iter().skip_while(|place| Some(**place) <= after);
         let places: Vec<&QueueKey> = rest.by_ref().take(limit).collect();
@@ -44,4 +47,21 @@ pub(super) async fn list(context: RequestContext) -> ApiResult {
         Ok::<_, ApiError>(Page { total, ..query.page(items, end.as_deref()) })
     })?;
     Ok(found(index, &page))
+}
+
+/// Returns the queued tasks that the caller may read.
+fn readable(state: &State, caller: &Caller) -> Vec<QueueKey> {
+    let mut keys = state.ready_keys();
+    keys.retain(|key| caller.may_read_run(state, key.task.run));
+    keys
+}
+
+/// Returns the first readable task of each queue. Tasks with equal requirements share a queue.
+fn heads(state: &State, caller: &Caller) -> Vec<QueueKey> {
+    if !caller.is_read_limited() {
+        return state.ready_heads();
+    }
+    let (mut keys, mut seen) = (readable(state, caller), BTreeSet::new());
+    keys.retain(|key| state.task_definition(key.task).is_ok_and(|task| seen.insert(&task.demand)));
+    keys
 }

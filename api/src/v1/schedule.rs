@@ -44,7 +44,9 @@ pub(super) async fn list(context: RequestContext) -> ApiResult {
         Some(_) => return Err(bad_query("order_by", "must be name or next")),
     };
     let only: BTreeSet<&str> = query.all("workflow").collect();
-    let is_asked_for = |name: &Name| only.is_empty() || only.contains(name.as_str());
+    let is_asked_for = |name: &Name| {
+        context.caller.may_read(name) && (only.is_empty() || only.contains(name.as_str()))
+    };
     let after = position.and_then(|position| decode_position(&position));
     let index = context.refresh_list(query, Topic::Schedules).await?;
     let count = |state: &State| {

@@ -8,6 +8,7 @@ use quorate_wire::view::{HitView, RunState, SearchKind};
 use super::listing;
 use crate::server::feed::Topic;
 use crate::server::long_poll::READ_PARAMETERS;
+use crate::server::middleware::auth::Caller;
 use crate::server::request::{RequestContext, bad_query};
 use crate::server::response::{ApiResult, found};
 
@@ -35,8 +36,8 @@ pub(super) async fn find(context: RequestContext) -> ApiResult {
     }
     let limit = query.limit()?;
     let index = context.refresh_list(query, Topic::All).await?;
-    let mut hits = context.app.with_state(|state| named(state, &wanted));
-    let runs = listing::by_id(&context.app, &wanted, limit).await;
+    let mut hits = context.app.with_state(|state| named(state, &context.caller, &wanted));
+    let runs = listing::by_id(&context, &wanted, limit).await;
     hits.extend(runs.iter().map(|run| {
         let state = RunState::from(&*run.run);
         hit(SearchKind::Run, &run.id, format!("{} {state}", run.run.workflow), "runs")
@@ -57,11 +58,11 @@ fn hit(kind: SearchKind, id: &impl ToString, about: String, folder: &str) -> Hit
     HitView { kind, path: ascii_url(&format!("/v1/{folder}/{id}")), id, about }
 }
 
-/// Finds all resources whose name contains `wanted`.
-fn named(state: &State, wanted: &str) -> Vec<HitView> {
+/// Finds the readable resources whose name contains `wanted`.
+fn named(state: &State, caller: &Caller, wanted: &str) -> Vec<HitView> {
     let suits = |text: &str| text.to_lowercase().contains(wanted);
     let mut hits = Vec::new();
-    for (name, workflow) in state.workflows() {
+    for (name, workflow) in state.workflows().iter().filter(|(name, _)| caller.may_read(name)) {
         let about = &state.definition(workflow.latest().1.definition).description;
         if suits(name.as_str()) || suits(about) {
             hits.push(hit(SearchKind::Workflow, name, about.clone(), "workflows"));
@@ -82,7 +83,8 @@ fn named(state: &State, wanted: &str) -> Vec<HitView> {
     hits.extend(pools.map(|name| hit(SearchKind::Pool, name, String::new(), "pools")));
     for (kind, find, folder) in SETTINGS {
         let settings = state.settings(kind);
-        let names = settings.keys().filter(|name| suits(name.as_str()));
+        let visible = settings.iter().filter(|(_, found)| caller.may_see_setting(&found.workflows));
+        let names = visible.map(|(name, _)| name).filter(|name| suits(name.as_str()));
         hits.extend(names.map(|name| hit(find, name, String::new(), folder)));
     }
     hits

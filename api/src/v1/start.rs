@@ -28,7 +28,7 @@ use super::schedule::{missing_schedule, resolve};
 use crate::server::body::invalid;
 use crate::server::context::AppState;
 use crate::server::error::{ApiError, no_such_workflow};
-use crate::server::request::{Format, Path, WriteRequest};
+use crate::server::request::{Format, Path, RequestContext, WriteRequest};
 use crate::server::response::ApiResult;
 use crate::suggest::nearest;
 
@@ -286,7 +286,10 @@ pub(super) async fn begin(
     warnings: Vec<ValidationIssue>,
 ) -> ApiResult {
     if is_dry {
-        return preview(&write.context.app, start?, warnings);
+        let (start, RequestContext { app, caller, .. }) = (start?, &write.context);
+        caller.check_readable(&workflow)?;
+        caller.check_source(app, &start.source).await?;
+        return preview(app, start, warnings);
     }
     let done = write.commit(start.map(|start| Command::StartRun(Box::new(start)))).await?;
     let Reply::RunStarted { run, version } = done.reply else {

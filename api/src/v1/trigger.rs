@@ -8,7 +8,7 @@ use axum::http::{HeaderMap, HeaderName, header};
 use axum::response::IntoResponse;
 use quorate_expression::parse_json;
 use quorate_model::command::RefuseEvent;
-use quorate_model::plan::ResolvedTrigger;
+use quorate_model::plan::{ResolvedTrigger, check_secret};
 use quorate_model::workflow::EventSource;
 use quorate_model::{Command, Name, RunId, SettingKind};
 use quorate_spec::{Diagnostic, Event, Severity, run_of_event};
@@ -77,6 +77,8 @@ pub(super) async fn fire(
         let detail = format!("workflow {name} has no webhook trigger {trigger}");
         return Err(ApiError::new(Code::NoSuchTrigger, detail));
     };
+    let checked = app.with_state(|state| check_secret(state, &name, secret.as_str()));
+    checked.map_err(|detail| ApiError::new(Code::Forbidden, detail))?;
     let Signed { id, message, tags } = signed(&write)?;
     let mut is_signed = false;
     for tag in &tags {

@@ -13,6 +13,7 @@ use quorate_wire::view::{WorkerAccepted, WorkerView};
 use crate::server::error::ApiError;
 use crate::server::feed::Topic;
 use crate::server::long_poll::READ_PARAMETERS;
+use crate::server::middleware::auth::Caller;
 use crate::server::middleware::forward;
 use crate::server::request::{Path, RequestContext, WriteRequest};
 use crate::server::response::{ApiResult, found};
@@ -60,7 +61,8 @@ pub(super) async fn get(Path(id): Path<u64>, context: RequestContext) -> ApiResu
     let id = WorkerId(id);
     // The view also changes with the worker's tasks, not only with the worker itself.
     let changed = || context.app.feed.changed(Topic::Workers);
-    let fetch = || context.app.with_state(|state| Ok((changed(), view(state, id)?)));
+    let fetch =
+        || context.app.with_state(|state| Ok((changed(), view(state, &context.caller, id)?)));
     let (index, mut view) = context.read(query, Topic::Workers, fetch).await?;
     forward::add_liveness(&context.app, &context.headers, std::slice::from_mut(&mut view)).await;
     Ok(found(index, &view))
@@ -91,9 +93,11 @@ async fn set_eligibility(
     Ok(done.on(axum::Json(WorkerAccepted { id: worker })))
 }
 
-fn view(state: &State, id: WorkerId) -> Result<WorkerView, ApiError> {
+fn view(state: &State, caller: &Caller, id: WorkerId) -> Result<WorkerView, ApiError> {
     let worker = state.workers().get(&id);
     let worker = worker
         .ok_or_else(|| ApiError::new(Code::NoSuchWorker, format!("worker {id} not found")))?;
-    Ok(WorkerView::full(id, worker))
+    let mut view = WorkerView::full(id, worker);
+    view.runs.retain(|&run| caller.may_read_run(state, run));
+    Ok(view)
 }

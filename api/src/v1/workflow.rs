@@ -8,7 +8,7 @@ use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::IntoResponse;
 use quorate_model::command::{DeleteWorkflow, PutWorkflow};
 use quorate_model::workflow::{Definition, Workflow};
-use quorate_model::{Command, LogIndex, Name, Reply, SettingKind, State, VersionTag};
+use quorate_model::{Command, LogIndex, Name, Reply, SettingKind, State, VersionTag, WorkflowUse};
 use quorate_spec::Parsed;
 use quorate_wire::encoding::ascii_url;
 use quorate_wire::error::{Code, ValidationIssue};
@@ -28,6 +28,7 @@ use crate::server::context::AppState;
 use crate::server::error::{ApiError, no_such_workflow};
 use crate::server::feed::Topic;
 use crate::server::long_poll::READ_PARAMETERS;
+use crate::server::middleware::auth::Caller;
 use crate::server::request::{Path, Query, RequestContext, WriteRequest, bad_query};
 use crate::server::response::{ApiResult, found};
 
@@ -36,22 +37,25 @@ const DEPENDENTS_SHOWN_MAX: usize = 10;
 
 /// Filters for listing workflows.
 #[derive(Clone, Debug)]
-struct Filter {
+struct Filter<'a> {
+    caller: &'a Caller,
     /// Lower-case substring of the name or description.
     piece: String,
     labels: Labels,
 }
 
-impl Filter {
-    fn of(query: Query<'_>) -> Result<Self, ApiError> {
+impl<'a> Filter<'a> {
+    fn of(caller: &'a Caller, query: Query<'_>) -> Result<Self, ApiError> {
         let piece = query.one("q")?.unwrap_or_default().trim().to_lowercase();
-        Ok(Self { piece, labels: labels(query)? })
+        Ok(Self { caller, piece, labels: labels(query)? })
     }
 
     fn matches(&self, state: &State, name: &Name, workflow: &Workflow) -> bool {
         let spec = state.definition(workflow.latest().1.definition);
         let has = |text: &str| text.to_lowercase().contains(&self.piece);
-        (has(name.as_str()) || has(&spec.description)) && labels_match(&spec.labels, &self.labels)
+        self.caller.may_read(name)
+            && (has(name.as_str()) || has(&spec.description))
+            && labels_match(&spec.labels, &self.labels)
     }
 }
 
@@ -67,7 +71,7 @@ pub(super) async fn list(context: RequestContext) -> ApiResult {
         READ_PARAMETERS[1],
         READ_PARAMETERS[2],
     ])?;
-    let filter = Filter::of(query)?;
+    let filter = Filter::of(&context.caller, query)?;
     let (limit, position) = (query.limit()?, query.page_position()?);
     let after = match &position {
         Some(name) => Bound::Excluded(str::from_utf8(name).unwrap_or_default()),
@@ -87,7 +91,7 @@ pub(super) async fn list(context: RequestContext) -> ApiResult {
 fn summaries(
     state: &State,
     query: Query<'_>,
-    filter: &Filter,
+    filter: &Filter<'_>,
     after: Bound<&str>,
     limit: usize,
 ) -> Page<WorkflowSummary> {
@@ -187,7 +191,7 @@ pub(super) async fn delete(Path(name): Path<Name>, write: WriteRequest) -> ApiRe
     };
     let command = Ok(Command::DeleteWorkflow(DeleteWorkflow { name: name.clone(), expected }));
     let done = write.commit(command).await?;
-    let users = write.context.app.with_state(|state| state.users_of(&name));
+    let users = readable_users(&write.context, &name);
     let mut names: Vec<&str> = users.iter().map(|(name, _)| name.as_str()).collect();
     names.dedup();
     names.truncate(DEPENDENTS_SHOWN_MAX);
@@ -200,9 +204,16 @@ pub(super) async fn delete(Path(name): Path<Name>, write: WriteRequest) -> ApiRe
 /// exist.
 pub(super) async fn dependents(Path(name): Path<Name>, context: RequestContext) -> ApiResult {
     let index = context.refresh_list(context.query(&READ_PARAMETERS)?, Topic::Workflows).await?;
-    let users = context.app.with_state(|state| state.users_of(&name));
+    let users = readable_users(&context, &name);
     let views = users.into_iter().map(|(workflow, relation)| DependentView::of(workflow, relation));
     Ok(found(index, &Page::whole(views.collect())))
+}
+
+/// Returns the dependents of a workflow that the caller may read.
+fn readable_users(context: &RequestContext, name: &Name) -> Vec<(Name, WorkflowUse)> {
+    let mut users = context.app.with_state(|state| state.users_of(name));
+    users.retain(|(user, _)| context.caller.may_read(user));
+    users
 }
 
 /// `POST /v1/workflows/validate`: validate a workflow file. An invalid file also returns 200, with

@@ -47,13 +47,14 @@ pub(crate) async fn list(context: PageContext) -> PageResult {
 
 /// `POST /tokens`: creates a token.
 pub(crate) async fn create(context: PageContext, form: Form) -> PageResult {
-    let patterns = form.one("workflows").split([',', ' ']).filter(|pattern| !pattern.is_empty());
-    let patterns: Vec<&str> = patterns.collect();
+    let patterns = |field| -> Vec<&str> {
+        form.one(field).split([',', ' ']).filter(|pattern| !pattern.is_empty()).collect()
+    };
     let expires = Some(form.one("expires_in")).filter(|span| !span.is_empty());
     #[rustfmt::skip]
     let body = json!({
-        "name": form.one("name"), "role": form.one("role"), "workflows": patterns,
-        "expires_in": expires,
+        "name": form.one("name"), "role": form.one("role"), "workflows": patterns("workflows"),
+        "readable": patterns("readable"), "expires_in": expires,
     });
     let made = context.console.api.send(Method::POST, "/v1/tokens", &[], &body).await;
     show(&context, made.map(Some)).await

@@ -17,6 +17,7 @@ use quorate_model::{
     WorkflowPattern, plan,
 };
 use quorate_wire::error::{Code, ValidationIssue};
+use quorate_wire::request::CreateBackfillRequest;
 
 use super::auth::Caller;
 use crate::server::bundle::no_such_bundle;
@@ -177,8 +178,29 @@ impl Caller {
         ApiError::new(Code::Forbidden, detail)
     }
 
+    /// Checks the schedule or the earlier backfill that a new backfill is based on.
+    pub(crate) async fn check_backfill_request(
+        &self,
+        app: &AppState,
+        request: &CreateBackfillRequest,
+    ) -> Result<(), ApiError> {
+        if let Some(earlier) = request.failed_of {
+            self.check_backfill(app, earlier, false).await?;
+        }
+        request.schedule.iter().try_for_each(|id| self.check_readable(&id.workflow))
+    }
+
+    /// Refuses, without naming it, a dependent workflow that the caller may not read.
+    pub(crate) fn check_dependents(&self, app: &AppState, of: &Name) -> Result<(), ApiError> {
+        let dependents = || app.with_state(|state| plan::dependent_workflows(state, of));
+        if self.is_read_limited() && !dependents().iter().all(|name| self.may_read(name)) {
+            return Err(self.read_refusal(&format!("all dependents of {of}")));
+        }
+        Ok(())
+    }
+
     /// Reports a backfill that the caller may not read as not found.
-    pub(crate) async fn check_backfill(
+    async fn check_backfill(
         &self,
         app: &AppState,
         id: BackfillId,

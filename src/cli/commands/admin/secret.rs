@@ -8,9 +8,11 @@ use anyhow::Context as _;
 use clap::error::ErrorKind;
 use console::Term;
 use quorate_api::view::{Secret, SecretKeyView, SettingView};
+use quorate_model::WorkflowPattern;
 use serde::Serialize;
 
 use super::setting::{self, RmArgs, version};
+use super::token::patterns;
 use crate::cli::block_on;
 use crate::cli::commands::help::usage;
 use crate::cli::render::output::{Cell, Item, OutputArgs, print_id, print_list};
@@ -47,6 +49,13 @@ pub(crate) enum SecretVerb {
 pub(crate) struct SetArgs {
     /// Secret name, which is also its environment variable in tasks, such as PG_URL
     name: String,
+    /// Allow only a workflow name or a prefix such as 'sales-*' (repeatable) [default: keep the
+    /// current limit]
+    #[arg(long = "workflow", value_name = "PATTERN")]
+    workflows: Vec<WorkflowPattern>,
+    /// Remove the limit, so that every workflow can use the secret
+    #[arg(long, conflicts_with = "workflows")]
+    all_workflows: bool,
     #[command(flatten)]
     output: OutputArgs,
 }
@@ -126,7 +135,11 @@ pub(crate) fn secret(global: &Global, verb: SecretVerb) -> anyhow::Result<Exit> 
             let value = prompt_secret(&format!("value for {name}"), &command)?;
             block_on(async {
                 let client = connect::client(global).await?;
-                let put = client.put_secret(&args.name, &value, None).await?;
+                let put = if args.all_workflows || !args.workflows.is_empty() {
+                    client.put_limited_secret(&args.name, &value, &args.workflows, None).await?
+                } else {
+                    client.put_secret(&args.name, &value, None).await?
+                };
                 print_id(&mut stdout(), &args.output, "secret", &args.name, &put)?;
                 Ok(Exit::Done)
             })
@@ -189,7 +202,7 @@ async fn keys(global: &Global, output: OutputArgs) -> anyhow::Result<Exit> {
     let client = connect::client(global).await?;
     let mut found = Vec::new();
     for member in client.members().await? {
-        let node = connect::client_for(global, vec![member.address.clone()])?;
+        let node = connect::member(global, &member.address).await?;
         let view = node.with_deadline(NODE_DEADLINE).cluster().await;
         let (key, state) = match view.map(|view| view.secret_key) {
             Ok(Some(SecretKeyView { id, held: true })) => (id, "held"),
@@ -233,7 +246,7 @@ impl Item for NodeKey {
 
 impl Item for SettingView<Secret> {
     const KIND: &'static str = "secret";
-    const HEADINGS: &'static [&'static str] = &["SECRET", "VERSION", "UPDATED", "KEY"];
+    const HEADINGS: &'static [&'static str] = &["SECRET", "VERSION", "UPDATED", "WORKFLOWS", "KEY"];
     const WIDE: usize = 1;
 
     fn id(&self) -> String {
@@ -242,6 +255,12 @@ impl Item for SettingView<Secret> {
 
     fn cells(&self, now_ms: u64) -> Vec<Cell> {
         let key = self.content.key.clone();
-        vec![self.id().into(), version(self), age(self.updated_at, now_ms), key.into()]
+        vec![
+            self.id().into(),
+            version(self),
+            age(self.updated_at, now_ms),
+            patterns(&self.workflows),
+            key.into(),
+        ]
     }
 }

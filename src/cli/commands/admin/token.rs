@@ -42,6 +42,9 @@ pub(crate) struct CreateArgs {
     /// Restrict changes to a workflow name or a prefix such as 'sales-*' (repeatable)
     #[arg(long = "workflow", value_name = "PATTERN")]
     workflows: Vec<WorkflowPattern>,
+    /// Restrict reading to a workflow name or prefix, plus those of --workflow (repeatable)
+    #[arg(long = "read", value_name = "PATTERN")]
+    readable: Vec<WorkflowPattern>,
     /// Token lifetime, such as 90d or 12h [default: valid until revoked]
     #[arg(long, value_name = "DURATION")]
     expires: Option<String>,
@@ -68,9 +71,9 @@ pub(crate) async fn token(global: &Global, verb: TokenVerb) -> anyhow::Result<Ex
     let client = connect::client(global).await?;
     let mut out = stdout();
     match verb {
-        TokenVerb::Create(CreateArgs { name, role, workflows, expires, output }) => {
+        TokenVerb::Create(CreateArgs { name, role, workflows, readable, expires, output }) => {
             let request = CreateTokenRequest { name, role, workflows, expires_in: expires };
-            let made = client.create_token(&request).await?;
+            let made = client.create_limited_token(&request, &readable).await?;
             print_id(&mut out, &output, "token", &made.token, &made)?;
         }
         TokenVerb::Ls(output) => {
@@ -88,10 +91,16 @@ pub(crate) async fn token(global: &Global, verb: TokenVerb) -> anyhow::Result<Ex
     Ok(Exit::Done)
 }
 
+/// Shows a list of patterns, in which none means all workflows.
+pub(super) fn patterns(list: &[WorkflowPattern]) -> Cell {
+    let texts: Vec<String> = list.iter().map(ToString::to_string).collect();
+    if texts.is_empty() { "all".into() } else { texts.join(",").into() }
+}
+
 impl Item for TokenView {
     const KIND: &'static str = "token";
     const HEADINGS: &'static [&'static str] =
-        &["TOKEN", "ROLE", "WORKFLOWS", "USED", "CREATED", "EXPIRES"];
+        &["TOKEN", "ROLE", "WORKFLOWS", "USED", "CREATED", "EXPIRES", "READS"];
     const WIDE: usize = 0;
 
     fn id(&self) -> String {
@@ -99,17 +108,21 @@ impl Item for TokenView {
     }
 
     fn cells(&self, now_ms: u64) -> Vec<Cell> {
-        let patterns: Vec<String> = self.workflows.iter().map(ToString::to_string).collect();
-        let workflows = if patterns.is_empty() { "all".to_owned() } else { patterns.join(",") };
+        let workflows = if self.workflows.is_empty() { &self.readable } else { &self.workflows };
+        let mut readable = self.readable.clone();
+        if !readable.is_empty() {
+            readable.extend(workflows.iter().filter(|one| !self.readable.contains(one)).cloned());
+        }
         let expires_at = self.expires_at.map(local_time::show);
         let expires = if self.expired { Cell::from("expired") } else { Cell::maybe(expires_at) };
         vec![
             self.id().into(),
             self.role.text().into(),
-            workflows.into(),
+            patterns(workflows),
             self.used_at.map_or_else(|| "never".into(), |at| age(at, now_ms)),
             age(self.created_at, now_ms),
             expires,
+            patterns(&readable),
         ]
     }
 }
