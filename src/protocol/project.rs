@@ -26,6 +26,8 @@ pub struct Project {
     /// Whether a later task takes the artifacts. They must then be fsynced, here and on another
     /// node if there is one, before the attempt is reported as succeeded.
     pub replicate_artifacts: bool,
+    /// The user that the task runs as.
+    pub user: Option<String>,
 }
 
 /// Identifies an artifact of a finished attempt.

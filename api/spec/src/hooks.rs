@@ -34,6 +34,7 @@ pub(crate) const HOOK: Schema = Schema {
         "python",
         "workdir",
         "path",
+        "user",
         "environment",
         "secrets",
         "env",

@@ -1,5 +1,5 @@
-//! The keys that prepare the directory of a task: `files`, `python`, `workdir` and `path`, and the
-//! `artifacts` that are kept from it.
+//! The keys that prepare the directory of a task: `files`, `python`, `workdir` and `path`, the
+//! `user` that owns it, and the `artifacts` that are kept from it.
 
 use std::io;
 
@@ -24,8 +24,11 @@ const ARTIFACTS_MAX: usize = 100;
 /// Maximum size of an artifact path.
 const ARTIFACT_BYTES_MAX: usize = 512;
 
+/// Maximum size of a user name, as in `LOGIN_NAME_MAX` without the terminator.
+const USER_BYTES_MAX: usize = 255;
+
 /// The task keys that apply only to scripts.
-const SCRIPT_KEYS: [&str; 4] = ["inputs", "python", "workdir", "path"];
+const SCRIPT_KEYS: [&str; 5] = ["inputs", "python", "workdir", "path", "user"];
 
 pub(crate) const PYTHON: Schema = Schema {
     what: "`python`",
@@ -71,8 +74,8 @@ pub(crate) fn of_task<'n>(
     (workspace != WorkspaceSpec::default()).then(|| Box::new(workspace))
 }
 
-/// Reads `python`, `workdir` and `path`. The first two replace the shared value, and the entries
-/// of `path` go before the shared ones.
+/// Reads `python`, `workdir`, `user` and `path`. The entries of `path` go before the shared ones,
+/// and the other keys replace the shared value.
 fn settings<'n>(
     reader: &mut Reader<'n>,
     fields: &Fields<'n, '_>,
@@ -85,10 +88,26 @@ fn settings<'n>(
     if let Some(item) = fields.get("workdir") {
         workspace.workdir = folder(reader, item).filter(|folder| folder != ".");
     }
+    if let Some(item) = fields.get("user") {
+        workspace.user = user(reader, item);
+    }
     if let Some(item) = fields.get("path") {
         workspace.path = search_path(reader, item, &shared.path);
     }
     workspace
+}
+
+fn user<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> Option<String> {
+    let name = literal(reader, item)?;
+    let is_allowed = |c: char| c.is_ascii_alphanumeric() || "_-.@".contains(c);
+    let is_number = name.bytes().all(|byte| byte.is_ascii_digit());
+    if name.len() <= USER_BYTES_MAX && name.chars().all(is_allowed) && !is_number {
+        return Some(name.to_owned());
+    }
+    let message = format!("{name:?} is not a user name");
+    let help = "use the name of an account on the worker, such as `etl`, without a group";
+    reader.report.error_with_help(Code::BadValue, item.node.place, &item.path, message, help);
+    None
 }
 
 fn files<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) {

@@ -70,7 +70,7 @@ pub use trend::{DayView, TrendBucketView, TrendView, decile};
 pub use trigger::{EventView, IgnoredEvent, TriggerView};
 pub use upgrade::{MemberVersionView, UpgradeView};
 pub use wait::PollView;
-pub use worker::{DrainView, QuarantineView, WorkerAccepted, WorkerState, WorkerView};
+pub use worker::{DrainView, Isolation, QuarantineView, WorkerAccepted, WorkerState, WorkerView};
 pub use worker_credential::{NewWorkerCredential, WorkerCredentialView};
 pub use workflow::{
     ConcurrencyView, ForEachView, ParamView, Put, RetryView, TaskDefinitionView, ValidationResult,

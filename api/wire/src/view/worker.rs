@@ -1,6 +1,7 @@
 //! Wire types for workers.
 
 use std::collections::BTreeMap;
+use std::str::FromStr;
 
 use quorate_model::workflow::Resources;
 use quorate_model::{
@@ -68,6 +69,10 @@ pub struct WorkerView {
     /// attempts of a task never overlap.
     #[cfg_attr(feature = "schema", schemars(with = "crate::schema::Containment"))]
     pub containment: Containment,
+    /// How the worker keeps new tasks from its own data and keys. Absent if the worker is not
+    /// connected to the leader, or runs a release without isolation.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub isolation: Option<Isolation>,
     /// Lease duration: how long the worker may go without contacting the leader.
     pub lease: String,
     /// `lease` in milliseconds.
@@ -89,6 +94,45 @@ pub struct WorkerView {
 
 /// The `ineligible` reason of a worker that cannot start tasks.
 const LACKING: &str = "disk full or a task failed to start; see the worker's log";
+
+/// How a worker keeps tasks from its own data and keys, and from each other's files.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(rename_all = "snake_case")]
+pub enum Isolation {
+    /// A mount namespace hides them.
+    Namespace,
+    /// Landlock denies access to them.
+    Landlock,
+    /// Tasks have all the access of the worker's user.
+    None,
+}
+
+impl Isolation {
+    /// All modes, strongest first.
+    pub const ALL: [Self; 3] = [Self::Namespace, Self::Landlock, Self::None];
+
+    /// Returns the name used in flags, tables and the API.
+    #[must_use]
+    pub fn text(self) -> &'static str {
+        match self {
+            Self::Namespace => "namespace",
+            Self::Landlock => "landlock",
+            Self::None => "none",
+        }
+    }
+}
+
+impl FromStr for Isolation {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        Self::ALL.into_iter().find(|mode| mode.text() == text).ok_or_else(|| {
+            let known = Self::ALL.map(Self::text).join(", ");
+            format!("unknown isolation {text:?}; use one of: {known}")
+        })
+    }
+}
 
 /// The state of a worker's lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -126,6 +170,7 @@ impl WorkerView {
             running: worker.running.len(),
             runs: Vec::new(),
             containment: worker.containment,
+            isolation: None,
             lease: Span(worker.lease).to_string(),
             lease_ms: worker.lease.0,
             lease_left_ms: None,
@@ -156,7 +201,7 @@ impl WorkerView {
 
     /// Copies the liveness details from the leader's view of this worker.
     pub fn copy_liveness(&mut self, from_leader: Self) {
-        self.lease_left_ms = from_leader.lease_left_ms;
+        (self.lease_left_ms, self.isolation) = (from_leader.lease_left_ms, from_leader.isolation);
         (self.eligible, self.ineligible) = (from_leader.eligible, from_leader.ineligible);
         self.slots_free = self.slots_free.min(from_leader.slots_free);
     }

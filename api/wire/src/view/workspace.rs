@@ -20,6 +20,9 @@ pub struct WorkspaceView {
     /// Artifacts copied from upstream tasks.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub inputs: Vec<InputView>,
+    /// User that the task runs as. Absent means the worker's user.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub user: Option<String>,
 }
 
 /// Artifacts that a task takes from an upstream task.
@@ -39,10 +42,10 @@ pub struct InputView {
 
 impl WorkspaceView {
     pub(super) fn of(workspace: &WorkspaceSpec, workflow: &Definition) -> Self {
-        let WorkspaceSpec { workdir, requirements, path, inputs } = workspace.clone();
+        let WorkspaceSpec { workdir, requirements, path, inputs, user } = workspace.clone();
         let inputs = inputs.into_iter().filter_map(|Input { task, path, to }| {
             Some(InputView { task: workflow.tasks.get(task as usize)?.id.clone(), path, to })
         });
-        Self { workdir, requirements, path, inputs: inputs.collect() }
+        Self { workdir, requirements, path, inputs: inputs.collect(), user }
     }
 }

@@ -163,6 +163,7 @@ fn project(state: &State, task: TaskId, setup: Option<String>) -> Option<Project
         setup,
         has_inputs: workspace.is_some_and(|workspace| !workspace.inputs.is_empty()),
         replicate_artifacts: state.are_artifacts_taken(task),
+        user: workspace.and_then(|workspace| workspace.user.clone()),
     };
     (project != Project::default()).then_some(project)
 }

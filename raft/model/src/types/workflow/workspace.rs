@@ -28,6 +28,8 @@ pub struct WorkspaceSpec {
     pub path: Vec<String>,
     /// The artifacts to copy from upstream tasks.
     pub inputs: Vec<Input>,
+    /// The user that the task runs as. Default: the worker's user.
+    pub user: Option<String>,
 }
 
 /// Artifacts that a task takes from an upstream task.
@@ -94,7 +96,7 @@ fn check_settings(
     task: &TaskDefinition,
     workspace: &WorkspaceSpec,
 ) -> Result<(), String> {
-    let WorkspaceSpec { workdir, requirements, path, inputs } = workspace;
+    let WorkspaceSpec { workdir, requirements, path, inputs, user } = workspace;
     if !matches!(task.action, Action::Work { .. } | Action::Wait(_)) {
         return Err("only a task that runs on a worker has a working directory".to_owned());
     }
@@ -117,6 +119,7 @@ fn check_settings(
         let check = if folder.starts_with('/') { check_text } else { check_relative };
         check("workdir", folder)?;
     }
+    user.iter().try_for_each(|name| check_text("user", name))?;
     requirements.iter().try_for_each(|file| check_relative("python.requirements", file))?;
     for Input { task: _, path, to } in inputs {
         path.iter().try_for_each(|glob| check_relative("inputs.path", glob))?;
