@@ -5,7 +5,7 @@
 
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use quorate_model::{Name, Rejection, RunId};
+use quorate_model::{AccountError, Name, Rejection, RunId};
 use quorate_wire::error::{Code, Problem, ValidationIssue};
 use quorate_wire::header::REPLAYED;
 
@@ -182,12 +182,26 @@ fn classify(rejection: &Rejection) -> (Code, Option<RunId>) {
         | Rejection::NoSuchMessage { .. }
         | Rejection::WorkerLive { .. }
         | Rejection::TooManyBackfills => (Code::Conflict, None),
+        Rejection::Account(ref error) => (account_code(error), None),
         Rejection::MembershipRefused { .. } => (Code::Membership, None),
         Rejection::ChannelRefused { .. } => (Code::ChannelFailed, None),
         Rejection::KeyReused { .. } => (Code::KeyReused, None),
         Rejection::BadKey { .. } => (Code::BadKey, None),
         Rejection::NoSuchBackfill { .. } => (Code::NoSuchBackfill, None),
         Rejection::NoSuchSchedule { .. } => (Code::NoSuchSchedule, None),
+    }
+}
+
+fn account_code(error: &AccountError) -> Code {
+    match error {
+        AccountError::UserExists(_) => Code::UserExists,
+        AccountError::NoSuchUser(_) => Code::NoSuchUser,
+        AccountError::NoSuchSession(_) => Code::NoSuchSession,
+        AccountError::BadScope | AccountError::BadGroups | AccountError::BadName => {
+            Code::Validation
+        }
+        AccountError::PasswordChanged => Code::Unauthorized,
+        AccountError::TooManyUsers | AccountError::SessionExists(_) => Code::Conflict,
     }
 }
 

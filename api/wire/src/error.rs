@@ -108,6 +108,10 @@ codes! {
     TooManyFailures = "too-many-failures" 429 true "Too many failed authentication attempts",
     NoSuchCredential = "no-such-credential" 404 false "Worker credential not found",
     CredentialExists = "credential-exists" 409 false "Worker credential already exists",
+    NoSuchUser = "no-such-user" 404 false "User not found",
+    NoSuchSession = "no-such-session" 404 false "Session not found",
+    UserExists = "user-exists" 409 false "User already exists",
+    ProviderFailed = "provider-failed" 502 false "The identity provider cannot be used",
 }
 
 impl Code {

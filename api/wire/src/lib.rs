@@ -20,6 +20,7 @@ pub mod error;
 pub mod graph;
 pub mod header;
 pub mod page;
+pub mod pkce;
 pub mod request;
 #[cfg(feature = "schema")]
 pub mod schema;

@@ -54,6 +54,10 @@ pub use state::idempotency::{IdempotencyKey, KEY_BYTES_MAX};
 pub use state::project::TaskProject;
 pub use state::ready_queue::QueueKey;
 pub use state::usage::WorkflowUse;
+pub use types::account::{
+    AccountError, GROUPS_MAX, Grant, Identity, LoginSession, PasswordHash, SESSIONS_MAX,
+    SESSIONS_PER_USER_MAX, Salt, SessionId, USERS_MAX, User, is_valid_claim,
+};
 pub use types::alert::{
     ALERTS_KEPT_MAX, Alert, AlertKind, AlertRule, DETAIL_BYTES_MAX, Notification, Subject,
 };

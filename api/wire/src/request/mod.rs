@@ -5,6 +5,7 @@
 //! treats null as absent. An idempotency key is bound to the exact bytes of the body, so a change
 //! in how a request is serialized breaks retries across client versions.
 
+mod account;
 mod admin;
 mod run;
 mod task;
@@ -16,6 +17,9 @@ use quorate_model::{BackfillId, Name, Role, ScheduleId, WorkflowPattern};
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::{Map, Value};
 
+pub use account::{
+    CreateSessionRequest, CreateUserRequest, Password, SetPasswordRequest, UpdateUserRequest,
+};
 pub use admin::{
     Actor, AddMemberRequest, PutChannelRequest, PutPoolRequest, ReadScope, SecretScope,
     SecretValue, TransferLeadershipRequest, UpdateWorkflowRequest,

@@ -4,6 +4,7 @@
 //! Fields and values are only ever added, and clients ignore those they do not know. Times are RFC
 //! 3339. A duration is a string with a unit, with a second field in milliseconds.
 
+mod account;
 mod attempt;
 mod audit;
 mod backfill;
@@ -35,6 +36,7 @@ mod worker_credential;
 mod workflow;
 mod workspace;
 
+pub use account::{NewSession, SessionView, SignInMethods, UserView};
 pub use attempt::{AttemptState, AttemptView, StopCause, UsageView};
 pub use audit::AuditRecordView;
 pub use backfill::{BackfillAccepted, BackfillView, BackfilledView};

@@ -5,6 +5,7 @@
 
 use crate::apply::command::{Command, StartRun};
 use crate::state::State;
+use crate::types::account::SessionId;
 use crate::types::audit::AuditAction;
 use crate::types::backfill::BackfillStatus;
 use crate::types::id::{BackfillId, Name, RunId, TaskId};
@@ -15,6 +16,7 @@ use crate::types::task::{ManualAction, TaskStatus};
 impl Command {
     /// Summarizes the command for the audit trail. Returns `None` for internal commands.
     #[must_use]
+    #[expect(clippy::too_many_lines, reason = "one line per command")]
     pub fn audit_action(&self, state: &State) -> Option<AuditAction> {
         // Stored text: part of format 1, do not reword.
         let run = |verb, id: &RunId| {
@@ -24,6 +26,7 @@ impl Command {
         let workflow = |verb, name: &Name| AuditAction::new(verb, "workflow", name).of(Some(name));
         let schedule =
             |verb, id: &ScheduleId| AuditAction::new(verb, "schedule", id).of(Some(&id.workflow));
+        let session = |verb, id: SessionId| AuditAction::new(verb, "session", &id);
         Some(match self {
             Self::PutWorkflow(put) => workflow("put", &put.name),
             Self::DeleteWorkflow(delete) => workflow("delete", &delete.name),
@@ -54,6 +57,12 @@ impl Command {
             Self::RevokeToken(revoke) => AuditAction::new("revoke", "token", &revoke.name),
             Self::CreateWorkerCredential(create) => credential_action("create", &create.name),
             Self::RevokeWorkerCredential(revoke) => credential_action("revoke", &revoke.name),
+            Self::CreateUser(create) => AuditAction::new("create", "user", &create.name),
+            Self::UpdateUser(update) => AuditAction::new("update", "user", &update.name),
+            Self::SetPassword(set) => AuditAction::new("set-password", "user", &set.name),
+            Self::DeleteUser(delete) => AuditAction::new("delete", "user", &delete.name),
+            Self::CreateSession(create) => session("sign-in", SessionId::of(create.digest)),
+            Self::RevokeSession(revoke) => session("revoke", revoke.session),
             Self::UpgradeCluster(upgrade) => AuditAction::new("upgrade", "cluster", &upgrade.to),
             Self::PutBundle(put) => AuditAction::new("upload", "bundle", &put.id),
             Self::NoteDeed(note) => note.gist.clone(),

@@ -40,6 +40,7 @@ impl State {
         self.check_secrets()?;
         self.check_outboxes()?;
         self.check_tokens()?;
+        self.check_accounts()?;
         self.check_runs_of()?;
         self.check_triggers()?;
         for (&id, run) in &self.runs {

@@ -8,6 +8,7 @@
 //! [`State::check`] verifies that. The few methods here that change the state each maintain one
 //! such index. Deciding when to change the state is left to the `apply` layer.
 
+pub(crate) mod account;
 pub(crate) mod blocker;
 pub(crate) mod concurrency;
 pub(crate) mod deadlock;
@@ -32,6 +33,7 @@ use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::Xxh3Default;
 
 use crate::format::{FormatVersion, Since};
+use crate::state::account::Accounts;
 use crate::state::concurrency::ConcurrencyGroups;
 use crate::state::idempotency::{IdempotencyCache, IdempotencyKey};
 use crate::state::ready_queue::ReadyQueue;
@@ -124,6 +126,8 @@ pub struct State {
     pub(crate) removed_schedules: Since<2, BTreeMap<Name, Vec<RemovedSchedule>>>,
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     pub(crate) worker_credentials: Since<2, BTreeMap<Name, WorkerCredential>>,
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub(crate) accounts: Since<2, Accounts>,
 }
 
 /// A definition, shared by the versions and runs that use it.

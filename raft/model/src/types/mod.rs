@@ -10,6 +10,7 @@
 //! - Field and variant names appear in JSON, and those of a workflow definition are hashed into its
 //!   id. They never change, even where the type that they hold has a clearer name.
 
+pub(crate) mod account;
 pub(crate) mod alert;
 pub(crate) mod alert_key;
 pub(crate) mod alert_outbox;

@@ -6,6 +6,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::types::account::AccountError;
 use crate::types::backfill::{BACKFILL_TIMES_MAX, BACKFILLS_MAX, DEPENDENTS_MAX, PARALLEL_MAX};
 use crate::types::bundle::BundleId;
 use crate::types::child::NESTING_MAX;
@@ -554,6 +555,16 @@ pub enum Rejection {
         /// The key of the label.
         label: Name,
     },
+    /// A command about a user or a session is invalid.
+    #[error("{0}")]
+    #[serde(serialize_with = "crate::format::since::<2, _, _>")]
+    Account(AccountError),
+}
+
+impl From<AccountError> for Rejection {
+    fn from(error: AccountError) -> Self {
+        Self::Account(error)
+    }
 }
 
 impl Rejection {

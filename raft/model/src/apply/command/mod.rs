@@ -11,13 +11,16 @@ mod begin_worker_shutdown;
 mod cancel_run;
 mod cancel_worker_shutdown;
 mod complete_external_op;
+mod create_session;
 mod create_token;
+mod create_user;
 mod create_worker_credential;
 mod decide_task;
 mod delete_bundles;
 mod delete_pool;
 mod delete_run;
 mod delete_setting;
+mod delete_user;
 mod delete_workflow;
 mod drop_message;
 mod end_lease;
@@ -47,11 +50,13 @@ mod request_approval;
 mod resume_run;
 mod resume_schedule;
 mod resume_workflow;
+mod revoke_session;
 mod revoke_token;
 mod revoke_worker_credential;
 mod rewrap_secrets;
 mod set_backfill_status;
 mod set_eligibility;
+mod set_password;
 mod set_pool;
 mod skip_task;
 mod start_backfill;
@@ -59,6 +64,7 @@ mod start_child;
 mod start_run;
 mod take_branch;
 mod take_outputs;
+mod update_user;
 mod upgrade_cluster;
 
 use serde::{Deserialize, Serialize};
@@ -81,13 +87,16 @@ pub use begin_worker_shutdown::BeginWorkerShutdown;
 pub use cancel_run::CancelRun;
 pub use cancel_worker_shutdown::CancelWorkerShutdown;
 pub use complete_external_op::CompleteExternalOp;
+pub use create_session::{CreateSession, VerifiedLogin};
 pub use create_token::CreateToken;
+pub use create_user::CreateUser;
 pub use create_worker_credential::CreateWorkerCredential;
 pub use decide_task::DecideTask;
 pub use delete_bundles::DeleteBundles;
 pub use delete_pool::DeletePool;
 pub use delete_run::DeleteRun;
 pub use delete_setting::DeleteSetting;
+pub use delete_user::DeleteUser;
 pub use delete_workflow::DeleteWorkflow;
 pub use drop_message::DropMessage;
 pub use end_lease::EndLease;
@@ -117,11 +126,13 @@ pub use request_approval::RequestApproval;
 pub use resume_run::ResumeRun;
 pub use resume_schedule::ResumeSchedule;
 pub use resume_workflow::ResumeWorkflow;
+pub use revoke_session::RevokeSession;
 pub use revoke_token::RevokeToken;
 pub use revoke_worker_credential::RevokeWorkerCredential;
 pub use rewrap_secrets::RewrapSecrets;
 pub use set_backfill_status::SetBackfillStatus;
 pub use set_eligibility::SetEligibility;
+pub use set_password::SetPassword;
 pub use set_pool::SetPool;
 pub use skip_task::SkipTask;
 pub use start_backfill::{BackfillSegment, StartBackfill};
@@ -129,6 +140,7 @@ pub use start_child::{ChildWork, StartChild};
 pub use start_run::{PARAMS_BYTES_MAX, ResolvedParams, StartRun, WorkflowSource};
 pub use take_branch::TakeBranch;
 pub use take_outputs::TakeOutputs;
+pub use update_user::UpdateUser;
 pub use upgrade_cluster::UpgradeCluster;
 
 /// A change to the replicated state.
@@ -265,6 +277,24 @@ pub enum Command {
     /// See [`RegisterWithCredential`].
     #[serde(serialize_with = "crate::format::since::<2, _, _>")]
     RegisterWithCredential(RegisterWithCredential),
+    /// See [`CreateUser`].
+    #[serde(serialize_with = "crate::format::since::<2, _, _>")]
+    CreateUser(CreateUser),
+    /// See [`UpdateUser`].
+    #[serde(serialize_with = "crate::format::since::<2, _, _>")]
+    UpdateUser(UpdateUser),
+    /// See [`SetPassword`].
+    #[serde(serialize_with = "crate::format::since::<2, _, _>")]
+    SetPassword(SetPassword),
+    /// See [`DeleteUser`].
+    #[serde(serialize_with = "crate::format::since::<2, _, _>")]
+    DeleteUser(DeleteUser),
+    /// See [`CreateSession`].
+    #[serde(serialize_with = "crate::format::since::<2, _, _>")]
+    CreateSession(CreateSession),
+    /// See [`RevokeSession`].
+    #[serde(serialize_with = "crate::format::since::<2, _, _>")]
+    RevokeSession(RevokeSession),
 }
 
 /// Maximum size of a stored reason in bytes. Reasons are human-readable and stay in memory with
@@ -307,6 +337,12 @@ impl Command {
                 | Self::DropMessage(_)
                 | Self::CreateToken(_)
                 | Self::RevokeToken(_)
+                | Self::CreateUser(_)
+                | Self::UpdateUser(_)
+                | Self::SetPassword(_)
+                | Self::DeleteUser(_)
+                | Self::CreateSession(_)
+                | Self::RevokeSession(_)
                 | Self::NoteTokenUse(_)
                 | Self::CreateWorkerCredential(_)
                 | Self::RevokeWorkerCredential(_)
@@ -376,6 +412,12 @@ impl Command {
             Self::CreateWorkerCredential(c) => c.apply(state),
             Self::RevokeWorkerCredential(c) => c.apply(state),
             Self::RegisterWithCredential(c) => c.apply(state, output),
+            Self::CreateUser(c) => c.apply(state),
+            Self::UpdateUser(c) => c.apply(state),
+            Self::SetPassword(c) => c.apply(state),
+            Self::DeleteUser(c) => c.apply(state),
+            Self::CreateSession(c) => c.apply(state),
+            Self::RevokeSession(c) => c.apply(state),
         }
     }
 }

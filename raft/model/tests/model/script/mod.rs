@@ -38,6 +38,7 @@
 //! rewrap KEY [BUT]                         rewraps all secrets, or all except BUT
 //! set channel NAME [when=KIND,...] [pace=MS] · unset channel NAME
 //! raise KIND NODE [DETAIL] · deliver CHANNEL [FAILURE] [message=N]
+//! add_user · set_user · passwd · delete_user · sign_in · sign_out · accounts    see account.rs
 //! token NAME ROLE [PATTERN]... [expires=MS] [text=TEXT] [patterns=N] · revoke NAME · use NAME
 //! credential NAME [text=TEXT] [group=GROUP] · uncredential NAME      worker credentials
 //! admit NAME [text=TEXT] ...               like register, with that credential
@@ -82,6 +83,7 @@
 //! - The tag `[events]` shows events. `[count]` shows only the size of a `plan` or a `turn`.
 //! - Ids start at 2, so a worker that registers in the first entry is w2.
 
+mod account;
 mod alert;
 mod answer;
 mod credential;
@@ -153,6 +155,7 @@ impl goldenscript::Runner for Script {
             "timers" => self.show_timers(),
             "pools" => self.show_pools(),
             "mailboxes" => self.show_mailboxes(),
+            "accounts" => account::show(&self.replicas.state),
             "tokens" => token::show(&self.replicas.state),
             "why" => self.show_obstacle(args.next_pos())?,
             "happened" => self.show_due_triggers(),

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use goldenscript::{ArgumentConsumer, Context};
 use quorate_model::command::{
     AdvanceBackfill, AdvanceClock, AssignTask, BeginWait, BeginWorkerShutdown, CancelRun,
-    CancelWorkerShutdown, ChildWork, DecideTask, DeletePool, DeleteWorkflow, FailTask,
+    CancelWorkerShutdown, ChildWork, DecideTask, DeletePool, DeleteUser, DeleteWorkflow, FailTask,
     ForgetWorker, MintNodeId, NoteTokenUse, PauseRun, PauseSchedule, PauseWorkflow, PreemptTask,
     PutWorkflow, ReleaseTask, ReportTask, RequestApproval, ResumeRun, ResumeSchedule,
     ResumeWorkflow, RevokeToken, SkipTask, StartChild, StartRun, TakeBranch, TakeOutputs,
@@ -27,7 +27,7 @@ use serde_json::json;
 use super::answer::{answer_line, consequences};
 use super::operator::{amend, delete_run, eligibility, prune, set_pool, upgrade};
 use super::schedule::{refuse_event, steer};
-use super::{Outcome, Script, alert, credential, names, project, setting, token};
+use super::{Outcome, Script, account, alert, credential, names, project, setting, token};
 use crate::{notation, schedule_notation};
 
 pub(super) type Args<'a> = ArgumentConsumer<'a>;
@@ -182,6 +182,12 @@ impl Script {
             "credential" => Command::CreateWorkerCredential(credential::create(args)?),
             "uncredential" => Command::RevokeWorkerCredential(credential::revoke(args)?),
             "admit" => Command::RegisterWithCredential(self.admit(args)?),
+            "add_user" => Command::CreateUser(account::create(args)?),
+            "set_user" => Command::UpdateUser(account::update(args)?),
+            "passwd" => Command::SetPassword(account::set_password(args)?),
+            "delete_user" => Command::DeleteUser(DeleteUser { name: next(args, "name")? }),
+            "sign_in" => Command::CreateSession(account::sign_in(args)?),
+            "sign_out" => Command::RevokeSession(account::sign_out(args)?),
             "note" => Command::NoteDeed(token::note(args)?),
             "begin" => Command::BeginDeed(token::begin(args)?),
             "end" => Command::EndDeed(token::end(args)?),

@@ -1,0 +1,118 @@
+//! Wire types for users and sessions.
+
+use quorate_model::{Grant, LoginSession, Name, Role, SessionId, User, WorkflowPattern};
+use serde::{Deserialize, Serialize};
+
+use crate::request::Password;
+use crate::time::Time;
+
+/// A local user. The password hash is not included.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct UserView {
+    /// Unique name of the user.
+    #[cfg_attr(feature = "schema", schemars(with = "crate::schema::Name"))]
+    pub name: Name,
+    /// Role of the user.
+    #[cfg_attr(feature = "schema", schemars(with = "crate::schema::Role"))]
+    pub role: Role,
+    /// Workflows that the user may change. Absent means all.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[cfg_attr(feature = "schema", schemars(with = "Vec<String>"))]
+    pub workflows: Vec<WorkflowPattern>,
+    /// Workflows that the user may read. Absent means all.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[cfg_attr(feature = "schema", schemars(with = "Vec<String>"))]
+    pub readable: Vec<WorkflowPattern>,
+    /// Groups of the user.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub groups: Vec<String>,
+    /// When the user last signed in. Absent if never.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub signed_in_at: Option<Time>,
+    /// When the user was created.
+    pub created_at: Time,
+}
+
+impl UserView {
+    /// Builds the view from the stored state.
+    pub fn of(name: &Name, user: &User) -> Self {
+        let Grant { role, workflows, readable, groups } = user.grant.clone();
+        let (signed_in_at, created_at) = (user.signed_in_at.map(Time), Time(user.created.at));
+        Self { name: name.clone(), role, workflows, readable, groups, signed_in_at, created_at }
+    }
+}
+
+/// A sign-in session. Its token is not included.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct SessionView {
+    /// Session ID.
+    pub id: String,
+    /// The person who signed in: `user:NAME` for a local user, or `oidc:NAME`.
+    pub who: String,
+    /// Role of the user.
+    #[cfg_attr(feature = "schema", schemars(with = "crate::schema::Role"))]
+    pub role: Role,
+    /// Workflows that the user may change. Absent means all.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[cfg_attr(feature = "schema", schemars(with = "Vec<String>"))]
+    pub workflows: Vec<WorkflowPattern>,
+    /// Workflows that the user may read. Absent means all.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[cfg_attr(feature = "schema", schemars(with = "Vec<String>"))]
+    pub readable: Vec<WorkflowPattern>,
+    /// Groups of the user.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub groups: Vec<String>,
+    /// IP address from which the user signed in. Empty if unknown.
+    pub from: String,
+    /// When the user signed in.
+    pub created_at: Time,
+    /// When the session expires.
+    pub expires_at: Time,
+}
+
+impl SessionView {
+    /// Builds the view from the stored state.
+    pub fn of(session: &LoginSession) -> Self {
+        let Grant { role, workflows, readable, groups } = session.grant.clone();
+        Self {
+            id: SessionId::of(session.digest).to_string(),
+            who: session.identity.to_string(),
+            role,
+            workflows,
+            readable,
+            groups,
+            from: session.from.clone(),
+            created_at: Time(session.created.at),
+            expires_at: Time(session.expires_at),
+        }
+    }
+}
+
+/// A new session, with its token.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct NewSession {
+    /// Session ID.
+    pub id: String,
+    /// The person who signed in: `user:NAME` for a local user, or `oidc:NAME`.
+    pub who: String,
+    /// Bearer token of the session. It cannot be retrieved again.
+    #[cfg_attr(feature = "schema", schemars(with = "String"))]
+    pub token: Password,
+    /// When the session expires.
+    pub expires_at: Time,
+}
+
+/// The ways to sign in, besides an API token.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct SignInMethods {
+    /// Whether the cluster has local users.
+    pub password: bool,
+    /// URL that starts a sign-in through the OpenID Connect provider. Absent if there is none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub oidc_url: Option<String>,
+}

@@ -1,0 +1,46 @@
+//! Change a user's permissions.
+
+use serde::{Deserialize, Serialize};
+
+use crate::state::State;
+use crate::types::account::Grant;
+use crate::types::id::Name;
+use crate::types::rejection::Rejection;
+use crate::types::reply::Reply;
+use crate::types::token::{Role, WorkflowPattern};
+
+/// Replaces the parts of a user's [`Grant`] that are set. Any change ends the user's sessions.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct UpdateUser {
+    /// Must exist.
+    pub name: Name,
+    /// See [`Grant::role`].
+    pub role: Option<Role>,
+    /// See [`Grant::workflows`].
+    pub workflows: Option<Vec<WorkflowPattern>>,
+    /// See [`Grant::readable`].
+    pub readable: Option<Vec<WorkflowPattern>>,
+    /// See [`Grant::groups`].
+    pub groups: Option<Vec<String>>,
+}
+
+impl UpdateUser {
+    pub(super) fn apply(self, state: &mut State) -> Result<Reply, Rejection> {
+        let Self { name, role, workflows, readable, groups } = self;
+        let accounts = &mut state.accounts.0;
+        let user = accounts.user_mut(&name)?;
+        let before = user.grant.clone();
+        let grant = Grant {
+            role: role.unwrap_or(before.role),
+            workflows: workflows.unwrap_or(before.workflows),
+            readable: readable.unwrap_or(before.readable),
+            groups: groups.unwrap_or(before.groups),
+        };
+        grant.check()?;
+        if grant != user.grant {
+            user.grant = grant;
+            accounts.sign_out(name);
+        }
+        Ok(Reply::Done)
+    }
+}
