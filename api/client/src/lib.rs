@@ -4,7 +4,7 @@
 //! leader. Every write carries an idempotency key, so retries are safe.
 //!
 //! The client depends only on the wire types, not on the server. It caches no responses and reads
-//! no configuration: the caller supplies the addresses and the token.
+//! no configuration: the caller supplies the addresses, the token and any private CA ([`Trust`]).
 //!
 //! # Example
 //!
@@ -26,6 +26,7 @@
 //! }
 //! ```
 
+mod address;
 mod backfill;
 mod bundle;
 mod channel;
@@ -40,9 +41,11 @@ mod run;
 mod schedule;
 mod setting;
 mod stream;
+mod tls;
 mod token;
 mod upgrade;
 mod upload;
+mod worker_credential;
 mod workflow;
 
 use std::sync::Arc;
@@ -50,12 +53,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::Stream;
+use reqwest::header::HeaderValue;
 use serde::de::DeserializeOwned;
 
 pub use error::{Error, UploadError};
 pub use retry::{Part, Retry};
 pub use run::{ApprovalDecision, InlineOptions, RunQuery, Start, TaskDecision, WorkflowRef};
 pub use stream::{LogQuery, Watch};
+pub use tls::{Fingerprint, TlsFailure, Trust, TrustError};
 pub use token::AuditQuery;
 
 pub use quorate_wire::request::{
@@ -81,14 +86,15 @@ pub struct Client {
 }
 
 impl Client {
-    /// Creates a client for node addresses such as `127.0.0.1:7117` or `http://node-1:7117`.
+    /// Creates a client for node addresses such as `127.0.0.1:7117` or `https://node-1:7117`. An
+    /// address without a scheme uses HTTPS if another address does, and otherwise HTTP.
     ///
     /// # Errors
     ///
-    /// If an address is invalid or the list is empty.
+    /// If an address is invalid, or the list is empty or has both `http://` and `https://`.
     pub fn new(addresses: impl IntoIterator<Item = impl Into<String>>) -> Result<Self, Error> {
         let addresses = addresses.into_iter().map(Into::into).collect();
-        let endpoints = Endpoints::new(addresses, None)?;
+        let endpoints = Endpoints::new(addresses, None, Trust::system())?;
         Ok(Self { endpoints, deadline: DEADLINE_DEFAULT, stale: false })
     }
 
@@ -98,8 +104,34 @@ impl Client {
     ///
     /// If the token contains invalid characters.
     pub fn with_token(self, token: &str) -> Result<Self, Error> {
-        let endpoints = Endpoints::new(self.endpoints.addresses.clone(), Some(token))?;
+        let bearer = HeaderValue::from_str(&format!("Bearer {token}"));
+        let mut bearer = bearer.map_err(|_| Error::BadToken)?;
+        bearer.set_sensitive(true);
+        let endpoints =
+            Endpoints::new(self.addresses().to_vec(), Some(bearer), self.trust().clone())?;
         Ok(Self { endpoints, ..self })
+    }
+
+    /// Verifies HTTPS servers against `trust` instead of the system's CAs.
+    ///
+    /// # Errors
+    ///
+    /// If the HTTP client cannot be created.
+    pub fn with_trust(self, trust: Trust) -> Result<Self, Error> {
+        let bearer = self.endpoints.bearer.clone();
+        Ok(Self { endpoints: Endpoints::new(self.addresses().to_vec(), bearer, trust)?, ..self })
+    }
+
+    /// Returns the CAs that verify HTTPS servers.
+    #[must_use]
+    pub fn trust(&self) -> &Trust {
+        &self.endpoints.trust
+    }
+
+    /// Whether the client uses HTTPS. Such a client never sends a request unencrypted.
+    #[must_use]
+    pub fn is_encrypted(&self) -> bool {
+        self.endpoints.is_encrypted()
     }
 
     /// Sets the deadline of each call, including retries.

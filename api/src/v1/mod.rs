@@ -35,6 +35,7 @@ mod trend;
 mod trigger;
 mod upgrade;
 mod worker;
+mod worker_credential;
 mod workflow;
 
 use std::sync::Arc;
@@ -225,6 +226,10 @@ routes! {
         delete OPERATOR worker::forget => 204;
     "/v1/workers/{worker}/drain": post OPERATOR worker::drain(Attribution) => 200 WorkerAccepted;
     "/v1/workers/{worker}/eligible": post OPERATOR worker::eligible(Actor) => 200 WorkerAccepted;
+    "/v1/worker-credentials":
+        get ADMIN worker_credential::list => 200 Page<WorkerCredentialView>,
+        post ADMIN worker_credential::create(CreateWorkerCredentialRequest) => 201 NewWorkerCredential;
+    "/v1/worker-credentials/{name}": delete ADMIN worker_credential::revoke => 204;
     "/v1/queue": get VIEWER [Filtered] queue::list => 200 Page<QueuedView>;
     "/v1/pools": get VIEWER [Shared] pool::list => 200 Page<PoolView>;
     "/v1/pools/{name}":

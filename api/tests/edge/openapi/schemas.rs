@@ -57,6 +57,8 @@ fn generate(generator: &mut SchemaGenerator, name: &str) -> Schema {
         Page<view::TransitionView>, Page<view::VersionSummary>, Page<view::WorkerView>,
         Page<view::WorkflowSummary>, Page<view::BundleView>, Page<view::BundleFileView>,
         Page<view::DependentView>,
+        request::CreateWorkerCredentialRequest, view::NewWorkerCredential,
+        Page<view::WorkerCredentialView>,
     }
     match name {
         "StartRunRequest" => generator.subschema_for::<request::StartRunRequest<String>>(),

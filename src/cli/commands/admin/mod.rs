@@ -3,6 +3,7 @@
 pub(crate) mod api;
 pub(crate) mod at;
 pub(crate) mod audit;
+pub(crate) mod ca;
 pub(crate) mod channel;
 pub(crate) mod cluster;
 pub(crate) mod cluster_keys;
@@ -21,3 +22,4 @@ pub(crate) mod token;
 pub(crate) mod upgrade;
 pub(crate) mod verify;
 pub(crate) mod worker;
+mod worker_credential;

@@ -11,7 +11,7 @@ use quorate_model::Containment;
 use quorate_raft::ClusterId;
 use quorate_raft::codec::{Endpoint, Security};
 
-use super::worker;
+use super::{worker, worker_credential};
 use crate::cli::render::stdio::{eprint_line, stdout};
 use crate::cli::session::connect;
 use crate::cli::session::exit::{Exit, Failure};
@@ -21,8 +21,9 @@ use crate::daemon::config::{Config, Overrides, Span};
 use crate::daemon::{Server, ShutdownMode, StartError, cluster_key};
 use crate::http::Network;
 use crate::worker::capacity::{self, Cores, Memory};
+use crate::worker::credential::CredentialServers;
 use crate::worker::discovery::{self, SeedServers};
-use crate::worker::{Worker, WorkerOptions};
+use crate::worker::{Servers, Worker, WorkerOptions};
 
 /// The grace period for running tasks when a worker stops. Matches the Kubernetes default.
 const PATIENCE: Duration = Duration::from_secs(30);
@@ -110,6 +111,10 @@ pub(crate) struct WorkerArgs {
     /// Data directory for attempts and for results that are not yet recorded
     #[arg(long, value_name = "DIR", default_value = "quorate-worker")]
     data: PathBuf,
+    /// File with a credential from `quorate worker credential create`; safer than the cluster key
+    #[arg(long, value_name = "FILE", env = "QUORATE_WORKER_CREDENTIAL")]
+    #[arg(conflicts_with = "cluster_key")]
+    credential: Option<PathBuf>,
     /// Cluster key file: cluster.key in the data directory of any node
     #[arg(long, value_name = "FILE", env = "QUORATE_CLUSTER_KEY")]
     cluster_key: Option<PathBuf>,
@@ -241,6 +246,9 @@ pub(crate) async fn server(args: ServerArgs) -> anyhow::Result<Exit> {
         server = Server::start(config) => server.map_err(not_started)?,
         _ = stops.next() => return Ok(Exit::Done),
     };
+    if let Some(fingerprint) = server.ca_fingerprint() {
+        eprint_line(format_args!("To connect, pass --ca-fingerprint {fingerprint}"));
+    }
     let mut out = stdout();
     writeln!(out, "listening on {}", server.url())?;
     if let Some(token) = server.first_token() {
@@ -304,7 +312,10 @@ pub(crate) async fn worker(global: &Global, args: WorkerArgs) -> anyhow::Result<
     let profile = discovery::profile(name.as_deref(), &labels, slots, resources)?;
     let servers = if args.server.is_empty() { connect::addresses(global)? } else { args.server };
     let servers = servers.iter().map(|server| connect::host_and_port(server)).collect();
-    let servers = Arc::new(SeedServers::secured(servers, worker_endpoint(args.cluster_key)?));
+    let servers: Arc<dyn Servers> = match &args.credential {
+        Some(file) => Arc::new(CredentialServers::new(servers, worker_credential::read(file)?)),
+        None => Arc::new(SeedServers::secured(servers, worker_endpoint(args.cluster_key)?)),
+    };
     let mut stops = Stops::new()?;
     let mut options = WorkerOptions::new(args.data, profile, servers);
     options.keeper.containment = containment.unwrap_or(options.keeper.containment);

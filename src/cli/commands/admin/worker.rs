@@ -7,6 +7,7 @@ use quorate_api::client::Client;
 use quorate_api::view::WorkerState;
 use quorate_model::WorkerId;
 
+use super::worker_credential::{self, CredentialVerb};
 use crate::cli::render::output::{OutputArgs, counted, print_done, print_id};
 use crate::cli::render::stdio::{eprint_line, stdout};
 use crate::cli::render::worker_names::WorkerNames;
@@ -23,6 +24,9 @@ pub(crate) enum WorkerVerb {
     Eligible(EligibleArgs),
     /// Remove gone workers now instead of after a day; tasks still on them count as lost
     Forget(ForgetArgs),
+    /// Manage credentials that admit workers without the cluster key
+    #[command(subcommand)]
+    Credential(CredentialVerb),
 }
 
 /// Arguments of `quorate worker drain`.
@@ -66,6 +70,7 @@ pub(crate) async fn worker(global: &Global, verb: WorkerVerb) -> anyhow::Result<
     let (by, names) = (user(), WorkerNames::fetch(&client).await);
     let mut out = stdout();
     match verb {
+        WorkerVerb::Credential(verb) => worker_credential::run(&client, verb).await?,
         WorkerVerb::Drain(DrainArgs { worker, reason, output }) => {
             let id = find(&client, &worker).await?;
             let accepted = client.drain(id, &by, &reason).await?;
