@@ -12,6 +12,7 @@ mod documents;
 mod encryption;
 mod examples;
 mod files;
+mod https;
 mod interface;
 mod limits;
 #[path = "../api/mask.rs"]
@@ -23,6 +24,7 @@ mod project;
 mod schedules;
 mod scripts;
 mod settings;
+mod teams;
 mod transcript;
 mod user;
 mod workers;

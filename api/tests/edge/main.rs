@@ -33,6 +33,8 @@ mod runs;
 mod schedules;
 mod settings;
 mod site;
+mod teams;
+mod throttle;
 mod triggers;
 mod unscheduled;
 mod workflows;

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use quorate_model::format::Since;
+use quorate_model::plan::check_secret;
 use quorate_model::workflow::Action;
 use quorate_model::{
     Dispatch, Effect, FormatVersion, Name, Sealed, SecretSlot, State, TaskId, TaskProject,
@@ -87,12 +88,10 @@ impl Sessions {
     fn open_secrets(
         &self,
         slots: Vec<SecretSlot>,
-        sealed: BTreeMap<Name, Option<Sealed>>,
+        sealed: BTreeMap<Name, Result<Sealed, String>>,
     ) -> Result<Secrets, String> {
-        let open = |(name, sealed): (Name, Option<Sealed>)| {
-            let gone =
-                || format!("secret {name} was deleted; set it with `quorate secret set {name}`");
-            let opened = self.keyring.open(&name, &sealed.ok_or_else(gone)?);
+        let open = |(name, sealed): (Name, Result<Sealed, String>)| {
+            let opened = self.keyring.open(&name, &sealed?);
             let value = opened.map_err(|error| {
                 format!("cannot read secret {name} on node {}: {error}", self.node.id())
             })?;
@@ -107,8 +106,8 @@ impl Sessions {
 struct SealedStart {
     task: StartTask,
     slots: Vec<SecretSlot>,
-    /// `None` for a secret that was deleted after the task was assigned.
-    sealed: BTreeMap<Name, Option<Sealed>>,
+    /// An error for a secret that the task cannot have.
+    sealed: BTreeMap<Name, Result<Sealed, String>>,
 }
 
 /// Builds the start order, unless the attempt was superseded or is being stopped.
@@ -133,7 +132,7 @@ fn start_task(state: &State, dispatch: Dispatch) -> Option<SealedStart> {
     let slots = flight.rendered.as_ref().map(|rendered| rendered.secrets.clone());
     let slots = slots.unwrap_or_default();
     let secret =
-        |slot: &SecretSlot| (slot.secret.clone(), state.secret(slot.secret.as_str()).cloned());
+        |slot: &SecretSlot| (slot.secret.clone(), sealed_for(state, &run.workflow, &slot.secret));
     let sealed = slots.iter().map(secret).collect();
     let setup = flight.rendered.as_ref().and_then(|rendered| rendered.setup.0.clone());
     let project = project(state, dispatch.task, setup);
@@ -150,6 +149,13 @@ fn start_task(state: &State, dispatch: Dispatch) -> Option<SealedStart> {
         project: Since(project.map(Box::new)),
     };
     Some(SealedStart { task, slots, sealed })
+}
+
+/// Returns a secret, unless it is limited to other workflows or was deleted since the assignment.
+fn sealed_for(state: &State, workflow: &Name, name: &Name) -> Result<Sealed, String> {
+    check_secret(state, workflow, name.as_str())?;
+    let gone = || format!("secret {name} was deleted; set it with `quorate secret set {name}`");
+    state.secret(name.as_str()).cloned().ok_or_else(gone)
 }
 
 /// Returns what the worker must prepare for a task, or `None` if there is nothing.
