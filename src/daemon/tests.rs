@@ -120,7 +120,11 @@ async fn r10_finished_attempt_is_not_restarted_on_resume() {
         session = connect_worker(&at, FromWorker::Resume { worker, epoch }).await;
         let answer = next(&mut session).await;
         assert!(matches!(answer, Some(ToWorker::Registered { .. })), "{answer:?}");
-        session.outgoing.send(FromWorker::Renew { sent_at: 1, heard: None }).await.unwrap();
+        session
+            .outgoing
+            .send(FromWorker::Renew { sent_at: 1, heard: None, isolation: Default::default() })
+            .await
+            .unwrap();
         // This is the very next message, so no start order was sent in between.
         assert_eq!(next(&mut session).await, Some(ToWorker::Renewed { sent_at: 1 }));
     }
@@ -181,14 +185,22 @@ async fn r2_r5_a_leader_without_a_quorum_renews_nothing_and_orders_nothing() {
     let (mut session, ..) = register(&address(&server)).await;
     // Keep the task ready but unassigned, by reporting that the worker cannot start tasks.
     session.outgoing.send(FromWorker::Lacking(true)).await.unwrap();
-    session.outgoing.send(FromWorker::Renew { sent_at: 1, heard: None }).await.unwrap();
+    session
+        .outgoing
+        .send(FromWorker::Renew { sent_at: 1, heard: None, isolation: Default::default() })
+        .await
+        .unwrap();
     assert_eq!(next(&mut session).await, Some(ToWorker::Renewed { sent_at: 1 }));
     let client = Client::new([server.url()]).unwrap();
     let (source, name) = ("run: echo".to_owned(), "w".to_owned());
     client.start(&Start::of(WorkflowRef::Inline { source, name })).await.unwrap();
     lose_quorum(&server).await;
     session.outgoing.send(FromWorker::Lacking(false)).await.unwrap();
-    session.outgoing.send(FromWorker::Renew { sent_at: 2, heard: None }).await.unwrap();
+    session
+        .outgoing
+        .send(FromWorker::Renew { sent_at: 2, heard: None, isolation: Default::default() })
+        .await
+        .unwrap();
     wait_until(&server, |status| !status.quorate).await;
     while let Ok(message) = session.incoming.try_recv() {
         assert!(

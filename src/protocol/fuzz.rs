@@ -78,6 +78,7 @@ fn from_worker() -> Vec<FromWorker> {
         FromWorker::Renew {
             sent_at: u64::MAX,
             heard: Some(RenewalReceipt { sent_at: 1, at: u64::MAX }),
+            isolation: Default::default(),
         },
         FromWorker::Leaving,
         FromWorker::Report { sequence: 9, report },

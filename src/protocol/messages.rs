@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 
 use quorate_api::backend::{Chunk, Read, ReadError};
+use quorate_api::view::Isolation;
 use quorate_model::command::ReportTask;
 use quorate_model::format::Since;
 use quorate_model::workflow::{OnMasterLoss, Resources};
@@ -60,6 +61,9 @@ pub enum FromWorker {
         sent_at: u64,
         /// The latest response, if one arrived since the previous renewal.
         heard: Option<RenewalReceipt>,
+        /// How new tasks are isolated. This can change without a new registration.
+        #[serde(default, skip_serializing_if = "Since::is_omitted")]
+        isolation: Since<2, Option<Isolation>>,
     },
     /// Reports an attempt's outcome. It is resent, on any connection, until it is recorded.
     Report {

@@ -6,6 +6,7 @@
 
 mod command;
 mod ended;
+mod keepers;
 mod running;
 mod staging;
 
@@ -146,6 +147,7 @@ impl Agent {
                 () = sleep_until(timer) => self.tick().await,
             }
             self.attach().await;
+            self.replace_outdated_keepers().await;
             self.notify_waiters();
         };
         self.setup.lease_handle.detach();
@@ -278,9 +280,9 @@ impl Agent {
         if let Err(error) = self.catch_up() {
             return self.put_back(dispatch, &error);
         }
-        let key = self.attempts.new_key();
+        let (key, abilities) = (self.attempts.new_key(), self.setup.keepers.abilities(of));
         let Prepared { mut spawn, pipes, attempt } =
-            match attempt::prepare(start, staged, key, &self.setup.host) {
+            match attempt::prepare(start, staged, key, abilities, &self.setup.host) {
                 Ok(prepared) => prepared,
                 Err(attempt::Refusal::Task(reason)) => {
                     tracing::info!(%dispatch, %reason, "cannot start the attempt");
@@ -516,6 +518,7 @@ impl Agent {
             return;
         }
         let keepers = &self.setup.keepers;
+        self.setup.host.isolator.set_abilities(keepers.common_abilities());
         if let Some(term) = keepers.term().filter(|_| !self.has_reconciled) {
             self.setup.lease_handle.inherit(term);
         }

@@ -5,8 +5,8 @@ use std::io;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use quorate_model::Name;
 use quorate_model::workflow::Resources;
+use quorate_model::{FormatVersion, Name};
 use quorate_raft::codec::{self, Credentials, Endpoint, Service};
 
 use crate::output::replicas::{self, FileConnection};
@@ -59,6 +59,11 @@ pub(super) fn session_link(connection: FileConnection) -> Link {
     let link = link::from_connection_with(connection, |message: &mut FromWorker, format| {
         if let FromWorker::Report { report, .. } = message {
             fit_report(report, format);
+        }
+        if let FromWorker::Renew { isolation, .. } = message
+            && format < FormatVersion::V2
+        {
+            isolation.0 = None;
         }
     });
     Link { to_leader: link.outgoing, from_leader: link.incoming }

@@ -22,6 +22,7 @@ pub(crate) mod capacity;
 pub(crate) mod credential;
 pub(crate) mod discovery;
 mod identity;
+pub(crate) mod isolation;
 pub(crate) mod keeper;
 pub(crate) mod lease;
 mod lease_handle;
@@ -55,6 +56,7 @@ use tokio::task::JoinHandle;
 use agent::{Agent, AgentCommand, Setup};
 use attempt::{BaseEnv, Host, Workspaces};
 use identity::Identity;
+use isolation::{Isolator, Policy};
 use keeper::Keepers;
 use logs::Logs;
 use outbox::Outbox;
@@ -117,6 +119,8 @@ pub struct WorkerOptions {
     pub(crate) task_env: BTreeMap<String, String>,
     /// The command that runs `quorate task`, which builds virtual environments.
     pub(crate) task_command: Vec<String>,
+    /// What to hide from tasks, and which users they may run as.
+    pub(crate) isolation: Policy,
 }
 
 impl WorkerOptions {
@@ -133,18 +137,21 @@ impl WorkerOptions {
             node: None,
             task_env: BTreeMap::new(),
             task_command: task::task_command(),
+            isolation: Policy::default(),
         }
     }
 
     /// Builds the state that all attempts share. `self.dir` must be canonical.
-    fn host(&self) -> Host {
+    fn host(&self) -> Result<Host, StartError> {
         let Self { dir, servers, node, .. } = self;
         let (attempts, env) = (dir.join(ATTEMPTS), BaseEnv::of_this_process().with(&self.task_env));
-        Host {
+        let isolator = Arc::new(Isolator::new(&self.isolation, dir)?);
+        let stager = Stager::new(dir, attempts.clone(), Arc::clone(servers), isolator.protected());
+        Ok(Host {
             workspaces: Arc::new(Workspaces::new(dir.clone())),
             kinds: task::Kinds::new(env.path(), self.kinds.clone()),
             logs: Arc::new(Logs::new(attempts.clone())),
-            stager: Arc::new(Stager::new(dir, attempts.clone(), Arc::clone(servers))),
+            stager: Arc::new(stager),
             launcher: Launcher {
                 task_command: self.task_command.clone(),
                 venvs: dir.join(project::VENVS),
@@ -153,7 +160,8 @@ impl WorkerOptions {
             copier: Arc::new(DurableCopier { servers: Arc::clone(servers), node: *node }),
             attempts,
             env,
-        }
+            isolator,
+        })
     }
 }
 
@@ -178,6 +186,9 @@ pub enum StartError {
     /// The directory cannot be used.
     #[error("cannot use worker directory {0}")]
     Directory(PathBuf, #[source] io::Error),
+    /// Tasks cannot run as a user that the settings allow.
+    #[error("cannot run tasks as user {0:?}: {1}; correct or remove --task-user")]
+    User(String, String),
 }
 
 /// Starts workers.
@@ -210,7 +221,7 @@ impl Worker {
     pub fn start(mut options: WorkerOptions) -> Result<WorkerHandle, StartError> {
         options.dir = create_dir(&options.dir)?;
         options.servers = Arc::new(TrackedServers::new(options.servers));
-        let host = options.host();
+        let host = options.host()?;
         let WorkerOptions { dir, profile, servers, keeper, kill_after, retention, node, .. } =
             options;
         let lock = lock(&dir)?;
@@ -218,7 +229,7 @@ impl Worker {
         let identity = Identity::open(&dir).map_err(failed)?;
         let (outbox, journal) = Outbox::open(&dir).map_err(failed)?;
         let (lease_handle, outbox, counters) = (Arc::default(), Arc::new(outbox), Arc::default());
-        let logs = Arc::clone(&host.logs);
+        let (logs, isolator) = (Arc::clone(&host.logs), Arc::clone(&host.isolator));
         let (commands, command_receiver) = mpsc::channel(COMMANDS_MAX);
         let (ready, containment) = watch::channel(None);
         platform::spawn(prune_logs(Arc::downgrade(&logs), retention, containment.clone()));
@@ -257,6 +268,7 @@ impl Worker {
             logs: Arc::clone(&logs),
             commands: commands.clone(),
             containment,
+            isolator,
             shortage: shortage.clone(),
             leaving: is_leaving,
             release: is_released,
@@ -351,6 +363,7 @@ fn create_dir(dir: &Path) -> Result<PathBuf, StartError> {
     let failed = |error| StartError::Directory(dir.to_owned(), error);
     fs::create_dir_all(dir.join(ATTEMPTS)).map_err(failed)?;
     let dir = fs::canonicalize(dir).map_err(failed)?;
+    isolation::make_private(&dir);
     if dir.to_str().is_none() {
         return Err(StartError::NotUtf8(dir));
     }

@@ -21,6 +21,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use quorate_api::backend::{Read, ReadError};
+use quorate_model::format::Since;
 use quorate_model::{Containment, DurationMs, Epoch, Registration, WorkerId};
 use quorate_raft::platform;
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
@@ -28,6 +29,7 @@ use tokio::time::Instant;
 
 use super::agent::AgentCommand;
 use super::identity::{Identity, Profile};
+use super::isolation::Isolator;
 use super::lease::{BootNs, Lease};
 use super::lease_handle::LeaseHandle;
 use super::logs::Logs;
@@ -116,6 +118,8 @@ pub(crate) struct Session {
     pub(crate) commands: mpsc::Sender<AgentCommand>,
     /// The containment mode, set once the keeper is ready.
     pub(crate) containment: watch::Receiver<Option<Containment>>,
+    /// Knows the isolation mode, which every renewal reports.
+    pub(crate) isolator: Arc<Isolator>,
     /// The resource shortage that blocks new tasks, if any.
     pub(crate) shortage: watch::Receiver<Option<Shortage>>,
     /// Set when the worker is stopping and accepts no new tasks.
@@ -247,8 +251,9 @@ impl Session {
                     }
                     self.outbox.send_late_ones_again();
                     let (sent_at, heard) = (renewals.next().0, renewals.heard.take());
+                    let isolation = Since(self.isolator.in_force());
                     // A full queue means that the connection is stalled, and the session times out.
-                    let _ = to_leader.try_send(FromWorker::Renew { sent_at, heard });
+                    let _ = to_leader.try_send(FromWorker::Renew { sent_at, heard, isolation });
                 },
                 Ok(()) = shortage.changed() => {
                     let is_lacking = shortage.borrow_and_update().is_some();

@@ -159,7 +159,8 @@ impl Keeper {
         self.is_stopped = false;
         let (version, containment) = (VERSION, Containment::Pidns);
         let term = self.term.filter(|(_, is_over)| !is_over).map(|(term, _)| term);
-        say(&agent, &KeeperEvent::Welcome { version, containment, term }, &[]);
+        let abilities = quorate_model::format::Since(Some(Default::default()));
+        say(&agent, &KeeperEvent::Welcome { version, containment, term, abilities }, &[]);
         for (&key, held) in &self.held {
             let (memo, exit) = (held.memo.clone(), held.exit.clone());
             say(&agent, &KeeperEvent::Held { key, memo, exit }, &held.pipes);
@@ -248,7 +249,7 @@ impl Keeper {
         elapsed: Duration,
         now: BootNs,
     ) {
-        let Spawn { key, epoch, program, memo, forget } = spawn;
+        let Spawn { key, epoch, program, memo, forget, settings: _ } = spawn;
         forget.iter().for_each(|key| drop(self.held.remove(key)));
         let holds = |(term, is_over): (LeaseGrant, bool)| {
             term.epoch == epoch && !is_over && now < over_at(&term)

@@ -14,6 +14,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use quorate_api::backend::{Chunk, ReadError, WorkerLiveness};
+use quorate_api::view::Isolation;
 use quorate_model::command::{RegisterWorker, ReportTask};
 use quorate_model::{
     Answer, Command, DurationMs, Epoch, FormatVersion, Rejection, Reply, State, WorkerId,
@@ -82,6 +83,8 @@ struct Session {
     is_lacking: bool,
     /// The worker is draining, so it gets no new tasks.
     is_leaving: bool,
+    /// The isolation mode in the worker's latest renewal.
+    isolation: Option<Isolation>,
     /// Cancelled when a newer session replaces this one.
     end: CancellationToken,
 }
@@ -115,6 +118,11 @@ impl Sessions {
             Some((worker, WorkerLiveness { lease_left, is_lacking: session.is_lacking }))
         };
         open.sessions.iter().filter_map(of).collect()
+    }
+
+    /// Returns how a connected worker isolates new tasks, if it has said so.
+    pub(crate) fn isolation(&self, worker: WorkerId) -> Option<Isolation> {
+        self.open().sessions.get(&worker)?.isolation
     }
 
     /// Returns the shortest remaining lease, if this node is the leader and has a worker.
@@ -358,8 +366,17 @@ impl Sessions {
         let (serial, end) = (open.serial, term.end.child_token());
         let (outgoing, is_lacking, is_leaving) = (link.outgoing.clone(), false, false);
         let (format, principal) = (link.format, principal.cloned());
-        let session =
-            Session { serial, epoch, outgoing, principal, format, is_lacking, is_leaving, end };
+        let session = Session {
+            serial,
+            epoch,
+            outgoing,
+            principal,
+            format,
+            is_lacking,
+            is_leaving,
+            isolation: None,
+            end,
+        };
         if let Some(old) = open.sessions.insert(worker, session.clone()) {
             old.end.cancel();
         }
@@ -385,7 +402,10 @@ impl Sessions {
     ) {
         let (sessions, outgoing) = (Arc::clone(self), outgoing.clone());
         match message {
-            FromWorker::Renew { sent_at, heard } => {
+            FromWorker::Renew { sent_at, heard, isolation } => {
+                if let Some(session) = self.open().sessions.get_mut(&from.worker) {
+                    session.isolation = isolation.0;
+                }
                 let renewal = Renewal { sent_at, heard, received_at: Instant::now() };
                 platform::spawn(async move {
                     sessions.renew(term, from, &outgoing, renewal).await;

@@ -55,6 +55,11 @@ impl RunningAttempts {
         self.by_task.contains_key(&task)
     }
 
+    /// Returns whether any attempt is running under the keeper for `of` tasks.
+    pub(super) fn has_any(&self, of: OnMasterLoss) -> bool {
+        self.of(of).next().is_some()
+    }
+
     /// Returns the keeper key of this exact attempt, if it is running.
     pub(super) fn key_of(&self, dispatch: &Dispatch) -> Option<Key> {
         let live = self.by_task.get(&dispatch.task);

@@ -3,12 +3,14 @@
 use std::fs;
 use std::io;
 use std::path::{Component, Path, PathBuf};
+use std::sync::Arc;
 
 use quorate_api::backend::READ_BYTES_MAX;
 
 use super::directory::AttemptDir;
 use super::workspace::{Workspace, remove_all};
 use crate::glob;
+use crate::worker::isolation::Protected;
 
 /// Maximum number of artifacts per attempt. More files belong in an archive.
 const ARTIFACTS_MAX: usize = 1_000;
@@ -20,19 +22,21 @@ pub(super) struct Origin {
     /// Whether the directory is removed with the attempt. If not, its files can change later and
     /// belong to the user, so they are copied and never linked or moved.
     is_private: bool,
+    /// The paths from which nothing may be copied.
+    protected: Arc<Protected>,
 }
 
 impl Origin {
     /// The attempt's own directory.
     pub(super) fn of(workspace: &Workspace) -> Self {
-        Self { directory: workspace.work(), is_private: true }
+        Self { directory: workspace.work(), is_private: true, protected: Arc::default() }
     }
 
     /// The `workdir` of an attempt. It may be a symlink, as `/srv/app/current` often is.
-    pub(super) fn at(workspace: &Workspace, workdir: &str) -> Self {
+    pub(super) fn at(workspace: &Workspace, workdir: &str, protected: Arc<Protected>) -> Self {
         let directory = workspace.work().join(workdir);
         let directory = fs::canonicalize(&directory).unwrap_or(directory);
-        Self { is_private: directory.starts_with(workspace.work()), directory }
+        Self { is_private: directory.starts_with(workspace.work()), directory, protected }
     }
 
     fn put_back(&self, new: &Path) -> io::Result<()> {
@@ -40,7 +44,7 @@ impl Origin {
     }
 
     fn save(&self, from: &Path, to: &Path) -> io::Result<()> {
-        if self.is_private { share(from, to) } else { fs::copy(from, to).map(drop) }
+        if self.is_private { share(from, to) } else { self.protected.copy(from, to) }
     }
 }
 
@@ -225,7 +229,6 @@ fn is_absence(error: &io::Error) -> bool {
 #[cfg(test)]
 mod tests {
     use std::os::unix::fs::symlink;
-    use std::sync::Arc;
 
     use quorate_model::workflow::OnMasterLoss;
     use quorate_model::{Attempt, TaskId};

@@ -17,6 +17,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_model::command::ReportTask;
+use quorate_model::format::Since;
 use quorate_model::workflow::{OnMasterLoss, SENSOR_KIND};
 use quorate_model::{Dispatch, Outcome, Usage};
 use quorate_raft::platform;
@@ -25,7 +26,8 @@ use tokio::net::unix::pipe;
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 
-use super::keeper::{self, Cause, Exit, Key, Spawn, Status};
+use super::isolation::{Isolator, Protected};
+use super::keeper::{self, Abilities, Cause, Exit, Key, Spawn, Status, TaskSettings};
 use super::logs::{Capture, Checkpoints, Logs};
 use super::project::Stager;
 use super::project::launch::{self, Launcher};
@@ -63,6 +65,8 @@ pub(crate) struct Host {
     pub(crate) launcher: Launcher,
     /// Copies the artifacts that later tasks need.
     pub(crate) copier: Arc<DurableCopier>,
+    /// Decides how attempts are isolated.
+    pub(crate) isolator: Arc<Isolator>,
 }
 
 /// How an attempt ended.
@@ -121,6 +125,8 @@ pub(crate) struct Attempt {
     /// The secrets to mask in the attempt's report.
     masks: Masks,
     workdir: Option<String>,
+    /// The paths from which no artifact may be taken.
+    protected: Arc<Protected>,
     /// Set if the artifacts must be on another node before the attempt succeeds.
     replication: Option<Replication>,
 }
@@ -172,7 +178,7 @@ pub(crate) struct Finished {
 }
 
 /// Prepares everything that an attempt needs, without starting it. `staged` is the workspace with
-/// its files, if it has any.
+/// its files, if it has any. `abilities` are those of its keeper.
 ///
 /// # Errors
 ///
@@ -181,14 +187,17 @@ pub(crate) fn prepare(
     start: StartTask,
     staged: Option<WorkspaceGuard>,
     key: Key,
+    abilities: Option<Abilities>,
     host: &Host,
 ) -> Result<Prepared, Refusal> {
     let secrets = start.secrets.as_ref().map(|secrets| secrets.values.values().cloned().collect());
     let secrets: Vec<Secret> = secrets.unwrap_or_default();
     let masks = Masks::new(&secrets);
-    prepare_with(start, staged, key, host, secrets, &masks).map_err(|refusal| match refusal {
-        Refusal::Task(reason) => Refusal::Task(masks.text(&reason)),
-        machine @ Refusal::Machine(_) => machine,
+    prepare_with(start, staged, key, abilities, host, secrets, &masks).map_err(|refusal| {
+        match refusal {
+            Refusal::Task(reason) => Refusal::Task(masks.text(&reason)),
+            machine @ Refusal::Machine(_) => machine,
+        }
     })
 }
 
@@ -196,6 +205,7 @@ fn prepare_with(
     start: StartTask,
     staged: Option<WorkspaceGuard>,
     key: Key,
+    abilities: Option<Abilities>,
     host: &Host,
     secrets: Vec<Secret>,
     masks: &Masks,
@@ -205,15 +215,17 @@ fn prepare_with(
         dispatch, workflow, id, kind, params, mut env, artifacts, on_master_loss, secrets: told,
         project,
     } = start;
-    let project = project.0.map(|project| *project).unwrap_or_default();
+    let mut project = project.0.map(|project| *project).unwrap_or_default();
     let place = AttemptDir::of(&host.attempts, dispatch.task, dispatch.attempt);
     // Do this first, so that an attempt that cannot start has an empty log, not a missing one.
     place.prepare()?;
     let (told, mut params) = (told?, params.value());
     told.fill(&mut params, &mut env)?;
-    let mut env = host.env.complete(&dispatch, &workflow, &id, env)?;
     let workspace =
         staged.map_or_else(|| WorkspaceGuard::take(&host.workspaces, on_master_loss), Ok)?;
+    let isolation = host.isolator.confine(abilities, workspace.get(), &mut project, &mut env)?;
+    let settings = Some(TaskSettings { isolation }).filter(|it| *it != TaskSettings::default());
+    let mut env = host.env.complete(&dispatch, &workflow, &id, env)?;
     let is_path_pending = launch::changes_path(&project);
     let context = Context { workspace: workspace.get(), path: env.path(), is_path_pending };
     let invocation = host.kinds.prepare(kind.as_str(), &params, &context)?;
@@ -246,7 +258,8 @@ fn prepare_with(
     let printed = invocation.printed;
     let memo = Memo { dispatch, artifacts, printed, workspace: workspace.number(), secrets };
     let noted = keeper::Memo(memo.encode(&extension));
-    let spawn = Spawn { key, epoch: dispatch.epoch, program, memo: noted, forget: Vec::new() };
+    let (forget, settings) = (Vec::new(), Since(settings.map(Box::new)));
+    let spawn = Spawn { key, epoch: dispatch.epoch, program, memo: noted, forget, settings };
     let follow = host.logs.begin(dispatch.task, dispatch.attempt);
     let capture = Capture::new(stdout, stderr, place.clone(), follow, masks)
         .with_checkpoints(Checkpoints::new(workspace.checkpoint(), dispatch, masks));
@@ -255,7 +268,7 @@ fn prepare_with(
     #[rustfmt::skip]
     let attempt = Attempt {
         dispatch, on_master_loss, artifacts, printed, place, workspace, capture, masks, workdir,
-        replication,
+        replication, protected: host.isolator.protected(),
     };
     Ok(Prepared { spawn, pipes: [stdout_writer, stderr_writer], attempt })
 }
@@ -361,7 +374,7 @@ pub(crate) fn take_over(
     #[rustfmt::skip]
     let attempt = Attempt {
         dispatch, on_master_loss, artifacts, printed, place, workspace, capture, masks, workdir,
-        replication,
+        replication, protected: host.isolator.protected(),
     };
     Ok(attempt)
 }
@@ -484,8 +497,10 @@ impl Attempt {
             return Ok(save(&Origin::of(&self.workspace), &self.place, &paths));
         };
         let (workspace, place) = (self.workspace.clone(), self.place.clone());
-        let saved =
-            platform::blocking(move || save(&Origin::at(&workspace, &workdir), &place, &paths));
+        let protected = Arc::clone(&self.protected);
+        let saved = platform::blocking(move || {
+            save(&Origin::at(&workspace, &workdir, protected), &place, &paths)
+        });
         saved.await.map_err(|error| format!("cannot save artifacts: {error}"))
     }
 

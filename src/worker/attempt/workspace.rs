@@ -46,6 +46,8 @@ pub(crate) struct Workspace {
     directory: PathBuf,
     /// The mode of the working directory when it was created.
     mode: u32,
+    /// Its owner at that time. A task with `user` gets the whole workspace.
+    owner: u32,
 }
 
 impl Workspaces {
@@ -79,7 +81,7 @@ impl Workspaces {
             let is_free = |number: &u32| !inner.taken.contains(number) && !shelved.contains(number);
             let number = (0..=u32::MAX).find(is_free).expect("there are fewer than 2^32 attempts");
             let directory = self.place(number, on_master_loss);
-            let mut workspace = Workspace { number, directory, mode: 0 };
+            let mut workspace = Workspace { number, directory, mode: 0, owner: 0 };
             let is_made = workspace.make()?;
             inner.taken.insert(number);
             drop(inner);
@@ -96,7 +98,7 @@ impl Workspaces {
         self.lock().taken.insert(number);
         let directory = self.place(number, on_master_loss);
         // The original mode is unknown. Mode 0 forces the workspace to be recreated after use.
-        Workspace { number, directory, mode: 0 }
+        Workspace { number, directory, mode: 0, owner: 0 }
     }
 
     /// Returns a workspace to the pool.
@@ -138,6 +140,11 @@ impl Workspace {
     /// The file that holds the state of the log capture.
     pub(super) fn checkpoint(&self) -> PathBuf {
         self.directory.join("checkpoint")
+    }
+
+    /// The directory with all of the workspace's files.
+    pub(crate) fn directory(&self) -> &Path {
+        &self.directory
     }
 
     /// The workspace's number in the pool.
@@ -187,7 +194,8 @@ impl Workspace {
             made => made?,
         }
         fs::create_dir(self.work())?;
-        self.mode = fs::symlink_metadata(self.work())?.mode();
+        let work = fs::symlink_metadata(self.work())?;
+        (self.mode, self.owner) = (work.mode(), work.uid());
         Ok(true)
     }
 
@@ -210,7 +218,8 @@ impl Workspace {
             |directory: &Path| fs::read_dir(directory).map_or(usize::MAX, Iterator::count);
         let has_checkpoint = fs::symlink_metadata(self.checkpoint()).is_ok_and(|it| it.is_file());
         // The mode includes the file type, so this also detects a symlink.
-        fs::symlink_metadata(&work).is_ok_and(|work| work.mode() == self.mode)
+        fs::symlink_metadata(&work)
+            .is_ok_and(|work| work.mode() == self.mode && work.uid() == self.owner)
             && is_gone(&self.output())
             && is_gone(&self.script())
             && entries(&work) == 0

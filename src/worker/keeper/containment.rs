@@ -16,6 +16,7 @@ use std::time::Duration;
 use quorate_model::Containment;
 
 use super::super::sys::{self, FileLimit, Fork, Namespaces, Poll};
+use super::isolation::{self, Abilities, Isolator};
 use super::sandbox::{self, FromSandbox};
 use super::survivors;
 use super::wire::{MESSAGE_BYTES_MAX, decode};
@@ -136,10 +137,31 @@ impl SandboxSettings {
             Fork::Parent(pid) => Ok(Opened { pid, socket: ours }),
             Fork::Child => {
                 let lived = self.enter(me, &theirs);
-                let lived = lived.and_then(|flaw| sandbox::live(theirs, self.containment(), flaw));
+                let lived = lived.and_then(|flaw| {
+                    let isolator = Isolator::new(self.namespaces, flaw.is_none());
+                    sandbox::live(theirs, self.containment(), isolator, flaw)
+                });
                 end(if lived.is_ok() { 0 } else { 1 })
             }
         }
+    }
+
+    /// Finds out how sandboxes can isolate tasks, by trying it in a short-lived one.
+    pub(super) fn abilities(&self) -> Abilities {
+        let me = sys::user_and_group();
+        let forked = sys::message_pair().and_then(|pair| Ok((sys::fork(self.namespaces)?, pair)));
+        let has_namespace = match forked {
+            Ok((Fork::Parent(pid), _)) => sys::wait_for_success(pid),
+            Ok((Fork::Child, (socket, _other))) => {
+                let isolator =
+                    |flaw: Option<String>| Isolator::new(self.namespaces, flaw.is_none());
+                let works =
+                    self.enter(me, &socket).map(isolator).is_ok_and(Isolator::try_namespace);
+                end(if works { 0 } else { 1 })
+            }
+            Err(_) => false,
+        };
+        Abilities { has_namespace, has_landlock: isolation::has_landlock() }
     }
 
     /// Sets up a newly forked sandbox. Returns the error of a non-essential step, if one failed.

@@ -4,11 +4,13 @@
 use std::path::Path;
 
 use quorate_fuzz::Fuzz;
+use quorate_model::format::Since;
 use quorate_model::{Containment, DurationMs, Epoch, WorkerId};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::super::lease::BootNs;
+use super::Abilities;
 use super::wire::{KeeperEvent, KeeperRequest, Key, LeaseGrant, VERSION, decode, encode};
 
 /// The first byte selects the sender, and the rest is the message.
@@ -42,9 +44,9 @@ fn seeds() -> Vec<Vec<u8>> {
         KeeperRequest::Forget(vec![Key(1), Key(70_000)]),
         KeeperRequest::End,
     ];
-    let containment = Containment::Pidns;
+    let (containment, abilities) = (Containment::Pidns, Since(Some(Abilities::default())));
     let notes = [
-        KeeperEvent::Welcome { version: VERSION, containment, term: Some(term) },
+        KeeperEvent::Welcome { version: VERSION, containment, term: Some(term), abilities },
         KeeperEvent::Ready,
         KeeperEvent::Refused { key: Key(3), reason: "no such program".to_owned() },
         KeeperEvent::Late { key: Key(3) },

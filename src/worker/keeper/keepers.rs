@@ -12,6 +12,7 @@ use std::path::PathBuf;
 use quorate_model::Containment;
 use quorate_model::workflow::OnMasterLoss;
 
+use super::Abilities;
 use super::link::{KeeperSender, Program};
 use super::respawner::Respawner;
 use super::wire::{KeeperEvent, KeeperRequest, LeaseGrant};
@@ -68,6 +69,32 @@ impl Keepers {
     /// How tasks are contained, if that is known.
     pub(crate) fn containment(&self) -> Option<Containment> {
         self.leased.containment()
+    }
+
+    /// Returns what the keeper for `of` tasks can do, or `None` if it is of an older release.
+    pub(crate) fn abilities(&self, of: OnMasterLoss) -> Option<Abilities> {
+        self.get(of)?.abilities()
+    }
+
+    /// Returns what every ready keeper can do, or `None` if one is of an older release.
+    pub(crate) fn common_abilities(&self) -> Option<Abilities> {
+        let leased = self.leased.abilities()?;
+        match self.lasting.as_ref().filter(|lasting| lasting.is_ready()) {
+            Some(lasting) => Some(leased.and(lasting.abilities()?)),
+            None => Some(leased),
+        }
+    }
+
+    /// Returns whether the keeper for `of` tasks is ready and of an older release.
+    pub(crate) fn is_outdated(&self, of: OnMasterLoss) -> bool {
+        self.get(of).is_some_and(|keeper| keeper.is_ready() && keeper.abilities().is_none())
+    }
+
+    /// Ends the keeper for `of` tasks, which must have none, and starts another.
+    pub(crate) async fn replace(&mut self, of: OnMasterLoss) {
+        if let Some(respawner) = self.respawner(of) {
+            respawner.replace().await;
+        }
     }
 
     /// Returns the earlier agent's registration if this agent may resume it. It may not if a keeper
@@ -137,6 +164,13 @@ impl Keepers {
             }
         };
         tokio::join!(self.leased.end(), lasting);
+    }
+
+    fn get(&self, of: OnMasterLoss) -> Option<&Respawner> {
+        match of {
+            OnMasterLoss::Stop => Some(&self.leased),
+            OnMasterLoss::Continue => self.lasting.as_ref(),
+        }
     }
 
     fn respawner(&mut self, of: OnMasterLoss) -> Option<&mut Respawner> {

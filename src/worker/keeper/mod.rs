@@ -30,6 +30,7 @@
 mod containment;
 #[cfg(test)]
 mod fuzz;
+mod isolation;
 mod keepers;
 mod link;
 mod peer;
@@ -43,9 +44,10 @@ use std::fs::{File, TryLockError};
 use std::io::{self, Read as _};
 use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::fs::MetadataExt as _;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
+use quorate_model::format::Since;
 use quorate_model::{Containment, DurationMs};
 
 use super::lease::BootNs;
@@ -54,6 +56,8 @@ use containment::SandboxSettings;
 use peer::{AgentConnection, Disconnected};
 use sandboxes::{SandboxEvent, Sandboxes};
 
+pub use isolation::{Abilities, Confinement};
+pub(super) use isolation::{FileId, Hidden};
 pub use keepers::LASTING;
 pub(crate) use keepers::{Keepers, Received};
 #[cfg(test)]
@@ -64,7 +68,7 @@ pub(crate) use survivors::boot_id;
 pub(crate) use wire::MARKER;
 pub use wire::{
     Cause, Exit, Invocation, KeeperEvent, KeeperRequest, Key, LeaseGrant, MESSAGE_BYTES_MAX, Memo,
-    Spawn, Status, VERSION, decode, encode,
+    Spawn, Status, TaskSettings, VERSION, decode, encode,
 };
 
 /// The lock file that a keeper holds until it exits.
@@ -120,18 +124,18 @@ pub(super) fn run_with_grace(
     }
 }
 
-/// Returns the strongest containment available on this machine. The probe forks, so this process
-/// must be single-threaded.
+/// Returns the strongest containment available on this machine, and what a keeper can do with it.
+/// The probe forks, so this process must be single-threaded.
 ///
 /// # Errors
 ///
 /// If no containment mode works.
-pub(crate) fn best_containment() -> io::Result<Containment> {
+pub(crate) fn best_containment() -> io::Result<(Containment, Abilities)> {
     let files = sys::raise_file_limit()?;
     let found = SandboxSettings::find(Containment::Pidns, files);
     sys::set_file_limit(files)?;
     // The sandbox exits when its socket closes.
-    found.map(|(settings, _sandbox)| settings.containment())
+    found.map(|(settings, _sandbox)| (settings.containment(), settings.abilities()))
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -142,6 +146,7 @@ enum Phase {
 }
 
 struct EventLoop {
+    dir: PathBuf,
     /// `None` while no agent is connected.
     agent: Option<AgentConnection>,
     listener: OwnedFd,
@@ -186,6 +191,7 @@ impl EventLoop {
         survivors::kill(dir, &dir.join(WORKSPACES).to_string_lossy());
         let sandboxes = Sandboxes::new(dir, wanted, files, grace)?;
         let mut keeper = Self {
+            dir: dir.to_owned(),
             agent: None,
             listener: sys::listen(dir, SOCKET)?,
             children,
@@ -270,8 +276,11 @@ impl EventLoop {
 
     fn accept(&mut self) {
         match sys::accept(self.listener.as_fd()) {
+            Ok((_, pid)) if isolation::may_be_task(pid, &self.dir) => {
+                tracing::warn!(pid, "refused a task that connected to the keeper");
+            }
             // Agents share a lock, so the previous agent is dead or has dropped its connection.
-            Ok(socket) => self.welcome(socket),
+            Ok((socket, _)) => self.welcome(socket),
             Err(error) => tracing::warn!(%error, "cannot accept an agent connection"),
         }
     }
@@ -289,7 +298,9 @@ impl EventLoop {
     fn send_welcome(&self, agent: &mut AgentConnection) -> io::Result<()> {
         let (version, containment) = (wire::VERSION, self.sandboxes.containment());
         let term = self.term.filter(|(_, phase)| *phase != Phase::Over).map(|(term, _)| term);
-        agent.send_or_queue(&KeeperEvent::Welcome { version, containment, term }, &[])?;
+        let abilities = Since(Some(self.sandboxes.abilities()));
+        agent
+            .send_or_queue(&KeeperEvent::Welcome { version, containment, term, abilities }, &[])?;
         for (key, held) in self.sandboxes.held() {
             let (memo, exit) = (held.memo.clone(), held.exit.clone());
             agent.send_or_queue(&KeeperEvent::Held { key, memo, exit }, &held.pipes)?;

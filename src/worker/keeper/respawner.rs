@@ -9,9 +9,9 @@ use std::time::Duration;
 use quorate_model::Containment;
 use tokio::time::{Instant, sleep_until, timeout};
 
-use super::LOCK;
 use super::link::{Keeper, KeeperSender, Program};
 use super::wire::{KeeperEvent, KeeperRequest, LeaseGrant, VERSION};
+use super::{Abilities, LOCK};
 
 /// Delay before reconnecting to or replacing a lost keeper.
 const RETRY: Duration = Duration::from_millis(100);
@@ -38,6 +38,8 @@ pub(super) struct Respawner {
     /// From the keeper's first message: its containment mode and the registration that an earlier
     /// agent left with it.
     welcome: Option<(Containment, Option<LeaseGrant>)>,
+    /// What the latest keeper can do. `None` if it is of an older release.
+    abilities: Option<Abilities>,
     /// The keeper has listed all its tasks.
     is_ready: bool,
     /// The warning about a silent keeper has been logged.
@@ -49,7 +51,7 @@ impl Respawner {
     pub(super) fn new(program: Program, dir: PathBuf) -> Self {
         let retry_at = Instant::now();
         let (keeper, welcome, is_ready, is_missed) = (None, None, false, false);
-        Self { program, dir, keeper, retry_at, welcome, is_ready, is_missed }
+        Self { program, dir, keeper, retry_at, welcome, abilities: None, is_ready, is_missed }
     }
 
     /// Returns whether a keeper ever ran in `dir`. Returns `true` if that cannot be determined.
@@ -65,6 +67,11 @@ impl Respawner {
     /// How the keeper contains tasks, if there is one.
     pub(super) fn containment(&self) -> Option<Containment> {
         self.welcome.map(|(containment, _)| containment)
+    }
+
+    /// Returns what the latest keeper can do, or `None` if it is of an older release.
+    pub(super) fn abilities(&self) -> Option<Abilities> {
+        self.abilities
     }
 
     /// Returns the registration that an earlier agent left with the keeper.
@@ -108,8 +115,8 @@ impl Respawner {
                     self.dismiss(version);
                 }
                 Ok(Some((event, fds))) => {
-                    if let KeeperEvent::Welcome { containment, term, .. } = event {
-                        self.welcome = Some((containment, term));
+                    if let KeeperEvent::Welcome { containment, term, abilities, .. } = event {
+                        (self.welcome, self.abilities) = (Some((containment, term)), abilities.0);
                     }
                     self.is_ready |= event == KeeperEvent::Ready;
                     return (event, fds);
@@ -154,6 +161,16 @@ impl Respawner {
         if timeout(END_MAX, keeper.end()).await.is_err() {
             tracing::error!(dir = %self.dir.display(), "the keeper did not exit in time");
         }
+    }
+
+    /// Ends the keeper, which must have no tasks, and starts another.
+    pub(super) async fn replace(&mut self) {
+        let Some(keeper) = self.keeper.take() else { return };
+        tracing::info!(dir = %self.dir.display(), "replacing the keeper of an older release");
+        // A keeper that does not exit is found and replaced again.
+        let _ = timeout(SILENCE, keeper.end()).await;
+        self.retry_at = Instant::now() + RETRY;
+        (self.welcome, self.is_ready, self.is_missed) = (None, false, false);
     }
 
     fn fill(&mut self) {

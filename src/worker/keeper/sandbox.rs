@@ -22,8 +22,11 @@ use serde::{Deserialize, Serialize};
 use super::super::lease::BootNs;
 use super::super::sys::{self, Children, Poll, Reaped};
 use super::drain;
+use super::isolation::Isolator;
 use super::peer::is_retryable;
-use super::wire::{Invocation, MESSAGE_BYTES_MAX, Status, decode, encode, is_shortage};
+use super::wire::{
+    Invocation, MESSAGE_BYTES_MAX, Status, TaskSettings, decode, encode, is_shortage,
+};
 
 /// How many killed processes are reported by name.
 const NAMES_MAX: usize = 5;
@@ -34,6 +37,7 @@ pub(super) enum ToSandbox {
     /// Start a task in an idle sandbox. The write ends of its stdout and stderr are attached.
     Start {
         program: Invocation,
+        settings: Box<TaskSettings>,
         /// How long the task's other processes may outlive its main process.
         leftover_grace: DurationMs,
     },
@@ -73,6 +77,7 @@ struct Sandbox {
     /// Readable once a child has exited.
     children: File,
     containment: Containment,
+    isolator: Isolator,
     task: Option<Task>,
 }
 
@@ -96,10 +101,11 @@ struct Disconnected;
 pub(super) fn live(
     socket: OwnedFd,
     containment: Containment,
+    isolator: Isolator,
     flaw: Option<String>,
 ) -> io::Result<()> {
     let children = File::from(sys::child_fd()?);
-    let mut sandbox = Sandbox { socket, children, containment, task: None };
+    let mut sandbox = Sandbox { socket, children, containment, isolator, task: None };
     let mut buffer = vec![0; MESSAGE_BYTES_MAX];
     let mut is_open = sandbox.send_or_queue(&FromSandbox::Open { flaw });
     while is_open.is_ok() {
@@ -127,8 +133,8 @@ impl Sandbox {
             Err(_) => return Err(Disconnected),
         };
         match decode(&buffer[..size]) {
-            Ok(ToSandbox::Start { program, leftover_grace }) => {
-                match start(program, pipes, leftover_grace) {
+            Ok(ToSandbox::Start { program, settings, leftover_grace }) => {
+                match start(program, &settings, &mut self.isolator, pipes, leftover_grace) {
                     Ok(task) => self.task = Some(task),
                     Err(error) => {
                         let (reason, is_shortage) = (error.to_string(), is_shortage(&error));
@@ -235,7 +241,13 @@ impl Sandbox {
     }
 }
 
-fn start(program: Invocation, pipes: Vec<OwnedFd>, leftover_grace: DurationMs) -> io::Result<Task> {
+fn start(
+    program: Invocation,
+    settings: &TaskSettings,
+    isolator: &mut Isolator,
+    pipes: Vec<OwnedFd>,
+    leftover_grace: DurationMs,
+) -> io::Result<Task> {
     let Invocation { argv, env, directory } = program;
     let invalid = |what| io::Error::new(io::ErrorKind::InvalidInput, what);
     let Ok([stdout, stderr]) = <[OwnedFd; 2]>::try_from(pipes) else {
@@ -246,13 +258,31 @@ fn start(program: Invocation, pipes: Vec<OwnedFd>, leftover_grace: DurationMs) -
     };
     let mut command = Command::new(program);
     command.args(arguments).env_clear().envs(env).current_dir(directory);
+    if let Some(confinement) = &settings.isolation {
+        isolator
+            .confine(confinement, &mut command, [&stdout, &stderr])
+            .map_err(|error| with_context("cannot isolate it", error))?;
+    }
     // Use a new process group, so that a script that signals its group does not hit the sandbox.
-    // Avoid pre_exec and user changes: they make std use fork instead of posix_spawn.
+    // Only special settings use pre_exec, because it makes std use fork instead of posix_spawn.
     command.stdin(Stdio::null()).stdout(stdout).stderr(stderr).process_group(0);
     let started = sys::boottime();
-    let pid = command.spawn()?.id();
+    let pid = match command.spawn() {
+        Ok(child) => child.id(),
+        Err(error) if settings.isolation.as_ref().is_some_and(|it| it.user.is_some()) => {
+            let context = "its `user` must be able to run its program, and to enter its working \
+                directory and the parents of the worker's data directory";
+            return Err(with_context(context, error));
+        }
+        Err(error) => return Err(error),
+    };
     let (left, kill_at, killed_names) = (None, None, Vec::new());
     Ok(Task { pid, started, is_stopping: false, left, leftover_grace, kill_at, killed_names })
+}
+
+/// Explains an error, unless it is a shortage, which must stay recognizable.
+fn with_context(context: &str, error: io::Error) -> io::Error {
+    if is_shortage(&error) { error } else { io::Error::other(format!("{context}: {error}")) }
 }
 
 /// Returns the resource usage of a task that started at `started`, from its reaped process.

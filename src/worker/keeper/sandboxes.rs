@@ -11,11 +11,13 @@ use quorate_model::{Containment, DurationMs, Usage};
 use super::super::lease::BootNs;
 use super::super::sys::{self, FileLimit, Reaped};
 use super::containment::{Opened, SandboxSettings};
+use super::isolation::{Abilities, Confinement};
 use super::peer::is_retryable;
 use super::sandbox::{FromSandbox, ToSandbox, children, usage};
 use super::survivors::{self, SandboxRegistry, Slot};
 use super::wire::{
-    Cause, Exit, Invocation, Key, MESSAGE_BYTES_MAX, Memo, Spawn, Status, decode, encode,
+    Cause, Exit, Invocation, Key, MESSAGE_BYTES_MAX, Memo, Spawn, Status, TaskSettings, decode,
+    encode,
 };
 
 /// Maximum number of idle sandboxes kept for reuse. Opening a sandbox costs as much as starting a
@@ -29,6 +31,7 @@ const RECHECK: DurationMs = DurationMs(20);
 #[derive(Debug)]
 pub(super) struct Sandboxes {
     settings: SandboxSettings,
+    abilities: Abilities,
     /// How long a task's other processes may outlive its main process.
     leftover_grace: DurationMs,
     sandboxes: BTreeMap<u32, Sandbox>,
@@ -48,6 +51,8 @@ struct Sandbox {
     task: Option<Task>,
     /// User and system CPU time of the sandbox's finished tasks, in microseconds.
     spent_us: (u64, u64),
+    /// The settings of its latest task. Their isolation stays in force.
+    latest: Option<Box<TaskSettings>>,
     slot: Slot,
 }
 
@@ -108,13 +113,19 @@ impl Sandboxes {
         }
         let (sandboxes, held) = (BTreeMap::new(), BTreeMap::new());
         let (dying, buffer) = (Vec::new(), vec![0; MESSAGE_BYTES_MAX]);
-        let mut new = Self { settings, leftover_grace, sandboxes, held, dying, registry, buffer };
+        let abilities = settings.abilities();
+        let mut new =
+            Self { settings, abilities, leftover_grace, sandboxes, held, dying, registry, buffer };
         new.insert(first);
         Ok(new)
     }
 
     pub(super) fn containment(&self) -> Containment {
         self.settings.containment()
+    }
+
+    pub(super) fn abilities(&self) -> Abilities {
+        self.abilities
     }
 
     /// Whether no task runs.
@@ -152,7 +163,7 @@ impl Sandboxes {
 
     /// Starts a task.
     pub(super) fn start(&mut self, spawn: Spawn, pipes: Vec<OwnedFd>) -> io::Result<()> {
-        let Spawn { key, epoch: _, program, memo, forget: _ } = spawn;
+        let Spawn { key, epoch: _, program, memo, forget: _, settings } = spawn;
         let Ok([stdout, stderr, read_out, read_err]) = <[OwnedFd; 4]>::try_from(pipes) else {
             return Err(io::Error::new(
                 io::ErrorKind::InvalidInput,
@@ -162,6 +173,7 @@ impl Sandboxes {
         let started = sys::boottime();
         self.put_in_sandbox(
             program,
+            settings.0.unwrap_or_default(),
             &[stdout, stderr],
             Task { key, started, stop: None, is_killed: false },
         )?;
@@ -172,14 +184,15 @@ impl Sandboxes {
     fn put_in_sandbox(
         &mut self,
         program: Invocation,
+        settings: Box<TaskSettings>,
         pipes: &[OwnedFd; 2],
         task: Task,
     ) -> io::Result<()> {
-        let request = encode(&ToSandbox::Start { program, leftover_grace: self.leftover_grace })?;
-        let idle =
-            |(_, sandbox): &(&u32, &Sandbox)| sandbox.socket.is_some() && sandbox.task.is_none();
-        let pid = match self.sandboxes.iter().find(idle) {
-            Some((&pid, _)) => pid,
+        let leftover_grace = self.leftover_grace;
+        let request =
+            encode(&ToSandbox::Start { program, settings: settings.clone(), leftover_grace })?;
+        let pid = match self.idle_for(settings.isolation.as_ref()) {
+            Some(pid) => pid,
             None => {
                 let opened = self.settings.open()?;
                 self.insert(opened)
@@ -188,14 +201,32 @@ impl Sandboxes {
         let sandbox = self.sandboxes.get_mut(&pid).expect("the sandbox was just found or inserted");
         let socket = sandbox.socket.as_ref().expect("the sandbox is open");
         sys::send(socket.as_fd(), &request, &pipes.each_ref().map(|pipe| pipe.as_fd()))?;
-        sandbox.task = Some(task);
+        (sandbox.task, sandbox.latest) = (Some(task), Some(settings));
         Ok(())
+    }
+
+    /// Picks an idle sandbox for a task, and closes those that are isolated differently. One that
+    /// has the task's workspace mounted already saves work.
+    fn idle_for(&mut self, next: Option<&Confinement>) -> Option<u32> {
+        let mut found = None;
+        for (&pid, sandbox) in &mut self.sandboxes {
+            if sandbox.socket.is_none() || sandbox.task.is_some() {
+                continue;
+            }
+            match sandbox.latest.as_ref().map(|latest| latest.isolation.as_ref()) {
+                Some(latest) if latest == next => return Some(pid),
+                Some(latest) if !Confinement::can_follow(latest, next) => sandbox.socket = None,
+                Some(_) | None => found = found.or(Some(pid)),
+            }
+        }
+        found
     }
 
     fn insert(&mut self, opened: Opened) -> u32 {
         let Opened { pid, socket } = opened;
         let slot = self.registry.note(pid, sys::boottime());
-        let sandbox = Sandbox { socket: Some(socket), task: None, spent_us: (0, 0), slot };
+        let sandbox =
+            Sandbox { socket: Some(socket), task: None, spent_us: (0, 0), latest: None, slot };
         self.sandboxes.insert(pid, sandbox);
         pid
     }
@@ -254,7 +285,10 @@ impl Sandboxes {
             }
             Some(FromSandbox::Failed { reason, is_shortage }) => {
                 let task = sandbox.task.take()?;
-                if task.is_killed {
+                // The failure may have left the sandbox half isolated.
+                if task.is_killed
+                    || sandbox.latest.as_ref().is_some_and(|it| it.isolation.is_some())
+                {
                     sandbox.socket = None;
                 }
                 let key = task.key;

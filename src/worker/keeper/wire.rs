@@ -13,10 +13,11 @@ use serde::{Deserialize, Serialize};
 
 use super::super::lease::BootNs;
 use super::super::local_format;
+use super::isolation::{Abilities, Confinement};
 
 /// The protocol version. Raise it with every change except new events at the end, which are safe
 /// because an agent is never older than its keeper, and [`Since`] fields at the end of a message,
-/// which older agents ignore. [`KeeperEvent::Welcome`] must never change.
+/// which older agents ignore. [`KeeperEvent::Welcome`] must never change otherwise.
 pub const VERSION: u32 = 2;
 
 /// The largest message. It must fit in the socket's send buffer, which is 208 KiB by default.
@@ -84,6 +85,16 @@ pub struct Spawn {
     /// As in [`KeeperRequest::Forget`]. Sent with the start, which may reuse the workspaces of
     /// these tasks.
     pub forget: Vec<Key>,
+    /// A keeper that reports no [`Abilities`] would ignore these, so it must not get any.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub settings: Since<2, Option<Box<TaskSettings>>>,
+}
+
+/// The restrictions under which a task runs.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TaskSettings {
+    /// How the task is isolated from the node, if at all.
+    pub isolation: Option<Confinement>,
 }
 
 /// Opaque data for the next agent. It contains secrets, so `Debug` prints only its length.
@@ -131,6 +142,9 @@ pub enum KeeperEvent {
         containment: Containment,
         /// The lease, unless it has expired or was revoked.
         term: Option<LeaseGrant>,
+        /// `None` from a keeper of release 0.1.0.
+        #[serde(default, skip_serializing_if = "Since::is_omitted")]
+        abilities: Since<2, Option<Abilities>>,
     },
     /// A task that an earlier agent started. Carries the read ends of its stdout and stderr.
     Held {
@@ -265,7 +279,14 @@ mod tests {
             deadline: BootNs(5),
         };
         let containment = Containment::Pidns;
-        let welcome = KeeperEvent::Welcome { version: VERSION, containment, term: Some(term) };
+        let (version, term) = (VERSION, Some(term));
+        let greeting = |abilities| KeeperEvent::Welcome {
+            version,
+            containment,
+            term,
+            abilities: Since(abilities),
+        };
+        let welcome = greeting(None);
         let held = KeeperEvent::Held { key: Key(1), memo: Memo(vec![7, 8]), exit: None };
         let program = Invocation {
             argv: vec!["a".to_owned()],
@@ -273,8 +294,11 @@ mod tests {
             directory: "d".to_owned(),
         };
         let (key, epoch, memo) = (Key(1), Epoch(2), Memo(vec![7]));
-        let start = KeeperRequest::Start(Spawn { key, epoch, program, memo, forget: Vec::new() });
+        let (forget, settings) = (Vec::new(), Since(None));
+        let start = KeeperRequest::Start(Spawn { key, epoch, program, memo, forget, settings });
         assert_eq!(encode(&welcome).unwrap(), [0, 2, 0, 1, 1, 2, 3, 4, 5]);
+        let newer = encode(&greeting(Some(Abilities::default()))).unwrap();
+        assert!(newer.starts_with(&encode(&welcome).unwrap()), "older agents ignore the rest");
         assert_eq!(encode(&held).unwrap(), [1, 1, 2, 7, 8, 0]);
         let expected = *b"\x01\x01\x02\x01\x01a\x01\x01b\x01c\x01d\x01\x07\x00";
         assert_eq!(encode(&start).unwrap(), expected);

@@ -4,6 +4,7 @@ use std::fs::{self, Permissions};
 use std::io::{self, BufReader};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Component, Path};
+use std::sync::Arc;
 
 use quorate_model::Dispatch;
 use tempfile::NamedTempFile;
@@ -15,11 +16,14 @@ use crate::output::replicas::ProjectRequest;
 use crate::protocol::project::InputFile;
 use crate::worker::attempt::directory::open_to_read;
 use crate::worker::attempt::{AttemptDir, artifacts};
+use crate::worker::isolation::{CheckedPath, Protected};
 
-/// Fetches every input of an attempt. `attempts` holds this worker's own artifacts.
+/// Fetches every input of an attempt. `attempts` holds this worker's own artifacts. `protected` is
+/// set if `directory` lies outside the attempt's workspace.
 pub(super) async fn fetch(
     dispatch: Dispatch,
     directory: &Path,
+    protected: Option<&Arc<Protected>>,
     attempts: &Path,
     source: &mut Source,
 ) -> Result<(), String> {
@@ -29,13 +33,17 @@ pub(super) async fn fetch(
         Err(error) => return Err(format!("cannot list the task's inputs: {error}")),
     };
     for input in inputs {
-        fetch_one(&input, directory, attempts, source).await.map_err(|error| match error {
-            FetchError::NotFound(reason) | FetchError::Unavailable(reason) => input.lost(&reason),
-            FetchError::Local(error) => format!(
-                "cannot write input {:?} from task {} on this worker: {error}",
-                input.destination, input.producer
-            ),
-        })?;
+        fetch_one(&input, directory, protected, attempts, source).await.map_err(
+            |error| match error {
+                FetchError::NotFound(reason) | FetchError::Unavailable(reason) => {
+                    input.lost(&reason)
+                }
+                FetchError::Local(error) => format!(
+                    "cannot write input {:?} from task {} on this worker: {error}",
+                    input.destination, input.producer
+                ),
+            },
+        )?;
     }
     Ok(())
 }
@@ -45,6 +53,7 @@ pub(super) async fn fetch(
 async fn fetch_one(
     input: &InputFile,
     directory: &Path,
+    protected: Option<&Arc<Protected>>,
     attempts: &Path,
     source: &mut Source,
 ) -> Result<(), FetchError> {
@@ -53,15 +62,22 @@ async fn fetch_one(
         return Err(io::Error::other("the path leaves the working directory").into());
     }
     let (artifact, target) = (&input.artifact, directory.join(&input.destination));
+    let target = match protected.cloned() {
+        Some(protected) => blocking(move || protected.check_target(&target)).await?,
+        None => CheckedPath::trusted(target),
+    };
+    // Each job below holds a reference, because the path is valid only while the value exists.
+    let target = Arc::new(target);
     let own = AttemptDir::of(attempts, artifact.task, artifact.attempt).artifacts();
-    let (beside, path, cancel) = (target.clone(), artifact.path.clone(), source.cancel.clone());
+    let (beside, path, cancel) =
+        (Arc::clone(&target), artifact.path.clone(), source.cancel.clone());
     let begun = blocking(move || {
-        let mut file = temporary_beside(&beside)?;
+        let mut file = temporary_beside(&beside.path)?;
         if copy_own(&own, &path, &mut file, &cancel) {
             return Ok((file, true));
         }
         drop(file);
-        Ok((temporary_beside(&beside)?, false))
+        Ok((temporary_beside(&beside.path)?, false))
     });
     let (mut file, is_complete) = begun.await?;
     if !is_complete {
@@ -69,7 +85,7 @@ async fn fetch_one(
         file = source.download(file, &request).await?;
     }
     let cancel = source.cancel.clone();
-    blocking(move || check(&cancel).and_then(|()| Ok(file.persist(target)?))).await?;
+    blocking(move || check(&cancel).and_then(|()| Ok(file.persist(&target.path)?))).await?;
     Ok(())
 }
 

@@ -33,6 +33,11 @@ pub(crate) fn changes_path(project: &Project) -> bool {
     project.setup.is_some() || project.requirements.is_some() || !project.path.is_empty()
 }
 
+/// Returns the directory of a task's virtual environments. Each `user` has its own beside `venvs`.
+pub(crate) fn venvs_of(venvs: &Path, project: &Project) -> PathBuf {
+    project.user.as_ref().map_or_else(|| venvs.to_owned(), |user| venvs.with_extension(user))
+}
+
 impl Launcher {
     /// Returns the command that sets up the environment and then runs `argv` in `directory`.
     ///
@@ -48,7 +53,8 @@ impl Launcher {
     ) -> Result<Vec<String>, Refusal> {
         let root = workspace.work();
         if let Some(requirements) = project.requirements.clone() {
-            let (venvs, root, bundle) = (self.venvs.clone(), root.clone(), project.bundle);
+            let (venvs, root, bundle) =
+                (venvs_of(&self.venvs, project), root.clone(), project.bundle);
             let spec = python::Spec { venvs, root, requirements, bundle, argv };
             let file = workspace.python_spec();
             fs::write(&file, serde_json::to_vec(&spec).map_err(|error| error.to_string())?)?;

@@ -19,6 +19,7 @@ use quorate_model::{BundleId, Dispatch};
 use quorate_raft::platform;
 use tokio_util::sync::CancellationToken;
 
+use super::isolation::Protected;
 use super::session::Servers;
 use crate::protocol::messages::StartTask;
 use bundles::BundleCache;
@@ -62,12 +63,19 @@ pub(crate) struct Stager {
     bundles: BundleCache,
     /// The directory with this worker's own artifacts.
     attempts: PathBuf,
+    /// The paths to which no input may be written.
+    protected: Arc<Protected>,
 }
 
 impl Stager {
     /// Creates the stager of the worker directory `dir`. It touches no file until it is used.
-    pub(crate) fn new(dir: &Path, attempts: PathBuf, servers: Arc<dyn Servers>) -> Self {
-        Self { servers, bundles: BundleCache::new(dir.join(BUNDLES)), attempts }
+    pub(crate) fn new(
+        dir: &Path,
+        attempts: PathBuf,
+        servers: Arc<dyn Servers>,
+        protected: Arc<Protected>,
+    ) -> Self {
+        Self { servers, bundles: BundleCache::new(dir.join(BUNDLES)), attempts, protected }
     }
 
     /// Fills the empty directory `root`. Nothing writes to it any more once this returns.
@@ -86,20 +94,25 @@ impl Stager {
         if let Some(id) = bundle {
             self.bundles.copy_to(id, &root, &mut source).await?;
         }
+        let is_shared = workdir.as_ref().is_some_and(|workdir| workdir.starts_with('/'));
+        let protected = Arc::clone(&self.protected);
         let directory = match workdir {
-            Some(workdir) => blocking(move || Ok(working_directory(&root, &workdir))).await,
+            Some(workdir) => {
+                blocking(move || Ok(working_directory(&root, &workdir, &protected))).await
+            }
             None => Ok(Ok(root)),
         };
         let directory = directory.map_err(|error| error.to_string())??;
         if has_inputs {
-            inputs::fetch(dispatch, &directory, &self.attempts, &mut source).await?;
+            let protected = is_shared.then_some(&self.protected);
+            inputs::fetch(dispatch, &directory, protected, &self.attempts, &mut source).await?;
         }
         Ok(())
     }
 }
 
 /// Creates a relative `workdir`. An absolute one must exist, since it may be a missing mount.
-fn working_directory(root: &Path, workdir: &str) -> Result<PathBuf, String> {
+fn working_directory(root: &Path, workdir: &str, protected: &Protected) -> Result<PathBuf, String> {
     let directory = root.join(workdir);
     if !Path::new(workdir).is_absolute() {
         fs::create_dir_all(&directory)
@@ -109,6 +122,8 @@ fn working_directory(root: &Path, workdir: &str) -> Result<PathBuf, String> {
             "workdir {workdir:?} is not a directory on this worker; create it, or use a path \
              relative to the project"
         ));
+    } else if let Err(error) = protected.open_folder(&directory) {
+        return Err(format!("cannot use workdir {workdir:?}: {error}"));
     }
     Ok(directory)
 }

@@ -4,6 +4,7 @@
 //! cannot misuse them. The purpose of each call is documented at its call site.
 //! They use `rustix`, or `libc` where `rustix` has no call with the same behaviour.
 
+mod isolation;
 mod process;
 mod sandbox;
 mod socket;
@@ -19,6 +20,7 @@ use rustix::pipe::{SpliceFlags, tee};
 
 use super::lease::BootNs;
 
+pub(super) use isolation::*;
 pub(super) use process::*;
 pub(super) use sandbox::*;
 pub(super) use socket::*;

@@ -7,7 +7,7 @@ use std::ptr;
 use std::sync::atomic::{AtomicI32, Ordering};
 
 use rustix::event::{EventfdFlags, eventfd};
-use rustix::process::{Pid, Resource, Rlimit, getrlimit, setrlimit};
+use rustix::process::{Pid, Resource, Rlimit, WaitOptions, getrlimit, setrlimit, waitpid};
 
 use super::check;
 
@@ -132,6 +132,13 @@ pub(in crate::worker) fn wait_and_reap() -> Option<Reaped> {
             Children::None => return None,
         }
     }
+}
+
+/// Waits for one child to exit and reaps it. Returns whether it succeeded.
+pub(in crate::worker) fn wait_for_success(pid: u32) -> bool {
+    let pid = Pid::from_raw(pid.cast_signed());
+    let waited = rustix::io::retry_on_intr(|| waitpid(pid, WaitOptions::empty()));
+    waited.ok().flatten().is_some_and(|(_, status)| status.exit_status() == Some(0))
 }
 
 #[allow(unsafe_code, reason = "std cannot wait for any child or report its resource usage")]

@@ -68,7 +68,7 @@ pub(in crate::worker) fn die_with_parent() -> io::Result<()> {
 /// Mounts a `/proc` for this PID namespace without affecting other processes' mounts.
 pub(in crate::worker) fn mount_own_proc() -> io::Result<()> {
     // Making /proc private keeps the new mount in this namespace. All other mounts stay shared,
-    // so a task's own mounts affect the whole machine, as they would without a sandbox.
+    // so the mounts of a task without isolation affect the whole machine.
     mount_change(c"/proc", MountPropagationFlags::PRIVATE)?;
     let flags = MountFlags::NOSUID | MountFlags::NODEV | MountFlags::NOEXEC;
     Ok(mount(c"proc", c"/proc", c"proc", flags, None)?)

@@ -101,24 +101,24 @@ pub(in crate::worker) fn connect(dir: &Path, name: &str) -> io::Result<OwnedFd> 
 const UCRED_BYTES: libc::socklen_t = 12;
 const _: () = assert!(size_of::<libc::ucred>() == 12);
 
-/// Accepts the next connection if the peer runs as the same user.
+/// Accepts the next connection if the peer runs as the same user. Also returns the peer's pid.
 #[allow(
     unsafe_code,
     reason = "rustix cannot represent the pid 0 of a peer in another PID namespace"
 )]
-pub(in crate::worker) fn accept(listener: BorrowedFd<'_>) -> io::Result<OwnedFd> {
+pub(in crate::worker) fn accept(listener: BorrowedFd<'_>) -> io::Result<(OwnedFd, u32)> {
     let socket = net::accept_with(listener, FLAGS)?;
     // SAFETY: `ucred` holds only integers, and `length` is its size.
-    let user = unsafe {
+    let (user, pid) = unsafe {
         let mut peer: libc::ucred = mem::zeroed();
         let mut length = UCRED_BYTES;
         let (level, option) = (libc::SOL_SOCKET, libc::SO_PEERCRED);
         let place = (&raw mut peer).cast();
         check(libc::getsockopt(socket.as_raw_fd(), level, option, place, &raw mut length))?;
-        peer.uid
+        (peer.uid, peer.pid.unsigned_abs())
     };
     if user == rustix::process::geteuid().as_raw() {
-        return Ok(socket);
+        return Ok((socket, pid));
     }
     Err(io::Error::new(io::ErrorKind::PermissionDenied, "the peer runs as a different user"))
 }

@@ -244,7 +244,12 @@ pub(super) fn run_incompatible_keeper(dir: &Path) {
     assert_eq!(sys::poll(&[sys::Poll::readable(listener.as_fd())], patience), [true]);
     let agent = sys::accept(listener.as_fd()).unwrap();
     let containment = Containment::Pidns;
-    let welcome = KeeperEvent::Welcome { version: VERSION + 1, containment, term: None };
+    let welcome = KeeperEvent::Welcome {
+        version: VERSION + 1,
+        containment,
+        term: None,
+        abilities: Default::default(),
+    };
     sys::send(agent.as_fd(), &encode(&welcome).unwrap(), &[]).unwrap();
     std::thread::sleep(PATIENCE);
 }

@@ -1,0 +1,302 @@
+//! Decides how each task is isolated from the node. The [`keeper`](super::keeper) enforces it.
+
+mod protected;
+
+use std::collections::BTreeMap;
+use std::fs::{self, Permissions};
+use std::io;
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown};
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, PoisonError};
+
+use quorate_api::view::Isolation;
+
+use super::StartError;
+use super::attempt::{Refusal, Workspace};
+use super::keeper::{Abilities, Confinement};
+use super::project::{self, launch};
+use super::sys::{self, Account};
+use crate::protocol::project::Project;
+
+pub(crate) use protected::{CheckedPath, Protected};
+
+/// The subdirectory of the worker directory that serves as `HOME` if the real one is hidden.
+const HOME: &str = "home";
+
+/// A worker's isolation settings.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Policy {
+    /// The preferred mode. A weaker one is used if the machine lacks it.
+    pub(crate) wanted: Isolation,
+    /// The files and directories to hide, besides the worker directory.
+    pub(crate) hidden: Vec<PathBuf>,
+    /// The users that a task may name in `user`.
+    pub(crate) users: Vec<String>,
+    /// Whether every task runs as the worker's user, whatever its `user`. A local run sets this.
+    pub(crate) ignores_users: bool,
+}
+
+impl Default for Policy {
+    fn default() -> Self {
+        let (hidden, users) = (Vec::new(), Vec::new());
+        Self { wanted: Isolation::Namespace, hidden, users, ignores_users: false }
+    }
+}
+
+/// Applies a [`Policy`] to the attempts of a worker.
+#[derive(Debug)]
+pub(crate) struct Isolator {
+    /// The canonical worker directory.
+    dir: PathBuf,
+    wanted: Isolation,
+    protected: Arc<Protected>,
+    /// The allowed users. `None` if `user` is ignored.
+    users: Option<BTreeMap<String, Account>>,
+    /// This executable, if it lies in the data directory.
+    program: Option<PathBuf>,
+    is_home_hidden: bool,
+    /// Landlock would make the home or the temporary directory read-only.
+    is_landlock_harmful: bool,
+    /// The mode of new tasks, once a keeper is ready.
+    in_force: Mutex<Option<Isolation>>,
+}
+
+impl Isolator {
+    /// Creates the isolator of the canonical worker directory `dir`.
+    ///
+    /// # Errors
+    ///
+    /// If an allowed user does not exist, or this worker cannot switch users.
+    pub(super) fn new(policy: &Policy, dir: &Path) -> Result<Self, StartError> {
+        let failed = |error| StartError::Directory(dir.to_owned(), error);
+        let protected = match policy.wanted {
+            Isolation::None => Protected::default(),
+            Isolation::Namespace | Isolation::Landlock => {
+                Protected::new([policy.hidden.as_slice(), &[dir.to_owned()]].concat())
+                    .map_err(failed)?
+            }
+        };
+        for path in policy.hidden.iter().filter(|path| !path.exists()) {
+            tracing::warn!(path = %path.display(), "a path to hide from tasks does not exist");
+        }
+        let hidden = protected.locate().map_err(failed)?;
+        let hidden = || hidden.iter().map(|hidden| hidden.path());
+        let root = hidden().find(|path| dir.starts_with(path));
+        let program = std::env::current_exe().ok();
+        let program = program.filter(|path| root.is_some_and(|root| path.starts_with(root)));
+        let home = std::env::var_os("HOME").and_then(|home| fs::canonicalize(home).ok());
+        let is_home_hidden = home.iter().any(|home| hidden().any(|path| home.starts_with(path)));
+        if is_home_hidden {
+            let home = dir.join(HOME);
+            let home = home.display();
+            tracing::warn!(%home, "HOME is hidden from tasks, so they get another home directory");
+        }
+        Ok(Self {
+            dir: dir.to_owned(),
+            wanted: policy.wanted,
+            users: (!policy.ignores_users).then(|| find_users(policy)).transpose()?,
+            program,
+            is_home_hidden,
+            is_landlock_harmful: hidden().any(is_landlock_harmful),
+            protected: Arc::new(protected),
+            in_force: Mutex::default(),
+        })
+    }
+
+    /// The paths that the worker must not read or write on behalf of a task.
+    pub(crate) fn protected(&self) -> Arc<Protected> {
+        Arc::clone(&self.protected)
+    }
+
+    /// Returns the mode of new tasks, if it is known yet.
+    pub(crate) fn in_force(&self) -> Option<Isolation> {
+        *self.in_force.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Records what the keepers can do. `None` stands for a keeper of an older release.
+    pub(super) fn set_abilities(&self, abilities: Option<Abilities>) {
+        let mode = self.mode(abilities);
+        let earlier = self.in_force.lock().unwrap_or_else(PoisonError::into_inner).replace(mode);
+        if earlier == Some(mode) {
+            return;
+        }
+        if mode != Isolation::None || self.wanted == Isolation::None {
+            return tracing::info!(isolation = mode.text(), "task isolation is set");
+        }
+        let reason = match abilities {
+            None => "the keeper of an older release runs them until it is idle; drain the worker",
+            Some(Abilities { has_landlock: true, .. }) => {
+                "mount namespaces are not in use, and Landlock needs the data directory and the \
+                 key files outside the home and temporary directories"
+            }
+            Some(_) => "this machine allows neither mount namespaces nor Landlock",
+        };
+        tracing::warn!("tasks are not isolated and can read this node's keys and data: {reason}");
+    }
+
+    fn mode(&self, abilities: Option<Abilities>) -> Isolation {
+        strongest(self.wanted, abilities.unwrap_or_default(), self.is_landlock_harmful)
+    }
+
+    /// Returns how to isolate an attempt under a keeper with these abilities, and adds defaults to
+    /// its `env`. Clears `project.user` if the attempt runs as the worker's user.
+    ///
+    /// # Errors
+    ///
+    /// If the attempt may not or cannot run as its `user` here.
+    pub(super) fn confine(
+        &self,
+        abilities: Option<Abilities>,
+        workspace: &Workspace,
+        project: &mut Project,
+        env: &mut BTreeMap<String, String>,
+    ) -> Result<Option<Confinement>, Refusal> {
+        let mode = self.mode(abilities);
+        let user = self.account(project.user.as_deref(), mode)?;
+        project.user.take_if(|_| user.is_none());
+        if mode == Isolation::None {
+            return Ok(None);
+        }
+        let mut shared = Vec::new();
+        let mut default = |name: &str, value: &str| {
+            env.entry(name.to_owned()).or_insert_with(|| value.to_owned());
+        };
+        if let Some((name, user)) = project.user.as_deref().zip(user) {
+            for (variable, value) in [("USER", name), ("LOGNAME", name), ("HOME", &user.home)] {
+                default(variable, value);
+            }
+        } else if self.is_home_hidden {
+            default("HOME", &self.dir.join(HOME).to_string_lossy());
+            shared.push(self.dir.join(HOME));
+        }
+        if project.requirements.is_some() {
+            shared.push(launch::venvs_of(&self.dir.join(project::VENVS), project));
+        }
+        for folder in &shared {
+            fs::create_dir_all(folder)?;
+            user.iter().try_for_each(|user| chown(folder, Some(user.uid), Some(user.gid)))?;
+        }
+        let (hidden, workspace) = (self.protected.locate()?, workspace.directory().to_owned());
+        let (program, user) = (self.program.clone(), user.cloned());
+        Ok(Some(Confinement { mode, hidden, workspace, shared, program, user }))
+    }
+
+    /// Returns the account for a task's `user`, or `None` for the worker's own.
+    fn account(&self, name: Option<&str>, mode: Isolation) -> Result<Option<&Account>, String> {
+        let Some((name, users)) = name.zip(self.users.as_ref()) else { return Ok(None) };
+        let Some(account) = users.get(name) else {
+            return Err(format!(
+                "this worker does not allow user {name:?}; start it with --task-user {name}, or \
+                 select another worker with `runs_on`"
+            ));
+        };
+        if account.uid == sys::user_and_group().0 {
+            return Ok(None);
+        }
+        if mode != Isolation::Namespace {
+            return Err(format!(
+                "cannot run as user {name:?}: that needs `namespace` isolation, and this worker \
+                 has `{}`; see its log",
+                mode.text()
+            ));
+        }
+        Ok(Some(account))
+    }
+}
+
+/// Returns the strongest mode up to `wanted` that a keeper can provide.
+fn strongest(wanted: Isolation, abilities: Abilities, is_landlock_harmful: bool) -> Isolation {
+    if wanted == Isolation::Namespace && abilities.has_namespace {
+        Isolation::Namespace
+    } else if wanted != Isolation::None && abilities.has_landlock && !is_landlock_harmful {
+        Isolation::Landlock
+    } else {
+        Isolation::None
+    }
+}
+
+/// Returns the mode that a worker would use by default with the data directory `data`.
+pub(crate) fn default_mode(abilities: Abilities, data: &Path) -> Isolation {
+    let data = fs::canonicalize(data).or_else(|_| std::path::absolute(data));
+    strongest(Isolation::Namespace, abilities, data.is_ok_and(|data| is_landlock_harmful(&data)))
+}
+
+/// Returns whether hiding a path with Landlock would keep tasks from creating files in the home or
+/// the temporary directory.
+fn is_landlock_harmful(hidden: &Path) -> bool {
+    let home = std::env::var_os("HOME").map(PathBuf::from);
+    let needed = home.into_iter().chain([std::env::temp_dir(), "/tmp".into()]);
+    let mut needed = needed.filter_map(|folder| fs::canonicalize(folder).ok());
+    needed.any(|folder| folder.parent().is_some() && hidden != folder && hidden.starts_with(folder))
+}
+
+fn find_users(policy: &Policy) -> Result<BTreeMap<String, Account>, StartError> {
+    let (own, _) = sys::user_and_group();
+    let find = |name: &String| {
+        let failed = |reason: &str| StartError::User(name.clone(), reason.to_owned());
+        let found = Account::find(name).map_err(|error| failed(&error.to_string()))?;
+        let account = found.ok_or_else(|| failed("there is no such user on this machine"))?;
+        if account.uid != own && own != 0 {
+            return Err(failed("only a worker that runs as root can switch users"));
+        }
+        if account.uid != own && policy.wanted != Isolation::Namespace {
+            return Err(failed("switching users needs --isolation namespace"));
+        }
+        Ok((name.clone(), account))
+    };
+    policy.users.iter().map(find).collect()
+}
+
+/// Takes all access to a data directory away from other users, or warns if that is not possible.
+pub(crate) fn make_private(folder: &Path) {
+    const STICKY: u32 = 0o1000;
+    let tightened = fs::metadata(folder).and_then(|found| match found.mode() {
+        mode if mode & 0o077 == 0 => Ok(()),
+        // Other programs depend on a directory such as `/tmp`.
+        mode if mode & STICKY != 0 => Err(io::Error::other("it is shared with other programs")),
+        mode => fs::set_permissions(folder, Permissions::from_mode(mode & 0o7700)),
+    });
+    if let Err(error) = tightened {
+        let folder = folder.display();
+        tracing::warn!(%folder, %error, "other users can access the data directory; make it 0700");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn falls_back_to_the_strongest_mode_that_does_no_harm() {
+        use Isolation::{Landlock, Namespace, None};
+        let mode = |wanted, has_namespace, has_landlock, is_harmful| {
+            strongest(wanted, Abilities { has_namespace, has_landlock }, is_harmful)
+        };
+        assert_eq!(mode(Namespace, true, true, true), Namespace);
+        assert_eq!(mode(Namespace, false, true, false), Landlock);
+        assert_eq!(mode(Namespace, false, true, true), None);
+        assert_eq!(mode(Namespace, false, false, false), None);
+        assert_eq!(mode(Landlock, true, true, false), Landlock);
+        assert_eq!(mode(None, true, true, false), None);
+        assert!(is_landlock_harmful(&fs::canonicalize("/tmp").unwrap().join("data")));
+        assert!(!is_landlock_harmful(Path::new("/quorate-data")));
+    }
+
+    #[test]
+    fn keeper_of_an_older_release_is_reported_as_not_isolating() {
+        let dir = tempfile::tempdir().unwrap();
+        let isolator = Isolator::new(&Policy::default(), dir.path()).unwrap();
+        isolator.set_abilities(None);
+        assert_eq!(isolator.in_force(), Some(Isolation::None));
+    }
+
+    #[test]
+    fn data_directory_is_tightened_unless_it_is_shared() {
+        let dir = tempfile::tempdir().unwrap();
+        for (before, after) in [(0o755, 0o700), (0o770, 0o700), (0o1777, 0o1777)] {
+            fs::set_permissions(dir.path(), Permissions::from_mode(before)).unwrap();
+            make_private(dir.path());
+            assert_eq!(fs::metadata(dir.path()).unwrap().mode() & 0o7777, after);
+        }
+    }
+}

@@ -1,0 +1,235 @@
+//! Task isolation inside a sandbox: keeps a task from the files and processes of the node.
+//!
+//! The agent says what to hide with every start, so a keeper that outlives its agent follows the
+//! settings of the next one.
+//!
+//! | mode | files | other processes |
+//! |---|---|---|
+//! | `namespace` | covered by [`mounts`] | a private `/proc`, a user namespace, or else Landlock |
+//! | `landlock` | denied by [`landlock`] rules | Landlock forbids tracing outside the task |
+
+mod landlock;
+mod mounts;
+
+use std::ffi::{CString, OsString};
+use std::fs::{self, Metadata};
+use std::io;
+use std::os::fd::OwnedFd;
+use std::os::unix::fs::{MetadataExt as _, fchown, lchown};
+use std::path::{Path, PathBuf};
+use std::process::{self, Command};
+
+use quorate_api::view::Isolation;
+use serde::{Deserialize, Serialize};
+
+use super::LASTING;
+use crate::worker::sys::{self, Account, Namespaces};
+use mounts::Mounts;
+
+/// How many ancestors of a process are examined. A longer chain counts as a task's.
+const ANCESTORS_MAX: usize = 256;
+
+/// What a keeper can do on its machine.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Abilities {
+    /// It can isolate tasks with a mount namespace.
+    pub(crate) has_namespace: bool,
+    /// It can isolate tasks with Landlock.
+    pub(crate) has_landlock: bool,
+}
+
+impl Abilities {
+    /// Returns what both keepers can do.
+    pub(super) fn and(mut self, other: Self) -> Self {
+        self.has_namespace &= other.has_namespace;
+        self.has_landlock &= other.has_landlock;
+        self
+    }
+}
+
+/// How one task is isolated.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Confinement {
+    pub(in crate::worker) mode: Isolation,
+    /// The protected files and directories. None lies inside another.
+    pub(in crate::worker) hidden: Vec<Hidden>,
+    /// The task's workspace. It and the paths below are in the same hidden directory.
+    pub(in crate::worker) workspace: PathBuf,
+    /// The directories that the task may write, and shares with other tasks.
+    pub(in crate::worker) shared: Vec<PathBuf>,
+    /// The `quorate` executable, if it would be hidden.
+    pub(in crate::worker) program: Option<PathBuf>,
+    /// The user to run as, if it is not the keeper's.
+    pub(in crate::worker) user: Option<Account>,
+}
+
+/// A protected file or directory.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(in crate::worker) struct Hidden {
+    /// Its canonical path, which need not be UTF-8.
+    pub(in crate::worker) path: OsString,
+    /// Detects a rename between the agent's lookup and the sandbox's.
+    pub(in crate::worker) id: FileId,
+}
+
+/// The device and inode numbers of a file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(in crate::worker) struct FileId(u64, u64);
+
+impl FileId {
+    pub(in crate::worker) fn of(metadata: &Metadata) -> Self {
+        Self(metadata.dev(), metadata.ino())
+    }
+}
+
+impl Hidden {
+    pub(in crate::worker) fn path(&self) -> &Path {
+        Path::new(&self.path)
+    }
+}
+
+impl Confinement {
+    /// Returns whether a sandbox that ran a task with `earlier` can run one with `next`.
+    pub(super) fn can_follow(earlier: Option<&Self>, next: Option<&Self>) -> bool {
+        earlier.map(|it| (it.mode, &it.hidden)) == next.map(|it| (it.mode, &it.hidden))
+    }
+
+    /// Returns the exceptions from `hidden`, each with whether the task may write it.
+    fn visible(&self) -> impl Iterator<Item = (&Path, bool)> {
+        let writable = [&self.workspace].into_iter().chain(&self.shared);
+        let program = self.program.iter().map(|path| (path.as_path(), false));
+        writable.map(|path| (path.as_path(), true)).chain(program)
+    }
+}
+
+/// Isolates the tasks of one sandbox.
+pub(super) struct Isolator {
+    has_own_mounts: bool,
+    has_own_users: bool,
+    has_own_proc: bool,
+    /// Set up for the first task, and kept for the following ones.
+    mounts: Option<Mounts>,
+}
+
+impl Isolator {
+    /// Creates the isolator of a sandbox that was forked into `namespaces`.
+    pub(super) fn new(namespaces: Namespaces, has_own_proc: bool) -> Self {
+        let has_own_mounts = namespaces != Namespaces::None;
+        let has_own_users = namespaces == Namespaces::PidAndUser;
+        let has_own_proc = has_own_mounts && has_own_proc;
+        Self { has_own_mounts, has_own_users, has_own_proc, mounts: None }
+    }
+
+    /// Returns whether mounts can isolate tasks here. This process is unusable afterwards.
+    pub(super) fn try_namespace(mut self) -> bool {
+        let tried = self.enter().and_then(|()| mounts::try_out());
+        if let Err(error) = &tried {
+            tracing::debug!(%error, "cannot isolate tasks with a mount namespace");
+        }
+        tried.is_ok() && (!self.sees_other_tasks() || landlock::is_available())
+    }
+
+    /// Prepares this process and `command`, so that the command runs isolated. After an error, the
+    /// sandbox must not be used again.
+    pub(super) fn confine(
+        &mut self,
+        confinement: &Confinement,
+        command: &mut Command,
+        pipes: [&OwnedFd; 2],
+    ) -> io::Result<()> {
+        match confinement.mode {
+            Isolation::Namespace => {
+                let mounts = match self.mounts.take() {
+                    Some(mounts) => mounts,
+                    None => self.enter().and_then(|()| Mounts::hide(confinement))?,
+                };
+                self.mounts.insert(mounts).show(confinement)?;
+                if self.sees_other_tasks() {
+                    landlock::separate_processes()?.apply_to(command, true);
+                }
+            }
+            Isolation::Landlock => landlock::hide(confinement)?.apply_to(command, false),
+            Isolation::None => {}
+        }
+        let Some(user) = &confinement.user else { return Ok(()) };
+        give_away(&confinement.workspace, user)?;
+        // A script opens its pipes again when it writes to `/dev/stderr`.
+        pipes.into_iter().try_for_each(|pipe| fchown(pipe, Some(user.uid), Some(user.gid)))?;
+        let directory = command.get_current_dir().unwrap_or(&confinement.workspace);
+        let directory = CString::new(directory.as_os_str().as_encoded_bytes())?;
+        user.apply_to(command, directory);
+        Ok(())
+    }
+
+    /// Gives this process mounts of its own that its tasks cannot change.
+    fn enter(&mut self) -> io::Result<()> {
+        if !self.has_own_mounts && sys::unshare_mounts(false).is_err() {
+            let me = sys::user_and_group();
+            sys::unshare_mounts(true)?;
+            sys::keep_identity(me)?;
+            self.has_own_users = true;
+        }
+        self.has_own_mounts = true;
+        mounts::stop_propagation()?;
+        sys::withhold_capabilities()
+    }
+
+    /// Returns whether a task could reach the files of another through `/proc/PID/root`.
+    fn sees_other_tasks(&self) -> bool {
+        !self.has_own_proc && !self.has_own_users
+    }
+}
+
+/// Returns whether Landlock can isolate tasks here.
+pub(super) fn has_landlock() -> bool {
+    landlock::is_available()
+}
+
+/// Makes `user` the owner of a workspace in which no process runs.
+fn give_away(workspace: &Path, user: &Account) -> io::Result<()> {
+    let mut left = vec![workspace.to_owned()];
+    while let Some(path) = left.pop() {
+        if fs::symlink_metadata(&path)?.is_dir() {
+            for entry in fs::read_dir(&path)? {
+                left.push(entry?.path());
+            }
+        }
+        lchown(&path, Some(user.uid), Some(user.gid))?;
+    }
+    Ok(())
+}
+
+/// Returns whether a process may descend from one of the keepers of the worker that has a keeper in
+/// `dir`. Landlock does not hide sockets, so a keeper must recognize a task that connects.
+pub(super) fn may_be_task(mut pid: u32, dir: &Path) -> bool {
+    // A `/proc` of another PID namespace says nothing about the peer.
+    if !fs::read_link("/proc/self").is_ok_and(|own| own == Path::new(&process::id().to_string())) {
+        return false;
+    }
+    let worker = dir.parent().filter(|_| dir.ends_with(LASTING));
+    let dirs = [Some(dir.to_owned()), Some(dir.join(LASTING)), worker.map(Path::to_owned)];
+    let is_ours =
+        |word: &[u8]| dirs.iter().flatten().any(|dir| dir.as_os_str().as_encoded_bytes() == word);
+    for depth in 0..ANCESTORS_MAX {
+        // Zero stands for a process outside this PID namespace.
+        if pid <= 1 {
+            return false;
+        }
+        let line = fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
+        // A keeper's arguments include `--containment MODE --dir DIR`.
+        let mut words = line.split(|byte| *byte == 0).skip_while(|word| *word != b"--containment");
+        match parent(pid) {
+            Some(parent) if !words.nth(3).is_some_and(is_ours) => pid = parent,
+            // With `hidepid`, only an ancestor of another user is invisible, and that is no task.
+            None if depth > 0 && sys::signal_process(pid, 0).is_err() => return false,
+            Some(_) | None => return true,
+        }
+    }
+    true
+}
+
+fn parent(pid: u32) -> Option<u32> {
+    let stat = fs::read(format!("/proc/{pid}/stat")).ok()?;
+    // The name is in parentheses and may contain any character. The state and the parent follow.
+    String::from_utf8_lossy(&stat).rsplit_once(") ")?.1.split(' ').nth(1)?.parse().ok()
+}

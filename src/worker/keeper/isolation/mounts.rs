@@ -1,0 +1,146 @@
+//! Hides paths by mounting over them in the sandbox's own mount namespace.
+//!
+//! ```text
+//! cluster.key                  a device that cannot be opened
+//! data                         an empty, read-only tmpfs
+//! └── worker/workspaces/3      the real directory, at its usual path
+//! ```
+//! The covers are mounted once per sandbox. A start changes a mount only if its workspace differs
+//! from the previous task's.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File, Permissions};
+use std::io;
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::{Path, PathBuf};
+
+use rustix::mount::{
+    MountFlags, MountPropagationFlags, UnmountFlags, mount, mount_bind, mount_bind_recursive,
+    mount_change, mount_remount, unmount,
+};
+
+use super::{Confinement, FileId, Hidden};
+use crate::worker::sys::{open_path, path_of};
+
+/// The flags of a read-only mount. In a user namespace, a remount may add such flags but must keep
+/// those that the original has.
+const READ_ONLY: MountFlags =
+    MountFlags::BIND.union(MountFlags::RDONLY).union(MountFlags::NOSUID).union(MountFlags::NODEV);
+
+/// The mounts of one sandbox.
+pub(super) struct Mounts {
+    /// The hidden directory that holds the workspaces.
+    root: PathBuf,
+    /// That directory under its cover.
+    real: File,
+    /// A writable view of the cover, for creating mount points.
+    cover: File,
+    /// The real files and directories that are mounted inside the cover.
+    shown: BTreeMap<PathBuf, FileId>,
+    /// The other hidden files. While they are open, no new file can take over their ids.
+    _others: Vec<File>,
+}
+
+/// Keeps later mounts inside this namespace. Mounts of the machine still appear here.
+pub(super) fn stop_propagation() -> io::Result<()> {
+    Ok(mount_change(c"/", MountPropagationFlags::DOWNSTREAM | MountPropagationFlags::REC)?)
+}
+
+/// Covers a directory that every machine has. A security module may forbid only some mounts.
+pub(super) fn try_out() -> io::Result<()> {
+    let path = Path::new("/dev");
+    cover_directory(&open_path(path)?, path).map(drop)
+}
+
+impl Mounts {
+    /// Covers all hidden paths.
+    pub(super) fn hide(confinement: &Confinement) -> io::Result<Self> {
+        let (mut root, mut others) = (None, Vec::new());
+        for hidden in &confinement.hidden {
+            let (path, real) = (hidden.path(), open_unmoved(hidden)?);
+            if !real.metadata()?.is_dir() {
+                mount_bind(c"/dev/null", path_of(&real))?;
+                mount_remount(path, READ_ONLY | MountFlags::NOEXEC, c"")?;
+                others.push(real);
+                continue;
+            }
+            let cover = cover_directory(&real, path)?;
+            if confinement.workspace.starts_with(path) {
+                root = Some((path.to_owned(), real, cover));
+            } else {
+                others.push(real);
+            }
+        }
+        let (root, real, cover) =
+            root.ok_or_else(|| io::Error::other("the worker directory was moved"))?;
+        Ok(Self { root, real, cover, shown: BTreeMap::new(), _others: others })
+    }
+
+    /// Makes the task's own paths visible, and hides those of the previous task.
+    pub(super) fn show(&mut self, confinement: &Confinement) -> io::Result<()> {
+        let is_stale =
+            |path: &PathBuf, _: &mut FileId| confinement.visible().all(|(own, _)| own != path);
+        for (path, _) in self.shown.extract_if(.., is_stale) {
+            unmount(&path, UnmountFlags::DETACH | UnmountFlags::NOFOLLOW)?;
+        }
+        confinement.visible().try_for_each(|(path, is_writable)| self.show_one(path, is_writable))
+    }
+
+    fn show_one(&mut self, path: &Path, is_writable: bool) -> io::Result<()> {
+        let relative = path.strip_prefix(&self.root).map_err(io::Error::other)?;
+        let real = open_path(&path_of(&self.real).join(relative))?;
+        let metadata = real.metadata()?;
+        // The agent replaces a workspace that is not empty.
+        match self.shown.insert(path.to_owned(), FileId::of(&metadata)) {
+            Some(id) if id == FileId::of(&metadata) => return Ok(()),
+            Some(_) => unmount(path, UnmountFlags::DETACH | UnmountFlags::NOFOLLOW)?,
+            None => self.create_mount_point(relative, metadata.is_dir())?,
+        }
+        mount_bind_recursive(path_of(&real), path)?;
+        if !is_writable {
+            mount_remount(path, READ_ONLY, c"")?;
+        }
+        Ok(())
+    }
+
+    fn create_mount_point(&self, relative: &Path, is_dir: bool) -> io::Result<()> {
+        let mut path = path_of(&self.cover);
+        let mut parts = relative.iter().peekable();
+        while let Some(part) = parts.next() {
+            path.push(part);
+            if path.exists() {
+                continue;
+            }
+            if is_dir || parts.peek().is_some() {
+                fs::create_dir(&path)?;
+            } else {
+                File::create(&path)?;
+            }
+            // Whatever the umask, a task of another user must get through.
+            fs::set_permissions(&path, Permissions::from_mode(0o755))?;
+        }
+        Ok(())
+    }
+}
+
+/// Opens a hidden path. If another file is there by now, the error makes the agent return the
+/// attempt, and the next start looks the path up again.
+fn open_unmoved(hidden: &Hidden) -> io::Result<File> {
+    let moved = || io::Error::from_raw_os_error(libc::EAGAIN);
+    match open_path(hidden.path()) {
+        Ok(file) if FileId::of(&file.metadata()?) == hidden.id => Ok(file),
+        Ok(_) => Err(moved()),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Err(moved()),
+        Err(error) => Err(error),
+    }
+}
+
+/// Covers `real`, which is at `path`, with a read-only tmpfs. Returns a writable view of that.
+fn cover_directory(real: &File, path: &Path) -> io::Result<File> {
+    let flags = MountFlags::NOSUID | MountFlags::NODEV | MountFlags::NOEXEC;
+    mount(c"quorate", path_of(real), c"tmpfs", flags, c"mode=755,size=64k")?;
+    let writable = open_path(path)?;
+    mount_bind(path, path)?;
+    mount_remount(path, READ_ONLY | flags, c"")?;
+    Ok(writable)
+}
