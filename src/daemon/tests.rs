@@ -1,5 +1,7 @@
 //! Tests of the leader's side of the worker protocol, with and without a quorum.
 
+mod credential;
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 

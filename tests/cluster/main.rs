@@ -36,5 +36,6 @@ mod submit;
 mod tasks;
 mod verdict;
 mod verify;
+mod worker_credentials;
 
 use quorate_test_support::{book, site};
