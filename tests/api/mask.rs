@@ -9,7 +9,7 @@ const MASKS: [(&str, &str); 17] = [
     (r"\d{4}-\d\d-\d\d[T ][0-9:.]+(Z|[+-]\d\d:\d\d)?", "<time>"),
     (r"\b20\d\d-\d\d-\d\d\b", "<day>"),
     (r"127(\.\d+){3}:\d+", "<address>"),
-    (r"qr_\w+", "<token>"),
+    (r"q[rw]_\w+", "<token>"),
     (r"\b[0-9a-f]{16,}\b", "<digest>"),
     (r"\b\d+(\.\d+)?(ms|s|m|h|d)\b", "<span>"),
     (r"\b\d+(\.\d+)? ([KMGT]iB|bytes)\b", "<size>"),

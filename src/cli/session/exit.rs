@@ -3,11 +3,14 @@
 use std::fmt;
 use std::process::ExitCode;
 
-use quorate_api::client;
+use quorate_api::client::{self, TlsFailure};
 use quorate_api::error::{Problem, ValidationIssue};
 
 use crate::cli::render::output::{PLAIN, RED};
 use crate::cli::render::stdio::eprint_line;
+
+/// The error code with which a server refuses plain HTTP.
+pub(crate) const HTTPS_REQUIRED: &str = "https-required";
 
 /// An exit code. Scripts rely on the numbers, so their meanings never change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -191,8 +194,31 @@ fn exit_of(error: &client::Error) -> Exit {
     }
 }
 
+/// Suggests a fix if HTTPS failed, or if the server requires it.
+pub(crate) fn https_hint(error: &client::Error) -> Option<&'static str> {
+    if error.code() == Some(HTTPS_REQUIRED) {
+        return Some("also pass the --ca-fingerprint that the server prints at start");
+    }
+    Some(match error.tls_failure()? {
+        TlsFailure::UnknownCa => {
+            "pass --ca-fingerprint with the value that the server prints at start, or --ca-cert \
+             FILE; `quorate login` saves either. A new cluster key changes the CA"
+        }
+        TlsFailure::WrongName => {
+            "connect with a name that the certificate lists, or add the name on the server with \
+             --tls-name or a new --tls-cert"
+        }
+        TlsFailure::OutOfDate => "check the clocks of both machines, or renew the --tls-cert file",
+        TlsFailure::NotTls => "use http:// in the address, or start the server with --tls",
+        TlsFailure::BadCertificate | _ => "replace the server's --tls-cert file",
+    })
+}
+
 /// Suggests what to do next.
 fn hint(error: &client::Error) -> Option<String> {
+    if let Some(hint) = https_hint(error) {
+        return Some(hint.to_owned());
+    }
     let hint = match error {
         client::Error::Unreachable { .. } => {
             "start a server with `quorate server --dev`, or select another with --address"
@@ -203,7 +229,7 @@ fn hint(error: &client::Error) -> Option<String> {
             let found: Vec<_> = found.iter().map(ToString::to_string).collect();
             return Some(format!("matching runs: {}", found.join(", ")));
         }
-        client::Error::BadAddress { .. } => "use --address http://HOST:PORT",
+        client::Error::BadAddress { .. } => "use --address http://HOST:PORT or https://HOST:PORT",
         client::Error::BadToken => "use --token TOKEN or --token @FILE",
         client::Error::Unexpected { .. } => return None,
         client::Error::Problem(problem) => match problem.code.as_str() {
@@ -212,6 +238,7 @@ fn hint(error: &client::Error) -> Option<String> {
                  --token @DATA/admin.token token create NAME --role operator`"
             }
             "no-such-token" => "list tokens with `quorate token ls`",
+            "no-such-credential" => "list credentials with `quorate worker credential ls`",
             "no-such-run" => "list runs with `quorate ls`",
             "no-such-workflow" => "list workflows with `quorate ls workflows`",
             "no-such-worker" => "list workers with `quorate ls workers`",
