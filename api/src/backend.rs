@@ -176,6 +176,11 @@ pub trait Backend: Send + Sync + 'static {
 
     /// Returns the workers connected to this node. On the leader, these are all connected workers.
     fn attendance(&self) -> BTreeMap<WorkerId, WorkerLiveness>;
+
+    /// Returns how a worker that is connected to this node isolates new tasks, if that is known.
+    fn isolation(&self, _worker: WorkerId) -> Option<crate::view::Isolation> {
+        None
+    }
 }
 
 /// An error from reading past entries or state.

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use quorate_api::bundle;
+use quorate_api::view::Isolation;
 use quorate_model::Containment;
 use quorate_model::workflow::Resources;
 use quorate_raft::SNAPSHOT_AFTER_DEFAULT;
@@ -15,6 +16,7 @@ use crate::protocol::secret::Secret;
 use crate::server::keyring::KeySource;
 use crate::text_file;
 use crate::worker::capacity::{Cores, Memory};
+use crate::worker::isolation::Policy;
 
 /// A sample file with every server setting, at its default value where there is one.
 pub(crate) const SETTINGS: &str = include_str!("config.toml");
@@ -63,6 +65,8 @@ pub(crate) struct Config {
     pub(crate) memory: Option<Memory>,
     /// The preferred containment for task processes, used if the machine supports it.
     pub(crate) containment: Containment,
+    /// How tasks are isolated. [`protected_paths`](Self::protected_paths) has all hidden paths.
+    pub(crate) isolation: Policy,
     /// Extra networks that `http` tasks may reach. By default they may reach only other machines,
     /// excluding cloud metadata services. `--dev` adds loopback.
     pub(crate) http_allow: Vec<Network>,
@@ -128,6 +132,12 @@ pub(crate) struct Overrides {
     pub(crate) memory: Option<Memory>,
     /// See [`Config::containment`].
     pub(crate) containment: Option<Containment>,
+    /// See [`Policy::wanted`].
+    pub(crate) isolation: Option<Isolation>,
+    /// See [`Policy::hidden`].
+    pub(crate) hide: Option<Vec<PathBuf>>,
+    /// See [`Policy::users`].
+    pub(crate) task_users: Option<Vec<String>>,
     /// See [`Config::http_allow`]: addresses, or networks such as `10.0.0.0/8`.
     pub(crate) http_allow: Option<Vec<Network>>,
     /// See [`Config::alert_scripts`].
@@ -259,7 +269,20 @@ impl Config {
         let from_file = file.map(read).transpose()?.unwrap_or_default();
         let variables = std::env::vars().filter(|(name, _)| name.starts_with("QUORATE_"));
         let from_env = Overrides::from_env(variables)?;
-        flags.or(from_env).or(from_file).complete()
+        let mut config = flags.or(from_env).or(from_file).complete()?;
+        config.isolation.hidden.extend(file.map(Path::to_owned));
+        Ok(config)
+    }
+
+    /// Returns everything that tasks must not read or write. Every key file belongs here.
+    pub(crate) fn protected_paths(&self) -> Vec<PathBuf> {
+        let secret_keys = match &self.secret_keys {
+            KeySource::File(file) => Some(file),
+            KeySource::None | KeySource::Own(_) | KeySource::Given(_) => None,
+        };
+        let keys = [self.cluster_key.as_ref(), secret_keys, self.tls_key.as_ref()];
+        let given = self.isolation.hidden.iter().chain([&self.data]);
+        given.chain(keys.into_iter().flatten()).cloned().collect()
     }
 
     /// Returns whether clients need a token, and nodes and workers need the cluster key.
@@ -307,6 +330,9 @@ impl Overrides {
             "QUORATE_CPU" => self.cpu = Some(parse(value)?),
             "QUORATE_MEMORY" => self.memory = Some(parse(value)?),
             "QUORATE_CONTAINMENT" => self.containment = Some(parse(value)?),
+            "QUORATE_ISOLATION" => self.isolation = Some(parse(value)?),
+            "QUORATE_HIDE" => self.hide = Some(list().map(PathBuf::from).collect()),
+            "QUORATE_TASK_USERS" => self.task_users = Some(list().map(str::to_owned).collect()),
             "QUORATE_HTTP_ALLOW" => {
                 self.http_allow = Some(list().map(parse).collect::<Result<_, _>>()?);
             }
@@ -345,6 +371,9 @@ impl Overrides {
             cpu: self.cpu.or(other.cpu),
             memory: self.memory.or(other.memory),
             containment: self.containment.or(other.containment),
+            isolation: self.isolation.or(other.isolation),
+            hide: self.hide.or(other.hide),
+            task_users: self.task_users.or(other.task_users),
             http_allow: self.http_allow.or(other.http_allow),
             alert_scripts: self.alert_scripts.or(other.alert_scripts),
             cluster_key: self.cluster_key.or(other.cluster_key),
@@ -394,6 +423,11 @@ impl Overrides {
             cpu: self.cpu,
             memory: self.memory,
             containment: self.containment.unwrap_or(Containment::Pidns),
+            isolation: Policy::new(
+                self.isolation,
+                self.hide.unwrap_or_default(),
+                self.task_users.unwrap_or_default(),
+            ),
             http_allow,
             alert_scripts: self.alert_scripts,
             cluster_key: self.cluster_key,
@@ -436,6 +470,12 @@ impl Config {
                 "snapshot interval of {} entries is too small; the minimum is {SNAPSHOT_AFTER_MIN}",
                 self.snapshot_after
             ));
+        }
+        if self.tls_cert.is_some() != self.tls_key.is_some() {
+            return range("--tls-cert and --tls-key must be given together".to_owned());
+        }
+        if self.tls_cert.is_some() && !self.tls_names.is_empty() {
+            return range("--tls-name cannot add names to --tls-cert; remove one".to_owned());
         }
         if self.tls && self.insecure {
             return range("--tls and --insecure contradict each other; remove one".to_owned());

@@ -5,6 +5,7 @@
 //! uses the node's port like any other worker. Signals and the terminal are left to the CLI.
 
 mod bootstrap_tokens;
+mod client_access;
 pub(crate) mod cluster_key;
 pub(crate) mod config;
 #[cfg(test)]
@@ -17,7 +18,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future;
+use quorate_api::RouterOptions;
 use quorate_api::backend::Backend;
+use quorate_api::client::Fingerprint;
 use quorate_raft::codec::{self, Endpoint, Security, Service};
 use quorate_raft::store::identity::Identity;
 use quorate_raft::{ClusterId, Node, Options, Start, Timing, ask_to_join_secured};
@@ -38,10 +41,13 @@ use crate::server::keyring::{KeyError, Keyring};
 use crate::server::leader::{self, Sessions};
 use crate::server::metrics_history::MetricsHistory;
 use crate::server::notifier::Notifier;
+use crate::server::tls::HttpsError;
 use crate::worker::capacity;
 use crate::worker::discovery::{self, SeedServers};
+use crate::worker::isolation::{Policy, make_private};
 use crate::worker::{self, Worker, WorkerHandle, WorkerOptions};
 use bootstrap_tokens::Tokens;
+use client_access::ClientAccess;
 use config::Config;
 
 /// How many connections may wait to be accepted, such as workers that all reconnect at once.
@@ -110,6 +116,9 @@ pub(crate) enum StartError {
     /// The cluster key or the secret keys are unusable.
     #[error(transparent)]
     Keys(#[from] KeyError),
+    /// The HTTPS certificate or its names are unusable.
+    #[error(transparent)]
+    Https(#[from] HttpsError),
     /// The worker failed to start.
     #[error(transparent)]
     Worker(#[from] worker::StartError),
@@ -118,7 +127,7 @@ pub(crate) enum StartError {
 /// A running server.
 #[derive(Debug)]
 pub(crate) struct Server {
-    address: SocketAddr,
+    access: ClientAccess,
     node: Node,
     tokens: Tokens,
     worker: Option<WorkerHandle>,
@@ -147,6 +156,7 @@ impl Server {
         let stop = CancellationToken::new();
         let is_first = config.join.is_empty() && identity.is_none();
         let security = cluster_key::of_node(&config, address.ip().is_loopback(), is_first)?;
+        let access = ClientAccess::new(&config, &security, address, &advertised)?;
         let node = open(&config, identity, security, &advertised).await?;
         let sessions = Sessions::new(node.clone(), Arc::clone(&keyring), config.lease);
         let sessions = Arc::new(sessions);
@@ -158,7 +168,7 @@ impl Server {
         };
         let probe = worker.as_ref().map(WorkerHandle::probe);
         let files = open_files(&config, &node)?;
-        let notifier = Arc::new(notifier(&config, &node, &advertised, Arc::clone(&keyring)));
+        let notifier = Arc::new(notifier(&config, &node, &access, Arc::clone(&keyring)));
         let samples = MetricsHistory::default();
         let backend = Arc::new(NodeBackend::new(
             node.clone(),
@@ -174,9 +184,12 @@ impl Server {
         let api_backend: Arc<dyn Backend> = backend.clone();
         let tokens = Tokens::make(&config, address, &node, is_first).await;
         let tokens = tokens.map_err(StartError::Token)?;
-        let app = quorate_api::router(api_backend, tokens.gate());
-        let acceptor = Acceptor::new(node.clone(), Arc::clone(&sessions), backend, app);
+        let options = RouterOptions { node_tls: access.node_tls() };
+        let app = quorate_api::router_with(api_backend, tokens.gate(), options);
+        let https = access.https.as_ref().map(|https| https.server_config());
+        let acceptor = Acceptor::new(node.clone(), Arc::clone(&sessions), backend, app, https);
         tasks.spawn(Arc::new(acceptor).accept(listener, stop.clone()));
+        tasks.spawn(access.maintain(&config, stop.clone()));
         tasks.spawn(follow_keys(&config, &node, stop.clone()));
         tasks.spawn(samples.watch(node.clone(), Arc::clone(&sessions), stop.clone()));
         tasks.spawn(files.maintain(node.clone(), stop.clone()));
@@ -190,13 +203,18 @@ impl Server {
         ));
         tasks.close();
         info!(%address, node = node.id(), "serving");
-        Ok(Self { address, node, tokens, worker, stop, tasks })
+        Ok(Self { access, node, tokens, worker, stop, tasks })
     }
 
     /// Returns the API's base URL.
     #[must_use]
     pub(crate) fn url(&self) -> String {
-        format!("http://{}", self.address)
+        self.access.url.clone()
+    }
+
+    /// Returns the fingerprint of the cluster's CA, if clients need it for [`url`](Self::url).
+    pub(crate) fn ca_fingerprint(&self) -> Option<Fingerprint> {
+        self.access.fingerprint()
     }
 
     /// Returns the cluster's first token, if this start created it. It cannot be retrieved later.
@@ -298,6 +316,7 @@ async fn open(
     options.snapshot_after_entries = config.snapshot_after;
     options.timing = Timing { heartbeat: max / 6, election_min: max / 2, election_max: max };
     let node = Node::open_secured(options, security).await?;
+    make_private(&config.data);
     if is_known {
         tokio::spawn(warn_on_refused_handshakes(config.join.clone(), node.endpoint().clone()));
     }
@@ -344,10 +363,15 @@ pub(crate) enum ShutdownMode {
 }
 
 /// Creates this node's alert sender.
-fn notifier(config: &Config, node: &Node, advertised: &str, keyring: Arc<Keyring>) -> Notifier {
+fn notifier(
+    config: &Config,
+    node: &Node,
+    access: &ClientAccess,
+    keyring: Arc<Keyring>,
+) -> Notifier {
     let (allowed, scripts) = (config.http_allow.clone(), config.alert_scripts.clone());
     let cluster = node.cluster().to_string();
-    Notifier::new(keyring, allowed, scripts, cluster, format!("http://{advertised}"))
+    Notifier::new(keyring, allowed, scripts, cluster, access.advertised_url.clone())
 }
 
 /// Configures the embedded worker. Its only seed is this node, which knows the leader.
@@ -363,6 +387,7 @@ fn worker_options(
     let mut options = WorkerOptions::new(config.data.join("worker"), profile, Arc::new(servers));
     options.node = Some(node.id());
     options.keeper.containment = config.containment;
+    options.isolation = Policy { hidden: config.protected_paths(), ..config.isolation.clone() };
     options.kinds.http_allow.clone_from(&config.http_allow);
     options.task_env.clone_from(&config.task_env);
     Ok(options)

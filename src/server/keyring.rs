@@ -285,7 +285,8 @@ impl KeySource {
 pub(crate) fn read_keys(path: &Path) -> Result<String, KeyError> {
     let failed = |reason| KeyError::Read { path: path.to_owned(), reason };
     let mode = fs::metadata(path).map_err(failed)?.mode();
-    if mode & 0o077 != 0 {
+    // Kubernetes and systemd provide secrets with mode 0440.
+    if mode & 0o077 != 0 && mode & 0o777 != 0o440 {
         return Err(KeyError::Exposed { path: path.to_owned() });
     }
     let bytes = File::open(path).and_then(|file| text_file::bytes(file, text_file::BYTES_MAX));

@@ -27,7 +27,8 @@ const STABLE: [&str; 8] =
     ["version", "attempt", "status", "total", "exit_code", "position", "line", "column"];
 
 /// Fields that depend on the machine or on timing.
-const MACHINE_DEPENDENT: [&str; 4] = ["containment", "cause", "last_failure", "quorate"];
+const MACHINE_DEPENDENT: [&str; 5] =
+    ["containment", "isolation", "cause", "last_failure", "quorate"];
 
 /// A line of the file.
 pub(crate) enum Step {

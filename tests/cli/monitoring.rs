@@ -50,7 +50,16 @@ fn doctor_checks_the_machine_and_its_node() {
     let data = user.home.path().display().to_string();
     let line = format!("quorate doctor --data {data}/new --listen");
     let alone = user.run(&format!("{line} 127.0.0.1:0")).exits(0);
-    for check in ["clock", "containment", "port", "open files", "processes", "disk", "disk sync"] {
+    for check in [
+        "clock",
+        "containment",
+        "isolation",
+        "port",
+        "open files",
+        "processes",
+        "disk",
+        "disk sync",
+    ] {
         assert!(alone.out.lines().any(|row| row.starts_with(check)), "{check}: {}", alone.out);
     }
     assert!(!alone.out.contains("quorum"), "{}", alone.out);

@@ -288,6 +288,10 @@ impl Backend for NodeBackend {
     fn attendance(&self) -> BTreeMap<WorkerId, WorkerLiveness> {
         self.sessions.attendance()
     }
+
+    fn isolation(&self, worker: WorkerId) -> Option<quorate_api::view::Isolation> {
+        self.sessions.isolation(worker)
+    }
 }
 
 fn unix_ms(time: SystemTime) -> Option<UnixMs> {

@@ -36,10 +36,16 @@ pub(crate) struct Policy {
     pub(crate) ignores_users: bool,
 }
 
+impl Policy {
+    /// Creates a policy. Without a mode, it asks for the strongest.
+    pub(crate) fn new(wanted: Option<Isolation>, hidden: Vec<PathBuf>, users: Vec<String>) -> Self {
+        Self { wanted: wanted.unwrap_or(Isolation::Namespace), hidden, users, ignores_users: false }
+    }
+}
+
 impl Default for Policy {
     fn default() -> Self {
-        let (hidden, users) = (Vec::new(), Vec::new());
-        Self { wanted: Isolation::Namespace, hidden, users, ignores_users: false }
+        Self::new(None, Vec::new(), Vec::new())
     }
 }
 

@@ -116,7 +116,7 @@ pub(crate) fn backlog(backlog: &Backlog) -> String {
 }
 
 /// Names the mechanism that keeps a task's processes from outliving it.
-pub(crate) fn isolation(found: &Containment) -> &'static str {
+pub(crate) fn containment(found: &Containment) -> &'static str {
     match found {
         Containment::Pidns => "PID namespace",
         Containment::Cgroup => "cgroup",

@@ -72,8 +72,7 @@ async fn send_to_leader(
     let Some(leader) = leader.filter(|leader| leader.id != cluster.node) else { return Ok(None) };
     HOP_BY_HOP.iter().for_each(|name| drop(headers.remove(name)));
     headers.insert(FORWARDED, HeaderValue::from(cluster.node));
-    let url = format!("http://{}{uri}", leader.address);
-    let answer = app.http.get(url).headers(headers).send().await?;
+    let answer = app.nodes.get(&leader.address, uri, headers).await?;
     let (status, mut headers) = (answer.status(), answer.headers().clone());
     HOP_BY_HOP.iter().for_each(|name| drop(headers.remove(name)));
     let mut response = Response::new(Body::from_stream(answer.bytes_stream()));
@@ -109,6 +108,7 @@ pub(crate) async fn add_liveness(app: &AppState, headers: &HeaderMap, workers: &
         let here = app.backend.attendance();
         for worker in workers {
             here.get(&worker.id).iter().for_each(|&&known| worker.add_liveness(known));
+            worker.isolation = app.backend.isolation(worker.id);
         }
         return;
     }

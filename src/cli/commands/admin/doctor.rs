@@ -9,7 +9,8 @@ use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use quorate_api::view::ClusterView;
+use quorate_api::client;
+use quorate_api::view::{ClusterView, Isolation};
 use quorate_model::Containment;
 use quorate_raft::{DiskPressure, DiskUsage};
 use serde::Serialize;
@@ -18,9 +19,10 @@ use crate::cli::block_on;
 use crate::cli::render::output::{Cell, Item, OutputArgs, print_list, size};
 use crate::cli::render::stdio::stdout;
 use crate::cli::session::connect;
-use crate::cli::session::exit::{Exit, Failure};
+use crate::cli::session::exit::{Exit, Failure, https_hint};
 use crate::cli::session::options::Global;
 use crate::daemon::config::LISTEN_DEFAULT;
+use crate::worker::isolation::default_mode;
 use crate::worker::{best_containment, is_clock_synchronised};
 
 /// The number of fsyncs measured: enough for a median, and under a second on most disks.
@@ -96,13 +98,17 @@ impl Finding {
 ///
 /// Fails if a node or a worker would not work here, or if stdout cannot be written.
 pub(crate) fn doctor(global: &Global, args: &DoctorArgs) -> anyhow::Result<Exit> {
-    let containment = containment(best_containment());
-    let node = fetch_cluster(global);
+    let best = best_containment();
+    let abilities = best.as_ref().map(|(_, abilities)| *abilities).unwrap_or_default();
+    let isolation = isolation(default_mode(abilities, &args.data));
+    let containment = containment(best.map(|(containment, _)| containment));
+    let (node, refusal) = fetch_cluster(global);
+    let is_answered = node.is_some() || refusal.is_some();
     let folder = existing(&args.data);
-    let mut findings = vec![clock(), containment, port(&args.listen, node.is_some())];
+    let mut findings = vec![clock(), containment, isolation, port(&args.listen, is_answered)];
     findings.extend(limits(&std::fs::read_to_string("/proc/self/limits")?));
     findings.extend([disk_space(folder), syncs(measure_syncs(folder))]);
-    findings.extend(node.iter().flat_map(cluster));
+    findings.extend(node.iter().flat_map(cluster).chain(refusal));
     let mut out = stdout();
     print_list(&mut out, &args.output, &findings, &findings, connect::now_ms())?;
     out.flush()?;
@@ -160,6 +166,19 @@ fn containment(best: io::Result<Containment>) -> Finding {
             "run as root, or allow user namespaces: sysctl user.max_user_namespaces=10000",
         ),
         Err(error) => Finding::bad(what, error.to_string(), "run workers on another machine"),
+    }
+}
+
+/// Reports how a worker with default settings would isolate tasks.
+fn isolation(mode: Isolation) -> Finding {
+    let what = "isolation";
+    let fix = "allow user namespaces, or run tasks on workers that hold no cluster key";
+    match mode {
+        Isolation::Namespace => Finding::good(what, "namespace"),
+        Isolation::Landlock => Finding::good(what, "landlock"),
+        Isolation::None => {
+            Finding::poor(what, "none: tasks can read the node's data and keys", fix)
+        }
     }
 }
 
@@ -270,13 +289,23 @@ fn syncs(times: io::Result<Vec<Duration>>) -> Finding {
     )
 }
 
-/// Fetches the cluster status, if a node is reachable.
-fn fetch_cluster(global: &Global) -> Option<ClusterView> {
+/// Fetches the cluster status if a node is reachable, or a finding if HTTPS is in the way.
+fn fetch_cluster(global: &Global) -> (Option<ClusterView>, Option<Finding>) {
+    match ask_cluster(global) {
+        Some(Ok(view)) => (Some(view), None),
+        Some(Err(error)) => {
+            (None, https_hint(&error).map(|fix| Finding::poor("https", error.to_string(), fix)))
+        }
+        None => (None, None),
+    }
+}
+
+fn ask_cluster(global: &Global) -> Option<Result<ClusterView, client::Error>> {
     let client = connect::client_for(global, connect::addresses(global).ok()?).ok()?;
     let client = client.with_deadline(ANSWER_MAX).with_stale(true);
     let mut found = None;
     let asked = block_on(async {
-        found = client.cluster().await.ok();
+        found = Some(client.cluster().await);
         Ok(Exit::Done)
     });
     asked.ok().and(found)

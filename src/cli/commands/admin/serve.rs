@@ -7,6 +7,7 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_api::view::Isolation;
 use quorate_model::Containment;
 use quorate_raft::ClusterId;
 use quorate_raft::codec::{Endpoint, Security};
@@ -23,6 +24,7 @@ use crate::http::Network;
 use crate::worker::capacity::{self, Cores, Memory};
 use crate::worker::credential::CredentialServers;
 use crate::worker::discovery::{self, SeedServers};
+use crate::worker::isolation::Policy;
 use crate::worker::{Servers, Worker, WorkerOptions};
 
 /// The grace period for running tasks when a worker stops. Matches the Kubernetes default.
@@ -183,6 +185,16 @@ struct WorkerSettings {
     /// Preferred containment for task processes: pidns, cgroup or pgroup [default: pidns]
     #[arg(long, value_name = "MODE")]
     containment: Option<Containment>,
+    /// Preferred way to hide this node's data and keys from tasks: namespace, landlock, or none to
+    /// turn isolation off [default: namespace]
+    #[arg(long, value_name = "MODE")]
+    isolation: Option<Isolation>,
+    /// Hide another file or directory from tasks (repeatable)
+    #[arg(long, value_name = "PATH")]
+    hide: Vec<PathBuf>,
+    /// Allow tasks to run as this user with `user`; the worker must run as root (repeatable)
+    #[arg(long = "task-user", value_name = "NAME", value_delimiter = ',')]
+    task_users: Vec<String>,
     /// Allow `http` tasks to reach addresses blocked by default, such as 127.0.0.1 or 127.0.0.0/8
     #[arg(long, value_name = "ADDRESS", value_delimiter = ',')]
     http_allow: Vec<Network>,
@@ -209,6 +221,9 @@ impl From<ServerArgs> for Overrides {
             cpu: args.worker.cpu,
             memory: args.worker.memory,
             containment: args.worker.containment,
+            isolation: args.worker.isolation,
+            hide: (!args.worker.hide.is_empty()).then_some(args.worker.hide),
+            task_users: (!args.worker.task_users.is_empty()).then_some(args.worker.task_users),
             http_allow: (!args.worker.http_allow.is_empty()).then_some(args.worker.http_allow),
             alert_scripts: args.alert_scripts,
             cluster_key: args.cluster_key,
@@ -306,8 +321,11 @@ pub(crate) async fn worker(global: &Global, args: WorkerArgs) -> anyhow::Result<
     crate::logging::init("info");
     #[rustfmt::skip]
     let WorkerSettings {
-        name, labels, group, slots, cpu, memory, containment, http_allow,
+        name, labels, group, slots, cpu, memory, containment, isolation, mut hide, task_users,
+        http_allow,
     } = args.worker;
+    hide.extend(args.cluster_key.clone());
+    hide.extend(args.credential.clone());
     let (labels, resources) = (all_labels(labels, group), capacity::offered(cpu, memory));
     let profile = discovery::profile(name.as_deref(), &labels, slots, resources)?;
     let servers = if args.server.is_empty() { connect::addresses(global)? } else { args.server };
@@ -319,6 +337,7 @@ pub(crate) async fn worker(global: &Global, args: WorkerArgs) -> anyhow::Result<
     let mut stops = Stops::new()?;
     let mut options = WorkerOptions::new(args.data, profile, servers);
     options.keeper.containment = containment.unwrap_or(options.keeper.containment);
+    options.isolation = Policy::new(isolation, hide, task_users);
     options.kinds.http_allow = http_allow;
     let worker = Worker::start(options)?;
     let stop = stops.next().await;

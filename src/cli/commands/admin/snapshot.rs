@@ -2,6 +2,7 @@
 
 use std::fs::{self, File};
 use std::io::{self, Write};
+use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
@@ -19,6 +20,7 @@ use crate::cli::session::exit::{Exit, Failure};
 use crate::cli::session::options::{Global, user};
 use crate::daemon::cluster_key;
 use crate::server::keyring::add_key;
+use crate::worker::isolation::make_private;
 
 /// The suffix of a backup file that is still being downloaded.
 const PARTIAL: &str = "partial";
@@ -139,7 +141,10 @@ pub(crate) async fn fetch(global: &Global, at: Option<u64>, file: &Path) -> anyh
     let client = connect::client(global).await?;
     let failed = || format!("could not write {}", file.display());
     let mut pieces = Box::pin(client.backup(at).await?);
-    let mut copy = File::create(file).with_context(failed)?;
+    // An existing file would keep its mode, and others may have it open.
+    drop(fs::remove_file(file));
+    let copy = File::options().write(true).create_new(true).mode(0o600).open(file);
+    let mut copy = copy.with_context(failed)?;
     while let Some(piece) = pieces.next().await {
         copy.write_all(&piece?).with_context(failed)?;
     }
@@ -160,6 +165,7 @@ async fn restored(out: &mut dyn Write, args: RestoreArgs) -> anyhow::Result<()> 
     let RestoreArgs { file, data: folder, paused, output } = args;
     let backup = inspect_file(&file).await?;
     let restored = restore(&file, &folder, paused.then(user)).await?;
+    make_private(&folder);
     let cluster = restored.cluster.to_string();
     let body = serde_json::json!({
         "cluster": &cluster, "knows": restored.knows, "begins": restored.begins,

@@ -283,6 +283,9 @@ fn print_worker(out: &mut dyn Write, view: &WorkerView, now_ms: u64) -> io::Resu
         field("Quarantined", ago(found.at))?;
     }
     field("Containment", view.containment.text().to_owned())?;
+    if let Some(isolation) = view.isolation {
+        field("Isolation", isolation.text().to_owned())?;
+    }
     field("Running", format!("{} of {} slots", view.running, view.slots))?;
     field("Reserved", format!("{} of {}", view.taken, view.resources))?;
     for run in &view.runs {

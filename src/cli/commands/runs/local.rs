@@ -139,7 +139,9 @@ async fn set_secrets(
 
 fn config(dir: &Path, env: &BTreeMap<String, String>) -> anyhow::Result<Config> {
     let size_max = std::env::var(SIZE_VARIABLE).ok().map(|size| size.parse::<Size>()).transpose();
+    let isolation = std::env::var("QUORATE_ISOLATION").ok().map(|mode| mode.parse()).transpose();
     let settings = Overrides {
+        isolation: isolation.map_err(|error| anyhow::anyhow!("QUORATE_ISOLATION: {error}"))?,
         bundle_max_size: size_max.map_err(|error| anyhow::anyhow!("{SIZE_VARIABLE}: {error}"))?,
         dev: Some(true),
         data: Some(dir.to_owned()),
@@ -149,6 +151,7 @@ fn config(dir: &Path, env: &BTreeMap<String, String>) -> anyhow::Result<Config> 
     };
     // Ignore the rest of the environment, whose settings are meant for real servers.
     let mut config = settings.complete()?;
+    config.isolation.ignores_users = true;
     for (name, value) in env {
         if name.starts_with("LD_") || name.starts_with("QUORATE_") {
             eprint_line(format_args!(
