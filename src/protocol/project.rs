@@ -2,6 +2,7 @@
 //! and the inputs from a node's file service. All of them need format 2.
 
 use bytes::Bytes;
+use quorate_model::workflow::Limits;
 use quorate_model::{Attempt, BundleId, RunId, TaskId, WorkerId};
 use serde::{Deserialize, Serialize};
 
@@ -28,6 +29,8 @@ pub struct Project {
     pub replicate_artifacts: bool,
     /// The user that the task runs as.
     pub user: Option<String>,
+    /// The resource limits to enforce.
+    pub limits: Limits,
 }
 
 /// Identifies an artifact of a finished attempt.

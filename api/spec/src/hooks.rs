@@ -45,6 +45,7 @@ pub(crate) const HOOK: Schema = Schema {
         "runs_on",
         "group",
         "resources",
+        "limits",
         "pool",
         "dispatch_timeout",
         "artifacts",

@@ -47,6 +47,7 @@ mod hooks;
 mod injection;
 mod input;
 mod kind;
+mod limits;
 mod name;
 mod needs;
 mod nested;

@@ -18,7 +18,10 @@ pub(crate) const RESOURCES: Schema = Schema {
     keys: &["cpu", "memory"],
     spellings: &[("cpus", "cpu"), ("mem", "memory")],
     later: &[],
-    hints: &[("gpu", "use `runs_on: {gpu: NAME}`, and start workers with `--label gpu=NAME`")],
+    hints: &[
+        ("limits", "put `limits` next to `resources`, not inside it"),
+        ("gpu", "use `runs_on: {gpu: NAME}`, and start workers with `--label gpu=NAME`"),
+    ],
 };
 
 pub(crate) const POOL: Schema = Schema {

@@ -35,7 +35,7 @@ mod tests {
     };
 
     /// Each key table, with the JSON pointer of its definition in the schema.
-    const TABLES: [(&str, &Schema); 29] = [
+    const TABLES: [(&str, &Schema); 30] = [
         ("", &workflow::FILE),
         ("/$defs/schedule", &schedule::SCHEDULE),
         ("/$defs/catchup", &schedule::CATCH_UP),
@@ -46,6 +46,7 @@ mod tests {
         ("/$defs/defaults", &workflow::DEFAULTS),
         ("/$defs/concurrency", &concurrency::CONCURRENCY),
         ("/$defs/resources", &placement::RESOURCES),
+        ("/$defs/limits", &crate::limits::LIMITS),
         ("/$defs/pool", &placement::POOL),
         ("/$defs/arm", &branch::ARM),
         ("/$defs/approval", &approval::APPROVAL),

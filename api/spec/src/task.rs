@@ -4,7 +4,8 @@ use std::borrow::Cow;
 
 use quorate_model::format::Since;
 use quorate_model::workflow::{
-    Action, OnLost, OnMasterLoss, Requirements, Retry, TaskDefinition, TriggerRule, WorkspaceSpec,
+    Action, Limits, OnLost, OnMasterLoss, Requirements, Retry, TaskDefinition, TriggerRule,
+    WorkspaceSpec,
 };
 use quorate_model::{DurationMs, Json, Name};
 use serde_json::json;
@@ -17,7 +18,8 @@ use crate::report::Path;
 use crate::section::{Fields, Item, Reader, Respelling, Schema};
 use crate::template::Role;
 use crate::{
-    approval, name, needs, nested, placement, retry, sensor, variable, wait, worker_loss, workspace,
+    approval, limits, name, needs, nested, placement, retry, sensor, variable, wait, worker_loss,
+    workspace,
 };
 
 /// The action keys besides those in [`KINDS`]. Each task has exactly one action key.
@@ -27,7 +29,7 @@ const ACTIONS: [&str; 6] = ["run", "noop", "switch", "approval", "workflow", "wa
 const WORKER_KEYS: [&str; 3] = ["env", "runs_on", "group"];
 
 /// Keys that only apply to tasks that run on a worker.
-const WORK_KEYS: [&str; 12] = [
+const WORK_KEYS: [&str; 13] = [
     "shell",
     "capture",
     "outputs",
@@ -36,6 +38,7 @@ const WORK_KEYS: [&str; 12] = [
     "on_lost",
     "on_master_loss",
     "resources",
+    "limits",
     "pool",
     "priority",
     "dispatch_timeout",
@@ -85,6 +88,7 @@ pub(crate) const TASK: Schema = Schema {
         "runs_on",
         "group",
         "resources",
+        "limits",
         "pool",
         "priority",
         "dispatch_timeout",
@@ -159,6 +163,7 @@ pub(crate) struct Defaults {
     pub(crate) on_master_loss: OnMasterLoss,
     pub(crate) timeout: Option<DurationMs>,
     pub(crate) demand: Requirements,
+    pub(crate) limits: Limits,
     pub(crate) priority: i32,
     pub(crate) dispatch_timeout: Option<DurationMs>,
     pub(crate) shell: serde_json::Value,
@@ -381,7 +386,12 @@ fn worker_settings<'n>(
     defaults: &Defaults,
 ) -> TaskDefinition {
     let artifacts = fields.get("artifacts").map(|item| workspace::artifacts(reader, item));
+    let (mut workspace, limits) = (task.workspace, limits::read(reader, fields, defaults.limits));
+    if !limits.is_empty() {
+        workspace.0.get_or_insert_default().limits = limits;
+    }
     TaskDefinition {
+        workspace,
         // At the top of the file, `environment` applies to the workflow.
         environment: fields
             .get("environment")

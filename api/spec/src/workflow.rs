@@ -8,7 +8,8 @@ use quorate_model::Name;
 use quorate_model::format::Since;
 use quorate_model::workflow::validate::{ENV_BYTES_MAX, TASKS_MAX};
 use quorate_model::workflow::{
-    Definition, OnFailure, Param, Requirements, ScheduleDefinition, TaskDefinition, WorkspaceSpec,
+    Definition, Limits, OnFailure, Param, Requirements, ScheduleDefinition, TaskDefinition,
+    WorkspaceSpec,
 };
 
 use crate::diagnostic::{Code, Diagnostic, Severity};
@@ -73,6 +74,7 @@ pub(crate) const FILE: Schema = Schema {
         "runs_on",
         "group",
         "resources",
+        "limits",
         "pool",
         "dispatch_timeout",
         "artifacts",
@@ -135,6 +137,7 @@ pub(crate) const DEFAULTS: Schema = Schema {
         "runs_on",
         "group",
         "resources",
+        "limits",
         "pool",
         "priority",
         "dispatch_timeout",
@@ -338,6 +341,7 @@ fn defaults<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> Defaults {
             .unwrap_or_default(),
         timeout: fields.get("timeout").and_then(|item| reader.timeout(item)),
         demand: placement::demand(reader, &fields, &Requirements::default()),
+        limits: crate::limits::read(reader, &fields, Limits::default()),
         priority: fields.get("priority").map_or(0, |item| placement::priority(reader, item)),
         dispatch_timeout: fields.get("dispatch_timeout").and_then(|item| reader.timeout(item)),
         shell: fields

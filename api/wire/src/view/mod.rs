@@ -78,7 +78,7 @@ pub use workflow::{
     ConcurrencyView, ForEachView, ParamView, Put, RetryView, TaskDefinitionView, ValidationResult,
     VersionSummary, WorkflowAccepted, WorkflowSummary, WorkflowView,
 };
-pub use workspace::{InputView, WorkspaceView};
+pub use workspace::{InputView, LimitsView, WorkspaceView};
 
 #[doc(hidden)]
 pub use crate::compat::view::*;

@@ -1,7 +1,7 @@
 //! Wire types for the working directory of a task.
 
 use quorate_model::Name;
-use quorate_model::workflow::{Definition, Input, WorkspaceSpec};
+use quorate_model::workflow::{Definition, Input, Limits, WorkspaceSpec};
 use serde::{Deserialize, Serialize};
 
 /// How a worker prepares the working directory of a task. Includes the workflow's settings.
@@ -23,6 +23,24 @@ pub struct WorkspaceView {
     /// User that the task runs as. Absent means the worker's user.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub user: Option<String>,
+    /// Resource limits that the worker enforces.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub limits: Option<LimitsView>,
+}
+
+/// The most that all processes of a task may use together.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct LimitsView {
+    /// Memory and swap together, in bytes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub memory_bytes: Option<u64>,
+    /// CPU in thousandths of a core.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cpu_millis: Option<u32>,
+    /// Number of processes and threads.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pids: Option<u32>,
 }
 
 /// Artifacts that a task takes from an upstream task.
@@ -42,10 +60,12 @@ pub struct InputView {
 
 impl WorkspaceView {
     pub(super) fn of(workspace: &WorkspaceSpec, workflow: &Definition) -> Self {
-        let WorkspaceSpec { workdir, requirements, path, inputs, user } = workspace.clone();
+        let WorkspaceSpec { workdir, requirements, path, inputs, user, limits } = workspace.clone();
+        let Limits { memory_bytes, cpu_millis, pids } = limits;
+        let limits = (!limits.is_empty()).then_some(LimitsView { memory_bytes, cpu_millis, pids });
         let inputs = inputs.into_iter().filter_map(|Input { task, path, to }| {
             Some(InputView { task: workflow.tasks.get(task as usize)?.id.clone(), path, to })
         });
-        Self { workdir, requirements, path, inputs: inputs.collect(), user }
+        Self { workdir, requirements, path, inputs: inputs.collect(), user, limits }
     }
 }

@@ -166,6 +166,7 @@ fn project(state: &State, task: TaskId, setup: Option<String>) -> Option<Project
         workdir: workspace.and_then(|workspace| workspace.workdir.clone()),
         requirements: workspace.and_then(|workspace| workspace.requirements.clone()),
         path: workspace.map(|workspace| workspace.path.clone()).unwrap_or_default(),
+        limits: workspace.map(|workspace| workspace.limits).unwrap_or_default(),
         setup,
         has_inputs: workspace.is_some_and(|workspace| !workspace.inputs.is_empty()),
         replicate_artifacts: state.are_artifacts_taken(task),

@@ -7,6 +7,7 @@ mod action;
 mod concurrency;
 mod for_each;
 mod graph;
+mod limits;
 mod requirements;
 mod retry;
 mod schedule;
@@ -36,6 +37,7 @@ pub use action::{Action, Approval, Arm, Call, OnTimeout, Switch};
 pub use concurrency::{Concurrency, LIMIT_MAX, OnConflict};
 pub use for_each::{COPIED_BYTES_MAX, ForEach, ITEMS_BYTES_MAX, ITEMS_MAX};
 pub use graph::Graph;
+pub use limits::{LimitReached, Limits};
 pub use requirements::{
     POOL_SLOTS_MAX, PRIORITY_MAX, PoolShare, Requirements, Resources, is_preemptible,
 };

@@ -30,6 +30,8 @@ pub struct WorkspaceSpec {
     pub inputs: Vec<Input>,
     /// The user that the task runs as. Default: the worker's user.
     pub user: Option<String>,
+    /// The most memory, CPU and processes that the task may use.
+    pub limits: super::Limits,
 }
 
 /// Artifacts that a task takes from an upstream task.
@@ -96,7 +98,7 @@ fn check_settings(
     task: &TaskDefinition,
     workspace: &WorkspaceSpec,
 ) -> Result<(), String> {
-    let WorkspaceSpec { workdir, requirements, path, inputs, user } = workspace;
+    let WorkspaceSpec { workdir, requirements, path, inputs, user, limits } = workspace;
     if !matches!(task.action, Action::Work { .. } | Action::Wait(_)) {
         return Err("only a task that runs on a worker has a working directory".to_owned());
     }
@@ -119,6 +121,7 @@ fn check_settings(
         let check = if folder.starts_with('/') { check_text } else { check_relative };
         check("workdir", folder)?;
     }
+    limits.check()?;
     user.iter().try_for_each(|name| check_text("user", name))?;
     requirements.iter().try_for_each(|file| check_relative("python.requirements", file))?;
     for Input { task: _, path, to } in inputs {
