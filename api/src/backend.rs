@@ -280,7 +280,7 @@ pub struct StoreError(pub String);
 pub struct FinishedQuery {
     /// Only runs before this position in the sort order `(created at, id)`.
     pub before: Option<(UnixMs, RunId)>,
-    /// Only runs of these workflows. Empty means all.
+    /// Only runs of these workflows, as names or patterns such as `sales-*`. Empty means all.
     pub workflows: Vec<String>,
     /// Only runs with these results. Empty means all.
     pub ends: Vec<RunEnd>,

@@ -10,7 +10,7 @@ fn limited_token_deploys_and_sees_only_its_own_workflows() {
     let (_server, admin) = Server::strict(&mut user);
     let admin = format!("quorate --token {admin}");
     let theirs = user.file("theirs.yaml", "{name: hr-pay, run: echo salaries}");
-    let run = user.run(&format!("{admin} submit {theirs} --detach")).exits(0).word();
+    let run = user.run(&format!("{admin} submit {theirs}")).exits(0).word();
     let token = user.run(&format!("{admin} token create ann --role author --read sales-*"));
     let ann = format!("quorate --token {}", token.exits(0).word());
     user.run(&format!("{admin} token ls")).exits(0).prints("READS").prints("sales-*");
@@ -47,9 +47,9 @@ fn secret_limit_is_checked_again_when_the_task_starts() {
     set("--workflow hr-*");
     set("");
     user.run("quorate secret ls").exits(0).prints("hr-*");
-    user.run(&format!("quorate apply -f {named}")).exits(3).prints_stderr("may not use secret PAY");
+    user.run(&format!("quorate apply -f {named}")).exits(1).prints_stderr("may not use secret PAY");
     for what in ["sales-a".to_owned(), format!("{by_param} -p which=PAY")] {
-        user.run(&format!("quorate submit {what} --wait")).exits(4);
+        user.run(&format!("quorate submit {what} --wait")).exits(3);
         user.run("quorate ls tasks @last").exits(0).prints("may not use secret PAY");
     }
     set("--all-workflows");

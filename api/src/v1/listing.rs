@@ -247,10 +247,18 @@ impl Filter {
             && (!self.asking || run.tasks.iter().any(awaits_decision))
     }
 
+    /// Returns the names or patterns to read from the history. The scan must not touch runs that
+    /// the caller may not read, because a page token holds the ID of the last run scanned.
+    fn history_workflows(&self) -> Vec<String> {
+        if self.workflows.is_empty() && self.caller.is_read_limited() {
+            return self.caller.read_patterns().map(ToString::to_string).collect();
+        }
+        self.workflows.iter().map(ToString::to_string).collect()
+    }
+
     /// Whether the history can apply all of the filters itself.
     fn is_known_to_history(&self) -> bool {
         self.labels.is_empty()
-            && (!self.caller.is_read_limited() || !self.workflows.is_empty())
             && self.triggers.is_empty()
             && self.id.is_none()
             && self.retry_of.is_none()
@@ -338,7 +346,6 @@ impl Listing<'_> {
         let mut runs = self.live(before);
         let stopped =
             if self.filter.is_for_live_only() { None } else { self.finished(before, &mut runs)? };
-        let stopped = stopped.map(|stopped| self.without_run_id(stopped, before));
         if let Some(stopped) = stopped {
             runs.retain(|&place, _| place >= stopped);
         }
@@ -347,14 +354,6 @@ impl Listing<'_> {
         page.truncate(self.limit);
         let end = if more { page.last().map(SortKey::of) } else { stopped };
         Ok((page, end))
-    }
-
-    /// Keeps the ID of a run that the caller may not read out of the page token. The next page
-    /// scans that millisecond again, unless the list would then never advance.
-    fn without_run_id(self, stopped: SortKey, before: Option<SortKey>) -> SortKey {
-        let rounded = SortKey(UnixMs(stopped.0.0.saturating_add(1)), RunId::default());
-        let advances = before.is_none_or(|before| rounded < before);
-        if self.filter.caller.is_read_limited() && advances { rounded } else { stopped }
     }
 
     /// Collects matching live runs, up to one more than the page size.
@@ -465,7 +464,7 @@ impl Listing<'_> {
     fn finished_query(self, before: Option<SortKey>) -> FinishedQuery {
         FinishedQuery {
             before: before.map(|SortKey(at, id)| (at, id)),
-            workflows: self.filter.workflows.iter().map(ToString::to_string).collect(),
+            workflows: self.filter.history_workflows(),
             children: self.filter.children,
             ends: self.filter.states.iter().filter_map(|state| state.end()).collect(),
             limit: if self.filter.is_known_to_history() { self.limit + 1 } else { FINISHED_READ },

@@ -367,7 +367,11 @@ impl Backend for Bare {
             query.before.is_none_or(|before| **place < before)
                 && (query.children || !run.is_awaited())
                 && (query.workflows.is_empty()
-                    || query.workflows.iter().any(|name| name == run.workflow.as_str()))
+                    || query.workflows.iter().any(|name| {
+                        name.parse::<quorate_model::WorkflowPattern>()
+                            .unwrap()
+                            .covers(&run.workflow)
+                    }))
                 && (query.ends.is_empty() || run.end().is_some_and(|end| query.ends.contains(&end)))
         });
         Ok(found.map(|(_, retired)| retired.clone()).take(query.limit).collect())

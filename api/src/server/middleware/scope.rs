@@ -124,7 +124,7 @@ impl Caller {
     }
 
     /// The patterns of a read-limited caller. A caller can always read what it may change.
-    fn read_patterns(&self) -> impl Iterator<Item = &WorkflowPattern> {
+    pub(crate) fn read_patterns(&self) -> impl Iterator<Item = &WorkflowPattern> {
         self.readable.iter().chain(&self.workflows)
     }
 

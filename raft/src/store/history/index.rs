@@ -56,7 +56,7 @@ pub(super) fn newest(
     query: &HistoryQuery,
 ) -> Result<impl Iterator<Item = Result<RunId, HistoryError>> + use<>, HistoryError> {
     let mut sources = Vec::new();
-    for prefix in prefixes(query) {
+    for prefix in prefixes(query, &workflow_names(trees, &query.workflows)?) {
         let tree = if query.workflows.is_empty() { &trees.by_end } else { &trees.by_workflow };
         sources.push(Source::open(&**tree, prefix, query.before)?);
     }
@@ -71,15 +71,42 @@ pub(super) fn newest(
 pub(super) fn matches(query: &HistoryQuery, retired: &ArchivedRun) -> bool {
     let HistoryQuery { before, workflows, ends, children, limit: _ } = query;
     let run = &retired.run;
-    let named = |name: &String| name == run.workflow.as_str();
+    let named = |name: &String| match name.strip_suffix('*') {
+        Some(start) => run.workflow.as_str().starts_with(start),
+        None => name == run.workflow.as_str(),
+    };
     (workflows.is_empty() || workflows.iter().any(named))
         && (*children || !run.is_awaited())
         && (ends.is_empty() || run.end().is_some_and(|end| ends.contains(&end)))
         && before.is_none_or(|(at, id)| (run.created.at, retired.id) < (at, id))
 }
 
+/// Expands each pattern such as `sales-*` to the matching names in the index, with one seek per name.
+fn workflow_names(trees: &Trees, wanted: &[String]) -> Result<BTreeSet<Vec<u8>>, HistoryError> {
+    let mut names = BTreeSet::new();
+    for one in wanted {
+        let Some(start) = one.strip_suffix('*').map(str::as_bytes) else {
+            names.insert(one.clone().into_bytes());
+            continue;
+        };
+        let mut from = start.to_vec();
+        while let Some(pair) =
+            trees.by_workflow.range((Bound::Included(from), Bound::Unbounded)).next()
+        {
+            let (key, _) = pair?;
+            let name = key.split(|&byte| byte == 0).next().unwrap_or_default();
+            if !name.starts_with(start) {
+                break;
+            }
+            from = [name, &[1]].concat();
+            names.insert(name.to_vec());
+        }
+    }
+    Ok(names)
+}
+
 /// The key prefixes to merge. An index is sorted by time only within one run result.
-fn prefixes(query: &HistoryQuery) -> Vec<Vec<u8>> {
+fn prefixes(query: &HistoryQuery, workflows: &BTreeSet<Vec<u8>>) -> Vec<Vec<u8>> {
     let ends: BTreeSet<u8> = if query.ends.is_empty() { &ENDS[..] } else { &query.ends }
         .iter()
         .copied()
@@ -90,8 +117,7 @@ fn prefixes(query: &HistoryQuery) -> Vec<Vec<u8>> {
     if query.workflows.is_empty() {
         return ends.iter().map(|&end| vec![end]).collect();
     }
-    let workflows: BTreeSet<&String> = query.workflows.iter().collect();
-    let prefix = |workflow: &&String, end: u8| [workflow.as_bytes(), &[0, end]].concat();
+    let prefix = |workflow: &[u8], end: u8| [workflow, &[0, end]].concat();
     workflows.iter().flat_map(|name| ends.iter().map(move |&end| prefix(name, end))).collect()
 }
 

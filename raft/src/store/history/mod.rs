@@ -51,7 +51,7 @@ const MISSING: &[u8] = b"missing";
 pub struct HistoryQuery {
     /// Pagination cursor: only runs older than this `(created at, id)`.
     pub before: Option<(UnixMs, RunId)>,
-    /// Only runs of these workflows. Empty means all.
+    /// Only runs of these workflows, as names or patterns such as `sales-*`. Empty means all.
     pub workflows: Vec<String>,
     /// Only runs with these results. Empty means all.
     pub ends: Vec<RunEnd>,

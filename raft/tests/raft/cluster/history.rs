@@ -307,6 +307,13 @@ async fn history_filters_by_workflow_and_result_and_paginates() {
         ..HistoryQuery::default()
     };
     assert_eq!(list(query(vec![])), of_two);
+    let matching = |patterns: &[&str]| {
+        let workflows = patterns.iter().map(ToString::to_string).collect();
+        list(HistoryQuery { workflows, ..query(vec![]) })
+    };
+    assert_eq!(matching(&["w*", "w1"]), newest);
+    assert_eq!(matching(&["w0*", "w2"]), of_two);
+    assert_eq!(matching(&["v*", "x*"]), []);
     assert_eq!(list(query(vec![RunEnd::Cancelled])), of_two);
     assert_eq!(list(query(vec![RunEnd::Succeeded, RunEnd::Failed])), []);
     assert_eq!(list(HistoryQuery { workflows: vec![], ..query(vec![RunEnd::Cancelled]) }), newest);
