@@ -24,6 +24,7 @@ use super::secret::Secrets;
 pub(crate) fn fit_report(report: &mut ReportTask, format: FormatVersion) {
     if format < FormatVersion::V2 {
         report.usage.killed_processes = Since::default();
+        report.usage.limit_reached = Since::default();
     }
 }
 

@@ -121,6 +121,8 @@ pub struct WorkerOptions {
     pub(crate) task_command: Vec<String>,
     /// What to hide from tasks, and which users they may run as.
     pub(crate) isolation: Policy,
+    /// Whether a task runs with a warning if its limits cannot be enforced.
+    pub(crate) are_limits_optional: bool,
 }
 
 impl WorkerOptions {
@@ -138,6 +140,7 @@ impl WorkerOptions {
             task_env: BTreeMap::new(),
             task_command: task::task_command(),
             isolation: Policy::default(),
+            are_limits_optional: false,
         }
     }
 
@@ -161,6 +164,7 @@ impl WorkerOptions {
             attempts,
             env,
             isolator,
+            are_limits_optional: self.are_limits_optional,
         })
     }
 }

@@ -1,4 +1,4 @@
-//! Background processes of scripts, with the real grace period.
+//! The processes of scripts: background processes with the real grace period, and `limits`.
 
 use crate::gate::Gate;
 use crate::user::{Server, User};
@@ -33,4 +33,39 @@ tasks:
     let attempt = |task| attempt(task).exits(0).out.parse::<serde_json::Value>().unwrap();
     assert_eq!(attempt("daemon")["killed_processes"], 1);
     assert_eq!(attempt("writer").get("killed_processes"), None);
+}
+
+#[test]
+fn out_of_memory_kill_is_reported_as_such() {
+    let _gate = Gate::one();
+    let mut user = User::new();
+    let _server = Server::start(&mut user);
+    let workflow = "
+defaults:
+  limits: {memory: 32Mi}
+tasks:
+  - id: greedy
+    run: dd if=/dev/zero of=/dev/null bs=100M count=1
+  - id: roomy
+    run: dd if=/dev/zero of=/dev/null bs=100M count=1
+    limits: {memory: 1Gi}
+";
+    let file = user.file("greedy.yaml", workflow);
+    user.run(&format!("quorate submit {file} --wait")).exits(1);
+    let why = user.run("quorate why @last").out;
+    if why.contains("cannot enforce `limits`") {
+        assert!(std::env::var_os("QUORATE_TESTS_COMPULSORY").is_none(), "{why}");
+        user.run(&format!("quorate run {file}")).exits(0);
+        return;
+    }
+    assert!(why.contains("out of memory"), "{why}");
+    user.run("quorate describe run/@last").exits(0).prints("out of memory");
+    user.run("quorate logs @last greedy").exits(0).prints("`limits.memory` is 32 MiB");
+    let run = user.run("quorate ls -q").exits(0).word();
+    let attempt = |task| user.run(&format!("quorate api /v1/runs/{run}/tasks/{task}/attempts/1"));
+    let attempt = |task| attempt(task).exits(0).out.parse::<serde_json::Value>().unwrap();
+    let (greedy, roomy) = (attempt("greedy"), attempt("roomy"));
+    assert_eq!((&greedy["limit_reached"], &greedy["signal"]), (&"memory".into(), &9.into()));
+    assert_eq!((&roomy["state"], roomy.get("limit_reached")), (&"succeeded".into(), None));
+    user.run(&format!("quorate run {file}")).exits(1);
 }

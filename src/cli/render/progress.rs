@@ -28,7 +28,7 @@ pub(crate) struct TaskNow {
     pub(crate) took_ms: Option<u64>,
     /// A human-readable reason for a failure or a wait.
     pub(crate) note: Option<String>,
-    /// Describes the background processes that were killed in the latest attempt.
+    /// The warning about the latest attempt, such as killed background processes.
     killed: Option<String>,
 }
 
@@ -53,7 +53,7 @@ impl TaskNow {
                 .or_else(|| held(task))
                 .or_else(|| stuck(task))
                 .or_else(|| latest.and_then(why)),
-            killed: latest.and_then(AttemptView::killed_warning),
+            killed: latest.and_then(AttemptView::warning),
         }
     }
 

@@ -1,8 +1,10 @@
 //! Notes for the task log that explain a surprising end: a file that was never sent to the worker,
-//! a broken pipe, or killed background processes.
+//! a broken pipe, killed background processes, or a resource limit.
 
 use std::io::{Read as _, Seek as _, SeekFrom};
 use std::path::Path;
+
+use quorate_model::workflow::{LimitReached, Limits};
 
 use super::directory::open_to_read;
 use crate::worker::keeper::{Exit, LEFTOVER_GRACE};
@@ -33,6 +35,24 @@ pub(super) fn killed_processes(exit: &Exit) -> Option<String> {
          unfinished work is lost. Use `wait` or `kill` in the script",
         LEFTOVER_GRACE.0 / 1_000
     ))
+}
+
+/// Explains which limit a task ran into.
+pub(super) fn limit_reached(reached: LimitReached, limits: Limits) -> String {
+    let (event, limit) = match reached {
+        LimitReached::Memory => (
+            "error: the task was killed because it ran out of memory",
+            limits.memory_bytes.map(|bytes| format!("`limits.memory` is {} MiB", bytes >> 20)),
+        ),
+        LimitReached::Pids => (
+            "warning: the task could not create a process or thread",
+            limits.pids.map(|count| format!("`limits.pids` is {count}")),
+        ),
+    };
+    match limit {
+        Some(limit) => format!("quorate: {event}; {limit}. Raise the limit, or use less"),
+        None => format!("quorate: {event}; the limit is the worker's own"),
+    }
 }
 
 /// Returns a hint if the end of the log says that a file in `directory` is missing.

@@ -18,7 +18,7 @@ use std::time::Duration;
 
 use quorate_model::command::ReportTask;
 use quorate_model::format::Since;
-use quorate_model::workflow::{OnMasterLoss, SENSOR_KIND};
+use quorate_model::workflow::{Limits, OnMasterLoss, SENSOR_KIND};
 use quorate_model::{Dispatch, Outcome, Usage};
 use quorate_raft::platform;
 use serde::{Deserialize, Serialize};
@@ -27,7 +27,7 @@ use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 
 use super::isolation::{Isolator, Protected};
-use super::keeper::{self, Abilities, Cause, Exit, Key, Spawn, Status, TaskSettings};
+use super::keeper::{self, Abilities, Cause, Exit, Key, LimitRequest, Spawn, Status, TaskSettings};
 use super::logs::{Capture, Checkpoints, Logs};
 use super::project::Stager;
 use super::project::launch::{self, Launcher};
@@ -67,6 +67,21 @@ pub(crate) struct Host {
     pub(crate) copier: Arc<DurableCopier>,
     /// Decides how attempts are isolated.
     pub(crate) isolator: Arc<Isolator>,
+    /// Whether a task runs with a warning if its limits cannot be enforced.
+    pub(crate) are_limits_optional: bool,
+}
+
+impl Host {
+    /// Returns the limits for a keeper with these abilities.
+    fn limit(&self, limits: Limits, abilities: Option<Abilities>) -> Result<LimitRequest, String> {
+        if limits.is_empty() {
+            return Ok(LimitRequest::default());
+        }
+        let outdated = "cannot enforce `limits`: this worker's keeper is from before the upgrade; \
+                        restart the worker once its tasks have finished";
+        let request = LimitRequest { limits, is_optional: self.are_limits_optional };
+        abilities.map(|_| request).ok_or_else(|| outdated.to_owned())
+    }
 }
 
 /// How an attempt ended.
@@ -125,6 +140,7 @@ pub(crate) struct Attempt {
     /// The secrets to mask in the attempt's report.
     masks: Masks,
     workdir: Option<String>,
+    limits: Limits,
     /// The paths from which no artifact may be taken.
     protected: Arc<Protected>,
     /// Set if the artifacts must be on another node before the attempt succeeds.
@@ -143,6 +159,8 @@ struct Replication {
 struct MemoExtension {
     workdir: Option<String>,
     replicate_artifacts: bool,
+    #[serde(skip_serializing_if = "Limits::is_empty")]
+    limits: Limits,
 }
 
 impl MemoExtension {
@@ -224,7 +242,9 @@ fn prepare_with(
     let workspace =
         staged.map_or_else(|| WorkspaceGuard::take(&host.workspaces, on_master_loss), Ok)?;
     let isolation = host.isolator.confine(abilities, workspace.get(), &mut project, &mut env)?;
-    let settings = Some(TaskSettings { isolation }).filter(|it| *it != TaskSettings::default());
+    let limits = host.limit(project.limits, abilities)?;
+    let settings =
+        Some(TaskSettings { isolation, limits }).filter(|it| *it != TaskSettings::default());
     let mut env = host.env.complete(&dispatch, &workflow, &id, env)?;
     let is_path_pending = launch::changes_path(&project);
     let context = Context { workspace: workspace.get(), path: env.path(), is_path_pending };
@@ -254,7 +274,8 @@ fn prepare_with(
     let directory = directory.to_string_lossy().into_owned();
     let program = keeper::Invocation { argv, env: env.into_variables(), directory };
     let replicate_artifacts = project.replicate_artifacts && !artifacts.is_empty();
-    let extension = MemoExtension { workdir: project.workdir, replicate_artifacts };
+    let (workdir, limits) = (project.workdir, project.limits);
+    let extension = MemoExtension { workdir, replicate_artifacts, limits };
     let printed = invocation.printed;
     let memo = Memo { dispatch, artifacts, printed, workspace: workspace.number(), secrets };
     let noted = keeper::Memo(memo.encode(&extension));
@@ -268,7 +289,7 @@ fn prepare_with(
     #[rustfmt::skip]
     let attempt = Attempt {
         dispatch, on_master_loss, artifacts, printed, place, workspace, capture, masks, workdir,
-        replication, protected: host.isolator.protected(),
+        replication, protected: host.isolator.protected(), limits: extension.limits,
     };
     Ok(Prepared { spawn, pipes: [stdout_writer, stderr_writer], attempt })
 }
@@ -374,7 +395,7 @@ pub(crate) fn take_over(
     #[rustfmt::skip]
     let attempt = Attempt {
         dispatch, on_master_loss, artifacts, printed, place, workspace, capture, masks, workdir,
-        replication, protected: host.isolator.protected(),
+        replication, protected: host.isolator.protected(), limits: extension.limits,
     };
     Ok(attempt)
 }
@@ -411,6 +432,9 @@ impl Attempt {
             Termination::Exited(exit) => {
                 if let Some(warning) = hint::killed_processes(&exit) {
                     self.capture.note(&self.masks.text(&warning));
+                }
+                if let Some(reached) = *exit.usage.limit_reached {
+                    self.capture.note(&hint::limit_reached(reached, self.limits));
                 }
                 let Exit { status, cause, usage, .. } = exit;
                 let outcome = match (cause, status) {

@@ -17,6 +17,7 @@ use quorate_model::Containment;
 
 use super::super::sys::{self, FileLimit, Fork, Namespaces, Poll};
 use super::isolation::{self, Abilities, Isolator};
+use super::limits::{LEAF, without_leaf};
 use super::sandbox::{self, FromSandbox};
 use super::survivors;
 use super::wire::{MESSAGE_BYTES_MAX, decode};
@@ -214,7 +215,7 @@ impl Cgroup {
         let own = own.ok_or_else(|| io::Error::other("cgroup v2 is not enabled"))?;
         // The name must be unique, because a later keeper kills the cgroup by its recorded name.
         let name = format!("quorate-keeper-{}-{}", std::process::id(), sys::boottime().0);
-        let path = |root: &str| Path::new(root).join(own);
+        let path = |root: &str| Path::new(root).join(without_leaf(Path::new(own)));
         let found =
             CGROUP_ROOTS.into_iter().map(path).find(|path| path.join("cgroup.procs").exists());
         let found = found.ok_or_else(|| io::Error::other("cgroup v2 is not mounted"))?;
@@ -226,6 +227,8 @@ impl Cgroup {
                 "the kernel does not support cgroup.kill, which requires Linux 5.14 or later",
             ));
         }
+        // Sandboxes go into a child, so that the cgroups of tasks with limits can be its siblings.
+        fs::create_dir(path.join(LEAF)).inspect_err(|_| survivors::remove_group(&path))?;
         let (watched, alive) = sys::message_pair()?;
         match sys::fork(Namespaces::None)? {
             Fork::Parent(watcher) => Ok(Self { path, watcher, _alive: alive }),
@@ -235,7 +238,7 @@ impl Cgroup {
 
     /// Moves this process, and therefore its future children, into the cgroup.
     fn enter(&self) -> io::Result<()> {
-        fs::write(self.path.join("cgroup.procs"), "0")
+        fs::write(self.path.join(LEAF).join("cgroup.procs"), "0")
     }
 
     fn kill(&self) -> bool {

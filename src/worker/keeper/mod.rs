@@ -32,6 +32,7 @@ mod containment;
 mod fuzz;
 mod isolation;
 mod keepers;
+mod limits;
 mod link;
 mod peer;
 mod respawner;
@@ -60,6 +61,7 @@ pub use isolation::{Abilities, Confinement};
 pub(super) use isolation::{FileId, Hidden};
 pub use keepers::LASTING;
 pub(crate) use keepers::{Keepers, Received};
+pub use limits::LimitRequest;
 #[cfg(test)]
 pub(crate) use link::Keeper;
 pub(crate) use link::KeeperSender;

@@ -23,6 +23,7 @@ use super::super::lease::BootNs;
 use super::super::sys::{self, Children, Poll, Reaped};
 use super::drain;
 use super::isolation::Isolator;
+use super::limits::{self, Membership};
 use super::peer::is_retryable;
 use super::wire::{
     Invocation, MESSAGE_BYTES_MAX, Status, TaskSettings, decode, encode, is_shortage,
@@ -38,6 +39,8 @@ pub(super) enum ToSandbox {
     Start {
         program: Invocation,
         settings: Box<TaskSettings>,
+        /// The cgroups that enforce its limits.
+        cgroups: Vec<Membership>,
         /// How long the task's other processes may outlive its main process.
         leftover_grace: DurationMs,
     },
@@ -133,8 +136,10 @@ impl Sandbox {
             Err(_) => return Err(Disconnected),
         };
         match decode(&buffer[..size]) {
-            Ok(ToSandbox::Start { program, settings, leftover_grace }) => {
-                match start(program, &settings, &mut self.isolator, pipes, leftover_grace) {
+            Ok(ToSandbox::Start { program, settings, cgroups, leftover_grace }) => {
+                let join =
+                    |command: &mut Command| limits::join(command, &cgroups, self.containment);
+                match start(program, &settings, join, &mut self.isolator, pipes, leftover_grace) {
                     Ok(task) => self.task = Some(task),
                     Err(error) => {
                         let (reason, is_shortage) = (error.to_string(), is_shortage(&error));
@@ -244,6 +249,7 @@ impl Sandbox {
 fn start(
     program: Invocation,
     settings: &TaskSettings,
+    join_cgroups: impl FnOnce(&mut Command) -> io::Result<()>,
     isolator: &mut Isolator,
     pipes: Vec<OwnedFd>,
     leftover_grace: DurationMs,
@@ -258,6 +264,7 @@ fn start(
     };
     let mut command = Command::new(program);
     command.args(arguments).env_clear().envs(env).current_dir(directory);
+    join_cgroups(&mut command)?;
     if let Some(confinement) = &settings.isolation {
         isolator
             .confine(confinement, &mut command, [&stdout, &stderr])
@@ -292,7 +299,7 @@ pub(super) fn usage(child: &Reaped, started: BootNs) -> Usage {
         user_us: child.user_us,
         system_us: child.system_us,
         memory_kib_max: child.memory_kib_max,
-        killed_processes: Since(0),
+        ..Usage::default()
     }
 }
 

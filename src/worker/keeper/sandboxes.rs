@@ -6,12 +6,14 @@ use std::os::fd::{AsFd as _, BorrowedFd, OwnedFd};
 use std::path::Path;
 
 use quorate_model::format::Since;
+use quorate_model::workflow::LimitReached;
 use quorate_model::{Containment, DurationMs, Usage};
 
 use super::super::lease::BootNs;
 use super::super::sys::{self, FileLimit, Reaped};
 use super::containment::{Opened, SandboxSettings};
 use super::isolation::{Abilities, Confinement};
+use super::limits::Limiter;
 use super::peer::is_retryable;
 use super::sandbox::{FromSandbox, ToSandbox, children, usage};
 use super::survivors::{self, SandboxRegistry, Slot};
@@ -32,6 +34,7 @@ const RECHECK: DurationMs = DurationMs(20);
 pub(super) struct Sandboxes {
     settings: SandboxSettings,
     abilities: Abilities,
+    limiter: Limiter,
     /// How long a task's other processes may outlive its main process.
     leftover_grace: DurationMs,
     sandboxes: BTreeMap<u32, Sandbox>,
@@ -114,8 +117,18 @@ impl Sandboxes {
         let (sandboxes, held) = (BTreeMap::new(), BTreeMap::new());
         let (dying, buffer) = (Vec::new(), vec![0; MESSAGE_BYTES_MAX]);
         let abilities = settings.abilities();
-        let mut new =
-            Self { settings, abilities, leftover_grace, sandboxes, held, dying, registry, buffer };
+        let limiter = Limiter::new(settings.group());
+        let mut new = Self {
+            settings,
+            abilities,
+            limiter,
+            leftover_grace,
+            sandboxes,
+            held,
+            dying,
+            registry,
+            buffer,
+        };
         new.insert(first);
         Ok(new)
     }
@@ -176,7 +189,10 @@ impl Sandboxes {
             settings.0.unwrap_or_default(),
             &[stdout, stderr],
             Task { key, started, stop: None, is_killed: false },
-        )?;
+        )
+        .inspect_err(|_| {
+            self.limiter.close(key);
+        })?;
         self.held.insert(key, Held { memo, pipes: [read_out, read_err], exit: None });
         Ok(())
     }
@@ -189,8 +205,13 @@ impl Sandboxes {
         task: Task,
     ) -> io::Result<()> {
         let leftover_grace = self.leftover_grace;
-        let request =
-            encode(&ToSandbox::Start { program, settings: settings.clone(), leftover_grace })?;
+        let cgroups = self.limiter.open(task.key, settings.limits, &pipes[1])?;
+        let request = encode(&ToSandbox::Start {
+            program,
+            settings: settings.clone(),
+            cgroups,
+            leftover_grace,
+        })?;
         let pid = match self.idle_for(settings.isolation.as_ref()) {
             Some(pid) => pid,
             None => {
@@ -293,6 +314,7 @@ impl Sandboxes {
                 }
                 let key = task.key;
                 self.held.remove(&key);
+                self.limiter.close(key);
                 return Some(SandboxEvent::Refused { key, reason, is_shortage });
             }
             // The sandbox is exiting or sent garbage. Its task is reported when the sandbox is
@@ -319,6 +341,11 @@ impl Sandboxes {
 
     fn ended(&mut self, task: &Task, status: Status, usage: Usage, killed: Vec<String>) -> Exit {
         let cause = task.stop.map_or(Cause::Itself, |(cause, _)| cause);
+        let reached = self.limiter.close(task.key);
+        let usage = Usage { limit_reached: Since(reached), ..usage };
+        // With cgroup v1, the other processes may have exited before they could be killed.
+        let is_out_of_memory = reached == Some(LimitReached::Memory);
+        let status = if is_out_of_memory { Status::Signal(libc::SIGKILL) } else { status };
         let exit = Exit { key: task.key, status, cause, usage, killed_names: Since(killed) };
         if let Some(held) = self.held.get_mut(&task.key) {
             held.exit = Some(exit.clone());
@@ -357,7 +384,11 @@ impl Sandboxes {
     /// Kills tasks whose grace period is over. Returns the exits of killed tasks whose processes
     /// are all gone.
     pub(super) fn tick(&mut self, now: BootNs) -> Vec<Exit> {
+        let out_of_memory = self.limiter.tick(now);
         for (&pid, sandbox) in &mut self.sandboxes {
+            if sandbox.task.as_ref().is_some_and(|task| out_of_memory.contains(&task.key)) {
+                sandbox.kill(pid, Cause::Itself);
+            }
             let due = sandbox.task.as_ref().and_then(|task| task.stop);
             if let Some((cause, until)) = due
                 && until <= now
@@ -377,7 +408,7 @@ impl Sandboxes {
         let stops = tasks.filter(|task| !task.is_killed).filter_map(|task| task.stop);
         let stops = stops.map(|(_, until)| until);
         let dying = (!self.dying.is_empty()).then(|| now.after(RECHECK));
-        stops.chain(dying).min()
+        stops.chain(dying).chain(self.limiter.due()).min()
     }
 
     /// Kills orphans that were reparented to this process when their sandbox died. Returns whether

@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 use super::super::lease::BootNs;
 use super::super::local_format;
 use super::isolation::{Abilities, Confinement};
+use super::limits::LimitRequest;
 
 /// The protocol version. Raise it with every change except new events at the end, which are safe
 /// because an agent is never older than its keeper, and [`Since`] fields at the end of a message,
@@ -95,6 +96,8 @@ pub struct Spawn {
 pub struct TaskSettings {
     /// How the task is isolated from the node, if at all.
     pub isolation: Option<Confinement>,
+    /// Its resource limits.
+    pub limits: LimitRequest,
 }
 
 /// Opaque data for the next agent. It contains secrets, so `Debug` prints only its length.
@@ -321,7 +324,7 @@ mod tests {
         };
         for (plain, killed) in events(plain).into_iter().zip(events(killed)) {
             let (old, new) = (encode(&plain).unwrap(), encode(&killed).unwrap());
-            assert_eq!(new, [old.as_slice(), b"\x01\x01\x02xz"].concat());
+            assert_eq!(new, [old.as_slice(), b"\x01\x00\x01\x02xz"].concat());
             assert_eq!(decode::<KeeperEvent>(&old).unwrap(), plain);
             assert_eq!(decode::<KeeperEvent>(&new).unwrap(), killed);
         }

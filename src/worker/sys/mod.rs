@@ -4,6 +4,7 @@
 //! cannot misuse them. The purpose of each call is documented at its call site.
 //! They use `rustix`, or `libc` where `rustix` has no call with the same behaviour.
 
+mod cgroup;
 mod isolation;
 mod process;
 mod sandbox;
@@ -20,6 +21,7 @@ use rustix::pipe::{SpliceFlags, tee};
 
 use super::lease::BootNs;
 
+pub(super) use cgroup::*;
 pub(super) use isolation::*;
 pub(super) use process::*;
 pub(super) use sandbox::*;

@@ -11,6 +11,7 @@ mod keeper;
 mod lasting;
 mod lease;
 mod leftovers;
+mod limits;
 mod node;
 mod orders;
 mod processes;

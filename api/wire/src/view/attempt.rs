@@ -2,12 +2,15 @@
 
 use std::fmt;
 
+use quorate_model::workflow::LimitReached;
 use quorate_model::{
     AttemptRecord, DurationMs, LogStamp, Outcome, RunningAttempt, StopReason, Task, Usage, WorkerId,
 };
 use serde::{Deserialize, Serialize};
 
 use crate::time::{Span, Time};
+
+const PIDS_REACHED: &str = "reached its process limit";
 
 /// The state of an attempt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -75,6 +78,26 @@ impl From<StopReason> for StopCause {
     }
 }
 
+/// A resource limit that an attempt ran into.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(rename_all = "snake_case")]
+pub enum LimitKind {
+    /// The task was killed because it was out of memory.
+    Memory,
+    /// The task could not create a process or thread.
+    Pids,
+}
+
+impl From<LimitReached> for LimitKind {
+    fn from(limit: LimitReached) -> Self {
+        match limit {
+            LimitReached::Memory => Self::Memory,
+            LimitReached::Pids => Self::Pids,
+        }
+    }
+}
+
 /// One attempt to execute a task.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
@@ -108,7 +131,8 @@ pub struct AttemptView {
     /// Number of the signal that ended the process.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub signal: Option<i32>,
-    /// Human-readable reason why the attempt could not start or its result was not used.
+    /// Human-readable reason why the attempt could not start, failed at a resource limit, or had
+    /// its result discarded.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
     /// Resource usage, if the worker reported it.
@@ -118,6 +142,9 @@ pub struct AttemptView {
     /// the script and the grace period had ended. Their work may be incomplete. Absent if zero.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub killed_processes: Option<u32>,
+    /// The entry of the task's `limits` that the attempt ran into: `memory` or `pids`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub limit_reached: Option<LimitKind>,
 }
 
 impl AttemptView {
@@ -132,6 +159,16 @@ impl AttemptView {
     pub fn killed_warning(&self) -> Option<String> {
         let count = self.killed_processes?;
         Some(format!("killed {count} background process{}", if count == 1 { "" } else { "es" }))
+    }
+
+    /// Describes what went wrong apart from the reason of a failure: killed background processes,
+    /// or a process limit that the attempt outlived.
+    #[must_use]
+    pub fn warning(&self) -> Option<String> {
+        let is_outlived =
+            self.limit_reached == Some(LimitKind::Pids) && self.state != AttemptState::Failed;
+        let limit = is_outlived.then(|| PIDS_REACHED.to_owned());
+        limit.into_iter().chain(self.killed_warning()).reduce(|all, next| format!("{all}; {next}"))
     }
 
     fn in_flight(flight: &RunningAttempt) -> Self {
@@ -150,6 +187,7 @@ impl AttemptView {
             reason: None,
             usage: None,
             killed_processes: None,
+            limit_reached: None,
         }
     }
 
@@ -170,6 +208,15 @@ impl AttemptView {
             Outcome::Lost => (AttemptState::Lost, None, None, None),
             Outcome::Preempted => (AttemptState::Preempted, None, None, None),
         };
+        let limit_reached = record.usage.limit_reached.map(LimitKind::from);
+        let failed_at = limit_reached.filter(|_| state == AttemptState::Failed);
+        let reason = reason.or_else(|| {
+            Some(match (failed_at?, exit_code, signal) {
+                (LimitKind::Memory, ..) => "out of memory".to_owned(),
+                (LimitKind::Pids, Some(code), _) => format!("exit code {code}; {PIDS_REACHED}"),
+                (LimitKind::Pids, None, signal) => format!("signal {}; {PIDS_REACHED}", signal?),
+            })
+        });
         let usage = (record.usage != Usage::default()).then(|| UsageView::from(record.usage));
         Self {
             attempt: record.attempt.0,
@@ -186,6 +233,7 @@ impl AttemptView {
             reason,
             usage,
             killed_processes: Some(*record.usage.killed_processes).filter(|&count| count > 0),
+            limit_reached,
         }
     }
 }

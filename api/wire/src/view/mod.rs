@@ -37,7 +37,7 @@ mod workflow;
 mod workspace;
 
 pub use account::{NewSession, SessionView, SignInMethods, UserView};
-pub use attempt::{AttemptState, AttemptView, StopCause, UsageView};
+pub use attempt::{AttemptState, AttemptView, LimitKind, StopCause, UsageView};
 pub use audit::AuditRecordView;
 pub use backfill::{BackfillAccepted, BackfillView, BackfilledView};
 pub use bundle::{BundleFileView, BundleView};

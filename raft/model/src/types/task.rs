@@ -13,6 +13,7 @@ use crate::types::id::{
 use crate::types::reuse::Origin;
 use crate::types::secret::SecretSlot;
 use crate::types::wait::WaitState;
+use crate::types::workflow::LimitReached;
 
 /// Maximum number of finished attempts kept per task; the oldest is dropped. The definition limits
 /// retries, but not lost workers.
@@ -452,6 +453,9 @@ pub struct Usage {
     /// The number of processes that the worker killed because they outlived the main process.
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     pub killed_processes: Since<2, u32>,
+    /// The limit that the attempt ran into. Memory takes precedence.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub limit_reached: Since<2, Option<LimitReached>>,
 }
 
 // Stored text: part of format 1, do not reword.

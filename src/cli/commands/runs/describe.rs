@@ -416,12 +416,12 @@ pub(crate) fn plain(value: &Value) -> String {
     value.as_str().map_or_else(|| value.to_string(), str::to_owned)
 }
 
-/// Lists every attempt of the tasks that had more than one, or that had processes killed.
+/// Lists every attempt of the tasks that had more than one, or that had a warning.
 fn print_attempts(out: &mut dyn Write, tasks: &[TaskView], names: &WorkerNames) -> io::Result<()> {
     let mut table =
         Table::new(&["ATTEMPT", "STATE", "WORKER", "ASSIGNED", "ENDED", "REASON"], true);
     let is_notable = |task: &&TaskView| {
-        task.attempts_begun > 1 || task.attempts.iter().any(|one| one.killed_processes.is_some())
+        task.attempts_begun > 1 || task.attempts.iter().any(|one| one.warning().is_some())
     };
     let notable: Vec<_> = tasks.iter().filter(is_notable).collect();
     if notable.is_empty() {
@@ -429,8 +429,7 @@ fn print_attempts(out: &mut dyn Write, tasks: &[TaskView], names: &WorkerNames) 
     }
     for task in notable {
         for attempt in &task.attempts {
-            let reasons: Vec<_> =
-                why(attempt).into_iter().chain(attempt.killed_warning()).collect();
+            let reasons: Vec<_> = why(attempt).into_iter().chain(attempt.warning()).collect();
             table.push(vec![
                 format!("{} #{}", task.id, attempt.attempt).into(),
                 Cell::state(attempt.state.text()),
