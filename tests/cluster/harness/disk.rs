@@ -218,6 +218,9 @@ fn disk_can_be_filled_and_freed() {
     let ballast = disk.fill().expect("the disk can be filled");
     let full = fs::write(disk.folder().join("one"), "byte");
     assert_eq!(full.expect_err("the disk is full").kind(), io::ErrorKind::StorageFull);
-    fs::remove_file(ballast).expect("the file exists");
+    // Unlinking may free the blocks late: a process that another test is starting can still hold
+    // the descriptor, and ext4 reuses blocks only after its journal is committed.
+    let ballast = fs::File::create(ballast).expect("the file can be truncated");
+    ballast.sync_all().expect("a disk can be synced");
     fs::write(disk.folder().join("one"), "byte").expect("the disk has space");
 }
