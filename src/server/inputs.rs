@@ -67,6 +67,12 @@ impl Producer {
         self.declared.iter().filter(|path| !glob::is_pattern(path)).cloned().collect()
     }
 
+    /// Whether one of the task's patterns matches `path`.
+    pub(super) fn may_list(&self, path: &str) -> bool {
+        let mut patterns = self.declared.iter().filter(|pattern| glob::is_pattern(pattern));
+        patterns.any(|pattern| glob::matches_path(pattern, path))
+    }
+
     /// Returns the patterns that have a list of matches. A list is a file, so the worker merges the
     /// list of `*/*.csv` into that of `*`.
     pub(super) fn listed_patterns(&self) -> Vec<&str> {

@@ -26,7 +26,7 @@ use crate::worker::credential::{DialError, dial};
 const WORKFLOW: &str = "
 files: [data.txt]
 tasks:
-  - {id: make, runs_on: {side: left}, run: echo, artifacts: [a.txt]}
+  - {id: make, runs_on: {side: left}, run: echo, artifacts: ['*.csv']}
   - {id: take, runs_on: {side: right}, run: echo, needs: [make], inputs: [make]}
 ";
 
@@ -109,11 +109,12 @@ impl Site {
         node.with_state(|state| state.task(dispatch.task).unwrap().running_attempt().is_some())
     }
 
-    /// Builds the request that stores a copy with the artifact `a.txt`.
-    fn copy(&self, of: Dispatch, text: &str, is_durable: bool) -> FileRequest {
-        let file = self.dir.path().join("a.txt");
-        std::fs::write(&file, text).unwrap();
-        let files = vec![(Some("a.txt".to_owned()), file)];
+    /// Builds the request that stores a copy with one artifact, which the list of matches
+    /// calls `listed`.
+    fn copy(&self, of: Dispatch, listed: &str, is_durable: bool) -> FileRequest {
+        let file = self.dir.path().join("artifact");
+        std::fs::write(&file, listed).unwrap();
+        let files = ["*.csv", listed].map(|name| (Some(name.to_owned()), file.clone())).into();
         let piece = Packer::new(files, |path| std::fs::File::open(path)).next().unwrap();
         let Dispatch { task, attempt, .. } = of;
         if is_durable {
@@ -164,7 +165,7 @@ fn log_of(Dispatch { task, attempt, .. }: Dispatch) -> Read {
 }
 
 fn artifact_of(Dispatch { task, attempt, worker, .. }: Dispatch) -> ArtifactId {
-    ArtifactId { task, attempt, worker, path: "a.txt".to_owned() }
+    ArtifactId { task, attempt, worker, path: "a.csv".to_owned() }
 }
 
 #[track_caller]
@@ -262,11 +263,11 @@ async fn credential_reaches_only_the_files_of_its_own_attempts() {
     let artifact = || ProjectRequest::Artifact { artifact: artifact_of(make), offset: 0 };
 
     left.read::<FilePart>(bundle()).await.unwrap();
-    left.store(&site.copy(make, "real", true)).await.unwrap();
+    left.store(&site.copy(make, "a.csv", true)).await.unwrap();
     assert_denied(&right.read::<FilePart>(bundle()).await);
     assert_denied(&right.read::<FilePart>(artifact()).await);
     for is_durable in [false, true] {
-        let refused = right.store(&site.copy(make, "forged", is_durable)).await;
+        let refused = right.store(&site.copy(make, "b.csv", is_durable)).await;
         assert_eq!(refused.unwrap_err(), FOREIGN_ATTEMPT);
     }
     let (run, copies) = (make.task.run, site.dir.path().join("data/copies"));
@@ -281,11 +282,16 @@ async fn credential_reaches_only_the_files_of_its_own_attempts() {
     let take = right.started().await;
     let inputs = right.read::<Vec<InputFile>>(ProjectRequest::Inputs(take)).await.unwrap();
     assert_eq!(inputs[0].artifact, artifact_of(make));
-    assert_eq!(right.read::<FilePart>(artifact()).await.unwrap().bytes, "real");
+    assert_eq!(right.read::<FilePart>(artifact()).await.unwrap().bytes, "a.csv");
     assert_denied(&left.read::<Vec<InputFile>>(ProjectRequest::Inputs(take)).await);
     assert_denied(&left.read::<FilePart>(bundle()).await);
 
-    let FileRequest::Keep { piece, .. } = site.copy(make, "forged", false) else { panic!() };
+    // The producer cannot slip in a file that its task does not declare.
+    left.store(&site.copy(make, "data.txt", true)).await.unwrap();
+    let refused = right.read::<Vec<InputFile>>(ProjectRequest::Inputs(take)).await;
+    assert!(refused.unwrap_err().to_string().contains("list of matching files is damaged"));
+
+    let FileRequest::Keep { piece, .. } = site.copy(make, "b.csv", false) else { panic!() };
     for request in [
         FileRequest::Original { worker: make.worker, read: log_of(make) },
         FileRequest::Copy(log_of(make)),

@@ -113,11 +113,14 @@ impl NodeBackend {
             let list = self.read_artifact(&mut transfer, &artifact, 0).await;
             let list = list.map_err(|error| (pattern, error))?;
             // A worker limits the list to one read, and a pattern without a match fails its task.
-            if list.bytes.is_empty() || list.bytes.len() as u64 != list.size {
+            let is_whole = !list.bytes.is_empty() && list.bytes.len() as u64 == list.size;
+            let text = String::from_utf8_lossy(&list.bytes);
+            // With an undeclared path, a compromised worker could replace the consumer's scripts.
+            if !is_whole || !text.split('\n').all(|path| producer.may_list(path)) {
                 let reason = "the list of matching files is damaged".to_owned();
                 return Err((pattern, ReadError::NotFound(reason)));
             }
-            paths.extend(String::from_utf8_lossy(&list.bytes).split('\n').map(str::to_owned));
+            paths.extend(text.split('\n').map(str::to_owned));
         }
         Ok(paths)
     }

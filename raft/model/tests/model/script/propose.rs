@@ -86,6 +86,7 @@ impl Script {
         })
     }
 
+    #[expect(clippy::too_many_lines, reason = "one arm per verb")]
     pub(super) fn command(&mut self, verb: &str, args: &mut Args<'_>) -> Outcome<Command> {
         Ok(match verb {
             "put" => Command::PutWorkflow(put(args)?),
