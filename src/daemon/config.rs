@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use quorate_api::bundle;
 use quorate_api::view::Isolation;
+use quorate_api::{SESSION_LIFETIME_DEFAULT, bundle};
 use quorate_model::Containment;
 use quorate_model::workflow::Resources;
 use quorate_raft::SNAPSHOT_AFTER_DEFAULT;
@@ -39,6 +39,10 @@ const ELECTION_TIMEOUT_MIN: Duration = Duration::from_millis(100);
 
 /// Below this, a node would spend most of its time taking snapshots.
 const SNAPSHOT_AFTER_MIN: u64 = 100;
+
+/// The range of session lifetimes. Access for longer than the maximum needs an API token.
+const SESSION_LIFETIME_MIN: Duration = Duration::from_secs(1);
+const SESSION_LIFETIME_MAX: Duration = Duration::from_secs(30 * 24 * 3_600);
 
 /// The complete configuration of a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -101,9 +105,16 @@ pub(crate) struct Config {
     pub(crate) snapshot_after: u64,
     /// The largest bundle of project files that this node accepts, in bytes.
     pub(crate) bundle_max_size: u64,
+    /// The file with the settings of an OpenID Connect provider. It may hold the client secret.
+    pub(crate) oidc: Option<PathBuf>,
+    /// How long a sign-in session lasts.
+    pub(crate) session_lifetime: Duration,
     /// Extra environment variables for every task of the embedded worker. Only a local run sets
     /// them, from `--env-file`. They may hold secrets, so never log them.
     pub(crate) task_env: BTreeMap<String, String>,
+    /// Whether a task runs with a warning if its limits cannot be enforced. Only a local run
+    /// sets this.
+    pub(crate) are_limits_optional: bool,
 }
 
 /// A partial configuration from one source. Also the format of the configuration file.
@@ -173,6 +184,10 @@ pub(crate) struct Overrides {
     pub(crate) snapshot_after: Option<u64>,
     /// See [`Config::bundle_max_size`]: a size with a unit, such as `256Mi`.
     pub(crate) bundle_max_size: Option<Size>,
+    /// See [`Config::oidc`].
+    pub(crate) oidc: Option<PathBuf>,
+    /// See [`Config::session_lifetime`]: a duration with a unit, such as `12h`.
+    pub(crate) session_lifetime: Option<Span>,
 }
 
 /// A human-readable number of bytes: `256Mi`, `1G`, `1GiB`.
@@ -280,7 +295,8 @@ impl Config {
             KeySource::File(file) => Some(file),
             KeySource::None | KeySource::Own(_) | KeySource::Given(_) => None,
         };
-        let keys = [self.cluster_key.as_ref(), secret_keys, self.tls_key.as_ref()];
+        let keys =
+            [self.cluster_key.as_ref(), secret_keys, self.tls_key.as_ref(), self.oidc.as_ref()];
         let given = self.isolation.hidden.iter().chain([&self.data]);
         given.chain(keys.into_iter().flatten()).cloned().collect()
     }
@@ -351,6 +367,8 @@ impl Overrides {
             "QUORATE_LEASE" => self.lease = Some(parse(value)?),
             "QUORATE_ELECTION_TIMEOUT" => self.election_timeout = Some(parse(value)?),
             "QUORATE_SNAPSHOT_AFTER" => self.snapshot_after = Some(parse(value)?),
+            "QUORATE_OIDC" => self.oidc = Some(value.into()),
+            "QUORATE_SESSION_LIFETIME" => self.session_lifetime = Some(parse(value)?),
             "QUORATE_BUNDLE_MAX_SIZE" => self.bundle_max_size = Some(parse(value)?),
             _ => {}
         }
@@ -390,6 +408,8 @@ impl Overrides {
             lease: self.lease.or(other.lease),
             election_timeout: self.election_timeout.or(other.election_timeout),
             snapshot_after: self.snapshot_after.or(other.snapshot_after),
+            oidc: self.oidc.or(other.oidc),
+            session_lifetime: self.session_lifetime.or(other.session_lifetime),
             bundle_max_size: self.bundle_max_size.or(other.bundle_max_size),
         }
     }
@@ -443,8 +463,11 @@ impl Overrides {
             lease: self.lease.map_or(LEASE_DEFAULT, |span| span.0),
             election_timeout: self.election_timeout.map_or(ELECTION_TIMEOUT_DEFAULT, |span| span.0),
             snapshot_after: self.snapshot_after.unwrap_or(SNAPSHOT_AFTER_DEFAULT),
+            oidc: self.oidc,
+            session_lifetime: self.session_lifetime.map_or(SESSION_LIFETIME_DEFAULT, |span| span.0),
             bundle_max_size: self.bundle_max_size.map_or(bundle::SIZE_MAX_DEFAULT, |size| size.0),
             task_env: BTreeMap::new(),
+            are_limits_optional: false,
         };
         config.check()?;
         Ok(config)
@@ -479,6 +502,10 @@ impl Config {
         }
         if self.tls && self.insecure {
             return range("--tls and --insecure contradict each other; remove one".to_owned());
+        }
+        if !(SESSION_LIFETIME_MIN..=SESSION_LIFETIME_MAX).contains(&self.session_lifetime) {
+            let lifetime = self.session_lifetime;
+            return range(format!("session lifetime {lifetime:?} is not between 1s and 720h"));
         }
         if self.dev && !self.join.is_empty() {
             let text = "--dev starts a single-node cluster and cannot be used with --join";

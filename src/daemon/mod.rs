@@ -18,9 +18,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future;
-use quorate_api::RouterOptions;
 use quorate_api::backend::Backend;
 use quorate_api::client::Fingerprint;
+use quorate_api::{IdentityProvider, RouterOptions, SignInOptions};
 use quorate_raft::codec::{self, Endpoint, Security, Service};
 use quorate_raft::store::identity::Identity;
 use quorate_raft::{ClusterId, Node, Options, Start, Timing, ask_to_join_secured};
@@ -41,6 +41,7 @@ use crate::server::keyring::{KeyError, Keyring};
 use crate::server::leader::{self, Sessions};
 use crate::server::metrics_history::MetricsHistory;
 use crate::server::notifier::Notifier;
+use crate::server::oidc;
 use crate::server::tls::HttpsError;
 use crate::worker::capacity;
 use crate::worker::discovery::{self, SeedServers};
@@ -73,6 +74,9 @@ const JOIN_ROUNDS_MAX: u32 = 10;
 /// A startup error.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum StartError {
+    /// The settings of the OpenID Connect provider are unreadable or invalid.
+    #[error("cannot use the OIDC settings in {0}: {1}")]
+    Oidc(PathBuf, String),
     /// The address is in use or does not belong to this machine.
     #[error("could not listen on {address}; choose another address with --listen")]
     Listen {
@@ -147,6 +151,7 @@ impl Server {
     pub(crate) async fn start(config: Config) -> Result<Self, StartError> {
         let identity = existing_identity(&config).await?;
         let keyring = Arc::new(Keyring::new(config.secret_keys.clone())?);
+        let sign_in = sign_in_options(&config)?;
         let listen = |source| StartError::Listen { address: config.listen.clone(), source };
         let listener = TcpListener::bind(&config.listen).await.map_err(listen)?;
         // Listening again only changes the backlog, which `bind` cannot set.
@@ -184,7 +189,7 @@ impl Server {
         let api_backend: Arc<dyn Backend> = backend.clone();
         let tokens = Tokens::make(&config, address, &node, is_first).await;
         let tokens = tokens.map_err(StartError::Token)?;
-        let options = RouterOptions { node_tls: access.node_tls() };
+        let options = RouterOptions { node_tls: access.node_tls(), sign_in };
         let app = quorate_api::router_with(api_backend, tokens.gate(), options);
         let https = access.https.as_ref().map(|https| https.server_config());
         let acceptor = Acceptor::new(node.clone(), Arc::clone(&sessions), backend, app, https);
@@ -253,6 +258,15 @@ fn follow_keys(
         None => (stored, None),
     };
     stop.run_until_cancelled_owned(cluster_key::follow(file, stored, node.security().clone()))
+}
+
+fn sign_in_options(config: &Config) -> Result<SignInOptions, StartError> {
+    let mut provider: Option<Arc<dyn IdentityProvider>> = None;
+    if let Some(file) = &config.oidc {
+        let loaded = oidc::Provider::load(file, &config.http_allow);
+        provider = Some(Arc::new(loaded.map_err(|why| StartError::Oidc(file.clone(), why))?));
+    }
+    Ok(SignInOptions { session_lifetime: config.session_lifetime, provider })
 }
 
 /// Opens the node's stores of bundles, and of replicas of logs and artifacts.
@@ -390,5 +404,6 @@ fn worker_options(
     options.isolation = Policy { hidden: config.protected_paths(), ..config.isolation.clone() };
     options.kinds.http_allow.clone_from(&config.http_allow);
     options.task_env.clone_from(&config.task_env);
+    options.are_limits_optional = config.are_limits_optional;
     Ok(options)
 }

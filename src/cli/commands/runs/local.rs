@@ -31,6 +31,7 @@ use crate::cli::session::signals::Interrupts;
 use crate::cli::session::{document, project};
 use crate::daemon::config::{Config, Overrides, Size};
 use crate::daemon::{Server, ShutdownMode};
+use crate::escape;
 
 /// How many log lines to show for a failed task.
 const LOG_LINES_SHOWN: u64 = 10;
@@ -151,6 +152,7 @@ fn config(dir: &Path, env: &BTreeMap<String, String>) -> anyhow::Result<Config> 
     };
     // Ignore the rest of the environment, whose settings are meant for real servers.
     let mut config = settings.complete()?;
+    config.are_limits_optional = true;
     config.isolation.ignores_users = true;
     for (name, value) in env {
         if name.starts_with("LD_") || name.starts_with("QUORATE_") {
@@ -255,7 +257,10 @@ fn print(args: &RunArgs, run: &RunView, artifacts: &[ArtifactView]) -> std::io::
         return out.flush();
     }
     for (name, value) in run.outputs.iter().filter_map(Value::as_object).flatten() {
-        writeln!(out, "{name}={}", plain(value))?;
+        let line = format!("{name}={}", plain(value));
+        // A script that reads the outputs needs their line breaks.
+        let is_shown = std::io::IsTerminal::is_terminal(&std::io::stdout());
+        writeln!(out, "{}", if is_shown { escape::line(&line) } else { line.as_str().into() })?;
     }
     if !artifacts.is_empty() && !args.output.quiet {
         print_list(&mut out, &args.output, artifacts, &artifacts, now_ms())?;
