@@ -89,8 +89,9 @@ impl IntoResponse for ApiError {
         if self.code.is_retryable() {
             let is_full = self.code == Code::DiskFull;
             let seconds = if is_full { RETRY_AFTER_FULL_SECONDS } else { RETRY_AFTER_SECONDS };
-            let seconds =
-                self.retry_after_seconds.map_or(HeaderValue::from_static(seconds), Into::into);
+            let seconds = self
+                .retry_after_seconds
+                .map_or_else(|| HeaderValue::from_static(seconds), Into::into);
             response.headers_mut().insert(header::RETRY_AFTER, seconds);
         }
         if self.code.status() == StatusCode::UNAUTHORIZED {

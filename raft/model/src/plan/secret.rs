@@ -97,7 +97,7 @@ pub(super) fn check_call(
         || environments(definition).any(quorate_expression::is_template)
         || definition.tasks.iter().any(|task| matches!(task.action, Action::Workflow(_)));
     let used = gained.iter().find(|name| named.contains(name.as_str()));
-    let Some(secret) = used.or(may_use_any.then_some(first)) else { return Ok(()) };
+    let Some(secret) = used.or_else(|| may_use_any.then_some(first)) else { return Ok(()) };
     Err(format!(
         "workflow {caller} may not call {called}, which can use the limited secret {secret}; add \
          {caller} to the workflows of that secret"
