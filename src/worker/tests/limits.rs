@@ -119,7 +119,7 @@ async fn task_sees_only_its_own_cgroup_and_cannot_change_it() {
 #[tokio::test]
 async fn cgroups_are_removed_after_a_stop_and_after_a_crash() {
     for is_crash in [false, true] {
-        let Some((harness, mut line)) = worker(Containment::Pidns).await else { return };
+        let Some((harness, line)) = worker(Containment::Pidns).await else { return };
         let (at, token) = (dispatch(0, 1, 11), token());
         line.start(limited(at, ALL, &format!("trap '' TERM; exec sleep {token}"))).await;
         until("the task runs", || sleepers(&token).len() == 1).await;
