@@ -115,6 +115,7 @@ impl From<Rejection> for ApiError {
 }
 
 /// Returns the error code of a rejection, and the run that it concerns.
+#[expect(clippy::too_many_lines, reason = "one line per rejection")]
 fn classify(rejection: &Rejection) -> (Code, Option<RunId>) {
     match *rejection {
         Rejection::NoSuchWorkflow { .. } => (Code::NoSuchWorkflow, None),

@@ -242,7 +242,8 @@ async fn credential_cannot_act_as_the_worker_of_another() {
         let result = Ok(Chunk { offset: 0, bytes: text.into(), size: 9, complete: false });
         peer.session.outgoing.send(FromWorker::ReadDone { request, result }).await.unwrap();
         // The leader handles messages in order, so it has seen the response by then.
-        peer.session.outgoing.send(FromWorker::Renew { sent_at: 1, heard: None }).await.unwrap();
+        let renew = FromWorker::Renew { sent_at: 1, heard: None, isolation: Default::default() };
+        peer.session.outgoing.send(renew).await.unwrap();
         assert_eq!(next(&mut peer.session).await, Some(ToWorker::Renewed { sent_at: 1 }));
     }
     let chunk: Result<Chunk, ReadError> = node.reader.next().await.unwrap().unwrap();
