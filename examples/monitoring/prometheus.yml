@@ -6,5 +6,9 @@ scrape_configs:
   - job_name: quorate
     # quorate token create prometheus --role viewer > quorate.token
     authorization: {credentials_file: quorate.token}
+    # quorate cluster ca > quorate-ca.pem
+    # Remove these two lines for servers on loopback or with --insecure.
+    scheme: https
+    tls_config: {ca_file: quorate-ca.pem}
     static_configs:
       - targets: ["10.0.0.1:8780", "10.0.0.2:8780", "10.0.0.3:8780"]

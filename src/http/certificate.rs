@@ -53,6 +53,13 @@ pub(super) fn verify_trusted(
     Err(CertificateError::NotValidForNameContext { expected, presented }.into())
 }
 
+/// Returns the first and the last moment at which a certificate is valid.
+pub(crate) fn certificate_validity(
+    certificate: &CertificateDer<'_>,
+) -> Option<(UnixTime, UnixTime)> {
+    fields(certificate).map(|fields| (fields.not_before, fields.not_after))
+}
+
 /// Whether a common name matches a server. A leading `*` stands for one label of a DNS name.
 fn is_name_of(common_name: &str, server: &ServerName<'_>) -> bool {
     let host = server.to_str();

@@ -12,6 +12,7 @@ mod proxy;
 mod response;
 mod tls;
 
+pub(crate) use certificate::certificate_validity;
 pub(crate) use connection::resolve_host;
 pub(crate) use egress_policy::{LOOPBACK, Network};
 pub(crate) use exchange::{HttpRequest, RequestOptions, address};

@@ -15,12 +15,13 @@ use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
+use quorate_api::Encrypted;
 use quorate_api::error::{PROBLEM_JSON, Problem};
 use quorate_raft::Node;
 use quorate_raft::codec::{self, Accepted, Connection, FrameError, Hello, Service, Unverified};
 use quorate_raft::platform::Stream;
 use socket2::{SockRef, TcpKeepalive};
-use tokio::io::Interest;
+use tokio::io::{AsyncWriteExt as _, Interest};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
@@ -79,19 +80,20 @@ pub(crate) struct Acceptor {
 }
 
 impl Acceptor {
-    /// Creates an acceptor that passes HTTP requests to `app`.
+    /// Creates an acceptor that passes HTTP requests to `app`, and serves HTTPS with `https`.
     pub(crate) fn new(
         node: Node,
         sessions: Arc<Sessions>,
         backend: Arc<NodeBackend>,
         app: axum::Router,
+        https: Option<Arc<ServerConfig>>,
     ) -> Self {
         Self {
             node,
             sessions,
             backend,
             app,
-            https: None,
+            https,
             free: Arc::new(Semaphore::new(CONNECTIONS_MAX)),
         }
     }
@@ -160,8 +162,11 @@ impl Acceptor {
                 Accepted::Unverified(connection) => self.serve_credential(connection).await,
             };
         }
-        let Some(config) = self.https_config() else {
+        let Some(config) = self.https.clone() else {
             debug!(%from, "refused HTTPS, because this node has no certificate");
+            // Respond like any plain HTTP server, so that the client can name the cause.
+            let mut stream = start.io;
+            drop(stream.write_all(b"HTTP/1.1 400 Bad Request\r\nconnection: close\r\n\r\n").await);
             return Ok(());
         };
         match timeout(FIRST_BYTES_MAX, start.into_stream(config)).await {
@@ -172,10 +177,6 @@ impl Acceptor {
         Ok(())
     }
 
-    fn https_config(&self) -> Option<Arc<ServerConfig>> {
-        self.https.clone()
-    }
-
     async fn serve_http(&self, stream: Box<dyn Stream>, from: SocketAddr, is_encrypted: bool) {
         let app = if is_encrypted || allows_plain_http(self.node.security().is_strict(), from) {
             self.app.clone()
@@ -184,6 +185,9 @@ impl Acceptor {
         };
         let app = app.map_request(move |mut request: Request<Incoming>| {
             request.extensions_mut().insert(ConnectInfo(from));
+            if is_encrypted {
+                request.extensions_mut().insert(Encrypted);
+            }
             request
         });
         let service = TowerToHyperService::new(app);

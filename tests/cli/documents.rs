@@ -171,6 +171,8 @@ impl Reader {
 
     fn runs_on_three_hosts_and_restarts_a_node(&mut self) {
         let hosts = blocks(TUTORIAL, "## Run on real hosts");
+        // The test's hosts are loopback addresses, where TLS is not the default.
+        self.exports.push_str("export QUORATE_TLS=true\n");
         self.follows(&hosts[0]);
         self.run("cp node1/cluster.key cluster.key").exits(0);
         self.follows(&hosts[1..].concat());

@@ -5,13 +5,16 @@ use std::path::PathBuf;
 use quorate_model::RunId;
 use quorate_wire::error::Problem;
 
+use crate::tls::TlsFailure;
+
 /// An error from a client call.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     /// The server returned an error.
     #[error("{}", .0.detail)]
     Problem(Box<Problem>),
-    /// No address responded in time. The request had no effect.
+    /// No address responded in time, or none could be [verified](Self::tls_failure). The request
+    /// had no effect.
     #[error("cannot reach {addresses}: {reason}")]
     Unreachable {
         /// The addresses that were tried.
@@ -82,6 +85,13 @@ impl Error {
     #[must_use]
     pub fn status(&self) -> Option<u16> {
         self.problem().map(|problem| problem.status)
+    }
+
+    /// Returns why HTTPS failed, if that made the servers unreachable.
+    #[must_use]
+    pub fn tls_failure(&self) -> Option<TlsFailure> {
+        let Self::Unreachable { reason, .. } = self else { return None };
+        TlsFailure::of_reason(reason)
     }
 
     /// Returns the server's error, if the server sent one.

@@ -26,6 +26,7 @@
 //! }
 //! ```
 
+mod account;
 mod address;
 mod backfill;
 mod bundle;

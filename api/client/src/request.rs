@@ -22,7 +22,9 @@ use serde_json::{Map, Value};
 use tokio::time::{Instant, sleep, timeout};
 use uuid::Uuid;
 
+use crate::address::urls;
 use crate::error::Error;
+use crate::tls::{TlsFailure, Trust};
 use crate::upload::Upload;
 
 /// Timeout of one try, on top of any long-poll wait. It is a second longer than the server's own
@@ -50,6 +52,8 @@ pub(crate) struct Endpoints {
     http: reqwest::Client,
     pub(crate) addresses: Vec<String>,
     urls: Vec<Url>,
+    pub(crate) bearer: Option<HeaderValue>,
+    pub(crate) trust: Trust,
     /// Index of the address that last responded successfully.
     preferred: AtomicUsize,
 }
@@ -211,31 +215,32 @@ impl fmt::Display for TryOutcome {
 }
 
 impl Endpoints {
-    /// Creates an HTTP client for these addresses that authenticates with `token`.
-    pub(crate) fn new(addresses: Vec<String>, token: Option<&str>) -> Result<Arc<Self>, Error> {
-        let urls: Result<Vec<Url>, Error> = addresses.iter().map(|address| url(address)).collect();
-        let urls = urls?;
-        let bad = |reason: String| Error::BadAddress { address: addresses.join(","), reason };
-        if urls.is_empty() {
-            return Err(bad("at least one address is required".to_owned()));
-        }
-        let mut headers = HeaderMap::new();
-        if let Some(token) = token {
-            let bearer = HeaderValue::from_str(&format!("Bearer {token}"));
-            let mut bearer = bearer.map_err(|_| Error::BadToken)?;
-            bearer.set_sensitive(true);
-            headers.insert(AUTHORIZATION, bearer);
-        }
+    /// Creates an HTTP client for these addresses that sends `bearer` as its authorization.
+    pub(crate) fn new(
+        addresses: Vec<String>,
+        bearer: Option<HeaderValue>,
+        trust: Trust,
+    ) -> Result<Arc<Self>, Error> {
+        let urls = urls(&addresses)?;
+        let headers = bearer.iter().map(|bearer| (AUTHORIZATION, bearer.clone()));
         // Connect to nodes directly: a proxy could not reach a loopback address.
         let http = reqwest::Client::builder()
-            .default_headers(headers)
+            .tls_backend_preconfigured(trust.client_config())
+            .default_headers(headers.collect::<HeaderMap>())
             .connect_timeout(CONNECT_TIMEOUT)
             .no_proxy()
             .redirect(reqwest::redirect::Policy::none())
             .build()
-            .map_err(|error| bad(error.to_string()))?;
+            .map_err(|error| Error::BadAddress {
+                address: addresses.join(","),
+                reason: error.to_string(),
+            })?;
         let preferred = AtomicUsize::new(0);
-        Ok(Arc::new(Self { http, addresses, urls, preferred }))
+        Ok(Arc::new(Self { http, addresses, urls, bearer, trust, preferred }))
+    }
+
+    pub(crate) fn is_encrypted(&self) -> bool {
+        self.urls.iter().all(|url| url.scheme() == "https")
     }
 
     /// Sends a request with retries and parses the response as JSON.
@@ -301,23 +306,18 @@ impl Endpoints {
         let (mut backoff, mut tries, mut in_doubt) = (BACKOFF_MIN, 0, false);
         let mut at = self.preferred.load(Ordering::Relaxed);
         // The most severe error so far, and the longest time a server took to return an error.
-        let (mut worst, mut refusal) = (None, Duration::ZERO);
+        let (mut worst, mut refusal, mut unverified) = (None, Duration::ZERO, 0);
         loop {
             let now = Instant::now();
             let time =
                 (TRY_TIMEOUT + request.long_poll).min(deadline.saturating_duration_since(now));
-            tracing::trace!(
-                "sending {} {}{}",
-                request.method,
-                self.addresses[at],
-                request.target()
-            );
+            let node = &self.addresses[at];
+            tracing::trace!("sending {} {node}{}", request.method, request.target());
             let outcome = self.try_within(time, &request, at, take).await;
             let mut took = now.elapsed();
             if request.upload.is_some() && tries < UPLOAD_ROUNDS * self.urls.len() {
                 deadline += std::mem::take(&mut took);
             }
-            let node = &self.addresses[at];
             tracing::debug!(
                 "{} {node}{}: {outcome} in {:.1?}",
                 request.method,
@@ -347,12 +347,14 @@ impl Endpoints {
                     self.connection_error(in_doubt, reason)
                 }
             };
+            unverified = if error.tls_failure().is_some() { unverified + 1 } else { 0 };
             let error = more_severe(worst, error);
             tries += 1;
             at = (at + 1) % self.urls.len();
             if tries % self.urls.len() == 0 {
                 // Do not start a round that cannot finish: it would leave a write in doubt.
-                if Instant::now() + backoff + refusal >= deadline {
+                let is_late = Instant::now() + backoff + refusal >= deadline;
+                if is_late || unverified >= self.urls.len() {
                     return Err(error);
                 }
                 sleep(backoff).await;
@@ -407,7 +409,10 @@ impl Endpoints {
         let response = match request.send().await {
             Ok(response) => response,
             Err(error) if error.is_builder() => return TryOutcome::Odd(root_cause(&error)),
-            Err(error) if error.is_connect() => return TryOutcome::Unheard(root_cause(&error)),
+            Err(error) if error.is_connect() => {
+                let reason = TlsFailure::describe(&error).unwrap_or_else(|| root_cause(&error));
+                return TryOutcome::Unheard(reason);
+            }
             Err(error) => return TryOutcome::Lost(root_cause(&error)),
         };
         match take {
@@ -422,12 +427,13 @@ impl Endpoints {
 }
 
 /// Picks the error to report. An unknown write outcome ranks above a server error, which ranks
-/// above an unreachable server. On a tie, the later error wins.
+/// above a TLS failure and then an unreachable server. On a tie, the later error wins.
 fn more_severe(before: Option<Error>, now: Error) -> Error {
     let rank = |error: &Error| match error {
-        Error::Unknown { .. } => 2,
-        Error::Problem(problem) if problem.status == StatusCode::GATEWAY_TIMEOUT.as_u16() => 2,
-        Error::Problem(_) => 1,
+        Error::Unknown { .. } => 3,
+        Error::Problem(problem) if problem.status == StatusCode::GATEWAY_TIMEOUT.as_u16() => 3,
+        Error::Problem(_) => 2,
+        Error::Unreachable { .. } if error.tls_failure().is_some() => 1,
         Error::Unreachable { .. }
         | Error::Unexpected { .. }
         | Error::BadAddress { .. }
@@ -469,20 +475,6 @@ pub(crate) fn root_cause(error: &dyn std::error::Error) -> String {
     error.to_string()
 }
 
-fn url(address: &str) -> Result<Url, Error> {
-    let bad = |reason: String| Error::BadAddress { address: address.to_owned(), reason };
-    let text = match address.split_once("://") {
-        Some(("http", _)) => address.to_owned(),
-        Some((scheme, _)) => return Err(bad(format!("unsupported scheme {scheme}; use http"))),
-        None => format!("http://{address}"),
-    };
-    let url: Url = text.parse().map_err(|error| bad(format!("{error}")))?;
-    if url.path() != "/" || url.query().is_some() {
-        return Err(bad("an address must not have a path or query".to_owned()));
-    }
-    Ok(url)
-}
-
 fn merge(parts: [serde_json::Result<Value>; 2]) -> Map<String, Value> {
     let fields = |part| match part {
         Ok(Value::Object(fields)) => fields,
@@ -494,16 +486,6 @@ fn merge(parts: [serde_json::Result<Value>; 2]) -> Map<String, Value> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn accepts_addresses_with_or_without_scheme() {
-        assert!(url("127.0.0.1:7117").is_ok());
-        assert!(url("http://node-1:7117/").is_ok());
-        assert!(url("[::1]:7117").is_ok());
-        for bad in ["", "https://node-1", "http://node-1/v1", "a b"] {
-            assert!(matches!(url(bad), Err(Error::BadAddress { .. })), "{bad}");
-        }
-    }
 
     #[test]
     fn raw_request_splits_query_and_adds_key_to_writes() {

@@ -1,16 +1,19 @@
 //! Selects and connects to a cluster, and resolves run arguments.
 
+use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use axum::http::Method;
 use quorate_api::client::{self, Client};
 use quorate_model::RunId;
 
 use super::context::{Cluster, Contexts};
-use super::exit::{Exit, Failure};
+use super::exit::{Exit, Failure, HTTPS_REQUIRED};
 use super::last_run;
 use super::options::Global;
 use super::text_file;
+use super::trust::Ca;
 use crate::logging;
 
 /// The default server address.
@@ -28,6 +31,9 @@ const FOLLOW_MAX: Duration = Duration::from_secs(60);
 
 /// Timeout for opening a TCP connection.
 const CONNECT_MAX: Duration = Duration::from_secs(3);
+
+/// How long a member has to say whether it requires HTTPS.
+const ASK_MAX: Duration = Duration::from_secs(1);
 
 /// Returns a client for the selected cluster.
 ///
@@ -100,7 +106,7 @@ fn choose(
 /// If an address or the token is invalid, or the token file cannot be read.
 pub(crate) fn client_for(global: &Global, addresses: Vec<String>) -> anyhow::Result<Client> {
     logging::log_requests(global.verbose);
-    let client = Client::new(addresses)?;
+    let client = anonymous(global, addresses)?;
     let message = match &global.token {
         Some(message) => Some(message.clone()),
         None => selected(global)?.1.resolve_token()?,
@@ -111,6 +117,79 @@ pub(crate) fn client_for(global: &Global, addresses: Vec<String>) -> anyhow::Res
         None => message,
     };
     Ok(client.with_token(token.trim())?)
+}
+
+/// Returns a client without a token. An address without a scheme uses HTTPS if the selected cluster
+/// does, or if a CA is configured.
+///
+/// # Errors
+///
+/// If an address or the CA is invalid, or a CA flag is given for an unencrypted remote address.
+pub(crate) fn anonymous(global: &Global, addresses: Vec<String>) -> anyhow::Result<Client> {
+    if addresses.iter().all(|address| address.starts_with("http://")) {
+        let has_flag = global.ca_cert.is_some() || !global.ca_fingerprint.is_empty();
+        if let Some(address) = addresses.iter().find(|address| has_flag && !is_loopback(address)) {
+            let message = format!("{address} is not encrypted, so the CA would not be checked");
+            return Err(Failure::new(Exit::Usage, message).hint("use https://").into());
+        }
+        return Ok(Client::new(addresses)?);
+    }
+    let cluster = selected(global)?.1;
+    let ca = Ca::selected(global, &cluster)?;
+    let is_encrypted =
+        ca.is_some() || cluster.address.iter().chain(&addresses).any(|one| is_https(one));
+    let client = Client::new(addresses.into_iter().map(|address| {
+        if is_encrypted && !address.contains("://") {
+            format!("https://{address}")
+        } else {
+            address
+        }
+    }))?;
+    match ca {
+        Some(ca) => Ok(client.with_trust(ca.trust()?)?),
+        None => Ok(client),
+    }
+}
+
+/// Returns a client for the member of the selected cluster at `address`, a `HOST:PORT`.
+///
+/// # Errors
+///
+/// As [`client_for`].
+pub(crate) async fn member(global: &Global, address: &str) -> anyhow::Result<Client> {
+    let client = client_for(global, vec![address.to_owned()])?;
+    if client.is_encrypted() || is_loopback(address) {
+        return Ok(client);
+    }
+    // A cluster that requires HTTPS still serves plain HTTP on loopback. Ask without the token,
+    // so that a command that began there does not send it over the network unencrypted.
+    let asking = Client::new([address])?.with_deadline(ASK_MAX);
+    let refusal = asking.request(Method::GET, "/healthz", None).await.err();
+    if refusal.is_some_and(|error| error.code() == Some(HTTPS_REQUIRED)) {
+        return client_for(global, vec![format!("https://{address}")]);
+    }
+    Ok(client)
+}
+
+/// Returns the base URL of a client's first address.
+pub(crate) fn url(client: &Client) -> String {
+    let scheme = if client.is_encrypted() { "https" } else { "http" };
+    format!("{scheme}://{}", host_and_port(client.addresses().first().map_or("", String::as_str)))
+}
+
+fn is_https(address: &str) -> bool {
+    address.starts_with("https://")
+}
+
+fn is_loopback(address: &str) -> bool {
+    let address = host_and_port(address);
+    let host = host(&address);
+    host == "localhost" || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
+}
+
+/// Returns the host of a `HOST:PORT`, without brackets.
+pub(crate) fn host(address: &str) -> &str {
+    address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']'])
 }
 
 /// Returns a copy of the client with the longer timeout for following a run.
@@ -130,7 +209,7 @@ pub(crate) fn host_and_port(address: &str) -> String {
     let host = host.split('/').next().unwrap_or(host);
     match host.rsplit_once(':') {
         Some((_, port)) if port.parse::<u16>().is_ok() => host.to_owned(),
-        // The default HTTP port.
+        Some(_) | None if is_https(address) => format!("{host}:443"),
         Some(_) | None => format!("{host}:80"),
     }
 }
@@ -208,10 +287,30 @@ mod tests {
     }
 
     #[test]
+    fn members_use_https_if_the_selected_cluster_does() {
+        let member_url = |selected: &str, ca_fingerprint| {
+            let address = vec![selected.to_owned()];
+            let global = Global { address, ca_fingerprint, ..Global::default() };
+            anonymous(&global, vec!["b:2".to_owned()]).map(|client| url(&client)).unwrap()
+        };
+        assert_eq!(member_url("https://a:1", vec![]), "https://b:2");
+        assert_eq!(member_url("a:1", vec![client::Fingerprint::of_key(b"")]), "https://b:2");
+        assert_eq!(member_url("http://a:1", vec![]), "http://b:2");
+    }
+
+    #[test]
+    fn ca_flag_is_refused_for_an_unencrypted_remote_address() {
+        let global = Global { ca_cert: Some("ca.pem".into()), ..Global::default() };
+        let error = anonymous(&global, vec!["http://a:1".to_owned()]).unwrap_err();
+        assert!(error.to_string().contains("not encrypted"), "{error}");
+    }
+
+    #[test]
     fn extracts_host_and_port() {
         assert_eq!(host_and_port("http://10.0.0.1:8780/"), "10.0.0.1:8780");
         assert_eq!(host_and_port("node-1:8780"), "node-1:8780");
         assert_eq!(host_and_port("http://quorate.example/base"), "quorate.example:80");
+        assert_eq!(host_and_port("https://quorate.example"), "quorate.example:443");
         assert_eq!(host_and_port("http://[::1]"), "[::1]:80");
         assert_eq!(host_and_port("[::1]:8780"), "[::1]:8780");
     }

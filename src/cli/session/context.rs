@@ -35,6 +35,10 @@ pub(crate) struct Cluster {
     pub(crate) token: Option<String>,
     /// A shell command that prints the token, so that it need not be stored in the file.
     pub(crate) credential_command: Option<String>,
+    /// The file with the CA certificate, as for `--ca-cert`.
+    pub(crate) ca_cert: Option<String>,
+    /// The fingerprints of the cluster's CA, as for `--ca-fingerprint`.
+    pub(crate) ca_fingerprint: Option<String>,
 }
 
 /// The cached output of the credential command. It runs only once, because it may prompt the user.
@@ -150,13 +154,19 @@ impl Contexts {
         let quoted = |text: &String| serde_json::Value::from(text.as_str()).to_string();
         let context = self.context.iter().map(|name| format!("context = {}\n", quoted(name)));
         let clusters = self.contexts.iter().map(|(name, cluster)| {
-            let Cluster { address, token, credential_command } = cluster;
+            let Cluster { address, token, credential_command, ca_cert, ca_fingerprint } = cluster;
             let address: Vec<String> = address.iter().map(quoted).collect();
-            let token = token.iter().map(|token| format!("token = {}\n", quoted(token)));
-            let command = credential_command.iter();
-            let command = command.map(|one| format!("credential_command = {}\n", quoted(one)));
-            let (name, token) = (quoted(name), token.chain(command).collect::<String>());
-            format!("\n[contexts.{name}]\naddress = [{}]\n{token}", address.join(", "))
+            let optional = [
+                ("token", token),
+                ("credential_command", credential_command),
+                ("ca_cert", ca_cert),
+                ("ca_fingerprint", ca_fingerprint),
+            ];
+            let line = |(key, value): (&str, &Option<String>)| {
+                Some(format!("{key} = {}\n", quoted(value.as_ref()?)))
+            };
+            let rest: String = optional.into_iter().filter_map(line).collect();
+            format!("\n[contexts.{}]\naddress = [{}]\n{rest}", quoted(name), address.join(", "))
         });
         context.chain(clusters).collect()
     }
@@ -172,6 +182,8 @@ mod tests {
             address: vec![address.to_owned(); 2],
             token: Some("@a \"file\"".to_owned()),
             credential_command: Some("pass show 'a \"b\"'".to_owned()),
+            ca_cert: Some("/etc/a b/ca.pem".to_owned()),
+            ca_fingerprint: Some("sha256:00".to_owned()),
         };
         let names = ["prod", "a \"b\" \\ c.d", "größer"];
         let contexts = names.map(|name| (name.to_owned(), cluster("http://n:1"))).into();

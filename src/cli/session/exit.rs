@@ -7,7 +7,8 @@ use quorate_api::client::{self, TlsFailure};
 use quorate_api::error::{Problem, ValidationIssue};
 
 use crate::cli::render::output::{PLAIN, RED};
-use crate::cli::render::stdio::eprint_line;
+use crate::cli::render::stdio::eprint_text;
+use crate::escape;
 
 /// The error code with which a server refuses plain HTTP.
 pub(crate) const HTTPS_REQUIRED: &str = "https-required";
@@ -133,7 +134,7 @@ pub(crate) fn report(error: &anyhow::Error) -> Exit {
     if is_broken_pipe(error) {
         return Exit::Done;
     }
-    eprint_line(format_args!("{RED}error:{PLAIN} {}", render(error)));
+    eprint_text(format_args!("{RED}error:{PLAIN} {}", render(error)));
     match (error.downcast_ref::<Failure>(), error.downcast_ref::<client::Error>()) {
         (Some(failure), _) => failure.exit,
         (None, Some(error)) => exit_of(error),
@@ -158,7 +159,12 @@ fn render(error: &anyhow::Error) -> String {
         None => from_client.and_then(hint),
     };
     let hint = hint.filter(|hint| !text.contains(hint)).map(|hint| format!("hint: {hint}"));
-    std::iter::once(text).chain(details).chain(hint).collect::<Vec<_>>().join("\n")
+    // A server's message may quote any user. Local errors, such as a parser's, may have several lines.
+    let is_remote = error.chain().any(|cause| cause.is::<client::Error>());
+    let shown = std::iter::once(text).chain(details).chain(hint).map(|part| {
+        if is_remote { escape::line(&part) } else { escape::lines(&part) }.into_owned()
+    });
+    shown.collect::<Vec<_>>().join("\n")
 }
 
 /// Returns the lines that a validation error adds to `headline`, which often quotes it already.
@@ -234,10 +240,13 @@ fn hint(error: &client::Error) -> Option<String> {
         client::Error::Unexpected { .. } => return None,
         client::Error::Problem(problem) => match problem.code.as_str() {
             "unauthorized" => {
-                "save a token with `quorate login`; to create one, run this on a node: `quorate \
-                 --token @DATA/admin.token token create NAME --role operator`"
+                "run `quorate login`, with --user NAME, --oidc or a token; to create a token, run \
+                 this on a node: `quorate --token @DATA/admin.token token create NAME --role \
+                 operator`"
             }
             "no-such-token" => "list tokens with `quorate token ls`",
+            "no-such-user" => "an admin can list users with `quorate user ls`",
+            "no-such-session" => "list sessions with `quorate session ls`",
             "no-such-credential" => "list credentials with `quorate worker credential ls`",
             "no-such-run" => "list runs with `quorate ls`",
             "no-such-workflow" => "list workflows with `quorate ls workflows`",

@@ -25,4 +25,5 @@ pub(crate) mod selection;
 pub(crate) mod signals;
 pub(crate) mod text_file;
 pub(crate) mod transfer;
+pub(crate) mod trust;
 pub(crate) mod workflow_arg;

@@ -1,8 +1,10 @@
 //! Global options, and argument parsers that several commands share.
 
+use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{ArgAction, ColorChoice};
+use quorate_api::client::Fingerprint;
 
 use crate::cli::render::duration;
 
@@ -28,6 +30,12 @@ pub(crate) struct Global {
         value_name = "TOKEN"
     )]
     pub(crate) token: Option<String>,
+    /// Trust this CA certificate instead of the system's [env: QUORATE_CA_CERT]
+    #[arg(long, global = true, value_name = "FILE", conflicts_with = "ca_fingerprint")]
+    pub(crate) ca_cert: Option<PathBuf>,
+    /// Trust the cluster CA with this fingerprint [env: QUORATE_CA_FINGERPRINT]
+    #[arg(long, global = true, value_name = "SHA256", value_delimiter = ',')]
+    pub(crate) ca_fingerprint: Vec<Fingerprint>,
     /// Request timeout [default: 10s]; when waiting for a run, also the maximum wait
     #[arg(long, global = true, value_name = "DURATION", value_parser = duration::parse)]
     pub(crate) timeout: Option<Duration>,

@@ -7,6 +7,7 @@ use quorate_api::client::{Client, Error};
 use quorate_api::page::Page;
 use quorate_api::view::{ClusterView, MemberView, SecretKeyView, UpgradeView};
 
+use super::ca::{self, CaArgs};
 use super::cluster_keys::{self, KeyVerb};
 use super::health;
 use super::upgrade::{self, UpgradeVerb};
@@ -45,6 +46,8 @@ pub(crate) enum ClusterVerb {
     /// Create, rotate and check the cluster key
     #[command(subcommand)]
     Key(KeyVerb),
+    /// Print the certificate of the cluster's CA, for browsers and other HTTPS clients
+    Ca(CaArgs),
 }
 
 /// Arguments of `quorate cluster add`.
@@ -100,6 +103,9 @@ pub(crate) async fn cluster(global: &Global, verb: ClusterVerb) -> anyhow::Resul
     if let ClusterVerb::Key(verb) = verb {
         return cluster_keys::run(verb).await;
     }
+    if let ClusterVerb::Ca(args) = verb {
+        return ca::ca(global, &args).await;
+    }
     let client = connect::client(global).await?;
     let mut out = stdout();
     match verb {
@@ -121,7 +127,7 @@ pub(crate) async fn cluster(global: &Global, verb: ClusterVerb) -> anyhow::Resul
         }
         ClusterVerb::Health(args) => return health::health(global, &args).await,
         ClusterVerb::Upgrade(verb) => upgrade::run(&mut out, global, &client, verb).await?,
-        ClusterVerb::Key(_) => unreachable!("handled above, because it needs no client"),
+        ClusterVerb::Key(_) | ClusterVerb::Ca(_) => unreachable!("these need no client"),
         ClusterVerb::Debug => return health::debug(global).await,
         ClusterVerb::Promote(args) => {
             client.promote_member(args.node).await?;

@@ -2,7 +2,6 @@
 
 use std::io::Write as _;
 
-use quorate_api::client::Client;
 use quorate_api::page::Page;
 use serde::Serialize;
 
@@ -12,6 +11,7 @@ use crate::cli::session::connect::{self, now_ms};
 use crate::cli::session::context::{self, Cluster, Contexts};
 use crate::cli::session::exit::Exit;
 use crate::cli::session::options::Global;
+use crate::cli::session::trust;
 
 /// Subcommands of `quorate config`.
 #[derive(Clone, Debug, clap::Subcommand)]
@@ -19,7 +19,7 @@ pub(crate) enum ConfigVerb {
     /// List contexts
     #[command(visible_alias = "ls", aliases = ["list", "get-contexts"])]
     Contexts(OutputArgs),
-    /// Create or replace a context
+    /// Create or replace a context; also saves --token, --ca-cert and --ca-fingerprint
     Set(SetArgs),
     /// Set the current context
     #[command(alias = "use-context")]
@@ -66,12 +66,11 @@ pub(crate) fn config(global: &Global, verb: ConfigVerb) -> anyhow::Result<Exit> 
             out.flush()?;
         }
         ConfigVerb::Set(SetArgs { name, nodes, credential_command }) => {
-            // Validate the addresses now rather than on first use.
-            Client::new(&nodes)?;
+            let before = contexts.find(&name).ok().cloned().unwrap_or_default();
+            let (_, cluster) = trust::pin(global, &before, nodes)?;
             // A credential command takes precedence over a token that is in the environment now.
             let token = global.token.clone().filter(|_| credential_command.is_none());
-            let cluster = Cluster { address: nodes, token, credential_command };
-            contexts.keep(name, cluster);
+            contexts.keep(name, Cluster { token, credential_command, ..cluster });
             contexts.write()?;
         }
         ConfigVerb::Use(NameArgs { name }) => {

@@ -53,7 +53,7 @@ pub(crate) async fn health(global: &Global, output: &OutputArgs) -> anyhow::Resu
     let of_all = client.cluster().await?;
     let mut found = Vec::new();
     for member in &of_all.members {
-        let view = node(global, member)?.cluster().await;
+        let view = node(global, member).await?.cluster().await;
         let problem = match view {
             Ok(view) => node_problem(&view, of_all.committed_index).unwrap_or_default(),
             Err(error) => error.to_string(),
@@ -73,8 +73,8 @@ pub(crate) async fn health(global: &Global, output: &OutputArgs) -> anyhow::Resu
     Err(failure.hint("run `quorate help operations` to see how to replace a lost node").into())
 }
 
-fn node(global: &Global, member: &MemberView) -> anyhow::Result<Client> {
-    let client = connect::client_for(global, vec![member.address.clone()])?;
+async fn node(global: &Global, member: &MemberView) -> anyhow::Result<Client> {
+    let client = connect::member(global, &member.address).await?;
     Ok(client.with_deadline(NODE_DEADLINE))
 }
 
@@ -103,7 +103,7 @@ pub(crate) async fn debug(global: &Global) -> anyhow::Result<Exit> {
     let members = connect::client(global).await?.members().await?;
     let mut nodes = Vec::new();
     for member in members {
-        let client = node(global, &member)?;
+        let client = node(global, &member).await?;
         let mut details = json!({ "node": member.id, "address": member.address });
         for (name, path) in TOLD {
             details[name] = match fetch_body(&client, path).await {

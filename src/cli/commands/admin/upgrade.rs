@@ -70,7 +70,7 @@ async fn complete(global: &Global, mut view: UpgradeView) -> UpgradeView {
 }
 
 async fn fetch_release(global: &Global, member: &mut MemberVersionView) {
-    let Ok(client) = connect::client_for(global, vec![member.address.clone()]) else { return };
+    let Ok(client) = connect::member(global, &member.address).await else { return };
     let Ok(reported) = client.with_deadline(ASK_DEADLINE).version().await else { return };
     member.supported_version = match reported.version.as_str() {
         "0.1.0" => Some(1),

@@ -197,7 +197,11 @@ fn copy(from: &Path, to: &Path) -> io::Result<u64> {
 /// Returns the URLs of all cluster members.
 async fn members(global: &Global) -> anyhow::Result<Vec<String>> {
     let members = connect::client(global).await?.members().await?;
-    Ok(members.iter().map(|member| format!("http://{}", member.address)).collect())
+    let mut urls = Vec::new();
+    for member in members {
+        urls.push(connect::url(&connect::member(global, &member.address).await?));
+    }
+    Ok(urls)
 }
 
 /// Polls servers until all have reported a state hash at the same log index.

@@ -71,9 +71,10 @@ pub(crate) struct HelpArgs {
 
 /// How the CLI is configured. Shared with the generated reference page.
 pub(crate) const CLIENT_CONFIG: &str = "\
-A context is a named cluster: its addresses and, optionally, a token. `quorate config set`
-and `quorate login` save contexts in `~/.config/quorate/config.toml`; see
-`quorate config --help`. The CLI selects the cluster from the first of these that is set:
+A context is a named cluster: its addresses and, optionally, a token and a CA (`ca_cert` or
+`ca_fingerprint`). `quorate config set` and `quorate login` save contexts in
+`~/.config/quorate/config.toml`; see `quorate config --help`. The CLI selects the cluster
+from the first of these that is set:
 
 1. `--address` or `--context`
 2. `QUORATE_ADDR`

@@ -15,7 +15,7 @@ use crate::cli::commands::workflows::{schedule, workflow};
 use crate::cli::render::display::{self, Display};
 use crate::cli::render::output::{OutputArgs, print_id, print_list, print_one};
 use crate::cli::render::rows::TaskRow;
-use crate::cli::render::stdio::{eprint_line, stdout};
+use crate::cli::render::stdio::{eprint_line, eprint_text, stdout};
 use crate::cli::render::worker_names::WorkerNames;
 use crate::cli::session::archive::{self, Upload};
 use crate::cli::session::confirm::{confirm, has_terminal};
@@ -269,7 +269,7 @@ async fn start(
     let unused: Vec<&str> =
         env.keys().map(String::as_str).filter(|name| !vars.contains_key(*name)).collect();
     if !unused.is_empty() {
-        eprint_line(format_args!(
+        eprint_text(format_args!(
             "warning: --env-file sets only the variables that the workflow uses, and not {}\n\
              hint: pass a value to tasks with `env: {{NAME: \"${{{{ vars.NAME }}}}\"}}`; store a \
              secret with `quorate secret set NAME`",
@@ -322,9 +322,7 @@ async fn follow(
     }
     display.clear();
     eprint_line(display::summary(follow.run()));
-    if let Some(address) = client.addresses().first() {
-        eprint_line(format_args!("  http://{}/runs/{id}", connect::host_and_port(address)));
-    }
+    eprint_line(format_args!("  {}/runs/{id}", connect::url(client)));
     hint_at_logs(client, follow.run()).await;
     Ok(Some(follow.run().clone()))
 }
