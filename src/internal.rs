@@ -21,8 +21,9 @@ pub mod worker {
 pub mod keeper {
     pub use crate::worker::attempt::dispatch_of;
     pub use crate::worker::keeper::{
-        Cause, Exit, Invocation, KeeperEvent, KeeperRequest, Key, LASTING, LEAD, LOCK, LeaseGrant,
-        MESSAGE_BYTES_MAX, Memo, Program, Spawn, Status, VERSION, decode, encode,
+        Abilities, Cause, Confinement, Exit, Invocation, KeeperEvent, KeeperRequest, Key, LASTING,
+        LEAD, LOCK, LeaseGrant, LimitRequest, MESSAGE_BYTES_MAX, Memo, Program, Spawn, Status,
+        TaskSettings, VERSION, decode, encode,
     };
     pub use crate::worker::lease::BootNs;
 }
