@@ -1,13 +1,14 @@
 //! The seed servers through which this process's worker finds the leader, and the worker's profile.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use async_trait::async_trait;
 use quorate_model::workflow::Resources;
 use quorate_model::{FormatVersion, Name};
-use quorate_raft::codec::{self, Credentials, Endpoint, Service};
+use quorate_raft::codec::{self, Credentials, Endpoint, FrameError, Service};
 
 use crate::output::replicas::{self, FileConnection};
 use crate::protocol::link;
@@ -22,6 +23,8 @@ const CONNECT_MAX: Duration = Duration::from_secs(2);
 pub struct SeedServers {
     addresses: Vec<String>,
     endpoint: Endpoint,
+    /// The servers whose refusal has been logged since the last connection to them.
+    refused_by: Arc<Mutex<BTreeSet<String>>>,
 }
 
 impl SeedServers {
@@ -32,7 +35,19 @@ impl SeedServers {
 
     /// Like [`new`](Self::new), for a worker that may have several keys or be strict.
     pub fn secured(addresses: Vec<String>, endpoint: Endpoint) -> Self {
-        Self { addresses, endpoint }
+        Self { addresses, endpoint, refused_by: Arc::default() }
+    }
+
+    /// Logs a refusal once. A worker with a wrong key would otherwise retry in silence.
+    fn report(&self, address: &str, error: Option<&FrameError>) {
+        let mut refused_by = self.refused_by.lock().unwrap_or_else(PoisonError::into_inner);
+        match error {
+            None => drop(refused_by.remove(address)),
+            Some(FrameError::Refused(reason)) if refused_by.insert(address.to_owned()) => {
+                tracing::warn!(address, reason, "the handshake with a server failed");
+            }
+            Some(_) => {}
+        }
     }
 }
 
@@ -43,9 +58,9 @@ impl Servers for SeedServers {
     }
 
     async fn connect(&self, address: &str) -> io::Result<Link> {
-        let connection = codec::dial(address, &self.endpoint, Service::Worker, CONNECT_MAX)
-            .await
-            .map_err(io::Error::other)?;
+        let connection = codec::dial(address, &self.endpoint, Service::Worker, CONNECT_MAX).await;
+        self.report(address, connection.as_ref().err());
+        let connection = connection.map_err(io::Error::other)?;
         Ok(session_link(connection))
     }
 

@@ -204,6 +204,9 @@ fn capture_of_a_tls_cluster_shows_no_secret_token_or_script() {
     for flags in [String::new(), " --tls".to_owned(), format!(" --tls --cluster-key {other}")] {
         cluster.user.run(&format!("{join}{flags}")).exits(1).prints_stderr("--cluster-key FILE");
     }
+    cluster.spawn("other", &format!("quorate worker --server {}", cluster.relays[0]));
+    let refusal = cluster.wait_for_line("other", "the handshake with a server failed");
+    assert!(refusal.contains("--cluster-key FILE"), "{refusal}");
 }
 
 /// Sets a flag when dropped, so that a failed test also ends its load.

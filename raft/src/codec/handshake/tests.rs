@@ -152,7 +152,9 @@ async fn host(own: Endpoint) -> (String, mpsc::UnboundedReceiver<(Accepted, bool
                 let accepted = accept_plain(stream, &own, FormatVersion::V1, TIMEOUT).await;
                 accepted.map(|(connection, hello)| Accepted::Member(connection, hello))
             };
-            drop(accepted.map(|accepted| sender.send((accepted, is_encrypted))));
+            if let Ok(accepted) = accepted {
+                drop(sender.send((accepted, is_encrypted)));
+            }
         }
     });
     (address, receiver)
