@@ -34,7 +34,9 @@ pub use quorate_wire::header::{
 };
 pub use quorate_wire::request::{WAIT_DEFAULT, WAIT_MAX};
 pub use quorate_wire::worker_credential;
-pub use quorate_wire::{bundle, diff, encoding, error, graph, page, request, time, token, view};
+pub use quorate_wire::{
+    bundle, diff, encoding, error, graph, page, pkce, request, time, token, view,
+};
 pub use server::auth_mode::AuthMode;
 pub use server::context::{STREAMS_MAX, WAITS_MAX};
 pub use server::encryption::{Encrypted, NodeTls};
@@ -44,6 +46,9 @@ pub use server::middleware::scope::ReadCheck;
 pub use server::parameter::{PARAMETERS, Parameter};
 pub use server::request::{BODY_BYTES_MAX, BODY_TIME_MAX};
 pub use server::response::HEADER_BYTES_MAX;
+pub use server::sign_in::{
+    IdentityProvider, ProviderError, SESSION_LIFETIME_DEFAULT, SignInOptions,
+};
 pub use v1::{ROUTES, Route};
 
 #[doc(hidden)]
@@ -59,6 +64,8 @@ use server::response;
 pub struct RouterOptions {
     /// How to reach the other nodes over TLS. Without it, requests to them use plain HTTP.
     pub node_tls: Option<NodeTls>,
+    /// The lifetime of sessions, and the OpenID Connect provider.
+    pub sign_in: SignInOptions,
 }
 
 /// Builds the router for the API and the console. Must be called within a Tokio runtime, because it
@@ -73,7 +80,7 @@ pub fn router_with(
     auth_mode: AuthMode,
     options: RouterOptions,
 ) -> Router {
-    let app = Arc::new(AppState::new(backend, auth_mode, options.node_tls));
+    let app = Arc::new(AppState::new(backend, auth_mode, options.node_tls, options.sign_in));
     let finalize = middleware::from_fn_with_state(Arc::clone(&app), response::finalize);
     let forward = middleware::from_fn_with_state(Arc::clone(&app), forward::forward);
     let api = v1::routes(&app).layer(forward).layer(finalize).with_state(Arc::clone(&app));

@@ -20,7 +20,7 @@ use futures_util::future::LocalBoxFuture;
 
 use commands::admin::{
     api, at, audit, channel, cluster, config, doctor, login, pool, raft_log, recover, secret,
-    serve, setting, snapshot, token, verify, worker,
+    serve, session as login_session, setting, snapshot, token, user, verify, worker,
 };
 use commands::help::{about, complete, demo, usage};
 use commands::runs::{
@@ -151,6 +151,12 @@ enum Verb {
     /// Create, list and revoke API tokens
     #[command(subcommand)]
     Token(token::TokenVerb),
+    /// Manage local users
+    #[command(subcommand)]
+    User(user::UserVerb),
+    /// List and revoke the sessions of logged-in users
+    #[command(subcommand)]
+    Session(login_session::SessionVerb),
     /// List audit records
     Audit(audit::AuditArgs),
     /// Manage notification channels (email, chat, webhook)
@@ -185,6 +191,10 @@ enum Verb {
     Config(config::ConfigVerb),
     /// Log in to a cluster and save the token in a context
     Login(login::LoginArgs),
+    /// End the session of a context and remove its token
+    Logout(login_session::LogoutArgs),
+    /// Show your identity and permissions
+    Whoami(output::OutputArgs),
     /// Print the client and server versions
     Version(about::VersionArgs),
     /// Print a shell completion script
@@ -228,6 +238,7 @@ fn without_hidden(mut error: clap::Error) -> clap::Error {
     error
 }
 
+#[expect(clippy::too_many_lines, reason = "one line per command")]
 fn dispatch(global: &Global, verb: Verb) -> anyhow::Result<Exit> {
     match verb {
         // Runs without tokio, to keep it single-threaded and small.
@@ -283,6 +294,10 @@ fn dispatch(global: &Global, verb: Verb) -> anyhow::Result<Exit> {
         Verb::Environment(verb) => block_on(setting::environment(global, verb)),
         Verb::Secret(verb) => secret::secret(global, verb),
         Verb::Token(verb) => block_on(token::token(global, verb)),
+        Verb::User(verb) => block_on(user::user(global, verb)),
+        Verb::Session(verb) => block_on(login_session::session(global, verb)),
+        Verb::Logout(args) => block_on(login_session::logout(global, args)),
+        Verb::Whoami(args) => block_on(login_session::whoami(global, args)),
         Verb::Audit(args) => block_on(audit::audit(global, args)),
         Verb::Channel(verb) => block_on(channel::channel(global, verb)),
         Verb::Cluster(verb) => block_on(cluster::cluster(global, verb)),

@@ -51,6 +51,11 @@ impl Default for TlsOptions {
 }
 
 impl TlsOptions {
+    /// Trusts the certificates in the file `ca`, or the system's if there is none.
+    pub(crate) fn with_ca(ca: Option<String>) -> Self {
+        Self { ca, ..Self::default() }
+    }
+
     /// Builds the TLS client configuration.
     ///
     /// # Errors

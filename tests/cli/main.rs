@@ -13,7 +13,9 @@ mod encryption;
 mod examples;
 mod files;
 mod https;
+mod hostile;
 mod interface;
+mod isolation;
 mod limits;
 #[path = "../api/mask.rs"]
 mod mask;
@@ -27,6 +29,7 @@ mod settings;
 mod teams;
 mod transcript;
 mod user;
+mod users;
 mod workers;
 mod workflows;
 

@@ -6,6 +6,7 @@
 
 mod browser;
 mod buttons;
+mod sign_in;
 #[allow(dead_code, reason = "these tests use only part of the module")]
 #[path = "../cli/user.rs"]
 mod user;

@@ -58,13 +58,14 @@ const PLACES: [&[NavItem]; 2] = [
         place("/channels", "Alerts", "channels", 'l'),
         place("/cluster", "Cluster", "cluster", 'c'),
         place("/docs", "API docs", "api", 'd'),
+        admin_place("/users", "Users", "users", 'e'),
         admin_place("/tokens", "Tokens", "tokens", 't'),
         admin_place("/audit", "Audit", "audit", 'u'),
     ],
 ];
 
 /// Cookie lifetime in seconds: one year.
-const COOKIE_MAX_AGE: u32 = 365 * 24 * 3_600;
+const COOKIE_MAX_AGE: u64 = 365 * 24 * 3_600;
 
 /// The context of a page request.
 #[derive(Clone, Debug)]
@@ -81,6 +82,8 @@ pub(crate) struct PageContext {
     pub(crate) theme: Option<&'static str>,
     /// The name that the user last entered in a form.
     pub(crate) by: String,
+    /// The scheme of links to other nodes.
+    pub(crate) scheme: &'static str,
     pub(crate) path: String,
     pairs: Vec<(String, String)>,
 }
@@ -105,8 +108,11 @@ impl PageContext {
             console: Console { api, ..console.clone() },
             now: Time(now()),
             theme: ["light", "dark"].into_iter().find(|known| theme.as_deref() == Some(known)),
-            by: cookie(headers, "by").unwrap_or_else(|| me.name.clone()),
+            by: cookie(headers, "by")
+                .filter(|_| me.session.is_none())
+                .unwrap_or_else(|| me.name.clone()),
             me,
+            scheme: console.app.nodes.scheme(&parts.extensions),
             path: uri.path().to_owned(),
             pairs: form_urlencoded::parse(query.as_bytes()).into_owned().collect(),
         })
@@ -199,8 +205,12 @@ impl PageContext {
 
 /// Sets a cookie. An empty value deletes it.
 pub(crate) fn set_cookie(response: &mut Response, name: &str, value: &str) {
+    set_cookie_for(response, name, value, if value.is_empty() { 0 } else { COOKIE_MAX_AGE });
+}
+
+/// Sets a cookie with a lifetime.
+pub(crate) fn set_cookie_for(response: &mut Response, name: &str, value: &str, seconds: u64) {
     let pair = form_urlencoded::Serializer::new(String::new()).append_pair(name, value).finish();
-    let seconds = if value.is_empty() { 0 } else { COOKIE_MAX_AGE };
     let cookie = format!("{pair}; Path=/; Max-Age={seconds}; HttpOnly; SameSite=Lax");
     if let Ok(cookie) = cookie.parse() {
         response.headers_mut().append(header::SET_COOKIE, cookie);

@@ -1,21 +1,25 @@
 //! Sign-in and sign-out. Every page shows the sign-in form to a user who is not signed in.
 //!
-//! The browser stores the token itself in an `HttpOnly` cookie. The server therefore keeps no login
-//! state, and a login works on every node for as long as the token is valid.
+//! The browser stores the token of a session, or an API token, in an `HttpOnly` cookie. Both are
+//! in the replicated state, so a sign-in works on every node.
 
 use askama::Template;
-use axum::extract::State;
-use axum::http::StatusCode;
+use axum::extract::{Request, State};
 use axum::http::request::Parts;
+use axum::http::{HeaderValue, Method, StatusCode, header};
+use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
-use quorate_wire::error::Problem;
-use quorate_wire::view::CallerView;
+use quorate_wire::encoding::percent_encode;
+use quorate_wire::error::{Code, Problem};
+use quorate_wire::view::{CallerView, NewSession};
+use serde_json::{Value, json};
 
 use super::Console;
-use super::api::PageError;
-use super::context::set_cookie;
+use super::api::{Api, PageError};
+use super::context::{set_cookie, set_cookie_for};
 use super::form::{Form, back_to};
 use super::render::{PageResult, render};
+use crate::server::encryption::Encrypted;
 use crate::server::middleware::auth::COOKIE;
 use crate::server::middleware::csrf::cookie;
 
@@ -24,41 +28,108 @@ use crate::server::middleware::csrf::cookie;
 struct LoginPage<'a> {
     /// The page to return to after sign-in.
     back: &'a str,
-    /// Why the user's token was rejected. Empty if there was no token.
+    /// Why the last attempt failed. Empty if there was none.
     fault: &'a str,
+    /// Whether the cluster has local users.
+    has_users: bool,
+    /// The link that starts a sign-in through the provider.
+    oidc_url: Option<String>,
 }
 
-impl LoginPage<'_> {
-    fn respond(&self) -> PageResult {
-        Ok((StatusCode::UNAUTHORIZED, render(self)?).into_response())
-    }
+/// Renders the sign-in form.
+pub(crate) fn show_form(console: &Console, back: &str, fault: &str) -> PageResult {
+    let has_users = console.app.with_state(|state| !state.users().is_empty());
+    let oidc_url = console.app.sign_in.oidc_url();
+    let oidc_url = oidc_url.map(|url| format!("{url}?back={}", percent_encode(back)));
+    let page = LoginPage { back, fault, has_users, oidc_url };
+    Ok((StatusCode::UNAUTHORIZED, render(&page)?).into_response())
 }
 
 /// Renders the sign-in form in place of the requested page.
-pub(crate) fn prompt(parts: &Parts, why: &Problem) -> PageResult {
+pub(crate) fn prompt(console: &Console, parts: &Parts, why: &Problem) -> PageResult {
     let has_token = cookie(&parts.headers, COOKIE).is_some();
     let back = if parts.method.is_safe() { parts.uri.path_and_query() } else { None };
     let back = back.map_or("/", |path| path.as_str());
-    LoginPage { back, fault: if has_token { &why.detail } else { "" } }.respond()
+    let mut response = show_form(console, back, if has_token { &why.detail } else { "" })?;
+    // Otherwise each further request with the dead token would count as a failed attempt.
+    if has_token && why.code == Code::Unauthorized.text() {
+        set_cookie(&mut response, COOKIE, "");
+    }
+    Ok(response)
 }
 
-/// `POST /sign-in`.
-pub(crate) async fn sign_in(State(console): State<Console>, form: Form) -> PageResult {
-    let (token, back) = (form.one("token").trim(), form.one("back"));
-    let api = console.api.with_token(Some(token));
+/// `POST /sign-in`: signs in with a user name and password, or with an API token.
+pub(crate) async fn sign_in(
+    State(console): State<Console>,
+    parts: Parts,
+    form: Form,
+) -> PageResult {
+    let (user, token, back) = (form.one("user").trim(), form.one("token").trim(), form.one("back"));
+    if !user.is_empty() {
+        let login = json!({"user": user, "password": form.one("password")});
+        return open_session(&console, &parts, &login, back).await;
+    }
+    let api = console.api.on_behalf_of(&parts).with_token(Some(token));
     match api.get::<CallerView>("/v1/auth/me", &[]).await {
         Ok(_) => {
             let mut response = back_to(back);
             set_cookie(&mut response, COOKIE, token);
             Ok(response)
         }
-        Err(PageError(why)) => LoginPage { back, fault: &why.detail }.respond(),
+        Err(PageError(why)) => show_form(&console, back, &why.detail),
     }
 }
 
-/// `POST /sign-out`.
-pub(crate) async fn sign_out() -> Response {
-    let mut response = back_to("/");
+/// Creates a session and redirects to `back`, or shows the form with the error.
+pub(crate) async fn open_session(
+    console: &Console,
+    parts: &Parts,
+    login: &Value,
+    back: &str,
+) -> PageResult {
+    let api = console.api.on_behalf_of(parts);
+    match api.send::<NewSession>(Method::POST, "/v1/sessions", &[], login).await {
+        Ok(session) => {
+            let mut response = back_to(back);
+            let seconds = console.app.sign_in.session_lifetime.as_secs().max(1);
+            set_cookie_for(&mut response, COOKIE, &session.token.0, seconds);
+            Ok(response)
+        }
+        Err(PageError(why)) => show_form(console, back, &why.detail),
+    }
+}
+
+/// `POST /sign-out`: ends the session, and removes the cookie even if that fails.
+pub(crate) async fn sign_out(State(console): State<Console>, parts: Parts) -> Response {
+    let mut response = match end_session(&console.api.on_behalf_of(&parts)).await {
+        Err(PageError(why)) if why.code != Code::Unauthorized.text() => {
+            let fault = format!("signed out, but the session was not revoked: {}", why.detail);
+            show_form(&console, "/", &fault).into_response()
+        }
+        Ok(()) | Err(_) => back_to("/"),
+    };
     set_cookie(&mut response, COOKIE, "");
+    response
+}
+
+async fn end_session(api: &Api) -> Result<(), PageError> {
+    let me: CallerView = api.get("/v1/auth/me", &[]).await?;
+    let Some(id) = me.session else { return Ok(()) };
+    api.send(Method::DELETE, &format!("/v1/sessions/{id}"), &[], &Value::Null).await
+}
+
+/// Middleware that marks every cookie as `Secure` if the browser uses HTTPS, either to this node
+/// or to a proxy in front of it. A false proxy header only makes its sender's cookies stricter.
+pub(crate) async fn secure_cookies(request: Request, next: Next) -> Response {
+    let proxied = request.headers().get("x-forwarded-proto");
+    let is_secure = request.extensions().get::<Encrypted>().is_some()
+        || proxied.is_some_and(|scheme| scheme.as_bytes().starts_with(b"https"));
+    let mut response = next.run(request).await;
+    let headers = response.headers_mut().iter_mut();
+    for (_, cookie) in headers.filter(|(name, _)| is_secure && *name == header::SET_COOKIE) {
+        if let Ok(secure) = HeaderValue::from_bytes(&[cookie.as_bytes(), b"; Secure"].concat()) {
+            *cookie = secure;
+        }
+    }
     response
 }

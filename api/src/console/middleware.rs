@@ -23,7 +23,7 @@ const POLICY: &str = "default-src 'self'; object-src 'none'; base-uri 'none'; \
                       form-action 'self'; frame-ancestors 'none'; connect-src 'self'";
 
 /// List pages whose items have no page of their own.
-const LISTS: [&str; 4] = ["/backfills", "/channels", "/settings", "/tokens"];
+const LISTS: [&str; 5] = ["/backfills", "/channels", "/settings", "/tokens", "/users"];
 
 /// Default headers of every response. `no-store` keeps the Back button from showing pages after
 /// sign-out. Cacheable responses, such as scripts, set their own `Cache-Control`.
@@ -43,11 +43,11 @@ fn is_page(response: &Response) -> bool {
 
 /// Returns the policy for such a page. It may also connect to the other nodes, so that it can fail
 /// over when this node is down.
-fn policy(members: &[Member]) -> HeaderValue {
+fn policy(scheme: &str, members: &[Member]) -> HeaderValue {
     let is_plain = |c: u8| c.is_ascii_alphanumeric() || b"-.:[]".contains(&c);
     let addresses = members.iter().map(|member| &member.address);
     let plain = addresses.filter(|address| address.bytes().all(is_plain));
-    let nodes: String = plain.map(|address| format!(" http://{address}")).collect();
+    let nodes: String = plain.map(|address| format!(" {scheme}://{address}")).collect();
     let policy = HeaderValue::try_from(format!("{POLICY}{nodes}"));
     policy.unwrap_or(HeaderValue::from_static(POLICY))
 }
@@ -119,9 +119,11 @@ async fn error_page(console: &Console, parts: &Parts, PageError(problem): &PageE
         Ok(context) => render_problem(&context, problem),
         // Without a leader, a token that this node does not know cannot be verified.
         Err(PageError(why))
-            if [Code::Unauthorized, Code::NoLeader].iter().any(|code| why.code == code.text()) =>
+            if [Code::Unauthorized, Code::TooManyFailures, Code::NoLeader]
+                .iter()
+                .any(|code| why.code == code.text()) =>
         {
-            login::prompt(parts, &why).into_response()
+            login::prompt(console, parts, &why).into_response()
         }
         Err(PageError(error)) => (StatusCode::INTERNAL_SERVER_ERROR, error.detail).into_response(),
     }
@@ -130,7 +132,8 @@ async fn error_page(console: &Console, parts: &Parts, PageError(problem): &PageE
 /// Omits the fragments that the browser already has, and adds the security headers.
 async fn finish(console: &Console, parts: &Parts, mut response: Response) -> Response {
     if is_page(&response) {
-        let policy = || policy(&console.app.backend.cluster().members);
+        let scheme = console.app.nodes.scheme(&parts.extensions);
+        let policy = || policy(scheme, &console.app.backend.cluster().members);
         response.headers_mut().entry(header::CONTENT_SECURITY_POLICY).or_insert_with(policy);
         if let Some(known) = parts.headers.get(DRAWN) {
             response = console.fragments.omit_unchanged(known, response).await;

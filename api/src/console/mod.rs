@@ -19,6 +19,7 @@ mod fragment;
 mod live_reload;
 mod login;
 mod middleware;
+mod oidc;
 mod pages;
 mod render;
 mod widgets;
@@ -27,8 +28,9 @@ mod worker_names;
 use std::sync::Arc;
 
 use axum::Router;
-use axum::middleware::from_fn_with_state;
+use axum::middleware::{from_fn, from_fn_with_state};
 use axum::routing::{get, post};
+use quorate_wire::pkce;
 
 use crate::server::context::AppState;
 use crate::server::middleware::compression;
@@ -36,7 +38,7 @@ use api::Api;
 use fragment::FragmentCache;
 use pages::{
     approval, audit, backfill, channel, cluster, docs, editor, files, home, log, pool, run, runs,
-    schedule, setting, start, task, token, trend, version, worker, workflow,
+    schedule, setting, start, task, token, trend, user, version, worker, workflow,
 };
 use widgets::picture::LayoutCache;
 
@@ -44,7 +46,8 @@ use widgets::picture::LayoutCache;
 #[derive(Clone, Debug)]
 pub(crate) struct Console {
     api: Api,
-    /// Bypasses the API. It is for live reload, which reveals only that something changed.
+    /// Bypasses the API. It is for sign-in, and for live reload, which reveals only
+    /// that something changed.
     app: Arc<AppState>,
     pictures: Arc<LayoutCache>,
     fragments: Arc<FragmentCache>,
@@ -98,12 +101,20 @@ pub(crate) fn router(api: Router, app: Arc<AppState>) -> Router {
         .route("/settings/{kind}/delete", post(setting::delete))
         .route("/tokens", get(token::list).post(token::create))
         .route("/tokens/{name}/revoke", post(token::revoke))
+        .route("/users", get(user::list).post(user::create))
+        .route("/users/{name}/update", post(user::update))
+        .route("/users/{name}/password", post(user::reset))
+        .route("/users/{name}/delete", post(user::delete))
+        .route("/account", get(user::account).post(user::set_password))
+        .route("/account/revoke", post(user::revoke))
         .route("/audit", get(audit::page))
         .route("/cluster", get(cluster::page))
         .route("/cluster/{act}", post(actions::send))
         .route("/docs", get(docs::page))
         .route("/docs/{name}", get(docs::file))
         .route("/sign-in", post(login::sign_in))
+        .route(pkce::START_PATH, get(oidc::start))
+        .route(pkce::CALLBACK_PATH, get(oidc::callback))
         .route("/sign-out", post(login::sign_out))
         .route("/theme", post(context::set_theme))
         .route("/bell", get(live_reload::subscribe))
@@ -112,4 +123,5 @@ pub(crate) fn router(api: Router, app: Arc<AppState>) -> Router {
         .layer(finalize)
         .with_state(console)
         .fallback_service(Router::new().fallback_service(api).layer(not_found_page))
+        .layer(from_fn(login::secure_cookies))
 }

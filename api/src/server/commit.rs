@@ -67,7 +67,8 @@ impl WriteRequest {
     async fn propose(&self, command: Result<Command, ApiError>) -> Result<Applied, ApiError> {
         let (backend, caller) = (&self.context.app.backend, &self.context.caller);
         match command {
-            Ok(command) => {
+            Ok(mut command) => {
+                caller.attribute(&mut command);
                 caller.check_scope(&self.context.app, &command).await?;
                 let asker = Some(caller.asker.clone());
                 let request = Request { key: self.key.clone(), asker, command };

@@ -13,7 +13,9 @@ use super::error::ApiError;
 use super::feed::Feed;
 use super::inflight::Inflight;
 use super::middleware::throttle::Throttle;
+use super::password::Hasher;
 use super::refusals::Refusals;
+use super::sign_in::SignInOptions;
 use crate::backend::{Backend, read_state};
 
 /// Maximum open log and event streams per node. Each costs a connection and a few buffers.
@@ -32,6 +34,8 @@ pub(crate) struct AppState {
     pub(crate) feed: Feed,
     /// The authentication mode.
     pub(crate) auth_mode: AuthMode,
+    pub(crate) sign_in: SignInOptions,
+    pub(crate) hasher: Hasher,
     /// Allows one proposal at a time to record a token's last use.
     pub(crate) token_use: Arc<Semaphore>,
     /// Rate limits for failed authentication.
@@ -70,6 +74,7 @@ impl AppState {
         backend: Arc<dyn Backend>,
         auth_mode: AuthMode,
         node_tls: Option<NodeTls>,
+        sign_in: SignInOptions,
     ) -> Self {
         let feed = Feed::follow(&backend);
         let (streams, waits) = (Semaphore::new(STREAMS_MAX), Semaphore::new(WAITS_MAX));
@@ -80,6 +85,8 @@ impl AppState {
             backend: SharedBackend(backend),
             feed,
             auth_mode,
+            sign_in,
+            hasher: Hasher::default(),
             token_use,
             throttle: Throttle::default(),
             refusals: Refusals::default(),

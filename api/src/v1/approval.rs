@@ -11,6 +11,7 @@ use quorate_wire::view::Accepted;
 use serde_json::{Map, Value};
 
 use super::document::refused;
+use super::safeguard::Safeguard;
 use super::{run, task};
 use crate::server::error::ApiError;
 use crate::server::middleware::auth::Caller;
@@ -47,6 +48,10 @@ async fn answer(
             return Err(ApiError::new(Code::Conflict, detail).of_run(id));
         };
         check_approver(&approval, &write.context.caller)?;
+        // The author trusts the approvers that the file names, but not every operator.
+        if approval.approvers.is_empty() && inputs.as_ref().is_some_and(|all| !all.is_empty()) {
+            Safeguard::of(&write.context).check_outputs(task)?;
+        }
         let outputs = inputs.map(|inputs| form(approval, inputs)).transpose()?;
         Ok(Command::DecideTask(DecideTask { task, verdict, only_held: true, outputs, by, comment }))
     });
@@ -59,11 +64,7 @@ async fn answer(
 /// token. When authentication is off, every caller is an admin.
 pub(super) fn check_approver(approval: &Approval, caller: &Caller) -> Result<(), ApiError> {
     let (who, approvers) = (&caller.asker.who, &approval.approvers);
-    let matches_caller = |one: &String| match one.strip_prefix("group:") {
-        Some(group) => who.strip_prefix(group).is_some_and(|rest| rest.starts_with('-')),
-        None => one == who,
-    };
-    if approvers.is_empty() || caller.role == Role::Admin || approvers.iter().any(matches_caller) {
+    if approvers.is_empty() || caller.role == Role::Admin || caller.is_listed(approvers) {
         return Ok(());
     }
     let detail = format!(

@@ -6,6 +6,7 @@ mod artifact;
 mod audit;
 mod backfill;
 mod bundle;
+mod bypass;
 mod channel;
 mod cluster;
 mod decision;
@@ -24,9 +25,11 @@ mod raft_log;
 mod references;
 mod retry;
 mod run;
+mod safeguard;
 mod schedule;
 mod schema;
 mod search;
+mod session;
 mod setting;
 mod start;
 mod task;
@@ -34,6 +37,7 @@ mod token;
 mod trend;
 mod trigger;
 mod upgrade;
+mod user;
 mod worker;
 mod worker_credential;
 mod workflow;
@@ -55,7 +59,7 @@ use crate::server::middleware::scope::ReadCheck;
 pub(crate) use schema::OPENAPI;
 
 /// No token required. These routes reveal nothing about the cluster (probes and schemas), or
-/// authenticate the request themselves (webhooks).
+/// authenticate the request themselves (webhooks and sign-in).
 const ANYONE: Option<Role> = None;
 const VIEWER: Option<Role> = Some(Role::Viewer);
 const OPERATOR: Option<Role> = Some(Role::Operator);
@@ -254,6 +258,18 @@ routes! {
         get ADMIN token::list => 200 Page<TokenView>,
         post ADMIN token::create(CreateTokenRequest, ReadScope) => 201 NewToken;
     "/v1/tokens/{name}": delete ADMIN token::revoke => 204;
+    "/v1/users":
+        get ADMIN user::list => 200 Page<UserView>,
+        post ADMIN user::create(CreateUserRequest) => 201 UserView;
+    "/v1/users/{name}":
+        patch ADMIN user::update(UpdateUserRequest) => 200 UserView,
+        delete ADMIN user::delete => 204;
+    "/v1/users/{name}/password": put VIEWER [Shared] user::set_password(SetPasswordRequest) => 204;
+    "/v1/sessions":
+        get VIEWER [Shared] session::list => 200 Page<SessionView>,
+        post ANYONE session::create(CreateSessionRequest) => 201 NewSession;
+    "/v1/sessions/{session}": delete VIEWER [Shared] session::revoke => 204;
+    "/v1/auth/methods": get ANYONE session::methods => 200 SignInMethods;
     "/v1/auth/me": get VIEWER [Shared] token::me => 200 CallerView;
     "/v1/audit": get ADMIN audit::list => 200 Page<AuditRecordView>;
     "/v1/search": get VIEWER [Filtered] search::find => 200 Page<HitView>;

@@ -7,7 +7,7 @@ use axum::http::StatusCode;
 use axum::response::IntoResponse;
 use quorate_model::command::{CreateToken, RevokeToken};
 use quorate_model::format::Since;
-use quorate_model::{Command, DurationMs, Name, Token, TokenDigest, UnixMs};
+use quorate_model::{Command, DurationMs, Name, SessionId, Token, TokenDigest, UnixMs};
 use quorate_wire::error::Code;
 use quorate_wire::page::Page;
 use quorate_wire::request::{CreateTokenRequest, ReadScope};
@@ -97,6 +97,9 @@ pub(super) async fn revoke(Path(name): Path<Name>, write: WriteRequest) -> ApiRe
 /// `GET /v1/auth/me`: get the identity and role of the caller.
 pub(super) async fn me(context: RequestContext) -> ApiResult {
     context.query(&[])?;
-    let Caller { asker, role, workflows, readable } = context.caller;
-    Ok(Json(CallerView { name: asker.who, role, workflows, readable }).into_response())
+    let Caller { asker, role, workflows, readable, session } = context.caller;
+    let groups = session.as_ref().map(|session| session.grant.groups.clone()).unwrap_or_default();
+    let session = session.map(|session| SessionId::of(session.digest).to_string());
+    Ok(Json(CallerView { name: asker.who, role, workflows, readable, groups, session })
+        .into_response())
 }

@@ -10,14 +10,15 @@ use axum::http::{HeaderValue, Method, StatusCode, header};
 use axum::middleware::map_request;
 use quorate_api::{AuthMode, ROUTES, Route, token};
 use quorate_model::command::CreateToken;
-use quorate_model::{Command, KeyId, Role, TokenDigest, UnixMs};
+use quorate_model::{Command, Grant, KeyId, Role, TokenDigest, UnixMs};
 use serde_json::{Value, json};
 
 use crate::exchange::{Play, Step, route};
 use crate::site::{Answer, ONE, SOON, Site};
 
 /// Values for path parameters that match no existing object.
-const PLACEHOLDERS: [(&str, &str); 10] = [
+const PLACEHOLDERS: [(&str, &str); 11] = [
+    ("{session}", "9999999999999999"),
     ("{bundle}", "9999999999999999999999999999999999999999999999999999999999999999"),
     ("{run}", "019ab000-0000-7000-8000-000000000001"),
     ("{worker}", "9"),
@@ -37,15 +38,15 @@ pub(crate) fn nowhere(path: &str) -> String {
 }
 
 /// The node's own token.
-const OWN: &str = "own";
+pub(crate) const OWN: &str = "own";
 
-fn site() -> Site {
+pub(crate) fn site() -> Site {
     Site::behind(AuthMode::Tokens(TokenDigest::of(OWN)))
 }
 
 impl Site {
     /// Creates a token, optionally restricted to the workflows that match a pattern.
-    fn token(&self, name: &str, role: Role, pattern: Option<&str>) -> String {
+    pub(crate) fn token(&self, name: &str, role: Role, pattern: Option<&str>) -> String {
         let text = token::mint();
         self.bare.commit(Command::CreateToken(CreateToken {
             name: name.parse().unwrap(),
@@ -58,7 +59,13 @@ impl Site {
         text
     }
 
-    async fn with(&self, token: &str, method: Method, path: &str, body: &Value) -> Answer {
+    pub(crate) async fn with(
+        &self,
+        token: &str,
+        method: Method,
+        path: &str,
+        body: &Value,
+    ) -> Answer {
         let bearer = format!("Bearer {token}");
         let headers = [("authorization", bearer.as_str()), ("content-type", "application/json")];
         self.send(method, path, &headers, body.to_string()).await
@@ -68,7 +75,12 @@ impl Site {
 #[tokio::test]
 async fn every_route_enforces_its_role() {
     let site = site();
-    let tokens = Role::ALL.map(|role| (role, site.token(role.text(), role, None)));
+    let mut tokens = Vec::new();
+    for role in Role::ALL {
+        tokens.push((role, site.token(role.text(), role, None)));
+        tokens.push((role, site.user(role.text(), json!({ "role": role })).await));
+        tokens.push((role, site.oidc_session(role.text(), Grant { role, ..Grant::default() })));
+    }
     for &Route { path, method, role: least, .. } in ROUTES {
         let path = nowhere(path);
         let method: Method = method.to_uppercase().parse().unwrap();
@@ -312,7 +324,11 @@ async fn every_write_has_an_audit_record() {
             continue;
         }
         let newest = site.get("/v1/audit?limit=1").await.is(200)["items"][0].take();
-        let who = if request.is_signed { "HOOK" } else { "ann" };
+        let who = match route.path {
+            "/v1/sessions" => "user:bob",
+            _ if request.is_signed => "HOOK",
+            _ => "ann",
+        };
         let by_this = newest["index"].as_u64().is_some_and(|index| index > before);
         if by_this && newest["who"] == who && newest["from"] == "192.0.2.7" {
             unaudited.remove(&(route.method, route.path));

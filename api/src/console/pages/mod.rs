@@ -21,6 +21,7 @@ pub(crate) mod start;
 pub(crate) mod task;
 pub(crate) mod token;
 pub(crate) mod trend;
+pub(crate) mod user;
 pub(crate) mod version;
 pub(crate) mod worker;
 pub(crate) mod workflow;

@@ -1,18 +1,25 @@
 //! Authentication, and the role check.
 //!
-//! Every route in `v1` has a minimum role, which a guard checks before the handler runs. A token
-//! may also be restricted to some workflows; see `scope`.
+//! A caller presents an API token or the token of a sign-in session. Every route in `v1` has a
+//! minimum role, which a guard checks before the handler runs. A caller may also be restricted to
+//! some workflows; see `scope`.
 
+use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use axum::body::{Body, HttpBody as _};
 use axum::extract::{ConnectInfo, Request, State};
 use axum::http::header;
 use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
 use axum::routing::MethodRouter;
+use futures_util::StreamExt as _;
 use quorate_model::command::NoteTokenUse;
-use quorate_model::{Actor, Command, DurationMs, Name, Role, Token, TokenDigest, WorkflowPattern};
+use quorate_model::{
+    Actor, Command, DurationMs, Grant, LoginSession, Name, Role, Token, TokenDigest,
+    WorkflowPattern,
+};
 use quorate_wire::error::Code;
 use quorate_wire::time::now;
 use quorate_wire::token;
@@ -42,6 +49,30 @@ pub(crate) struct Caller {
     pub(crate) workflows: Vec<WorkflowPattern>,
     /// If not empty, the caller may read only these workflows and those in `workflows`.
     pub(crate) readable: Vec<WorkflowPattern>,
+    /// The session of a signed-in user. `None` for an API token.
+    pub(crate) session: Option<Arc<LoginSession>>,
+}
+
+/// What a token stands for.
+enum Credential {
+    Token(Name, Token),
+    Session(Arc<LoginSession>),
+}
+
+impl Credential {
+    fn find(state: &quorate_model::State, digest: TokenDigest) -> Option<Self> {
+        if let Some(session) = state.login_session(digest) {
+            return Some(Self::Session(Arc::clone(session)));
+        }
+        state.token(digest).map(|(name, token)| Self::Token(name.clone(), token.clone()))
+    }
+
+    fn has_expired(&self) -> bool {
+        match self {
+            Self::Token(_, token) => token.has_expired(now()),
+            Self::Session(session) => session.has_expired(now()),
+        }
+    }
 }
 
 /// A guard's state: the shared state, the route's minimum role (`None` for a public route), and
@@ -66,6 +97,7 @@ async fn authorize(
 ) -> Result<Response, ApiError> {
     // Copy these before awaiting: the body is not `Sync`, so the request cannot stay borrowed.
     let (text, from) = (bearer_token(&request), address(&request));
+    let digest = text.as_deref().filter(|_| role.is_some()).map(TokenDigest::of);
     let caller = match role {
         Some(_) => Caller::of(&app, text, from).await?,
         None => Caller { asker: Actor { who: String::new(), from }, ..Caller::default() },
@@ -84,7 +116,27 @@ async fn authorize(
     };
     // Names the caller in the record of a refusal.
     response.extensions_mut().insert(asker);
-    Ok(response)
+    Ok(match (app.auth_mode, digest) {
+        (AuthMode::Tokens(own), Some(digest)) if digest != own => {
+            response.map(|body| while_valid(app, digest, body))
+        }
+        _ => response,
+    })
+}
+
+/// Aborts a streamed body once its token has expired or was revoked. Otherwise a client could
+/// follow events and logs for as long as it keeps the connection open.
+fn while_valid(app: Arc<AppState>, digest: TokenDigest, body: Body) -> Body {
+    if body.size_hint().exact().is_some() {
+        return body;
+    }
+    Body::from_stream(body.into_data_stream().map(move |chunk| {
+        let found = app.with_state(|state| Credential::find(state, digest));
+        if found.is_none_or(|credential| credential.has_expired()) {
+            return Err(io::Error::other("the token has expired or was revoked"));
+        }
+        chunk.map_err(io::Error::other)
+    }))
 }
 
 impl Caller {
@@ -111,25 +163,37 @@ impl Caller {
             let detail = "the token is malformed or incomplete; copy it again";
             return Err(reject(detail.to_owned()));
         }
-        let (name, token) = find(app, &from, digest).await?;
-        if token.has_expired(now()) {
-            let detail = format!("token {name} has expired; ask an admin to create a new one");
-            return Err(reject(detail));
+        let found = find(app, &from, digest).await?;
+        let has_expired = found.has_expired();
+        match found {
+            Credential::Token(name, _) if has_expired => {
+                Err(reject(format!("token {name} has expired; ask an admin to create a new one")))
+            }
+            Credential::Session(_) if has_expired => {
+                Err(reject("the session has expired; sign in again".to_owned()))
+            }
+            Credential::Token(name, token) => {
+                record_use(app, &name, &token);
+                let Token { role, workflows, readable, .. } = token;
+                let asker = Actor { who: name.to_string(), from };
+                Ok(Self { asker, role, workflows, readable: readable.0, session: None })
+            }
+            Credential::Session(session) => {
+                let Grant { role, workflows, readable, groups: _ } = &session.grant;
+                let (role, workflows, readable) = (*role, workflows.clone(), readable.clone());
+                let asker = Actor { who: session.identity.to_string(), from };
+                Ok(Self { asker, role, workflows, readable, session: Some(session) })
+            }
         }
-        record_use(app, &name, &token);
-        let asker = Actor { who: name.to_string(), from };
-        Ok(Self { asker, role: token.role, workflows: token.workflows, readable: token.readable.0 })
     }
 
     fn with(self, role: Role) -> Result<Self, ApiError> {
         if self.role >= role {
             return Ok(self);
         }
-        let Self { asker, role: given, .. } = self;
-        let detail = format!(
-            "this request requires the {role} role, but token {} has the {given} role",
-            asker.who
-        );
+        let (who, given) = (self.describe(), self.role);
+        let detail =
+            format!("this request requires the {role} role, but {who} has the {given} role");
         Err(ApiError::new(Code::Forbidden, detail))
     }
 }
@@ -155,14 +219,12 @@ fn bearer_token(request: &Request) -> Option<String> {
     }
 }
 
-/// Looks up a token by digest.
-async fn find(app: &AppState, from: &str, digest: TokenDigest) -> Result<(Name, Token), ApiError> {
-    let lookup = |state: &quorate_model::State| {
-        let (name, token) = state.token(digest)?;
-        Some((name.clone(), token.clone()))
-    };
+/// Looks up an API token or a session by digest.
+async fn find(app: &AppState, from: &str, digest: TokenDigest) -> Result<Credential, ApiError> {
+    let lookup = |state: &quorate_model::State| Credential::find(state, digest);
     throttle::find(app, from, digest, lookup).await?.ok_or_else(|| {
-        let detail = "unknown token; it was revoked or belongs to another cluster";
+        let detail = "unknown token or session; it was revoked, has expired or belongs to another \
+                      cluster";
         ApiError::new(Code::Unauthorized, detail)
     })
 }

@@ -28,6 +28,9 @@ use crate::server::request::Path;
 /// How many of the latest audit records are searched for the caller's upload of a bundle.
 const UPLOAD_RECORDS_MAX: usize = 2_000;
 
+/// The variable that makes the cluster refuse workflows that paste values into scripts.
+pub(crate) const REFUSE_SCRIPT_INJECTION: &str = "quorate_refuse_script_injection";
+
 /// How a route treats a caller who may read only some workflows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReadCheck {
@@ -172,9 +175,8 @@ impl Caller {
     ) -> ApiError {
         let mut patterns: Vec<String> = patterns.into_iter().map(ToString::to_string).collect();
         patterns.dedup();
-        let (who, patterns) = (&self.asker.who, patterns.join(", "));
-        let detail =
-            format!("token {who} may {verb} only workflows matching {patterns}, not {subject}");
+        let (who, patterns) = (self.describe(), patterns.join(", "));
+        let detail = format!("{who} may {verb} only workflows matching {patterns}, not {subject}");
         ApiError::new(Code::Forbidden, detail)
     }
 
@@ -260,8 +262,8 @@ impl Caller {
         app: &AppState,
         command: &Command,
     ) -> Result<(), ApiError> {
-        if self.role < Role::Admin && changes_upgrade_hold(command) {
-            let detail = format!("only an admin may change the variable {UPGRADE_HOLD}");
+        if let Some(name) = admin_variable(command).filter(|_| self.role < Role::Admin) {
+            let detail = format!("only an admin may change the variable {name}");
             return Err(ApiError::new(Code::Forbidden, detail));
         }
         self.check_changes(app, command).await?;
@@ -276,7 +278,10 @@ impl Caller {
     async fn check_changes(&self, app: &AppState, command: &Command) -> Result<(), ApiError> {
         let patterns = self.write_patterns();
         // A bundle belongs to no workflow, and has no effect until a version uses it.
-        if patterns.is_empty() || matches!(command, Command::PutBundle(_)) {
+        let is_bundle = matches!(command, Command::PutBundle(_));
+        // The handlers limit these to the caller's own account.
+        let is_own = matches!(command, Command::SetPassword(_) | Command::RevokeSession(_));
+        if patterns.is_empty() || is_bundle || is_own {
             return Ok(());
         }
         // The target run may not have been applied on this node yet.
@@ -351,16 +356,18 @@ impl Caller {
     }
 }
 
-/// Removing the hold lets the cluster version rise, which cannot be undone.
-fn changes_upgrade_hold(command: &Command) -> bool {
+/// Returns the variable that a command changes, if only admins may change it. Removing the upgrade
+/// hold lets the cluster version rise, which cannot be undone.
+fn admin_variable(command: &Command) -> Option<&'static str> {
     let (kind, name) = if let Command::PutSetting(put) = command {
         (put.value.kind(), &put.name)
     } else if let Command::DeleteSetting(delete) = command {
         (delete.kind, &delete.name)
     } else {
-        return false;
+        return None;
     };
-    kind == SettingKind::Variable && name.as_str() == UPGRADE_HOLD
+    let found = [UPGRADE_HOLD, REFUSE_SCRIPT_INJECTION].into_iter().find(|it| *it == name.as_str());
+    found.filter(|_| kind == SettingKind::Variable)
 }
 
 /// Lists the objects that a command changes, each with its workflow.

@@ -59,7 +59,7 @@ fn path_type(name: &str) -> &'static str {
         "attempt" => "AttemptSelector",
         "backfill" | "member" | "worker" => "u64",
         "bundle" => "BundleId",
-        "instant" | "path" | "schedule" | "task" => "String",
+        "instant" | "path" | "schedule" | "session" | "task" => "String",
         "name" | "trigger" => "Name",
         "run" => "RunId",
         "version" => "u32",
@@ -275,7 +275,7 @@ fn failures(route: &Route) -> BTreeSet<u16> {
     if route.method != "get" {
         all.extend([408, 409, 413, 415, 422]);
         all.extend(is_versioned(route).then_some(412));
-        all.extend(route.path.ends_with("/test").then_some(502));
+        all.extend((route.path.ends_with("/test") || route.path == "/v1/sessions").then_some(502));
     }
     all
 }

@@ -35,7 +35,11 @@ fn generate(generator: &mut SchemaGenerator, name: &str) -> Schema {
         request::ReadScope, request::SecretScope,
         request::TaskActionRequest, request::TaskOutputs, request::TransferLeadershipRequest,
         request::UpdateRunRequest, request::UpdateWorkflowRequest, request::VersionSelector,
+        request::CreateUserRequest, request::UpdateUserRequest, request::SetPasswordRequest,
+        request::CreateSessionRequest,
 
+        view::UserView, view::NewSession, view::SignInMethods, Page<view::UserView>,
+        Page<view::SessionView>,
         view::Accepted, view::AttemptView, view::BackfillAccepted, view::BackfillView,
         view::Calendar, view::CallerView, view::ChannelTested, view::ChannelView, view::ClusterView,
         view::EnvironmentDefinition, view::GraphView, view::JoinedView, view::NewToken,

@@ -15,7 +15,7 @@ pub struct AuditRecordView {
     pub at: Time,
     /// Log index of the action.
     pub index: u64,
-    /// Name of the caller's token. Empty if authentication was off.
+    /// Name of the caller's token, or `user:NAME` or `oidc:NAME`. Empty if authentication was off.
     pub who: String,
     /// IP address of the caller. Empty if unknown.
     pub from: String,

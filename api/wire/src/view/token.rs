@@ -76,7 +76,7 @@ pub struct NewToken {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct CallerView {
-    /// Name of the caller's token. Empty if authentication is off.
+    /// Name of the caller's token, or `user:NAME` or `oidc:NAME`. Empty if authentication is off.
     pub name: String,
     /// Role of the caller.
     #[cfg_attr(feature = "schema", schemars(with = "crate::schema::Role"))]
@@ -89,4 +89,10 @@ pub struct CallerView {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[cfg_attr(feature = "schema", schemars(with = "Vec<String>"))]
     pub readable: Vec<WorkflowPattern>,
+    /// Groups of the signed-in user.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub groups: Vec<String>,
+    /// ID of the caller's session. Absent for an API token.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub session: Option<String>,
 }

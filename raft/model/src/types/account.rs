@@ -22,7 +22,7 @@ pub const SESSIONS_PER_USER_MAX: usize = 20;
 pub const GROUPS_MAX: usize = 100;
 
 /// Maximum length in bytes of a group name, and of a user name from an identity provider.
-pub const CLAIM_BYTES_MAX: usize = 256;
+const CLAIM_BYTES_MAX: usize = 256;
 
 /// The permissions and groups of a user.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]

@@ -1,20 +1,23 @@
-//! `login`: verifies a token with the cluster and saves it in a context.
+//! `login`: starts a session or verifies an API token, and saves the token in a context.
 
-use quorate_api::client::Error;
+use quorate_api::client::{Client, Error};
+use quorate_api::request::{CreateSessionRequest, Password};
 
-use super::secret;
+use super::{login_oidc, secret};
 use crate::cli::render::stdio::eprint_line;
 use crate::cli::session::connect;
-use crate::cli::session::context::{Cluster, Contexts};
+use crate::cli::session::context::Contexts;
 use crate::cli::session::exit::{Exit, Failure};
 use crate::cli::session::options::Global;
+use crate::cli::session::trust;
 
 /// The context name used when none is given.
 const NAME_DEFAULT: &str = "default";
 
 /// Arguments of `quorate login`.
-#[derive(Clone, Debug, clap::Args)]
-#[command(after_help = "Prompts for a token without echoing it, or reads it from standard input.")]
+#[derive(Clone, Debug, Default, clap::Args)]
+#[command(after_help = "Prompts for an API token, or with --user for a password, without echoing \
+                        it, or reads it from standard input.")]
 pub(crate) struct LoginArgs {
     /// Context name [default: the current context, or `default` if URL is given]
     #[arg(id = "cluster", value_name = "NAME")]
@@ -22,10 +25,15 @@ pub(crate) struct LoginArgs {
     /// Server URLs [default: those saved in the context]
     #[arg(value_name = "URL", value_delimiter = ',')]
     nodes: Vec<String>,
+    /// Log in as a local user, with a password
+    #[arg(long, value_name = "NAME", conflicts_with = "oidc")]
+    user: Option<String>,
+    /// Log in with a browser, through the cluster's OpenID Connect provider
+    #[arg(long)]
+    oidc: bool,
 }
 
-/// Prompts for a token, verifies it with the cluster and saves it. The context becomes the current
-/// one.
+/// Obtains a token, verifies it with the cluster and saves it. The context becomes the current one.
 ///
 /// # Errors
 ///
@@ -40,6 +48,7 @@ pub(crate) async fn login(global: &Global, args: LoginArgs) -> anyhow::Result<Ex
             .into());
     }
     let mut contexts = Contexts::read()?;
+    let (user, is_oidc) = (args.user.clone(), args.oidc);
     let (name, nodes) = selected(global, args, &contexts)?;
     let before = contexts.find(&name).ok().cloned().unwrap_or_default();
     if before.has_credential_command() {
@@ -54,17 +63,23 @@ pub(crate) async fn login(global: &Global, args: LoginArgs) -> anyhow::Result<Ex
             Failure::new(Exit::Usage, "context \"default\" already points to another cluster");
         return Err(failure.hint("choose a context name: quorate login NAME URL").into());
     }
-    let asked = Global { address: nodes.clone(), context: None, ..global.clone() };
+    let (asked, cluster) = trust::pin(global, &before, nodes)?;
     // Probe before prompting: the cluster may be unreachable or may not require a token.
-    let token = match connect::client(&asked).await?.me().await {
+    let client = connect::client(&asked).await?;
+    let token = match client.me().await {
         Ok(_) => {
             eprint_line(format_args!("{name} does not require a token"));
             before.stored_token()
         }
         Err(Error::Problem(problem)) if problem.code == "unauthorized" => {
-            let token =
-                secret::prompt_secret(&format!("token for {name}"), &format!("login {name}"))?;
-            let token = Some(token.trim().to_owned());
+            let token = Some(match (user, is_oidc) {
+                (Some(user), _) => with_password(&client, &name, user).await?,
+                (None, true) => {
+                    let login = login_oidc::authorize(&client).await?;
+                    client.create_session(&login).await?.token.0
+                }
+                (None, false) => prompt_token(&client, &name).await?,
+            });
             let asked = Global { token: token.clone(), ..asked };
             let me = connect::client(&asked).await?.me().await?;
             eprint_line(format_args!("logged in to {name} as {} with role {}", me.name, me.role));
@@ -72,7 +87,7 @@ pub(crate) async fn login(global: &Global, args: LoginArgs) -> anyhow::Result<Ex
         }
         Err(error) => return Err(error.into()),
     };
-    contexts.keep(name.clone(), Cluster::at(nodes).with(token));
+    contexts.keep(name.clone(), cluster.with(token));
     contexts.context = Some(name.clone());
     contexts.write()?;
     if connect::selected(&Global::default())?.0.as_ref() != Some(&name) {
@@ -83,13 +98,36 @@ pub(crate) async fn login(global: &Global, args: LoginArgs) -> anyhow::Result<Ex
     Ok(Exit::Done)
 }
 
+/// Starts a session of a local user, and returns its token.
+async fn with_password(client: &Client, context: &str, user: String) -> anyhow::Result<String> {
+    let command = format!("login {context} --user {user}");
+    let password = Password(secret::prompt_secret(&format!("password for {user}"), &command)?);
+    let (user, password) = (Some(user), Some(password));
+    let login = CreateSessionRequest { user, password, ..CreateSessionRequest::default() };
+    Ok(client.create_session(&login).await?.token.0)
+}
+
+/// Prompts for an API token, and names the other ways to log in that the cluster offers.
+async fn prompt_token(client: &Client, context: &str) -> anyhow::Result<String> {
+    // A server of release 0.1.0 has only tokens, and does not know this request.
+    let methods = client.sign_in_methods().await.unwrap_or_default();
+    let flags = [methods.oidc_url.map(|_| "--oidc"), methods.password.then_some("--user NAME")];
+    let flags: Vec<&str> = flags.into_iter().flatten().collect();
+    if !flags.is_empty() {
+        eprint_line(format_args!("to log in without an API token, add {}", flags.join(" or ")));
+    }
+    let token =
+        secret::prompt_secret(&format!("token for {context}"), &format!("login {context}"))?;
+    Ok(token.trim().to_owned())
+}
+
 /// Resolves the context name and the server addresses.
 fn selected(
     global: &Global,
     args: LoginArgs,
     contexts: &Contexts,
 ) -> anyhow::Result<(String, Vec<String>)> {
-    let LoginArgs { mut name, mut nodes } = args;
+    let LoginArgs { mut name, mut nodes, .. } = args;
     // A user with only one cluster may give just a URL and no name.
     nodes.splice(0..0, name.take_if(|name| name.contains("://")));
     if nodes.is_empty() {
@@ -118,7 +156,11 @@ mod tests {
         let contexts: Contexts = toml::from_str("[contexts.lab]\naddress = ['l:1']").unwrap();
         let of = |name: Option<&str>, nodes: &[&str], address: &[&str]| {
             let list = |all: &[&str]| all.iter().map(|&one| one.to_owned()).collect();
-            let args = LoginArgs { name: name.map(str::to_owned), nodes: list(nodes) };
+            let args = LoginArgs {
+                name: name.map(str::to_owned),
+                nodes: list(nodes),
+                ..LoginArgs::default()
+            };
             let global = Global { address: list(address), ..Global::default() };
             selected(&global, args, &contexts)
                 .map(|(name, nodes)| format!("{name} {}", nodes.join(",")))

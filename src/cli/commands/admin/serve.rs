@@ -81,6 +81,9 @@ pub(crate) struct ServerArgs {
     /// Extra host name or IP address for this node's certificate (repeatable)
     #[arg(long = "tls-name", value_name = "NAME", value_delimiter = ',')]
     tls_names: Vec<String>,
+    /// Settings of an OpenID Connect provider, for single sign-on
+    #[arg(long, value_name = "FILE")]
+    oidc: Option<PathBuf>,
     /// Join as a non-voting replica; `quorate cluster promote` makes it a voter
     #[arg(long)]
     learner: bool,
@@ -230,6 +233,8 @@ impl From<ServerArgs> for Overrides {
             secret_keys: args.secret_keys,
             secret_key: None,
             bundle_max_size: None,
+            oidc: args.oidc,
+            session_lifetime: None,
             tokens: args.no_tokens.then_some(false),
             insecure: args.insecure.then_some(true),
             tls: args.tls.then_some(true),

@@ -32,7 +32,10 @@ pub(crate) const GROUPS: [(&str, &[&str]); 9] = [
         "Shared resource commands",
         &["variable", "environment", "secret", "pool", "calendar", "channel"],
     ),
-    ("Access commands", &["login", "config", "token", "audit"]),
+    (
+        "Access commands",
+        &["login", "logout", "whoami", "config", "user", "session", "token", "audit"],
+    ),
     (
         "Cluster commands",
         &[
@@ -54,7 +57,7 @@ pub(crate) const TOPICS: [(&str, &str); 6] = [
 ];
 
 /// Hidden aliases for the spellings that other tools use. They apply at every level.
-const ALIASES: [(&str, &str); 15] = [
+const ALIASES: [(&str, &str); 17] = [
     ("ls", "list"),
     ("rm", "delete"),
     ("rm", "remove"),
@@ -69,6 +72,8 @@ const ALIASES: [(&str, &str); 15] = [
     ("calendar", "calendars"),
     ("channel", "channels"),
     ("token", "tokens"),
+    ("user", "users"),
+    ("session", "sessions"),
     ("retry", "rerun"),
 ];
 

@@ -100,7 +100,7 @@ pub struct Call {
 pub struct Approval {
     /// The message shown to approvers. May be a template.
     pub message: String,
-    /// The intended approvers, as free text. Not enforced, because there are no user accounts.
+    /// The users, groups and tokens that may respond. The API server enforces this.
     pub approvers: Vec<String>,
     /// The typed values that the approver supplies. They become the task's outputs.
     pub inputs: BTreeMap<Name, Param>,

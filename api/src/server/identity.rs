@@ -1,0 +1,63 @@
+//! What a caller's identity means for approvals and for the `by` field of an action.
+//!
+//! A token is known by its name, a local user as `user:NAME`, and a user of the identity provider
+//! as `oidc:NAME`. None of the three can pass for another.
+
+use quorate_model::{Command, Identity, Trigger};
+
+use super::middleware::auth::Caller;
+
+impl Caller {
+    /// Whether the caller is signed in as this person.
+    pub(crate) fn is(&self, identity: &Identity) -> bool {
+        self.session.as_ref().is_some_and(|session| session.identity == *identity)
+    }
+
+    /// Names the caller in a message.
+    pub(crate) fn describe(&self) -> String {
+        let kind = if self.session.is_some() { "" } else { "token " };
+        format!("{kind}{}", self.asker.who)
+    }
+
+    /// Whether `approvers` names the caller or one of its groups. A token has no groups, and is in
+    /// `group:NAME` if its name starts with `NAME-`.
+    pub(crate) fn is_listed(&self, approvers: &[String]) -> bool {
+        let who = &self.asker.who;
+        approvers.iter().any(|one| match (one.strip_prefix("group:"), &self.session) {
+            (Some(group), Some(session)) => session.grant.groups.iter().any(|own| own == group),
+            (Some(group), None) => who.strip_prefix(group).is_some_and(|it| it.starts_with('-')),
+            (None, _) => one == who,
+        })
+    }
+
+    /// Records a signed-in user as the author of an action. A token may act for somebody else and
+    /// keeps its free text, unless that text looks like a verified identity.
+    pub(crate) fn attribute(&self, command: &mut Command) {
+        let Some(by) = by_of(command) else { return };
+        let looks_verified = ["user:", "oidc:"].iter().any(|kind| by.trim().starts_with(kind));
+        if self.session.is_some() || (looks_verified && !self.asker.who.is_empty()) {
+            by.clone_from(&self.asker.who);
+        }
+    }
+}
+
+#[expect(clippy::wildcard_enum_match_arm, reason = "the other commands name no author")]
+fn by_of(command: &mut Command) -> Option<&mut String> {
+    Some(match command {
+        Command::AmendRun(amend) => &mut amend.amendment.by,
+        Command::CancelRun(cancel) => &mut cancel.by,
+        Command::DecideTask(decide) => &mut decide.by,
+        Command::PauseRun(pause) => &mut pause.by,
+        Command::PauseSchedule(pause) => &mut pause.by,
+        Command::PauseWorkflow(pause) => &mut pause.by,
+        Command::ResumeRun(resume) => &mut resume.by,
+        Command::SetEligibility(set) => &mut set.by,
+        Command::StartBackfill(start) => &mut start.word.by,
+        Command::SteerBackfill(steer) => &mut steer.word.by,
+        Command::StartRun(start) => {
+            let start = &mut **start;
+            if let Trigger::Retry { by, .. } = &mut start.trigger { by } else { &mut start.note.by }
+        }
+        _ => return None,
+    })
+}

@@ -1,0 +1,93 @@
+//! The settings for sign-in, and the interface to an OpenID Connect provider.
+
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use quorate_model::Grant;
+use quorate_wire::error::Code;
+use quorate_wire::pkce;
+
+use super::error::ApiError;
+
+/// The default lifetime of a session: a working day.
+pub const SESSION_LIFETIME_DEFAULT: Duration = Duration::from_secs(12 * 3_600);
+
+/// How a node signs people in.
+#[derive(Clone, Debug)]
+pub struct SignInOptions {
+    /// How long a session lasts. Activity does not extend it.
+    pub session_lifetime: Duration,
+    /// The OpenID Connect provider, if there is one.
+    pub provider: Option<Arc<dyn IdentityProvider>>,
+}
+
+impl Default for SignInOptions {
+    fn default() -> Self {
+        Self { session_lifetime: SESSION_LIFETIME_DEFAULT, provider: None }
+    }
+}
+
+impl SignInOptions {
+    /// Returns the provider, or an error if there is none.
+    pub(crate) fn provider(&self) -> Result<&dyn IdentityProvider, ApiError> {
+        let detail = "this node has no OpenID Connect provider; start it with --oidc FILE";
+        self.provider.as_deref().ok_or_else(|| ApiError::new(Code::Conflict, detail))
+    }
+
+    /// Returns the URL that starts a sign-in. It has the host of the callback, so that the browser
+    /// sends its cookie there.
+    pub(crate) fn oidc_url(&self) -> Option<String> {
+        Some(format!("{}{}", self.provider.as_ref()?.console_origin(), pkce::START_PATH))
+    }
+}
+
+/// An OpenID Connect provider that uses the authorization code flow with PKCE.
+#[async_trait]
+pub trait IdentityProvider: fmt::Debug + Send + Sync {
+    /// Returns the origin at which browsers reach the console, such as `https://example.com`.
+    fn console_origin(&self) -> &str;
+
+    /// Returns the URL of the provider's sign-in page.
+    ///
+    /// # Errors
+    ///
+    /// If the provider's metadata cannot be loaded.
+    async fn authorization_url(
+        &self,
+        challenge: &str,
+        state: &str,
+    ) -> Result<String, ProviderError>;
+
+    /// Exchanges an authorization code for the user's name and permissions.
+    ///
+    /// # Errors
+    ///
+    /// See [`ProviderError`].
+    async fn redeem(&self, code: &str, verifier: &str) -> Result<(String, Grant), ProviderError>;
+}
+
+/// A failed sign-in through a provider.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ProviderError {
+    /// The code or the ID token is not valid.
+    #[error("{0}")]
+    Invalid(String),
+    /// The provider knows the user, but the user has no access to this cluster.
+    #[error("{0}")]
+    Denied(String),
+    /// The provider is unreachable or misconfigured.
+    #[error("{0}")]
+    Unavailable(String),
+}
+
+impl From<ProviderError> for ApiError {
+    fn from(error: ProviderError) -> Self {
+        match error {
+            ProviderError::Invalid(detail) => Self::new(Code::Unauthorized, detail),
+            ProviderError::Denied(detail) => Self::new(Code::Forbidden, detail),
+            ProviderError::Unavailable(detail) => Self::new(Code::ProviderFailed, detail),
+        }
+    }
+}

@@ -1,0 +1,146 @@
+//! Sign-in sessions.
+
+use std::ops::Bound;
+
+use axum::Json;
+use axum::http::StatusCode;
+use axum::response::IntoResponse;
+use quorate_model::command::{CreateSession, RevokeSession, VerifiedLogin};
+use quorate_model::{
+    AccountError, Command, LoginSession, Name, Rejection, Role, Salt, SessionId, TokenDigest,
+};
+use quorate_wire::error::Code;
+use quorate_wire::page::Page;
+use quorate_wire::request::{CreateSessionRequest, Password};
+use quorate_wire::time::{Span, Time, now};
+use quorate_wire::token::mint;
+use quorate_wire::view::{NewSession, SessionView, SignInMethods};
+
+use super::user::LIST_PARAMETERS;
+use crate::server::error::ApiError;
+use crate::server::feed::Topic;
+use crate::server::middleware::auth::Caller;
+use crate::server::request::{Path, RequestContext, WriteRequest};
+use crate::server::response::{ApiResult, found};
+
+/// Maximum combined length of an authorization code and its verifier, in bytes.
+const CODE_BYTES_MAX: usize = 8 * 1_024;
+
+/// `GET /v1/auth/methods`: get the ways to sign in.
+pub(super) async fn methods(context: RequestContext) -> ApiResult {
+    context.query(&[])?;
+    let password = context.app.with_state(|state| !state.users().is_empty());
+    Ok(Json(SignInMethods { password, oidc_url: context.app.sign_in.oidc_url() }).into_response())
+}
+
+/// `POST /v1/sessions`: sign in. The session's token is returned only in this response, and works
+/// like an API token until it expires. An idempotency key has no effect.
+pub(super) async fn create(mut write: WriteRequest) -> ApiResult {
+    // The key's hash would cover the password, and a replay could not return the token.
+    write.key = None;
+    let login = authenticate(&write.context, write.read()?).await?;
+    let (token, who) = (mint(), login.identity().to_string());
+    let digest = TokenDigest::of(&token);
+    let expires_at = now().after(Span::from(write.context.app.sign_in.session_lifetime).0);
+    let asker = &mut write.context.caller.asker;
+    asker.who.clone_from(&who);
+    let create = CreateSession { digest, login, from: asker.from.clone(), expires_at };
+    let done = write.commit(Ok(Command::CreateSession(create))).await?;
+    let id = SessionId::of(digest).to_string();
+    let view = NewSession { id, who, token: Password(token), expires_at: Time(expires_at) };
+    Ok(done.on((StatusCode::CREATED, Json(view))))
+}
+
+async fn authenticate(
+    context: &RequestContext,
+    request: CreateSessionRequest,
+) -> Result<VerifiedLogin, ApiError> {
+    let CreateSessionRequest { user, password, code, code_verifier } = request;
+    match (user, password, code, code_verifier) {
+        (Some(user), Some(password), None, None) => {
+            let salt = verify_password(context, &user, password).await?;
+            let verified = user.parse::<Name>().ok().zip(salt);
+            let wrong = || ApiError::new(Code::Unauthorized, "wrong user name or password");
+            verified.map(|(name, salt)| VerifiedLogin::Password { name, salt }).ok_or_else(wrong)
+        }
+        (None, None, Some(Password(code)), Some(Password(verifier)))
+            if code.len() + verifier.len() <= CODE_BYTES_MAX =>
+        {
+            let (app, from) = (&context.app, &context.caller.asker.from);
+            let provider = app.sign_in.provider()?;
+            let attempt = app.throttle.begin_sign_in(from, &format!("code:{code}"))?;
+            // The provider accepts a code only once, so first make sure that there is a leader.
+            app.backend.catch_up().await?;
+            let (name, grant) = provider.redeem(&code, &verifier).await?;
+            attempt.succeeded();
+            Ok(VerifiedLogin::Oidc { name, grant })
+        }
+        _ => {
+            let detail = format!(
+                "set user and password, or code and code_verifier of at most {CODE_BYTES_MAX} bytes"
+            );
+            Err(ApiError::new(Code::Validation, detail))
+        }
+    }
+}
+
+/// Returns the salt of the user's password if `password` is right. An unknown user takes the same
+/// path as a wrong password, and both count against the rate limit.
+pub(super) async fn verify_password(
+    context: &RequestContext,
+    user: &str,
+    password: Password,
+) -> Result<Option<Salt>, ApiError> {
+    let app = &context.app;
+    // Every spelling of a name must share its limit.
+    let name = user.parse::<Name>().ok();
+    let key = name.as_ref().map_or("", Name::as_str);
+    let attempt = app.throttle.begin_sign_in(&context.caller.asker.from, key)?;
+    app.backend.catch_up().await?;
+    let stored = app.with_state(|state| Some(state.users().get(key)?.password.clone()));
+    if !app.hasher.verify(password, stored.as_ref()).await? {
+        return Ok(None);
+    }
+    attempt.succeeded();
+    Ok(stored.map(|hash| hash.salt))
+}
+
+fn may_manage(caller: &Caller, session: &LoginSession) -> bool {
+    caller.role == Role::Admin || caller.is(&session.identity)
+}
+
+/// `GET /v1/sessions`: list sessions. An admin sees all of them, and other users see their own.
+pub(super) async fn list(context: RequestContext) -> ApiResult {
+    let query = context.query(&LIST_PARAMETERS)?;
+    let (limit, position) = (query.limit()?, query.page_position()?);
+    let after = position.and_then(|bytes| String::from_utf8(bytes).ok()?.parse::<SessionId>().ok());
+    let after = after.map_or(Bound::Unbounded, Bound::Excluded);
+    let index = context.refresh_list(query, Topic::Settings).await?;
+    let now = now();
+    let is_listed =
+        |session: &LoginSession| !session.has_expired(now) && may_manage(&context.caller, session);
+    let page = context.app.with_state(|state| {
+        let all = state.login_sessions();
+        let mut rest = all.range((after, Bound::Unbounded)).filter(|(_, one)| is_listed(one));
+        let items: Vec<_> =
+            rest.by_ref().take(limit).map(|(_, one)| SessionView::of(one)).collect();
+        let end = items.last().filter(|_| rest.next().is_some()).map(|last| last.id.clone());
+        let total = query.total(|| all.values().filter(|one| is_listed(one)).count())?;
+        Ok::<_, ApiError>(Page { total, ..query.page(items, end.as_deref().map(str::as_bytes)) })
+    })?;
+    Ok(found(index, &page))
+}
+
+/// `DELETE /v1/sessions/{session}`: revoke a session. Only an admin can revoke another user's.
+pub(super) async fn revoke(Path(id): Path<String>, write: WriteRequest) -> ApiResult {
+    let RequestContext { app, caller, .. } = &write.context;
+    write.context.query(&[])?;
+    let session: SessionId = id.parse().map_err(|why: &str| ApiError::new(Code::BadPath, why))?;
+    app.backend.catch_up().await?;
+    let is_allowed = app.with_state(|state| {
+        state.login_sessions().get(&session).is_some_and(|found| may_manage(caller, found))
+    });
+    let command = is_allowed.then_some(Command::RevokeSession(RevokeSession { session }));
+    let not_found = || ApiError::from(Rejection::from(AccountError::NoSuchSession(session)));
+    Ok(write.commit(command.ok_or_else(not_found)).await?.on(StatusCode::NO_CONTENT))
+}

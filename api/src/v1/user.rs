@@ -1,0 +1,102 @@
+//! Local users.
+
+use std::ops::Bound;
+
+use axum::Json;
+use axum::http::StatusCode;
+use quorate_model::command::{CreateUser, DeleteUser, SetPassword, UpdateUser};
+use quorate_model::{AccountError, Command, Grant, Identity, Name, Rejection, Role};
+use quorate_wire::page::Page;
+use quorate_wire::request::{CreateUserRequest, SetPasswordRequest, UpdateUserRequest};
+use quorate_wire::view::UserView;
+
+use super::session::verify_password;
+use crate::server::body::invalid;
+use crate::server::context::AppState;
+use crate::server::error::ApiError;
+use crate::server::feed::Topic;
+use crate::server::long_poll::READ_PARAMETERS;
+use crate::server::request::{Path, RequestContext, WriteRequest};
+use crate::server::response::{ApiResult, found};
+
+/// The query parameters of a list without filters.
+#[rustfmt::skip]
+pub(super) const LIST_PARAMETERS: [&str; 6] =
+    ["limit", "page_token", "count", READ_PARAMETERS[0], READ_PARAMETERS[1], READ_PARAMETERS[2]];
+
+/// `GET /v1/users`: list local users.
+pub(super) async fn list(context: RequestContext) -> ApiResult {
+    let query = context.query(&LIST_PARAMETERS)?;
+    let (limit, position) = (query.limit()?, query.page_position()?);
+    let after = position.and_then(|name| String::from_utf8(name).ok());
+    let after = after.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
+    let index = context.refresh_list(query, Topic::Settings).await?;
+    let page = context.app.with_state(|state| {
+        let mut rest = state.users().range::<str, _>((after, Bound::Unbounded));
+        let items = rest.by_ref().take(limit).map(|(name, user)| UserView::of(name, user));
+        let items: Vec<_> = items.collect();
+        let end = items.last().filter(|_| rest.next().is_some()).map(|last| last.name.to_string());
+        let total = query.total(|| state.users().len())?;
+        Ok::<_, ApiError>(Page { total, ..query.page(items, end.as_deref().map(str::as_bytes)) })
+    })?;
+    Ok(found(index, &page))
+}
+
+/// `POST /v1/users`: create a local user.
+pub(super) async fn create(write: WriteRequest) -> ApiResult {
+    let write = write.without_body_hash()?;
+    let CreateUserRequest { name, password, role, workflows, readable, groups } = write.read()?;
+    let password = write.context.app.hasher.hash(password).await?;
+    let grant = Grant { role, workflows, readable, groups };
+    let create = CreateUser { name: name.clone(), password, grant };
+    let done = write.commit(Ok(Command::CreateUser(create))).await?;
+    Ok(done.on((StatusCode::CREATED, Json(view(&write.context.app, name)?))))
+}
+
+/// `PATCH /v1/users/{name}`: change the permissions of a user. A change ends the user's sessions.
+pub(super) async fn update(Path(name): Path<Name>, write: WriteRequest) -> ApiResult {
+    let UpdateUserRequest { role, workflows, readable, groups } = write.read()?;
+    let update = UpdateUser { name: name.clone(), role, workflows, readable, groups };
+    let done = write.commit(Ok(Command::UpdateUser(update))).await?;
+    Ok(done.on(Json(view(&write.context.app, name)?)))
+}
+
+/// `DELETE /v1/users/{name}`: delete a user and the user's sessions.
+pub(super) async fn delete(Path(name): Path<Name>, write: WriteRequest) -> ApiResult {
+    write.context.query(&[])?;
+    let done = write.commit(Ok(Command::DeleteUser(DeleteUser { name }))).await?;
+    Ok(done.on(StatusCode::NO_CONTENT))
+}
+
+/// `PUT /v1/users/{name}/password`: change a password. This ends the user's sessions. Users can
+/// change their own password if they send the current one. Only an admin can change another user's.
+pub(super) async fn set_password(Path(name): Path<Name>, write: WriteRequest) -> ApiResult {
+    let write = write.without_body_hash()?;
+    let SetPasswordRequest { password, current_password } = write.read()?;
+    let caller = &write.context.caller;
+    let replaces = if caller.is(&Identity::Local(name.clone())) {
+        let required = || invalid("current_password", "required to change your own password");
+        let current = current_password.ok_or_else(required)?;
+        let salt = verify_password(&write.context, name.as_str(), current).await?;
+        Some(salt.ok_or_else(|| invalid("current_password", "wrong password"))?)
+    } else if caller.role == Role::Admin {
+        None
+    } else {
+        // Only admins may learn which users exist.
+        let mut error = no_such_user(name);
+        error.detail.push_str(", or not you; only an admin can change another user's password");
+        return Err(error);
+    };
+    let password = write.context.app.hasher.hash(password).await?;
+    let set = SetPassword { name, password, replaces };
+    Ok(write.commit(Ok(Command::SetPassword(set))).await?.on(StatusCode::NO_CONTENT))
+}
+
+fn view(app: &AppState, name: Name) -> Result<UserView, ApiError> {
+    let view = app.with_state(|state| Some(UserView::of(&name, state.users().get(&name)?)));
+    view.ok_or_else(|| no_such_user(name))
+}
+
+fn no_such_user(name: Name) -> ApiError {
+    Rejection::from(AccountError::NoSuchUser(name)).into()
+}

@@ -1,0 +1,224 @@
+//! The file of `quorate server --oidc`, and the mapping from groups to permissions.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+
+use quorate_api::request::Password;
+use quorate_model::{GROUPS_MAX, Grant, Role, WorkflowPattern, is_valid_claim};
+use serde::Deserialize;
+use url::{Host, Url};
+
+use crate::http::address;
+use crate::server::keyring::read_keys;
+use crate::text_file;
+
+/// The settings for an OpenID Connect provider.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct OidcConfig {
+    /// The provider's issuer URL, exactly as it appears in ID tokens.
+    pub(super) issuer: String,
+    /// The client ID that is registered at the provider.
+    pub(super) client_id: String,
+    /// The client secret. A public client has none.
+    pub(super) client_secret: Option<Password>,
+    /// The URL at which browsers reach the console.
+    pub(super) console_url: String,
+    /// A PEM file with the CA of the provider, to trust instead of the system's.
+    pub(super) ca_cert: Option<String>,
+    /// The scopes to request besides `openid`.
+    pub(super) scopes: Option<Vec<String>>,
+    /// The claim with the user's name.
+    #[serde(default = "email")]
+    pub(super) username_claim: String,
+    /// The claim with the user's groups. Dots select a nested claim.
+    #[serde(default = "groups")]
+    pub(super) groups_claim: String,
+    /// The permissions of each group.
+    #[serde(default)]
+    pub(super) groups: BTreeMap<String, Mapping>,
+}
+
+fn email() -> String {
+    "email".to_owned()
+}
+
+fn groups() -> String {
+    "groups".to_owned()
+}
+
+/// The permissions of a group's members.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Mapping {
+    role: Role,
+    #[serde(default)]
+    workflows: Vec<WorkflowPattern>,
+    #[serde(default)]
+    readable: Vec<WorkflowPattern>,
+}
+
+impl Mapping {
+    /// The workflows that members may change. Empty means all.
+    fn writable(&self) -> Vec<WorkflowPattern> {
+        if self.workflows.is_empty() { self.readable.clone() } else { self.workflows.clone() }
+    }
+
+    /// The workflows that members may read, which include those they may change. Empty means all.
+    fn visible(&self) -> Vec<WorkflowPattern> {
+        if self.readable.is_empty() {
+            Vec::new()
+        } else {
+            [&self.readable[..], &self.workflows].concat()
+        }
+    }
+}
+
+impl OidcConfig {
+    /// Reads and checks the file. If it has a secret, it must be as private as a key file.
+    pub(super) fn read(file: &Path) -> Result<Self, String> {
+        let config = Self::parse(&text_file::read(file).map_err(|error| error.to_string())?)?;
+        if config.client_secret.is_some() {
+            read_keys(file).map_err(|error| error.to_string())?;
+        }
+        config.check().map(|()| config)
+    }
+
+    /// An error gives only the number of the line, because the line may hold the secret.
+    fn parse(text: &str) -> Result<Self, String> {
+        toml::from_str(text).map_err(|error: toml::de::Error| {
+            let before = error.span().and_then(|span| text.get(..span.start)).unwrap_or_default();
+            format!("line {}: {}", before.matches('\n').count() + 1, error.message())
+        })
+    }
+
+    /// Checks the settings without contacting the provider. An error starts with the invalid key.
+    fn check(&self) -> Result<(), String> {
+        secure_url(&self.issuer).map_err(|why| format!("issuer {why}"))?;
+        let console = secure_url(&self.console_url);
+        let console = console.map_err(|why| format!("console_url {why}"))?;
+        if console.path() != "/" || console.query().is_some() {
+            return Err("console_url must not have a path or query".to_owned());
+        }
+        if self.groups.is_empty() {
+            return Err("groups is empty, so nobody could sign in; add a line such as \
+                        groups.admins = { role = \"admin\" }"
+                .to_owned());
+        }
+        self.groups.iter().try_for_each(|(name, mapping)| {
+            let Mapping { role, workflows, readable } = mapping.clone();
+            let grant = Grant { role, workflows, readable, groups: vec![name.clone()] };
+            grant.check().map_err(|error| format!("groups.{name:?}: {error}"))
+        })
+    }
+
+    /// Returns the permissions of a member of `groups`, or `None` if no group is mapped.
+    ///
+    /// The highest role wins, and only groups with that role add workflows to change. Otherwise a
+    /// team's author who may view everything would become an author of everything.
+    pub(super) fn grant(&self, groups: BTreeSet<String>) -> Option<Grant> {
+        let mapped: Vec<&Mapping> = groups.iter().filter_map(|one| self.groups.get(one)).collect();
+        let role = mapped.iter().map(|mapping| mapping.role).max()?;
+        let strongest = mapped.iter().filter(|mapping| mapping.role == role);
+        let workflows = union(strongest.map(|mapping| mapping.writable()));
+        let readable = union(mapped.iter().map(|mapping| mapping.visible()));
+        let mut groups: Vec<String> =
+            groups.into_iter().filter(|one| is_valid_claim(one)).collect();
+        groups.sort_by_key(|group| !self.groups.contains_key(group));
+        groups.truncate(GROUPS_MAX);
+        Some(Grant { role, workflows, readable, groups })
+    }
+}
+
+/// Joins lists of patterns. An empty list stands for all workflows.
+fn union(lists: impl Iterator<Item = Vec<WorkflowPattern>>) -> Vec<WorkflowPattern> {
+    let mut all = BTreeSet::new();
+    for list in lists {
+        if list.is_empty() {
+            return Vec::new();
+        }
+        all.extend(list);
+    }
+    all.into_iter().collect()
+}
+
+/// Parses a URL that carries credentials. Only loopback may be unencrypted.
+pub(super) fn secure_url(text: &str) -> Result<Url, String> {
+    let is_secure = |url: &Url| match url.host() {
+        _ if url.scheme() == "https" => true,
+        Some(Host::Domain(name)) => name == "localhost",
+        Some(Host::Ipv4(ip)) => ip.is_loopback(),
+        Some(Host::Ipv6(ip)) => ip.is_loopback(),
+        None => false,
+    };
+    let url = address(text).ok().filter(is_secure);
+    url.ok_or_else(|| "must be an https:// URL without a password, or http:// on loopback".into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const CONFIG: &str = r#"
+        issuer = "https://id.example"
+        client_id = "quorate"
+        console_url = "https://quorate.example"
+        groups.root = { role = "admin" }
+        groups.staff = { role = "viewer" }
+        groups.sales = { role = "author", readable = ["sales-*"] }
+        groups.hr = { role = "author", workflows = ["hr-pay"], readable = ["hr-*"] }
+        groups.oncall = { role = "operator" }
+    "#;
+
+    fn grant(groups: &[&str]) -> Option<Grant> {
+        let config: OidcConfig = toml::from_str(CONFIG).unwrap();
+        config.grant(groups.iter().map(|&group| group.to_owned()).collect())
+    }
+
+    #[test]
+    fn weaker_group_never_widens_a_stronger_role() {
+        let shown = |groups: &[&str]| {
+            let Grant { role, workflows, readable, .. } = grant(groups).unwrap();
+            let list = |all: Vec<WorkflowPattern>| all.into_iter().map(String::from).collect();
+            let (workflows, readable): (Vec<_>, Vec<_>) = (list(workflows), list(readable));
+            format!("{role} [{}] [{}]", workflows.join(" "), readable.join(" "))
+        };
+        assert_eq!(shown(&["sales", "other"]), "author [sales-*] [sales-*]");
+        assert_eq!(shown(&["sales", "staff", "oncall"]), "author [sales-*] []");
+        assert_eq!(shown(&["sales", "hr"]), "author [hr-pay sales-*] [hr-* hr-pay sales-*]");
+        assert_eq!(shown(&["sales", "root"]), "admin [] []");
+        assert_eq!((grant(&["other"]), grant(&[])), (None, None));
+    }
+
+    #[test]
+    fn mapped_groups_are_kept_before_others() {
+        let many: Vec<String> = (0..2 * GROUPS_MAX).map(|at| format!("a{at}")).collect();
+        let groups: Vec<&str> = many.iter().map(String::as_str).chain(["staff", "\n"]).collect();
+        let grant = grant(&groups).unwrap();
+        assert_eq!((grant.groups[0].as_str(), grant.check()), ("staff", Ok(())));
+    }
+
+    #[test]
+    fn syntax_error_does_not_quote_the_secret() {
+        for value in ["hunter77", "77", "'hunter77"] {
+            let error = OidcConfig::parse(&format!("\nclient_secret = {value}")).unwrap_err();
+            assert!(error.starts_with("line 2: ") && !error.contains("77"), "{error}");
+        }
+    }
+
+    #[test]
+    fn invalid_settings_name_their_key() {
+        let check = |from, to| toml::from_str::<OidcConfig>(&CONFIG.replace(from, to)).unwrap();
+        assert_eq!(check("https://id.example", "http://127.0.0.1:9").check(), Ok(()));
+        for (from, to, key) in [
+            ("https://id", "http://id", "issuer"),
+            ("https://quorate", "http://quorate", "console_url"),
+            ("quorate.example", "quorate.example/console", "console_url"),
+            ("\"admin\"", "\"admin\", readable = [\"a\"]", "groups.\"root\""),
+            ("groups.", "# ", "groups"),
+        ] {
+            let error = check(from, to).check().unwrap_err();
+            assert!(error.starts_with(key), "{error}");
+        }
+    }
+}
