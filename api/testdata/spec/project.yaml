@@ -15,5 +15,6 @@ tasks:
     run: ./clean.sh
     python: {requirements: clean.txt}
     workdir: .
+    user: etl
     path: tools
   - {id: load, needs: clean, sql: {connection: WAREHOUSE, file: sql/load.sql, params: {day: 1}}}

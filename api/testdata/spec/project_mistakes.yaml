@@ -14,3 +14,5 @@ tasks:
   - {id: d, sql: {connection: DB, file: .}, inputs: [a]}
   - {id: e, sql: {connection: DB}}
   - {id: f, run: "true", workdir: "${{ params.dir }}"}
+  - {id: g, run: "true", user: "1000:1000"}
+  - {id: h, noop: true, user: etl}

@@ -221,10 +221,10 @@ fn strongest(wanted: Isolation, abilities: Abilities, is_landlock_harmful: bool)
     }
 }
 
-/// Returns the mode that a worker would use by default with the data directory `data`.
-pub(crate) fn default_mode(abilities: Abilities, data: &Path) -> Isolation {
-    let data = fs::canonicalize(data).or_else(|_| std::path::absolute(data));
-    strongest(Isolation::Namespace, abilities, data.is_ok_and(|data| is_landlock_harmful(&data)))
+/// Returns the mode that a worker would use by default with this data directory.
+pub(crate) fn default_mode(abilities: Abilities, dir: &Path) -> Isolation {
+    let dir = fs::canonicalize(dir).or_else(|_| std::path::absolute(dir));
+    strongest(Isolation::Namespace, abilities, dir.is_ok_and(|dir| is_landlock_harmful(&dir)))
 }
 
 /// Returns whether hiding a path with Landlock would keep tasks from creating files in the home or

@@ -1,6 +1,6 @@
 //! The files and directories that tasks must not use.
 //!
-//! They are tracked by descriptor as well as by path. A task that renames a parent directory
+//! They are tracked by descriptor as well as by path. Renaming a parent directory
 //! therefore exposes nothing, and a key file that replaces another is protected in its turn.
 
 use std::fs::{self, File};

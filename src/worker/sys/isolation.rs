@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::ptr;
 
-use rustix::fs::{Mode, OFlags};
+use rustix::fs::{CWD, Mode, OFlags, ResolveFlags, openat2};
 use rustix::io::Errno;
 use rustix::process::{Gid, Uid};
 use rustix::thread::{self, CapabilitySet};
@@ -182,7 +182,7 @@ impl Account {
         Ok(Some(Self { uid: entry.pw_uid, gid: entry.pw_gid, groups, home }))
     }
 
-    /// Makes a command run as this user. It enters `directory` with that user's rights.
+    /// Makes a command run as this user, and enter `directory` with that user's rights.
     pub(in crate::worker) fn apply_to(&self, command: &mut Command, directory: CString) {
         let groups: Vec<Gid> = self.groups.iter().copied().map(Gid::from_raw).collect();
         let (uid, gid) = (Uid::from_raw(self.uid), Gid::from_raw(self.gid));
@@ -196,6 +196,22 @@ impl Account {
         // change a thread change the whole process.
         unsafe { command.pre_exec(switch) };
     }
+}
+
+/// Makes a command start in `directory`, which must not be named through a link such as
+/// `/proc/self/fd/N`. Before its `exec`, the child could follow those to any hidden directory.
+#[allow(unsafe_code, reason = "std has no safe hook before exec")]
+pub(in crate::worker) fn start_in(command: &mut Command, directory: &Path) -> io::Result<()> {
+    let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
+    let path = CString::new(directory.as_os_str().as_encoded_bytes())?;
+    let enter = move || {
+        let found =
+            openat2(CWD, path.as_c_str(), flags, Mode::empty(), ResolveFlags::NO_MAGICLINKS)?;
+        Ok(rustix::process::fchdir(found)?)
+    };
+    // SAFETY: the closure only makes system calls.
+    unsafe { command.pre_exec(enter) };
+    Ok(())
 }
 
 /// Opens a file or directory without access to its contents. Follows symbolic links.

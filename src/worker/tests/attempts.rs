@@ -304,9 +304,9 @@ async fn three_hundred_starts_leak_nothing() {
 #[tokio::test]
 async fn start_after_lease_expiry_is_returned() {
     let dir = tempfile::tempdir().unwrap();
-    let host = options(dir.path().to_owned(), lines().0).host();
+    let host = options(dir.path().to_owned(), lines().0).host().unwrap();
     let start = task(dispatch(0, 1, 11), "exit 1");
-    let Prepared { pipes, attempt, .. } = prepare(start, None, Key(1), &host).unwrap();
+    let Prepared { pipes, attempt, .. } = prepare(start, None, Key(1), None, &host).unwrap();
     drop(pipes);
     let (sender, departure) = oneshot::channel();
     assert!(sender.send(Termination::NotBegun).is_ok());

@@ -242,7 +242,7 @@ pub(super) fn run_incompatible_keeper(dir: &Path) {
     let listener = sys::listen(dir, SOCKET).unwrap();
     let patience = i32::try_from(PATIENCE.as_millis()).unwrap();
     assert_eq!(sys::poll(&[sys::Poll::readable(listener.as_fd())], patience), [true]);
-    let agent = sys::accept(listener.as_fd()).unwrap();
+    let (agent, _) = sys::accept(listener.as_fd()).unwrap();
     let containment = Containment::Pidns;
     let welcome = KeeperEvent::Welcome {
         version: VERSION + 1,

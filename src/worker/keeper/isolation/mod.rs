@@ -151,13 +151,19 @@ impl Isolator {
             Isolation::Landlock => landlock::hide(confinement)?.apply_to(command, false),
             Isolation::None => {}
         }
-        let Some(user) = &confinement.user else { return Ok(()) };
-        give_away(&confinement.workspace, user)?;
-        // A script opens its pipes again when it writes to `/dev/stderr`.
-        pipes.into_iter().try_for_each(|pipe| fchown(pipe, Some(user.uid), Some(user.gid)))?;
-        let directory = command.get_current_dir().unwrap_or(&confinement.workspace);
-        let directory = CString::new(directory.as_os_str().as_encoded_bytes())?;
-        user.apply_to(command, directory);
+        let workspace = &confinement.workspace;
+        if let Some(user) = &confinement.user {
+            give_away(workspace, user)?;
+            // A script opens its pipes again when it writes to `/dev/stderr`.
+            pipes.into_iter().try_for_each(|pipe| fchown(pipe, Some(user.uid), Some(user.gid)))?;
+            user.apply_to(command, CString::new(workspace.as_os_str().as_encoded_bytes())?);
+        }
+        let directory = command.get_current_dir().unwrap_or(workspace).to_owned();
+        // A new workspace holds no links.
+        let is_own = directory.starts_with(workspace) && !directory.iter().any(|part| part == "..");
+        if confinement.mode == Isolation::Namespace && (!is_own || confinement.user.is_some()) {
+            sys::start_in(command, &directory)?;
+        }
         Ok(())
     }
 

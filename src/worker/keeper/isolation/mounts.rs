@@ -8,19 +8,20 @@
 //! The covers are mounted once per sandbox. A start changes a mount only if its workspace differs
 //! from the previous task's.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File, Permissions};
 use std::io;
-use std::os::unix::fs::PermissionsExt as _;
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
+use rustix::fs::{Access, access};
 use rustix::mount::{
     MountFlags, MountPropagationFlags, UnmountFlags, mount, mount_bind, mount_bind_recursive,
     mount_change, mount_remount, unmount,
 };
 
 use super::{Confinement, FileId, Hidden};
-use crate::worker::sys::{open_path, path_of};
+use crate::worker::sys::{open_path, path_of, user_and_group};
 
 /// The flags of a read-only mount. In a user namespace, a remount may add such flags but must keep
 /// those that the original has.
@@ -55,24 +56,24 @@ pub(super) fn try_out() -> io::Result<()> {
 impl Mounts {
     /// Covers all hidden paths.
     pub(super) fn hide(confinement: &Confinement) -> io::Result<Self> {
-        let (mut root, mut others) = (None, Vec::new());
-        for hidden in &confinement.hidden {
-            let (path, real) = (hidden.path(), open_unmoved(hidden)?);
-            if !real.metadata()?.is_dir() {
-                mount_bind(c"/dev/null", path_of(&real))?;
-                mount_remount(path, READ_ONLY | MountFlags::NOEXEC, c"")?;
-                others.push(real);
-                continue;
-            }
-            let cover = cover_directory(&real, path)?;
-            if confinement.workspace.starts_with(path) {
-                root = Some((path.to_owned(), real, cover));
+        let holds_workspace = |hidden: &&Hidden| confinement.workspace.starts_with(hidden.path());
+        let root = confinement.hidden.iter().find(holds_workspace);
+        let root = root.ok_or_else(|| io::Error::other("the worker directory was moved"))?;
+        let real = open_unmoved(root)?;
+        pin_ancestors(&confinement.hidden, &real)?;
+        let cover = cover_directory(&real, root.path())?;
+        let mut others = Vec::new();
+        for hidden in confinement.hidden.iter().filter(|hidden| *hidden != root) {
+            let other = open_unmoved(hidden)?;
+            if other.metadata()?.is_dir() {
+                cover_directory(&other, hidden.path())?;
             } else {
-                others.push(real);
+                mount_bind(c"/dev/null", path_of(&other))?;
+                mount_remount(hidden.path(), READ_ONLY | MountFlags::NOEXEC, c"")?;
             }
+            others.push(other);
         }
-        let (root, real, cover) =
-            root.ok_or_else(|| io::Error::other("the worker directory was moved"))?;
+        let root = root.path().to_owned();
         Ok(Self { root, real, cover, shown: BTreeMap::new(), _others: others })
     }
 
@@ -121,6 +122,28 @@ impl Mounts {
         }
         Ok(())
     }
+}
+
+/// Keeps tasks from renaming a directory above a hidden path, and so from putting their own key
+/// file in its place.
+///
+/// The kernel does not rename a directory that is a mount point anywhere in the namespace. The
+/// directories are stacked on `under`, where each becomes the mount point of the next, and the last
+/// that of the cover. Mounting them in place would make renames across them fail.
+fn pin_ancestors(hidden: &[Hidden], under: &File) -> io::Result<()> {
+    let (own, _) = user_and_group();
+    let may_change = |parent: &Path| {
+        access(parent, Access::WRITE_OK).is_ok()
+            || parent.metadata().is_ok_and(|it| it.uid() == own)
+    };
+    let ancestors: BTreeSet<&Path> =
+        hidden.iter().flat_map(|hidden| hidden.path().ancestors().skip(1)).collect();
+    for folder in ancestors.into_iter().filter(|folder| folder.parent().is_some_and(may_change)) {
+        // In a user namespace, a directory with mounts under it can only be bound with those.
+        mount_bind(folder, path_of(under))
+            .or_else(|_| mount_bind_recursive(folder, path_of(under)))?;
+    }
+    Ok(())
 }
 
 /// Opens a hidden path. If another file is there by now, the error makes the agent return the
