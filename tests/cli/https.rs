@@ -18,8 +18,9 @@ struct Node {
 
 impl Node {
     fn start(user: &User, name: &str, flags: &str) -> Self {
-        let (data, log) = (path(user, name), path(user, &format!("{name}.log")));
-        let line = format!("quorate server --listen 127.0.0.1:0 --no-worker --data {data} {flags}");
+        let (folder, log) = (path(user, name), path(user, &format!("{name}.log")));
+        let line =
+            format!("quorate server --listen 127.0.0.1:0 --no-worker --data {folder} {flags}");
         let file = fs::File::create(&log).unwrap();
         let mut command = user.command(&line);
         command.stdin(Stdio::null()).stdout(file.try_clone().unwrap()).stderr(file);
