@@ -35,10 +35,7 @@ pub(crate) enum DialError {
     Impostor,
     #[error("the server cannot check the worker credential while it has no leader")]
     Unavailable,
-    #[error(
-        "cannot authenticate with the worker credential: {0}; check that --server names a node of \
-         release 0.2.0 or later"
-    )]
+    #[error("cannot connect with the worker credential: {0}")]
     Handshake(#[from] FrameError),
 }
 
@@ -106,13 +103,10 @@ impl CredentialServers {
 
 /// Whether the failure is normal while a server restarts or the cluster elects a leader.
 fn is_outage(error: &DialError) -> bool {
-    if let DialError::Handshake(FrameError::Io(error)) = error {
-        // A server without TLS answers with bytes that are not a TLS record.
-        return error.kind() != io::ErrorKind::InvalidData;
-    }
     matches!(
         error,
-        DialError::Unavailable | DialError::Handshake(FrameError::Late(_) | FrameError::Left)
+        DialError::Unavailable
+            | DialError::Handshake(FrameError::Io(_) | FrameError::Late(_) | FrameError::Left)
     )
 }
 

@@ -178,13 +178,11 @@ fn assert_denied<T: std::fmt::Debug>(result: &Result<T, ReadError>) {
 async fn credential_cannot_use_the_services_of_voters() {
     let site = Site::start().await;
     let (address, keys) = (address(&site.server), site.credential("edge").await);
-    for service in [Service::Raft, Service::Forward] {
-        let refused = dial(&address, service, &keys).await.map(drop);
-        assert!(
-            matches!(refused, Err(DialError::Handshake(FrameError::Refused(_)))),
-            "{refused:?}"
-        );
-    }
+    let refused = dial(&address, Service::Forward, &keys).await.unwrap_err().to_string();
+    assert!(refused.contains("cannot act as a member"), "{refused}");
+    // A worker sends no cluster id. The codec's tests cover a caller that sends the right one.
+    let refused = dial(&address, Service::Raft, &keys).await.unwrap_err();
+    assert!(matches!(refused, DialError::Handshake(FrameError::OtherCluster { .. })), "{refused}");
     dial(&address, Service::Worker, &keys).await.unwrap();
 
     // The id is public, so it must not be enough.
