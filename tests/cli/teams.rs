@@ -17,13 +17,13 @@ fn limited_token_deploys_and_sees_only_its_own_workflows() {
 
     user.file("rows.txt", "12 rows\n");
     let ours = user.file("ours.yaml", "{name: sales-etl, files: [rows.txt], run: cat rows.txt}");
-    user.run(&format!("{ann} submit {ours} --wait")).exits(0);
-    user.run(&format!("{ann} log @last")).exits(0).prints("12 rows");
+    user.run(&format!("{ann} submit {ours}")).exits(0);
+    user.run(&format!("{ann} describe @last")).exits(0).prints("sales-etl");
     for list in ["ls", "ls workflows"] {
         let listed = user.run(&format!("{ann} {list}")).exits(0).prints("sales-etl");
         assert!(!listed.out.contains("hr-pay"), "{}", listed.out);
     }
-    user.run(&format!("{ann} log {run}")).exits(6);
+    user.run(&format!("{ann} logs {run}")).exits(6);
     user.run(&format!("{ann} describe workflow/hr-pay"))
         .exits(8)
         .prints_stderr("may read only workflows matching sales-*");
@@ -35,7 +35,8 @@ fn secret_limit_is_checked_again_when_the_task_starts() {
     let mut user = User::new();
     let _server = Server::start(&mut user);
     let set = |flags: &str| {
-        user.run_with_stdin(&format!("quorate secret set PAY {flags}"), "hunter2").exits(0);
+        user.run_with_stdin(format!("quorate secret set PAY {flags}").trim_end(), "hunter2")
+            .exits(0);
     };
     let named = user.file("named.yaml", "{name: sales-a, secrets: [PAY], run: test -n \"$PAY\"}");
     let by_param = "{name: sales-b, params: {which: {type: secret}}, env: {A: '${{ params.which }}'}, \

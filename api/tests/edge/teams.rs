@@ -384,7 +384,7 @@ async fn workflow_that_names_a_limited_secret_is_refused() {
         "tasks: [{id: a, http: {url: 'http://example.com', headers: {a: '${{ secrets.zebra_etl }}'}}}]",
         "run: env, environment: db",
         "run: env, params: {a: {type: secret, default: zebra_etl}}",
-        "run: env, triggers: [{webhook: zebra_etl}]",
+        "run: env, triggers: [{name: webhook, webhook: zebra_etl}]",
     ];
     for (at, body) in bodies.iter().enumerate() {
         let source = format!("{{name: ours-{at}, {body}}}");

@@ -21,7 +21,7 @@ pub fn check_secret(state: &State, workflow: &Name, secret: &str) -> Result<(), 
     }
     Err(format!(
         "workflow {workflow} may not use secret {secret}, which is limited to other workflows; \
-         add it with `quorate secret set {secret} --workflow PATTERN`"
+         to allow it, set the secret again with one --workflow for each allowed pattern"
     ))
 }
 
