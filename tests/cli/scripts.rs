@@ -51,7 +51,7 @@ tasks:
     limits: {memory: 1Gi}
 ";
     let file = user.file("greedy.yaml", workflow);
-    user.run(&format!("quorate submit {file} --wait")).exits(1);
+    user.run(&format!("quorate submit {file} --wait")).exits(3);
     let why = user.run("quorate why @last").out;
     if why.contains("cannot enforce `limits`") {
         assert!(std::env::var_os("QUORATE_TESTS_COMPULSORY").is_none(), "{why}");
@@ -67,5 +67,5 @@ tasks:
     let (greedy, roomy) = (attempt("greedy"), attempt("roomy"));
     assert_eq!((&greedy["limit_reached"], &greedy["signal"]), (&"memory".into(), &9.into()));
     assert_eq!((&roomy["state"], roomy.get("limit_reached")), (&"succeeded".into(), None));
-    user.run(&format!("quorate run {file}")).exits(1);
+    user.run(&format!("quorate run {file}")).exits(3);
 }
