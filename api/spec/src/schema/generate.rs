@@ -30,6 +30,8 @@ fn value(root: &Value, node: &Value) -> BoxedStrategy<Value> {
             }
             "#/$defs/file_path" => select(vec![json!("a.txt"), json!("./sql/é.sql")]).boxed(),
             "#/$defs/folder" => select(vec![json!("."), json!("bin/"), json!("/opt/a")]).boxed(),
+            // The schema cannot express which parameters and tasks exist.
+            "#/$defs/override" => Just(json!("vars.api")).boxed(),
             // Terms are recursive, so use a fixed value.
             "#/$defs/terms" => Just(json!(["10m", {"any": [{"workflow": "a"}, "06:00"]}])).boxed(),
             path => value(root, resolve(root, path)),
@@ -76,7 +78,11 @@ fn of_kind(root: &Value, node: &Value, kind: &str) -> BoxedStrategy<Value> {
     match kind {
         "string" => text(node),
         "integer" => (whole("minimum", 0)..=whole("maximum", 1_000)).prop_map(Value::from).boxed(),
-        "number" => (whole("minimum", 0)..=whole("maximum", 100)).prop_map(Value::from).boxed(),
+        "number" => {
+            // The only minimums that are not whole lie between 0 and 1.
+            let least = whole("minimum", u64::from(node["minimum"].is_f64()));
+            (least..=whole("maximum", 100)).prop_map(Value::from).boxed()
+        }
         "boolean" => any::<bool>().prop_map(Value::from).boxed(),
         "null" => Just(Value::Null).boxed(),
         "array" => {
