@@ -9,6 +9,7 @@ import os
 import random
 import signal
 import socket
+import struct
 import subprocess
 import time
 from collections.abc import Callable
@@ -149,8 +150,24 @@ class Server(Process):
         # The node id. The cluster assigns it at the first start.
         self.id = 0
         options = ["--listen", self.address, "--lease", LEASE, "--election-timeout", "2s"]
-        options += ["--snapshot-after", str(SNAPSHOT_AFTER)]
+        options += ["--snapshot-after", str(SNAPSHOT_AFTER), "--insecure"]
         super().__init__(root, name, binary, ["server", *options, *args])
+
+    def require_tls(self) -> None:
+        """Makes the next start require TLS. Off loopback, dropping `--insecure` would be enough."""
+        self.args[self.args.index("--insecure")] = "--tls"
+
+    def refuses_plaintext(self) -> bool:
+        """Greets the server as a worker of the release does, and checks for a refusal."""
+        host, port = self.address.split(":")
+        # Protocol 4, no cluster id, and the worker service.
+        hello = bytes([4, 0, 2])
+        frame = struct.pack("<II", len(hello), crc32c(hello)) + hello
+        with socket.create_connection((host, int(port)), DEADLINE) as connection:
+            connection.sendall(b"QUORATE1" + frame)
+            with connection.makefile("rb") as answer:
+                length, _ = struct.unpack("<II", answer.read(8))
+                return b"requires TLS" in answer.read(length)
 
 
 class Cluster:
@@ -356,6 +373,16 @@ class Cluster:
                 with contextlib.suppress(ChildProcessError):
                     os.waitpid(pid, os.WNOHANG)
             time.sleep(0.05)
+
+
+def crc32c(payload: bytes) -> int:
+    """Computes the checksum of a frame."""
+    value = 0xFFFFFFFF
+    for byte in payload:
+        value ^= byte
+        for _ in range(8):
+            value = (value >> 1) ^ (0x82F63B78 if value & 1 else 0)
+    return value ^ 0xFFFFFFFF
 
 
 def child_pids() -> list[int]:

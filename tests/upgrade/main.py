@@ -36,7 +36,7 @@ TROUBLE = "panicked at|ERROR quorate_raft::(agreement|node::tasks::divergence)"
 
 
 class Scenario:
-    """Upgrades three servers and a separate worker, with a rollback on the way."""
+    """Upgrades three servers and a separate worker, with a rollback on the way and TLS after."""
 
     def __init__(self, cluster: Cluster, old: Binary, new: Binary) -> None:
         self.cluster = cluster
@@ -105,6 +105,12 @@ class Scenario:
         self.restart(self.worker, new)
         self.check_versions(held=False, version=NEW_CLUSTER_VERSION)
 
+        self.step("turn TLS on, one server at a time")
+        self.turn_tls_on()
+
+        self.step("rotate the cluster key")
+        self.rotate_key()
+
         self.step("check the runs, the ledger, the schedule, the logs and the replicas")
         summary = self.load.finish()
         self.check_replicas()
@@ -119,6 +125,64 @@ class Scenario:
         process.start(binary)
         self.cluster.wait_until_caught_up()
         self.load.check_progress(process)
+
+    def turn_tls_on(self) -> None:
+        """Checks each mix of servers under a leader that requires TLS and one that does not."""
+        servers = self.cluster.servers
+        for index, server in enumerate(servers):
+            require(not server.refuses_plaintext(), f"{server} refuses plaintext with --insecure")
+            server.require_tls()
+            self.restart(server, self.new)
+            require(server.refuses_plaintext(), f"{server} accepts plaintext with --tls")
+            for leader in servers[index : index + 2]:
+                self.cluster.make_leader(leader)
+                self.check_https()
+                self.load.check_progress(*self.load.workers)
+
+    def check_https(self) -> None:
+        """Writes through every server, with HTTPS and with HTTP from loopback."""
+        cluster = self.cluster
+        ca = cluster.root / "ca.pem"
+        ca.write_text(cluster.cli(self.new, "cluster", "ca", "--cluster-key", str(cluster.key)))
+
+        def check() -> None:
+            for server in cluster.servers:
+                write = ["variable", "set", "written_by", server.name]
+                https = ["--address", f"https://{server.address}", "--ca-cert", str(ca)]
+                cluster.cli(self.new, *write, *https, via=server)
+                cluster.cli(self.old, *write, via=server)
+
+        cluster.wait("a write through every server", check)
+
+    def rotate_key(self) -> None:
+        """Replaces the key that the release generated. No process restarts."""
+        cluster = self.cluster
+        file, first = str(cluster.key), cluster.servers[0]
+        old_key = shutil.copy(file, cluster.root / "old.key")
+
+        def distribute(step: int) -> None:
+            # The first server reads the file in its data folder. All others share `file`.
+            shutil.copy(file, first.data / "cluster.key")
+
+            def check() -> None:
+                for process in self.load.workers:
+                    reloads = process.output().count("reloaded the cluster keys")
+                    expect(reloads == step, f"{process} has reloaded {reloads} times")
+
+            cluster.wait("every process to reload its keys", check)
+            self.check_https()
+            self.load.check_progress(*self.load.workers)
+
+        key_id = cluster.cli(self.new, "cluster", "key", "add", file).strip()
+        distribute(1)
+        cluster.cli(self.new, "cluster", "key", "promote", file, key_id)
+        distribute(2)
+        cluster.cli(self.new, "cluster", "key", "prune", file)
+        distribute(3)
+        for server in cluster.servers:
+            args = ["cluster", "key", "check", str(old_key), "--server", server.address]
+            output = cluster.try_cli(self.new, *args).stdout
+            require(output.endswith(" refused\n"), f"{server} accepts the old key: {output}")
 
     def restart_from_snapshot(self, server: Server, binary: Binary, leader: Server) -> None:
         """Keeps a server down until the leader has purged the log entries that it lacks."""
