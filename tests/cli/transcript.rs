@@ -86,8 +86,9 @@ fn every_command_matches_the_transcript() {
         let filled = names.iter().fold(words.to_owned(), |text, (name, value)| {
             text.replace(&format!("{{{name}}}"), value)
         });
-        // `secret set` reads the value from stdin.
-        let ran = if words.starts_with("quorate secret set") {
+        // These commands read a secret or a password from stdin.
+        let readers = ["quorate secret set", "quorate user create", "quorate user passwd"];
+        let ran = if readers.iter().any(|reader| words.starts_with(reader)) {
             user.run_with_stdin(&filled, "not to be seen\n")
         } else {
             user.run(&filled)

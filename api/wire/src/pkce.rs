@@ -53,7 +53,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn challenge_matches_the_example_in_rfc_7636() {
+    fn challenge_matches_the_example_of_the_standard() {
         let example = challenge("dBjftJeZ4CVP-mB92K27uhbUJU1p1r_wW1gFWFOEjXk");
         assert_eq!(example, "E9Melhoa2OwvFrEMTJguCHaoeK1t8URWbuGJSstw-cM");
         assert!(is_challenge(&example) && !is_challenge("a&b"));
