@@ -237,3 +237,41 @@ fn follower_forwards_over_tls_with_a_certificate_that_only_clients_trust() {
     let (cert, key) = self_signed(&user, "served", "IP:127.0.0.1");
     use_a_follower(&mut user, &format!("--tls-cert {cert} --tls-key {key}"), &cert);
 }
+
+/// Runs in a private network, in which the server's address is not a loopback address.
+const OFF_LOOPBACK: &str = r#"
+ip link set lo up && ip address add 192.0.2.1/32 dev lo || exit 1
+"$0" server --data one --no-worker --no-tokens --listen 0.0.0.0:8780 --advertise 192.0.2.1:8780 \
+    > printed 2> log &
+until grep -q listening printed; do kill -0 $! && sleep 0.05 || exit 1; done
+until "$0" ls > /dev/null 2>&1; do kill -0 $! && sleep 0.05 || exit 1; done
+cat printed
+for line in "ls --address http://192.0.2.1:8780" "cluster health" \
+    "cluster health --ca-cert one/ca.pem"; do
+    "$0" $line
+    echo "$line: $?"
+done
+"#;
+
+#[test]
+fn off_loopback_plain_http_is_refused_and_local_commands_switch_to_https() {
+    let _gate = Gate::one();
+    let user = User::new();
+    // The server ends with the PID namespace.
+    let private = ["--map-root-user", "--net", "--pid", "--fork", "--kill-child"];
+    let tried = user.program("unshare").args(private).args(["ip", "link"]).output();
+    if !tried.is_ok_and(|tried| tried.status.success()) {
+        missing::<()>("unshare with network namespaces and ip");
+        return;
+    }
+    let mut command = user.program("unshare");
+    command.args(private).args(["sh", "-c", OFF_LOOPBACK, env!("CARGO_BIN_EXE_quorate")]);
+    let ran = Running::of(command.env_remove("QUORATE_ADDR").current_dir(user.home.path())).ends();
+    ran.exits(0)
+        .prints("listening on https://192.0.2.1:8780")
+        .prints("http://192.0.2.1:8780: 1")
+        .prints_stderr("use https://")
+        .prints("cluster health: 9")
+        .prints_stderr("cannot reach https://192.0.2.1:8780")
+        .prints("one/ca.pem: 0");
+}

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use axum::http::Method;
-use quorate_api::client::{self, Client};
+use quorate_api::client::{self, Client, TlsFailure};
 use quorate_model::RunId;
 
 use super::context::{Cluster, Contexts};
@@ -155,7 +155,7 @@ pub(crate) fn anonymous(global: &Global, addresses: Vec<String>) -> anyhow::Resu
 ///
 /// # Errors
 ///
-/// As [`client_for`].
+/// As [`client_for`], or if the member requires HTTPS and its CA is not trusted.
 pub(crate) async fn member(global: &Global, address: &str) -> anyhow::Result<Client> {
     let client = client_for(global, vec![address.to_owned()])?;
     if client.is_encrypted() || is_loopback(address) {
@@ -163,12 +163,21 @@ pub(crate) async fn member(global: &Global, address: &str) -> anyhow::Result<Cli
     }
     // A cluster that requires HTTPS still serves plain HTTP on loopback. Ask without the token,
     // so that a command that began there does not send it over the network unencrypted.
-    let asking = Client::new([address])?.with_deadline(ASK_MAX);
-    let refusal = asking.request(Method::GET, "/healthz", None).await.err();
-    if refusal.is_some_and(|error| error.code() == Some(HTTPS_REQUIRED)) {
-        return client_for(global, vec![format!("https://{address}")]);
+    let refusal = ask(Client::new([address])?).await;
+    if refusal.is_none_or(|error| error.code() != Some(HTTPS_REQUIRED)) {
+        return Ok(client);
     }
-    Ok(client)
+    let encrypted = vec![format!("https://{address}")];
+    match ask(anonymous(global, encrypted.clone())?).await {
+        // The caller would report a healthy member as down.
+        Some(error) if error.tls_failure() == Some(TlsFailure::UnknownCa) => Err(error.into()),
+        Some(_) | None => client_for(global, encrypted),
+    }
+}
+
+/// Returns the error, if any, of a request that needs no token.
+async fn ask(client: Client) -> Option<client::Error> {
+    client.with_deadline(ASK_MAX).request(Method::GET, "/healthz", None).await.err()
 }
 
 /// Returns the base URL of a client's first address.
