@@ -466,7 +466,8 @@ fn check_url(options: &BTreeMap<String, String>) -> Result<(), String> {
     let is_web = uri.is_some_and(|uri| {
         uri.host().is_some() && matches!(uri.scheme_str(), Some("http" | "https"))
     });
-    let why = || format!("url: invalid URL {url:?}; use a URL like https://example.com/hook");
+    // The URL is not quoted, because it may be a credential.
+    let why = || "url: invalid URL; use a URL like https://example.com/hook".to_owned();
     if is_web { Ok(()) } else { Err(why()) }
 }
 

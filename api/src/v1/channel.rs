@@ -1,5 +1,6 @@
 //! Notification channels.
 
+use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::Arc;
 
@@ -12,7 +13,7 @@ use quorate_wire::error::Code;
 use quorate_wire::page::Page;
 use quorate_wire::request::{Attribution, PutChannelRequest};
 use quorate_wire::time::Span;
-use quorate_wire::view::{ChannelTested, ChannelView};
+use quorate_wire::view::{self, ChannelTested, ChannelView};
 
 use super::setting;
 use crate::channel::{Kind, secrets_of};
@@ -93,10 +94,48 @@ fn no_such(name: &Name) -> ApiError {
     ApiError::new(Code::NoSuchSetting, detail)
 }
 
-/// `PUT /v1/channels/{name}`: create or update a notification channel.
+/// Replaces masked credentials with the stored ones. A stored credential is never sent to a new
+/// destination.
+fn unmasked(
+    mut options: BTreeMap<String, String>,
+    kind: &str,
+    stored: Option<&Channel>,
+) -> Result<BTreeMap<String, String>, ApiError> {
+    let is_shown = |name: &str, stored: &str, given: &str| {
+        stored == given || view::Channel::masked(name, stored) == given
+    };
+    let stored = stored.filter(|stored| {
+        let is_same = |name: &&str| match (stored.options.get(*name), options.get(*name)) {
+            (Some(stored), Some(given)) => is_shown(name, stored, given),
+            (stored, given) => stored == given,
+        };
+        stored.kind.as_str() == kind && ["url", "server", "tls"].iter().all(is_same)
+    });
+    for (name, value) in &mut options {
+        if !view::Channel::credentials(name, value).contains(&view::Channel::MASK) {
+            continue;
+        }
+        let kept = stored.and_then(|stored| stored.options.get(name));
+        let Some(kept) = kept.filter(|kept| is_shown(name, kept, value)) else {
+            let why = format!(
+                "{name} is masked; give its real value, which is required for a new channel and \
+                 when the kind or the destination changes"
+            );
+            return Err(invalid("options", why));
+        };
+        value.clone_from(kept);
+    }
+    Ok(options)
+}
+
+/// `PUT /v1/channels/{name}`: create or update a notification channel. A credential that is sent
+/// back in its masked form keeps its value.
 pub(super) async fn put(Path(name): Path<Name>, write: WriteRequest) -> ApiResult {
     let PutChannelRequest { kind, options, when, every } = write.read()?;
     let kind = Kind::named(&kind).map_err(|reason| invalid("kind", reason))?;
+    write.context.app.backend.catch_up().await?;
+    let stored = write.context.app.with_state(|state| state.channel(name.as_str()).cloned());
+    let options = unmasked(options, kind.name, stored.as_ref())?;
     kind.check(&options).map_err(|reason| invalid("options", reason))?;
     let trouble = || AlertKind::ALL.into_iter().filter(|kind| kind.is_problem()).collect();
     let pace = match every {
@@ -109,7 +148,6 @@ pub(super) async fn put(Path(name): Path<Name>, write: WriteRequest) -> ApiResul
             span.0
         }
     };
-    write.context.app.backend.catch_up().await?;
     let missing = write.context.app.with_state(|state| {
         let missing = secrets_of(&options).into_iter().find(|name| state.secret(name).is_none());
         missing.map(str::to_owned)

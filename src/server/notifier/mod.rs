@@ -20,6 +20,7 @@ use hyper::{Method, StatusCode};
 use quorate_api::channel::{
     AlertPayload, Kind, OutboundRequest, Retry, SIGNATURE, Transport as By, secrets_of,
 };
+use quorate_api::view;
 use quorate_expression::{Piece, evaluate_condition, pieces};
 use quorate_model::{AlertKind, Channel, Name, Notification, Sealed, State, UnixMs};
 use quorate_raft::platform;
@@ -219,7 +220,8 @@ impl Notifier {
         progress.end_attempt()
     }
 
-    /// Returns a channel's options with secrets filled in, and the masks that hide those secrets.
+    /// Returns a channel's options with secrets filled in, and the masks that hide those secrets
+    /// and the credentials that were set as plain values.
     fn open(&self, to: &Destination) -> Result<(BTreeMap<String, String>, Masks), String> {
         let (mut options, mut secrets) = (BTreeMap::new(), Vec::new());
         for (name, text) in &to.channel.options {
@@ -234,6 +236,7 @@ impl Notifier {
                     }
                 }
             }
+            secrets.extend(view::Channel::credentials(name, text).into_iter().map(Secret::new));
             options.insert(name.clone(), filled);
         }
         Ok((options, Masks::new(&secrets)))

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use quorate_expression::{Piece, pieces};
 use quorate_model::{
     Alert, AlertKind, AlertOutbox, Name, Setting, SettingKind, SettingValue, State,
 };
@@ -18,7 +19,8 @@ pub struct Channel {
     /// Channel kind, such as `slack` or `email`.
     #[cfg_attr(feature = "schema", schemars(with = "crate::schema::Name"))]
     pub kind: Name,
-    /// Options for this kind of channel. Secrets appear as references, never as values.
+    /// Options for this kind of channel. Secrets appear as references, never as values. Credentials
+    /// that were set as plain values appear as `***`.
     pub options: BTreeMap<String, String>,
     /// Events to send, for the cluster and for workflows without `alerts`.
     #[cfg_attr(feature = "schema", schemars(with = "BTreeSet<crate::schema::AlertKind>"))]
@@ -29,13 +31,100 @@ pub struct Channel {
     pub every_ms: u64,
 }
 
+/// The shortest part of a URL that is treated as a credential in error messages.
+const URL_PART_BYTES_MIN: usize = 12;
+
+impl Channel {
+    /// The text that replaces a credential.
+    pub const MASK: &'static str = "***";
+
+    /// Returns an option's value as the API shows it. A credential is masked, except for its
+    /// references to secrets and the origin of a URL.
+    #[must_use]
+    pub fn masked(option: &str, value: &str) -> String {
+        let shown = pieces(value).into_iter().enumerate().map(|(at, piece)| match piece {
+            Piece::Secret(name) => format!("${{{{ secrets.{name} }}}}"),
+            Piece::Text(text) => match split(option, text, at == 0) {
+                (public, "") => public.to_owned(),
+                (public, _) => format!("{public}{}", Self::MASK),
+            },
+        });
+        if Self::credentials(option, value).is_empty() { value.to_owned() } else { shown.collect() }
+    }
+
+    /// Returns the texts that [`Self::masked`] hides, and the parts of them that a server might
+    /// quote in an error.
+    #[must_use]
+    pub fn credentials<'v>(option: &str, value: &'v str) -> Vec<&'v str> {
+        let mut found = Vec::new();
+        for (at, piece) in pieces(value).into_iter().enumerate() {
+            let Piece::Text(text) = piece else { continue };
+            let (_, hidden) = split(option, text, at == 0);
+            found.extend(Some(hidden).filter(|hidden| !hidden.is_empty()));
+            if option == "url" {
+                let parts = hidden.split(['/', '?', '&', '=']);
+                found.extend(parts.filter(|part| part.len() >= URL_PART_BYTES_MIN));
+            }
+        }
+        found
+    }
+
+    /// Masks the credentials among a channel's options.
+    pub fn mask(options: &mut BTreeMap<String, String>) {
+        for (option, value) in options {
+            *value = Self::masked(option, value);
+        }
+    }
+}
+
+/// Splits literal text of an option into its public start and its confidential rest.
+fn split<'t>(option: &str, text: &'t str, is_start: bool) -> (&'t str, &'t str) {
+    let public = match option.to_ascii_lowercase().as_str() {
+        "server"
+        | "from"
+        | "to"
+        | "user"
+        | "tls"
+        | "chat"
+        | "program"
+        | "console"
+        | "resend"
+        | "header.content-type"
+        | "header.accept" => text.len(),
+        "url" if is_start => origin_bytes(text),
+        header if is_start && header.starts_with("header.") => {
+            let scheme = ["Bearer ", "Basic "].into_iter().find(|word| text.starts_with(word));
+            scheme.map_or(0, str::len)
+        }
+        _ => 0,
+    };
+    text.split_at(public)
+}
+
+/// Returns the length of `https://host/`, or 0 if the URL names a user.
+fn origin_bytes(url: &str) -> usize {
+    let Some(host) = url.find("://").map(|at| at + "://".len()) else { return 0 };
+    let end = url[host..].find(['/', '?', '#']).map_or(url.len(), |at| host + at + 1);
+    if url[host..end].contains('@') { 0 } else { end }
+}
+
+/// Masks credentials in a stored error message. Earlier releases stored them unmasked.
+fn masked_reason(setting: &Setting, reason: &str) -> String {
+    let SettingValue::Channel(channel) = &setting.value else { return reason.to_owned() };
+    let all = channel.options.iter().flat_map(|(name, value)| Channel::credentials(name, value));
+    // As in logs, masking very short values would only garble the text.
+    let all = all.filter(|text| text.len() >= 4);
+    all.fold(reason.to_owned(), |reason, text| reason.replace(text, Channel::MASK))
+}
+
 impl Content for Channel {
     const KIND: SettingKind = SettingKind::Channel;
     const PATH: &'static str = "channels";
 
     fn of(value: &SettingValue) -> Option<Self> {
         let SettingValue::Channel(channel) = value else { return None };
-        let quorate_model::Channel { kind, options, when, pace, notices_max: _ } = channel.clone();
+        let quorate_model::Channel { kind, mut options, when, pace, .. } = channel.clone();
+        Self::mask(&mut options);
         let (every, every_ms) = text_and_ms(Some(pace));
         let (every, every_ms) = (every.unwrap_or_default(), every_ms.unwrap_or_default());
         Some(Self { kind, options, when, every, every_ms })
@@ -88,10 +177,10 @@ impl ChannelView {
             sent: mailbox.map_or(0, |found| found.sent),
             failed: mailbox.map_or(0, |found| found.failed),
             last_sent_at: last_sent.map(|mark| Time(mark.at)),
-            trouble: trouble.map(|trouble| trouble.reason.clone()),
+            trouble: trouble.map(|trouble| masked_reason(setting, &trouble.reason)),
             trouble_at: trouble.map(|trouble| Time(trouble.mark.at)),
             dropped: mailbox.map_or(0, |found| found.dropped.count),
-            drop_reason: last_drop.map(|error| error.reason.clone()),
+            drop_reason: last_drop.map(|error| masked_reason(setting, &error.reason)),
             dropped_at: last_drop.map(|error| Time(error.mark.at)),
         })
     }

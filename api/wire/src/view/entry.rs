@@ -1,8 +1,10 @@
 //! Wire type for Raft log entries.
 
+use quorate_model::{Command, SettingValue};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use super::channel::Channel;
 use crate::cluster::CommittedEntry;
 use crate::time::Time;
 
@@ -29,7 +31,12 @@ impl From<CommittedEntry> for EntryView {
     fn from(CommittedEntry { index, term, leader, entry }: CommittedEntry) -> Self {
         let at = entry.as_ref().map(|entry| Time(entry.proposed_at));
         let requests = entry.into_iter().flat_map(|entry| entry.requests);
-        let commands = requests.map(|request| {
+        let commands = requests.map(|mut request| {
+            if let Command::PutSetting(put) = &mut request.command
+                && let SettingValue::Channel(channel) = &mut put.value
+            {
+                Channel::mask(&mut channel.options);
+            }
             // A command that JSON cannot represent is shown in its `Debug` format.
             let shown = serde_json::to_value(&request.command);
             shown.unwrap_or_else(|_| Value::String(format!("{:?}", request.command)))

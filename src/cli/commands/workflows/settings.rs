@@ -13,7 +13,7 @@ use quorate_api::diff::Change;
 use quorate_api::spec::project::{self, PROJECT_FILE, Project};
 use quorate_api::spec::{Code, Diagnostic, Severity, parse_duration};
 use quorate_api::time::Span;
-use quorate_api::view::{Calendar, EnvironmentDefinition, Variable};
+use quorate_api::view::{Calendar, Channel, EnvironmentDefinition, Variable};
 use quorate_model::{AlertKind, DurationMs, Name, Settings};
 use serde::Serialize;
 use serde_json::Value;
@@ -53,6 +53,15 @@ impl Setting {
         }
     }
 
+    /// Returns the setting as the cluster shows it, without a channel's credentials.
+    fn masked(&self) -> Self {
+        let mut shown = self.clone();
+        if let Self::Channel { options, .. } = &mut shown {
+            Channel::mask(options);
+        }
+        shown
+    }
+
     /// Fetches the stored setting of this kind.
     async fn stored(&self, client: &Client, name: &str) -> Result<Option<Self>, Error> {
         let found = match self {
@@ -71,7 +80,7 @@ impl Setting {
                 let found = found.channel.content;
                 let every = Span(DurationMs(found.every_ms)).to_string();
                 let kind = found.kind.to_string();
-                Self::Channel { kind, options: found.options, when: found.when, every }
+                Self::Channel { kind, options: found.options, when: found.when, every }.masked()
             }),
         };
         match found {
@@ -81,16 +90,18 @@ impl Setting {
         }
     }
 
-    async fn store(&self, client: &Client, name: &str) -> anyhow::Result<()> {
+    /// Stores the setting. Returns `false` if it is a channel that already had this value.
+    async fn store(&self, client: &Client, name: &str) -> anyhow::Result<bool> {
         let stored = match self {
-            Self::Pool(slots) => client.set_pool(name, *slots).await.map(drop),
-            Self::Calendar(days) => client.put_calendar(name, days).await.map(drop),
-            Self::Variable(value) => client.put_variable(name, value, None).await.map(drop),
+            Self::Pool(slots) => client.set_pool(name, *slots).await.map(|_| true),
+            Self::Calendar(days) => client.put_calendar(name, days).await.map(|_| true),
+            Self::Variable(value) => client.put_variable(name, value, None).await.map(|_| true),
             Self::Environment(environment) => {
-                client.put_environment_definition(name, environment, None).await.map(drop)
+                client.put_environment_definition(name, environment, None).await.map(|_| true)
             }
             Self::Channel { kind, options, when, every } => {
-                client.put_channel(name, kind, options, Some(when), Some(every)).await.map(drop)
+                let put = client.put_channel(name, kind, options, Some(when), Some(every)).await;
+                put.map(|put| put.changed)
             }
         };
         stored.with_context(|| format!("could not set {} {name}", self.kind()))
@@ -209,7 +220,12 @@ impl Declarations {
             let stored = setting.stored(client, name.as_str()).await?;
             let before = stored.map(serde_json::to_value).transpose()?;
             let path = format!("{}s.{name}", setting.kind());
-            compare(&mut changes, path, before.as_ref(), Some(&serde_json::to_value(setting)?));
+            compare(
+                &mut changes,
+                path,
+                before.as_ref(),
+                Some(&serde_json::to_value(setting.masked())?),
+            );
         }
         Ok(changes)
     }
@@ -223,13 +239,14 @@ impl Declarations {
         for Declaration { name, setting, .. } in &self.0 {
             let verb = match setting.stored(client, name.as_str()).await? {
                 Some(stored) if stored == *setting => continue,
+                // Only the cluster can tell whether a masked credential differs.
+                Some(stored) if is_dry && stored == setting.masked() => continue,
                 Some(_) => "update",
                 None => "create",
             };
             if is_dry {
                 eprint_line(format_args!("would {verb} {} {name}", setting.kind()));
-            } else {
-                setting.store(client, name.as_str()).await?;
+            } else if setting.store(client, name.as_str()).await? {
                 eprint_line(format_args!("{verb}d {} {name}", setting.kind()));
             }
         }
