@@ -1,12 +1,15 @@
 //! Warns about script injection: values that are interpolated into a script and could run as code.
 
-use quorate_expression::words;
-use quorate_model::workflow::{Action, ParamKind};
+use std::collections::BTreeMap;
+
+use quorate_expression::{is_template, references, words};
+use quorate_model::Name;
+use quorate_model::workflow::{Action, Definition, Param, ParamKind, TaskDefinition};
 use serde_json::Value;
 
 use crate::diagnostic::{Code, Diagnostic, Severity};
 use crate::name;
-use crate::reference::Reference;
+use crate::reference::{Reference, references_in};
 use crate::section::Reader;
 use crate::template::{Scope, Template};
 
@@ -18,8 +21,9 @@ pub(crate) fn check(
     reference: &Reference,
     task: usize,
 ) {
-    let (text, is_shell) = (&reference.text, is_given_to_a_shell(scope, task));
-    let is_untrusted = can_inject(scope, reference) || is_open_item(scope, task, &reference.root);
+    let task = scope.tasks.get(task);
+    let (text, is_shell) = (&reference.text, is_given_to_a_shell(task));
+    let is_untrusted = can_inject(scope.params, reference) || is_open_item(task, &reference.root);
     let unquoted = || template.unquoted.get_or_init(|| words::without_quoted(template.text));
     let is_quoted = || is_shell && !unquoted().contains(text.as_str());
     if !is_untrusted || is_quoted() {
@@ -44,10 +48,28 @@ pub(crate) fn check(
     template.report(reader, found.with_help(help), text);
 }
 
+/// Describes the first value in a compiled workflow that [`check`] warns about.
+#[must_use]
+pub fn pasted_value(definition: &Definition) -> Option<String> {
+    definition.tasks.iter().find_map(|task| {
+        let Action::Work { params, .. } = &task.action else { return None };
+        let params = params.value();
+        let script = params.get("run")?.as_str().filter(|script| is_template(script))?;
+        let is_shell = is_given_to_a_shell(Some(task));
+        let unquoted = if is_shell { words::without_quoted(script) } else { script.to_owned() };
+        let all = references_in(references(script).unwrap_or_default(), script);
+        let found = all.iter().find(|one| {
+            (can_inject(&definition.params, one) || is_open_item(Some(task), &one.root))
+                && (!is_shell || unquoted.contains(one.text.as_str()))
+        })?;
+        Some(format!("the value of `{}` is inserted into the script of {}", found.text, task.id))
+    })
+}
+
 /// Whether a shell runs the task's script, rather than Python or another interpreter.
-fn is_given_to_a_shell(scope: &Scope<'_>, task: usize) -> bool {
+fn is_given_to_a_shell(task: Option<&TaskDefinition>) -> bool {
     const SHELLS: [&str; 6] = ["sh", "bash", "dash", "ash", "ksh", "zsh"];
-    let Some(Action::Work { params, .. }) = scope.tasks.get(task).map(|task| &task.action) else {
+    let Some(Action::Work { params, .. }) = task.map(|task| &task.action) else {
         return true;
     };
     let is_shell = |word: &Value| {
@@ -63,17 +85,16 @@ fn is_given_to_a_shell(scope: &Scope<'_>, task: usize) -> bool {
 }
 
 /// Whether `root` names a `for_each` item whose value comes from a template.
-fn is_open_item(scope: &Scope<'_>, task: usize, root: &str) -> bool {
-    let each = scope.tasks.get(task).and_then(|task| task.for_each.as_ref());
-    each.is_some_and(|each| {
-        root == each.name.as_str() && quorate_expression::is_template(each.items.as_str())
-    })
+fn is_open_item(task: Option<&TaskDefinition>, root: &str) -> bool {
+    let each = task.and_then(|task| task.for_each.as_ref());
+    each.is_some_and(|each| root == each.name.as_str() && is_template(each.items.as_str()))
 }
 
 /// Whether the value is controlled from outside the file. A secret's name is a safe identifier.
-fn can_inject(scope: &Scope<'_>, reference: &Reference) -> bool {
+fn can_inject(params: &BTreeMap<Name, Param>, reference: &Reference) -> bool {
     let param = reference.fields.first().filter(|_| reference.root == "params");
-    if param.is_some_and(|param| scope.kind_of(param) == Some(ParamKind::Secret)) {
+    let param = param.and_then(|name| params.get(name.as_str()));
+    if param.is_some_and(|param| param.kind == ParamKind::Secret) {
         return false;
     }
     let is_state = reference.fields.get(1).is_some_and(|field| field != "outputs");

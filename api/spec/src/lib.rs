@@ -60,6 +60,9 @@ mod reference;
 mod render;
 mod report;
 mod retry;
+// For the server, which enforces what the analysis finds. Not a stable interface.
+#[doc(hidden)]
+pub mod safeguard;
 mod schedule;
 mod schema;
 mod script;

@@ -117,22 +117,24 @@ impl Scope<'_> {
 
 /// Checks every template of the document.
 pub(crate) fn check(reader: &mut Reader<'_>, scope: &Scope<'_>) {
-    for template in std::mem::take(&mut reader.templates) {
-        secret::check(reader, scope, &template);
+    let templates = std::mem::take(&mut reader.templates);
+    for template in &templates {
+        secret::check(reader, scope, template);
         let parts = Parts::of(template.text, template.is_condition());
         for reference in template.all(parts.names) {
-            check_one(reader, scope, &template, &reference);
+            check_one(reader, scope, template, &reference);
             record_state_read(reader, scope, template.role, &reference);
-            check_disabled(reader, scope, &template, &reference);
+            check_disabled(reader, scope, template, &reference);
         }
-        check_bare_param(reader, scope, &template);
-        check_filters(reader, &template, &parts.filters);
-        check_formats(reader, &template, &parts.formats);
-        check_states(reader, &template);
+        check_bare_param(reader, scope, template);
+        check_filters(reader, template, &parts.filters);
+        check_formats(reader, template, &parts.formats);
+        check_states(reader, template);
         for fault in &parts.faults {
-            report_fault(reader, &template, fault);
+            report_fault(reader, template, fault);
         }
     }
+    reader.templates = templates;
 }
 
 fn report_fault(reader: &mut Reader<'_>, template: &Template<'_>, fault: &ParseError<'_>) {

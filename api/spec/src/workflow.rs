@@ -21,7 +21,7 @@ use crate::task::{self, Defaults, Draft};
 use crate::template::{self, Role, Scope};
 use crate::{
     alerts, branch, concurrency, foreign_syntax, hooks, input, name, needs, params, placement,
-    retry, trigger, variable, wait, worker_loss, workspace,
+    retry, safeguard, trigger, variable, wait, worker_loss, workspace,
 };
 
 /// Maximum number of outputs of a workflow.
@@ -46,6 +46,7 @@ pub(crate) const FILE: Schema = Schema {
         "triggers",
         "params",
         "vars",
+        "allow_overrides",
         "files",
         "python",
         "workdir",
@@ -230,6 +231,7 @@ pub(crate) fn read<'n>(
         on_failure, concurrency, priority, schedules, alerts, triggers, tasks, outputs, source,
         bundle: Since(None),
     };
+    safeguard::check(reader, &fields, &definition);
     Some((name?, definition))
 }
 

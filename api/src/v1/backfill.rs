@@ -8,7 +8,9 @@ use axum::http::StatusCode;
 use axum::response::IntoResponse as _;
 use jiff::civil::DateTime;
 use quorate_expression::{RunFacts, Zone};
-use quorate_model::command::{BackfillSegment, SetBackfillStatus, StartBackfill};
+use quorate_model::command::{
+    BackfillSegment, SetBackfillStatus, StartBackfill, StartRun, WorkflowSource,
+};
 use quorate_model::plan::{DueSchedule, Ticks, Variables, dependent_workflows};
 use quorate_model::workflow::Definition;
 use quorate_model::{
@@ -23,6 +25,7 @@ use quorate_wire::view::{BackfillAccepted, BackfillView, ScheduledTimeView, zone
 use serde_json::{Map, Value};
 
 use super::document::refused;
+use super::safeguard::Safeguard;
 use super::schedule::{missing_schedule, no_such_schedule, resolve};
 use crate::server::body::invalid;
 use crate::server::context::AppState;
@@ -146,17 +149,18 @@ fn plan(
     if is_descending {
         instants.reverse();
     }
-    let Some(first) = instants.first().copied() else {
+    if instants.is_empty() {
         let detail = format!("{schedule} has no scheduled times in this range");
         return Err(ApiError::new(Code::NoSuchInstant, detail));
-    };
+    }
     let params = earlier.as_ref().map_or(params, |earlier| earlier.params.value());
     let params = merge_params(body.params, &definition, params)?;
-    check(app, &schedule.workflow, &definition, &params, first)?;
+    let guard = Safeguard { app, caller };
+    check(guard, (&schedule.workflow, version), &definition, &params, &instants)?;
     let dependents = if body.dependents {
         caller.check_dependents(app, &schedule.workflow)?;
         spans.sort_unstable_by_key(|span| span.from);
-        dependents(app, &schedule.workflow, &spans, is_descending)?
+        dependents(guard, &schedule.workflow, &spans, is_descending)?
     } else {
         Vec::new()
     };
@@ -283,12 +287,12 @@ fn merge_params(
 
 /// Lists the scheduled times that the dependents of a workflow have in `spans`, which are sorted.
 fn dependents(
-    app: &AppState,
+    guard: Safeguard<'_>,
     of: &Name,
     spans: &[TimeRange],
     is_descending: bool,
 ) -> Result<Vec<BackfillSegment>, ApiError> {
-    let found: Vec<DueSchedule> = app.with_state(|state| {
+    let found: Vec<DueSchedule> = guard.app.with_state(|state| {
         let names = dependent_workflows(state, of).into_iter();
         let ids = names.flat_map(|workflow| {
             let schedules = state.workflows().get(&workflow).map(|found| found.schedules.keys());
@@ -311,8 +315,11 @@ fn dependents(
         if is_descending {
             instants.reverse();
         }
-        let Some(first) = instants.first().copied() else { continue };
-        check(app, &one.id.workflow, &one.definition, &definition.params.value(), first)?;
+        if instants.is_empty() {
+            continue;
+        }
+        let workflow = (&one.id.workflow, one.version);
+        check(guard, workflow, &one.definition, &definition.params.value(), &instants)?;
         let (schedule, version, params) = (one.id.clone(), one.version, definition.params.clone());
         portions.push(BackfillSegment { schedule, version, instants, params });
     }
@@ -321,12 +328,13 @@ fn dependents(
 
 /// Checks that the first run could start, so that invalid parameters are reported now.
 fn check(
-    app: &AppState,
-    workflow: &Name,
+    guard: Safeguard<'_>,
+    (workflow, version): (&Name, u32),
     definition: &Definition,
     params: &Value,
-    first: BackfillTime,
+    instants: &[BackfillTime],
 ) -> Result<(), ApiError> {
+    let Some(first) = instants.first() else { return Ok(()) };
     let facts = RunFacts {
         id: RunId::default().to_string(),
         trigger: "backfill".to_owned(),
@@ -335,10 +343,14 @@ fn check(
         zone: workflow_zone(definition),
     };
     let given = params.as_object().cloned().unwrap_or_default();
-    let of_all = app.with_state(|state| state.settings(SettingKind::Variable));
+    let of_all = guard.app.with_state(|state| state.settings(SettingKind::Variable));
     let vars = Variables::new(of_all, definition, &BTreeMap::new());
     let checked = quorate_spec::given_to_run(workflow, definition, &given, &facts, vars);
-    checked.map(drop).map_err(refused)
+    let (params, logical_time) = (checked.map_err(refused)?.params, first.at);
+    let source = WorkflowSource::Stored { name: workflow.clone(), version };
+    guard.check_scripts(&source)?;
+    let start = StartRun { params, logical_time, ..StartRun::new(RunId::default(), source) };
+    guard.check_start(&start, definition, None)
 }
 
 /// Parses explicit scheduled times. A date expands to all scheduled times on that day.

@@ -9,6 +9,7 @@ use quorate_wire::view::Accepted;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
+use super::safeguard::Safeguard;
 use super::{approval, run, task};
 use crate::server::error::ApiError;
 use crate::server::request::{Path, WriteRequest};
@@ -50,6 +51,7 @@ async fn decide<T: DeserializeOwned + Into<TaskOutputs>>(
     write.context.query(&[])?;
     let (TaskActionRequest { by, comment, only_held }, outputs): (_, T) = write.fields()?;
     let TaskOutputs { outputs } = outputs.into();
+    let has_outputs = outputs.as_ref().is_some_and(|outputs| !outputs.is_empty());
     let outputs = outputs.map(|outputs| Json::new(&Value::Object(outputs)));
     let app = &write.context.app;
     // The task name is resolved locally, so this node must be up to date.
@@ -57,13 +59,11 @@ async fn decide<T: DeserializeOwned + Into<TaskOutputs>>(
     let task = task::look_up(app, id, &name).and_then(|(task, spec)| {
         // These actions also resolve an approval, so they require an approver.
         if let Action::Approval(approval) = &spec.action
-            && matches!(
-                verdict,
-                ManualAction::Succeeded | ManualAction::Skipped | ManualAction::Failed
-            )
+            && verdict != ManualAction::Retry
         {
             approval::check_approver(approval, &write.context.caller)?;
         }
+        Safeguard::of(&write.context).check_action(task, verdict, has_outputs)?;
         Ok(task)
     });
     let decide = |task| DecideTask { task, verdict, only_held, outputs, by, comment };

@@ -8,6 +8,7 @@ use quorate_wire::error::{Code, ValidationIssue};
 use quorate_wire::time::now;
 use quorate_wire::view::{ValidationResult, forecast};
 
+use super::safeguard::script_error;
 use crate::server::bundle::OpenBundle;
 use crate::server::error::ApiError;
 use crate::server::request::WriteRequest;
@@ -79,10 +80,15 @@ impl Document {
             }
             None => None,
         };
+        let app = std::sync::Arc::clone(app);
         let read = move || {
             let files = bundle.as_ref().map(|bundle| (bundle.id, bundle as &dyn ProjectFiles));
             let Parsed { name, definition, mut warnings } =
                 project::compile(&text, default_name.as_deref(), files)?;
+            if let Some(error) = script_error(&app, &definition) {
+                warnings.insert(0, error);
+                return Err(warnings);
+            }
             warnings.extend(bundle.iter().flat_map(|bundle| unpacked_files(&text, bundle)));
             let warnings = warnings.into_iter().map(ValidationIssue::from).collect();
             Ok(Self { name, definition, warnings })

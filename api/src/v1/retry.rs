@@ -12,6 +12,7 @@ use uuid::Uuid;
 
 use super::approval::read;
 use super::document::refused;
+use super::safeguard::Safeguard;
 use super::{run, start};
 use crate::server::body::invalid;
 use crate::server::context::AppState;
@@ -28,7 +29,10 @@ pub(super) async fn retry(Path(id): Path<RunId>, write: WriteRequest) -> ApiResu
     write.context.app.backend.catch_up().await?;
     let earlier = run::find(&write.context.app, id)?;
     let workflow = earlier.run.workflow.clone();
-    let start = plan_rerun(body, &write.context.app, &earlier, attribution);
+    let start = plan_rerun(body, &write.context.app, &earlier, attribution).and_then(|start| {
+        Safeguard::of(&write.context).check_start(&start, &earlier.definition, Some(&earlier))?;
+        Ok(start)
+    });
     let warnings = start.as_ref().map_or_else(|_| Vec::new(), |start| outdated(&earlier, start));
     start::begin(&write, start, is_dry, workflow, warnings).await
 }

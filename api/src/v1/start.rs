@@ -24,6 +24,7 @@ use uuid::Uuid;
 use super::document::{Document, refused};
 use super::preview::preview;
 use super::references;
+use super::safeguard::Safeguard;
 use super::schedule::{missing_schedule, resolve};
 use crate::server::body::invalid;
 use crate::server::context::AppState;
@@ -218,7 +219,10 @@ async fn plan_run(
     let start =
         StartRun { vars, labels: all, priority, trigger, logical_time, head_start, ..about };
     match with_params(app, start, definition, &params) {
-        Ok(start) if found.is_empty() => return Ok(start),
+        Ok(start) if found.is_empty() => {
+            Safeguard::of(&write.context).check_start(&start, definition, None)?;
+            return Ok(start);
+        }
         Ok(_) => {}
         Err(more) => found.extend(more),
     }
@@ -285,6 +289,8 @@ pub(super) async fn begin(
     workflow: Name,
     warnings: Vec<ValidationIssue>,
 ) -> ApiResult {
+    let guard = Safeguard::of(&write.context);
+    let start = start.and_then(|start| guard.check_scripts(&start.source).map(|()| start));
     if is_dry {
         let (start, RequestContext { app, caller, .. }) = (start?, &write.context);
         caller.check_readable(&workflow)?;

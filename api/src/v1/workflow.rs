@@ -154,7 +154,8 @@ async fn expected(
 async fn check(app: &AppState, definition: &Definition) -> Result<(), ApiError> {
     let mut named = references::channels(definition);
     named.append(&mut references::calendars(definition));
-    let missing = references::missing(app, &named).await?;
+    let mut missing = references::missing(app, &named).await?;
+    missing.extend(super::safeguard::script_error(app, definition));
     if missing.is_empty() { Ok(()) } else { Err(refused(missing)) }
 }
 

@@ -1,0 +1,196 @@
+//! Follows templates back to the inputs that they read: through `env`, the defaults of parameters,
+//! `for_each` items and the parameters of sub-workflows.
+
+use std::collections::BTreeSet;
+
+use quorate_expression::{is_template, words};
+use quorate_model::workflow::{Call, Definition, ParamKind};
+use serde_json::Value;
+
+use super::{INHERITED_ENV, Sensitive, allowed, destination};
+use crate::reference::{Reference, references_in, references_of_condition};
+
+/// Returns the references of a template or condition.
+pub(super) fn references(text: &str, is_condition: bool) -> BTreeSet<Reference> {
+    if is_condition {
+        let names = quorate_expression::references_of_condition(text);
+        references_of_condition(names.unwrap_or_default(), text)
+    } else if is_template(text) {
+        references_in(quorate_expression::references(text).unwrap_or_default(), text)
+    } else {
+        BTreeSet::new()
+    }
+}
+
+/// Returns the start of an HTTP URL template, up to the literal character that ends its host and
+/// port. Returns the whole template if there is no such character.
+pub(super) fn origin(url: &str) -> &str {
+    if url.contains("${%") || url.trim_start().starts_with('/') {
+        return url;
+    }
+    let mut from = 0;
+    let blocks = words::blocks(url).into_iter();
+    for (start, end) in blocks.map(|(at, inner)| (at, at + inner.len())) {
+        let literal = url.get(from..start).unwrap_or_default();
+        let host = literal.find("://").filter(|&at| !literal[..at].contains(['/', '?', '#']));
+        let host = host.map_or(0, |at| at + "://".len());
+        if let Some(at) = literal[host..].find(['/', '?', '#']) {
+            // Extra slashes after the scheme are ignored, so the host is still to come.
+            return if host > 0 && at == 0 { url } else { &url[..from + host + at] };
+        }
+        from = end;
+    }
+    url
+}
+
+/// Whether a template is an HTTP URL.
+pub(super) fn is_web_url(text: &str) -> bool {
+    text.starts_with("http://") || text.starts_with("https://")
+}
+
+/// Collects the inputs that the author has not released.
+pub(super) struct Tracer<'d> {
+    definition: &'d Definition,
+    allowed: BTreeSet<String>,
+    /// Whether the values name hosts. A parameter with a fixed set of values is then harmless.
+    is_for_hosts: bool,
+    is_nested: bool,
+    /// The references that were followed, each with its task.
+    seen: BTreeSet<(u32, bool, String)>,
+    /// The references that are still to be followed. A list avoids recursion over long chains.
+    open: Vec<Reference>,
+    found: Vec<Sensitive>,
+}
+
+impl<'d> Tracer<'d> {
+    pub(super) fn for_conditions(definition: &'d Definition) -> Self {
+        let (seen, open, found) = Default::default();
+        let allowed = allowed(definition);
+        Self { definition, allowed, is_for_hosts: false, is_nested: false, seen, open, found }
+    }
+
+    pub(super) fn for_hosts(definition: &'d Definition) -> Self {
+        Self { is_for_hosts: true, ..Self::for_conditions(definition) }
+    }
+
+    pub(super) fn finish(self) -> Vec<Sensitive> {
+        self.found
+    }
+
+    pub(super) fn condition(&mut self, task: u32, text: &str) {
+        self.open.extend(references(text, true));
+        self.follow(task);
+    }
+
+    pub(super) fn template(&mut self, task: u32, text: &str) {
+        self.push_text(text);
+        self.follow(task);
+    }
+
+    pub(super) fn tree(&mut self, task: u32, value: &Value) {
+        self.push_tree(value);
+        self.follow(task);
+    }
+
+    /// Records an input as it is.
+    pub(super) fn input(&mut self, task: u32, input: &str) {
+        if !self.allowed.contains(input) {
+            self.found.push(Sensitive { input: input.to_owned(), task, is_nested: self.is_nested });
+        }
+    }
+
+    /// Traces the sensitive inputs of a sub-workflow to the inputs of its caller.
+    pub(super) fn call(&mut self, task: u32, call: &Call, inputs: &BTreeSet<String>) {
+        self.is_nested = true;
+        for input in inputs {
+            if let Some(name) = input.strip_prefix("params.") {
+                self.tree(task, &call.params.value()[name]);
+            } else if input.starts_with("vars") && call.is_awaited {
+                self.input(task, input);
+            } else if input == INHERITED_ENV {
+                let env = &self.definition.tasks[task as usize].env;
+                let env = env.iter().filter(|(name, text)| destination::names_host(name, text));
+                env.for_each(|(_, text)| self.template(task, text));
+                self.input(task, input);
+            }
+        }
+        self.is_nested = false;
+    }
+
+    fn push_text(&mut self, text: &str) {
+        let text = if self.is_for_hosts && is_web_url(text) { origin(text) } else { text };
+        self.open.extend(references(text, false));
+    }
+
+    fn push_tree(&mut self, value: &Value) {
+        match value {
+            Value::String(text) => self.push_text(text),
+            Value::Array(items) => items.iter().for_each(|item| self.push_tree(item)),
+            Value::Object(fields) => fields.values().for_each(|field| self.push_tree(field)),
+            Value::Null | Value::Bool(_) | Value::Number(_) => {}
+        }
+    }
+
+    fn follow(&mut self, task: u32) {
+        let definition = self.definition;
+        while let Some(Reference { root, fields, .. }) = self.open.pop() {
+            let name = fields.first().map(String::as_str);
+            let input = name.map_or_else(|| root.clone(), |name| format!("{root}.{name}"));
+            if !self.seen.insert((task, self.is_nested, input.clone())) {
+                continue;
+            }
+            let is_meant = |other: &str| name.is_none_or(|name| name == other);
+            let each = definition.tasks[task as usize].for_each.as_ref();
+            if let Some(each) = each.filter(|each| each.name.as_str() == root) {
+                self.push_tree(&each.items.value());
+            } else if root == "vars" || root == "tasks" {
+                self.input(task, &input);
+            } else if root == "env" {
+                let env = definition.env.iter().filter(|(name, _)| is_meant(name));
+                env.for_each(|(_, text)| self.push_text(text));
+            } else if root == "params" {
+                let names = definition.params.keys().filter(|name| is_meant(name.as_str()));
+                names.for_each(|name| self.param(task, name.as_str()));
+            }
+        }
+    }
+
+    fn param(&mut self, task: u32, name: &str) {
+        let (param, input) = (&self.definition.params[name], format!("params.{name}"));
+        let is_limited = !param.rules.choices.is_empty()
+            || matches!(param.kind, ParamKind::Bool | ParamKind::Secret);
+        if self.allowed.contains(&input) || (self.is_for_hosts && is_limited) {
+            return;
+        }
+        self.input(task, &input);
+        if let Some(default) = &param.default {
+            self.push_tree(&default.value());
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn origin_ends_at_the_first_literal_slash_after_the_host() {
+        for (url, expected) in [
+            ("https://a.example/${{ params.id }}", "https://a.example"),
+            ("https://a.example?q=${{ params.id }}", "https://a.example"),
+            ("${{ vars.api }}/v1/${{ params.id }}", "${{ vars.api }}"),
+            ("${{ vars.s }}://${{ vars.h }}/${{ params.id }}", "${{ vars.s }}://${{ vars.h }}"),
+        ] {
+            assert_eq!(origin(url), expected);
+        }
+        for whole in [
+            "https://a.example${{ params.path }}",
+            "${{ vars.api | trim('/') }}${{ params.path }}",
+            "https:///${{ params.host }}",
+            "/${{ params.path }}",
+            "${% if params.a %}https://a/${% endif %}${{ params.b }}",
+        ] {
+            assert_eq!(origin(whole), whole);
+        }
+    }
+}

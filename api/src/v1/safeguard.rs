@@ -1,0 +1,256 @@
+//! Limits what a caller's overrides can do: they must not avoid an approval or redirect a secret.
+//!
+//! These checks run before a command is proposed, so apply treats old and new entries alike. They
+//! need no lock, because they allow an action only on facts that never change again: the
+//! definition of a run, a finished run, a task that has succeeded, or a task that has started.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use quorate_expression::Lookup as _;
+use quorate_model::command::{StartRun, WorkflowSource};
+use quorate_model::plan::Variables;
+use quorate_model::workflow::{Approval, Call, Definition};
+use quorate_model::{ArchivedRun, ManualAction, Name, Role, SettingKind, Settings, TaskId};
+use quorate_spec::safeguard::{
+    ALLOW_OVERRIDES, Analysis, Sensitive, Surroundings, allowed, pasted_value, tasks_read_by,
+};
+use quorate_spec::{Diagnostic, Severity};
+use quorate_wire::error::Code;
+use serde_json::{Map, Value};
+
+use super::{approval, bypass, run, start};
+use crate::server::context::AppState;
+use crate::server::error::ApiError;
+use crate::server::middleware::auth::Caller;
+use crate::server::middleware::scope::REFUSE_SCRIPT_INJECTION;
+use crate::server::request::RequestContext;
+
+/// A caller and the cluster that it acts on.
+#[derive(Clone, Copy)]
+pub(super) struct Safeguard<'a> {
+    pub(super) app: &'a AppState,
+    pub(super) caller: &'a Caller,
+}
+
+impl Surroundings for Safeguard<'_> {
+    fn callee(&self, call: &Call) -> Option<Arc<Definition>> {
+        self.stored(&call.workflow, call.version)
+    }
+
+    fn environments(&self) -> Settings {
+        self.app.with_state(|state| state.settings(SettingKind::Environment))
+    }
+
+    fn may_answer(&self, approval: &Approval) -> bool {
+        approval::check_approver(approval, self.caller).is_ok()
+    }
+
+    fn may_edit(&self, workflow: &Name) -> bool {
+        let Caller { role, workflows, .. } = self.caller;
+        let is_covered = workflows.is_empty() || workflows.iter().any(|one| one.covers(workflow));
+        *role >= Role::Author && is_covered && self.caller.may_read(workflow)
+    }
+}
+
+impl<'a> Safeguard<'a> {
+    pub(super) fn of(context: &'a RequestContext) -> Self {
+        Self { app: &context.app, caller: &context.caller }
+    }
+
+    /// Returns a version of a stored workflow; by default the latest.
+    pub(super) fn stored(&self, name: &Name, version: Option<u32>) -> Option<Arc<Definition>> {
+        self.app.with_state(|state| {
+            let workflow = state.workflows().get(name)?;
+            let found = workflow.versions.get(&version.unwrap_or_else(|| workflow.latest().0))?;
+            Some(Arc::clone(state.definition(found.definition)))
+        })
+    }
+
+    /// Checks a new run. `earlier` is the run that it repeats, if any.
+    pub(super) fn check_start(
+        &self,
+        start: &StartRun,
+        definition: &Definition,
+        earlier: Option<&ArchivedRun>,
+    ) -> Result<(), ApiError> {
+        if self.caller.role == Role::Admin {
+            return Ok(());
+        }
+        let (analysis, overrides) =
+            (Analysis::new(self), Overrides::new(self.app, start, definition));
+        bypass::check_start(self, &analysis, &overrides, earlier)?;
+        if overrides.params.is_empty() && start.vars.is_empty() {
+            return Ok(());
+        }
+        let before = earlier.map(|earlier| earlier.run.params.value());
+        // A rerun cannot change variables, and may keep the destinations of the earlier run.
+        let is_new = |input: &String| {
+            before.as_ref().is_none_or(|before| {
+                let name = input.strip_prefix("params.");
+                name.is_some_and(|name| before.get(name) != overrides.params.get(name))
+            })
+        };
+        for found in analysis.destinations(definition, self.may_edit(start.source.name())) {
+            if let Some(input) = overrides.changed(&found).filter(is_new) {
+                return Err(self.redirects(&input, definition, &found));
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks a manual action on a task.
+    pub(super) fn check_action(
+        &self,
+        task: TaskId,
+        verdict: ManualAction,
+        has_outputs: bool,
+    ) -> Result<(), ApiError> {
+        if self.caller.role == Role::Admin {
+            return Ok(());
+        }
+        let found = run::find(self.app, task.run)?;
+        bypass::check_action(self, &Analysis::new(self), &found, task.index, verdict)?;
+        if has_outputs { self.check_outputs(task) } else { Ok(()) }
+    }
+
+    /// Refuses outputs from the caller if they would choose where a secret goes, in the task's run
+    /// or in a run that waits for it.
+    pub(super) fn check_outputs(&self, mut task: TaskId) -> Result<(), ApiError> {
+        let analysis = Analysis::new(self);
+        loop {
+            let ArchivedRun { run, definition, .. } = run::find(self.app, task.run)?;
+            let id = definition.tasks[task.position()].id.as_str();
+            let input = format!("tasks.{id}");
+            let uses = analysis.destinations(&definition, self.may_edit(&run.workflow));
+            let reads = |one: &&Sensitive| one.input == input || one.input == "tasks";
+            if allowed(&definition).contains(&input) {
+                return Ok(());
+            } else if let Some(found) = uses.iter().find(reads) {
+                return Err(self.redirects(&input, &definition, found));
+            }
+            let mut passed_on = definition.outputs.values().flat_map(|text| tasks_read_by(text));
+            let is_passed_on = run.items().is_some()
+                || passed_on.any(|other| other.is_none_or(|other| other == id));
+            match run.parent.as_ref().filter(|parent| parent.is_awaited && is_passed_on) {
+                Some(parent) => task = parent.task,
+                None => return Ok(()),
+            }
+        }
+    }
+
+    fn redirects(&self, input: &str, definition: &Definition, found: &Sensitive) -> ApiError {
+        let (who, task) = (&self.caller.asker.who, &definition.tasks[found.task as usize].id);
+        let what = if input.starts_with("tasks.") { "the outputs of " } else { "" };
+        let detail = format!(
+            "{who} may not set {what}{input}, which decides where task {task} sends a secret; the \
+             workflow's author can allow it with `{ALLOW_OVERRIDES}: [{input}]`"
+        );
+        ApiError::new(Code::Forbidden, detail)
+    }
+
+    /// Refuses a run whose scripts could be injected into, if the cluster is set to do so.
+    pub(super) fn check_scripts(&self, source: &WorkflowSource) -> Result<(), ApiError> {
+        if !refuses_injection(self.app) {
+            return Ok(());
+        }
+        let find = |definition: &Definition| Analysis::new(self).script_injection(definition);
+        let found = match source {
+            WorkflowSource::Stored { name, version } => {
+                self.stored(name, Some(*version)).and_then(|definition| find(&definition))
+            }
+            WorkflowSource::Inline { definition, .. }
+            | WorkflowSource::Executed { definition, .. }
+            | WorkflowSource::Unsaved { definition, .. } => find(definition),
+        };
+        found.map_or(Ok(()), |found| Err(super::document::refused(vec![injection_error(&found)])))
+    }
+}
+
+/// Returns the error for a workflow that pastes a value into a script, if the cluster refuses that.
+pub(super) fn script_error(app: &AppState, definition: &Definition) -> Option<Diagnostic> {
+    let found = refuses_injection(app).then(|| pasted_value(definition)).flatten();
+    found.map(|found| injection_error(&found))
+}
+
+/// Any value but `false` turns the setting on, so that a typing mistake does not leave it off.
+fn refuses_injection(app: &AppState) -> bool {
+    let of_all = app.with_state(|state| state.settings(SettingKind::Variable));
+    let variables = Variables::new(of_all, &Definition::default(), &BTreeMap::new());
+    variables.get(REFUSE_SCRIPT_INJECTION).is_some_and(|value| value != false && value != "false")
+}
+
+fn injection_error(found: &str) -> Diagnostic {
+    let message = format!("{found}, which this cluster refuses ({REFUSE_SCRIPT_INJECTION})");
+    Diagnostic::new(Severity::Error, quorate_spec::Code::ScriptInjection, message)
+        .with_help("pass the value through `env`, or add `| shell_quote` outside quotes")
+}
+
+/// The parameters and variables of a new run.
+pub(super) struct Overrides<'a> {
+    app: &'a AppState,
+    pub(super) start: &'a StartRun,
+    pub(super) definition: &'a Definition,
+    pub(super) params: Map<String, Value>,
+    /// The results of [`Self::changed`], because thousands of tasks may read the same input.
+    changes: RefCell<BTreeMap<(String, bool), Option<String>>>,
+}
+
+impl<'a> Overrides<'a> {
+    fn new(app: &'a AppState, start: &'a StartRun, definition: &'a Definition) -> Self {
+        let params = start.params.value().as_object().cloned().unwrap_or_default();
+        Self { app, start, definition, params, changes: RefCell::default() }
+    }
+
+    /// Returns the variables with or without the overrides.
+    pub(super) fn variables(&self, is_overridden: bool) -> Variables {
+        let of_all = self.app.with_state(|state| state.settings(SettingKind::Variable));
+        let none = BTreeMap::new();
+        Variables::new(
+            of_all,
+            self.definition,
+            if is_overridden { &self.start.vars } else { &none },
+        )
+    }
+
+    /// Resolves the parameters as if the caller had given only those that pass `keep`.
+    pub(super) fn resolved(&self, keep: impl Fn(&str) -> bool, with_vars: bool) -> Option<Value> {
+        let StartRun { run, source, trigger, logical_time, vars, .. } = self.start;
+        let source = WorkflowSource::Stored { name: source.name().clone(), version: 0 };
+        let vars = if with_vars { vars.clone() } else { BTreeMap::new() };
+        let (trigger, logical_time) = (trigger.clone(), *logical_time);
+        let start = StartRun { trigger, logical_time, vars, ..StartRun::new(*run, source) };
+        let mut given = self.params.clone();
+        given.retain(|name, _| keep(name));
+        let start = start::with_params(self.app, start, self.definition, &given).ok()?;
+        Some(start.params.value())
+    }
+
+    /// Returns the input if the run gives it a value that the author did not write.
+    pub(super) fn changed(&self, found: &Sensitive) -> Option<String> {
+        let key = (found.input.clone(), found.is_nested);
+        self.changes.borrow_mut().entry(key).or_insert_with(|| self.find_change(found)).clone()
+    }
+
+    fn find_change(&self, found: &Sensitive) -> Option<String> {
+        if let Some(name) = found.input.strip_prefix("params.") {
+            let value = self.params.get(name);
+            let mut scheduled = self.definition.schedules.iter().map(|one| one.params.value());
+            let default = || self.resolved(|other| other != name, true);
+            let is_written = scheduled.any(|params| params.get(name) == value)
+                || default().is_some_and(|params| params.get(name) == value);
+            return (!is_written).then(|| found.input.clone());
+        }
+        let mut given =
+            self.start.vars.iter().map(|(name, value)| (format!("vars.{name}"), name, value));
+        let changed = given.find(|(input, name, value)| {
+            let is_read = *input == found.input
+                || (found.input == "vars" && !allowed(self.definition).contains(input));
+            // A sub-workflow may have another value of its own, which the override would replace.
+            let is_same = || self.variables(false).get(name.as_str()) == Some(value.value());
+            is_read && (found.is_nested || !is_same())
+        });
+        changed.map(|(input, ..)| input)
+    }
+}
