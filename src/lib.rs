@@ -20,6 +20,7 @@ mod cli;
 #[cfg(test)]
 mod compat_tests;
 mod daemon;
+mod escape;
 mod glob;
 mod http;
 #[doc(hidden)]

@@ -2,6 +2,26 @@
 
 use anstream::{AutoStream, ColorChoice};
 use tracing_subscriber::EnvFilter;
+use tracing_subscriber::field::MakeExt as _;
+use tracing_subscriber::fmt::FormatFields;
+use tracing_subscriber::fmt::format::debug_fn;
+
+use crate::escape;
+
+/// Formats the fields of an event as `message name=value`. Values may quote users, so they are
+/// escaped.
+fn fields() -> impl for<'w> FormatFields<'w> + Send + Sync + 'static {
+    let field = debug_fn(|out, field, value| {
+        let value = format!("{value:?}");
+        match field.name() {
+            "message" => write!(out, "{}", escape::line(&value)),
+            // The origin of a record from the `log` crate is shown as the event's target.
+            name if name.starts_with("log.") => Ok(()),
+            name => write!(out, "{name}={}", escape::line(&value)),
+        }
+    });
+    field.delimited(" ")
+}
 
 /// Initializes logging to standard error, one line per event. `QUORATE_LOG` sets the filter, such
 /// as `quorate_raft=debug,info`; without it, `default_level` applies.
@@ -11,7 +31,7 @@ pub(crate) fn init(default_level: &str) {
     let ansi = AutoStream::choice(&std::io::stderr()) != ColorChoice::Never;
     let subscriber = tracing_subscriber::fmt().with_env_filter(filter).with_ansi(ansi);
     // Only the first call takes effect. Tests in one process call this repeatedly.
-    drop(subscriber.with_writer(std::io::stderr).try_init());
+    drop(subscriber.fmt_fields(fields()).with_writer(std::io::stderr).try_init());
 }
 
 /// Logs the client's requests to standard error: on completion at verbosity 1, and also at the
@@ -25,5 +45,5 @@ pub(crate) fn log_requests(verbosity: u8) {
     let filter = EnvFilter::new(format!("quorate_client={level}"));
     let subscriber = tracing_subscriber::fmt().with_env_filter(filter).with_ansi(false);
     let subscriber = subscriber.without_time().with_level(false).with_target(false);
-    drop(subscriber.with_writer(std::io::stderr).try_init());
+    drop(subscriber.fmt_fields(fields()).with_writer(std::io::stderr).try_init());
 }

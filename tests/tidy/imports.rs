@@ -25,7 +25,7 @@ const LAYERS: &[(&str, &[&[&str]])] = &[
     (
         "src/",
         &[
-            &["text_file"],
+            &["escape", "text_file"],
             &["glob", "logging", "http", "protocol"],
             &["output"],
             &["server", "worker"],

@@ -5,13 +5,16 @@
 
 use std::ffi::OsStr;
 use std::fmt;
-use std::io::{self, Write};
+use std::io::{self, IsTerminal as _, Write};
 use std::str::FromStr;
 
 use clap::builder::{PossibleValue, StringValueParser, TypedValueParser};
 use minijinja::value::Serde;
 use serde::Serialize;
+use serde_json::Value;
 use unicode_width::UnicodeWidthStr as _;
+
+use crate::escape;
 
 /// Failure.
 pub(crate) const RED: Paint = Paint("\x1b[31m");
@@ -230,7 +233,7 @@ pub(crate) fn print_list<T: Item + Serialize>(
     now_ms: u64,
 ) -> io::Result<()> {
     if args.quiet {
-        return items.iter().try_for_each(|item| writeln!(out, "{}", item.id()));
+        return items.iter().try_for_each(|item| writeln!(out, "{}", escape::line(&item.id())));
     }
     match &args.format {
         Format::Json => print_json(out, body),
@@ -239,9 +242,9 @@ pub(crate) fn print_list<T: Item + Serialize>(
         Format::Template(template) => {
             items.iter().try_for_each(|item| print_by(out, template, item))
         }
-        Format::Name => {
-            items.iter().try_for_each(|item| writeln!(out, "{}/{}", T::KIND, item.id()))
-        }
+        Format::Name => items
+            .iter()
+            .try_for_each(|item| writeln!(out, "{}/{}", T::KIND, escape::line(&item.id()))),
         Format::Table => print_table(out, args, items, T::HEADINGS.len() - T::WIDE, now_ms),
         Format::Wide => print_table(out, args, items, T::HEADINGS.len(), now_ms),
     }
@@ -321,8 +324,12 @@ fn print_table<T: Item>(
 ///
 /// If `out` cannot be written.
 pub(crate) fn print_json(out: &mut dyn Write, body: &impl Serialize) -> io::Result<()> {
-    serde_json::to_writer_pretty(&mut *out, body)?;
-    writeln!(out)
+    write_json(out, &serde_json::to_string_pretty(body)?)
+}
+
+/// JSON allows a raw DEL, but a stream without colours would drop it.
+fn write_json(out: &mut dyn Write, json: &str) -> io::Result<()> {
+    writeln!(out, "{}", json.replace('\x7f', "\\u007f"))
 }
 
 fn print_yaml(out: &mut dyn Write, body: &impl Serialize) -> io::Result<()> {
@@ -332,8 +339,27 @@ fn print_yaml(out: &mut dyn Write, body: &impl Serialize) -> io::Result<()> {
 
 /// A missing field renders as empty, because some fields exist only on finished items.
 fn print_by(out: &mut dyn Write, template: &str, body: &impl Serialize) -> io::Result<()> {
-    let line = quorate_expression::render_jinja(template, Serde(body)).map_err(io::Error::other)?;
-    writeln!(out, "{line}")
+    let line = if io::stdout().is_terminal() {
+        let mut shown = serde_json::to_value(body)?;
+        escape_strings(&mut shown);
+        quorate_expression::render_jinja(template, Serde(&shown))
+    } else {
+        quorate_expression::render_jinja(template, Serde(body))
+    };
+    writeln!(out, "{}", line.map_err(io::Error::other)?)
+}
+
+fn escape_strings(value: &mut Value) {
+    match value {
+        Value::String(text) => *text = escape::line(text).into_owned(),
+        Value::Array(items) => items.iter_mut().for_each(escape_strings),
+        Value::Object(fields) => {
+            fields.values_mut().for_each(escape_strings);
+            let all = std::mem::take(fields).into_iter();
+            fields.extend(all.map(|(name, value)| (escape::line(&name).into_owned(), value)));
+        }
+        Value::Null | Value::Bool(_) | Value::Number(_) => {}
+    }
 }
 
 /// Prints JSON on one line.
@@ -342,8 +368,27 @@ fn print_by(out: &mut dyn Write, template: &str, body: &impl Serialize) -> io::R
 ///
 /// If `out` cannot be written.
 pub(crate) fn print_line(out: &mut dyn Write, body: &impl Serialize) -> io::Result<()> {
-    serde_json::to_writer(&mut *out, body)?;
-    writeln!(out)
+    write_json(out, &serde_json::to_string(body)?)
+}
+
+/// Prints a line of a description: a name in a column of `width`, and its value. The value of
+/// `State` is coloured.
+///
+/// # Errors
+///
+/// If `out` cannot be written.
+pub(crate) fn print_field(
+    out: &mut dyn Write,
+    width: usize,
+    name: &str,
+    value: &str,
+) -> io::Result<()> {
+    let value = escape::line(value);
+    write!(out, "{BOLD}{name:<width$}{PLAIN}")?;
+    match name {
+        "State" => writeln!(out, "{}{value}{PLAIN}", paint(&value)),
+        _ => writeln!(out, "{value}"),
+    }
 }
 
 /// Pads `text` with spaces to `width` terminal columns. A Chinese character takes two columns.
@@ -368,9 +413,12 @@ impl Table {
         Self { columns: headings.len(), rows }
     }
 
-    /// Adds a row. Extra cells are dropped.
+    /// Adds a row. Extra cells are dropped, and control characters are escaped.
     pub(crate) fn push(&mut self, mut cells: Vec<Cell>) {
         cells.truncate(self.columns);
+        for cell in cells.iter_mut().filter(|cell| cell.text.contains(escape::is_unsafe)) {
+            cell.text = escape::line(&cell.text).into_owned();
+        }
         self.rows.push(cells);
     }
 

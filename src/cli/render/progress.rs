@@ -8,6 +8,7 @@ use quorate_model::WorkerId;
 use unicode_width::UnicodeWidthStr as _;
 
 use super::duration;
+use crate::escape;
 
 /// The current state of a task.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -104,7 +105,7 @@ impl TaskNow {
         if let Some(killed) = &self.killed {
             write_to(&mut sentence, format_args!(" ({killed})"));
         }
-        sentence
+        escape::line(&sentence).into_owned()
     }
 }
 

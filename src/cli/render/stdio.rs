@@ -1,14 +1,83 @@
 //! Access to stdout and stderr. Colours are stripped where the stream does not support them.
+//!
+//! No control sequence other than a colour reaches a terminal through these streams. They cannot
+//! tell our colours and line breaks from those in a user's text, so code that prints such text
+//! outside a table passes it through [`escape::line`].
 
 use std::fmt;
-use std::io::Write as _;
+use std::io::{self, BufWriter, IsTerminal as _, Write};
 
-/// Prints a line to stderr, ignoring write errors.
+use crate::escape;
+
+/// Prints a line to stderr, ignoring write errors. Line breaks in it are escaped.
 pub(crate) fn eprint_line(line: impl fmt::Display) {
-    let _ = writeln!(anstream::stderr().lock(), "{line}");
+    eprint_text(escape::styled_line(&line.to_string()));
+}
+
+/// Like [`eprint_line`], for several lines.
+pub(crate) fn eprint_text(text: impl fmt::Display) {
+    let _ = writeln!(anstream::stderr().lock(), "{}", escape::styled_lines(&text.to_string()));
 }
 
 /// Returns a buffered stdout. The caller must flush it.
-pub(crate) fn stdout() -> impl std::io::Write {
-    std::io::BufWriter::new(anstream::stdout())
+pub(crate) fn stdout() -> impl Write {
+    let out = BufWriter::new(anstream::stdout());
+    Escaped { out, is_active: io::stdout().is_terminal(), has_colours: true, pending: Vec::new() }
+}
+
+/// Returns stdout for data. A pipe or a file gets the exact bytes, and a terminal gets plain text.
+pub(crate) fn data_stdout() -> impl Write {
+    let is_active = io::stdout().is_terminal();
+    Escaped { out: io::stdout(), is_active, has_colours: false, pending: Vec::new() }
+}
+
+/// Whether stdout shows colours.
+pub(crate) fn has_colours() -> bool {
+    anstream::AutoStream::choice(&io::stdout()) != anstream::ColorChoice::Never
+}
+
+/// A writer that escapes control characters. A colour is kept only if one write contains all of it.
+struct Escaped<W> {
+    out: W,
+    is_active: bool,
+    has_colours: bool,
+    /// The start of a character that the next write completes.
+    pending: Vec<u8>,
+}
+
+impl<W: Write> Write for Escaped<W> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        if !self.is_active {
+            return self.out.write(bytes);
+        }
+        self.pending.extend_from_slice(bytes);
+        let last = self.pending.utf8_chunks().last().map_or(&[][..], |chunk| chunk.invalid());
+        let is_unfinished = str::from_utf8(last).is_err_and(|error| error.error_len().is_none());
+        let end = self.pending.len() - if is_unfinished { last.len() } else { 0 };
+        let text = String::from_utf8_lossy(&self.pending[..end]);
+        let shown =
+            if self.has_colours { escape::styled_lines(&text) } else { escape::lines(&text) };
+        self.out.write_all(shown.as_bytes())?;
+        self.pending.drain(..end);
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.out.flush()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn control_character_is_escaped_even_if_writes_split_it() {
+        let mut escaped =
+            Escaped { out: Vec::new(), is_active: true, has_colours: true, pending: Vec::new() };
+        for byte in "日\u{202e}\x1b[2J\n".bytes().chain([0x9b, b'a']) {
+            escaped.write_all(&[byte]).unwrap();
+        }
+        assert_eq!(String::from_utf8(escaped.out).unwrap(), "日\\u202e\\u001b[2J\n\u{fffd}a");
+    }
 }

@@ -10,7 +10,7 @@ use quorate_api::spec::project::{self, Inspection};
 use quorate_api::spec::{self, Code, DOCUMENT_BYTES_MAX, Diagnostic, Parsed, Severity, text};
 
 use super::exit::{Exit, Failure};
-use crate::cli::render::stdio::eprint_line;
+use crate::cli::render::stdio::eprint_text;
 
 /// The file name that means standard input.
 const STDIN: &str = "-";
@@ -137,7 +137,7 @@ impl Document {
     pub(crate) fn print_diagnostics(&self, found: &[Diagnostic]) {
         let text = spec::render_ansi(found, &self.file, &self.source);
         if !text.is_empty() {
-            eprint_line(text.trim_end());
+            eprint_text(text.trim_end());
         }
     }
 }

@@ -59,7 +59,8 @@ pub(crate) async fn watch<T: Item + Serialize>(
         let mut page = look().await?;
         let mut out = stdout();
         if is_screen {
-            write!(out, "{CLEAR}")?;
+            // `out` lets no cursor movement through.
+            write!(std::io::stdout(), "{CLEAR}")?;
         } else {
             page.items = changed_items(&mut seen, page.items)?;
         }

@@ -7,6 +7,7 @@ use anyhow::Context as _;
 use futures_util::StreamExt as _;
 use quorate_api::BODY_BYTES_MAX;
 
+use crate::cli::render::stdio::data_stdout;
 use crate::cli::session::connect;
 use crate::cli::session::exit::{Exit, Failure};
 use crate::cli::session::options::Global;
@@ -43,7 +44,7 @@ pub(crate) async fn api(global: &Global, args: ApiArgs) -> anyhow::Result<Exit> 
     let body = args.body.map(read).transpose()?;
     let client = connect::client(global).await?;
     let mut answer = Box::pin(client.request(method, path, body).await?);
-    let mut out = std::io::stdout();
+    let mut out = data_stdout();
     while let Some(piece) = answer.next().await {
         out.write_all(&piece?)?;
     }

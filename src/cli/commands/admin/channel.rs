@@ -10,7 +10,7 @@ use quorate_model::AlertKind;
 use super::setting::{self, RmArgs};
 use crate::cli::render::local_time;
 use crate::cli::render::output::{
-    BOLD, Cell, Item, OutputArgs, PLAIN, print_id, print_list, print_one,
+    Cell, Item, OutputArgs, print_field, print_id, print_list, print_one,
 };
 use crate::cli::render::rows::age;
 use crate::cli::render::stdio::{eprint_line, stdout};
@@ -120,7 +120,7 @@ fn print(out: &mut dyn std::io::Write, found: &ChannelView) -> std::io::Result<(
     let ChannelView { channel, pending, sent, failed, last_sent_at, trouble: problem, .. } = found;
     let last_sent_at = last_sent_at.map(local_time::show);
     let Channel { kind, options, when, every, .. } = &channel.content;
-    let mut field = |name: &str, value: String| writeln!(out, "{BOLD}{name:<10}{PLAIN}{value}");
+    let mut field = |name: &str, value: String| print_field(out, 10, name, &value);
     field("Channel", format!("{} v{}", channel.name, channel.version))?;
     field("Kind", kind.to_string())?;
     for (name, value) in options {

@@ -13,7 +13,7 @@ use serde_json::Value;
 use crate::cli::commands::runs::describe::plain;
 use crate::cli::render::output::{Cell, Format, Item, OutputArgs, print_id, print_list, print_one};
 use crate::cli::render::rows::age;
-use crate::cli::render::stdio::stdout;
+use crate::cli::render::stdio::{data_stdout, stdout};
 use crate::cli::session::connect::{self, now_ms};
 use crate::cli::session::exit::{Exit, Failure};
 use crate::cli::session::options::{Global, key_value};
@@ -205,7 +205,9 @@ where
 {
     let mut out = stdout();
     if !output.quiet && output.format == Format::Table {
-        out.write_all(text.as_bytes())?;
+        let mut exact = data_stdout();
+        exact.write_all(text.as_bytes())?;
+        exact.flush()?;
     } else {
         print_one(&mut out, output, found, now_ms())?;
     }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fs::{self, Permissions};
-use std::io::{self, Write};
+use std::io::Write;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Component, Path, PathBuf};
 
@@ -14,12 +14,13 @@ use quorate_api::view::ArtifactView;
 use quorate_model::RunId;
 
 use crate::cli::render::output::{OutputArgs, print_list};
-use crate::cli::render::stdio::{eprint_line, stdout};
+use crate::cli::render::stdio::{data_stdout, eprint_line, stdout};
 use crate::cli::session::connect::{self, now_ms};
 use crate::cli::session::exit::{Exit, Failure};
 use crate::cli::session::options::Global;
 use crate::cli::session::signals::Interrupts;
 use crate::cli::session::transfer;
+use crate::escape;
 
 /// Subcommands of `quorate artifacts`.
 #[derive(Clone, Debug, clap::Subcommand)]
@@ -141,7 +142,7 @@ async fn get(client: &Client, args: &GetArgs) -> anyhow::Result<Exit> {
             return Err(Failure::new(Exit::Usage, message).hint("give a PATH and --task").into());
         };
         // Not `stdout()`, which strips escape sequences and would corrupt binary files.
-        let mut out = io::stdout();
+        let mut out = data_stdout();
         download(client, run, artifact, &mut out).await?;
         out.flush()?;
         return Ok(Exit::Done);
@@ -163,7 +164,7 @@ async fn get(client: &Client, args: &GetArgs) -> anyhow::Result<Exit> {
     for (target, artifact) in targets {
         let saved = save(client, run, artifact, &target, args.force).await;
         saved.with_context(|| format!("could not save {}", target.display()))?;
-        writeln!(out, "{}", target.display())?;
+        writeln!(out, "{}", escape::line(&target.to_string_lossy()))?;
         out.flush()?;
     }
     Ok(Exit::Done)

@@ -15,7 +15,7 @@ use super::submit;
 use super::target::{self, Target};
 use crate::cli::commands::admin::worker;
 use crate::cli::render::output::{
-    BOLD, Cell, Format, OutputArgs, PLAIN, Table, counted, paint, print_list, print_one, size,
+    Cell, Format, OutputArgs, Table, counted, print_field, print_list, print_one, size,
 };
 use crate::cli::render::progress::why;
 use crate::cli::render::rows::{TaskRow, state_of};
@@ -146,10 +146,10 @@ async fn describe_workflow(
 }
 
 fn print_workflow(out: &mut dyn Write, view: &WorkflowView) -> io::Result<()> {
-    let mut field = |name: &str, value: String| writeln!(out, "{BOLD}{name:<13}{PLAIN}{value}");
+    let mut field = |name: &str, value: String| print_field(out, 13, name, &value);
     field("Workflow", format!("{} v{}", view.name, view.version))?;
     if !view.description.is_empty() {
-        field("Description", view.description.clone())?;
+        field("Description", view.description.split_whitespace().collect::<Vec<_>>().join(" "))?;
     }
     for (name, value) in &view.labels {
         field("Label", format!("{name}={value}"))?;
@@ -203,7 +203,7 @@ fn print_files(
     files: &[BundleFileView],
     is_wide: bool,
 ) -> io::Result<()> {
-    let mut field = |name: &str, value: String| writeln!(out, "{BOLD}{name:<13}{PLAIN}{value}");
+    let mut field = |name: &str, value: String| print_field(out, 13, name, &value);
     let total = size(files.iter().map(|file| file.size).sum());
     field("Bundle", format!("{bundle} ({}, {total})", counted(files.len(), "file")))?;
     let shown = if is_wide { files.len() } else { files.len().min(FILES_SHOWN) };
@@ -268,11 +268,11 @@ fn time_and_age(at: Time, now_ms: u64) -> String {
 
 fn print_worker(out: &mut dyn Write, view: &WorkerView, now_ms: u64) -> io::Result<()> {
     let ago = |at: Time| time_and_age(at, now_ms);
-    let mut field = |name: &str, value: String| writeln!(out, "{BOLD}{name:<13}{PLAIN}{value}");
+    let mut field = |name: &str, value: String| print_field(out, 13, name, &value);
     field("Worker", view.name.to_string())?;
     field("ID", view.id.to_string())?;
     let state = state_of(view);
-    field("State", format!("{}{state}{PLAIN}", paint(state)))?;
+    field("State", state.to_owned())?;
     if let Some(why) = &view.ineligible {
         field("Ineligible", why.clone())?;
     }
@@ -342,14 +342,14 @@ fn print_run(
     again: &[RunView],
     now_ms: u64,
 ) -> io::Result<()> {
-    let mut field = |name: &str, value: String| writeln!(out, "{BOLD}{name:<14}{PLAIN}{value}");
+    let mut field = |name: &str, value: String| print_field(out, 14, name, &value);
     field("Run", run.id.to_string())?;
     field("Workflow", workflow_and_version(run))?;
     if let Some(bundle) = version.and_then(|version| version.bundle) {
         field("Bundle", bundle.to_string())?;
     }
     let state = run.state.text();
-    field("State", format!("{}{state}{PLAIN}", paint(state)))?;
+    field("State", state.to_owned())?;
     if let Some(what) = &run.waits_for {
         field("Waiting for", what.clone())?;
     }

@@ -1,7 +1,7 @@
 //! `logs`: prints or follows the logs of one task or a whole run.
 
 use std::collections::BTreeSet;
-use std::io::{self, Write};
+use std::io::{self, BufWriter, IsTerminal as _, Write};
 use std::pin::Pin;
 use std::time::{Duration, Instant};
 
@@ -12,11 +12,12 @@ use quorate_api::view::{LogLine, LogStream, RunView, TaskView};
 use quorate_model::RunId;
 use serde::Serialize;
 
-use crate::cli::render::output::{DIM, PLAIN, YELLOW, print_line};
-use crate::cli::render::stdio::{eprint_line, stdout};
+use crate::cli::render::output::{DIM, PLAIN, Paint, YELLOW, print_line};
+use crate::cli::render::stdio::{eprint_line, has_colours};
 use crate::cli::session::connect;
 use crate::cli::session::exit::{Exit, Failure};
 use crate::cli::session::options::Global;
+use crate::escape;
 
 /// How long a poll waits for the run to change before checking for new attempts anyway.
 const LOOK_WAIT: Duration = Duration::from_secs(10);
@@ -88,7 +89,7 @@ struct JsonLine<'a> {
 pub(crate) async fn logs(global: &Global, args: LogsArgs) -> anyhow::Result<Exit> {
     let client = connect::client(global).await?;
     let id = connect::find_run(&client, &args.run).await?;
-    let mut printer = Printer::new(&args, stdout());
+    let mut printer = Printer::to_stdout(&args);
     let reader = if args.follow { connect::with_follow_timeout(&client) } else { client.clone() };
     let mut logs = Logs::new(reader, &args);
     let run = client.run(id).await?;
@@ -119,7 +120,7 @@ pub(crate) async fn logs(global: &Global, args: LogsArgs) -> anyhow::Result<Exit
 pub(crate) async fn follow_run(client: &Client, id: RunId) -> anyhow::Result<RunView> {
     let args = LogsArgs { follow: true, ..LogsArgs::default() };
     let mut logs = Logs::new(connect::with_follow_timeout(client), &args);
-    let mut printer = Printer::new(&args, stdout());
+    let mut printer = Printer::to_stdout(&args);
     let run = follow(&mut logs, client.run(id).await?, &mut printer).await?;
     printer.finish()?;
     Ok(run)
@@ -318,6 +319,16 @@ struct Printer<W> {
     open: Option<(String, LogStream)>,
     /// A carriage return has moved the cursor in front of the prefix of that line.
     is_rewound: bool,
+    /// Whether `out` is a terminal. Anything else gets a task's exact output.
+    is_terminal: bool,
+    has_colours: bool,
+}
+
+impl Printer<BufWriter<io::Stdout>> {
+    fn to_stdout(args: &LogsArgs) -> Self {
+        let (is_terminal, has_colours) = (io::stdout().is_terminal(), has_colours());
+        Self { is_terminal, has_colours, ..Self::new(args, BufWriter::new(io::stdout())) }
+    }
 }
 
 impl<W: Write> Printer<W> {
@@ -329,12 +340,34 @@ impl<W: Write> Printer<W> {
             prefix: args.prefix || args.task.is_none(),
             open: None,
             is_rewound: false,
+            is_terminal: false,
+            has_colours: false,
+        }
+    }
+
+    fn painted(&self, paint: Paint, text: &str) -> String {
+        if self.has_colours { format!("{paint}{text}{PLAIN}") } else { text.to_owned() }
+    }
+
+    fn write_output(&mut self, text: &str) -> io::Result<()> {
+        if !self.is_terminal {
+            return self.out.write_all(text.as_bytes());
+        }
+        let shown = escape::task_output(text);
+        if self.has_colours {
+            self.out.write_all(shown.as_bytes())
+        } else {
+            write!(self.out, "{}", anstream::adapter::strip_str(&shown))
         }
     }
 
     fn print(&mut self, task: &str, line: &LogLine) -> io::Result<()> {
         if self.format == LogFormat::Json {
-            return print_line(&mut self.out, &JsonLine { task, line });
+            let json = JsonLine { task, line };
+            if !self.is_terminal {
+                return print_line(&mut self.out, &json);
+            }
+            return writeln!(self.out, "{}", escape::line(&serde_json::to_string(&json)?));
         }
         let proceed = self.open.as_ref().is_some_and(|(open, s)| open == task && *s == line.stream);
         if !proceed {
@@ -346,7 +379,7 @@ impl<W: Write> Printer<W> {
             if self.is_rewound && text != "\r" {
                 self.begin_line(task, line)?;
             }
-            self.out.write_all(text.as_bytes())?;
+            self.write_output(text)?;
             self.is_rewound = text.ends_with('\r');
         }
         if line.partial {
@@ -361,12 +394,16 @@ impl<W: Write> Printer<W> {
     fn begin_line(&mut self, task: &str, line: &LogLine) -> io::Result<()> {
         self.is_rewound = false;
         if self.timestamps {
-            write!(self.out, "{DIM}{}{PLAIN} ", line.ts)?;
+            let time = self.painted(DIM, &line.ts);
+            write!(self.out, "{time} ")?;
         }
         match (self.prefix, line.stream) {
             (false, _) => Ok(()),
             (true, LogStream::Stdout) => write!(self.out, "{task} | "),
-            (true, LogStream::Stderr) => write!(self.out, "{task} {YELLOW}|{PLAIN} "),
+            (true, LogStream::Stderr) => {
+                let bar = self.painted(YELLOW, "|");
+                write!(self.out, "{task} {bar} ")
+            }
         }
     }
 
@@ -383,6 +420,10 @@ impl<W: Write> Printer<W> {
 
     fn finish(&mut self) -> io::Result<()> {
         self.end_line()?;
+        if self.is_terminal && self.has_colours && self.format == LogFormat::Text {
+            // A task may have left a style on.
+            write!(self.out, "{PLAIN}")?;
+        }
         self.flush()
     }
 }

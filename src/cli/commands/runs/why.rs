@@ -24,6 +24,7 @@ use crate::cli::render::worker_names::WorkerNames;
 use crate::cli::session::connect;
 use crate::cli::session::exit::{Exit, Failure};
 use crate::cli::session::options::Global;
+use crate::escape;
 
 /// Maximum rows per table, so that the output fits on one screen.
 const ROWS_MAX: usize = 12;
@@ -155,7 +156,8 @@ impl RunContext {
     /// Prints every open task with its reason.
     fn explain_run(&self, out: &mut dyn Write) -> io::Result<()> {
         let RunView { id, workflow, version, state, reason, .. } = &self.run;
-        let reason = reason.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default();
+        let reason =
+            reason.as_ref().map(|reason| format!(": {}", escape::line(reason))).unwrap_or_default();
         let predicate = match state {
             RunState::Queued => "is queued",
             RunState::Running => "is running",
@@ -184,7 +186,8 @@ impl RunContext {
 
     fn explain_task(&self, out: &mut dyn Write, task: &TaskView) -> io::Result<()> {
         let (id, reason) = (&task.id, self.reason(task));
-        let reason = if reason.is_empty() { reason } else { format!(": {reason}") };
+        let reason =
+            if reason.is_empty() { reason } else { format!(": {}", escape::line(&reason)) };
         let never = task.state == TaskState::UpstreamFailed;
         let state = if never { "never started".to_owned() } else { words(task.state.text()) };
         writeln!(out, "{BOLD}{id} {state}{reason}{PLAIN}")?;

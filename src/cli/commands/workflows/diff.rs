@@ -23,6 +23,7 @@ use crate::cli::session::exit::{self, Exit, Failure};
 use crate::cli::session::options::Global;
 use crate::cli::session::project::{self, LocalWorkflow};
 use crate::cli::session::{connect, document, workflow_arg};
+use crate::escape;
 
 /// Lines of context shown around a change in a script.
 const CONTEXT_LINES: usize = 2;
@@ -198,6 +199,7 @@ async fn with_cluster(global: &Global, args: &DiffArgs) -> anyhow::Result<Vec<Se
 
 fn print_change(out: &mut dyn Write, change: &Change) -> io::Result<()> {
     let Change { path, before, after } = change;
+    let path = escape::line(path);
     match (before, after) {
         (Some(Value::String(before)), Some(Value::String(after)))
             if before.contains('\n') || after.contains('\n') =>
@@ -218,7 +220,7 @@ fn print_lines(out: &mut dyn Write, before: &str, after: &str) -> io::Result<()>
     let lines = TextDiff::from_lines(before, after);
     for group in lines.grouped_ops(CONTEXT_LINES) {
         for line in group.iter().flat_map(|op| lines.iter_changes(op)) {
-            let text = line.value().trim_end_matches('\n');
+            let text = escape::lines(line.value().trim_end_matches('\n'));
             match line.tag() {
                 ChangeTag::Delete => writeln!(out, "    {RED}- {text}{PLAIN}")?,
                 ChangeTag::Insert => writeln!(out, "    {GREEN}+ {text}{PLAIN}")?,
@@ -232,5 +234,8 @@ fn print_lines(out: &mut dyn Write, before: &str, after: &str) -> io::Result<()>
 /// Formats a value on one line. Simple strings are not quoted.
 fn shown(value: &Value) -> String {
     let is_plain = |text: &&str| text.chars().all(|c| c.is_alphanumeric() || "._-".contains(c));
-    value.as_str().filter(is_plain).map_or_else(|| value.to_string(), str::to_owned)
+    value
+        .as_str()
+        .filter(is_plain)
+        .map_or_else(|| escape::line(&value.to_string()).into_owned(), str::to_owned)
 }

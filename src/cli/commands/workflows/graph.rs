@@ -7,7 +7,7 @@ use quorate_api::graph::{Graph, layout};
 use quorate_api::view::TaskView;
 
 use crate::cli::render::progress::TaskNow;
-use crate::cli::render::stdio::stdout;
+use crate::cli::render::stdio::data_stdout;
 use crate::cli::session::exit::Exit;
 use crate::cli::session::options::Global;
 use crate::cli::session::{connect, workflow_arg};
@@ -57,7 +57,7 @@ pub(crate) async fn graph(global: &Global, args: GraphArgs) -> anyhow::Result<Ex
         GraphFormat::Dot => graph.dot(name.as_str()),
         GraphFormat::Mermaid => graph.mermaid(),
     };
-    let mut out = stdout();
+    let mut out = data_stdout();
     out.write_all(text.as_bytes())?;
     out.flush()?;
     Ok(Exit::Done)

@@ -22,7 +22,7 @@ use super::calendar;
 use crate::cli::commands::runs::control::ReasonArgs;
 use crate::cli::render::local_time;
 use crate::cli::render::output::{
-    self, BOLD, Cell, Format, Item, OutputArgs, PLAIN, paint, print_id, print_list,
+    self, BOLD, Cell, Format, Item, OutputArgs, PLAIN, paint, print_field, print_id, print_list,
 };
 use crate::cli::render::stdio::{eprint_line, stdout};
 use crate::cli::session::connect::{self, now_ms};
@@ -483,7 +483,7 @@ pub(crate) async fn why(global: &Global, what: &str, output: &OutputArgs) -> any
         ("Entry", outcome_view.index.map(|index| format!("@{index}"))),
     ] {
         if let Some(value) = value {
-            writeln!(out, "{BOLD}{name:<10}{PLAIN}{value}")?;
+            print_field(&mut out, 10, name, &value)?;
         }
     }
     for BackfilledView { backfill, state, run } in &outcome_view.backfills {

@@ -48,7 +48,8 @@ fn print_stop_hint(mut nodes: Nodes) {
     let urls: Vec<_> = nodes.alive().map(|node| node.url.clone()).collect();
     let dir = nodes.path().to_owned();
     let pids = nodes.keep();
-    eprint_line(format_args!("\nThe surviving servers are still running. To use them:"));
+    eprint_line("");
+    eprint_line("The surviving servers are still running. To use them:");
     eprint_line(format_args!("  export QUORATE_ADDR={}", urls.join(",")));
     eprint_line("To stop them:");
     eprint_line(format_args!("  {}", stop_line(&pids, &dir)));

@@ -98,9 +98,10 @@ async fn start_cluster(nodes: &mut Nodes) -> anyhow::Result<BTreeMap<u64, String
         .context("timed out waiting for all servers to join")?;
     let took = duration::show(millis(started_at.elapsed()));
     eprint_line(format_args!(
-        "  Ready in {took}: {NODES} voters, and {} is the leader\n",
+        "  Ready in {took}: {NODES} voters, and {} is the leader",
         name_of(&ids, leader)
     ));
+    eprint_line("");
     Ok(ids)
 }
 

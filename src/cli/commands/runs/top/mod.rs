@@ -18,6 +18,7 @@ use crate::cli::session::connect;
 use crate::cli::session::exit::Exit;
 use crate::cli::session::options::Global;
 use crate::cli::session::options::user;
+use crate::escape;
 use screen::{Action, Screen};
 
 /// The refresh interval.
@@ -164,7 +165,7 @@ async fn log(client: &Client, run: RunId, task: &TaskView) -> Result<Vec<String>
     let lines = client.log(run, task.id.as_str(), latest.attempt, query);
     let plain = |line: LogLine| {
         let text = anstream::adapter::strip_str(&line.line).to_string();
-        text.replace(char::is_control, " ")
+        text.replace(escape::is_unsafe, " ")
     };
     lines.map_ok(plain).try_collect().await
 }

@@ -13,6 +13,7 @@ use tokio::time::Instant;
 use crate::cli::render::output::{BOLD, DIM, Item, OutputArgs, PLAIN, RED, print_list};
 use crate::cli::render::rows::TaskRow;
 use crate::cli::render::worker_names::WorkerNames;
+use crate::escape;
 
 /// The maximum rows for workers. Runs get the remaining space.
 const WORKERS: usize = 8;
@@ -211,7 +212,7 @@ impl Screen {
     pub(super) fn draw(&self, out: &mut dyn Write, lines: usize, now_ms: u64) -> io::Result<()> {
         let Some(cluster) = &self.cluster else {
             let error = self.error.as_deref().unwrap_or("connecting to the cluster");
-            return line(out, error);
+            return line(out, &escape::line(error));
         };
         self.draw_cluster(out, cluster)?;
         let workers = self.workers.len().min(WORKERS);
@@ -286,7 +287,7 @@ impl Screen {
                     .to_owned()
             }
         };
-        let error = self.error.iter().map(|error| format!("{RED}{error}{PLAIN}  "));
+        let error = self.error.iter().map(|error| format!("{RED}{}{PLAIN}  ", escape::line(error)));
         write!(out, "{}{DIM}{foot}{PLAIN}\x1b[K", error.collect::<String>())
     }
 }
