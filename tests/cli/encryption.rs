@@ -108,8 +108,9 @@ impl Cluster {
         let join = self.relays.first().map(|first| format!(" --join {first}")).unwrap_or_default();
         let options = "--listen 127.0.0.1:0 --no-worker --election-timeout 2s --lease 60s";
         self.spawn(name, &format!("quorate server {options} {flags} --advertise {relay}{join}"));
-        let address = self.wait_for_line(name, "listening on ");
-        target.set(address.split_once("://").unwrap().1.to_owned()).unwrap();
+        // With TLS, the `listening on` line has the advertised address, so read the log.
+        let serving = self.wait_for_line(name, "serving address=");
+        target.set(serving.split(' ').next().unwrap().to_owned()).unwrap();
         if self.relays.is_empty() {
             self.token = self.wait_for_line(name, "export QUORATE_TOKEN=");
         }
@@ -117,11 +118,12 @@ impl Cluster {
     }
 
     fn spawn(&mut self, name: &str, line: &str) {
-        let data = self.path(name);
-        let line = format!("{line} --name {name} --data {data} --cluster-key {data}.key");
-        let log = fs::File::create(format!("{data}.log")).unwrap();
+        let folder = self.path(name);
+        let line = format!("{line} --name {name} --data {folder} --cluster-key {folder}.key");
+        let log = fs::File::create(format!("{folder}.log")).unwrap();
         let mut command = self.user.command(&line);
-        command.stdin(Stdio::null()).stdout(log.try_clone().unwrap()).stderr(log);
+        command.env_remove("RUST_LOG").stdin(Stdio::null());
+        command.stdout(log.try_clone().unwrap()).stderr(log);
         self.processes.push(Running { child: command.spawn().unwrap(), streams: None });
     }
 
@@ -196,10 +198,10 @@ fn capture_of_a_tls_cluster_shows_no_secret_token_or_script() {
     }
     assert_eq!(cluster.capture.shows("quorate/1"), [false, true], "TLS passed the relays");
 
-    let (other, data) = (cluster.path("other.key"), cluster.path("stranger"));
+    let (other, folder) = (cluster.path("other.key"), cluster.path("stranger"));
     cluster.user.run(&format!("quorate cluster key new {other}")).exits(0);
     let join =
-        format!("quorate server --listen 127.0.0.1:0 --election-timeout 100ms --data {data}");
+        format!("quorate server --listen 127.0.0.1:0 --election-timeout 100ms --data {folder}");
     let join = format!("{join} --join {}", cluster.relays[0]);
     for flags in [String::new(), " --tls".to_owned(), format!(" --tls --cluster-key {other}")] {
         cluster.user.run(&format!("{join}{flags}")).exits(1).prints_stderr("--cluster-key FILE");
