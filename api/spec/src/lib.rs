@@ -72,6 +72,7 @@ mod sensor;
 mod state;
 mod stray_syntax;
 mod task;
+mod task_id;
 mod template;
 pub mod text;
 mod trigger;

@@ -41,7 +41,7 @@ pub(crate) const INDEX: &str = "index";
 /// `workflow: bulk-load`, or a mapping.
 pub(crate) fn call<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>, index: usize) -> Action {
     let mut call = Call {
-        workflow: super::task::placeholder(),
+        workflow: super::task_id::placeholder(),
         version: None,
         params: Json::new(&Tree::Object(Map::new())),
         is_awaited: true,

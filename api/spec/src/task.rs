@@ -7,18 +7,19 @@ use quorate_model::workflow::{
     Action, Limits, OnLost, OnMasterLoss, Requirements, Retry, TaskDefinition, TriggerRule,
     WorkspaceSpec,
 };
-use quorate_model::{DurationMs, Json, Name};
+use quorate_model::{DurationMs, Json};
 use serde_json::json;
 
 use crate::branch::{self, Targets};
-use crate::diagnostic::{Code, Diagnostic, Severity};
+use crate::diagnostic::Code;
 use crate::document::{Key, Node, Place, Value};
 use crate::kind::{KINDS, Kind};
 use crate::report::Path;
-use crate::section::{Fields, Item, Reader, Respelling, Schema};
+use crate::section::{Fields, Item, Reader, Schema};
+use crate::task_id::{id, id_of_key, placeholder};
 use crate::template::Role;
 use crate::{
-    approval, limits, name, needs, nested, placement, retry, sensor, variable, wait, worker_loss,
+    approval, limits, needs, nested, placement, retry, sensor, variable, wait, worker_loss,
     workspace,
 };
 
@@ -238,84 +239,6 @@ pub(crate) fn read<'n>(
     let has_explicit_needs = needs.is_some();
     let needs = needs.unwrap_or_default();
     Some((Draft { id: text, place, needs, targets, has_explicit_needs, has_explicit_rule }, task))
-}
-
-/// Like [`id`], for a task whose id is its key in a mapping.
-fn id_of_key<'n>(
-    reader: &mut Reader<'n>,
-    fields: &Fields<'n, '_>,
-    key: &'n Key<'n>,
-    path: &Path<'_>,
-) -> (Cow<'n, str>, Place, Name) {
-    if let Some(item) = fields.get("id") {
-        let message = format!("the task's id is already its key `{}`; remove `id`", key.text);
-        reader.bad_value(item, Code::Conflict, message);
-    }
-    let name = reader.name(name::task(&key.text), key.place, path);
-    (Cow::Borrowed(&key.text), key.place, name.unwrap_or_else(placeholder))
-}
-
-/// Returns the id as written, its position, and the id as a name. An invalid id is replaced by a
-/// placeholder, so that the other errors in the file are still reported.
-fn id<'n>(
-    reader: &mut Reader<'n>,
-    fields: &Fields<'n, '_>,
-    path: &Path<'_>,
-) -> (Cow<'n, str>, Place, Name) {
-    let named = fields.get("name").filter(|_| fields.get("id").is_none());
-    let Some(item) = fields.get("id").or(named) else {
-        if !fields.is_rejected {
-            let message = "a task needs an `id`".to_owned();
-            let help = "for example, add `id: load`";
-            let place = fields.place;
-            reader.report.error_with_help(Code::MissingKey, place, path, message, help);
-        }
-        return ("".into(), fields.place, placeholder());
-    };
-    let text = reader.fixed(item).unwrap_or("");
-    let place = item.node.place;
-    let read = name::task(text);
-    if let Some(key) = named.and_then(|named| named.key) {
-        let made = slug(text);
-        // Only an ASCII name is used as it is. Others keep the id that they have always had.
-        let found = match (read.is_ok() && text.is_ascii(), name::task(&made)) {
-            (true, _) => {
-                reader.respellings.push(Respelling { key: key.place, canonical: "id", unit: None });
-                let message = "the task has no `id`, so its `name` is used as the id";
-                Diagnostic::new(Severity::Note, Code::OtherSpelling, message)
-            }
-            (false, Ok(name)) => {
-                let message =
-                    format!("the task has no `id`, so `{made}` is derived from its `name`");
-                let found = Diagnostic::new(Severity::Note, Code::OtherSpelling, message);
-                let id = if text.is_ascii() { None } else { name::unicode_slug(text, '_') };
-                let id = id.filter(|id| name::task(id).is_ok());
-                let found = found.with_help(format!("add `id: {}`", id.as_ref().unwrap_or(&made)));
-                reader.report.add(found.at(place.span, item.path.to_string()));
-                return (made.into(), place, name);
-            }
-            (false, Err(_)) => {
-                Diagnostic::new(Severity::Error, Code::MissingKey, "a task needs an `id`")
-            }
-        };
-        let help = format!("add `id: {made}`");
-        reader.report.add(found.with_help(help).at(place.span, item.path.to_string()));
-        return (text.into(), place, read.unwrap_or_else(|_| placeholder()));
-    }
-    if text.is_empty() {
-        return (text.into(), place, placeholder());
-    }
-    (text.into(), place, reader.name(read, place, &item.path).unwrap_or_else(placeholder))
-}
-
-pub(crate) fn placeholder() -> Name {
-    "unnamed".parse().expect("the name is valid")
-}
-
-/// An id made from a title.
-fn slug(title: &str) -> String {
-    let keep = |c: char| if c.is_ascii_alphanumeric() { c.to_ascii_lowercase() } else { '_' };
-    title.trim().chars().take(32).map(keep).collect()
 }
 
 /// Reads a task's action and its settings. In a single-task workflow these keys are at the top of
