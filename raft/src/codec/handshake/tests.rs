@@ -16,7 +16,7 @@ async fn send_hello(
     cluster: ClusterId,
 ) -> (HelloResponse, Result<Hello, FrameError>) {
     let (near, far): (DuplexStream, DuplexStream) = duplex(1024);
-    let client = tokio::spawn(async move {
+    let client = platform::spawn(async move {
         let mut connection = Connection::new(near, hello.cluster);
         connection.writer.io.write_all(&MAGIC).await.unwrap();
         connection.writer.send(&hello).await.unwrap();
@@ -139,7 +139,7 @@ async fn host(own: Endpoint) -> (String, mpsc::UnboundedReceiver<(Accepted, bool
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
     let (sender, receiver) = mpsc::unbounded_channel();
-    tokio::spawn(async move {
+    platform::spawn(async move {
         loop {
             let (stream, _) = listener.accept().await.unwrap();
             let mut first = [0];
@@ -213,7 +213,7 @@ async fn strict_node_refuses_plaintext_even_with_the_key() {
 async fn relay(to: String, is_encrypted: bool) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
-    tokio::spawn(async move {
+    platform::spawn(async move {
         let start = start_tls(listener.accept().await.unwrap().0).await;
         let mut near = tls::accept(start).await.unwrap().0;
         let mut far = platform::connect(&to).await.unwrap();
