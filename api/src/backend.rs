@@ -11,6 +11,7 @@ use quorate_model::{
     Request, RunEnd, RunId, RunSummary, Sealed, State, TaskId, UnixMs, WorkerId,
 };
 use quorate_wire::bundle;
+use quorate_wire::view::Isolation;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{broadcast, mpsc};
 
@@ -178,7 +179,7 @@ pub trait Backend: Send + Sync + 'static {
     fn attendance(&self) -> BTreeMap<WorkerId, WorkerLiveness>;
 
     /// Returns how a worker that is connected to this node isolates new tasks, if that is known.
-    fn isolation(&self, _worker: WorkerId) -> Option<crate::view::Isolation> {
+    fn isolation(&self, _worker: WorkerId) -> Option<Isolation> {
         None
     }
 }

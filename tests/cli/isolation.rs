@@ -113,7 +113,7 @@ impl Node {
 
     /// Runs one task that must fail, and returns its description.
     fn failure(&self, task: &Value) -> String {
-        self.run(&json!([task])).exits(1);
+        self.run(&json!([task])).exits(3);
         self.user.run("quorate get task/@last/a -o json").exits(0).out
     }
 
@@ -219,7 +219,7 @@ fn artifacts_and_inputs_do_not_reach_protected_files() {
             {"id": "b", "needs": "a", "workdir": site, "inputs": [{"task": "a", "to": to}], "run": "true"},
         ]))
     };
-    with_input_to("data").exits(1);
+    with_input_to("data").exits(3);
     with_input_to("share/new").exits(0);
     assert!(!node.path("data/planted").exists() && node.path("share/new/planted").exists());
 }
@@ -253,6 +253,24 @@ fn unknown_task_user_stops_the_worker_and_a_local_run_ignores_user() {
     user.run(&line).exits(1).prints_stderr("there is no such user");
     let file = user.file("w.yaml", "user: no-such-user\nrun: echo ran\n");
     user.run(&format!("quorate run {file}")).exits(0);
+}
+
+/// Only the leader knows the mode, so a follower must ask for it.
+#[test]
+fn follower_shows_the_isolation_of_workers() {
+    let _gate = Gate::one();
+    let (mut first, mut second) = (User::new(), User::new());
+    let start = |user: &mut User, flags: &str| {
+        let folder = user.home.path().join("data");
+        let line = "quorate server --no-tokens --listen 127.0.0.1:0 --data";
+        let mut command = user.command(&format!("{line} {} {flags}", folder.display()));
+        Server::of(user, &mut command)
+    };
+    let leader = start(&mut first, "--isolation none");
+    let _follower = start(&mut second, &format!("--no-worker --learner --join {}", leader.url));
+    until("the follower shows the mode", || {
+        second.run("quorate ls workers").out.contains(" none ").then_some(())
+    });
 }
 
 #[test]

@@ -226,7 +226,12 @@ impl<'a> Query<'a> {
             self.context.pairs.iter().filter(|(name, _)| !NON_FILTERS.contains(&name.as_str()));
         let mut filters: Vec<_> = filters.collect();
         filters.sort_unstable();
-        format!("{}?{filters:?}", self.context.uri.path())
+        Self::list_at(self.context.uri.path(), &filters)
+    }
+
+    /// Identifies a list in page tokens, by its path and its sorted filters.
+    pub(crate) fn list_at(path: &str, filters: &[&(String, String)]) -> String {
+        format!("{path}?{filters:?}")
     }
 }
 

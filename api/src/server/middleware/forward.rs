@@ -20,6 +20,7 @@ use serde::de::DeserializeOwned;
 
 use crate::server::context::AppState;
 use crate::server::error::ApiError;
+use crate::server::request::Query;
 
 /// Marks a forwarded request with the ID of the forwarding node. Such a request is not forwarded
 /// again, because two nodes that each consider the other the leader would loop forever.
@@ -115,7 +116,8 @@ pub(crate) async fn add_liveness(app: &AppState, headers: &HeaderMap, workers: &
     let Some(first) = workers.first().filter(|_| !headers.contains_key(FORWARDED)) else { return };
     // Request the page that starts at the first worker.
     let before = first.id.0.saturating_sub(1).to_be_bytes();
-    let (limit, token) = (workers.len(), page::encode_token(WORKERS, &before));
+    let (limit, token) =
+        (workers.len(), page::encode_token(&Query::list_at(WORKERS, &[]), &before));
     let uri = format!("{WORKERS}?limit={limit}&page_token={token}");
     let remote: Option<Page<WorkerView>> = fetch_from_leader(app, headers, &uri).await;
     let mut remote: BTreeMap<WorkerId, WorkerView> =
