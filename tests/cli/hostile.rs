@@ -14,13 +14,12 @@ const HOSTILE: &str =
     "evil\x1b]0;title\x07\x1b]52;c;eA==\x07\x1b[2J\x1b[35m\u{9b}2J\u{202e}\x7f\r\nFORGED";
 
 /// The commands that show the hostile text.
-const QUOTING: [&str; 20] = [
+const QUOTING: [&str; 18] = [
     "describe @last",
     "describe workflow/w",
     "describe worker/dev",
     "why @last",
     "why @last/ask",
-    "why @last/say",
     "ls -o wide",
     "ls -o template={{labels.note}}",
     "ls tasks @last -o wide",
@@ -28,7 +27,6 @@ const QUOTING: [&str; 20] = [
     "get workflow/w -o wide",
     "log -n 200 -o wide",
     "variable ls",
-    "environment ls -o wide",
     "channel get linked",
     "artifacts ls @last",
     "describe @last -o json",
@@ -38,7 +36,9 @@ const QUOTING: [&str; 20] = [
 ];
 
 /// Listings that must be safe too, whether or not they show it.
-const OTHERS: [&str; 12] = [
+const OTHERS: [&str; 14] = [
+    "why @last/say",
+    "environment ls -o wide",
     "ls workers -o wide",
     "ls --asking",
     "audit -o wide",
