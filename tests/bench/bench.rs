@@ -2,7 +2,8 @@
 //!
 //! Prints a table, and `--json FILE` also writes it as JSON. `--smoke` runs a small version of
 //! everything, `--schedules` runs only the schedule workloads, `--tasks` only the others, and
-//! `--projects` only those for project files and inputs. All writes are durable, as in production.
+//! `--projects` only those for project files and inputs. `--security` measures the cost of TLS and
+//! isolation instead. All writes are durable, as in production.
 
 #![allow(clippy::print_stdout, reason = "a benchmark prints its figures")]
 
@@ -16,6 +17,7 @@ mod project;
 mod recovery;
 mod report;
 mod schedules;
+mod security;
 mod servers;
 mod state_machine;
 mod transitions;
@@ -72,6 +74,8 @@ async fn main() -> ExitCode {
         arguments.iter().position(|one| one == "--json").and_then(|at| arguments.get(at + 1));
     let measured = if has_flag("--projects") {
         projects(scale).await
+    } else if has_flag("--security") {
+        security::costs(scale).await
     } else {
         measure(scale, !has_flag("--schedules"), !has_flag("--tasks")).await
     };

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use quorate_api::client::Client;
+use quorate_api::client::{Client, Trust};
 
 /// Timeout for the servers to listen and to become voters.
 const READY_WITHIN: Duration = Duration::from_secs(30);
@@ -18,6 +18,8 @@ pub(crate) struct Servers {
     nodes: Vec<Node>,
     /// Extra flags for every server.
     extra: Vec<String>,
+    /// The CA of the servers, if clients use HTTPS.
+    trust: Option<Trust>,
     folder: tempfile::TempDir,
     /// From the start of the first process until it served.
     pub(crate) first_ready: Duration,
@@ -47,9 +49,19 @@ impl Drop for Servers {
 impl Servers {
     /// Starts a cluster and waits until all `nodes` are voters.
     pub(crate) async fn start(nodes: usize, extra: &[&str]) -> Result<Self, String> {
+        Self::start_with(nodes, extra, None).await
+    }
+
+    /// Like [`start`](Self::start). With `trust`, clients use HTTPS.
+    pub(crate) async fn start_with(
+        nodes: usize,
+        extra: &[&str],
+        trust: Option<Trust>,
+    ) -> Result<Self, String> {
         let folder = tempfile::tempdir().map_err(|error| error.to_string())?;
         let extra = extra.iter().map(|&flag| flag.to_owned()).collect();
-        let mut servers = Self { nodes: Vec::new(), extra, folder, first_ready: Duration::ZERO };
+        let mut servers =
+            Self { nodes: Vec::new(), extra, trust, folder, first_ready: Duration::ZERO };
         for number in 0..nodes {
             let begun = Instant::now();
             let node = servers.serve(number, "127.0.0.1:0").await?;
@@ -99,8 +111,13 @@ impl Servers {
 
     /// A client for all servers.
     pub(crate) fn client(&self) -> Result<Client, String> {
-        Client::new(self.nodes.iter().map(|node| node.address.clone()))
-            .map_err(|error| error.to_string())
+        let addresses = self.nodes.iter().map(|node| node.address.clone());
+        let client = match &self.trust {
+            Some(trust) => Client::new(addresses.map(|address| format!("https://{address}")))
+                .and_then(|client| client.with_trust(trust.clone())),
+            None => Client::new(addresses),
+        };
+        client.map_err(|error| error.to_string())
     }
 
     /// The leader's position and address.
@@ -150,7 +167,7 @@ fn listening(printed: &Path) -> Option<String> {
     let text = fs::read_to_string(printed).ok()?;
     let line = text.lines().find(|line| line.contains("listening on "))?;
     text.ends_with('\n').then_some(())?;
-    Some(line.split("http://").nth(1)?.trim().to_owned())
+    Some(line.split("://").nth(1)?.trim().to_owned())
 }
 
 async fn until<T>(poll: impl Fn() -> Option<T>) -> Option<T> {

@@ -11,8 +11,8 @@ use quorate::internal::protocol::{FromWorker, ToWorker};
 use quorate_model::command::ReportTask;
 use quorate_model::workflow::Resources;
 use quorate_model::{Containment, Outcome, Usage};
-use quorate_raft::codec::{self, Service};
-use quorate_raft::{ClusterId, machine};
+use quorate_raft::codec::{self, Credentials, Service};
+use quorate_raft::machine;
 
 /// Timeout for any response from the leader.
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -21,11 +21,11 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 /// transitions per second.
 pub(crate) async fn per_second(
     leader: &str,
-    cluster: ClusterId,
+    own: Credentials,
     slots: u32,
     tasks: u64,
 ) -> Result<f64, String> {
-    let connection = codec::connect(leader, cluster, Service::Worker, TIMEOUT)
+    let connection = codec::connect(leader, own, Service::Worker, TIMEOUT)
         .await
         .map_err(|error| error.to_string())?;
     let (mut reader, mut writer) = connection.split();

@@ -9,6 +9,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use quorate_api::client::{Client, Start, What};
 use quorate_api::spec;
 use quorate_model::workflow::validate::TASKS_MAX;
+use quorate_raft::codec::{ClusterKey, Credentials};
 
 use crate::report::{Figure, median, percentile};
 use crate::servers::{Servers, sibling_program};
@@ -22,6 +23,9 @@ const READING_MS_MAX: f64 = 300.0;
 
 /// Milliseconds allowed from the leader's death until the next task starts.
 const FAILOVER_MS_MAX: f64 = 3_000.0;
+
+/// The transitions in flight in T1.
+const IN_FLIGHT: u32 = 512;
 
 pub(crate) type Result<T> = std::result::Result<T, String>;
 
@@ -282,8 +286,19 @@ async fn one_failover(servers: &mut Servers) -> Result<f64> {
 
 /// Committed transitions through the session protocol, compared with etcd puts.
 pub(crate) async fn transitions(nodes: usize, scale: Scale) -> Result<Vec<Figure>> {
-    const IN_FLIGHT: u32 = 512;
     let servers = Servers::start(nodes, &["--no-worker"]).await?;
+    let ours = transition_rate(&servers, None, scale).await?;
+    let puts = puts_into_etcd(nodes, IN_FLIGHT, scale.watch);
+    let measure = "committed transitions, 512 in flight";
+    Ok(vec![Figure::new("T1", nodes, measure, ours, "1/s").against("etcd puts", puts)])
+}
+
+/// The transitions per second of servers that have no worker of their own.
+pub(crate) async fn transition_rate(
+    servers: &Servers,
+    key: Option<ClusterKey>,
+    scale: Scale,
+) -> Result<f64> {
     let client = servers.client()?;
     let (_, leader) = servers.leader().await?;
     let cluster = client.cluster().await.map_err(text)?.id.parse().map_err(text)?;
@@ -294,11 +309,8 @@ pub(crate) async fn transitions(nodes: usize, scale: Scale) -> Result<Vec<Figure
     let name = "transitions".to_owned();
     let start = Start::of(What::Inline { source, name });
     client.start(&start).await.map_err(text)?;
-    let ours =
-        crate::transitions::per_second(&leader, cluster, IN_FLIGHT, scale.transitions).await?;
-    let puts = puts_into_etcd(nodes, IN_FLIGHT, scale.watch);
-    let measure = "committed transitions, 512 in flight";
-    Ok(vec![Figure::new("T1", nodes, measure, ours, "1/s").against("etcd puts", puts)])
+    let own = Credentials { cluster, key };
+    crate::transitions::per_second(&leader, own, IN_FLIGHT, scale.transitions).await
 }
 
 /// The rate of etcd puts per second, or `None` if etcd is not installed.
