@@ -306,6 +306,12 @@ impl Config {
         self.tokens.unwrap_or(!(self.dev && is_loopback))
     }
 
+    /// Returns whether other machines would get access without a token, and no second setting
+    /// confirms that this is intended.
+    pub(crate) fn is_open_by_accident(&self, is_loopback: bool) -> bool {
+        !(is_loopback || self.requires_tokens(is_loopback) || self.insecure || self.tls)
+    }
+
     /// Returns whether the node refuses plaintext, except HTTP from its own machine.
     pub(crate) fn is_strict(&self, is_loopback: bool) -> bool {
         !self.insecure && (self.tls || self.tls_cert.is_some() || !is_loopback)

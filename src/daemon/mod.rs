@@ -86,6 +86,12 @@ pub(crate) enum StartError {
         #[source]
         source: io::Error,
     },
+    /// Authentication is off on an address that other machines can reach.
+    #[error(
+        "without tokens, anyone who can reach {0} can run commands on this cluster; remove \
+         --no-tokens, listen on loopback, or confirm with --tls or --insecure"
+    )]
+    Unauthenticated(SocketAddr),
     /// The node's own token or the cluster's first token could not be stored.
     #[error("could not create a token: {0}")]
     Token(String),
@@ -157,6 +163,9 @@ impl Server {
         // Listening again only changes the backlog, which `bind` cannot set.
         rustix::net::listen(&listener, LISTEN_BACKLOG).map_err(|error| listen(error.into()))?;
         let address = listener.local_addr().map_err(listen)?;
+        if config.is_open_by_accident(address.ip().is_loopback()) {
+            return Err(StartError::Unauthenticated(address));
+        }
         let advertised = advertised(&config, address)?;
         let stop = CancellationToken::new();
         let is_first = config.join.is_empty() && identity.is_none();

@@ -302,7 +302,7 @@ fn server_off_loopback_requires_tls_without_any_flag() {
     }
     let (home, quorate) = (user.home.path().display(), env!("CARGO_BIN_EXE_quorate"));
     let server = Running::of(&mut in_namespace(&format!(
-        "{setup} && exec '{quorate}' server --no-tokens --no-worker --listen 192.0.2.1:8780 \
+        "{setup} && exec '{quorate}' server --no-worker --listen 192.0.2.1:8780 \
          --data '{home}/data' > '{home}/out'"
     )));
     until("the server listens", || {
@@ -317,9 +317,13 @@ fn server_off_loopback_requires_tls_without_any_flag() {
     };
     let ca = run(&format!("cluster ca --cluster-key {home}/data/cluster.key")).exits(0).out;
     let secure = format!("--address https://192.0.2.1:8780 --ca-cert {}", user.file("ca.pem", &ca));
-    let plain = run("--address http://192.0.2.1:8780 variable set leaked 1");
+    let token = format!("--token @{home}/data/admin.token");
+    let plain = run(&format!("--address http://192.0.2.1:8780 {token} variable set leaked 1"));
     assert_ne!(plain.prints_stderr("https://").code, Some(0));
-    assert!(!run(&format!("{secure} variable ls")).exits(0).out.contains("leaked"));
+    assert!(!run(&format!("{secure} {token} variable ls")).exits(0).out.contains("leaked"));
+
+    let open = run(&format!("server --no-tokens --listen 192.0.2.1:8781 --data {home}/open"));
+    assert_ne!(open.prints_stderr("remove --no-tokens").code, Some(0));
 
     let both = format!("quorate server --tls --insecure --data {home}/other");
     assert_ne!(user.run(&both).prints_stderr("--tls and --insecure").code, Some(0));

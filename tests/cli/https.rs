@@ -241,8 +241,8 @@ fn follower_forwards_over_tls_with_a_certificate_that_only_clients_trust() {
 /// Runs in a private network, in which the server's address is not a loopback address.
 const OFF_LOOPBACK: &str = r#"
 ip link set lo up && ip address add 192.0.2.1/32 dev lo || exit 1
-"$0" server --data one --no-worker --no-tokens --listen 0.0.0.0:8780 --advertise 192.0.2.1:8780 \
-    > printed 2> log &
+"$0" server --data one --no-worker --no-tokens --tls --listen 0.0.0.0:8780 \
+    --advertise 192.0.2.1:8780 > printed 2> log &
 until grep -q listening printed; do kill -0 $! && sleep 0.05 || exit 1; done
 until "$0" ls > /dev/null 2>&1; do kill -0 $! && sleep 0.05 || exit 1; done
 cat printed
