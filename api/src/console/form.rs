@@ -31,8 +31,10 @@ impl Form {
 
 /// Redirects to a console page, or to the home page if the path leads to another site.
 pub(crate) fn back_to(path: &str) -> Response {
-    // Browsers treat `//host` and `/\host` as other sites.
-    let is_ours = path.starts_with('/') && !path[1..].starts_with(['/', '\\']);
+    // Browsers treat `//host` and `/\host` as other sites, and first remove any tab.
+    let is_ours = path.starts_with('/')
+        && !path[1..].starts_with(['/', '\\'])
+        && !path.contains(char::is_control);
     let path = HeaderValue::from_str(&ascii_url(path)).ok().filter(|_| is_ours);
     let path = path.unwrap_or_else(|| HeaderValue::from_static("/"));
     (StatusCode::SEE_OTHER, [(header::LOCATION, path)]).into_response()
@@ -47,7 +49,14 @@ mod tests {
         let goes_to = |path| back_to(path).headers()[header::LOCATION].clone();
         assert_eq!(goes_to("/runs?state=failed"), "/runs?state=failed");
         assert_eq!(goes_to("/workflows/日%E6%8A%A5"), "/workflows/%E6%97%A5%E6%8A%A5");
-        for elsewhere in ["//evil.example", "/\\evil.example", "https://evil.example", "", "/\n"] {
+        for elsewhere in [
+            "//evil.example",
+            "/\\evil.example",
+            "https://evil.example",
+            "",
+            "/\n",
+            "/\t/evil.example",
+        ] {
             assert_eq!(goes_to(elsewhere), "/", "{elsewhere:?}");
         }
     }

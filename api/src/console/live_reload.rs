@@ -14,6 +14,7 @@ use axum::response::IntoResponse;
 use bytes::Bytes;
 use futures_util::stream;
 use quorate_wire::error::Code;
+use quorate_wire::view::CallerView;
 use tokio::sync::{OwnedSemaphorePermit, watch};
 use tokio::time::{Instant, sleep_until, timeout_at};
 
@@ -64,6 +65,7 @@ pub(crate) async fn subscribe(State(console): State<Console>, context: PageConte
         rests_until: Instant::now(),
         _permit: app.open_stream()?,
         app,
+        context,
     };
     let body = Body::from_stream(stream::unfold(bell, Subscription::next));
     Ok(([(header::CONTENT_TYPE, "text/plain; charset=utf-8")], body).into_response())
@@ -71,6 +73,7 @@ pub(crate) async fn subscribe(State(console): State<Console>, context: PageConte
 
 struct Subscription {
     app: Arc<AppState>,
+    context: PageContext,
     topic: Topic,
     /// The heartbeat line.
     sign: &'static str,
@@ -87,6 +90,8 @@ impl Subscription {
     async fn next(mut self) -> Option<(io::Result<Bytes>, Self)> {
         loop {
             if Instant::now() >= self.sign_at {
+                // Ends the stream once the session or token has expired or was revoked.
+                self.context.console.api.get::<CallerView>("/v1/auth/me", &[]).await.ok()?;
                 self.sign_at = Instant::now() + HEARTBEAT_INTERVAL;
                 return Some((Ok(Bytes::from_static(self.sign.as_bytes())), self));
             }

@@ -113,6 +113,13 @@ impl RequestContext {
             let detail = format!("the idempotency key must have 1 to {KEY_BYTES_MAX} characters");
             return Err(ApiError::new(Code::BadKey, detail));
         }
+        // Trigger events share the cache of keys, so a client could otherwise block an event.
+        let is_hash = |rest: &str| rest.len() == 32 && rest.bytes().all(|b| b.is_ascii_hexdigit());
+        if key.strip_prefix("event/").is_some_and(is_hash) {
+            let detail = "`event/` followed by 32 hex digits is reserved for trigger events; use \
+                          another idempotency key";
+            return Err(ApiError::new(Code::BadKey, detail));
+        }
         let mut hashed = format!("{} {}\n", self.method, self.uri.path());
         if let Some(query) = self.uri.query() {
             hashed.push_str(query);

@@ -252,7 +252,8 @@ async fn retry_replays_the_original_response() {
     assert_eq!(site.bare.live_runs(), 1);
 
     let long = "k".repeat(256);
-    for key in ["", long.as_str()] {
+    let of_an_event = format!("event/{}", "0f".repeat(16));
+    for key in ["", long.as_str(), of_an_event.as_str()] {
         let bad = site.put_yaml("/v1/workflows/chain", &[("idempotency-key", key)], CHAIN).await;
         bad.refused(400, "bad-idempotency-key");
     }

@@ -157,6 +157,19 @@ async fn revocation_ends_an_open_stream() {
 }
 
 #[tokio::test]
+async fn revocation_ends_the_live_reload_stream() {
+    let site = site();
+    let cookie = format!("quorate_token={}", site.user("ann", json!({"role": "viewer"})).await);
+    let headers = [("cookie", cookie.as_str())];
+    let response = site.open(Method::GET, "/bell?topic=runs", &headers, Body::empty()).await;
+    let mut changes = response.into_body().into_data_stream();
+    assert_eq!(changes.next().await.unwrap().unwrap(), "\n");
+    site.with(OWN, Method::DELETE, "/v1/users/ann", &Value::Null).await.is(204);
+    let ended = tokio::time::timeout(SOON, changes.count()).await;
+    assert!(ended.is_ok(), "the stream is still open");
+}
+
+#[tokio::test]
 async fn approvers_tell_users_from_tokens() {
     let site = site();
     let operator = |groups: &[&str]| {
