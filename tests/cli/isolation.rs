@@ -2,6 +2,7 @@
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
+use std::os::unix::net::UnixListener;
 use std::os::unix::process::CommandExt as _;
 use std::path::PathBuf;
 use std::process::Command;
@@ -286,4 +287,22 @@ fn data_directory_and_backups_are_private() {
     node.user.run(&format!("quorate snapshot restore {backup} --data {restored}")).exits(0);
     let modes = ["data", "data/worker", "restored", "backup"].map(mode);
     assert_eq!(modes, [0o700, 0o700, 0o700, 0o600]);
+}
+
+#[test]
+fn hidden_socket_cannot_be_reached() {
+    let _gate = Gate::one();
+    let folder = tempfile::tempdir_in("/var/tmp").unwrap();
+    let [hidden, open] = ["hidden", "open"].map(|name| folder.path().join(name));
+    let _listeners = [&hidden, &open].map(|path| UnixListener::bind(path).unwrap());
+    let flags = ["--hide", hidden.to_str().unwrap()];
+    let Some(node) = Node::start(None, "namespace", &flags) else { return };
+    let connect = |socket: &PathBuf| {
+        let script = "import socket, sys; socket.socket(socket.AF_UNIX).connect(sys.argv[1])";
+        node.run(
+            &json!([{"id": "a", "run": format!("python3 -c '{script}' {}", socket.display())}]),
+        )
+    };
+    connect(&open).exits(0);
+    connect(&hidden).exits(3);
 }

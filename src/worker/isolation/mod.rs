@@ -82,8 +82,13 @@ impl Isolator {
                     .map_err(failed)?
             }
         };
-        for path in policy.hidden.iter().filter(|path| !path.exists()) {
-            tracing::warn!(path = %path.display(), "a path to hide from tasks does not exist");
+        for path in &policy.hidden {
+            let problem = match fs::metadata(path) {
+                Ok(found) if protected::can_hide(&found) => continue,
+                Ok(_) => "a pipe or device cannot be hidden from tasks",
+                Err(_) => "a path to hide from tasks does not exist",
+            };
+            tracing::warn!(path = %path.display(), "{problem}");
         }
         let hidden = protected.locate().map_err(failed)?;
         let hidden = || hidden.iter().map(|hidden| hidden.path());

@@ -5,13 +5,18 @@
 
 use std::fs::{self, File};
 use std::io;
-use std::os::unix::fs::MetadataExt as _;
+use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use crate::worker::attempt::directory::open_to_read;
 use crate::worker::keeper::{FileId, Hidden};
 use crate::worker::sys::{open_path, path_of};
+
+/// Whether a file can be hidden. A pipe or device, such as `/dev/stdin`, holds nothing to protect.
+pub(super) fn can_hide(file: &fs::Metadata) -> bool {
+    file.is_file() || file.is_dir() || file.file_type().is_socket()
+}
 
 /// See the [module](self). The default protects nothing.
 #[derive(Debug, Default)]
@@ -68,7 +73,7 @@ impl Protected {
             // A task has no more rights than the worker, so it cannot reach such a path either.
             let Ok(there) = fs::metadata(path) else { continue };
             let is_known = found.iter().any(|(id, _)| *id == FileId::of(&there));
-            if !is_known && (there.is_file() || there.is_dir()) {
+            if !is_known && can_hide(&there) {
                 let file = open_path(path)?;
                 found.push((FileId::of(&file.metadata()?), file));
             }

@@ -224,8 +224,10 @@ pub(super) fn may_be_task(mut pid: u32, dir: &Path) -> bool {
         let line = fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
         // A keeper's arguments include `--containment MODE --dir DIR`.
         let mut words = line.split(|byte| *byte == 0).skip_while(|word| *word != b"--containment");
+        let is_keeper =
+            words.nth(2).is_some_and(|word| word == b"--dir") && words.next().is_some_and(is_ours);
         match parent(pid) {
-            Some(parent) if !words.nth(3).is_some_and(is_ours) => pid = parent,
+            Some(parent) if !is_keeper => pid = parent,
             // With `hidepid`, only an ancestor of another user is invisible, and that is no task.
             None if depth > 0 && sys::signal_process(pid, 0).is_err() => return false,
             Some(_) | None => return true,
@@ -238,4 +240,25 @@ fn parent(pid: u32) -> Option<u32> {
     let stat = fs::read(format!("/proc/{pid}/stat")).ok()?;
     // The name is in parentheses and may contain any character. The state and the parent follow.
     String::from_utf8_lossy(&stat).rsplit_once(") ")?.1.split(' ').nth(1)?.parse().ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::Read as _;
+    use std::process::{Command, Stdio};
+
+    use super::*;
+
+    #[test]
+    fn worker_is_not_mistaken_for_a_keeper_by_its_arguments() {
+        for (flag, is_keeper) in [("--data", false), ("--dir", true)] {
+            let mut command = Command::new("sh");
+            command.args(["-c", "echo; read line", "--containment", "cgroup", flag, "/worker"]);
+            let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+            // The arguments are visible only once the program runs.
+            child.stdout.take().unwrap().read_exact(&mut [0]).unwrap();
+            assert_eq!(may_be_task(child.id(), Path::new("/worker")), is_keeper, "{flag}");
+            child.wait().unwrap();
+        }
+    }
 }
