@@ -193,12 +193,18 @@ pub(crate) fn keep(config: &Config) -> Result<(), KeyError> {
     let Some(given) = &config.cluster_key else { return Ok(()) };
     let stored = file_in(&config.data);
     make_folder(&config.data, &stored)?;
-    store(&KeyFile::read(given)?, &stored)
+    let text = read_keys(given)?;
+    let file = KeyFile::parse(&text);
+    file.check(given)?;
+    if is_stored(&file, &stored) { Ok(()) } else { write_keys(&stored, &text) }
+}
+
+fn is_stored(file: &KeyFile, stored: &Path) -> bool {
+    KeyFile::read(stored).is_ok_and(|current| current == *file)
 }
 
 fn store(file: &KeyFile, stored: &Path) -> Result<(), KeyError> {
-    let is_current = KeyFile::read(stored).is_ok_and(|current| current == *file);
-    if is_current { Ok(()) } else { file.write(stored) }
+    if is_stored(file, stored) { Ok(()) } else { file.write(stored) }
 }
 
 fn make_folder(folder: &Path, stored: &Path) -> Result<(), KeyError> {

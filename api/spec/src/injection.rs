@@ -48,7 +48,7 @@ pub(crate) fn check(
     template.report(reader, found.with_help(help), text);
 }
 
-/// Describes the first value in a compiled workflow that [`check`] warns about.
+/// Describes the first value in a compiled workflow that validation warns about.
 #[must_use]
 pub fn pasted_value(definition: &Definition) -> Option<String> {
     definition.tasks.iter().find_map(|task| {
