@@ -4,6 +4,7 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::sample::select;
 use proptest::string::string_regex;
+use regex::Regex;
 use serde_json::{Map, Value, json};
 
 /// Maximum number of items in a list or entries in a free-form mapping.
@@ -109,9 +110,13 @@ fn text(node: &Value) -> BoxedStrategy<Value> {
     let pattern = pattern.trim_start_matches('^').trim_end_matches('$');
     let longest = usize::try_from(node["maxLength"].as_u64().unwrap_or(u64::MAX)).unwrap_or(0);
     let reserved = |text: &str| text.starts_with("QUORATE_") || text.starts_with("LD_");
+    let excluded = node["not"]["pattern"].as_str().map(|it| Regex::new(it).expect("it is valid"));
     string_regex(&pattern.replace("[^\\s]", "[a-z]").replace("[^\\s/]", "[a-z]"))
         .unwrap_or_else(|error| panic!("{pattern}: {error}"))
         .prop_filter("no reserved name", move |text| !reserved(text))
+        .prop_filter("not excluded", move |text| !excluded.iter().any(|it| it.is_match(text)))
+        // The schema cannot say that the last word of `shell` must not be a flag like `-c`.
+        .prop_filter("no script flag", |text| !(text.starts_with('-') && text.ends_with('c')))
         .prop_filter("short enough", move |text| text.len() <= longest)
         .prop_map(Value::from)
         .boxed()
