@@ -119,7 +119,7 @@ pub struct WorkerOptions {
     pub(crate) task_env: BTreeMap<String, String>,
     /// The command that runs `quorate task`, which builds virtual environments.
     pub(crate) task_command: Vec<String>,
-    /// What to hide from tasks, and which users they may run as.
+    /// The paths to hide from tasks, and the users that tasks may run as.
     pub(crate) isolation: Policy,
     /// Whether a task runs with a warning if its limits cannot be enforced.
     pub(crate) are_limits_optional: bool,

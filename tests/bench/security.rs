@@ -20,7 +20,7 @@ const NO_ISOLATION: [&str; 2] = ["--isolation", "none"];
 /// The samples of one workload: with neither, and with TLS and isolation.
 type Samples = [Vec<f64>; 2];
 
-/// What a cluster with TLS, and its clients, need.
+/// The cluster key and the trusted CA of a cluster that uses TLS.
 struct Secure {
     key: ClusterKey,
     key_file: String,

@@ -122,7 +122,7 @@ fn proxy_errors_name_the_proxy_but_not_its_password() {
 #[test]
 fn proxy_is_reached_over_tls_if_its_url_is_https() {
     let (user, site, port) = (User::new(), Site::start(|_| ok("")), tls::start(false).port());
-    // tinyproxy has no TLS listener. The TLS server stands in, and responds to every request.
+    // tinyproxy has no TLS listener, so the test TLS server acts as the proxy.
     let response = json!({"condition": "response.text == 'hello'"});
     let params = json!({"url": site.url("/"), "response": response, "tls": {"verify": false}});
     let mut command = child_command(&user, &params);

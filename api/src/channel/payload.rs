@@ -24,7 +24,7 @@ const GROUP_BYTES_MAX: usize = 255;
 
 const HOUR_MS: u64 = 3_600_000;
 
-/// What a payload says about its alerts.
+/// The stage of the alerts that a payload reports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Phase {
     /// The events have just happened.

@@ -1,4 +1,4 @@
-//! What a caller's identity means for approvals and for the `by` field of an action.
+//! The use of a caller's identity in approvals and in the `by` field of an action.
 //!
 //! A token is known by its name, a local user as `user:NAME`, and a user of the identity provider
 //! as `oidc:NAME`. None of the three can pass for another.

@@ -1,4 +1,4 @@
-//! What an operator cannot do with overrides and manual actions, and what a viewer cannot see.
+//! Limits on an operator's overrides and manual actions, and on the data that a viewer sees.
 
 use axum::http::Method;
 use quorate_model::{Outcome, Role, RunId, TaskId};

@@ -38,7 +38,7 @@ pub(super) struct Respawner {
     /// From the keeper's first message: its containment mode and the registration that an earlier
     /// agent left with it.
     welcome: Option<(Containment, Option<LeaseGrant>)>,
-    /// What the latest keeper can do. `None` if it is of an older release.
+    /// The capabilities of the latest keeper. `None` if the keeper is from an older release.
     abilities: Option<Abilities>,
     /// The keeper has listed all its tasks.
     is_ready: bool,

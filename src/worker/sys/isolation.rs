@@ -63,7 +63,7 @@ pub(in crate::worker) fn withhold_capabilities() -> io::Result<()> {
     Ok(thread::set_capabilities(None, sets)?)
 }
 
-/// Gives up the [`DENIED`] capabilities for good. This needs no privilege, but it disables setuid.
+/// Permanently drops the [`DENIED`] capabilities. This needs no privilege, but it disables setuid.
 fn renounce_privileges() -> io::Result<()> {
     let (mut sets, denied) = (thread::capabilities(None)?, CapabilitySet::from_iter(DENIED));
     if sets.permitted.intersects(denied) {

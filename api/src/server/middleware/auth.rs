@@ -53,7 +53,7 @@ pub(crate) struct Caller {
     pub(crate) session: Option<Arc<LoginSession>>,
 }
 
-/// What a token stands for.
+/// The API token or session that a bearer token identifies.
 enum Credential {
     Token(Name, Token),
     Session(Arc<LoginSession>),

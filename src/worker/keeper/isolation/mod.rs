@@ -29,7 +29,7 @@ use mounts::Mounts;
 /// How many ancestors of a process are examined. A longer chain counts as a task's.
 const ANCESTORS_MAX: usize = 256;
 
-/// What a keeper can do on its machine.
+/// The capabilities of a keeper on its machine.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Abilities {
     /// It can isolate tasks with a mount namespace.

@@ -37,7 +37,7 @@ pub(super) struct Hierarchy {
     pub(super) mounts: Vec<PathBuf>,
 }
 
-/// What the kernel reports about this process's cgroups.
+/// This process's cgroups, as the kernel reports them.
 #[derive(Clone, Debug)]
 pub(super) struct Layout {
     /// The text of `/proc/self/cgroup`.
