@@ -99,6 +99,10 @@ const END_RECHECK_MS: i32 = 20;
 /// How often a keeper that holds only results checks that its directory still exists.
 const HOME_RECHECK: DurationMs = DurationMs(5_000);
 
+/// Descriptors held back so that a keeper at its file limit can still accept an agent: one for the
+/// connection, and one to check in `/proc` that the peer is not a task.
+const SPARE_DESCRIPTORS: usize = 2;
+
 /// Signals that are sent to a whole service and must not terminate its keeper.
 const DEAF_TO: [i32; 3] = [libc::SIGTERM, libc::SIGINT, libc::SIGHUP];
 
@@ -140,6 +144,11 @@ pub(crate) fn best_containment() -> io::Result<(Containment, Abilities)> {
     found.map(|(settings, _sandbox)| (settings.containment(), settings.abilities()))
 }
 
+/// Opens as many of the [`SPARE_DESCRIPTORS`] as the file limit allows.
+fn spare_descriptors() -> Vec<File> {
+    (0..SPARE_DESCRIPTORS).map_while(|_| File::open("/dev/null").ok()).collect()
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
     Holds,
@@ -152,6 +161,8 @@ struct EventLoop {
     /// `None` while no agent is connected.
     agent: Option<AgentConnection>,
     listener: OwnedFd,
+    /// See [`SPARE_DESCRIPTORS`].
+    spares: Vec<File>,
     /// Readable once a child has exited.
     children: File,
     timer: File,
@@ -189,6 +200,7 @@ impl EventLoop {
         let children = File::from(sys::child_fd()?);
         let timer = File::from(sys::timer_fd()?);
         let agent = sys::take_stdin()?;
+        let spares = spare_descriptors();
         let lock = lock(dir, &agent)?;
         survivors::kill(dir, &dir.join(WORKSPACES).to_string_lossy());
         let sandboxes = Sandboxes::new(dir, wanted, files, grace)?;
@@ -196,6 +208,7 @@ impl EventLoop {
             dir: dir.to_owned(),
             agent: None,
             listener: sys::listen(dir, SOCKET)?,
+            spares,
             children,
             timer,
             armed: None,
@@ -277,6 +290,7 @@ impl EventLoop {
     }
 
     fn accept(&mut self) {
+        self.spares.clear();
         match sys::accept(self.listener.as_fd()) {
             Ok((_, pid)) if isolation::may_be_task(pid, &self.dir) => {
                 tracing::warn!(pid, "refused a task that connected to the keeper");
@@ -285,6 +299,7 @@ impl EventLoop {
             Ok((socket, _)) => self.welcome(socket),
             Err(error) => tracing::warn!(%error, "cannot accept an agent connection"),
         }
+        self.spares = spare_descriptors();
     }
 
     /// Sends the keeper's state to a new agent.

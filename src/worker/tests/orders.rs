@@ -370,7 +370,9 @@ async fn attempt_is_lost_if_the_keeper_runs_out_of_descriptors() {
         let limit = [format!("--pid={keeper}"), format!("--nofile={descriptors}:4096")];
         assert!(Command::new("prlimit").args(limit).status().unwrap().success());
     };
-    allow(std::fs::read_dir(format!("/proc/{keeper}/fd")).unwrap().count());
+    // The limit applies to descriptor numbers, so the lowest unused number leaves none free.
+    let is_unused = |fd: &usize| std::fs::read_link(format!("/proc/{keeper}/fd/{fd}")).is_err();
+    allow((0..4_096).find(is_unused).unwrap());
     line.start(harness.recording(dispatch(0, 1, 11), "")).await;
     assert_eq!(line.outcome().await, Outcome::Lost);
     allow(4_096);
