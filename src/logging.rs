@@ -47,3 +47,26 @@ pub(crate) fn log_requests(verbosity: u8) {
     let subscriber = subscriber.without_time().with_level(false).with_target(false);
     drop(subscriber.fmt_fields(fields()).with_writer(std::io::stderr).try_init());
 }
+
+/// The format of the log on stderr.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum LogFormat {
+    /// Lines for people.
+    #[default]
+    Text,
+    /// One JSON object per line.
+    Json,
+}
+
+impl std::str::FromStr for LogFormat {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        match text {
+            "text" => Ok(Self::Text),
+            "json" => Ok(Self::Json),
+            _ => Err(format!("unknown log format {text:?}; expected text or json")),
+        }
+    }
+}

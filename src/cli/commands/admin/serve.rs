@@ -21,6 +21,7 @@ use crate::cli::session::signals::{Stop, Stops};
 use crate::daemon::config::{Config, Overrides, Span};
 use crate::daemon::{Server, ShutdownMode, StartError, cluster_key};
 use crate::http::Network;
+use crate::logging::LogFormat;
 use crate::worker::capacity::{self, Cores, Memory};
 use crate::worker::credential::CredentialServers;
 use crate::worker::discovery::{self, SeedServers};
@@ -101,6 +102,42 @@ pub(crate) struct ServerArgs {
     /// 200000]
     #[arg(long, value_name = "ENTRIES")]
     snapshot_after: Option<u64>,
+    /// Form a cluster of this many voters from nodes that share one --join list and cluster key
+    #[arg(long, value_name = "VOTERS")]
+    bootstrap_expect: Option<u32>,
+    /// File with the first admin token of a new cluster [default: generate and print one]
+    #[arg(long, value_name = "FILE")]
+    admin_token_file: Option<PathBuf>,
+    /// URL that users open, if behind a reverse proxy, such as `https://example.com/quorate`
+    #[arg(long, value_name = "URL")]
+    external_url: Option<String>,
+    /// Trust X-Forwarded-* headers from this address or network (repeatable)
+    #[arg(long = "trusted-proxy", value_name = "ADDRESS", value_delimiter = ',')]
+    trusted_proxies: Vec<Network>,
+    /// How long to wait for running tasks when stopping
+    #[arg(long, value_name = "DURATION")]
+    drain_timeout: Option<Span>,
+    /// Write scheduled backups to this directory
+    #[arg(long, value_name = "DIR")]
+    backup_dir: Option<PathBuf>,
+    /// Time between scheduled backups [default: 24h]
+    #[arg(long, value_name = "DURATION")]
+    backup_every: Option<Span>,
+    /// Number of scheduled backups to keep [default: 7]
+    #[arg(long, value_name = "COUNT")]
+    backup_keep: Option<u32>,
+    /// Format of the log on stderr: text or json [default: text]
+    #[arg(long, value_name = "FORMAT")]
+    log_format: Option<LogFormat>,
+    /// Refuse new runs while this many are unfinished [default: 250000]
+    #[arg(long, value_name = "COUNT")]
+    max_live_runs: Option<u64>,
+    /// Refuse new workflows while this many exist [default: 250000]
+    #[arg(long, value_name = "COUNT")]
+    max_workflows: Option<u64>,
+    /// Export a trace of each run to this OTLP/HTTP endpoint, such as `http://localhost:4318`
+    #[arg(long, value_name = "URL")]
+    otlp_endpoint: Option<String>,
 }
 
 /// Arguments of `quorate worker`.
@@ -123,6 +160,12 @@ pub(crate) struct WorkerArgs {
     /// Cluster key file: cluster.key in the data directory of any node
     #[arg(long, value_name = "FILE", env = "QUORATE_CLUSTER_KEY")]
     cluster_key: Option<PathBuf>,
+    /// How long to wait for running tasks when stopping
+    #[arg(long, value_name = "DURATION", env = "QUORATE_DRAIN_TIMEOUT")]
+    drain_timeout: Option<Span>,
+    /// Format of the log on stderr: text or json [default: text]
+    #[arg(long, value_name = "FORMAT", env = "QUORATE_LOG_FORMAT")]
+    log_format: Option<LogFormat>,
     #[command(flatten)]
     worker: WorkerSettings,
 }
@@ -246,6 +289,18 @@ impl From<ServerArgs> for Overrides {
             lease: args.lease,
             election_timeout: args.election_timeout,
             snapshot_after: args.snapshot_after,
+            bootstrap_expect: args.bootstrap_expect,
+            admin_token_file: args.admin_token_file,
+            external_url: args.external_url,
+            trusted_proxies: (!args.trusted_proxies.is_empty()).then_some(args.trusted_proxies),
+            drain_timeout: args.drain_timeout,
+            backup_dir: args.backup_dir,
+            backup_every: args.backup_every,
+            backup_keep: args.backup_keep,
+            log_format: args.log_format,
+            max_live_runs: args.max_live_runs,
+            max_workflows: args.max_workflows,
+            otlp_endpoint: args.otlp_endpoint,
         }
     }
 }

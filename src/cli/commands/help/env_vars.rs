@@ -106,7 +106,7 @@ mod tests {
     #[test]
     fn lists_exactly_the_variables_that_the_server_reads() {
         let arm = regex::Regex::new(r#""(QUORATE_\w+)" =>"#).unwrap();
-        let arms = arm.captures_iter(include_str!("../../../daemon/config.rs"));
+        let arms = arm.captures_iter(include_str!("../../../daemon/config/variables.rs"));
         let mut read: BTreeSet<String> = arms.map(|found| found[1].to_owned()).collect();
         // The logger reads this one itself.
         read.insert("QUORATE_LOG".to_owned());
