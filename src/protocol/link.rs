@@ -1,5 +1,7 @@
 //! A bidirectional message link made of two channels, backed by a connection or an in-memory peer.
 
+use std::iter;
+
 use quorate_model::FormatVersion;
 use quorate_raft::codec::Connection;
 use quorate_raft::platform;
@@ -17,9 +19,9 @@ pub(crate) const LINK_QUEUE_MAX: usize = 4_096;
 #[derive(Debug)]
 pub struct Link<I, O> {
     /// Messages from the peer.
-    pub(crate) incoming: mpsc::Receiver<I>,
+    pub incoming: mpsc::Receiver<I>,
     /// Messages to the peer.
-    pub(crate) outgoing: mpsc::Sender<O>,
+    pub outgoing: mpsc::Sender<O>,
     /// The newest format that both ends support.
     pub(crate) format: FormatVersion,
 }
@@ -64,9 +66,13 @@ where
     ours.format = format;
     let (mut reader, mut writer) = connection.split();
     platform::spawn(async move {
-        while let Some(mut message) = theirs.incoming.recv().await {
-            fit(&mut message, format);
-            if let Err(error) = writer.send(&message).await {
+        while let Some(first) = theirs.incoming.recv().await {
+            let queued = iter::once(first).chain(iter::from_fn(|| theirs.incoming.try_recv().ok()));
+            let fitted = queued.map(|mut message| {
+                fit(&mut message, format);
+                message
+            });
+            if let Err(error) = writer.send_batch(fitted).await {
                 debug!(%error, "connection lost");
                 return;
             }

@@ -1,13 +1,13 @@
 //! Measures the rate of committed task transitions with a fake worker.
 //!
-//! The worker speaks the real session protocol, has one slot per transition in flight, and reports
-//! success as soon as it receives a task. Each task is therefore two committed transitions,
-//! assigned and ended, and no process is started.
+//! The worker speaks the session protocol over the same link as a real worker. It has one slot per
+//! transition in flight, and reports success as soon as it receives a task. Each task is therefore
+//! two committed transitions, assigned and ended, and no process is started.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use quorate::internal::protocol::{FromWorker, ToWorker};
+use quorate::internal::protocol::{FromWorker, ToWorker, from_connection};
 use quorate_model::command::ReportTask;
 use quorate_model::workflow::Resources;
 use quorate_model::{Containment, Outcome, Usage};
@@ -28,26 +28,25 @@ pub(crate) async fn per_second(
     let connection = codec::connect(leader, own, Service::Worker, TIMEOUT)
         .await
         .map_err(|error| error.to_string())?;
-    let (mut reader, mut writer) = connection.split();
+    let mut link = from_connection::<ToWorker, FromWorker, _>(connection);
     let name = "bench".parse().map_err(|_| "invalid worker name")?;
     let (last, labels) = (None, BTreeMap::new());
     let containment = Containment::Pgroup;
     let resources = Resources::default();
     let key = format!("bench {:016x}", machine::random());
     let register = FromWorker::Register { key, last, name, labels, slots, resources, containment };
-    writer.send(&register).await.map_err(|error| error.to_string())?;
+    link.outgoing.send(register).await.map_err(|error| error.to_string())?;
     let (mut recorded, mut sequence, mut begun) = (0, 0, None);
     while recorded < tasks {
-        let next = tokio::time::timeout(TIMEOUT, reader.next::<ToWorker>()).await;
-        let message =
-            next.map_err(|_| "the leader went silent")?.map_err(|error| error.to_string())?;
+        let next = tokio::time::timeout(TIMEOUT, link.incoming.recv()).await;
+        let message = next.map_err(|_| "the leader went silent")?;
         match message.ok_or("the leader hung up")? {
             ToWorker::Start(start) => {
                 begun.get_or_insert_with(Instant::now);
                 sequence += 1;
                 let report = done(start.dispatch);
                 let report = FromWorker::Report { sequence, report };
-                writer.send(&report).await.map_err(|error| error.to_string())?;
+                link.outgoing.send(report).await.map_err(|error| error.to_string())?;
             }
             ToWorker::Recorded { .. } => recorded += 1,
             ToWorker::Registered { .. } | ToWorker::Renewed { .. } | ToWorker::Read { .. } => {}

@@ -303,6 +303,25 @@ impl<W: AsyncWrite + Unpin> FrameWriter<W> {
         self.flush_buffer().await
     }
 
+    /// Sends messages in one write, which costs one system call and few TLS records. It stops
+    /// taking messages from the iterator once they fill 64 KiB.
+    ///
+    /// # Errors
+    ///
+    /// Like [`send`](Self::send). The messages before one that is too large are still sent.
+    pub async fn send_batch<T: Serialize>(
+        &mut self,
+        mut messages: impl Iterator<Item = T>,
+    ) -> Result<(), FrameError> {
+        self.buffer.clear();
+        let mut encoded = Ok(());
+        while encoded.is_ok() && self.buffer.len() < READ_BYTES {
+            let Some(message) = messages.next() else { break };
+            encoded = self.format.scope(|| append_frame(&mut self.buffer, &message));
+        }
+        self.flush_buffer().await.and(encoded)
+    }
+
     /// Sends frames made by [`append_frame`].
     pub(crate) async fn send_frames(&mut self, frames: &[u8]) -> Result<(), FrameError> {
         self.check_key()?;
@@ -384,6 +403,24 @@ mod tests {
         }
         assert_eq!(reader.next::<String>().await.unwrap(), None);
         writing.await.unwrap();
+    }
+
+    #[tokio::test]
+    async fn batch_is_bounded_and_loses_no_message() {
+        let sent: Vec<String> = (0..100).map(|at| format!("{at:1000}")).collect();
+        let (mut writer, mut left) = (FrameWriter::new(Vec::new()), sent.iter());
+        writer.send_batch(&mut left).await.unwrap();
+        assert_eq!(left.len(), 35);
+        writer.send_batch(&mut left).await.unwrap();
+        assert_eq!(read_all(&writer.io).await.unwrap(), sent);
+    }
+
+    #[tokio::test]
+    async fn batch_ends_before_a_message_that_is_too_large() {
+        let (mut writer, large) = (FrameWriter::new(Vec::new()), "x".repeat(FRAME_BYTES_MAX));
+        let sent = writer.send_batch(["before", &large, "after"].into_iter()).await;
+        assert!(matches!(sent, Err(FrameError::TooLarge { .. })));
+        assert_eq!(read_all(&writer.io).await.unwrap(), ["before"]);
     }
 
     #[tokio::test]
