@@ -158,9 +158,10 @@ impl Servers {
 /// The path of a program that was built together with this one.
 pub(crate) fn sibling_program(name: &str) -> Result<PathBuf, String> {
     let this = std::env::current_exe().map_err(|error| error.to_string())?;
-    let program = this.with_file_name(name);
-    let missing = || format!("{} is missing: scripts/bench builds it", program.display());
-    if program.is_file() { Ok(program) } else { Err(missing()) }
+    // Cargo puts examples, such as this program, one folder below the binaries.
+    let mut places = this.ancestors().skip(1).take(2).map(|folder| folder.join(name));
+    let missing = || format!("{name} is missing near {}: scripts/bench builds it", this.display());
+    places.find(|program| program.is_file()).ok_or_else(missing)
 }
 
 fn listening(printed: &Path) -> Option<String> {

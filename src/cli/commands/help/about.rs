@@ -20,6 +20,9 @@ const EXPRESSIONS: &str = include_str!("../../../../docs/expressions.md");
 /// What to do with the nodes of a cluster; at hand when nothing else is.
 const OPERATIONS: &str = include_str!("../../../../docs/operations.md");
 
+/// The commit that this binary was built from, or empty if `build.rs` found none.
+const COMMIT: &str = env!("BUILD_COMMIT");
+
 /// Arguments of `quorate version`.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct VersionArgs {
@@ -30,24 +33,26 @@ pub(crate) struct VersionArgs {
     output: OutputArgs,
 }
 
-/// Prints the version.
+/// Prints the version and the commit.
 ///
 /// # Errors
 ///
 /// If the server is unreachable, or stdout cannot be written.
 pub(crate) async fn version(global: &Global, args: VersionArgs) -> anyhow::Result<Exit> {
     let (client, mut out) = (env!("CARGO_PKG_VERSION"), stdout());
+    let commit = Some(COMMIT).filter(|commit| !commit.is_empty());
     let server = match args.server {
         true => Some(connect::client(global).await?.version().await?),
         false => None,
     };
     if args.output.is_human_readable() {
         writeln!(out, "quorate {client}")?;
+        writeln!(out, "commit {}", commit.unwrap_or("unknown"))?;
         if let Some(server) = &server {
             writeln!(out, "server {} (api {})", server.version, server.api)?;
         }
     } else {
-        let body = serde_json::json!({ "client": client, "server": server });
+        let body = serde_json::json!({ "client": client, "commit": commit, "server": server });
         print_id(&mut out, &args.output, "version", &client, &body)?;
     }
     out.flush()?;
