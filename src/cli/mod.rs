@@ -33,6 +33,7 @@ use commands::workflows::{
 use render::output;
 use session::exit::{self, Exit};
 use session::options::Global;
+use session::pid_one;
 
 /// Quorate is a highly available workflow scheduler in a single binary.
 #[derive(Debug, Parser)]
@@ -213,6 +214,11 @@ pub fn main() -> ExitCode {
     if let Verb::Task(args) = &verb {
         // It exits with the task's code, not with one of the CLI's codes.
         return serve::task(args);
+    }
+    let is_daemon = matches!(verb, Verb::Server(_))
+        || matches!(&verb, Verb::Worker(args) if args.verb.is_none());
+    if is_daemon && pid_one::is_this_process() {
+        return pid_one::supervise().unwrap_or_else(|error| exit::report(&error).into());
     }
     let exit = dispatch(&global, verb).unwrap_or_else(|error| exit::report(&error));
     exit.into()

@@ -3,7 +3,8 @@
 //! A key is any text. During a rotation the file holds several keys, with a [`SEPARATOR`] line
 //! between them. The first is the primary key.
 
-use std::fs;
+use std::fs::{self, Permissions};
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -153,6 +154,7 @@ pub(crate) fn of_node(
     let is_strict = config.is_strict(is_loopback);
     let wants_key = is_strict || config.requires_tokens(is_loopback);
     let stored = file_in(&config.data);
+    undo_volume_group(&config.data, &stored);
     let keys = match &config.cluster_key {
         Some(given) => {
             let keys = read(given)?;
@@ -180,6 +182,23 @@ pub(crate) fn of_node(
         Err(KeyError::NeededForTls)
     } else {
         Ok(Security::strict(keys))
+    }
+}
+
+/// Makes the stored key private again after Kubernetes has applied `fsGroup` to the data volume.
+/// That turns mode 0600 into 0660 and sets the setgid bit of each directory, possibly at every
+/// start of a pod. A key with any other excess permission is still refused when it is read.
+fn undo_volume_group(folder: &Path, stored: &Path) {
+    const SETGID: u32 = 0o2000;
+    let (Ok(folder), Ok(key)) = (fs::metadata(folder), fs::symlink_metadata(stored)) else {
+        return;
+    };
+    let has_volume_group = folder.mode() & SETGID != 0 && key.gid() == folder.gid();
+    if has_volume_group
+        && key.mode() & 0o7777 == 0o660
+        && fs::set_permissions(stored, Permissions::from_mode(0o600)).is_ok()
+    {
+        info!(file = %stored.display(), "removed the volume group's access to the cluster key");
     }
 }
 
@@ -333,6 +352,37 @@ mod tests {
             assert_eq!(security.keys(), expected.keys());
         }
         assert_eq!(read(&stored).unwrap(), security.keys());
+    }
+
+    #[test]
+    fn mounted_secret_is_judged_by_the_file_behind_its_links() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = |name: &str| folder.path().join(name);
+        fs::create_dir(path("..1")).unwrap();
+        fs::write(path("..1/key"), "mounted").unwrap();
+        std::os::unix::fs::symlink("..1", path("..data")).unwrap();
+        std::os::unix::fs::symlink("..data/key", path("key")).unwrap();
+        for (mode, is_accepted) in [(0o400, true), (0o440, true), (0o444, false), (0o660, false)] {
+            fs::set_permissions(path("..1/key"), Permissions::from_mode(mode)).unwrap();
+            assert_eq!(read(&path("key")).is_ok(), is_accepted, "{mode:o}");
+        }
+    }
+
+    #[test]
+    fn stored_key_is_repaired_only_after_a_volume_group_change() {
+        let folder = tempfile::tempdir().unwrap();
+        let overrides = Overrides { data: Some(folder.path().to_owned()), ..Overrides::default() };
+        let (config, stored) = (overrides.complete().unwrap(), file_in(folder.path()));
+        of_node(&config, false, true).unwrap();
+        for (folder_mode, key_mode, is_repaired) in
+            [(0o2770, 0o660, true), (0o770, 0o660, false), (0o2770, 0o664, false)]
+        {
+            fs::set_permissions(folder.path(), Permissions::from_mode(folder_mode)).unwrap();
+            fs::set_permissions(&stored, Permissions::from_mode(key_mode)).unwrap();
+            assert_eq!(of_node(&config, false, false).is_ok(), is_repaired);
+            let mode = fs::metadata(&stored).unwrap().mode() & 0o777;
+            assert_eq!(mode, if is_repaired { 0o600 } else { key_mode });
+        }
     }
 
     #[test]

@@ -8,6 +8,7 @@ mod bootstrap_tokens;
 mod client_access;
 pub(crate) mod cluster_key;
 pub(crate) mod config;
+mod drain;
 #[cfg(test)]
 mod tests;
 

@@ -21,6 +21,7 @@ pub(crate) mod attempt;
 pub(crate) mod capacity;
 pub(crate) mod credential;
 pub(crate) mod discovery;
+mod drain;
 mod identity;
 pub(crate) mod isolation;
 pub(crate) mod keeper;

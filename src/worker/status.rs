@@ -49,7 +49,8 @@ impl Counters {
         self.running.store(running, Ordering::Relaxed);
     }
 
-    fn running(&self) -> usize {
+    /// Returns the number of running attempts.
+    pub(super) fn running(&self) -> usize {
         self.running.load(Ordering::Relaxed)
     }
 

@@ -19,6 +19,7 @@ pub(crate) mod live_list;
 pub(crate) mod options;
 pub(crate) mod params;
 pub(crate) mod params_file;
+pub(crate) mod pid_one;
 pub(crate) mod project;
 pub(crate) mod scratch;
 pub(crate) mod selection;

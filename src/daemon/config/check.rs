@@ -92,9 +92,7 @@ impl Config {
         if let Some(url) = &self.otlp_endpoint {
             check_url("--otlp-endpoint", url, "http://localhost:4318")?;
         }
-        if let Some(timeout) = self.drain_timeout.filter(|timeout| *timeout > DRAIN_TIMEOUT_MAX) {
-            return Err(format!("--drain-timeout {timeout:?} is too long; the maximum is 7d"));
-        }
+        check_drain_timeout(self.drain_timeout)?;
         if !(BACKUP_EVERY_MIN..=BACKUP_EVERY_MAX).contains(&self.backup_every) {
             return Err(format!(
                 "--backup-every {:?} is not between 1s and 365d",
@@ -131,4 +129,16 @@ fn check_url(flag: &str, text: &str, example: &str) -> Result<(), String> {
         Err(_) => "is not a URL",
     };
     Err(format!("{flag} {problem}; expected a value such as {example}"))
+}
+
+/// Checks the drain timeout of a server or a standalone worker.
+///
+/// # Errors
+///
+/// Fails if the timeout is too long.
+pub(crate) fn check_drain_timeout(timeout: Option<Duration>) -> Result<(), String> {
+    match timeout.filter(|timeout| *timeout > DRAIN_TIMEOUT_MAX) {
+        Some(timeout) => Err(format!("--drain-timeout {timeout:?} is too long; the maximum is 7d")),
+        None => Ok(()),
+    }
 }

@@ -23,6 +23,7 @@ use crate::server::keyring::KeySource;
 use crate::text_file;
 use crate::worker::capacity::{Cores, Memory};
 use crate::worker::isolation::Policy;
+pub(crate) use check::check_drain_timeout;
 pub(crate) use overrides::Overrides;
 pub(crate) use values::{Size, Span};
 

@@ -19,6 +19,7 @@ pub(crate) mod secret;
 pub(crate) mod serve;
 pub(crate) mod session;
 pub(crate) mod setting;
+mod shutdown;
 pub(crate) mod snapshot;
 pub(crate) mod token;
 pub(crate) mod upgrade;

@@ -5,21 +5,20 @@ use std::io::Write as _;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::Arc;
-use std::time::Duration;
 
 use quorate_api::view::Isolation;
 use quorate_model::Containment;
 use quorate_raft::ClusterId;
 use quorate_raft::codec::{Endpoint, Security};
 
-use super::{worker, worker_credential};
+use super::{shutdown, worker, worker_credential};
 use crate::cli::render::stdio::{eprint_line, stdout};
 use crate::cli::session::connect;
 use crate::cli::session::exit::{Exit, Failure};
 use crate::cli::session::options::{Global, key_value};
-use crate::cli::session::signals::{Stop, Stops};
-use crate::daemon::config::{Config, Overrides, Span};
-use crate::daemon::{Server, ShutdownMode, StartError, cluster_key};
+use crate::cli::session::signals::Stops;
+use crate::daemon::config::{Config, Overrides, Span, check_drain_timeout};
+use crate::daemon::{Server, StartError, cluster_key};
 use crate::http::Network;
 use crate::logging::LogFormat;
 use crate::worker::capacity::{self, Cores, Memory};
@@ -27,9 +26,6 @@ use crate::worker::credential::CredentialServers;
 use crate::worker::discovery::{self, SeedServers};
 use crate::worker::isolation::Policy;
 use crate::worker::{Servers, Worker, WorkerOptions};
-
-/// The grace period for running tasks when a worker stops. Matches the Kubernetes default.
-const PATIENCE: Duration = Duration::from_secs(30);
 
 /// Arguments of `quorate server`.
 #[derive(Clone, Debug, clap::Args)]
@@ -114,7 +110,8 @@ pub(crate) struct ServerArgs {
     /// Trust X-Forwarded-* headers from this address or network (repeatable)
     #[arg(long = "trusted-proxy", value_name = "ADDRESS", value_delimiter = ',')]
     trusted_proxies: Vec<Network>,
-    /// How long to wait for running tasks when stopping
+    /// On SIGTERM, take no new tasks and wait up to this long for running ones [default: do not
+    /// wait]
     #[arg(long, value_name = "DURATION")]
     drain_timeout: Option<Span>,
     /// Write scheduled backups to this directory
@@ -160,7 +157,8 @@ pub(crate) struct WorkerArgs {
     /// Cluster key file: cluster.key in the data directory of any node
     #[arg(long, value_name = "FILE", env = "QUORATE_CLUSTER_KEY")]
     cluster_key: Option<PathBuf>,
-    /// How long to wait for running tasks when stopping
+    /// On SIGTERM, take no new tasks and wait up to this long for running ones [default: do not
+    /// wait]
     #[arg(long, value_name = "DURATION", env = "QUORATE_DRAIN_TIMEOUT")]
     drain_timeout: Option<Span>,
     /// Format of the log on stderr: text or json [default: text]
@@ -314,7 +312,7 @@ pub(crate) async fn server(args: ServerArgs) -> anyhow::Result<Exit> {
     crate::logging::init("info");
     let file = args.config.clone();
     let config = Config::load(file.as_deref(), args.into())?;
-    let is_dev = config.dev;
+    let (is_dev, drain_timeout) = (config.dev, config.drain_timeout);
     let key = cluster_key::file_in(&config.data);
     let mut stops = Stops::new()?;
     let server = tokio::select! {
@@ -335,21 +333,10 @@ pub(crate) async fn server(args: ServerArgs) -> anyhow::Result<Exit> {
     }
     out.flush()?;
     let stop = tokio::select! {
-        reason = server.stopped() => {
-            let message = format!("the node has stopped: {reason}");
-            return Err(Failure::new(Exit::StorageFailed, message).into());
-        }
+        reason = server.stopped() => return Err(shutdown::storage_failed(&reason)),
         stop = stops.next() => stop,
     };
-    let mode = match stop {
-        Stop::Terminate if !is_dev => ShutdownMode::Return,
-        Stop::Terminate | Stop::Interrupt => ShutdownMode::Leave,
-    };
-    tokio::select! {
-        () = server.shutdown(mode) => Ok(Exit::Done),
-        // A second signal exits at once, without handing over leadership or tasks.
-        _ = stops.next() => Ok(Exit::Interrupted),
-    }
+    shutdown::server(server, stop, stops, drain_timeout, is_dev).await
 }
 
 /// Maps a startup error caused by the data on disk to its own exit code.
@@ -384,6 +371,8 @@ pub(crate) async fn worker(global: &Global, args: WorkerArgs) -> anyhow::Result<
         name, labels, group, slots, cpu, memory, containment, isolation, mut hide, task_users,
         http_allow,
     } = args.worker;
+    let drain_timeout = args.drain_timeout.map(|span| span.0);
+    check_drain_timeout(drain_timeout).map_err(|why| Failure::new(Exit::Usage, why))?;
     hide.extend(args.cluster_key.clone());
     hide.extend(args.credential.clone());
     let (labels, resources) = (all_labels(labels, group), capacity::offered(cpu, memory));
@@ -401,14 +390,5 @@ pub(crate) async fn worker(global: &Global, args: WorkerArgs) -> anyhow::Result<
     options.kinds.http_allow = http_allow;
     let worker = Worker::start(options)?;
     let stop = stops.next().await;
-    let leave = async {
-        match stop {
-            Stop::Terminate => worker.detach().await,
-            Stop::Interrupt => worker.stop(PATIENCE).await,
-        }
-    };
-    tokio::select! {
-        () = leave => Ok(Exit::Done),
-        _ = stops.next() => Ok(Exit::Interrupted),
-    }
+    Ok(shutdown::worker(worker, stop, stops, drain_timeout).await)
 }
