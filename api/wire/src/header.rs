@@ -32,3 +32,10 @@ pub const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key
 /// After a workflow is deleted, the first 10 workflows that still depend on it. The names are
 /// percent-encoded and separated by commas.
 pub const DEPENDENTS: HeaderName = HeaderName::from_static("quorate-dependents");
+
+/// In a request, asks the server to end a complete stream with [`END_MARK`]. The server does so
+/// only over HTTP/1.0, where an interrupted stream looks complete, and then repeats the header.
+pub const MARK_END: HeaderName = HeaderName::from_static("quorate-mark-end");
+
+/// The last byte of a complete stream; see [`MARK_END`]. It is the ASCII "end of transmission".
+pub const END_MARK: &[u8] = b"\x04";
