@@ -26,6 +26,7 @@ mod project;
 mod schedules;
 mod scripts;
 mod settings;
+mod systemd;
 mod teams;
 mod transcript;
 mod user;

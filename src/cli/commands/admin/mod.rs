@@ -21,6 +21,7 @@ pub(crate) mod session;
 pub(crate) mod setting;
 mod shutdown;
 pub(crate) mod snapshot;
+mod systemd;
 pub(crate) mod token;
 pub(crate) mod upgrade;
 pub(crate) mod user;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::io::Write as _;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use quorate_model::Containment;
 use quorate_raft::ClusterId;
 use quorate_raft::codec::{Endpoint, Security};
 
-use super::{shutdown, worker, worker_credential};
+use super::{shutdown, systemd, worker, worker_credential};
 use crate::cli::render::stdio::{eprint_line, stdout};
 use crate::cli::session::connect;
 use crate::cli::session::exit::{Exit, Failure};
@@ -313,12 +313,29 @@ pub(crate) async fn server(args: ServerArgs) -> anyhow::Result<Exit> {
     let file = args.config.clone();
     let config = Config::load(file.as_deref(), args.into())?;
     let (is_dev, drain_timeout) = (config.dev, config.drain_timeout);
-    let key = cluster_key::file_in(&config.data);
+    let (data, peers) = (config.data.clone(), config.join.clone());
     let mut stops = Stops::new()?;
     let server = tokio::select! {
-        server = Server::start(config) => server.map_err(not_started)?,
-        _ = stops.next() => return Ok(Exit::Done),
+        server = systemd::starting(&peers, Box::pin(Server::start(config))) => {
+            server.map_err(not_started)?
+        }
+        _ = stops.next() => {
+            systemd::stopping(None);
+            return Ok(Exit::Done);
+        }
     };
+    announce(&server, &data)?;
+    systemd::ready(&format!("Serving on {}", server.url()));
+    let stop = tokio::select! {
+        reason = server.stopped() => return Err(shutdown::storage_failed(&reason)),
+        stop = stops.next() => stop,
+    };
+    systemd::stopping(drain_timeout);
+    shutdown::server(server, stop, stops, drain_timeout, is_dev).await
+}
+
+/// Prints how to connect to a server that has started.
+fn announce(server: &Server, data: &Path) -> anyhow::Result<()> {
     if let Some(fingerprint) = server.ca_fingerprint() {
         eprint_line(format_args!("To connect, pass --ca-fingerprint {fingerprint}"));
     }
@@ -328,15 +345,16 @@ pub(crate) async fn server(args: ServerArgs) -> anyhow::Result<Exit> {
         writeln!(out, "export QUORATE_TOKEN={}", token.reveal())?;
         // Flush so that the token appears before the explanation on stderr.
         out.flush()?;
-        eprint_line("This is the admin token. Save it now: it will not be shown again.");
+        if std::fs::read_link("/proc/self/fd/1").is_ok_and(|to| to == Path::new("/dev/null")) {
+            let file = data.join("admin.token");
+            eprint_line(format_args!("To act as an admin, pass --token @{}", file.display()));
+        } else {
+            eprint_line("This is the admin token. Save it now: it will not be shown again.");
+        }
+        let key = cluster_key::file_in(data);
         eprint_line(format_args!("To add nodes, start them with --cluster-key {}", key.display()));
     }
-    out.flush()?;
-    let stop = tokio::select! {
-        reason = server.stopped() => return Err(shutdown::storage_failed(&reason)),
-        stop = stops.next() => stop,
-    };
-    shutdown::server(server, stop, stops, drain_timeout, is_dev).await
+    Ok(out.flush()?)
 }
 
 /// Maps a startup error caused by the data on disk to its own exit code.
@@ -378,7 +396,8 @@ pub(crate) async fn worker(global: &Global, args: WorkerArgs) -> anyhow::Result<
     let (labels, resources) = (all_labels(labels, group), capacity::offered(cpu, memory));
     let profile = discovery::profile(name.as_deref(), &labels, slots, resources)?;
     let servers = if args.server.is_empty() { connect::addresses(global)? } else { args.server };
-    let servers = servers.iter().map(|server| connect::host_and_port(server)).collect();
+    let servers: Vec<_> = servers.iter().map(|server| connect::host_and_port(server)).collect();
+    let status = format!("Started; servers: {}", servers.join(", "));
     let servers: Arc<dyn Servers> = match &args.credential {
         Some(file) => Arc::new(CredentialServers::new(servers, worker_credential::read(file)?)),
         None => Arc::new(SeedServers::secured(servers, worker_endpoint(args.cluster_key)?)),
@@ -389,6 +408,9 @@ pub(crate) async fn worker(global: &Global, args: WorkerArgs) -> anyhow::Result<
     options.isolation = Policy::new(isolation, hide, task_users);
     options.kinds.http_allow = http_allow;
     let worker = Worker::start(options)?;
+    // The worker retries its connection without limit, so readiness does not wait for a server.
+    systemd::ready(&status);
     let stop = stops.next().await;
+    systemd::stopping(drain_timeout);
     Ok(shutdown::worker(worker, stop, stops, drain_timeout).await)
 }
