@@ -47,11 +47,14 @@ tasks:
 fn masked_output(ran: &Ran, home: &str, hides: &str) -> String {
     let mut out = String::new();
     let active = Regex::new(r"\b\d+ (runs? )?active\b").unwrap();
+    // Only some builds know their commit.
+    let commit = Regex::new(r#"^(commit|\s*"commit":) (unknown|null|"?[0-9a-f<][^,\s]*)"#).unwrap();
     let streams = [("", &ran.out, hides.len() < 2), ("! ", &ran.err, hides.is_empty())];
     for (sign, text, is_shown) in streams {
         for line in text.lines().filter(|_| is_shown).take(LINES_MAX) {
             let line = mask(&line.replace(home, "{home}"));
             let line = active.replace_all(&line, "<n> active");
+            let line = commit.replace(&line, "$1 <commit>");
             let cells = line.split("  ").map(str::trim).filter(|cell| !cell.is_empty());
             let is_count = |cell: &str| cell.bytes().all(|byte| byte.is_ascii_digit());
             let cells = cells.map(|cell| if is_count(cell) { "<n>" } else { cell });

@@ -4,6 +4,7 @@
 mod coverage;
 mod docs;
 mod imports;
+mod packaging;
 
 use std::fs;
 use std::path::{Path, PathBuf};
