@@ -2,6 +2,9 @@
 //!
 //! The prefix helps secret scanners find leaked tokens. The checksum distinguishes a truncated or
 //! mistyped token from a revoked one.
+//!
+//! A cluster's first token may also be [plain](is_plain), because tools such as Helm can generate
+//! random text but not the checksum.
 
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -35,6 +38,12 @@ pub(crate) fn mint_with(prefix: &str) -> String {
 /// Whether `text` has the token prefix and a valid checksum.
 pub fn is_well_formed(text: &str) -> bool {
     is_well_formed_with(PREFIX, text)
+}
+
+/// Whether `text` has the form of a token that an operator generated: 32 to 256 ASCII letters and
+/// digits.
+pub fn is_plain(text: &str) -> bool {
+    (32..=256).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_alphanumeric())
 }
 
 pub(crate) fn is_well_formed_with(prefix: &str, text: &str) -> bool {

@@ -159,7 +159,7 @@ impl Caller {
         let reject = |detail: String| {
             app.throttle.reject(&from, digest, ApiError::new(Code::Unauthorized, detail))
         };
-        if !token::is_well_formed(&text) {
+        if !(token::is_well_formed(&text) || token::is_plain(&text)) {
             let detail = "the token is malformed or incomplete; copy it again";
             return Err(reject(detail.to_owned()));
         }

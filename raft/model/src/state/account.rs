@@ -32,6 +32,12 @@ impl Accounts {
 }
 
 impl State {
+    /// Returns the number of audit records ever written, including pruned ones.
+    #[must_use]
+    pub fn audit_count(&self) -> u64 {
+        self.audit_count
+    }
+
     /// Returns the local users by name.
     #[must_use]
     pub fn users(&self) -> &BTreeMap<Name, User> {
