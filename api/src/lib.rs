@@ -40,8 +40,10 @@ pub use quorate_wire::{
 pub use server::auth_mode::AuthMode;
 pub use server::context::{STREAMS_MAX, WAITS_MAX};
 pub use server::encryption::{Encrypted, NodeTls};
+pub use server::external_url::ExternalUrl;
 pub use server::feed::EVENTS_KEPT_MAX;
 pub use server::inflight::PATIENCE;
+pub use server::middleware::proxy::ProxyOptions;
 pub use server::middleware::scope::ReadCheck;
 pub use server::parameter::{PARAMETERS, Parameter};
 pub use server::request::{BODY_BYTES_MAX, BODY_TIME_MAX};
@@ -56,7 +58,7 @@ pub use compat::root::*;
 
 use backend::Backend;
 use server::context::AppState;
-use server::middleware::{compression, forward};
+use server::middleware::{compression, forward, proxy};
 use server::response;
 
 /// Optional settings of the router.
@@ -66,6 +68,8 @@ pub struct RouterOptions {
     pub node_tls: Option<NodeTls>,
     /// The lifetime of sessions, and the OpenID Connect provider.
     pub sign_in: SignInOptions,
+    /// The external URL, and the trusted reverse proxies.
+    pub proxy: ProxyOptions,
 }
 
 /// Builds the router for the API and the console. Must be called within a Tokio runtime, because it
@@ -80,9 +84,13 @@ pub fn router_with(
     auth_mode: AuthMode,
     options: RouterOptions,
 ) -> Router {
+    let requires_https = options.node_tls.as_ref().is_some_and(|tls| tls.is_required);
+    let proxy = (Arc::new(options.proxy), requires_https);
     let app = Arc::new(AppState::new(backend, auth_mode, options.node_tls, options.sign_in));
     let finalize = middleware::from_fn_with_state(Arc::clone(&app), response::finalize);
     let forward = middleware::from_fn_with_state(Arc::clone(&app), forward::forward);
     let api = v1::routes(&app).layer(forward).layer(finalize).with_state(Arc::clone(&app));
-    console::router(api, app).layer(compression::layer())
+    let site = console::router(api, app).layer(compression::layer());
+    // A router's own layers run after routing, which is too late to change the path.
+    Router::new().fallback_service(site).layer(middleware::from_fn_with_state(proxy, proxy::adapt))
 }

@@ -5,7 +5,7 @@ const dress = () => document.documentElement.classList.toggle('dark-mode', theme
 night.addEventListener('change', dress)
 dress()
 SwaggerUIBundle({
-  url: '/v1/openapi.json',
+  url: new URL('v1/openapi.json', location.href).href,
   domNode: document.getElementById('docs'),
   deepLinking: true,
   defaultModelsExpandDepth: 0,

@@ -1,5 +1,6 @@
 // @ts-check
 // Validates a workflow as the user types, and links errors to their position.
+import { prefixed } from './stream.js'
 
 const form = /** @type {HTMLFormElement} */ (document.getElementById('editor'))
 const text = /** @type {HTMLTextAreaElement} */ (form.querySelector('textarea'))
@@ -50,11 +51,12 @@ function scroll() {
 async function check() {
   const turn = ++asked
   const body = new URLSearchParams(/** @type {any} */ (new FormData(form)))
-  const response = await fetch('/check', { method: 'POST', body }).catch(() => null)
+  const response = await fetch(prefixed('/check'), { method: 'POST', body }).catch(() => null)
   // Ignore an outdated response.
   if (turn !== asked) return
   isChecked = !!response?.ok
   if (response?.ok) findings.innerHTML = await response.text()
+  else if (response?.status === 413) findings.textContent = 'The file is too large for the server or its proxy (nginx: client_max_body_size).'
   else findings.textContent = response ? 'Validation request failed.' : 'Cannot validate: the server is unreachable.'
   paint()
 }

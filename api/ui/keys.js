@@ -1,6 +1,7 @@
 // @ts-check
 // Keyboard shortcuts. `data-go` marks the target of `g` plus a letter, and `data-key` marks an
 // element that its letter clicks or focuses.
+import { prefixed } from './stream.js'
 
 /** @type {HTMLDialogElement | undefined} */
 let open
@@ -31,11 +32,11 @@ function press(wanted) {
 }
 
 /** Maps an API path to its console page. @param {string} path */
-const page = path => path.replace('/v1', '').replace(/^\/(variables|environments|secrets|calendars)\/.*/, '/settings').replace(/^(\/channels)\/.*/, '$1')
+const page = path => prefixed(path.replace('/v1', '').replace(/^\/(variables|environments|secrets|calendars)\/.*/, '/settings').replace(/^(\/channels)\/.*/, '$1'))
 
 /** @param {string} path */
 const ask = async path => {
-  const answer = await fetch(path)
+  const answer = await fetch(prefixed(path))
   if (!answer.ok) throw answer
   return (await answer.json()).items ?? []
 }
@@ -96,7 +97,7 @@ async function find() {
   })
   show()
   const runs = await ask('/v1/runs?limit=50&stale=true').catch(() => [])
-  near = near.concat(runs.map((/** @type {any} */ { id, workflow, state }) => ({ name: `${workflow} ${id.slice(-8)}`, kind: `${state} run`, href: `/runs/${id}` })))
+  near = near.concat(runs.map((/** @type {any} */ { id, workflow, state }) => ({ name: `${workflow} ${id.slice(-8)}`, kind: `${state} run`, href: prefixed(`/runs/${id}`) })))
   show()
 }
 

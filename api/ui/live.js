@@ -1,6 +1,6 @@
 // @ts-check
 // Live updates: when `/bell` reports a change, fetch the page again and patch the differences.
-import { read } from './stream.js'
+import { prefixed, read } from './stream.js'
 
 const topic = document.body.dataset.topic
 /** Pages with a form or a new token keep their main content. */
@@ -157,7 +157,8 @@ function announceLeaderChange() {
 /** Shows whether this node is unreachable. @param {boolean} is */
 function setUnreachable(is) {
   if (!is) { stay(); leaving = 0 }
-  if (is && !isTheirs && !leaving) switchNode()
+  // Under a prefix, failover is the proxy's job.
+  if (is && !isTheirs && !leaving && prefixed('/') === '/') switchNode()
   away.hidden = !is
   const time = away.querySelector('time')
   if (time) time.textContent = seen.toLocaleTimeString()
@@ -208,7 +209,7 @@ async function listen() {
     let timer = setTimeout(() => stop.abort(), SILENCE_MS)
     try {
       let begun = false
-      await read(`/bell?topic=${topic}`, line => {
+      await read(prefixed(`/bell?topic=${topic}`), line => {
         clearTimeout(timer)
         timer = setTimeout(() => stop.abort(), SILENCE_MS)
         setUnreachable(false)

@@ -3,8 +3,8 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use quorate_api::NodeTls;
 use quorate_api::client::Fingerprint;
+use quorate_api::{NodeTls, ProxyOptions};
 use quorate_raft::codec::Security;
 use tokio_util::sync::CancellationToken;
 
@@ -23,6 +23,8 @@ pub(super) struct ClientAccess {
     pub(super) url: String,
     /// The base URL for links in notifications.
     pub(super) advertised_url: String,
+    /// The reverse proxies in front of the node.
+    pub(super) proxy: ProxyOptions,
     /// Whether the URLs use HTTPS. A node with `--insecure` also serves HTTPS, but does not say so.
     prefers_https: bool,
     security: Security,
@@ -45,7 +47,13 @@ impl ClientAccess {
         let advertised_url = format!("{scheme}://{advertised}");
         // No certificate lists a wildcard address, and an operator's may not list the bound one.
         let url = if prefers_https { advertised_url.clone() } else { format!("http://{bound}") };
-        Ok(Self { https, url, advertised_url, prefers_https, security: security.clone() })
+        // Loading the configuration has checked the URL.
+        let external_url = config.external_url.as_ref().and_then(|url| url.parse().ok());
+        let trusted = config.trusted_proxies.iter().map(|&network| network.into()).collect();
+        let proxy = ProxyOptions { external_url, trusted };
+        let external = proxy.external_url.as_ref();
+        let advertised_url = external.map_or(advertised_url, |url| url.as_str().to_owned());
+        Ok(Self { https, url, advertised_url, proxy, prefers_https, security: security.clone() })
     }
 
     /// Returns the fingerprint for clients to pin, if `url` is verified by the cluster's CA.

@@ -199,7 +199,8 @@ impl Server {
         let api_backend: Arc<dyn Backend> = backend.clone();
         let tokens = Tokens::make(&config, address, &node, is_first).await;
         let tokens = tokens.map_err(StartError::Token)?;
-        let options = RouterOptions { node_tls: access.node_tls(), sign_in };
+        let options =
+            RouterOptions { node_tls: access.node_tls(), sign_in, proxy: access.proxy.clone() };
         let app = quorate_api::router_with(api_backend, tokens.gate(), options);
         let https = access.https.as_ref().map(|https| https.server_config());
         let acceptor = Acceptor::new(node.clone(), Arc::clone(&sessions), backend, app, https);
@@ -273,7 +274,7 @@ fn follow_keys(
 fn sign_in_options(config: &Config) -> Result<SignInOptions, StartError> {
     let mut provider: Option<Arc<dyn IdentityProvider>> = None;
     if let Some(file) = &config.oidc {
-        let loaded = oidc::Provider::load(file, &config.http_allow);
+        let loaded = oidc::Provider::load(file, &config.http_allow, config.external_url.as_deref());
         provider = Some(Arc::new(loaded.map_err(|why| StartError::Oidc(file.clone(), why))?));
     }
     Ok(SignInOptions { session_lifetime: config.session_lifetime, provider })

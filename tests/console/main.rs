@@ -6,6 +6,8 @@
 
 mod browser;
 mod buttons;
+mod nginx;
+mod proxy;
 mod sign_in;
 #[allow(dead_code, reason = "these tests use only part of the module")]
 #[path = "../cli/user.rs"]

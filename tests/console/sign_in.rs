@@ -22,7 +22,7 @@ groups.sales = { role = "operator", readable = ["sales-*"] }
 "#;
 
 /// Starts the provider, and returns the path of the settings for it.
-fn start_provider(user: &User, console: &str) -> Option<(Running, String)> {
+pub(crate) fn start_provider(user: &User, console: &str) -> Option<(Running, String)> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let prefix = root.join("target/node");
     if !prefix.join("node_modules/oidc-provider").exists() {
@@ -42,7 +42,7 @@ fn start_provider(user: &User, console: &str) -> Option<(Running, String)> {
 }
 
 /// Waits for a complete line that starts with `prefix`, and returns the rest of it.
-fn line_after(file: &Path, prefix: &str) -> String {
+pub(crate) fn line_after(file: &Path, prefix: &str) -> String {
     until(prefix, || {
         let text = fs::read_to_string(file).ok()?;
         let mut lines = text.split_inclusive('\n');
@@ -61,7 +61,7 @@ fn start_node(user: &User, name: &str, address: &str, flags: &str) -> Running {
 }
 
 /// Opens `url` as a new visitor, follows it to the provider and signs in there.
-fn sign_in_at_provider(browser: &Browser, url: &str, name: &str) {
+pub(crate) fn sign_in_at_provider(browser: &Browser, url: &str, name: &str) {
     browser.command("Network.clearBrowserCookies", &json!({}));
     browser.open(url);
     if browser.value("!!document.querySelector('#oidc')") == true {

@@ -26,10 +26,23 @@ fn url(address: &str, scheme: &str) -> Result<Url, Error> {
         None => format!("{scheme}://{address}"),
     };
     let url: Url = text.parse().map_err(|error| bad(format!("{error}")))?;
-    if url.path() != "/" || url.query().is_some() {
-        return Err(bad("an address must not have a path or query".to_owned()));
+    if url.query().is_some() || url.fragment().is_some() {
+        return Err(bad("an address must not have a query or fragment".to_owned()));
+    }
+    if url.path().trim_end_matches('/').ends_with("/v1") {
+        return Err(bad("remove /v1 from the path, because the client adds it".to_owned()));
     }
     Ok(url)
+}
+
+/// Returns the URL of an API path at an address, which may have the path prefix of a proxy.
+pub(crate) fn with_path(address: &Url, path: &str) -> Url {
+    let mut url = address.clone();
+    // Resolve any `..` first, so that the token cannot go to another site of the proxy.
+    url.set_path(path);
+    let full = format!("{}{}", address.path().trim_end_matches('/'), url.path());
+    url.set_path(&full);
+    url
 }
 
 #[cfg(test)]
@@ -50,6 +63,16 @@ mod tests {
         );
         for bad in ["", "ftp://node-1", "http://node-1/v1", "a b"] {
             assert!(matches!(parsed(bad), Err(Error::BadAddress { .. })), "{bad}");
+        }
+    }
+
+    #[test]
+    fn requests_stay_below_the_path_of_the_address() {
+        for address in ["http://a/q", "http://a/q/", "a/q"] {
+            let address = url(address, "http").unwrap();
+            for path in ["/v1/runs", "v1/runs", "/../v1/runs"] {
+                assert_eq!(with_path(&address, path).as_str(), "http://a/q/v1/runs");
+            }
         }
     }
 

@@ -22,7 +22,7 @@ use serde_json::{Map, Value};
 use tokio::time::{Instant, sleep, timeout};
 use uuid::Uuid;
 
-use crate::address::urls;
+use crate::address::{urls, with_path};
 use crate::error::Error;
 use crate::tls::{TlsFailure, Trust};
 use crate::upload::Upload;
@@ -394,8 +394,7 @@ impl Endpoints {
     }
 
     async fn try_once(&self, ask: &Request, at: usize, take: ReadMode) -> TryOutcome {
-        let mut url = self.urls[at].clone();
-        url.set_path(&ask.path);
+        let url = with_path(&self.urls[at], &ask.path);
         let mut request = self.http.request(ask.method.clone(), url).query(&ask.query);
         for (name, value) in &ask.headers {
             request = request.header(name, value);
@@ -460,10 +459,27 @@ async fn read_error(response: Response) -> TryOutcome {
     match read(response).await {
         Ok(body) => match serde_json::from_slice(&body) {
             Ok(problem) => TryOutcome::Refused(Box::new(problem)),
-            Err(_) => TryOutcome::Odd(format!("HTTP status {status} without a Quorate error body")),
+            Err(_) => foreign_error(status),
         },
         Err(reason) => TryOutcome::Lost(reason),
     }
+}
+
+/// Explains an error that did not come from Quorate, but most likely from a reverse proxy.
+fn foreign_error(status: StatusCode) -> TryOutcome {
+    let fix = match status.as_u16() {
+        // The proxy may have passed the request on before the node failed.
+        502..=504 => {
+            return TryOutcome::Lost(format!("a proxy got no response from the server ({status})"));
+        }
+        413 => {
+            "; the request is too large for a proxy in front of the server, so raise its limit \
+             (nginx: client_max_body_size)"
+        }
+        301..=308 | 404 | 405 => "; check the scheme and the path of the address",
+        _ => "",
+    };
+    TryOutcome::Odd(format!("HTTP status {status} without a Quorate error body{fix}"))
 }
 
 /// Returns the root cause of an HTTP error. The outer errors only repeat the address.

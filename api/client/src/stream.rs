@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::stream::{self, BoxStream, Stream, StreamExt};
 use quorate_model::RunId;
-use quorate_wire::header::{INDEX, LOG_OFFSET};
+use quorate_wire::header::{END_MARK, INDEX, LOG_OFFSET, MARK_END};
 use quorate_wire::view::{ChangeView, LogLine, LogStream};
 use reqwest::Response;
 use reqwest::header::{ACCEPT, HeaderName};
@@ -193,6 +193,8 @@ struct Reconnecting<R: Resume> {
     body: Option<BoxStream<'static, reqwest::Result<Bytes>>>,
     /// The incomplete line read so far.
     open: Vec<u8>,
+    /// Whether the response is complete only if it ends with the mark.
+    marks_end: bool,
     items: VecDeque<R::Item>,
     /// Number of consecutive connections without an item.
     empty: u32,
@@ -200,7 +202,8 @@ struct Reconnecting<R: Resume> {
 
 impl<R: Resume> Reconnecting<R> {
     fn new(client: Client, resume: R) -> Self {
-        Self { client, resume, body: None, open: Vec::new(), items: VecDeque::new(), empty: 0 }
+        let (open, items) = (Vec::new(), VecDeque::new());
+        Self { client, resume, body: None, open, marks_end: false, items, empty: 0 }
     }
 
     fn stream(self) -> impl Stream<Item = Result<R::Item, Error>> + Send + Unpin {
@@ -228,7 +231,9 @@ impl<R: Resume> Reconnecting<R> {
             };
             match timeout(IDLE_TIMEOUT, body.next()).await {
                 Ok(Some(Ok(bytes))) => self.push(&bytes)?,
-                Ok(None) if self.resume.ends() => return Ok(None),
+                Ok(None) if self.resume.ends() && (!self.marks_end || self.open == END_MARK) => {
+                    return Ok(None);
+                }
                 Ok(None) => self.disconnected("the server closed the connection").await?,
                 Ok(Some(Err(error))) => self.disconnected(&root_cause(&error)).await?,
                 Err(_) => self.disconnected("timed out waiting for data").await?,
@@ -238,8 +243,10 @@ impl<R: Resume> Reconnecting<R> {
 
     async fn connect(&mut self) -> Result<(), Error> {
         let request = self.resume.request(&self.client).header(ACCEPT, "application/x-ndjson");
+        let request = request.header(MARK_END, "true");
         let response = self.client.endpoints.open(request, self.client.deadline).await?;
         self.resume.begin(&response);
+        self.marks_end = response.headers().contains_key(MARK_END);
         self.open.clear();
         self.body = Some(response.bytes_stream().boxed());
         Ok(())

@@ -4,10 +4,9 @@
 //! in the replicated state, so a sign-in works on every node.
 
 use askama::Template;
-use axum::extract::{Request, State};
+use axum::extract::State;
 use axum::http::request::Parts;
-use axum::http::{HeaderValue, Method, StatusCode, header};
-use axum::middleware::Next;
+use axum::http::{Method, StatusCode};
 use axum::response::{IntoResponse, Response};
 use quorate_wire::encoding::percent_encode;
 use quorate_wire::error::{Code, Problem};
@@ -19,7 +18,6 @@ use super::api::{Api, PageError};
 use super::context::{set_cookie, set_cookie_for};
 use super::form::{Form, back_to};
 use super::render::{PageResult, render};
-use crate::server::encryption::Encrypted;
 use crate::server::middleware::auth::COOKIE;
 use crate::server::middleware::csrf::cookie;
 
@@ -45,12 +43,19 @@ pub(crate) fn show_form(console: &Console, back: &str, fault: &str) -> PageResul
     Ok((StatusCode::UNAUTHORIZED, render(&page)?).into_response())
 }
 
-/// Renders the sign-in form in place of the requested page.
-pub(crate) fn prompt(console: &Console, parts: &Parts, why: &Problem) -> PageResult {
+/// Renders the sign-in form in place of the requested page. `why` is the authentication error.
+/// `refusal` is shown instead, if signing in would not help.
+pub(crate) fn prompt(
+    console: &Console,
+    parts: &Parts,
+    why: &Problem,
+    refusal: Option<&str>,
+) -> PageResult {
     let has_token = cookie(&parts.headers, COOKIE).is_some();
     let back = if parts.method.is_safe() { parts.uri.path_and_query() } else { None };
     let back = back.map_or("/", |path| path.as_str());
-    let mut response = show_form(console, back, if has_token { &why.detail } else { "" })?;
+    let fault = if has_token { why.detail.as_str() } else { "" };
+    let mut response = show_form(console, back, refusal.unwrap_or(fault))?;
     // Otherwise each further request with the dead token would count as a failed attempt.
     if has_token && why.code == Code::Unauthorized.text() {
         set_cookie(&mut response, COOKIE, "");
@@ -116,20 +121,4 @@ async fn end_session(api: &Api) -> Result<(), PageError> {
     let me: CallerView = api.get("/v1/auth/me", &[]).await?;
     let Some(id) = me.session else { return Ok(()) };
     api.send(Method::DELETE, &format!("/v1/sessions/{id}"), &[], &Value::Null).await
-}
-
-/// Middleware that marks every cookie as `Secure` if the browser uses HTTPS, either to this node
-/// or to a proxy in front of it. A false proxy header only makes its sender's cookies stricter.
-pub(crate) async fn secure_cookies(request: Request, next: Next) -> Response {
-    let proxied = request.headers().get("x-forwarded-proto");
-    let is_secure = request.extensions().get::<Encrypted>().is_some()
-        || proxied.is_some_and(|scheme| scheme.as_bytes().starts_with(b"https"));
-    let mut response = next.run(request).await;
-    let headers = response.headers_mut().iter_mut();
-    for (_, cookie) in headers.filter(|(name, _)| is_secure && *name == header::SET_COOKIE) {
-        if let Ok(secure) = HeaderValue::from_bytes(&[cookie.as_bytes(), b"; Secure"].concat()) {
-            *cookie = secure;
-        }
-    }
-    response
 }

@@ -14,9 +14,10 @@ use super::api::PageError;
 use super::context::PageContext;
 use super::fragment::DRAWN;
 use super::render::{PageResult, render};
-use super::{Console, login, widgets};
+use super::{Console, links, login, widgets};
 use crate::server::error::ApiError;
 use crate::server::middleware::csrf::check_origin;
+use crate::server::middleware::proxy::Arrival;
 
 /// The content security policy: only same-origin resources, and no inline scripts or styles.
 const POLICY: &str = "default-src 'self'; object-src 'none'; base-uri 'none'; \
@@ -34,11 +35,17 @@ const HEADERS: [(HeaderName, &str); 4] = [
     (header::CACHE_CONTROL, "no-store"),
 ];
 
+/// Follows the error for an unknown path behind a proxy.
+const PREFIX_HINT: &str = "; if the proxy passes on a path prefix, start the server with \
+                           --external-url and the console's full address";
+
+fn may_be_proxied(parts: &Parts) -> bool {
+    parts.extensions.get::<Arrival>().is_some_and(|arrival| arrival.may_be_proxied)
+}
+
 /// Whether this is a page for an authenticated user. Others must not learn the node addresses.
 fn is_page(response: &Response) -> bool {
-    let media = response.headers().get(header::CONTENT_TYPE);
-    let is_html = media.is_some_and(|media| media.as_bytes().starts_with(b"text/html"));
-    is_html && response.status() != StatusCode::UNAUTHORIZED
+    links::is_html(response) && response.status() != StatusCode::UNAUTHORIZED
 }
 
 /// Returns the policy for such a page. It may also connect to the other nodes, so that it can fail
@@ -95,7 +102,8 @@ pub(crate) async fn not_found_page(
     if response.status() != StatusCode::NOT_FOUND {
         return response;
     }
-    let failure = ApiError::new(Code::NoSuchRoute, format!("page {path} not found"));
+    let hint = if may_be_proxied(&parts) { PREFIX_HINT } else { "" };
+    let failure = ApiError::new(Code::NoSuchRoute, format!("page {path} not found{hint}"));
     let page = error_page(&console, &parts, &failure.into()).await;
     finish(&console, &parts, page).await
 }
@@ -123,13 +131,18 @@ async fn error_page(console: &Console, parts: &Parts, PageError(problem): &PageE
                 .iter()
                 .any(|code| why.code == code.text()) =>
         {
-            login::prompt(console, parts, &why).into_response()
+            let is_refusal = problem.code == Code::CrossSite.text()
+                || parts.uri.path() == "/sign-in"
+                || problem.detail.ends_with(PREFIX_HINT);
+            let refusal = is_refusal.then_some(problem.detail.as_str());
+            login::prompt(console, parts, &why, refusal).into_response()
         }
         Err(PageError(error)) => (StatusCode::INTERNAL_SERVER_ERROR, error.detail).into_response(),
     }
 }
 
-/// Omits the fragments that the browser already has, and adds the security headers.
+/// Omits the fragments that the browser already has, adapts the links to a proxy, and adds the
+/// security headers.
 async fn finish(console: &Console, parts: &Parts, mut response: Response) -> Response {
     if is_page(&response) {
         let scheme = console.app.nodes.scheme(&parts.extensions);
@@ -138,6 +151,9 @@ async fn finish(console: &Console, parts: &Parts, mut response: Response) -> Res
         if let Some(known) = parts.headers.get(DRAWN) {
             response = console.fragments.omit_unchanged(known, response).await;
         }
+    }
+    if may_be_proxied(parts) {
+        response = links::make_relative(parts.uri.path(), response).await;
     }
     for (name, value) in HEADERS {
         response.headers_mut().entry(name).or_insert(HeaderValue::from_static(value));

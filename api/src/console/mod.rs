@@ -14,8 +14,10 @@ mod actions;
 mod api;
 mod asset;
 mod context;
+mod cookies;
 mod form;
 mod fragment;
+mod links;
 mod live_reload;
 mod login;
 mod middleware;
@@ -28,7 +30,7 @@ mod worker_names;
 use std::sync::Arc;
 
 use axum::Router;
-use axum::middleware::{from_fn, from_fn_with_state};
+use axum::middleware::from_fn_with_state;
 use axum::routing::{get, post};
 use quorate_wire::pkce;
 
@@ -60,6 +62,7 @@ pub(crate) fn router(api: Router, app: Arc<AppState>) -> Router {
     let console = Console { api: Api::new(api.clone()), app, pictures, fragments };
     let finalize = from_fn_with_state(console.clone(), middleware::finalize);
     let not_found_page = from_fn_with_state(console.clone(), middleware::not_found_page);
+    let cookies = from_fn_with_state(console.clone(), cookies::adjust);
     Router::new()
         .route("/", get(home::page))
         .route("/runs", get(runs::page))
@@ -123,5 +126,5 @@ pub(crate) fn router(api: Router, app: Arc<AppState>) -> Router {
         .layer(finalize)
         .with_state(console)
         .fallback_service(Router::new().fallback_service(api).layer(not_found_page))
-        .layer(from_fn(login::secure_cookies))
+        .layer(cookies)
 }

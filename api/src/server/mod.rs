@@ -1,7 +1,7 @@
 //! The HTTP plumbing that all handlers share: state, extractors, errors and middleware.
 //!
 //! ```text
-//! request ─► finalize ─► forward ─► auth ─► extractors ─► handler ─► commit ─► Backend
+//! request ─► proxy ─► finalize ─► forward ─► auth ─► extractors ─► handler ─► commit ─► Backend
 //! ```
 //!
 //! - A write reaches the log only after the caller's role and workflow scope are checked.
@@ -19,6 +19,7 @@ pub(crate) mod context;
 pub(crate) mod encryption;
 pub(crate) mod error;
 pub(crate) mod external_op;
+pub(crate) mod external_url;
 pub(crate) mod feed;
 pub(crate) mod handler;
 pub(crate) mod identity;

@@ -39,15 +39,15 @@ impl SignInOptions {
     /// Returns the URL that starts a sign-in. It has the host of the callback, so that the browser
     /// sends its cookie there.
     pub(crate) fn oidc_url(&self) -> Option<String> {
-        Some(format!("{}{}", self.provider.as_ref()?.console_origin(), pkce::START_PATH))
+        Some(format!("{}{}", self.provider.as_ref()?.console_url(), pkce::START_PATH))
     }
 }
 
 /// An OpenID Connect provider that uses the authorization code flow with PKCE.
 #[async_trait]
 pub trait IdentityProvider: fmt::Debug + Send + Sync {
-    /// Returns the origin at which browsers reach the console, such as `https://example.com`.
-    fn console_origin(&self) -> &str;
+    /// Returns the URL at which browsers reach the console, without a trailing slash.
+    fn console_url(&self) -> &str;
 
     /// Returns the URL of the provider's sign-in page.
     ///

@@ -283,7 +283,13 @@ routes! {
 }
 
 async fn no_such_route(uri: Uri) -> ApiError {
-    ApiError::new(Code::NoSuchRoute, format!("no route matches {}", uri.path()))
+    let path = uri.path();
+    let hint = if path.find("/v1/").is_some_and(|at| at > 0) {
+        "; a path prefix must be part of the server's --external-url"
+    } else {
+        ""
+    };
+    ApiError::new(Code::NoSuchRoute, format!("no route matches {path}{hint}"))
 }
 
 async fn method_not_allowed(method: Method, uri: Uri) -> ApiError {

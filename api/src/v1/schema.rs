@@ -1,14 +1,22 @@
 //! Serves the workflow JSON Schema and the OpenAPI document.
 
+use std::sync::LazyLock;
+
+use axum::Extension;
 use axum::http::{HeaderValue, header};
 use axum::response::IntoResponse;
 use quorate_spec::JSON_SCHEMA;
 
+use crate::server::middleware::proxy::Arrival;
 use crate::server::request::RequestContext;
 use crate::server::response::ApiResult;
 
 /// The OpenAPI 3.1 document. A test generates it from the routes and their types.
 pub(crate) const OPENAPI: &str = include_str!("../../openapi.json");
+
+/// The document with a server URL that is relative to its own, and so right under any path prefix.
+static RELATIVE: LazyLock<String> =
+    LazyLock::new(|| OPENAPI.replacen("\"url\": \"/\"", "\"url\": \"..\"", 1));
 
 /// `GET /v1/schema/workflow.json`: get the JSON Schema for workflow files.
 pub(super) async fn workflow(context: RequestContext) -> ApiResult {
@@ -16,8 +24,9 @@ pub(super) async fn workflow(context: RequestContext) -> ApiResult {
 }
 
 /// `GET /v1/openapi.json`: get the OpenAPI 3.1 document.
-pub(super) async fn api(context: RequestContext) -> ApiResult {
-    serve(&context, "application/json", OPENAPI)
+pub(super) async fn api(arrival: Option<Extension<Arrival>>, context: RequestContext) -> ApiResult {
+    let may_be_proxied = arrival.is_some_and(|Extension(arrival)| arrival.may_be_proxied);
+    serve(&context, "application/json", if may_be_proxied { RELATIVE.as_str() } else { OPENAPI })
 }
 
 fn serve(context: &RequestContext, media: &'static str, text: &'static str) -> ApiResult {

@@ -28,6 +28,7 @@ mod openapi;
 mod pages;
 mod pause;
 mod pools;
+mod proxy;
 mod refusals;
 mod runs;
 mod safeguards;

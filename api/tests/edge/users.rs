@@ -225,7 +225,7 @@ async fn sign_out_ends_the_session_and_cookies_are_secure_under_https() {
     let refused = site.send(Method::POST, "/sign-in", &foreign, body.clone()).await;
     assert_eq!(refused.header("set-cookie"), None);
 
-    let proxy = [FORM, ("x-forwarded-proto", "https")];
+    let proxy = [FORM, ("host", "q"), ("origin", "https://q")];
     let proxied = site.send(Method::POST, "/theme", &proxy, "theme=dark").await;
     let site = Site { router: site.router.layer(Extension(Encrypted)), ..site };
     for answer in [proxied, site.send(Method::POST, "/sign-in", &[FORM], body).await] {
@@ -239,7 +239,7 @@ struct Echo;
 
 #[async_trait]
 impl IdentityProvider for Echo {
-    fn console_origin(&self) -> &str {
+    fn console_url(&self) -> &str {
         "https://quorate.example"
     }
 

@@ -183,7 +183,10 @@ async fn ask(client: Client) -> Option<client::Error> {
 /// Returns the base URL of a client's first address.
 pub(crate) fn url(client: &Client) -> String {
     let scheme = if client.is_encrypted() { "https" } else { "http" };
-    format!("{scheme}://{}", host_and_port(client.addresses().first().map_or("", String::as_str)))
+    let address = client.addresses().first().map_or("", String::as_str);
+    let rest = address.split_once("://").map_or(address, |(_, rest)| rest);
+    let path = rest.find('/').map_or("", |at| rest[at..].trim_end_matches('/'));
+    format!("{scheme}://{}{path}", host_and_port(address))
 }
 
 fn is_https(address: &str) -> bool {

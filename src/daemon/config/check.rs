@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use quorate_api::ExternalUrl;
+
 use super::{Config, ConfigError};
 
 /// Below this, ordinary pauses on a busy machine would expire leases.
@@ -85,9 +87,22 @@ impl Config {
         Ok(())
     }
 
+    fn check_external_url(&self, text: &str) -> Result<(), String> {
+        let url: ExternalUrl = text.parse().map_err(|why| format!("--external-url {why}"))?;
+        // A node that listens on loopback is as exposed as its proxy.
+        if url.is_loopback() || self.requires_tokens(true) || self.insecure {
+            return Ok(());
+        }
+        Err(format!(
+            "without tokens, anyone who can reach --external-url {text} can run commands on this \
+             cluster; remove --dev and --no-tokens, or confirm with --insecure"
+        ))
+    }
+
     fn check_operation(&self) -> Result<(), String> {
         if let Some(url) = &self.external_url {
             check_url("--external-url", url, "https://example.com/quorate")?;
+            self.check_external_url(url)?;
         }
         if let Some(url) = &self.otlp_endpoint {
             check_url("--otlp-endpoint", url, "http://localhost:4318")?;

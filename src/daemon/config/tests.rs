@@ -73,6 +73,8 @@ fn out_of_range_settings_are_refused_by_name() {
         ("bootstrap_expect = 0", "--bootstrap-expect 0"),
         ("bootstrap_expect = 3", "--join"),
         ("external_url = 'example.com'", "--external-url"),
+        ("external_url = 'https://example.com/workflows'", "starts with /workflows"),
+        ("external_url = 'https://example.com'\ntokens = false", "confirm with --insecure"),
         ("otlp_endpoint = 'http://me:hunter2@example.com'", "--otlp-endpoint"),
         ("drain_timeout = '8d'", "--drain-timeout"),
         ("backup_every = '0s'", "--backup-every"),

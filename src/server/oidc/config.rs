@@ -22,8 +22,8 @@ pub(super) struct OidcConfig {
     pub(super) client_id: String,
     /// The client secret. A public client has none.
     pub(super) client_secret: Option<Password>,
-    /// The URL at which browsers reach the console.
-    pub(super) console_url: String,
+    /// The URL at which browsers reach the console, if it is not the external URL.
+    pub(super) console_url: Option<String>,
     /// A PEM file with the CA of the provider, to trust instead of the system's.
     pub(super) ca_cert: Option<String>,
     /// The scopes to request besides `openid`.
@@ -95,10 +95,14 @@ impl OidcConfig {
     /// Checks the settings without contacting the provider. An error starts with the invalid key.
     fn check(&self) -> Result<(), String> {
         secure_url(&self.issuer).map_err(|why| format!("issuer {why}"))?;
-        let console = secure_url(&self.console_url);
+        let console = self.console_url.as_deref().map(secure_url).transpose();
         let console = console.map_err(|why| format!("console_url {why}"))?;
-        if console.path() != "/" || console.query().is_some() {
-            return Err("console_url must not have a path or query".to_owned());
+        if console.is_some_and(|url| url.path() != "/" || url.query().is_some()) {
+            return Err(
+                "console_url must not have a path or query; for a path, remove it and pass \
+                        --external-url"
+                    .to_owned(),
+            );
         }
         if self.groups.is_empty() {
             return Err("groups is empty, so nobody could sign in; add a line such as \
@@ -110,6 +114,20 @@ impl OidcConfig {
             let grant = Grant { role, workflows, readable, groups: vec![name.clone()] };
             grant.check().map_err(|error| format!("groups.{name:?}: {error}"))
         })
+    }
+
+    /// Returns the URL at which browsers reach the console, without a trailing slash.
+    pub(super) fn console(&self, external: Option<&str>) -> Result<String, String> {
+        let own = self.console_url.as_deref().map(secure_url).transpose()?;
+        let external =
+            external.map(|url| secure_url(url).map_err(|why| format!("--external-url {why}")));
+        let url = match (own, external) {
+            (Some(own), Some(Ok(url))) if own.origin() == url.origin() => url,
+            (Some(own), _) => own,
+            (None, Some(url)) => url?,
+            (None, None) => return Err("set console_url, or pass --external-url".to_owned()),
+        };
+        Ok(url.as_str().trim_end_matches('/').to_owned())
     }
 
     /// Returns the permissions of a member of `groups`, or `None` if no group is mapped.
@@ -203,6 +221,19 @@ mod tests {
         for value in ["hunter77", "77", "'hunter77"] {
             let error = OidcConfig::parse(&format!("\nclient_secret = {value}")).unwrap_err();
             assert!(error.starts_with("line 2: ") && !error.contains("77"), "{error}");
+        }
+    }
+
+    #[test]
+    fn console_url_defaults_to_the_external_url() {
+        let own: OidcConfig = toml::from_str(CONFIG).unwrap();
+        let unset = OidcConfig { console_url: None, ..own.clone() };
+        assert_eq!(unset.console(Some("https://a/q/")).unwrap(), "https://a/q");
+        assert_eq!(own.console(Some("https://a/q")).unwrap(), "https://quorate.example");
+        let same_host = "https://quorate.example/q";
+        assert_eq!(own.console(Some(same_host)).unwrap(), same_host);
+        for external in [None, Some("http://a/q")] {
+            assert!(unset.console(external).unwrap_err().contains("--external-url"));
         }
     }
 

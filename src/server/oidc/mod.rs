@@ -67,7 +67,7 @@ struct Tokens {
 #[derive(Debug)]
 pub(crate) struct Provider {
     config: OidcConfig,
-    console_origin: String,
+    console_url: String,
     allowed: Vec<Network>,
     trust: TlsOptions,
     /// The latest discovery, and when it expires.
@@ -81,10 +81,14 @@ impl Provider {
     /// # Errors
     ///
     /// Returns a message if the file is unreadable or a setting is invalid.
-    pub(crate) fn load(file: &Path, allowed: &[Network]) -> Result<Self, String> {
+    pub(crate) fn load(
+        file: &Path,
+        allowed: &[Network],
+        external_url: Option<&str>,
+    ) -> Result<Self, String> {
         let config = OidcConfig::read(file)?;
         Ok(Self {
-            console_origin: secure_url(&config.console_url)?.origin().ascii_serialization(),
+            console_url: config.console(external_url)?,
             allowed: allowed.iter().copied().chain(LOOPBACK).collect(),
             trust: TlsOptions::with_ca(config.ca_cert.clone()),
             discovery: Mutex::new(None),
@@ -94,7 +98,7 @@ impl Provider {
     }
 
     fn redirect_uri(&self) -> String {
-        format!("{}{}", self.console_origin, pkce::CALLBACK_PATH)
+        format!("{}{}", self.console_url, pkce::CALLBACK_PATH)
     }
 
     async fn metadata(&self) -> Discovery {
@@ -210,8 +214,8 @@ impl Provider {
 
 #[async_trait]
 impl IdentityProvider for Provider {
-    fn console_origin(&self) -> &str {
-        &self.console_origin
+    fn console_url(&self) -> &str {
+        &self.console_url
     }
 
     async fn authorization_url(

@@ -14,10 +14,13 @@ use axum::middleware::Next;
 use axum::response::Response;
 use quorate_model::WorkerId;
 use quorate_wire::error::Code;
+use quorate_wire::header::MARK_END;
 use quorate_wire::page::{self, Page};
 use quorate_wire::view::{ClusterView, MemberView, WorkerView};
 use serde::de::DeserializeOwned;
 
+use super::auth::address;
+use super::proxy::{FORWARDED_FOR, PROXY_HEADERS};
 use crate::server::context::AppState;
 use crate::server::error::ApiError;
 use crate::server::request::Query;
@@ -36,9 +39,9 @@ const LIST_BYTES_MAX: usize = 1024 * 1024;
 
 /// Headers that apply to a single connection and are not forwarded.
 #[rustfmt::skip]
-const HOP_BY_HOP: [HeaderName; 5] = [
+const HOP_BY_HOP: [HeaderName; 6] = [
     header::CONNECTION, header::TRANSFER_ENCODING, header::CONTENT_LENGTH, header::HOST,
-    header::ACCEPT_ENCODING,
+    header::ACCEPT_ENCODING, MARK_END,
 ];
 
 /// Middleware that forwards a read to the leader if it failed because this node's disk is full.
@@ -48,7 +51,7 @@ pub(crate) async fn forward(
     next: Next,
 ) -> Response {
     let may_forward = request.method() == Method::GET && !request.headers().contains_key(FORWARDED);
-    let saved = may_forward.then(|| (request.uri().clone(), request.headers().clone()));
+    let saved = may_forward.then(|| (request.uri().clone(), on_behalf_of(&request)));
     let response = next.run(request).await;
     let failure = response.extensions().get::<ApiError>();
     let is_full = failure.is_some_and(|failure| failure.code == Code::DiskFull);
@@ -60,6 +63,21 @@ pub(crate) async fn forward(
             response
         }
     }
+}
+
+/// Returns the headers of a request, with the client's address as this node has determined it.
+fn on_behalf_of(request: &Request) -> HeaderMap {
+    let mut headers = without_proxy_headers(request.headers());
+    let client = HeaderValue::try_from(address(request)).ok();
+    headers.extend(client.filter(|from| !from.is_empty()).map(|from| (FORWARDED_FOR, from)));
+    headers
+}
+
+/// The leader may trust this node as a proxy, so a client's claims must not reach it.
+fn without_proxy_headers(headers: &HeaderMap) -> HeaderMap {
+    let mut headers = headers.clone();
+    PROXY_HEADERS.iter().for_each(|name| drop(headers.remove(name)));
+    headers
 }
 
 /// Returns the leader's response, or `None` if this node is the leader or knows no leader.
@@ -138,8 +156,11 @@ async fn fetch_from_leader<T: DeserializeOwned>(
     uri: &str,
 ) -> Option<T> {
     let uri = uri.parse().expect("callers pass a valid URI");
-    let result =
-        tokio::time::timeout(LEADER_TIMEOUT, send_to_leader(app, &uri, headers.clone())).await;
+    let result = tokio::time::timeout(
+        LEADER_TIMEOUT,
+        send_to_leader(app, &uri, without_proxy_headers(headers)),
+    )
+    .await;
     let response = result.ok()?.ok()??;
     let read = axum::body::to_bytes(response.into_body(), LIST_BYTES_MAX).await.ok()?;
     serde_json::from_slice(&read).ok()

@@ -4,5 +4,6 @@ pub(crate) mod auth;
 pub(crate) mod compression;
 pub(crate) mod csrf;
 pub(crate) mod forward;
+pub(crate) mod proxy;
 pub(crate) mod scope;
 pub(crate) mod throttle;
