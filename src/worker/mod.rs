@@ -22,6 +22,7 @@ pub(crate) mod capacity;
 pub(crate) mod credential;
 pub(crate) mod discovery;
 mod drain;
+pub(crate) mod file_limit;
 mod identity;
 pub(crate) mod isolation;
 pub(crate) mod keeper;

@@ -7,7 +7,7 @@
 use std::fmt;
 use std::io::{self, BufWriter, IsTerminal as _, Write};
 
-use crate::escape;
+use crate::{escape, logging};
 
 /// Prints a line to stderr, ignoring write errors. Line breaks in it are escaped.
 pub(crate) fn eprint_line(line: impl fmt::Display) {
@@ -16,7 +16,12 @@ pub(crate) fn eprint_line(line: impl fmt::Display) {
 
 /// Like [`eprint_line`], for several lines.
 pub(crate) fn eprint_text(text: impl fmt::Display) {
-    let _ = writeln!(anstream::stderr().lock(), "{}", escape::styled_lines(&text.to_string()));
+    let text = text.to_string();
+    let text = escape::styled_lines(&text);
+    if logging::is_json() {
+        return logging::write_message(&text);
+    }
+    let _ = writeln!(anstream::stderr().lock(), "{text}");
 }
 
 /// Returns a buffered stdout. The caller must flush it.

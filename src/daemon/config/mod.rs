@@ -186,6 +186,16 @@ impl Config {
         Ok(config)
     }
 
+    /// Returns the log format alone, so that errors in other settings are reported in that format.
+    pub(crate) fn early_log_format(file: Option<&Path>, flag: Option<LogFormat>) -> LogFormat {
+        let from_env = || std::env::var("QUORATE_LOG_FORMAT").ok()?.parse().ok();
+        let from_file = || {
+            let table: toml::Table = text_file::toml(&text_file::read(file?).ok()?).ok()?;
+            table.get("log_format")?.as_str()?.parse().ok()
+        };
+        flag.or_else(from_env).or_else(from_file).unwrap_or_default()
+    }
+
     /// Returns everything that tasks must not read or write. Every key file belongs here.
     pub(crate) fn protected_paths(&self) -> Vec<PathBuf> {
         let secret_keys = match &self.secret_keys {

@@ -6,13 +6,16 @@ use std::path::{Component, Path};
 use std::process::Stdio;
 
 use quorate_api::channel::{AlertPayload, Retry};
-use tokio::io::AsyncWriteExt as _;
-use tokio::process::Command;
+use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
+use tokio::process::{ChildStderr, Command};
 
 use super::SendError;
 
 /// The only environment variable that scripts get. The node's own environment may contain keys.
 const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
+
+/// A longer line of a script's stderr is logged in pieces.
+const LINE_BYTES_MAX: u64 = 2_048;
 
 /// Runs a program with the alert as JSON on its standard input.
 ///
@@ -41,7 +44,13 @@ pub(super) async fn run(
     command.env_clear().env("PATH", PATH).current_dir(folder).kill_on_drop(true);
     // The script's stderr goes to the node's log.
     command.stdin(Stdio::piped()).stdout(Stdio::null());
+    if crate::logging::is_json() {
+        command.stderr(Stdio::piped());
+    }
     let mut child = command.spawn().map_err(failed)?;
+    if let Some(stderr) = child.stderr.take() {
+        tokio::spawn(log_lines(name.to_owned(), stderr));
+    }
     if let Some(mut stdin) = child.stdin.take() {
         // Ignore write errors: a script may do its job without reading its input.
         drop(stdin.write_all(payload.value().to_string().as_bytes()).await);
@@ -49,4 +58,13 @@ pub(super) async fn run(
     let status = child.wait().await.map_err(failed)?;
     let refused = || SendError::new(format!("{name}: {status}"), Retry::FOR_A_DAY);
     status.success().then_some(()).ok_or_else(refused)
+}
+
+/// Logs each line of a script's stderr, which would otherwise break a JSON log.
+async fn log_lines(script: String, stderr: ChildStderr) {
+    let (mut stderr, mut line) = (BufReader::new(stderr), Vec::new());
+    while let Ok(1..) = (&mut stderr).take(LINE_BYTES_MAX).read_until(b'\n', &mut line).await {
+        tracing::info!(script, "{}", String::from_utf8_lossy(&line).trim_end());
+        line.clear();
+    }
 }

@@ -15,7 +15,7 @@ use tokio::net::UnixStream;
 
 use quorate_model::Containment;
 
-use super::super::sys;
+use super::super::{file_limit, sys};
 use super::SOCKET;
 use super::peer::is_retryable;
 use super::wire::{KeeperEvent, KeeperRequest, MESSAGE_BYTES_MAX, decode, encode};
@@ -91,6 +91,12 @@ impl Keeper {
         command.arg("--containment").arg(program.containment.text()).arg("--dir").arg(dir);
         if program.is_lasting {
             command.arg("--lasting");
+        }
+        if crate::logging::is_json() {
+            command.args(["--log-format", "json"]);
+        }
+        if let Some(limit) = file_limit::original() {
+            command.arg("--file-limit").arg(limit.to_string());
         }
         command.stdin(theirs).stdout(Stdio::null());
         let mut child = command.spawn()?;

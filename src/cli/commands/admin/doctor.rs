@@ -196,11 +196,13 @@ fn port(listen: &str, is_answered: bool) -> Finding {
     }
 }
 
-/// Checks the soft resource limits in the contents of `/proc/self/limits`.
+/// Checks the resource limits in the contents of `/proc/self/limits`. For open files the hard limit
+/// counts, because a server raises its soft limit to it.
 fn limits(table: &str) -> [Finding; 2] {
-    let soft = |name: &str| {
+    let (soft, hard) = (0, 1);
+    let limit = |name: &str, column: usize| {
         let line = table.lines().find_map(|line| line.strip_prefix(name))?;
-        let word = line.split_whitespace().next()?;
+        let word = line.split_whitespace().nth(column)?;
         if word == "unlimited" { Some(u64::MAX) } else { word.parse().ok() }
     };
     let judge = |what, limit: Option<u64>, min: u64, fix| match limit {
@@ -212,13 +214,13 @@ fn limits(table: &str) -> [Finding; 2] {
     [
         judge(
             "open files",
-            soft("Max open files"),
+            limit("Max open files", hard),
             FILES_MIN,
             "run ulimit -n 65536, or set LimitNOFILE=65536 in the systemd unit",
         ),
         judge(
             "processes",
-            soft("Max processes"),
+            limit("Max processes", soft),
             PROCESSES_MIN,
             "run ulimit -u 16384, or set TasksMax=infinity in the systemd unit",
         ),
@@ -348,12 +350,12 @@ mod tests {
     fn judges_limits_by_what_a_server_needs() {
         let table = "Limit                     Soft Limit           Hard Limit           Units\n\
             Max processes             unlimited            unlimited            processes\n\
-            Max open files            1024                 524288               files\n";
+            Max open files            1024                 1024                 files\n";
         let [files, processes] = limits(table);
         assert_eq!((files.health, processes.health), (Health::Poor, Health::Good));
         assert!(files.cure.contains("LimitNOFILE"), "{files:?}");
         let at =
-            |limit: u64| limits(&format!("Max open files   {limit}  9 files")).map(|f| f.health)[0];
+            |limit: u64| limits(&format!("Max open files   9  {limit} files")).map(|f| f.health)[0];
         assert_eq!((at(FILES_MIN - 1), at(FILES_MIN)), (Health::Poor, Health::Good));
         assert_eq!(limits("").map(|finding| finding.health), [Health::Poor; 2]);
     }

@@ -25,7 +25,7 @@ use crate::worker::capacity::{self, Cores, Memory};
 use crate::worker::credential::CredentialServers;
 use crate::worker::discovery::{self, SeedServers};
 use crate::worker::isolation::Policy;
-use crate::worker::{Servers, Worker, WorkerOptions};
+use crate::worker::{Servers, Worker, WorkerOptions, file_limit};
 
 /// Arguments of `quorate server`.
 #[derive(Clone, Debug, clap::Args)]
@@ -180,6 +180,12 @@ pub(crate) struct KeeperArgs {
     /// Supervise tasks that outlive the lease
     #[arg(long)]
     lasting: bool,
+    /// Format of the log on stderr
+    #[arg(long)]
+    log_format: Option<LogFormat>,
+    /// Soft limit on open files for tasks
+    #[arg(long)]
+    file_limit: Option<u64>,
 }
 
 /// Arguments of `quorate task`, passed by a keeper.
@@ -198,7 +204,10 @@ pub(crate) fn task(args: &TaskArgs) -> ExitCode {
 
 /// Runs the keeper, the single-threaded process that starts and kills a worker's tasks.
 pub(crate) fn keeper(args: &KeeperArgs) -> Exit {
-    crate::logging::init("info");
+    crate::logging::init_service(args.log_format.unwrap_or_default());
+    if let Some(limit) = args.file_limit {
+        file_limit::restore(limit);
+    }
     match crate::worker::keeper::run(&args.dir, args.containment, args.lasting) {
         ExitCode::SUCCESS => Exit::Done,
         _ => Exit::Error,
@@ -309,8 +318,9 @@ impl From<ServerArgs> for Overrides {
 ///
 /// Fails if the node does not start or its storage fails.
 pub(crate) async fn server(args: ServerArgs) -> anyhow::Result<Exit> {
-    crate::logging::init("info");
     let file = args.config.clone();
+    crate::logging::init_service(Config::early_log_format(file.as_deref(), args.log_format));
+    file_limit::raise();
     let config = Config::load(file.as_deref(), args.into())?;
     let (is_dev, drain_timeout) = (config.dev, config.drain_timeout);
     let (data, peers) = (config.data.clone(), config.join.clone());
@@ -383,7 +393,8 @@ fn worker_endpoint(key_file: Option<PathBuf>) -> anyhow::Result<Endpoint> {
 ///
 /// Fails if the worker does not start.
 pub(crate) async fn worker(global: &Global, args: WorkerArgs) -> anyhow::Result<Exit> {
-    crate::logging::init("info");
+    crate::logging::init_service(args.log_format.unwrap_or_default());
+    file_limit::raise();
     #[rustfmt::skip]
     let WorkerSettings {
         name, labels, group, slots, cpu, memory, containment, isolation, mut hide, task_users,
