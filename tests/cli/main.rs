@@ -27,6 +27,7 @@ mod schedules;
 mod scripts;
 mod settings;
 mod systemd;
+mod stopping;
 mod teams;
 mod transcript;
 mod user;
