@@ -160,8 +160,14 @@ impl Cluster {
         self.keepers.kill(host, which);
     }
 
-    /// Wipes the disks of a removed node and restarts it, so that it joins as a new node.
+    /// Wipes the disks of a node and restarts it, so that it joins as a new node.
     pub(super) fn replace(&mut self, host: &str) {
+        self.wipe(host);
+        self.start(host);
+    }
+
+    /// Kills a node and deletes all of its data.
+    pub(super) fn wipe(&mut self, host: &str) {
         self.crash(host, false);
         self.machines.replace_disks(host);
         match std::fs::remove_dir_all(host) {
@@ -170,7 +176,6 @@ impl Cluster {
             }
             Ok(()) | Err(_) => {}
         }
-        self.start(host);
     }
 
     /// Stops hosts whose disk has failed. Their nodes may be about to exit, and nothing would

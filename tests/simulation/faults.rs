@@ -8,6 +8,7 @@ use crate::cluster::Cluster;
 use crate::damage::Damage;
 use crate::rng::Rng;
 use crate::server::OperatorAction;
+use crate::wipes::Wipes;
 
 /// The interval between the starts of two faults, in milliseconds.
 const PAUSE_MS: RangeInclusive<u64> = 200..=3_000;
@@ -36,6 +37,12 @@ const BYTES_LEFT: [u64; 3] = [0, 14 << 20, 80 << 20];
 /// Possible wall clock errors, in seconds.
 const CLOCK_JUMPS_S: [i64; 4] = [-3_600, -60, 60, 3_600];
 
+/// The share of seeds with three or more servers that wipe disks.
+const WIPING_SEEDS_PERCENT: u64 = 40;
+
+/// How long after its restart a wiped node may be wiped again. This spans a whole replacement.
+const SECOND_WIPE_MS: RangeInclusive<u64> = 0..=1_500;
+
 /// A fault that has not been healed yet.
 #[derive(Debug)]
 struct Fault {
@@ -55,6 +62,10 @@ pub(super) struct Nemesis {
     menu: Vec<(Kind, Option<DutyCycle>)>,
     /// At most one node loses its history, so that the others can still restore it.
     has_lost_a_history: bool,
+    /// Set if this seed wipes disks.
+    wipes: Option<Wipes>,
+    /// A wiped host, and when to wipe it again.
+    second_wipe: Option<(String, Duration)>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -98,6 +109,7 @@ enum ServerFault {
     Transfer,
     Remove,
     Shutdown,
+    Wipe,
 }
 
 /// A worker fault.
@@ -152,10 +164,24 @@ const MENU: &[(Kind, Option<DutyCycle>)] = &[
 ];
 
 impl Nemesis {
-    pub(super) fn new(mut rng: Rng, begin: Duration) -> Self {
+    pub(super) fn new(mut rng: Rng, begin: Duration, servers: &[String]) -> Self {
         let often = |kind| std::iter::repeat_n(kind, rng.pick(&[0, 1, 1, 4]));
-        let menu = MENU.iter().cloned().flat_map(often).collect();
-        Self { rng, next: begin, faults: Vec::new(), menu, has_lost_a_history: false }
+        let mut menu: Vec<_> = MENU.iter().cloned().flat_map(often).collect();
+        let has_wipes = servers.len() >= 3 && rng.percent(WIPING_SEEDS_PERCENT);
+        if has_wipes {
+            // Together with a wipe, these faults could destroy every copy of some data.
+            menu.retain(|(kind, _)| {
+                !matches!(kind, Kind::Server(ServerFault::Remove | ServerFault::LostHistory))
+            });
+            menu.extend(vec![(Kind::Server(ServerFault::Wipe), None); menu.len() / 3 + 1]);
+        }
+        let (faults, wipes) = (Vec::new(), has_wipes.then(|| Wipes::new(servers)));
+        Self { rng, next: begin, faults, menu, has_lost_a_history: false, wipes, second_wipe: None }
+    }
+
+    /// Returns whether this seed wipes disks. No operator removes a node in such a seed.
+    pub(super) fn has_wipes(&self) -> bool {
+        self.wipes.is_some()
     }
 
     /// Heals and injects the faults that are due.
@@ -175,6 +201,11 @@ impl Nemesis {
                 let active_fault = ActiveFault::Host(name, HostFault::Removed);
                 self.faults.push(Fault { active_fault, until, is_active: true, rhythm: None });
             }
+        }
+        if let Some((host, _)) = self.second_wipe.take_if(|(_, at)| *at <= now)
+            && self.wipe(&host, cluster)
+        {
+            cluster.start(&host);
         }
         if now >= self.next {
             self.next = now + self.rng.ms(PAUSE_MS);
@@ -257,7 +288,7 @@ impl Nemesis {
             Kind::Network(shape, link_fault) => {
                 vec![ActiveFault::Links(self.links(shape, cluster), link_fault)]
             }
-            Kind::Server(fault) => self.inject_server_fault(fault, cluster),
+            Kind::Server(fault) => self.inject_server_fault(fault, cluster, until),
             Kind::Worker(fault) => self.inject_worker_fault(fault, cluster).into_iter().collect(),
         };
         tracing::info!(?kind, ?rhythm, ?active_faults, until = until.as_secs_f64(), "fault");
@@ -273,6 +304,7 @@ impl Nemesis {
         &mut self,
         fault: ServerFault,
         cluster: &mut Cluster,
+        until: Duration,
     ) -> Vec<ActiveFault> {
         let names = cluster.servers.names.clone();
         let leader = cluster.servers.leader().filter(|_| self.rng.percent(40));
@@ -304,7 +336,13 @@ impl Nemesis {
                 cluster.machines.lose_history(&server);
                 self.has_lost_a_history = true;
             }
-            ServerFault::Damage | ServerFault::LostHistory => return Vec::new(),
+            ServerFault::Wipe if self.wipe(&server, cluster) => {
+                let again = (server.clone(), until + self.rng.ms(SECOND_WIPE_MS));
+                self.second_wipe = self.rng.percent(40).then_some(again);
+            }
+            ServerFault::Damage | ServerFault::LostHistory | ServerFault::Wipe => {
+                return Vec::new();
+            }
             ServerFault::Shutdown => cluster.servers.order(&server, OperatorAction::Shutdown),
             ServerFault::Transfer => {
                 cluster.servers.order(&server, OperatorAction::Transfer);
@@ -319,6 +357,10 @@ impl Nemesis {
             }
         }
         vec![ActiveFault::Host(server, host_fault)]
+    }
+
+    fn wipe(&mut self, host: &str, cluster: &mut Cluster) -> bool {
+        self.wipes.as_mut().is_some_and(|wipes| wipes.try_wipe(host, cluster))
     }
 
     fn may_lose_a_history(&self, Cluster { servers, .. }: &Cluster) -> bool {

@@ -129,6 +129,11 @@ impl Invariants {
         Ok(())
     }
 
+    /// Returns the last entry that any node has applied, even one that was wiped since.
+    pub(super) fn last_applied(&self) -> u64 {
+        self.states.last_key_value().map_or(0, |(&index, _)| index)
+    }
+
     /// Returns the number of decided scheduled times.
     pub(super) fn instants(&self) -> u64 {
         self.instants.map_or(0, |(_, decided)| decided)

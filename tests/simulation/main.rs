@@ -28,3 +28,4 @@ mod store;
 mod tests;
 mod trace;
 mod verdict;
+mod wipes;

@@ -23,7 +23,7 @@ const SEEDS_DEFAULT: u64 = 12;
 const SEEDS_FULL: u64 = 60;
 
 /// Events that must each occur at least once in a full run. Otherwise the run proves too little.
-const REQUIRED_EVENTS: [&str; 33] = [
+const REQUIRED_EVENTS: [&str; 35] = [
     "leaders",
     "expiries",
     "releases",
@@ -44,6 +44,8 @@ const REQUIRED_EVENTS: [&str; 33] = [
     "retries",
     "preemptions",
     "removals",
+    "wipes",
+    "stale members removed",
     "full disks",
     "quarantines",
     "pauses",

@@ -16,7 +16,7 @@ use crate::machines::Machines;
 const SHOW: &str = "QUORATE_SIMULATION_SHOW";
 
 /// The events to count for coverage: a name, and a substring of the log line that reports it.
-const COUNTED: [(&str, &str); 28] = [
+const COUNTED: [(&str, &str); 30] = [
     ("leaders", "became leader"),
     ("expiries", "cause=Expired"),
     ("releases", "cause=Released"),
@@ -36,6 +36,8 @@ const COUNTED: [(&str, &str); 28] = [
     ("tasks disowned", "and is not here"),
     ("retries", "not the first attempt"),
     ("removals", "left the cluster"),
+    ("wipes", "the disks are wiped"),
+    ("stale members removed", "stale member removed"),
     ("full disks", "now=\"full\""),
     ("quarantines", "worker clock is drifting"),
     ("preemptions", "reason=Preempted"),

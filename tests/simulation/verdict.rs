@@ -15,6 +15,7 @@ use crate::invariants::Invariants;
 use crate::machines::Machines;
 use crate::rng::Rng;
 use crate::trace::Trace;
+use crate::wipes;
 
 /// The length of the fault phase, in milliseconds.
 const FAULT_PHASE_MS: std::ops::RangeInclusive<u64> = 10_000..=40_000;
@@ -86,7 +87,7 @@ impl Run {
     fn go(&mut self, cluster: &mut Cluster, rng: &mut Rng) -> Result<(), String> {
         let end = cluster.sim.elapsed() + rng.ms(FAULT_PHASE_MS);
         let begin = rng.ms(0..=4_000);
-        self.nemesis = Some(Nemesis::new(Rng::new(rng.roll()), begin));
+        self.nemesis = Some(Nemesis::new(Rng::new(rng.roll()), begin, &cluster.servers.names));
         while cluster.sim.elapsed() < end {
             self.step(cluster)?;
         }
@@ -100,6 +101,14 @@ impl Run {
         nemesis.heal(cluster);
         tracing::info!("all faults are healed");
         self.wait(cluster, LEADER_MAX, "a leader", |cluster| cluster.servers.leader().is_some())?;
+        if nemesis.has_wipes() {
+            let what = "the running nodes to be the only members, and all voters";
+            self.wait(cluster, STALL_MAX, what, wipes::are_repaired)?;
+        }
+        let committed = self.invariants.last_applied();
+        self.wait(cluster, STALL_MAX, "every committed entry on every node", |cluster| {
+            cluster.servers.members().iter().all(|node| node.applied().borrow().0 >= committed)
+        })?;
         self.wait(cluster, STALL_MAX, "every run on every node", |cluster| {
             let (runs, nodes) = (cluster.oracle.acknowledged(), cluster.servers.members());
             nodes.iter().all(|node| runs.iter().all(|&run| has_run(node, run)))

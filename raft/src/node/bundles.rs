@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use quorate_model::BundleId;
 
 use crate::codec::Service;
@@ -16,7 +17,7 @@ use crate::platform;
 use crate::store::bundles::BundleStore;
 use crate::transport::rpc_client::RpcClient;
 
-/// How long a learner may take to accept a connection, and then to list its bundles.
+/// How long a member may take to accept a connection, and then to list its bundles.
 const PROBE_DEADLINE: Duration = Duration::from_secs(1);
 
 impl Node {
@@ -36,15 +37,12 @@ impl Inner {
         stored.map_err(|_| ProposeError::Stopping)?.map_err(failed)
     }
 
-    /// Returns those of `learners` that have every listed bundle. A bundle that no member has does
-    /// not count, because it would block every promotion.
+    /// Returns those of `learners` that have every needed bundle.
     pub(crate) async fn with_all_bundles(&self, learners: BTreeSet<u64>) -> BTreeSet<u64> {
         if learners.is_empty() {
             return learners;
         }
-        let mut needed: BTreeSet<BundleId> =
-            self.replica.with_state(|state| state.bundles().keys().copied().collect());
-        needed.retain(|&id| !self.bundles.is_lost(id));
+        let needed = self.needed_bundles();
         if needed.is_empty() {
             return learners;
         }
@@ -57,8 +55,35 @@ impl Inner {
         ready
     }
 
-    async fn bundles_of(&self, learner: u64) -> Option<BTreeSet<BundleId>> {
-        let address = self.member(learner).ok()?.address;
+    /// Whether every needed bundle is on `successor` and on a majority of `voters`.
+    pub(crate) async fn are_bundles_durable(&self, successor: u64, voters: &BTreeSet<u64>) -> bool {
+        let needed = self.needed_bundles();
+        if needed.is_empty() {
+            return true;
+        }
+        if !self.bundles_of(successor).await.is_some_and(|stored| needed.is_subset(&stored)) {
+            return false;
+        }
+        let stored = join_all(voters.iter().map(|&voter| self.bundles_of(voter))).await;
+        let copies =
+            |id: &BundleId| stored.iter().flatten().filter(|stored| stored.contains(id)).count();
+        needed.iter().all(|id| copies(id) > voters.len() / 2)
+    }
+
+    /// The listed bundles. One that no member has does not count, because it would block every
+    /// promotion.
+    fn needed_bundles(&self) -> BTreeSet<BundleId> {
+        let mut needed: BTreeSet<BundleId> =
+            self.replica.with_state(|state| state.bundles().keys().copied().collect());
+        needed.retain(|&id| !self.bundles.is_lost(id));
+        needed
+    }
+
+    async fn bundles_of(&self, member: u64) -> Option<BTreeSet<BundleId>> {
+        if member == self.id {
+            return self.stored_bundles().await.ok();
+        }
+        let address = self.member(member).ok()?.address;
         let client =
             RpcClient::open(&address, &self.endpoint, Service::Forward, PROBE_DEADLINE).await;
         let (client, request) = (client.ok()?, (0_u64, ForwardRequest::Bundles(())));
@@ -66,6 +91,6 @@ impl Inner {
             client.call::<_, Result<ForwardResponse, ProposeError>>(&request, PROBE_DEADLINE).await;
         let Ok(Ok(ForwardResponse::Bundles((node, stored)))) = response else { return None };
         // Another node may have taken over the address of a dead member.
-        (node == learner).then_some(stored)
+        (node == member).then_some(stored)
     }
 }

@@ -1,7 +1,8 @@
 //! Membership changes. These functions run on the leader.
 //!
 //! A node joins as a learner. [`MemberNode`] records whether it should become a voter, so any
-//! later leader can promote it once it has caught up.
+//! later leader can promote it once it has caught up. A learner at the address of a voter takes
+//! that voter's place instead; see `tasks::replacement`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::PoisonError;
@@ -23,7 +24,10 @@ use crate::replica::Raft;
 use crate::types::{LogId, MemberNode, TypeConfig};
 
 /// How far a learner may lag when it is promoted, so that it cannot delay commits for long.
-const LAG_ENTRIES_MAX: u64 = 100;
+pub(super) const LAG_ENTRIES_MAX: u64 = 100;
+
+/// How many learners the membership lists at one address, while their node keeps joining again.
+const LEARNERS_PER_ADDRESS_MAX: usize = 4;
 
 /// The delay between retries while another change is in progress.
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
@@ -33,7 +37,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(20);
 const JOINT_CONFIG_MAX: Duration = Duration::from_secs(1);
 
 /// Timeout for the changes that periodic maintenance makes.
-const MAINTENANCE_TIMEOUT: Duration = Duration::from_secs(5);
+pub(super) const MAINTENANCE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The ids that a node needs to join a cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -54,7 +58,7 @@ impl Inner {
         voter: bool,
         until: Instant,
     ) -> Result<Joined, ProposeError> {
-        let joined = self.add_learner(address, voter, until).await?;
+        let joined = self.add_learner(address, voter, 0, until).await?;
         let mut announced = self.announced.lock().unwrap_or_else(PoisonError::into_inner);
         announced.insert(address.to_owned(), joined.node);
         Ok(joined)
@@ -68,7 +72,9 @@ impl Inner {
         until: Instant,
     ) -> Result<Joined, ProposeError> {
         let Some(node) = self.take_announced(address) else {
-            return self.add_learner(address, voter, until).await;
+            // A delayed request must not remove the learner that a later request has started. The
+            // learners that do not answer are removed once one does.
+            return self.add_learner(address, voter, LEARNERS_PER_ADDRESS_MAX - 1, until).await;
         };
         let known = self.member(node)?;
         let wants_vote = known.wants_vote && voter;
@@ -88,11 +94,13 @@ impl Inner {
         self.learners_at(address).contains(&node).then_some(node)
     }
 
-    /// Allocates an id for the node at `address`, and adds it as a learner.
+    /// Allocates an id for the node at `address`, and adds it as a learner. Removes the earlier
+    /// learners at that address, except for the newest `kept`.
     async fn add_learner(
         &self,
         address: &str,
         voter: bool,
+        kept: usize,
         until: Instant,
     ) -> Result<Joined, ProposeError> {
         let mint = Request::from(Command::MintNodeId(MintNodeId {}));
@@ -102,9 +110,7 @@ impl Inner {
         else {
             return Err(ProposeError::Membership("no node id was allocated".into()));
         };
-        // An address belongs to one process, so an earlier learner there never started or lost
-        // its disk. Only an operator removes a voter.
-        let stale = self.learners_at(address);
+        let stale: BTreeSet<u64> = self.learners_at(address).into_iter().rev().skip(kept).collect();
         if !stale.is_empty() {
             self.change(&Change::RemoveNodes(stale), until).await?;
         }
@@ -333,7 +339,7 @@ impl Inner {
             return;
         }
         tracing::info!(nodes = ?ready, "promoting caught-up learners to voters");
-        self.try_change(Change::AddVoterIds(ready), true).await;
+        self.try_change(Change::AddVoterIds(ready)).await;
     }
 
     /// Completes a change that a previous leader left in joint consensus. Until then, commits need
@@ -347,13 +353,14 @@ impl Inner {
         *joint = now.map(|now| (now, since));
         if now.is_some() && since.elapsed() > JOINT_CONFIG_MAX {
             tracing::info!("completing an interrupted membership change");
-            self.try_change(Change::AddVoterIds(BTreeSet::new()), false).await;
+            self.try_change(Change::AddVoterIds(BTreeSet::new())).await;
         }
     }
 
     /// Tries a membership change once, and only logs a failure.
-    async fn try_change(&self, change: Change, retain: bool) {
-        let changed = self.raft.change_membership(change, retain);
+    async fn try_change(&self, change: Change) {
+        // The change may also complete a removal, whose node must not stay as a learner.
+        let changed = self.raft.change_membership(change, false);
         match tokio::time::timeout(MAINTENANCE_TIMEOUT, changed).await {
             Ok(Ok(_)) => {}
             Ok(Err(error)) => tracing::debug!(%error, "membership change postponed"),
@@ -383,7 +390,12 @@ fn ready_learners(raft: &Raft) -> BTreeSet<u64> {
         let matched = replication.get(id).and_then(|matched| matched.as_ref());
         matched.is_some_and(|matched| matched.index + LAG_ENTRIES_MAX >= last)
     };
-    membership.learner_ids().filter(wants_vote).filter(has_caught_up).collect()
+    // Two voters at one address would raise the quorum without adding a process.
+    let address = |id: &u64| membership.get_node(id).map(|node| &node.address);
+    let has_own_address =
+        |id: &u64| membership.voter_ids().all(|voter| address(&voter) != address(id));
+    let learners = membership.learner_ids().filter(wants_vote);
+    learners.filter(has_caught_up).filter(has_own_address).collect()
 }
 
 /// Maps the error of a membership change. Returns `None` if the change should be retried.

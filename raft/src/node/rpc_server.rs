@@ -135,9 +135,9 @@ impl PeerSession {
                 .await;
             return false;
         }
-        if let PeerRequest::Greet(other) = message {
+        if let Some((other, is_receiver)) = message.as_greeting(inner.id) {
             let greeted = inner.peers.record_claim(other).await.map(|()| inner.peers.claim());
-            self.is_greeted = greeted.is_ok();
+            self.is_greeted = greeted.is_ok() && is_receiver;
             let reply = match (greeted, inner.replica.absent_as_of(other.node)) {
                 (Ok(claim), Some(entry)) => PeerResponse::GreetedAbsent(claim, entry),
                 (greeted, _) => PeerResponse::Greeted(greeted),
@@ -150,7 +150,7 @@ impl PeerSession {
             return false;
         }
         match message {
-            PeerRequest::Greet(_) => {}
+            PeerRequest::Greet(_) | PeerRequest::GreetNode(_) => {}
             PeerRequest::Stream(request) => return self.append_in_order(number, request).await,
             PeerRequest::Snapshot(vote, end @ Section::End(_)) => {
                 let incoming = self.incoming.take();

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_model::FormatVersion;
 use tokio::task::JoinSet;
 
 use crate::codec::{Endpoint, Service};
@@ -71,6 +72,10 @@ impl PeerConnection {
 
 /// Connects to a peer and exchanges greetings. On success, each node has verified the other's
 /// identity and that the other has lost no acknowledged data.
+///
+/// Every Raft request travels on such a connection. A process that has taken over the address of
+/// `node` therefore never votes or acknowledges in its name: both ends compare the ids, or only the
+/// caller if one end runs release 0.1.0.
 pub(crate) async fn connect(
     own: &Endpoint,
     peers: &Arc<Peers>,
@@ -80,7 +85,12 @@ pub(crate) async fn connect(
 ) -> Result<RpcClient, String> {
     let client = RpcClient::open(address, own, Service::Raft, CONNECT_DEADLINE).await;
     let client = client.map_err(|error| error.to_string())?;
-    let response = client.call(&PeerRequest::Greet(peers.claim()), GREET_DEADLINE).await;
+    let greeting = if client.format() == FormatVersion::V1 {
+        PeerRequest::Greet(peers.claim())
+    } else {
+        PeerRequest::GreetNode((peers.claim(), node))
+    };
+    let response = client.call(&greeting, GREET_DEADLINE).await;
     let response = response.map_err(|error| error.to_string())?;
     let greeted = if let PeerResponse::GreetedAbsent(other, entry) = response {
         if replica.was_member_before(peers.node(), entry) {

@@ -5,6 +5,7 @@ use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult,
     TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
+use quorate_model::format::since;
 use serde::{Deserialize, Serialize};
 
 use crate::store::peers::{PeerClaim, PeerWatermark};
@@ -31,9 +32,21 @@ pub(crate) enum PeerRequest {
     Forgot(PeerWatermark),
     /// A liveness check while the peer installs a snapshot.
     Ping,
+    /// Like `Greet`, with the id of the node that the caller wants to reach. Any other node
+    /// identifies itself, and then refuses all requests on the connection.
+    #[serde(serialize_with = "since::<2, _, _>")]
+    GreetNode((PeerClaim, u64)),
 }
 
 impl PeerRequest {
+    /// For a greeting, the caller's claim and whether `node` may be the intended receiver.
+    pub(crate) fn as_greeting(&self, node: u64) -> Option<(PeerClaim, bool)> {
+        if let Self::GreetNode((claim, target)) = self {
+            return Some((*claim, *target == node));
+        }
+        if let Self::Greet(claim) = self { Some((*claim, true)) } else { None }
+    }
+
     /// Whether a node with a full disk refuses this request: it would store data or become leader.
     pub(crate) fn needs_space(&self, node: u64) -> bool {
         match self {
@@ -41,9 +54,12 @@ impl PeerRequest {
             Self::Snapshot(..) => true,
             Self::TransferLeader(request) => *request.to_node_id() == node,
             // A vote needs only a few bytes, which are still available.
-            Self::Greet(_) | Self::Vote(_) | Self::PreVote(_) | Self::Forgot(_) | Self::Ping => {
-                false
-            }
+            Self::Greet(_)
+            | Self::GreetNode(_)
+            | Self::Vote(_)
+            | Self::PreVote(_)
+            | Self::Forgot(_)
+            | Self::Ping => false,
         }
     }
 }

@@ -299,6 +299,7 @@ async fn credential_reaches_only_the_files_of_its_own_attempts() {
             offset: 0,
         }),
         FileRequest::Project(ProjectRequest::BundleCopy { id, offset: 0 }),
+        FileRequest::Project(ProjectRequest::NodeId),
         FileRequest::Project(ProjectRequest::ClaimBundle(id)),
         FileRequest::Project(ProjectRequest::KeepBundle { id, piece }),
     ] {

@@ -113,6 +113,8 @@ pub(crate) enum ProjectRequest {
     /// Stores the next piece of a bundle. The response to the last piece confirms that the bundle
     /// is verified and fsynced. `Result<(), String>`.
     KeepBundle { id: BundleId, piece: Piece },
+    /// Asks for the id of the receiving node. `u64`.
+    NodeId,
 }
 
 /// The response timeout of a [`ProjectRequest`]. The node may have to fetch or fsync a large file.

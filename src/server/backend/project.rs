@@ -59,6 +59,7 @@ impl NodeBackend {
                 let open = async { self.bundles.local(id).await?.ok_or_else(missing) };
                 writer.send(&read_bundle(transfer, id, offset, open).await).await
             }
+            ProjectRequest::NodeId => writer.send(&self.node.id()).await,
             ProjectRequest::ClaimBundle(id) => writer.send(&self.bundles.claim(id).await).await,
             ProjectRequest::KeepBundle { id, piece } => {
                 let kept = self.bundles.keep(&mut transfer.incoming_bundle, id, piece).await;

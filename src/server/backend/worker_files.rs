@@ -128,7 +128,8 @@ fn need_of(request: &FileRequest) -> Option<Need> {
             ProjectRequest::ArtifactCopy { .. }
             | ProjectRequest::BundleCopy { .. }
             | ProjectRequest::ClaimBundle(_)
-            | ProjectRequest::KeepBundle { .. },
+            | ProjectRequest::KeepBundle { .. }
+            | ProjectRequest::NodeId,
         ) => return None,
     })
 }

@@ -85,6 +85,11 @@ impl Bundles {
 
     async fn push(&self, peer: &Member, id: BundleId) -> Result<(), BundleError> {
         let mut connection = self.connect(peer).await.map_err(|error| unreachable(&error))?;
+        // A node that lost its disk answers at the address of its old id, and must not count twice.
+        let node: u64 = ask(&mut connection, ProjectRequest::NodeId).await?;
+        if node != peer.id {
+            return Err(BundleError::Unavailable(format!("node {node} answers at its address")));
+        }
         if ask(&mut connection, ProjectRequest::ClaimBundle(id)).await? {
             return Ok(());
         }

@@ -1,4 +1,5 @@
-//! Periodic maintenance: promotes learners, takes snapshots and purges the log.
+//! Periodic maintenance: promotes learners, removes stale members, takes snapshots and purges the
+//! log.
 
 use std::sync::Weak;
 use std::time::Duration;
@@ -7,6 +8,7 @@ use openraft::async_runtime::WatchReceiver;
 use tokio::time::Instant;
 
 use crate::node::Inner;
+use crate::node::tasks::replacement::Replacer;
 use crate::platform;
 use crate::types::LogId;
 
@@ -28,8 +30,12 @@ const BUSY_BYTES: u64 = 16 * 1024;
 
 /// Runs maintenance until the node is dropped. `look_back` is how many entries must stay readable.
 pub(crate) async fn maintain(node: Weak<Inner>, snapshot_after_bytes: u64, look_back: u64) {
-    let mut progress = Progress::default();
+    let (mut progress, mut replacer) = (Progress::default(), Replacer::default());
     loop {
+        let Some(inner) = node.upgrade() else { return };
+        // Runs before the first pause, to see the addresses that the node started with.
+        replacer.run(&inner).await;
+        drop(inner);
         tokio::time::sleep(MAINTENANCE_INTERVAL).await;
         let Some(inner) = node.upgrade() else { return };
         run_maintenance(&inner, snapshot_after_bytes, look_back, &mut progress).await;

@@ -9,4 +9,5 @@ pub(super) mod disk_full;
 pub(crate) mod divergence;
 pub(super) mod history_repair;
 pub(super) mod maintenance;
+mod replacement;
 pub(super) mod watermark;
