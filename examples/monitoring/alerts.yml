@@ -17,6 +17,13 @@ groups:
         annotations:
           summary: "the cluster has no leader: no tasks start and no writes are accepted"
           action: "restore a majority of the voters; quorate cluster status shows which are missing"
+      - alert: QuorateNoFailureTolerance
+        expr: max(quorate_raft_failure_tolerance) < 1 and max(quorate_raft_members) >= 3
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "one more failed voter would stop the cluster"
+          action: "run quorate cluster health, then restart or replace the nodes that it reports"
       - alert: QuorateStatesDiffer
         expr: max(quorate_state_different_voters) > 0
         labels: {severity: critical}

@@ -20,11 +20,17 @@ pub(crate) fn metrics(
     sessions: &Sessions,
     worker: Option<&dyn WorkerProbe>,
     run_metrics: &RunMetrics,
+    failure_tolerance: Option<u64>,
 ) -> String {
     let mut registry = Registry::with_prefix("quorate");
     run_metrics.register(&mut registry);
     worker.inspect(|worker| worker.register(&mut registry));
     let mut readings = read(node, sessions);
+    readings.push(gauge(
+        "raft_failure_tolerance",
+        "Further voter failures that the quorum survives; 0 unless this node is the leader",
+        number(failure_tolerance.unwrap_or(0)),
+    ));
     readings.extend(worker.into_iter().flat_map(|worker| read_worker(worker.read())));
     registry.register_collector(Box::new(Syncs(node.status().storage.syncs)));
     registry.register_collector(Box::new(Readings(readings)));

@@ -14,7 +14,7 @@ use quorate_wire::cluster::MetricsSample;
 use quorate_wire::error::Code;
 use quorate_wire::page::Page;
 use quorate_wire::request::{AddMemberRequest, Empty, TransferLeadershipRequest};
-use quorate_wire::view::{ClusterView, JoinedView, MetricsSampleView, SecretKeyView};
+use quorate_wire::view::{ClusterView, JoinedView, MemberView, MetricsSampleView, SecretKeyView};
 
 use crate::backend::{Join, Joined, ProposeError};
 use crate::server::body::invalid;
@@ -77,7 +77,9 @@ pub(super) async fn rotate(write: WriteRequest) -> ApiResult {
 /// `GET /v1/cluster/members`: list cluster members by id, with their replication status.
 pub(super) async fn members(context: RequestContext) -> ApiResult {
     context.query(&[])?;
-    Ok(Json(Page::whole(forward::members(&context.app, &context.headers).await)).into_response())
+    let mut members = forward::members(&context.app, &context.headers).await;
+    MemberView::mark_stale(&mut members);
+    Ok(Json(Page::whole(members)).into_response())
 }
 
 /// `POST /v1/cluster/members`: add a node to the cluster.

@@ -16,6 +16,7 @@ use quorate_api::backend::{
 };
 use quorate_api::bundle;
 use quorate_api::encoding::base64;
+use quorate_api::view::ClusterView;
 use quorate_model::command::RewrapSecrets;
 use quorate_model::{
     AlertKind, ArchivedRun, AuditRecord, BundleId, Event, KeyId, LogIndex, Name, Notification,
@@ -278,7 +279,9 @@ impl Backend for NodeBackend {
     }
 
     fn metrics(&self) -> String {
-        metrics::metrics(&self.node, &self.sessions, self.worker.as_deref(), &self.run_metrics)
+        let tolerance = ClusterView::of(self.cluster()).failure_tolerance;
+        let worker = self.worker.as_deref();
+        metrics::metrics(&self.node, &self.sessions, worker, &self.run_metrics, tolerance)
     }
 
     fn vitals(&self) -> Vec<MetricsSample> {

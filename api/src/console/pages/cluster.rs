@@ -10,10 +10,6 @@ use crate::console::widgets;
 use crate::console::widgets::chart::Chart;
 use crate::console::widgets::metrics::{self, Metric};
 
-/// A member counts as unreachable after this many milliseconds without a response. The leader
-/// sends several heartbeats per second.
-const SILENT_MS: u64 = 2_000;
-
 #[derive(Template)]
 #[template(path = "cluster.html")]
 struct ClusterPage<'a> {
@@ -46,7 +42,7 @@ impl ClusterPage<'_> {
     fn is_silent(&self, member: &MemberView) -> bool {
         member.id != self.cluster.node
             && self.members.iter().any(|member| member.last_contact_ms.is_some())
-            && member.last_contact_ms.is_none_or(|ms| ms > SILENT_MS)
+            && !member.is_responding()
     }
 
     fn silent(&self) -> Vec<u64> {

@@ -5,6 +5,10 @@ use serde::{Deserialize, Serialize};
 use crate::cluster::{Cluster, ConsistencyCheck, Member, Storage};
 use crate::time::Time;
 
+/// A member counts as unreachable after this many milliseconds without a response. The leader
+/// sends several heartbeats per second.
+const SILENT_MS: u64 = 2_000;
+
 /// Cluster status as seen by the responding node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
@@ -34,6 +38,10 @@ pub struct ClusterView {
     pub last_contact_ms: Option<u64>,
     /// All members, ordered by id.
     pub members: Vec<MemberView>,
+    /// How many more voters can fail before the cluster loses its quorum. Only the leader reports
+    /// it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub failure_tolerance: Option<u64>,
     /// The disk status of the responding node.
     #[serde(default)]
     pub storage: Storage,
@@ -62,7 +70,11 @@ impl ClusterView {
     /// Builds the view from the node's status. The caller adds the fields of the replicated state.
     pub fn of(cluster: Cluster) -> Self {
         let leader = cluster.leader;
-        let members = cluster.members.into_iter().map(|m| MemberView::of(m, leader)).collect();
+        let mut members: Vec<_> =
+            cluster.members.into_iter().map(|m| MemberView::of(m, leader)).collect();
+        MemberView::mark_stale(&mut members);
+        let leads = cluster.quorate && leader == Some(cluster.node);
+        let failure_tolerance = leads.then(|| failure_tolerance(&members));
         Self {
             id: cluster.id,
             node: cluster.node,
@@ -76,6 +88,7 @@ impl ClusterView {
             snapshot_at: cluster.snapshot_at.map(Time),
             last_contact_ms: cluster.last_contact_ms,
             members,
+            failure_tolerance,
             storage: cluster.storage,
             agreement: cluster.agreement,
             secret_key: None,
@@ -119,13 +132,44 @@ pub struct MemberView {
     /// in the same cases as `matched_index`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_contact_ms: Option<u64>,
+    /// For a stale member, the id of the member that answers at its address instead. A node that
+    /// lost its disk leaves such a member behind. Available in the same cases as `matched_index`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub answered_by: Option<u64>,
 }
 
 impl MemberView {
     fn of(member: Member, leader: Option<u64>) -> Self {
         let Member { id, address, voter, matched_index, last_contact_ms } = member;
-        Self { id, address, voter, leader: leader == Some(id), matched_index, last_contact_ms }
+        let leader = leader == Some(id);
+        Self { id, address, voter, leader, matched_index, last_contact_ms, answered_by: None }
     }
+
+    /// Whether the member has recently responded to the leader, and is not stale.
+    #[must_use]
+    pub fn is_responding(&self) -> bool {
+        self.answered_by.is_none() && self.last_contact_ms.is_some_and(|ms| ms <= SILENT_MS)
+    }
+
+    /// Sets `answered_by` from the contact times. An address belongs to the member that responded
+    /// there last.
+    pub fn mark_stale(members: &mut [Self]) {
+        let answered_by = |member: &Self| {
+            let sharing = members.iter().filter(|other| other.address == member.address);
+            let contacts = sharing.filter_map(|other| Some((other.last_contact_ms?, other.id)));
+            let (ms, id) = contacts.min()?;
+            (id != member.id && ms <= SILENT_MS).then_some(id)
+        };
+        let found: Vec<_> = members.iter().map(answered_by).collect();
+        members.iter_mut().zip(found).for_each(|(member, id)| member.answered_by = id);
+    }
+}
+
+/// The number of responding voters beyond a quorum.
+fn failure_tolerance(members: &[MemberView]) -> u64 {
+    let voters = || members.iter().filter(|member| member.voter);
+    let responding = voters().filter(|member| member.is_responding()).count();
+    responding.saturating_sub(voters().count() / 2 + 1) as u64
 }
 
 /// The ids that a new node needs to join the cluster.
@@ -148,4 +192,35 @@ pub struct VersionView {
     pub version: String,
     /// The API version: `v1`.
     pub api: String,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The view of node 1 as the leader of voters with these addresses and contact times.
+    fn leader_view(voters: &[(&str, Option<u64>)]) -> ClusterView {
+        let member = |(id, &(address, last_contact_ms)): (u64, &(&str, Option<u64>))| {
+            let address = address.to_owned();
+            Member { id, address, voter: true, matched_index: None, last_contact_ms }
+        };
+        let members = (1..).zip(voters).map(member).collect();
+        let leader = Cluster { node: 1, leader: Some(1), quorate: true, ..Cluster::default() };
+        ClusterView::of(Cluster { members, ..leader })
+    }
+
+    #[test]
+    fn failure_tolerance_counts_each_responding_address_once() {
+        let (a, b) = (("a", Some(0)), ("b", Some(10)));
+        assert_eq!(leader_view(&[a]).failure_tolerance, Some(0));
+        assert_eq!(leader_view(&[a, b, ("c", Some(10))]).failure_tolerance, Some(1));
+        assert_eq!(leader_view(&[a, b, ("c", Some(5_000))]).failure_tolerance, Some(0));
+        for old_contact in [None, Some(500), Some(5_000)] {
+            let view = leader_view(&[a, b, ("c", old_contact), ("c", Some(10))]);
+            let stale: Vec<_> = view.members.iter().map(|member| member.answered_by).collect();
+            assert_eq!((stale, view.failure_tolerance), (vec![None, None, Some(4), None], Some(0)));
+        }
+        let nobody_answers = leader_view(&[a, b, ("c", None), ("c", Some(5_000))]);
+        assert!(nobody_answers.members.iter().all(|member| member.answered_by.is_none()));
+    }
 }

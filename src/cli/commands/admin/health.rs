@@ -6,13 +6,14 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use futures_util::TryStreamExt as _;
+use futures_util::future::try_join_all;
 use quorate_api::client::Client;
 use quorate_api::view::{ClusterView, MemberView};
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use crate::cli::render::output::{Cell, Item, OutputArgs, print_list};
-use crate::cli::render::stdio::stdout;
+use crate::cli::render::output::{Cell, Item, OutputArgs, counted, print_list};
+use crate::cli::render::stdio::{eprint_line, stdout};
 use crate::cli::session::connect::{self, now_ms};
 use crate::cli::session::exit::{Exit, Failure};
 use crate::cli::session::options::Global;
@@ -33,7 +34,7 @@ const TOLD: [(&str, &str); 5] = [
     ("queue", "/v1/queue?limit=100&stale=true"),
 ];
 
-/// The health of one node.
+/// The health of one member.
 #[derive(Clone, Debug, Serialize)]
 struct Health {
     node: u64,
@@ -41,29 +42,40 @@ struct Health {
     healthy: bool,
     /// The problem, or empty if the node is healthy.
     trouble: String,
+    voter: bool,
+    /// The node of this cluster that answered at the address. Another id makes the member stale.
+    answered_by: Option<u64>,
+    /// How many more voters can fail before the cluster loses its quorum; equal in all rows.
+    failure_tolerance: usize,
+    /// Whether the member can acknowledge entries.
+    #[serde(skip)]
+    is_available: bool,
 }
 
-/// Checks the health of every node.
+/// Checks the health of every member, and reports how many more failures the cluster tolerates.
 ///
 /// # Errors
 ///
-/// Fails if any node is unhealthy or the cluster is unreachable.
+/// Fails if any member is unhealthy or the cluster is unreachable.
 pub(crate) async fn health(global: &Global, output: &OutputArgs) -> anyhow::Result<Exit> {
-    let client = connect::client(global).await?;
-    let of_all = client.cluster().await?;
-    let mut found = Vec::new();
-    for member in &of_all.members {
-        let view = node(global, member).await?.cluster().await;
-        let problem = match view {
-            Ok(view) => node_problem(&view, of_all.committed_index).unwrap_or_default(),
-            Err(error) => error.to_string(),
-        };
-        let (node, address) = (member.id, member.address.clone());
-        found.push(Health { node, address, healthy: problem.is_empty(), trouble: problem });
+    let cluster = connect::client(global).await?.cluster().await?;
+    if cluster.members.is_empty() {
+        let message = format!("node {} has not received the list of members yet", cluster.node);
+        let hint = "try again, or check that the leader can reach this node's advertised address";
+        return Err(Failure::new(Exit::Error, message).hint(hint).into());
     }
+    let checks = cluster.members.iter().map(|member| check(global, &cluster, member));
+    let mut found = try_join_all(checks).await?;
+    let voters = found.iter().filter(|member| member.voter).count();
+    let available = found.iter().filter(|member| member.voter && member.is_available).count();
+    let tolerance = available.checked_sub(voters / 2 + 1);
+    found.iter_mut().for_each(|member| member.failure_tolerance = tolerance.unwrap_or(0));
     let mut out = stdout();
     print_list(&mut out, output, &found, &found, now_ms())?;
     out.flush()?;
+    if output.is_human_readable() {
+        eprint_line(summary(available, voters, tolerance));
+    }
     let unhealthy = found.iter().filter(|node| !node.healthy).count();
     if unhealthy == 0 {
         return Ok(Exit::Done);
@@ -71,6 +83,53 @@ pub(crate) async fn health(global: &Global, output: &OutputArgs) -> anyhow::Resu
     let failure =
         Failure::new(Exit::Error, format!("{unhealthy} of {} nodes are unhealthy", found.len()));
     Err(failure.hint("run `quorate help operations` to see how to replace a lost node").into())
+}
+
+/// Asks whichever process listens at a member's address for its identity and status.
+async fn check(
+    global: &Global,
+    cluster: &ClusterView,
+    member: &MemberView,
+) -> anyhow::Result<Health> {
+    let (answered_by, is_available, problem) = match node(global, member).await?.cluster().await {
+        Ok(view) => {
+            let other = identity_problem(&view, cluster, member.id);
+            let can_store = !matches!(view.storage.state.as_str(), "full" | "failed");
+            let is_available = other.is_none() && view.quorate && can_store;
+            let problem = other.or_else(|| node_problem(&view, cluster.committed_index));
+            ((view.id == cluster.id).then_some(view.node), is_available, problem)
+        }
+        Err(error) => (None, false, Some(error.to_string())),
+    };
+    Ok(Health {
+        node: member.id,
+        address: member.address.clone(),
+        healthy: problem.is_none(),
+        trouble: problem.unwrap_or_default(),
+        voter: member.voter,
+        answered_by,
+        failure_tolerance: 0,
+        is_available,
+    })
+}
+
+/// Returns a problem unless `answer` comes from the member with the id `expected`.
+fn identity_problem(answer: &ClusterView, cluster: &ClusterView, expected: u64) -> Option<String> {
+    let ClusterView { id, node, .. } = answer;
+    if *id != cluster.id {
+        Some(format!("a node of another cluster ({id}) answers at this address"))
+    } else {
+        (*node != expected).then(|| format!("stale: node {node} answers at this address"))
+    }
+}
+
+/// Describes the failure tolerance, which is `None` without a quorum.
+fn summary(available: usize, voters: usize, tolerance: Option<usize>) -> String {
+    let outlook = match tolerance {
+        Some(tolerance) => format!("the cluster tolerates {}", counted(tolerance, "more failure")),
+        None => format!("a quorum needs {}", voters / 2 + 1),
+    };
+    format!("{available} of {} available; {outlook}", counted(voters, "voter"))
 }
 
 async fn node(global: &Global, member: &MemberView) -> anyhow::Result<Client> {
