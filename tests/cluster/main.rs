@@ -23,6 +23,7 @@ mod idempotency;
 mod inputs;
 mod judge;
 mod load;
+mod lost_disk;
 mod members;
 mod output;
 mod partition;
