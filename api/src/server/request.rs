@@ -91,6 +91,12 @@ impl RequestContext {
         }
     }
 
+    /// Reads the query of a list that takes `filters`, besides paging and read parameters.
+    pub(crate) fn paging(&self, filters: &[&str]) -> Result<Paging<'_>, ApiError> {
+        let query = self.query(&[filters, &NON_FILTERS].concat())?;
+        Ok(Paging { query, limit: query.limit()?, position: query.page_position()? })
+    }
+
     /// Returns a header's value as a string.
     pub(crate) fn header(&self, name: &HeaderName) -> Result<Option<&str>, ApiError> {
         let Some(value) = self.headers.get(name) else { return Ok(None) };
@@ -133,6 +139,16 @@ impl RequestContext {
 
 pub(crate) fn bad_header(name: &HeaderName, why: impl Display) -> ApiError {
     ApiError::new(Code::BadHeader, format!("header {name}: {why}"))
+}
+
+/// The request for one page of a list.
+#[derive(Debug)]
+pub(crate) struct Paging<'a> {
+    pub(crate) query: Query<'a>,
+    /// The page size.
+    pub(crate) limit: usize,
+    /// The position at which the previous page ended.
+    pub(crate) position: Option<Vec<u8>>,
 }
 
 /// A query that contains only known parameters.

@@ -15,8 +15,7 @@ use crate::backend::{READ_BYTES_MAX, ReadFrom};
 use crate::server::context::AppState;
 use crate::server::error::ApiError;
 use crate::server::feed::Topic;
-use crate::server::long_poll::READ_PARAMETERS;
-use crate::server::request::{Path, RequestContext};
+use crate::server::request::{Paging, Path, RequestContext};
 use crate::server::response::{ApiResult, found};
 
 /// Maximum concurrent size lookups. They may all go to one worker, which also has other work.
@@ -24,15 +23,7 @@ const SIZES_MAX: usize = 32;
 
 /// `GET /v1/runs/{run}/artifacts`: list the artifacts of a run in task order.
 pub(super) async fn list(Path(id): Path<RunId>, context: RequestContext) -> ApiResult {
-    let query = context.query(&[
-        "limit",
-        "page_token",
-        "count",
-        READ_PARAMETERS[0],
-        READ_PARAMETERS[1],
-        READ_PARAMETERS[2],
-    ])?;
-    let (limit, position) = (query.limit()?, query.page_position()?);
+    let Paging { query, limit, position } = context.paging(&[])?;
     let from = position.and_then(|position| Some(u64::from_be_bytes(position.try_into().ok()?)));
     let from = from.and_then(|from| usize::try_from(from).ok()).unwrap_or(0);
     let (index, run) =

@@ -32,7 +32,7 @@ use crate::server::context::AppState;
 use crate::server::error::ApiError;
 use crate::server::feed::Topic;
 use crate::server::long_poll::READ_PARAMETERS;
-use crate::server::request::{Path, RequestContext, WriteRequest};
+use crate::server::request::{Paging, Path, RequestContext, WriteRequest};
 use crate::server::response::{ApiResult, found};
 
 const DAY_MS: u64 = 24 * 3_600_000;
@@ -40,15 +40,7 @@ const DAY_MS: u64 = 24 * 3_600_000;
 /// `GET /v1/backfills`: list backfills, newest first. Finished backfills are included while they
 /// are retained.
 pub(super) async fn list(context: RequestContext) -> ApiResult {
-    let query = context.query(&[
-        "limit",
-        "page_token",
-        "count",
-        READ_PARAMETERS[0],
-        READ_PARAMETERS[1],
-        READ_PARAMETERS[2],
-    ])?;
-    let (limit, position) = (query.limit()?, query.page_position()?);
+    let Paging { query, limit, position } = context.paging(&[])?;
     let before = position.and_then(|position| Some(u64::from_be_bytes(position.try_into().ok()?)));
     let before = BackfillId(before.unwrap_or(u64::MAX));
     let index = context.refresh_list(query, Topic::Schedules).await?;

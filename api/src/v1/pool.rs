@@ -17,20 +17,12 @@ use crate::server::error::ApiError;
 use crate::server::feed::Topic;
 use crate::server::long_poll::READ_PARAMETERS;
 use crate::server::middleware::auth::Caller;
-use crate::server::request::{Path, RequestContext, WriteRequest};
+use crate::server::request::{Paging, Path, RequestContext, WriteRequest};
 use crate::server::response::{ApiResult, found};
 
 /// `GET /v1/pools`: list pools.
 pub(super) async fn list(context: RequestContext) -> ApiResult {
-    let query = context.query(&[
-        "limit",
-        "page_token",
-        "count",
-        READ_PARAMETERS[0],
-        READ_PARAMETERS[1],
-        READ_PARAMETERS[2],
-    ])?;
-    let (limit, position) = (query.limit()?, query.page_position()?);
+    let Paging { query, limit, position } = context.paging(&[])?;
     let after = position.and_then(|name| String::from_utf8(name).ok());
     let after = after.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
     // Slot usage changes with every task, so watch every topic.

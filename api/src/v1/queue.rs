@@ -8,23 +8,13 @@ use quorate_wire::view::QueuedView;
 
 use crate::server::error::ApiError;
 use crate::server::feed::Topic;
-use crate::server::long_poll::READ_PARAMETERS;
 use crate::server::middleware::auth::Caller;
-use crate::server::request::RequestContext;
+use crate::server::request::{Paging, RequestContext};
 use crate::server::response::{ApiResult, found};
 
 /// `GET /v1/queue`: list queued tasks in dispatch order.
 pub(super) async fn list(context: RequestContext) -> ApiResult {
-    let query = context.query(&[
-        "stuck",
-        "limit",
-        "page_token",
-        "count",
-        READ_PARAMETERS[0],
-        READ_PARAMETERS[1],
-        READ_PARAMETERS[2],
-    ])?;
-    let (limit, position) = (query.limit()?, query.page_position()?);
+    let Paging { query, limit, position } = context.paging(&["stuck"])?;
     let only_stuck = query.flag("stuck")?;
     let after: Option<QueueKey> = position.and_then(|place| serde_json::from_slice(&place).ok());
     // Worker changes also affect the result, so watch every topic.

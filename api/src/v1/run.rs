@@ -15,7 +15,7 @@ use crate::server::context::AppState;
 use crate::server::error::ApiError;
 use crate::server::feed::Topic;
 use crate::server::long_poll::{READ_PARAMETERS, until};
-use crate::server::request::{Path, RequestContext, WriteRequest};
+use crate::server::request::{Paging, Path, RequestContext, WriteRequest};
 use crate::server::response::{ApiResult, found};
 
 /// Returns a run, or a not-found error.
@@ -92,15 +92,7 @@ pub(super) fn explain_not_found(app: &AppState, run: RunId, failure: ApiError) -
 
 /// `GET /v1/runs/{run}/events`: list the events of a run, oldest first.
 pub(super) async fn events(Path(id): Path<RunId>, context: RequestContext) -> ApiResult {
-    let query = context.query(&[
-        "limit",
-        "page_token",
-        "count",
-        READ_PARAMETERS[0],
-        READ_PARAMETERS[1],
-        READ_PARAMETERS[2],
-    ])?;
-    let (limit, position) = (query.limit()?, query.page_position()?);
+    let Paging { query, limit, position } = context.paging(&[])?;
     let after = position.and_then(|position| decode_position(&position));
     let (index, run) =
         context.read(query, Topic::Run(id), || find_indexed(&context.app, id)).await?;

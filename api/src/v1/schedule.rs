@@ -23,7 +23,7 @@ use crate::server::context::AppState;
 use crate::server::error::ApiError;
 use crate::server::feed::Topic;
 use crate::server::long_poll::READ_PARAMETERS;
-use crate::server::request::{Path, RequestContext, WriteRequest, bad_query};
+use crate::server::request::{Paging, Path, RequestContext, WriteRequest, bad_query};
 use crate::server::response::{ApiResult, found};
 
 /// Maximum and default number of scheduled times per response.
@@ -35,9 +35,7 @@ type SortKey = (UnixMs, ScheduleId);
 
 /// `GET /v1/schedules`: list schedules.
 pub(super) async fn list(context: RequestContext) -> ApiResult {
-    let known = ["workflow", "order_by", "limit", "page_token", "count"];
-    let query = context.query(&[&known[..], &READ_PARAMETERS].concat())?;
-    let (limit, position) = (query.limit()?, query.page_position()?);
+    let Paging { query, limit, position } = context.paging(&["workflow", "order_by"])?;
     let is_by_time = match query.one("order_by")? {
         None | Some("name") => false,
         Some("next") => true,

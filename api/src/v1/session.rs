@@ -16,11 +16,10 @@ use quorate_wire::time::{Span, Time, now};
 use quorate_wire::token::mint;
 use quorate_wire::view::{NewSession, SessionView, SignInMethods};
 
-use super::user::LIST_PARAMETERS;
 use crate::server::error::ApiError;
 use crate::server::feed::Topic;
 use crate::server::middleware::auth::Caller;
-use crate::server::request::{Path, RequestContext, WriteRequest};
+use crate::server::request::{Paging, Path, RequestContext, WriteRequest};
 use crate::server::response::{ApiResult, found};
 
 /// Maximum combined length of an authorization code and its verifier, in bytes.
@@ -111,8 +110,7 @@ fn may_manage(caller: &Caller, session: &LoginSession) -> bool {
 
 /// `GET /v1/sessions`: list sessions. An admin sees all of them, and other users see their own.
 pub(super) async fn list(context: RequestContext) -> ApiResult {
-    let query = context.query(&LIST_PARAMETERS)?;
-    let (limit, position) = (query.limit()?, query.page_position()?);
+    let Paging { query, limit, position } = context.paging(&[])?;
     let after = position.and_then(|bytes| String::from_utf8(bytes).ok()?.parse::<SessionId>().ok());
     let after = after.map_or(Bound::Unbounded, Bound::Excluded);
     let index = context.refresh_list(query, Topic::Settings).await?;

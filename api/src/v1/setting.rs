@@ -24,7 +24,7 @@ use crate::server::body::invalid;
 use crate::server::error::ApiError;
 use crate::server::feed::Topic;
 use crate::server::long_poll::READ_PARAMETERS;
-use crate::server::request::{Path, RequestContext, WriteRequest};
+use crate::server::request::{Paging, Path, RequestContext, WriteRequest};
 use crate::server::response::{ApiResult, found};
 
 /// Minimum length of a secret. Masking shorter values would clutter logs and hide nothing.
@@ -35,15 +35,7 @@ const SECRET_BYTES_MAX: usize = 32 * 1024;
 
 /// `GET /v1/variables`, `/v1/environments`, `/v1/secrets`, `/v1/calendars`: list settings.
 pub(super) async fn list<T: Content>(context: RequestContext) -> ApiResult {
-    let query = context.query(&[
-        "limit",
-        "page_token",
-        "count",
-        READ_PARAMETERS[0],
-        READ_PARAMETERS[1],
-        READ_PARAMETERS[2],
-    ])?;
-    let (limit, position) = (query.limit()?, query.page_position()?);
+    let Paging { query, limit, position } = context.paging(&[])?;
     let after = match &position {
         Some(name) => Bound::Excluded(str::from_utf8(name).unwrap_or_default()),
         None => Bound::Unbounded,

@@ -15,14 +15,13 @@ use crate::server::context::AppState;
 use crate::server::error::ApiError;
 use crate::server::feed::Topic;
 use crate::server::long_poll::READ_PARAMETERS;
-use crate::server::request::{Path, RequestContext};
+use crate::server::request::{Paging, Path, RequestContext};
 use crate::server::response::{ApiResult, found};
 
 /// `GET /v1/runs/{run}/tasks`: list the tasks of a run in workflow order.
 pub(super) async fn list(Path(id): Path<RunId>, context: RequestContext) -> ApiResult {
-    let own = ["asking", "state", "limit", "page_token", "count"];
-    let query = context.query(&[&own, &READ_PARAMETERS[..]].concat())?;
-    let (limit, position, asking) = (query.limit()?, query.page_position()?, query.flag("asking")?);
+    let Paging { query, limit, position } = context.paging(&["asking", "state"])?;
+    let asking = query.flag("asking")?;
     let states: Vec<TaskState> = query.each("state")?;
     let position =
         position.and_then(|position| Some(u32::from_be_bytes(position.try_into().ok()?)));

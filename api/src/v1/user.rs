@@ -15,19 +15,12 @@ use crate::server::body::invalid;
 use crate::server::context::AppState;
 use crate::server::error::ApiError;
 use crate::server::feed::Topic;
-use crate::server::long_poll::READ_PARAMETERS;
-use crate::server::request::{Path, RequestContext, WriteRequest};
+use crate::server::request::{Paging, Path, RequestContext, WriteRequest};
 use crate::server::response::{ApiResult, found};
-
-/// The query parameters of a list without filters.
-#[rustfmt::skip]
-pub(super) const LIST_PARAMETERS: [&str; 6] =
-    ["limit", "page_token", "count", READ_PARAMETERS[0], READ_PARAMETERS[1], READ_PARAMETERS[2]];
 
 /// `GET /v1/users`: list local users.
 pub(super) async fn list(context: RequestContext) -> ApiResult {
-    let query = context.query(&LIST_PARAMETERS)?;
-    let (limit, position) = (query.limit()?, query.page_position()?);
+    let Paging { query, limit, position } = context.paging(&[])?;
     let after = position.and_then(|name| String::from_utf8(name).ok());
     let after = after.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
     let index = context.refresh_list(query, Topic::Settings).await?;

@@ -15,20 +15,12 @@ use crate::server::feed::Topic;
 use crate::server::long_poll::READ_PARAMETERS;
 use crate::server::middleware::auth::Caller;
 use crate::server::middleware::forward;
-use crate::server::request::{Path, RequestContext, WriteRequest};
+use crate::server::request::{Paging, Path, RequestContext, WriteRequest};
 use crate::server::response::{ApiResult, found};
 
 /// `GET /v1/workers`: list workers. Workers that are gone stay listed until they are removed.
 pub(super) async fn list(context: RequestContext) -> ApiResult {
-    let query = context.query(&[
-        "limit",
-        "page_token",
-        "count",
-        READ_PARAMETERS[0],
-        READ_PARAMETERS[1],
-        READ_PARAMETERS[2],
-    ])?;
-    let (limit, position) = (query.limit()?, query.page_position()?);
+    let Paging { query, limit, position } = context.paging(&[])?;
     let after = position.and_then(|position| Some(u64::from_be_bytes(position.try_into().ok()?)));
     let after = after.map_or(Bound::Unbounded, |id| Bound::Excluded(WorkerId(id)));
     let index = context.refresh_list(query, Topic::Workers).await?;

@@ -15,8 +15,7 @@ use quorate_wire::worker_credential::WorkerKeys;
 use crate::server::body::invalid;
 use crate::server::error::ApiError;
 use crate::server::feed::Topic;
-use crate::server::long_poll::READ_PARAMETERS;
-use crate::server::request::{Path, RequestContext, WriteRequest};
+use crate::server::request::{Paging, Path, RequestContext, WriteRequest};
 use crate::server::response::{ApiResult, found};
 
 /// Maximum number of labels per credential.
@@ -27,15 +26,7 @@ const LABEL_BYTES_MAX: usize = 256;
 
 /// `GET /v1/worker-credentials`: list worker credentials.
 pub(super) async fn list(context: RequestContext) -> ApiResult {
-    let query = context.query(&[
-        "limit",
-        "page_token",
-        "count",
-        READ_PARAMETERS[0],
-        READ_PARAMETERS[1],
-        READ_PARAMETERS[2],
-    ])?;
-    let (limit, position) = (query.limit()?, query.page_position()?);
+    let Paging { query, limit, position } = context.paging(&[])?;
     let after = position.and_then(|name| String::from_utf8(name).ok());
     let after = after.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
     let index = context.refresh_list(query, Topic::Settings).await?;

@@ -29,7 +29,7 @@ use crate::server::error::{ApiError, no_such_workflow};
 use crate::server::feed::Topic;
 use crate::server::long_poll::READ_PARAMETERS;
 use crate::server::middleware::auth::Caller;
-use crate::server::request::{Path, Query, RequestContext, WriteRequest, bad_query};
+use crate::server::request::{Paging, Path, Query, RequestContext, WriteRequest, bad_query};
 use crate::server::response::{ApiResult, found};
 
 /// Maximum names in the [`DEPENDENTS`] header. Proxies limit the size of headers.
@@ -337,15 +337,7 @@ pub(super) async fn graph(Path(name): Path<Name>, context: RequestContext) -> Ap
 
 /// `GET /v1/workflows/{name}/versions`: list the versions of a workflow, newest first.
 pub(super) async fn versions(Path(name): Path<Name>, context: RequestContext) -> ApiResult {
-    let query = context.query(&[
-        "limit",
-        "page_token",
-        "count",
-        READ_PARAMETERS[0],
-        READ_PARAMETERS[1],
-        READ_PARAMETERS[2],
-    ])?;
-    let (limit, position) = (query.limit()?, query.page_position()?);
+    let Paging { query, limit, position } = context.paging(&[])?;
     let before = position.and_then(|position| Some(u32::from_be_bytes(position.try_into().ok()?)));
     let index = context.refresh_list(query, Topic::Workflows).await?;
     let page = context.app.with_state(|state| {
