@@ -59,6 +59,7 @@ pub mod project;
 mod reference;
 mod render;
 mod report;
+mod retention;
 mod retry;
 // For the server, which enforces what the analysis finds. Not a stable interface.
 #[doc(hidden)]
@@ -101,6 +102,7 @@ pub use name::name_of_file;
 pub use name::{param as check_identifier, variable as check_variable};
 pub use number::json_text_of;
 pub use render::{render_ansi, render_text};
+pub use retention::parse_retention_age;
 pub use schema::JSON_SCHEMA;
 
 /// A valid workflow file, ready to be stored and run.

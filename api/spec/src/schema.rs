@@ -35,7 +35,7 @@ mod tests {
     };
 
     /// Each key table, with the JSON pointer of its definition in the schema.
-    const TABLES: [(&str, &Schema); 30] = [
+    const TABLES: [(&str, &Schema); 31] = [
         ("", &workflow::FILE),
         ("/$defs/schedule", &schedule::SCHEDULE),
         ("/$defs/catchup", &schedule::CATCH_UP),
@@ -47,6 +47,7 @@ mod tests {
         ("/$defs/concurrency", &concurrency::CONCURRENCY),
         ("/$defs/resources", &placement::RESOURCES),
         ("/$defs/limits", &crate::limits::LIMITS),
+        ("/$defs/retention", &crate::retention::RETENTION),
         ("/$defs/pool", &placement::POOL),
         ("/$defs/arm", &branch::ARM),
         ("/$defs/approval", &approval::APPROVAL),

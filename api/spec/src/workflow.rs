@@ -21,7 +21,7 @@ use crate::task::{self, Defaults, Draft};
 use crate::template::{self, Role, Scope};
 use crate::{
     alerts, branch, concurrency, foreign_syntax, hooks, input, name, needs, params, placement,
-    retry, safeguard, trigger, variable, wait, worker_loss, workspace,
+    retention, retry, safeguard, trigger, variable, wait, worker_loss, workspace,
 };
 
 /// Maximum number of outputs of a workflow.
@@ -61,6 +61,7 @@ pub(crate) const FILE: Schema = Schema {
         "on_failure",
         "concurrency",
         "priority",
+        "retention",
         "hooks",
         "alerts",
         "defaults",
@@ -123,6 +124,9 @@ pub(crate) const FILE: Schema = Schema {
         ("onExit", "use `hooks: {finally: {run: ./clean-up}}`"),
         ("warning_type", "use `alerts: [{when: failure, to: CHANNEL}]`"),
         ("failure_strategy", "use `on_failure: continue`, or `stop`"),
+        ("successfulJobsHistoryLimit", "use `retention: {runs: 3}`"),
+        ("ttlStrategy", "use `retention: 7d`"),
+        ("hist_retention_days", "use `retention: 30d`"),
         ("suspend", "use `quorate pause workflow/NAME` to stop new runs"),
     ],
 };
@@ -224,12 +228,13 @@ pub(crate) fn read<'n>(
     let on_failure = on_failure.unwrap_or_default();
     let alerts = fields.get("alerts").and_then(|item| alerts::read(reader, item));
     let priority = fields.get("priority").map_or(0, |item| placement::priority(reader, item));
+    let retention = fields.get("retention").map(|item| retention::read(reader, item, &schedules));
     let source = source.to_owned();
     #[rustfmt::skip]
     let definition = Definition {
         description, labels, params, vars, environment, env, timezone, timeout, deadline,
         on_failure, concurrency, priority, schedules, alerts, triggers, tasks, outputs, source,
-        bundle: Since(None),
+        bundle: Since(None), retention: Since(retention.unwrap_or_default()),
     };
     safeguard::check(reader, &fields, &definition);
     Some((name?, definition))

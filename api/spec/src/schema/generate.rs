@@ -22,6 +22,7 @@ fn value(root: &Value, node: &Value) -> BoxedStrategy<Value> {
     if let Some(path) = node["$ref"].as_str() {
         return match path {
             "#/$defs/duration" | "#/$defs/timeout" => durations(),
+            "#/$defs/age" => select(vec![json!("30d"), json!("6min"), json!("1h 30m")]).boxed(),
             "#/$defs/task/properties/when" => conditions(),
             // The schema cannot express which timestamps are valid.
             "#/$defs/moment" => select(vec![json!("06:00"), json!("2026-11-20T09:30")]).boxed(),

@@ -20,6 +20,7 @@ mod intervention;
 mod metrics;
 mod pool;
 mod queued;
+mod retention;
 mod run;
 mod schedule;
 mod search;
@@ -52,6 +53,7 @@ pub use intervention::{InterventionView, PauseView};
 pub use metrics::MetricsSampleView;
 pub use pool::{HolderView, PoolAccepted, PoolView};
 pub use queued::QueuedView;
+pub use retention::{NodeRetentionView, RetentionSpecView, RetentionView, size_text};
 pub use run::{
     Accepted, Preview, RetryOfView, RunState, RunStateError, RunView, Started, TaskCounts,
 };

@@ -15,6 +15,7 @@ use serde_json::{Value, json};
 
 use super::graph::GraphView;
 use super::intervention::PauseView;
+use super::retention::RetentionSpecView;
 use super::schedule::{Forecast, ScheduleDefinitionView};
 use super::text_and_ms;
 use super::trigger::TriggerView;
@@ -133,6 +134,9 @@ pub struct WorkflowView {
     /// Priority. Tasks of runs with a higher priority are dispatched first.
     #[serde(default)]
     pub priority: i32,
+    /// The workflow's own retention limits. Absent if the cluster's limits apply.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub retention: Option<RetentionSpecView>,
     /// Schedules that start runs.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub schedules: Vec<ScheduleDefinitionView>,
@@ -208,6 +212,7 @@ impl WorkflowView {
             outputs,
             source,
             bundle,
+            retention,
         } = spec;
         let ((timeout, timeout_ms), (deadline, deadline_ms)) =
             (text_and_ms(*timeout), text_and_ms(*deadline));
@@ -237,6 +242,7 @@ impl WorkflowView {
             created_at: Time(version.created_at),
             index: version.created_index.0,
             bundle: bundle.0,
+            retention: RetentionSpecView::of(retention.0),
             source: source.clone(),
         }
     }

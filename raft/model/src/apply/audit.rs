@@ -95,6 +95,7 @@ impl Command {
             | Self::ReturnWorker(_)
             | Self::EndDeed(_)
             | Self::DeleteBundles(_)
+            | Self::SetRetention(_)
             | Self::PreemptTask(_) => return None,
         })
     }

@@ -1,4 +1,4 @@
-//! Retention: selects the finished runs to prune from the history.
+//! The limits on the number and age of a workflow's finished runs.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -13,7 +13,7 @@ pub const PRUNE_MAX: usize = 1_000;
 pub struct Retention {
     /// The most finished runs to keep. The oldest are pruned first. Default: 10,000.
     pub keep_count: usize,
-    /// How long a run is kept after its creation. Default: 70 days, because at the end of a month
+    /// How long a run is kept. Default: 70 days, because at the end of a month
     /// tasks may still wait for runs from the start of the previous month.
     pub keep_age: DurationMs,
     /// The number of newest runs that are kept longer, for workflows that run rarely. Default:
@@ -37,6 +37,15 @@ impl Default for Retention {
     }
 }
 
+impl Retention {
+    /// Whether a run of this age is kept, if its workflow has `newer` finished runs.
+    pub(super) fn keeps(self, newer: usize, age: DurationMs) -> bool {
+        let age_max =
+            if newer < self.few_count { self.few_age.max(self.keep_age) } else { self.keep_age };
+        newer < self.keep_count && age <= age_max
+    }
+}
+
 /// The fields of a finished run that retention needs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Finished {
@@ -49,6 +58,9 @@ pub struct Finished {
 }
 
 /// Up to [`PRUNE_MAX`] runs to prune, oldest first. The rest are left for the next call.
+///
+/// This applies one policy to the age since creation. The leader uses
+/// [`Dependents::prunable`](super::Dependents::prunable), which also spares runs that are in use.
 #[must_use]
 pub fn prunable(finished: &[Finished], policy: Retention, now: UnixMs) -> Vec<RunId> {
     let mut by_workflow: BTreeMap<&Name, Vec<&Finished>> = BTreeMap::new();
@@ -58,14 +70,8 @@ pub fn prunable(finished: &[Finished], policy: Retention, now: UnixMs) -> Vec<Ru
     let mut expired = Vec::new();
     for mut runs in by_workflow.into_values() {
         runs.sort_unstable_by_key(|run| Reverse((run.created_at, run.run)));
-        let is_surplus = |&(at, run): &(usize, &Finished)| {
-            let keep_age = if at < policy.few_count {
-                policy.few_age.max(policy.keep_age)
-            } else {
-                policy.keep_age
-            };
-            at >= policy.keep_count || now.since(run.created_at) > keep_age
-        };
+        let is_surplus =
+            |&(at, run): &(usize, &Finished)| !policy.keeps(at, now.since(run.created_at));
         expired.extend(runs.into_iter().enumerate().filter(is_surplus).map(|(_, run)| run));
     }
     expired.sort_unstable_by_key(|run| (run.created_at, run.run));

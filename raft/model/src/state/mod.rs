@@ -54,7 +54,9 @@ use crate::types::token::Token;
 use crate::types::trigger::TriggerName;
 use crate::types::worker::Worker;
 use crate::types::worker_credential::WorkerCredential;
-use crate::types::workflow::{Definition, DefinitionId, Graph, TaskDefinition, Workflow};
+use crate::types::workflow::{
+    Definition, DefinitionId, Graph, RetentionSettings, TaskDefinition, Workflow,
+};
 
 /// The replicated state of a cluster.
 ///
@@ -128,6 +130,9 @@ pub struct State {
     pub(crate) worker_credentials: Since<2, BTreeMap<Name, WorkerCredential>>,
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     pub(crate) accounts: Since<2, Accounts>,
+    /// The retention settings of the nodes that do not use the defaults, by node id.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub(crate) retention: Since<2, BTreeMap<u64, RetentionSettings>>,
 }
 
 /// A definition, shared by the versions and runs that use it.
@@ -235,6 +240,12 @@ impl State {
     #[must_use]
     pub fn worker_credentials(&self) -> &BTreeMap<Name, WorkerCredential> {
         &self.worker_credentials
+    }
+
+    /// Returns the retention settings of the nodes that do not use the defaults, by node id.
+    #[must_use]
+    pub fn retention(&self) -> &BTreeMap<u64, RetentionSettings> {
+        &self.retention
     }
 
     /// Returns the pools by name.

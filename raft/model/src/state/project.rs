@@ -3,14 +3,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::format::FormatVersion;
+use crate::format::{FormatVersion, Since};
 use crate::state::State;
 use crate::types::bundle::{Bundle, BundleId};
 use crate::types::id::{RunId, TaskId};
 use crate::types::rejection::Rejection;
 use crate::types::run::Run;
 use crate::types::setting::SettingKind;
-use crate::types::workflow::{Definition, WorkspaceSpec};
+use crate::types::workflow::{Definition, RetentionSpec, WorkspaceSpec};
 
 /// The files and settings that a worker must prepare before it starts a task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -93,9 +93,13 @@ impl State {
         // The definition of a `for_each` run holds neither workspaces nor environments.
         let owner = for_each_task(run).and_then(|task| self.runs.get(&task.run)).unwrap_or(run);
         let definition = self.definition(owner.definition);
-        // Workers never see triggers. Copying a definition is costly, so do it only if they matter.
-        let format = if FormatVersion::required_by(&definition.triggers) > FormatVersion::V1 {
-            let rest = Definition { triggers: Vec::new(), ..Definition::clone(definition) };
+        // Workers never see triggers or `retention`. Copying a definition is costly, so do it only
+        // if they matter.
+        let has_retention = *definition.retention != RetentionSpec::default();
+        let has_new_triggers = FormatVersion::required_by(&definition.triggers) > FormatVersion::V1;
+        let format = if has_retention || has_new_triggers {
+            let (triggers, retention) = (Vec::new(), Since::default());
+            let rest = Definition { triggers, retention, ..Definition::clone(definition) };
             FormatVersion::required_by(&(&run.workflow, rest))
         } else {
             FormatVersion::required_by(&(&run.workflow, definition))

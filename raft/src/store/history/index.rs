@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 use std::ops::Bound;
 
-use quorate_model::plan::Finished;
+use quorate_model::plan::{Finished, HistoryEntry};
 use quorate_model::workflow::DefinitionId;
-use quorate_model::{ArchivedRun, DurationMs, Run, RunEnd, RunId, RunSummary, UnixMs};
+use quorate_model::{ArchivedRun, DurationMs, Run, RunEnd, RunId, RunSummary, Trigger, UnixMs};
 use uuid::Uuid;
 
 use super::trees::unpack;
@@ -22,6 +22,10 @@ const ENDS: [RunEnd; 4] = [RunEnd::Succeeded, RunEnd::Failed, RunEnd::Cancelled,
 /// Flag in the end byte of an awaited child run. Such runs are listed separately and pruned with
 /// their parent. Part of the on-disk format.
 const OF_CHILD: u8 = 0x80;
+
+/// Flags in the value of `by_workflow`. Part of the on-disk format.
+const UNSAVED: u8 = 1;
+const RETRY: u8 = 2;
 
 /// A run's position in the indexes. Sorts newest first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -158,10 +162,23 @@ impl Source {
     }
 }
 
-/// The value stored in `by_workflow`: the run's logical date and duration.
+/// The value stored in `by_workflow`: the run's logical date, its duration, and a byte of flags if
+/// any is set. Release 0.1.0 reads the run itself when it finds that byte.
 pub(super) fn encode_summary(run: &Run) -> Vec<u8> {
     let took = run.ended_at().unwrap_or_default().since(run.created.at);
-    [run.logical_time.0.to_be_bytes(), took.0.to_be_bytes()].concat()
+    let mut value = [run.logical_time.0.to_be_bytes(), took.0.to_be_bytes()].concat();
+    let unsaved = if run.is_unsaved() { UNSAVED } else { 0 };
+    let retry = if matches!(run.trigger, Trigger::Retry { .. }) { RETRY } else { 0 };
+    value.extend(Some(unsaved | retry).filter(|&flags| flags != 0));
+    value
+}
+
+/// Returns `None` for the empty value that older versions stored.
+fn decode_summary(value: &[u8]) -> Option<(UnixMs, DurationMs, u8)> {
+    let (logical_time, rest) = value.split_first_chunk()?;
+    let (took, flags) = rest.split_first_chunk()?;
+    let (logical_time, took) = (u64::from_be_bytes(*logical_time), u64::from_be_bytes(*took));
+    Some((UnixMs(logical_time), DurationMs(took), flags.first().copied().unwrap_or(0)))
 }
 
 /// Summarizes a workflow's runs created at or after `since`, excluding awaited child runs.
@@ -180,11 +197,7 @@ pub(super) fn run_summaries(
             if created_at < since {
                 break;
             }
-            if let Some((logical_time, took)) = value.split_first_chunk()
-                && let Ok(took) = took.try_into()
-            {
-                let logical_time = UnixMs(u64::from_be_bytes(*logical_time));
-                let took = DurationMs(u64::from_be_bytes(took));
+            if let Some((logical_time, took, _)) = decode_summary(&value) {
                 summaries.push(RunSummary { run, created_at, logical_time, end, took });
             } else if let Some(value) = trees.runs.get(&run_key(run))? {
                 // Older versions stored an empty index value.
@@ -201,6 +214,27 @@ pub(super) fn finished(trees: &Trees) -> impl Iterator<Item = Result<Finished, H
         Ok((key, _)) => finished_at(&key).map(Ok),
         Err(error) => Some(Err(error)),
     })
+}
+
+/// Like [`finished`], with the facts in the index values.
+pub(super) fn entries(trees: &Trees) -> Result<Vec<HistoryEntry>, HistoryError> {
+    let mut entries = Vec::new();
+    for pair in trees.by_workflow.range(ALL) {
+        let (key, value) = pair?;
+        let Some(Finished { run, workflow, created_at }) = finished_at(&key) else { continue };
+        let (logical_time, took, flags) =
+            decode_summary(&value).unwrap_or((created_at, DurationMs(0), 0));
+        entries.push(HistoryEntry {
+            run,
+            workflow,
+            created_at,
+            ended_at: created_at.after(took),
+            logical_time,
+            is_unsaved: flags & UNSAVED != 0,
+            is_retry: flags & RETRY != 0,
+        });
+    }
+    Ok(entries)
 }
 
 fn finished_at(key: &[u8]) -> Option<Finished> {

@@ -9,7 +9,7 @@
 //! definitions  definition id                       → format, Definition
 //! uses         definition id, run id               → (a definition is deleted with its last use)
 //! by_end       end, newest first, run id           → (awaited child runs have their own end byte)
-//! by_workflow  name, 0, end, newest first, run id  → logical date, duration
+//! by_workflow  name, 0, end, newest first, run id  → logical date, duration, flags
 //! deeds        number, newest first                → format, audit record
 //! meta         "durable"                           → log index up to which the history is complete
 //!              "missing"                           → lost runs must be fetched from a peer
@@ -27,9 +27,9 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use quorate_model::plan::Finished;
+use quorate_model::plan::{Finished, HistoryEntry};
 use quorate_model::{
-    Amendment, ArchivedRun, AuditRecord, LogIndex, LogStamp, RunEnd, RunId, RunSummary, UnixMs,
+    Amendment, ArchivedRun, AuditRecord, LogIndex, LogStamp, Run, RunEnd, RunId, RunSummary, UnixMs,
 };
 
 use crate::error::HistoryError;
@@ -212,6 +212,28 @@ impl History {
     /// If sled cannot be read.
     pub fn finished(&self) -> Result<Vec<Finished>, HistoryError> {
         index::finished(&*self.trees()?).collect()
+    }
+
+    /// Like [`finished`](Self::finished), with more facts about each run.
+    ///
+    /// # Errors
+    ///
+    /// If sled cannot be read.
+    pub fn entries(&self) -> Result<Vec<HistoryEntry>, HistoryError> {
+        index::entries(&*self.trees()?)
+    }
+
+    /// Like [`get`](Self::get), but faster because it does not read the run's definition.
+    ///
+    /// # Errors
+    ///
+    /// If sled cannot be read.
+    pub fn run(&self, id: RunId) -> Result<Option<Arc<Run>>, HistoryError> {
+        if let Some(staged) = self.staged().iter().find(|retired| retired.id == id) {
+            return Ok(Some(Arc::clone(&staged.run)));
+        }
+        let value = self.trees()?.runs.get(&run_key(id))?;
+        value.map(|value| trees::unpack(&value).map(Arc::new)).transpose()
     }
 
     /// Expands `runs` with their awaited child runs, children before parents. Returns at most

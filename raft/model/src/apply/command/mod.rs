@@ -58,6 +58,7 @@ mod set_backfill_status;
 mod set_eligibility;
 mod set_password;
 mod set_pool;
+mod set_retention;
 mod skip_task;
 mod start_backfill;
 mod start_child;
@@ -134,6 +135,7 @@ pub use set_backfill_status::SetBackfillStatus;
 pub use set_eligibility::SetEligibility;
 pub use set_password::SetPassword;
 pub use set_pool::SetPool;
+pub use set_retention::SetRetention;
 pub use skip_task::SkipTask;
 pub use start_backfill::{BackfillSegment, StartBackfill};
 pub use start_child::{ChildWork, StartChild};
@@ -295,6 +297,9 @@ pub enum Command {
     /// See [`RevokeSession`].
     #[serde(serialize_with = "crate::format::since::<2, _, _>")]
     RevokeSession(RevokeSession),
+    /// See [`SetRetention`].
+    #[serde(serialize_with = "crate::format::since::<2, _, _>")]
+    SetRetention(SetRetention),
 }
 
 /// Maximum size of a stored reason in bytes. Reasons are human-readable and stay in memory with
@@ -417,6 +422,7 @@ impl Command {
             Self::DeleteUser(c) => c.apply(state),
             Self::CreateSession(c) => c.apply(state),
             Self::RevokeSession(c) => c.apply(state),
+            Self::SetRetention(c) => c.apply(state),
         }
     }
 }

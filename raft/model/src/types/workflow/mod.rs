@@ -9,6 +9,7 @@ mod for_each;
 mod graph;
 mod limits;
 mod requirements;
+mod retention;
 mod retry;
 mod schedule;
 mod sub_workflow;
@@ -41,6 +42,7 @@ pub use limits::{LimitReached, Limits};
 pub use requirements::{
     POOL_SLOTS_MAX, PRIORITY_MAX, PoolShare, Requirements, Resources, is_preemptible,
 };
+pub use retention::{RETAINED_RUNS_MAX, RetentionSettings, RetentionSpec};
 pub use retry::{Retry, RetryCause};
 pub use schedule::{
     CatchUp, CatchUpMode, ClockChange, RepeatedTime, ScheduleDefinition, SkippedTime, Timing,
@@ -144,6 +146,9 @@ pub struct Definition {
     /// The project files, which every attempt finds in its working directory.
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     pub bundle: Since<2, Option<BundleId>>,
+    /// The workflow's own retention limits. Only those of the latest version count.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub retention: Since<2, RetentionSpec>,
 }
 
 /// The estimated JSON size of a task in bytes, used to size the buffer for hashing.

@@ -55,6 +55,7 @@
 //! project TASK · formats                   what a worker prepares; the format that it needs
 //! users WORKFLOW · intervals               its dependents; the data interval of each run
 //! tick · prune RUN... · mint
+//! retain · limits · prunable · in_use      see retention.rs
 //! advance SCHEDULE fire|pass|wait [AT] [after=MS] [version=N] [next=MS]
 //! pause_schedule SCHEDULE [BY] [REASON] · resume_schedule SCHEDULE
 //! backfill SCHEDULE COUNT [then=SCHEDULE,...] [parallel=N] [params_bytes=N]
@@ -92,6 +93,7 @@ mod names;
 mod operator;
 mod project;
 mod propose;
+mod retention;
 mod schedule;
 mod setting;
 mod show;
@@ -172,6 +174,7 @@ impl goldenscript::Runner for Script {
             verb @ ("bundles" | "unused" | "project" | "formats" | "intervals" | "users") => {
                 self.show_project(verb, &mut args)?
             }
+            verb @ ("limits" | "prunable" | "in_use") => self.show_retention(verb, &mut args)?,
             "uploads" => tally(&self.apply(project::uploads(&mut args)?, context)),
             "hash" => self.compare_hashes(),
             "status" => {

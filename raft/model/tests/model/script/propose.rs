@@ -153,6 +153,7 @@ impl Script {
             "delete_run" => Command::DeleteRun(delete_run(args)?),
             "upgrade" => Command::UpgradeCluster(upgrade(args)?),
             "upload" => Command::PutBundle(project::upload(args)?),
+            "retain" => Command::SetRetention(super::retention::set(args)?),
             "collect" => Command::DeleteBundles(project::collect(args, self.now)?),
             "mint" => Command::MintNodeId(MintNodeId {}),
             "advance" => Command::AdvanceSchedule(Box::new(self.advance(args)?)),
@@ -441,6 +442,7 @@ fn put(args: &mut Args<'_>) -> Outcome<PutWorkflow> {
         definition.params.insert(name.parse()?, param);
     }
     definition.bundle = project::bundle(args)?;
+    definition.retention.0 = super::retention::spec(args)?;
     definition.vars = setting::variables(args)?;
     definition.environment = args.take_key("environment").map(str::to_owned);
     if let Some(value) = args.take_key("env") {

@@ -320,6 +320,7 @@ fn plan_line(command: &Command) -> String {
         | Command::UpgradeCluster(_)
         | Command::PutBundle(_)
         | Command::DeleteBundles(_)
+        | Command::SetRetention(_)
         | Command::DecideTask(_)
         | Command::SetEligibility(_)
         | Command::WithdrawWorker(_)

@@ -1,0 +1,231 @@
+//! Selects the runs to prune: those beyond their workflow's limits that nothing needs any more.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use quorate_expression::{Window, Zone};
+
+use super::retention::{PRUNE_MAX, Retention};
+use crate::state::State;
+use crate::types::id::{Name, RunId, UnixMs};
+use crate::types::run::{Run, Trigger};
+use crate::types::workflow::{Definition, Dependency, Wait};
+
+const HOUR_MS: u64 = 3_600_000;
+
+/// The facts about a run in the history that its index holds.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct HistoryEntry {
+    /// The run's id.
+    pub run: RunId,
+    /// The run's workflow.
+    pub workflow: Name,
+    /// When the run was created.
+    pub created_at: UnixMs,
+    /// When the run ended.
+    pub ended_at: UnixMs,
+    /// The run's logical date.
+    pub logical_time: UnixMs,
+    /// Whether the run executed a file that was not stored.
+    pub is_unsaved: bool,
+    /// Whether the run may reuse the results of earlier runs.
+    pub is_retry: bool,
+}
+
+impl HistoryEntry {
+    /// Summarizes a finished run.
+    #[must_use]
+    pub fn of(id: RunId, run: &Run) -> Self {
+        Self {
+            run: id,
+            workflow: run.workflow.clone(),
+            created_at: run.created.at,
+            ended_at: run.ended_at().unwrap_or(run.created.at),
+            logical_time: run.logical_time,
+            is_unsaved: run.is_unsaved(),
+            is_retry: matches!(run.trigger, Trigger::Retry { .. }),
+        }
+    }
+}
+
+/// The window of a `wait` on another workflow's runs.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Awaited {
+    window: String,
+    timezone: Option<String>,
+    /// The logical date of the live run that waits. `None` stands for a stored workflow's next runs.
+    logical_time: Option<UnixMs>,
+}
+
+impl Awaited {
+    /// Returns the ranges of logical dates whose latest run the wait may look up.
+    fn ranges(&self, now: UnixMs) -> Vec<(u64, u64)> {
+        let zone = self.timezone.as_deref().and_then(Zone::named).unwrap_or_default();
+        let of = |name: &str, at: u64| {
+            Window::read(name).map(|it| it.stretches(at, &zone)).unwrap_or_default()
+        };
+        let mut ranges = of(&self.window, self.logical_time.unwrap_or(now).0);
+        let Some(&(from, mut to)) = ranges.last().filter(|_| self.logical_time.is_none()) else {
+            return ranges;
+        };
+        // The window moves on, and will cover the hours or days between its end and now.
+        let unit = if to - from > HOUR_MS { "same_day" } else { "same_hour" };
+        while let Some(&next) = of(unit, to).first().filter(|next| to <= now.0 && next.1 > to) {
+            ranges.push(next);
+            to = next.1;
+        }
+        ranges
+    }
+}
+
+/// A snapshot of everything in the state that depends on finished runs.
+#[derive(Debug)]
+pub struct Dependents {
+    live: Vec<(RunId, Arc<Run>)>,
+    /// The waits of live runs and of stored workflows, by upstream workflow.
+    waits: BTreeMap<Name, BTreeSet<Awaited>>,
+}
+
+impl Dependents {
+    /// Takes the snapshot. It is cheap enough to call under the state's lock.
+    #[must_use]
+    pub fn of(state: &State) -> Self {
+        let mut waits: BTreeMap<Name, BTreeSet<Awaited>> = BTreeMap::new();
+        let mut known = BTreeMap::new();
+        let stored = state.workflows().values().map(|found| (found.latest().1.definition, None));
+        let live = state.runs().values().map(|run| (run.definition, Some(run.logical_time)));
+        for (id, logical_time) in stored.chain(live) {
+            let definition = state.definition(id);
+            for wanted in &*known.entry(id).or_insert_with(|| dependencies(definition)) {
+                let (window, timezone) = (wanted.window.clone(), definition.timezone.clone());
+                let awaited = Awaited { window, timezone, logical_time };
+                waits.entry(wanted.workflow.clone()).or_default().insert(awaited);
+            }
+        }
+        let live = state.runs().iter().map(|(&id, run)| (id, Arc::clone(run))).collect();
+        Self { live, waits }
+    }
+
+    /// Returns the runs whose logs and artifacts must stay: the live runs, the runs whose results
+    /// they reuse, and the child runs of both. `find` reads the history.
+    ///
+    /// # Errors
+    ///
+    /// Returns the first error of `find`.
+    pub fn files_in_use<E>(
+        &self,
+        find: impl FnMut(RunId) -> Result<Option<Arc<Run>>, E>,
+    ) -> Result<BTreeSet<RunId>, E> {
+        self.closure(Vec::new(), find, |run| {
+            let children = run.tasks.iter().flat_map(|task| &task.children);
+            origins(run).chain(children.map(|child| child.run)).collect()
+        })
+    }
+
+    /// Returns up to [`PRUNE_MAX`] runs to prune, oldest first. `history` must not list awaited
+    /// child runs, which are pruned with their parent. `find` reads the history.
+    ///
+    /// A run beyond its `limits` stays while a live run or a retained retry reuses its results, and
+    /// while a `wait` may look it up.
+    ///
+    /// # Errors
+    ///
+    /// Returns the first error of `find`.
+    pub fn prunable<E>(
+        &self,
+        history: &[HistoryEntry],
+        mut limits: impl FnMut(&Name) -> Retention,
+        now: UnixMs,
+        find: impl FnMut(RunId) -> Result<Option<Arc<Run>>, E>,
+    ) -> Result<Vec<RunId>, E> {
+        let mut by_workflow: BTreeMap<&Name, Vec<&HistoryEntry>> = BTreeMap::new();
+        for entry in history {
+            by_workflow.entry(&entry.workflow).or_default().push(entry);
+        }
+        let (mut expired, mut retries) = (Vec::new(), Vec::new());
+        for (workflow, mut entries) in by_workflow {
+            entries.sort_unstable_by_key(|entry| Reverse((entry.created_at, entry.run)));
+            let (kept, beyond) = self.partition(&entries, limits(workflow), now);
+            if !beyond.is_empty() {
+                retries.extend(kept.iter().filter(|entry| entry.is_retry).map(|entry| entry.run));
+                expired.extend(beyond);
+            }
+        }
+        if expired.is_empty() {
+            return Ok(Vec::new());
+        }
+        // A reused child run is pruned with its parent, so the parent must stay too.
+        let reused = self.closure(retries, find, |run| {
+            let parent = run.parent.as_ref().filter(|parent| parent.is_awaited);
+            origins(run).chain(parent.map(|parent| parent.task.run)).collect()
+        })?;
+        expired.sort_unstable_by_key(|entry| (entry.created_at, entry.run));
+        let unused = expired.iter().map(|entry| entry.run).filter(|run| !reused.contains(run));
+        Ok(unused.take(PRUNE_MAX).collect())
+    }
+
+    /// Splits one workflow's runs, newest first, into those that stay and those that are expired.
+    fn partition<'a>(
+        &self,
+        entries: &[&'a HistoryEntry],
+        limits: Retention,
+        now: UnixMs,
+    ) -> (Vec<&'a HistoryEntry>, Vec<&'a HistoryEntry>) {
+        let mut awaited: Option<BTreeSet<RunId>> = None;
+        // Unsaved runs are counted apart, so that trying out a file deletes no real runs.
+        let (mut saved, mut unsaved) = (0, 0);
+        entries.iter().copied().partition(|entry| {
+            let newer = if entry.is_unsaved { &mut unsaved } else { &mut saved };
+            let is_within = limits.keeps(*newer, now.since(entry.ended_at));
+            *newer += 1;
+            is_within
+                || awaited.get_or_insert_with(|| self.awaited(entries, now)).contains(&entry.run)
+        })
+    }
+
+    /// Returns those of one workflow's runs that are the latest in a range of some wait.
+    fn awaited(&self, entries: &[&HistoryEntry], now: UnixMs) -> BTreeSet<RunId> {
+        let Some(waits) = entries.first().and_then(|entry| self.waits.get(&entry.workflow)) else {
+            return BTreeSet::new();
+        };
+        let ranges: BTreeSet<_> = waits.iter().flat_map(|wait| wait.ranges(now)).collect();
+        let mut saved: Vec<_> = entries.iter().filter(|entry| !entry.is_unsaved).collect();
+        saved.sort_unstable_by_key(|entry| entry.logical_time);
+        let position = |at: u64| saved.partition_point(|entry| entry.logical_time.0 < at);
+        let latest = |(from, to): (u64, u64)| {
+            let within = saved.get(position(from)..position(to))?.iter();
+            within.map(|entry| (entry.created_at, entry.run)).max().map(|(_, run)| run)
+        };
+        ranges.into_iter().filter_map(latest).collect()
+    }
+
+    /// Returns the live runs, the runs in `open`, and every run that `edges` lead to from those.
+    fn closure<E>(
+        &self,
+        mut open: Vec<RunId>,
+        mut find: impl FnMut(RunId) -> Result<Option<Arc<Run>>, E>,
+        edges: impl Fn(&Run) -> Vec<RunId>,
+    ) -> Result<BTreeSet<RunId>, E> {
+        let mut reached: BTreeSet<RunId> = self.live.iter().map(|(id, _)| *id).collect();
+        open.extend(self.live.iter().flat_map(|(_, run)| edges(run)));
+        while let Some(id) = open.pop() {
+            if reached.insert(id) {
+                open.extend(find(id)?.iter().flat_map(|run| edges(run)));
+            }
+        }
+        Ok(reached)
+    }
+}
+
+fn origins(run: &Run) -> impl Iterator<Item = RunId> {
+    run.tasks.iter().filter_map(|task| task.origin).map(|origin| origin.run)
+}
+
+/// Returns a definition's waits on other runs, without repeats.
+fn dependencies(definition: &Definition) -> Vec<&Dependency> {
+    let waits = definition.tasks.iter().filter_map(|task| task.action.wait());
+    let by_window: BTreeMap<_, _> =
+        waits.flat_map(Wait::dependencies).map(|it| ((&it.workflow, &it.window), it)).collect();
+    by_window.into_values().collect()
+}
