@@ -62,6 +62,7 @@ pub mod types;
 #[doc(hidden)]
 pub use compat::*;
 pub use error::{HistoryError, JoinError, OpenError, ProposeError};
+pub use node::formation::{Admission, Formation, FormationError, FormationOptions};
 pub use node::leadership::Leadership;
 pub use node::membership::Joined;
 pub use node::open::{existing_identity, holds_node};

@@ -4,11 +4,13 @@
 //! the embedded [`worker`]. It is the only place that connects the two, and the embedded worker
 //! uses the node's port like any other worker. Signals and the terminal are left to the CLI.
 
+mod advertise;
 mod bootstrap_tokens;
 mod client_access;
 pub(crate) mod cluster_key;
 pub(crate) mod config;
 mod drain;
+mod formation;
 #[cfg(test)]
 mod tests;
 
@@ -24,7 +26,7 @@ use quorate_api::client::Fingerprint;
 use quorate_api::{IdentityProvider, RouterOptions, SignInOptions};
 use quorate_raft::codec::{self, Endpoint, Security, Service};
 use quorate_raft::store::identity::Identity;
-use quorate_raft::{ClusterId, Node, Options, Start, Timing, ask_to_join_secured};
+use quorate_raft::{ClusterId, Node, Options, Start, Timing};
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -51,6 +53,7 @@ use crate::worker::{self, Worker, WorkerHandle, WorkerOptions};
 use bootstrap_tokens::Tokens;
 use client_access::ClientAccess;
 use config::Config;
+use formation::Entrant;
 
 /// How many connections may wait to be accepted, such as workers that all reconnect at once.
 const LISTEN_BACKLOG: i32 = 4096;
@@ -62,15 +65,9 @@ const COPIES: &str = "copies";
 /// because the node can start without them.
 const ASK_MAX: Duration = Duration::from_secs(1);
 
-/// Timeout of a join request, after which the next node is tried.
-const JOIN_DEADLINE: Duration = Duration::from_secs(20);
-
 /// The grace period for running tasks on shutdown. It is zero because they are rerun elsewhere.
 /// Attempts that have just finished are still reported.
 const DRAIN: Duration = Duration::ZERO;
-
-/// How many times each `--join` node is tried before startup fails.
-const JOIN_ROUNDS_MAX: u32 = 10;
 
 /// A startup error.
 #[derive(Debug, thiserror::Error)]
@@ -99,7 +96,13 @@ pub(crate) enum StartError {
     /// The listen address is a wildcard, which others cannot connect to.
     #[error("other machines cannot connect to {0}; pass --advertise HOST:PORT")]
     Advertise(SocketAddr),
-    /// No `--join` node accepted the join request.
+    /// The nodes that form a cluster together cannot authenticate each other.
+    #[error(
+        "--bootstrap-expect needs a cluster key; create one with `quorate cluster key new FILE`, \
+         and start every node with --cluster-key and a copy of that file"
+    )]
+    NoClusterKey,
+    /// The `--join` nodes refuse this node, and a retry cannot help.
     #[error("could not join a cluster: {0}")]
     Join(String),
     /// The node belongs to one cluster, but `--join` points to another.
@@ -150,7 +153,7 @@ impl Server {
     /// Starts a node and waits until it serves.
     ///
     /// If the data directory already holds a node, that node resumes. `join` may still point to
-    /// its cluster.
+    /// its cluster. A new node with `join` waits for its peers without a time limit.
     ///
     /// # Errors
     ///
@@ -159,20 +162,16 @@ impl Server {
         let identity = existing_identity(&config).await?;
         let keyring = Arc::new(Keyring::new(config.secret_keys.clone())?);
         let sign_in = sign_in_options(&config)?;
-        let listen = |source| StartError::Listen { address: config.listen.clone(), source };
-        let listener = TcpListener::bind(&config.listen).await.map_err(listen)?;
-        // Listening again only changes the backlog, which `bind` cannot set.
-        rustix::net::listen(&listener, LISTEN_BACKLOG).map_err(|error| listen(error.into()))?;
-        let address = listener.local_addr().map_err(listen)?;
-        if config.is_open_by_accident(address.ip().is_loopback()) {
-            return Err(StartError::Unauthenticated(address));
-        }
-        let advertised = advertised(&config, address)?;
+        let (listener, address) = listen(&config).await?;
+        let (is_loopback, is_known) = (address.ip().is_loopback(), identity.is_some());
+        bootstrap_tokens::check_file(&config, is_loopback, !is_known).map_err(StartError::Token)?;
         let stop = CancellationToken::new();
-        let is_first = config.join.is_empty() && identity.is_none();
-        let security = cluster_key::of_node(&config, address.ip().is_loopback(), is_first)?;
+        let is_first = config.join.is_empty() && !is_known;
+        let security = cluster_key::of_node(&config, is_loopback, is_first)?;
+        let entrant = Entrant { config: &config, is_known, security: &security, keyring: &keyring };
+        let (admission, advertised) = Box::pin(entrant.enter(&listener, address)).await?;
         let access = ClientAccess::new(&config, &security, address, &advertised)?;
-        let node = open(&config, identity, security, &advertised).await?;
+        let node = open(&config, identity, admission.start, security, &advertised).await?;
         let sessions = Sessions::new(node.clone(), Arc::clone(&keyring), config.lease);
         let sessions = Arc::new(sessions);
         // The worker connects before this node accepts; the connection waits in the listen backlog.
@@ -198,7 +197,7 @@ impl Server {
         let tasks = TaskTracker::new();
         let api_backend: Arc<dyn Backend> = backend.clone();
         let tokens = Tokens::make(&config, address, &node, is_first).await;
-        let tokens = tokens.map_err(StartError::Token)?;
+        let mut tokens = tokens.map_err(StartError::Token)?;
         let options =
             RouterOptions { node_tls: access.node_tls(), sign_in, proxy: access.proxy.clone() };
         let app = quorate_api::router_with(api_backend, tokens.gate(), options);
@@ -218,6 +217,10 @@ impl Server {
             stop.clone(),
         ));
         tasks.close();
+        if admission.founder.is_some() {
+            // This needs a quorum, and so the acceptor.
+            tokens.create_first(&config, &node).await.map_err(StartError::Token)?;
+        }
         info!(%address, node = node.id(), "serving");
         Ok(Self { access, node, tokens, worker, stop, tasks })
     }
@@ -291,13 +294,19 @@ fn open_files(config: &Config, node: &Node) -> Result<FileStores, StartError> {
     Ok(FileStores { copies, bundles: Arc::new(bundles) })
 }
 
-/// Returns the address that others use to reach this node.
-fn advertised(config: &Config, address: SocketAddr) -> Result<String, StartError> {
-    match &config.advertise {
-        Some(advertise) => Ok(advertise.clone()),
-        None if address.ip().is_unspecified() => Err(StartError::Advertise(address)),
-        None => Ok(address.to_string()),
+/// Binds the node's port, and returns the listener with its address.
+async fn listen(config: &Config) -> Result<(TcpListener, SocketAddr), StartError> {
+    let failed = |source| StartError::Listen { address: config.listen.clone(), source };
+    let listener = TcpListener::bind(&config.listen).await.map_err(failed)?;
+    // Listening again only changes the backlog, which `bind` cannot set.
+    rustix::net::listen(&listener, LISTEN_BACKLOG).map_err(|error| failed(error.into()))?;
+    let address = listener.local_addr().map_err(failed)?;
+    if config.is_open_by_accident(address.ip().is_loopback()) {
+        return Err(StartError::Unauthenticated(address));
     }
+    // Fail before anything is written to the data directory.
+    advertise::configured(config, address)?;
+    Ok((listener, address))
 }
 
 /// Locks the data directory and returns the identity of its existing node, if any. Fails without
@@ -322,17 +331,11 @@ async fn existing_identity(config: &Config) -> Result<Option<Identity>, StartErr
 async fn open(
     config: &Config,
     identity: Option<Identity>,
+    start: Start,
     security: Security,
     advertised: &str,
 ) -> Result<Node, StartError> {
     let is_known = identity.is_some();
-    let start = if is_known {
-        Start::Resume
-    } else if config.join.is_empty() {
-        Start::Bootstrap
-    } else {
-        join(config, &security, advertised).await?
-    };
     cluster_key::keep(config)?;
     // Release the lock, because the node locks the directory itself.
     drop(identity);
@@ -353,28 +356,11 @@ async fn open(
 async fn warn_on_refused_handshakes(seeds: Vec<String>, own: Endpoint) {
     for seed in seeds {
         let handshake = codec::dial(&seed, &own, Service::Forward, FIRST_BYTES_MAX).await;
-        if let Err(codec::FrameError::Refused(reason)) = handshake {
+        let refusal = handshake.err().filter(|error| !error.is_waiting());
+        if let Some(codec::FrameError::Refused(reason)) = refusal {
             warn!(%seed, %reason, "handshake with a node given in --join was refused");
         }
     }
-}
-
-async fn join(config: &Config, security: &Security, advertised: &str) -> Result<Start, StartError> {
-    let mut refusal = String::new();
-    for _ in 0..JOIN_ROUNDS_MAX {
-        for seed in &config.join {
-            let (security, voter) = (security.clone(), !config.learner);
-            match ask_to_join_secured(seed, security, advertised, voter, JOIN_DEADLINE).await {
-                Ok(joined) => {
-                    let (node_id, cluster_id) = (joined.node, joined.cluster);
-                    return Ok(Start::Join { node_id, cluster_id });
-                }
-                Err(error) => refusal = format!("{seed}: {error}"),
-            }
-        }
-        tokio::time::sleep(config.election_timeout).await;
-    }
-    Err(StartError::Join(refusal))
 }
 
 /// The shutdown mode.

@@ -61,7 +61,7 @@ const TLS_HANDSHAKE: u8 = 22;
 
 /// The protocol that a connection starts with.
 #[derive(Clone, Copy, Debug)]
-enum Protocol {
+pub(super) enum Protocol {
     /// The protocol of nodes and workers, in plaintext.
     Internal,
     Tls,
@@ -243,13 +243,13 @@ impl Acceptor {
 }
 
 /// Whether to serve unencrypted HTTP. A strict node serves it only to its own machine.
-fn allows_plain_http(is_strict: bool, from: SocketAddr) -> bool {
+pub(super) fn allows_plain_http(is_strict: bool, from: SocketAddr) -> bool {
     !is_strict || from.ip().to_canonical().is_loopback()
 }
 
 /// The response to plain HTTP that is not allowed. It is no redirect, because a client that
 /// followed one would keep sending its token unencrypted first.
-fn https_required() -> Response {
+pub(super) fn https_required() -> Response {
     let status = StatusCode::UPGRADE_REQUIRED;
     let problem = Problem {
         kind: "urn:quorate:problem:https-required".to_owned(),
@@ -264,7 +264,7 @@ fn https_required() -> Response {
 }
 
 /// Detects a connection's protocol without consuming any bytes.
-async fn detect_protocol(stream: &TcpStream) -> io::Result<Protocol> {
+pub(super) async fn detect_protocol(stream: &TcpStream) -> io::Result<Protocol> {
     let mut first = [0; codec::MAGIC.len()];
     loop {
         // Check for EOF before peeking, so that the peek sees all the bytes that were sent.

@@ -21,3 +21,4 @@ pub(crate) mod oidc;
 pub(crate) mod run_metrics;
 pub(crate) mod snapshot_backend;
 pub(crate) mod tls;
+pub(crate) mod waiting;

@@ -86,7 +86,8 @@ impl CredentialServers {
     }
 
     async fn open(&self, address: &str, service: Service) -> io::Result<FileConnection> {
-        let result = dial(address, service, &self.keys).await;
+        let dial = |address: String| async move { dial(&address, service, &self.keys).await };
+        let result = discovery::dial_any(address, dial, is_outage).await;
         let mut warned = self.warned.lock().unwrap_or_else(PoisonError::into_inner);
         match &result {
             Ok(_) => drop(warned.remove(address)),

@@ -6,9 +6,12 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use async_trait::async_trait;
+use futures_util::StreamExt as _;
+use futures_util::stream::FuturesUnordered;
 use quorate_model::workflow::Resources;
 use quorate_model::{FormatVersion, Name};
 use quorate_raft::codec::{self, Credentials, Endpoint, FrameError, Service};
+use quorate_raft::{ClusterId, platform};
 
 use crate::output::replicas::{self, FileConnection};
 use crate::protocol::link;
@@ -17,6 +20,31 @@ use crate::worker::{Link, Profile, Servers, default_slots};
 
 /// The connect timeout, after which the next server is tried.
 const CONNECT_MAX: Duration = Duration::from_secs(2);
+
+/// How long one address of a name may stay silent before the next one is tried beside it.
+const NEXT_ADDRESS_AFTER: Duration = Duration::from_millis(200);
+
+/// Resolves `name`, and returns the first connection that `dial` opens to one of its addresses. If
+/// all fail, prefers an error that is not `is_outage`, because it says more.
+pub(super) async fn dial_any<T, E: From<FrameError>, F: Future<Output = Result<T, E>>>(
+    name: &str,
+    dial: impl Fn(String) -> F,
+    is_outage: impl Fn(&E) -> bool,
+) -> Result<T, E> {
+    let mut addresses = platform::resolve(name).await.map_err(FrameError::Io)?.into_iter();
+    let (mut dialing, mut failure) = (FuturesUnordered::new(), None);
+    loop {
+        dialing.extend(addresses.next().map(|address| Box::pin(dial(address))));
+        match tokio::time::timeout(NEXT_ADDRESS_AFTER, dialing.next()).await {
+            Ok(Some(Ok(connection))) => return Ok(connection),
+            Ok(Some(Err(error))) => {
+                failure = failure.filter(|known| !is_outage(known)).or(Some(error))
+            }
+            Ok(None) => return Err(failure.unwrap_or_else(|| FrameError::Left.into())),
+            Err(_) => {}
+        }
+    }
+}
 
 /// The servers known at startup. Each of them can redirect to the leader.
 #[derive(Clone, Debug)]
@@ -58,9 +86,20 @@ impl Servers for SeedServers {
     }
 
     async fn connect(&self, address: &str) -> io::Result<Link> {
-        let connection = codec::dial(address, &self.endpoint, Service::Worker, CONNECT_MAX).await;
+        let dial = |address: String| async move {
+            let connection =
+                codec::dial(&address, &self.endpoint, Service::Worker, CONNECT_MAX).await?;
+            if connection.cluster == ClusterId::NONE {
+                return Err(io::Error::other("the server has not joined a cluster yet").into());
+            }
+            Ok(connection)
+        };
+        let is_outage = |error: &FrameError| !matches!(error, FrameError::Refused(_));
+        let connection = dial_any(address, dial, is_outage).await;
         self.report(address, connection.as_ref().err());
-        let connection = connection.map_err(io::Error::other)?;
+        let connection = connection.map_err(|error| {
+            if let FrameError::Io(cause) = error { cause } else { io::Error::other(error) }
+        })?;
         Ok(session_link(connection))
     }
 

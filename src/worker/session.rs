@@ -204,10 +204,12 @@ impl Session {
             Ok(Ok(link)) => Some(link),
             Ok(Err(error)) => {
                 tracing::debug!(address, %error, "cannot connect");
+                dial.report(&address, &error.to_string());
                 None
             }
             Err(_) => {
                 tracing::debug!(address, "connection attempt timed out");
+                dial.report(&address, "timed out");
                 None
             }
         }

@@ -18,6 +18,7 @@ mod disk_full;
 mod exchange;
 mod exchanges;
 mod failover;
+mod formation;
 mod harness;
 mod idempotency;
 mod inputs;

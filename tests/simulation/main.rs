@@ -16,6 +16,7 @@ mod cpu;
 mod damage;
 mod disk;
 mod faults;
+mod formation;
 mod invariants;
 mod keeper;
 mod machines;

@@ -37,7 +37,16 @@ const PEER_LACKS_KEY: &str =
 /// release 0.1.0 shows it to a user, because later releases dial again with TLS.
 const TLS_REQUIRED: &str = "this node requires TLS: upgrade the connecting node or worker";
 
+/// The refusal of a node that has no cluster yet, to a caller that has one.
+const NO_CLUSTER: &str = "this node has not joined a cluster yet";
+
 impl FrameError {
+    /// Whether the node refused because it is still waiting for a cluster.
+    #[must_use]
+    pub fn is_waiting(&self) -> bool {
+        matches!(self, Self::Refused(reason) if reason == NO_CLUSTER)
+    }
+
     /// Whether a strict node refused plaintext. This is routine, because a lenient caller then
     /// dials again with TLS.
     #[must_use]
@@ -351,6 +360,10 @@ async fn welcome<S: AsyncRead + AsyncWrite>(
     connection.reader.bytes_max = HELLO_BYTES_MAX;
     let hello = connection.reader.next::<Hello>().await?.ok_or(FrameError::Torn)?;
     let admitted = match version::check(hello, cluster_version) {
+        // Not `Elsewhere`, which would stop a restarting member that lists this node.
+        Ok(_) if own.cluster == ClusterId::NONE && hello.cluster != ClusterId::NONE => {
+            Err(refused(NO_CLUSTER))
+        }
         Ok(_) if !is_cluster_allowed(hello, own.cluster) => {
             connection.writer.send(&HelloResponse::Elsewhere(own.cluster)).await?;
             return Err(FrameError::OtherCluster { asked: own.cluster, asker: hello.cluster });

@@ -17,6 +17,7 @@
 //! therefore live in `*_boxed` functions, which are never inlined and so are compiled only here.
 
 mod bundles;
+pub(crate) mod formation;
 pub(crate) mod forward;
 mod inner;
 pub(crate) mod leadership;

@@ -13,6 +13,7 @@ use tokio::sync::watch;
 
 use crate::codec::{Endpoint, Security};
 use crate::error::OpenError;
+use crate::node::formation::record::begin_log;
 use crate::node::leadership::watch_leadership;
 use crate::node::proposals::run_batcher;
 use crate::node::tasks::address::announce_address;
@@ -37,7 +38,7 @@ use crate::store::wal::WalOptions;
 use crate::transport::network::Network;
 use crate::types::{MemberNode, TypeConfig};
 
-/// The id of the node that creates a cluster. Log entries allocate all other ids, from 2 up.
+/// The id of the node that creates a cluster alone. Log entries allocate all other ids, from 2 up.
 pub(crate) const FIRST_NODE_ID: u64 = 1;
 
 pub(crate) async fn open(options: Options, security: Security) -> Result<Node, OpenError> {
@@ -50,6 +51,7 @@ pub(crate) async fn open(options: Options, security: Security) -> Result<Node, O
         let identity = identity.clone();
         blocking(move || LogStore::open_as(&identity, wal).map_err(|error| refused(&error))).await?
     };
+    let founds = begin_log(&identity, &mut log).await? || start == Start::Bootstrap;
     let log_state = log.get_log_state().await;
     let purged = log_state.map_err(|e| OpenError::Storage(e.to_string()))?.last_purged_log_id;
     let digests = Digests::new(options.digest_every, log.committed().unwrap_or(0));
@@ -57,7 +59,7 @@ pub(crate) async fn open(options: Options, security: Security) -> Result<Node, O
     let marker = identity.format_marker();
     let replica = blocking(move || {
         let mut replica = Replica::open(&dir, storage, purged, digests)?;
-        replica.track_format(marker, start == Start::Bootstrap)?;
+        replica.track_format(marker, founds)?;
         Ok(replica)
     });
     let replica = Arc::new(replica.await?);
@@ -158,7 +160,7 @@ fn config(options: &Options, cluster: ClusterId) -> Config {
     }
 }
 
-/// Makes this node the only voter of a new cluster. Does nothing if an earlier start did that.
+/// Makes this node the only voter of a new cluster. Does nothing if the log has entries.
 async fn bootstrap_cluster(raft: &Raft, address: &str) -> Result<(), OpenError> {
     let founded = raft.is_initialized().await.map_err(|e| OpenError::Raft(e.to_string()))?;
     if founded {

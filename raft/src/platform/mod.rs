@@ -17,6 +17,7 @@ use std::fmt;
 use std::fs::File;
 use std::hash::{BuildHasher, RandomState};
 use std::io::{self, Read as _};
+use std::net::{SocketAddr, ToSocketAddrs as _};
 use std::path::Path;
 use std::pin::Pin;
 use std::rc::Rc;
@@ -27,7 +28,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use futures_util::future::Either;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, oneshot};
 use tokio::task::{JoinError, JoinHandle};
 
 use crate::error::HistoryError;
@@ -37,6 +38,9 @@ use kv::{SledStore, Store};
 
 /// The channel capacity in a simulation, where no other thread drains it while the producer runs.
 const SIMULATED_ITEMS_MAX: usize = 1024;
+
+/// Timeout of a DNS lookup. The resolver waits 5 s before it asks the next name server.
+const RESOLVE_DEADLINE: Duration = Duration::from_secs(12);
 
 /// A raw byte stream, before any handshake.
 pub trait Stream: AsyncRead + AsyncWrite + fmt::Debug + Send + Unpin {}
@@ -62,6 +66,14 @@ pub trait Machine {
     fn turns(&self) -> Turns;
     /// Connects to `host:port`.
     fn connect(&self, address: &str) -> Connecting;
+    /// The addresses of the name in `host:port`, each with that port.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the name has no address.
+    fn resolve(&self, address: &str) -> io::Result<Vec<String>> {
+        Ok(vec![address.to_owned()])
+    }
     /// The disk that holds the log in `dir`.
     ///
     /// # Errors
@@ -131,6 +143,32 @@ pub(crate) fn secret() -> io::Result<[u8; 16]> {
         None => File::open("/dev/urandom")?.read_exact(&mut bytes)?,
     }
     Ok(bytes)
+}
+
+/// Returns the distinct addresses of the name in `host:port`, each with that port. Never empty.
+///
+/// # Errors
+///
+/// Fails if the name has no address, or with [`io::ErrorKind::InvalidInput`] if it has no port.
+pub async fn resolve(address: &str) -> io::Result<Vec<String>> {
+    if let Some(resolved) = simulated().map(|machine| machine.resolve(address)) {
+        return resolved;
+    }
+    if address.parse::<SocketAddr>().is_ok() {
+        return Ok(vec![address.to_owned()]);
+    }
+    // A lookup cannot be cancelled, and the process would wait for the blocking pool at exit.
+    let (name, (sender, receiver)) = (address.to_owned(), oneshot::channel());
+    let thread = std::thread::Builder::new().name("resolve".to_owned());
+    thread.spawn(move || drop(sender.send(name.to_socket_addrs())))?;
+    let found = tokio::time::timeout(RESOLVE_DEADLINE, receiver).await?;
+    let mut addresses = Vec::new();
+    for found in found.map_err(io::Error::other)??.map(|found| found.to_string()) {
+        if !addresses.contains(&found) {
+            addresses.push(found);
+        }
+    }
+    if addresses.is_empty() { Err(io::ErrorKind::NotFound.into()) } else { Ok(addresses) }
 }
 
 /// Connects to `host:port` with `TCP_NODELAY`.

@@ -3,12 +3,17 @@
 use std::time::Duration;
 
 use quorate_raft::platform;
+use tokio::time::Instant;
 
 /// The first delay after a failure. Elections take longer than this.
 const PAUSE_MIN: Duration = Duration::from_millis(20);
 
 /// The longest delay, so that many workers do not overload a cluster that is down.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
+
+/// How long a worker fails to connect before it logs that, and the time until it logs again.
+const REPORT_AFTER: Duration = Duration::from_secs(2);
+const REPORT_EVERY: Duration = Duration::from_secs(30);
 
 /// Tries servers round robin with exponential backoff, but prefers a leader hint.
 #[derive(Debug)]
@@ -18,11 +23,13 @@ pub(super) struct Dial {
     has_followed: bool,
     next: usize,
     pause: Duration,
+    /// When a failure is logged next. `None` until the first failure.
+    report_at: Option<Instant>,
 }
 
 impl Default for Dial {
     fn default() -> Self {
-        Self { hint: None, has_followed: false, next: 0, pause: PAUSE_MIN }
+        Self { hint: None, has_followed: false, next: 0, pause: PAUSE_MIN, report_at: None }
     }
 }
 
@@ -52,6 +59,15 @@ impl Dial {
         // Jitter between 50% and 100%, so that workers do not reconnect together.
         let random = u32::try_from(platform::random() % 1_000).unwrap_or(0);
         pause / 2 + pause / 2 * random / 1_000
+    }
+
+    /// Logs a failure to connect, at a moderate rate.
+    pub(super) fn report(&mut self, address: &str, reason: &str) {
+        let now = Instant::now();
+        if *self.report_at.get_or_insert(now + REPORT_AFTER) <= now {
+            tracing::info!(address, reason, "waiting for a server");
+            self.report_at = Some(now + REPORT_EVERY);
+        }
     }
 
     /// Resets the backoff after a leader was found.

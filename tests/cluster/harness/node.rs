@@ -93,6 +93,14 @@ impl Process {
         process.try_restart().map(|()| process)
     }
 
+    /// Starts the process without waiting for it. Also returns the lines of its stdout.
+    #[track_caller]
+    pub(crate) fn launch(setup: Setup) -> (Self, Receiver<String>) {
+        let mut child = command(&setup).spawn().expect("quorate starts");
+        let lines = lines_of(&mut child);
+        (Self { setup, child: Some(child), frozen: false }, lines)
+    }
+
     /// Restarts the process with the same data and address.
     #[track_caller]
     pub(crate) fn restart(&mut self) {

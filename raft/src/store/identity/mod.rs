@@ -340,7 +340,7 @@ impl FormatMarker {
 }
 
 /// Locks the data directory until the file is closed or the process dies.
-fn lock(dir: &Path) -> Result<File, IdentityError> {
+pub(crate) fn lock(dir: &Path) -> Result<File, IdentityError> {
     let path = dir.join(LOCK_FILE);
     let mut options = OpenOptions::new();
     options.read(true).write(true).create(true).truncate(false);
