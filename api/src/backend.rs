@@ -7,8 +7,8 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use quorate_model::command::RewrapSecrets;
 use quorate_model::{
-    Answer, ArchivedRun, Attempt, AuditRecord, BundleId, DurationMs, Event, KeyId, LogIndex, Name,
-    Request, RunEnd, RunId, RunSummary, Sealed, State, TaskId, UnixMs, WorkerId,
+    Answer, ArchivedRun, Attempt, AuditRecord, BundleId, Command, DurationMs, Event, KeyId,
+    LogIndex, Name, Request, RunEnd, RunId, RunSummary, Sealed, State, TaskId, UnixMs, WorkerId,
 };
 use quorate_wire::bundle;
 use quorate_wire::view::Isolation;
@@ -130,6 +130,15 @@ pub trait Backend: Send + Sync + 'static {
     /// Opens the archive of a bundle at its start, after fetching it from a peer if necessary.
     async fn open_bundle(&self, id: BundleId) -> Result<std::fs::File, BundleError> {
         Err(BundleError::NotFound(format!("bundle {id} not found")))
+    }
+
+    /// Checks a command against the node's caps on runs and workflows, using the local state.
+    ///
+    /// # Errors
+    ///
+    /// The reason for the refusal, which names the setting.
+    fn check_caps(&self, _command: &Command) -> Result<(), String> {
+        Ok(())
     }
 
     /// Returns the maximum size of an uploaded archive, in bytes.

@@ -5,6 +5,7 @@
 //! uses the node's port like any other worker. Signals and the terminal are left to the CLI.
 
 mod advertise;
+mod backups;
 mod bootstrap_tokens;
 mod client_access;
 pub(crate) mod cluster_key;
@@ -38,6 +39,7 @@ use crate::protocol::secret::Secret;
 use crate::server::acceptor::{Acceptor, FIRST_BYTES_MAX};
 use crate::server::backend::{FileStores, NodeBackend};
 use crate::server::bundles::Bundles;
+use crate::server::caps::Caps;
 use crate::server::file_triggers;
 use crate::server::health_monitor;
 use crate::server::keyring::{KeyError, Keyring};
@@ -127,6 +129,9 @@ pub(crate) enum StartError {
     /// The directory for replicas of logs and artifacts is unusable.
     #[error("cannot use the directory {0}")]
     Copies(PathBuf, #[source] io::Error),
+    /// The directory for scheduled backups is unusable.
+    #[error("cannot write backups to {0}; make it writable, or change --backup-dir")]
+    BackupDir(PathBuf, #[source] io::Error),
     /// The cluster key or the secret keys are unusable.
     #[error(transparent)]
     Keys(#[from] KeyError),
@@ -165,6 +170,7 @@ impl Server {
         let (listener, address) = listen(&config).await?;
         let (is_loopback, is_known) = (address.ip().is_loopback(), identity.is_some());
         bootstrap_tokens::check_file(&config, is_loopback, !is_known).map_err(StartError::Token)?;
+        backups::prepare(&config)?;
         let stop = CancellationToken::new();
         let is_first = config.join.is_empty() && !is_known;
         let security = cluster_key::of_node(&config, is_loopback, is_first)?;
@@ -175,16 +181,13 @@ impl Server {
         let sessions = Sessions::new(node.clone(), Arc::clone(&keyring), config.lease);
         let sessions = Arc::new(sessions);
         // The worker connects before this node accepts; the connection waits in the listen backlog.
-        let worker = if config.worker {
-            Some(Worker::start(worker_options(&config, &node, &advertised)?)?)
-        } else {
-            None
-        };
+        let options = config.worker.then(|| worker_options(&config, &node, &advertised));
+        let worker = options.transpose()?.map(Worker::start).transpose()?;
         let probe = worker.as_ref().map(WorkerHandle::probe);
         let files = open_files(&config, &node)?;
         let notifier = Arc::new(notifier(&config, &node, &access, Arc::clone(&keyring)));
         let samples = MetricsHistory::default();
-        let backend = Arc::new(NodeBackend::new(
+        let backend = NodeBackend::new(
             node.clone(),
             Arc::clone(&sessions),
             keyring,
@@ -192,7 +195,10 @@ impl Server {
             probe,
             files.clone(),
             samples.clone(),
-        ));
+        );
+        let caps = Caps::new(config.max_live_runs, config.max_workflows);
+        let backend = Arc::new(backend.with_caps(caps));
+        let caps = Arc::clone(&backend.caps);
 
         let tasks = TaskTracker::new();
         let api_backend: Arc<dyn Backend> = backend.clone();
@@ -202,20 +208,17 @@ impl Server {
             RouterOptions { node_tls: access.node_tls(), sign_in, proxy: access.proxy.clone() };
         let app = quorate_api::router_with(api_backend, tokens.gate(), options);
         let https = access.https.as_ref().map(|https| https.server_config());
+        tasks.spawn(backups::run(&config, Arc::clone(&backend), stop.clone()));
         let acceptor = Acceptor::new(node.clone(), Arc::clone(&sessions), backend, app, https);
         tasks.spawn(Arc::new(acceptor).accept(listener, stop.clone()));
         tasks.spawn(access.maintain(&config, stop.clone()));
         tasks.spawn(follow_keys(&config, &node, stop.clone()));
         tasks.spawn(samples.watch(node.clone(), Arc::clone(&sessions), stop.clone()));
         tasks.spawn(files.maintain(node.clone(), stop.clone()));
-        tasks.spawn(file_triggers::watch(node.clone(), stop.clone()));
-        tasks.spawn(leader::run(node.clone(), sessions, Arc::clone(&notifier), stop.clone()));
-        tasks.spawn(health_monitor::run(
-            node.clone(),
-            notifier,
-            config.election_timeout,
-            stop.clone(),
-        ));
+        tasks.spawn(file_triggers::watch(node.clone(), Arc::clone(&caps), stop.clone()));
+        let (alerts, timeout) = (Arc::clone(&notifier), config.election_timeout);
+        tasks.spawn(leader::run_with_caps(node.clone(), sessions, alerts, caps, stop.clone()));
+        tasks.spawn(health_monitor::run(node.clone(), notifier, timeout, stop.clone()));
         tasks.close();
         if admission.founder.is_some() {
             // This needs a quorum, and so the acceptor.

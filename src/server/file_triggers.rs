@@ -5,11 +5,12 @@
 //! again after a restart. Files that arrived while the cluster was down also start one run, because
 //! a trigger remembers the last thousand files that started runs.
 //!
-//! A file blocked by a concurrency limit is retried. The trigger records the reason for that and
-//! for any other rejection.
+//! A file blocked by a concurrency limit or by the cap on unfinished runs is retried. The trigger
+//! records the reason for that and for any other rejection.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::fs::MetadataExt as _;
+use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use quorate_api::spec::{Event, one_line, run_of_event};
@@ -27,6 +28,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, warn};
 use uuid::Uuid;
 
+use super::caps::Caps;
 use crate::glob::{Directories, find_files};
 
 /// How often to check which triggers are due.
@@ -46,7 +48,7 @@ const DEADLINE: Duration = Duration::from_secs(5);
 type PollState = (Instant, BTreeSet<String>);
 
 /// Polls for files until the node stops.
-pub(crate) async fn watch(node: Node, stop: CancellationToken) {
+pub(crate) async fn watch(node: Node, caps: Arc<Caps>, stop: CancellationToken) {
     let mut polls: BTreeMap<TriggerName, PollState> = BTreeMap::new();
     loop {
         tokio::select! {
@@ -59,7 +61,7 @@ pub(crate) async fn watch(node: Node, stop: CancellationToken) {
             let now = Instant::now();
             let (due, handled) = polls.entry(id).or_insert_with(|| (now, BTreeSet::new()));
             if *due <= now {
-                *due = now + poll(&node, &trigger, &state, &vars, handled).await;
+                *due = now + poll(&node, &caps, &trigger, &state, &vars, handled).await;
             }
         }
     }
@@ -77,6 +79,7 @@ fn triggers(state: &State) -> (Vec<(TriggerName, ResolvedTrigger, TriggerState)>
 /// Starts a run for each new file. Returns the delay until the next poll.
 async fn poll(
     node: &Node,
+    caps: &Caps,
     trigger: &ResolvedTrigger,
     known: &TriggerState,
     vars: &Settings,
@@ -124,7 +127,7 @@ async fn poll(
         }
         let event = Event { about, id: name.clone(), logical_time: now, since: now, depth: 0 };
         let is_handled = match is_accepted {
-            Ok(_) => start(node, trigger, event, vars, &mut blocked_keys).await,
+            Ok(_) => start(node, caps, trigger, event, vars, &mut blocked_keys).await,
             Err(error) => record_refusal(node, trigger, error.to_string(), false).await,
         };
         if is_handled {
@@ -147,6 +150,7 @@ async fn poll(
 /// per blocked key is proposed, because every proposal costs a log entry.
 async fn start(
     node: &Node,
+    caps: &Caps,
     trigger: &ResolvedTrigger,
     event: Event,
     vars: &Settings,
@@ -162,6 +166,11 @@ async fn start(
         return false;
     }
     let request = Request { key, ..Command::StartRun(Box::new(start)).into() };
+    if let Err(reason) = node.with_state(|state| caps.check(state, &request.command)) {
+        blocked_keys.insert(concurrency_key);
+        record_refusal(node, trigger, reason, false).await;
+        return false;
+    }
     let rejection = match node.propose(request, DEADLINE).await {
         Ok(committed) => committed.answer.reply.err(),
         Err(error) => {

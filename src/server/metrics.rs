@@ -9,6 +9,8 @@ use prometheus_client::registry::Registry;
 use quorate_model::{AlertOutbox, Containment, RunStatus, State, UnixMs};
 use quorate_raft::{Node, SYNC_BOUNDS, Status, StorageState, SyncTimes};
 
+use super::backups::BackupReport;
+use super::caps::Caps;
 use super::leader::Sessions;
 use super::run_metrics::RunMetrics;
 use crate::protocol::status::{WorkerProbe, WorkerStatus};
@@ -20,6 +22,7 @@ pub(crate) fn metrics(
     sessions: &Sessions,
     worker: Option<&dyn WorkerProbe>,
     run_metrics: &RunMetrics,
+    (caps, backups): (&Caps, BackupReport),
     failure_tolerance: Option<u64>,
 ) -> String {
     let mut registry = Registry::with_prefix("quorate");
@@ -31,6 +34,8 @@ pub(crate) fn metrics(
         "Further voter failures that the quorum survives; 0 unless this node is the leader",
         number(failure_tolerance.unwrap_or(0)),
     ));
+    readings.extend(read_caps(caps, node.with_state(|state| state.workflows().len())));
+    readings.extend(read_backups(backups));
     readings.extend(worker.into_iter().flat_map(|worker| read_worker(worker.read())));
     registry.register_collector(Box::new(Syncs(node.status().storage.syncs)));
     registry.register_collector(Box::new(Readings(readings)));
@@ -242,6 +247,39 @@ fn read_work(counted: StateCounts) -> Vec<Reading> {
         ..gauge("worker_containment", "Live workers, by containment mode", length(workers))
     }));
     readings
+}
+
+fn read_caps(caps: &Caps, workflows: usize) -> [Reading; 3] {
+    [
+        gauge("runs_open_limit", "The setting max_live_runs of this node", number(caps.runs_max)),
+        gauge("workflows", "Stored workflows", length(workflows)),
+        gauge(
+            "workflows_limit",
+            "The setting max_workflows of this node",
+            number(caps.workflows_max),
+        ),
+    ]
+}
+
+fn read_backups(report: BackupReport) -> [Reading; 4] {
+    [
+        gauge(
+            "backup_interval_seconds",
+            "Time between scheduled backups; 0 if this node takes none",
+            report.every.as_secs_f64(),
+        ),
+        gauge(
+            "backup_last_success_timestamp_seconds",
+            "Unix time of the newest backup in the backup directory; 0 if there is none",
+            number(report.newest_at),
+        ),
+        gauge(
+            "backup_incomplete",
+            "1 if the newest scheduled backup lacks project files",
+            f64::from(report.is_incomplete),
+        ),
+        counter("backup_failures", "Failed attempts to take a scheduled backup", report.failures),
+    ]
 }
 
 fn read_worker(status: WorkerStatus) -> Vec<Reading> {

@@ -7,7 +7,9 @@
 
 pub(crate) mod acceptor;
 pub(crate) mod backend;
+pub(crate) mod backups;
 pub(crate) mod bundles;
+pub(crate) mod caps;
 mod credential;
 pub(crate) mod file_triggers;
 pub(crate) mod health_monitor;

@@ -66,23 +66,32 @@ impl WriteRequest {
 
     async fn propose(&self, command: Result<Command, ApiError>) -> Result<Applied, ApiError> {
         let (backend, caller) = (&self.context.app.backend, &self.context.caller);
-        match command {
-            Ok(mut command) => {
-                caller.attribute(&mut command);
-                caller.check_scope(&self.context.app, &command).await?;
-                let asker = Some(caller.asker.clone());
-                let request = Request { key: self.key.clone(), asker, command };
-                let Committed { index, answer } = backend.propose(request).await?;
-                Applied::new(Some(index), answer)
+        let mut command = match command {
+            Ok(command) => command,
+            Err(failure) => return self.replay_or(failure).await,
+        };
+        caller.attribute(&mut command);
+        caller.check_scope(&self.context.app, &command).await?;
+        if backend.check_caps(&command).is_err() {
+            // This node may not have applied the entry that made room yet.
+            backend.catch_up().await?;
+            if let Err(reason) = backend.check_caps(&command) {
+                return self.replay_or(ApiError::new(Code::LimitReached, reason)).await;
             }
-            Err(failure) => {
-                let Some(key) = &self.key else { return Err(failure) };
-                backend.catch_up().await?;
-                match self.context.app.with_state(|state| state.cached_answer(key)) {
-                    Some(answer) => Applied::new(None, answer),
-                    None => Err(failure),
-                }
-            }
+        }
+        let asker = Some(caller.asker.clone());
+        let request = Request { key: self.key.clone(), asker, command };
+        let Committed { index, answer } = backend.propose(request).await?;
+        Applied::new(Some(index), answer)
+    }
+
+    /// Returns the result of an earlier request with the same idempotency key, or else `failure`.
+    async fn replay_or(&self, failure: ApiError) -> Result<Applied, ApiError> {
+        let Some(key) = &self.key else { return Err(failure) };
+        self.context.app.backend.catch_up().await?;
+        match self.context.app.with_state(|state| state.cached_answer(key)) {
+            Some(answer) => Applied::new(None, answer),
+            None => Err(failure),
         }
     }
 }

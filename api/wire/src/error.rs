@@ -112,6 +112,7 @@ codes! {
     NoSuchSession = "no-such-session" 404 false "Session not found",
     UserExists = "user-exists" 409 false "User already exists",
     ProviderFailed = "provider-failed" 502 false "The identity provider cannot be used",
+    LimitReached = "limit-reached" 409 false "Too many unfinished runs or workflows",
 }
 
 impl Code {

@@ -19,16 +19,18 @@ use quorate_api::encoding::base64;
 use quorate_api::view::ClusterView;
 use quorate_model::command::RewrapSecrets;
 use quorate_model::{
-    AlertKind, ArchivedRun, AuditRecord, BundleId, Event, KeyId, LogIndex, Name, Notification,
-    Request, RunId, RunSummary, Sealed, SettingKind, SettingValue, State, Subject, UnixMs,
-    WorkerId,
+    AlertKind, ArchivedRun, AuditRecord, BundleId, Command, Event, KeyId, LogIndex, Name,
+    Notification, Request, RunId, RunSummary, Sealed, SettingKind, SettingValue, State, Subject,
+    UnixMs, WorkerId,
 };
 use quorate_raft::{History, HistoryQuery, MemberRelease, Node, Release};
 use ring::hmac;
 use tokio::sync::broadcast;
 use tokio_util::sync::CancellationToken;
 
+use super::backups::BackupStatus;
 use super::bundles::Bundles;
+use super::caps::Caps;
 use super::inputs;
 use super::keyring::{self, Keyring};
 use super::leader::Sessions;
@@ -80,6 +82,10 @@ pub(crate) struct NodeBackend {
     bundles: Arc<Bundles>,
     run_metrics: RunMetrics,
     vitals: MetricsHistory,
+    /// The caps on runs and workflows.
+    pub(crate) caps: Arc<Caps>,
+    /// The state of scheduled backups.
+    pub(crate) backups: BackupStatus,
 }
 
 impl NodeBackend {
@@ -105,7 +111,15 @@ impl NodeBackend {
             bundles,
             run_metrics,
             vitals: samples,
+            caps: Arc::new(Caps::unlimited()),
+            backups: BackupStatus::default(),
         }
+    }
+
+    /// Sets the caps on runs and workflows.
+    #[must_use]
+    pub(crate) fn with_caps(self, caps: Caps) -> Self {
+        Self { caps: Arc::new(caps), ..self }
     }
 }
 
@@ -225,6 +239,10 @@ impl Backend for NodeBackend {
         self.bundles.get(id).await
     }
 
+    fn check_caps(&self, command: &Command) -> Result<(), String> {
+        self.node.with_state(|state| self.caps.check(state, command))
+    }
+
     fn bundle_max_size(&self) -> u64 {
         self.bundles.size_max()
     }
@@ -281,7 +299,14 @@ impl Backend for NodeBackend {
     fn metrics(&self) -> String {
         let tolerance = ClusterView::of(self.cluster()).failure_tolerance;
         let worker = self.worker.as_deref();
-        metrics::metrics(&self.node, &self.sessions, worker, &self.run_metrics, tolerance)
+        metrics::metrics(
+            &self.node,
+            &self.sessions,
+            worker,
+            &self.run_metrics,
+            (&self.caps, self.backups.read()),
+            tolerance,
+        )
     }
 
     fn vitals(&self) -> Vec<MetricsSample> {

@@ -6,6 +6,7 @@
 
 mod alerts;
 mod certificates;
+mod child_cap;
 mod children;
 mod clock;
 mod drift;
@@ -28,6 +29,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::{debug, error, info};
 
+use super::caps::Caps;
 use super::notifier::Notifier;
 pub use sessions::Sessions;
 
@@ -47,12 +49,23 @@ pub async fn run(
     notifier: Arc<Notifier>,
     stop: CancellationToken,
 ) {
+    run_with_caps(node, sessions, notifier, Arc::new(Caps::unlimited()), stop).await;
+}
+
+/// Like [`run`], but starts runs only as far as `caps` allows.
+pub(crate) async fn run_with_caps(
+    node: Node,
+    sessions: Arc<Sessions>,
+    notifier: Arc<Notifier>,
+    caps: Arc<Caps>,
+    stop: CancellationToken,
+) {
     let mut leadership = node.leadership();
     loop {
         let seen = leadership.borrow_and_update().clone();
         if seen.leads {
             let term = stop.child_token();
-            let duties = begin(&node, &sessions, &notifier, seen.term, &term);
+            let duties = begin(&node, &sessions, &notifier, &caps, seen.term, &term);
             info!(term = seen.term, "leading");
             let in_term = |now: &quorate_raft::Leadership| now.leads && now.term == seen.term;
             tokio::select! {
@@ -75,6 +88,7 @@ fn begin(
     node: &Node,
     sessions: &Arc<Sessions>,
     notifier: &Arc<Notifier>,
+    caps: &Arc<Caps>,
     term: u64,
     stop: &CancellationToken,
 ) -> TaskTracker {
@@ -86,10 +100,16 @@ fn begin(
     duties.spawn(platform::task(planner::run(
         node.clone(),
         Arc::clone(sessions),
+        Arc::clone(caps),
         term,
         stop.clone(),
     )));
-    duties.spawn(platform::task(schedules::run(node.clone(), term, stop.clone())));
+    duties.spawn(platform::task(schedules::run(
+        node.clone(),
+        Arc::clone(caps),
+        term,
+        stop.clone(),
+    )));
     duties.spawn(platform::task(alerts::run(
         node.clone(),
         Arc::clone(notifier),

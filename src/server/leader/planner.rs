@@ -9,20 +9,29 @@ use quorate_model::{FormatVersion, Request, RunId, State, WorkerId};
 use quorate_raft::{Node, platform};
 use tokio_util::sync::CancellationToken;
 
+use super::child_cap::ChildCap;
 use super::{Sessions, children, propose, waits};
+use crate::server::caps::Caps;
 
 /// Plans whenever an entry is applied or a worker becomes available, until the term ends.
 ///
 /// Only one plan is in flight at a time. Each starts from a state that includes the previous one,
 /// so no task is assigned twice. Apply rejects a plan that has become stale.
-pub(super) async fn run(node: Node, sessions: Arc<Sessions>, term: u64, stop: CancellationToken) {
+pub(super) async fn run(
+    node: Node,
+    sessions: Arc<Sessions>,
+    caps: Arc<Caps>,
+    term: u64,
+    stop: CancellationToken,
+) {
     let mut applied = node.applied();
     let mut arrivals = sessions.arrivals();
     loop {
         applied.borrow_and_update();
         arrivals.borrow_and_update();
         let (available, outdated) = (sessions.with_queue_space(), sessions.outdated());
-        let draft = node.with_state(|state| draft(state, &available, &outdated));
+        let mut cap = ChildCap::new(&caps);
+        let draft = node.with_state(|state| draft(state, &available, &outdated, &mut cap));
         let planned = evaluate(draft).await;
         let commands = waits::add_history(&node, planned).await;
         let commands = children::reuse_finished_tasks(&node, commands).await;
@@ -34,7 +43,8 @@ pub(super) async fn run(node: Node, sessions: Arc<Sessions>, term: u64, stop: Ca
             }
             continue;
         }
-        let requests: Vec<Request> = commands.into_iter().map(Request::from).collect();
+        let commands = commands.into_iter().map(|command| cap.refuse(command));
+        let requests: Vec<Request> = commands.map(Request::from).collect();
         propose(&node, term, &requests).await;
         if stop.is_cancelled() {
             return;
@@ -47,6 +57,7 @@ fn draft(
     state: &State,
     available: &BTreeSet<WorkerId>,
     outdated: &BTreeMap<WorkerId, FormatVersion>,
+    cap: &mut ChildCap<'_>,
 ) -> Draft {
     let required = RefCell::new(BTreeMap::new());
     let can_run = |worker: WorkerId, run: RunId| {
@@ -55,7 +66,8 @@ fn draft(
         let Some(&format) = format else { return true };
         *required.borrow_mut().entry(run).or_insert_with(|| state.worker_format(run)) <= format
     };
-    Draft::for_mixed_workers(state, available, &can_run)
+    let mut deciding = state.deciding().filter(|&task| cap.admits(state, task));
+    Draft::deciding_only(state, available, &can_run, &mut deciding)
 }
 
 /// Evaluates the templates of a draft on a blocking thread, where they delay no heartbeat.

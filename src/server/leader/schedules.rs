@@ -18,6 +18,7 @@ use tokio_util::sync::CancellationToken;
 use super::propose;
 
 use super::triggers;
+use crate::server::caps::Caps;
 
 /// The longest sleep, so that a wall clock correction is noticed.
 const SLEEP_MAX: Duration = Duration::from_secs(5);
@@ -27,22 +28,35 @@ const SLEEP_MAX: Duration = Duration::from_secs(5);
 /// This uses the wall clock, which is what users mean. Log time never moves backwards, so a clock
 /// that was once wrong can leave it ahead. As with tasks, only one plan is in flight at a time, and
 /// apply rejects it if another leader has already decided.
-pub(super) async fn run(node: Node, term: u64, stop: CancellationToken) {
+///
+/// At the cap on unfinished runs, backfills and triggers wait. A scheduled time is recorded as
+/// refused instead, because a late one could be dropped without a reason by its catch-up policy.
+pub(super) async fn run(node: Node, caps: Arc<Caps>, term: u64, stop: CancellationToken) {
     let mut applied = node.applied();
     node.compare_clocks().await;
     loop {
         applied.borrow_and_update();
         let now = node.wall_time();
         // Read under the lock, and plan after releasing it.
-        let (schedules, backfills, due, vars, next) = node.with_state(|state| {
+        let (schedules, mut backfills, mut due, vars, next) = node.with_state(|state| {
             let vars = state.settings(SettingKind::Variable);
             let (schedules, backfills) = (due_schedules(state, now), due_backfills(state));
             (schedules, backfills, due_triggers(state), vars, state.next_schedule())
         });
+        let has_work = !(schedules.is_empty() && backfills.is_empty() && due.is_empty());
+        let room = if has_work { node.with_state(|state| caps.room(state)) } else { u64::MAX };
+        let refusal = (room == 0).then(|| caps.run_refusal());
+        if refusal.is_some() {
+            backfills.clear();
+            due.clear();
+        }
         let is_idle = schedules.is_empty() && backfills.is_empty() && due.is_empty();
         let planner = node.clone();
         let plan = move || {
-            let mut commands = turns(&schedules, now, &|fire| complete(&fire.into(), &vars));
+            let mut commands = turns(&schedules, now, &|fire| match &refusal {
+                Some(reason) => Err(reason.clone()),
+                None => complete(&fire.into(), &vars),
+            });
             // Drop these references early: apply must copy a shared schedule to modify it.
             drop(schedules);
             let budget = Budget::new();
@@ -51,8 +65,12 @@ pub(super) async fn run(node: Node, term: u64, stop: CancellationToken) {
             commands.extend(steps(&backfills, &|step| complete(&step.into(), &vars)));
             commands
         };
-        let commands =
+        let mut commands =
             if is_idle { plan() } else { platform::blocking(plan).await.unwrap_or_default() };
+        if room > 0 {
+            // Each command starts at most one run. The next pass plans the rest again.
+            commands.truncate(usize::try_from(room).unwrap_or(usize::MAX));
+        }
         if commands.is_empty() {
             let wait = next.map_or(SLEEP_MAX, |due| Duration::from_millis(due.since(now).0));
             tokio::select! {

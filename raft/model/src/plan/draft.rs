@@ -43,7 +43,19 @@ impl Draft {
         connected: &BTreeSet<WorkerId>,
         can_run: &dyn Fn(WorkerId, RunId) -> bool,
     ) -> Self {
-        let deciding: Vec<TaskId> = state.deciding().take(DECISIONS_MAX).collect();
+        Self::deciding_only(state, connected, can_run, &mut state.deciding())
+    }
+
+    /// Like [`for_mixed_workers`](Self::for_mixed_workers), but decides only the tasks in
+    /// `deciding`, which must come from [`State::deciding`]. The others keep waiting.
+    #[must_use]
+    pub fn deciding_only(
+        state: &State,
+        connected: &BTreeSet<WorkerId>,
+        can_run: &dyn Fn(WorkerId, RunId) -> bool,
+        deciding: &mut dyn Iterator<Item = TaskId>,
+    ) -> Self {
+        let deciding: Vec<TaskId> = deciding.take(DECISIONS_MAX).collect();
         let assigned = assignments(state, connected, can_run);
         let preempted = preemptions(state, connected, &assigned);
         let mut needed = Needed::default();

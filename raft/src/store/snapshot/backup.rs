@@ -5,7 +5,7 @@
 //! backup, so its history must end exactly where its state does. No peer supplies the bundles
 //! either, so a backup ends with their archives.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io;
 use std::path::Path;
@@ -48,6 +48,10 @@ pub struct Backup {
     pub state_hash: String,
     /// The size of the file.
     pub bytes: u64,
+    /// The bundles of project files that the state lists but the backup lacks, because no node had
+    /// them. After a restore, tasks that need them fail.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub missing_bundles: Vec<BundleId>,
 }
 
 /// Reads and verifies a whole backup and summarizes it. Blocks.
@@ -64,6 +68,11 @@ pub fn inspect(file: &Path) -> io::Result<Backup> {
     while let Some(record) = reader.next_record()? {
         runs_finished += u64::from(record.run().map_err(io::Error::other)?.is_some());
     }
+    let mut missing: BTreeSet<BundleId> = state.bundles().keys().copied().collect();
+    while let Section::Bundle((id, _)) = &reader.section {
+        missing.remove(id);
+        reader.advance()?;
+    }
     let (head, bytes) = (reader.head.clone(), reader.bytes);
     reader.end()?;
     let (term, index) = head.applied.map_or((0, 0), |place| (place.term, place.index));
@@ -78,6 +87,7 @@ pub fn inspect(file: &Path) -> io::Result<Backup> {
         secret_key: state.secret_key().map(|key| key.to_string()),
         state_hash: format!("{:016x}", state.hash()),
         bytes,
+        missing_bundles: missing.into_iter().collect(),
     })
 }
 

@@ -97,11 +97,13 @@ pub(crate) async fn snapshot(global: &Global, verb: SnapshotVerb) -> anyhow::Res
             let view = View { file: &file, at: Time(backup.at), backup: &backup };
             print_id(&mut out, &args.output, "file", &file.display(), &view)?;
             eprint_line(format_args!("{}", sentence(&backup)));
+            warn_if_incomplete(&backup);
         }
         SnapshotVerb::Inspect(InspectArgs { file, output }) => {
             let backup = inspect_file(&file).await?;
             let view = View { file: &file, at: Time(backup.at), backup: &backup };
             print(&mut out, &output, &view)?;
+            warn_if_incomplete(&backup);
         }
         SnapshotVerb::Restore(args) => restored(&mut out, args).await?,
     }
@@ -172,6 +174,7 @@ async fn restored(out: &mut dyn Write, args: RestoreArgs) -> anyhow::Result<()> 
     });
     print_id(out, &output, "cluster", &cluster, &body)?;
     eprint_line(format_args!("{}", sentence(&backup)));
+    warn_if_incomplete(&backup);
     if !paused {
         eprint_line(
             "runs that were active in the backup will resume; make sure the old cluster is stopped",
@@ -189,6 +192,15 @@ async fn restored(out: &mut dyn Write, args: RestoreArgs) -> anyhow::Result<()> 
     eprint_line(format_args!("start the node: quorate server --data {}", folder.display()));
     eprint_line(format_args!("to add nodes, start them with --cluster-key {}", key.display()));
     Ok(())
+}
+
+fn warn_if_incomplete(backup: &Backup) {
+    let Some(first) = backup.missing_bundles.first() else { return };
+    eprint_line(format_args!(
+        "warning: the backup is incomplete: it lacks {} of project files, such as {first}; tasks \
+         that need those files fail until `quorate apply` uploads them again",
+        counted(backup.missing_bundles.len(), "bundle")
+    ));
 }
 
 /// Summarizes a backup in one line.

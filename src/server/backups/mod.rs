@@ -1,0 +1,186 @@
+//! Scheduled backups to a directory.
+//!
+//! Every node with a backup directory writes a backup when the newest one there is older than the
+//! interval. The directory is the only record, so the schedule survives restarts. Nodes with their
+//! own directories each keep a full series, and nodes that share one take turns through a lock.
+
+mod folder;
+
+use std::io;
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use jiff::{SignedDuration, Timestamp};
+use quorate_api::backend::Backend;
+use tokio_util::sync::CancellationToken;
+use tracing::{error, info};
+
+use folder::{Folder, Stored};
+
+/// The delay after the first failure, which doubles up to [`SLEEP_MAX`]. Also the delay while
+/// another node holds the lock.
+const RETRY_AFTER: Duration = Duration::from_secs(1);
+
+/// The longest sleep, so that a clock correction or a deleted backup is noticed.
+const SLEEP_MAX: Duration = Duration::from_secs(300);
+
+/// The backup settings of a node.
+#[derive(Clone, Debug)]
+pub(crate) struct BackupSchedule {
+    pub(crate) dir: PathBuf,
+    pub(crate) every: Duration,
+    pub(crate) keep: u32,
+    /// The node's data directory, whose disk a backup must not fill.
+    pub(crate) data_dir: PathBuf,
+}
+
+/// The state of scheduled backups, for metrics. All zero if they are off.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct BackupReport {
+    pub(crate) every: Duration,
+    /// The Unix time of the newest backup in the directory, in seconds.
+    pub(crate) newest_at: u64,
+    /// Whether that backup lacks project files.
+    pub(crate) is_incomplete: bool,
+    /// Failed attempts since this process started.
+    pub(crate) failures: u64,
+}
+
+/// A [`BackupReport`] shared between the schedule and the metrics.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct BackupStatus(Arc<Mutex<BackupReport>>);
+
+impl BackupStatus {
+    pub(crate) fn read(&self) -> BackupReport {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn update(&self, change: impl FnOnce(&mut BackupReport)) {
+        change(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner));
+    }
+
+    fn set_newest(&self, newest: Option<Stored>) {
+        self.update(|report| {
+            report.newest_at = newest.map_or(0, |stored| stored.at.as_second().unsigned_abs());
+            report.is_incomplete = newest.is_some_and(|stored| !stored.is_complete);
+        });
+    }
+}
+
+impl BackupSchedule {
+    /// Creates the directory and checks that the node can write to it.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the directory or its lock file cannot be created.
+    pub(crate) fn prepare(&self) -> io::Result<()> {
+        folder::open_lock(&self.dir).map(drop)
+    }
+
+    /// Takes backups until `stop` is cancelled.
+    pub(crate) async fn run(
+        self,
+        backend: Arc<dyn Backend>,
+        status: BackupStatus,
+        stop: CancellationToken,
+    ) {
+        status.update(|report| report.every = self.every);
+        let folder = Folder::new(self.dir.clone(), &backend.cluster().id);
+        let writer = Writer { schedule: self, folder, backend, status, stop: stop.clone() };
+        stop.run_until_cancelled(Arc::new(writer).run()).await;
+    }
+}
+
+struct Writer {
+    schedule: BackupSchedule,
+    folder: Folder,
+    backend: Arc<dyn Backend>,
+    status: BackupStatus,
+    stop: CancellationToken,
+}
+
+impl Writer {
+    async fn run(self: Arc<Self>) {
+        let mut backoff = RETRY_AFTER;
+        loop {
+            let wait = match self.back_up_if_due().await {
+                Ok(wait) => {
+                    backoff = RETRY_AFTER;
+                    wait
+                }
+                Err(error) => {
+                    self.status.update(|report| report.failures += 1);
+                    let (dir, wait) =
+                        (self.schedule.dir.display(), backoff.min(self.schedule.every));
+                    error!(%dir, %error, retry_in = ?wait, "scheduled backup failed");
+                    backoff = (2 * backoff).min(SLEEP_MAX);
+                    wait
+                }
+            };
+            tokio::time::sleep(wait.min(SLEEP_MAX)).await;
+        }
+    }
+
+    /// Returns the time until the next check.
+    async fn back_up_if_due(self: &Arc<Self>) -> io::Result<Duration> {
+        let (lock, wait) =
+            self.on_disk(|writer| Ok((writer.folder.lock()?, writer.due_in()?))).await?;
+        if !wait.is_zero() {
+            return Ok(wait);
+        }
+        let Some(lock) = lock else { return Ok(RETRY_AFTER) };
+        let at = Timestamp::from_second(Timestamp::now().as_second()).map_err(io::Error::other)?;
+        let mut stream = self.backend.backup(None).await.map_err(io::Error::other)?;
+        self.on_disk(move |writer| {
+            let _lock = lock;
+            // A stream that is cut short fails the verification.
+            let pieces = std::iter::from_fn(|| stream.blocking_recv());
+            writer.store(at, pieces.take_while(|_| !writer.stop.is_cancelled()))?;
+            writer.due_in()
+        })
+        .await
+    }
+
+    /// Returns the time until the next backup is due, and updates the status. Blocks.
+    fn due_in(&self) -> io::Result<Duration> {
+        let now = Timestamp::now();
+        let newest = self.folder.list(now)?.first().copied();
+        self.status.set_newest(newest);
+        let Some(newest) = newest else { return Ok(Duration::ZERO) };
+        let every = SignedDuration::try_from(self.schedule.every).map_err(io::Error::other)?;
+        Ok(Duration::try_from(every - now.duration_since(newest.at)).unwrap_or_default())
+    }
+
+    /// Writes a backup, and then deletes old ones. Blocks.
+    fn store(
+        &self,
+        at: Timestamp,
+        pieces: impl Iterator<Item = io::Result<bytes::Bytes>>,
+    ) -> io::Result<()> {
+        let (stored, backup) = self.folder.write(at, pieces, &self.schedule.data_dir)?;
+        let path = self.folder.path_of(stored);
+        let (file, entry, bytes) = (path.display(), backup.index, backup.bytes);
+        if stored.is_complete {
+            info!(%file, entry, bytes, "wrote a scheduled backup");
+        } else {
+            error!(
+                %file,
+                missing_bundles = backup.missing_bundles.len(),
+                "the scheduled backup lacks project files that no node has; upload them again with \
+                 `quorate apply`"
+            );
+        }
+        self.folder.rotate(self.schedule.keep, at).map_err(|error| {
+            io::Error::other(format!("wrote {file}, but could not delete older backups: {error}"))
+        })
+    }
+
+    async fn on_disk<T: Send + 'static>(
+        self: &Arc<Self>,
+        work: impl FnOnce(&Self) -> io::Result<T> + Send + 'static,
+    ) -> io::Result<T> {
+        let writer = Arc::clone(self);
+        tokio::task::spawn_blocking(move || work(&writer)).await.map_err(io::Error::other)?
+    }
+}

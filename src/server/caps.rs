@@ -1,0 +1,135 @@
+//! Caps on the number of unfinished runs and of workflows.
+//!
+//! The caps are settings of a node, so apply cannot read them. Each proposer checks its own copy of
+//! the state instead. Proposals that are in flight at the same time can therefore exceed a cap.
+
+use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
+
+use quorate_model::command::{StartRun, WorkflowSource};
+use quorate_model::{Command, LogIndex, Name, State, Trigger};
+use tokio::time::Instant;
+use tracing::warn;
+
+/// Counting more runs than this under the state lock, for every request, would delay apply.
+const EXACT_COUNT_MAX: usize = 10_000;
+
+/// How long a count of more than [`EXACT_COUNT_MAX`] runs is reused.
+const RECOUNT_AFTER: Duration = Duration::from_millis(250);
+
+/// The shortest time between two warnings in the log.
+const WARN_EVERY: Duration = Duration::from_secs(60);
+
+/// The caps of a node.
+#[derive(Debug)]
+pub(crate) struct Caps {
+    /// The setting `max_live_runs`.
+    pub(crate) runs_max: u64,
+    /// The setting `max_workflows`.
+    pub(crate) workflows_max: u64,
+    memory: Mutex<Memory>,
+}
+
+#[derive(Debug, Default)]
+struct Memory {
+    count: Option<Count>,
+    warned_at: Option<Instant>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Count {
+    unfinished: u64,
+    index: LogIndex,
+    at: Instant,
+}
+
+impl Caps {
+    /// Creates the caps from the settings `max_live_runs` and `max_workflows`.
+    pub(crate) fn new(runs_max: u64, workflows_max: u64) -> Self {
+        Self { runs_max, workflows_max, memory: Mutex::default() }
+    }
+
+    /// Returns caps that refuse nothing.
+    pub(crate) fn unlimited() -> Self {
+        Self::new(u64::MAX, u64::MAX)
+    }
+
+    /// Returns how many more runs may start. A result above zero may be too low.
+    pub(crate) fn room(&self, state: &State) -> u64 {
+        // The state also holds the runs that finished moments ago, so its size is an upper bound.
+        let held = state.runs().len();
+        if (held as u64) < self.runs_max {
+            return self.runs_max - held as u64;
+        }
+        let mut memory = self.memory.lock().unwrap_or_else(PoisonError::into_inner);
+        let (index, at) = (state.applied(), Instant::now());
+        let is_current = |count: &Count| {
+            count.index == index || (held > EXACT_COUNT_MAX && at < count.at + RECOUNT_AFTER)
+        };
+        let count = memory.count.filter(is_current).unwrap_or_else(|| {
+            let unfinished = state.runs().values().filter(|run| !run.has_ended()).count() as u64;
+            Count { unfinished, index, at }
+        });
+        memory.count = Some(count);
+        let room = self.runs_max.saturating_sub(count.unfinished);
+        if room == 0 && memory.warned_at.is_none_or(|last| at >= last + WARN_EVERY) {
+            memory.warned_at = Some(at);
+            warn!(
+                unfinished = count.unfinished,
+                max_live_runs = self.runs_max,
+                "too many unfinished runs; new runs are refused or delayed"
+            );
+        }
+        room
+    }
+
+    /// Returns the reason why a run cannot start. It has no changing count, because triggers and
+    /// schedules record a reason again whenever it differs.
+    pub(crate) fn run_refusal(&self) -> String {
+        format!(
+            "the cluster has reached its limit of unfinished runs (max_live_runs = {}); wait for \
+             runs to finish, cancel some, or raise the setting on every node",
+            self.runs_max
+        )
+    }
+
+    /// Checks a request from a client or a file trigger.
+    ///
+    /// # Errors
+    ///
+    /// The reason, if the command would add a run, a backfill or a workflow beyond a cap.
+    pub(crate) fn check(&self, state: &State, command: &Command) -> Result<(), String> {
+        let (adds_runs, saved) = if let Command::StartRun(start) = command {
+            let is_saved = matches!(start.source, WorkflowSource::Inline { .. });
+            (!is_repeated_event(state, start), is_saved.then(|| start.source.name()))
+        } else if let Command::PutWorkflow(put) = command {
+            (false, Some(&put.name))
+        } else {
+            (matches!(command, Command::StartBackfill(_)), None)
+        };
+        if adds_runs && self.room(state) == 0 {
+            return Err(self.run_refusal());
+        }
+        saved.map_or(Ok(()), |name| self.check_workflow(state, name))
+    }
+
+    fn check_workflow(&self, state: &State, name: &Name) -> Result<(), String> {
+        let workflows = state.workflows();
+        if workflows.contains_key(name) || (workflows.len() as u64) < self.workflows_max {
+            return Ok(());
+        }
+        Err(format!(
+            "cannot add workflow {name}: the cluster has reached its limit of workflows \
+             (max_workflows = {}); delete a workflow, or raise the setting on every node",
+            self.workflows_max
+        ))
+    }
+}
+
+/// Whether the run's event has already started a run. Apply then reports that, and starts nothing.
+fn is_repeated_event(state: &State, start: &StartRun) -> bool {
+    let Trigger::Event { trigger, event, .. } = &start.trigger else { return false };
+    let workflow = state.workflows().get(start.source.name());
+    let trigger = workflow.and_then(|workflow| workflow.triggers.get(trigger));
+    trigger.is_some_and(|trigger| trigger.has_started_run(event))
+}
