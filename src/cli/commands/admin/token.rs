@@ -24,6 +24,8 @@ pub(crate) enum TokenVerb {
     Ls(OutputArgs),
     /// Revoke tokens immediately
     Revoke(RevokeArgs),
+    /// Generate a token for `quorate server --admin-token-file`, without contacting a cluster
+    Generate,
 }
 
 /// Arguments of `quorate token create`.
@@ -68,24 +70,26 @@ pub(crate) struct RevokeArgs {
 ///
 /// Fails if the token does not exist, its name is already taken, or the caller lacks permission.
 pub(crate) async fn token(global: &Global, verb: TokenVerb) -> anyhow::Result<Exit> {
-    let client = connect::client(global).await?;
+    let client = connect::client(global);
     let mut out = stdout();
     match verb {
         TokenVerb::Create(CreateArgs { name, role, workflows, readable, expires, output }) => {
             let request = CreateTokenRequest { name, role, workflows, expires_in: expires };
-            let made = client.create_limited_token(&request, &readable).await?;
+            let made = client.await?.create_limited_token(&request, &readable).await?;
             print_id(&mut out, &output, "token", &made.token, &made)?;
         }
         TokenVerb::Ls(output) => {
-            let page = Page::whole(client.tokens().await?);
+            let page = Page::whole(client.await?.tokens().await?);
             print_list(&mut out, &output, &page.items, &page, now_ms())?;
         }
         TokenVerb::Revoke(RevokeArgs { names, output }) => {
+            let client = client.await?;
             for name in names {
                 client.revoke_token(&name).await?;
                 print_done(&mut out, &output, "token", &name)?;
             }
         }
+        TokenVerb::Generate => writeln!(out, "{}", quorate_api::token::mint())?,
     }
     out.flush()?;
     Ok(Exit::Done)
