@@ -48,6 +48,7 @@ use crate::server::metrics_history::MetricsHistory;
 use crate::server::notifier::Notifier;
 use crate::server::oidc;
 use crate::server::tls::HttpsError;
+use crate::server::traces::{self, Tracer};
 use crate::worker::capacity;
 use crate::worker::discovery::{self, SeedServers};
 use crate::worker::isolation::{Policy, make_private};
@@ -138,6 +139,9 @@ pub(crate) enum StartError {
     /// The HTTPS certificate or its names are unusable.
     #[error(transparent)]
     Https(#[from] HttpsError),
+    /// The OTLP endpoint or an `OTEL_*` variable is invalid.
+    #[error("cannot export traces: {0}")]
+    Traces(String),
     /// The worker failed to start.
     #[error(transparent)]
     Worker(#[from] worker::StartError),
@@ -166,6 +170,7 @@ impl Server {
     pub(crate) async fn start(config: Config) -> Result<Self, StartError> {
         let identity = existing_identity(&config).await?;
         let keyring = Arc::new(Keyring::new(config.secret_keys.clone())?);
+        let tracer = Tracer::of(config.otlp_endpoint.as_deref()).map_err(StartError::Traces)?;
         let sign_in = sign_in_options(&config)?;
         let (listener, address) = listen(&config).await?;
         let (is_loopback, is_known) = (address.ip().is_loopback(), identity.is_some());
@@ -179,7 +184,7 @@ impl Server {
         let access = ClientAccess::new(&config, &security, address, &advertised)?;
         let node = open(&config, identity, admission.start, security, &advertised).await?;
         let sessions = Sessions::new(node.clone(), Arc::clone(&keyring), config.lease);
-        let sessions = Arc::new(sessions);
+        let sessions = Arc::new(sessions.with_tracer(tracer.clone()));
         // The worker connects before this node accepts; the connection waits in the listen backlog.
         let options = config.worker.then(|| worker_options(&config, &node, &advertised));
         let worker = options.transpose()?.map(Worker::start).transpose()?;
@@ -201,6 +206,7 @@ impl Server {
         let caps = Arc::clone(&backend.caps);
 
         let tasks = TaskTracker::new();
+        tasks.spawn(traces::run(tracer, node.clone(), stop.clone()));
         let api_backend: Arc<dyn Backend> = backend.clone();
         let tokens = Tokens::make(&config, address, &node, is_first).await;
         let mut tokens = tokens.map_err(StartError::Token)?;

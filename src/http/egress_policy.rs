@@ -32,7 +32,7 @@ pub(crate) const LOOPBACK: [Network; 2] = [
 ];
 
 /// Every address, for a destination that the node's operator chose.
-pub(super) const EVERYWHERE: [Network; 2] = [
+pub(crate) const EVERYWHERE: [Network; 2] = [
     Network(IpNet::new_assert(IpAddr::V4(Ipv4Addr::UNSPECIFIED), 0)),
     Network(IpNet::new_assert(IpAddr::V6(Ipv6Addr::UNSPECIFIED), 0)),
 ];

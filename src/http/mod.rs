@@ -14,7 +14,7 @@ mod tls;
 
 pub(crate) use certificate::certificate_validity;
 pub(crate) use connection::resolve_host;
-pub(crate) use egress_policy::{LOOPBACK, Network};
+pub(crate) use egress_policy::{EVERYWHERE, LOOPBACK, Network};
 pub(crate) use exchange::{HttpRequest, RequestOptions, address};
 pub(crate) use proxy::Proxies;
 pub(crate) use response::Response;

@@ -46,7 +46,7 @@ impl Response {
     }
 
     /// Returns the value of a header. `name` is in lower case.
-    pub(super) fn header(&self, name: &str) -> Option<&str> {
+    pub(crate) fn header(&self, name: &str) -> Option<&str> {
         self.headers.get(name).map(String::as_str)
     }
 
@@ -126,6 +126,11 @@ impl Response {
     /// Returns the URL without its query, and the body size in bytes, for logging.
     pub(crate) fn source(&self) -> (&str, usize) {
         (&self.url[..Position::AfterPath], self.body.len())
+    }
+
+    /// Returns the body.
+    pub(crate) fn body(&self) -> &[u8] {
+        &self.body
     }
 
     /// Returns the body as text. Bytes that are invalid in its character set become U+FFFD.

@@ -27,6 +27,7 @@ pub(crate) fn metrics(
 ) -> String {
     let mut registry = Registry::with_prefix("quorate");
     run_metrics.register(&mut registry);
+    sessions.tracer.as_deref().inspect(|tracer| tracer.register(&mut registry));
     worker.inspect(|worker| worker.register(&mut registry));
     let mut readings = read(node, sessions);
     readings.push(gauge(

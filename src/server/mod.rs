@@ -1,5 +1,5 @@
 //! The services of a node on top of the replicated state: the leader's loops, the API backend,
-//! bundles and inputs, notifications, file triggers and metrics.
+//! bundles and inputs, notifications, file triggers, metrics and traces.
 //!
 //! The state changes only through committed Raft entries. This layer runs no tasks and never
 //! imports the worker; it reaches workers through the [`protocol`](crate::protocol).
@@ -23,4 +23,5 @@ pub(crate) mod oidc;
 pub(crate) mod run_metrics;
 pub(crate) mod snapshot_backend;
 pub(crate) mod tls;
+pub(crate) mod traces;
 pub(crate) mod waiting;

@@ -36,6 +36,7 @@ mod schedules;
 mod slow_clients;
 mod submit;
 mod tasks;
+mod traces;
 mod verdict;
 mod verify;
 mod worker_credentials;

@@ -32,6 +32,7 @@ use crate::protocol::link::Link;
 use crate::protocol::messages::{FromWorker, ToWorker, fit_report};
 use crate::server::credential::{Principal, is_revoked, revoked};
 use crate::server::keyring::Keyring;
+use crate::server::traces::Tracer;
 use renewals::Renewal;
 
 /// How long a worker may take to send its first message.
@@ -47,6 +48,8 @@ pub struct Sessions {
     keyring: Arc<Keyring>,
     /// The lease duration of new registrations.
     lease: DurationMs,
+    /// Set if tracing is on. Start orders then carry the trace context.
+    pub(in crate::server) tracer: Option<Arc<Tracer>>,
     open: Mutex<Open>,
     /// Incremented when a worker connects or its ability to start tasks changes.
     arrivals: watch::Sender<u64>,
@@ -102,7 +105,13 @@ impl Sessions {
     #[must_use]
     pub fn new(node: Node, keyring: Arc<Keyring>, lease: Duration) -> Self {
         let lease = DurationMs(u64::try_from(lease.as_millis()).unwrap_or(u64::MAX));
-        Self { node, keyring, lease, open: Mutex::default(), arrivals: watch::Sender::new(0) }
+        let arrivals = watch::Sender::new(0);
+        Self { node, keyring, lease, tracer: None, open: Mutex::default(), arrivals }
+    }
+
+    /// Turns tracing on, if there is a tracer.
+    pub(crate) fn with_tracer(self, tracer: Option<Arc<Tracer>>) -> Self {
+        Self { tracer, ..self }
     }
 
     /// Returns the workers connected to this node.

@@ -19,6 +19,7 @@ use super::Sessions;
 use crate::protocol::messages::{StartTask, ToWorker};
 use crate::protocol::project::Project;
 use crate::protocol::secret::Secrets;
+use crate::server::traces;
 
 impl Sessions {
     /// Sends each effect to its worker, until the term ends.
@@ -70,6 +71,9 @@ impl Sessions {
                         return ToWorker::Start(Box::new(refused(task)));
                     }
                     task.secrets = self.open_secrets(slots, sealed);
+                    if self.tracer.is_some() {
+                        traces::propagate(&self.node, &mut task);
+                    }
                     ToWorker::Start(Box::new(task))
                 })
             }

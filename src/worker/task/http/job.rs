@@ -78,7 +78,8 @@ impl Job {
 fn poll(job: &Job, start: &HttpRequest) -> Result<HttpRequest, Failure> {
     let mut poll = start.clone();
     poll.change_to_get();
-    let header_count = poll.headers.len();
+    // The leader adds `traceparent`, and no server needs it.
+    let header_count = poll.headers.len() - poll.headers.get_all("traceparent").iter().count();
     poll.change_url(address(&job.poll)?);
     if poll.headers.len() < header_count && job.headers.is_empty() {
         log_line(
