@@ -28,7 +28,7 @@ impl Supervisor {
     }
 
     fn command(&self, user: &User, line: &str) -> Command {
-        let mut command = user.command(&format!("{line} --data {}", data(user)));
+        let mut command = user.command(&format!("{line} --data {}", folder(user)));
         command.env("NOTIFY_SOCKET", &self.address).stdin(Stdio::null());
         command
     }
@@ -56,7 +56,7 @@ impl Supervisor {
     }
 }
 
-fn data(user: &User) -> String {
+fn folder(user: &User) -> String {
     format!("{}/supervised", user.home.path().display())
 }
 
@@ -130,7 +130,7 @@ fn server_with_discarded_stdout_names_the_token_file() {
     let log = read(child.stderr.take().unwrap());
     let server = Running { child, streams: None };
     user.address = systemd.serving();
-    let file = format!("{}/admin.token", data(&user));
+    let file = format!("{}/admin.token", folder(&user));
     user.run(&format!("quorate token ls --token @{file}")).exits(0);
     drop(server);
     let log = log.join().unwrap();
