@@ -2,7 +2,7 @@
 
 use std::net::{Ipv4Addr, TcpListener};
 use std::path::Path;
-use std::process::Command;
+use std::process::{Command, Output};
 
 use crate::book::{blocks, filled};
 use crate::harness::cluster::own_address;
@@ -52,15 +52,20 @@ fn setup_from_command(line: &str, name: &str, folder: &Path, options: &Options) 
 }
 
 impl Cluster {
-    /// Runs a command that must succeed, and returns its stdout.
-    #[track_caller]
-    fn run_cli(&self, line: &str) -> String {
+    /// Runs a command against the running nodes.
+    fn try_cli(&self, line: &str) -> Output {
         let nodes = self.serving().into_iter().map(|node| self.nodes[node].address().to_string());
         let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
         // There is no terminal for a confirmation prompt.
         command.args(line.split_whitespace().skip(1)).arg("--yes");
         command.env("QUORATE_ADDR", nodes.collect::<Vec<_>>().join(","));
-        let ran = command.output().expect("quorate runs");
+        command.output().expect("quorate runs")
+    }
+
+    /// Runs a command that must succeed, and returns its stdout.
+    #[track_caller]
+    fn run_cli(&self, line: &str) -> String {
+        let ran = self.try_cli(line);
         assert!(ran.status.success(), "{line}: {}", String::from_utf8_lossy(&ran.stderr));
         String::from_utf8_lossy(&ran.stdout).into_owned()
     }
@@ -83,6 +88,10 @@ impl Cluster {
                 let node = Process::start(setup_from_command(&line, name, &folder, &options));
                 self.client.add_address(node.address());
                 self.nodes.push(node);
+            } else if line == "quorate cluster health" {
+                until(SOON, "all nodes are healthy", || {
+                    self.try_cli(&line).status.success().then_some(())
+                });
             } else {
                 self.run_cli(&line);
             }
@@ -98,7 +107,7 @@ impl Cluster {
     }
 }
 
-/// Grows from one node to five, shrinks to three, then replaces a dead node.
+/// Grows from one node to five, shrinks to three, then replaces a dead node and a lost disk.
 #[test]
 fn runbooks_add_remove_and_replace_nodes_under_load() {
     let mut cluster = Cluster::start(1, &Options::default());
@@ -126,6 +135,9 @@ fn runbooks_add_remove_and_replace_nodes_under_load() {
     let mut dead = cluster.nodes.remove(dead);
     dead.power_off();
     cluster.add_voter("sixth", "Replace a node", &dead.address().to_string(), &id);
+    let mut wiped = cluster.nodes.remove(1);
+    wiped.power_off();
+    cluster.add_voter("seventh", "Replace a lost disk", &wiped.address().to_string(), "");
 
     cluster.ledger.release("go");
     for run in &runs {
