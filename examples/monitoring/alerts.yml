@@ -116,3 +116,41 @@ groups:
         annotations:
           summary: "task logs and artifacts on {{ $labels.instance }} are not replicated"
           action: "no other node accepts a copy; check their disk space"
+      - alert: QuorateBackupOverdue
+        expr: |
+          time() - quorate_backup_last_success_timestamp_seconds > 1.5 * quorate_backup_interval_seconds
+          and quorate_backup_interval_seconds > 0
+        for: 15m
+        labels: {severity: critical}
+        annotations:
+          summary: "the backup directory of {{ $labels.instance }} has no recent backup"
+          action: "search that node's log for 'scheduled backup failed'"
+      - alert: QuorateBackupFailing
+        expr: increase(quorate_backup_failures_total[10m]) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "scheduled backups keep failing on {{ $labels.instance }}"
+          action: "search that node's log for 'scheduled backup failed'; check the directory's space and permissions"
+      - alert: QuorateBackupIncomplete
+        expr: quorate_backup_incomplete > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "the newest backup of {{ $labels.instance }} lacks project files"
+          action: "quorate snapshot inspect FILE -o json lists the missing bundles; upload them again with quorate apply"
+      - alert: QuorateRunLimit
+        expr: |
+          max(quorate_runs_open / quorate_runs_open_limit) > 0.9
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "unfinished runs are near max_live_runs, at which new runs are refused"
+          action: "quorate ls shows what has piled up; cancel runs, add workers or raise the setting"
+      - alert: QuorateWorkflowLimit
+        expr: |
+          max(quorate_workflows / quorate_workflows_limit) > 0.9
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "workflows are near max_workflows, at which new workflows are refused"
+          action: "delete unused workflows or raise the setting"
