@@ -135,6 +135,7 @@ fn not_ready() -> Response {
         detail: "this node is waiting to form or join a cluster; its log gives the reason"
             .to_owned(),
         code: "not-ready".to_owned(),
+        retryable: true,
         ..Problem::default()
     };
     let headers = [(header::CONTENT_TYPE, PROBLEM_JSON), (header::RETRY_AFTER, "1")];
