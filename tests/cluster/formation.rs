@@ -202,7 +202,9 @@ fn nodes_name_differing_settings_and_form_once_they_agree() {
     let (mut cluster, addresses) = (empty_cluster(Gate::one()), addresses());
     let dir = cluster.folder().to_owned();
     let secrets = write_private(&dir, "secret.keys", &"5a".repeat(32));
-    write_config(&dir, &addresses, &format!("worker = false\nsecret_keys = {secrets:?}"));
+    // The nodes use TLS among themselves, and still serve plain HTTP to this machine.
+    let more = "worker = false\ntls = true\nelection_timeout = \"1s\"";
+    write_config(&dir, &addresses, &format!("{more}\nsecret_keys = {secrets:?}"));
     let setups = [0, 1, 2].map(|position| setup(&dir, position, addresses[position]));
     let mut outputs: Vec<_> =
         setups[..2].iter().map(|it| launch(&mut cluster, it.clone())).collect();

@@ -79,7 +79,11 @@ impl Network {
     fn vote_connection(&self, peer: u64) -> Arc<AsyncMutex<PeerConnection>> {
         let mut vote_connections =
             self.vote_connections.lock().unwrap_or_else(PoisonError::into_inner);
-        vote_connections.retain(|&id, _| id == peer || self.replica.address_of(id).is_some());
+        // Founders have applied no membership before their first election. Pruning then would abort
+        // each handshake that takes longer than one vote request.
+        if self.replica.address_of(peer).is_some() {
+            vote_connections.retain(|&id, _| self.replica.address_of(id).is_some());
+        }
         let new = || Arc::new(AsyncMutex::new(PeerConnection::new(HANDSHAKE_AGE_MAX)));
         Arc::clone(vote_connections.entry(peer).or_insert_with(new))
     }

@@ -64,13 +64,15 @@ impl Run {
         let (expect, is_reckless) = (rng.pick(&[3, 3, 3, 5]), rng.percent(25));
         let count = expect + u32::from(rng.percent(25));
         let names: Vec<String> = (1..=count).map(|n| format!("m{n}")).collect();
+        // On the slowest network, a handshake takes longer than a vote request may.
+        let [fastest, slowest] = rng.pick(&[[1, 5], [1, 20], [10, 15]]).map(Duration::from_millis);
         let mut sim = turmoil::Builder::new()
             .epoch(UNIX_EPOCH)
             .rng_seed(seed)
             .tick_duration(Duration::from_millis(5))
             .simulation_duration(Duration::MAX)
-            .min_message_latency(Duration::from_millis(1))
-            .max_message_latency(Duration::from_millis(rng.pick(&[5, 20])))
+            .min_message_latency(fastest)
+            .max_message_latency(slowest)
             .tcp_capacity(1 << 20)
             .enable_tokio_io()
             .build();
