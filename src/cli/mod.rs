@@ -28,7 +28,7 @@ use commands::runs::{
     logs, retry, submit, top, why,
 };
 use commands::workflows::{
-    apply, calendar, diff, format, graph, init, schedule, schema, validate, workflow,
+    apply, calendar, diff, format, graph, init, retention, schedule, schema, validate, workflow,
 };
 use render::output;
 use session::exit::{self, Exit};
@@ -58,7 +58,7 @@ enum Verb {
     /// Run a workflow file locally, without a server
     Run(local::RunArgs),
     /// Start a server
-    Server(serve::ServerArgs),
+    Server(Box<serve::ServerArgs>),
     /// Start a standalone worker, or drain and manage workers
     #[command(alias = "node")]
     Worker(serve::WorkerArgs),
@@ -77,6 +77,8 @@ enum Verb {
     Restore(workflow::RestoreArgs),
     /// Delete workflows or finished runs
     Delete(amend::DeleteArgs),
+    /// Show how long finished runs, logs and artifacts are kept
+    Retention(retention::RetentionArgs),
     /// Check workflow files for errors
     Validate(validate::ValidateArgs),
     /// Create a workflow file from a template
@@ -263,7 +265,7 @@ fn dispatch(global: &Global, verb: Verb) -> anyhow::Result<Exit> {
         Verb::Graph(args) => block_on(graph::graph(global, args)),
         Verb::Schema => schema::schema(),
         Verb::Validate(args) => validate::validate(&args),
-        Verb::Server(args) => block_on(serve::server(args)),
+        Verb::Server(args) => block_on(serve::server(*args)),
         Verb::Worker(mut args) => match args.verb.take() {
             Some(verb) => block_on(worker::worker(global, verb)),
             None => block_on(serve::worker(global, args)),
@@ -274,6 +276,7 @@ fn dispatch(global: &Global, verb: Verb) -> anyhow::Result<Exit> {
         Verb::Apply(args) => block_on(apply::apply(global, args)),
         Verb::Restore(args) => block_on(workflow::restore(global, args)),
         Verb::Delete(args) => block_on(amend::delete(global, args)),
+        Verb::Retention(args) => block_on(retention::retention(global, args)),
         Verb::Ls(args) => block_on(list::ls(global, args)),
         Verb::Get(args) => block_on(get::get(global, args)),
         Verb::Describe(args) => block_on(describe::describe(global, args)),

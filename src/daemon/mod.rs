@@ -34,7 +34,6 @@ use tokio_util::task::TaskTracker;
 use tracing::{info, warn};
 
 use crate::output::replicas::ReplicaStore;
-use crate::output::retention::{Retention, enforce_retention};
 use crate::protocol::secret::Secret;
 use crate::server::acceptor::{Acceptor, FIRST_BYTES_MAX};
 use crate::server::backend::{FileStores, NodeBackend};
@@ -47,6 +46,7 @@ use crate::server::leader::{self, Sessions};
 use crate::server::metrics_history::MetricsHistory;
 use crate::server::notifier::Notifier;
 use crate::server::oidc;
+use crate::server::retention::Retainer;
 use crate::server::tls::HttpsError;
 use crate::server::traces::{self, Tracer};
 use crate::worker::capacity;
@@ -220,7 +220,7 @@ impl Server {
         tasks.spawn(access.maintain(&config, stop.clone()));
         tasks.spawn(follow_keys(&config, &node, stop.clone()));
         tasks.spawn(samples.watch(node.clone(), Arc::clone(&sessions), stop.clone()));
-        tasks.spawn(files.maintain(node.clone(), stop.clone()));
+        tasks.spawn(files.maintain(stop.clone()));
         tasks.spawn(file_triggers::watch(node.clone(), Arc::clone(&caps), stop.clone()));
         let (alerts, timeout) = (Arc::clone(&notifier), config.election_timeout);
         tasks.spawn(leader::run_with_caps(node.clone(), sessions, alerts, caps, stop.clone()));
@@ -298,9 +298,9 @@ fn open_files(config: &Config, node: &Node) -> Result<FileStores, StartError> {
     let copies =
         ReplicaStore::open(copies.clone()).map_err(|error| StartError::Copies(copies, error))?;
     let copies = Arc::new(copies);
-    tokio::spawn(enforce_retention(Arc::downgrade(&copies), Retention::default()));
+    let retainer = Retainer::new(node.clone(), config.retention);
     let bundles = Bundles::open(node.clone(), config.data.clone(), config.bundle_max_size);
-    Ok(FileStores { copies, bundles: Arc::new(bundles) })
+    Ok(FileStores { copies, bundles: Arc::new(bundles), retainer })
 }
 
 /// Binds the node's port, and returns the listener with its address.
@@ -410,6 +410,7 @@ fn worker_options(
     options.isolation = Policy { hidden: config.protected_paths(), ..config.isolation.clone() };
     options.kinds.http_allow.clone_from(&config.http_allow);
     options.task_env.clone_from(&config.task_env);
+    options.log_bytes_max = config.task_log_max_size;
     options.are_limits_optional = config.are_limits_optional;
     Ok(options)
 }

@@ -1,54 +1,126 @@
 //! Retention of attempt logs and artifacts, and of their replicas.
 //!
-//! Workers and nodes do not ask the cluster when a run finished. They use the run's directory: it
-//! can be removed if nothing of the run is active here and nothing was added for a while.
+//! A worker or node periodically lists its run directories and asks an [`Advisor`] for a
+//! [`Verdict`] on each run. Only the cluster knows whether a run is still needed, so nothing is
+//! removed without an answer.
 
-use std::collections::BTreeSet;
-use std::fs;
+mod selection;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::Weak;
-use std::time::{Duration, SystemTime};
+use std::sync::{Arc, Weak};
+use std::time::{Duration, Instant, SystemTime};
 
-use quorate_model::RunId;
+use async_trait::async_trait;
+use quorate_model::plan::RetentionPolicy;
+use quorate_model::workflow::RetentionSpec;
+use quorate_model::{DurationMs, Name, RunId};
 use quorate_raft::{DiskUsage, platform};
+use serde::{Deserialize, Serialize};
 
-/// The interval between sweeps. It is long because a sweep walks all files.
-const INTERVAL: Duration = Duration::from_secs(15 * 60);
+use selection::{Measured, Removal};
 
-/// When less than two tenths of the disk is free, run files are limited to one tenth. This acts
-/// before a node stops accepting new work, at one tenth free.
-const DISK_PART: u64 = 10;
+/// The most runs in one request for verdicts.
+pub(crate) const ASKED_RUNS_MAX: usize = 10_000;
 
-/// Retention limits. When any limit is exceeded, the oldest runs are removed first.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Retention {
-    /// The maximum time since a run's files last changed.
-    pub(crate) age_max: Duration,
-    /// The maximum total size of all runs' files.
+/// The most runs that are removed after one confirmation by the cluster.
+const CONFIRMED_RUNS_MAX: usize = 500;
+
+/// A sweep walks all files, so the pause after it is this many times as long as the walk took.
+const PAUSE_FACTOR: u32 = 100;
+
+/// The longest pause that [`PAUSE_FACTOR`] can cause.
+const PAUSE_MAX: Duration = Duration::from_secs(15 * 60);
+
+/// The first and the longest delay after a failed sweep.
+const RETRY_MIN: Duration = Duration::from_secs(1);
+const RETRY_MAX: Duration = Duration::from_secs(60);
+
+/// The cluster's answer about the files of some runs.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Verdicts {
+    /// One verdict for each run in the request, in order.
+    pub(crate) runs: Vec<Verdict>,
+    /// The maximum total size of the files of finished runs in one store.
     pub(crate) bytes_max: u64,
-    /// The maximum number of runs. Even an empty run costs a directory.
-    pub(crate) runs_max: usize,
+    /// The time between sweeps.
+    pub(crate) interval: DurationMs,
 }
 
-impl Default for Retention {
-    /// 70 days, the cluster's default run retention; 10 GiB; and as many runs as a file system can
-    /// list in about a second.
+/// The cluster's answer about the files of one run.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Verdict {
+    /// The run is live, or a live run needs its files.
+    InUse,
+    /// The cluster no longer has the run.
+    Deleted,
+    /// The files may stay within these limits.
+    Finished(FileLimits),
+}
+
+/// The limits on the files of a finished run.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct FileLimits {
+    /// The time since the run ended. If unknown, the time since its files changed counts.
+    pub(crate) age: Option<DurationMs>,
+    /// The maximum age of logs.
+    pub(crate) log_age: DurationMs,
+    /// The maximum age of artifacts.
+    pub(crate) artifact_age: DurationMs,
+    /// The run's workflow and the maximum size of its files in one store, if it sets one.
+    pub(crate) quota: Option<(Name, u64)>,
+}
+
+/// The source of verdicts.
+#[async_trait]
+pub(crate) trait Advisor: Send + Sync + 'static {
+    /// Returns the verdicts on up to [`ASKED_RUNS_MAX`] runs, or why there are none.
+    async fn verdicts(&self, runs: Vec<RunId>) -> Result<Verdicts, String>;
+}
+
+/// The rules of release 0.1.0, for a cluster whose servers cannot give verdicts.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct FixedLimits {
+    pub(crate) age_max: DurationMs,
+    pub(crate) bytes_max: u64,
+}
+
+impl Default for FixedLimits {
     fn default() -> Self {
-        let age_max = Duration::from_secs(70 * 24 * 3600);
-        Self { age_max, bytes_max: 10 << 30, runs_max: 200_000 }
+        let limits = RetentionPolicy::default().limits(RetentionSpec::default());
+        Self { age_max: limits.log_age, bytes_max: limits.disk_bytes }
     }
 }
 
-impl Retention {
-    /// Lowers the size limit if the disk is nearly full.
-    fn on(self, disk: DiskUsage) -> Self {
-        let part = disk.bytes_total / DISK_PART;
-        if disk.bytes_free < 2 * part {
-            Self { bytes_max: self.bytes_max.min(part), ..self }
-        } else {
-            self
-        }
+#[async_trait]
+impl Advisor for FixedLimits {
+    async fn verdicts(&self, runs: Vec<RunId>) -> Result<Verdicts, String> {
+        let (log_age, artifact_age) = (self.age_max, self.age_max);
+        let limits = FileLimits { age: None, log_age, artifact_age, quota: None };
+        let runs = vec![Verdict::Finished(limits); runs.len()];
+        Ok(Verdicts { runs, bytes_max: self.bytes_max, interval: DurationMs(60_000) })
+    }
+}
+
+/// A kind of files that can expire while the other kind stays.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Part {
+    Logs,
+    Artifacts,
+}
+
+impl Part {
+    /// Returns the empty file that tells readers that this part of a run has expired. Its
+    /// modification time is that of the last complete removal.
+    pub(crate) fn marker(self, run_directory: &Path) -> PathBuf {
+        run_directory.join(match self {
+            Self::Logs => "logs-expired",
+            Self::Artifacts => "artifacts-expired",
+        })
     }
 }
 
@@ -57,71 +129,130 @@ pub(crate) trait RunDirectories: Send + Sync + 'static {
     /// Returns the directory's path.
     fn folder(&self) -> &Path;
 
-    /// Returns whether a run may still get new files and so must be kept.
-    fn is_in_use(&self, run: RunId) -> bool;
+    /// Returns whether a run is being written here, whatever the cluster says.
+    fn is_in_use(&self, _run: RunId) -> bool {
+        false
+    }
+
+    /// Removes the logs or the artifacts of all attempts in a run's directory.
+    fn remove_part(&self, run_directory: &Path, part: Part) -> io::Result<()>;
 }
 
-/// Periodically removes old files until `kept` is dropped.
-pub(crate) async fn enforce_retention(kept: Weak<impl RunDirectories>, retention: Retention) {
-    let mut ticks = tokio::time::interval(INTERVAL);
-    loop {
-        ticks.tick().await;
-        let Some(kept) = kept.upgrade() else { return };
-        let swept = platform::blocking(move || {
-            let retention =
-                DiskUsage::of(kept.folder()).map_or(retention, |disk| retention.on(disk));
-            sweep(&*kept, retention, SystemTime::now())
-        });
-        if let Ok(Err(error)) = swept.await {
-            tracing::warn!(%error, "could not clean up old task logs and artifacts");
-        }
+/// Periodically removes old files until `store` is dropped.
+pub(crate) async fn enforce_retention(store: Weak<impl RunDirectories>, advisor: &dyn Advisor) {
+    let mut retry = RETRY_MIN;
+    while let Some(store) = store.upgrade() {
+        let pause = match sweep(store, advisor).await {
+            Ok(pause) => {
+                retry = RETRY_MIN;
+                pause
+            }
+            Err(reason) => {
+                // Brief failures are normal during a start or an election.
+                if retry < RETRY_MAX && 2 * retry >= RETRY_MAX {
+                    tracing::warn!(reason, "cannot clean up old task logs and artifacts; retrying");
+                }
+                let next = (2 * retry).min(RETRY_MAX);
+                std::mem::replace(&mut retry, next)
+            }
+        };
+        tokio::time::sleep(pause).await;
     }
 }
 
-/// A run's directory, ordered by its last change.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Measured {
-    changed: SystemTime,
-    id: RunId,
-    path: PathBuf,
-    bytes: u64,
+/// Removes everything that is due. Returns the time until the next sweep.
+async fn sweep(store: Arc<impl RunDirectories>, advisor: &dyn Advisor) -> Result<Duration, String> {
+    let began = Instant::now();
+    let listed = Arc::clone(&store);
+    let listed = platform::blocking(move || (list(&*listed), DiskUsage::of(listed.folder()).ok()));
+    let (runs, disk) = listed.await.map_err(|error| error.to_string())?;
+    let runs = runs.map_err(|error| format!("{}: {error}", store.folder().display()))?;
+    let answer = ask(advisor, runs.iter().map(|run| run.id).collect()).await?;
+    let pause = (began.elapsed() * PAUSE_FACTOR).min(PAUSE_MAX);
+    let bytes_max = disk.map_or(answer.bytes_max, |disk| selection::fit(answer.bytes_max, disk));
+    let judged = runs.into_iter().zip(answer.runs).collect();
+    for batch in selection::select(judged, bytes_max, SystemTime::now()).chunks(CONFIRMED_RUNS_MAX)
+    {
+        // Ask again, because a retry may have started while earlier batches were removed.
+        let again = ask(advisor, batch.iter().map(|(run, _)| run.id).collect()).await?;
+        let confirmed = batch.iter().zip(again.runs).filter(|((_, removal), verdict)| {
+            *verdict == Verdict::Deleted
+                || (*verdict != Verdict::InUse && *removal != Removal::Deleted)
+        });
+        let confirmed: Vec<_> = confirmed.map(|(due, _)| due.clone()).collect();
+        let store = Arc::clone(&store);
+        let removed = platform::blocking(move || remove_all(&*store, &confirmed));
+        removed.await.map_err(|error| error.to_string())?;
+    }
+    Ok(pause.max(Duration::from_millis(answer.interval.0)))
 }
 
-fn sweep(kept: &impl RunDirectories, retention: Retention, now: SystemTime) -> io::Result<()> {
-    let entries = fs::read_dir(kept.folder())?.flatten();
-    let idle = entries.filter_map(|entry| {
-        let run = entry.file_name().to_str()?.parse().ok().filter(|&run| !kept.is_in_use(run))?;
+/// Gets the verdicts on any number of runs.
+async fn ask(advisor: &dyn Advisor, runs: Vec<RunId>) -> Result<Verdicts, String> {
+    let mut batches = runs.chunks(ASKED_RUNS_MAX);
+    let mut all = advisor.verdicts(batches.next().unwrap_or_default().to_vec()).await?;
+    for batch in batches {
+        all.runs.extend(advisor.verdicts(batch.to_vec()).await?.runs);
+    }
+    if all.runs.len() != runs.len() {
+        return Err(format!("got {} verdicts on {} runs", all.runs.len(), runs.len()));
+    }
+    Ok(all)
+}
+
+fn remove_all(store: &impl RunDirectories, due: &[(Measured, Removal)]) {
+    let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
+    for (run, removal) in due.iter().filter(|(run, _)| !store.is_in_use(run.id)) {
+        let removed = match removal.part() {
+            Some(part) => remove_part(store, &run.path, part),
+            None => fs::remove_dir_all(&run.path),
+        };
+        match removed {
+            Ok(()) => *counts.entry(removal.reason()).or_default() += 1,
+            Err(error) => {
+                let path = run.path.display();
+                tracing::warn!(%path, %error, "cannot remove old task logs and artifacts");
+            }
+        }
+    }
+    for (reason, runs) in counts {
+        let folder = store.folder().display();
+        tracing::info!(%folder, runs, reason, "removed old task logs or artifacts");
+    }
+}
+
+/// The marker comes first, so that no reader mistakes a removed log for an empty one. It is dated
+/// last, so that an interrupted removal is repeated.
+fn remove_part(store: &impl RunDirectories, run_directory: &Path, part: Part) -> io::Result<()> {
+    let marker = File::create(part.marker(run_directory))?;
+    marker.set_modified(SystemTime::UNIX_EPOCH)?;
+    store.remove_part(run_directory, part)?;
+    marker.set_modified(SystemTime::now())
+}
+
+/// Measures the directory of every run that is not being written.
+fn list(store: &impl RunDirectories) -> io::Result<Vec<Measured>> {
+    let entries = match fs::read_dir(store.folder()) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
+        entries => entries?,
+    };
+    let idle = entries.flatten().filter_map(|entry| {
+        let run = entry.file_name().to_str()?.parse().ok().filter(|&run| !store.is_in_use(run))?;
         measure(run, entry.path()).ok()
     });
-    let runs: BTreeSet<Measured> = idle.collect();
-    let Retention { age_max, bytes_max, runs_max } = retention;
-    let mut bytes: u64 = runs.iter().map(|run| run.bytes).sum();
-    let mut left = runs.len();
-    for run in runs {
-        let age = now.duration_since(run.changed).unwrap_or_default();
-        if age <= age_max && bytes <= bytes_max && left <= runs_max {
-            break;
-        }
-        // Check again, because measuring all runs takes a while.
-        if kept.is_in_use(run.id) {
-            continue;
-        }
-        tracing::info!(
-            path = %run.path.display(), ?age, bytes = run.bytes,
-            "removing old task logs and artifacts"
-        );
-        fs::remove_dir_all(&run.path)?;
-        bytes -= run.bytes;
-        left -= 1;
-    }
-    Ok(())
+    Ok(idle.collect())
 }
 
 fn measure(id: RunId, path: PathBuf) -> io::Result<Measured> {
     let changed = fs::metadata(&path)?.modified()?;
     let mut bytes = 0;
     let changed = walk(&path, &mut bytes)?.max(changed);
-    Ok(Measured { changed, id, path, bytes })
+    let is_removed = |part: &Part| {
+        let marked = fs::metadata(part.marker(&path)).and_then(|marker| marker.modified());
+        marked.is_ok_and(|at| at >= changed)
+    };
+    let removed = [Part::Logs, Part::Artifacts].into_iter().find(is_removed);
+    Ok(Measured { id, path, changed, bytes, removed })
 }
 
 /// Adds the sizes of all files under `directory` to `bytes`. Returns the latest modification time.
@@ -137,96 +268,4 @@ fn walk(directory: &Path, bytes: &mut u64) -> io::Result<SystemTime> {
         }
     }
     Ok(changed)
-}
-
-#[cfg(test)]
-mod tests {
-    use uuid::Uuid;
-
-    use super::*;
-
-    const ALL: Retention =
-        Retention { age_max: Duration::MAX, bytes_max: u64::MAX, runs_max: usize::MAX };
-
-    struct Runs {
-        dir: tempfile::TempDir,
-        in_use: Option<RunId>,
-    }
-
-    impl RunDirectories for Runs {
-        fn folder(&self) -> &Path {
-            self.dir.path()
-        }
-
-        fn is_in_use(&self, run: RunId) -> bool {
-            self.in_use == Some(run)
-        }
-    }
-
-    fn run(number: u128) -> RunId {
-        RunId(Uuid::from_u128(number))
-    }
-
-    /// Creates runs 1, 2 and 3 with 100 bytes each, modified an hour apart in that order.
-    fn fixture() -> (Runs, SystemTime) {
-        let runs = Runs { dir: tempfile::tempdir().unwrap(), in_use: None };
-        let now = SystemTime::now();
-        for number in 1..=3_u32 {
-            let run = runs.folder().join(run(number.into()).to_string());
-            let attempt = run.join("0-1");
-            fs::create_dir_all(&attempt).unwrap();
-            fs::write(attempt.join("log"), [0; 100]).unwrap();
-            let changed = now - Duration::from_secs(3600) * (4 - number);
-            for path in [attempt.join("log"), attempt, run] {
-                fs::File::open(path).unwrap().set_modified(changed).unwrap();
-            }
-        }
-        (runs, now)
-    }
-
-    fn left(runs: &Runs, retention: Retention, now: SystemTime) -> Vec<u128> {
-        sweep(runs, retention, now).unwrap();
-        (1..=3).filter(|n| runs.folder().join(run(*n).to_string()).exists()).collect()
-    }
-
-    #[test]
-    fn removes_the_oldest_by_age_size_and_number() {
-        let age_max = Duration::from_secs(2 * 3600 + 60);
-        for (retention, expected) in [
-            (Retention { age_max, ..ALL }, &[2, 3][..]),
-            (Retention { bytes_max: 150, ..ALL }, &[3]),
-            (Retention { bytes_max: 300, ..ALL }, &[1, 2, 3]),
-            (Retention { runs_max: 2, ..ALL }, &[2, 3]),
-            (Retention { runs_max: 3, ..ALL }, &[1, 2, 3]),
-        ] {
-            let (runs, now) = fixture();
-            assert_eq!(left(&runs, retention, now), expected, "{retention:?}");
-        }
-    }
-
-    #[test]
-    fn lowers_the_size_limit_only_when_disk_space_is_low() {
-        let kept = |bytes_total, bytes_free| {
-            let (runs, now) = fixture();
-            left(&runs, ALL.on(DiskUsage { bytes_total, bytes_free }), now)
-        };
-        assert_eq!(kept(1_000, 200), [1, 2, 3]);
-        assert_eq!(kept(1_000, 199), [3]);
-        assert_eq!(kept(0, 0), [1, 2, 3], "some file systems report no size");
-    }
-
-    #[test]
-    fn keeps_runs_that_are_in_use() {
-        let (mut runs, now) = fixture();
-        runs.in_use = Some(run(1));
-        assert_eq!(left(&runs, Retention { bytes_max: 0, ..ALL }, now), [1]);
-    }
-
-    #[test]
-    fn ignores_directories_that_are_not_runs() {
-        let (runs, now) = fixture();
-        fs::create_dir(runs.folder().join("mine")).unwrap();
-        assert_eq!(left(&runs, Retention { bytes_max: 0, ..ALL }, now), [0_u128; 0]);
-        assert!(runs.folder().join("mine").exists());
-    }
 }

@@ -4,21 +4,18 @@
 //! tasks of a child run, which has usually moved to the history by then. Only a successful attempt
 //! supplies files. The result depends only on the state and the history, so any node can answer.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::path::Path;
-use std::time::Duration;
 
 use quorate_api::backend::ReadError;
 use quorate_model::workflow::{Action, Input};
 use quorate_model::{
-    ArchivedRun, Attempt, Dispatch, ManualAction, Outcome, RunId, State, Task, TaskEnd, TaskId,
-    WorkerId,
+    ArchivedRun, Attempt, Dispatch, ManualAction, Outcome, RunId, Task, TaskEnd, TaskId, WorkerId,
 };
-use quorate_raft::{HistoryError, Node, platform};
+use quorate_raft::{HistoryError, Node};
 
 use super::leader::find_run;
 use crate::glob;
-use crate::output::replicas::ReplicaStore;
 use crate::protocol::project::{ArtifactId, InputFile, lost_input};
 
 /// Maximum number of input files of an attempt.
@@ -26,12 +23,6 @@ const FILES_MAX: usize = 50_000;
 
 /// Maximum total size of their paths. With [`FILES_MAX`], this keeps the list within one frame.
 const PATH_BYTES_MAX: usize = 16 << 20;
-
-/// How often to recompute which copies live runs need.
-const PROTECT_EVERY: Duration = Duration::from_secs(60);
-
-/// Timeout for confirming that the state is up to date.
-const CATCH_UP_MAX: Duration = Duration::from_secs(5);
 
 /// One entry of a task's `inputs`, with the attempts that supply its files.
 #[derive(Debug)]
@@ -360,47 +351,6 @@ fn collision(one: &InputFile, other: &InputFile) -> ReadError {
          with `to`",
         one.producer, other.producer, one.destination
     ))
-}
-
-/// Keeps retention from removing the copies that live runs may still take as inputs. Never returns.
-pub(super) async fn protect_copies(node: &Node, copies: &ReplicaStore) {
-    loop {
-        tokio::time::sleep(PROTECT_EVERY).await;
-        let mut needed = None;
-        if node.catch_up(CATCH_UP_MAX).await.is_ok() {
-            let node = node.clone();
-            let found = platform::blocking(move || needed_runs(&node)).await;
-            needed = found.ok().and_then(Result::ok);
-        }
-        copies.set_needed(needed);
-    }
-}
-
-/// Returns the unfinished runs that have inputs, with their descendants and the runs that they
-/// reuse. Blocks.
-fn needed_runs(node: &Node) -> Result<BTreeSet<RunId>, HistoryError> {
-    let mut open = node.with_state(consumers);
-    let mut needed = BTreeSet::new();
-    while let Some(id) = open.pop() {
-        if !needed.insert(id) {
-            continue;
-        }
-        for task in find_run(node, id)?.iter().flat_map(|found| &found.run.tasks) {
-            open.extend(task.origin.map(|origin| origin.run));
-            open.extend(task.children.iter().map(|child| child.run));
-        }
-    }
-    Ok(needed)
-}
-
-fn consumers(state: &State) -> Vec<RunId> {
-    let mut has_inputs = BTreeMap::new();
-    let runs = state.runs().iter().filter(|(_, run)| {
-        let tasks = &state.definition(run.definition).tasks;
-        let any = || tasks.iter().any(|task| !task.inputs().is_empty());
-        !run.has_ended() && *has_inputs.entry(run.definition).or_insert_with(any)
-    });
-    runs.map(|(&id, _)| id).collect()
 }
 
 #[cfg(test)]

@@ -20,6 +20,7 @@ pub(crate) mod metrics;
 pub(crate) mod metrics_history;
 pub(crate) mod notifier;
 pub(crate) mod oidc;
+pub(crate) mod retention;
 pub(crate) mod run_metrics;
 pub(crate) mod snapshot_backend;
 pub(crate) mod tls;

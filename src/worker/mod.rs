@@ -34,6 +34,7 @@ pub(crate) mod outbox;
 mod pressure;
 mod project;
 mod replicator;
+mod retention;
 mod session;
 mod status;
 pub(crate) mod sys;
@@ -46,11 +47,11 @@ use std::collections::BTreeMap;
 use std::fs::{self, File, TryLockError};
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
-use quorate_model::{Containment, DurationMs};
+use quorate_model::DurationMs;
 use quorate_raft::platform;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
@@ -65,14 +66,16 @@ use outbox::Outbox;
 use project::Stager;
 use project::launch::Launcher;
 use replicator::{DurableCopier, Replicator};
+use retention::{ServerAdvisor, prune_logs};
 use session::{Session, TrackedServers};
 use status::Probe;
 
 pub(crate) use keeper::{Program, best_containment};
+pub(crate) use logs::{LOG_BYTES_DEFAULT, LOG_BYTES_RANGE};
 pub(crate) use sys::is_clock_synchronised;
 pub(crate) use task::{Settings, run_child};
 
-use crate::output::retention::{Retention, enforce_retention};
+use crate::output::retention::Advisor;
 use crate::protocol::status::WorkerProbe;
 pub use identity::Profile;
 pub use session::{Link, Servers};
@@ -111,8 +114,10 @@ pub struct WorkerOptions {
     pub keeper: Program,
     /// Grace period between SIGTERM and SIGKILL.
     pub(crate) kill_after: DurationMs,
-    /// Retention limits for logs and artifacts of finished attempts.
-    pub(crate) retention: Retention,
+    /// Decides which logs and artifacts to remove. By default the servers do.
+    pub(crate) retention: Option<Arc<dyn Advisor>>,
+    /// The size at which the log of an attempt is cut.
+    pub(crate) log_bytes_max: u64,
     /// Settings for the task kinds.
     pub(crate) kinds: Settings,
     /// The node in this process, if any. Logs and artifacts are not replicated to it.
@@ -136,7 +141,8 @@ impl WorkerOptions {
             servers,
             keeper: Program::default(),
             kill_after: KILL_AFTER,
-            retention: Retention::default(),
+            retention: None,
+            log_bytes_max: LOG_BYTES_DEFAULT,
             kinds: Settings::default(),
             node: None,
             task_env: BTreeMap::new(),
@@ -155,7 +161,7 @@ impl WorkerOptions {
         Ok(Host {
             workspaces: Arc::new(Workspaces::new(dir.clone())),
             kinds: task::Kinds::new(env.path(), self.kinds.clone()),
-            logs: Arc::new(Logs::new(attempts.clone())),
+            logs: Arc::new(Logs::new(attempts.clone(), self.log_bytes_max)),
             stager: Arc::new(stager),
             launcher: Launcher {
                 task_command: self.task_command.clone(),
@@ -238,6 +244,7 @@ impl Worker {
         let (logs, isolator) = (Arc::clone(&host.logs), Arc::clone(&host.isolator));
         let (commands, command_receiver) = mpsc::channel(COMMANDS_MAX);
         let (ready, containment) = watch::channel(None);
+        let retention = retention.unwrap_or_else(|| Arc::new(ServerAdvisor(Arc::clone(&servers))));
         platform::spawn(prune_logs(Arc::downgrade(&logs), retention, containment.clone()));
         let (leaving, is_leaving) = watch::channel(false);
         let (release, is_released) = watch::channel(false);
@@ -294,18 +301,6 @@ impl Worker {
             probe,
             kill_after,
         })
-    }
-}
-
-/// Applies log retention once the keeper is ready. Until the keeper has listed the running tasks,
-/// the log of a quiet task looks like an old log.
-async fn prune_logs(
-    logs: Weak<Logs>,
-    retention: Retention,
-    mut containment: watch::Receiver<Option<Containment>>,
-) {
-    if containment.wait_for(Option::is_some).await.is_ok() {
-        enforce_retention(logs, retention).await;
     }
 }
 

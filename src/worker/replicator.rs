@@ -454,7 +454,10 @@ mod tests {
                 FileRequest::KeepNothing { run, attempts } => {
                     copies.record_empty(run, attempts).await
                 }
-                FileRequest::Copy(_) | FileRequest::Original { .. } | FileRequest::Project(_) => {
+                FileRequest::Copy(_)
+                | FileRequest::Original { .. }
+                | FileRequest::Project(_)
+                | FileRequest::Retention(_) => {
                     panic!("{request:?}")
                 }
             };
@@ -489,7 +492,7 @@ mod tests {
     /// The replicator of the worker on node 1.
     fn replicator(dir: &std::path::Path, nodes: &Arc<Nodes>) -> Replicator {
         let (_, containment) = watch::channel(None);
-        let logs = Arc::new(Logs::new(dir.join("attempts")));
+        let logs = Arc::new(Logs::new(dir.join("attempts"), crate::worker::LOG_BYTES_DEFAULT));
         fs::create_dir_all(dir.join("attempts")).unwrap();
         Replicator { logs, servers: nodes.clone(), node: Some(1), containment }
     }

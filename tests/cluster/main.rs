@@ -30,6 +30,7 @@ mod output;
 mod partition;
 mod power_cut;
 mod restart;
+mod retention;
 mod runbooks;
 mod scheduled_times;
 mod schedules;

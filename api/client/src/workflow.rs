@@ -4,7 +4,8 @@ use quorate_model::{BundleId, VersionTag};
 use quorate_wire::page::Page;
 use quorate_wire::request::Empty;
 use quorate_wire::view::{
-    DependentView, Put, ValidationResult, VersionSummary, WorkflowSummary, WorkflowView,
+    DependentView, Put, RetentionView, ValidationResult, VersionSummary, WorkflowSummary,
+    WorkflowView,
 };
 use reqwest::Method;
 use reqwest::header::{IF_MATCH, IF_NONE_MATCH};
@@ -103,6 +104,16 @@ impl Client {
     pub async fn workflow_dependents(&self, name: &str) -> Result<Vec<DependentView>, Error> {
         let request = self.read(format!("{}/dependents", path(name)));
         self.view(request).await.map(|page: Page<DependentView>| page.items)
+    }
+
+    /// Gets the retention limits in force for a workflow, or for workflows that set none.
+    ///
+    /// # Errors
+    ///
+    /// See [`Error`]; `no-such-route` from a server of an older release.
+    pub async fn retention(&self, workflow: Option<&str>) -> Result<RetentionView, Error> {
+        let owner = workflow.map_or_else(|| "/v1/cluster".to_owned(), path);
+        self.view(self.read(format!("{owner}/retention"))).await
     }
 
     /// Lists a page of a workflow's versions, newest first.

@@ -11,7 +11,7 @@ use quorate_wire::view::ArtifactView;
 
 use super::file::{Source, send};
 use super::run;
-use crate::backend::{READ_BYTES_MAX, ReadFrom};
+use crate::backend::{READ_BYTES_MAX, ReadError, ReadFrom};
 use crate::server::context::AppState;
 use crate::server::error::ApiError;
 use crate::server::feed::Topic;
@@ -53,7 +53,13 @@ pub(super) async fn get(
     let run = run::find(&context.app, id)?;
     let name = |file: &Artifact| run.definition.tasks[file.position].id.as_str();
     let mut files = artifacts(&run, &context.app, Some(&path)).await;
-    files.retain(|file| file.path == path && task.is_none_or(|task| name(file) == task));
+    files.retain(|file| task.is_none_or(|task| name(file) == task));
+    // If the matches of a pattern are gone, the file may have been one of them. Say why they are.
+    let gone = files.iter().find(|file| file.is_gone).cloned();
+    files.retain(|file| file.path == path);
+    if let (true, Some(pattern)) = (files.is_empty(), gone) {
+        pattern.source(&run).size(&context.app).await?;
+    }
     match &files[..] {
         [file] => send(&context, file.source(&run), media(&path)).await,
         [] => Err(ApiError::new(Code::NoSuchFile, format!("run {id} has no artifact {path}"))),
@@ -75,6 +81,8 @@ struct Artifact {
     /// Whether the task succeeded, which guarantees that the file exists. A failed task may have
     /// produced only some of its artifacts.
     is_certain: bool,
+    /// Whether this is a pattern whose matches have expired or are lost.
+    is_gone: bool,
 }
 
 /// Lists all artifacts, or only those that may match `path`.
@@ -109,8 +117,13 @@ fn declared(run: &ArchivedRun) -> Vec<Artifact> {
         Some((position, last.attempt, is_certain, spec))
     });
     let files = ended.flat_map(|(position, attempt, is_certain, spec)| {
-        let artifacts =
-            move |path: &String| Artifact { position, attempt, path: path.clone(), is_certain };
+        let artifacts = move |path: &String| Artifact {
+            position,
+            attempt,
+            path: path.clone(),
+            is_certain,
+            is_gone: false,
+        };
         spec.artifacts.iter().map(artifacts)
     });
     files.collect()
@@ -122,7 +135,8 @@ impl Artifact {
     }
 
     /// Resolves a declared artifact to existing files. The matches of a pattern are in a list
-    /// stored under the pattern's name. They are unknown while the worker is unreachable.
+    /// stored under the pattern's name. They are unknown while the worker is unreachable. Once
+    /// they are gone, the pattern stands for them.
     async fn found(self, run: &ArchivedRun, app: &AppState) -> Vec<Self> {
         let source = self.source(run);
         if !self.is_pattern() {
@@ -130,6 +144,9 @@ impl Artifact {
             return if is_there { vec![self] } else { Vec::new() };
         }
         let list = source.read(app, ReadFrom::Offset(0), READ_BYTES_MAX, DurationMs(0)).await;
+        if self.is_certain && matches!(list, Err(ReadError::NotFound(_))) {
+            return vec![Self { is_gone: true, ..self }];
+        }
         let list = list.map(|chunk| chunk.bytes).unwrap_or_default();
         let paths = String::from_utf8_lossy(&list).into_owned();
         paths.lines().map(|path| Self { path: path.to_owned(), ..self }).collect()

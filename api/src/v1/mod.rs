@@ -23,6 +23,7 @@ mod probe;
 mod queue;
 mod raft_log;
 mod references;
+mod retention;
 mod retry;
 mod run;
 mod safeguard;
@@ -142,6 +143,7 @@ routes! {
     "/v1/workflows/{name}/versions/{version}/restore": post AUTHOR [Workflow] workflow::restore(Empty) => 200 Put;
     "/v1/workflows/{name}/dependents": get VIEWER [Workflow] workflow::dependents => 200 Page<DependentView>;
     "/v1/workflows/{name}/graph": get VIEWER [Workflow] workflow::graph => 200 Picture | 200 GraphView | 200 Text;
+    "/v1/workflows/{name}/retention": get VIEWER [Workflow] retention::of_workflow => 200 RetentionView;
     "/v1/workflows/{name}/trend": get VIEWER [Workflow] trend::get => 200 TrendView;
     "/v1/workflows/{name}/pause": post OPERATOR [Workflow] pause::workflow(Attribution) => 200 WorkflowAccepted;
     "/v1/workflows/{name}/resume": post OPERATOR [Workflow] pause::resume_workflow(Empty) => 200 WorkflowAccepted;
@@ -247,6 +249,7 @@ routes! {
     "/v1/cluster/members/{member}": delete ADMIN cluster::remove => 204;
     "/v1/cluster/members/{member}/promote": post ADMIN cluster::promote(Empty) => 204;
     "/v1/cluster/vitals": get VIEWER [Shared] cluster::vitals => 200 Page<MetricsSampleView>;
+    "/v1/cluster/retention": get VIEWER [Shared] retention::of_cluster => 200 RetentionView;
     "/v1/cluster/leader": post ADMIN cluster::transfer(TransferLeadershipRequest) => 204;
     "/v1/cluster/upgrade": get VIEWER [Shared] upgrade::get => 200 UpgradeView;
     "/v1/cluster/upgrade/hold": post ADMIN upgrade::hold(Empty) => 200 UpgradeView;

@@ -108,6 +108,7 @@ impl Config {
             check_url("--otlp-endpoint", url, "http://localhost:4318")?;
         }
         check_drain_timeout(self.drain_timeout)?;
+        super::retention::check(&self.retention)?;
         if !(BACKUP_EVERY_MIN..=BACKUP_EVERY_MAX).contains(&self.backup_every) {
             return Err(format!(
                 "--backup-every {:?} is not between 1s and 365d",

@@ -12,6 +12,7 @@ use super::{Config, ConfigError, LISTEN_DEFAULT, Overrides};
 use crate::http::LOOPBACK;
 use crate::protocol::secret::Secret;
 use crate::server::keyring::KeySource;
+use crate::worker::LOG_BYTES_DEFAULT;
 use crate::worker::isolation::Policy;
 
 /// The default worker lease. A shorter lease detects dead workers sooner. A longer one survives
@@ -41,7 +42,7 @@ impl Overrides {
     }
 
     fn with_defaults(self) -> Config {
-        let is_dev = self.dev.unwrap_or(false);
+        let (is_dev, retention) = (self.dev.unwrap_or(false), self.retention());
         // In development, the services that tasks call usually run on the same machine.
         let http_allow = self.http_allow.into_iter().flatten();
         let http_allow = http_allow.chain(LOOPBACK.into_iter().filter(|_| is_dev)).collect();
@@ -94,17 +95,19 @@ impl Overrides {
             max_live_runs: self.max_live_runs.unwrap_or(MAX_LIVE_RUNS_DEFAULT),
             max_workflows: self.max_workflows.unwrap_or(MAX_WORKFLOWS_DEFAULT),
             otlp_endpoint: self.otlp_endpoint,
+            retention,
+            task_log_max_size: self.task_log_max_size.map_or(LOG_BYTES_DEFAULT, |size| size.0),
             task_env: BTreeMap::new(),
             are_limits_optional: false,
         }
     }
 }
 
-fn key_source(file: Option<PathBuf>, keys: Option<Secret>, is_dev: bool, data: &Path) -> KeySource {
+fn key_source(file: Option<PathBuf>, keys: Option<Secret>, is_dev: bool, dir: &Path) -> KeySource {
     match (file, keys) {
         (Some(file), _) => KeySource::File(file),
         (None, Some(keys)) => KeySource::Given(keys),
-        (None, None) if is_dev => KeySource::Own(data.join("secret.key")),
+        (None, None) if is_dev => KeySource::Own(dir.join("secret.key")),
         (None, None) => KeySource::None,
     }
 }

@@ -6,6 +6,7 @@
 mod check;
 mod defaults;
 mod overrides;
+mod retention;
 #[cfg(test)]
 mod tests;
 mod values;
@@ -20,11 +21,13 @@ use quorate_model::Containment;
 use crate::http::Network;
 use crate::logging::LogFormat;
 use crate::server::keyring::KeySource;
+use crate::server::retention::RetentionConfig;
 use crate::text_file;
 use crate::worker::capacity::{Cores, Memory};
 use crate::worker::isolation::Policy;
 pub(crate) use check::check_drain_timeout;
 pub(crate) use overrides::Overrides;
+pub(crate) use retention::{Age, LogSize};
 pub(crate) use values::{Size, Span};
 
 /// A sample file with every server setting, at its default value where there is one.
@@ -122,6 +125,10 @@ pub(crate) struct Config {
     pub(crate) max_workflows: u64,
     /// The OTLP/HTTP endpoint that receives traces. If unset, none are exported.
     pub(crate) otlp_endpoint: Option<String>,
+    /// How long finished runs, logs and artifacts are kept.
+    pub(crate) retention: RetentionConfig,
+    /// The size in bytes at which the worker cuts the log of an attempt.
+    pub(crate) task_log_max_size: u64,
     /// Extra environment variables for every task of the embedded worker. Only a local run sets
     /// them, from `--env-file`. They may hold secrets, so never log them.
     pub(crate) task_env: BTreeMap<String, String>,

@@ -9,7 +9,7 @@ use serde::Deserialize;
 
 #[cfg(doc)]
 use super::Config;
-use super::{Size, Span};
+use super::{Age, LogSize, Size, Span};
 use crate::http::Network;
 use crate::logging::LogFormat;
 use crate::protocol::secret::Secret;
@@ -112,6 +112,24 @@ pub(crate) struct Overrides {
     pub(crate) max_workflows: Option<u64>,
     /// See [`Config::otlp_endpoint`].
     pub(crate) otlp_endpoint: Option<String>,
+    /// See [`Config::retention`].
+    pub(crate) retention_age: Option<Age>,
+    /// See [`Config::retention`].
+    pub(crate) retention_runs: Option<u32>,
+    /// See [`Config::retention`].
+    pub(crate) retention_log_age: Option<Age>,
+    /// See [`Config::retention`].
+    pub(crate) retention_artifact_age: Option<Age>,
+    /// See [`Config::retention`].
+    pub(crate) retention_size: Option<Size>,
+    /// See [`Config::retention`].
+    pub(crate) retention_max_age: Option<Age>,
+    /// See [`Config::retention`].
+    pub(crate) retention_max_runs: Option<u32>,
+    /// See [`Config::retention`].
+    pub(crate) retention_interval: Option<Span>,
+    /// See [`Config::task_log_max_size`].
+    pub(crate) task_log_max_size: Option<LogSize>,
 }
 
 impl Overrides {
@@ -163,6 +181,15 @@ impl Overrides {
             max_live_runs: self.max_live_runs.or(other.max_live_runs),
             max_workflows: self.max_workflows.or(other.max_workflows),
             otlp_endpoint: self.otlp_endpoint.or(other.otlp_endpoint),
+            retention_age: self.retention_age.or(other.retention_age),
+            retention_runs: self.retention_runs.or(other.retention_runs),
+            retention_log_age: self.retention_log_age.or(other.retention_log_age),
+            retention_artifact_age: self.retention_artifact_age.or(other.retention_artifact_age),
+            retention_size: self.retention_size.or(other.retention_size),
+            retention_max_age: self.retention_max_age.or(other.retention_max_age),
+            retention_max_runs: self.retention_max_runs.or(other.retention_max_runs),
+            retention_interval: self.retention_interval.or(other.retention_interval),
+            task_log_max_size: self.task_log_max_size.or(other.task_log_max_size),
         }
     }
 }

@@ -73,6 +73,15 @@ impl Overrides {
             "QUORATE_MAX_LIVE_RUNS" => self.max_live_runs = Some(parse(value)?),
             "QUORATE_MAX_WORKFLOWS" => self.max_workflows = Some(parse(value)?),
             "QUORATE_OTLP_ENDPOINT" => self.otlp_endpoint = Some(value.to_owned()),
+            "QUORATE_RETENTION_AGE" => self.retention_age = Some(parse(value)?),
+            "QUORATE_RETENTION_RUNS" => self.retention_runs = Some(parse(value)?),
+            "QUORATE_RETENTION_LOG_AGE" => self.retention_log_age = Some(parse(value)?),
+            "QUORATE_RETENTION_ARTIFACT_AGE" => self.retention_artifact_age = Some(parse(value)?),
+            "QUORATE_RETENTION_SIZE" => self.retention_size = Some(parse(value)?),
+            "QUORATE_RETENTION_MAX_AGE" => self.retention_max_age = Some(parse(value)?),
+            "QUORATE_RETENTION_MAX_RUNS" => self.retention_max_runs = Some(parse(value)?),
+            "QUORATE_RETENTION_INTERVAL" => self.retention_interval = Some(parse(value)?),
+            "QUORATE_TASK_LOG_MAX_SIZE" => self.task_log_max_size = Some(parse(value)?),
             _ => {}
         }
         Ok(())

@@ -4,20 +4,22 @@
 //! copies/<run>/<task index>-<attempt>   a [pack] of the log and the artifacts
 //!              nothing                  attempts with neither: task index and attempt, u32 LE
 //!              needed                   empty marker: a later task takes artifacts of this run
+//!              logs-expired             empty markers: retention has removed that part of the
+//!              artifacts-expired        packs
 //! ```
 //! A worker pushes a copy when an attempt ends, regardless of the run's state. Like the originals,
 //! copies are not fsynced. A copy damaged by a power failure is treated as missing.
 //!
 //! The exception is an attempt whose artifacts a later task takes. Its copy is fsynced before the
-//! attempt succeeds, and retention keeps it while a live run needs it.
+//! attempt succeeds.
 
+mod expiry;
 pub(crate) mod pack;
 
-use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_api::backend::{Chunk, Read};
@@ -29,7 +31,7 @@ use serde::{Deserialize, Serialize};
 use tempfile::NamedTempFile;
 
 use super::range;
-use super::retention::RunDirectories;
+use super::retention::Part;
 use crate::protocol::project::{ArtifactId, FilePart};
 use pack::{Pack, Piece};
 
@@ -39,11 +41,8 @@ const CONNECT_MAX: Duration = Duration::from_secs(2);
 /// The file that lists a run's attempts with no log and no artifacts.
 const NOTHING: &str = "nothing";
 
-/// The file that marks a run with durable copies. Its modification time is that of the last one.
+/// The file that marks a run with durable copies.
 const NEEDED: &str = "needed";
-
-/// How long a durable copy is always kept. It covers the delay of [`ReplicaStore::set_needed`].
-const NEW_COPY_KEPT: Duration = Duration::from_secs(600);
 
 /// A durable copy is fsynced after this many bytes, which keeps the last fsync short and leaves the
 /// disk free for the Raft log in between.
@@ -82,6 +81,9 @@ pub(crate) enum FileRequest {
     /// A request about project files.
     #[serde(serialize_with = "quorate_model::format::since::<2, _, _>")]
     Project(ProjectRequest),
+    /// Asks which of these runs' files may be removed. `Result<Verdicts, String>`.
+    #[serde(serialize_with = "quorate_model::format::since::<2, _, _>")]
+    Retention(Vec<RunId>),
 }
 
 /// A request about bundles or inputs. Any node answers it.
@@ -99,8 +101,8 @@ pub(crate) enum ProjectRequest {
     /// Reads a range of an artifact from a copy on any node, or else from the worker that produced
     /// it. `Result<FilePart, ReadError>`.
     Artifact { artifact: ArtifactId, offset: u64 },
-    /// Like [`FileRequest::Keep`], but the copy is fsynced before the last piece is acknowledged,
-    /// and is kept while a live run needs it. `Result<(), String>`.
+    /// Like [`FileRequest::Keep`], but the copy is fsynced before the last piece is acknowledged.
+    /// `Result<(), String>`.
     KeepDurable { task: TaskId, attempt: Attempt, piece: Piece },
     /// Reads a range of an artifact from a copy on the receiving node. `Option<FilePart>`.
     ArtifactCopy { artifact: ArtifactId, offset: u64 },
@@ -162,24 +164,6 @@ pub(crate) async fn ask<T: DeserializeOwned>(
 #[derive(Debug)]
 pub(crate) struct ReplicaStore {
     folder: PathBuf,
-    /// The runs whose artifacts a live run may still take. `None` while that is unknown.
-    needed: Mutex<Option<BTreeSet<RunId>>>,
-}
-
-impl RunDirectories for ReplicaStore {
-    fn folder(&self) -> &Path {
-        &self.folder
-    }
-
-    /// Protects only durable copies. Any other incoming copy makes its run the most recently
-    /// changed, which is enough.
-    fn is_in_use(&self, run: RunId) -> bool {
-        let marked = fs::metadata(self.run(run).join(NEEDED)).and_then(|mark| mark.modified());
-        marked.is_ok_and(|at| {
-            at.elapsed().unwrap_or_default() < NEW_COPY_KEPT
-                || self.needed().as_ref().is_none_or(|needed| needed.contains(&run))
-        })
-    }
 }
 
 /// A partly received copy. Dropping it deletes the partial file.
@@ -207,16 +191,7 @@ impl ReplicaStore {
     /// Fails if the directory cannot be created.
     pub(crate) fn open(folder: PathBuf) -> io::Result<Self> {
         fs::create_dir_all(&folder)?;
-        Ok(Self { folder, needed: Mutex::default() })
-    }
-
-    fn needed(&self) -> MutexGuard<'_, Option<BTreeSet<RunId>>> {
-        self.needed.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Sets the runs whose durable copies retention must keep. `None` keeps all of them.
-    pub(crate) fn set_needed(&self, runs: Option<BTreeSet<RunId>>) {
-        *self.needed() = runs;
+        Ok(Self { folder })
     }
 
     fn run(&self, run: RunId) -> PathBuf {
@@ -242,8 +217,7 @@ impl ReplicaStore {
         self.receive(incoming, (task, attempt), piece, Durability::BestEffort).await
     }
 
-    /// Like [`keep`](Self::keep), but the copy is on disk when the last piece returns, and
-    /// retention keeps it while a live run needs it.
+    /// Like [`keep`](Self::keep), but the copy is on disk when the last piece returns.
     ///
     /// # Errors
     ///
@@ -389,6 +363,13 @@ impl ReplicaStore {
     }
 
     fn find(&self, read: &Read) -> io::Result<Option<Chunk>> {
+        // An expired log must not be reported as empty.
+        if read.artifact.is_none() && Part::Logs.marker(&self.run(read.task.run)).exists() {
+            let file = File::open(self.pack(read.task, read.attempt));
+            if !file.and_then(Pack::open).is_ok_and(|pack| pack.has(Part::Logs)) {
+                return Ok(None);
+            }
+        }
         let file = match File::open(self.pack(read.task, read.attempt)) {
             Ok(file) => file,
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
@@ -483,26 +464,17 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn durable_copy_is_protected_while_a_live_run_needs_it() {
+    async fn durable_copy_is_marked_and_readable() {
         let (dir, copies) = store();
         let (run, file) = (task(1).run, piece(dir.path(), Some("a.csv"), "1,2"));
         copies.keep(&mut None, task(1), Attempt(1), file.clone()).await.unwrap();
-        assert!(!copies.is_in_use(run), "an ordinary copy is not protected");
+        assert!(!copies.run(run).join(NEEDED).exists(), "an ordinary copy is not marked");
         copies.keep_durable(&mut None, task(2), Attempt(1), file).await.unwrap();
         let (attempt, worker, path) = (Attempt(1), WorkerId(1), "a.csv".to_owned());
         let part =
             copies.read_artifact(&ArtifactId { task: task(2), attempt, worker, path }, 1).await;
         assert_eq!(part, Some(FilePart { bytes: ",2".into(), size: 3 }));
-
-        copies.set_needed(Some([].into()));
-        assert!(copies.is_in_use(run), "the set may predate a new copy");
-        let mark = File::create(copies.run(run).join(NEEDED)).unwrap();
-        mark.set_modified(std::time::SystemTime::now() - 2 * NEW_COPY_KEPT).unwrap();
-        assert!(!copies.is_in_use(run));
-        for needed in [Some([run].into()), None] {
-            copies.set_needed(needed);
-            assert!(copies.is_in_use(run));
-        }
+        assert!(copies.run(run).join(NEEDED).exists());
     }
 
     #[tokio::test]

@@ -10,7 +10,7 @@
 //! A range read loads only the index and the blocks that it covers, regardless of the file size.
 
 use std::fs::File;
-use std::io::{self, Read as _};
+use std::io::{self, Read as _, Seek as _, SeekFrom, Write as _};
 use std::path::{Component, Path, PathBuf};
 
 use bytes::Bytes;
@@ -18,6 +18,7 @@ use lz4_flex::block;
 use serde::{Deserialize, Serialize};
 
 use crate::output::range::Source;
+use crate::output::retention::Part;
 
 /// The uncompressed block size. It equals the LZ4 window, so larger blocks would gain little.
 const BLOCK_BYTES: usize = 64 * 1024;
@@ -80,7 +81,7 @@ impl Packer {
         let mut bytes = Vec::new();
         while bytes.len() < PIECE_BYTES {
             if !self.append_block(&mut bytes)? {
-                self.append_index(&mut bytes)?;
+                append_index(&self.index, &mut bytes)?;
                 return Ok(Piece { bytes: bytes.into(), is_last: true });
             }
         }
@@ -113,16 +114,16 @@ impl Packer {
         entry.blocks.push(length(bytes.len() - begin)?);
         Ok(true)
     }
+}
 
-    fn append_index(&self, bytes: &mut Vec<u8>) -> io::Result<()> {
-        let index = bincode::serde::encode_to_vec(&self.index, bincode::config::standard());
-        let index = index.map_err(io::Error::other)?;
-        bytes.extend_from_slice(&index);
-        bytes.extend_from_slice(&length(index.len())?.to_le_bytes());
-        bytes.extend_from_slice(&crc32c::crc32c(&index).to_le_bytes());
-        bytes.extend_from_slice(&MAGIC);
-        Ok(())
-    }
+fn append_index(index: &[Entry], bytes: &mut Vec<u8>) -> io::Result<()> {
+    let index = bincode::serde::encode_to_vec(index, bincode::config::standard());
+    let index = index.map_err(io::Error::other)?;
+    bytes.extend_from_slice(&index);
+    bytes.extend_from_slice(&length(index.len())?.to_le_bytes());
+    bytes.extend_from_slice(&crc32c::crc32c(&index).to_le_bytes());
+    bytes.extend_from_slice(&MAGIC);
+    Ok(())
 }
 
 fn length(bytes: usize) -> io::Result<u32> {
@@ -172,6 +173,27 @@ impl Pack {
         Ok(Self { file, index })
     }
 
+    /// Returns whether the pack has a file of this kind.
+    pub(super) fn has(&self, part: Part) -> bool {
+        self.index.iter().any(|entry| entry.part() == part)
+    }
+
+    /// Writes a pack with the files of the other kind. It copies their blocks as they are.
+    pub(super) fn write_without(&self, part: Part, out: &mut File) -> io::Result<()> {
+        let (mut source, mut begin, mut index) = (&self.file, 0, Vec::new());
+        for entry in &self.index {
+            if entry.part() != part {
+                source.seek(SeekFrom::Start(begin))?;
+                io::copy(&mut source.take(entry.packed_bytes()), out)?;
+                index.push(entry.clone());
+            }
+            begin += entry.packed_bytes();
+        }
+        let mut end = Vec::new();
+        append_index(&index, &mut end)?;
+        out.write_all(&end)
+    }
+
     /// Finds an artifact by its path, or the log for `None`.
     pub(crate) fn find(&self, path: Option<&str>) -> Option<Packed<'_>> {
         let at = self.index.iter().position(|entry| is_same(entry.path.as_deref(), path))?;
@@ -190,6 +212,10 @@ fn is_same(one: Option<&str>, other: Option<&str>) -> bool {
 }
 
 impl Entry {
+    fn part(&self) -> Part {
+        if self.path.is_some() { Part::Artifacts } else { Part::Logs }
+    }
+
     fn packed_bytes(&self) -> u64 {
         self.blocks.iter().map(|&bytes| u64::from(bytes)).sum()
     }
@@ -341,7 +367,7 @@ mod tests {
         let mut pack = block[..bytes as usize].repeat(count);
         pack[..intact.start * bytes as usize].fill(0);
         pack[intact.end * bytes as usize..].fill(0);
-        packer.append_index(&mut pack).unwrap();
+        append_index(&packer.index, &mut pack).unwrap();
         open(&pack).unwrap()
     }
 

@@ -12,6 +12,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use super::NodeBackend;
 use super::project::Transfer;
 use crate::output::replicas::{self, FileRequest, Incoming, Peer};
+use crate::output::retention::{Advisor as _, Part};
 
 /// Extra time allowed for a read through the leader, on top of the read's own wait.
 const READ_MARGIN: Duration = Duration::from_secs(7);
@@ -34,7 +35,13 @@ impl NodeBackend {
         let Origin { worker, has_ended } = self.origin(&read)?;
         match self.ask_worker(worker, read.clone()).await {
             Err(missing) if has_ended => {
-                self.find_copy(read).await.ok_or_else(|| self.lost(worker, missing))
+                let run = read.task.run;
+                let part = if read.artifact.is_some() { Part::Artifacts } else { Part::Logs };
+                if let Some(chunk) = self.find_copy(read).await {
+                    return Ok(chunk);
+                }
+                let expiry = self.retainer.expiry(run, part).await;
+                Err(expiry.map_or_else(|| self.lost(worker, missing), ReadError::NotFound))
             }
             result => result,
         }
@@ -159,6 +166,9 @@ impl NodeBackend {
             }
             FileRequest::KeepNothing { run, attempts } => {
                 writer.send(&self.copies.record_empty(run, attempts).await).await?;
+            }
+            FileRequest::Retention(runs) => {
+                writer.send(&self.retainer.verdicts(runs).await).await?;
             }
             FileRequest::Project(request) => {
                 Box::pin(self.serve_project(request, transfer, writer)).await?;

@@ -31,12 +31,12 @@ use tokio_util::sync::CancellationToken;
 use super::backups::BackupStatus;
 use super::bundles::Bundles;
 use super::caps::Caps;
-use super::inputs;
 use super::keyring::{self, Keyring};
 use super::leader::Sessions;
 use super::metrics;
 use super::metrics_history::MetricsHistory;
 use super::notifier::{Batch, Destination, Notifier};
+use super::retention::Retainer;
 use super::run_metrics::RunMetrics;
 use crate::output::replicas::ReplicaStore;
 use crate::protocol::secret::Secret;
@@ -56,15 +56,17 @@ pub(crate) struct FileStores {
     pub(crate) copies: Arc<ReplicaStore>,
     /// Project files.
     pub(crate) bundles: Arc<Bundles>,
+    /// Decides what to delete from both stores, from the history and from workers.
+    pub(crate) retainer: Retainer,
 }
 
 impl FileStores {
     /// Keeps both stores in line with the state until `stop` is cancelled.
-    pub(crate) async fn maintain(self, node: Node, stop: CancellationToken) {
+    pub(crate) async fn maintain(self, stop: CancellationToken) {
         tokio::select! {
             () = stop.cancelled() => {}
             () = self.bundles.synchronize() => {}
-            () = inputs::protect_copies(&node, &self.copies) => {}
+            () = self.retainer.run(&self.copies) => {}
         }
     }
 }
@@ -80,6 +82,7 @@ pub(crate) struct NodeBackend {
     worker: Option<Box<dyn WorkerProbe>>,
     copies: Arc<ReplicaStore>,
     bundles: Arc<Bundles>,
+    retainer: Retainer,
     run_metrics: RunMetrics,
     vitals: MetricsHistory,
     /// The caps on runs and workflows.
@@ -97,7 +100,7 @@ impl NodeBackend {
         keyring: Arc<Keyring>,
         notifier: Arc<Notifier>,
         worker: Option<Box<dyn WorkerProbe>>,
-        FileStores { copies, bundles }: FileStores,
+        FileStores { copies, bundles, retainer }: FileStores,
         samples: MetricsHistory,
     ) -> Self {
         let run_metrics = RunMetrics::begin(&node);
@@ -109,6 +112,7 @@ impl NodeBackend {
             worker,
             copies,
             bundles,
+            retainer,
             run_metrics,
             vitals: samples,
             caps: Arc::new(Caps::unlimited()),

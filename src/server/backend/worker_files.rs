@@ -24,7 +24,7 @@ use crate::server::leader::find_run;
 /// A permission that a request needs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Need {
-    /// List the nodes, which every worker may do.
+    /// List the nodes or ask which files may be removed, which every worker may do.
     Nodes,
     /// Read a bundle.
     Bundle(BundleId),
@@ -111,7 +111,7 @@ impl NodeBackend {
 /// Returns the permission that a request needs, or `None` if only nodes may send it.
 fn need_of(request: &FileRequest) -> Option<Need> {
     Some(match request {
-        FileRequest::Neighbours => Need::Nodes,
+        FileRequest::Neighbours | FileRequest::Retention(_) => Need::Nodes,
         FileRequest::Keep { task, attempt, .. }
         | FileRequest::Project(ProjectRequest::KeepDurable { task, attempt, .. }) => {
             Need::Copies(task.run, vec![(task.index, *attempt)])

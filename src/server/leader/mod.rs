@@ -12,7 +12,7 @@ mod clock;
 mod drift;
 mod leases;
 mod planner;
-mod retention;
+pub(super) mod retention;
 mod schedules;
 mod sessions;
 mod triggers;
@@ -123,7 +123,6 @@ fn begin(
         stop.clone(),
     )));
     duties.spawn(platform::task(upgrade::run(node.clone(), term, stop.clone())));
-    duties.spawn(platform::task(retention::run(node.clone(), term, stop.clone())));
     duties.spawn(platform::task(Arc::clone(sessions).dispatch_effects(effects, stop.clone())));
     duties.spawn(platform::task(Arc::clone(sessions).watch_leases(term, stop.clone())));
     duties.close();

@@ -7,7 +7,8 @@
 //! └── copied      empty marker: another node has a copy of both
 //! ```
 //! Names are built from ids only. An empty attempt directory is never created, so if the run
-//! directory exists and the attempt directory does not, the attempt printed nothing.
+//! directory exists and the attempt directory does not, the attempt printed nothing, unless a
+//! marker in the run directory says that its logs have expired.
 
 use std::fs::{self, File, OpenOptions};
 use std::io;
@@ -116,6 +117,13 @@ pub(crate) fn all(attempts: &Path) -> io::Result<impl Iterator<Item = (TaskId, A
             Some((task, Attempt(attempt.parse().ok()?)))
         })
     }))
+}
+
+/// Lists the attempts in a run's directory.
+pub(crate) fn of_run(run_directory: &Path) -> io::Result<impl Iterator<Item = AttemptDir>> {
+    let entries = fs::read_dir(run_directory)?.flatten();
+    let folders = entries.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()));
+    Ok(folders.map(|entry| AttemptDir { directory: entry.path() }))
 }
 
 /// Opens a regular file at a path where a task may have put something else. Never follows a symlink

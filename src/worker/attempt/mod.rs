@@ -477,9 +477,11 @@ impl Attempt {
         let mut outputs = std::mem::take(&mut self.capture.outputs);
         if let Some(printed) = self.printed {
             if self.capture.has_lost_stdout {
-                return Err("cannot capture stdout: the task log exceeded 10 MiB or could not be \
-                            written; print less, or write the outputs to $QUORATE_OUTPUT"
-                    .to_owned());
+                return Err(format!(
+                    "cannot capture stdout: the task log exceeded {} or could not be written; \
+                     print less, or write the outputs to $QUORATE_OUTPUT",
+                    self.capture.size_limit()
+                ));
             }
             outputs.take_printed(printed, &self.place.log());
         }

@@ -6,10 +6,13 @@ mod progress;
 use std::cell::RefCell;
 use std::fs::File;
 use std::io::{self, BufRead as _, Write as _};
+use std::ops::RangeInclusive;
 use std::os::fd::{AsFd as _, BorrowedFd};
 use std::sync::Arc;
 
 use jiff::Timestamp;
+use quorate_api::view::size_text;
+use quorate_model::workflow::Resources;
 use tokio::net::unix::pipe;
 use tokio::time::Instant;
 
@@ -21,8 +24,11 @@ use crate::worker::sys;
 
 pub(crate) use checkpoint::Checkpoints;
 
-/// Maximum log size of one attempt, which protects the disk.
-pub(crate) const LOG_BYTES_MAX: u64 = 10 * 1024 * 1024;
+/// The default size at which the log of one attempt is cut, which protects the disk.
+pub(crate) const LOG_BYTES_DEFAULT: u64 = 10 * 1024 * 1024;
+
+/// The valid sizes: from a few long lines to a log that can still be replicated.
+pub(crate) const LOG_BYTES_RANGE: RangeInclusive<u64> = 64 << 10..=1 << 30;
 
 /// How much of the tail of an oversized log is kept, since programs usually print errors last.
 const END_BYTES_MAX: usize = 64 * 1024;
@@ -87,8 +93,8 @@ impl Capture {
         follow: Arc<Follow>,
         masks: &Masks,
     ) -> Self {
-        let log =
-            Log { place, file: None, bytes: 0, state: Writing::Open, end: Vec::new(), follow };
+        let (bytes_max, state) = (follow.bytes_max, Writing::Open);
+        let log = Log { place, file: None, bytes: 0, bytes_max, state, end: Vec::new(), follow };
         let stream = |name, pipe| Stream::new(name, pipe, Masked::new(masks.clone()));
         let (stdout, stderr) = (stream("stdout", stdout), stream("stderr", stderr));
         let (outputs, has_lost_stdout) = (Outputs::default(), false);
@@ -134,15 +140,18 @@ impl Capture {
         let mut line = Vec::new();
         // On a read error, use what was read so far.
         while lines.read_until(b'\n', &mut line).is_ok_and(|read| read > 0) {
+            let begin = self.log.bytes;
             self.log.bytes += line.len() as u64;
             let text = line.strip_suffix(b"\n").unwrap_or(&line);
             let mut fields = text.splitn(4, |&byte| byte == b' ').skip(1);
             let (name, piece, text) = (fields.next(), fields.next(), fields.next());
             let text = text.unwrap_or_default();
             // A task can print the marker itself, for example when it shows another task's log.
-            let is_near_limit = self.log.bytes + LINE_BYTES_MAX as u64 >= LOG_BYTES_MAX;
-            if is_near_limit && name == Some(b"stderr") && text.starts_with(FULL.as_bytes()) {
-                self.log.state = Writing::Full;
+            let here = begin..=self.log.bytes + LINE_BYTES_MAX as u64;
+            let cut_at = size_in_marker(text).filter(|size| here.contains(size));
+            if let (Some(bytes_max), Some(b"stderr")) = (cut_at, name) {
+                // The earlier agent may have had another limit.
+                (self.log.state, self.log.bytes_max) = (Writing::Full, bytes_max);
                 self.stdout.carried.clear();
             }
             let stream = if name == Some(b"stdout") { &mut self.stdout } else { &mut self.stderr };
@@ -161,11 +170,18 @@ impl Capture {
             }
             line.clear();
         }
-        if self.log.state == Writing::Full || self.log.bytes >= LOG_BYTES_MAX {
-            self.log.state = Writing::Full;
+        if self.log.state == Writing::Full {
             self.stdout.begin_again();
+        } else {
+            // If the limit was lowered, the log is cut here, with the usual marker.
+            self.log.bytes_max = self.log.bytes_max.max(self.log.bytes);
         }
         self.log.follow.grown(self.log.bytes);
+    }
+
+    /// Returns the size at which the log is cut, such as `10 MiB`.
+    pub(crate) fn size_limit(&self) -> String {
+        size_text(self.log.bytes_max)
     }
 
     /// The two pipes, stdout first.
@@ -361,6 +377,14 @@ fn whole_characters(text: &[u8]) -> usize {
     (text.len().saturating_sub(3)..text.len()).find(is_incomplete).unwrap_or(text.len())
 }
 
+/// Returns the size limit that a line states, if it is the marker of a full log.
+fn size_in_marker(text: &[u8]) -> Option<u64> {
+    let mut words = str::from_utf8(text.strip_prefix(FULL.as_bytes())?).ok()?.split_whitespace();
+    let (count, unit) = (words.next()?, words.next()?.strip_suffix('B')?);
+    let bytes = Resources::parse_memory(&format!("{count}{unit}")).or_else(|| count.parse().ok());
+    bytes.filter(|bytes| LOG_BYTES_RANGE.contains(bytes))
+}
+
 /// Records the output in a line, if the line is an `::output` line.
 fn output_in(line: &[u8], outputs: &mut Outputs) {
     let Some(text) = line.strip_prefix(LINE_PREFIX) else { return };
@@ -393,6 +417,7 @@ struct Log {
     place: AttemptDir,
     file: Option<File>,
     bytes: u64,
+    bytes_max: u64,
     state: Writing,
     /// The most recent lines, buffered once the log is full.
     end: Vec<u8>,
@@ -415,7 +440,7 @@ impl Log {
             Writing::Full => return self.keep(lines),
             Writing::Over => return,
         }
-        let room = usize::try_from(LOG_BYTES_MAX - self.bytes).unwrap_or(usize::MAX);
+        let room = usize::try_from(self.bytes_max.saturating_sub(self.bytes)).unwrap_or(usize::MAX);
         if lines.len() <= room {
             self.append(lines);
             return;
@@ -424,8 +449,8 @@ impl Log {
         let fitting = lines[..room].iter().rposition(|&byte| byte == b'\n').map_or(0, |at| at + 1);
         self.append(&lines[..fitting]);
         let mut marker = Vec::new();
-        let (most, end) = (LOG_BYTES_MAX >> 20, END_BYTES_MAX >> 10);
-        let text = format!("{FULL} {most} MiB is dropped, except for the last {end} KiB");
+        let (most, end) = (size_text(self.bytes_max), END_BYTES_MAX >> 10);
+        let text = format!("{FULL} {most} is dropped, except for the last {end} KiB");
         emit(&mut marker, Timestamp::now(), "stderr", 'F', text.as_bytes());
         self.append(&marker);
         if self.state == Writing::Open {
@@ -439,7 +464,7 @@ impl Log {
     /// that it is rarely shifted.
     fn keep(&mut self, lines: &[u8]) {
         for line in lines.split_inclusive(|&byte| byte == b'\n') {
-            if has_output(line) && self.bytes < LOG_BYTES_MAX + OUTPUTS_BYTES_MAX {
+            if has_output(line) && self.bytes < self.bytes_max + OUTPUTS_BYTES_MAX {
                 self.append(line);
             } else {
                 self.end.extend_from_slice(line);
@@ -707,7 +732,8 @@ mod tests {
     /// Returns a capture whose log filled up between two pieces of a long line.
     async fn full() -> Script {
         let mut script = script();
-        let mut before = vec![b' '; usize::try_from(LOG_BYTES_MAX).unwrap() - LINE_BYTES_MAX - 500];
+        let mut before =
+            vec![b' '; usize::try_from(LOG_BYTES_DEFAULT).unwrap() - LINE_BYTES_MAX - 500];
         before.push(b'\n');
         script.capture.log.append(&before);
         script.prints(&format!("{}\n", "x".repeat(LINE_BYTES_MAX + 1_000))).await;
@@ -738,9 +764,34 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn next_agent_with_another_limit_keeps_or_adds_the_marker() {
+        let line = format!("{}\n", "x".repeat(999));
+        // The log has about 100 kB at the handover.
+        for (first, second, is_lost) in [(64 << 10, 1 << 20, true), (1 << 20, 64 << 10, false)] {
+            let mut script = script();
+            script.capture.log.bytes_max = first;
+            for _ in 0..100 {
+                script.prints(&line).await;
+            }
+            let place = script.capture.log.place.clone();
+            drop(script.capture);
+            let receiver = || pipe::pipe().unwrap().1;
+            let follow = Arc::new(Follow::new(second));
+            let mut capture =
+                Capture::resume(receiver(), receiver(), place.clone(), follow, &Masks::default());
+            assert_eq!(capture.has_lost_stdout, is_lost);
+            capture.store(true, b"more\n::output a=1\n");
+            assert!(capture.has_lost_stdout);
+            drop(capture);
+            let text = std::fs::read_to_string(place.log()).unwrap();
+            assert_eq!((text.matches(FULL).count(), text.matches("::output").count()), (1, 1));
+        }
+    }
+
+    #[tokio::test]
     async fn task_cannot_fake_the_full_log_marker() {
         let mut script = script();
-        script.capture.log.append(format!("now stderr F {FULL} all bounds\n").as_bytes());
+        script.capture.log.append(format!("now stderr F {FULL} 10 MiB is dropped\n").as_bytes());
         let mut script = script.handed_over();
         script.prints("more\n").await;
         assert_eq!(script.end().await[1..], ["stdout F more"]);
@@ -752,7 +803,7 @@ mod tests {
         let stdout = script.stdout.take().unwrap();
         let writer = std::thread::spawn(move || {
             let line = [b'x'; 1023].into_iter().chain(*b"\n").collect::<Vec<u8>>();
-            for _ in 0..2 * LOG_BYTES_MAX / 1024 {
+            for _ in 0..2 * LOG_BYTES_DEFAULT / 1024 {
                 (&stdout).write_all(&line).unwrap();
             }
             (&stdout).write_all(b"no space left\n").unwrap();

@@ -7,6 +7,7 @@
 mod capture;
 
 use std::collections::HashMap;
+use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -21,19 +22,32 @@ use super::attempt::directory::{self, open_to_read};
 use super::attempt::{AttemptDir, artifacts, run_directory};
 use super::replicator::ReplicationQueue;
 use crate::output::range;
-use crate::output::retention::RunDirectories;
+use crate::output::retention::{Part, RunDirectories};
 
-pub(crate) use capture::{Capture, Checkpoints};
+pub(crate) use capture::{Capture, Checkpoints, LOG_BYTES_DEFAULT, LOG_BYTES_RANGE};
 
 /// A log that is being written.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Follow {
+    /// The size at which the log is cut.
+    bytes_max: u64,
     bytes: AtomicU64,
     has_ended: AtomicBool,
     changed: Notify,
 }
 
+#[cfg(test)]
+impl Default for Follow {
+    fn default() -> Self {
+        Self::new(LOG_BYTES_DEFAULT)
+    }
+}
+
 impl Follow {
+    fn new(bytes_max: u64) -> Self {
+        Self { bytes_max, bytes: 0.into(), has_ended: false.into(), changed: Notify::new() }
+    }
+
     fn grown(&self, bytes: u64) {
         self.bytes.store(bytes, Ordering::Release);
         self.changed.notify_waiters();
@@ -61,6 +75,7 @@ impl Follow {
 #[derive(Debug)]
 pub(crate) struct Logs {
     attempts: PathBuf,
+    log_bytes_max: u64,
     running: Mutex<HashMap<(TaskId, Attempt), Arc<Follow>>>,
     /// Finished attempts that are not replicated yet.
     pub(super) uncopied: ReplicationQueue,
@@ -74,17 +89,37 @@ impl RunDirectories for Logs {
     fn is_in_use(&self, run: RunId) -> bool {
         self.with_running(|running| running.keys().any(|(task, _)| task.run == run))
     }
+
+    fn remove_part(&self, run_directory: &Path, part: Part) -> io::Result<()> {
+        for place in directory::of_run(run_directory)? {
+            let removed = match part {
+                Part::Logs => fs::remove_file(place.log()),
+                Part::Artifacts => fs::remove_dir_all(place.artifacts()),
+            };
+            match removed {
+                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+                removed => removed?,
+            }
+        }
+        Ok(())
+    }
 }
 
 impl Logs {
-    /// Creates the log store in the directory `attempts`.
-    pub(crate) fn new(attempts: PathBuf) -> Self {
-        Self { attempts, running: Mutex::default(), uncopied: ReplicationQueue::default() }
+    /// Creates the log store in the directory `attempts`. Each log is cut at `log_bytes_max`.
+    pub(crate) fn new(attempts: PathBuf, log_bytes_max: u64) -> Self {
+        Self {
+            attempts,
+            log_bytes_max,
+            running: Mutex::default(),
+            uncopied: ReplicationQueue::default(),
+        }
     }
 
     /// Marks an attempt as running or about to run, so that readers wait for its output.
     pub(crate) fn begin(&self, task: TaskId, attempt: Attempt) -> Arc<Follow> {
-        self.with_running(|running| Arc::clone(running.entry((task, attempt)).or_default()))
+        let new = || Arc::new(Follow::new(self.log_bytes_max));
+        self.with_running(|running| Arc::clone(running.entry((task, attempt)).or_insert_with(new)))
     }
 
     /// Marks an attempt's log as complete and queues the attempt for replication.
@@ -134,10 +169,16 @@ impl Logs {
         let is_complete = follow.is_none_or(|follow| follow.has_ended.load(Ordering::Acquire));
         let run = run_directory(&self.attempts, task.run);
         let find_and_read = move || {
+            let is_kept = |part: Part| run.exists() && !part.marker(&run).exists();
             let path = match artifact {
                 None => place.log(),
-                Some(path) => artifacts::find(&place.artifacts(), &path)
-                    .map_err(|reason| ReadError::NotFound(format!("artifact {path:?} {reason}")))?,
+                Some(path) => artifacts::find(&place.artifacts(), &path).map_err(|reason| {
+                    if is_kept(Part::Artifacts) {
+                        ReadError::NotFound(format!("artifact {path:?} {reason}"))
+                    } else {
+                        not_kept("artifacts")
+                    }
+                })?,
             };
             let file = open_to_read(&path);
             match file.and_then(|file| range::read(&file, from, bytes_max, is_complete)) {
@@ -146,8 +187,8 @@ impl Logs {
                     Err(ReadError::Unavailable(format!("cannot read the file: {error}")))
                 }
                 // An attempt that printed nothing left no file.
-                Err(_) if !is_complete || run.exists() => Ok(range::empty(is_complete)),
-                Err(_) => Err(not_kept()),
+                Err(_) if !is_complete || is_kept(Part::Logs) => Ok(range::empty(is_complete)),
+                Err(_) => Err(not_kept("logs")),
             }
         };
         let answer = tokio::task::spawn_blocking(find_and_read).await;
@@ -162,14 +203,15 @@ impl Logs {
     }
 }
 
-fn not_kept() -> ReadError {
-    ReadError::NotFound("the worker no longer has logs or artifacts of this run".to_owned())
+fn not_kept(what: &str) -> ReadError {
+    ReadError::NotFound(format!(
+        "the worker no longer has the {what} of this run; they expire by age and by total size, \
+         as `quorate retention` shows"
+    ))
 }
 
 #[cfg(test)]
 mod tests {
-    use std::fs;
-
     use quorate_model::DurationMs;
     use uuid::Uuid;
 
@@ -195,7 +237,11 @@ mod tests {
         let place = AttemptDir::of(dir.path(), task(), Attempt(1));
         place.create().unwrap();
         fs::write(place.log(), log).unwrap();
-        Fixture { logs: Arc::new(Logs::new(dir.path().to_owned())), _dir: dir, place }
+        Fixture {
+            logs: Arc::new(Logs::new(dir.path().to_owned(), LOG_BYTES_DEFAULT)),
+            _dir: dir,
+            place,
+        }
     }
 
     async fn text(logs: &Logs, from: ReadFrom) -> (u64, String) {
@@ -272,6 +318,25 @@ mod tests {
         let mut other = read(ReadFrom::Offset(0), 10);
         other.task.run = RunId(Uuid::from_u128(8));
         assert!(matches!(logs.read(other).await, Err(ReadError::NotFound(_))));
+    }
+
+    #[tokio::test]
+    async fn expired_log_is_not_reported_as_empty_and_artifacts_stay() {
+        let Fixture { logs, place, .. } = &fixture("log");
+        fs::create_dir(place.artifacts()).unwrap();
+        fs::write(place.artifacts().join("a.csv"), "1,2").unwrap();
+        let run = run_directory(logs.folder(), task().run);
+        let expire = |part: Part| {
+            fs::write(part.marker(&run), "").unwrap();
+            logs.remove_part(&run, part).unwrap();
+        };
+        let log = read(ReadFrom::Offset(0), 100);
+        let artifact = Read { artifact: Some("a.csv".to_owned()), ..log.clone() };
+        expire(Part::Logs);
+        assert_eq!(logs.read(log).await, Err(not_kept("logs")));
+        assert_eq!(logs.read(artifact.clone()).await.unwrap().bytes, b"1,2");
+        expire(Part::Artifacts);
+        assert_eq!(logs.read(artifact).await, Err(not_kept("artifacts")));
     }
 
     #[tokio::test]

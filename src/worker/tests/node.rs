@@ -101,7 +101,9 @@ impl Node {
                 FileRequest::Keep { .. } | FileRequest::KeepNothing { .. } => {
                     writer.send(&Ok::<(), String>(())).await
                 }
-                FileRequest::Copy(_) | FileRequest::Original { .. } => return None,
+                FileRequest::Copy(_) | FileRequest::Original { .. } | FileRequest::Retention(_) => {
+                    return None;
+                }
             };
             sent.ok()?;
         }

@@ -12,6 +12,7 @@ use serde_json::json;
 
 use super::fixture::*;
 use super::keeper::{note, start};
+use crate::output::retention::FixedLimits;
 use crate::protocol::messages::{FromWorker, ToWorker};
 use crate::worker::attempt::memo_of;
 use crate::worker::keeper::{Keeper, KeeperEvent};
@@ -153,7 +154,8 @@ impl WorkerProcess {
     async fn next(&self) -> (WorkerHandle, Connection) {
         let (servers, mut lines) = lines();
         let mut options = options(self.dir.path().join("worker"), servers);
-        options.retention.bytes_max = 0;
+        let nothing = FixedLimits { bytes_max: 0, ..FixedLimits::default() };
+        options.retention = Some(std::sync::Arc::new(nothing));
         let worker = Worker::start(options).unwrap();
         let line = tokio::time::timeout(PATIENCE, lines.recv()).await.unwrap().unwrap();
         (worker, line)

@@ -49,7 +49,7 @@ fn generate(generator: &mut SchemaGenerator, name: &str) -> Schema {
         view::SettingView<view::Secret>, view::SettingView<view::Variable>, view::Started,
         view::TaskView, view::TrendView, view::UpgradeView, view::ValidationResult, view::Variable,
         view::VersionView, view::WorkerAccepted, view::WorkerView, view::WorkflowAccepted,
-        view::WorkflowView, view::BundleView, view::IgnoredEvent,
+        view::WorkflowView, view::BundleView, view::IgnoredEvent, view::RetentionView,
 
         Page<view::ArtifactView>, Page<view::AuditRecordView>, Page<view::BackfillView>,
         Page<view::ChannelView>, Page<view::EntryView>, Page<view::HitView>, Page<view::MemberView>,

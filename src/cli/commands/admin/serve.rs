@@ -17,7 +17,7 @@ use crate::cli::session::connect;
 use crate::cli::session::exit::{Exit, Failure};
 use crate::cli::session::options::{Global, key_value};
 use crate::cli::session::signals::Stops;
-use crate::daemon::config::{Config, Overrides, Span, check_drain_timeout};
+use crate::daemon::config::{Age, Config, LogSize, Overrides, Size, Span, check_drain_timeout};
 use crate::daemon::{Server, StartError, cluster_key};
 use crate::http::Network;
 use crate::logging::LogFormat;
@@ -135,6 +135,33 @@ pub(crate) struct ServerArgs {
     /// Export a trace of each run to this OTLP/HTTP endpoint, such as `http://localhost:4318`
     #[arg(long, value_name = "URL")]
     otlp_endpoint: Option<String>,
+    /// Delete a finished run after this long [default: 70d; the newest 1000 runs of a workflow: 400d]
+    #[arg(long, value_name = "DURATION")]
+    retention_age: Option<Age>,
+    /// Keep at most this many finished runs of each workflow [default: 10000]
+    #[arg(long, value_name = "COUNT")]
+    retention_runs: Option<u32>,
+    /// Delete task logs this long after their run ends [default: --retention-age, or 70d]
+    #[arg(long, value_name = "DURATION")]
+    retention_log_age: Option<Age>,
+    /// Delete artifacts this long after their run ends [default: --retention-age, or 70d]
+    #[arg(long, value_name = "DURATION")]
+    retention_artifact_age: Option<Age>,
+    /// Keep at most this much of logs and artifacts on each worker and node [default: 10Gi]
+    #[arg(long, value_name = "BYTES")]
+    retention_size: Option<Size>,
+    /// Longest age that a workflow's `retention` can set [default: 10 years]
+    #[arg(long, value_name = "DURATION")]
+    retention_max_age: Option<Age>,
+    /// Most runs that a workflow's `retention` can set [default: 1000000]
+    #[arg(long, value_name = "COUNT")]
+    retention_max_runs: Option<u32>,
+    /// Time between checks for expired runs, logs and artifacts [default: 1m]
+    #[arg(long, value_name = "DURATION")]
+    retention_interval: Option<Span>,
+    /// Cut the log of a task attempt at this size [default: 10Mi]
+    #[arg(long, value_name = "BYTES")]
+    task_log_max_size: Option<LogSize>,
 }
 
 /// Arguments of `quorate worker`.
@@ -164,6 +191,9 @@ pub(crate) struct WorkerArgs {
     /// Format of the log on stderr: text or json [default: text]
     #[arg(long, value_name = "FORMAT", env = "QUORATE_LOG_FORMAT")]
     log_format: Option<LogFormat>,
+    /// Cut the log of a task attempt at this size [default: 10Mi]
+    #[arg(long, value_name = "BYTES", env = "QUORATE_TASK_LOG_MAX_SIZE")]
+    task_log_max_size: Option<LogSize>,
     #[command(flatten)]
     worker: WorkerSettings,
 }
@@ -308,6 +338,15 @@ impl From<ServerArgs> for Overrides {
             max_live_runs: args.max_live_runs,
             max_workflows: args.max_workflows,
             otlp_endpoint: args.otlp_endpoint,
+            retention_age: args.retention_age,
+            retention_runs: args.retention_runs,
+            retention_log_age: args.retention_log_age,
+            retention_artifact_age: args.retention_artifact_age,
+            retention_size: args.retention_size,
+            retention_max_age: args.retention_max_age,
+            retention_max_runs: args.retention_max_runs,
+            retention_interval: args.retention_interval,
+            task_log_max_size: args.task_log_max_size,
         }
     }
 }
@@ -323,7 +362,7 @@ pub(crate) async fn server(args: ServerArgs) -> anyhow::Result<Exit> {
     file_limit::raise();
     let config = Config::load(file.as_deref(), args.into())?;
     let (is_dev, drain_timeout) = (config.dev, config.drain_timeout);
-    let (data, peers) = (config.data.clone(), config.join.clone());
+    let (folder, peers) = (config.data.clone(), config.join.clone());
     let mut stops = Stops::new()?;
     let server = tokio::select! {
         server = systemd::starting(&peers, Box::pin(Server::start(config))) => {
@@ -334,7 +373,7 @@ pub(crate) async fn server(args: ServerArgs) -> anyhow::Result<Exit> {
             return Ok(Exit::Done);
         }
     };
-    announce(&server, &data)?;
+    announce(&server, &folder)?;
     systemd::ready(&format!("Serving on {}", server.url()));
     let stop = tokio::select! {
         reason = server.stopped() => return Err(shutdown::storage_failed(&reason)),
@@ -345,7 +384,7 @@ pub(crate) async fn server(args: ServerArgs) -> anyhow::Result<Exit> {
 }
 
 /// Prints how to connect to a server that has started.
-fn announce(server: &Server, data: &Path) -> anyhow::Result<()> {
+fn announce(server: &Server, folder: &Path) -> anyhow::Result<()> {
     if let Some(fingerprint) = server.ca_fingerprint() {
         eprint_line(format_args!("To connect, pass --ca-fingerprint {fingerprint}"));
     }
@@ -356,12 +395,12 @@ fn announce(server: &Server, data: &Path) -> anyhow::Result<()> {
         // Flush so that the token appears before the explanation on stderr.
         out.flush()?;
         if std::fs::read_link("/proc/self/fd/1").is_ok_and(|to| to == Path::new("/dev/null")) {
-            let file = data.join("admin.token");
+            let file = folder.join("admin.token");
             eprint_line(format_args!("To act as an admin, pass --token @{}", file.display()));
         } else {
             eprint_line("This is the admin token. Save it now: it will not be shown again.");
         }
-        let key = cluster_key::file_in(data);
+        let key = cluster_key::file_in(folder);
         eprint_line(format_args!("To add nodes, start them with --cluster-key {}", key.display()));
     }
     Ok(out.flush()?)
@@ -418,6 +457,7 @@ pub(crate) async fn worker(global: &Global, args: WorkerArgs) -> anyhow::Result<
     options.keeper.containment = containment.unwrap_or(options.keeper.containment);
     options.isolation = Policy::new(isolation, hide, task_users);
     options.kinds.http_allow = http_allow;
+    options.log_bytes_max = args.task_log_max_size.map_or(options.log_bytes_max, |size| size.0);
     let worker = Worker::start(options)?;
     // The worker retries its connection without limit, so readiness does not wait for a server.
     systemd::ready(&status);

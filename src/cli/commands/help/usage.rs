@@ -25,7 +25,7 @@ pub(crate) const GROUPS: [(&str, &[&str]); 9] = [
     ),
     (
         "Inspection commands",
-        &["ls", "get", "describe", "logs", "artifacts", "why", "top", "events"],
+        &["ls", "get", "describe", "logs", "artifacts", "why", "top", "events", "retention"],
     ),
     ("Task commands", &["approve", "reject", "skip", "kill", "mark-success", "decide"]),
     (

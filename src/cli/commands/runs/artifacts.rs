@@ -129,6 +129,12 @@ async fn list(
              those with `quorate ls --of {run}`"
         ));
     }
+    if artifacts.iter().any(|artifact| artifact.size.is_none()) {
+        eprint_line(
+            "note: artifacts without a size have expired (see `quorate retention`), or the worker \
+             that has them is unreachable",
+        );
+    }
     Ok(artifacts)
 }
 

@@ -6,6 +6,7 @@ pub(crate) mod diff;
 pub(crate) mod format;
 pub(crate) mod graph;
 pub(crate) mod init;
+pub(crate) mod retention;
 pub(crate) mod schedule;
 pub(crate) mod schema;
 pub(crate) mod settings;

@@ -354,7 +354,8 @@ pub(crate) async fn report_pending_catch_up(client: &Client, workflow: &Name) ->
     Ok(())
 }
 
-/// Warns about the schedules and triggers that a file removes. Returns whether there are any.
+/// Warns about the schedules and triggers that a file removes, and about a change of its
+/// `retention`. Returns whether it warned.
 pub(crate) fn warn_about_removals(parsed: &Parsed, before: Option<&WorkflowView>) -> bool {
     let (Some(before), definition) = (before, &parsed.definition) else { return false };
     let schedules = before.schedules.iter().map(|schedule| &schedule.name);
@@ -370,7 +371,7 @@ pub(crate) fn warn_about_removals(parsed: &Parsed, before: Option<&WorkflowView>
     for what in &removed {
         eprint_line(format_args!("warning: this file removes {what}, which it does not define"));
     }
-    !removed.is_empty()
+    super::retention::warn_about_change(parsed, before) || !removed.is_empty()
 }
 
 /// Reports on stderr when a file's schedules run next, and which of its references are missing.

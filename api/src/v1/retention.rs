@@ -1,0 +1,46 @@
+//! The retention limits in force.
+
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use quorate_model::plan::RetentionPolicy;
+use quorate_model::workflow::RetentionSpec;
+use quorate_model::{Name, UnixMs};
+use quorate_wire::view::RetentionView;
+
+use crate::server::error::{ApiError, no_such_workflow};
+use crate::server::request::{Path, RequestContext};
+use crate::server::response::{ApiResult, found};
+
+/// `GET /v1/cluster/retention`: get the cluster's retention limits. They apply to every workflow
+/// that sets none of its own.
+pub(super) async fn of_cluster(context: RequestContext) -> ApiResult {
+    let members = members(&context).await?;
+    let (index, policy) =
+        context.app.with_state(|state| (state.applied(), RetentionPolicy::of(state, members)));
+    let inherited = RetentionSpec::default();
+    Ok(found(index, &RetentionView::of(&policy, None, inherited, policy.limits(inherited))))
+}
+
+/// `GET /v1/workflows/{name}/retention`: get a workflow's retention limits. They combine its own
+/// `retention` with the cluster's settings.
+pub(super) async fn of_workflow(Path(name): Path<Name>, context: RequestContext) -> ApiResult {
+    let members = members(&context).await?;
+    let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    let now = UnixMs(since_epoch.as_millis().try_into().unwrap_or(u64::MAX));
+    let read = context.app.with_state(|state| {
+        let policy = RetentionPolicy::of(state, members);
+        // The state's own clock stands still while the cluster is idle.
+        let limits = policy.of_workflow(state, &name, now.max(state.now()))?;
+        let (_, latest) = state.workflows().get(&name)?.latest();
+        let requested = *state.definition(latest.definition).retention;
+        Some((state.applied(), RetentionView::of(&policy, Some(name.clone()), requested, limits)))
+    });
+    let (index, view) = read.ok_or_else(|| no_such_workflow(&name))?;
+    Ok(found(index, &view))
+}
+
+/// Brings the state up to date, and returns the ids of the members.
+async fn members(context: &RequestContext) -> Result<Vec<u64>, ApiError> {
+    context.refresh(context.query(&["stale"])?).await?;
+    Ok(context.app.backend.cluster().members.iter().map(|member| member.id).collect())
+}

@@ -1,0 +1,99 @@
+//! `quorate retention`: how long finished runs, logs and artifacts are kept.
+
+use std::io::{self, Write};
+
+use quorate_api::spec::Parsed;
+use quorate_api::view::{
+    NodeRetentionView, RetentionSpecView, RetentionView, WorkflowView, size_text,
+};
+
+use crate::cli::render::output::{OutputArgs, print_id};
+use crate::cli::render::stdio::{eprint_line, stdout};
+use crate::cli::session::connect;
+use crate::cli::session::exit::Exit;
+use crate::cli::session::options::Global;
+
+/// Arguments of `quorate retention`.
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct RetentionArgs {
+    /// Workflow name [default: the limits for workflows that set none]
+    workflow: Option<String>,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+/// Prints the limits in force.
+///
+/// # Errors
+///
+/// Fails if the workflow does not exist or the cluster is unreachable.
+pub(crate) async fn retention(global: &Global, args: RetentionArgs) -> anyhow::Result<Exit> {
+    let client = connect::client(global).await?;
+    let name = args.workflow.as_deref().map(|it| it.strip_prefix("workflow/").unwrap_or(it));
+    let view = client.retention(name).await?;
+    let mut out = stdout();
+    if args.output.is_human_readable() {
+        print(&mut out, &view)?;
+    } else {
+        print_id(&mut out, &args.output, "retention", &name.unwrap_or("cluster"), &view)?;
+    }
+    out.flush()?;
+    Ok(Exit::Done)
+}
+
+fn print(out: &mut dyn Write, view: &RetentionView) -> io::Result<()> {
+    let RetentionView { age, runs, newest_runs, newest_age, .. } = view;
+    let longer = if view.newest_age_ms > view.age_ms {
+        format!("; the newest {newest_runs} for {newest_age}")
+    } else {
+        String::new()
+    };
+    writeln!(out, "Runs:       at most {runs} per workflow, for {age}{longer}")?;
+    let files = |age: &str, age_ms| {
+        if age_ms < view.newest_age_ms { age.to_owned() } else { "as long as the run".to_owned() }
+    };
+    writeln!(out, "Logs:       {}", files(&view.log_age, view.log_age_ms))?;
+    writeln!(out, "Artifacts:  {}", files(&view.artifact_age, view.artifact_age_ms))?;
+    let own = view.workflow_bytes.map(|bytes| format!("; {} for this workflow", size_text(bytes)));
+    let all = size_text(view.disk_bytes);
+    writeln!(out, "Size:       {all} on each worker or node{}", own.unwrap_or_default())?;
+    if view.workflow.is_some() {
+        writeln!(out, "Workflow:   {}", describe(view.requested.as_ref()))?;
+    }
+    if let Some(until) = view.held_until {
+        writeln!(out, "Held:       higher limits of an earlier version apply until {until}")?;
+    }
+    let settings: Vec<String> = view.nodes.iter().map(NodeRetentionView::describe).collect();
+    if settings.windows(2).all(|pair| pair[0] == pair[1]) {
+        return writeln!(
+            out,
+            "Cluster:    {}",
+            settings.first().map_or("defaults", String::as_str)
+        );
+    }
+    writeln!(out, "Cluster:    the settings of the nodes differ, so the highest limits apply")?;
+    let mut nodes = view.nodes.iter().zip(settings);
+    nodes.try_for_each(|(node, settings)| writeln!(out, "  node {}: {settings}", node.node))
+}
+
+fn describe(spec: Option<&RetentionSpecView>) -> String {
+    let Some(spec) = spec else { return "no limits of its own".to_owned() };
+    let entries = spec.entries().into_iter().map(|(key, value)| format!("{key}: {value}"));
+    format!("{{{}}}", entries.collect::<Vec<_>>().join(", "))
+}
+
+/// Warns if a file changes the `retention` of a stored workflow. Returns whether it does.
+pub(crate) fn warn_about_change(parsed: &Parsed, before: &WorkflowView) -> bool {
+    let after = RetentionSpecView::of(*parsed.definition.retention);
+    if after == before.retention {
+        return false;
+    }
+    eprint_line(format_args!(
+        "warning: this file changes the retention of {} from {} to {}; runs and files beyond \
+         lower limits will be deleted",
+        parsed.name,
+        describe(before.retention.as_ref()),
+        describe(after.as_ref()),
+    ));
+    true
+}

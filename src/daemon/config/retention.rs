@@ -1,0 +1,130 @@
+//! The retention settings, and the size limit of a task's log.
+
+use std::str::FromStr;
+
+use quorate_api::spec::parse_retention_age;
+use quorate_model::DurationMs;
+use quorate_model::workflow::{RETAINED_RUNS_MAX, RetentionSettings, RetentionSpec};
+use serde::Deserialize;
+
+use super::{Overrides, Size};
+use crate::server::retention::RetentionConfig;
+use crate::worker::LOG_BYTES_RANGE;
+
+const INTERVAL_DEFAULT: DurationMs = DurationMs(60_000);
+
+/// Below this, the checks would never rest. Above it, a disk could fill between two of them.
+const INTERVAL_MIN: DurationMs = DurationMs(100);
+const INTERVAL_MAX: DurationMs = DurationMs(24 * 3_600_000);
+
+/// A retention age, such as `30d`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[serde(try_from = "String")]
+pub(crate) struct Age(DurationMs);
+
+impl FromStr for Age {
+    type Err = String;
+    fn from_str(text: &str) -> Result<Self, String> {
+        parse_retention_age(text).map(Self)
+    }
+}
+
+impl TryFrom<String> for Age {
+    type Error = String;
+    fn try_from(text: String) -> Result<Self, String> {
+        text.parse()
+    }
+}
+
+/// The size limit of one attempt's log, in bytes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[serde(try_from = "String")]
+pub(crate) struct LogSize(pub u64);
+
+impl FromStr for LogSize {
+    type Err = String;
+    fn from_str(text: &str) -> Result<Self, String> {
+        let bytes = text.parse::<Size>()?.0;
+        let invalid = || format!("log size {text:?} is not between 64Ki and 1Gi");
+        LOG_BYTES_RANGE.contains(&bytes).then_some(Self(bytes)).ok_or_else(invalid)
+    }
+}
+
+impl TryFrom<String> for LogSize {
+    type Error = String;
+    fn try_from(text: String) -> Result<Self, String> {
+        text.parse()
+    }
+}
+
+impl Overrides {
+    /// Collects the retention settings.
+    pub(super) fn retention(&self) -> RetentionConfig {
+        let age = |age: Option<Age>| age.map(|age| age.0);
+        let defaults = RetentionSpec {
+            age: age(self.retention_age),
+            runs: self.retention_runs,
+            log_age: age(self.retention_log_age),
+            artifact_age: age(self.retention_artifact_age),
+            bytes: self.retention_size.map(|size| size.0),
+        };
+        let (age_max, runs_max) = (age(self.retention_max_age), self.retention_max_runs);
+        let interval = self.retention_interval.map_or(INTERVAL_DEFAULT, |span| {
+            DurationMs(span.0.as_millis().try_into().unwrap_or(u64::MAX))
+        });
+        RetentionConfig { settings: RetentionSettings { defaults, age_max, runs_max }, interval }
+    }
+}
+
+/// Checks the ranges that parsing does not, and that no cap is below the default that it caps.
+pub(super) fn check(config: &RetentionConfig) -> Result<(), String> {
+    let RetentionSettings { defaults, age_max, runs_max } = config.settings;
+    for (flag, runs) in [("--retention-runs", defaults.runs), ("--retention-max-runs", runs_max)] {
+        if let Some(runs) = runs.filter(|runs| !(1..=RETAINED_RUNS_MAX).contains(runs)) {
+            return Err(format!("{flag} {runs} is not between 1 and {RETAINED_RUNS_MAX}"));
+        }
+    }
+    if !(INTERVAL_MIN..=INTERVAL_MAX).contains(&config.interval) {
+        return Err("--retention-interval is not between 100ms and 1d".to_owned());
+    }
+    let ages = [
+        ("--retention-age", defaults.age),
+        ("--retention-log-age", defaults.log_age),
+        ("--retention-artifact-age", defaults.artifact_age),
+    ];
+    if let Some((flag, _)) = ages.iter().find(|(_, age)| age_max.is_some() && *age > age_max) {
+        return Err(format!("{flag} is longer than --retention-max-age; change one of them"));
+    }
+    if runs_max.is_some() && defaults.runs > runs_max {
+        return Err("--retention-runs is above --retention-max-runs; change one of them".to_owned());
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn ambiguous_zero_and_contradictory_values_are_refused() {
+        for (text, expected) in [
+            ("retention_age = '30'", "use 30d"),
+            ("retention_age = '6m'", "minutes or months"),
+            ("retention_log_age = '0'", "too short"),
+            ("retention_artifact_age = '0s'", "too short"),
+            ("retention_max_age = '1y'", "3650d"),
+            ("retention_runs = 0", "--retention-runs 0"),
+            ("retention_max_runs = 1000001", "--retention-max-runs 1000001"),
+            ("retention_size = '0Gi'", "invalid size"),
+            ("retention_size = '100'", "invalid size"),
+            ("retention_interval = '0s'", "--retention-interval"),
+            ("retention_age = '9d'\nretention_max_age = '8d'", "longer than"),
+            ("retention_runs = 9\nretention_max_runs = 8", "is above"),
+            ("task_log_max_size = '1Ki'", "between 64Ki and 1Gi"),
+        ] {
+            let read = toml::from_str::<Overrides>(text).map_err(|error| error.to_string());
+            let error = read.and_then(|it| it.complete().map_err(|error| error.to_string()));
+            assert!(error.as_ref().unwrap_err().contains(expected), "{text}: {error:?}");
+        }
+    }
+}

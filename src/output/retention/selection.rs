@@ -1,0 +1,129 @@
+//! Selects the run directories to remove, from their sizes and the cluster's verdicts.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::time::{Duration, SystemTime};
+
+use quorate_model::{Name, RunId};
+use quorate_raft::DiskUsage;
+
+use super::{FileLimits, Part, Verdict};
+
+/// When less than two tenths of the disk is free, run files are limited to one tenth. This acts
+/// before a node stops accepting new work, at one tenth free.
+const DISK_PART: u64 = 10;
+
+/// The most finished runs in a store: as many as a file system can list in about a second.
+pub(super) const RUNS_MAX: usize = 200_000;
+
+/// A run's directory.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Measured {
+    pub(super) id: RunId,
+    pub(super) path: PathBuf,
+    pub(super) changed: SystemTime,
+    pub(super) bytes: u64,
+    /// The part that has already been removed.
+    pub(super) removed: Option<Part>,
+}
+
+/// Why files of a run are removed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Removal {
+    Deleted,
+    /// One part is too old, or both are.
+    Expired(Option<Part>),
+    WorkflowFull,
+    StoreFull,
+}
+
+impl Removal {
+    /// Returns the part to remove, or `None` for the whole directory.
+    pub(super) fn part(self) -> Option<Part> {
+        if let Self::Expired(part) = self { part } else { None }
+    }
+
+    pub(super) fn reason(self) -> &'static str {
+        match self {
+            Self::Deleted => "the run was deleted",
+            Self::Expired(None) => "logs and artifacts reached their age limit",
+            Self::Expired(Some(Part::Logs)) => "logs reached their age limit",
+            Self::Expired(Some(Part::Artifacts)) => "artifacts reached their age limit",
+            Self::WorkflowFull => "the workflow reached its size limit",
+            Self::StoreFull => "the folder reached its size limit or its limit on runs",
+        }
+    }
+}
+
+/// Lowers the size limit if the disk is nearly full.
+pub(super) fn fit(bytes_max: u64, disk: DiskUsage) -> u64 {
+    let part = disk.bytes_total / DISK_PART;
+    if disk.bytes_free < 2 * part { bytes_max.min(part) } else { bytes_max }
+}
+
+/// Returns the removals that are due. Runs that are in use count towards no limit.
+pub(super) fn select(
+    runs: Vec<(Measured, Verdict)>,
+    bytes_max: u64,
+    now: SystemTime,
+) -> Vec<(Measured, Removal)> {
+    let (mut due, mut finished) = (Vec::new(), Vec::new());
+    for (run, verdict) in runs {
+        match verdict {
+            Verdict::InUse => {}
+            Verdict::Deleted => due.push((run, Removal::Deleted)),
+            Verdict::Finished(limits) => {
+                let unchanged = || now.duration_since(run.changed).unwrap_or_default();
+                let age = limits.age.map_or_else(unchanged, |age| Duration::from_millis(age.0));
+                finished.push((age, run, limits));
+            }
+        }
+    }
+    // Newest first, so that the oldest runs are the ones beyond a size limit.
+    finished.sort_unstable_by_key(|(age, run, _)| (*age, std::cmp::Reverse(run.id)));
+    let mut usage = Usage::default();
+    for (age, run, limits) in finished {
+        let removal = match expired(age, &limits) {
+            Some(Removal::Expired(part)) if part.is_some() && part == run.removed => None,
+            removal => removal,
+        };
+        // A run that loses a part now is counted at the next sweep, with its smaller size.
+        let removal = removal.or_else(|| usage.add(run.bytes, limits.quota, bytes_max));
+        due.extend(removal.map(|removal| (run, removal)));
+    }
+    due
+}
+
+fn expired(age: Duration, limits: &FileLimits) -> Option<Removal> {
+    let is_past = |limit: u64| age > Duration::from_millis(limit);
+    match (is_past(limits.log_age.0), is_past(limits.artifact_age.0)) {
+        (true, true) => Some(Removal::Expired(None)),
+        (true, false) => Some(Removal::Expired(Some(Part::Logs))),
+        (false, true) => Some(Removal::Expired(Some(Part::Artifacts))),
+        (false, false) => None,
+    }
+}
+
+/// The total of the runs that were counted so far.
+#[derive(Default)]
+struct Usage {
+    runs: usize,
+    bytes: u64,
+    by_workflow: BTreeMap<Name, u64>,
+}
+
+impl Usage {
+    /// Counts a run, and returns the limit that the total then exceeds.
+    fn add(&mut self, bytes: u64, quota: Option<(Name, u64)>, bytes_max: u64) -> Option<Removal> {
+        if let Some((workflow, quota)) = quota {
+            let used = self.by_workflow.entry(workflow).or_default();
+            *used += bytes;
+            if *used > quota {
+                return Some(Removal::WorkflowFull);
+            }
+        }
+        self.runs += 1;
+        self.bytes += bytes;
+        (self.bytes > bytes_max || self.runs > RUNS_MAX).then_some(Removal::StoreFull)
+    }
+}
