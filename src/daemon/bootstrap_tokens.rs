@@ -98,7 +98,7 @@ impl Tokens {
             return Ok(());
         }
         if let Some(file) = &config.admin_token_file {
-            store_from_file(&read(file)?, file, node).await?;
+            store_first(&read(file)?, node).await?;
         } else if node.id() == GENERATING_NODE {
             let first = Secret::new(token::mint());
             self.first = store_first(&first, node).await?.then_some(first);

@@ -131,8 +131,8 @@ pub(crate) enum StartError {
     #[error("cannot use the directory {0}")]
     Copies(PathBuf, #[source] io::Error),
     /// The directory for scheduled backups is unusable.
-    #[error("cannot write backups to {0}; make it writable, or change --backup-dir")]
-    BackupDir(PathBuf, #[source] io::Error),
+    #[error("cannot write backups to {0}: {1}; make it writable, or change --backup-dir")]
+    BackupDir(PathBuf, io::Error),
     /// The cluster key or the secret keys are unusable.
     #[error(transparent)]
     Keys(#[from] KeyError),
