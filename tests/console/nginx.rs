@@ -6,12 +6,13 @@ use std::os::fd::OwnedFd;
 use std::path::PathBuf;
 use std::process::Command;
 
-use crate::user::{Running, User, missing};
+use crate::user::{Running, User, missing, signal};
 
-/// Only moves nginx's files into its prefix folder, and keeps it in one process.
+/// Only moves nginx's files into its prefix folder. `user` lets a worker that root started write
+/// there, and is ignored for other users.
 const CONFIG: &str = "\
 daemon off;
-master_process off;
+user root;
 pid nginx.pid;
 error_log stderr crit;
 events {}
@@ -38,9 +39,9 @@ pub(crate) struct Port {
     address: SocketAddr,
 }
 
-/// A running proxy. Dropping it kills the process.
+/// A running proxy. Dropping it stops its processes.
 pub(crate) struct Nginx {
-    _process: Running,
+    master: Running,
     folder: PathBuf,
 }
 
@@ -70,7 +71,15 @@ impl Port {
         let mut command = Command::new(self.program);
         command.arg("-p").arg(&folder).args(["-c", "nginx.conf", "-e", "stderr"]);
         command.env("NGINX", "0;").stdin(OwnedFd::from(self.listener));
-        Nginx { _process: Running { child: command.spawn().unwrap(), streams: None }, folder }
+        Nginx { master: Running { child: command.spawn().unwrap(), streams: None }, folder }
+    }
+}
+
+impl Drop for Nginx {
+    fn drop(&mut self) {
+        // After SIGKILL, the master's worker process would keep running.
+        signal(&self.master.child, "TERM");
+        drop(self.master.child.wait());
     }
 }
 

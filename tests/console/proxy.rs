@@ -14,8 +14,8 @@ use crate::{ALL_GREEN, WAITS};
 
 /// Starts a node that requires tokens. Returns its URL and an admin token.
 fn start_node(user: &User, flags: &str) -> (Running, String, String) {
-    let (data, printed) = (user.home.path().join("node"), user.home.path().join("node.out"));
-    let line = format!("quorate server --listen 127.0.0.1:0 --data {} {flags}", data.display());
+    let (folder, printed) = (user.home.path().join("node"), user.home.path().join("node.out"));
+    let line = format!("quorate server --listen 127.0.0.1:0 --data {} {flags}", folder.display());
     let mut command = user.command(&line);
     command.stdin(Stdio::null()).stdout(File::create(&printed).unwrap()).stderr(Stdio::null());
     let node = Running { child: command.spawn().unwrap(), streams: None };

@@ -79,7 +79,7 @@ async fn crawl(site: &Site, strips_prefix: bool) -> BTreeSet<String> {
         }
         for (_, [name, value]) in attribute.captures_iter(&page.text).map(|it| it.extract()) {
             // Any other attribute that starts with a slash is a link that escapes the prefix.
-            let is_data = ["value", "data-key", "placeholder"].contains(&name);
+            let is_data = ["id", "value", "data-key", "placeholder"].contains(&name);
             let is_link = value.starts_with(['/', '.']) || name == "href";
             if is_data || !is_link || value.contains("://") {
                 continue;
