@@ -18,7 +18,7 @@ use tracing::warn;
 
 use super::protobuf;
 use super::settings::Settings;
-use crate::http::{EVERYWHERE, HttpRequest, RequestOptions, Response};
+use crate::http::{EVERYWHERE, HttpRequest, Proxies, RequestOptions, Response};
 
 /// The most spans in one request.
 const BATCH_SPANS_MAX: usize = 512;
@@ -110,12 +110,12 @@ enum Reply {
 }
 
 /// Sends spans.
-#[derive(Debug)]
 pub(super) struct Exporter<'a> {
     pub(super) settings: &'a Settings,
     pub(super) tally: &'a Tally,
     /// The encoded resource.
     pub(super) resource: Vec<u8>,
+    pub(super) proxies: Proxies,
     pub(super) timing: Timing,
 }
 
@@ -170,7 +170,8 @@ impl Exporter<'_> {
             if is_last {
                 self.tally.lose(spans, &reason);
             } else if self.tally.may_warn(Instant::now()) {
-                warn!(%reason, dropped = self.tally.dropped.get(), "cannot export traces; retrying");
+                let dropped = self.tally.dropped.get();
+                warn!(%reason, dropped, "cannot export traces; retrying");
             }
             // The next batch must wait too, so pause even after the last try.
             let pause = with_jitter(backoff).max(after.min(self.timing.retries));
@@ -199,7 +200,7 @@ impl Exporter<'_> {
         // The operator chose the endpoint, so it may be anywhere. A redirect is not their choice.
         let timeout = self.timing.request;
         let options = RequestOptions { allowed: &EVERYWHERE, trust, redirects_max: 0, timeout };
-        match options.ask(request).await {
+        match options.ask_through(&self.proxies, request).await {
             Ok(response) => self.reply(&response),
             Err(failure) if failure.is_transient() => {
                 let mut reason = failure.message().to_owned();
@@ -296,6 +297,10 @@ mod tests {
         Settings::read(endpoint, &env).unwrap()
     }
 
+    fn exporter<'a>(settings: &'a Settings, tally: &'a Tally, timing: Timing) -> Exporter<'a> {
+        Exporter { settings, tally, resource: Vec::new(), proxies: Proxies::default(), timing }
+    }
+
     /// Exports one batch, and returns the numbers of exported and dropped spans.
     async fn export(endpoint: &str, timing: Timing, is_stopping: bool) -> (u64, u64) {
         let (queue, queued) = mpsc::channel(8);
@@ -306,9 +311,7 @@ mod tests {
         if is_stopping {
             stop.cancel();
         }
-        let exporter =
-            Exporter { settings: &settings, tally: &tally, resource: Vec::new(), timing };
-        exporter.run(queued, &stop).await;
+        exporter(&settings, &tally, timing).run(queued, &stop).await;
         (tally.exported.get(), tally.dropped.get())
     }
 
@@ -377,8 +380,7 @@ mod tests {
     #[test]
     fn message_of_a_receiver_is_logged_without_credentials() {
         let (settings, tally) = (settings("http://localhost"), Tally::default());
-        let (resource, timing) = (Vec::new(), PATIENT);
-        let exporter = Exporter { settings: &settings, tally: &tally, resource, timing };
+        let exporter = exporter(&settings, &tally, PATIENT);
         assert_eq!(exporter.loggable("bad token hunter2".to_owned()), "bad token ***");
         assert_eq!(exporter.loggable("é".repeat(999)).chars().count(), MESSAGE_CHARS_MAX);
     }

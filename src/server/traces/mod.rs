@@ -22,6 +22,7 @@ use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
+use crate::http::Proxies;
 use crate::protocol::messages::StartTask;
 use export::{Exporter, Tally, Timing};
 use ids::Ids;
@@ -139,7 +140,8 @@ pub(crate) fn run(
         let exporting = tokio::task::spawn_blocking(move || {
             let Tracer { settings, tally } = &*own;
             let resource = protobuf::resource(&settings.resource, &cluster.to_string());
-            let exporter = Exporter { settings, tally, resource, timing: Timing::DEFAULT };
+            let (proxies, timing) = (Proxies::of_node(), Timing::DEFAULT);
+            let exporter = Exporter { settings, tally, resource, proxies, timing };
             runtime.block_on(exporter.run(queued, &stopped));
         });
         tracer.watch(&node, cursor, queue, &stop).await;
