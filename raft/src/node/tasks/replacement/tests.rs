@@ -5,6 +5,7 @@ use super::*;
 use crate::codec::{self, Service};
 use crate::node::Node;
 use crate::options::{Options, Start};
+use crate::platform;
 use crate::store::peers::PeerClaim;
 use crate::transport::message::{PeerRequest, PeerResponse};
 use crate::transport::rpc_client::RpcClient;
@@ -24,12 +25,12 @@ async fn serving_node(dir: &std::path::Path) -> (Node, String) {
     let node = Node::open(Options::new(dir, address.clone(), Start::Bootstrap)).await.unwrap();
     node.leadership().wait_for(|known| known.leads).await.unwrap();
     let served = node.clone();
-    tokio::spawn(async move {
+    platform::spawn(async move {
         while let Ok((stream, _)) = listener.accept().await {
             let (connection, hello) =
                 codec::accept(stream, served.cluster(), TIMEOUT).await.unwrap();
             let served = served.clone();
-            tokio::spawn(async move { served.serve(connection, hello).await });
+            platform::spawn(async move { served.serve(connection, hello).await });
         }
     });
     (node, address)
