@@ -175,6 +175,28 @@ fn the_next_worker_adopts_a_task_that_outlasts_the_drain() {
 }
 
 #[test]
+fn an_idle_server_keeps_serving_until_a_draining_worker_has_finished() {
+    let _gate = Gate::one();
+    let mut user = User::new();
+    let command = user.program(QUORATE);
+    let server = Daemon::server(&mut user, command, "--no-worker --drain-timeout 10m");
+    let worker = Daemon::worker(&user, user.program(QUORATE), "--drain-timeout 10m");
+    let task = Task::start(&user, "last");
+    worker.running.signal("TERM");
+    until("the cluster knows that the worker drains", || {
+        let described = user.run("quorate describe worker/outer").exits(0);
+        described.out.contains("shutting down").then_some(())
+    });
+    server.running.signal("TERM");
+    server.wait_for_line("serving until the draining workers have finished");
+    user.run("quorate ls").exits(0).prints("running");
+    task.release();
+    server.exits(0);
+    worker.exits(0);
+    assert_eq!(task.events(), "started\nfinished\n");
+}
+
+#[test]
 fn a_second_signal_ends_a_drain() {
     let _gate = Gate::one();
     let mut user = User::new();

@@ -1,14 +1,12 @@
 """Installs the Helm chart on a real API server, and runs the pods that the controllers create."""
 
 import base64
-import json
 import os
 import secrets
 import shutil
-from typing import Any
 
 from harness import DEPLOY, IMAGE, Client, Site, address_of, attempt, expect, run, until
-from kubelet import Kubelet
+from kubelet import Kubelet, get
 
 CHART = DEPLOY / "helm" / "quorate"
 REPOSITORY, TAG = IMAGE.split(":")
@@ -51,12 +49,12 @@ def check(site: Site) -> None:
         install(namespace, values, pods)
     privileged = attempt("kubectl", "-n", "single", "run", "unrestricted", f"--image={IMAGE}")
     expect("the namespace refuses an unrestricted pod", "PodSecurity" in privileged.stderr)
+    check_single_server(site)
 
     values = "workers.replicas=1,workers.labels.pool=extra,server.config.snapshot_after=2000000"
     install("main", f"{values},server.config.labels.pool=servers", 4)
-    check_pods(site)
     keys = get("secret/quorate-keys")["data"]
-    helm("main", "upgrade", "quorate", str(CHART), WITH_IMAGE, "--set=server.replicas=5")
+    check_pods(site)
     expect("an upgrade keeps the keys", get("secret/quorate-keys")["data"] == keys)
     helm("main", "uninstall", "quorate")
     helm("main", "install", "quorate", str(CHART), WITH_IMAGE)
@@ -96,10 +94,6 @@ def helm(namespace: str, *arguments: str) -> str:
     return run("helm", "--namespace", namespace, *arguments)
 
 
-def get(name: str, namespace: str = "main") -> Any:
-    return json.loads(run("kubectl", "--namespace", namespace, "get", name, "-o", "json"))
-
-
 def install(namespace: str, values: str, pods: int) -> None:
     run("helm", "lint", "--strict", CHART, WITH_IMAGE, f"--set={values}")
     run("kubectl", "create", "namespace", namespace)
@@ -112,9 +106,27 @@ def install(namespace: str, values: str, pods: int) -> None:
     print(f"ok  the values of `{namespace}` pass lint, and their restricted pods are admitted")
 
 
+def check_single_server(site: Site) -> None:
+    keys = site.root / "own-keys"
+    keys.mkdir()
+    run(site.binary, "cluster", "key", "new", keys / "cluster.key")
+    run(site.binary, "secret", "new-key", keys / "secret.keys")
+    (keys / "admin.token").write_text(token := run(site.binary, "token", "generate"))
+    run("kubectl", "-n", "single", "create", "secret", "generic", "own", f"--from-file={keys}")
+    kubelet = Kubelet(site, "single")
+    kubelet.start(SERVERS[0])
+    until("the server is ready", lambda: kubelet.probe(SERVERS[0], "readinessProbe") == 200)
+    ca_pem = run(site.binary, "cluster", "ca", "--cluster-key", keys / "cluster.key")
+    client = Client(site, route_service(site, "single", SERVERS[0]), token.strip(), ca_pem)
+    until("the worker is live", client.live_workers)
+    result = client.result(client.submit("echo alone"))
+    expect("a single server with an existing Secret runs a task", result, (True, ["alone"]))
+    kubelet.stop(SERVERS[0])
+
+
 def check_pods(site: Site) -> None:
     until("the budget has three pods", lambda: get("pdb/quorate")["status"]["expectedPods"] == 3)
-    kubelet = Kubelet(site, get)
+    kubelet = Kubelet(site, "main")
     kubelet.start(SERVERS[0])
     alive = until("the server listens", lambda: kubelet.probe(SERVERS[0], "startupProbe"))
     ready = kubelet.probe(SERVERS[0], "readinessProbe")
@@ -152,15 +164,29 @@ def check_pods(site: Site) -> None:
     client = connect(site, kubelet)
     until("the server is replaced", lambda: len(now := client.voters()) == 3 and now != voters)
     print("ok  a server that lost its volume rejoins")
+
+    helm("main", "upgrade", "quorate", str(CHART), "--reuse-values", "--set=server.replicas=5")
+    until("the new pods exist", lambda: get("pod/quorate-3") and get("pod/quorate-4"))
+    for name in ["quorate-3", "quorate-4"]:
+        kubelet.start(name)
+    until("the new servers vote", lambda: len(client.voters()) == 5)
+    print("ok  an upgrade to five servers adds two voters")
     site.remove_containers()
 
 
 def connect(site: Site, kubelet: Kubelet) -> Client:
-    """Waits until all servers are ready, and connects to one under the name of the service."""
+    """Waits until all servers are ready, and connects to one."""
     until("all are ready", lambda: {kubelet.probe(it, "readinessProbe") for it in SERVERS} == {200})
-    hosts = site.root / "hosts"
-    hosts.write_text(f"127.0.0.1 localhost\n{address_of(SERVERS[1])} quorate.main.svc\n")
-    run("mount", "--bind", hosts, "/etc/hosts")
     token = base64.b64decode(get("secret/quorate-keys")["data"]["admin.token"]).decode()
     ca_pem = run("podman", "exec", SERVERS[1], "cat", "/var/lib/quorate/data/ca.pem")
-    return Client(site, "https://quorate.main.svc:8780", token, ca_pem)
+    return Client(site, route_service(site, "main", SERVERS[1]), token, ca_pem)
+
+
+def route_service(site: Site, namespace: str, pod: str) -> str:
+    """Points the name of the service at a pod, in this mount namespace. Returns its URL."""
+    hosts, name = site.root / "hosts", f"quorate.{namespace}.svc"
+    is_mounted = hosts.exists()
+    hosts.write_text(f"127.0.0.1 localhost\n{address_of(pod)} {name}\n")
+    if not is_mounted:
+        run("mount", "--bind", hosts, "/etc/hosts")
+    return f"https://{name}:8780"

@@ -28,7 +28,8 @@ def check(site: Site) -> None:
 
     def wait_until_healthy() -> list[int]:
         until("three workers are live", lambda: sorted(client.live_workers()) == NODES)
-        health = ["quorate", "cluster", "health", "--ca-cert", ca_file, "--token", token]
+        health = ["quorate", "cluster", "health", "--ca-cert", ca_file]
+        health += ["--token", "@/run/secrets/admin.token"]
         until("the cluster is healthy", lambda: compose("exec", "-T", NODES[0], *health))
         return client.voters()
 
@@ -43,7 +44,8 @@ def check(site: Site) -> None:
     result = client.result(client.submit(script, env={"WORD": "${{ secrets.word }}"}))
     expect("a task gets a secret and cannot read the mounted keys", result, (True, ["hidden"]))
 
-    run_id = client.start("sleep 5; echo finished")
+    # Longer than the lease, so the task survives only if the idle nodes keep the quorum.
+    run_id = client.start("sleep 15; echo finished")
     compose("down")
     compose("up", "--detach")
     expect("the members survive `down` and `up`", wait_until_healthy(), voters)

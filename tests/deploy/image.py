@@ -50,6 +50,8 @@ def check(site: Site) -> None:
     result = client.result(client.submit(script))
     expect("a task runs without privileges and cannot read the key", result, (True, wanted))
     client.print_modes()
+    limited = client.submit("true", limits={"memory": "64Mi"})
+    expect("a task whose limits cannot be enforced fails", client.result(limited)[0], False)
 
     # Longer than the lease, so the task survives only if the draining node renews it.
     run_id = client.start("until [ -e /tmp/stopping ]; do sleep 0.1; done; sleep 12; echo finished")

@@ -12,32 +12,38 @@ import os
 import shutil
 import ssl
 import stat
-from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
 from harness import Site, address_of, run
-
-NETWORK = "pods"
 
 PODMAN_SECCOMP = Path("/usr/share/containers/seccomp.json")
 # The CLONE_NEW* flags.
 NAMESPACE_FLAGS = 0x7E020000
 
 
+def get(name: str, namespace: str = "main") -> Any:
+    """Reads an object from the API server."""
+    return json.loads(run("kubectl", "--namespace", namespace, "get", name, "-o", "json"))
+
+
 class Kubelet:
-    def __init__(self, site: Site, get: Callable[[str], Any]) -> None:
-        self.root, self.get = site.root / "pods", get
+    def __init__(self, site: Site, namespace: str) -> None:
+        self.root, self.namespace = site.root / "pods" / namespace, namespace
         self.seccomp = site.root / "seccomp.json"
         self.seccomp.write_text(json.dumps(profile_without_namespaces()))
-        run("podman", "network", "create", NETWORK)
+        run("podman", "network", "create", namespace)
+
+    def get(self, name: str) -> Any:
+        return get(name, self.namespace)
 
     def start(self, name: str) -> None:
         pod = self.get(f"pod/{name}")
         spec, (container,) = pod["spec"], pod["spec"]["containers"]
         context = spec["securityContext"] | container["securityContext"]
-        domain = f"{spec['subdomain']}.{pod['metadata']['namespace']}.svc.cluster.local"
-        options = [f"--name={name}", f"--hostname={spec['hostname']}", f"--network={NETWORK}"]
+        domain = f"{spec['subdomain']}.{self.namespace}.svc.cluster.local"
+        options = [f"--name={name}", f"--hostname={spec['hostname']}"]
+        options += [f"--network={self.namespace}"]
         options += [f"--network-alias={spec['hostname']}.{domain}", "--read-only-tmpfs=false"]
         options += [f"--user={context['runAsUser']}:{context['runAsGroup']}"]
         options += [f"--group-add={context['fsGroup']}", f"--security-opt=seccomp={self.seccomp}"]
