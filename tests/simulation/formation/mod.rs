@@ -124,9 +124,10 @@ impl Run {
                     ["formation", "identity"].map(|file| Path::new(&name).join(file).exists());
                 let has_progressed =
                     stages.insert(name.clone(), stage).is_some_and(|was| was < stage);
-                if has_progressed && self.rng.percent(60) {
-                    let victim = if self.rng.percent(50) { name } else { self.any_host() };
-                    self.fault(&victim);
+                let other = has_progressed.then(|| self.any_host());
+                if let Some(other) = other.filter(|_| self.rng.percent(60)) {
+                    let victim = self.rng.pick(&[&name, &other]);
+                    self.fault(victim);
                 }
             }
             if self.rng.within(0..=200) == 0 {
