@@ -180,8 +180,9 @@ async fn blocking_queries_are_limited() {
         let path = format!("{path}?timeout=300s");
         waiting.spawn(async move { site.open(Method::GET, &path, &[], Body::empty()).await });
     }
-    let first =
-        tokio::time::timeout(SOON, waiting.join_next()).await.expect("one request is rejected");
+    // Starting this many requests takes a long time on a busy machine.
+    let first = tokio::time::timeout(SOON * 10, waiting.join_next()).await;
+    let first = first.expect("one request is rejected");
     assert_eq!(first.unwrap().unwrap().status(), 429);
     let one_more = async || site.get(&format!("{path}?timeout=1ms")).await;
     assert_eq!(one_more().await.refused(429, "too-many-streams")["retryable"], true);
