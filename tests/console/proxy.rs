@@ -8,7 +8,7 @@ use quorate_test_support::site::{Site, ok};
 use crate::browser::{Browser, ENTER};
 use crate::gate::Gate;
 use crate::nginx::Port;
-use crate::sign_in::{line_after, sign_in_at_provider, start_provider};
+use crate::sign_in::{audit_row, line_after, sign_in_at_provider, start_provider};
 use crate::user::{Running, Server, User};
 use crate::{ALL_GREEN, WAITS};
 
@@ -100,8 +100,8 @@ fn provider_sign_in_works_through_an_nginx_that_keeps_the_prefix() {
     sign_in_at_provider(&browser, &format!("{url}/audit"), "root");
     shows(&browser, "Audit");
     assert_eq!(browser.url(), format!("{url}/audit"));
-    let row = browser.text("tbody tr");
-    assert!(row.contains("oidc:root@example.com") && row.contains("192.0.2.7"), "{row}");
+    let row = audit_row(&browser, "oidc:root@example.com");
+    assert!(row.contains("192.0.2.7"), "{row}");
     assert_eq!(nginx.stray_requests(), [""; 0]);
 }
 

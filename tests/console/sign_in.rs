@@ -70,6 +70,14 @@ pub(crate) fn sign_in_at_provider(browser: &Browser, url: &str, name: &str) {
     browser.type_text("input[name='login']", &format!("{name}{ENTER}"));
 }
 
+/// Returns the row of the audit page that names `who`. It need not be the first, because a summary
+/// of refused requests can arrive at any time.
+pub(crate) fn audit_row(browser: &Browser, who: &str) -> String {
+    let rows = "[...document.querySelectorAll('tbody tr')].map(row => row.innerText)";
+    let row = format!("{rows}.find(text => text.includes('{who}'))");
+    until(who, || browser.value(&row).as_str().map(str::to_owned))
+}
+
 #[test]
 fn console_and_cli_sign_in_through_a_provider() {
     let _gate = Gate::alone();
@@ -93,8 +101,8 @@ fn console_and_cli_sign_in_through_a_provider() {
     sign_in_at_provider(&browser, &format!("http://{second}/sign-in/oidc?back=/audit"), "root");
     browser.until("document.querySelector('h1')?.innerText == 'Audit'");
     assert_eq!(browser.url(), format!("{console}/audit"));
-    let row = browser.text("tbody tr");
-    assert!(row.contains("oidc:root@example.com") && row.contains("sign-in"), "{row}");
+    let row = audit_row(&browser, "oidc:root@example.com");
+    assert!(row.contains("sign-in"), "{row}");
 
     user.address = format!("http://{second}");
     let login = format!("quorate login prod {} --oidc", user.address);
