@@ -2,7 +2,8 @@
 //!
 //! A parent cannot finish before its children. If children simply waited for room, parents that
 //! fill the cap would wait forever. At the cap, each run may therefore still have one child at a
-//! time, which guarantees progress and bounds the excess by the nesting depth.
+//! time. This bounds the excess by the nesting depth, and lets the parent finish unless its
+//! children need to run at the same time.
 
 use std::collections::{BTreeMap, BTreeSet};
 
