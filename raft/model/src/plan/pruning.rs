@@ -155,11 +155,7 @@ impl Dependents {
         if expired.is_empty() {
             return Ok(Vec::new());
         }
-        // A reused child run is pruned with its parent, so the parent must stay too.
-        let reused = self.closure(retries, find, |run| {
-            let parent = run.parent.as_ref().filter(|parent| parent.is_awaited);
-            origins(run).chain(parent.map(|parent| parent.task.run)).collect()
-        })?;
+        let reused = self.closure(retries, find, reuse_edges)?;
         expired.sort_unstable_by_key(|entry| (entry.created_at, entry.run));
         let unused = expired.iter().map(|entry| entry.run).filter(|run| !reused.contains(run));
         Ok(unused.take(PRUNE_MAX).collect())
@@ -216,6 +212,18 @@ impl Dependents {
         }
         Ok(reached)
     }
+}
+
+/// Returns the runs that lead from a run to those that must stay for the results that it reuses.
+fn reuse_edges(run: &Run) -> Vec<RunId> {
+    // A reused child run is pruned with its parent, so the parent must stay too.
+    let parent = run.parent.as_ref().filter(|parent| parent.is_awaited);
+    // A retry also reuses results in its awaited child runs. Those that have not ended are live.
+    let may_reuse = parent.is_some() || matches!(run.trigger, Trigger::Retry { .. });
+    let children = run.tasks.iter().flat_map(|task| &task.children);
+    let children = children.filter(|child| may_reuse && child.ended.is_some());
+    let related = children.map(|child| child.run).chain(parent.map(|parent| parent.task.run));
+    origins(run).chain(related).collect()
 }
 
 fn origins(run: &Run) -> impl Iterator<Item = RunId> {
