@@ -118,8 +118,9 @@ impl Retainer {
         loop {
             tokio::time::sleep(self.interval()).await;
             let mut others = self.recorded().nodes().to_vec();
-            others.retain(|(_, settings)| *settings != own);
             let is_old = self.node.with_state(|state| state.cluster_version() < FormatVersion::V2);
+            // This node's own record may still be on its way.
+            others.retain(|&(id, settings)| settings != own && (is_old || id != self.node.id()));
             if others.is_empty() || others == reported {
                 // Nothing has changed.
             } else if is_old {

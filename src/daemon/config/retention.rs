@@ -4,6 +4,7 @@ use std::str::FromStr;
 
 use quorate_api::spec::parse_retention_age;
 use quorate_model::DurationMs;
+use quorate_model::plan::Retention;
 use quorate_model::workflow::{RETAINED_RUNS_MAX, RetentionSettings, RetentionSpec};
 use serde::Deserialize;
 
@@ -87,16 +88,21 @@ pub(super) fn check(config: &RetentionConfig) -> Result<(), String> {
     if !(INTERVAL_MIN..=INTERVAL_MAX).contains(&config.interval) {
         return Err("--retention-interval is not between 100ms and 1d".to_owned());
     }
+    // Otherwise a workflow that asks for more would keep less than one that asks for nothing.
+    let built_in = Retention::default();
     let ages = [
-        ("--retention-age", defaults.age),
+        ("--retention-age (70d by default)", defaults.age.or(Some(built_in.keep_age))),
         ("--retention-log-age", defaults.log_age),
         ("--retention-artifact-age", defaults.artifact_age),
     ];
     if let Some((flag, _)) = ages.iter().find(|(_, age)| age_max.is_some() && *age > age_max) {
         return Err(format!("{flag} is longer than --retention-max-age; change one of them"));
     }
-    if runs_max.is_some() && defaults.runs > runs_max {
-        return Err("--retention-runs is above --retention-max-runs; change one of them".to_owned());
+    let runs = defaults.runs.map_or(built_in.keep_count, |runs| runs as usize);
+    if runs_max.is_some_and(|most| runs > most as usize) {
+        return Err(format!(
+            "--retention-runs {runs} is above --retention-max-runs; change one of them"
+        ));
     }
     Ok(())
 }
@@ -120,6 +126,8 @@ mod tests {
             ("retention_interval = '0s'", "--retention-interval"),
             ("retention_age = '9d'\nretention_max_age = '8d'", "longer than"),
             ("retention_runs = 9\nretention_max_runs = 8", "is above"),
+            ("retention_max_runs = 100", "--retention-runs 10000 is above"),
+            ("retention_max_age = '30d'", "70d by default"),
             ("task_log_max_size = '1Ki'", "between 64Ki and 1Gi"),
         ] {
             let read = toml::from_str::<Overrides>(text).map_err(|error| error.to_string());

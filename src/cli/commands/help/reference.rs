@@ -107,7 +107,7 @@ impl Schema {
     fn kinds(&self, property: &Value) -> Vec<String> {
         if let Some(target) = self.target(property) {
             return match property["$ref"].as_str().and_then(|to| to.strip_prefix("#/$defs/")) {
-                Some("duration" | "timeout") => vec!["duration".to_owned()],
+                Some("age" | "duration" | "timeout") => vec!["duration".to_owned()],
                 Some(name) if is_section(target) && !name.contains('/') => {
                     vec![(self.link)(&name.replace('_', " "))]
                 }
