@@ -164,6 +164,11 @@ impl Run {
             self.hosts.machines.cut_power(name);
         } else if kind == "wipe" && may_wipe && Path::new(name).exists() {
             self.wipe(name);
+        } else if !self.is_reckless && !self.has_wiped && self.rng.percent(20) {
+            tracing::info!(name, "move");
+            // A move limits the later faults like a wipe that moves.
+            (self.has_wiped, self.has_moved) = (true, true);
+            self.hosts.change(name, |host| host.port += 1);
         }
         self.repairs.push((due, Repair::Start(name.to_owned())));
     }

@@ -22,7 +22,9 @@ const DEADLINE: Duration = Duration::from_secs(2);
 pub(crate) async fn announce_address(node: Weak<Inner>, address: String) {
     loop {
         let Some(inner) = node.upgrade() else { return };
-        match inner.replica.address_of(inner.id) {
+        // A founder that moved applies nothing until the leader reaches it, but its log lists it.
+        let logged = || inner.member(inner.id).ok().map(|member| member.address);
+        match inner.replica.address_of(inner.id).or_else(logged) {
             Some(known) if known == address => return,
             Some(known) => {
                 if let Err(error) = inner.announce_move(&address).await {
@@ -32,7 +34,7 @@ pub(crate) async fn announce_address(node: Weak<Inner>, address: String) {
                     );
                 }
             }
-            // This node has not yet applied the entry that added it.
+            // This node has not yet received the entry that added it.
             None => {}
         }
         drop(inner);
