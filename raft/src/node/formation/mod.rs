@@ -265,7 +265,8 @@ impl Formation {
         }
         if own.terms.is_none() {
             let waiting = plan::no_member(&answers);
-            progress.refused_rounds = if waiting.needs_operator { refused_rounds + 1 } else { 0 };
+            progress.refused_rounds =
+                if plan::all_refuse(&answers) { refused_rounds + 1 } else { 0 };
             if progress.refused_rounds >= REFUSED_ROUNDS_MAX {
                 return Err(FormationError::Refused(waiting.reason));
             }

@@ -175,8 +175,16 @@ pub(super) fn no_member(answers: &[(String, Answer)]) -> Waiting {
     summarize(answers.iter())
 }
 
+/// Whether waiting is pointless. A peer that is still starting may yet admit this node.
+pub(super) fn all_refuse(answers: &[(String, Answer)]) -> bool {
+    answers.iter().all(|(_, answer)| is_permanent(answer))
+}
+
+fn is_permanent(answer: &Answer) -> bool {
+    matches!(answer, Answer::Refused(_) | Answer::Invalid)
+}
+
 fn summarize<'a>(answers: impl Iterator<Item = &'a (String, Answer)> + Clone) -> Waiting {
-    let is_permanent = |answer: &Answer| matches!(answer, Answer::Refused(_) | Answer::Invalid);
     let needs_operator = answers.clone().any(|(_, answer)| is_permanent(answer));
     Waiting { reason: answers.map(describe).collect::<Vec<_>>().join("; "), needs_operator }
 }

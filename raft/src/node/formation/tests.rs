@@ -116,3 +116,12 @@ fn promises_survive_a_restart_but_not_corruption() {
     let loaded = Promises::load(dir.path()).unwrap();
     assert!(loaded.nonce != 7 && loaded.plans.is_empty(), "{loaded:?}");
 }
+
+#[test]
+fn joiner_gives_up_only_if_every_peer_refuses() {
+    let refusing = ("a:1".to_owned(), Answer::Refused("wrong key".to_owned()));
+    let starting = ("b:1".to_owned(), Answer::Silent("connection refused".to_owned()));
+    let answers = [refusing, starting];
+    assert!(super::plan::all_refuse(&answers[..1]));
+    assert!(!super::plan::all_refuse(&answers));
+}
