@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use quorate_raft::platform;
 use tokio::time::Instant;
-use tracing::info;
+use tracing::{info, warn};
 
 use super::StartError;
 use super::config::Config;
@@ -45,8 +45,16 @@ pub(super) async fn discover(config: &Config, bound: SocketAddr) -> String {
             !has_node_names || unresolved.is_empty() || started.elapsed() > UNRESOLVED_MAX;
         let own = own_entry(&seeds, bound.port(), is_local).filter(|_| has_node_names);
         let towards = || towards_peers(&seeds, bound).filter(|_| may_guess);
-        if let Some(address) = own.map(str::to_owned).or_else(towards) {
+        if let Some(address) = own {
             info!(address, "chose the address to advertise; --advertise overrides it");
+            return address.to_owned();
+        }
+        if let Some(address) = towards() {
+            warn!(
+                address,
+                "no --join entry names only this node, so it advertises its IP address; if that \
+                 address can change, set --advertise to a DNS name"
+            );
             return address;
         }
         if reported.is_none_or(|at| at.elapsed() > REPORT_EVERY) {

@@ -1,7 +1,8 @@
 //! The tokens that a node creates itself: the cluster's first admin token and the node's own token.
 //!
-//! Any node may try to store the first token, at any start. It is stored only if the cluster has
-//! never had a token, so an interrupted first start is repaired and a revoked token stays revoked.
+//! With a token file, any node may try to store the first token, at any start. It is stored only if
+//! the cluster has never had a token, so an interrupted first start is repaired and a revoked token
+//! stays revoked. Without the file, an interrupted first start leaves only the nodes' own tokens.
 
 use std::collections::BTreeSet;
 use std::fs::{self, OpenOptions};

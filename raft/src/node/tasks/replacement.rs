@@ -8,7 +8,8 @@
 //! 1. **The stale identity is gone.** The successor identifies itself on a new connection to the
 //!    shared address, and the stale member has been silent for two election timeouts. Silence alone
 //!    is never enough. A successor that moved to the address proves nothing about the disk of the
-//!    previous owner, which may be about to announce a new address too.
+//!    previous owner, which may be about to announce a new address too. Moves are not stored, so a
+//!    leader knows only those that its own process has seen.
 //! 2. **The successor has caught up.** Its log reaches past the entry that added it, so it holds
 //!    every committed entry that the stale member acknowledged before the loss.
 //! 3. **The new voters have a quorum.** A majority of them is responding, and the change does not
