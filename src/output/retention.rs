@@ -96,12 +96,18 @@ impl Default for FixedLimits {
     }
 }
 
+impl FixedLimits {
+    /// Returns the verdict on a run of which nothing is known.
+    pub(crate) fn verdict(self) -> Verdict {
+        let (log_age, artifact_age) = (self.age_max, self.age_max);
+        Verdict::Finished(FileLimits { age: None, log_age, artifact_age, quota: None })
+    }
+}
+
 #[async_trait]
 impl Advisor for FixedLimits {
     async fn verdicts(&self, runs: Vec<RunId>) -> Result<Verdicts, String> {
-        let (log_age, artifact_age) = (self.age_max, self.age_max);
-        let limits = FileLimits { age: None, log_age, artifact_age, quota: None };
-        let runs = vec![Verdict::Finished(limits); runs.len()];
+        let runs = vec![self.verdict(); runs.len()];
         Ok(Verdicts { runs, bytes_max: self.bytes_max, interval: DurationMs(60_000) })
     }
 }

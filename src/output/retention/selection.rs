@@ -115,6 +115,12 @@ struct Usage {
 impl Usage {
     /// Counts a run, and returns the limit that the total then exceeds.
     fn add(&mut self, bytes: u64, quota: Option<(Name, u64)>, bytes_max: u64) -> Option<Removal> {
+        // A run that is too large by itself is not counted, or it would displace all older runs.
+        if quota.as_ref().is_some_and(|(_, quota)| bytes > *quota) {
+            return Some(Removal::WorkflowFull);
+        } else if bytes > bytes_max {
+            return Some(Removal::StoreFull);
+        }
         if let Some((workflow, quota)) = quota {
             let used = self.by_workflow.entry(workflow).or_default();
             *used += bytes;

@@ -107,6 +107,17 @@ async fn keeps_runs_that_are_in_use_here_or_in_the_cluster() {
 }
 
 #[tokio::test]
+async fn run_that_is_too_large_displaces_no_older_run() {
+    for (quota, bytes_max) in [(None, 500), (Some(("etl".parse().unwrap(), 500)), u64::MAX)] {
+        let runs = fixture(None);
+        fs::write(runs.folder().join(run(3).to_string()).join("Artifacts"), [0; 1000]).unwrap();
+        let verdict =
+            |hours| Verdict::Finished(FileLimits { quota: quota.clone(), ..ended(hours) });
+        assert_eq!(left(&runs, &scripted([3, 2, 1].map(verdict), bytes_max)).await, [1, 2]);
+    }
+}
+
+#[tokio::test]
 async fn files_follow_their_deleted_run() {
     let verdicts = [Verdict::Finished(ended(3)), Verdict::Deleted, Verdict::Finished(ended(1))];
     assert_eq!(left(&fixture(None), &scripted(verdicts, 200)).await, [1, 3]);

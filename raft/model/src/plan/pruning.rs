@@ -85,6 +85,8 @@ pub struct Dependents {
     live: Vec<(RunId, Arc<Run>)>,
     /// The waits of live runs and of stored workflows, by upstream workflow.
     waits: BTreeMap<Name, BTreeSet<Awaited>>,
+    /// The runs whose end has yet to fire a trigger.
+    triggering: Vec<RunId>,
 }
 
 impl Dependents {
@@ -104,7 +106,8 @@ impl Dependents {
             }
         }
         let live = state.runs().iter().map(|(&id, run)| (id, Arc::clone(run))).collect();
-        Self { live, waits }
+        let triggering = state.due_triggers.iter().map(|(run, _)| *run).collect();
+        Self { live, waits, triggering }
     }
 
     /// Returns the runs whose logs and artifacts must stay: the live runs, the runs whose results
@@ -126,8 +129,8 @@ impl Dependents {
     /// Returns up to [`PRUNE_MAX`] runs to prune, oldest first. `history` must not list awaited
     /// child runs, which are pruned with their parent. `find` reads the history.
     ///
-    /// A run beyond its `limits` stays while a live run or a retained retry reuses its results, and
-    /// while a `wait` may look it up.
+    /// A run beyond its `limits` stays while a live run or a retained retry reuses its results,
+    /// while a `wait` may look it up, and until its end has fired its triggers.
     ///
     /// # Errors
     ///
@@ -143,19 +146,19 @@ impl Dependents {
         for entry in history {
             by_workflow.entry(&entry.workflow).or_default().push(entry);
         }
-        let (mut expired, mut retries) = (Vec::new(), Vec::new());
+        let (mut expired, mut needed) = (Vec::new(), self.triggering.clone());
         for (workflow, mut entries) in by_workflow {
             entries.sort_unstable_by_key(|entry| Reverse((entry.created_at, entry.run)));
             let (kept, beyond) = self.partition(&entries, limits(workflow), now);
             if !beyond.is_empty() {
-                retries.extend(kept.iter().filter(|entry| entry.is_retry).map(|entry| entry.run));
+                needed.extend(kept.iter().filter(|entry| entry.is_retry).map(|entry| entry.run));
                 expired.extend(beyond);
             }
         }
         if expired.is_empty() {
             return Ok(Vec::new());
         }
-        let reused = self.closure(retries, find, reuse_edges)?;
+        let reused = self.closure(needed, find, reuse_edges)?;
         expired.sort_unstable_by_key(|entry| (entry.created_at, entry.run));
         let unused = expired.iter().map(|entry| entry.run).filter(|run| !reused.contains(run));
         Ok(unused.take(PRUNE_MAX).collect())
