@@ -58,7 +58,10 @@ pub(crate) async fn costs(scale: Scale) -> Result<Vec<Figure>> {
     let secure = Secure::create(folder.path())?;
     let mut figures = Vec::new();
     for nodes in [1, 3] {
-        let (fan_out, chain) = tasks(&secure, nodes, scale).await?;
+        let (mut fan_out, mut chain) = (Samples::default(), Samples::default());
+        for _ in 0..scale.rounds {
+            tasks(&secure, nodes, scale, &mut fan_out, &mut chain).await?;
+        }
         let transitions = transitions(&secure, nodes, scale).await?;
         for (work, unit, samples) in
             [("W3", "s", fan_out), ("W4", "ms", chain), ("T1", "us", transitions)]
@@ -74,8 +77,15 @@ fn turns(scale: Scale) -> impl Iterator<Item = usize> {
     (0..=2 * scale.rounds).flat_map(|round| [round % 2, 1 - round % 2])
 }
 
-/// W3 and W4, on two clusters that run side by side.
-async fn tasks(secure: &Secure, nodes: usize, scale: Scale) -> Result<(Samples, Samples)> {
+/// Adds samples of W3 and W4, from two new clusters that run side by side. One pair is too few,
+/// because a cluster keeps its leader and its place on the disk for all its rounds.
+async fn tasks(
+    secure: &Secure,
+    nodes: usize,
+    scale: Scale,
+    fan_out: &mut Samples,
+    chain: &mut Samples,
+) -> Result<()> {
     let clusters = [secure.start(false, nodes, &[]).await?, secure.start(true, nodes, &[]).await?];
     let once = Scale { rounds: 1, ..scale };
     // The first run also starts the sandboxes, so it does not count.
@@ -83,12 +93,11 @@ async fn tasks(secure: &Secure, nodes: usize, scale: Scale) -> Result<(Samples, 
         works::fan_out(servers, nodes, once).await?;
     }
     check_isolation(&clusters[1]).await?;
-    let (mut fan_out, mut chain) = (Samples::default(), Samples::default());
     for side in turns(scale) {
         fan_out[side].push(works::fan_out(&clusters[side], nodes, once).await?[0].value);
         chain[side].push(works::chain(&clusters[side], nodes, once).await?[0].value);
     }
-    Ok((fan_out, chain))
+    Ok(())
 }
 
 /// Fails if tasks can read a data folder, because the comparison would then leave out isolation.
