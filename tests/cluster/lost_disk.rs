@@ -89,7 +89,7 @@ fn assert_run_succeeds(cluster: &Cluster) {
 
 #[test]
 fn wiped_leader_is_replaced_and_its_task_runs_again() {
-    let mut cluster = three(&Options::default());
+    let mut cluster = three(&Options { lease: "5s", ..Options::default() });
     let bundle = Bundle::pack(&[("data.txt", "a row of data\n")]);
     let uploaded = cluster.client.request(&bundle.upload());
     assert!(uploaded.is_ok(), "{}", uploaded.text());

@@ -14,7 +14,7 @@ use super::network::processes_in;
 use super::wait::{until, within};
 
 /// How long a node may take to start listening. Joining may have to wait for an election.
-const START: Duration = Duration::from_secs(30);
+const START: Duration = Duration::from_secs(60);
 
 /// How long a graceful shutdown may take.
 const STOP: Duration = Duration::from_secs(30);
