@@ -244,8 +244,7 @@ impl Worker {
         let (logs, isolator) = (Arc::clone(&host.logs), Arc::clone(&host.isolator));
         let (commands, command_receiver) = mpsc::channel(COMMANDS_MAX);
         let (ready, containment) = watch::channel(None);
-        let retention =
-            retention.unwrap_or_else(|| Arc::new(ServerAdvisor::new(Arc::clone(&servers), &dir)));
+        let retention = retention.unwrap_or_else(|| ServerAdvisor::shared(&servers, &dir));
         platform::spawn(prune_logs(Arc::downgrade(&logs), retention, containment.clone()));
         let (leaving, is_leaving) = watch::channel(false);
         let (release, is_released) = watch::channel(false);

@@ -31,8 +31,8 @@ pub(super) struct ServerAdvisor {
 
 impl ServerAdvisor {
     /// Creates the advisor of the worker in `dir`.
-    pub(super) fn new(servers: Arc<dyn Servers>, dir: &Path) -> Self {
-        Self { servers, cluster_file: dir.join(CLUSTER_FILE) }
+    pub(super) fn shared(servers: &Arc<dyn Servers>, dir: &Path) -> Arc<dyn Advisor> {
+        Arc::new(Self { servers: Arc::clone(servers), cluster_file: dir.join(CLUSTER_FILE) })
     }
 
     /// Returns `None` if the server is too old for the request.
