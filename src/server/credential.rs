@@ -43,6 +43,16 @@ impl Principal {
         self.is_valid(state)
             && found.is_some_and(|found| found.credential.as_ref() == Some(&self.name))
     }
+
+    /// Whether the credential owns the worker and allows all its labels. A replacement credential
+    /// may allow fewer labels than the worker registered with.
+    pub(super) fn may_run(&self, state: &State, worker: WorkerId) -> bool {
+        let found = state.worker_credentials().get(&self.name).zip(state.workers().get(&worker));
+        self.owns(state, worker)
+            && found.is_some_and(|(credential, worker)| {
+                worker.labels.iter().all(|(key, value)| credential.allows_label(key, value))
+            })
+    }
 }
 
 /// Whether a connection's credential was revoked.

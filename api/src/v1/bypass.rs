@@ -3,14 +3,16 @@
 //! A caller who may answer an approval may also bypass it. For all others it is a *gate*.
 
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::sync::Arc;
 
 use quorate_expression::{Context, evaluate, evaluate_condition, with_task_fuel};
 use quorate_model::command::WorkflowSource;
 use quorate_model::workflow::{Action, Definition, EventSource, Hook, TaskDefinition, Wait};
-use quorate_model::{ArchivedRun, ManualAction, Name, ReusedTask, RunId, Task, TaskEnd};
+use quorate_model::{ArchivedRun, ManualAction, Name, ReusedTask, Run, RunId, Task, TaskEnd};
 use quorate_spec::safeguard::{
     ALLOW_OVERRIDES, Analysis, Gates, Sensitive, has_success_hook, is_known_at_start,
+    steering_params,
 };
 use quorate_wire::error::Code;
 use serde_json::Value;
@@ -67,6 +69,41 @@ fn deciders(definition: &Definition, gates: &Gates<'_>, uses: &[Sensitive]) -> B
     found
 }
 
+fn has_passed(run: &Run, at: u32) -> bool {
+    let end = run.tasks.get(at as usize).and_then(Task::end);
+    matches!(end, Some(TaskEnd::Succeeded | TaskEnd::Disabled))
+}
+
+/// Whether the success of a run starts other work, in a parent run or elsewhere.
+fn is_run_used(guard: &Safeguard<'_>, run: &Run, definition: &Definition) -> bool {
+    run.parent.as_ref().is_some_and(|parent| parent.is_awaited)
+        || is_success_used(guard, &run.workflow, definition)
+}
+
+/// Checks a forced result in a child run of the task at position `at`. That result can change the
+/// task's outputs and whether it succeeds, but cannot skip it or start it early.
+pub(super) fn check_action_in_child(
+    guard: &Safeguard<'_>,
+    analysis: &Analysis<'_>,
+    ArchivedRun { run, definition, .. }: &ArchivedRun,
+    at: u32,
+) -> Result<(), ApiError> {
+    let mut closed = analysis.gates(definition);
+    // The task's own approvals are in the child run, and are checked there.
+    closed.retain(|&gate| gate != at && !has_passed(run, gate));
+    if closed.is_empty() {
+        return Ok(());
+    }
+    let gates = Gates::new(definition, closed, is_run_used(guard, run, definition));
+    let deciders = deciders(definition, &gates, &analysis.conditions(definition, &gates));
+    let Some(gate) = gates.beside.of(at).or_else(|| deciders.get(&at).copied()) else {
+        return Ok(());
+    };
+    let what = format!("this action in a child run of task {}", definition.tasks[at as usize].id);
+    let fix = "wait for the approval, or cancel the run";
+    Err(refusal(guard, &definition.tasks[gate as usize], &what, fix))
+}
+
 /// Checks a manual action on the task at position `at`.
 pub(super) fn check_action(
     guard: &Safeguard<'_>,
@@ -75,15 +112,13 @@ pub(super) fn check_action(
     at: u32,
     verdict: ManualAction,
 ) -> Result<(), ApiError> {
-    let end = |at: u32| run.tasks.get(at as usize).and_then(Task::end);
-    let is_passed = |at: u32| matches!(end(at), Some(TaskEnd::Succeeded | TaskEnd::Disabled));
+    let is_passed = |at: u32| has_passed(run, at);
     let mut closed = analysis.gates(definition);
     closed.retain(|&gate| !is_passed(gate));
     if closed.is_empty() {
         return Ok(());
     }
-    let is_used = run.parent.as_ref().is_some_and(|parent| parent.is_awaited)
-        || is_success_used(guard, &run.workflow, definition);
+    let is_used = is_run_used(guard, run, definition);
     // A success hook waits for every gate.
     let is_hook = definition.tasks[at as usize].hook == Some(Hook::Success);
     let of_hook = closed.first().copied().filter(|_| is_hook);
@@ -129,25 +164,37 @@ pub(super) fn check_start(
     let uses = analysis.conditions(definition, &gates);
     let bypassed = plan
         .void_gate(&kept)?
-        .or_else(|| earlier.and_then(|earlier| plan.forced_gate(kept, earlier)))
+        .or_else(|| earlier.and_then(|earlier| plan.forced_gate(kept.clone(), earlier)))
         .or_else(|| plan.steered_gate(&gates, &uses));
     if let Some(gate) = bypassed {
         let gate = &definition.tasks[gate as usize];
         let fix = "run all tasks, so that the approval is requested";
         return Err(refusal(guard, gate, "this run", fix));
     }
-    for found in uses.iter().filter(|found| plan.runs(found.task)) {
-        // The author asks every caller for a required parameter, so it overrides nothing.
-        let param = found.input.strip_prefix("params.");
-        let changed = overrides.changed(found).filter(|_| !param.is_some_and(|p| plan.requires(p)));
-        let Some(input) = changed.filter(|_| !plan.keeps_gate(&gates, found)) else { continue };
-        let gate = gates.before.of(found.task).or_else(|| gates.beside.of(found.task));
-        let gate = gate.filter(|_| !found.is_nested).unwrap_or(found.task);
-        let fix = format!("the workflow's author can allow it with `{ALLOW_OVERRIDES}: [{input}]`");
-        let what = format!("this value of {input}");
-        return Err(refusal(guard, &definition.tasks[gate as usize], &what, &fix));
+    plan.check_overrides(&gates, &uses)?;
+    plan.check_reused_conditions(&gates, &uses)?;
+    if kept.is_empty() {
+        return Ok(());
     }
-    Ok(())
+    // A later rerun can ask the other gates, and reuse the conditions that this run evaluates.
+    let later = plan.gates(kept);
+    let mut uses = analysis.conditions(definition, &later);
+    let before = earlier.map(|earlier| earlier.run.params.value());
+    uses.retain(|found| overrides.is_new(&found.input, before.as_ref()));
+    plan.check_overrides(&later, &uses)
+}
+
+/// Evaluates a condition, if it depends only on parameters and variables.
+fn holds(text: &str, context: &Context) -> Option<bool> {
+    evaluate_condition(text, context).ok().filter(|_| is_known_at_start(text, true))
+}
+
+/// Returns the position of the arm that a switch takes, if that is known at the start.
+fn arm_of(task: &TaskDefinition, context: &Context) -> Option<u32> {
+    let arms = task.action.switch().into_iter().flat_map(|switch| &switch.arms);
+    let arms: Option<Vec<bool>> =
+        with_task_fuel(|| arms.map(|arm| holds(&arm.when, context)).collect());
+    u32::try_from(arms?.iter().take_while(|is_true| !**is_true).count()).ok()
 }
 
 /// Refuses an old version that lacks a gate of the latest version, or has a weaker one.
@@ -273,23 +320,97 @@ impl Plan<'_> {
         self.running().find_map(|at| affected.of(at))
     }
 
+    /// Returns the gate that an input steers.
+    fn gate_of(&self, gates: &Gates<'_>, found: &Sensitive) -> &TaskDefinition {
+        let gate = gates.before.of(found.task).or_else(|| gates.beside.of(found.task));
+        let gate = gate.filter(|_| !found.is_nested).unwrap_or(found.task);
+        &self.overrides.definition.tasks[gate as usize]
+    }
+
+    /// Refuses an override that could turn a gate off through a task that runs.
+    fn check_overrides(&self, gates: &Gates<'_>, uses: &[Sensitive]) -> Result<(), ApiError> {
+        for found in uses.iter().filter(|found| self.runs(found.task)) {
+            // The author asks every caller for a required parameter, so it overrides nothing.
+            if found.input.strip_prefix("params.").is_some_and(|name| self.requires(name)) {
+                continue;
+            }
+            let changed = self.overrides.changed_condition(found);
+            let Some(input) = changed.filter(|_| !self.keeps_gate(gates, found)) else { continue };
+            let fix =
+                format!("the workflow's author can allow it with `{ALLOW_OVERRIDES}: [{input}]`");
+            let what = format!("this value of {input}");
+            return Err(refusal(self.guard, self.gate_of(gates, found), &what, &fix));
+        }
+        Ok(())
+    }
+
+    /// Refuses to reuse a task whose condition steers a gate, if it was evaluated for other
+    /// parameters. That includes required and released parameters: the caller may choose their
+    /// values, but not one value for the condition and another for the work.
+    fn check_reused_conditions(
+        &self,
+        gates: &Gates<'_>,
+        uses: &[Sensitive],
+    ) -> Result<(), ApiError> {
+        let Overrides { definition, params, .. } = self.overrides;
+        if self.ended.is_empty() {
+            return Ok(());
+        }
+        let mut origins: BTreeMap<RunId, Option<Value>> = BTreeMap::new();
+        for found in steering_params(definition, gates) {
+            let Some(origin) = self.ended.get(&found.task).and_then(|one| one.origin) else {
+                continue;
+            };
+            let then = match origins.entry(origin.run) {
+                Entry::Occupied(known) => known.into_mut(),
+                Entry::Vacant(new) => {
+                    new.insert(self.guard.app.run(origin.run)?.map(|one| one.run.params.value()))
+                }
+            };
+            let name = found.input.strip_prefix("params.").unwrap_or_default();
+            let task = &definition.tasks[found.task as usize];
+            // A rerun keeps the parameters that were derived from this one, so an unchanged result
+            // must also be one that the caller could get in a new run.
+            let is_harmless = |then: &Value| {
+                self.decides_alike(task, then)
+                    && (!uses.contains(&found) || self.keeps_gate(gates, &found))
+            };
+            let is_valid = |then: &Value| then.get(name) == params.get(name) || is_harmless(then);
+            if !then.as_ref().is_some_and(is_valid) {
+                let what = format!("reusing task {} with this value of {}", task.id, found.input);
+                let fix = format!("retry from {}, or retry all tasks", task.id);
+                return Err(refusal(self.guard, self.gate_of(gates, &found), &what, &fix));
+            }
+        }
+        Ok(())
+    }
+
+    fn context(&self, params: &Value, is_overridden: bool) -> Context {
+        let mut context = Context::default();
+        context.set("params", params);
+        context.set_lookup("vars", Arc::new(self.overrides.variables(is_overridden)));
+        context
+    }
+
+    /// Whether the conditions of a task are known to give the same result for `other` parameters.
+    fn decides_alike(&self, task: &TaskDefinition, other: &Value) -> bool {
+        let decide = |params: &Value| {
+            let context = self.context(params, true);
+            let when = task.when.as_ref().map_or(Some(true), |text| holds(text, &context));
+            when.zip(arm_of(task, &context))
+        };
+        let now = decide(&self.overrides.start.params.value());
+        now.is_some() && now == decide(other)
+    }
+
     /// Whether the conditions of a task are known to lead to the gate, or to give the same result as
     /// without the overrides.
     fn keeps_gate(&self, gates: &Gates<'_>, found: &Sensitive) -> bool {
         let overrides = self.overrides;
         let usual = overrides.resolved(|name| self.requires(name), false);
         let Some(usual) = usual.filter(|_| !found.is_nested) else { return false };
-        let context = |params: &Value, is_overridden| {
-            let mut context = Context::default();
-            context.set("params", params);
-            context.set_lookup("vars", Arc::new(overrides.variables(is_overridden)));
-            context
-        };
         let (given, usual) =
-            (context(&overrides.start.params.value(), true), context(&usual, false));
-        let holds = |text: &str, context: &Context| {
-            evaluate_condition(text, context).ok().filter(|_| is_known_at_start(text, true))
-        };
+            (self.context(&overrides.start.params.value(), true), self.context(&usual, false));
         let task = &overrides.definition.tasks[found.task as usize];
         let leads_to_gate = |at: &u32| gates.before.of(*at).is_some();
         let when = task.when.iter().all(|text| {
@@ -298,15 +419,10 @@ impl Plan<'_> {
                 || (now.is_some() && now == holds(text, &usual))
         });
         let switch = task.action.switch().is_none_or(|switch| {
-            let arm = |context: &Context| {
-                let arms: Option<Vec<bool>> =
-                    switch.arms.iter().map(|arm| holds(&arm.when, context)).collect();
-                u32::try_from(arms?.iter().take_while(|is_true| !**is_true).count()).ok()
-            };
-            with_task_fuel(|| arm(&given)).is_some_and(|now| {
+            arm_of(task, &given).is_some_and(|now| {
                 let targets = switch.targets(now);
                 (!targets.is_empty() && targets.iter().all(leads_to_gate))
-                    || Some(now) == with_task_fuel(|| arm(&usual))
+                    || Some(now) == arm_of(task, &usual)
             })
         });
         // A gate with an empty list asks nobody.

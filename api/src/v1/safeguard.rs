@@ -4,7 +4,7 @@
 //! need no lock, because they allow an action only on facts that never change again: the
 //! definition of a run, a finished run, a task that has succeeded, or a task that has started.
 
-use std::cell::RefCell;
+use std::cell::{OnceCell, RefCell};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -12,7 +12,9 @@ use quorate_expression::Lookup as _;
 use quorate_model::command::{StartRun, WorkflowSource};
 use quorate_model::plan::Variables;
 use quorate_model::workflow::{Approval, Call, Definition};
-use quorate_model::{ArchivedRun, ManualAction, Name, Role, SettingKind, Settings, TaskId};
+use quorate_model::{
+    ArchivedRun, ManualAction, Name, Role, SettingKind, Settings, TaskEnd, TaskId, Trigger,
+};
 use quorate_spec::safeguard::{
     ALLOW_OVERRIDES, Analysis, Sensitive, Surroundings, allowed, pasted_value, tasks_read_by,
 };
@@ -26,6 +28,9 @@ use crate::server::error::ApiError;
 use crate::server::middleware::auth::Caller;
 use crate::server::middleware::scope::REFUSE_SCRIPT_INJECTION;
 use crate::server::request::RequestContext;
+
+/// How many reruns are followed back to find the run that they repeat.
+const RERUNS_MAX: usize = 100;
 
 /// A caller and the cluster that it acts on.
 #[derive(Clone, Copy)]
@@ -41,6 +46,10 @@ impl Surroundings for Safeguard<'_> {
 
     fn environments(&self) -> Settings {
         self.app.with_state(|state| state.settings(SettingKind::Environment))
+    }
+
+    fn variables(&self) -> Settings {
+        self.app.with_state(|state| state.settings(SettingKind::Variable))
     }
 
     fn may_answer(&self, approval: &Approval) -> bool {
@@ -85,13 +94,8 @@ impl<'a> Safeguard<'a> {
             return Ok(());
         }
         let before = earlier.map(|earlier| earlier.run.params.value());
-        // A rerun cannot change variables, and may keep the destinations of the earlier run.
-        let is_new = |input: &String| {
-            before.as_ref().is_none_or(|before| {
-                let name = input.strip_prefix("params.");
-                name.is_some_and(|name| before.get(name) != overrides.params.get(name))
-            })
-        };
+        // A rerun may keep the destinations of the earlier run.
+        let is_new = |input: &String| overrides.is_new(input, before.as_ref());
         for found in analysis.destinations(definition, self.may_edit(start.source.name())) {
             if let Some(input) = overrides.changed(&found).filter(is_new) {
                 return Err(self.redirects(&input, definition, &found));
@@ -110,8 +114,15 @@ impl<'a> Safeguard<'a> {
         if self.caller.role == Role::Admin {
             return Ok(());
         }
-        let found = run::find(self.app, task.run)?;
-        bypass::check_action(self, &Analysis::new(self), &found, task.index, verdict)?;
+        let (analysis, mut found) = (Analysis::new(self), run::find(self.app, task.run)?);
+        bypass::check_action(self, &analysis, &found, task.index, verdict)?;
+        while verdict != ManualAction::Retry
+            && let Some(parent) = found.run.parent.as_ref().filter(|parent| parent.is_awaited)
+        {
+            let calling = parent.task;
+            found = run::find(self.app, calling.run)?;
+            bypass::check_action_in_child(self, &analysis, &found, calling.index)?;
+        }
         if has_outputs { self.check_outputs(task) } else { Ok(()) }
     }
 
@@ -193,14 +204,26 @@ pub(super) struct Overrides<'a> {
     pub(super) start: &'a StartRun,
     pub(super) definition: &'a Definition,
     pub(super) params: Map<String, Value>,
-    /// The results of [`Self::changed`], because thousands of tasks may read the same input.
-    changes: RefCell<BTreeMap<(String, bool), Option<String>>>,
+    /// The results of [`Self::find_change`], because thousands of tasks may read the same input.
+    changes: RefCell<BTreeMap<(String, bool, bool), Option<String>>>,
+    /// Whether the values of schedules count as written by the author, for conditions.
+    is_scheduled: OnceCell<bool>,
 }
 
 impl<'a> Overrides<'a> {
     fn new(app: &'a AppState, start: &'a StartRun, definition: &'a Definition) -> Self {
         let params = start.params.value().as_object().cloned().unwrap_or_default();
-        Self { app, start, definition, params, changes: RefCell::default() }
+        let (changes, is_scheduled) = Default::default();
+        Self { app, start, definition, params, changes, is_scheduled }
+    }
+
+    /// Whether an input may differ from that of the repeated run, which had the parameters
+    /// `before`. A rerun cannot change variables.
+    pub(super) fn is_new(&self, input: &str, before: Option<&Value>) -> bool {
+        before.is_none_or(|before| {
+            let name = input.strip_prefix("params.");
+            name.is_some_and(|name| before.get(name) != self.params.get(name))
+        })
     }
 
     /// Returns the variables with or without the overrides.
@@ -216,29 +239,73 @@ impl<'a> Overrides<'a> {
 
     /// Resolves the parameters as if the caller had given only those that pass `keep`.
     pub(super) fn resolved(&self, keep: impl Fn(&str) -> bool, with_vars: bool) -> Option<Value> {
+        let mut given = self.params.clone();
+        given.retain(|name, _| keep(name));
+        self.resolve(&given, with_vars)
+    }
+
+    fn resolve(&self, given: &Map<String, Value>, with_vars: bool) -> Option<Value> {
         let StartRun { run, source, trigger, logical_time, vars, .. } = self.start;
         let source = WorkflowSource::Stored { name: source.name().clone(), version: 0 };
         let vars = if with_vars { vars.clone() } else { BTreeMap::new() };
         let (trigger, logical_time) = (trigger.clone(), *logical_time);
         let start = StartRun { trigger, logical_time, vars, ..StartRun::new(*run, source) };
-        let mut given = self.params.clone();
-        given.retain(|name, _| keep(name));
-        let start = start::with_params(self.app, start, self.definition, &given).ok()?;
+        let start = start::with_params(self.app, start, self.definition, given).ok()?;
         Some(start.params.value())
     }
 
     /// Returns the input if the run gives it a value that the author did not write.
     pub(super) fn changed(&self, found: &Sensitive) -> Option<String> {
-        let key = (found.input.clone(), found.is_nested);
-        self.changes.borrow_mut().entry(key).or_insert_with(|| self.find_change(found)).clone()
+        self.cached_change(found, true)
     }
 
-    fn find_change(&self, found: &Sensitive) -> Option<String> {
+    /// Like [`Self::changed`], for a condition of a gate. A schedule's value turns a gate off only
+    /// for that schedule's work, so it counts only together with all its other parameters.
+    pub(super) fn changed_condition(&self, found: &Sensitive) -> Option<String> {
+        let is_scheduled = || self.matches_a_schedule() || self.repeats_a_whole_run();
+        self.cached_change(found, *self.is_scheduled.get_or_init(is_scheduled))
+    }
+
+    fn matches_a_schedule(&self) -> bool {
+        self.definition.schedules.iter().any(|schedule| {
+            let given = schedule.params.value().as_object().cloned().unwrap_or_default();
+            self.resolve(&given, false).is_some_and(|all| all.as_object() == Some(&self.params))
+        })
+    }
+
+    /// Whether the run repeats, with the same parameters, a run that was accepted with all its
+    /// tasks. Resolving its schedule again is not enough, because a default such as `run.id` now
+    /// has another value.
+    fn repeats_a_whole_run(&self) -> bool {
+        let mut trigger = self.start.trigger.clone();
+        for _ in 0..RERUNS_MAX {
+            let Trigger::Retry { of, .. } = trigger else { return false };
+            let earlier = self.app.run(of).ok().flatten();
+            let Some(earlier) = earlier.filter(|one| one.run.params == self.start.params) else {
+                return false;
+            };
+            trigger = earlier.run.trigger.clone();
+            if !matches!(trigger, Trigger::Retry { .. }) {
+                let mut tasks = earlier.run.tasks.iter().zip(&earlier.definition.tasks);
+                return tasks
+                    .all(|(task, spec)| spec.disabled || task.end() != Some(TaskEnd::Disabled));
+            }
+        }
+        false
+    }
+
+    fn cached_change(&self, found: &Sensitive, with_schedules: bool) -> Option<String> {
+        let key = (found.input.clone(), found.is_nested, with_schedules);
+        let find = || self.find_change(found, with_schedules);
+        self.changes.borrow_mut().entry(key).or_insert_with(find).clone()
+    }
+
+    fn find_change(&self, found: &Sensitive, with_schedules: bool) -> Option<String> {
         if let Some(name) = found.input.strip_prefix("params.") {
             let value = self.params.get(name);
             let mut scheduled = self.definition.schedules.iter().map(|one| one.params.value());
             let default = || self.resolved(|other| other != name, true);
-            let is_written = scheduled.any(|params| params.get(name) == value)
+            let is_written = (with_schedules && scheduled.any(|params| params.get(name) == value))
                 || default().is_some_and(|params| params.get(name) == value);
             return (!is_written).then(|| found.input.clone());
         }

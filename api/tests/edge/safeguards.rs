@@ -81,6 +81,13 @@ impl Office {
         bare.report(worker, task, bare.assign(worker, task), Outcome::Exited { code: 1 });
     }
 
+    /// Returns the first child run of a task.
+    async fn child(&self, run: RunId, task: &str) -> RunId {
+        let path = format!("/v1/runs/{run}/tasks/{task}");
+        let task = self.site.with(&self.bob, Method::GET, &path, &Value::Null).await.is(200);
+        task["runs"][0]["run"].as_str().unwrap().parse().unwrap()
+    }
+
     /// Starts a run of [`Self::paying`], and has `ann` give this answer.
     async fn answered(&self, answer: &str) -> RunId {
         let run = started(&self.submit(json!({})).await);
@@ -242,6 +249,178 @@ async fn version_from_before_an_approval_cannot_be_run() {
     bypasses(&office.submit(json!({"version": 1})).await);
     bypasses(&office.retry(old, json!({"scope": "all"})).await);
     office.submit(json!({"version": 2})).await.is(201);
+}
+
+const PAY: &str = "{id: pay, needs: ok, trigger_rule: none_failed, run: x}";
+const BIG: &str = "{id: big, when: 'params.amount > 100', noop: true}";
+
+#[tokio::test]
+async fn rerun_cannot_reuse_a_condition_for_other_parameters() {
+    let switch = "{id: big, switch: [{when: 'params.amount > 100', then: ok}, {else: other}]}";
+    for (head, big) in [
+        ("params: {amount: 5, note: a}", BIG),
+        ("params: {amount: 5, note: a}", switch),
+        ("params: {amount: {type: int}, note: a}", BIG),
+        ("params: {amount: 5, note: a}\nallow_overrides: params.amount", BIG),
+    ] {
+        let office = Office::with(&format!(
+            "{head}\ntasks:\n- {{id: build, run: x}}\n- {big}\n- {OK}, needs: [big, build]}}\n\
+             - {PAY}\n- {{id: other, noop: true}}"
+        ))
+        .await;
+        let run = started(&office.submit(json!({"params": {"amount": 5}})).await);
+        office.succeed(run, 0, "{}");
+        office.fail(run, 3);
+        let more = json!({"amount": 1_000_000});
+        let reused = "reusing task big with this value of params.amount";
+        refused(&office.retry(run, json!({"from": "build", "params": more})).await, reused);
+
+        // The value cannot be changed in an earlier rerun either.
+        let step = started(&office.retry(run, json!({"only": "build", "params": more})).await);
+        office.succeed(step, 0, "{}");
+        refused(&office.retry(step, json!({"from": "build"})).await, reused);
+
+        for body in [
+            json!({}),
+            json!({"from": "build"}),
+            json!({"from": "build", "params": {"note": "b", "amount": 6}}),
+            json!({"from": "big", "params": more}),
+        ] {
+            office.retry(run, body).await.is(201);
+        }
+    }
+}
+
+#[tokio::test]
+async fn partial_run_cannot_prepare_a_condition_for_a_rerun() {
+    let tasks = format!("[{BIG}, {OK}, needs: big}}, {PAY}]");
+    let office = Office::with(&format!("params: {{amount: 500}}\ntasks: {tasks}")).await;
+    bypasses(&office.submit(json!({"until": "big", "params": {"amount": 5}})).await);
+    office.submit(json!({"until": "big", "params": {"amount": 900}})).await.is(201);
+}
+
+#[tokio::test]
+async fn action_in_a_child_run_cannot_decide_the_approval_of_its_parent() {
+    for (risk, depth) in
+        [("workflow: scorer", 1), ("workflow: outer", 2), ("for_each: [a], run: x", 1)]
+    {
+        let office = Office::with("run: x").await;
+        let scorer =
+            "outputs: {level: '${{ tasks.risk.outputs.level }}'}\ntasks: [{id: risk, run: x}]";
+        office.store("scorer", scorer).await.is(201);
+        office.store("outer", &scorer.replace("run: x", "workflow: scorer")).await.is(201);
+        let source = format!(
+            "tasks:\n- {{id: risk, {risk}}}\n- {{id: build, {risk}}}\n\
+             - {OK}, needs: [risk, build], when: 'tasks.risk.outputs | length > 0'}}\n- {PAY}"
+        );
+        office.store("w", &source).await.is(200);
+        let run = started(&office.submit(json!({})).await);
+        let place = async |task: &str| {
+            let child = office.child(run, task).await;
+            let child = if depth == 2 { office.child(child, "risk").await } else { child };
+            let id = if risk.starts_with("for_each") { format!("{task}.0") } else { "risk".into() };
+            format!("/v1/runs/{child}/tasks/{id}")
+        };
+        let (risk, build) = (place("risk").await, place("build").await);
+        let (forged, marked) =
+            (json!({"outputs": {"level": "low"}}), format!("{risk}/mark-success"));
+        refused(&office.post(&office.bob, &marked, forged.clone()).await, "child run of task risk");
+        for action in ["mark-success", "skip", "kill"] {
+            bypasses(&office.post(&office.bob, &format!("{risk}/{action}"), json!({})).await);
+        }
+        office.post(&office.bob, &format!("{build}/mark-success"), forged.clone()).await.is(200);
+        office.post(&office.ann, &marked, forged).await.is(200);
+    }
+}
+
+#[tokio::test]
+async fn sub_workflow_with_an_approval_still_allows_harmless_actions() {
+    let office =
+        Office::with("tasks: [{id: ask, workflow: inner}, {id: pay, needs: ask, run: x}]").await;
+    let inner = format!("tasks: [{{id: build, run: x}}, {OK}, needs: build}}]");
+    office.store("inner", &inner).await.is(201);
+    let run = started(&office.submit(json!({})).await);
+    office.act(&office.bob, office.child(run, "ask").await, "build/mark-success").await.is(200);
+}
+
+#[tokio::test]
+async fn schedule_turns_an_approval_off_only_with_all_its_parameters() {
+    let source = format!(
+        "params: {{strict: true, amount: 1, tag: a}}\nschedule:\n\
+         - {{name: small, cron: '0 0 * * *', params: {{strict: false, amount: 5}}}}\n\
+         - {{name: large, cron: '0 1 * * *', params: {{amount: 900}}}}\n\
+         tasks: [{OK}, when: params.strict}}, {PAY}, {{id: other, run: x}}]"
+    );
+    let office = Office::with(&source).await;
+    for amount in [1, 900, 1_000_000] {
+        bypasses(&office.submit(json!({"params": {"strict": false, "amount": amount}})).await);
+    }
+    office.submit(json!({"params": {"strict": false, "amount": 5}})).await.is(201);
+    for (params, status) in [(json!({"amount": 900}), 403), (json!({}), 201)] {
+        let body = json!({"schedule": "w:small", "instants": ["2024-01-01"], "params": params});
+        office.post(&office.bob, "/v1/backfills", body).await.is(status);
+    }
+
+    let partial = json!({"until": "other", "params": {"strict": false, "amount": 900}});
+    let partial = started(&office.submit(partial).await);
+    office.succeed(partial, 2, "{}");
+    bypasses(&office.retry(partial, json!({"from": "ok"})).await);
+
+    // A rerun stays allowed, although it would get another default.
+    office.store("w", &source.replace("tag: a", "tag: '${{ run.id }}'")).await.is(200);
+    let mut run =
+        started(&office.post(&office.bob, "/v1/schedules/w:small/trigger", json!({})).await);
+    for _ in 0..2 {
+        office.succeed(run, 2, "{}");
+        office.fail(run, 1);
+        bypasses(&office.retry(run, json!({"scope": "all", "params": {"amount": 900}})).await);
+        run = started(&office.retry(run, json!({"scope": "all"})).await);
+    }
+}
+
+#[tokio::test]
+async fn override_cannot_redirect_a_secret_through_the_env_of_a_calling_task() {
+    let office = Office::with("run: x").await;
+    office.store("inner", "run: x").await.is(201);
+    office.store("middle", "tasks: [{id: a, workflow: inner}]").await.is(201);
+    let other = json!({"vars": {"db": "postgres://u@b.example/d"}});
+    for connection in ["WAREHOUSE", "'${{ vars.name }}'"] {
+        let sql = format!("sql: {{query: select 1, connection: {connection}}}");
+        let inner = format!("tasks: [{{id: a, secrets: [PGPASSWORD], {sql}}}]");
+        office.store("inner", &format!("vars: {{name: WAREHOUSE}}\n{inner}")).await.is(200);
+        for callee in ["inner", "middle"] {
+            let env = "{WAREHOUSE: '${{ vars.db }}', NOTE: '${{ vars.note }}'}";
+            let task = format!("{{id: a, workflow: {callee}, env: {env}}}");
+            office.store("w", &format!("vars: {{db: x, note: a}}\ntasks: [{task}]")).await.is(200);
+            refused(&office.submit(other.clone()).await, "may not set vars.db");
+            let note = office.submit(json!({"vars": {"note": "b"}, "dry_run": true})).await;
+            note.is(if connection == "WAREHOUSE" { 200 } else { 403 });
+        }
+    }
+}
+
+#[tokio::test]
+async fn script_variable_is_protected_if_the_author_gave_it_a_url() {
+    let office = Office::with("run: x").await;
+    office.put("/v1/variables/shared", json!({"value": "https://a.example"})).await.is(201);
+    let head = "vars: {api: 'https://a.example', db: 'postgres://a.example/d', id: a}\n\
+                params: {base: '${{ vars.api }}'}";
+    for (value, name) in [
+        ("${{ vars.api }}", "api"),
+        ("${{ vars.api }}/v1/${{ vars.id }}", "api"),
+        ("--id ${{ vars.id }} --to ${{ vars.api }}", "api"),
+        ("${{ params.base }}", "api"),
+        ("${{ vars.db }}", "db"),
+        ("${{ vars.shared }}", "shared"),
+    ] {
+        let env = format!("{{API: '{value}', ID: '${{{{ vars.id }}}}'}}");
+        let source = format!("{head}\ntasks: [{{id: a, secrets: [TOKEN], env: {env}, run: x}}]");
+        let stored = office.store("w", &source).await.is(200).to_string();
+        assert!(name == "shared" || stored.contains("decides where a secret is sent"), "{stored}");
+        let other = json!({"vars": {name: "https://b.example"}});
+        refused(&office.submit(other).await, &format!("may not set vars.{name}"));
+        office.submit(json!({"vars": {"id": "b"}, "dry_run": true})).await.is(200);
+    }
 }
 
 const HEADERS: &str = "headers: {authorization: '${{ secrets.TOKEN }}'}";

@@ -92,13 +92,17 @@ impl Site {
 
     /// Starts a run of [`WORKFLOW`], and returns its bundle.
     async fn run(&self) -> BundleId {
+        self.run_of(WORKFLOW).await
+    }
+
+    async fn run_of(&self, source: &str) -> BundleId {
         let mut writer = Writer::new(Vec::new());
         writer.add("data.txt", false, 4, &b"data"[..]).unwrap();
         let (summary, archive) = writer.finish().unwrap();
         let file = self.dir.path().join("bundle");
         std::fs::write(&file, archive).unwrap();
         self.client.upload_bundle(summary.id, &file, |_| {}).await.unwrap();
-        let start = Start::of(WorkflowRef::Inline { source: WORKFLOW.into(), name: "w".into() });
+        let start = Start::of(WorkflowRef::Inline { source: source.into(), name: "w".into() });
         let options = InlineOptions::default().with_bundle(Some(summary.id));
         self.client.start_with(&start, options).await.unwrap();
         summary.id
@@ -327,5 +331,69 @@ async fn revocation_closes_idle_connections_even_if_the_name_is_reused() {
     let Registration { worker, epoch } = edge.registration;
     let mut session = open(&edge.address, &renewed, FromWorker::Resume { worker, epoch }).await;
     assert!(matches!(next(&mut session).await, Some(ToWorker::Registered { .. })));
+    site.server.shutdown(ShutdownMode::Return).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn replacement_credential_resumes_only_workers_with_its_labels() {
+    let site = Site::start().await;
+    let mut left = site.worker("left").await;
+    let id = site.run().await;
+    left.started().await;
+    let Registration { worker, epoch } = left.registration;
+    for (side, is_allowed) in [("right", false), ("left", true)] {
+        site.client.revoke_worker_credential("left").await.unwrap();
+        let labels = [("side".parse().unwrap(), side.to_owned())].into();
+        let request = CreateWorkerCredentialRequest { name: "left".parse().unwrap(), labels };
+        let made = site.client.create_worker_credential(&request).await.unwrap();
+        left.keys = WorkerKeys::parse(&made.credential).unwrap();
+        let resume = FromWorker::Resume { worker, epoch };
+        let answer = next(&mut open(&left.address, &left.keys, resume).await).await;
+        let bundle = left.read::<FilePart>(ProjectRequest::Bundle { id, offset: 0 }).await;
+        if is_allowed {
+            assert!(matches!(answer, Some(ToWorker::Registered { .. })), "{answer:?}");
+            bundle.unwrap();
+        } else {
+            assert!(matches!(answer, Some(ToWorker::Refused { .. })), "{answer:?}");
+            assert_denied(&bundle);
+        }
+    }
+    site.server.shutdown(ShutdownMode::Return).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn open_connection_reads_files_only_while_an_attempt_needs_them() {
+    let site = Site::start().await;
+    let (mut left, mut right) = (site.worker("left").await, site.worker("right").await);
+    let second = "  - {id: also, runs_on: {side: right}, run: echo, needs: [make], inputs: [make]}";
+    let id = site.run_of(&format!("{WORKFLOW}{second}")).await;
+    let make = left.started().await;
+    left.store(&site.copy(make, "a.csv", true)).await.unwrap();
+    left.report(make).await;
+    let mut takers = vec![right.started().await, right.started().await];
+    // The lowest task grants the first read. It ends first, so the other task must take over.
+    takers.sort_by_key(|one| std::cmp::Reverse(one.task));
+
+    let mut transfers = Vec::new();
+    for request in [
+        ProjectRequest::Bundle { id, offset: 0 },
+        ProjectRequest::Artifact { artifact: artifact_of(make), offset: 0 },
+    ] {
+        let connection = dial(&right.address, Service::Files, &right.keys).await.unwrap();
+        transfers.push((connection, FileRequest::Project(request)));
+    }
+    loop {
+        for (connection, request) in &mut transfers {
+            let part: Result<FilePart, ReadError> =
+                replicas::ask(connection, request, TIMEOUT).await.unwrap();
+            if takers.is_empty() {
+                assert_denied(&part);
+            } else {
+                part.unwrap();
+            }
+        }
+        let Some(taker) = takers.pop() else { break };
+        right.report(taker).await;
+    }
     site.server.shutdown(ShutdownMode::Return).await;
 }

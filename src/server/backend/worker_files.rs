@@ -39,16 +39,19 @@ enum Need {
 /// An attempt that has artifacts, and the worker that ran it.
 type Producer = (TaskId, Attempt, WorkerId);
 
-/// The permissions of one connection. It caches them, because a file takes many requests.
+/// The permissions of one connection. It caches them, because a file takes many requests. A cached
+/// permission to read counts only while the attempt that justifies it runs.
 struct Access {
     node: Node,
     principal: Principal,
-    /// The last permission that was granted.
-    granted: Option<Need>,
+    /// The last permission to store copies. It outlasts the attempts, which upload after they end.
+    copies: Option<Need>,
+    /// The last bundle that was read, and an attempt that uses it.
+    bundle: Option<(BundleId, Dispatch)>,
     /// The attempt whose inputs were last listed, which most likely asks for the next artifact.
     consumer: Option<Dispatch>,
-    /// The producers of one running attempt's inputs.
-    producers: BTreeSet<Producer>,
+    /// An attempt and the producers of its inputs.
+    producers: Option<(Dispatch, BTreeSet<Producer>)>,
 }
 
 impl NodeBackend {
@@ -67,9 +70,10 @@ impl NodeBackend {
         let mut access = Access {
             node: self.node.clone(),
             principal: principal.clone(),
-            granted: None,
+            copies: None,
+            bundle: None,
             consumer: None,
-            producers: BTreeSet::new(),
+            producers: None,
         };
         loop {
             let request = tokio::select! {
@@ -146,7 +150,7 @@ impl Access {
     /// Fails with `NotFound` if the permission is denied, and with `Unavailable` if this node
     /// cannot tell.
     async fn check(&mut self, need: Need) -> Result<(), ReadError> {
-        if self.granted.as_ref() != Some(&need) && !self.has(&need).await? {
+        if self.copies.as_ref() != Some(&need) && !self.has(&need).await? {
             // The worker heard from the leader, and this node may be behind it.
             self.node.catch_up(DEADLINE).await.map_err(unavailable)?;
             if !self.has(&need).await? {
@@ -163,23 +167,17 @@ impl Access {
         }
         if let Need::Inputs(dispatch) = need {
             self.consumer = Some(dispatch);
+        } else if matches!(need, Need::Copies(..)) {
+            self.copies = Some(need);
         }
-        self.granted = Some(need);
         Ok(())
     }
 
     async fn has(&mut self, need: &Need) -> Result<bool, ReadError> {
         match need {
             Need::Nodes => Ok(true),
-            Need::Bundle(id) => Ok(self.node.with_state(|state| {
-                let bundle = |one: Dispatch| state.task_project(one.task).ok()?.bundle;
-                self.running(state).any(|one| bundle(one) == Some(*id))
-            })),
-            Need::Inputs(dispatch) => Ok(self.node.with_state(|state| {
-                let running = state.task(dispatch.task).ok().and_then(|one| one.running_attempt());
-                let running = running.filter(|running| running.token == dispatch.token);
-                running.is_some_and(|running| self.principal.owns(state, running.worker))
-            })),
+            Need::Bundle(id) => Ok(self.uses_bundle(*id)),
+            Need::Inputs(dispatch) => Ok(self.is_running(*dispatch)),
             Need::Artifacts(producer) => self.takes_from(*producer).await,
             Need::Copies(run, attempts) => {
                 Ok(!attempts.is_empty() && self.own_attempts(*run, attempts)? == *attempts)
@@ -187,16 +185,39 @@ impl Access {
         }
     }
 
+    /// Whether an attempt runs on one of the credential's workers.
+    fn is_running(&self, dispatch: Dispatch) -> bool {
+        self.node.with_state(|state| {
+            let running = state.task(dispatch.task).ok().and_then(|one| one.running_attempt());
+            let running = running.filter(|running| running.token == dispatch.token);
+            running.is_some_and(|running| self.principal.may_run(state, running.worker))
+        })
+    }
+
+    /// Whether a running attempt of the credential uses a bundle.
+    fn uses_bundle(&mut self, id: BundleId) -> bool {
+        if self.bundle.is_some_and(|(known, user)| known == id && self.is_running(user)) {
+            return true;
+        }
+        let user = self.node.with_state(|state| {
+            let bundle = |one: Dispatch| state.task_project(one.task).ok()?.bundle;
+            self.running(state).find(|&one| bundle(one) == Some(id))
+        });
+        self.bundle = user.map(|user| (id, user));
+        user.is_some()
+    }
+
     /// Returns the attempts that run on the credential's workers.
     fn running<'a>(&'a self, state: &'a State) -> impl Iterator<Item = Dispatch> + 'a {
-        let own = state.workers().keys().filter(move |&&id| self.principal.owns(state, id));
+        let own = state.workers().keys().filter(move |&&id| self.principal.may_run(state, id));
         let effects = own.flat_map(move |&id| state.outstanding_of(id));
         effects.map(|(Effect::Start(dispatch) | Effect::Stop(dispatch, _))| dispatch)
     }
 
     /// Whether a running attempt of the credential takes inputs from `producer`.
     async fn takes_from(&mut self, producer: Producer) -> Result<bool, ReadError> {
-        if self.producers.contains(&producer) {
+        let known = self.producers.as_ref().filter(|(_, all)| all.contains(&producer));
+        if known.is_some_and(|(consumer, _)| self.is_running(*consumer)) {
             return Ok(true);
         }
         let mut consumers: Vec<Dispatch> = self.node.with_state(|state| {
@@ -208,7 +229,7 @@ impl Access {
         let node = self.node.clone();
         let found = platform::blocking(move || find_producers(&node, &consumers, producer)).await;
         self.producers = found.map_err(unavailable)??;
-        Ok(self.producers.contains(&producer))
+        Ok(self.producers.is_some())
     }
 
     /// Returns those of a run's attempts that the credential's workers ran or are running.
@@ -235,13 +256,13 @@ impl Access {
     }
 }
 
-/// Returns the producers of the first consumer that takes inputs from `wanted`, or none. Blocks.
+/// Returns the first consumer that takes inputs from `wanted`, with all its producers. Blocks.
 fn find_producers(
     node: &Node,
     consumers: &[Dispatch],
     wanted: Producer,
-) -> Result<BTreeSet<Producer>, ReadError> {
-    let mut result = Ok(BTreeSet::new());
+) -> Result<Option<(Dispatch, BTreeSet<Producer>)>, ReadError> {
+    let mut result = Ok(None);
     for &consumer in consumers {
         match inputs::resolve(node, consumer) {
             Ok(inputs) => {
@@ -249,7 +270,7 @@ fn find_producers(
                 let all = all.map(|producer| producer_of(&producer.artifact(String::new())));
                 let all: BTreeSet<Producer> = all.collect();
                 if all.contains(&wanted) {
-                    return Ok(all);
+                    return Ok(Some((consumer, all)));
                 }
             }
             Err(ReadError::NotFound(_)) => {}

@@ -309,6 +309,8 @@ impl Sessions {
             // A worker that changes its credential registers again, which records the new owner.
             let credential = principal.map(|principal| &principal.name);
             let found = found.filter(|found| found.credential.as_ref() == credential);
+            // Registering again also checks the labels, and names one that is not allowed.
+            let found = found.filter(|_| principal.is_none_or(|one| one.may_run(state, worker)));
             found.filter(|found| found.is_live() && found.epoch == epoch).map(|found| found.lease)
         });
         held.map(|lease| Admitted { worker, epoch, lease }).ok_or_else(|| ToWorker::Refused {

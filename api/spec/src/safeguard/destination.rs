@@ -7,8 +7,8 @@ use quorate_model::Settings;
 use quorate_model::workflow::{Action, Definition, ParamKind, TaskDefinition, Term};
 use serde_json::Value;
 
-use super::INHERITED_ENV;
 use super::inputs::{Tracer, is_web_url, origin};
+use super::{INHERITED_ENV, WHOLE_ENV};
 
 /// The endings of environment variables that tell a program where to connect.
 const HOST_ENDINGS: [&str; 10] =
@@ -19,7 +19,13 @@ pub(super) fn names_host(name: &str, text: &str) -> bool {
     let upper = name.to_ascii_uppercase();
     HOST_ENDINGS.iter().any(|ending| upper.ends_with(ending))
         || upper == "PGPORT"
-        || is_web_url(text)
+        || is_url(text)
+        || text.contains("}}://")
+}
+
+/// Whether a text is an HTTP or database URL.
+pub(super) fn is_url(text: &str) -> bool {
+    is_web_url(text)
         || ["postgres://", "postgresql://", "mysql://"].iter().any(|url| text.starts_with(url))
 }
 
@@ -109,13 +115,27 @@ pub(super) fn trace(
         urls.filter_map(Value::as_str).for_each(|url| tracer.template(at, origin(url)));
         tracer.template(at, connection);
         tracer.input(at, INHERITED_ENV);
+        // A template can name any variable.
+        let names_any = is_template(connection) && !connection.contains("://");
+        if names_any {
+            tracer.input(at, WHOLE_ENV);
+        } else if !connection.is_empty() {
+            let is_own =
+                task.env.contains_key(connection) || definition.env.contains_key(connection);
+            if !is_own {
+                tracer.input(at, &format!("{INHERITED_ENV}.{connection}"));
+            }
+        }
         // An environment that holds both a host and the secrets for it keeps them together.
         let is_mixed = |selector: &str| {
             is_in_params || with_secret.iter().any(|(_, one)| one.selector != Some(selector))
         };
-        let hosts = values.filter(|(name, one)| *name == connection || names_host(name, one.text));
-        for (_, Candidate { text, selector }) in hosts {
-            tracer.template(at, text);
+        for (name, Candidate { text, selector }) in values {
+            if names_any || name == connection {
+                tracer.template(at, text);
+            } else if !tracer.variable(at, name, text) {
+                continue;
+            }
             if let Some(selector) = selector.filter(|selector| is_mixed(selector)) {
                 tracer.template(at, selector);
             }

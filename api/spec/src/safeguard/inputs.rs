@@ -4,10 +4,13 @@
 use std::collections::BTreeSet;
 
 use quorate_expression::{is_template, words};
-use quorate_model::workflow::{Call, Definition, ParamKind};
+use quorate_model::Settings;
+use quorate_model::workflow::{Call, Definition, ParamKind, TaskDefinition};
 use serde_json::Value;
 
-use super::{INHERITED_ENV, Sensitive, allowed, destination};
+use super::destination::{is_url, names_host};
+use super::written::strings_behind;
+use super::{INHERITED_ENV, Sensitive, WHOLE_ENV, allowed};
 use crate::reference::{Reference, references_in, references_of_condition};
 
 /// Returns the references of a template or condition.
@@ -52,6 +55,8 @@ pub(super) fn is_web_url(text: &str) -> bool {
 pub(super) struct Tracer<'d> {
     definition: &'d Definition,
     allowed: BTreeSet<String>,
+    /// The cluster's variables.
+    variables: Settings,
     /// Whether the values name hosts. A parameter with a fixed set of values is then harmless.
     is_for_hosts: bool,
     is_nested: bool,
@@ -63,23 +68,66 @@ pub(super) struct Tracer<'d> {
 }
 
 impl<'d> Tracer<'d> {
-    pub(super) fn for_conditions(definition: &'d Definition) -> Self {
-        let (seen, open, found) = Default::default();
-        let allowed = allowed(definition);
-        Self { definition, allowed, is_for_hosts: false, is_nested: false, seen, open, found }
+    /// Creates a tracer that collects the released inputs too.
+    pub(super) fn for_all(definition: &'d Definition) -> Self {
+        let (allowed, variables, seen, open, found) = Default::default();
+        let (is_for_hosts, is_nested) = (false, false);
+        Self { definition, allowed, variables, is_for_hosts, is_nested, seen, open, found }
     }
 
-    pub(super) fn for_hosts(definition: &'d Definition) -> Self {
-        Self { is_for_hosts: true, ..Self::for_conditions(definition) }
+    pub(super) fn for_conditions(definition: &'d Definition) -> Self {
+        Self { allowed: allowed(definition), ..Self::for_all(definition) }
+    }
+
+    pub(super) fn for_hosts(definition: &'d Definition, variables: Settings) -> Self {
+        Self { is_for_hosts: true, variables, ..Self::for_conditions(definition) }
     }
 
     pub(super) fn finish(self) -> Vec<Sensitive> {
         self.found
     }
 
-    pub(super) fn condition(&mut self, task: u32, text: &str) {
-        self.open.extend(references(text, true));
-        self.follow(task);
+    /// Traces the `when` of a task and the arms of its switch.
+    pub(super) fn conditions(&mut self, at: u32, task: &TaskDefinition) {
+        let arms = task.action.switch().into_iter().flat_map(|switch| &switch.arms);
+        for text in task.when.iter().chain(arms.map(|arm| &arm.when)) {
+            self.open.extend(references(text, true));
+        }
+        self.follow(at);
+    }
+
+    /// Traces an environment variable if it probably names a host, judging by its name, its
+    /// template or the author's values in it. Returns whether it does.
+    pub(super) fn variable(&mut self, task: u32, name: &str, text: &str) -> bool {
+        if names_host(name, text) {
+            self.template(task, text);
+            return true;
+        }
+        let urls_behind = |template: &str| {
+            let spec = &self.definition.tasks[task as usize];
+            let mut all = strings_behind(self.definition, &self.variables, spec, template);
+            all.retain(|one| is_url(one));
+            all
+        };
+        if urls_behind(text).is_empty() {
+            return false;
+        } else if text.contains("${%") {
+            self.template(task, text);
+            return true;
+        }
+        let mut hosts = Vec::new();
+        for (at, inner) in words::blocks(text) {
+            let (urls, rest) = (urls_behind(&["${{", inner, "}}"].concat()), at - "${{".len());
+            if !urls.is_empty() {
+                // The text that follows a URL can extend its host.
+                let is_web = urls.iter().all(|url| is_web_url(url));
+                hosts.push(if is_web { origin(&text[rest..]) } else { &text[rest..] });
+            }
+        }
+        for host in hosts {
+            self.template(task, host);
+        }
+        true
     }
 
     pub(super) fn template(&mut self, task: u32, text: &str) {
@@ -102,14 +150,19 @@ impl<'d> Tracer<'d> {
     /// Traces the sensitive inputs of a sub-workflow to the inputs of its caller.
     pub(super) fn call(&mut self, task: u32, call: &Call, inputs: &BTreeSet<String>) {
         self.is_nested = true;
+        let env = &self.definition.tasks[task as usize].env;
         for input in inputs {
             if let Some(name) = input.strip_prefix("params.") {
                 self.tree(task, &call.params.value()[name]);
             } else if input.starts_with("vars") && call.is_awaited {
                 self.input(task, input);
             } else if input == INHERITED_ENV {
-                let env = &self.definition.tasks[task as usize].env;
-                let env = env.iter().filter(|(name, text)| destination::names_host(name, text));
+                for (name, text) in env {
+                    self.variable(task, name, text);
+                }
+                self.input(task, input);
+            } else if let Some(wanted) = input.strip_prefix("env.") {
+                let env = env.iter().filter(|(name, _)| input == WHOLE_ENV || *name == wanted);
                 env.for_each(|(_, text)| self.template(task, text));
                 self.input(task, input);
             }

@@ -8,6 +8,7 @@
 mod destination;
 mod gate;
 mod inputs;
+mod written;
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -33,8 +34,12 @@ pub const ALLOW_OVERRIDES: &str = "allow_overrides";
 /// Maximum number of entries of [`ALLOW_OVERRIDES`].
 const ALLOWED_MAX: usize = 256;
 
-/// The input that stands for the environment that a sub-workflow gets from its calling task.
+/// The input that stands for the hosts in the environment that a sub-workflow gets from its calling
+/// task. `env.NAME` is one variable of that environment, whatever it holds.
 const INHERITED_ENV: &str = "env";
+
+/// The input that stands for every variable of that environment.
+const WHOLE_ENV: &str = "env.*";
 
 /// The facts that the analysis needs from outside the file.
 pub trait Surroundings {
@@ -42,6 +47,8 @@ pub trait Surroundings {
     fn callee(&self, call: &Call) -> Option<Arc<Definition>>;
     /// Returns the stored environments.
     fn environments(&self) -> Settings;
+    /// Returns the cluster's variables.
+    fn variables(&self) -> Settings;
     /// Whether the caller may respond to an approval.
     fn may_answer(&self, approval: &Approval) -> bool;
     /// Whether the caller may edit a workflow, and therefore decides where its secrets go.
@@ -57,6 +64,10 @@ impl Surroundings for Offline {
     }
 
     fn environments(&self) -> Settings {
+        Settings::default()
+    }
+
+    fn variables(&self) -> Settings {
         Settings::default()
     }
 
@@ -169,9 +180,7 @@ impl<'a> Analysis<'a> {
         let mut tracer = Tracer::for_conditions(definition);
         for (at, task) in enabled(definition) {
             if gates.is_steered_by(at) {
-                task.when.iter().for_each(|when| tracer.condition(at, when));
-                let arms = task.action.switch().into_iter().flat_map(|switch| &switch.arms);
-                arms.for_each(|arm| tracer.condition(at, &arm.when));
+                tracer.conditions(at, task);
             }
             if let Some(each) = task.for_each.as_ref().filter(|_| gates.contains(at)) {
                 tracer.tree(at, &each.items.value());
@@ -189,7 +198,8 @@ impl<'a> Analysis<'a> {
         is_editable: bool,
         depth: u32,
     ) -> Vec<Sensitive> {
-        let (mut tracer, stored) = (Tracer::for_hosts(definition), self.around.environments());
+        let mut tracer = Tracer::for_hosts(definition, self.around.variables());
+        let stored = self.around.environments();
         for (at, task) in enabled(definition) {
             if let Action::Workflow(call) = &task.action {
                 tracer.call(at, call, &self.ask(Question::Destinations, call, depth));
@@ -229,6 +239,19 @@ impl<'a> Analysis<'a> {
 
 fn enabled(definition: &Definition) -> impl Iterator<Item = (u32, &TaskDefinition)> {
     (0..).zip(&definition.tasks).filter(|(_, task)| !task.disabled)
+}
+
+/// Returns the parameters that the workflow's own conditions read to steer the gates, including
+/// those that the author has released.
+#[must_use]
+pub fn steering_params(definition: &Definition, gates: &Gates<'_>) -> Vec<Sensitive> {
+    let mut tracer = Tracer::for_all(definition);
+    for (at, task) in enabled(definition).filter(|(at, _)| gates.is_steered_by(*at)) {
+        tracer.conditions(at, task);
+    }
+    let mut found = tracer.finish();
+    found.retain(|one| one.input.starts_with("params."));
+    found
 }
 
 /// Whether a hook runs when the run succeeds, and so depends on every approval.
