@@ -252,6 +252,9 @@ class Cluster:
 
     def request(self, server: Server, method: str, path: str, body: object = None) -> Any:
         """Sends one API request and returns the JSON response."""
+        return json.loads(self.request_text(server, method, path, body))
+
+    def request_text(self, server: Server, method: str, path: str, body: object = None) -> str:
         headers = {"Authorization": f"Bearer {self.token}", "Content-Type": "application/json"}
         connection = http.client.HTTPConnection(server.address, timeout=30)
         try:
@@ -265,7 +268,15 @@ class Cluster:
         problem = f"{method} {path} on {server}: {response.status} {text}"
         expect(response.status not in (429, 502, 503, 504), problem)
         require(response.status < 300, problem)
-        return json.loads(text)
+        return text
+
+    def purged_index(self, server: Server) -> int:
+        """Returns the last entry that a server has removed from its log."""
+        text = self.wait("the metrics", lambda: self.request_text(server, "GET", "/metrics"))
+        prefix = "quorate_raft_purged_index "
+        values = [line.split()[1] for line in text.splitlines() if line.startswith(prefix)]
+        require(values, f"{server} reports no purged index")
+        return int(float(values[0]))
 
     def get(self, path: str, server: Server | None = None) -> Any:
         """Like `request`, but retries temporary errors. Uses any running server by default."""

@@ -189,11 +189,18 @@ class Scenario:
         self.cluster.make_leader(leader)
         server.stop()
         stopped_at = self.cluster.last_index()
-        # The log reaches back to the oldest snapshot file. One more snapshot lets the purge finish.
+        # The log reaches back to the oldest snapshot file. The server may have uncommitted entries.
         while min(snapshots(leader), default=0) <= stopped_at + SNAPSHOT_AFTER:
             index = self.cluster.last_index()
             require(index < stopped_at + 50 * SNAPSHOT_AFTER, f"{leader} keeps old snapshots")
             self.cluster.grow_log(index + SNAPSHOT_AFTER)
+
+        # Raft postpones the purge while a request to the stopped server is in flight.
+        def check_purged() -> None:
+            purged = self.cluster.purged_index(leader)
+            expect(purged > stopped_at + SNAPSHOT_AFTER, f"it has purged up to entry {purged}")
+
+        self.cluster.wait(f"{leader} to purge its log", check_purged)
         self.resume(server, binary)
         installed = re.search("snapshot.*installed|installed.*snapshot", server.output())
         require(installed, f"{server} caught up without a snapshot from {leader}")
