@@ -107,7 +107,7 @@ pub(crate) fn log_requests(verbosity: u8) {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum LogFormat {
-    /// Lines for people.
+    /// Human-readable text.
     #[default]
     Text,
     /// One JSON object per line.

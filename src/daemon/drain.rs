@@ -11,7 +11,7 @@ use tracing::{info, warn};
 
 use super::Server;
 
-/// How long a busy worker has to announce that it was told to stop together with this node.
+/// How long a busy worker has to announce that it is stopping together with this node.
 const ANNOUNCEMENT_MAX: Duration = Duration::from_secs(3);
 
 /// How long a node waits for other workers without a quorum. It cannot help them then, and would
