@@ -81,7 +81,7 @@ async fn ask_seed(seed: &str, own: &Endpoint) -> Vec<(String, Answer)> {
 
 /// Handles a name with IPv4 and IPv6 addresses, whose nodes often listen on only one family. If
 /// all addresses of one family answer, and the other family has no more than that, both name the
-/// same nodes, and the other family has no additional node.
+/// same nodes, so the silent addresses can be ignored.
 pub(super) fn without_unused_family(mut answers: Vec<(String, Answer)>) -> Vec<(String, Answer)> {
     let is_silent = |answer: &Answer| matches!(answer, Answer::Silent(_));
     let is_complete = |is_v6: bool| {
