@@ -7,15 +7,9 @@ use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use quorate_model::command::{StartRun, WorkflowSource};
-use quorate_model::{Command, LogIndex, Name, State, Trigger};
+use quorate_model::{Command, Name, State, Trigger};
 use tokio::time::Instant;
 use tracing::warn;
-
-/// Counting more runs than this under the state lock, for every request, would delay apply.
-const EXACT_COUNT_MAX: usize = 10_000;
-
-/// How long a count of more than [`EXACT_COUNT_MAX`] runs is reused.
-const RECOUNT_AFTER: Duration = Duration::from_millis(250);
 
 /// The shortest time between two warnings in the log.
 const WARN_EVERY: Duration = Duration::from_secs(60);
@@ -27,26 +21,13 @@ pub(crate) struct Caps {
     pub(crate) runs_max: u64,
     /// The setting `max_workflows`.
     pub(crate) workflows_max: u64,
-    memory: Mutex<Memory>,
-}
-
-#[derive(Debug, Default)]
-struct Memory {
-    count: Option<Count>,
-    warned_at: Option<Instant>,
-}
-
-#[derive(Clone, Copy, Debug)]
-struct Count {
-    unfinished: u64,
-    index: LogIndex,
-    at: Instant,
+    warned_at: Mutex<Option<Instant>>,
 }
 
 impl Caps {
     /// Creates the caps from the settings `max_live_runs` and `max_workflows`.
     pub(crate) fn new(runs_max: u64, workflows_max: u64) -> Self {
-        Self { runs_max, workflows_max, memory: Mutex::default() }
+        Self { runs_max, workflows_max, warned_at: Mutex::default() }
     }
 
     /// Returns caps that refuse nothing.
@@ -54,33 +35,23 @@ impl Caps {
         Self::new(u64::MAX, u64::MAX)
     }
 
-    /// Returns how many more runs may start. A result above zero may be too low.
+    /// Returns how many more runs may start.
     pub(crate) fn room(&self, state: &State) -> u64 {
-        // The state also holds the runs that finished moments ago, so its size is an upper bound.
-        let held = state.runs().len();
-        if (held as u64) < self.runs_max {
-            return self.runs_max - held as u64;
+        let unfinished = state.unfinished_count() as u64;
+        if unfinished < self.runs_max {
+            return self.runs_max - unfinished;
         }
-        let mut memory = self.memory.lock().unwrap_or_else(PoisonError::into_inner);
-        let (index, at) = (state.applied(), Instant::now());
-        let is_current = |count: &Count| {
-            count.index == index || (held > EXACT_COUNT_MAX && at < count.at + RECOUNT_AFTER)
-        };
-        let count = memory.count.filter(is_current).unwrap_or_else(|| {
-            let unfinished = state.runs().values().filter(|run| !run.has_ended()).count() as u64;
-            Count { unfinished, index, at }
-        });
-        memory.count = Some(count);
-        let room = self.runs_max.saturating_sub(count.unfinished);
-        if room == 0 && memory.warned_at.is_none_or(|last| at >= last + WARN_EVERY) {
-            memory.warned_at = Some(at);
+        let mut warned_at = self.warned_at.lock().unwrap_or_else(PoisonError::into_inner);
+        let now = Instant::now();
+        if warned_at.is_none_or(|last| now >= last + WARN_EVERY) {
+            *warned_at = Some(now);
             warn!(
-                unfinished = count.unfinished,
+                unfinished,
                 max_live_runs = self.runs_max,
                 "too many unfinished runs; new runs are refused or delayed"
             );
         }
-        room
+        0
     }
 
     /// Returns the reason why a run cannot start. It has no changing count, because triggers and

@@ -6,7 +6,7 @@ use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric, MetricEncoder, NoLabelSet};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::registry::Registry;
-use quorate_model::{AlertOutbox, Containment, RunStatus, State, UnixMs};
+use quorate_model::{AlertOutbox, Containment, State, UnixMs};
 use quorate_raft::{Node, SYNC_BOUNDS, Status, StorageState, SyncTimes};
 
 use super::backups::BackupReport;
@@ -361,10 +361,9 @@ struct StateCounts {
 fn count(state: &State) -> StateCounts {
     let live = || state.workers().values().filter(|worker| worker.is_live());
     let mailboxes = || state.outboxes().values();
-    let is_open = |status: &RunStatus| !matches!(status, RunStatus::Ended { .. });
     StateCounts {
         runs: state.runs().len(),
-        open: state.runs().values().filter(|run| is_open(&run.status)).count(),
+        open: state.unfinished_count(),
         ready: state.ready_count(),
         wait: longest_wait(state).as_secs_f64(),
         overdue: overdue(state).as_secs_f64(),

@@ -40,8 +40,7 @@ pub(super) async fn get(context: RequestContext) -> ApiResult {
     context.app.with_state(|state| {
         let LogIndex(applied) = state.applied();
         view.applied_index = applied;
-        // Finished runs stay in the state for a while.
-        view.runs_live = state.runs().values().filter(|run| run.end().is_none()).count();
+        view.runs_live = state.unfinished_count();
         view.tasks_queued = state.ready_count();
         view.workers_live = state.workers().values().filter(|worker| worker.is_live()).count();
         view.state_hash = with_hash.then(|| format!("{:016x}", State::hash(state)));

@@ -53,6 +53,7 @@ pub use state::blocker::BlockedReason;
 pub use state::concurrency::QueueBlockers;
 pub use state::idempotency::{IdempotencyKey, KEY_BYTES_MAX};
 pub use state::job::JobBlocker;
+pub use state::live_runs::{RunKey, RunPhase, RunSelection};
 pub use state::project::TaskProject;
 pub use state::ready_queue::QueueKey;
 pub use state::usage::WorkflowUse;

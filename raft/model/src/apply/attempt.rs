@@ -253,6 +253,7 @@ fn handle_loss(state: &mut State, output: &mut Output, task: TaskId, on_lost: On
             let found = state.task_mut(task);
             found.status = TaskStatus::Held;
             found.held = Some(held);
+            state.runs.note_question(task.run);
             output.events.push(Event::Task(task));
         }
     }

@@ -85,6 +85,7 @@ impl State {
         let mut output = Output::default();
         let answers =
             entry.requests.into_iter().map(|request| self.answer(request, &mut output)).collect();
+        self.runs.update_index();
         #[rustfmt::skip]
         let Output {
             effects, mut events, retired, pruned, amended, deeds, schedules_advanced,

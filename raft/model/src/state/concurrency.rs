@@ -263,7 +263,7 @@ pub(crate) fn needlessly_preempted(state: &State, name: &GroupKey) -> Option<Run
 /// that the active runs do not exceed the highest of their limits.
 pub(crate) fn check_groups(state: &State) -> Result<(), String> {
     let mut filed = BTreeMap::new();
-    for (&id, run) in &state.runs {
+    for (&id, run) in state.runs.iter() {
         index_run(&mut filed, id, run);
     }
     filed.retain(|_, group| !group.is_empty());

@@ -44,8 +44,9 @@ impl State {
         self.check_tokens()?;
         self.check_accounts()?;
         self.check_runs_of()?;
+        self.runs.check()?;
         self.check_triggers()?;
-        for (&id, run) in &self.runs {
+        for (&id, run) in self.runs.iter() {
             self.check_run(id, run)?;
         }
         Ok(())
@@ -173,7 +174,7 @@ impl State {
     fn check_runs_of(&self) -> Result<(), String> {
         let mut runs_of: BTreeMap<Name, BTreeSet<RunId>> = BTreeMap::new();
         let mut awaited: BTreeMap<Name, BTreeSet<TaskId>> = BTreeMap::new();
-        for (&id, run) in &self.runs {
+        for (&id, run) in self.runs.iter() {
             runs_of.entry(run.workflow.clone()).or_default().insert(id);
             let tasks = run.tasks.iter().zip(&self.definition(run.definition).tasks).enumerate();
             for (position, (task, spec)) in tasks {

@@ -144,7 +144,7 @@ impl State {
     /// Every orphaned attempt is indexed, and every job is consistent with its task.
     pub(super) fn check_jobs(&self) -> Result<(), String> {
         let mut orphans = BTreeSet::new();
-        for (&run, found) in &self.runs {
+        for (&run, found) in self.runs.iter() {
             for (position, task) in found.tasks.iter().enumerate() {
                 let id = TaskId::new(run, position);
                 let is_remote = self.task_definition(id).is_ok_and(|it| it.demand.job.is_some());

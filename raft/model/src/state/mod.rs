@@ -15,6 +15,7 @@ pub(crate) mod deadlock;
 pub(crate) mod idempotency;
 mod invariants;
 pub(crate) mod job;
+pub(crate) mod live_runs;
 pub(crate) mod preemption;
 pub(crate) mod project;
 pub(crate) mod ready_queue;
@@ -37,6 +38,7 @@ use crate::format::{FormatVersion, Since};
 use crate::state::account::Accounts;
 use crate::state::concurrency::ConcurrencyGroups;
 use crate::state::idempotency::{IdempotencyCache, IdempotencyKey};
+use crate::state::live_runs::LiveRuns;
 use crate::state::ready_queue::ReadyQueue;
 use crate::types::alert_outbox::{AlertOutbox, NotificationBatch};
 use crate::types::backfill::Backfill;
@@ -61,8 +63,8 @@ use crate::types::workflow::{
 
 /// The replicated state of a cluster.
 ///
-/// Runs are copy-on-write. Cloning the state for a snapshot therefore costs one pointer per live
-/// run, and changing a run while a clone exists copies only that run.
+/// Runs are copy-on-write. Cloning the state for a snapshot therefore costs a pointer and a few
+/// index keys per live run, and changing a run while a clone exists copies only that run.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct State {
     /// Log time: the greatest `proposed_at` applied so far. Never decreases.
@@ -79,7 +81,7 @@ pub struct State {
     /// The number of audit records written so far.
     #[serde(rename = "deeds")]
     audit_count: u64,
-    pub(crate) runs: BTreeMap<RunId, Arc<Run>>,
+    pub(crate) runs: LiveRuns,
     /// The ids of the live runs, by workflow.
     pub(crate) runs_of: BTreeMap<Name, BTreeSet<RunId>>,
     /// Tasks that wait for runs, by the upstream workflow.
@@ -308,7 +310,7 @@ impl State {
     pub(crate) fn excerpt(&self, runs: &BTreeSet<RunId>, workflows: &BTreeSet<&Name>) -> Self {
         let mut excerpt = Self { now: self.now, applied: self.applied, ..Self::default() };
         let run = |id: &RunId| Some((*id, Arc::clone(self.runs.get(id)?)));
-        excerpt.runs.extend(runs.iter().filter_map(run));
+        excerpt.runs = LiveRuns::without_index(runs.iter().filter_map(run).collect());
         let workflow = |&name: &&Name| Some((name.clone(), self.workflows.get(name)?.clone()));
         excerpt.workflows.extend(workflows.iter().filter_map(workflow));
         let versions = excerpt.workflows.values().flat_map(|found| found.versions.values());

@@ -6,6 +6,8 @@
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
+use std::iter::successors;
+use std::ops::Bound;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
@@ -78,6 +80,14 @@ impl ReadyQueue {
     }
 }
 
+/// Returns the longest-waiting task of each priority in a line.
+fn first_of_each_priority(line: &BTreeSet<QueueKey>) -> impl Iterator<Item = &QueueKey> {
+    successors(line.first(), move |first| {
+        let last_possible = QueueKey { since: LogIndex(u64::MAX), ..**first };
+        line.range((Bound::Excluded(last_possible), Bound::Unbounded)).next()
+    })
+}
+
 impl State {
     /// Returns the ready tasks by priority, then longest waiting first. Sorts the whole queue.
     pub fn ready(&self) -> impl Iterator<Item = TaskId> + '_ {
@@ -100,10 +110,16 @@ impl State {
         fronts
     }
 
-    /// Returns when the longest-waiting ready task became ready. Linear in the size of the queue.
+    /// Returns the lines, each in dispatch order. The tasks of a line have equal requirements.
+    pub fn ready_lines(&self) -> impl Iterator<Item = &BTreeSet<QueueKey>> {
+        self.ready.lines().map(|(_, line)| line)
+    }
+
+    /// Returns when the longest-waiting ready task became ready. The cost depends only on the
+    /// number of lines and of distinct priorities.
     #[must_use]
     pub fn ready_since(&self) -> Option<UnixMs> {
-        let places = self.ready.lines().flat_map(|(_, line)| line);
+        let places = self.ready_lines().flat_map(first_of_each_priority);
         let first = places.min_by_key(|place| place.since)?;
         Some(self.task(first.task).ok()?.ready?.at)
     }

@@ -40,6 +40,7 @@ impl RequestApproval {
         let found = state.task_mut(task);
         found.status = TaskStatus::Asking { until };
         found.question = Some(truncate_reason(question));
+        state.runs.note_question(task.run);
         output.events.push(Event::Task(task));
         Ok(Reply::Done)
     }
