@@ -23,7 +23,7 @@ use quorate_wire::view::{
 use super::document::{Document, refused, validity};
 use super::listing::{Labels, labels, labels_match};
 use super::precondition::{Precondition, etag, etag_as_of};
-use super::{references, start};
+use super::{recent, references, start};
 use crate::server::context::AppState;
 use crate::server::error::{ApiError, no_such_workflow};
 use crate::server::feed::Topic;
@@ -64,6 +64,7 @@ pub(super) async fn list(context: RequestContext) -> ApiResult {
     let query = context.query(&[
         "q",
         "label",
+        "recent_runs",
         "limit",
         "page_token",
         "count",
@@ -77,14 +78,17 @@ pub(super) async fn list(context: RequestContext) -> ApiResult {
         Some(name) => Bound::Excluded(str::from_utf8(name).unwrap_or_default()),
         None => Bound::Unbounded,
     };
-    let index = context.refresh_list(query, Topic::Workflows).await?;
+    let recent = recent::wanted(query, limit)?;
+    let topic = if recent == 0 { Topic::Workflows } else { Topic::All };
+    let index = context.refresh_list(query, topic).await?;
     let count = |state: &State| {
         let workflows = state.workflows().iter();
         workflows.filter(|(name, found)| filter.matches(state, name, found)).count()
     };
     let total = query.total(|| context.app.with_state(count))?;
     let page = context.app.with_state(|state| summaries(state, query, &filter, after, limit));
-    let page = Page { total, ..page };
+    let items = recent::add(&context.app, page.items, recent).await?;
+    let page = Page { items, total, ..page };
     Ok(found(index, &page))
 }
 

@@ -127,6 +127,13 @@ impl Cron {
         (0..24).all(|hour| self.0.pattern.hour_match(hour).unwrap_or(false))
     }
 
+    /// Describes the pattern in English, such as `Monday to Friday at 09:00`. Returns `None` if it
+    /// has no short and exact description.
+    #[must_use]
+    pub fn describe(&self) -> Option<String> {
+        crate::cron_words::describe(&self.0.pattern)
+    }
+
     /// The first occurrence after `after_ms`, if any. Both are Unix milliseconds.
     #[must_use]
     pub fn next(&self, after_ms: u64, zone: &Zone, change: ClockChange) -> Option<u64> {

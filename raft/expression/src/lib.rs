@@ -25,6 +25,7 @@
 mod coercion;
 mod context;
 mod cron;
+mod cron_words;
 mod date_filters;
 mod date_format;
 mod days;

@@ -79,8 +79,8 @@ pub use wait::PollView;
 pub use worker::{DrainView, Isolation, QuarantineView, WorkerAccepted, WorkerState, WorkerView};
 pub use worker_credential::{NewWorkerCredential, WorkerCredentialView};
 pub use workflow::{
-    ConcurrencyView, ForEachView, ParamView, Put, RetryView, TaskDefinitionView, ValidationResult,
-    VersionSummary, WorkflowAccepted, WorkflowSummary, WorkflowView,
+    ConcurrencyView, ForEachView, ParamView, Put, RecentRun, RetryView, TaskDefinitionView,
+    ValidationResult, VersionSummary, WorkflowAccepted, WorkflowSummary, WorkflowView,
 };
 pub use workspace::{InputView, LimitsView, WorkspaceView};
 

@@ -1,6 +1,6 @@
 //! Wire types for schedules.
 
-use quorate_expression::{ZONE_DEFAULT, Zone};
+use quorate_expression::{Cron, Dialect, ZONE_DEFAULT, Zone};
 use quorate_model::command::{AdvanceSchedule, TickDecision};
 use quorate_model::plan::{DueSchedule, Ticks};
 use quorate_model::workflow::{
@@ -43,6 +43,10 @@ pub struct ScheduleView {
     pub state: String,
     /// The timing, such as `0 2 * * *`, `every 10m` or `at 2026-12-24T18:00:00Z`.
     pub when: String,
+    /// The timing in English, such as `Every day at 02:00`, in the schedule's time zone. Absent if
+    /// the timing has no short and exact description. The wording may change.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub description: Option<String>,
     /// Time zone of the schedule.
     pub timezone: String,
     /// Calendar that restricts the days on which the schedule runs.
@@ -292,6 +296,26 @@ fn when(timing: &Timing) -> String {
     }
 }
 
+/// Describes a schedule's timing in English.
+fn describe(timing: &Timing) -> Option<String> {
+    match timing {
+        Timing::Cron { pattern, is_quartz } => {
+            let dialect = if *is_quartz { Dialect::Quartz } else { Dialect::Posix };
+            Cron::read(pattern, dialect).ok()?.describe()
+        }
+        Timing::Every { period } => {
+            // No days, because a period of 24 hours is not a day when the clocks change.
+            let units = [(3_600_000, "hour"), (60_000, "minute"), (1_000, "second")];
+            let (ms, unit) = units.into_iter().find(|(ms, _)| period.0.is_multiple_of(*ms))?;
+            Some(match period.0 / ms {
+                1 => format!("Every {unit}"),
+                count => format!("Every {count} {unit}s"),
+            })
+        }
+        Timing::At { .. } => None,
+    }
+}
+
 impl ScheduleView {
     /// `pause` is the schedule's own pause or that of its workflow.
     pub fn of(found: &DueSchedule, pause: Option<PauseView>) -> Option<Self> {
@@ -310,6 +334,7 @@ impl ScheduleView {
             version: *version,
             state: state.to_owned(),
             when: when(&spec.timing),
+            description: describe(&spec.timing),
             timezone: spec.timezone.as_deref().unwrap_or(ZONE_DEFAULT).to_owned(),
             calendar: spec.calendar.clone(),
             catchup: spec.catch_up.mode,
