@@ -191,6 +191,11 @@ pub trait Backend: Send + Sync + 'static {
     fn isolation(&self, _worker: WorkerId) -> Option<Isolation> {
         None
     }
+
+    /// Returns the address and the release of a worker that is connected to this node.
+    fn worker_origin(&self, _worker: WorkerId) -> WorkerOrigin {
+        WorkerOrigin::default()
+    }
 }
 
 /// An error from reading past entries or state.
@@ -298,6 +303,15 @@ pub struct FinishedQuery {
     pub children: bool,
     /// The maximum number of runs.
     pub limit: usize,
+}
+
+/// Where a connected worker runs, and which release.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct WorkerOrigin {
+    /// The source address of the worker's connection.
+    pub address: Option<std::net::IpAddr>,
+    /// The release that the worker reported.
+    pub version: Option<String>,
 }
 
 /// A request to join the cluster.

@@ -140,6 +140,7 @@ async fn r10_finished_attempt_is_not_restarted_on_resume() {
                 heard: None,
                 isolation: Default::default(),
                 kinds: Default::default(),
+                version: Default::default(),
             })
             .await
             .unwrap();
@@ -210,6 +211,7 @@ async fn r2_r5_a_leader_without_a_quorum_renews_nothing_and_orders_nothing() {
             heard: None,
             isolation: Default::default(),
             kinds: Default::default(),
+            version: Default::default(),
         })
         .await
         .unwrap();
@@ -226,6 +228,7 @@ async fn r2_r5_a_leader_without_a_quorum_renews_nothing_and_orders_nothing() {
             heard: None,
             isolation: Default::default(),
             kinds: Default::default(),
+            version: Default::default(),
         })
         .await
         .unwrap();

@@ -82,6 +82,7 @@ fn from_worker() -> Vec<FromWorker> {
             heard: Some(RenewalReceipt { sent_at: 1, at: u64::MAX }),
             isolation: Default::default(),
             kinds: Default::default(),
+            version: Default::default(),
         },
         FromWorker::Leaving,
         FromWorker::Report { sequence: 9, report },

@@ -1,6 +1,7 @@
 //! A bidirectional message link made of two channels, backed by a connection or an in-memory peer.
 
 use std::iter;
+use std::net::IpAddr;
 
 use quorate_model::FormatVersion;
 use quorate_raft::codec::Connection;
@@ -24,6 +25,8 @@ pub struct Link<I, O> {
     pub outgoing: mpsc::Sender<O>,
     /// The newest format that both ends support.
     pub(crate) format: FormatVersion,
+    /// The address of the other end, if it is known.
+    pub(crate) peer: Option<IpAddr>,
 }
 
 impl<I, O> Link<I, O> {
@@ -34,9 +37,14 @@ impl<I, O> Link<I, O> {
         let (their_outgoing, incoming) = mpsc::channel(LINK_QUEUE_MAX);
         let format = FormatVersion::LATEST;
         (
-            Self { incoming, outgoing, format },
-            Link { incoming: theirs, outgoing: their_outgoing, format },
+            Self { incoming, outgoing, format, peer: None },
+            Link { incoming: theirs, outgoing: their_outgoing, format, peer: None },
         )
+    }
+
+    /// Records the address of the other end.
+    pub(crate) fn with_peer(self, peer: IpAddr) -> Self {
+        Self { peer: Some(peer.to_canonical()), ..self }
     }
 }
 

@@ -99,6 +99,9 @@ pub enum FromWorker {
         /// The remote jobs that the worker can run. This can change without a new registration.
         #[serde(default, skip_serializing_if = "Since::is_omitted")]
         kinds: Since<2, WorkerKinds>,
+        /// The worker's release, for display.
+        #[serde(default, skip_serializing_if = "Since::is_omitted")]
+        version: Since<2, Option<String>>,
     },
     /// Reports an attempt's outcome. It is resent, on any connection, until it is recorded.
     Report {

@@ -134,7 +134,7 @@ impl Acceptor {
         let keepalive = TcpKeepalive::new().with_time(KEEPALIVE).with_interval(KEEPALIVE);
         drop(SockRef::from(&stream).set_tcp_keepalive(&keepalive));
         let served = match timeout(FIRST_BYTES_MAX, detect_protocol(&stream)).await {
-            Ok(Ok(Protocol::Internal)) => self.serve_plain(Box::new(stream)).await,
+            Ok(Ok(Protocol::Internal)) => self.serve_plain(Box::new(stream), from).await,
             // Boxed, so that other connections do not reserve memory for the TLS state.
             Ok(Ok(Protocol::Tls)) => Box::pin(self.serve_tls(stream, from)).await,
             Ok(Ok(Protocol::Http)) => return self.serve_http(Box::new(stream), from, false).await,
@@ -158,8 +158,10 @@ impl Acceptor {
         if codec::is_internal(&start.client_hello()) {
             let (own, version) = (self.node.endpoint(), self.node.cluster_version());
             return match codec::accept_tls(start, own, version, FIRST_BYTES_MAX).await? {
-                Accepted::Member(connection, hello) => self.serve_member(connection, hello).await,
-                Accepted::Unverified(connection) => self.serve_credential(connection).await,
+                Accepted::Member(connection, hello) => {
+                    self.serve_member(connection, hello, from).await
+                }
+                Accepted::Unverified(connection) => self.serve_credential(connection, from).await,
             };
         }
         let Some(config) = self.https.clone() else {
@@ -201,20 +203,28 @@ impl Acceptor {
         }
     }
 
-    async fn serve_plain(&self, stream: Box<dyn Stream>) -> Result<(), FrameError> {
+    async fn serve_plain(
+        &self,
+        stream: Box<dyn Stream>,
+        from: SocketAddr,
+    ) -> Result<(), FrameError> {
         let (own, version) = (self.node.endpoint(), self.node.cluster_version());
         let (connection, hello) =
             codec::accept_plain(stream, own, version, FIRST_BYTES_MAX).await?;
-        self.serve_member(connection, hello).await
+        self.serve_member(connection, hello, from).await
     }
 
     /// Serves a worker that has a worker credential.
-    async fn serve_credential(&self, connection: Unverified) -> Result<(), FrameError> {
+    async fn serve_credential(
+        &self,
+        connection: Unverified,
+        from: SocketAddr,
+    ) -> Result<(), FrameError> {
         let service = connection.hello().service;
         let (connection, principal) = credential::authenticate(&self.node, connection).await?;
         match service {
             Service::Worker => {
-                let link = link::from_connection(connection);
+                let link = link::from_connection(connection).with_peer(from.ip());
                 Arc::clone(&self.sessions).serve_as(link, Some(principal)).await;
                 Ok(())
             }
@@ -230,11 +240,14 @@ impl Acceptor {
         &self,
         connection: Connection<Box<dyn Stream>>,
         hello: Hello,
+        from: SocketAddr,
     ) -> Result<(), FrameError> {
         match hello.service {
             Service::Raft | Service::Forward => self.node.serve(connection, hello).await,
             Service::Worker => {
-                Arc::clone(&self.sessions).serve(link::from_connection(connection)).await
+                Arc::clone(&self.sessions)
+                    .serve(link::from_connection(connection).with_peer(from.ip()))
+                    .await
             }
             Service::Files => self.backend.serve_files(connection).await?,
         }

@@ -125,10 +125,10 @@ pub(super) fn session_link(connection: FileConnection) -> Link {
             let result = Err(quorate_api::backend::ReadError::Unavailable(String::new()));
             *message = FromWorker::ReadDone { request: u64::MAX, result };
         }
-        if let FromWorker::Renew { isolation, .. } = message
+        if let FromWorker::Renew { isolation, version, .. } = message
             && format < FormatVersion::V2
         {
-            isolation.0 = None;
+            (isolation.0, version.0) = (None, None);
         }
     });
     Link { to_leader: link.outgoing, from_leader: link.incoming }

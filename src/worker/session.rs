@@ -262,8 +262,10 @@ impl Session {
                     let (sent_at, heard) = (renewals.next().0, renewals.heard.take());
                     let isolation = Since(self.isolator.in_force());
                     let kinds = Since(self.kinds.clone());
+                    let version = Since(Some(env!("CARGO_PKG_VERSION").to_owned()));
+                    let renew = FromWorker::Renew { sent_at, heard, isolation, kinds, version };
                     // A full queue means that the connection is stalled, and the session times out.
-                    let _ = to_leader.try_send(FromWorker::Renew { sent_at, heard, isolation, kinds });
+                    let _ = to_leader.try_send(renew);
                 },
                 Ok(()) = shortage.changed() => {
                     let is_lacking = shortage.borrow_and_update().is_some();

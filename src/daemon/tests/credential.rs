@@ -249,6 +249,7 @@ async fn credential_cannot_act_as_the_worker_of_another() {
             heard: None,
             isolation: Default::default(),
             kinds: Default::default(),
+            version: Default::default(),
         };
         peer.session.outgoing.send(renew).await.unwrap();
         assert_eq!(next(&mut peer.session).await, Some(ToWorker::Renewed { sent_at: 1 }));

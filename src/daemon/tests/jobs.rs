@@ -58,8 +58,13 @@ async fn submitted(server: &Server, client: &Client) -> (LeaderLink, Dispatch, J
     let (mut session, ..) = register(&address(server)).await;
     let (source, name) = ("tasks: [{id: a, docker: {image: alpine}}]".to_owned(), "w".to_owned());
     client.start(&Start::of(WorkflowRef::Inline { source, name })).await.unwrap();
-    let renew =
-        FromWorker::Renew { sent_at: 1, heard: None, isolation: Since(None), kinds: kinds() };
+    let renew = FromWorker::Renew {
+        sent_at: 1,
+        heard: None,
+        isolation: Since(None),
+        kinds: kinds(),
+        version: Since(None),
+    };
     session.outgoing.send(renew).await.unwrap();
     let (dispatch, job) = job_order(&mut session).await;
     assert_eq!((job.phase, job.stop), (JobPhase::Reserved, None));

@@ -324,6 +324,10 @@ impl Backend for NodeBackend {
     fn isolation(&self, worker: WorkerId) -> Option<quorate_api::view::Isolation> {
         self.sessions.isolation(worker)
     }
+
+    fn worker_origin(&self, worker: WorkerId) -> quorate_api::backend::WorkerOrigin {
+        self.sessions.origin(worker)
+    }
 }
 
 fn unix_ms(time: SystemTime) -> Option<UnixMs> {

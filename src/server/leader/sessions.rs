@@ -11,10 +11,11 @@ mod reads;
 mod renewals;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use quorate_api::backend::{Chunk, ReadError, WorkerLiveness};
+use quorate_api::backend::{Chunk, ReadError, WorkerLiveness, WorkerOrigin};
 use quorate_api::view::Isolation;
 use quorate_model::command::{RegisterWorker, ReportTask};
 use quorate_model::format::Since;
@@ -90,8 +91,17 @@ struct Session {
     is_leaving: bool,
     /// The isolation mode in the worker's latest renewal.
     isolation: Option<Isolation>,
+    /// The release in the worker's latest renewal.
+    version: Option<String>,
+    address: Option<IpAddr>,
     /// Cancelled when a newer session replaces this one.
     end: CancellationToken,
+}
+
+/// Whether a worker's text looks like a release number, and so is safe to show in any client.
+fn is_version(text: &str) -> bool {
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b".-+".contains(&byte);
+    (1..=32).contains(&text.len()) && text.bytes().all(is_allowed)
 }
 
 /// A worker that has registered or resumed.
@@ -134,6 +144,15 @@ impl Sessions {
     /// Returns how a connected worker isolates new tasks, if it has said so.
     pub(crate) fn isolation(&self, worker: WorkerId) -> Option<Isolation> {
         self.open().sessions.get(&worker)?.isolation
+    }
+
+    /// Returns the address and the release of a connected worker.
+    pub(crate) fn origin(&self, worker: WorkerId) -> WorkerOrigin {
+        let origin = |session: &Session| WorkerOrigin {
+            address: session.address,
+            version: session.version.clone(),
+        };
+        self.open().sessions.get(&worker).map(origin).unwrap_or_default()
     }
 
     /// Returns the shortest remaining lease, if this node is the leader and has a worker.
@@ -402,6 +421,8 @@ impl Sessions {
             is_lacking,
             is_leaving,
             isolation: None,
+            version: None,
+            address: link.peer,
             end,
         };
         if let Some(old) = open.sessions.insert(worker, session.clone()) {
@@ -429,9 +450,10 @@ impl Sessions {
     ) {
         let (sessions, outgoing) = (Arc::clone(self), outgoing.clone());
         match message {
-            FromWorker::Renew { sent_at, heard, isolation, kinds } => {
+            FromWorker::Renew { sent_at, heard, isolation, kinds, version } => {
                 if let Some(session) = self.open().sessions.get_mut(&from.worker) {
                     session.isolation = isolation.0;
+                    session.version = version.0.filter(|text| is_version(text));
                 }
                 let renewal = Renewal { sent_at, heard, received_at: Instant::now() };
                 platform::spawn(async move {

@@ -128,6 +128,9 @@ pub(crate) async fn add_liveness(app: &AppState, headers: &HeaderMap, workers: &
         for worker in workers {
             here.get(&worker.id).iter().for_each(|&&known| worker.add_liveness(known));
             worker.isolation = app.backend.isolation(worker.id);
+            let origin = app.backend.worker_origin(worker.id);
+            worker.address = origin.address.map(|address| address.to_string());
+            worker.version = origin.version;
         }
         return;
     }

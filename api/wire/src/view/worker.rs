@@ -83,6 +83,13 @@ pub struct WorkerView {
     /// connected to the leader, or runs a release without isolation.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub isolation: Option<Isolation>,
+    /// IP address from which the worker connects to the leader. Absent if it is not connected.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub address: Option<String>,
+    /// Release that the worker runs. Absent if the worker is not connected to the leader, or runs
+    /// a release that does not report it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub version: Option<String>,
     /// Lease duration: how long the worker may go without contacting the leader.
     pub lease: String,
     /// `lease` in milliseconds.
@@ -188,6 +195,8 @@ impl WorkerView {
             runs: Vec::new(),
             containment: worker.containment,
             isolation: None,
+            address: None,
+            version: None,
             lease: Span(worker.lease).to_string(),
             lease_ms: worker.lease.0,
             lease_left_ms: None,
@@ -232,6 +241,7 @@ impl WorkerView {
     pub fn copy_liveness(&mut self, from_leader: Self) {
         (self.lease_left_ms, self.isolation) = (from_leader.lease_left_ms, from_leader.isolation);
         (self.eligible, self.ineligible) = (from_leader.eligible, from_leader.ineligible);
+        (self.address, self.version) = (from_leader.address, from_leader.version);
         self.slots_free = self.slots_free.min(from_leader.slots_free);
     }
 }
