@@ -11,6 +11,7 @@ use quorate_model::{
     LogIndex, Name, Request, RunEnd, RunId, RunSummary, Sealed, State, TaskId, UnixMs, WorkerId,
 };
 use quorate_wire::bundle;
+use quorate_wire::page::PAGE_LIMIT_MAX;
 use quorate_wire::view::Isolation;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{broadcast, mpsc};
@@ -64,6 +65,26 @@ pub trait Backend: Send + Sync + 'static {
     ///
     /// If the history cannot be read.
     fn finished_runs(&self, query: &FinishedQuery) -> Result<Vec<ArchivedRun>, StoreError>;
+
+    /// Like [`finished_runs`](Self::finished_runs), but returns only summaries, and accepts a limit
+    /// of up to 10,000. By default, this reads the whole runs.
+    ///
+    /// # Errors
+    ///
+    /// If the history cannot be read.
+    fn finished_summaries(&self, query: &FinishedQuery) -> Result<Vec<RunSummary>, StoreError> {
+        let (mut summaries, mut next) = (Vec::new(), query.clone());
+        while summaries.len() < query.limit {
+            next.limit = (query.limit - summaries.len()).min(PAGE_LIMIT_MAX);
+            let runs = self.finished_runs(&next)?;
+            summaries.extend(runs.iter().filter_map(|found| RunSummary::of(found.id, &found.run)));
+            if runs.len() < next.limit {
+                break;
+            }
+            next.before = runs.last().map(|found| (found.run.created.at, found.id));
+        }
+        Ok(summaries)
+    }
 
     /// Returns summaries of a workflow's runs in the history that were created since `since`, in
     /// any order. Sub-workflow runs that a parent task waited for are excluded.

@@ -39,6 +39,7 @@ mod pool;
 mod request;
 mod retry;
 mod run;
+mod run_search;
 mod schedule;
 mod setting;
 mod stream;
@@ -60,12 +61,14 @@ use serde::de::DeserializeOwned;
 pub use error::{Error, UploadError};
 pub use retry::{Part, Retry};
 pub use run::{ApprovalDecision, InlineOptions, RunQuery, Start, TaskDecision, WorkflowRef};
+pub use run_search::RunSearch;
 pub use stream::{LogQuery, Watch};
 pub use tls::{Fingerprint, TlsFailure, Trust, TrustError};
 pub use token::AuditQuery;
 
 pub use quorate_wire::request::{
-    Attribution, BackfillTimes, CreateBackfillRequest, CreateTokenRequest, Order,
+    Attribution, BackfillTimes, CreateBackfillRequest, CreateTokenRequest, Order, RUN_TRIGGERS,
+    RunOrder, RunSortKey,
 };
 
 #[doc(hidden)]

@@ -245,26 +245,7 @@ impl Client {
     ///
     /// See [`Error`].
     pub async fn runs(&self, query: &RunQuery) -> Result<Page<RunView>, Error> {
-        let mut request = self.read("/v1/runs").query("limit", &query.limit);
-        for workflow in &query.workflows {
-            request = request.query("workflow", workflow);
-        }
-        for state in &query.states {
-            request = request.query("state", &state.text());
-        }
-        for (name, value) in &query.labels {
-            request = request.query("label", &format!("{name}={value}"));
-        }
-        let request = request
-            .query_if("asking", query.asking.then_some(true))
-            .query_if("created_after", query.created_after)
-            .query_if("created_before", query.created_before)
-            .query_if("id", query.id.as_ref())
-            .query_if("retry_of", query.retry_of)
-            .query_if("parent", query.parent)
-            .query_if("children", query.children.then_some(true))
-            .query_if("page_token", query.page_token.as_ref());
-        self.view(request).await
+        self.search_runs(&crate::RunSearch { query: query.clone(), ..Default::default() }).await
     }
 
     /// Resolves a full run ID, or a unique prefix or suffix of one.

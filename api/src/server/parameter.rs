@@ -62,7 +62,14 @@ pub const PARAMETERS: &[Parameter] = &[
     ("retry_of", "RunId", "Return only reruns of the run with this ID."),
     ("created_after", "Time", "Return only runs created at or after this time."),
     ("created_before", "Time", "Return only runs created before this time."),
-    ("order_by", "-created_at", "Sort order. Only `-created_at` (newest first) is supported."),
+    ("logical_after", "Time", "Return only runs with a logical date at or after this time."),
+    ("logical_before", "Time", "Return only runs with a logical date before this time."),
+    (
+        "order_by",
+        "-created_at|created_at|-logical_time|logical_time|-duration|duration",
+        "Sort order. A leading `-` means descending. By duration, unfinished runs come first. \
+         Default: `-created_at`.",
+    ),
     (
         "/v1/schedules?order_by",
         "name|next",

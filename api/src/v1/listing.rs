@@ -1,12 +1,15 @@
-//! Lists runs, newest first, merging the live state with the history.
+//! Lists runs, merging the live state with the history.
+
+mod sorted;
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::Arc;
 
-use quorate_model::{ArchivedRun, Name, Run, RunId, State, Trigger, UnixMs};
+use quorate_model::{ArchivedRun, Name, Run, RunId, RunSummary, State, Trigger, UnixMs};
 use quorate_wire::error::Code;
 use quorate_wire::page::Page;
+use quorate_wire::request::{RUN_TRIGGERS, RunOrder};
 use quorate_wire::time::Time;
 use quorate_wire::view::{RunState, RunView};
 use uuid::Uuid;
@@ -35,16 +38,16 @@ const FINISHED_READS_MAX: usize = 20;
 /// Maximum history reads for a count. Beyond this limit, `total` is omitted.
 const COUNT_READS_MAX: usize = 200;
 
-/// Valid values of the `trigger` filter.
-const TRIGGERS: [&str; 6] = ["manual", "retry", "schedule", "backfill", "task", "event"];
+/// Summaries per read from the history.
+const SUMMARY_READ: usize = 10_000;
 
 /// Minimum length of a partial run ID.
 const ID_PIECE_MIN: usize = 4;
 
-const FILTERS: [&str; 19] = [
+/// The query parameters that select runs.
+pub(super) const FILTER_PARAMETERS: [&str; 13] = [
     "workflow",
     "asking",
-    "tasks",
     "parent",
     "children",
     "state",
@@ -53,32 +56,32 @@ const FILTERS: [&str; 19] = [
     "retry_of",
     "created_after",
     "created_before",
+    "logical_after",
+    "logical_before",
     "id",
-    "order_by",
-    "limit",
-    "page_token",
-    "count",
-    READ_PARAMETERS[0],
-    READ_PARAMETERS[1],
-    READ_PARAMETERS[2],
 ];
 
-/// `GET /v1/runs`: list runs, newest first.
+/// The query parameters that shape the list.
+const LIST_PARAMETERS: [&str; 5] = ["tasks", "order_by", "limit", "page_token", "count"];
+
+/// A page of runs, and the position for the next page token if more may follow.
+type RunPage = (Vec<ArchivedRun>, Option<Vec<u8>>);
+
+/// `GET /v1/runs`: list runs, newest first by default.
 pub(super) async fn all(context: RequestContext) -> ApiResult {
-    let query = context.query(&FILTERS)?;
-    list(&context, query, None).await
+    list(&context, &FILTER_PARAMETERS, None).await
 }
 
-/// `GET /v1/workflows/{name}/runs`: list the runs of a workflow, newest first.
+/// `GET /v1/workflows/{name}/runs`: list the runs of a workflow, newest first by default.
 pub(super) async fn of_workflow(Path(name): Path<Name>, context: RequestContext) -> ApiResult {
-    let query = context.query(&FILTERS[1..])?;
-    list(&context, query, Some(name)).await
+    list(&context, &FILTER_PARAMETERS[1..], Some(name)).await
 }
 
-async fn list(context: &RequestContext, query: Query<'_>, workflow: Option<Name>) -> ApiResult {
+async fn list(context: &RequestContext, filters: &[&str], workflow: Option<Name>) -> ApiResult {
+    let query = context.query(&[filters, &LIST_PARAMETERS, &READ_PARAMETERS].concat())?;
+    let order: RunOrder = query.parsed("order_by")?.unwrap_or_default();
     let mut filter = Filter::of(&context.caller, query, workflow)?;
     let (limit, position) = (query.limit()?, query.page_position()?);
-    let before = position.and_then(|position| SortKey::read(&position));
     let index = context.refresh_list(query, Topic::Runs).await?;
     filter.narrow(&context.app)?;
     let app = Arc::clone(&context.app);
@@ -86,16 +89,36 @@ async fn list(context: &RequestContext, query: Query<'_>, workflow: Option<Name>
     let read = move || {
         let listing = Listing { app: &app, filter: &filter, limit };
         let total = is_counted.then(|| listing.count()).transpose()?.flatten();
-        Ok::<_, ApiError>((listing.page_of(before)?, total))
+        Ok((listing.page_in(order, position.as_deref())?, total))
     };
-    let read = tokio::task::spawn_blocking(read).await;
-    let broken = |error| ApiError::new(Code::Internal, format!("cannot list runs: {error}"));
-    let ((runs, end), total) = read.map_err(broken)??;
+    let ((runs, end), total) = blocking(read).await?;
     let view = if query.flag("tasks")? { RunView::with_tasks } else { RunView::brief };
-    let views = runs.iter().map(view).collect();
-    let end = end.map(SortKey::bytes);
-    let page = query.page(views, end.as_ref().map(|end| &end[..]));
+    let page = query.page(runs.iter().map(view).collect(), end.as_deref());
     Ok(found(index, &Page { total, ..page }))
+}
+
+/// Returns a page of at most 1,000 matching runs, newest first. At the scan limit, the page is
+/// short and has an end position.
+pub(super) async fn matching(
+    context: &RequestContext,
+    mut filter: Filter,
+    position: Option<Vec<u8>>,
+    limit: usize,
+) -> Result<RunPage, ApiError> {
+    filter.narrow(&context.app)?;
+    let app = Arc::clone(&context.app);
+    blocking(move || {
+        let listing = Listing { app: &app, filter: &filter, limit };
+        listing.page_in(RunOrder::default(), position.as_deref())
+    })
+    .await
+}
+
+async fn blocking<T: Send + 'static>(
+    read: impl FnOnce() -> Result<T, ApiError> + Send + 'static,
+) -> Result<T, ApiError> {
+    let broken = |error| ApiError::new(Code::Internal, format!("cannot list runs: {error}"));
+    tokio::task::spawn_blocking(read).await.map_err(broken)?
 }
 
 /// Returns the newest runs whose ID starts or ends with `piece`, or none if `piece` is invalid.
@@ -120,6 +143,10 @@ struct SortKey(UnixMs, RunId);
 impl SortKey {
     fn of(found: &ArchivedRun) -> Self {
         Self(found.run.created.at, found.id)
+    }
+
+    fn of_summary(summary: &RunSummary) -> Self {
+        Self(summary.created_at, summary.run)
     }
 
     fn bytes(self) -> [u8; 24] {
@@ -158,16 +185,18 @@ pub(super) fn labels_match(labels: &BTreeMap<Name, String>, wanted: &Labels) -> 
 
 /// A run must match every filter. Within one filter, any value matches.
 #[derive(Clone, Debug, Default)]
-struct Filter {
+pub(super) struct Filter {
     /// Only runs that this caller may read.
     caller: Caller,
     workflows: Vec<Name>,
     states: Vec<RunState>,
-    /// Values from [`TRIGGERS`].
+    /// Values from [`RUN_TRIGGERS`].
     triggers: Vec<String>,
     labels: Labels,
     created_after: Option<Time>,
     created_before: Option<Time>,
+    logical_after: Option<Time>,
+    logical_before: Option<Time>,
     /// Prefix or suffix of the ID, in hexadecimal digits.
     id: Option<String>,
     /// Only runs with a task that waits for approval or a manual decision.
@@ -181,16 +210,19 @@ struct Filter {
 }
 
 impl Filter {
-    fn of(caller: &Caller, query: Query<'_>, workflow: Option<Name>) -> Result<Self, ApiError> {
-        if query.one("order_by")?.is_some_and(|order| order != "-created_at") {
-            return Err(bad_query("order_by", "only -created_at is supported"));
-        }
+    /// Reads the [`FILTER_PARAMETERS`] of a query.
+    pub(super) fn of(
+        caller: &Caller,
+        query: Query<'_>,
+        workflow: Option<Name>,
+    ) -> Result<Self, ApiError> {
         let mut workflows: Vec<Name> = query.each("workflow")?;
         workflows.extend(workflow);
         workflows.iter().try_for_each(|name| caller.check_readable(name))?;
         let triggers: Vec<String> = query.all("trigger").map(str::to_owned).collect();
-        if !triggers.iter().all(|one| TRIGGERS.contains(&one.as_str())) {
-            return Err(bad_query("trigger", format!("must be one of {}", TRIGGERS.join(", "))));
+        if !triggers.iter().all(|one| RUN_TRIGGERS.contains(&one.as_str())) {
+            let why = format!("must be one of {}", RUN_TRIGGERS.join(", "));
+            return Err(bad_query("trigger", why));
         }
         let id = query.one("id")?.map(digits).transpose()?;
         let parent = query.parsed("parent")?;
@@ -206,12 +238,19 @@ impl Filter {
             labels: labels(query)?,
             created_after: query.time("created_after")?,
             created_before: query.time("created_before")?,
+            logical_after: query.time("logical_after")?,
+            logical_before: query.time("logical_before")?,
             id,
             asking,
             retry_of: query.parsed("retry_of")?,
             parent,
             children,
         })
+    }
+
+    /// Filters by these states, unless the query names states itself.
+    pub(super) fn or_states(self, states: &[RunState]) -> Self {
+        if self.states.is_empty() { Self { states: states.to_vec(), ..self } } else { self }
     }
 
     /// Narrows a `retry_of` scan: a rerun is newer than the original and has the same workflow.
@@ -228,14 +267,12 @@ impl Filter {
 
     fn matches(&self, id: RunId, run: &Run) -> bool {
         let state = RunState::from(run);
-        let created = run.created.at;
         self.caller.may_read(&run.workflow)
             && (self.workflows.is_empty() || self.workflows.contains(&run.workflow))
             && (self.children || !run.is_awaited())
             && (self.states.is_empty() || self.states.contains(&state))
             && (self.triggers.is_empty() || self.triggers.contains(&run.trigger.to_string()))
-            && self.created_after.is_none_or(|Time(after)| created >= after)
-            && self.created_before.is_none_or(|Time(before)| created < before)
+            && self.times_match(run.created.at, run.logical_time)
             && labels_match(&run.labels, &self.labels)
             && self.retry_of.is_none_or(
                 |earlier| matches!(run.trigger, Trigger::Retry { of, .. } if of == earlier),
@@ -247,6 +284,18 @@ impl Filter {
             && (!self.asking || run.tasks.iter().any(awaits_decision))
     }
 
+    fn times_match(&self, created: UnixMs, logical: UnixMs) -> bool {
+        !self.is_too_old(created)
+            && self.created_before.is_none_or(|Time(before)| created < before)
+            && self.logical_after.is_none_or(|Time(after)| logical >= after)
+            && self.logical_before.is_none_or(|Time(before)| logical < before)
+    }
+
+    /// Whether a scan from newest to oldest can stop at this creation time.
+    fn is_too_old(&self, created: UnixMs) -> bool {
+        self.created_after.is_some_and(|Time(after)| created < after)
+    }
+
     /// Returns the names or patterns to read from the history. The scan must not touch runs that
     /// the caller may not read, because a page token holds the ID of the last run scanned.
     fn history_workflows(&self) -> Vec<String> {
@@ -256,7 +305,7 @@ impl Filter {
         self.workflows.iter().map(ToString::to_string).collect()
     }
 
-    /// Whether the history can apply all of the filters itself.
+    /// Whether the history and its summaries are enough to apply all of the filters.
     fn is_known_to_history(&self) -> bool {
         self.labels.is_empty()
             && self.triggers.is_empty()
@@ -298,6 +347,20 @@ struct Listing<'a> {
 }
 
 impl Listing<'_> {
+    /// Returns the page that follows the position in a page token.
+    fn page_in(self, order: RunOrder, position: Option<&[u8]>) -> Result<RunPage, ApiError> {
+        if order == RunOrder::default() {
+            let (runs, end) = self.page_of(position.and_then(SortKey::read))?;
+            return Ok((runs, end.map(|end| end.bytes().to_vec())));
+        }
+        let (runs, end) = self.sorted_page(order, position.and_then(|at| at.try_into().ok()))?;
+        Ok((runs, end.map(Vec::from)))
+    }
+
+    fn unlimited(self) -> Self {
+        Self { limit: usize::MAX - 1, ..self }
+    }
+
     /// Returns the runs older than `before`, newest first, and the page's end if more follow.
     fn page_of(
         self,
@@ -427,19 +490,44 @@ impl Listing<'_> {
         before: Option<SortKey>,
     ) -> Result<(Vec<ArchivedRun>, Option<SortKey>), ApiError> {
         let query = self.finished_query(before);
+        if self.filter.logical_after.or(self.filter.logical_before).is_some() {
+            // Most runs are outside the range, and a summary is much cheaper to read than a run.
+            let (mut summaries, mut reached) = self.read_summaries(before)?;
+            if summaries.len() > query.limit {
+                summaries.truncate(query.limit);
+                reached = summaries.last().map(SortKey::of_summary);
+            }
+            let runs = summaries.iter().filter_map(|one| self.load_match(one.run).transpose());
+            return Ok((runs.collect::<Result<_, _>>()?, reached));
+        }
         let mut batch = self.app.backend.finished_runs(&query)?;
         let is_last = batch.len() < query.limit;
-        let is_too_old = |run: &ArchivedRun| {
-            self.filter.created_after.is_some_and(|Time(after)| run.run.created.at < after)
-        };
-        let last = batch.last().filter(|run| !is_last && !is_too_old(run)).map(SortKey::of);
+        let last = batch.last().map(SortKey::of);
         batch.retain(|run| self.filter.matches(run.id, &run.run));
-        Ok((batch, last))
+        Ok((batch, last.filter(|last| !is_last && !self.filter.is_too_old(last.0))))
+    }
+
+    /// Like [`read`](Self::read), but returns the summaries of the runs that may match.
+    fn read_summaries(
+        self,
+        before: Option<SortKey>,
+    ) -> Result<(Vec<RunSummary>, Option<SortKey>), ApiError> {
+        let query = FinishedQuery { limit: SUMMARY_READ, ..self.finished_query(before) };
+        let mut batch = self.app.backend.finished_summaries(&query)?;
+        let is_last = batch.len() < query.limit;
+        let last = batch.last().map(SortKey::of_summary);
+        batch.retain(|one| self.filter.times_match(one.created_at, one.logical_time));
+        Ok((batch, last.filter(|last| !is_last && !self.filter.is_too_old(last.0))))
+    }
+
+    /// Loads a run from the history. Returns `None` if it does not match or was just deleted.
+    fn load_match(self, id: RunId) -> Result<Option<ArchivedRun>, ApiError> {
+        Ok(self.app.backend.finished_run(id)?.filter(|found| self.filter.matches(id, &found.run)))
     }
 
     /// Counts the matching runs on all pages. Returns `None` if there are too many to count.
     fn count(self) -> Result<Option<u64>, ApiError> {
-        let all = Self { limit: usize::MAX - 1, ..self };
+        let all = self.unlimited();
         if let Some(parent) = self.filter.parent {
             return Ok(Some(all.children(parent, None)?.0.len() as u64));
         }

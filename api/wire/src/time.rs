@@ -5,6 +5,8 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use jiff::Timestamp;
+use jiff::civil::{Date, DateTime};
+use jiff::tz::TimeZone;
 use quorate_model::{DurationMs, UnixMs};
 use serde::{Deserialize, Serialize};
 
@@ -60,6 +62,70 @@ impl From<Time> for String {
     fn from(time: Time) -> Self {
         time.to_string()
     }
+}
+
+/// A range of time that includes its start and excludes its end. Either may be open.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct TimeRange {
+    /// The first instant in the range.
+    pub start: Option<Time>,
+    /// The first instant after the range.
+    pub end: Option<Time>,
+}
+
+/// Error from parsing a [`TimeRange`].
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum TimeRangeError {
+    /// A bound is neither a date nor a time.
+    #[error("invalid date {0:?}; use a format like 2026-11-01 or 2026-11-01T09:30")]
+    Invalid(String),
+    /// The first bound is later than the second.
+    #[error("the date range starts at {0}, which is after its end at {1}; swap the dates")]
+    Reversed(String, String),
+}
+
+impl TimeRange {
+    /// Parses bounds that a user typed. Both are inclusive, and a date stands for the whole day.
+    /// A bound without a UTC offset is in `zone`.
+    ///
+    /// # Errors
+    ///
+    /// If a bound is invalid, or `from` is after `to`.
+    pub fn parse(
+        from: Option<&str>,
+        to: Option<&str>,
+        zone: &TimeZone,
+    ) -> Result<Self, TimeRangeError> {
+        let read = |text: &str| {
+            bounds(text.trim(), zone).ok_or_else(|| TimeRangeError::Invalid(text.to_owned()))
+        };
+        let start = from.map(read).transpose()?.map(|(start, _)| start);
+        let end = to.map(read).transpose()?.map(|(_, end)| end);
+        if let (Some(from), Some(to)) = (from, to)
+            && start >= end
+        {
+            return Err(TimeRangeError::Reversed(from.to_owned(), to.to_owned()));
+        }
+        // No run has a time before 1970.
+        let time = |ms: i64| Time(UnixMs(u64::try_from(ms).unwrap_or(0)));
+        Ok(Self { start: start.map(time), end: end.map(time) })
+    }
+}
+
+/// Returns the first Unix millisecond of a day or an instant, and the first one after it.
+fn bounds(text: &str, zone: &TimeZone) -> Option<(i64, i64)> {
+    let instant = |local: DateTime| zone.to_timestamp(local).ok().map(Timestamp::as_millisecond);
+    if !text.contains(['T', 't', ' ', ':']) {
+        let day: Date = text.parse().ok()?;
+        return instant(day.into()).zip(instant(day.tomorrow().ok()?.into()));
+    }
+    let ms = match text.parse::<Timestamp>() {
+        Ok(at) => at.as_millisecond(),
+        // The parser would ignore a zone in brackets.
+        Err(_) if text.contains('[') => return None,
+        Err(_) => instant(text.parse().ok()?)?,
+    };
+    Some((ms, ms + 1))
 }
 
 /// A duration with units, such as `90ms`, `1.5s`, `2m30s` or `1h`. Parsing also accepts days and
@@ -151,6 +217,35 @@ mod tests {
         assert_eq!(Time(UnixMs(u64::MAX)).to_string(), "9999-12-30T22:00:00.999Z");
         assert!("yesterday".parse::<Time>().is_err());
         assert!("1969-12-31T23:59:59Z".parse::<Time>().is_err());
+    }
+
+    #[test]
+    fn range_includes_whole_days_across_clock_changes() {
+        let paris = TimeZone::posix("CET-1CEST,M3.5.0,M10.5.0/3").unwrap();
+        // Clocks in this zone skip midnight.
+        let havana = TimeZone::posix("CST5CDT,M3.2.0/0,M11.1.0/1").unwrap();
+        for (zone, text, start, end) in [
+            (&paris, "2026-03-29", "2026-03-28T23:00:00Z", "2026-03-29T22:00:00Z"),
+            (&paris, "2026-10-25", "2026-10-24T22:00:00Z", "2026-10-25T23:00:00Z"),
+            (&havana, "2026-03-08", "2026-03-08T05:00:00Z", "2026-03-09T04:00:00Z"),
+            (&paris, "2026-07-01T09:30", "2026-07-01T07:30:00Z", "2026-07-01T07:30:00.001Z"),
+            (&paris, "2026-07-01T09:30Z", "2026-07-01T09:30:00Z", "2026-07-01T09:30:00.001Z"),
+            (&paris, "1970-01-01", "1970-01-01T00:00:00Z", "1970-01-01T23:00:00Z"),
+        ] {
+            let expected = TimeRange { start: start.parse().ok(), end: end.parse().ok() };
+            assert_eq!(TimeRange::parse(Some(text), Some(text), zone), Ok(expected), "{text}");
+        }
+    }
+
+    #[test]
+    fn range_rejects_invalid_and_reversed_bounds() {
+        let parse = |from, to| TimeRange::parse(from, to, &TimeZone::UTC);
+        for text in ["", "yesterday", "2026-02-30", "09:30", "2026-07-01T09:30[Asia/Tokyo]"] {
+            assert_eq!(parse(Some(text), None), Err(TimeRangeError::Invalid(text.to_owned())));
+        }
+        let reversed = parse(Some("2026-07-02"), Some("2026-07-01"));
+        assert!(matches!(reversed, Err(TimeRangeError::Reversed(..))), "{reversed:?}");
+        assert_eq!(parse(None, None), Ok(TimeRange::default()));
     }
 
     #[test]

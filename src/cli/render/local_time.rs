@@ -14,6 +14,11 @@ static USER_ZONE: LazyLock<TimeZone> = LazyLock::new(|| {
     if cfg!(test) { TimeZone::UTC } else { user_zone(std::env::var("TZ").ok().as_deref()) }
 });
 
+/// Returns the user's time zone.
+pub(crate) fn zone() -> &'static TimeZone {
+    &USER_ZONE
+}
+
 /// Formats a time as `2026-04-30 00:30:00 CEST`.
 pub(crate) fn show(time: Time) -> String {
     zoned(time, &USER_ZONE).strftime(SECONDS).to_string()

@@ -21,6 +21,7 @@ pub(crate) mod params;
 pub(crate) mod params_file;
 pub(crate) mod pid_one;
 pub(crate) mod project;
+pub(crate) mod run_filter;
 pub(crate) mod scratch;
 pub(crate) mod selection;
 pub(crate) mod signals;

@@ -8,6 +8,7 @@
 mod account;
 mod admin;
 mod run;
+mod run_list;
 mod task;
 mod worker_credential;
 
@@ -28,6 +29,7 @@ pub use run::{
     CancelOptions, InlineWorkflow, RetryRunRequest, RetryScope, StartRunRequest, UpdateRunRequest,
     VersionSelector,
 };
+pub use run_list::{RUN_TRIGGERS, RunOrder, RunOrderError, RunSortKey};
 use serde::de::Error as _;
 pub use task::{
     AbandonJobRequest, ApprovalInputs, ApprovalResponse, TaskActionRequest, TaskOutputs,

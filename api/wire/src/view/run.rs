@@ -258,6 +258,9 @@ pub struct RunView {
     pub priority: i32,
     /// Logical date of the run.
     pub logical_time: Time,
+    /// IANA time zone of the run's workflow. Absent if the workflow sets none, which means UTC.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub timezone: Option<String>,
     /// When the run was submitted.
     pub created_at: Time,
     /// When the first attempt was assigned.
@@ -333,6 +336,7 @@ impl RunView {
             labels: run.labels.clone(),
             priority: run.priority,
             logical_time: Time(run.logical_time),
+            timezone: definition.timezone.clone(),
             created_at: Time(run.created.at),
             started_at: run.tasks.iter().filter_map(first_assigned_at).min().map(Time),
             late_at: run.late.map(|mark| Time(mark.at)),

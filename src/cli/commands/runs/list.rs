@@ -1,26 +1,24 @@
 //! `ls`: lists resources.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
-use quorate_api::client::{Client, Error, RunQuery};
+use quorate_api::client::{Client, Error, RunOrder, RunSearch, RunSortKey};
 use quorate_api::page::{PAGE_LIMIT_DEFAULT, PAGE_LIMIT_MAX, Page};
-use quorate_api::time::Time;
 use quorate_api::view::{
-    Calendar, Content, EnvironmentDefinition, RunState, Secret, SettingView, Variable,
+    Calendar, Content, EnvironmentDefinition, RunView, Secret, SettingView, Variable,
 };
-use quorate_model::UnixMs;
 use serde::Serialize;
 
 use crate::cli::render::output::{Format, Item, OutputArgs};
 use crate::cli::render::rows::TaskRow;
 use crate::cli::render::stdio::eprint_line;
 use crate::cli::render::worker_names::WorkerNames;
-use crate::cli::render::{duration, workflow_status};
+use crate::cli::render::workflow_status;
 use crate::cli::session::connect::{self, now_ms};
 use crate::cli::session::exit::{Exit, Failure};
 use crate::cli::session::live_list;
-use crate::cli::session::options::{Global, key_value};
+use crate::cli::session::options::Global;
+use crate::cli::session::run_filter::RunFilterArgs;
 
 /// Arguments of `quorate ls`.
 #[derive(Clone, Debug, clap::Args)]
@@ -40,16 +38,9 @@ pub(crate) struct LsArgs {
 /// List options shared by `ls` and `get`.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct ListOptions {
-    /// List only runs of this workflow (repeatable)
-    #[arg(short = 'W', long = "workflow", value_name = "NAME")]
-    workflows: Vec<String>,
-    /// List only runs in this state (repeatable)
-    #[arg(short, long = "state", value_name = "STATE")]
-    states: Vec<RunState>,
-    /// List only runs with this label (repeatable)
-    #[arg(short, long = "label", value_name = "KEY=VALUE", value_parser = key_value)]
-    labels: Vec<(String, String)>,
-    /// List only runs that are waiting for a person
+    #[command(flatten)]
+    filter: RunFilterArgs,
+    /// Only runs that are waiting for a person
     #[arg(long)]
     asking: bool,
     /// List the child runs that the tasks of this run started
@@ -58,9 +49,12 @@ pub(crate) struct ListOptions {
     /// Include the runs of a workflow as a sub-workflow, and other child runs
     #[arg(long)]
     children: bool,
-    /// List only runs created within this duration, such as 12h
-    #[arg(long, value_name = "DURATION", value_parser = duration::parse)]
-    since: Option<Duration>,
+    /// Sort runs by this key, latest or longest first [default: created]
+    #[arg(long, value_enum, value_name = "KEY")]
+    sort: Option<Sort>,
+    /// List the earliest or shortest runs first
+    #[arg(long)]
+    ascending: bool,
     /// Maximum number of results
     #[arg(
         short = 'n',
@@ -75,12 +69,32 @@ pub(crate) struct ListOptions {
 }
 
 impl ListOptions {
-    /// Whether any run filter is set.
+    /// Whether any option for runs is set.
     pub(crate) fn is_filtered(&self) -> bool {
-        let Self { workflows, states, labels, asking, of, children, since, .. } = self;
-        let is_whole = workflows.is_empty() && states.is_empty() && labels.is_empty();
-        !is_whole || *asking || *children || of.is_some() || since.is_some()
+        let Self { filter, asking, of, children, sort, ascending, .. } = self;
+        filter.is_set() || *asking || *children || of.is_some() || sort.is_some() || *ascending
     }
+
+    fn search(&self) -> Result<RunSearch, Failure> {
+        let mut search = self.filter.search(now_ms())?;
+        search.query.asking = self.asking;
+        search.query.children = self.children;
+        search.query.limit = self.limit;
+        let key = match self.sort {
+            None | Some(Sort::Created) => RunSortKey::CreatedAt,
+            Some(Sort::LogicalDate) => RunSortKey::LogicalTime,
+            Some(Sort::Duration) => RunSortKey::Duration,
+        };
+        Ok(RunSearch { order: RunOrder { key, ascending: self.ascending }, ..search })
+    }
+}
+
+/// A sort key for runs.
+#[derive(Clone, Copy, Debug, clap::ValueEnum)]
+enum Sort {
+    Created,
+    LogicalDate,
+    Duration,
 }
 
 /// A kind of resource.
@@ -147,17 +161,21 @@ pub(crate) fn limit(text: &str) -> Result<usize, String> {
 /// If the cluster is unreachable, or stdout cannot be written.
 pub(crate) async fn ls(global: &Global, args: LsArgs) -> anyhow::Result<Exit> {
     check(&args)?;
+    let mut search = args.options.search()?;
     let (client, limit) = (&connect::client(global).await?, args.options.limit);
     match args.kind {
         Kind::Runs => {
-            let parent = match &args.options.of {
-                Some(run) => Some(connect::find_run(client, run).await?),
-                None => None,
+            if let Some(run) = &args.options.of {
+                search.query.parent = Some(connect::find_run(client, run).await?);
+            }
+            let current = || {
+                let mut search = search.clone();
+                search.query.created_after = args.options.filter.created_after(now_ms());
+                search
             };
-            let query = || RunQuery { parent, ..query(&args.options, now_ms()) };
-            let exit = show(client, &args, async || client.runs(&query()).await).await?;
+            let exit = show(client, &args, async || full_page(client, current()).await).await?;
             if args.output.is_human_readable() && !args.options.watch {
-                mention_child_runs(client, query()).await;
+                mention_child_runs(client, current()).await;
             }
             Ok(exit)
         }
@@ -192,12 +210,28 @@ pub(crate) async fn ls(global: &Global, args: LsArgs) -> anyhow::Result<Exit> {
     }
 }
 
+/// Fills a page of runs. The server ends a page early when it reaches its scan limit.
+async fn full_page(client: &Client, mut search: RunSearch) -> Result<Page<RunView>, Error> {
+    let (mut items, limit) = (Vec::new(), search.query.limit);
+    loop {
+        let page = client.search_runs(&search).await?;
+        items.extend(page.items);
+        if items.len() >= limit || page.next_page_token.is_none() {
+            return Ok(Page { items, ..page });
+        }
+        search.query.limit = limit - items.len();
+        search.query.page_token = page.next_page_token;
+    }
+}
+
 /// Says so if the list of a workflow's runs leaves out those in which it ran as a sub-workflow.
-async fn mention_child_runs(client: &Client, query: RunQuery) {
+async fn mention_child_runs(client: &Client, mut search: RunSearch) {
+    let query = &mut search.query;
     if query.workflows.is_empty() || query.children || query.parent.is_some() {
         return;
     }
-    let Ok(all) = client.runs(&RunQuery { children: true, ..query }).await else { return };
+    query.children = true;
+    let Ok(all) = client.search_runs(&search).await else { return };
     // The items of a `for_each` task are a child run too, but of a run that is listed.
     let listed: BTreeSet<_> = all.items.iter().map(|run| run.id).collect();
     let mut parents = all.items.iter().filter_map(|run| run.parent.as_ref());
@@ -245,22 +279,5 @@ async fn show<T: Item + Serialize>(
         live_list::watch(client, &args.output, look).await
     } else {
         live_list::print(&args.output, look).await
-    }
-}
-
-fn query(args: &ListOptions, now_ms: u64) -> RunQuery {
-    let since = |span: Duration| {
-        let span_ms = u64::try_from(span.as_millis()).unwrap_or(u64::MAX);
-        Time(UnixMs(now_ms.saturating_sub(span_ms)))
-    };
-    RunQuery {
-        workflows: args.workflows.clone(),
-        states: args.states.clone(),
-        labels: args.labels.clone(),
-        asking: args.asking,
-        created_after: args.since.map(since),
-        children: args.children,
-        limit: args.limit,
-        ..RunQuery::default()
     }
 }
