@@ -29,6 +29,7 @@
 mod account;
 mod address;
 mod backfill;
+mod bulk;
 mod bundle;
 mod channel;
 mod cluster;
@@ -58,6 +59,7 @@ use futures_util::Stream;
 use reqwest::header::HeaderValue;
 use serde::de::DeserializeOwned;
 
+pub use bulk::{Bulk, BulkAction};
 pub use error::{Error, UploadError};
 pub use retry::{Part, Retry};
 pub use run::{ApprovalDecision, InlineOptions, RunQuery, Start, TaskDecision, WorkflowRef};

@@ -113,6 +113,7 @@ codes! {
     UserExists = "user-exists" 409 false "User already exists",
     ProviderFailed = "provider-failed" 502 false "The identity provider cannot be used",
     LimitReached = "limit-reached" 409 false "Too many unfinished runs or workflows",
+    AlreadyRerun = "already-rerun" 409 false "Run already has a rerun",
 }
 
 impl Code {

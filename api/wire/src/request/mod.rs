@@ -7,6 +7,7 @@
 
 mod account;
 mod admin;
+mod bulk;
 mod run;
 mod run_list;
 mod task;
@@ -25,6 +26,7 @@ pub use admin::{
     Actor, AddMemberRequest, PutChannelRequest, PutPoolRequest, ReadScope, SecretScope,
     SecretValue, TransferLeadershipRequest, UpdateWorkflowRequest,
 };
+pub use bulk::{BULK_RUNS_MAX, BulkCancelOptions, BulkRequest, BulkRetryOptions};
 pub use run::{
     CancelOptions, InlineWorkflow, RetryRunRequest, RetryScope, StartRunRequest, UpdateRunRequest,
     VersionSelector,

@@ -1,0 +1,62 @@
+//! Request bodies that rerun, cancel or delete several runs at once.
+
+use quorate_model::RunId;
+use serde::{Deserialize, Serialize};
+
+use super::{BY_BYTES_MAX, REASON_BYTES_MAX, RetryScope, at_most};
+
+/// Maximum number of runs in one bulk request, and in one page of its preview.
+pub const BULK_RUNS_MAX: usize = 500;
+
+/// The runs of a bulk action.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+#[non_exhaustive]
+pub struct BulkRequest {
+    /// IDs of at most 500 runs, which are changed in this order. Omit the field in a dry run to
+    /// select runs with the filters in the query.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "schema", schemars(with = "Option<Vec<crate::schema::RunId>>"))]
+    pub runs: Option<Vec<RunId>>,
+    /// Preview the action without changing any run.
+    pub dry_run: bool,
+}
+
+/// Options for rerunning several runs.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+#[non_exhaustive]
+pub struct BulkRetryOptions {
+    /// Which tasks of each run to rerun. Default: `failed`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub scope: Option<RetryScope>,
+    /// Include runs that already have a rerun. By default, they are skipped.
+    pub again: bool,
+    /// Name of the requester. It is not verified.
+    #[serde(deserialize_with = "at_most::<BY_BYTES_MAX, _>")]
+    pub by: String,
+    /// Reason to record with each rerun.
+    #[serde(deserialize_with = "at_most::<REASON_BYTES_MAX, _>")]
+    pub reason: String,
+}
+
+/// Options for cancelling several runs.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+#[non_exhaustive]
+pub struct BulkCancelOptions {
+    /// Kill running tasks immediately, with no grace period.
+    pub force: bool,
+    /// Time that running tasks get to exit, such as `30s`. Default: the worker's grace period.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub grace: Option<String>,
+    /// Name of the requester. It is not verified.
+    #[serde(deserialize_with = "at_most::<BY_BYTES_MAX, _>")]
+    pub by: String,
+    /// Reason to record with each run.
+    #[serde(deserialize_with = "at_most::<REASON_BYTES_MAX, _>")]
+    pub reason: String,
+}
