@@ -19,7 +19,7 @@ use super::{run, start};
 use crate::server::body::invalid;
 use crate::server::context::AppState;
 use crate::server::error::ApiError;
-use crate::server::request::{Path, WriteRequest};
+use crate::server::request::{Path, RequestContext, WriteRequest};
 use crate::server::response::ApiResult;
 
 /// `POST /v1/runs/{run}/retry`: rerun a finished run. This creates a new run and leaves the
@@ -31,15 +31,24 @@ pub(super) async fn retry(Path(id): Path<RunId>, write: WriteRequest) -> ApiResu
     write.context.app.backend.catch_up().await?;
     let earlier = run::find(&write.context.app, id)?;
     let workflow = earlier.run.workflow.clone();
-    let start = resolve_marks(&body, &earlier).and_then(|marks| {
-        let start = plan_rerun(body, &marks, &write.context.app, &earlier, attribution)?;
-        let safeguard = Safeguard::of(&write.context);
-        safeguard.check_marks(&marks, &earlier, &start)?;
-        safeguard.check_start(&start, &earlier.definition, Some(&earlier))?;
-        Ok(start)
-    });
+    let start = checked_rerun(&write.context, body, attribution, &earlier);
     let warnings = start.as_ref().map_or_else(|_| Vec::new(), |start| outdated(&earlier, start));
     start::begin(&write, start, is_dry, workflow, warnings).await
+}
+
+/// Plans a rerun, and checks it against the safeguards for the caller.
+pub(super) fn checked_rerun(
+    context: &RequestContext,
+    body: RetryRunRequest,
+    attribution: Attribution,
+    earlier: &ArchivedRun,
+) -> Result<StartRun, ApiError> {
+    let marks = resolve_marks(&body, earlier)?;
+    let start = plan_rerun(body, &marks, &context.app, earlier, attribution)?;
+    let safeguard = Safeguard::of(context);
+    safeguard.check_marks(&marks, earlier, &start)?;
+    safeguard.check_start(&start, &earlier.definition, Some(earlier))?;
+    Ok(start)
 }
 
 /// Resolves the selected tasks.

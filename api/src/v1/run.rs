@@ -55,7 +55,7 @@ pub(super) async fn wait(Path(id): Path<RunId>, context: RequestContext) -> ApiR
     Ok(found(index, &full(app, &run)))
 }
 
-fn grace_period(body: CancelOptions) -> Result<Option<DurationMs>, ApiError> {
+pub(super) fn grace_period(body: CancelOptions) -> Result<Option<DurationMs>, ApiError> {
     let Some(text) = body.grace else { return Ok(body.force.then_some(DurationMs(0))) };
     let Span(grace) = text.parse().map_err(|error: SpanError| invalid("grace", error))?;
     if body.force && grace != DurationMs(0) {
