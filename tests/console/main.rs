@@ -6,6 +6,7 @@
 
 mod browser;
 mod buttons;
+mod graph;
 mod nginx;
 mod proxy;
 mod sign_in;

@@ -39,8 +39,8 @@ use crate::server::middleware::compression;
 use api::Api;
 use fragment::FragmentCache;
 use pages::{
-    approval, audit, backfill, channel, cluster, docs, editor, files, home, log, pool, run, runs,
-    schedule, setting, start, task, token, trend, user, version, worker, workflow,
+    approval, audit, backfill, channel, cluster, dependency, docs, editor, files, home, log, pool,
+    run, runs, schedule, setting, start, task, token, trend, user, version, worker, workflow,
 };
 use widgets::picture::LayoutCache;
 
@@ -83,6 +83,7 @@ pub(crate) fn router(api: Router, app: Arc<AppState>) -> Router {
         .route("/workflows/{name}/edit", get(editor::page).post(editor::save))
         .route("/workflows/{name}/run", get(start::page).post(start::submit))
         .route("/workflows/{name}/{act}", post(actions::send))
+        .route("/dependencies", get(dependency::page))
         .route("/new", get(editor::blank).post(editor::create))
         .route("/check", post(editor::check))
         .route("/schedules", get(schedule::list))

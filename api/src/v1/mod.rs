@@ -10,6 +10,7 @@ mod bypass;
 mod channel;
 mod cluster;
 mod decision;
+mod dependency;
 mod document;
 mod event;
 mod file;
@@ -153,6 +154,7 @@ routes! {
     "/v1/workflows/{name}/runs":
         get VIEWER [Workflow] listing::of_workflow => 200 Page<RunView>,
         post OPERATOR [Workflow] start::stored(StartRunRequest, VersionSelector) => 201 Started | 200 Preview;
+    "/v1/dependencies": get VIEWER [Filtered] dependency::map => 200 DependencyMapView;
     "/v1/bundles": get VIEWER [Filtered] bundle::list => 200 Page<BundleView>;
     "/v1/bundles/{bundle}":
         get VIEWER [Bundle] bundle::get => 200 BundleView,

@@ -13,6 +13,7 @@ mod client;
 mod console;
 mod control;
 mod crowd;
+mod dependencies;
 mod events;
 #[path = "../../../tests/api/exchange.rs"]
 mod exchange;
@@ -28,6 +29,7 @@ mod nested;
 mod openapi;
 mod pages;
 mod pause;
+mod pictures;
 mod pools;
 mod proxy;
 mod refusals;

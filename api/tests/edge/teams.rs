@@ -233,7 +233,8 @@ async fn no_write_route_accepts_or_reveals_another_team() {
 async fn console_works_for_a_limited_caller_and_shows_only_its_team() {
     let teams = Teams::new().await;
     let lists = "/ /runs /workflows /schedules /backfills /approvals /pools /pools/{name} /channels \
-                 /workers /workers/{worker} /settings /cluster /new /schedules/{schedule}";
+                 /workers /workers/{worker} /settings /cluster /new /schedules/{schedule} \
+                 /dependencies";
     let of_run = ["", "/events", "/logs", "/data", "/tasks/{task}"];
     let of_workflow = ["", "/trend", "/versions", "/files", "/edit", "/run"];
     let pages = (lists.split(' ').map(str::to_owned))

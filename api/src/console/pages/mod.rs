@@ -7,6 +7,7 @@ pub(crate) mod audit;
 pub(crate) mod backfill;
 pub(crate) mod channel;
 pub(crate) mod cluster;
+pub(crate) mod dependency;
 pub(crate) mod docs;
 pub(crate) mod editor;
 pub(crate) mod files;

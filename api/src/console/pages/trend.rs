@@ -29,13 +29,14 @@ pub(crate) async fn page(Path(name): Path<Name>, context: PageContext) -> PageRe
     let workflow: WorkflowView = context.get(&path, &[]).await?;
     let trend: TrendView = context.get(&format!("{path}/trend"), &[]).await?;
     let (title, legend) = ("Run duration", "dark: p50; light: p90; red: includes failed runs");
-    let heads = &["Time", "Runs", "Failed", "p50 duration", "p90 duration"];
+    let heads = &["Creation time", "Runs", "Failed", "p50 duration", "p90 duration"];
+    let columns = trend.stretches.iter().map(column).collect();
     render(&TrendPage {
         context: &context,
         workflow: &workflow,
         timezone: trend.timezone,
         runs: trend.days.iter().map(|day| day.runs).sum(),
-        chart: Chart::new(title, legend, heads, trend.stretches.iter().map(column).collect()),
+        chart: Chart::new(title, legend, heads, columns).with_value_label("Duration"),
         calendar: Calendar::of(
             "succeeded",
             trend.days.iter().map(|day| (&*day.day, day.runs, day.failed)),

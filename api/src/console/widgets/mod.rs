@@ -6,6 +6,8 @@ pub(crate) mod calendar;
 pub(crate) mod chart;
 pub(crate) mod field;
 pub(crate) mod grid;
+pub(crate) mod layers;
+pub(crate) mod map;
 pub(crate) mod metrics;
 pub(crate) mod picture;
 pub(crate) mod timeline;

@@ -7,7 +7,7 @@ use askama::Template;
 use askama::filters::HtmlSafe;
 use quorate_model::RunId;
 use quorate_wire::error::Code;
-use quorate_wire::graph::{Graph, Layout, layout};
+use quorate_wire::graph::{Graph, Layout, Point, curve, layout};
 use quorate_wire::view::{TaskDefinitionView, TaskView};
 
 use crate::console::api::PageError;
@@ -21,6 +21,9 @@ pub(crate) const NODES_MAX: usize = 400;
 
 /// Width of the state icon. The layout ignores it, so it is taken from the gap between boxes.
 const ICON: f64 = 16.0;
+
+/// Length of the straight end of an edge, which holds the arrowhead.
+const ARROW: f64 = 8.0;
 
 /// A cache of recent graph layouts.
 #[derive(Debug, Default)]
@@ -70,7 +73,6 @@ struct Node {
     id: String,
     label: String,
     title: String,
-    /// Shown unless it is `run`.
     kind: String,
     state: &'static str,
     /// The link target. Empty in the graph of a workflow definition.
@@ -91,10 +93,28 @@ impl Node {
         if self.state.is_empty() { 0.0 } else { 8.0 }
     }
 
-    /// Returns the label's vertical offset, which leaves space for the task kind below.
-    fn rise(&self) -> f64 {
-        if self.kind == "run" { 0.0 } else { 5.0 }
+    /// Returns the line below the label. A failure and its consequences are also told apart in
+    /// words, so that the difference does not depend on color.
+    fn caption(&self) -> &str {
+        match (self.state, self.kind.as_str()) {
+            ("failed" | "lost", _) => self.state,
+            ("timed_out", _) => "timed out",
+            ("upstream_failed", _) => "not run",
+            (_, "run") => "",
+            (_, kind) => kind,
+        }
     }
+
+    /// Returns the label's vertical offset, which leaves space for the caption below.
+    fn rise(&self) -> f64 {
+        if self.caption().is_empty() { 0.0 } else { 5.0 }
+    }
+}
+
+/// Returns the SVG path of an edge with its arrowhead. An SVG marker would appear on only one of
+/// the edges that share a path.
+fn arrow(&[from, to]: &[Point; 2]) -> String {
+    format!("{}v7m-4-5l4 5 4-5", curve(&[from, Point { y: to.y - ARROW, ..to }]))
 }
 
 /// Builds the graph of a run with task states. Returns `None` for too few or too many tasks.
@@ -138,7 +158,7 @@ async fn draw(
     let open = ["", "waiting", "queued", "asking", "running", "retrying"];
     let mut lines: BTreeMap<usize, String> = BTreeMap::new();
     for (&(from, _), line) in graph.edges.iter().zip(&layout.edges) {
-        lines.entry(from).or_default().push_str(&quorate_wire::graph::curve(line));
+        lines.entry(from).or_default().push_str(&arrow(line));
     }
     let edges = lines.into_iter().map(|(from, path)| Edge {
         from: graph.nodes[from].id.clone(),

@@ -60,7 +60,7 @@ fn generate(generator: &mut SchemaGenerator, name: &str) -> Schema {
         Page<view::SettingView<view::Variable>>, Page<view::TaskView>, Page<view::TokenView>,
         Page<view::TransitionView>, Page<view::VersionSummary>, Page<view::WorkerView>,
         Page<view::WorkflowSummary>, Page<view::BundleView>, Page<view::BundleFileView>,
-        Page<view::DependentView>,
+        Page<view::DependentView>, view::DependencyMapView,
         request::CreateWorkerCredentialRequest, view::NewWorkerCredential,
         Page<view::WorkerCredentialView>,
     }

@@ -1,0 +1,154 @@
+//! The picture of the dependency map: workflows as boxes, with one line style per relation.
+
+use askama::Template;
+use askama::filters::HtmlSafe;
+use quorate_model::Name;
+use quorate_wire::graph::{self, Point, Rect};
+use quorate_wire::view::{DependencyMapView, MappedWorkflowView};
+
+use super::layers::layers;
+
+/// Estimated width of a character in a name, and in the caption below it.
+const NAME_CHAR_WIDTH: f64 = 7.6;
+const CAPTION_CHAR_WIDTH: f64 = 5.8;
+
+/// Horizontal space in a box for the state icon and the padding.
+const PADDING: f64 = 44.0;
+
+/// A dependency map that is ready to render.
+#[derive(Clone, Debug, Template)]
+#[template(path = "map.html")]
+pub(crate) struct Map {
+    width: f64,
+    height: f64,
+    edges: Vec<Edge>,
+    nodes: Vec<Node>,
+}
+
+impl HtmlSafe for Map {}
+
+#[derive(Clone, Debug)]
+struct Edge {
+    /// Unique on the page, and stable across live updates.
+    id: String,
+    relation: String,
+    title: String,
+    path: String,
+}
+
+#[derive(Clone, Debug)]
+struct Node {
+    name: Name,
+    label: String,
+    caption: String,
+    state: &'static str,
+    href: Option<String>,
+    is_focus: bool,
+    place: Rect,
+}
+
+/// Returns the icon and the words for a workflow's latest state.
+pub(crate) fn status(workflow: &MappedWorkflowView) -> (&'static str, String) {
+    match (workflow.exists, workflow.latest_run) {
+        (None, _) => ("restricted", "no access".to_owned()),
+        (Some(false), _) => ("missing", "not found".to_owned()),
+        (Some(true), None) => ("waiting", "no runs".to_owned()),
+        (Some(true), Some(run)) => (run.state.text(), run.state.text().replace('_', " ")),
+    }
+}
+
+/// Returns a relation as a verb phrase.
+pub(crate) fn verb(relation: &str) -> String {
+    if relation == "triggered_by" {
+        "is triggered by".to_owned()
+    } else {
+        relation.replace('_', " ")
+    }
+}
+
+impl Map {
+    /// Lays out a map, and highlights the workflow named `focus`.
+    pub(crate) fn of(view: &DependencyMapView, focus: &str) -> Self {
+        let mut nodes: Vec<Node> = view.workflows.iter().map(|one| Node::of(one, focus)).collect();
+        let index = |name: &Name| view.workflows.binary_search_by(|one| one.name.cmp(name)).ok();
+        let known = view.dependencies.iter().filter_map(|one| {
+            let (workflow, target) = (index(&one.workflow)?, index(&one.target)?);
+            // An arrow points at the workflow that starts or continues later.
+            Some((
+                one,
+                if one.relation == "calls" { (workflow, target) } else { (target, workflow) },
+            ))
+        });
+        let (dependencies, ends): (Vec<_>, Vec<_>) = known.unzip();
+        let layout = layers(&nodes.iter().map(Node::width).collect::<Vec<_>>(), &ends);
+        nodes.iter_mut().zip(&layout.boxes).for_each(|(node, place)| node.place = *place);
+        let edges = dependencies.iter().zip(&ends).zip(&layout.routes);
+        let edges = edges.map(|((one, &(from, _)), route)| Edge {
+            id: format!("{}:{}:{}", one.workflow, one.relation, one.target),
+            relation: one.relation.clone(),
+            title: format!("{} {} {}", one.workflow, verb(&one.relation), one.target),
+            path: curve(route).unwrap_or_else(|| self_loop(nodes[from].place, &one.relation)),
+        });
+        let edges = edges.collect();
+        Self { width: layout.width, height: layout.height, edges, nodes }
+    }
+}
+
+impl Node {
+    fn of(workflow: &MappedWorkflowView, focus: &str) -> Self {
+        let name = workflow.name.clone();
+        let (state, mut caption) = status(workflow);
+        if workflow.paused && state != "paused" {
+            caption.push_str(", paused");
+        }
+        if workflow.omitted > 0 {
+            caption = format!("{caption} · {} more", workflow.omitted);
+        }
+        let href = workflow.exists.map(|exists| {
+            if exists {
+                format!("/workflows/{name}")
+            } else {
+                format!("/dependencies?workflow={name}")
+            }
+        });
+        let titled =
+            graph::Node { id: String::new(), title: name.to_string(), kind: String::new() };
+        let (label, is_focus) = (titled.label(), name.as_str() == focus);
+        Self { name, label, caption, state, href, is_focus, place: Rect::default() }
+    }
+
+    fn width(&self) -> f64 {
+        // Characters from the CJK blocks onwards are about twice as wide.
+        let columns: usize = self.label.chars().map(|c| 1 + usize::from(c >= '\u{2e80}')).sum();
+        let caption = self.caption.chars().count() as f64 * CAPTION_CHAR_WIDTH;
+        (caption.max(columns as f64 * NAME_CHAR_WIDTH) + PADDING).round()
+    }
+}
+
+/// Returns the SVG path through a route: curves between the columns, and straight lines across
+/// them. Returns `None` for an empty route.
+fn curve(route: &[Point]) -> Option<String> {
+    let first = route.first()?;
+    let steps = route.iter().zip(&route[1..]).enumerate().map(|(at, (from, to))| {
+        if at % 2 == 1 {
+            return format!("H{:.0}", to.x);
+        }
+        // The line ends straight, so that it meets the back of its arrowhead.
+        let is_last = at + 2 == route.len();
+        let end = if is_last { to.x - 9_f64.copysign(to.x - from.x) } else { to.x };
+        let (bend, y) = ((from.x + end) / 2.0, to.y);
+        let tail = if is_last { format!("H{:.0}", to.x) } else { String::new() };
+        format!("C{bend:.0} {:.0} {bend:.0} {y:.0} {end:.0} {y:.0}{tail}", from.y)
+    });
+    Some(format!("M{:.0} {:.0}{}", first.x, first.y, steps.collect::<String>()))
+}
+
+/// Returns the SVG path of a loop on top of a box. Each relation has its own position.
+fn self_loop(place: Rect, relation: &str) -> String {
+    let offset = match relation {
+        "waits_for" => 26.0,
+        "calls" => 52.0,
+        _ => 78.0,
+    };
+    format!("M{:.0} {:.0}v-9a8 8 0 0 1 16 0v9", place.x + place.width - offset, place.y)
+}
