@@ -264,4 +264,14 @@ setInterval(() => {
   }
 }, 1000)
 
+// The server formats all times, so it needs the name of the browser's time zone.
+const zone = /** @type {HTMLInputElement} */ (document.getElementById('browser-zone'))
+const saved = zone.value
+zone.value = Intl.DateTimeFormat().resolvedOptions().timeZone
+zone.disabled = false
+if (zone.form && zone.checked && zone.value !== saved) {
+  const body = new URLSearchParams(/** @type {any} */ (new FormData(zone.form)))
+  fetch(zone.form.action, { method: 'POST', body, redirect: 'manual' }).then(() => topic && redraw())
+}
+
 if (topic) listen()

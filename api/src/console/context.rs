@@ -12,6 +12,7 @@ use serde::de::DeserializeOwned;
 
 use super::Console;
 use super::api::PageError;
+use super::clock::Clock;
 use super::form::{Form, back_to};
 use crate::server::middleware::csrf::cookie;
 
@@ -47,6 +48,7 @@ const PLACES: [&[NavItem]; 2] = [
         place("/", "Home", "home", 'h'),
         place("/runs", "Runs", "runs", 'r'),
         place("/workflows", "Workflows", "workflows", 'w'),
+        place("/dependencies", "Dependencies", "dependencies", 'm'),
         place("/schedules", "Schedules", "schedules", 's'),
         place("/backfills", "Backfills", "rewind", 'b'),
         place("/approvals", "Approvals", "approvals", 'a'),
@@ -76,8 +78,8 @@ pub(crate) struct PageContext {
     pub(crate) me: CallerView,
     /// This node's view of the cluster.
     pub(crate) cluster: ClusterView,
-    /// The current time on this node.
-    pub(crate) now: Time,
+    /// The current time on this node, with the user's time settings.
+    pub(crate) now: Clock,
     /// `light` or `dark`. `None` follows the system preference.
     pub(crate) theme: Option<&'static str>,
     /// The name that the user last entered in a form.
@@ -101,12 +103,16 @@ impl PageContext {
         let Parts { headers, uri, .. } = parts;
         let theme = cookie(headers, "theme");
         let query = uri.query().unwrap_or_default();
+        let pairs: Vec<(String, String)> =
+            form_urlencoded::parse(query.as_bytes()).into_owned().collect();
+        let tz = pairs.iter().find(|pair| pair.0 == "tz").map(|pair| pair.1.as_str());
+        let clock = Clock::of(Time(now()), headers, tz);
         let api = console.api.on_behalf_of(parts);
         let me: CallerView = api.get("/v1/auth/me", &[]).await?;
         Ok(Self {
             cluster: api.get("/v1/cluster", &[]).await?,
             console: Console { api, ..console.clone() },
-            now: Time(now()),
+            now: clock,
             theme: ["light", "dark"].into_iter().find(|known| theme.as_deref() == Some(known)),
             by: cookie(headers, "by")
                 .filter(|_| me.session.is_none())
@@ -114,7 +120,7 @@ impl PageContext {
             me,
             scheme: console.app.nodes.scheme(&parts.extensions),
             path: uri.path().to_owned(),
-            pairs: form_urlencoded::parse(query.as_bytes()).into_owned().collect(),
+            pairs,
         })
     }
 
@@ -146,6 +152,12 @@ impl PageContext {
     pub(crate) fn param(&self, name: &str) -> &str {
         let pair = self.pairs.iter().find(|pair| pair.0 == name);
         pair.map_or("", |pair| pair.1.as_str())
+    }
+
+    /// Returns the non-empty values of a query parameter.
+    pub(crate) fn params(&self, name: &str) -> impl Iterator<Item = &str> {
+        let pairs = self.pairs.iter().filter(move |pair| pair.0 == name && !pair.1.is_empty());
+        pairs.map(|pair| pair.1.as_str())
     }
 
     /// Returns this page's URL with one query parameter replaced and pagination reset.

@@ -13,6 +13,7 @@
 mod actions;
 mod api;
 mod asset;
+mod clock;
 mod context;
 mod cookies;
 mod form;
@@ -24,6 +25,7 @@ mod middleware;
 mod oidc;
 mod pages;
 mod render;
+mod run_filter;
 mod widgets;
 mod worker_names;
 
@@ -121,6 +123,7 @@ pub(crate) fn router(api: Router, app: Arc<AppState>) -> Router {
         .route(pkce::CALLBACK_PATH, get(oidc::callback))
         .route("/sign-out", post(login::sign_out))
         .route("/theme", post(context::set_theme))
+        .route("/time", post(clock::save))
         .route("/bell", get(live_reload::subscribe))
         .route("/assets/{name}", get(asset::get).layer(compression::asset_layer()))
         .method_not_allowed_fallback(middleware::redirect_to_form)

@@ -56,6 +56,12 @@ pub const PARAMETERS: &[Parameter] = &[
         "Return only tasks that cannot start without operator action. Of tasks with the same \
          requirements, only the first is returned.",
     ),
+    (
+        "recent_runs",
+        "u32",
+        "Include the state and duration of this many of each workflow's newest runs. This number \
+         times `limit` may be at most 2,000.",
+    ),
     ("tasks", "bool", "Include the state of each task."),
     ("parent", "RunId", "Return only runs started by tasks of the run with this ID."),
     ("children", "bool", "Include child runs that a task of another run waits for."),

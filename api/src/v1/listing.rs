@@ -3,10 +3,10 @@
 mod sorted;
 
 use std::collections::BTreeMap;
-use std::ops::Bound;
+use std::ops::ControlFlow;
 use std::sync::Arc;
 
-use quorate_model::{ArchivedRun, Name, Run, RunId, RunSummary, State, Trigger, UnixMs};
+use quorate_model::{ArchivedRun, Name, Run, RunId, RunSummary, Trigger, UnixMs};
 use quorate_wire::error::Code;
 use quorate_wire::page::Page;
 use quorate_wire::request::{RUN_TRIGGERS, RunOrder};
@@ -14,6 +14,7 @@ use quorate_wire::time::Time;
 use quorate_wire::view::{RunState, RunView};
 use uuid::Uuid;
 
+use super::live::LiveQuery;
 use super::run;
 use super::task::awaits_decision;
 use crate::backend::FinishedQuery;
@@ -24,9 +25,6 @@ use crate::server::long_poll::READ_PARAMETERS;
 use crate::server::middleware::auth::Caller;
 use crate::server::request::{Path, Query, RequestContext, bad_query};
 use crate::server::response::{ApiResult, found};
-
-/// Live runs scanned per lock acquisition. This blocks apply for well under a millisecond.
-const LIVE_SCANNED_MAX: usize = 1_000;
 
 /// Finished runs per read when the history cannot apply all filters itself.
 const FINISHED_READ: usize = 500;
@@ -278,7 +276,8 @@ impl Filter {
                 |earlier| matches!(run.trigger, Trigger::Retry { of, .. } if of == earlier),
             )
             && self.id.as_ref().is_none_or(|piece| {
-                let id = id.0.simple().to_string();
+                let mut buffer = Uuid::encode_buffer();
+                let id = id.0.simple().encode_lower(&mut buffer);
                 id.starts_with(piece) || id.ends_with(piece)
             })
             && (!self.asking || run.tasks.iter().any(awaits_decision))
@@ -311,6 +310,18 @@ impl Filter {
             && self.triggers.is_empty()
             && self.id.is_none()
             && self.retry_of.is_none()
+    }
+
+    fn live_query(&self) -> LiveQuery<'_> {
+        let Self { caller, workflows, states, children, asking, .. } = self;
+        LiveQuery { caller, workflows, states, children: *children, asking: *asking }
+    }
+
+    /// Whether [`live_query`](Self::live_query) applies all of the filters.
+    fn is_known_to_live_index(&self) -> bool {
+        let times =
+            [self.created_after, self.created_before, self.logical_after, self.logical_before];
+        self.is_known_to_history() && times.iter().all(Option::is_none)
     }
 
     /// Whether no finished run can match.
@@ -422,38 +433,14 @@ impl Listing<'_> {
     /// Collects matching live runs, up to one more than the page size.
     fn live(self, before: Option<SortKey>) -> BTreeMap<SortKey, ArchivedRun> {
         let mut runs = BTreeMap::new();
-        let mut from = Bound::Unbounded;
-        loop {
-            let next = self.app.with_state(|state| self.scan(state, from, before, &mut runs));
-            match next {
-                Some(id) => from = Bound::Excluded(id),
-                None => return runs,
+        let before = before.map(|SortKey(at, id)| (at, id));
+        self.filter.live_query().visit(self.app, before, |state, id, run| {
+            if self.filter.matches(id, run) {
+                runs.extend(live_run(state, id).map(|found| (SortKey::of(&found), found)));
             }
-        }
-    }
-
-    /// Scans a batch of live runs. Returns the last ID scanned if more may follow.
-    fn scan(
-        self,
-        state: &State,
-        from: Bound<RunId>,
-        before: Option<SortKey>,
-        runs: &mut BTreeMap<SortKey, ArchivedRun>,
-    ) -> Option<RunId> {
-        let mut last = None;
-        let scanned = state.runs().range((from, Bound::Unbounded)).take(LIVE_SCANNED_MAX);
-        for (position, (&id, run)) in scanned.enumerate() {
-            last = (position + 1 == LIVE_SCANNED_MAX).then_some(id);
-            let place = SortKey(run.created.at, id);
-            let is_before = before.is_none_or(|before| place < before);
-            if is_before && self.filter.matches(id, run) {
-                runs.extend(live_run(state, id).map(|found| (place, found)));
-                if runs.len() > self.limit + 1 {
-                    runs.pop_first();
-                }
-            }
-        }
-        last
+            if runs.len() > self.limit { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+        });
+        runs
     }
 
     /// Adds finished runs until the page overflows. Returns the position reached if it hits the
@@ -530,6 +517,9 @@ impl Listing<'_> {
         let all = self.unlimited();
         if let Some(parent) = self.filter.parent {
             return Ok(Some(all.children(parent, None)?.0.len() as u64));
+        }
+        if self.filter.is_for_live_only() && self.filter.is_known_to_live_index() {
+            return Ok(Some(self.filter.live_query().count(self.app) as u64));
         }
         let live = all.live(None);
         let mut count = live.len();

@@ -135,7 +135,7 @@ pub(crate) async fn page(Path(id): Path<RunId>, context: PageContext) -> PageRes
     });
     let failed = failed.filter(|_| run.state.is_final() || !run.failed_tasks.is_empty());
     let excerpt = OptionFuture::from(failed.map(|task| error_excerpt(&context, id, task))).await;
-    let mut timeline = Timeline::of(&run, &tasks, context.now);
+    let mut timeline = Timeline::of(&run, &tasks, *context.now);
     timeline.shorten(ROWS_MAX);
     let shown = timeline.rows.len();
     render(&RunPage {
@@ -154,7 +154,7 @@ pub(crate) async fn page(Path(id): Path<RunId>, context: PageContext) -> PageRes
 async fn list(context: &PageContext, run: &RunView, path: &str) -> PageResult {
     let limit = ROWS_MAX.to_string();
     let tasks: Page<TaskView> = context.get_page(path, &[("limit", &limit)]).await?;
-    let mut timeline = Timeline::of(run, &tasks.items, context.now);
+    let mut timeline = Timeline::of(run, &tasks.items, *context.now);
     timeline.list();
     let (next, picture, failure) = (tasks.next_page_token, None, None);
     render(&RunPage {

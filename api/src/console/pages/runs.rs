@@ -1,14 +1,16 @@
-//! The list of runs, newest first.
+//! The list of runs, with its filters and sort order in the URL.
 
 use askama::Template;
-use quorate_model::Name;
 use quorate_wire::error::Problem;
 use quorate_wire::page::Page;
-use quorate_wire::view::{RunView, WorkflowSummary};
+use quorate_wire::request::RUN_TRIGGERS;
+use quorate_wire::view::RunView;
 
 use crate::console::api::PageError;
+use crate::console::clock::Clock;
 use crate::console::context::PageContext;
 use crate::console::render::{PageResult, render};
+use crate::console::run_filter::{FILTERS, UNDER_WAY, api_filters, range_clock};
 use crate::console::widgets;
 
 /// The value and label of each state filter.
@@ -22,69 +24,120 @@ const STATES: [(&str, &str); 7] = [
     ("cancelled", "Cancelled"),
 ];
 
-/// The filter for all unfinished runs.
-const UNDER_WAY: &str = "under_way";
+/// The value and label of each sort order. The first is the default.
+const SORTS: [(&str, &str); 6] = [
+    ("-created_at", "Newest created"),
+    ("created_at", "Oldest created"),
+    ("-logical_time", "Latest date"),
+    ("logical_time", "Earliest date"),
+    ("-duration", "Longest"),
+    ("duration", "Shortest"),
+];
 
-/// Expands a filter from [`STATES`] to run states.
-fn states_of(word: &str) -> Vec<&str> {
-    match word {
-        "" => Vec::new(),
-        UNDER_WAY => vec!["queued", "running", "paused"],
-        "failed" => vec!["failed", "timed_out"],
-        state => vec![state],
-    }
-}
+/// The sortable columns: the class, the heading and the sort key.
+type Column = (&'static str, &'static str, &'static str);
+const LOGICAL_DATE: Column = ("date", "Logical date", "logical_time");
+const DURATION: Column = ("number", "Duration", "duration");
+const CREATED: Column = ("number created", "Created", "created_at");
 
 #[derive(Template)]
 #[template(path = "runs.html")]
 struct RunsPage<'a> {
     context: &'a PageContext,
     states: &'static [(&'static str, &'static str)],
+    sorts: &'static [(&'static str, &'static str)],
+    triggers: &'static [&'static str],
+    sort: &'a str,
+    /// The clock of the date range.
+    range: Clock,
     runs: Page<RunView>,
     /// The error from an invalid filter.
     problem: Option<Box<Problem>>,
 }
 
+/// The heading of a sortable column.
+#[derive(Template)]
+#[template(
+    ext = "html",
+    source = r#"<th class="{{ class }}"{% if let Some(order) = order %} aria-sort="{{ order }}"{% endif %}><a href="{{ link }}">{{ name }}</a></th>"#
+)]
+struct Heading {
+    class: &'static str,
+    name: &'static str,
+    /// The direction, if the list is sorted by this column.
+    order: Option<&'static str>,
+    link: String,
+}
+
+impl askama::filters::HtmlSafe for Heading {}
+
+impl RunsPage<'_> {
+    fn is_filtered(&self) -> bool {
+        FILTERS.iter().any(|name| self.context.params(name).next().is_some())
+    }
+
+    fn is_sorted_by(&self, order: &str) -> bool {
+        self.sort == order
+    }
+
+    fn has_trigger(&self, trigger: &str) -> bool {
+        self.context.param("trigger") == trigger
+    }
+
+    /// Returns the values of the label fields. The last is empty, for another label.
+    fn labels(&self) -> Vec<&str> {
+        self.context.params("label").chain([""]).collect()
+    }
+
+    /// Returns the input type of a bound. A date field would drop a time of day from the URL.
+    fn bound_type(&self, name: &str) -> &'static str {
+        let text = self.context.param(name);
+        let is_day = text.parse::<jiff::civil::Date>().is_ok_and(|day| day.to_string() == text);
+        if text.is_empty() || is_day { "date" } else { "text" }
+    }
+
+    /// Returns the sortable headings. A link sorts in descending order, or reverses the order.
+    fn headings(&self) -> [Heading; 3] {
+        [LOGICAL_DATE, DURATION, CREATED].map(|(class, name, key)| {
+            let descending = format!("-{key}");
+            let (order, next) = if self.sort == descending {
+                (Some("descending"), key)
+            } else {
+                ((self.sort == key).then_some("ascending"), descending.as_str())
+            };
+            Heading { class, name, order, link: self.context.with("sort", next) }
+        })
+    }
+}
+
 /// `GET /runs`.
 pub(crate) async fn page(context: PageContext) -> PageResult {
-    let filters = ["workflow", "label", "id", "page_token"];
-    let given = filters.map(|name| (name, context.param(name)));
-    let names = workflows(&context).await?;
-    let given = given.into_iter().filter(|(_, value)| !value.is_empty());
-    let given = given.filter(|(name, _)| names.is_empty() || *name != "workflow");
-    let states = states_of(context.param("state")).into_iter().map(|state| ("state", state));
-    let named = names.iter().map(|name| ("workflow", name.as_str()));
-    let query: Vec<_> = given.chain(states).chain(named).collect();
-    let (runs, problem) = match context.get("/v1/runs", &query).await {
+    let sort = context.params("sort").next().unwrap_or(SORTS[0].0);
+    let (runs, problem) = match list(&context, sort).await {
         Ok(runs) => (runs, None),
         Err(PageError(problem)) if problem.status == 400 => {
             (Page::whole(Vec::new()), Some(problem))
         }
         Err(trouble) => return Err(trouble),
     };
-    render(&RunsPage { context: &context, states: &STATES, runs, problem })
+    let range = range_clock(&context).await?;
+    render(&RunsPage {
+        context: &context,
+        states: &STATES,
+        sorts: &SORTS,
+        triggers: &RUN_TRIGGERS,
+        sort,
+        range,
+        runs,
+        problem,
+    })
 }
 
-/// Returns the workflows whose name contains the filter text. An exact match excludes all others.
-async fn workflows(context: &PageContext) -> Result<Vec<Name>, PageError> {
-    let piece = context.param("workflow").trim();
-    if piece.is_empty() {
-        return Ok(Vec::new());
-    }
-    let query = [("q", piece), ("limit", "1000")];
-    let found: Page<WorkflowSummary> = context.get("/v1/workflows", &query).await?;
-    let mut names: Vec<_> = found.items.into_iter().map(|workflow| workflow.name).collect();
-    if names.iter().any(|name| name.as_str() == piece) {
-        names.retain(|name| name.as_str() == piece);
-    }
-    names.retain(|name| name.as_str().to_lowercase().contains(&piece.to_lowercase()));
-    // Runs outlive their workflow.
-    if let Ok(whole) = piece.parse::<Name>()
-        && !names.contains(&whole)
-    {
-        names.push(whole);
-    }
-    Ok(names)
+async fn list(context: &PageContext, sort: &str) -> Result<Page<RunView>, PageError> {
+    let filters = api_filters(context).await?;
+    let filters = filters.iter().map(|(name, value)| (*name, value.as_str()));
+    let query: Vec<_> = filters.chain([("order_by", sort)]).collect();
+    context.get_page("/v1/runs", &query).await
 }
 
 /// A bar chart of run durations, oldest first.

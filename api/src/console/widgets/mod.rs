@@ -24,6 +24,7 @@ use quorate_wire::view::{
 };
 use serde_json::Value;
 
+use super::clock::Clock;
 use ansi::Style;
 
 /// Trusted HTML. The code that creates it must escape any user input.
@@ -206,30 +207,40 @@ fn words(name: &str) -> String {
     name.replace('_', " ")
 }
 
-/// Renders a relative time, with the exact time on hover. A script keeps it up to date.
-pub(crate) fn ago(at: &Time, now: &Time) -> Markup {
-    let text = match (now.since(*at).0, at.since(*now).0) {
+/// Renders a relative time, with the exact time on hover. A script keeps it up to date. If the
+/// user prefers absolute times, renders the exact time instead.
+pub(crate) fn ago(at: &Time, now: &Clock) -> Markup {
+    let exactly = now.exact(at);
+    if now.is_absolute {
+        return Markup(format!("<time datetime=\"{at}\">{exactly}</time>"));
+    }
+    let text = match (now.since(*at).0, at.since(**now).0) {
         (DurationMs(0), DurationMs(0)) => "now".to_owned(),
         // Times within the next day are shown to the minute.
         (DurationMs(0), DurationMs(ms @ 3_600_000..86_400_000)) => format!("in {}", brief(ms)),
         (DurationMs(0), DurationMs(ms)) => format!("in {}", age(ms)),
         (DurationMs(ms), _) => format!("{} ago", age(ms)),
     };
-    let exactly = exact(*at);
     Markup(format!("<time class=\"ago\" datetime=\"{at}\" title=\"{exactly}\">{text}</time>"))
+}
+
+/// Renders a run's logical date, which is always absolute.
+pub(crate) fn logical_date(run: &RunView, now: &Clock) -> Markup {
+    let at = run.logical_time;
+    Markup(format!("<time datetime=\"{at}\">{}</time>", now.for_run(run).logical(&at)))
 }
 
 /// Renders a message from the API with readable timestamps. A timestamp after the word `at`
 /// becomes a relative time, and any other becomes an exact time.
-pub(crate) fn message(text: &str, now: &Time) -> Markup {
+pub(crate) fn message(text: &str, now: &Clock) -> Markup {
     let mut words: Vec<String> = Vec::new();
     for word in text.split(' ') {
         match word.parse::<Time>() {
-            Ok(at) if words.last().is_some_and(|last| last == "at") => {
+            Ok(at) if !now.is_absolute && words.last().is_some_and(|last| last == "at") => {
                 words.pop();
                 words.push(ago(&at, now).0);
             }
-            Ok(at) => words.push(exact(at)),
+            Ok(at) => words.push(now.exact(&at)),
             Err(_) => words.push(ansi::html(word, &mut Style::default())),
         }
     }
@@ -340,7 +351,7 @@ mod tests {
     #[test]
     fn formats_relative_and_exact_times() {
         let (now, text) = (Time(UnixMs(1_795_167_000_000)), |at| {
-            let shown = ago(&Time(UnixMs(at)), &Time(UnixMs(1_795_167_000_000))).0;
+            let shown = ago(&Time(UnixMs(at)), &Clock::utc(Time(UnixMs(1_795_167_000_000)))).0;
             shown.split(['<', '>']).nth(2).unwrap_or_default().to_owned()
         });
         assert_eq!(text(now.0.0), "now");
@@ -366,7 +377,7 @@ mod tests {
 
     #[test]
     fn timestamps_in_messages_become_readable() {
-        let now = Time(UnixMs(1_795_167_000_000));
+        let now = Clock::utc(Time(UnixMs(1_795_167_000_000)));
         let shown = |text: &str| message(text, &now).0;
         let next = shown("its next try at 2026-11-20T09:30:20.000Z");
         assert!(
