@@ -24,8 +24,8 @@ use commands::admin::{
 };
 use commands::help::{about, complete, demo, usage};
 use commands::runs::{
-    amend, approval, artifacts, backfill, control, decision, describe, events, get, list, local,
-    logs, retry, submit, top, why,
+    amend, approval, artifacts, backfill, bulk, control, decision, describe, events, get, list,
+    local, logs, retry, submit, top, why,
 };
 use commands::workflows::{
     apply, calendar, diff, format, graph, import, init, retention, schedule, schema, template,
@@ -122,6 +122,9 @@ enum Verb {
     Amend(amend::AmendArgs),
     /// Rerun a finished run, or retry a task in an active run
     Retry(retry::RetryArgs),
+    /// Rerun, cancel or delete many runs at once
+    #[command(subcommand)]
+    Bulk(bulk::BulkVerb),
     /// List, preview, pause and resume schedules
     #[command(subcommand)]
     Schedule(schedule::ScheduleVerb),
@@ -297,6 +300,7 @@ fn dispatch(global: &Global, verb: Verb) -> anyhow::Result<Exit> {
         Verb::Resume(args) => block_on(control::resume(global, args)),
         Verb::Amend(args) => block_on(amend::amend(global, args)),
         Verb::Retry(args) => block_on(retry::retry(global, args)),
+        Verb::Bulk(verb) => block_on(bulk::bulk(global, verb)),
         Verb::Decide(args) => block_on(decision::decide(global, args)),
         Verb::Skip(args) => block_on(decision::skip(global, args)),
         Verb::Kill(args) => block_on(decision::kill(global, args)),

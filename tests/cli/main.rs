@@ -6,6 +6,7 @@ mod access;
 mod alerts;
 mod artifacts;
 mod backup;
+mod bulk;
 mod caps;
 mod control;
 mod deploy;

@@ -5,6 +5,7 @@
 #![allow(clippy::print_stderr, reason = "a test says why it is skipped")]
 
 mod browser;
+mod bulk;
 mod buttons;
 mod graph;
 mod nginx;

@@ -68,6 +68,7 @@ pub(crate) fn router(api: Router, app: Arc<AppState>) -> Router {
     Router::new()
         .route("/", get(home::page))
         .route("/runs", get(runs::page))
+        .route("/runs/bulk", get(pages::bulk::preview).post(pages::bulk::submit))
         .route("/runs/{run}", get(run::page))
         .route("/runs/{run}/events", get(run::events))
         .route("/runs/{run}/logs", get(run::logs))

@@ -5,6 +5,7 @@ mod approval;
 mod artifact;
 mod audit;
 mod backfill;
+mod bulk;
 mod bundle;
 mod bypass;
 mod channel;
@@ -189,6 +190,9 @@ routes! {
     "/v1/runs/{run}/tasks/{task}/attempts/{attempt}/log": get VIEWER [Run] log::get => 200 Text | 200 Lines | 200 Events | 206 Text;
     "/v1/runs/{run}/artifacts": get VIEWER [Run] artifact::list => 200 Page<ArtifactView>;
     "/v1/runs/{run}/artifacts/{*path}": get VIEWER [Run] artifact::get => 200 File | 206 File;
+    "/v1/bulk/runs/retry": post OPERATOR [Filtered] bulk::retry(BulkRequest, BulkRetryOptions) => 200 BulkReport;
+    "/v1/bulk/runs/cancel": post OPERATOR [Filtered] bulk::cancel(BulkRequest, BulkCancelOptions) => 200 BulkReport;
+    "/v1/bulk/runs/delete": post AUTHOR [Filtered] bulk::delete(BulkRequest) => 200 BulkReport;
     "/v1/schedules": get VIEWER [Filtered] schedule::list => 200 Page<ScheduleView>;
     "/v1/schedules/{schedule}": get VIEWER [Schedule] schedule::get => 200 ScheduleView;
     "/v1/schedules/{schedule}/next": get VIEWER [Schedule] schedule::next => 200 Page<ScheduledTimeView>;

@@ -6,6 +6,7 @@ mod access;
 mod amend;
 mod bare;
 mod budgets;
+mod bulk;
 mod bundle_store;
 mod bundles;
 mod channels;

@@ -5,6 +5,7 @@
 pub(crate) mod approval;
 pub(crate) mod audit;
 pub(crate) mod backfill;
+pub(crate) mod bulk;
 pub(crate) mod channel;
 pub(crate) mod cluster;
 pub(crate) mod dependency;

@@ -36,7 +36,8 @@ fn generate(generator: &mut SchemaGenerator, name: &str) -> Schema {
         request::TaskActionRequest, request::TaskOutputs, request::TransferLeadershipRequest,
         request::UpdateRunRequest, request::UpdateWorkflowRequest, request::VersionSelector,
         request::CreateUserRequest, request::UpdateUserRequest, request::SetPasswordRequest,
-        request::CreateSessionRequest,
+        request::CreateSessionRequest, request::BulkRequest, request::BulkRetryOptions,
+        request::BulkCancelOptions, view::BulkReport,
 
         view::UserView, view::NewSession, view::SignInMethods, Page<view::UserView>,
         Page<view::SessionView>,

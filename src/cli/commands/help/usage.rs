@@ -21,7 +21,10 @@ pub(crate) const GROUPS: [(&str, &[&str]); 9] = [
     ),
     (
         "Run commands",
-        &["submit", "wait", "cancel", "pause", "resume", "retry", "amend", "schedule", "backfill"],
+        &[
+            "submit", "wait", "cancel", "pause", "resume", "retry", "bulk", "amend", "schedule",
+            "backfill",
+        ],
     ),
     (
         "Inspection commands",

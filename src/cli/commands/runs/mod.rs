@@ -4,6 +4,7 @@ pub(crate) mod amend;
 pub(crate) mod approval;
 pub(crate) mod artifacts;
 pub(crate) mod backfill;
+pub(crate) mod bulk;
 pub(crate) mod control;
 pub(crate) mod decision;
 pub(crate) mod describe;

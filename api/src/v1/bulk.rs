@@ -1,0 +1,371 @@
+//! Bulk actions: rerun, cancel or delete several runs in one request.
+//!
+//! Each run gets the command of the single-run route, and is committed on its own with its own
+//! idempotency key. Authorization, safeguards, limits and audit records therefore apply per run.
+//!
+//! A filter is accepted only in a dry run, and the action itself takes IDs. It therefore cannot
+//! reach a run that was not previewed, such as one that it has just created.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use axum::Json;
+use axum::response::IntoResponse as _;
+use bytes::Bytes;
+use quorate_model::command::{CancelRun, DeleteRun};
+use quorate_model::{
+    ArchivedRun, Command, DurationMs, IdempotencyKey, Name, Reply, Run, RunId, Trigger, UnixMs,
+};
+use quorate_wire::error::Code;
+use quorate_wire::header::IDEMPOTENCY_KEY;
+use quorate_wire::request::{
+    Attribution, BULK_RUNS_MAX, BulkCancelOptions, BulkRequest, BulkRetryOptions, CancelOptions,
+    Empty, RetryRunRequest, RetryScope,
+};
+use quorate_wire::view::{BulkItem, BulkOutcome, BulkReport, RunState};
+use serde_json::json;
+use xxhash_rust::xxh3::{xxh3_64, xxh3_128};
+
+use super::listing::{self, FILTER_PARAMETERS, Filter};
+use super::retry::checked_rerun;
+use super::run::{explain_not_found, grace_period};
+use super::safeguard::Safeguard;
+use crate::server::body::invalid;
+use crate::server::context::AppState;
+use crate::server::error::ApiError;
+use crate::server::refusals;
+use crate::server::request::{Query, RequestContext, WriteRequest, bad_query};
+use crate::server::response::ApiResult;
+
+/// The errors which mean that the action does not apply to a run.
+const SKIPPED: [Code; 4] =
+    [Code::RunGoesOn, Code::RunEnded, Code::NothingFailed, Code::AlreadyRerun];
+
+/// `POST /v1/bulk/runs/retry`: rerun several finished runs. To act on a filter, send it with
+/// `dry_run`, and then send the IDs of the selected runs. Runs that already have a rerun are
+/// skipped.
+pub(super) async fn retry(write: WriteRequest) -> ApiResult {
+    let (request, options) = write.fields()?;
+    respond(write, request, Action::Retry(options)).await
+}
+
+/// `POST /v1/bulk/runs/cancel`: cancel several runs. To act on a filter, send it with `dry_run`,
+/// and then send the IDs of the selected runs. Finished runs are skipped.
+pub(super) async fn cancel(write: WriteRequest) -> ApiResult {
+    let (request, BulkCancelOptions { force, grace, by, reason, .. }) = write.fields()?;
+    let grace = grace_period(CancelOptions { force, grace })?;
+    respond(write, request, Action::Cancel(Attribution { by, reason }, grace)).await
+}
+
+/// `POST /v1/bulk/runs/delete`: delete several finished runs. To act on a filter, send it with
+/// `dry_run`, and then send the IDs of the selected runs. Unfinished runs are skipped.
+pub(super) async fn delete(write: WriteRequest) -> ApiResult {
+    let (request, Empty {}) = write.fields()?;
+    respond(write, request, Action::Delete).await
+}
+
+#[derive(Clone, Debug)]
+enum Action {
+    Retry(BulkRetryOptions),
+    /// With the grace period.
+    Cancel(Attribution, Option<DurationMs>),
+    Delete,
+}
+
+impl Action {
+    /// Returns the states to select if a filter names none.
+    fn states(&self) -> &'static [RunState] {
+        use RunState::{Cancelled, Failed, Paused, Queued, Running, Succeeded, TimedOut};
+        match self {
+            Self::Retry(BulkRetryOptions { scope: Some(RetryScope::All), .. }) | Self::Delete => {
+                &[Succeeded, Failed, Cancelled, TimedOut]
+            }
+            Self::Retry(_) => &[Failed, Cancelled, TimedOut],
+            Self::Cancel(..) => &[Queued, Running, Paused],
+        }
+    }
+
+    fn route(&self) -> &'static str {
+        match self {
+            Self::Retry(_) => "/v1/bulk/runs/retry",
+            Self::Cancel(..) => "/v1/bulk/runs/cancel",
+            Self::Delete => "/v1/bulk/runs/delete",
+        }
+    }
+
+    /// Hashes the action without its runs, so that one idempotency key can cover several requests.
+    fn request_hash(&self) -> u64 {
+        let options = match self {
+            Self::Retry(options) => json!(options),
+            Self::Cancel(attribution, grace) => json!([attribution, grace]),
+            Self::Delete => json!(null),
+        };
+        xxh3_64(format!("{} {options}", self.route()).as_bytes())
+    }
+}
+
+/// A requested run. `None` if it does not exist or the caller may not read it.
+type Target = (RunId, Option<ArchivedRun>);
+
+async fn respond(write: WriteRequest, request: BulkRequest, action: Action) -> ApiResult {
+    let (context, key) = (write.context.clone(), write.key.clone());
+    // The log deduplicates each run's command, so a repeated request need not wait for this one.
+    drop(write);
+    let parameters = [&FILTER_PARAMETERS[..], &["page_token"]].concat();
+    let query = context.query(&parameters)?;
+    let (targets, end) = match request.runs {
+        Some(runs) => {
+            if let Some(name) = parameters.iter().find(|name| query.all(name).next().is_some()) {
+                return Err(bad_query(name, "cannot be combined with the field `runs`"));
+            }
+            (named(&context, runs).await?, None)
+        }
+        None if request.dry_run => filtered(&context, query, &action).await?,
+        None => {
+            let why = "a value is required; to act on a filter, send it with `dry_run` first, and \
+                       then send the IDs of the selected runs";
+            return Err(invalid("runs", why));
+        }
+    };
+    let batch = Batch::new(&context, key, action, &targets).await?;
+    let mut report = if request.dry_run {
+        BulkReport::sorted(batch.each(&targets, true).await)
+    } else {
+        BulkReport::of(batch.each(&targets, false).await)
+    };
+    report.next_page_token = query.page(Vec::<()>::new(), end.as_deref()).next_page_token;
+    Ok(Json(report).into_response())
+}
+
+/// Reads the runs with these IDs, each once.
+async fn named(context: &RequestContext, mut runs: Vec<RunId>) -> Result<Vec<Target>, ApiError> {
+    if runs.len() > BULK_RUNS_MAX {
+        let why = format!(
+            "{} runs exceed the limit of {BULK_RUNS_MAX} per request; send them in several requests",
+            runs.len()
+        );
+        return Err(invalid("runs", why));
+    }
+    let mut seen = BTreeSet::new();
+    runs.retain(|&id| seen.insert(id));
+    context.app.backend.catch_up().await?;
+    let caller = context.caller.clone();
+    read_history(&context.app, move |app| {
+        let read = |id| Ok((id, app.run(id)?.filter(|found| caller.may_read(&found.run.workflow))));
+        runs.into_iter().map(read).collect()
+    })
+    .await
+}
+
+/// Reads a page of the runs that match the query, and the position at which it ends.
+async fn filtered(
+    context: &RequestContext,
+    query: Query<'_>,
+    action: &Action,
+) -> Result<(Vec<Target>, Option<Vec<u8>>), ApiError> {
+    let filter = Filter::of(&context.caller, query, None)?.or_states(action.states());
+    let position = query.page_position()?;
+    context.app.backend.catch_up().await?;
+    let (runs, end) = listing::matching(context, filter, position, BULK_RUNS_MAX).await?;
+    Ok((runs.into_iter().map(|found| (found.id, Some(found))).collect(), end))
+}
+
+/// Runs a closure that reads from disk on a thread that may block.
+async fn read_history<T: Send + 'static>(
+    app: &Arc<AppState>,
+    read: impl FnOnce(&AppState) -> Result<T, ApiError> + Send + 'static,
+) -> Result<T, ApiError> {
+    let app = Arc::clone(app);
+    let result = tokio::task::spawn_blocking(move || read(&app)).await;
+    result.map_err(|error| ApiError::new(Code::Internal, format!("cannot read runs: {error}")))?
+}
+
+/// Returns the run that `run` repeats, if it is a rerun.
+fn original_of(run: &Run) -> Option<RunId> {
+    if let Trigger::Retry { of, .. } = run.trigger { Some(of) } else { None }
+}
+
+/// Finds the latest rerun of each run that has one. A rerun has the workflow and the logical date
+/// of its original, so an index of the history names the few runs to read.
+fn find_reruns(app: &AppState, runs: &[Arc<Run>]) -> Result<BTreeMap<RunId, RunId>, ApiError> {
+    let mut workflows: BTreeMap<&Name, (UnixMs, BTreeSet<UnixMs>)> = BTreeMap::new();
+    for run in runs {
+        let (since, dates) =
+            workflows.entry(&run.workflow).or_insert_with(|| (run.created.at, BTreeSet::new()));
+        *since = run.created.at.min(*since);
+        dates.insert(run.logical_time);
+    }
+    let mut pairs: BTreeSet<(RunId, RunId)> = BTreeSet::new();
+    for (workflow, (since, dates)) in workflows {
+        // Read live runs first. A run archived in between then appears in both, not in neither.
+        app.with_state(|state| {
+            let live = state.runs_of(workflow.as_str());
+            pairs.extend(live.filter_map(|(id, run)| Some((original_of(run)?, id))));
+        });
+        let summaries = app.backend.courses(workflow, since)?;
+        for summary in summaries.iter().filter(|summary| dates.contains(&summary.logical_time)) {
+            let found = app.backend.finished_run(summary.run)?;
+            pairs.extend(found.and_then(|found| Some((original_of(&found.run)?, found.id))));
+        }
+    }
+    // The IDs of reruns start with a timestamp, and the last pair of an original wins.
+    Ok(pairs.into_iter().collect())
+}
+
+/// An action, with the facts that it needs about all of its runs.
+struct Batch {
+    /// The request, without a body or an idempotency key.
+    write: WriteRequest,
+    /// The hashes of the caller's idempotency key and of the action.
+    key: Option<(u128, u64)>,
+    action: Action,
+    runs: BTreeSet<RunId>,
+    /// The latest rerun of each run that is skipped because it has one.
+    reruns: BTreeMap<RunId, RunId>,
+}
+
+impl Batch {
+    async fn new(
+        context: &RequestContext,
+        key: Option<IdempotencyKey>,
+        action: Action,
+        targets: &[Target],
+    ) -> Result<Self, ApiError> {
+        let found = || targets.iter().filter_map(|(_, found)| found.as_ref());
+        let mut reruns = BTreeMap::new();
+        if matches!(action, Action::Retry(BulkRetryOptions { again: false, .. })) {
+            let runs: Vec<_> = found().map(|found| Arc::clone(&found.run)).collect();
+            reruns = read_history(&context.app, move |app| find_reruns(app, &runs)).await?;
+        }
+        let mut context = context.clone();
+        context.headers.remove(IDEMPOTENCY_KEY);
+        let write = WriteRequest::new(context, Bytes::new()).await?;
+        let key = key.map(|key| (xxh3_128(key.key.as_bytes()), action.request_hash()));
+        Ok(Self { write, key, action, runs: found().map(|found| found.id).collect(), reruns })
+    }
+
+    /// Returns the idempotency key of one run's command.
+    fn key_of(&self, run: RunId) -> Option<IdempotencyKey> {
+        let (key, request_hash) = self.key?;
+        Some(IdempotencyKey { key: format!("bulk/{key:032x}/{run}"), request_hash })
+    }
+
+    /// Previews or performs the action for one run after the other, so that reruns queue in order.
+    async fn each(&self, targets: &[Target], is_dry: bool) -> Vec<BulkItem> {
+        let mut items = Vec::with_capacity(targets.len());
+        // Without a leader, every remaining run would wait for its own timeout.
+        let mut outage: Option<ApiError> = None;
+        for (id, found) in targets {
+            let mut item = BulkItem::new(*id, found.as_ref());
+            let found = found.as_ref().ok_or_else(|| ApiError::no_such_run(*id));
+            let command = found.and_then(|found| self.command(found));
+            let result = match &outage {
+                Some(failure) => Err(failure.clone()),
+                None if is_dry => self.preview(command).await,
+                None => self.commit(&mut item, command).await,
+            };
+            if let Err(failure) = result {
+                if failure.code.is_retryable() && outage.is_none() {
+                    let detail =
+                        format!("not attempted after an earlier error: {}", failure.detail);
+                    outage = Some(ApiError::new(failure.code, detail));
+                }
+                self.explain(&mut item, failure);
+            }
+            items.push(item);
+            tokio::task::yield_now().await;
+        }
+        items
+    }
+
+    async fn preview(&self, command: Result<Command, ApiError>) -> Result<(), ApiError> {
+        let RequestContext { app, caller, .. } = &self.write.context;
+        caller.check_scope(app, &command?).await
+    }
+
+    async fn commit(
+        &self,
+        item: &mut BulkItem,
+        command: Result<Command, ApiError>,
+    ) -> Result<(), ApiError> {
+        let RequestContext { app, caller, .. } = &self.write.context;
+        let mut write = self.write.clone();
+        write.key = self.key_of(item.id);
+        let applied = write.commit(command).await.map_err(|failure| {
+            refusals::record(app, failure.code, caller.asker.clone(), self.action.route());
+            // A run that the caller may not read must stay "not found".
+            let is_readable = item.workflow.is_some();
+            if is_readable { explain_not_found(app, item.id, failure) } else { failure }
+        })?;
+        item.outcome = BulkOutcome::Done;
+        if let Reply::RunStarted { run, .. } = applied.reply {
+            item.rerun = Some(run);
+        }
+        Ok(())
+    }
+
+    fn explain(&self, item: &mut BulkItem, failure: ApiError) {
+        let ApiError { code, detail, .. } = failure;
+        let is_skipped = SKIPPED.contains(&code);
+        item.outcome = if is_skipped { BulkOutcome::Skipped } else { BulkOutcome::Failed };
+        item.rerun = self.reruns.get(&item.id).copied().filter(|_| code == Code::AlreadyRerun);
+        item.code = Some(code.text().to_owned());
+        item.detail = Some(detail);
+        item.retryable = code.is_retryable();
+    }
+
+    /// Builds the command for one run, or says why there is none.
+    fn command(&self, found: &ArchivedRun) -> Result<Command, ApiError> {
+        let (run, has_ended) = (found.id, found.run.has_ended());
+        match &self.action {
+            Action::Cancel(..) if has_ended => {
+                Err(ApiError::new(Code::RunEnded, "already finished"))
+            }
+            Action::Retry(_) | Action::Delete if !has_ended => {
+                Err(ApiError::new(Code::RunGoesOn, "not finished"))
+            }
+            Action::Retry(options) => self.rerun(found, options),
+            Action::Cancel(attribution, grace) => {
+                let Attribution { by, reason } = attribution.clone();
+                Ok(Command::CancelRun(CancelRun { run, reason, by, grace: *grace }))
+            }
+            Action::Delete => {
+                Ok(Command::DeleteRun(DeleteRun { run, workflow: found.run.workflow.clone() }))
+            }
+        }
+    }
+
+    fn rerun(&self, found: &ArchivedRun, options: &BulkRetryOptions) -> Result<Command, ApiError> {
+        if let Some(rerun) = self.reruns.get(&found.id) {
+            return Err(ApiError::new(Code::AlreadyRerun, format!("already rerun as {rerun}")));
+        }
+        if self.has_created(found) {
+            let detail = "created by an earlier request with this idempotency key";
+            return Err(ApiError::new(Code::AlreadyRerun, detail));
+        }
+        let parent = found.run.parent.as_ref().filter(|parent| parent.is_awaited);
+        if let Some(parent) = parent.map(|parent| parent.task.run)
+            && self.runs.contains(&parent)
+        {
+            let detail = format!("part of run {parent}, which is in this request too");
+            return Err(ApiError::new(Code::AlreadyRerun, detail));
+        }
+        let BulkRetryOptions { scope, by, reason, .. } = options.clone();
+        let (body, context) =
+            (RetryRunRequest { scope, ..RetryRunRequest::default() }, &self.write.context);
+        let start = checked_rerun(context, body, Attribution { by, reason }, found)?;
+        Safeguard::of(context).check_scripts(&start.source)?;
+        Ok(Command::StartRun(Box::new(start)))
+    }
+
+    /// Whether a request with the same key created this run. If that rerun has failed too, it
+    /// matches the filter of a repeated command.
+    fn has_created(&self, found: &ArchivedRun) -> bool {
+        let Some(key) = original_of(&found.run).and_then(|original| self.key_of(original)) else {
+            return false;
+        };
+        let answer = self.write.context.app.with_state(|state| state.cached_answer(&key));
+        let reply = answer.and_then(|answer| answer.reply.ok());
+        matches!(reply, Some(Reply::RunStarted { run, .. }) if run == found.id)
+    }
+}
