@@ -13,19 +13,53 @@ use crate::server::error::ApiError;
 
 const JS: &str = "text/javascript; charset=utf-8";
 const CSS: &str = "text/css; charset=utf-8";
+const TEXT: &str = "text/plain; charset=utf-8";
+
+/// Embeds a file of `api/ui`.
+macro_rules! asset {
+    ($media:expr, $name:literal) => {
+        ($name, $media, include_str!(concat!("../../ui/", $name)))
+    };
+}
 
 /// The name, media type and contents of each asset.
-const ASSETS: [(&str, &str, &str); 10] = [
-    ("style.css", CSS, include_str!("../../ui/style.css")),
-    ("icon.svg", "image/svg+xml", include_str!("../../ui/icon.svg")),
-    ("live.js", JS, include_str!("../../ui/live.js")),
-    ("keys.js", JS, include_str!("../../ui/keys.js")),
-    ("stream.js", JS, include_str!("../../ui/stream.js")),
-    ("picture.js", JS, include_str!("../../ui/picture.js")),
-    ("log.js", JS, include_str!("../../ui/log.js")),
-    ("editor.js", JS, include_str!("../../ui/editor.js")),
-    ("docs.js", JS, include_str!("../../ui/docs.js")),
-    ("docs.css", CSS, include_str!("../../ui/docs.css")),
+const ASSETS: &[(&str, &str, &str)] = &[
+    asset!(CSS, "style.css"),
+    asset!("image/svg+xml", "icon.svg"),
+    asset!(JS, "live.js"),
+    asset!(JS, "keys.js"),
+    asset!(JS, "stream.js"),
+    asset!(JS, "picture.js"),
+    asset!(JS, "log.js"),
+    asset!(JS, "bulk.js"),
+    asset!(JS, "docs.js"),
+    asset!(CSS, "docs.css"),
+    asset!(CSS, "editor/canvas.css"),
+    asset!(JS, "editor/canvas.js"),
+    asset!(JS, "editor/compare.js"),
+    asset!(JS, "editor/complete.js"),
+    asset!(JS, "editor/document.js"),
+    asset!(JS, "editor/dom.js"),
+    asset!(CSS, "editor/editor.css"),
+    asset!(JS, "editor/fields.js"),
+    asset!(JS, "editor/form.js"),
+    asset!(JS, "editor/format.js"),
+    asset!(JS, "editor/gestures.js"),
+    asset!(JS, "editor/graph.js"),
+    asset!(JS, "editor/layout.js"),
+    asset!(JS, "editor/main.js"),
+    asset!(JS, "editor/model.js"),
+    asset!(JS, "editor/operations.js"),
+    asset!(JS, "editor/palette.js"),
+    asset!(JS, "editor/patch.js"),
+    asset!(JS, "editor/references.js"),
+    asset!(JS, "editor/save.js"),
+    asset!(JS, "editor/schema.js"),
+    asset!(JS, "editor/source.js"),
+    asset!(JS, "editor/text.js"),
+    asset!(TEXT, "editor/vendor-licenses.txt"),
+    asset!(JS, "editor/vendor.js"),
+    asset!(JS, "editor/viewport.js"),
 ];
 
 /// For responses that are the same for all users: browsers cache them but always revalidate.
@@ -37,7 +71,7 @@ static TAG: LazyLock<String> = LazyLock::new(|| {
     format!("\"{:016x}\"", xxh3_64(all.as_bytes()))
 });
 
-/// `GET /assets/{name}`. Browsers revalidate on every use, so an upgrade takes effect immediately.
+/// `GET /assets/{*name}`. Browsers revalidate on every use, so an upgrade takes effect immediately.
 /// An unchanged asset costs only a 304 response.
 pub(crate) async fn get(Path(name): Path<String>, headers: HeaderMap) -> PageResult {
     let found = ASSETS.iter().find(|asset| asset.0 == name);

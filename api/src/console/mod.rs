@@ -126,7 +126,7 @@ pub(crate) fn router(api: Router, app: Arc<AppState>) -> Router {
         .route("/theme", post(context::set_theme))
         .route("/time", post(clock::save))
         .route("/bell", get(live_reload::subscribe))
-        .route("/assets/{name}", get(asset::get).layer(compression::asset_layer()))
+        .route("/assets/{*name}", get(asset::get).layer(compression::asset_layer()))
         .method_not_allowed_fallback(middleware::redirect_to_form)
         .layer(finalize)
         .with_state(console)

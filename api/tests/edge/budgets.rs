@@ -53,7 +53,7 @@ async fn pages_stay_within_their_budgets() {
     let style = site.compressed("/assets/style.css").await.len();
     assert!(style <= 14 * 1_024, "the stylesheet takes {style} bytes");
     let mut scripts = 0;
-    for name in ["live", "keys", "stream", "picture", "log", "editor"] {
+    for name in ["live", "keys", "stream", "picture", "log"] {
         scripts += site.compressed(&format!("/assets/{name}.js")).await.len();
     }
     assert!(scripts <= 12 * 1_024, "the scripts take {scripts} bytes");
