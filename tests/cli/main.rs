@@ -9,6 +9,7 @@ mod backup;
 mod bulk;
 mod caps;
 mod control;
+mod dates;
 mod deploy;
 mod documents;
 mod dolphin;

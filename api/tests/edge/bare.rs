@@ -1,6 +1,7 @@
 //! An in-memory backend without Raft. Each request becomes an entry and is applied immediately.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::ops::Bound;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
@@ -217,6 +218,16 @@ impl Bare {
         going.next().unwrap()
     }
 
+    /// Adds copies of an archived run to the history, with the IDs 1 to `count`.
+    pub(crate) fn copy_archived(&self, run: RunId, count: u128) {
+        let original = self.finished_run(run).unwrap().unwrap();
+        let copies = (1..=count).map(|number| {
+            let id = RunId(uuid::Uuid::from_u128(number));
+            ((original.run.created.at, id), ArchivedRun { id, ..original.clone() })
+        });
+        self.inner().history.append(&mut copies.collect());
+    }
+
     pub(crate) fn live_runs(&self) -> usize {
         self.inner().state.runs().len()
     }
@@ -371,11 +382,11 @@ impl Backend for Bare {
 
     fn finished_runs(&self, query: &FinishedQuery) -> Result<Vec<ArchivedRun>, StoreError> {
         let inner = self.inner();
-        let newest_first = inner.history.iter().rev();
-        let found = newest_first.filter(|(place, retired)| {
+        let end = query.before.map_or(Bound::Unbounded, Bound::Excluded);
+        let newest_first = inner.history.range((Bound::Unbounded, end)).rev();
+        let found = newest_first.filter(|(_, retired)| {
             let run = &retired.run;
-            query.before.is_none_or(|before| **place < before)
-                && (query.children || !run.is_awaited())
+            (query.children || !run.is_awaited())
                 && (query.workflows.is_empty()
                     || query.workflows.iter().any(|name| {
                         name.parse::<quorate_model::WorkflowPattern>()
