@@ -24,6 +24,7 @@ mod jobs;
 mod kinds;
 mod limits;
 mod listing;
+mod lists;
 mod live;
 mod names;
 mod nested;

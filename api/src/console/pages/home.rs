@@ -10,11 +10,11 @@ use quorate_wire::view::{
 };
 
 use super::run::PendingDecision;
-use super::runs::Bars;
 use crate::console::api::PageError;
 use crate::console::context::PageContext;
 use crate::console::render::{PageResult, render};
 use crate::console::widgets;
+use crate::console::widgets::bars::Bars;
 
 /// How far back failures are shown, in milliseconds: a day.
 const RECENT_MS: u64 = 24 * 3_600_000;

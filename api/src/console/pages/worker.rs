@@ -1,4 +1,4 @@
-//! The worker pages: running tasks, leases and eligibility.
+//! The worker pages: capacity, running tasks, leases and eligibility.
 
 use askama::Template;
 use futures_util::future::try_join_all;
@@ -20,6 +20,39 @@ struct WorkersPage<'a> {
     live: Vec<WorkerView>,
     gone: Vec<WorkerView>,
     chart: Option<Chart>,
+}
+
+/// How much of one of a worker's capacities its tasks hold.
+struct Gauge {
+    name: &'static str,
+    text: String,
+    percent: u64,
+}
+
+impl Gauge {
+    /// Returns the gauges of CPU, memory and slots. CPU and memory count what tasks request with
+    /// `resources`, not what they use.
+    fn all(worker: &WorkerView) -> Vec<Self> {
+        let gauge = |name, taken: u64, all: u64, format: fn(&u64) -> String, unit: &str| Self {
+            name,
+            text: format!("{} of {}{unit}", format(&taken), format(&all)),
+            percent: (taken.saturating_mul(100) / all.max(1)).min(100),
+        };
+        let (taken, all) = (worker.taken, worker.resources);
+        let unit = if all.cpu_millis == 1_000 { " core" } else { " cores" };
+        let slots = worker.slots_used() as u64;
+        vec![
+            gauge("CPU reserved", taken.cpu_millis.into(), all.cpu_millis.into(), cores, unit),
+            gauge("Memory reserved", taken.memory_bytes, all.memory_bytes, widgets::bytes, ""),
+            gauge("Slots used", slots, worker.slots.into(), u64::to_string, ""),
+        ]
+    }
+}
+
+/// Formats thousandths of a core, such as `0.25`.
+fn cores(millis: &u64) -> String {
+    let text = format!("{}.{:03}", millis / 1_000, millis % 1_000);
+    text.trim_end_matches('0').trim_end_matches('.').to_owned()
 }
 
 /// `GET /workers`.

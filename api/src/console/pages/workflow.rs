@@ -1,17 +1,15 @@
 //! The workflow list with recent results, and the page of one workflow.
 
 use askama::Template;
-use futures_util::future::try_join_all;
 use quorate_model::{Name, UNSAVED_VERSION};
 use quorate_wire::page::Page;
 use quorate_wire::view::{RunView, ScheduleView, ScheduledTimeView, WorkflowSummary, WorkflowView};
 
-use super::runs::Bars;
 use crate::console::actions::Action;
-use crate::console::api::PageError;
 use crate::console::context::PageContext;
 use crate::console::render::{PageResult, render};
 use crate::console::widgets;
+use crate::console::widgets::bars::Bars;
 use crate::console::widgets::grid::{Grid, RUNS_MAX};
 use crate::console::widgets::picture::{self, Picture};
 use crate::server::request::Path;
@@ -19,11 +17,14 @@ use crate::server::request::Path;
 /// Workflows per page. Each costs a query for its runs.
 const LIMIT: &str = "25";
 
-/// Maximum schedules fetched for the page, to find each workflow's next scheduled time.
+/// Maximum schedules fetched for the page, over all of its workflows.
 const SCHEDULES: &str = "1000";
 
 /// Maximum workflow names in one query. A percent-encoded name can take 720 bytes of the URL.
 const NAMES_PER_QUERY: usize = 15;
+
+/// Schedules shown per workflow.
+const SCHEDULES_SHOWN: usize = 3;
 
 /// Recent runs shown per workflow.
 const LATEST: &str = "14";
@@ -39,29 +40,29 @@ struct WorkflowsPage<'a> {
 /// A workflow in the list.
 struct Listed {
     workflow: WorkflowSummary,
-    newest: Option<RunView>,
     /// The most recent runs.
     bars: Bars,
+    /// The first [`SCHEDULES_SHOWN`] schedules.
+    schedules: Vec<ScheduleView>,
+    more_schedules: usize,
     /// The next scheduled time.
     coming: Option<ScheduledTimeView>,
 }
 
 impl Listed {
-    async fn of(
-        context: &PageContext,
-        schedules: &[ScheduleView],
-        workflow: WorkflowSummary,
-    ) -> Result<Self, PageError> {
-        let path = format!("/v1/workflows/{}/runs", workflow.name);
-        let mut runs: Page<RunView> = context.get(&path, &[("limit", LATEST)]).await?;
-        runs.items.retain(is_saved);
+    fn of(schedules: &[ScheduleView], workflow: WorkflowSummary) -> Self {
         let own = schedules.iter().filter(|schedule| schedule.workflow == workflow.name);
-        let coming = own.filter_map(|schedule| schedule.next.clone()).min_by_key(|next| next.at);
-        let newest = runs.items.first().cloned();
-        Ok(Self { workflow, newest, bars: Bars::of(runs.items), coming })
+        let upcoming = own.clone().filter_map(|schedule| schedule.next.as_ref());
+        Self {
+            bars: Bars::of_workflow(&workflow.recent_runs),
+            coming: upcoming.min_by_key(|next| next.at).cloned(),
+            more_schedules: own.clone().count().saturating_sub(SCHEDULES_SHOWN),
+            schedules: own.take(SCHEDULES_SHOWN).cloned().collect(),
+            workflow,
+        }
     }
 
-    /// Returns the label of the pause or resume button.
+    /// Returns the action of the pause switch.
     fn switch(&self) -> &'static str {
         if self.workflow.pause.is_some() { "Resume" } else { "Pause" }
     }
@@ -76,7 +77,7 @@ fn is_saved(run: &RunView) -> bool {
 pub(crate) async fn list(context: PageContext) -> PageResult {
     let pairs = ["q", "label", "page_token"].map(|name| (name, context.param(name)));
     let pairs = pairs.into_iter().filter(|(_, value)| !value.is_empty());
-    let query: Vec<_> = pairs.chain([("limit", LIMIT)]).collect();
+    let query: Vec<_> = pairs.chain([("limit", LIMIT), ("recent_runs", LATEST)]).collect();
     let found: Page<WorkflowSummary> = context.get("/v1/workflows", &query).await?;
     let mut schedules = Vec::new();
     for workflows in found.items.chunks(NAMES_PER_QUERY) {
@@ -85,10 +86,8 @@ pub(crate) async fn list(context: PageContext) -> PageResult {
         let page: Page<ScheduleView> = context.get("/v1/schedules", &query).await?;
         schedules.extend(page.items);
     }
-    let (context, schedules) = (&context, &schedules);
-    let listed = found.items.into_iter().map(|workflow| Listed::of(context, schedules, workflow));
-    let workflows = try_join_all(listed).await?;
-    render(&WorkflowsPage { context, workflows, next: found.next_page_token })
+    let workflows = found.items.into_iter().map(|one| Listed::of(&schedules, one)).collect();
+    render(&WorkflowsPage { context: &context, workflows, next: found.next_page_token })
 }
 
 #[derive(Template)]

@@ -2,6 +2,7 @@
 //! submodules have charts, graphs and form fields.
 
 pub(crate) mod ansi;
+pub(crate) mod bars;
 pub(crate) mod calendar;
 pub(crate) mod chart;
 pub(crate) mod field;

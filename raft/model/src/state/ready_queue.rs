@@ -166,3 +166,16 @@ impl State {
         Some((QueueKey::new(run.priority, of_task, since, id), Arc::clone(definition)))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn oldest_task_of_each_priority_is_found() {
+        let key = |(run, task, since)| QueueKey::new(run, task, LogIndex(since), TaskId::default());
+        let line = [(5, 0, 8), (5, 0, 9), (0, 1, 7), (0, 0, 2), (0, 0, 3)].map(key).into();
+        let firsts: Vec<u64> = first_of_each_priority(&line).map(|first| first.since.0).collect();
+        assert_eq!(firsts, [8, 7, 2]);
+    }
+}
