@@ -4,10 +4,12 @@
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 #![allow(clippy::print_stderr, reason = "a test says why it is skipped")]
 
+mod accessibility;
 mod browser;
 mod bulk;
 mod buttons;
 mod graph;
+mod lists;
 mod nginx;
 mod proxy;
 mod sign_in;
