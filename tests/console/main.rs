@@ -8,6 +8,7 @@ mod accessibility;
 mod browser;
 mod bulk;
 mod buttons;
+mod canvas;
 mod graph;
 mod lists;
 mod nginx;
