@@ -83,5 +83,5 @@ pub use replica::state_machine::Effects;
 pub use replica::wall_clock::{CLOCK_JUMP_ACCEPTED_AFTER, ClockJump};
 pub use store::bundles::{BundleStore, IncomingBundle};
 pub use store::health::{SYNC_BOUNDS, StorageState, StorageStatus, SyncTimes};
-pub use store::history::{History, HistoryQuery, LIST_RUNS_MAX};
+pub use store::history::{History, HistoryQuery, LIST_RUNS_MAX, SUMMARIES_MAX};
 pub use store::snapshot::backup::{Backup, Unpacked, inspect, unpack};

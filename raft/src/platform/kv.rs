@@ -11,11 +11,14 @@ use rustix::fs::FallocateFlags;
 
 use crate::error::HistoryError;
 
-/// Size of sled's page cache in bytes. Enough for the indexes of a few hundred thousand runs.
-const CACHE_BYTES: u64 = 64 * 1024 * 1024;
+/// Size of sled's page cache. Sled counts encoded bytes, and needs about three times as much memory.
+const CACHE_BYTES: u64 = 16 << 20;
 
 /// Sled's data file.
 const PAGES_FILE: &str = "db";
+
+/// Sled's directory for large pages.
+const BLOBS_DIRECTORY: &str = "blobs";
 
 /// Bytes preallocated past the end of the data file: a few sled segments.
 const AHEAD_BYTES: u64 = 4 << 20;
@@ -45,6 +48,24 @@ pub trait Store: Debug + Send + Sync {
 
     /// Preallocates disk space for upcoming writes, for stores that cannot wait on a full disk.
     fn secure_room(&self) {}
+
+    /// Allows the store to change to the layout of format 2, which release 0.1.0 cannot read.
+    ///
+    /// # Errors
+    ///
+    /// If the new files cannot be written.
+    fn upgrade(&self) -> Result<(), HistoryError> {
+        Ok(())
+    }
+
+    /// Verifies the checksums that opening the store does not.
+    ///
+    /// # Errors
+    ///
+    /// If the store is damaged or cannot be read.
+    fn check(&self) -> Result<(), HistoryError> {
+        Ok(())
+    }
 }
 
 /// An ordered map of bytes.
@@ -77,6 +98,16 @@ pub trait Tree: Debug + Send + Sync {
     /// If it cannot be written.
     fn remove(&self, key: &[u8]) -> Result<(), HistoryError>;
 
+    /// Like [`remove`](Self::remove). The size of the value tells the store when compacting is
+    /// worthwhile.
+    ///
+    /// # Errors
+    ///
+    /// If it cannot be written.
+    fn remove_sized(&self, key: &[u8], _value_bytes: usize) -> Result<(), HistoryError> {
+        self.remove(key)
+    }
+
     /// Removes every key.
     ///
     /// # Errors
@@ -93,9 +124,10 @@ pub(crate) const ALL: Range = (Bound::Unbounded, Bound::Unbounded);
 
 /// Every key that begins with `prefix`, in order.
 pub(crate) fn scan(tree: &dyn Tree, prefix: &[u8]) -> impl Iterator<Item = Pair> + use<> {
-    let prefix = prefix.to_vec();
-    let from = tree.range((Bound::Included(prefix.clone()), Bound::Unbounded));
-    from.take_while(move |pair| !pair.as_ref().is_ok_and(|(key, _)| !key.starts_with(&prefix)))
+    // An upper bound keeps the store from reading past the prefix, through deleted keys.
+    let end = prefix.iter().rposition(|&byte| byte < u8::MAX);
+    let end = end.map(|last| [&prefix[..last], &[prefix[last] + 1]].concat());
+    tree.range((Bound::Included(prefix.to_vec()), end.map_or(Bound::Unbounded, Bound::Excluded)))
 }
 
 /// A store backed by a sled directory.
@@ -110,9 +142,35 @@ pub(crate) struct SledStore {
 impl SledStore {
     /// Opens the store in `dir`, creating it if needed.
     pub(crate) fn open(dir: &Path) -> Result<Self, HistoryError> {
-        let config = sled::Config::new().path(dir).cache_capacity(CACHE_BYTES).flush_every_ms(None);
+        Self::with_cache(dir, CACHE_BYTES)
+    }
+
+    /// Like [`open`](Self::open), with a page cache of this size.
+    pub(crate) fn with_cache(dir: &Path, bytes: u64) -> Result<Self, HistoryError> {
+        let config = sled::Config::new().path(dir).cache_capacity(bytes).flush_every_ms(None);
         let secured_at = AtomicU64::new(u64::MAX);
         Ok(Self { dir: dir.to_owned(), db: config.open()?, secured_at })
+    }
+
+    /// The size of the pages of the store in `dir`. A file that cannot be read counts as empty.
+    pub(crate) fn bytes_in(dir: &Path) -> u64 {
+        let blobs = std::fs::read_dir(dir.join(BLOBS_DIRECTORY)).into_iter().flatten().flatten();
+        let files = blobs.map(|blob| blob.path()).chain([dir.join(PAGES_FILE)]);
+        files.filter_map(|file| Some(file.metadata().ok()?.len())).sum()
+    }
+
+    /// Deletes the closed store in `dir`, and leaves the directory and its other files.
+    pub(crate) fn delete(dir: &Path) -> io::Result<()> {
+        for entry in std::fs::read_dir(dir)? {
+            let entry = entry?;
+            match &*entry.file_name().to_string_lossy() {
+                BLOBS_DIRECTORY => std::fs::remove_dir_all(entry.path())?,
+                PAGES_FILE | "conf" => std::fs::remove_file(entry.path())?,
+                name if name.starts_with("snap.") => std::fs::remove_file(entry.path())?,
+                _ => {}
+            }
+        }
+        Ok(())
     }
 }
 

@@ -34,7 +34,7 @@ use tokio::task::{JoinError, JoinHandle};
 use crate::error::HistoryError;
 use disk::{Directory, Disk};
 use disk_space::DiskUsage;
-use kv::{SledStore, Store};
+use kv::Store;
 
 /// The channel capacity in a simulation, where no other thread drains it while the producer runs.
 const SIMULATED_ITEMS_MAX: usize = 1024;
@@ -190,11 +190,14 @@ pub(crate) fn disk(path: &Path) -> io::Result<Arc<dyn Disk>> {
     }
 }
 
-/// Opens the store in the directory at `path`, creating it if needed.
-pub(crate) fn store(path: &Path) -> Result<Arc<dyn Store>, HistoryError> {
+/// Opens the store in the directory at `path` with `open`, unless a simulation replaces it.
+pub(crate) fn store<S: Store + 'static>(
+    path: &Path,
+    open: fn(&Path) -> Result<S, HistoryError>,
+) -> Result<Arc<dyn Store>, HistoryError> {
     match simulated() {
         Some(machine) => Ok(machine.store(path)),
-        None => Ok(Arc::new(SledStore::open(path)?)),
+        None => Ok(Arc::new(open(path)?)),
     }
 }
 

@@ -139,6 +139,7 @@ fn check_history(
     pruned: &BTreeSet<quorate_model::RunId>,
     report: &mut VerifyReport,
 ) -> Result<(), crate::error::HistoryError> {
+    history.check()?;
     let mut before = None;
     loop {
         let children = true;

@@ -18,9 +18,11 @@ pub(super) fn key(number: u64) -> [u8; 8] {
 }
 
 pub(super) fn store(tree: &dyn Tree, record: &AuditRecord) -> Result<(), HistoryError> {
-    tree.insert(&key(record.number), pack(record))?;
+    let value = pack(record);
+    let typical_bytes = value.len();
+    tree.insert(&key(record.number), value)?;
     match record.number.checked_sub(DEEDS_KEPT_MAX) {
-        Some(first) => tree.remove(&key(first)),
+        Some(first) => tree.remove_sized(&key(first), typical_bytes),
         None => Ok(()),
     }
 }

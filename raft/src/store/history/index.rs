@@ -5,7 +5,9 @@ use std::ops::Bound;
 
 use quorate_model::plan::{Finished, HistoryEntry};
 use quorate_model::workflow::DefinitionId;
-use quorate_model::{ArchivedRun, DurationMs, Run, RunEnd, RunId, RunSummary, Trigger, UnixMs};
+use quorate_model::{
+    ArchivedRun, DurationMs, Name, Run, RunEnd, RunId, RunSummary, Trigger, UnixMs,
+};
 use uuid::Uuid;
 
 use super::trees::unpack;
@@ -23,7 +25,7 @@ const ENDS: [RunEnd; 4] = [RunEnd::Succeeded, RunEnd::Failed, RunEnd::Cancelled,
 /// their parent. Part of the on-disk format.
 const OF_CHILD: u8 = 0x80;
 
-/// Flags in the value of `by_workflow`. Part of the on-disk format.
+/// Flags in the value of an index entry. Part of the on-disk format.
 const UNSAVED: u8 = 1;
 const RETRY: u8 = 2;
 
@@ -54,19 +56,66 @@ impl Position {
     }
 }
 
-/// The ids of the runs that match a query, newest first.
+/// An entry of an index.
+pub(super) struct Listed {
+    position: Position,
+    value: Vec<u8>,
+}
+
+impl Listed {
+    pub(super) fn run(&self) -> RunId {
+        run_at(&self.position.place)
+    }
+
+    /// Reads the run itself only if an older version stored an empty index value.
+    pub(super) fn summary(&self, trees: &Trees) -> Result<Option<RunSummary>, HistoryError> {
+        let (run, created_at) = (self.run(), created_at(&self.position.place));
+        let end = ENDS.into_iter().find(|&end| end_byte(end) == self.position.end & !OF_CHILD);
+        if let Some((end, (logical_time, took, _))) = end.zip(decode_summary(&self.value)) {
+            return Ok(Some(RunSummary { run, created_at, logical_time, end, took }));
+        }
+        let Some(value) = trees.runs.get(&run_key(run))? else { return Ok(None) };
+        Ok(RunSummary::of(run, &unpack(&value)?))
+    }
+
+    pub(super) fn entry(&self, workflow: Name) -> HistoryEntry {
+        let created_at = created_at(&self.position.place);
+        let (logical_time, took, flags) =
+            decode_summary(&self.value).unwrap_or((created_at, DurationMs(0), 0));
+        HistoryEntry {
+            run: self.run(),
+            workflow,
+            created_at,
+            ended_at: created_at.after(took),
+            logical_time,
+            is_unsaved: flags & UNSAVED != 0,
+            is_retry: flags & RETRY != 0,
+        }
+    }
+
+    /// Both indexes end their keys with the end byte and the place.
+    fn of(key: &[u8], value: Vec<u8>) -> Option<Self> {
+        let (head, &place) = key.split_last_chunk::<PLACE_BYTES>()?;
+        Some(Self { position: Position { place, end: *head.last()? }, value })
+    }
+}
+
+/// The runs that match a query, newest first. Ignores its limit.
 pub(super) fn newest(
     trees: &Trees,
     query: &HistoryQuery,
-) -> Result<impl Iterator<Item = Result<RunId, HistoryError>> + use<>, HistoryError> {
+) -> Result<impl Iterator<Item = Result<Listed, HistoryError>> + use<>, HistoryError> {
     let mut sources = Vec::new();
     for prefix in prefixes(query, &workflow_names(trees, &query.workflows)?) {
         let tree = if query.workflows.is_empty() { &trees.by_end } else { &trees.by_workflow };
-        sources.push(Source::open(&**tree, prefix, query.before)?);
+        let source = Source::open(&**tree, prefix, query.before)?;
+        if source.head.is_some() {
+            sources.push(source);
+        }
     }
     Ok(std::iter::from_fn(move || {
         let next = sources.iter_mut().filter(|source| source.head.is_some());
-        let next = next.min_by_key(|source| source.head)?;
+        let next = next.min_by_key(|source| source.head.as_ref().map(|head| head.position))?;
         next.advance().transpose()
     }))
 }
@@ -83,6 +132,12 @@ pub(super) fn matches(query: &HistoryQuery, retired: &ArchivedRun) -> bool {
         && (*children || !run.is_awaited())
         && (ends.is_empty() || run.end().is_some_and(|end| ends.contains(&end)))
         && before.is_none_or(|(at, id)| (run.created.at, retired.id) < (at, id))
+}
+
+/// The workflows that have runs.
+pub(super) fn workflows(trees: &Trees) -> Result<Vec<Name>, HistoryError> {
+    let names = workflow_names(trees, &["*".to_owned()])?;
+    Ok(names.iter().filter_map(|name| std::str::from_utf8(name).ok()?.parse().ok()).collect())
 }
 
 /// Expands each pattern such as `sales-*` to the matching names in the index, with one seek per name.
@@ -128,7 +183,7 @@ fn prefixes(query: &HistoryQuery, workflows: &BTreeSet<Vec<u8>>) -> Vec<Vec<u8>>
 /// A cursor over one index range.
 struct Source {
     rest: Box<dyn Iterator<Item = Pair> + Send>,
-    head: Option<[u8; PLACE_BYTES]>,
+    head: Option<Listed>,
 }
 
 impl Source {
@@ -151,18 +206,18 @@ impl Source {
         Ok(source)
     }
 
-    /// Returns the current run id and reads the next key.
-    fn advance(&mut self) -> Result<Option<RunId>, HistoryError> {
-        let taken = self.head.take().map(|place| run_at(&place));
+    /// Returns the current entry and reads the next.
+    fn advance(&mut self) -> Result<Option<Listed>, HistoryError> {
+        let taken = self.head.take();
         if let Some(item) = self.rest.next() {
-            let (key, _) = item?;
-            self.head = key.last_chunk::<PLACE_BYTES>().copied();
+            let (key, value) = item?;
+            self.head = Listed::of(&key, value);
         }
         Ok(taken)
     }
 }
 
-/// The value stored in `by_workflow`: the run's logical date, its duration, and a byte of flags if
+/// The value stored in both indexes: the run's logical date, its duration, and a byte of flags if
 /// any is set. Release 0.1.0 reads the run itself when it finds that byte.
 pub(super) fn encode_summary(run: &Run) -> Vec<u8> {
     let took = run.ended_at().unwrap_or_default().since(run.created.at);
@@ -192,23 +247,17 @@ pub(super) fn run_summaries(
         for pair in scan(&*trees.by_workflow, &[workflow.as_bytes(), &[0, end_byte(end)]].concat())
         {
             let (key, value) = pair?;
-            let Some(place) = key.last_chunk::<PLACE_BYTES>() else { continue };
-            let (run, created_at) = (run_at(place), created_at(place));
-            if created_at < since {
+            let Some(listed) = Listed::of(&key, value) else { continue };
+            if created_at(&listed.position.place) < since {
                 break;
             }
-            if let Some((logical_time, took, _)) = decode_summary(&value) {
-                summaries.push(RunSummary { run, created_at, logical_time, end, took });
-            } else if let Some(value) = trees.runs.get(&run_key(run))? {
-                // Older versions stored an empty index value.
-                summaries.extend(RunSummary::of(run, &unpack(&value)?));
-            }
+            summaries.extend(listed.summary(trees)?);
         }
     }
     Ok(summaries)
 }
 
-/// Lists all runs except awaited child runs, for retention. Uses only index keys.
+/// Lists all runs except awaited child runs. Uses only index keys.
 pub(super) fn finished(trees: &Trees) -> impl Iterator<Item = Result<Finished, HistoryError>> {
     trees.by_workflow.range(ALL).filter_map(|pair| match pair {
         Ok((key, _)) => finished_at(&key).map(Ok),
@@ -221,18 +270,8 @@ pub(super) fn entries(trees: &Trees) -> Result<Vec<HistoryEntry>, HistoryError> 
     let mut entries = Vec::new();
     for pair in trees.by_workflow.range(ALL) {
         let (key, value) = pair?;
-        let Some(Finished { run, workflow, created_at }) = finished_at(&key) else { continue };
-        let (logical_time, took, flags) =
-            decode_summary(&value).unwrap_or((created_at, DurationMs(0), 0));
-        entries.push(HistoryEntry {
-            run,
-            workflow,
-            created_at,
-            ended_at: created_at.after(took),
-            logical_time,
-            is_unsaved: flags & UNSAVED != 0,
-            is_retry: flags & RETRY != 0,
-        });
+        let found = finished_at(&key).zip(Listed::of(&key, value));
+        entries.extend(found.map(|(finished, listed)| listed.entry(finished.workflow)));
     }
     Ok(entries)
 }

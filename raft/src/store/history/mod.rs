@@ -1,4 +1,4 @@
-//! The history: archived runs and audit records, stored in sled.
+//! The history: archived runs and audit records, in the ordered maps of a [`tiered`] store.
 //!
 //! Applying log entries adds and prunes records identically on every node. Writes are idempotent,
 //! so replaying the log repairs whatever a crash interrupted. Nothing is durable before a
@@ -8,33 +8,40 @@
 //! runs         run id                              → format, Run
 //! definitions  definition id                       → format, Definition
 //! uses         definition id, run id               → (a definition is deleted with its last use)
-//! by_end       end, newest first, run id           → (awaited child runs have their own end byte)
+//! by_end       end, newest first, run id           → logical date, duration, flags
 //! by_workflow  name, 0, end, newest first, run id  → logical date, duration, flags
 //! deeds        number, newest first                → format, audit record
 //! meta         "durable"                           → log index up to which the history is complete
 //!              "missing"                           → lost runs must be fetched from a peer
 //! ```
+//!
+//! Awaited child runs have their own end byte.
 
 mod audit_log;
 mod index;
+mod tiered;
 mod transfer;
 mod trees;
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::panic::AssertUnwindSafe;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use quorate_model::plan::{Finished, HistoryEntry};
 use quorate_model::{
-    Amendment, ArchivedRun, AuditRecord, LogIndex, LogStamp, Run, RunEnd, RunId, RunSummary, UnixMs,
+    Amendment, ArchivedRun, AuditRecord, FormatVersion, LogIndex, LogStamp, Name, Run, RunEnd,
+    RunId, RunSummary, UnixMs,
 };
 
 use crate::error::HistoryError;
 use crate::platform;
 use index::{Position, run_key};
+use tiered::TieredStore;
 use trees::Trees;
 
 pub(crate) use transfer::{Page, Record, RecordId};
@@ -42,6 +49,9 @@ pub(crate) use transfer::{Page, Record, RecordId};
 /// The most runs that [`History::list`] returns: the largest API page, plus one to detect a next
 /// page.
 pub const LIST_RUNS_MAX: usize = 1_001;
+
+/// The most runs that [`History::summaries`] returns.
+pub const SUMMARIES_MAX: usize = 10_000;
 
 const DURABLE: &[u8] = b"durable";
 const MISSING: &[u8] = b"missing";
@@ -66,7 +76,7 @@ pub struct HistoryQuery {
 pub struct History {
     /// `None` once closed.
     trees: RwLock<Option<Arc<Trees>>>,
-    /// Runs that have left the live state but are not in sled yet. Keeps them readable in between.
+    /// Runs that have left the live state but are not stored yet. Keeps them readable in between.
     staged: Mutex<Vec<ArchivedRun>>,
     /// During a repair from a peer, the runs pruned locally since it began.
     ///
@@ -82,7 +92,7 @@ impl History {
     /// Opens the history in `dir`, creating it if needed.
     pub(crate) fn open(dir: &Path) -> Result<Self, HistoryError> {
         // Sled often panics on corrupt files instead of returning an error.
-        let open = || Trees::open(platform::store(dir)?);
+        let open = || Trees::open(platform::store(dir, TieredStore::open)?);
         let opened = std::panic::catch_unwind(AssertUnwindSafe(open));
         let trees = opened.unwrap_or_else(|_| Err(HistoryError("its files are corrupt".into())))?;
         Ok(Self {
@@ -120,7 +130,7 @@ impl History {
     ///
     /// # Errors
     ///
-    /// If sled cannot be read.
+    /// If the history cannot be read.
     pub fn get(&self, run: RunId) -> Result<Option<ArchivedRun>, HistoryError> {
         let staged = self.staged().iter().find(|retired| retired.id == run).cloned();
         if staged.is_some() {
@@ -144,7 +154,7 @@ impl History {
     ///
     /// # Errors
     ///
-    /// If sled cannot be read.
+    /// If the history cannot be read.
     pub fn list(&self, query: &HistoryQuery) -> Result<Vec<ArchivedRun>, HistoryError> {
         let limit = query.limit.min(LIST_RUNS_MAX);
         let staged: Vec<ArchivedRun> = self
@@ -155,8 +165,8 @@ impl History {
             .collect();
         let trees = self.trees()?;
         let (mut found, mut definitions) = (Vec::new(), BTreeMap::new());
-        for id in index::newest(&trees, query)?.take(limit) {
-            let id = id?;
+        for listed in index::newest(&trees, query)?.take(limit) {
+            let id = listed?.run();
             let Some(value) = trees.runs.get(&run_key(id))? else { continue };
             found.extend(trees.retired(id, &value, &mut definitions)?);
         }
@@ -167,12 +177,37 @@ impl History {
         Ok(found)
     }
 
+    /// Like [`list`](Self::list), but reads only an index, and caps the limit at [`SUMMARIES_MAX`].
+    ///
+    /// # Errors
+    ///
+    /// If the history cannot be read.
+    pub fn summaries(&self, query: &HistoryQuery) -> Result<Vec<RunSummary>, HistoryError> {
+        let limit = query.limit.min(SUMMARIES_MAX);
+        let mut found: Vec<RunSummary> = self
+            .staged()
+            .iter()
+            .filter(|retired| index::matches(query, retired))
+            .filter_map(|retired| RunSummary::of(retired.id, &retired.run))
+            .collect();
+        let trees = self.trees()?;
+        let stored = index::newest(&trees, query)?;
+        let stored = stored.filter_map(|it| it.and_then(|it| it.summary(&trees)).transpose());
+        for summary in stored.take(limit) {
+            found.push(summary?);
+        }
+        found.sort_by_key(|summary| Reverse((summary.created_at, summary.run)));
+        found.dedup_by_key(|summary| summary.run);
+        found.truncate(limit);
+        Ok(found)
+    }
+
     /// Summarizes a workflow's runs created at or after `since`, in no particular order. Excludes
     /// awaited child runs. Reads only an index.
     ///
     /// # Errors
     ///
-    /// If sled cannot be read.
+    /// If the history cannot be read.
     pub fn run_summaries(
         &self,
         workflow: &str,
@@ -196,7 +231,7 @@ impl History {
     ///
     /// # Errors
     ///
-    /// If sled cannot be read.
+    /// If the history cannot be read.
     pub fn audit_records(
         &self,
         before: Option<u64>,
@@ -205,11 +240,11 @@ impl History {
         audit_log::newest(&*self.trees()?.deeds, before).take(limit).collect()
     }
 
-    /// Lists every finished run, for retention. Scans a whole index, so keep it off the hot path.
+    /// Lists every finished run. Loads a whole index, so prefer [`entries_of`](Self::entries_of).
     ///
     /// # Errors
     ///
-    /// If sled cannot be read.
+    /// If the history cannot be read.
     pub fn finished(&self) -> Result<Vec<Finished>, HistoryError> {
         index::finished(&*self.trees()?).collect()
     }
@@ -218,16 +253,49 @@ impl History {
     ///
     /// # Errors
     ///
-    /// If sled cannot be read.
+    /// If the history cannot be read.
     pub fn entries(&self) -> Result<Vec<HistoryEntry>, HistoryError> {
         index::entries(&*self.trees()?)
+    }
+
+    /// Lists the workflows that have finished runs, with one index lookup for each.
+    ///
+    /// # Errors
+    ///
+    /// If the history cannot be read.
+    pub fn workflows(&self) -> Result<Vec<Name>, HistoryError> {
+        index::workflows(&*self.trees()?)
+    }
+
+    /// Streams the [`entries`](Self::entries) of one workflow, newest first.
+    ///
+    /// # Errors
+    ///
+    /// If the history cannot be read.
+    pub fn entries_of(
+        &self,
+        workflow: &Name,
+    ) -> Result<impl Iterator<Item = Result<HistoryEntry, HistoryError>> + use<>, HistoryError>
+    {
+        let query = HistoryQuery { workflows: vec![workflow.to_string()], ..Default::default() };
+        let (listed, workflow) = (index::newest(&*self.trees()?, &query)?, workflow.clone());
+        Ok(listed.map(move |listed| Ok(listed?.entry(workflow.clone()))))
+    }
+
+    /// Counts the runs that were added since the history was opened.
+    ///
+    /// # Errors
+    ///
+    /// If the node has stopped.
+    pub fn runs_added(&self) -> Result<u64, HistoryError> {
+        Ok(self.trees()?.runs_added.load(Ordering::Acquire))
     }
 
     /// Like [`get`](Self::get), but faster because it does not read the run's definition.
     ///
     /// # Errors
     ///
-    /// If sled cannot be read.
+    /// If the history cannot be read.
     pub fn run(&self, id: RunId) -> Result<Option<Arc<Run>>, HistoryError> {
         if let Some(staged) = self.staged().iter().find(|retired| retired.id == id) {
             return Ok(Some(Arc::clone(&staged.run)));
@@ -241,7 +309,7 @@ impl History {
     ///
     /// # Errors
     ///
-    /// If sled cannot be read.
+    /// If the history cannot be read.
     pub fn with_descendants(&self, runs: &[RunId], max: usize) -> Result<Vec<RunId>, HistoryError> {
         let (trees, mut all) = (self.trees()?, Vec::new());
         for &run in runs {
@@ -294,7 +362,7 @@ impl History {
         let trees = self.trees()?;
         let mut refill = self.pruned();
         refill.iter_mut().for_each(|pruned| pruned.extend(runs));
-        runs.iter().try_for_each(|&run| trees.prune(run))
+        trees.prune(runs)
     }
 
     /// Syncs the store and records that the history is complete up to `index`.
@@ -303,6 +371,17 @@ impl History {
         let upto = index.max(self.durable()?);
         trees.meta.insert(DURABLE, upto.0.to_be_bytes().to_vec())?;
         trees.sync()
+    }
+
+    /// From format 2, moves the history to compressed segments in the background. Older releases
+    /// must already be locked out of the data directory. Blocks.
+    pub(crate) fn use_format(&self, format: FormatVersion) -> Result<(), HistoryError> {
+        if format >= FormatVersion::V2 { self.trees()?.store.upgrade() } else { Ok(()) }
+    }
+
+    /// Verifies the checksum of every segment. Blocks.
+    pub(crate) fn check(&self) -> Result<(), HistoryError> {
+        self.trees()?.store.check()
     }
 
     /// Preallocates disk space for upcoming writes.

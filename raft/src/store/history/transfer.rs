@@ -17,7 +17,7 @@ use crate::platform::kv::ALL;
 /// The largest record sent in a repair page. It must fit in one frame with the rest of the page.
 const RECORD_BYTES_MAX: usize = codec::FRAME_BYTES_MAX - 2 * 1024 * 1024;
 
-/// A run, definition or audit record in transfer, with its value as stored in sled.
+/// A run, definition or audit record in transfer, with its value as stored.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Record {
     Run { id: RunId, value: Vec<u8> },

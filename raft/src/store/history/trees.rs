@@ -1,22 +1,25 @@
 //! The history's trees, and the order of writes that keeps them consistent after a crash.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use quorate_model::workflow::{Definition, DefinitionId};
 use quorate_model::{Amendment, ArchivedRun, AuditRecord, FormatVersion, LogStamp, Run, RunId};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use uuid::Uuid;
 
 use super::index::{self, Position, run_key};
 use super::{Record, audit_log};
 use crate::codec;
 use crate::error::HistoryError;
-use crate::platform::kv::{ALL, Store, Tree, scan};
+use crate::platform::kv::{ALL, Store, Tree};
 
 #[derive(Debug)]
 pub(super) struct Trees {
-    store: Arc<dyn Store>,
+    pub(super) store: Arc<dyn Store>,
     pub(super) runs: Box<dyn Tree>,
     pub(super) definitions: Box<dyn Tree>,
     pub(super) uses: Box<dyn Tree>,
@@ -26,6 +29,18 @@ pub(super) struct Trees {
     pub(super) meta: Box<dyn Tree>,
     /// The number of the newest audit record when the store was opened.
     last_audit_number: u64,
+    /// The number of runs written since the store was opened.
+    pub(super) runs_added: AtomicU64,
+}
+
+/// The runs of a prune whose index entries are deleted.
+#[derive(Default)]
+struct Unlisted {
+    ids: BTreeSet<RunId>,
+    /// Each run with the size of its value, children before parents.
+    runs: Vec<(RunId, usize)>,
+    /// The last of these runs for each definition.
+    definitions: BTreeMap<DefinitionId, RunId>,
 }
 
 impl Trees {
@@ -41,6 +56,7 @@ impl Trees {
             deeds,
             meta: store.tree("meta")?,
             last_audit_number: last_audit_number.map_or(0, |record| record.number),
+            runs_added: AtomicU64::new(0),
             store,
         })
     }
@@ -75,9 +91,10 @@ impl Trees {
         let Some(position) = Position::of_run(id, run) else { return Ok(()) };
         self.uses.insert(&index::use_key(run.definition, id), Vec::new())?;
         self.runs.insert(&run_key(id), value)?;
-        self.by_end.insert(&position.by_end(), Vec::new())?;
-        let by_workflow = position.by_workflow(run.workflow.as_str());
-        self.by_workflow.insert(&by_workflow, index::encode_summary(run))?;
+        let summary = index::encode_summary(run);
+        self.by_end.insert(&position.by_end(), summary.clone())?;
+        self.by_workflow.insert(&position.by_workflow(run.workflow.as_str()), summary)?;
+        self.runs_added.fetch_add(1, Ordering::Release);
         Ok(())
     }
 
@@ -94,14 +111,37 @@ impl Trees {
         self.runs.insert(&run_key(id), pack(&run))
     }
 
-    /// Deletes the run after its index entries, so that an interrupted prune can be repeated.
-    pub(super) fn prune(&self, id: RunId) -> Result<(), HistoryError> {
-        let Some(run) = self.run(id)? else { return Ok(()) };
+    /// Deletes the runs after their index entries, so that an interrupted prune can be repeated.
+    pub(super) fn prune(&self, ids: &[RunId]) -> Result<(), HistoryError> {
+        let mut unlisted = Unlisted::default();
+        ids.iter().try_for_each(|&id| self.unlist(id, &mut unlisted))?;
+        for (definition, last) in unlisted.definitions {
+            let key = definition.0.to_be_bytes();
+            if !self.is_used(definition, last)?
+                && let Some(value) = self.definitions.get(&key)?
+            {
+                self.definitions.remove_sized(&key, value.len())?;
+            }
+        }
+        unlisted
+            .runs
+            .iter()
+            .try_for_each(|&(id, bytes)| self.runs.remove_sized(&run_key(id), bytes))
+    }
+
+    fn unlist(&self, id: RunId, unlisted: &mut Unlisted) -> Result<(), HistoryError> {
+        if !unlisted.ids.insert(id) {
+            return Ok(());
+        }
+        let Some(value) = self.runs.get(&run_key(id))? else { return Ok(()) };
+        let run: Run = unpack(&value)?;
         // Awaited child runs are pruned recursively. Retention normally prunes them first, in
         // bounded batches.
         for child in run.tasks.iter().flat_map(|task| &task.children) {
-            if self.run(child.run)?.is_some_and(|found| found.is_awaited()) {
-                self.prune(child.run)?;
+            if !unlisted.ids.contains(&child.run)
+                && self.run(child.run)?.is_some_and(|found| found.is_awaited())
+            {
+                self.unlist(child.run, unlisted)?;
             }
         }
         if let Some(position) = Position::of_run(id, &run) {
@@ -109,12 +149,21 @@ impl Trees {
             self.by_workflow.remove(&position.by_workflow(run.workflow.as_str()))?;
         }
         self.uses.remove(&index::use_key(run.definition, id))?;
-        let definition = run.definition.0.to_be_bytes();
-        if scan(&*self.uses, &definition).next().transpose()?.is_none() {
-            self.definitions.remove(&definition)?;
-        }
-        self.runs.remove(&run_key(id))?;
+        unlisted.runs.push((id, value.len()));
+        unlisted.definitions.insert(run.definition, id);
         Ok(())
+    }
+
+    /// Whether any run uses a definition. Looks after `pruned` first: ids mostly grow with time, so
+    /// a scan from the start would pass the tombstones of all earlier prunes.
+    fn is_used(&self, definition: DefinitionId, pruned: RunId) -> Result<bool, HistoryError> {
+        let key = |run| Bound::Included(index::use_key(definition, run));
+        for (from, to) in [(pruned, RunId(Uuid::max())), (RunId(Uuid::nil()), pruned)] {
+            if self.uses.range((key(from), key(to))).next().transpose()?.is_some() {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     fn run(&self, id: RunId) -> Result<Option<Run>, HistoryError> {
@@ -173,10 +222,12 @@ impl Trees {
         for item in self.uses.range(ALL) {
             let (key, _) = item?;
             let Some((definition, run)) = index::parse_use_key(&key) else { continue };
-            if self.definitions.contains(&definition.0.to_be_bytes())? {
+            if used.contains(&definition)
+                || self.definitions.contains(&definition.0.to_be_bytes())?
+            {
                 used.insert(definition);
             } else {
-                self.prune(run)?;
+                self.prune(&[run])?;
             }
         }
         for item in self.definitions.range(ALL) {

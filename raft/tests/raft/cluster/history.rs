@@ -8,7 +8,9 @@ use quorate_model::command::{
     AdvanceClock, ChildWork, PruneHistory, StartChild, StartRun, WorkflowSource,
 };
 use quorate_model::workflow::{Action, Definition, ForEach, TaskDefinition};
-use quorate_model::{ArchivedRun, Attempt, Command, Json, RunEnd, RunId, TaskId, UnixMs};
+use quorate_model::{
+    ArchivedRun, Attempt, Command, Json, RunEnd, RunId, RunSummary, TaskId, UnixMs,
+};
 use quorate_raft::{HistoryQuery, LogReadError, Node, Options, Start};
 
 use crate::cluster::harness::{
@@ -116,7 +118,8 @@ async fn lost_history_is_repaired_from_peer() {
 #[tokio::test(flavor = "multi_thread")]
 async fn corrupt_history_is_moved_aside_and_repaired_from_peer() {
     assert_refilled(|history| {
-        for file in files(history).iter().filter(|file| file.is_file()) {
+        let parts = ["recent", "segments"].map(|part| files(&history.join(part)));
+        for file in parts.iter().flatten().filter(|file| file.is_file()) {
             let mut bytes = std::fs::read(file).unwrap();
             bytes.iter_mut().step_by(512).for_each(|byte| *byte ^= 1);
             std::fs::write(file, bytes).unwrap();
@@ -296,6 +299,19 @@ async fn history_filters_by_workflow_and_result_and_paginates() {
         paged.extend(page.iter().map(|retired| retired.id));
     }
     assert_eq!(paged, newest);
+
+    for workflows in [vec![], vec!["w1".to_owned(), "w2*".to_owned()]] {
+        let before = Some((UnixMs(u64::MAX), parent));
+        let query = HistoryQuery { before, workflows, limit: 5, ..HistoryQuery::default() };
+        let listed = node.history().list(&query).unwrap();
+        let expected: Vec<_> =
+            listed.iter().flat_map(|it| RunSummary::of(it.id, &it.run)).collect();
+        assert_eq!((expected.len(), node.history().summaries(&query).unwrap()), (5, expected));
+    }
+    let workflows = node.history().workflows().unwrap();
+    let streamed = workflows.iter().flat_map(|name| node.history().entries_of(name).unwrap());
+    let streamed: Vec<_> = streamed.map(Result::unwrap).collect();
+    assert_eq!((streamed.len(), streamed), (9, node.history().entries().unwrap()));
 
     // The runs alternate among three workflows.
     let workflows = vec!["w0".to_owned(), "w2".to_owned(), "none".to_owned()];
