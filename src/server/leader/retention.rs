@@ -1,40 +1,77 @@
 //! Prunes finished runs from the history according to the retention policy, and collects the
 //! bundles that nothing uses any more.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use quorate_model::command::{PruneHistory, SetRetention};
-use quorate_model::plan::{Dependents, PRUNE_MAX, unused_bundles};
+use quorate_model::plan::{Dependents, Headroom, PRUNE_MAX, Retention, Surplus, unused_bundles};
 use quorate_model::workflow::RetentionSettings;
-use quorate_model::{Command, DurationMs, RunId};
+use quorate_model::{Command, DurationMs, Name, Run, RunId, Trigger, UnixMs};
 use quorate_raft::{HistoryError, Node, platform};
 use tracing::{debug, info, warn};
 
 use super::DEADLINE;
 use crate::server::retention::{Limits, Retainer, describe};
 
+/// How long one scan of the history supplies batches. Well below the 10 s for which a finished run
+/// stays live, so that a retry that starts after the scan still protects the runs that it reuses.
+const SCAN_REUSED_MAX: DurationMs = DurationMs(3_000);
+
+/// A workflow is scanned at least this often, because a repair can add runs that have expired.
+const SKIPPED_MAX: DurationMs = DurationMs(3_600_000);
+
+/// The knowledge that spares a search from reading the whole history.
+#[derive(Debug, Default)]
+struct Search {
+    skipped: BTreeMap<Name, Skipped>,
+    /// The scan of the previous batch, if that batch was full and was pruned.
+    scan: Option<Scan>,
+}
+
+/// The conditions under which a workflow cannot have exceeded its limits since its last scan.
+#[derive(Debug)]
+struct Skipped {
+    limits: Retention,
+    until: UnixMs,
+    /// A limit on the runs added to the whole history, since all of them may be this workflow's.
+    added_max: u64,
+}
+
+#[derive(Debug)]
+struct Scan {
+    surplus: Surplus,
+    /// The longest time for which the history keeps any run.
+    age_max: DurationMs,
+    reused_until: UnixMs,
+}
+
 /// Prunes the history periodically while this node is the leader. Never returns.
 pub(crate) async fn run(retainer: &Retainer) {
-    let mut wait = retainer.interval();
+    let (mut wait, mut search) = (retainer.interval(), Search::default());
     loop {
         tokio::time::sleep(wait).await;
         let leadership = retainer.node().leadership().borrow().clone();
-        let has_more = leadership.leads && prune(retainer, leadership.term).await;
+        let has_more = leadership.leads && prune(retainer, leadership.term, &mut search).await;
+        search.scan.take_if(|_| !has_more);
         wait = if has_more { Duration::ZERO } else { retainer.interval() };
     }
 }
 
 /// Prunes one batch. Returns whether it was full, so that more runs may remain.
-async fn prune(retainer: &Retainer, term: u64) -> bool {
+async fn prune(retainer: &Retainer, term: u64, search: &mut Search) -> bool {
     let node = retainer.node();
     // A new leader may not have applied the latest settings and versions yet.
     if node.catch_up(DEADLINE).await.is_err() {
         return false;
     }
-    let (searcher, limits) = (node.clone(), retainer.limits());
-    let (runs, age_max) = match platform::blocking(move || find_prunable(&searcher, limits)).await {
-        Ok(Ok(found)) => found,
+    let (searcher, limits, mut moved) = (node.clone(), retainer.limits(), std::mem::take(search));
+    let find = move || moved.next_batch(&searcher, limits).map(|found| (found, moved));
+    let (runs, age_max) = match platform::blocking(find).await {
+        Ok(Ok((found, moved))) => {
+            *search = moved;
+            found
+        }
         Ok(Err(error)) => {
             warn!(%error, "could not read the history to apply retention");
             return false;
@@ -52,24 +89,76 @@ async fn prune(retainer: &Retainer, term: u64) -> bool {
     is_pruned && count >= PRUNE_MAX
 }
 
-/// Returns the runs to prune, and the longest time for which the history keeps any run. Blocks.
-fn find_prunable(
-    node: &Node,
-    mut limits: Limits,
-) -> Result<(Vec<RunId>, DurationMs), HistoryError> {
-    let history = node.history();
-    let entries = history.entries()?;
-    let mut age_max = limits.cluster().runs.few_age;
-    for workflow in entries.iter().map(|entry| &entry.workflow).collect::<BTreeSet<_>>() {
-        age_max = age_max.max(limits.load(workflow)?.runs.few_age);
+impl Search {
+    /// Returns the runs to prune, and the longest time for which the history keeps any run. Blocks.
+    fn next_batch(
+        &mut self,
+        node: &Node,
+        mut limits: Limits,
+    ) -> Result<(Vec<RunId>, DurationMs), HistoryError> {
+        let (history, now) = (node.history(), limits.now());
+        let mut scan = match self.scan.take() {
+            Some(scan) if scan.is_current(&mut limits)? => scan,
+            Some(_) | None => self.scan_history(node, &mut limits)?,
+        };
+        let age_max = scan.age_max;
+        if scan.surplus.limits().next().is_none() {
+            return Ok((Vec::new(), age_max));
+        }
+        // This comes after the slow scan, so that it includes a retry that started meanwhile.
+        let dependents = node.with_state(Dependents::of);
+        let entries = |workflow: &Name| history.entries_of(workflow)?.collect();
+        let runs = dependents.unneeded(&scan.surplus, now, entries, |id| history.run(id))?;
+        // Limit the batch, because applying a deletion delays the entries after it.
+        let batch = history.with_descendants(&runs, PRUNE_MAX)?;
+        if let Some(&last) = runs.iter().rfind(|run| batch.contains(run))
+            && let Some(run) = history.run(last)?
+        {
+            scan.surplus.skip_through(run.created.at, last);
+        }
+        self.scan = Some(scan);
+        Ok((batch, age_max))
     }
-    // This comes after the slow scan, so that it includes a retry that started meanwhile.
-    let dependents = node.with_state(Dependents::of);
-    let now = limits.now();
-    let runs =
-        dependents.prunable(&entries, |it| limits.get(it).runs, now, |id| history.run(id))?;
-    // Limit the batch, because applying a deletion delays the entries after it.
-    Ok((history.with_descendants(&runs, PRUNE_MAX)?, age_max))
+
+    /// Streams the index of each workflow that may have exceeded its limits.
+    fn scan_history(&mut self, node: &Node, limits: &mut Limits) -> Result<Scan, HistoryError> {
+        let (history, now) = (node.history(), limits.now());
+        // A retry that is live now may be archived after the scan has passed it.
+        let is_retry = |run: &Run| matches!(run.trigger, Trigger::Retry { .. });
+        let has_retry = node.with_state(|state| state.runs().values().any(|run| is_retry(run)));
+        let reused_until = if has_retry { now } else { now.after(SCAN_REUSED_MAX) };
+        let (surplus, age_max) = (Surplus::default(), limits.cluster().runs.few_age);
+        let mut scan = Scan { surplus, age_max, reused_until };
+        let (added, mut earlier) = (history.runs_added()?, std::mem::take(&mut self.skipped));
+        for workflow in history.workflows()? {
+            let limits = limits.load(&workflow)?.runs;
+            scan.age_max = scan.age_max.max(limits.few_age);
+            let mut skipped = earlier.remove(&workflow);
+            skipped.take_if(|it| it.limits != limits || now >= it.until || added > it.added_max);
+            if skipped.is_none() {
+                let entries = history.entries_of(&workflow)?;
+                let headroom = scan.surplus.add(&workflow, entries, limits, now)?;
+                skipped = headroom.map(|Headroom { runs, until }| {
+                    let until = until.min(now.after(SKIPPED_MAX));
+                    Skipped { limits, until, added_max: added.saturating_add(runs as u64) }
+                });
+            }
+            self.skipped.extend(skipped.map(|skipped| (workflow, skipped)));
+        }
+        Ok(scan)
+    }
+}
+
+impl Scan {
+    /// Whether the scan is recent, and the limits that it applied are still in force.
+    fn is_current(&self, limits: &mut Limits) -> Result<bool, HistoryError> {
+        for (workflow, applied) in self.surplus.limits() {
+            if limits.load(workflow)?.runs != applied {
+                return Ok(false);
+            }
+        }
+        Ok(limits.now() < self.reused_until)
+    }
 }
 
 /// Removes unused bundles from the state. Each node deletes their files later.

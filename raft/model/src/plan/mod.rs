@@ -27,7 +27,7 @@ pub use decision::{DECISIONS_MAX, decisions};
 pub use draft::Draft;
 pub use expression::{RESPONSE, TemplateError, concurrency_key, missing_outputs, render_outputs};
 pub use placement::ASSIGNMENTS_MAX;
-pub use pruning::{Dependents, HistoryEntry};
+pub use pruning::{Dependents, Headroom, HistoryEntry, Surplus};
 pub use rerun::{
     PartialRun, RerunScope, partial_run, rerun, rerun_marked, reuse_results, select_tasks,
 };

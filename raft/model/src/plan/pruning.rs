@@ -49,6 +49,81 @@ impl HistoryEntry {
     }
 }
 
+/// The runs that are beyond their workflow's limits. Its size does not depend on the other runs,
+/// except for retries.
+#[derive(Debug, Default)]
+pub struct Surplus {
+    workflows: BTreeMap<Name, WorkflowSurplus>,
+}
+
+#[derive(Debug)]
+struct WorkflowSurplus {
+    limits: Retention,
+    /// The creation time and id of each run beyond the limits, newest first.
+    runs: Vec<(UnixMs, RunId)>,
+    /// The retries within the limits.
+    retries: Vec<RunId>,
+}
+
+/// How far a workflow is from its limits.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Headroom {
+    /// This many more runs fit within the limit on the number.
+    pub runs: usize,
+    /// No listed run expires before this time.
+    pub until: UnixMs,
+}
+
+impl Surplus {
+    /// Reads the runs of one workflow, which must be sorted newest first. Returns the headroom of a
+    /// workflow that has runs, all of them within the limits.
+    ///
+    /// # Errors
+    ///
+    /// Returns the first error of `entries`.
+    pub fn add<E>(
+        &mut self,
+        workflow: &Name,
+        entries: impl Iterator<Item = Result<HistoryEntry, E>>,
+        limits: Retention,
+        now: UnixMs,
+    ) -> Result<Option<Headroom>, E> {
+        let (mut runs, mut retries, mut first_end) = (Vec::new(), Vec::new(), None);
+        // Unsaved runs are counted apart, so that trying out a file deletes no real runs.
+        let (mut saved, mut unsaved) = (0, 0);
+        for entry in entries {
+            let HistoryEntry { run, created_at, ended_at, is_unsaved, is_retry, .. } = entry?;
+            let newer = if is_unsaved { &mut unsaved } else { &mut saved };
+            if !limits.keeps(*newer, now.since(ended_at)) {
+                runs.push((created_at, run));
+            } else if is_retry {
+                retries.push(run);
+            }
+            *newer += 1;
+            first_end = Some(ended_at.min(first_end.unwrap_or(ended_at)));
+        }
+        if !runs.is_empty() {
+            self.workflows.insert(workflow.clone(), WorkflowSurplus { limits, runs, retries });
+            return Ok(None);
+        }
+        let runs = limits.keep_count.saturating_sub(saved.max(unsaved));
+        Ok(first_end.map(|at| Headroom { runs, until: at.after(limits.keep_age) }))
+    }
+
+    /// Returns each workflow that has a surplus, with the limits that were applied.
+    pub fn limits(&self) -> impl Iterator<Item = (&Name, Retention)> {
+        self.workflows.iter().map(|(workflow, surplus)| (workflow, surplus.limits))
+    }
+
+    /// Forgets the run `last`, created at `created_at`, and all older runs.
+    pub fn skip_through(&mut self, created_at: UnixMs, last: RunId) {
+        for WorkflowSurplus { runs, .. } in self.workflows.values_mut() {
+            runs.truncate(runs.partition_point(|run| *run > (created_at, last)));
+        }
+        self.workflows.retain(|_, surplus| !surplus.runs.is_empty());
+    }
+}
+
 /// The window of a `wait` on another workflow's runs.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Awaited {
@@ -142,49 +217,67 @@ impl Dependents {
         now: UnixMs,
         find: impl FnMut(RunId) -> Result<Option<Arc<Run>>, E>,
     ) -> Result<Vec<RunId>, E> {
-        let mut by_workflow: BTreeMap<&Name, Vec<&HistoryEntry>> = BTreeMap::new();
+        let mut by_workflow: BTreeMap<&Name, Vec<HistoryEntry>> = BTreeMap::new();
         for entry in history {
-            by_workflow.entry(&entry.workflow).or_default().push(entry);
+            by_workflow.entry(&entry.workflow).or_default().push(entry.clone());
         }
-        let (mut expired, mut needed) = (Vec::new(), self.triggering.clone());
-        for (workflow, mut entries) in by_workflow {
+        let mut surplus = Surplus::default();
+        for (workflow, entries) in &mut by_workflow {
             entries.sort_unstable_by_key(|entry| Reverse((entry.created_at, entry.run)));
-            let (kept, beyond) = self.partition(&entries, limits(workflow), now);
-            if !beyond.is_empty() {
-                needed.extend(kept.iter().filter(|entry| entry.is_retry).map(|entry| entry.run));
-                expired.extend(beyond);
+            surplus.add(
+                workflow,
+                entries.iter().cloned().map(Ok::<_, E>),
+                limits(workflow),
+                now,
+            )?;
+        }
+        let entries = |workflow: &Name| Ok(by_workflow.remove(workflow).unwrap_or_default());
+        self.unneeded(&surplus, now, entries, find)
+    }
+
+    /// Like [`prunable`](Self::prunable), for a history that was streamed into `surplus`. `entries`
+    /// loads the runs of one workflow, and is called only for a workflow that something waits for.
+    ///
+    /// # Errors
+    ///
+    /// Returns the first error of `entries` or `find`.
+    pub fn unneeded<E>(
+        &self,
+        surplus: &Surplus,
+        now: UnixMs,
+        mut entries: impl FnMut(&Name) -> Result<Vec<HistoryEntry>, E>,
+        find: impl FnMut(RunId) -> Result<Option<Arc<Run>>, E>,
+    ) -> Result<Vec<RunId>, E> {
+        let (mut expired, mut needed) = (Vec::new(), self.triggering.clone());
+        for (workflow, WorkflowSurplus { runs, retries, .. }) in &surplus.workflows {
+            let mut awaited = BTreeMap::new();
+            if self.waits.contains_key(workflow) {
+                let entries = entries(workflow)?;
+                let latest = self.awaited(&entries, now);
+                let found = entries.iter().filter(|entry| latest.contains(&entry.run));
+                awaited.extend(found.map(|entry| (entry.run, entry.is_retry)));
+            }
+            if runs.iter().any(|(_, run)| !awaited.contains_key(run)) {
+                needed.extend(retries);
+                needed.extend(awaited.iter().filter(|entry| *entry.1).map(|(run, _)| run));
+                expired.push((runs, awaited));
             }
         }
         if expired.is_empty() {
             return Ok(Vec::new());
         }
         let reused = self.closure(needed, find, reuse_edges)?;
-        expired.sort_unstable_by_key(|entry| (entry.created_at, entry.run));
-        let unused = expired.iter().map(|entry| entry.run).filter(|run| !reused.contains(run));
-        Ok(unused.take(PRUNE_MAX).collect())
-    }
-
-    /// Splits one workflow's runs, newest first, into those that stay and those that are expired.
-    fn partition<'a>(
-        &self,
-        entries: &[&'a HistoryEntry],
-        limits: Retention,
-        now: UnixMs,
-    ) -> (Vec<&'a HistoryEntry>, Vec<&'a HistoryEntry>) {
-        let mut awaited: Option<BTreeSet<RunId>> = None;
-        // Unsaved runs are counted apart, so that trying out a file deletes no real runs.
-        let (mut saved, mut unsaved) = (0, 0);
-        entries.iter().copied().partition(|entry| {
-            let newer = if entry.is_unsaved { &mut unsaved } else { &mut saved };
-            let is_within = limits.keeps(*newer, now.since(entry.ended_at));
-            *newer += 1;
-            is_within
-                || awaited.get_or_insert_with(|| self.awaited(entries, now)).contains(&entry.run)
-        })
+        let mut oldest: Vec<(UnixMs, RunId)> = Vec::new();
+        for (runs, awaited) in expired {
+            let is_unneeded = |run: &RunId| !awaited.contains_key(run) && !reused.contains(run);
+            oldest.extend(runs.iter().rev().filter(|(_, run)| is_unneeded(run)).take(PRUNE_MAX));
+        }
+        oldest.sort_unstable();
+        Ok(oldest.into_iter().take(PRUNE_MAX).map(|(_, run)| run).collect())
     }
 
     /// Returns those of one workflow's runs that are the latest in a range of some wait.
-    fn awaited(&self, entries: &[&HistoryEntry], now: UnixMs) -> BTreeSet<RunId> {
+    fn awaited(&self, entries: &[HistoryEntry], now: UnixMs) -> BTreeSet<RunId> {
         let Some(waits) = entries.first().and_then(|entry| self.waits.get(&entry.workflow)) else {
             return BTreeSet::new();
         };
@@ -239,4 +332,58 @@ fn dependencies(definition: &Definition) -> Vec<&Dependency> {
     let by_window: BTreeMap<_, _> =
         waits.flat_map(Wait::dependencies).map(|it| ((&it.workflow, &it.window), it)).collect();
     by_window.into_values().collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::convert::Infallible;
+
+    use uuid::Uuid;
+
+    use super::*;
+    use crate::types::id::DurationMs;
+
+    fn id(number: u64) -> RunId {
+        RunId(Uuid::from_u128(number.into()))
+    }
+
+    /// Adds `count` runs that were created and ended at the times 1 to `count`.
+    fn add(surplus: &mut Surplus, count: u64, keep_count: usize) -> Option<Headroom> {
+        let workflow: Name = "etl".parse().unwrap();
+        let entry = |number| HistoryEntry {
+            run: id(number),
+            workflow: workflow.clone(),
+            created_at: UnixMs(number),
+            ended_at: UnixMs(number),
+            logical_time: UnixMs(number),
+            is_unsaved: false,
+            is_retry: false,
+        };
+        let limits = Retention { keep_count, keep_age: DurationMs(50), ..Retention::default() };
+        let entries = (1..=count).rev().map(entry).map(Ok::<_, Infallible>);
+        surplus.add(&workflow, entries, limits, UnixMs(count)).unwrap()
+    }
+
+    #[test]
+    fn workflow_within_its_limits_has_headroom() {
+        let headroom = |count| add(&mut Surplus::default(), count, 5);
+        assert_eq!(headroom(3), Some(Headroom { runs: 2, until: UnixMs(51) }));
+        assert_eq!(headroom(5), Some(Headroom { runs: 0, until: UnixMs(51) }));
+        assert_eq!((headroom(0), headroom(6)), (None, None));
+    }
+
+    #[test]
+    fn surplus_continues_after_the_last_pruned_run() {
+        let (mut surplus, dependents) = (Surplus::default(), Dependents::of(&State::default()));
+        add(&mut surplus, 9, 5);
+        let unneeded = |surplus: &Surplus| {
+            let find = |_| Ok::<_, Infallible>(None);
+            dependents.unneeded(surplus, UnixMs(9), |_| Ok(Vec::new()), find).unwrap()
+        };
+        assert_eq!(unneeded(&surplus), [1, 2, 3, 4].map(id));
+        surplus.skip_through(UnixMs(2), id(2));
+        assert_eq!(unneeded(&surplus), [3, 4].map(id));
+        surplus.skip_through(UnixMs(4), id(4));
+        assert_eq!(surplus.limits().count(), 0);
+    }
 }
