@@ -154,6 +154,11 @@ impl Backend for NodeBackend {
         finished_runs(self.node.history(), query)
     }
 
+    fn finished_summaries(&self, query: &FinishedQuery) -> Result<Vec<RunSummary>, StoreError> {
+        let summaries = self.node.history().summaries(&history_query(query));
+        summaries.map_err(|error| StoreError(error.to_string()))
+    }
+
     fn courses(&self, workflow: &Name, since: UnixMs) -> Result<Vec<RunSummary>, StoreError> {
         run_summaries(self.node.history(), workflow, since)
     }
@@ -344,9 +349,12 @@ pub(crate) fn finished_runs(
     history: &History,
     query: &FinishedQuery,
 ) -> Result<Vec<ArchivedRun>, StoreError> {
+    history.list(&history_query(query)).map_err(|error| StoreError(error.to_string()))
+}
+
+fn history_query(query: &FinishedQuery) -> HistoryQuery {
     let FinishedQuery { before, workflows, ends, children, limit } = query.clone();
-    let query = HistoryQuery { before, workflows, ends, children, limit };
-    history.list(&query).map_err(|error| StoreError(error.to_string()))
+    HistoryQuery { before, workflows, ends, children, limit }
 }
 
 /// Lists the summaries of a workflow's finished runs from the history.

@@ -125,6 +125,6 @@ pub(crate) async fn page(Path(name): Path<Name>, context: PageContext) -> PageRe
         picture: picture::of_workflow(&context.console.pictures, &workflow.tasks).await?,
         workflow: &workflow,
         runs: runs.items.iter().take(LISTED).cloned().collect(),
-        grid: Grid::of(&workflow.tasks, runs.items),
+        grid: Grid::of(&workflow.tasks, runs.items).with_clock(&context.now),
     })
 }
