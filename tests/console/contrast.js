@@ -28,12 +28,11 @@ function backgrounds(element) {
 }
 
 const found = new Set()
-// The editor shows a highlighted copy of its text, so its textarea is skipped.
 const texts = document.createTreeWalker(document.body, NodeFilter.SHOW_TEXT)
 while (texts.nextNode()) {
   const element = texts.currentNode.parentElement
   const text = texts.currentNode.nodeValue.trim()
-  if (!text || !element.checkVisibility() || element.closest('title, :disabled, script, .symbols, .painted textarea')) continue
+  if (!text || !element.checkVisibility() || element.closest('title, :disabled, script, .symbols')) continue
   const style = getComputedStyle(element)
   const below = backgrounds(element)
   const colour = element instanceof SVGElement ? style.fill : style.color

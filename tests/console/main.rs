@@ -9,6 +9,8 @@ mod browser;
 mod bulk;
 mod buttons;
 mod canvas;
+mod document;
+mod editor_text;
 mod graph;
 mod lists;
 mod nginx;
@@ -401,26 +403,6 @@ fn live_update_keeps_a_filled_form_bound_to_its_run() {
     submit();
     browser.until("document.querySelectorAll('.question').length == 2");
     assert_eq!(browser.value(answers), before);
-}
-
-#[test]
-fn editor_validates_while_typing() {
-    let Some((_gate, browser, _user, server)) = setup() else { return };
-    browser.open(&format!("{}/new", server.url));
-    browser.type_text("textarea", "  - id: last\n    need: wave\n    run: 'true'\n");
-    browser.until("document.querySelector('#findings').innerText.includes('need')");
-    browser.click(".found");
-    let chosen = "document.activeElement.value.slice(document.activeElement.selectionStart)";
-    browser.until(&format!("{chosen}.startsWith('need: wave')"));
-    browser.value(
-        "document.querySelector('textarea').setRangeText('needs: wave', \
-                   document.activeElement.selectionStart, \
-                   document.activeElement.selectionStart + 10, 'end')",
-    );
-    browser.type_text("textarea", " ");
-    browser.until("!!document.querySelector('#findings #node-last')");
-    browser.click("button.main");
-    browser.until("location.pathname == '/workflows/hello'");
 }
 
 #[test]

@@ -15,6 +15,7 @@ mod console;
 mod control;
 mod crowd;
 mod dependencies;
+mod editor;
 mod events;
 #[path = "../../../tests/api/exchange.rs"]
 mod exchange;

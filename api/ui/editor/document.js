@@ -142,6 +142,7 @@ export class WorkflowDocument {
       if (!(wanted instanceof Map)) throw new EditError('A workflow must be a mapping with keys such as "name" and "tasks". Fix the YAML first.')
       operation(wanted, ...values)
       if (isEqual(source.data, wanted)) return
+      if (!wanted.size) throw new EditError('This would leave the workflow empty.')
       const { changes, result } = patch(source, wanted)
       this.#batch.steps.push(changes)
       this.#batch.source = result

@@ -119,6 +119,9 @@ if (hadFocus) pane.moveCursor(textarea.selectionStart)
 textarea.addEventListener('input', () => replaceText(textarea.value))
 byId('undo').addEventListener('click', () => doc.undo())
 byId('redo').addEventListener('click', () => doc.redo())
+byId('hide-graph').addEventListener('click', ({ target }) => {
+  target.textContent = byId('canvas').toggleAttribute('hidden') ? 'Show graph' : 'Hide graph'
+})
 document.addEventListener('keydown', onKey)
 // The server is reachable again.
 document.addEventListener('drawn', () => { if (checked === null) validate() })

@@ -14,7 +14,12 @@ const theme = EditorView.theme({
   '.cm-scroller': { font: '13px/1.6 var(--mono)' },
   '.cm-content': { padding: '12px 0', caretColor: 'var(--text)' },
   '.cm-gutters': { background: 'var(--panel)', color: 'var(--soft)', border: 'none' },
-  '.cm-gutter-lint': { width: '1.2em' },
+  '.cm-gutter-lint': { width: '1em' },
+  // The default marks are `data:` images, which the content security policy forbids.
+  '.cm-lintRange-error, .cm-lint-marker-error': { '--mark': 'var(--bad)' },
+  '.cm-lintRange-warning, .cm-lint-marker-warning': { '--mark': 'var(--ask)' },
+  '.cm-lintRange.cm-lintRange': { backgroundImage: 'none', textDecoration: 'underline wavy var(--mark)', textDecorationSkipInk: 'none' },
+  '.cm-lint-marker.cm-lint-marker': { content: 'normal', width: '8px', height: '8px', marginTop: '4px', borderRadius: '50%', background: 'var(--mark)' },
   '.cm-revealed': { background: tint('accent', 7), boxShadow: 'inset 2px 0 var(--accent)' },
   '.cm-template, .cm-template *': { color: 'light-dark(#8d3fae, #d79bf0)' },
   '.cm-specialChar': { color: 'var(--bad)' },
