@@ -15,9 +15,14 @@ const HINT = 'Drag from one task to another to add a dependency.'
 /** The most tasks that a message lists for a cycle. */
 const CYCLE_SHOWN_MAX = 12
 
+/** @param {number} number @param {string} one @param {string} many */
+const count = (number, one, many) => `${number} ${number === 1 ? one : many}`
+
 /** @param {HTMLElement} element @param {any} doc @param {any} schema */
 export function mountCanvas(element, doc, schema) {
-  new Canvas(element, doc, schema).update()
+  const canvas = new Canvas(element, doc, schema)
+  canvas.update()
+  canvas.say(HINT)
 }
 
 export class Canvas {
@@ -30,7 +35,7 @@ export class Canvas {
   /** The latest validation results. @type {any[]} */
   problems = []
   graph = new Graph()
-  #status = html('p', { id: 'canvas-status', role: 'status' }, HINT)
+  #status = html('p', { id: 'canvas-status', role: 'status' })
   #notice = html('p', { class: 'notice', role: 'status' })
 
   /** @param {HTMLElement} element @param {any} doc @param {any} schema */
@@ -39,10 +44,12 @@ export class Canvas {
     this.doc = doc
     this.form = new Form(this, schema)
     const { view, frame } = this.graph
+    const toggle = (/** @type {any} */ { currentTarget }) => currentTarget.setAttribute('aria-pressed', currentTarget.getAttribute('aria-pressed') !== 'true')
     const zoom = html('div', { class: 'zoom' },
       iconButton('Zoom out', 'M3.5 8h9', { click: () => view.zoom(1 / ZOOM_STEP) }),
       iconButton('Zoom in', 'M3.5 8h9M8 3.5v9', { click: () => view.zoom(ZOOM_STEP) }),
-      iconButton('Fit the graph', 'M2.5 6V2.5H6m4 0h3.5V6m0 4v3.5H10m-4 0H2.5V10', { click: () => view.fit() }))
+      iconButton('Fit the graph', 'M2.5 6V2.5H6m4 0h3.5V6m0 4v3.5H10m-4 0H2.5V10', { click: () => view.fit() }),
+      iconButton('Use the full page width', 'M2 8h12M4.5 5.5L2 8l2.5 2.5m7-5L14 8l-2.5 2.5', { id: 'canvas-widen', 'aria-pressed': 'false', click: toggle }))
     const stage = html('div', { class: 'stage' }, frame, this.#notice, zoom, html('p', { id: 'canvas-keys', hidden: true }, KEYS))
     element.replaceChildren(html('div', { class: 'workbench' }, palette(schema, this), stage, this.#status, this.form.element))
     listenToPointers(this)
@@ -68,14 +75,16 @@ export class Canvas {
     const seen = new Set()
     const distinct = tasks.filter((/** @type {any} */ { id }) => !seen.has(id) && seen.add(id))
     this.finishConnection(undefined)
-    this.graph.draw(isTooLarge ? [] : distinct, edges)
+    const hasChanged = this.graph.draw(isTooLarge ? [] : distinct, edges)
     this.element.toggleAttribute('data-stale', !!error)
     const notice = error ? 'The YAML has a syntax error. The graph is out of date until you fix it.'
       : isTooLarge ? `The graph shows at most ${TASKS_MAX} tasks and ${EDGES_MAX} dependencies. Edit this workflow as YAML.`
       : tasks.length ? '' : 'No tasks yet. Click a task kind above, or drag it here.'
     if (this.#notice.textContent !== notice) this.#notice.textContent = notice
-    this.say(HINT)
+    // An action in the canvas replaces this summary. It remains after typing, undo and redo.
+    this.say(hasChanged ? `${count(tasks.length, 'task', 'tasks')}, ${count(edges.length, 'dependency', 'dependencies')}.` : HINT)
     this.#setSelection(this.graph.has(this.selection) ? this.selection : {})
+    if (hasChanged && this.selection.task !== undefined) this.graph.show(this.selection.task)
   }
 
   /** Shows a message, which screen readers also announce. @param {string} message */
@@ -99,7 +108,9 @@ export class Canvas {
   /** Selects a place and shows it in the YAML. @param {Place} place */
   select(place) {
     this.#setSelection(place)
-    if (place.task !== undefined) this.doc.reveal(place.task)
+    if (place.task === undefined) return
+    this.graph.show(place.task)
+    this.doc.reveal(place.task)
   }
 
   /** @param {Place} place */
@@ -122,7 +133,6 @@ export class Canvas {
     })
     if (refusal) return
     this.select({ task: id })
-    this.graph.show(id)
     this.say(after === undefined ? `Added ${id}.` : `Added ${id} after ${after}.`)
   }
 
@@ -174,6 +184,7 @@ export class Canvas {
     this.#target = target
     const refusal = target === undefined ? '' : this.#refusal(this.source, target)
     this.graph.mark('target', { task: target })
+    this.graph.markCycle(refusal && this.doc.cycle(this.source, target) || [])
     this.graph.frame.classList.toggle('refused', !!refusal)
     if (target === undefined) this.#promptForTarget()
     else this.say(refusal || `${target} will depend on ${this.source}.${point ? '' : ' Press Enter to confirm.'}`, !!refusal)

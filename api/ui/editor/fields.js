@@ -55,16 +55,14 @@ export function objectFields(form, path, schema, { first, hidden = [] } = {}) {
   const leading = first ?? [...required, ...chosen.length ? [] : choices[0] ?? [], ...COMMON]
   const shown = [...new Set([...leading, ...Object.keys(value)])].filter(key => known.includes(key))
   const one = (/** @type {string} */ key) => field(form, { path: [...path, key], schema: schema.properties[key], label: labelOf(key), isKept: required.includes(key) })
-  const other = (/** @type {string} */ key) => {
-    const choice = chosen.length ? choices.find(keys => keys.includes(key)) : undefined
-    return choice ? choice[0] === key && replacement(form, path, schema, chosen, choice) : one(key)
-  }
+  const others = chosen.length ? choices.filter(keys => !keys.some(isSet)) : []
   const unknown = Object.keys(value).filter(key => !known.includes(key) && !hidden.includes(key)).slice(0, ENTRIES_MAX)
-  const rest = known.filter(key => !shown.includes(key))
+  const rest = known.filter(key => !shown.includes(key) && !others.flat().includes(key))
+  const more = () => [others.length > 0 && html('div', { class: 'swaps' }, ...others.map(keys => replacement(form, path, schema, chosen, keys))), ...rest.map(one)]
   return [
     ...shown.map(one),
     ...unknown.map(key => unsupported(form, [...path, key], key, 'The form does not know this key here.')),
-    ...rest.length ? [disclosure(form, nameOf(path, 'more'), `More fields (${rest.length})`, () => rest.map(other))] : [],
+    ...rest.length + others.length ? [disclosure(form, nameOf(path, 'more'), `More fields (${rest.length + others.length})`, more)] : [],
   ]
 }
 
@@ -72,12 +70,11 @@ export function objectFields(form, path, schema, { first, hidden = [] } = {}) {
 function disclosure(form, name, label, content) {
   const details = html('details', { open: form.opened.has(name) }, html('summary', { 'data-field': name }, label))
   const toggle = () => {
-    if (!details.isConnected && details.children.length > 1) return
     if (!details.open) return form.opened.delete(name)
     form.opened.add(name)
     if (details.children.length === 1) details.append(html('div', { class: 'fields' }, ...content()))
   }
-  details.addEventListener('toggle', toggle)
+  details.addEventListener('toggle', () => form.owns(details) && toggle())
   toggle()
   return details
 }
@@ -99,7 +96,7 @@ function field(form, spec) {
   const { path, label } = spec
   const shapes = shapesOf(form.schema, spec.schema)
   const value = form.read(path) ?? undefined
-  const type = value === undefined ? shapes.scalars.length ? 'scalar' : shapes.list ? 'array' : 'object' : typeOf(value)
+  const type = value === undefined ? emptyType(form, path, shapes) : typeOf(value)
   if (type !== 'array' && type !== 'object') {
     return fitsControl(shapes.scalars, value) ? scalarField(form, spec, shapes) : unsupported(form, path, label)
   }
@@ -111,6 +108,13 @@ function field(form, spec) {
   return html('fieldset', { 'data-field': nameOf(path) }, html('legend', {}, label), (spec.isEntry || !spec.isKept) && remover(form, spec),
     description && !spec.isEntry && html('small', {}, ...prose(description.replace(/ A (string|number) (is|sets) [^.]*\.$/, ''))),
     ...content, type === 'array' && expander(form, spec, shapes))
+}
+
+/** The form in which a field without a value is shown. @param {Form} form @param {Path} path @param {import('./schema.js').Shapes} shapes */
+function emptyType(form, path, { scalars, list }) {
+  if (form.opened.has(nameOf(path, 'draft'))) return 'array'
+  if (form.opened.has(nameOf(path, 'object'))) return 'object'
+  return scalars.length ? 'scalar' : list ? 'array' : 'object'
 }
 
 /** Whether a control can show a value without changing it. @param {Schema[]} scalars @param {any} value */
@@ -131,7 +135,7 @@ function unsupported(form, path, label, reason = 'The form cannot show this valu
 function remover(form, { path, label, isEntry }) {
   const parent = path.slice(0, -1)
   const click = () => form.restructure(isEntry ? nameOf(parent, 'add') : nameOf(parent, 'more'), () => {
-    form.opened.delete(nameOf(parent, 'draft'))
+    form.opened.delete(nameOf(path, 'object'))
     form.unset(path)
   })
   const element = iconButton(`Remove ${label}`, CROSS, { 'data-field': nameOf(path, 'remove'), click })
@@ -140,28 +144,37 @@ function remover(form, { path, label, isEntry }) {
 }
 
 /** A button that turns a shorthand into its full form. @param {Form} form @param {Field} spec @param {import('./schema.js').Shapes} shapes */
-function expander(form, { path, label }, { object, scalars }) {
-  if (!object?.properties) return undefined
+function expander(form, { path, label }, { object }) {
+  if (!object) return undefined
   // Except under `for_each`, a list holds several objects and is not a shorthand for one.
-  if (Array.isArray(form.read(path)) && !object.properties.items) return undefined
+  if (Array.isArray(form.read(path)) && !object.properties?.items) return undefined
   const click = () => {
-    const value = form.read(path) ?? ''
-    const key = shorthandKey(form.schema, object, value === '' && scalars[0]?.type !== 'string' ? 0 : value)
-    form.opened.add(nameOf(path, 'more'))
-    form.restructure(nameOf(path), () => form.set(path, key && value !== '' ? { [key]: value } : {}))
+    const value = form.read(path) ?? undefined
+    const key = value === undefined || value === '' ? undefined : shorthandKey(form.schema, object, value)
+    form.opened.add(nameOf(path, 'object')).add(nameOf(path, 'more'))
+    form.restructure(nameOf(path), () => value === undefined || form.set(path, key ? { [key]: value } : {}))
   }
-  return button({ class: 'link', 'aria-label': `More options for ${label}`, 'data-field': nameOf(path, 'expand'), click }, 'More options')
+  const text = object.properties ? 'More options' : 'Use a mapping'
+  const link = button({ class: 'link', 'aria-label': `${text} for ${label}`, 'data-field': nameOf(path, 'expand'), click }, text)
+  // A free-form mapping has no key that could keep the present value.
+  if (!object.properties) form.watch(() => { link.hidden = (form.read(path) ?? '') !== '' })
+  return link
 }
 
-/** A button that shows an empty item. The item is stored once it has a value. @param {Form} form @param {Field} spec */
-function appender(form, { path, label }) {
+/** A button that shows an empty item. The item is stored once it has a value. @param {Form} form @param {Field} spec @param {string} text */
+function appender(form, { path, label }, text) {
   const click = () => {
-    const value = form.read(path) ?? ''
-    const items = Array.isArray(value) ? value : value === '' ? [] : [value]
+    const value = form.read(path) ?? undefined
+    const items = Array.isArray(value) ? value : value === undefined || value === '' ? [] : [value]
+    const last = items.at(-1)
+    // The `else` branch of a switch must stay last.
+    if (nameOf(path) === 'switch' && last?.else !== undefined) {
+      return form.restructure(nameOf([...path, items.length - 1]), () => form.set(path, [...items.slice(0, -1), { when: '', then: [] }, last]))
+    }
     form.opened.add(nameOf(path, 'draft'))
-    form.restructure(nameOf([...path, items.length]), () => items === value || form.set(path, items))
+    form.restructure(nameOf([...path, items.length]), () => value === undefined || value === items || form.set(path, items))
   }
-  return button({ class: 'link', 'aria-label': `Add item to ${label}`, 'data-field': nameOf(path, 'add'), click }, 'Add item')
+  return button({ class: 'link', 'aria-label': `${text} for ${label}`, 'data-field': nameOf(path, 'add'), click }, text)
 }
 
 /** @param {Form} form @param {Field} spec @param {Schema} list */
@@ -169,8 +182,8 @@ function listItems(form, spec, list) {
   const { path, label } = spec
   // The draft is shown once, so that it does not return after the user has filled it in.
   const length = (form.read(path)?.length ?? 0) + Number(form.opened.delete(nameOf(path, 'draft')))
-  const item = (/** @type {number} */ index) => field(form, { path: [...path, index], schema: list.items ?? {}, label: `${label} ${index + 1}`, isKept: true, isEntry: true })
-  return [...Array.from({ length }, (_, index) => item(index)), appender(form, spec)]
+  const item = (/** @type {number} */ index) => field(form, { path: [...path, index], schema: list.items ?? {}, label: `${label}, item ${index + 1}`, isKept: true, isEntry: true })
+  return [...Array.from({ length }, (_, index) => item(index)), appender(form, spec, 'Add an item')]
 }
 
 /** @param {Form} form @param {Field} spec @param {Schema} map */
@@ -216,9 +229,9 @@ function scalarField(form, spec, shapes) {
   control.dataset.field = nameOf(path)
   const help = schema.description && !isEntry && html('small', { id: newId() }, ...prose(schema.description))
   if (help) control.setAttribute('aria-describedby', help.id)
-  // A value of any type could also become a list, but a link on each would clutter the form.
-  const isAny = shapes.object && !shapes.object.properties
-  const links = [shapes.list && !(isEntry && isAny && form.read(path)) && appender(form, spec), expander(form, spec, shapes)].filter(Boolean)
+  // Many entries could become lists, but a link on each would clutter the form.
+  const offersList = shapes.list && !(isEntry && (form.read(path) ?? '') !== '')
+  const links = [offersList && appender(form, spec, 'Use a list'), expander(form, spec, shapes)].filter(Boolean)
   return html('div', { class: `entry${isEntry ? typeof path.at(-1) === 'number' ? ' item' : ' pair' : ''}` },
     html('label', { for: control.id }, label), control, isEntry && remover(form, spec), fault, help, links.length > 0 && html('div', { class: 'links' }, ...links))
 }
@@ -261,7 +274,7 @@ function textControl(form, { path, schema, isKept, isEntry }, scalars, report) {
     clearTimeout(timer)
     const text = control.value
     if (text === stored) return report('')
-    if (!control.isConnected || !isFinal && !text) return
+    if (!form.owns(control) || !isFinal && !text) return
     const { value, refusal } = text ? parse(text, scalars, first) : { value: isKept ? '' : undefined, refusal: '' }
     if (refusal && !isFinal) return
     const failure = refusal || form.store(path, value)

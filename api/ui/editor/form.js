@@ -7,7 +7,7 @@ import { taskSchema } from './schema.js'
 
 /** @typedef {import('./fields.js').Path} Path */
 
-const COMMON_TASK_KEYS = ['with', 'name', 'retry', 'timeout', 'env']
+const COMMON_TASK_KEYS = ['name', 'retry', 'timeout', 'env']
 const COMMON_WORKFLOW_KEYS = ['name', 'description', 'schedule', 'params']
 const SHORTCUTS = [
   ['Arrows', 'Move between tasks'], ['Enter', 'Edit the task'], ['C', 'Connect the task to another'], ['Delete', 'Delete the selection'],
@@ -17,7 +17,7 @@ const SHORTCUTS = [
 const ORIGINS = { needs: 'It is listed in `needs`.', switch: 'It is a branch of the `switch`.', order: 'It follows from `order: sequential`.' }
 
 export class Form {
-  /** The names of the open sections and the empty list items. @type {Set<string>} */
+  /** The names of the open sections, and of lists, items and mappings that have no value yet. @type {Set<string>} */
   opened = new Set()
   /** The id of the task that is shown, or `null` for the workflow. @type {string | null} */
   #task = null
@@ -26,9 +26,11 @@ export class Form {
   #shown = ''
   /** Set during an edit that the controls already show. */
   #isOwnEdit = false
+  /** Set while controls are replaced. Removing a control can fire its `blur` and `change`. */
+  #isBuilding = false
   /** @type {(() => void)[]} */
   #watchers = []
-  #problems = html('ul', { class: 'problems' })
+  #problems = html('ul', { class: 'problems', 'aria-label': 'Problems in this task', tabindex: 0 })
 
   /** @param {import('./canvas.js').Canvas} canvas @param {any} schema */
   constructor(canvas, schema) {
@@ -48,6 +50,15 @@ export class Form {
     const { graph } = this.canvas
     graph.frame.focus()
     graph.focus(this.canvas.selection.task)
+  }
+
+  /** Whether a control still belongs to the task that is shown. @param {Element} control */
+  owns(control) {
+    return control.isConnected && !this.#isBuilding
+  }
+
+  #scroller() {
+    return this.element.querySelector('.fields')
   }
 
   #current() {
@@ -93,6 +104,7 @@ export class Form {
     } finally {
       this.#isOwnEdit = false
       this.update(true)
+      if (this.#task !== null) this.doc.reveal(this.#task)
     }
   }
 
@@ -122,7 +134,7 @@ export class Form {
     const shown = JSON.stringify(task === null ? { ...model.data, tasks: null } : [this.read([]), this.#upstream()])
     if (isNew) {
       this.opened.clear()
-      this.element.scrollTop = 0
+      this.#scroller()?.scrollTo(0, 0)
     }
     if (isNew || shown !== this.#shown && !isShownAlready) this.#build()
     else for (const refresh of this.#watchers) refresh()
@@ -133,12 +145,15 @@ export class Form {
   #build(name) {
     const focused = /** @type {HTMLElement} */ (document.activeElement)
     const hasFocus = name !== undefined || this.element.contains(focused)
-    const { scrollTop } = this.element
+    const scrollTop = this.#scroller()?.scrollTop ?? 0
     const { edge } = this.canvas.selection
     this.#watchers = []
-    this.element.replaceChildren(...edge ? this.#edgePanel(edge) : this.#task === null ? this.#workflowPanel() : this.#taskPanel())
+    const panel = edge ? this.#edgePanel(edge) : this.#task === null ? this.#workflowPanel() : this.#taskPanel()
+    this.#isBuilding = true
+    this.element.replaceChildren(...panel, this.#problems)
+    this.#isBuilding = false
     this.showProblems()
-    this.element.scrollTop = scrollTop
+    this.#scroller().scrollTo(0, scrollTop)
     if (!hasFocus) return
     const found = this.element.querySelector(`[data-field="${CSS.escape(name ?? focused.dataset.field ?? '')}"]`)
     const control = found?.matches('fieldset') ? found.querySelector('input, select, textarea, .link, summary') : found
@@ -187,11 +202,13 @@ export class Form {
     const { kind } = this.#current()
     const { label, path } = describe(kind)
     const title = [html('span', { 'data-kind': kind ?? '' }, icon(path)), label]
-    const first = [kind ?? 'run', ...COMMON_TASK_KEYS]
-    const [main, ...rest] = objectFields(this, [], taskSchema(this.schema, kind), { first, hidden: ['id', 'needs'] })
+    const main = kind === 'uses' ? ['uses', 'with'] : kind === 'noop' && this.read([kind]) === true ? [] : [kind ?? 'run']
+    const hidden = ['id', 'needs', ...main.length ? [] : ['noop']]
+    const fields = objectFields(this, [], taskSchema(this.schema, kind), { first: [...main, ...COMMON_TASK_KEYS], hidden })
+    fields.splice(main.length, 0, this.#dependencies())
     return [
       this.#header(title, this.lineLink([], line => `Line ${line}`), this.#deleteButton('Delete task')),
-      html('div', { class: 'fields' }, this.#problems, this.#idField(), main, this.#dependencies(), ...rest),
+      html('div', { class: 'fields' }, this.#idField(), ...fields),
     ]
   }
 
@@ -199,7 +216,7 @@ export class Form {
     const fault = faultLine()
     const change = () => {
       const [task, id] = [this.#task ?? '', input.value.trim()]
-      if (input.isConnected) showFault(input, fault, id === task ? '' : this.#withoutRebuild(() => this.canvas.rename(task, id)))
+      if (this.owns(input)) showFault(input, fault, id === task ? '' : this.#withoutRebuild(() => this.canvas.rename(task, id)))
     }
     const input = html('input', { id: 'canvas-task-id', value: this.#task, 'data-field': 'id', 'aria-describedby': 'canvas-task-id-help', change, ...PLAIN_TEXT })
     return html('div', { class: 'entry' }, html('label', { for: input.id }, 'ID'), input, fault,

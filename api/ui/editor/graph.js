@@ -61,14 +61,15 @@ export class Graph {
     this.view = new Viewport(this.frame, scene)
   }
 
-  /** @param {any[]} tasks Tasks with distinct ids. @param {Edge[]} edges */
+  /** Returns whether tasks or dependencies have changed. @param {any[]} tasks Tasks with distinct ids. @param {Edge[]} edges */
   draw(tasks, edges) {
     const indexes = new Map(tasks.map(({ id }, index) => [id, index]))
     const shown = edges.filter(({ from, to }) => from !== to && indexes.has(from) && indexes.has(to))
     const distinct = [...new Map(shown.map(edge => [keyOf(edge), edge])).values()]
     const widths = this.#measure(tasks)
     const shape = JSON.stringify([[...indexes.keys()], widths, distinct])
-    if (shape !== this.#shape) {
+    const hasChanged = shape !== this.#shape
+    if (hasChanged) {
       const layout = layOut(widths, distinct.map(({ from, to }) => /** @type {[number, number]} */ ([indexes.get(from), indexes.get(to)])))
       this.#shape = shape
       this.#placeTasks(indexes, layout.boxes)
@@ -78,6 +79,7 @@ export class Graph {
     const upstream = new Map(tasks.map(({ id }) => [id, /** @type {string[]} */ ([])]))
     for (const { from, to } of distinct) upstream.get(to)?.push(from)
     for (const task of tasks) this.#drawTask(task, upstream.get(task.id) ?? [])
+    return hasChanged
   }
 
   /** @param {any[]} tasks */
@@ -124,7 +126,7 @@ export class Graph {
       svg('rect', { x: left, y: TOP, width, height: TASK_HEIGHT, rx: 9 }),
       svg('rect', { class: 'tile', x: left + 7, y: -13, width: 26, height: 26, rx: 6 }),
       svg('path', { class: 'symbol', d: path, transform: `translate(${left + 12} -8)` }),
-      svg('text', { x: left + 40, y: -2 }, shorten(task.id)),
+      svg('text', { x: left + 40, y: -2 }, shorten(task.id)), ' ',
       svg('text', { class: 'caption', x: left + 40, y: 12 }, caption(task)),
       svg('g', { class: 'problem', transform: `translate(${left + 2} ${TOP + 2})` }, svg('circle', { r: 8 }), svg('path', { d: 'M0-4v4.5m0 3v.5' })),
       svg('g', { class: 'port', transform: `translate(0 ${-TOP})` },
@@ -170,6 +172,12 @@ export class Graph {
     const marked = place?.edge ? this.#edges.get(keyOf(place.edge)) : place?.task === undefined ? undefined : this.#nodes.get(place.task)
     for (const element of this.frame.querySelectorAll(`.${name}`)) if (element !== marked?.element) element.classList.remove(name)
     marked?.element.classList.add(name)
+  }
+
+  /** @param {string[]} cycle Task ids, each upstream of the next. */
+  markCycle(cycle) {
+    for (const element of this.edges.querySelectorAll('.in-cycle')) element.classList.remove('in-cycle')
+    cycle.forEach((from, index) => this.#edges.get(keyOf({ from, to: cycle[index + 1], via: '' }))?.element.classList.add('in-cycle'))
   }
 
   /** Marks the selection and its dependencies. One task is the graph's Tab stop. @param {Place} place */

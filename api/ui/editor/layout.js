@@ -22,6 +22,29 @@ const DAGRE_SIZE_MAX = 900
  * @returns {Layout}
  */
 export function layOut(widths, edges) {
+  const connected = [...new Set(edges.flat())].sort((one, other) => one - other)
+  const indexes = new Map(connected.map((task, index) => [task, index]))
+  const graph = layered(connected.map(task => widths[task]), edges.map(edge => /** @type {[number, number]} */ (edge.map(task => indexes.get(task)))))
+  // Tasks without dependencies form a grid below, where a new task does not move the others.
+  const loose = widths.filter((_, task) => !indexes.has(task))
+  const cell = Math.max(0, ...loose) + COLUMN_GAP
+  const columns = Math.min(loose.length, Math.max(3, Math.floor(graph.width / cell), Math.round(Math.sqrt(loose.length / 2))))
+  const width = Math.max(graph.width, columns * cell - COLUMN_GAP)
+  const shift = (/** @type {any} */ point) => ({ ...point, x: point.x + (width - graph.width) / 2 })
+  const top = graph.height && graph.height + LAYER_GAP
+  let placed = 0
+  const boxes = widths.map((own, task) => {
+    const index = indexes.get(task)
+    if (index !== undefined) return shift(graph.boxes[index])
+    const [row, column] = [Math.floor(placed / columns), placed++ % columns]
+    return { width: own, x: width / 2 + (column - (columns - 1) / 2) * cell, y: top + row * (TASK_HEIGHT + 2 * COLUMN_GAP) + TASK_HEIGHT / 2 }
+  })
+  const height = boxes.reduce((lowest, { y }) => Math.max(lowest, y + TASK_HEIGHT / 2), 0)
+  return { boxes, routes: graph.routes.map(points => points.map(shift)), width, height }
+}
+
+/** @param {number[]} widths @param {[number, number][]} edges @returns {Layout} */
+function layered(widths, edges) {
   if (!widths.length) return { boxes: [], routes: [], width: 0, height: 0 }
   const layers = layersOf(widths.length, edges)
   const size = edges.reduce((sum, [from, to]) => sum + Math.abs(layers[to] - layers[from]), widths.length)

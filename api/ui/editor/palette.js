@@ -16,7 +16,7 @@ const KINDS = {
   ssh: { label: 'SSH', value: { host: 'host.example.com', run: 'echo hello' }, path: 'M2 3h12v8H2zM5.5 14h5M8 11v3M5 5.5L6.5 7 5 8.5' },
   uses: { label: 'Template', id: 'template', value: 'dbt', path: 'M2.5 2.5h11v11h-11zM2.5 6h11M6.5 6v7.5' },
   noop: { label: 'No-op', value: true, path: 'M8 3a5 5 0 1 0 0 10A5 5 0 0 0 8 3z' },
-  switch: { label: 'Switch', value: [{ else: [] }], path: 'M8 2v5l-4.5 3v4M8 7l4.5 3v4' },
+  switch: { label: 'Switch', value: [{ when: 'true', then: [] }, { else: [] }], path: 'M8 2v5l-4.5 3v4M8 7l4.5 3v4' },
   approval: { label: 'Approval', value: 'Continue?', path: 'M2.2 3h11.6v7.8H8.2L5 13.4v-2.6H2.2zM6 7l1.4 1.4L10 5.6' },
   workflow: { label: 'Sub-workflow', value: 'other-workflow', path: 'M5.5 2h5v3.5h-5zM1.5 10.5h5V14h-5zM9.5 10.5h5V14h-5zM8 5.5V8M4 10.5V8h8v2.5' },
   wait: { label: 'Wait', value: '10s', path: 'M8 2a6 6 0 1 0 0 12A6 6 0 0 0 8 2zM8 4.6V8l2.5 1.6' },
@@ -55,6 +55,8 @@ function makeDraggable(item, kind, canvas) {
   item.addEventListener('pointerdown', event => {
     wasDragged = false
     if (event.button) return
+    // A touch does not move the focus, which commits the field that the user was editing.
+    item.focus({ preventScroll: true })
     drag(item, event, {
       move(point) {
         if (!wasDragged) canvas.element.append(ghost)

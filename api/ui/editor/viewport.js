@@ -6,7 +6,7 @@
 const SCALE_MIN = 0.02
 const SCALE_MAX = 2
 /** The automatic fit stops at this scale, where labels are still readable. */
-const SCALE_READABLE = 0.55
+const SCALE_READABLE = 0.6
 const MARGIN = 24
 /** Room for the zoom buttons below the graph. */
 const MARGIN_BOTTOM = 56
@@ -15,7 +15,8 @@ export class Viewport {
   x = 0
   y = 0
   scale = 1
-  #isAutomatic = true
+  /** The smallest scale of the automatic fit, or 0 after the user has moved the view. */
+  #fitsDownTo = SCALE_READABLE
   /** The size of the graph, and the point to show if the graph does not fit. */
   #content = { width: 0, height: 0, start: { x: 0, y: 0 } }
 
@@ -34,28 +35,24 @@ export class Viewport {
 
   /** Shows the whole graph, however small it becomes. */
   fit() {
-    this.#fit(SCALE_MIN)
-    this.#isAutomatic = this.scale >= SCALE_READABLE
+    this.#fitsDownTo = SCALE_MIN
+    this.#follow()
   }
 
   #follow() {
-    if (this.#isAutomatic) this.#fit(SCALE_READABLE)
-  }
-
-  /** @param {number} scaleMin */
-  #fit(scaleMin) {
+    if (!this.#fitsDownTo) return
     const frame = this.frame.getBoundingClientRect()
     const { width, height, start } = this.#content
     const [roomX, roomY] = [frame.width - 2 * MARGIN, frame.height - MARGIN - MARGIN_BOTTOM]
     if (roomX <= 0 || roomY <= 0) return
-    const scale = Math.max(scaleMin, Math.min(1, roomX / width, roomY / height))
+    const scale = Math.max(this.#fitsDownTo, Math.min(1, roomX / width, roomY / height))
     const centre = width * scale > roomX + 1 ? start.x : width / 2
     this.#set(frame.width / 2 - centre * scale, MARGIN + Math.max(0, (roomY - height * scale) / 3), scale)
   }
 
   /** @param {number} x @param {number} y */
   pan(x, y) {
-    this.#isAutomatic = false
+    this.#fitsDownTo = 0
     this.#set(this.x + x, this.y + y, this.scale)
   }
 
@@ -64,7 +61,7 @@ export class Viewport {
     const frame = this.frame.getBoundingClientRect()
     const [x, y] = around ? [around.x - frame.left, around.y - frame.top] : [frame.width / 2, frame.height / 2]
     const scale = Math.max(SCALE_MIN, Math.min(this.scale * factor, SCALE_MAX))
-    this.#isAutomatic = false
+    this.#fitsDownTo = 0
     this.#set(x - (x - this.x) * scale / this.scale, y - (y - this.y) * scale / this.scale, scale)
   }
 
@@ -75,7 +72,7 @@ export class Viewport {
     const [padX, padY] = [box.width / 2 * this.scale + MARGIN / 2, MARGIN * this.scale + MARGIN / 2]
     const right = Math.max(padX, Math.min(x, frame.width - padX)) - x
     const down = Math.max(padY, Math.min(y, frame.height - padY)) - y
-    if (frame.width && (right || down)) this.pan(right, down)
+    if (frame.width && (right || down)) this.#set(this.x + right, this.y + down, this.scale)
   }
 
   /** Converts a point in the window to graph coordinates. @param {Point} point */
