@@ -3,7 +3,9 @@
 //! Keys are kept in generations. Expiry then has no per-key cost and needs no timer in the log, and
 //! a snapshot's copy of the state shares all but the newest generation.
 
-use std::collections::{BTreeMap, VecDeque};
+mod records;
+
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
@@ -11,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use crate::types::id::{DurationMs, UnixMs};
 use crate::types::rejection::Rejection;
 use crate::types::reply::Reply;
+use records::{Record, Records};
 
 /// The longest idempotency key, in bytes.
 pub const KEY_BYTES_MAX: usize = 255;
@@ -24,7 +27,7 @@ const GENERATION_SPAN: DurationMs = DurationMs(3_600_000);
 /// Maximum number of keys per generation. Bounds what a request copies after a snapshot.
 const GENERATION_KEYS_MAX: usize = 20_000;
 
-/// Maximum number of generations: a million keys, about 200 MB. Beyond that the oldest expire
+/// Maximum number of generations: a million keys, about 60 MB. Beyond that the oldest expire
 /// early, which takes more than eleven requests per second for a whole day.
 const GENERATIONS_MAX: usize = 50;
 
@@ -47,20 +50,7 @@ pub(crate) struct IdempotencyCache {
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 struct Generation {
     begun: UnixMs,
-    records: Arc<BTreeMap<String, Record>>,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-struct Record {
-    request_hash: u64,
-    reply: Result<Reply, Rejection>,
-}
-
-impl Record {
-    /// Whether the record is only a claim on an operation, and that claim has expired.
-    fn is_expired_claim(&self, now: UnixMs) -> bool {
-        matches!(self.reply, Ok(Reply::DeedBegun { until, .. }) if until <= now)
-    }
+    records: Arc<Records>,
 }
 
 impl IdempotencyCache {
@@ -83,7 +73,7 @@ impl IdempotencyCache {
             Some(record) if record.request_hash != *request_hash => {
                 Err(Rejection::KeyReused { key: key.clone() })
             }
-            Some(record) => Ok(Some(record.reply.clone())),
+            Some(record) => Ok(Some(record.reply)),
             None => Ok(None),
         }
     }
@@ -100,10 +90,13 @@ impl IdempotencyCache {
             young.records.len() < GENERATION_KEYS_MAX && now.since(young.begun) < GENERATION_SPAN
         };
         if !self.generations.back().is_some_and(takes_more) {
+            if let Some(old) = self.generations.back_mut() {
+                Arc::make_mut(&mut old.records).shrink_to_fit();
+            }
             self.generations.push_back(Generation { begun: now, records: Arc::default() });
         }
         if let Some(young) = self.generations.back_mut() {
-            Arc::make_mut(&mut young.records).insert(key, Record { request_hash, reply });
+            Arc::make_mut(&mut young.records).insert(&key, Record { request_hash, reply });
         }
     }
 
@@ -120,15 +113,15 @@ impl IdempotencyCache {
         else {
             return;
         };
-        if *known == claim {
-            let request_hash = *request_hash;
+        if known == claim {
             self.insert(now, IdempotencyKey { key, request_hash }, reply);
         }
     }
 
     /// Returns the latest record for a key. A result may be in a newer generation than its claim.
-    fn record(&self, key: &str) -> Option<&Record> {
-        self.generations.iter().rev().find_map(|old| old.records.get(key))
+    fn record(&self, key: &str) -> Option<Record> {
+        let key = key.into();
+        self.generations.iter().rev().find_map(|old| old.records.get(&key))
     }
 
     /// Drops expired generations.
