@@ -12,6 +12,7 @@ pub(crate) mod cluster_key;
 pub(crate) mod config;
 mod drain;
 mod formation;
+mod memory;
 #[cfg(test)]
 mod tests;
 
@@ -220,6 +221,7 @@ impl Server {
         tasks.spawn(access.maintain(&config, stop.clone()));
         tasks.spawn(follow_keys(&config, &node, stop.clone()));
         tasks.spawn(samples.watch(node.clone(), Arc::clone(&sessions), stop.clone()));
+        tasks.spawn(stop.clone().run_until_cancelled_owned(memory::release_freed(node.clone())));
         tasks.spawn(files.maintain(stop.clone()));
         tasks.spawn(file_triggers::watch(node.clone(), Arc::clone(&caps), stop.clone()));
         let (alerts, timeout) = (Arc::clone(&notifier), config.election_timeout);

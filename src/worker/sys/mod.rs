@@ -43,6 +43,17 @@ pub(super) fn boottime() -> BootNs {
     BootNs(seconds * 1_000_000_000 + nanos)
 }
 
+/// Returns the free pages of the heap to the kernel. On its own, glibc returns only those at the
+/// end of the heap.
+#[allow(unsafe_code, reason = "std has no malloc_trim")]
+pub(crate) fn trim_heap() {
+    #[cfg(target_env = "gnu")]
+    if platform::simulated().is_none() {
+        // SAFETY: the call takes no pointers, and affects no memory that is in use.
+        unsafe { libc::malloc_trim(0) };
+    }
+}
+
 /// Returns whether the kernel reports the wall clock as synchronized, for example by NTP.
 #[allow(unsafe_code, reason = "std has no adjtimex")]
 pub(crate) fn is_clock_synchronised() -> io::Result<bool> {

@@ -66,7 +66,7 @@ pub struct WalOptions {
 
 impl Default for WalOptions {
     fn default() -> Self {
-        Self { segment_bytes: 64 << 20, cache_bytes: 16 << 20 }
+        Self { segment_bytes: 64 << 20, cache_bytes: 4 << 20 }
     }
 }
 
