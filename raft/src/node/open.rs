@@ -22,6 +22,7 @@ use crate::node::tasks::disk_full::watch_disk_space;
 use crate::node::tasks::divergence::watch_divergence;
 use crate::node::tasks::history_repair::repair_history;
 use crate::node::tasks::maintenance::maintain;
+use crate::node::tasks::timers::drive_timers;
 use crate::node::tasks::watermark::report_watermark;
 use crate::node::{Inner, Node};
 use crate::options::{Options, Start};
@@ -67,7 +68,9 @@ pub(crate) async fn open(options: Options, security: Security) -> Result<Node, O
     let (id, cluster) = (identity.node(), identity.cluster());
     let peers = Arc::new(Peers::open(&identity).map_err(|error| refused(&error))?);
     let endpoint = Endpoint { cluster, security };
-    let network = Network::new(endpoint.clone(), Arc::clone(&replica), Arc::clone(&peers));
+    let appended = log.appended();
+    let network =
+        Network::new(endpoint.clone(), Arc::clone(&replica), Arc::clone(&peers), appended);
     let raft = start_raft(&options, id, log.clone(), network).await?;
     if id == FIRST_NODE_ID {
         bootstrap_cluster(&raft, &options.advertise_address).await?;
@@ -144,7 +147,7 @@ fn config(options: &Options, cluster: ClusterId) -> Config {
         // Send a snapshot only if the entries that a follower needs are purged, never for lag.
         replication_lag_threshold: u64::MAX / 2,
         snapshot_policy: SnapshotPolicy::LogsSinceLast(options.snapshot_after_entries),
-        // Only `shorten_log` purges the log, because it knows what the snapshots need.
+        // Only `purge_log` purges the log, because it knows what the snapshots need.
         max_in_snapshot_log_to_keep: u64::MAX,
         // `network` has its own timeouts for each step of a transfer.
         install_snapshot_timeout: 3_600_000,
@@ -176,6 +179,7 @@ fn start_tasks(inner: &Arc<Inner>, options: &Options) {
     let replica = Arc::clone(&inner.replica);
     inner.spawn(run_batcher(Arc::clone(&inner.proposals), raft(), Arc::clone(&replica)));
     inner.spawn(watch_leadership(raft(), replica, inner.leadership.clone()));
+    inner.spawn(drive_timers(Arc::downgrade(inner), options.timing));
     inner.spawn(repair_history(Arc::downgrade(inner)));
     inner.spawn(watch_disk_space(Arc::downgrade(inner)));
     inner.spawn(watch_divergence(Arc::downgrade(inner)));

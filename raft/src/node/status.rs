@@ -153,7 +153,8 @@ impl Contact {
         self.last.store(now + 1, std::sync::atomic::Ordering::Relaxed);
     }
 
-    fn age(&self) -> Option<Duration> {
+    /// The time since the last message from the leader.
+    pub(crate) fn age(&self) -> Option<Duration> {
         let last = self.last.load(std::sync::atomic::Ordering::Relaxed).checked_sub(1)?;
         Some(self.start.elapsed().saturating_sub(Duration::from_millis(last)))
     }

@@ -6,7 +6,7 @@
 use std::io;
 use std::panic::AssertUnwindSafe;
 use std::path::Path;
-use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU8, Ordering};
 use std::sync::{
     Arc, Mutex, MutexGuard, OnceLock, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard,
 };
@@ -68,8 +68,10 @@ pub(crate) struct Replica {
     pub(crate) applied: watch::Sender<LogIndex>,
     /// The leader that wrote the last entry applied.
     pub(crate) applied_leader: watch::Sender<Option<LeaderId>>,
-    /// Bytes of entries applied since the last snapshot started.
-    bytes_since_snapshot: AtomicU64,
+    /// Changes when the leader has answered a follower, which then waits to apply the same entry.
+    pub(crate) awaited: watch::Sender<()>,
+    /// The work applied so far, and the work applied when the last snapshot started.
+    totals: Mutex<(Totals, Totals)>,
     pub(crate) effects: broadcast::Sender<Arc<Effects>>,
     pub(crate) events: broadcast::Sender<(LogIndex, Event)>,
     pub(crate) retired: broadcast::Sender<Arc<Vec<ArchivedRun>>>,
@@ -83,6 +85,15 @@ pub(crate) struct Replica {
     /// The version that a cluster founded by this process starts at; otherwise format 1.
     founding_version: FormatVersion,
     marker: FormatMarker,
+}
+
+/// The work that this process has applied.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Totals {
+    /// The size of the entries.
+    pub(crate) bytes: u64,
+    /// The requests and events, which determine the time of a replay.
+    pub(crate) steps: u64,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -140,7 +151,8 @@ impl Replica {
             storage,
             damage: OnceLock::new(),
             current: Mutex::new(current),
-            bytes_since_snapshot: AtomicU64::new(0),
+            awaited: watch::Sender::default(),
+            totals: Mutex::default(),
             effects: broadcast::Sender::new(EFFECTS_BUFFERED),
             events: broadcast::Sender::new(EVENTS_BUFFERED),
             retired: broadcast::Sender::new(RETIRED_BUFFERED),
@@ -176,6 +188,7 @@ impl Replica {
     fn note_cluster_version(&self, version: FormatVersion) -> io::Result<()> {
         if version > self.cluster_version() {
             self.storage.with_space(|| self.marker.raise(version))?;
+            self.history.use_format(version).map_err(io::Error::other)?;
             self.cluster_version.store(version.0, Ordering::Release);
         }
         Ok(())
@@ -231,9 +244,18 @@ impl Replica {
         self.clock.now(self.with_state(State::now))
     }
 
-    /// Bytes of entries applied since the last snapshot started.
-    pub(crate) fn bytes_since_snapshot(&self) -> u64 {
-        self.bytes_since_snapshot.load(Ordering::Relaxed)
+    /// The work applied so far, and the work applied when the last snapshot started.
+    pub(crate) fn totals(&self) -> (Totals, Totals) {
+        *self.totals_mut()
+    }
+
+    fn totals_mut(&self) -> MutexGuard<'_, (Totals, Totals)> {
+        self.totals.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The size of the newest snapshot, or 0 if it is unknown.
+    pub(crate) fn snapshot_bytes(&self) -> u64 {
+        self.current().as_ref().and_then(|(_, file)| file.bytes().ok()).unwrap_or(0)
     }
 
     /// The ids of all runs in the live state.
@@ -277,8 +299,6 @@ impl Replica {
 
     fn apply_requests(&self, id: LogId, requests: &LogEntry) -> io::Result<Applied> {
         let index = LogIndex(id.index);
-        let bytes = requests.0.len() as u64;
-        self.bytes_since_snapshot.fetch_add(bytes, Ordering::Relaxed);
         let entry = codec::decode_entry(requests).map_err(|error| {
             io::Error::other(format!(
                 "cannot decode entry {index}: {error}; if a newer version wrote it, upgrade \
@@ -298,6 +318,10 @@ impl Replica {
         self.history.stage(&applied.retired);
         let version = live.state.cluster_version();
         drop(live);
+        let mut totals = self.totals_mut();
+        totals.0.bytes += requests.0.len() as u64;
+        totals.0.steps += (applied.answers.len() + applied.events.len()) as u64;
+        drop(totals);
         self.note_cluster_version(version)?;
         Ok(applied)
     }
@@ -401,13 +425,17 @@ fn open_history(
     file: Option<&SnapshotFile>,
 ) -> Result<History, OpenError> {
     let storage = |error: String| OpenError::Storage(error);
+    let open = |index| {
+        let history = History::open_or_set_aside(dir, index).map_err(|error| storage(error.0))?;
+        history.use_format(live.state.cluster_version()).map_err(|error| storage(error.0))?;
+        Ok::<_, OpenError>(history)
+    };
     let reaches =
         |history: &History| history.durable().is_ok_and(|durable| durable >= live.index());
     if let Some(file) = file {
         let mut reader = SnapshotReader::open(file).map_err(|error| storage(error.to_string()))?;
         if reader.history() != HistoryCoverage::Nothing {
-            let history =
-                History::open_or_set_aside(dir, LogIndex(0)).map_err(|error| storage(error.0))?;
+            let history = open(LogIndex(0))?;
             if !reaches(&history) {
                 reader.state().map_err(|error| storage(error.to_string()))?;
                 import_history(&history, live, &mut reader)
@@ -416,7 +444,7 @@ fn open_history(
             return Ok(history);
         }
     }
-    History::open_or_set_aside(dir, live.index()).map_err(|error| storage(error.0))
+    open(live.index())
 }
 
 fn import_history(history: &History, live: &Live, reader: &mut SnapshotReader) -> io::Result<()> {
@@ -468,7 +496,9 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     }
 
     async fn get_snapshot_builder(&mut self) -> SnapshotBuilder {
-        self.0.bytes_since_snapshot.store(0, Ordering::Relaxed);
+        let mut totals = self.0.totals_mut();
+        totals.1 = totals.0;
+        drop(totals);
         SnapshotBuilder { replica: Arc::clone(&self.0), live: self.0.read().clone() }
     }
 

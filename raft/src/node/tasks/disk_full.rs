@@ -24,6 +24,7 @@ use tokio::time::Instant;
 use crate::error::ProposeError;
 use crate::node::Inner;
 use crate::node::forward::{ForwardRequest, Forwarder};
+use crate::node::tasks::pace::Pace;
 use crate::platform::disk_space::DiskPressure;
 use crate::store::health::{POLL_INTERVAL, StorageState};
 use crate::store::snapshot::SnapshotWriter;
@@ -40,7 +41,10 @@ const CATCH_UP_MAX: Duration = Duration::from_millis(200);
 
 /// Monitors free disk space until the node is dropped.
 pub(crate) async fn watch_disk_space(node: Weak<Inner>) {
-    let mut previous = StorageState::Ok;
+    let Some(applied) = node.upgrade().map(|inner| inner.replica.applied.subscribe()) else {
+        return;
+    };
+    let (mut previous, mut pace) = (StorageState::Ok, Pace::new(POLL_INTERVAL, applied));
     loop {
         let Some(inner) = node.upgrade() else { return };
         inner.storage.refresh_usage();
@@ -56,7 +60,10 @@ pub(crate) async fn watch_disk_space(node: Weak<Inner>) {
         }
         inner.step_down_if_full().await;
         drop(inner);
-        tokio::time::sleep(POLL_INTERVAL).await;
+        if now != StorageState::Ok {
+            pace.stay_alert();
+        }
+        pace.pause().await;
     }
 }
 

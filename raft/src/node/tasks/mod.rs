@@ -9,5 +9,8 @@ pub(super) mod disk_full;
 pub(crate) mod divergence;
 pub(super) mod history_repair;
 pub(super) mod maintenance;
+mod pace;
 mod replacement;
+mod snapshots;
+pub(super) mod timers;
 pub(super) mod watermark;

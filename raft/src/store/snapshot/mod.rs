@@ -234,6 +234,12 @@ impl SnapshotStore {
         Ok(oldest.filter(|&index| is_far(index) || files.len() == FILES_MAX))
     }
 
+    /// Deletes the snapshot at `index`, if it exists.
+    pub(crate) fn delete(&self, index: LogIndex) -> io::Result<()> {
+        let mut files = self.list()?.into_iter().filter(|&(at, _)| at == index);
+        files.try_for_each(|(_, file)| self.disk.delete(&file.name))
+    }
+
     /// Deletes the snapshots older than `kept`. Newer ones stay, as one may await installation.
     pub(crate) fn retain_from(&self, kept: &SnapshotFile) -> io::Result<()> {
         let older = self.list()?.into_iter().skip_while(|(_, file)| file.name != kept.name).skip(1);
