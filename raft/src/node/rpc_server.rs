@@ -325,7 +325,9 @@ where
             let response = if is_joining {
                 node.call_leader(&forwarded, until).await
             } else {
-                node.inner.handle_forwarded(&forwarded, until).await
+                let response = node.inner.handle_forwarded(&forwarded, until).await;
+                node.inner.replica.awaited.send_replace(());
+                response
             };
             send_response(&frames, number, &response).await;
             drop(slot);

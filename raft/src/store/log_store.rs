@@ -32,6 +32,8 @@ const READ_BYTES_MAX: usize = 2 << 20;
 #[derive(Clone, Debug)]
 pub struct LogStore {
     wal: Wal,
+    /// The index of the last entry that was appended by this process, or 0.
+    appended: watch::Sender<u64>,
 }
 
 impl LogStore {
@@ -42,7 +44,7 @@ impl LogStore {
     ///
     /// See [`OpenError`].
     pub fn open(dir: &Path, options: WalOptions) -> Result<Self, OpenError> {
-        Ok(Self { wal: Wal::open(directory(dir)?, options)? })
+        Ok(Self { wal: Wal::open(directory(dir)?, options)?, appended: watch::Sender::default() })
     }
 
     /// Opens the log in the node's `wal` directory, and starts the next incarnation.
@@ -69,7 +71,7 @@ impl LogStore {
         let on_floor = Box::new(move |index| floor.raise_floor(index).map_err(io::Error::from));
         let wal = opened.start(incarnation, Some(on_floor))?;
         identity.begin_incarnation()?;
-        Ok(Self { wal })
+        Ok(Self { wal, appended: watch::Sender::default() })
     }
 
     /// Receives the cause when the log fails. The node must then stop, because no further write
@@ -91,6 +93,11 @@ impl LogStore {
             (entry.position, has_requests.then(|| LogEntry(entry.payload)))
         };
         Ok(entries.into_iter().map(requests).collect())
+    }
+
+    /// Receives the index of the last entry after each append.
+    pub(crate) fn appended(&self) -> watch::Receiver<u64> {
+        self.appended.subscribe()
     }
 
     /// The last index that was purged.
@@ -214,7 +221,12 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         let done = |result: Result<(), WalError>| {
             callback.io_completed(result.map_err(io::Error::other));
         };
-        self.wal.append(entries, done).await.map_err(io::Error::other)
+        let last = entries.last().map(|entry| entry.position.index);
+        self.wal.append(entries, done).await.map_err(io::Error::other)?;
+        if let Some(last) = last {
+            self.appended.send_replace(last);
+        }
+        Ok(())
     }
 
     async fn truncate_after(&mut self, last_log_id: Option<LogId>) -> Result<(), io::Error> {

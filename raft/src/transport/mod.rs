@@ -15,4 +15,5 @@ mod acknowledged;
 pub(crate) mod connection;
 pub(crate) mod message;
 pub(crate) mod network;
+mod pipeline;
 pub(crate) mod rpc_client;

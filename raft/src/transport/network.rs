@@ -5,7 +5,7 @@
 //! time, and these share one connection. openraft leaves timeouts to us, and every call has one.
 
 use std::collections::BTreeMap;
-use std::future::Future;
+use std::future::{Future, ready};
 use std::io::ErrorKind;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -21,7 +21,7 @@ use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendError,
     StreamAppendResult, TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
-use tokio::sync::{Mutex as AsyncMutex, mpsc};
+use tokio::sync::{Mutex as AsyncMutex, mpsc, watch};
 
 use crate::codec::Endpoint;
 use crate::platform;
@@ -31,6 +31,7 @@ use crate::store::snapshot::{Section, SnapshotFile, sections_for_peer};
 use crate::transport::acknowledged::Acknowledged;
 use crate::transport::connection::PeerConnection;
 use crate::transport::message::{PeerRequest, PeerResponse};
+use crate::transport::pipeline::{Linger, Unanswered};
 use crate::transport::rpc_client::{Pending, RpcClient};
 use crate::types::{MemberNode, TypeConfig};
 
@@ -61,14 +62,22 @@ pub(crate) struct Network {
     pub(crate) replica: Arc<Replica>,
     pub(super) peers: Arc<Peers>,
     acknowledged: Arc<Acknowledged>,
+    linger: Linger,
     /// The shared connections for votes, by peer.
     vote_connections: Arc<Mutex<BTreeMap<u64, Arc<AsyncMutex<PeerConnection>>>>>,
 }
 
 impl Network {
-    pub(crate) fn new(endpoint: Endpoint, replica: Arc<Replica>, peers: Arc<Peers>) -> Self {
+    /// `appended` is the index of the last entry in this node's log.
+    pub(crate) fn new(
+        endpoint: Endpoint,
+        replica: Arc<Replica>,
+        peers: Arc<Peers>,
+        appended: watch::Receiver<u64>,
+    ) -> Self {
         Self {
             endpoint,
+            linger: Linger::new(appended, replica.awaited.subscribe()),
             replica,
             peers,
             acknowledged: Arc::default(),
@@ -220,27 +229,16 @@ impl RaftNetworkV2<TypeConfig> for Peer {
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
-        let sent = stream::unfold((self, input, None), |(peer, mut input, client)| async move {
-            // Wait for a request before connecting: openraft applies its backoff for an unreachable
-            // peer inside this call.
-            let request = input.next().await?;
-            let client = match client {
-                Some(client) => Ok(client),
-                None => peer.client().await,
-            };
-            // The whole stream uses one connection, and ends if that fails.
-            match client {
-                Ok(client) => {
-                    let leader = request.vote;
-                    let sent = client.send(&PeerRequest::Stream(request)).await;
-                    let sent = sent.map_err(|error| unreachable(&error));
-                    let sent = sent.map(|pending| (pending, peer.ack_check(leader, &client)));
-                    Some((sent, (peer, input, Some(client))))
-                }
-                Err(error) => Some((Err(error), (peer, input, None))),
-            }
+        let unanswered = Unanswered::default();
+        let linger = self.network.linger.clone();
+        let sender = Sender { peer: self, input, client: None, linger, taken: unanswered.clone() };
+        let sent = stream::unfold(sender, |mut sender| async move {
+            sender.send_next().await.map(|sent| (sent, sender))
         });
-        let reply = sent.map(appended).buffered(APPENDS_IN_FLIGHT_MAX);
+        let reply = sent.map(appended).buffered(APPENDS_IN_FLIGHT_MAX).filter(move |reply| {
+            let Ok(Ok(matching)) = reply else { return ready(true) };
+            ready(unanswered.answer(*matching))
+        });
         Box::pin(async move { Ok(until_first_error(reply).boxed()) })
     }
 
@@ -302,10 +300,44 @@ impl RaftNetworkV2<TypeConfig> for Peer {
     }
 }
 
+/// The sending half of a stream of appends.
+struct Sender<'s, S> {
+    peer: &'s mut Peer,
+    input: S,
+    /// The whole stream uses one connection, and ends if that fails.
+    client: Option<RpcClient>,
+    linger: Linger,
+    taken: Unanswered,
+}
+
+type Sent = Result<(Pending, AckCheck), RPCError<TypeConfig>>;
+
+impl<S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> Sender<'_, S> {
+    async fn send_next(&mut self) -> Option<Sent> {
+        self.linger.wait().await;
+        // Wait for a request before connecting: openraft applies its backoff for an unreachable
+        // peer inside this call.
+        let request = self.input.next().await?;
+        let last_entry = request.entries.last().map(|entry| entry.log_id);
+        self.taken.push(last_entry.or(request.prev_log_id));
+        self.linger.note(last_entry.map(|id| id.index));
+        Some(self.send(request).await)
+    }
+
+    async fn send(&mut self, request: AppendEntriesRequest<TypeConfig>) -> Sent {
+        let client = match self.client.take() {
+            Some(client) => client,
+            None => self.peer.client().await?,
+        };
+        let client = self.client.insert(client);
+        let leader = request.vote;
+        let sent = client.send(&PeerRequest::Stream(request)).await;
+        Ok((sent.map_err(|error| unreachable(&error))?, self.peer.ack_check(leader, client)))
+    }
+}
+
 /// Awaits the response to one pipelined append.
-async fn appended(
-    sent: Result<(Pending, AckCheck), RPCError<TypeConfig>>,
-) -> Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>> {
+async fn appended(sent: Sent) -> Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>> {
     let (pending, ack_check) = sent?;
     let reply = pending.response::<PeerResponse>(APPEND_DEADLINE).await;
     let reply = reply.map_err(|error| unreachable(&error))?;

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use quorate_model::LogIndex;
 use quorate_raft::{Node, ProposeError, StorageState};
+use tokio::time::Instant;
 
 use crate::cluster::harness::{
     Cluster, SOON, has_workflow, propose, propose_surely, put, put_keyed, wait_for,
@@ -191,4 +192,33 @@ async fn stops_when_its_log_cannot_be_extended() {
     let away = |dir: &Path| std::fs::rename(dir.join("wal"), dir.join("away"));
     let back = |dir: &Path| std::fs::rename(dir.join("away"), dir.join("wal"));
     assert_stops_on_storage_failure("writing the log at", away, back).await;
+}
+
+/// A response that was sent before the confirmation began proves nothing: the follower may have
+/// voted for another leader since.
+#[tokio::test(flavor = "multi_thread")]
+async fn delayed_responses_do_not_confirm_leadership() {
+    const DELAY: Duration = Duration::from_millis(500);
+    let cluster = Cluster::of_three_with(|options| {
+        options.timing.heartbeat = Duration::from_millis(200);
+        options.timing.election_min = Duration::from_secs(3);
+        options.timing.election_max = Duration::from_secs(6);
+    })
+    .await;
+    let leader = cluster.leader().await;
+    let node = cluster.node(leader);
+    let term = node.leadership().borrow().term;
+    cluster.assert_equal_at(propose(node, put("first")).await.index).await;
+
+    // The first acknowledgement commits the entry, and the leader announces that to the other
+    // follower. That follower's acknowledgement of the entry arrives after the announcement.
+    cluster.delay_responses((leader + 1) % 3, DELAY);
+    cluster.delay_responses((leader + 2) % 3, DELAY + DELAY / 5);
+    let confirmation = async {
+        tokio::time::sleep(DELAY * 4 / 5).await;
+        let begun = Instant::now();
+        node.confirm_leadership(term, SOON).await.map(|()| begun.elapsed())
+    };
+    let (_, confirmed) = tokio::join!(node.propose(put("second"), SOON), confirmation);
+    assert!(!confirmed.as_ref().is_ok_and(|&took| took < DELAY), "confirmed in {confirmed:?}");
 }

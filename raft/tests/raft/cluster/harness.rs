@@ -10,8 +10,10 @@ use quorate_model::workflow::{Action, Definition, TaskDefinition};
 use quorate_model::{Command, IdempotencyKey, Json, LogIndex, Request, RunId};
 use quorate_raft::{Committed, Node, OpenError, Options, ProposeError, Start, ask_to_join, codec};
 use tempfile::TempDir;
+use tokio::io::{AsyncReadExt, AsyncWrite, AsyncWriteExt, DuplexStream};
 use tokio::net::TcpListener;
 use tokio::runtime::Runtime;
+use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 use uuid::Uuid;
 
@@ -28,6 +30,7 @@ pub(crate) struct Cluster {
 pub(crate) struct Member {
     pub(crate) node: Node,
     runtime: Runtime,
+    delay: watch::Sender<Duration>,
 }
 
 impl Cluster {
@@ -138,19 +141,20 @@ impl Cluster {
         let wanted = wanted.unwrap_or_else(|| "127.0.0.1:0".parse().unwrap());
         let path = self.path(number);
         let adjust = self.adjust;
+        let (delay, delayed) = watch::channel(Duration::ZERO);
         let opened = runtime.spawn(async move {
             let listener = bind(wanted).await;
             let address = listener.local_addr().unwrap();
             let mut options = Options::new(path, address.to_string(), start);
             adjust(&mut options);
             let node = Node::open(options).await?;
-            tokio::spawn(listen(listener, node.clone()));
+            tokio::spawn(listen(listener, node.clone(), delayed));
             Ok((node, address))
         });
         match opened.await.unwrap() {
             Ok((node, address)) => {
                 self.addresses.insert(number, address);
-                self.members.insert(number, Member { node, runtime });
+                self.members.insert(number, Member { node, runtime, delay });
                 Ok(())
             }
             Err(error) => {
@@ -160,16 +164,21 @@ impl Cluster {
         }
     }
 
+    /// Delays all further responses of a node, as a slow network would.
+    pub(crate) fn delay_responses(&self, number: usize, delay: Duration) {
+        self.members[&number].delay.send_replace(delay);
+    }
+
     /// Stops a node gracefully.
     pub(crate) async fn stop(&mut self, number: usize) {
-        let Member { node, runtime } = self.members.remove(&number).unwrap();
+        let Member { node, runtime, .. } = self.members.remove(&number).unwrap();
         node.shutdown().await;
         runtime.shutdown_background();
     }
 
     /// Stops a node as if its process had been killed.
     pub(crate) fn kill(&mut self, number: usize) {
-        let Member { node, runtime } = self.members.remove(&number).unwrap();
+        let Member { node, runtime, .. } = self.members.remove(&number).unwrap();
         runtime.shutdown_background();
         drop(node);
     }
@@ -234,12 +243,40 @@ async fn bind(address: SocketAddr) -> TcpListener {
     }
 }
 
-async fn listen(listener: TcpListener, node: Node) {
+/// Returns a writer whose bytes reach `out` after the current delay.
+fn delayed(
+    mut out: impl AsyncWrite + Send + Unpin + 'static,
+    delay: watch::Receiver<Duration>,
+) -> DuplexStream {
+    let (writer, mut written) = tokio::io::duplex(1 << 16);
+    let (queue, mut queued) = mpsc::unbounded_channel();
+    tokio::spawn(async move {
+        let mut bytes = Vec::new();
+        while written.read_buf(&mut bytes).await.is_ok_and(|count| count > 0) {
+            drop(queue.send((Instant::now() + *delay.borrow(), std::mem::take(&mut bytes))));
+        }
+    });
+    tokio::spawn(async move {
+        while let Some((due, bytes)) = queued.recv().await {
+            if due > Instant::now() {
+                tokio::time::sleep_until(due).await;
+            }
+            if out.write_all(&bytes).await.is_err() {
+                return;
+            }
+        }
+    });
+    writer
+}
+
+async fn listen(listener: TcpListener, node: Node, delay: watch::Receiver<Duration>) {
     loop {
         let Ok((stream, _)) = listener.accept().await else { return };
-        let node = node.clone();
+        let (node, delay) = (node.clone(), delay.clone());
         tokio::spawn(async move {
             stream.set_nodelay(true).unwrap();
+            let (reader, writer) = stream.into_split();
+            let stream = tokio::io::join(reader, delayed(writer, delay));
             let accepted = codec::accept(stream, node.cluster(), SOON).await;
             if let Ok((connection, hello)) = accepted {
                 node.serve(connection, hello).await;
