@@ -14,6 +14,7 @@ mod client;
 mod console;
 mod control;
 mod crowd;
+mod dates;
 mod dependencies;
 mod editor;
 mod events;
