@@ -9,6 +9,7 @@ mod browser;
 mod bulk;
 mod buttons;
 mod canvas;
+mod dates;
 mod document;
 mod editor_text;
 mod graph;
