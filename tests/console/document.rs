@@ -49,14 +49,16 @@ fn graph(text: &str) -> Result<Graph, String> {
     Ok(in_graph.map(|task| (task.id.to_string(), ids(&task.needs))).collect())
 }
 
-/// Lists the valid workflows in a folder and its subfolders.
+/// Lists the examples and the other valid workflows in a folder and its subfolders.
 fn workflows(folder: &str) -> Vec<String> {
     let mut found = Vec::new();
     for entry in fs::read_dir(Path::new(ROOT).join(folder)).unwrap().map(Result::unwrap) {
         let path = format!("{folder}/{}", entry.file_name().display());
         if entry.path().is_dir() {
             found.extend(workflows(&path));
-        } else if fs::read_to_string(entry.path()).is_ok_and(|text| graph(&text).is_ok()) {
+        } else if path.ends_with(".quorate.yaml")
+            || fs::read_to_string(entry.path()).is_ok_and(|text| graph(&text).is_ok())
+        {
             found.push(path);
         }
     }

@@ -6,9 +6,9 @@ use crate::browser::{Browser, ENTER, TAB};
 use crate::setup;
 use crate::user::{Server, User, until};
 
-const CONTROL: char = '\u{e009}';
-const END: char = '\u{e010}';
-const BACKSPACE: char = '\u{e003}';
+pub(crate) const CONTROL: char = '\u{e009}';
+pub(crate) const END: char = '\u{e010}';
+pub(crate) const BACKSPACE: char = '\u{e003}';
 
 /// The YAML pane's shadow root.
 const PANE: &str = "document.querySelector('#text').shadowRoot";
@@ -27,7 +27,7 @@ tasks:
 const WARNS: &str = "!dispatchEvent(new Event('beforeunload', {cancelable: true}))";
 
 /// Types wherever the focus is. Control applies to the next key.
-fn types(browser: &Browser, keys: &str) {
+pub(crate) fn types(browser: &Browser, keys: &str) {
     let mut keys = keys.chars();
     while let Some(key) = keys.next() {
         if key != CONTROL {
@@ -64,7 +64,7 @@ fn stored(browser: &Browser) -> serde_json::Value {
 }
 
 /// Waits until the review dialog offers an action.
-fn offers(browser: &Browser, button: &str, label: &str) {
+pub(crate) fn offers(browser: &Browser, button: &str, label: &str) {
     browser.until(&format!(
         "(one => one.checkVisibility() && one.textContent == {label:?} \
          && !one.closest('[aria-busy]'))(document.querySelector({button:?}))"

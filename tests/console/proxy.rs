@@ -7,6 +7,7 @@ use quorate_test_support::site::{Site, ok};
 
 use crate::browser::{Browser, ENTER};
 use crate::gate::Gate;
+use crate::editor_text::{self, BACKSPACE, CONTROL, END};
 use crate::nginx::Port;
 use crate::sign_in::{audit_row, line_after, sign_in_at_provider, start_provider};
 use crate::user::{Running, Server, User};
@@ -67,9 +68,15 @@ fn console_works_through_nginx_and_at_the_port_of_the_node() {
     browser.type_text("dialog input", "waits");
     browser.until("!!document.querySelector('#found a[href=\"/quorate/workflows/waits\"]')");
     browser.open(&format!("{url}/new"));
-    browser.until("!!document.querySelector('.painted')");
-    browser.type_text("textarea", "\nnonsense: 1");
-    browser.until("document.querySelector('#findings').innerText.includes('nonsense')");
+    browser.until("!!document.querySelector('#canvas .task')");
+    browser.click("#text");
+    editor_text::types(&browser, &format!("{CONTROL}{END}timeout: 7x"));
+    browser.until("document.querySelector('#findings').innerText.includes('7x')");
+    editor_text::types(&browser, &format!("{BACKSPACE}s"));
+    browser.click("#save");
+    editor_text::offers(&browser, "#confirm", "Save as version 1");
+    browser.click("#confirm");
+    browser.until("location.pathname == '/quorate/workflows/hello'");
     assert_eq!(nginx.stray_requests(), [""; 0]);
 
     // The proxy's cookie is limited to its path, so the node's own port asks again.

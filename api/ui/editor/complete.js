@@ -1,10 +1,12 @@
 // Completion of keys and values from the workflow's JSON Schema, and of task ids.
 import { canonical } from './model.js'
-import { LENGTH_MAX, keyOf, parseTree } from './source.js'
+import { keyOf, parseTree } from './source.js'
 import { isMap, isScalar, isSeq } from './vendor.js'
 
 /** Stands in for the word at the cursor, so that the parser shows where the cursor is. */
 const MARK = 'CURSOR_7c1e'
+/** Each completion parses the file up to three times, which would delay typing in a longer one. */
+const LENGTH_MAX = 100_000
 const WORD = /[\p{L}\p{M}\p{N}_-]*/u
 
 /** Finds the mark. Returns the path to it, and the mapping if the mark is one of its keys. */

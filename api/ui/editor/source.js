@@ -8,7 +8,7 @@ import { isAlias, isMap, isScalar, isSeq, parseDocument } from './vendor.js'
 const NODES_MAX = 250_000
 const DEPTH_MAX = 64
 /** Parsing a longer text after each keystroke would freeze the page. */
-export const LENGTH_MAX = 500_000
+const LENGTH_MAX = 500_000
 
 /** A refused edit. The message is meant for the user. */
 export class EditError extends Error {}

@@ -32,6 +32,8 @@ const theme = EditorView.theme({
   '.cm-tooltip-lint': { maxWidth: 'min(480px, 90vw)' },
   '.cm-button, .cm-textfield': { background: 'var(--panel)', color: 'inherit', border: '1px solid var(--soft)', borderRadius: '5px', fontSize: '12px' },
   '.cm-panel button': { color: 'inherit' },
+  // Selecting all matches needs multiple cursors, which are off.
+  '.cm-panel button[name=select]': { display: 'none' },
 })
 
 const colours = HighlightStyle.define([

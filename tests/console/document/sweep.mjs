@@ -22,7 +22,7 @@ function sweep(file, text) {
   const { error, tasks, edges, data } = doc.model()
   assert.equal(error, null)
   report('unchanged')
-  // Anchors and the other layouts in the parser's test data may be refused; examples never.
+  // The parser's test data has layouts that may be refused, and a top-level `run` has no graph.
   if (!file.startsWith('examples/') || 'run' in data) return
   for (const { id } of tasks) {
     doc.renameTask(id, 'new-id')
