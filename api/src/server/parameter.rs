@@ -175,5 +175,12 @@ pub const PARAMETERS: &[Parameter] = &[
     ("at", "u64", "Back up the state as of this log index."),
     ("hash", "bool", "Include a hash of the state. Computing it briefly blocks the node."),
     ("dry_run", "bool", "Return the scheduled times without starting the backfill."),
+    ("/v1/dependencies?workflow", "Name", "Return only the neighbourhood of this workflow."),
+    (
+        "/v1/dependencies?q",
+        "String",
+        "Return only the neighbourhoods of the workflows whose name contains this string.",
+    ),
+    ("depth", "1..=10", "Size of a neighbourhood, in dependencies, from 1 to 10. Default: 2."),
     ("graph", "bool", "Include the graph layout, with the position of each task."),
 ];
