@@ -247,11 +247,6 @@ impl Limits {
         self.policy.limits(RetentionSpec::default())
     }
 
-    /// Returns the limits that [`load`](Self::load) found, or else the cluster's.
-    pub(super) fn get(&self, workflow: &Name) -> RetentionLimits {
-        self.loaded.get(workflow).copied().unwrap_or_else(|| self.cluster())
-    }
-
     /// Finds the limits of a workflow. Blocks.
     pub(super) fn load(&mut self, workflow: &Name) -> Result<RetentionLimits, HistoryError> {
         if let Some(known) = self.loaded.get(workflow) {
