@@ -1,24 +1,39 @@
-//! The benchmark behind `scripts/bench`. Measures each figure and its baseline in the same run.
+//! The benchmark behind `scripts/bench`, which documents its flags and rows.
 //!
-//! Prints a table, and `--json FILE` also writes it as JSON. `--smoke` runs a small version of
-//! everything, `--schedules` runs only the schedule workloads, `--tasks` only the others, and
-//! `--projects` only those for project files and inputs. `--security` measures the cost of TLS and
-//! isolation instead, and `--remote` that of Kubernetes jobs in flight. All writes are durable, as
-//! in production.
+//! Each figure is measured in the same run as its yardstick, which is other work, and its baseline,
+//! which is the same work on another binary. All writes are durable, as in production.
 
 #![allow(clippy::print_stdout, reason = "a benchmark prints its figures")]
 
 #[path = "../console/browser.rs"]
-#[allow(dead_code, clippy::unwrap_used, reason = "test code, of which the benchmark uses a part")]
+#[allow(
+    dead_code,
+    clippy::unwrap_used,
+    reason = "test code, of which the benchmark uses a part"
+)]
 mod browser;
+mod capacity;
+mod compare;
 #[path = "../engines/kubernetes/control_plane.rs"]
 #[allow(clippy::unwrap_used, reason = "test code")]
 mod control_plane;
+mod fleet;
+mod growth;
+mod home;
+mod http;
+mod load;
 mod logs;
+mod nomad;
+mod options;
 mod pages;
 mod paints;
+mod peer;
 #[path = "../engines/kubernetes/pod_logs.rs"]
-#[allow(dead_code, clippy::unwrap_used, reason = "test code, of which the benchmark uses a part")]
+#[allow(
+    dead_code,
+    clippy::unwrap_used,
+    reason = "test code, of which the benchmark uses a part"
+)]
 mod pod_logs;
 mod project;
 mod recovery;
@@ -27,25 +42,28 @@ mod report;
 mod schedules;
 mod security;
 mod servers;
+mod slow_disk;
 mod state_machine;
 mod transitions;
+mod usage;
 mod user;
 mod works;
 
 use std::process::ExitCode;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
+use options::Options;
 use report::Figure;
-use servers::Servers;
-use works::Scale;
+use works::{Result, Scale, Setup, text};
 
 const FULL: Scale = Scale {
+    is_smoke: false,
     parallel: 1_000,
-    chain: 100,
+    chain: 200,
     calls: 20,
     python: 40,
     transitions: 10_000,
-    failovers: 9,
+    failovers: 15,
     rounds: 5,
     watch: Duration::from_secs(5),
     schedules: 10_000,
@@ -54,9 +72,15 @@ const FULL: Scale = Scale {
     idle: 100_000,
     artifact_mib: 1_024,
     limit_factor: 1.0,
+    rest: Duration::from_secs(10),
+    sizes: &[20_000, 200_000, 1_000_000],
+    waiting: 50_000,
+    workers: 1_000,
+    jobs: 200,
 };
 
 const SMOKE: Scale = Scale {
+    is_smoke: true,
     parallel: 100,
     chain: 20,
     calls: 5,
@@ -71,30 +95,24 @@ const SMOKE: Scale = Scale {
     idle: 2_000,
     artifact_mib: 128,
     limit_factor: 2.0,
+    rest: Duration::from_millis(500),
+    sizes: &[500, 1_000],
+    waiting: 1_000,
+    workers: 50,
+    jobs: 10,
 };
 
 #[tokio::main]
 async fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
-    let has_flag = |flag: &str| arguments.iter().any(|one| one == flag);
-    let scale = if has_flag("--smoke") { SMOKE } else { FULL };
-    let json =
-        arguments.iter().position(|one| one == "--json").and_then(|at| arguments.get(at + 1));
-    let measured = if has_flag("--projects") {
-        projects(scale).await
-    } else if has_flag("--remote") {
-        remote::jobs_in_flight(scale).await
-    } else if has_flag("--security") {
-        security::costs(scale).await
-    } else {
-        measure(scale, !has_flag("--schedules"), !has_flag("--tasks")).await
+    let result = match arguments.split_first() {
+        Some((first, rest)) if first == nomad::INSIDE => nomad::inside(rest)
+            .await
+            .map(|measured| println!("{measured}")),
+        _ => run(arguments).await,
     };
-    match measured {
-        Ok(figures) => {
-            println!("{}\n\n{}", works::machine(), report::table(&figures));
-            let written = json.map_or(ExitCode::SUCCESS, |file| write_json(file, &figures));
-            if figures.iter().any(Figure::exceeds_limit) { ExitCode::FAILURE } else { written }
-        }
+    match result {
+        Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             println!("the benchmark failed: {error}");
             ExitCode::FAILURE
@@ -102,57 +120,102 @@ async fn main() -> ExitCode {
     }
 }
 
-fn write_json(file: &str, figures: &[Figure]) -> ExitCode {
-    let text = serde_json::to_string_pretty(figures).unwrap_or_default();
-    match std::fs::write(file, text) {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) => {
-            println!("could not write {file}: {error}");
-            ExitCode::FAILURE
+/// Prints each row when it is done. A row that fails does not stop the others.
+async fn run(arguments: Vec<String>) -> Result<()> {
+    let options = Options::parse(arguments.into_iter())?;
+    let subject = options
+        .binary
+        .map_or_else(|| servers::sibling_program("quorate"), Ok)?;
+    compare::choose(subject, options.baseline);
+    let mut scale = if options.is_smoke { SMOKE } else { FULL };
+    if let Some(sizes) = options.sizes {
+        scale.sizes = sizes.leak();
+    }
+    println!("{}", works::machine());
+    if let Some(baseline) = compare::baseline() {
+        println!("The baseline is {}.", baseline.display());
+    }
+    if scale.is_smoke {
+        println!("This is a smoke test. The targets are meant for the full sizes.");
+    }
+    println!("\n{}", report::header());
+    let (mut json, mut failures, mut durations) = (Vec::new(), Vec::new(), Vec::new());
+    for id in options.rows {
+        let begun = Instant::now();
+        let figures = Box::pin(measure(id, scale)).await.unwrap_or_else(|error| {
+            println!("{id} failed: {error}");
+            failures.push(format!("{id} did not finish"));
+            Vec::new()
+        });
+        durations.push(format!("{id} {:.0} s", begun.elapsed().as_secs_f64()));
+        for figure in &figures {
+            println!("{}", figure.row());
+            json.push(figure.json());
+            if figure.exceeds_limit() {
+                failures.push(format!(
+                    "{} exceeds its limit ({})",
+                    figure.work, figure.measure
+                ));
+            }
+        }
+    }
+    println!("\nDurations: {}", durations.join(", "));
+    if let Some(file) = options.json {
+        let json = serde_json::to_string_pretty(&json).map_err(text)?;
+        std::fs::write(&file, json).map_err(|error| format!("could not write {file}: {error}"))?;
+    }
+    if failures.is_empty() {
+        Ok(())
+    } else {
+        Err(failures.join("; "))
+    }
+}
+
+async fn measure(id: &str, scale: Scale) -> Result<Vec<Figure>> {
+    match id {
+        "model" => Ok(state_machine::figures()),
+        "security" => security::costs(scale).await,
+        "W7" => Ok(vec![works::reading(scale)?]),
+        "W8" => pages::pages(scale).await,
+        "W10" => logs::ranges(scale).await,
+        "W11" => project::bundle_start(scale).await,
+        "W12" => project::large_input(scale).await,
+        "F1" => works::failover(scale).await,
+        "F2" => recovery::lost_worker(scale).await,
+        "R1" => remote::jobs_in_flight(scale).await,
+        "S3" => schedules::idle(scale).await,
+        "G1" => growth::growth(scale).await,
+        "H1" => home::home_page(scale).await,
+        "C1" => capacity::connected_workers(scale).await,
+        "L1" => capacity::saturation(scale).await,
+        "D1" => slow_disk::slow_disk(scale).await,
+        "N1" => peer::against_nomad(scale).await,
+        _ => {
+            let setup = |nodes| Setup {
+                nodes,
+                scale,
+                disk: None,
+            };
+            Ok([
+                measure_on(id, setup(1)).await?,
+                measure_on(id, setup(3)).await?,
+            ]
+            .concat())
         }
     }
 }
 
-async fn measure(
-    scale: Scale,
-    with_tasks: bool,
-    with_schedules: bool,
-) -> Result<Vec<Figure>, String> {
-    let mut figures = if with_tasks { tasks(scale).await? } else { Vec::new() };
-    if !with_schedules {
-        return Ok(figures);
+/// Measures a row that runs on both cluster sizes.
+async fn measure_on(id: &str, setup: Setup<'_>) -> Result<Vec<Figure>> {
+    match id {
+        "W1" => works::light_tasks(setup).await,
+        "W3" => Ok(vec![works::fan_out(setup).await?]),
+        "W4" => Ok(vec![works::chain(setup).await?]),
+        "W5" => Ok(vec![works::first_start(setup).await?]),
+        "W6" => works::idle(setup).await,
+        "T1" => works::transitions(setup).await,
+        "S1" => schedules::fires(setup.nodes, setup.scale).await,
+        "S2" => schedules::due_at_once(setup.nodes, setup.scale).await,
+        _ => Err("there is no such row".to_owned()),
     }
-    for nodes in [1, 3] {
-        figures.extend(schedules::fires(nodes, scale).await?);
-        figures.extend(schedules::due_at_once(nodes, scale).await?);
-    }
-    figures.extend(schedules::idle(scale).await?);
-    Ok(figures)
-}
-
-async fn projects(scale: Scale) -> Result<Vec<Figure>, String> {
-    Ok([project::bundle_start(scale).await?, project::large_input(scale).await?].concat())
-}
-
-async fn tasks(scale: Scale) -> Result<Vec<Figure>, String> {
-    let mut figures = vec![works::reading(scale)?];
-    figures.extend(state_machine::figures());
-    figures.extend(pages::pages(scale).await?);
-    for nodes in [1, 3] {
-        let servers = Servers::start(nodes, &[]).await?;
-        figures.extend(works::idle(&servers, nodes, scale).await?);
-        figures.extend(works::first_start(&servers, nodes, scale).await?);
-        figures.extend(works::light_tasks(&servers, nodes, scale).await?);
-        figures.extend(works::fan_out(&servers, nodes, scale).await?);
-        figures.extend(works::chain(&servers, nodes, scale).await?);
-        drop(servers);
-        figures.extend(works::transitions(nodes, scale).await?);
-    }
-    figures.extend(works::failover(scale).await?);
-    figures.extend(recovery::lost_worker(scale).await?);
-    figures.extend(remote::jobs_in_flight(scale).await?);
-    // Last, because they leave gibibytes for the kernel to write back or discard.
-    figures.extend(projects(scale).await?);
-    figures.extend(logs::ranges(scale).await?);
-    Ok(figures)
 }

@@ -7,12 +7,16 @@ use std::process::Command;
 use quorate_api::client::Trust;
 use quorate_raft::codec::ClusterKey;
 
+use crate::compare::subject;
 use crate::report::{Figure, median};
-use crate::servers::{Servers, sibling_program};
+use crate::servers::{Launch, Servers};
 use crate::works::{self, Result, Scale, text};
 
 /// The time that a workload may take with TLS and isolation, relative to neither.
 const COST_MAX: f64 = 1.10;
+
+/// It starts faster than bash, so it shows a fixed cost per task more clearly.
+const SHELL: &str = "sh";
 
 /// The flags that turn isolation off.
 const NO_ISOLATION: [&str; 2] = ["--isolation", "none"];
@@ -33,7 +37,11 @@ impl Secure {
         quorate(&["cluster", "key", "new", &key_file])?;
         let key = ClusterKey::of(&fs::read_to_string(&key_file).map_err(text)?);
         let ca = quorate(&["cluster", "ca", "--cluster-key", &key_file])?;
-        Ok(Self { key, key_file, trust: Trust::certificates(&ca).map_err(text)? })
+        Ok(Self {
+            key,
+            key_file,
+            trust: Trust::certificates(&ca).map_err(text)?,
+        })
     }
 
     /// Starts a cluster with TLS and isolation, or with neither.
@@ -42,14 +50,22 @@ impl Secure {
             return Servers::start(nodes, &[&NO_ISOLATION[..], extra].concat()).await;
         }
         let flags = [&["--tls", "--cluster-key", &self.key_file], extra].concat();
-        Servers::start_with(nodes, &flags, Some(self.trust.clone())).await
+        let launch = Launch {
+            trust: Some(self.trust.clone()),
+            ..Launch::of(subject())
+        };
+        Servers::launch(launch, nodes, &flags).await
     }
 }
 
 fn quorate(args: &[&str]) -> Result<Vec<u8>> {
-    let output = Command::new(sibling_program("quorate")?).args(args).output().map_err(text)?;
+    let output = Command::new(subject()).args(args).output().map_err(text)?;
     let error = String::from_utf8_lossy(&output.stderr).into_owned();
-    if output.status.success() { Ok(output.stdout) } else { Err(error) }
+    if output.status.success() {
+        Ok(output.stdout)
+    } else {
+        Err(error)
+    }
 }
 
 /// Measures the three workloads with one node and with three.
@@ -63,9 +79,11 @@ pub(crate) async fn costs(scale: Scale) -> Result<Vec<Figure>> {
             tasks(&secure, nodes, scale, &mut fan_out, &mut chain).await?;
         }
         let transitions = transitions(&secure, nodes, scale).await?;
-        for (work, unit, samples) in
-            [("W3", "s", fan_out), ("W4", "ms", chain), ("T1", "us", transitions)]
-        {
+        for (work, unit, samples) in [
+            ("W3", "s", fan_out),
+            ("W4", "ms", chain),
+            ("T1", "us", transitions),
+        ] {
             figures.extend(compare(work, nodes, unit, samples, scale));
         }
     }
@@ -86,16 +104,18 @@ async fn tasks(
     fan_out: &mut Samples,
     chain: &mut Samples,
 ) -> Result<()> {
-    let clusters = [secure.start(false, nodes, &[]).await?, secure.start(true, nodes, &[]).await?];
-    let once = Scale { rounds: 1, ..scale };
+    let clusters = [
+        secure.start(false, nodes, &[]).await?,
+        secure.start(true, nodes, &[]).await?,
+    ];
     // The first run also starts the sandboxes, so it does not count.
     for servers in &clusters {
-        works::fan_out(servers, nodes, once).await?;
+        works::fan_out_seconds(servers, SHELL, scale.parallel).await?;
     }
     check_isolation(&clusters[1]).await?;
     for side in turns(scale) {
-        fan_out[side].push(works::fan_out(&clusters[side], nodes, once).await?[0].value);
-        chain[side].push(works::chain(&clusters[side], nodes, once).await?[0].value);
+        fan_out[side].push(works::fan_out_seconds(&clusters[side], SHELL, scale.parallel).await?);
+        chain[side].push(works::hop_ms(&clusters[side], SHELL, scale.chain / 2).await?);
     }
     Ok(())
 }
@@ -103,9 +123,14 @@ async fn tasks(
 /// Fails if tasks can read a data folder, because the comparison would then leave out isolation.
 async fn check_isolation(servers: &Servers) -> Result<()> {
     let key = servers.folder().join("0/cluster.key");
-    let source = format!("runs_on: {{bench: node-0}}\nrun: test ! -r '{}'\n", key.display());
+    let source = format!(
+        "runs_on: {{bench: node-0}}\nrun: test ! -r '{}'\n",
+        key.display()
+    );
     let checked = works::run(&servers.client()?, "isolated", source).await;
-    checked.map(drop).map_err(|error| format!("tasks are not isolated on this machine: {error}"))
+    checked
+        .map(drop)
+        .map_err(|error| format!("tasks are not isolated on this machine: {error}"))
 }
 
 /// T1, as microseconds per transition. Each sample has a new cluster, as in the full benchmark.
@@ -127,12 +152,27 @@ fn compare(
     [mut plain, mut secure]: Samples,
     scale: Scale,
 ) -> [Figure; 2] {
-    let mut ratios: Vec<f64> =
-        secure.iter().zip(&plain).map(|(with, without)| with / without).collect();
+    let mut ratios: Vec<f64> = secure
+        .iter()
+        .zip(&plain)
+        .map(|(with, without)| with / without)
+        .collect();
     [
-        Figure::new(work, nodes, "time with TLS and isolation", median(&mut secure), unit)
-            .against("neither", Some(median(&mut plain))),
-        Figure::new(work, nodes, "ratio within a round, p50", median(&mut ratios), "x")
-            .within(COST_MAX * scale.limit_factor),
+        Figure::new(
+            work,
+            nodes,
+            "time with TLS and isolation",
+            median(&mut secure),
+            unit,
+        )
+        .against("neither", Some(median(&mut plain))),
+        Figure::new(
+            work,
+            nodes,
+            "ratio within a round, p50",
+            median(&mut ratios),
+            "x",
+        )
+        .within(COST_MAX * scale.limit_factor),
     ]
 }

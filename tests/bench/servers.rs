@@ -2,24 +2,45 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Stdio};
 use std::time::{Duration, Instant};
 
 use quorate_api::client::{Client, Trust};
 
-/// Timeout for the servers to listen and to become voters.
-const READY_WITHIN: Duration = Duration::from_secs(30);
+use crate::compare::subject;
+use crate::slow_disk::{self, SlowDisk};
+
+/// Timeout for any condition. It covers the restart of a node with a large history.
+const TIMEOUT: Duration = Duration::from_secs(180);
 
 /// The polling interval: about a hundredth of the startup time that it measures.
 const POLL: Duration = Duration::from_millis(1);
+
+/// The binary of a cluster and its surroundings.
+#[derive(Clone, Debug)]
+pub(crate) struct Launch {
+    pub(crate) binary: &'static Path,
+    /// The CA of the servers, if clients use HTTPS.
+    pub(crate) trust: Option<Trust>,
+    pub(crate) disk: Option<SlowDisk>,
+}
+
+impl Launch {
+    pub(crate) fn of(binary: &'static Path) -> Self {
+        Self {
+            binary,
+            trust: None,
+            disk: None,
+        }
+    }
+}
 
 /// Running servers. Killed when dropped.
 pub(crate) struct Servers {
     nodes: Vec<Node>,
     /// Extra flags for every server.
     extra: Vec<String>,
-    /// The CA of the servers, if clients use HTTPS.
-    trust: Option<Trust>,
+    launch: Launch,
     folder: tempfile::TempDir,
     /// From the start of the first process until it served.
     pub(crate) first_ready: Duration,
@@ -49,19 +70,24 @@ impl Drop for Servers {
 impl Servers {
     /// Starts a cluster and waits until all `nodes` are voters.
     pub(crate) async fn start(nodes: usize, extra: &[&str]) -> Result<Self, String> {
-        Self::start_with(nodes, extra, None).await
+        Self::launch(Launch::of(subject()), nodes, extra).await
     }
 
-    /// Like [`start`](Self::start). With `trust`, clients use HTTPS.
-    pub(crate) async fn start_with(
+    /// Like [`start`](Self::start). Runs the servers as `launch` describes.
+    pub(crate) async fn launch(
+        launch: Launch,
         nodes: usize,
         extra: &[&str],
-        trust: Option<Trust>,
     ) -> Result<Self, String> {
         let folder = tempfile::tempdir().map_err(|error| error.to_string())?;
         let extra = extra.iter().map(|&flag| flag.to_owned()).collect();
-        let mut servers =
-            Self { nodes: Vec::new(), extra, trust, folder, first_ready: Duration::ZERO };
+        let mut servers = Self {
+            nodes: Vec::new(),
+            extra,
+            launch,
+            folder,
+            first_ready: Duration::ZERO,
+        };
         for number in 0..nodes {
             let begun = Instant::now();
             let node = servers.serve(number, "127.0.0.1:0").await?;
@@ -77,42 +103,59 @@ impl Servers {
     /// Starts or restarts one server and waits until it listens.
     async fn serve(&self, number: usize, listen: &str) -> Result<Node, String> {
         let printed = self.folder.path().join(format!("{number}.out"));
-        let log = fs::File::create(self.folder.path().join(format!("{number}.log")));
+        let logged = self.folder.path().join(format!("{number}.log"));
+        let log = fs::File::create(&logged);
         let out = fs::File::create(&printed).map_err(|error| error.to_string())?;
-        let mut command = Command::new(sibling_program("quorate")?);
+        let mut command = slow_disk::command(self.launch.disk.as_ref(), self.launch.binary);
         command.args(["server", "--no-tokens", "--listen", listen]);
-        command.args(["--election-timeout", "300ms", "--label", &format!("bench=node-{number}")]);
-        command.arg("--data").arg(self.folder.path().join(number.to_string())).args(&self.extra);
-        command.stdin(Stdio::null()).stdout(out).stderr(log.map_err(|error| error.to_string())?);
+        command.args([
+            "--election-timeout",
+            "300ms",
+            "--label",
+            &format!("bench=node-{number}"),
+        ]);
+        command
+            .arg("--data")
+            .arg(self.data_folder(number))
+            .args(&self.extra);
+        command
+            .stdin(Stdio::null())
+            .stdout(out)
+            .stderr(log.map_err(|error| error.to_string())?);
         if let Some(first) = self.nodes.first() {
             command.args(["--join", &first.address]);
         }
         let process = command.spawn().map_err(|error| error.to_string())?;
-        let mut node = Node { number, process, address: String::new() };
-        let Some(address) = until(|| listening(&printed)).await else {
+        let mut node = Node {
+            number,
+            process,
+            address: String::new(),
+        };
+        let waited = eventually("the node listens", POLL, async || {
+            Ok(listening(&printed).is_some() || !matches!(node.process.try_wait(), Ok(None)))
+        })
+        .await;
+        let Some(address) = waited.ok().and_then(|()| listening(&printed)) else {
             node.kill();
-            return Err(format!("node {number} did not start"));
+            let log = fs::read_to_string(logged).unwrap_or_default();
+            return Err(format!("node {number} did not start: {}", log.trim()));
         };
         node.address = address;
         Ok(node)
     }
 
     async fn all_vote(&self, nodes: usize) -> Result<(), String> {
-        let deadline = Instant::now() + READY_WITHIN;
-        while Instant::now() < deadline {
+        eventually("all nodes are voters", POLL, async || {
             let members = self.client()?.members().await.unwrap_or_default();
-            if members.iter().filter(|member| member.voter).count() == nodes {
-                return Ok(());
-            }
-            tokio::time::sleep(POLL).await;
-        }
-        Err("not all nodes became voters".to_owned())
+            Ok(members.iter().filter(|member| member.voter).count() == nodes)
+        })
+        .await
     }
 
     /// A client for all servers.
     pub(crate) fn client(&self) -> Result<Client, String> {
         let addresses = self.nodes.iter().map(|node| node.address.clone());
-        let client = match &self.trust {
+        let client = match &self.launch.trust {
             Some(trust) => Client::new(addresses.map(|address| format!("https://{address}")))
                 .and_then(|client| client.with_trust(trust.clone())),
             None => Client::new(addresses),
@@ -122,17 +165,45 @@ impl Servers {
 
     /// The leader's position and address.
     pub(crate) async fn leader(&self) -> Result<(usize, String), String> {
-        let cluster = self.client()?.cluster().await.map_err(|error| error.to_string())?;
-        let members = self.client()?.members().await.map_err(|error| error.to_string())?;
-        let leader = members.iter().find(|member| Some(member.id) == cluster.leader);
-        let address = leader.map(|member| member.address.clone()).ok_or("there is no leader")?;
-        let at = self.nodes.iter().position(|node| node.address == address);
-        Ok((at.ok_or("the leader is unknown")?, address))
+        let (client, mut found) = (self.client()?, None);
+        eventually("there is a leader", POLL, async || {
+            let members = client.members().await.map_err(|error| error.to_string())?;
+            let leader = members.iter().find(|member| member.leader);
+            let position =
+                |address: &str| self.nodes.iter().position(|node| node.address == address);
+            found = leader
+                .map(|member| member.address.as_str())
+                .and_then(position);
+            Ok(found.is_some())
+        })
+        .await?;
+        let at = found.ok_or("there is no leader")?;
+        Ok((at, self.address(at).to_owned()))
     }
 
     /// A directory that is removed with the servers.
     pub(crate) fn folder(&self) -> &Path {
         self.folder.path()
+    }
+
+    /// The data directory of the node that was started as `number`.
+    pub(crate) fn data_folder(&self, number: usize) -> PathBuf {
+        self.folder.path().join(number.to_string())
+    }
+
+    /// The address of one server.
+    pub(crate) fn address(&self, at: usize) -> &str {
+        &self.nodes[at].address
+    }
+
+    /// The addresses of all servers.
+    pub(crate) fn addresses(&self) -> Vec<String> {
+        self.nodes.iter().map(|node| node.address.clone()).collect()
+    }
+
+    /// Replaces the extra flags, for the next restart.
+    pub(crate) fn set_flags(&mut self, extra: &[&str]) {
+        self.extra = extra.iter().map(|&flag| flag.to_owned()).collect();
     }
 
     /// Kills one server permanently.
@@ -144,7 +215,9 @@ impl Servers {
     pub(crate) async fn crash(&mut self, at: usize, away: Duration) -> Result<(), String> {
         self.nodes[at].kill();
         tokio::time::sleep(away).await;
-        let Node { number, address, .. } = &self.nodes[at];
+        let Node {
+            number, address, ..
+        } = &self.nodes[at];
         self.nodes[at] = self.serve(*number, address).await?;
         Ok(())
     }
@@ -159,8 +232,17 @@ impl Servers {
 pub(crate) fn sibling_program(name: &str) -> Result<PathBuf, String> {
     let this = std::env::current_exe().map_err(|error| error.to_string())?;
     // Cargo puts examples, such as this program, one folder below the binaries.
-    let mut places = this.ancestors().skip(1).take(2).map(|folder| folder.join(name));
-    let missing = || format!("{name} is missing near {}: scripts/bench builds it", this.display());
+    let mut places = this
+        .ancestors()
+        .skip(1)
+        .take(2)
+        .map(|folder| folder.join(name));
+    let missing = || {
+        format!(
+            "{name} is missing near {}: scripts/bench builds it",
+            this.display()
+        )
+    };
     places.find(|program| program.is_file()).ok_or_else(missing)
 }
 
@@ -171,13 +253,18 @@ fn listening(printed: &Path) -> Option<String> {
     Some(line.split("://").nth(1)?.trim().to_owned())
 }
 
-async fn until<T>(poll: impl Fn() -> Option<T>) -> Option<T> {
-    let deadline = Instant::now() + READY_WITHIN;
-    while Instant::now() < deadline {
-        if let Some(found) = poll() {
-            return Some(found);
+/// Polls until `is_true` returns true or fails. A timeout is an error that names `condition`.
+pub(crate) async fn eventually(
+    condition: &str,
+    interval: Duration,
+    mut is_true: impl AsyncFnMut() -> Result<bool, String>,
+) -> Result<(), String> {
+    let deadline = Instant::now() + TIMEOUT;
+    while !is_true().await? {
+        if Instant::now() > deadline {
+            return Err(format!("timed out waiting until {condition}"));
         }
-        tokio::time::sleep(POLL).await;
+        tokio::time::sleep(interval).await;
     }
-    None
+    Ok(())
 }

@@ -1,4 +1,4 @@
-//! The task workloads and their baselines.
+//! The task workloads and their yardsticks.
 
 use std::fmt::Write as _;
 use std::fs;
@@ -11,8 +11,11 @@ use quorate_api::spec;
 use quorate_model::workflow::validate::TASKS_MAX;
 use quorate_raft::codec::{ClusterKey, Credentials};
 
-use crate::report::{Figure, median, percentile};
-use crate::servers::{Servers, sibling_program};
+use crate::compare::{Samples, alternate, binaries, merge, turns};
+use crate::report::{Figure, Goal, median, percentile};
+use crate::servers::{Launch, Servers, sibling_program};
+use crate::slow_disk::{self, SlowDisk};
+use crate::usage::{CpuTimer, Memory, shared_mib};
 
 /// Timeout for one run.
 pub(crate) const RUN_WITHIN: Duration = Duration::from_secs(300);
@@ -27,11 +30,27 @@ const FAILOVER_MS_MAX: f64 = 3_000.0;
 /// The transitions in flight in T1.
 const IN_FLIGHT: u32 = 512;
 
+/// The targets on three nodes: W3 and W4 relative to bare starts, and T1 relative to etcd.
+const FAN_OUT_GOAL: Goal = Goal::TimesYardstick(1.25);
+const CHAIN_GOAL: Goal = Goal::TimesYardstick(2.0);
+const TRANSITIONS_GOAL: Goal = Goal::AtLeastTimesYardstick(8.0);
+
+/// The targets of an idle server.
+const IDLE_MEMORY_GOAL: Goal = Goal::AtMost(35.0);
+const IDLE_CPU_GOAL: Goal = Goal::TimesBaseline(1.0 / 3.0);
+
+/// Failover should be no slower. The margin allows for the random election timeout.
+const FAILOVER_GOAL: Goal = Goal::TimesBaseline(1.1);
+
+/// The shell of W3 and W4, for tasks and for bare starts. It is the default shell of a task.
+const SHELL: &str = "bash";
+
 pub(crate) type Result<T> = std::result::Result<T, String>;
 
 /// The size of each workload, for a full run or a smoke test.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Scale {
+    pub(crate) is_smoke: bool,
     pub(crate) parallel: usize,
     pub(crate) chain: usize,
     pub(crate) calls: usize,
@@ -51,17 +70,86 @@ pub(crate) struct Scale {
     pub(crate) artifact_mib: u64,
     /// The factor by which limits are relaxed.
     pub(crate) limit_factor: f64,
+    /// How long a steady state is observed.
+    pub(crate) rest: Duration,
+    /// The numbers of finished runs at which G1 measures.
+    pub(crate) sizes: &'static [u64],
+    /// Runs that wait for a worker.
+    pub(crate) waiting: u64,
+    /// Connected workers.
+    pub(crate) workers: usize,
+    /// Jobs in the comparison with Nomad.
+    pub(crate) jobs: usize,
+}
+
+/// The clusters that a workload runs on.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Setup<'a> {
+    pub(crate) nodes: usize,
+    pub(crate) scale: Scale,
+    pub(crate) disk: Option<&'a SlowDisk>,
+}
+
+impl Setup<'_> {
+    /// Starts a cluster of the binary at position `side`.
+    async fn start(self, side: usize, extra: &[&str]) -> Result<Servers> {
+        let launch = Launch {
+            disk: self.disk.cloned(),
+            ..Launch::of(&binaries()[side])
+        };
+        Servers::launch(launch, self.nodes, extra).await
+    }
+
+    /// Starts a cluster of each binary.
+    async fn start_all(self) -> Result<Vec<Servers>> {
+        let mut clusters = Vec::new();
+        for side in 0..binaries().len() {
+            clusters.push(self.start(side, &[]).await?);
+        }
+        Ok(clusters)
+    }
+
+    /// Alternates `work` on a cluster of each binary with the yardstick.
+    async fn alternate(
+        self,
+        work: impl AsyncFn(&Servers) -> Result<f64>,
+        yardstick: impl Fn() -> Result<f64>,
+    ) -> Result<Samples> {
+        let clusters = self.start_all().await?;
+        // The first run also starts the sandboxes, so it does not count.
+        for servers in clusters.iter().filter(|_| !self.scale.is_smoke) {
+            work(servers).await?;
+        }
+        let measure = async |side: usize| work(&clusters[side]).await;
+        alternate(self.scale.rounds, measure, || yardstick().map(Some)).await
+    }
+
+    /// Attaches a target that is set only for three nodes.
+    fn aim(self, figure: Figure, goal: Goal) -> Figure {
+        if self.nodes == 3 {
+            figure.aiming(goal)
+        } else {
+            figure
+        }
+    }
 }
 
 /// Submits a workflow, waits for the run, and returns the elapsed time.
 pub(crate) async fn run(client: &Client, name: &str, source: String) -> Result<Duration> {
-    let what = What::Inline { source, name: name.to_owned() };
+    let what = What::Inline {
+        source,
+        name: name.to_owned(),
+    };
     let begun = Instant::now();
     let started = client.start(&Start::of(what)).await.map_err(text)?;
     let run = client.wait(started.id, RUN_WITHIN).await.map_err(text)?;
     let took = begun.elapsed();
     let state = run.state.to_string();
-    if state == "succeeded" { Ok(took) } else { Err(format!("{name} ended as {state}")) }
+    if state == "succeeded" {
+        Ok(took)
+    } else {
+        Err(format!("{name} ended as {state}"))
+    }
 }
 
 pub(crate) fn text(error: impl std::fmt::Display) -> String {
@@ -73,8 +161,15 @@ pub(crate) fn reading(scale: Scale) -> Result<Figure> {
     let mut source = "tasks:\n  - {id: t0, run: 'true'}\n".to_owned();
     for at in 1..TASKS_MAX {
         let env = format!("N: '${{{{ tasks.t{}.outputs.n }}}}'", at - 1);
-        let _ = writeln!(source, "  - id: t{at}\n    needs: t{}\n    env: {{{env}}}", at - 1);
-        let _ = writeln!(source, "    run: |\n      echo \"n=$((N + 1))\" >> \"$QUORATE_OUTPUT\"");
+        let _ = writeln!(
+            source,
+            "  - id: t{at}\n    needs: t{}\n    env: {{{env}}}",
+            at - 1
+        );
+        let _ = writeln!(
+            source,
+            "    run: |\n      echo \"n=$((N + 1))\" >> \"$QUORATE_OUTPUT\""
+        );
     }
     let mut took = Vec::new();
     for _ in 0..scale.rounds + 5 {
@@ -88,88 +183,147 @@ pub(crate) fn reading(scale: Scale) -> Result<Figure> {
 }
 
 /// W1: light Python tasks in sequence, compared with starting Python directly as often.
-pub(crate) async fn light_tasks(
-    servers: &Servers,
-    nodes: usize,
-    scale: Scale,
-) -> Result<Vec<Figure>> {
+pub(crate) async fn light_tasks(setup: Setup<'_>) -> Result<Vec<Figure>> {
+    let Setup { nodes, scale, .. } = setup;
     let program = "def fib(n):\n    return n if n < 2 else fib(n - 1) + fib(n - 2)\nfib(10)\n";
-    let python =
-        |_| Command::new("python3").args(["-c", program]).status().is_ok_and(|s| s.success());
+    let python = |_| {
+        Command::new("python3")
+            .args(["-c", program])
+            .status()
+            .is_ok_and(|s| s.success())
+    };
     if !python(0) {
         return Ok(Vec::new());
     }
     let mut source = "tasks:\n".to_owned();
     for at in 0..scale.python {
         let indented = program.trim_end().replace('\n', "\n      ");
-        let needs = at.checked_sub(1).map_or(String::new(), |last| format!("    needs: t{last}\n"));
+        let needs = at
+            .checked_sub(1)
+            .map_or(String::new(), |last| format!("    needs: t{last}\n"));
         let _ = write!(
             source,
             "  - id: t{at}\n{needs}    shell: python\n    run: |\n      {indented}\n"
         );
     }
-    let client = servers.client()?;
-    let (mut ours, mut bare) = (Vec::new(), Vec::new());
-    for _ in 0..scale.rounds {
-        ours.push(run(&client, "light", source.clone()).await?.as_secs_f64());
+    let work = async |servers: &Servers| {
+        Ok(run(&servers.client()?, "light", source.clone())
+            .await?
+            .as_secs_f64())
+    };
+    let bare = || {
         let begun = Instant::now();
-        if !(0..scale.python).all(python) {
-            return Err("python3 failed".to_owned());
+        let is_ok = (0..scale.python).all(python);
+        if is_ok {
+            Ok(begun.elapsed().as_secs_f64())
+        } else {
+            Err("python3 failed".to_owned())
         }
-        bare.push(begun.elapsed().as_secs_f64());
-    }
+    };
+    let mut samples = setup.alternate(work, bare).await?;
     let measure = format!("{} light Python tasks in a row", scale.python);
-    let figure = Figure::new("W1", nodes, &measure, median(&mut ours), "s");
-    Ok(vec![figure.against("bare starts of Python", Some(median(&mut bare)))])
+    let figure = samples.figure("W1", nodes, &measure, "s");
+    Ok(vec![
+        figure.against("bare starts of Python", samples.yardstick()),
+    ])
 }
 
 /// W3: one task, then many in parallel, then one that joins them, against `xargs`.
-pub(crate) async fn fan_out(servers: &Servers, nodes: usize, scale: Scale) -> Result<Vec<Figure>> {
-    let mut source = "defaults: {shell: sh}\ntasks:\n  - {id: first, run: 'true'}\n".to_owned();
+pub(crate) async fn fan_out(setup: Setup<'_>) -> Result<Figure> {
+    let count = setup.scale.parallel;
+    let xargs = format!("xargs -P2 -n1 {SHELL} -c true");
+    let work = async |servers: &Servers| fan_out_seconds(servers, SHELL, count).await;
+    let bare = || Ok(time_script(&format!("seq {count} | {xargs}"))?.as_secs_f64());
+    let mut samples = setup.alternate(work, bare).await?;
+    let figure = samples.figure(
+        "W3",
+        setup.nodes,
+        &format!("1 + {count} parallel + 1 tasks"),
+        "s",
+    );
+    Ok(setup.aim(figure.against(&xargs, samples.yardstick()), FAN_OUT_GOAL))
+}
+
+/// One round of W3.
+pub(crate) async fn fan_out_seconds(servers: &Servers, shell: &str, count: usize) -> Result<f64> {
+    let mut source = format!("defaults: {{shell: {shell}}}\ntasks:\n");
+    source += "  - {id: first, run: 'true'}\n";
     let mut joined = Vec::new();
-    for at in 0..scale.parallel {
+    for at in 0..count {
         let _ = writeln!(source, "  - {{id: t{at}, needs: first, run: 'true'}}");
         joined.push(format!("t{at}"));
     }
-    let _ = writeln!(source, "  - {{id: last, needs: [{}], run: 'true'}}", joined.join(", "));
-    let client = servers.client()?;
-    let (mut ours, mut xargs) = (Vec::new(), Vec::new());
-    for _ in 0..scale.rounds {
-        ours.push(run(&client, "fan-out", source.clone()).await?.as_secs_f64());
-        xargs.push(bare_starts(scale.parallel)?.as_secs_f64());
-    }
-    let measure = format!("1 + {} parallel + 1 tasks", scale.parallel);
-    let figure = Figure::new("W3", nodes, &measure, median(&mut ours), "s");
-    Ok(vec![figure.against("xargs -P2 -n1 true", Some(median(&mut xargs)))])
+    let _ = writeln!(
+        source,
+        "  - {{id: last, needs: [{}], run: 'true'}}",
+        joined.join(", ")
+    );
+    Ok(run(&servers.client()?, "fan-out", source)
+        .await?
+        .as_secs_f64())
 }
 
 pub(crate) fn bare_starts(count: usize) -> Result<Duration> {
+    time_script(&format!("seq {count} | xargs -P2 -I_ true"))
+}
+
+fn time_script(script: &str) -> Result<Duration> {
     let begun = Instant::now();
-    let script = format!("seq {count} | xargs -P2 -I_ true");
-    let status = Command::new("sh").args(["-c", &script]).status().map_err(text)?;
-    if status.success() { Ok(begun.elapsed()) } else { Err("xargs failed".to_owned()) }
+    let status = Command::new("sh")
+        .args(["-c", script])
+        .status()
+        .map_err(text)?;
+    if status.success() {
+        Ok(begun.elapsed())
+    } else {
+        Err(format!("`{script}` failed"))
+    }
 }
 
 /// W4: a chain of no-op processes. Measures the mean time from one start to the next.
-pub(crate) async fn chain(servers: &Servers, nodes: usize, scale: Scale) -> Result<Vec<Figure>> {
-    let mut source = "defaults: {shell: sh}\norder: sequential\ntasks:\n".to_owned();
-    for at in 0..scale.chain {
+pub(crate) async fn chain(setup: Setup<'_>) -> Result<Figure> {
+    let count = setup.scale.chain;
+    // A worker resolves its shell once, so a bare start does not search `PATH` either.
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    let mut places = std::env::split_paths(&path).map(|folder| folder.join(SHELL));
+    let shell = places
+        .find(|shell| shell.is_file())
+        .ok_or("bash is not installed")?;
+    let work = async |servers: &Servers| hop_ms(servers, SHELL, count).await;
+    let bare = || {
+        let begun = Instant::now();
+        for _ in 0..count {
+            // With a socket as stdin, bash would read its startup files.
+            Command::new(&shell)
+                .args(["-c", "true"])
+                .stdin(Stdio::null())
+                .status()
+                .map_err(text)?;
+        }
+        Ok(begun.elapsed().as_secs_f64() * 1_000.0 / count as f64)
+    };
+    let mut samples = setup.alternate(work, bare).await?;
+    let figure = samples.figure(
+        "W4",
+        setup.nodes,
+        &format!("hop in a chain of {count}"),
+        "ms",
+    );
+    let name = format!("{SHELL} -c true in a row");
+    Ok(setup.aim(figure.against(&name, samples.yardstick()), CHAIN_GOAL))
+}
+
+/// One round of W4.
+pub(crate) async fn hop_ms(servers: &Servers, shell: &str, count: usize) -> Result<f64> {
+    let mut source = format!("defaults: {{shell: {shell}}}\norder: sequential\ntasks:\n");
+    for at in 0..count {
         let _ = writeln!(source, "  - {{id: t{at}, run: 'true'}}");
     }
-    let client = servers.client()?;
-    let (mut hops, mut bare) = (Vec::new(), Vec::new());
-    let ms_each = |took: Duration| took.as_secs_f64() * 1_000.0 / scale.chain as f64;
-    for _ in 0..scale.rounds {
-        hops.push(ms_each(run(&client, "chain", source.clone()).await?));
-        let begun = Instant::now();
-        for _ in 0..scale.chain {
-            Command::new("sh").args(["-c", "true"]).status().map_err(text)?;
-        }
-        bare.push(ms_each(begun.elapsed()));
-    }
-    let measure = format!("hop in a chain of {}", scale.chain);
-    let figure = Figure::new("W4", nodes, &measure, median(&mut hops), "ms");
-    Ok(vec![figure.against("sh -c true, one after another", Some(median(&mut bare)))])
+    Ok(run(&servers.client()?, "chain", source)
+        .await?
+        .as_secs_f64()
+        * 1_000.0
+        / count as f64)
 }
 
 /// A shell command that appends the time to a file. Bash does it without another process.
@@ -181,50 +335,94 @@ pub(crate) fn stamp(ledger: &Path) -> String {
 pub(crate) fn starts(ledger: &Path) -> Result<Vec<f64>> {
     let text = fs::read_to_string(ledger).map_err(text)?;
     text.lines()
-        .map(|line| line.parse().map_err(|_| format!("{line:?} is not a timestamp")))
+        .map(|line| {
+            line.parse()
+                .map_err(|_| format!("{line:?} is not a timestamp"))
+        })
         .collect()
 }
 
 /// W5: the time from the API call to the start of the first process, on an idle system.
-pub(crate) async fn first_start(
-    servers: &Servers,
-    nodes: usize,
-    scale: Scale,
-) -> Result<Vec<Figure>> {
-    let ledger = servers.folder().join("first");
-    let source = format!("run: '{}'\n", stamp(&ledger));
-    let client = servers.client()?;
-    let mut waits = Vec::new();
-    for _ in 0..scale.calls {
+pub(crate) async fn first_start(setup: Setup<'_>) -> Result<Figure> {
+    let clusters = setup.start_all().await?;
+    let clients: Vec<Client> = clusters
+        .iter()
+        .map(Servers::client)
+        .collect::<Result<_>>()?;
+    let wait = async |side: usize| {
+        let ledger = clusters[side].folder().join("first");
         drop(fs::remove_file(&ledger));
         let called = now();
-        run(&client, "first", source.clone()).await?;
-        let started = starts(&ledger)?.first().copied().ok_or("nothing was started")?;
-        waits.push((started - called) * 1_000.0);
-    }
-    Ok(vec![Figure::new("W5", nodes, "call to first process, p50", median(&mut waits), "ms")])
+        run(
+            &clients[side],
+            "first",
+            format!("run: '{}'\n", stamp(&ledger)),
+        )
+        .await?;
+        let started = starts(&ledger)?
+            .first()
+            .copied()
+            .ok_or("nothing was started")?;
+        Ok((started - called) * 1_000.0)
+    };
+    let mut waits = alternate(setup.scale.calls, wait, || Ok(None)).await?;
+    Ok(waits.figure("W5", setup.nodes, "call to first process, p50", "ms"))
 }
 
 pub(crate) fn now() -> f64 {
-    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs_f64()
+    SystemTime::now()
+        .duration_since(UNIX_EPOCH)
+        .unwrap_or_default()
+        .as_secs_f64()
 }
 
 /// W6: the startup time, and the memory and CPU use of an idle node.
-pub(crate) async fn idle(servers: &Servers, nodes: usize, scale: Scale) -> Result<Vec<Figure>> {
-    let before = cpu_seconds(&servers.pids())?;
-    tokio::time::sleep(scale.watch).await;
-    let used = cpu_seconds(&servers.pids())? - before;
-    let count = f64::from(u32::try_from(nodes).unwrap_or(1));
-    let percent = used / scale.watch.as_secs_f64() * 100.0 / count;
-    let mut memory = Vec::new();
-    for pid in servers.pids() {
-        memory.push(memory_mib(pid)?);
-    }
-    let ready = servers.first_ready.as_secs_f64() * 1_000.0;
+pub(crate) async fn idle(setup: Setup<'_>) -> Result<Vec<Figure>> {
+    let clusters = setup.start_all().await?;
+    tokio::time::sleep(setup.scale.rest / 5).await;
+    let start = |servers: &Servers| -> Result<Vec<CpuTimer>> {
+        servers.pids().into_iter().map(CpuTimer::start).collect()
+    };
+    let timers: Vec<Vec<CpuTimer>> = clusters.iter().map(start).collect::<Result<_>>()?;
+    tokio::time::sleep(setup.scale.rest).await;
+    let figures = |side: usize| idle_figures(&clusters[side], &timers[side]);
+    let baseline = if clusters.len() > 1 {
+        figures(1)?
+    } else {
+        Vec::new()
+    };
+    Ok(merge(figures(0)?, &baseline))
+}
+
+fn idle_figures(servers: &Servers, timers: &[CpuTimer]) -> Result<Vec<Figure>> {
+    let (pids, nodes) = (servers.pids(), timers.len());
+    let cpu = timers.iter().map(CpuTimer::percent).sum::<Result<f64>>()? / nodes as f64;
+    let memory: Vec<Memory> = pids
+        .iter()
+        .map(|&pid| Memory::of(pid))
+        .collect::<Result<_>>()?;
+    let largest = |part: fn(&Memory) -> f64| memory.iter().map(part).fold(0.0, f64::max);
+    let mut shared: Vec<f64> = pids.into_iter().map(shared_mib).collect::<Result<_>>()?;
+    let new = |measure, value, unit| Figure::new("W6", nodes, measure, value, unit);
     Ok(vec![
-        Figure::new("W6", nodes, "cold start to ready, first node", ready, "ms"),
-        Figure::new("W6", nodes, "idle memory of a node (PSS)", median(&mut memory), "MiB"),
-        Figure::new("W6", nodes, "idle CPU of a node", percent, "%"),
+        new(
+            "cold start to ready, first node",
+            servers.first_ready.as_secs_f64() * 1e3,
+            "ms",
+        ),
+        new(
+            "idle resident memory, largest server",
+            largest(|one| one.resident),
+            "MiB",
+        )
+        .aiming(IDLE_MEMORY_GOAL),
+        new(
+            "idle anonymous memory, largest server",
+            largest(|one| one.anonymous),
+            "MiB",
+        ),
+        new("idle memory of a node (PSS)", median(&mut shared), "MiB"),
+        new("idle CPU of a node", cpu, "%").aiming(IDLE_CPU_GOAL),
     ])
 }
 
@@ -234,42 +432,56 @@ pub(crate) fn cpu_seconds(pids: &[u32]) -> Result<f64> {
     for pid in pids {
         let stat = fs::read_to_string(format!("/proc/{pid}/stat")).map_err(text)?;
         // Fields 14 and 15, counted from 1. They follow the name, which may contain anything.
-        let fields: Vec<&str> = stat.rsplit(')').next().unwrap_or("").split_whitespace().collect();
+        let fields: Vec<&str> = stat
+            .rsplit(')')
+            .next()
+            .unwrap_or("")
+            .split_whitespace()
+            .collect();
         for at in [11, 12] {
-            ticks += fields.get(at).and_then(|field| field.parse::<f64>().ok()).unwrap_or(0.0);
+            ticks += fields
+                .get(at)
+                .and_then(|field| field.parse::<f64>().ok())
+                .unwrap_or(0.0);
         }
     }
     Ok(ticks / 100.0)
 }
 
-/// The proportional set size of a process and its children, in MiB.
-fn memory_mib(pid: u32) -> Result<f64> {
-    let mut kib = 0.0;
-    let children = fs::read_to_string(format!("/proc/{pid}/task/{pid}/children"));
-    let children = children.unwrap_or_default();
-    let family = children.split_whitespace().filter_map(|child| child.parse().ok());
-    for pid in std::iter::once(pid).chain(family) {
-        let rollup = fs::read_to_string(format!("/proc/{pid}/smaps_rollup")).map_err(text)?;
-        let line = rollup.lines().find_map(|line| line.strip_prefix("Pss:"));
-        let value = line.and_then(|line| line.split_whitespace().next()?.parse::<f64>().ok());
-        kib += value.unwrap_or(0.0);
-    }
-    Ok(kib / 1_024.0)
-}
-
-/// The time from killing the leader until the next task starts on any node.
+/// F1: the time from killing the leader until the next task starts on any node.
 pub(crate) async fn failover(scale: Scale) -> Result<Vec<Figure>> {
-    let mut gaps = Vec::new();
-    for _ in 0..scale.failovers {
-        let mut servers = Servers::start(3, &[]).await?;
-        gaps.push(one_failover(&mut servers).await?);
-    }
-    let mut sorted = gaps.clone();
+    let mut gaps = failover_gaps(scale).await?;
+    let worst: Vec<f64> = gaps
+        .sides
+        .iter_mut()
+        .map(|gaps| percentile(gaps, 100))
+        .collect();
     Ok(vec![
-        Figure::new("F1", 3, "leader killed to next task started, p50", median(&mut gaps), "ms"),
-        Figure::new("F1", 3, "the same, worst", percentile(&mut sorted, 100), "ms")
+        gaps.figure("F1", 3, "leader killed to next task started, p50", "ms")
+            .aiming(FAILOVER_GOAL),
+        Figure::new("F1", 3, "the same, worst", worst[0], "ms")
+            .beside(worst.get(1).copied())
             .within(FAILOVER_MS_MAX * scale.limit_factor),
     ])
+}
+
+/// The milliseconds of each failover. Each has a new cluster that has been idle for a moment.
+pub(crate) async fn failover_gaps(scale: Scale) -> Result<Samples> {
+    let mut gaps = Samples::new();
+    for round in 0..scale.failovers {
+        let mut clusters = Setup {
+            nodes: 3,
+            scale,
+            disk: None,
+        }
+        .start_all()
+        .await?;
+        tokio::time::sleep(scale.rest / 10).await;
+        for side in turns(round) {
+            gaps.sides[side].push(one_failover(&mut clusters[side]).await?);
+        }
+    }
+    Ok(gaps)
 }
 
 /// Kills the leader and immediately submits to the other nodes.
@@ -279,18 +491,55 @@ async fn one_failover(servers: &mut Servers) -> Result<f64> {
     servers.kill(leader);
     let killed = now();
     // The dead node's worker has no task, so this measures the election and not the lease.
-    run(&servers.client()?, "failover", format!("run: '{}'\n", stamp(&ledger))).await?;
-    let started = starts(&ledger)?.first().copied().ok_or("nothing was started")?;
+    run(
+        &servers.client()?,
+        "failover",
+        format!("run: '{}'\n", stamp(&ledger)),
+    )
+    .await?;
+    let started = starts(&ledger)?
+        .first()
+        .copied()
+        .ok_or("nothing was started")?;
     Ok((started - killed) * 1_000.0)
 }
 
-/// Committed transitions through the session protocol, compared with etcd puts.
-pub(crate) async fn transitions(nodes: usize, scale: Scale) -> Result<Vec<Figure>> {
-    let servers = Servers::start(nodes, &["--no-worker"]).await?;
-    let ours = transition_rate(&servers, None, scale).await?;
-    let puts = puts_into_etcd(nodes, IN_FLIGHT, scale.watch);
-    let measure = "committed transitions, 512 in flight";
-    Ok(vec![Figure::new("T1", nodes, measure, ours, "1/s").against("etcd puts", puts)])
+/// T1: committed transitions through the session protocol, compared with etcd puts. Each round has
+/// new clusters.
+pub(crate) async fn transitions(setup: Setup<'_>) -> Result<Vec<Figure>> {
+    let Setup { nodes, scale, disk } = setup;
+    let (mut fsyncs, mut etcd_fsyncs) = (Samples::new(), Vec::new());
+    let rate = async |side: usize| {
+        let servers = setup.start(side, &["--no-worker"]).await?;
+        let rate = transition_rate(&servers, None, scale).await?;
+        fsyncs.sides[side].push(slow_disk::fsync_ms(&servers).await?);
+        Ok(rate)
+    };
+    let puts = || {
+        let measured = puts_into_etcd(setup);
+        etcd_fsyncs.extend(measured.map(|(_, fsync_ms)| fsync_ms));
+        Ok(measured.map(|(puts, _)| puts))
+    };
+    let mut rates = alternate(scale.rounds, rate, puts).await?;
+    if disk.is_some() {
+        fsyncs
+            .sides
+            .iter()
+            .flatten()
+            .try_for_each(|&ms| slow_disk::check_delay("Quorate", ms))?;
+        etcd_fsyncs
+            .iter()
+            .try_for_each(|&ms| slow_disk::check_delay("etcd", ms))?;
+    }
+    let rate = rates.figure("T1", nodes, "committed transitions, 512 in flight", "1/s");
+    let fsync = fsyncs.figure("T1", nodes, "mean fsync of the log", "ms");
+    Ok(vec![
+        setup.aim(
+            rate.against("etcd puts", rates.yardstick()),
+            TRANSITIONS_GOAL,
+        ),
+        fsync.against("etcd", Some(median(&mut etcd_fsyncs))),
+    ])
 }
 
 /// The transitions per second of servers that have no worker of their own.
@@ -301,7 +550,13 @@ pub(crate) async fn transition_rate(
 ) -> Result<f64> {
     let client = servers.client()?;
     let (_, leader) = servers.leader().await?;
-    let cluster = client.cluster().await.map_err(text)?.id.parse().map_err(text)?;
+    let cluster = client
+        .cluster()
+        .await
+        .map_err(text)?
+        .id
+        .parse()
+        .map_err(text)?;
     let mut source = "tasks:\n".to_owned();
     for at in 0..scale.transitions {
         let _ = writeln!(source, "  - {{id: t{at}, run: 'true'}}");
@@ -313,18 +568,31 @@ pub(crate) async fn transition_rate(
     crate::transitions::per_second(&leader, own, IN_FLIGHT, scale.transitions).await
 }
 
-/// The rate of etcd puts per second, or `None` if etcd is not installed.
-fn puts_into_etcd(nodes: usize, in_flight: u32, during: Duration) -> Option<f64> {
-    let mut yardstick = Command::new(sibling_program("quorate-etcd").ok()?);
-    yardstick.args([nodes.to_string(), in_flight.to_string(), during.as_secs().to_string()]);
-    let result = yardstick.output().ok().filter(|output| output.status.success())?;
-    String::from_utf8(result.stdout).ok()?.trim().parse().ok()
+/// etcd's puts per second and its mean fsync in milliseconds, or `None` if it is not installed.
+fn puts_into_etcd(Setup { nodes, scale, disk }: Setup<'_>) -> Option<(f64, f64)> {
+    let mut yardstick = slow_disk::command(disk, &sibling_program("quorate-etcd").ok()?);
+    let seconds = scale.watch.as_secs().min(2);
+    yardstick.args([
+        nodes.to_string(),
+        IN_FLIGHT.to_string(),
+        seconds.to_string(),
+    ]);
+    let result = yardstick
+        .output()
+        .ok()
+        .filter(|output| output.status.success())?;
+    let printed = String::from_utf8(result.stdout).ok()?;
+    let (puts, fsync_ms) = printed.trim().split_once(' ')?;
+    Some((puts.parse().ok()?, fsync_ms.parse().ok()?))
 }
 
 /// Describes this machine for the report.
 pub(crate) fn machine() -> String {
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
-    let kernel = Command::new("uname").arg("-r").stderr(Stdio::null()).output();
+    let kernel = Command::new("uname")
+        .arg("-r")
+        .stderr(Stdio::null())
+        .output();
     let kernel = kernel.map(|output| String::from_utf8_lossy(&output.stdout).trim().to_owned());
     format!("{cores} cores, Linux {}", kernel.unwrap_or_default())
 }

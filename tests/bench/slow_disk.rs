@@ -1,0 +1,102 @@
+//! D1: W3, W4 and T1 with a delay added to every fsync, as on a cloud disk.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use crate::http::metric;
+use crate::report::Figure;
+use crate::servers::Servers;
+use crate::works::{self, Result, Scale, Setup, text};
+
+const DELAY_MS: f64 = 2.0;
+
+const NODES: usize = 3;
+
+/// The compiled `slow_fsync.c`.
+#[derive(Clone, Debug)]
+pub(crate) struct SlowDisk(PathBuf);
+
+impl SlowDisk {
+    fn build(folder: &Path) -> Result<Self> {
+        let (source, program) = (folder.join("slow_fsync.c"), folder.join("slow-fsync"));
+        fs::write(&source, include_str!("slow_fsync.c")).map_err(text)?;
+        succeed(
+            Command::new("cc")
+                .args(["-O2", "-pthread", "-o"])
+                .arg(&program)
+                .arg(&source),
+        )?;
+        let disk = Self(program);
+        succeed(command(Some(&disk), Path::new("sync")).arg(&source))?;
+        Ok(disk)
+    }
+}
+
+fn succeed(command: &mut Command) -> Result<()> {
+    let program = command.get_program().display().to_string();
+    let output = command
+        .output()
+        .map_err(|error| format!("{program}: {error}"))?;
+    let error = String::from_utf8_lossy(&output.stderr);
+    if output.status.success() {
+        Ok(())
+    } else {
+        Err(format!("{program}: {}", error.trim()))
+    }
+}
+
+/// A command for `program`, with the delay if there is a `disk`.
+pub(crate) fn command(disk: Option<&SlowDisk>, program: &Path) -> Command {
+    let Some(SlowDisk(wrapper)) = disk else {
+        return Command::new(program);
+    };
+    let mut command = Command::new(wrapper);
+    command.arg((DELAY_MS * 1_000.0).to_string()).arg(program);
+    command
+}
+
+/// The mean duration of the first node's log fsyncs in milliseconds, by its own metrics.
+pub(crate) async fn fsync_ms(servers: &Servers) -> Result<f64> {
+    let read = async |name: &str| metric(servers.address(0), name).await;
+    let seconds = read("quorate_log_sync_seconds_sum").await?;
+    Ok(seconds * 1_000.0 / read("quorate_log_sync_seconds_count").await?)
+}
+
+/// Fails if the mean duration of a program's fsyncs shows that the delay did not reach it.
+pub(crate) fn check_delay(program: &str, fsync_ms: f64) -> Result<()> {
+    if fsync_ms >= DELAY_MS {
+        return Ok(());
+    }
+    Err(format!(
+        "the delay of {DELAY_MS} ms has no effect: {program} syncs in {fsync_ms:.2} ms"
+    ))
+}
+
+pub(crate) async fn slow_disk(scale: Scale) -> Result<Vec<Figure>> {
+    let folder = tempfile::tempdir().map_err(text)?;
+    let disk = match SlowDisk::build(folder.path()) {
+        Ok(disk) => disk,
+        Err(error) => {
+            println!("D1 skipped: cannot delay fsyncs on this machine: {error}");
+            return Ok(Vec::new());
+        }
+    };
+    let scale = Scale {
+        rounds: scale.rounds.min(3),
+        ..scale
+    };
+    let setup = Setup {
+        nodes: NODES,
+        scale,
+        disk: Some(&disk),
+    };
+    // T1 comes first, because it checks that the delay takes effect.
+    let mut figures = works::transitions(setup).await?;
+    figures.extend([works::fan_out(setup).await?, works::chain(setup).await?]);
+    for figure in &mut figures {
+        figure.measure = format!("+{DELAY_MS} ms: {}", figure.measure);
+        (figure.work, figure.goal) = ("D1".to_owned(), None);
+    }
+    Ok(figures)
+}
