@@ -50,4 +50,6 @@ async fn charts_label_both_axes() {
     {
         assert!(chart.contains(label), "{label}: {chart}");
     }
+    let page = site.page("/workflows/chain/trend?tz=Asia/Tokyo").await;
+    assert!(page.contains(", JST)</p>"), "the axis ignores the chosen time zone: {page}");
 }

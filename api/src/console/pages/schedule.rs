@@ -9,6 +9,7 @@ use quorate_wire::view::{ScheduleOutcomeView, ScheduleView, ScheduledTimeView};
 
 use crate::console::actions::Action;
 use crate::console::api::PageError;
+use crate::console::clock::Clock;
 use crate::console::context::PageContext;
 use crate::console::render::{PageResult, render};
 use crate::console::widgets;
@@ -142,7 +143,7 @@ pub(crate) async fn page(Path(id): Path<ScheduleId>, context: PageContext) -> Pa
     catch_up.truncate(CATCH_UP_MAX);
     render(&SchedulePage {
         context: &context,
-        chart: lateness(&past.items),
+        chart: lateness(&past.items, &context.now),
         clock_change: ClockChange::next(&context, &schedule).await?,
         schedule,
         coming: coming.items,
@@ -153,10 +154,10 @@ pub(crate) async fn page(Path(id): Path<ScheduleId>, context: PageContext) -> Pa
 }
 
 /// Charts the start delay of recent runs. Returns `None` if none was late.
-fn lateness(past: &[ScheduleOutcomeView]) -> Option<Chart> {
+fn lateness(past: &[ScheduleOutcomeView], clock: &Clock) -> Option<Chart> {
     let column = |tick: &ScheduleOutcomeView| {
         let most = tick.late_ms?;
-        let cells = vec![widgets::exact(tick.at.at), widgets::span(&most)];
+        let cells = vec![clock.exact(&tick.at.at), widgets::span(&most)];
         Some(Column { most, usual: most, state: "running", cells })
     };
     let columns: Vec<Column> = past.iter().rev().filter_map(column).collect();

@@ -5,6 +5,7 @@ use quorate_model::Name;
 use quorate_wire::view::{TrendBucketView, TrendView, WorkflowView};
 
 use crate::console::actions::Action;
+use crate::console::clock::Clock;
 use crate::console::context::PageContext;
 use crate::console::render::{PageResult, render};
 use crate::console::widgets;
@@ -30,7 +31,8 @@ pub(crate) async fn page(Path(name): Path<Name>, context: PageContext) -> PageRe
     let trend: TrendView = context.get(&format!("{path}/trend"), &[]).await?;
     let (title, legend) = ("Run duration", "dark: p50; light: p90; red: includes failed runs");
     let heads = &["Creation time", "Runs", "Failed", "p50 duration", "p90 duration"];
-    let columns = trend.stretches.iter().map(column).collect();
+    let clock = context.now.for_workflow(&trend.timezone);
+    let columns = trend.stretches.iter().map(|runs| column(runs, &clock)).collect();
     render(&TrendPage {
         context: &context,
         workflow: &workflow,
@@ -44,14 +46,14 @@ pub(crate) async fn page(Path(name): Path<Name>, context: PageContext) -> PageRe
     })
 }
 
-fn column(runs: &TrendBucketView) -> Column {
+fn column(runs: &TrendBucketView, clock: &Clock) -> Column {
     let span = |ms: Option<u64>| ms.as_ref().map(widgets::span).unwrap_or_default();
     Column {
         most: runs.p90_ms.unwrap_or(0),
         usual: runs.p50_ms.unwrap_or(0),
         state: if runs.failed > 0 { "failed" } else { "succeeded" },
         cells: vec![
-            widgets::exact(runs.from),
+            clock.exact(&runs.from),
             runs.runs.to_string(),
             runs.failed.to_string(),
             span(runs.p50_ms),

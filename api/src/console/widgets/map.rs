@@ -3,7 +3,7 @@
 use askama::Template;
 use askama::filters::HtmlSafe;
 use quorate_model::Name;
-use quorate_wire::graph::{self, Point, Rect};
+use quorate_wire::graph::{Point, Rect};
 use quorate_wire::view::{DependencyMapView, MappedWorkflowView};
 
 use super::layers::layers;
@@ -11,6 +11,9 @@ use super::layers::layers;
 /// Estimated width of a character in a name, and in the caption below it.
 const NAME_CHAR_WIDTH: f64 = 7.6;
 const CAPTION_CHAR_WIDTH: f64 = 5.8;
+
+/// A longer name loses its middle, because related workflows often share a prefix.
+const LABEL_CHARS_MAX: usize = 33;
 
 /// Horizontal space in a box for the state icon and the padding.
 const PADDING: f64 = 44.0;
@@ -111,9 +114,7 @@ impl Node {
                 format!("/dependencies?workflow={name}")
             }
         });
-        let titled =
-            graph::Node { id: String::new(), title: name.to_string(), kind: String::new() };
-        let (label, is_focus) = (titled.label(), name.as_str() == focus);
+        let (label, is_focus) = (label(name.as_str()), name.as_str() == focus);
         Self { name, label, caption, state, href, is_focus, place: Rect::default() }
     }
 
@@ -123,6 +124,15 @@ impl Node {
         let caption = self.caption.chars().count() as f64 * CAPTION_CHAR_WIDTH;
         (caption.max(columns as f64 * NAME_CHAR_WIDTH) + PADDING).round()
     }
+}
+
+fn label(name: &str) -> String {
+    let chars: Vec<char> = name.chars().collect();
+    if chars.len() <= LABEL_CHARS_MAX {
+        return name.to_owned();
+    }
+    let half = LABEL_CHARS_MAX / 2;
+    chars[..half].iter().chain(&['…']).chain(&chars[chars.len() - half..]).collect()
 }
 
 /// Returns the SVG path through a route: curves between the columns, and straight lines across
@@ -151,4 +161,16 @@ fn self_loop(place: Rect, relation: &str) -> String {
         _ => 78.0,
     };
     format!("M{:.0} {:.0}v-9a8 8 0 0 1 16 0v9", place.x + place.width - offset, place.y)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn long_name_keeps_both_ends() {
+        assert_eq!(label("daily-sales"), "daily-sales");
+        let long = "warehouse-daily-load-of-all-customers-in-europe";
+        assert_eq!(label(long), "warehouse-daily-…tomers-in-europe");
+    }
 }

@@ -5,6 +5,7 @@ use quorate_wire::view::MetricsSampleView;
 
 use super::chart::{Chart, Column};
 use crate::console::api::PageError;
+use crate::console::clock::Clock;
 use crate::console::context::PageContext;
 use crate::console::widgets;
 
@@ -39,7 +40,10 @@ pub(crate) async fn picture(
     let terms = vitals.iter().scan(vitals[0].term, |last, sample| {
         Some(std::mem::replace(last, sample.term) != sample.term)
     });
-    let columns = vitals.iter().zip(terms).map(|(sample, is_new)| column(sample, is_new, shown));
+    let columns = vitals
+        .iter()
+        .zip(terms)
+        .map(|(sample, is_new)| column(sample, is_new, shown, &context.now));
     let columns: Vec<Column> = columns.collect();
     let is_quiet = match shown {
         Metric::Log => columns.iter().all(|sample| sample.most == 0 && sample.state == "running"),
@@ -69,7 +73,7 @@ pub(crate) async fn picture(
     Ok(Some(Chart::new(title, legend, heads, columns)))
 }
 
-fn column(sample: &MetricsSampleView, is_new_term: bool, shown: Metric) -> Column {
+fn column(sample: &MetricsSampleView, is_new_term: bool, shown: Metric, clock: &Clock) -> Column {
     let value = match shown {
         Metric::Log => sample.sync_max_ms,
         Metric::Queue => sample.wait_max_ms,
@@ -81,7 +85,7 @@ fn column(sample: &MetricsSampleView, is_new_term: bool, shown: Metric) -> Colum
         (true, true) if matches!(shown, Metric::Log) => "asking",
         (true, _) => "running",
     };
-    let mut cells = vec![widgets::exact(sample.at), widgets::span(&value)];
+    let mut cells = vec![clock.exact(&sample.at), widgets::span(&value)];
     if let Metric::Log = shown {
         let leader =
             sample.leader.map_or_else(|| "none".to_owned(), |leader| format!("node {leader}"));

@@ -277,13 +277,6 @@ pub(crate) fn memory(usage: &UsageView) -> String {
     bytes(&usage.memory_kib_max.saturating_mul(1_024))
 }
 
-/// Formats a time as `2026-11-20 09:30:00 UTC`.
-pub(crate) fn exact(at: Time) -> String {
-    let text = at.to_string();
-    let (day, time) = text.split_once('T').unwrap_or((&text, ""));
-    format!("{day} {} UTC", time.split('.').next().unwrap_or_default())
-}
-
 /// Renders a scheduled time in its schedule's time zone, such as `Fri 20 Nov 2026, 09:30`. The UTC
 /// offset follows, which makes daylight saving changes visible.
 pub(crate) fn local(instant: &ScheduledTimeView) -> Markup {
@@ -361,7 +354,7 @@ mod tests {
         assert_eq!(text(now.0.0 + 7_200_000), "in 2h");
         assert_eq!(text(now.0.0 + 5_045_000), "in 1h24m");
         assert_eq!(text(now.0.0 + 50 * 3_600_000), "in 2d");
-        assert_eq!(exact(now), "2026-11-20 09:30:00 UTC");
+        assert_eq!(Clock::utc(now).exact(&now), "2026-11-20 09:30:00 UTC");
     }
 
     #[test]
