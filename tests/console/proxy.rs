@@ -6,8 +6,8 @@ use std::process::Stdio;
 use quorate_test_support::site::{Site, ok};
 
 use crate::browser::{Browser, ENTER};
-use crate::gate::Gate;
 use crate::editor_text::{self, BACKSPACE, CONTROL, END};
+use crate::gate::Gate;
 use crate::nginx::Port;
 use crate::sign_in::{audit_row, line_after, sign_in_at_provider, start_provider};
 use crate::user::{Running, Server, User};
