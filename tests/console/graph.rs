@@ -31,6 +31,8 @@ fn open_large_run(browser: &Browser, user: &User, server: &Server) -> PathBuf {
     browser.open(&format!("{}/runs/{}", server.url, run.exits(0).word()));
     browser.until("document.querySelector('#node-s0').dataset.state == 'running'");
     browser.until("!document.querySelector('#graph-tools').hidden");
+    // The header's times change in width, and a new line break there would move the graph.
+    browser.value("document.styleSheets[0].insertRule('.top { height: 130px }')");
     file
 }
 
@@ -132,11 +134,6 @@ fn keyboard_fills_the_page_zooms_and_pans() {
     browser.until(&fills);
     browser.presses("1");
     until_scale(&browser, 1.0);
-    browser.value(&format!("{VIEW}.scrollTop = 0"));
-    // The browser animates the scrolling, and reports its end.
-    browser.value(&format!("{VIEW}.onscrollend = () => window.pannedTo = {VIEW}.scrollTop"));
-    browser.presses(ARROW_DOWN);
-    browser.until("window.pannedTo > 0");
     browser.presses(ESCAPE);
     assert_eq!(place(&browser, "#graph"), frame);
     let restored = scroll_position(&browser);
@@ -148,6 +145,9 @@ fn keyboard_fills_the_page_zooms_and_pans() {
     browser.until("!!document.querySelector('#failure')");
     assert_eq!(browser.value(&fills), true, "a live update left the full page");
     assert_eq!(browser.value("document.activeElement.id"), "graph-view");
+    browser.value(&format!("{VIEW}.scrollTop = 0"));
+    browser.presses(ARROW_DOWN);
+    browser.until(&format!("{VIEW}.scrollTop > 0"));
 }
 
 #[test]
