@@ -77,7 +77,7 @@ export class Canvas {
     this.finishConnection(undefined)
     const hasChanged = this.graph.draw(isTooLarge ? [] : distinct, edges)
     this.element.toggleAttribute('data-stale', !!error)
-    const notice = error ? 'The YAML has a syntax error. The graph is out of date until you fix it.'
+    const notice = error ? `The graph is out of date. ${error}`
       : isTooLarge ? `The graph shows at most ${TASKS_MAX} tasks and ${EDGES_MAX} dependencies. Edit this workflow as YAML.`
       : tasks.length ? '' : 'No tasks yet. Click a task kind above, or drag it here.'
     if (this.#notice.textContent !== notice) this.#notice.textContent = notice

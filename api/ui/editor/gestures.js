@@ -89,6 +89,8 @@ function press(canvas, event) {
   const target = /** @type {Element} */ (event.target)
   // Moving the focus first commits the field that the user was editing, which may rename a task.
   graph.frame.focus({ preventScroll: true })
+  // Browsers would show a focus ring, because the focus may come from a text field.
+  graph.frame.classList.add('by-pointer')
   const place = graph.placeOf(target)
   const { task } = place
   const click = () => {
@@ -142,6 +144,7 @@ export function listenToKeys(canvas) {
   const { graph } = canvas
   graph.frame.addEventListener('keydown', (/** @type {KeyboardEvent} */ event) => {
     if (event.ctrlKey || event.metaKey || event.altKey) return
+    graph.frame.classList.remove('by-pointer')
     const action = actionOf(canvas, event, graph.placeOf(/** @type {Element} */ (event.target)).task)
     if (!action) return
     event.preventDefault()
@@ -157,7 +160,9 @@ export function listenToKeys(canvas) {
     else canvas.aim(task)
   })
   graph.frame.addEventListener('focusout', (/** @type {any} */ event) => {
-    if (!graph.frame.contains(event.relatedTarget)) canvas.finishConnection(undefined)
+    if (graph.frame.contains(event.relatedTarget)) return
+    graph.frame.classList.remove('by-pointer')
+    canvas.finishConnection(undefined)
   })
 }
 
