@@ -207,6 +207,9 @@ fn arrange(slots: &mut [Slot], columns: &mut [Vec<usize>]) -> f64 {
             align(slots, &mut columns[at], side);
         }
     }
+    // The fullest column has no room to move, so the columns before it spread out to match it.
+    let fullest = (0..columns.len()).max_by_key(|&at| columns[at].len()).unwrap_or(0);
+    columns[..fullest].iter_mut().rev().for_each(|column| align(slots, column, 1));
     left - COLUMN_GAP
 }
 
@@ -323,6 +326,18 @@ mod tests {
         let mut heights: Vec<f64> = found.routes.iter().map(|route| route[0].y).collect();
         heights.sort_by(f64::total_cmp);
         assert!(heights[1] - heights[0] > 8.0 && heights[2] - heights[1] > 8.0, "{heights:?}");
+    }
+
+    #[test]
+    fn each_box_of_a_tree_is_level_with_its_middle_child() {
+        let tree: Vec<_> = (1..40).map(|at| ((at - 1) / 3, at)).collect();
+        let boxes = sound_layout(40, &tree).boxes;
+        for parent in 0..13 {
+            assert!(
+                (boxes[parent].y - boxes[3 * parent + 2].y).abs() <= 1.0,
+                "{parent}: {boxes:?}"
+            );
+        }
     }
 
     #[test]
