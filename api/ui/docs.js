@@ -16,9 +16,10 @@ SwaggerUIBundle({
   // The validator would call an external service.
   validatorUrl: null,
 })
-// Swagger UI does not label the select boxes of parameters.
+// Swagger UI does not label the select boxes of parameters, and a keyboard cannot scroll its examples.
 new MutationObserver(() => {
   for (const select of document.querySelectorAll('[data-param-name] select:not([aria-label])')) {
     select.ariaLabel = select.closest('[data-param-name]').dataset.paramName
   }
+  for (const example of document.querySelectorAll('pre.microlight:not([tabindex])')) example.tabIndex = 0
 }).observe(document.getElementById('docs'), { childList: true, subtree: true })

@@ -59,9 +59,10 @@ async function find() {
     at = Math.max(0, Math.min(at, found.length - 1))
     list.replaceChildren(...found.map(({ name, kind, href, pressed }, index) => {
       const [item, link, small] = ['li', 'a', 'small'].map(tag => document.createElement(tag))
-      item.role = 'option'
-      item.id = `found-${index}`
-      item.ariaSelected = String(index === at)
+      item.role = 'none'
+      link.role = 'option'
+      link.id = `found-${index}`
+      link.ariaSelected = String(index === at)
       link.setAttribute('href', href)
       if (!href && pressed) link.addEventListener('click', event => { event.preventDefault(); box.close(); press(pressed) })
       link.textContent = name
@@ -93,7 +94,7 @@ async function find() {
     if (event.key !== 'Enter') return
     // Otherwise Enter would submit the form that opens.
     event.preventDefault()
-    ;/** @type {HTMLElement | null} */ (list.querySelector('[aria-selected=true] a'))?.click()
+    ;/** @type {HTMLElement | null} */ (list.querySelector('[aria-selected=true]'))?.click()
   })
   show()
   const runs = await ask('/v1/runs?limit=50&stale=true').catch(() => [])

@@ -68,14 +68,14 @@ const IS_READY: &str = "location.pathname == '/docs' ? !!document.querySelector(
 
 /// Lists the serious and critical violations. Live updates stop first, so that the page holds
 /// still, and two frames pass, so that scripts can react to a new theme or width.
-const VIOLATIONS: &str = "(async () => { \
+const VIOLATIONS: &str = "(async options => { \
      window.fetch = () => new Promise(() => {}); \
      await new Promise(done => requestAnimationFrame(() => requestAnimationFrame(done))); \
-     const {violations} = await axe.run({resultTypes: ['violations'], preload: false}); \
+     const {violations} = await axe.run({resultTypes: ['violations'], preload: false, ...options}); \
      return violations.flatMap(({id, nodes}) => nodes \
      .filter(node => ['serious', 'critical'].includes(node.impact)) \
      .map(node => `${id} at ${node.target}: ${node.failureSummary}`)) \
-     })()";
+     })";
 
 /// A workflow with one task that keeps running, and one that no worker can run.
 const SLOW: &str = "\
@@ -120,13 +120,20 @@ impl<'a> Auditor<'a> {
         self.browser.command("Emulation.setDeviceMetricsOverride", &size);
     }
 
-    /// Checks the open page in both themes, and in the layout for phones.
+    /// Checks the open page in both themes, and in the layout for phones. Measuring colors is slow,
+    /// so it is done once per theme.
     fn check(&mut self, name: &str) {
-        for (theme, width) in [("light", 1_440), ("dark", 1_440), ("dark", 390)] {
+        let colors = ["color-contrast", "link-in-text-block"];
+        let off = json!({"enabled": false});
+        for (theme, width, options) in [
+            ("light", 1_440, json!({})),
+            ("dark", 1_440, json!({ "runOnly": colors })),
+            ("dark", 390, json!({"rules": {(colors[0]): off, (colors[1]): off}})),
+        ] {
             let prefers = json!([{"name": "prefers-color-scheme", "value": theme}]);
             self.browser.command("Emulation.setEmulatedMedia", &json!({ "features": prefers }));
             self.resize(width);
-            let found = self.browser.value(VIOLATIONS);
+            let found = self.browser.value(&format!("{VIOLATIONS}({options})"));
             let found = found.as_array().unwrap().iter().map(|text| text.as_str().unwrap());
             self.violations.extend(found.map(|text| format!("{name} {theme} {width}: {text}")));
         }
@@ -206,14 +213,23 @@ fn sign_in_and_account_pages_have_no_serious_violations() {
 }
 
 #[test]
-fn audit_reports_a_violation() {
+fn audit_reports_violations_in_each_theme() {
     let _gate = Gate::alone();
     let Some(browser) = Browser::start() else { return };
     let Some(mut auditor) = Auditor::new(&browser) else { return };
-    browser.open("data:text/html,<html lang=en><title>Test</title><button></button>");
+    // The text is readable only in the light theme, and the button has no name.
+    browser.open(
+        "data:text/html,<html lang=en><title>Test</title><button></button><p \
+         style='color-scheme:light dark;color:black;background:light-dark(white,rgb(30,30,30))'>Text",
+    );
     auditor.check("page");
-    assert_eq!(auditor.violations.len(), 3, "{:#?}", auditor.violations);
-    assert!(auditor.violations.iter().all(|text| text.contains("button-name")));
+    let found = auditor.violations.iter().map(|text| text.split(" at ").next().unwrap());
+    let expected = [
+        "page light 1440: button-name",
+        "page dark 1440: color-contrast",
+        "page dark 390: button-name",
+    ];
+    assert_eq!(found.collect::<Vec<_>>(), expected);
 }
 
 /// Whether a route such as `/runs/{run}` matches a path.

@@ -43,7 +43,7 @@ fn worker_shows_its_capacity_and_home_columns_line_up() {
     let version = env!("CARGO_PKG_VERSION");
     until("the worker's row is complete", || {
         browser.open(&format!("{}/workers", server.url));
-        let row = browser.text("#workers tbody tr");
+        let row = browser.text("#live-workers tbody tr");
         let expected = ["0.25 of ", "64 MiB of ", "1 of 8", "127.0.0.1", version];
         expected.iter().all(|text| row.contains(text)).then_some(())
     });

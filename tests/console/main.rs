@@ -344,7 +344,7 @@ fn approval_and_navigation_work_with_only_the_keyboard() {
     browser.type_text("body", "\u{e009}k");
     browser.type_text("dialog input", "approva");
     browser.until("document.querySelector('dialog').innerText.includes('workflow')");
-    let chosen = "getComputedStyle(document.querySelector('[aria-selected=true] a'))";
+    let chosen = "getComputedStyle(document.querySelector('dialog [aria-selected=true]'))";
     let background = "getComputedStyle(document.querySelector('dialog'))";
     browser.until(&format!("{chosen}.backgroundColor != {background}.backgroundColor"));
     browser.type_text("dialog input", "x");
