@@ -180,6 +180,7 @@ fn pages_have_no_serious_violations() {
     // These parts appear only after a click.
     for (page, control, shown) in [
         ("/runs/{running}", ".act summary", ".act[open]"),
+        ("/workflows/etl/edit", "#canvas .task", "#canvas-task-id"),
         ("/workers", "#find", "dialog[open] li a"),
         ("/docs", ".opblock-get .opblock-summary-control", ".opblock-body select[aria-label]"),
     ] {
