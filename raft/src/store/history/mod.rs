@@ -19,6 +19,8 @@
 
 mod audit_log;
 mod index;
+#[cfg(test)]
+mod tests;
 mod tiered;
 mod transfer;
 mod trees;

@@ -69,7 +69,7 @@ fn power_cut_at_any_step_leaves_a_prefix_with_all_synced_changes() {
         let mut world = World::default();
         world.past = Some(Arc::default());
         let workload = Workload::new(world.open().unwrap(), &world, seed);
-        run(&workload, plain, 160).unwrap();
+        run(&workload, plain, 140).unwrap();
         world.change(|_| ());
         let (workload, mut random) = (workload.lock().unwrap(), random(seed));
         assert!(workload.store.0.layers().plain.is_none());
@@ -250,6 +250,24 @@ fn lost_plain_store_is_refused_before_its_conversion() {
     store.upgrade().unwrap();
     world.delete_plain().unwrap();
     assert!(world.open().unwrap_err().to_string().contains("incomplete"));
+}
+
+#[test]
+fn partly_unreadable_plain_store_stays_in_use() {
+    let world = World::default();
+    let store = world.open().unwrap();
+    let runs = store.tree("runs").unwrap();
+    runs.insert(b"old", value(0)).unwrap();
+    world.files().unreadable = Some("deeds");
+    store.upgrade().unwrap();
+    for run in 0..50_u32 {
+        runs.insert(&run.to_be_bytes(), value(run)).unwrap();
+        store.0.compact().unwrap();
+    }
+    store.sync().unwrap();
+    assert_eq!((runs.get(b"old").unwrap(), runs.range(ALL).count()), (Some(value(0)), 51));
+    world.files().unreadable = None;
+    assert_recovers(&world, &[contents(&store).unwrap()]);
 }
 
 #[test]

@@ -3,12 +3,13 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::ops::{Bound, RangeBounds, RangeInclusive};
+use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
 
 use super::super::folder::Folder;
 use super::super::{Sizes, TREES, TieredStore, Worker};
 use crate::error::HistoryError;
-use crate::platform::disk::Disk;
+use crate::platform::disk::{Disk, DiskFile};
 use crate::platform::kv::{ALL, Pair, Range, Store, Tree};
 use crate::sim_disk::{Image, SimDisk, random};
 
@@ -40,6 +41,10 @@ pub(super) struct Files {
     is_tiered: bool,
     is_suspect: bool,
     pub(super) lacks_room: bool,
+    /// Denies the conversion its disk space, so that segments are merged above the plain store.
+    keeps_plain: bool,
+    /// Scans of this tree fail.
+    pub(super) unreadable: Option<&'static str>,
     /// The number of operations on the segments' disk so far.
     pub(super) time: usize,
     /// The numbers of the last synced write and of the last write that has begun.
@@ -60,14 +65,15 @@ pub(super) struct World {
     files: Arc<Mutex<Files>>,
     /// The files after each change, if they are recorded.
     pub(super) past: Option<Arc<Mutex<Vec<Files>>>>,
-    /// Continues whenever a merge pauses.
+    /// Continues whenever a segment is created or a merge pauses.
     workload: Arc<Mutex<Weak<Mutex<Workload>>>>,
 }
 
 impl World {
     /// The world after a crash that left `stores` and `image`.
     pub(super) fn after(files: &Files, stores: [Model; 2], image: Image) -> Self {
-        let files = Files { now: stores.clone(), durable: stores, ..files.clone() };
+        let files =
+            Files { now: stores.clone(), durable: stores, keeps_plain: false, ..files.clone() };
         Self { disk: SimDisk::new(image), files: Arc::new(Mutex::new(files)), ..Self::default() }
     }
 
@@ -87,6 +93,12 @@ impl World {
         self.past.iter().for_each(|past| past.lock().unwrap().push(files.clone()));
     }
 
+    fn continue_workload(&self, steps: usize) {
+        let Some(workload) = self.workload.lock().unwrap().upgrade() else { return };
+        // A failure of the store is reported by the call that is compacting.
+        let _ = (0..steps).try_for_each(|_| workload.lock().unwrap().step());
+    }
+
     /// Opens the store without a background thread.
     pub(super) fn open(&self) -> io::Result<TieredStore> {
         let store = TieredStore::open_in(Box::new(self.clone()), SMALL)?;
@@ -101,7 +113,7 @@ impl Folder for World {
     }
 
     fn converted_bytes(&self) -> u64 {
-        1
+        u64::MAX
     }
 
     fn delete_plain(&self) -> io::Result<()> {
@@ -122,14 +134,13 @@ impl Folder for World {
 
     fn segments(&self) -> io::Result<Arc<dyn Disk>> {
         self.change(|files| files.is_tiered = true);
-        Ok(Arc::new(self.disk.clone()))
+        Ok(Arc::new(self.clone()))
     }
 
-    fn has_room(&self, _: u64) -> bool {
-        let workload = self.workload.lock().unwrap().upgrade();
-        // A failure of the store is reported by the call that is compacting.
-        let _ = workload.map(|workload| workload.lock().unwrap().step());
-        !self.files().lacks_room
+    fn has_room(&self, bytes: u64) -> bool {
+        self.continue_workload(1);
+        let files = self.files();
+        !(files.lacks_room || (files.keeps_plain && bytes == self.converted_bytes()))
     }
 
     fn is_suspect(&self) -> bool {
@@ -139,6 +150,37 @@ impl Folder for World {
     fn set_suspect(&self, is_suspect: bool) -> io::Result<()> {
         self.change(|files| files.is_suspect = is_suspect);
         Ok(())
+    }
+}
+
+impl Disk for World {
+    fn list(&self) -> io::Result<Vec<String>> {
+        self.disk.list()
+    }
+
+    fn create(&self, name: &str) -> io::Result<Arc<dyn DiskFile>> {
+        self.continue_workload(4);
+        self.disk.create(name)
+    }
+
+    fn open(&self, name: &str) -> io::Result<Arc<dyn DiskFile>> {
+        self.disk.open(name)
+    }
+
+    fn rename(&self, from: &str, to: &str) -> io::Result<()> {
+        self.disk.rename(from, to)
+    }
+
+    fn delete(&self, name: &str) -> io::Result<()> {
+        self.disk.delete(name)
+    }
+
+    fn sync_directory(&self) -> io::Result<()> {
+        self.disk.sync_directory()
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.disk.path(name)
     }
 }
 
@@ -191,6 +233,9 @@ impl Tree for Memory {
     }
 
     fn range(&self, range: Range) -> Box<dyn Iterator<Item = Pair> + Send> {
+        if self.world.files().unreadable == Some(&self.tree) {
+            return Box::new([Err(HistoryError("a page is damaged".into()))].into_iter());
+        }
         let pairs = pairs_in(&self.world.files().now[self.store], &self.tree, &range);
         Box::new(pairs.into_iter().map(Ok))
     }
@@ -227,7 +272,7 @@ impl Workload {
         let name = TREES[3 * self.below(3)];
         let (tree, key) = (self.store.tree(name)?, self.key());
         let place = (name.to_owned(), key.clone());
-        match self.below(20) {
+        match self.below(21) {
             0..10 => {
                 let length = [0, 5, 20, 2 * SMALL.block][self.below(4)];
                 let value = (self.random)().to_le_bytes().repeat(length)[..length].to_vec();
@@ -281,12 +326,14 @@ impl Workload {
 }
 
 /// Runs `steps` operations. Upgrades the store after `plain` of them, and then compacts regularly.
+/// The conversion waits for twice as many more.
 pub(super) fn run(workload: &Mutex<Workload>, plain: usize, steps: usize) -> Result<(), String> {
     let store = Arc::clone(&workload.lock().unwrap().store);
     for step in 0..steps {
         if step == plain {
             store.upgrade().map_err(|error| error.0)?;
         }
+        workload.lock().unwrap().world.files().keeps_plain = step < 3 * plain;
         workload.lock().unwrap().step().map_err(|error| error.0)?;
         if step > plain && step % 7 == 0 {
             store.0.compact().map_err(|error| error.to_string())?;

@@ -1,0 +1,93 @@
+use std::thread;
+use std::time::{Duration, Instant};
+
+use quorate_model::command::{AdvanceClock, StartRun, WorkflowSource};
+use quorate_model::workflow::{Action, Definition, TaskDefinition};
+use quorate_model::{Command, Entry, State};
+use uuid::Uuid;
+
+use super::*;
+use crate::platform::kv::ALL;
+
+const INDEX: LogIndex = LogIndex(2);
+
+fn id(number: u128) -> RunId {
+    RunId(Uuid::from_u128(number))
+}
+
+/// Stores runs of one definition, with the ids from 1 to `count`.
+fn store_runs(history: &History, count: u128) {
+    let task = TaskDefinition::new("a".parse().unwrap(), Action::Noop);
+    let definition = Definition { tasks: vec![task], ..Definition::default() };
+    let source = WorkflowSource::Inline { name: "w".parse().unwrap(), definition };
+    let entry =
+        |at, command: Command| Entry { proposed_at: UnixMs(at), requests: vec![command.into()] };
+    let mut state = State::default();
+    state.apply(LogIndex(1), entry(1, Command::StartRun(Box::new(StartRun::new(id(1), source)))));
+    let retired = state.apply(INDEX, entry(60_000, Command::AdvanceClock(AdvanceClock {}))).retired;
+    for number in 1..=count {
+        history.stage(&[ArchivedRun { id: id(number), ..retired[0].clone() }]);
+        history.store_staged().unwrap();
+    }
+}
+
+fn wait_until(mut condition: impl FnMut() -> bool) {
+    let deadline = Instant::now() + Duration::from_secs(120);
+    while !condition() {
+        assert!(Instant::now() < deadline, "timed out");
+        thread::sleep(Duration::from_millis(10));
+    }
+}
+
+#[test]
+fn definition_is_deleted_with_its_last_run_in_any_order() {
+    let dir = tempfile::tempdir().unwrap();
+    let history = History::open(dir.path()).unwrap();
+    history.use_format(FormatVersion::LATEST).unwrap();
+    for (first, last) in [([1, 2], 3), ([3, 2], 1), ([1, 3], 2)] {
+        store_runs(&history, 3);
+        history.prune(&first.map(id)).unwrap();
+        assert_eq!(history.get(id(first[0])).unwrap(), None);
+        assert!(history.get(id(last)).unwrap().is_some());
+        history.prune(&[id(last), id(last)]).unwrap();
+        assert_eq!(history.page(None, usize::MAX).unwrap().records, []);
+    }
+}
+
+#[test]
+fn summaries_include_runs_that_an_older_release_indexed() {
+    let dir = tempfile::tempdir().unwrap();
+    let history = History::open(dir.path()).unwrap();
+    store_runs(&history, 3);
+    let (trees, query) =
+        (history.trees().unwrap(), HistoryQuery { limit: 9, ..Default::default() });
+    let expected = history.summaries(&query).unwrap();
+    assert_eq!(expected.iter().map(|it| it.run).collect::<Vec<_>>(), [3, 2, 1].map(id));
+    let (key, _) = trees.by_end.range(ALL).next().unwrap().unwrap();
+    trees.by_end.insert(&key, Vec::new()).unwrap();
+    assert_eq!(history.summaries(&query).unwrap(), expected);
+}
+
+#[test]
+fn history_with_a_missing_segment_is_moved_aside_for_repair() {
+    let dir = tempfile::tempdir().unwrap();
+    let (folder, segments) = (dir.path().join("history"), dir.path().join("history/segments"));
+    let history = History::open(&folder).unwrap();
+    store_runs(&history, 3);
+    history.use_format(FormatVersion::V1).unwrap();
+    assert!(!segments.exists(), "release 0.1.0 can still read the folder");
+    history.use_format(FormatVersion::V2).unwrap();
+    wait_until(|| !folder.join("db").exists());
+    assert_eq!(history.entries().unwrap().len(), 3);
+    history.checkpoint(INDEX).unwrap();
+    drop(history);
+
+    for segment in std::fs::read_dir(&segments).unwrap() {
+        std::fs::remove_file(segment.unwrap().path()).unwrap();
+    }
+    // Sled's threads may hold its lock for a moment longer.
+    wait_until(|| History::open(&folder).unwrap_err().0.contains(".segment"));
+    let history = History::open_or_set_aside(&folder, INDEX).unwrap();
+    assert!(history.is_missing_runs().unwrap());
+    assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 2);
+}
