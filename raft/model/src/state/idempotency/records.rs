@@ -5,6 +5,7 @@
 
 use std::cmp::Ordering;
 use std::fmt;
+use std::hash::{Hash, Hasher};
 
 use serde::de::{MapAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -16,24 +17,24 @@ use crate::types::rejection::Rejection;
 use crate::types::reply::Reply;
 
 /// The outcome of a request.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(super) struct Record {
     pub(super) request_hash: u64,
     pub(super) reply: Result<Reply, Rejection>,
 }
 
 /// Records in the order of their keys' text.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Records(Vec<(Key, u64, PackedReply)>);
 
 /// A key. Only a UUID in lower case with hyphens is packed, so that its text can be restored.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Key {
     Uuid(Uuid),
     Text(Box<str>),
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 enum PackedReply {
     Done,
     RunStarted(RunId, u32),
@@ -68,6 +69,12 @@ impl Records {
 
     pub(super) fn shrink_to_fit(&mut self) {
         self.0.shrink_to_fit();
+    }
+
+    fn iter(&self) -> impl Iterator<Item = (&Key, Record)> {
+        self.0.iter().map(|(key, request_hash, reply)| {
+            (key, Record { request_hash: *request_hash, reply: reply.unpack() })
+        })
     }
 
     fn find(&self, key: &Key) -> Result<usize, usize> {
@@ -131,11 +138,19 @@ impl Serialize for Key {
     }
 }
 
+/// Hashes like the stored form, so that a state keeps its hash across releases.
+impl Hash for Records {
+    fn hash<H: Hasher>(&self, hasher: &mut H) {
+        self.len().hash(hasher);
+        for (key, record) in self.iter() {
+            key.with_text(|text| (text, record).hash(hasher));
+        }
+    }
+}
+
 impl Serialize for Records {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.collect_map(self.0.iter().map(|(key, request_hash, reply)| {
-            (key, Record { request_hash: *request_hash, reply: reply.unpack() })
-        }))
+        serializer.collect_map(self.iter())
     }
 }
 
