@@ -11,6 +11,7 @@ use std::time::Duration;
 use openraft::async_runtime::WatchReceiver;
 
 use crate::node::Inner;
+use crate::node::leadership::Leadership;
 use crate::options::Timing;
 
 /// Controls the tick until the node is dropped.
@@ -21,14 +22,15 @@ pub(crate) async fn drive_timers(node: Weak<Inner>, timing: Timing) {
     let mut is_ticking = true;
     loop {
         let Some(inner) = node.upgrade() else { return };
-        let leads = leadership.borrow_and_update().leads;
+        let Leadership { leads, leader, .. } = leadership.borrow_and_update().clone();
+        let follows = leader.is_some_and(|(id, _)| id != inner.id);
         let quiet_for = if leads {
             // If the core is gone, the node stops anyway.
             let _ = inner.raft.trigger().heartbeat().await;
             Some(heartbeat_period(&inner, timing))
         } else {
             let left = inner.contact.age().map(|age| timing.lease().saturating_sub(age));
-            left.filter(|left| !left.is_zero())
+            left.filter(|left| follows && !left.is_zero())
         };
         if is_ticking != quiet_for.is_none() {
             is_ticking = quiet_for.is_none();
