@@ -6,11 +6,7 @@
 #![allow(clippy::print_stdout, reason = "a benchmark prints its figures")]
 
 #[path = "../console/browser.rs"]
-#[allow(
-    dead_code,
-    clippy::unwrap_used,
-    reason = "test code, of which the benchmark uses a part"
-)]
+#[allow(dead_code, clippy::unwrap_used, reason = "test code, of which the benchmark uses a part")]
 mod browser;
 mod capacity;
 mod compare;
@@ -29,11 +25,7 @@ mod pages;
 mod paints;
 mod peer;
 #[path = "../engines/kubernetes/pod_logs.rs"]
-#[allow(
-    dead_code,
-    clippy::unwrap_used,
-    reason = "test code, of which the benchmark uses a part"
-)]
+#[allow(dead_code, clippy::unwrap_used, reason = "test code, of which the benchmark uses a part")]
 mod pod_logs;
 mod project;
 mod recovery;
@@ -106,9 +98,9 @@ const SMOKE: Scale = Scale {
 async fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let result = match arguments.split_first() {
-        Some((first, rest)) if first == nomad::INSIDE => nomad::inside(rest)
-            .await
-            .map(|measured| println!("{measured}")),
+        Some((first, rest)) if first == nomad::INSIDE => {
+            nomad::inside(rest).await.map(|measured| println!("{measured}"))
+        }
         _ => run(arguments).await,
     };
     match result {
@@ -123,9 +115,7 @@ async fn main() -> ExitCode {
 /// Prints each row when it is done. A row that fails does not stop the others.
 async fn run(arguments: Vec<String>) -> Result<()> {
     let options = Options::parse(arguments.into_iter())?;
-    let subject = options
-        .binary
-        .map_or_else(|| servers::sibling_program("quorate"), Ok)?;
+    let subject = options.binary.map_or_else(|| servers::sibling_program("quorate"), Ok)?;
     compare::choose(subject, options.baseline);
     let mut scale = if options.is_smoke { SMOKE } else { FULL };
     if let Some(sizes) = options.sizes {
@@ -152,10 +142,7 @@ async fn run(arguments: Vec<String>) -> Result<()> {
             println!("{}", figure.row());
             json.push(figure.json());
             if figure.exceeds_limit() {
-                failures.push(format!(
-                    "{} exceeds its limit ({})",
-                    figure.work, figure.measure
-                ));
+                failures.push(format!("{} exceeds its limit ({})", figure.work, figure.measure));
             }
         }
     }
@@ -164,11 +151,7 @@ async fn run(arguments: Vec<String>) -> Result<()> {
         let json = serde_json::to_string_pretty(&json).map_err(text)?;
         std::fs::write(&file, json).map_err(|error| format!("could not write {file}: {error}"))?;
     }
-    if failures.is_empty() {
-        Ok(())
-    } else {
-        Err(failures.join("; "))
-    }
+    if failures.is_empty() { Ok(()) } else { Err(failures.join("; ")) }
 }
 
 async fn measure(id: &str, scale: Scale) -> Result<Vec<Figure>> {
@@ -191,16 +174,8 @@ async fn measure(id: &str, scale: Scale) -> Result<Vec<Figure>> {
         "D1" => slow_disk::slow_disk(scale).await,
         "N1" => peer::against_nomad(scale).await,
         _ => {
-            let setup = |nodes| Setup {
-                nodes,
-                scale,
-                disk: None,
-            };
-            Ok([
-                measure_on(id, setup(1)).await?,
-                measure_on(id, setup(3)).await?,
-            ]
-            .concat())
+            let setup = |nodes| Setup { nodes, scale, disk: None };
+            Ok([measure_on(id, setup(1)).await?, measure_on(id, setup(3)).await?].concat())
         }
     }
 }

@@ -39,14 +39,7 @@ async fn start(binary: &'static Path, task: &str) -> Result<Servers> {
 pub(crate) async fn connected_workers(scale: Scale) -> Result<Vec<Figure>> {
     // Each worker has a socket, and the usual soft limit is 1,024 files.
     let files = getrlimit(Resource::Nofile);
-    setrlimit(
-        Resource::Nofile,
-        Rlimit {
-            current: files.maximum,
-            ..files
-        },
-    )
-    .map_err(text)?;
+    setrlimit(Resource::Nofile, Rlimit { current: files.maximum, ..files }).map_err(text)?;
     let figures = in_turn(async |binary| with_workers(binary, scale).await).await;
     setrlimit(Resource::Nofile, files).map_err(text)?;
     figures
@@ -67,11 +60,9 @@ async fn with_workers(binary: &'static Path, scale: Scale) -> Result<Vec<Figure>
     let (runs, begun) = (scale.transitions / 2, Instant::now());
     let tasks = runs * u64::from(TASKS);
     load::fill(&address, 0..runs).await?;
-    eventually(
-        "all tasks have finished",
-        Duration::from_millis(5),
-        async || Ok(fleet.tasks_finished() >= tasks),
-    )
+    eventually("all tasks have finished", Duration::from_millis(5), async || {
+        Ok(fleet.tasks_finished() >= tasks)
+    })
     .await?;
     let rate = ratio(tasks, begun.elapsed());
 
@@ -82,24 +73,11 @@ async fn with_workers(binary: &'static Path, scale: Scale) -> Result<Vec<Figure>
     let back = killed.elapsed().as_secs_f64();
     // In a full run, this outlasts every lease that the dead leader granted.
     sleep(scale.rest).await;
-    let live = servers
-        .client()?
-        .cluster()
-        .await
-        .map_err(text)?
-        .workers_live;
-    let lost = fleet
-        .leases_lost()
-        .max(scale.workers.saturating_sub(live) as u64);
+    let live = servers.client()?.cluster().await.map_err(text)?.workers_live;
+    let lost = fleet.leases_lost().max(scale.workers.saturating_sub(live) as u64);
 
     let new = |measure: &str, value, unit| {
-        Figure::new(
-            "C1",
-            NODES,
-            &format!("{} workers: {measure}", scale.workers),
-            value,
-            unit,
-        )
+        Figure::new("C1", NODES, &format!("{} workers: {measure}", scale.workers), value, unit)
     };
     Ok(vec![
         new("all registered", registered, "s"),
@@ -130,9 +108,7 @@ async fn sustained(binary: &'static Path, task: &str, scale: Scale) -> Result<Ve
         _ => Some(Fleet::start(&servers, WORKERS, WORKER_SLOTS).await?),
     };
     let window = fleet.as_ref().map(Fleet::window);
-    window
-        .iter()
-        .for_each(|window| window.add_permits(UNFINISHED_MAX * TASKS as usize));
+    window.iter().for_each(|window| window.add_permits(UNFINISHED_MAX * TASKS as usize));
     let (leader, address) = servers.leader().await?;
     let client = Client::new([&address]).map_err(text)?;
     let term = client.cluster().await.map_err(text)?.term;
@@ -140,46 +116,24 @@ async fn sustained(binary: &'static Path, task: &str, scale: Scale) -> Result<Ve
     // A noop task finishes in the entry that starts its run.
     let mut finished = || -> Result<u64> {
         let started = load.started()?;
-        Ok(fleet
-            .as_ref()
-            .map_or_else(|| started * u64::from(TASKS), Fleet::tasks_finished))
+        Ok(fleet.as_ref().map_or_else(|| started * u64::from(TASKS), Fleet::tasks_finished))
     };
     // The steady state includes moving runs to the history, which starts after 10 s.
     sleep(scale.rest.mul_f64(1.1)).await;
-    let timers: Vec<_> = servers
-        .pids()
-        .into_iter()
-        .map(CpuTimer::start)
-        .collect::<Result<_>>()?;
+    let timers: Vec<_> = servers.pids().into_iter().map(CpuTimer::start).collect::<Result<_>>()?;
     let (before, begun) = (finished()?, Instant::now());
     sleep(scale.rest).await;
-    eventually("a task finishes", scale.rest, async || {
-        Ok(finished()? > before)
-    })
-    .await?;
+    eventually("a task finishes", scale.rest, async || Ok(finished()? > before)).await?;
     let tasks = ratio(finished()? - before, begun.elapsed());
-    let cpu: Vec<f64> = timers
-        .iter()
-        .map(CpuTimer::percent)
-        .collect::<Result<_>>()?;
+    let cpu: Vec<f64> = timers.iter().map(CpuTimer::percent).collect::<Result<_>>()?;
     let memory = Memory::of(servers.pids()[leader])?;
     drop(load);
     let terms = client.cluster().await.map_err(text)?.term - term;
 
     let runs = tasks / f64::from(TASKS);
-    let kind = if fleet.is_some() {
-        "worker tasks"
-    } else {
-        "noop tasks"
-    };
+    let kind = if fleet.is_some() { "worker tasks" } else { "noop tasks" };
     let new = |measure: &str, value, unit| {
-        Figure::new(
-            "L1",
-            NODES,
-            &format!("{TASKS} {kind}: {measure}"),
-            value,
-            unit,
-        )
+        Figure::new("L1", NODES, &format!("{TASKS} {kind}: {measure}"), value, unit)
     };
     Ok(vec![
         new("runs finished", runs, "1/s"),

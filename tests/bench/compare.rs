@@ -15,9 +15,7 @@ pub(crate) fn choose(subject: PathBuf, baseline: Option<PathBuf>) {
 
 /// The binary under test, followed by the baseline if there is one.
 pub(crate) fn binaries() -> &'static [PathBuf] {
-    BINARIES
-        .get()
-        .expect("the binaries are chosen at the start")
+    BINARIES.get().expect("the binaries are chosen at the start")
 }
 
 /// The binary under test.
@@ -39,10 +37,7 @@ pub(crate) struct Samples {
 
 impl Samples {
     pub(crate) fn new() -> Self {
-        Self {
-            sides: vec![Vec::new(); binaries().len()],
-            yardstick: Vec::new(),
-        }
+        Self { sides: vec![Vec::new(); binaries().len()], yardstick: Vec::new() }
     }
 
     /// A figure of the medians.
@@ -94,18 +89,14 @@ pub(crate) async fn in_turn(
     let Some(baseline) = baseline() else {
         return Ok(figures);
     };
-    let others = work(baseline)
-        .await
-        .map_err(|error| format!("with the baseline: {error}"))?;
+    let others = work(baseline).await.map_err(|error| format!("with the baseline: {error}"))?;
     Ok(merge(figures, &others))
 }
 
 /// Adds to each figure the baseline's value of the same measure.
 pub(crate) fn merge(figures: Vec<Figure>, baseline: &[Figure]) -> Vec<Figure> {
     let merge_one = |figure: Figure| {
-        let same = baseline
-            .iter()
-            .find(|other| other.measure == figure.measure);
+        let same = baseline.iter().find(|other| other.measure == figure.measure);
         figure.beside(same.map(|other| other.value))
     };
     figures.into_iter().map(merge_one).collect()

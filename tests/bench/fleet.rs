@@ -60,14 +60,7 @@ impl Shared {
 impl Fleet {
     /// Starts `count` workers, and waits until each has renewed its lease.
     pub(crate) async fn start(servers: &Servers, count: usize, slots: u32) -> Result<Self> {
-        let cluster = servers
-            .client()?
-            .cluster()
-            .await
-            .map_err(text)?
-            .id
-            .parse()
-            .map_err(text)?;
+        let cluster = servers.client()?.cluster().await.map_err(text)?.id.parse().map_err(text)?;
         let shared = Arc::new(Shared {
             addresses: servers.addresses(),
             credentials: Credentials { cluster, key: None },
@@ -80,15 +73,10 @@ impl Fleet {
         });
         let mut workers = JoinSet::new();
         for number in 0..count {
-            let name = format!("light-{number}")
-                .parse()
-                .map_err(|_| "invalid worker name")?;
+            let name = format!("light-{number}").parse().map_err(|_| "invalid worker name")?;
             workers.spawn(Worker::new(Arc::clone(&shared), number, name).run());
         }
-        let fleet = Self {
-            _workers: workers,
-            shared,
-        };
+        let fleet = Self { _workers: workers, shared };
         fleet.await_renewals(fleet.shared.begun).await?;
         Ok(fleet)
     }
@@ -96,17 +84,9 @@ impl Fleet {
     /// Waits until a leader has granted every worker a renewal that was sent after `since`.
     pub(crate) async fn await_renewals(&self, since: Instant) -> Result<()> {
         let since = u64::try_from((since - self.shared.begun).as_nanos()).map_err(text)?;
-        eventually(
-            "all workers have renewed their leases",
-            Duration::from_millis(5),
-            async || {
-                Ok(self
-                    .shared
-                    .renewed
-                    .iter()
-                    .all(|sent| sent.load(Ordering::Relaxed) > since))
-            },
-        )
+        eventually("all workers have renewed their leases", Duration::from_millis(5), async || {
+            Ok(self.shared.renewed.iter().all(|sent| sent.load(Ordering::Relaxed) > since))
+        })
         .await
     }
 
@@ -189,12 +169,7 @@ impl Worker {
         let sent = Instant::now();
         link.outgoing.send(self.handshake()).await.ok()?;
         let answer = timeout(ANSWER_MAX, link.incoming.recv()).await.ok()??;
-        let ToWorker::Registered {
-            worker,
-            epoch,
-            lease,
-        } = answer
-        else {
+        let ToWorker::Registered { worker, epoch, lease } = answer else {
             return self.rejected(answer);
         };
         let lease = Duration::from_millis(lease.0);
@@ -203,10 +178,7 @@ impl Worker {
         (self.key, self.pause) = (machine::random(), PAUSE_MIN);
         for (&sequence, report) in &self.reports {
             link.outgoing
-                .send(FromWorker::Report {
-                    sequence,
-                    report: report.clone(),
-                })
+                .send(FromWorker::Report { sequence, report: report.clone() })
                 .await
                 .ok()?;
         }
@@ -258,10 +230,7 @@ impl Worker {
                         self.sequence += 1;
                         let sequence = self.sequence;
                         self.reports.insert(sequence, report.clone());
-                        link.outgoing
-                            .send(FromWorker::Report { sequence, report })
-                            .await
-                            .ok()?;
+                        link.outgoing.send(FromWorker::Report { sequence, report }).await.ok()?;
                     }
                 }
                 Some(ToWorker::Recorded { sequence }) => {
@@ -279,10 +248,7 @@ impl Worker {
         FromWorker::Renew {
             sent_at: self.shared.clock(),
             // The type of a receipt is private to the product.
-            heard: self
-                .heard
-                .take()
-                .and_then(|heard| serde_json::from_value(heard).ok()),
+            heard: self.heard.take().and_then(|heard| serde_json::from_value(heard).ok()),
             isolation: Default::default(),
             kinds: Default::default(),
             version: Default::default(),
@@ -300,11 +266,7 @@ impl Worker {
             self.key = machine::random();
             self.registration = self.registration.filter(|_| !forget_id);
         }
-        if let ToWorker::NotLeader { leader } = message {
-            leader
-        } else {
-            None
-        }
+        if let ToWorker::NotLeader { leader } = message { leader } else { None }
     }
 
     fn lose_lease(&mut self) {

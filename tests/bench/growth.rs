@@ -65,27 +65,16 @@ struct Point {
 pub(crate) async fn growth(scale: Scale) -> Result<Vec<Figure>> {
     let (sizes, mut old) = (scale.sizes, Vec::new());
     if let Some(baseline) = compare::baseline() {
-        let sizes: Vec<u64> = sizes
-            .iter()
-            .copied()
-            .filter(|&n| n <= BASELINE_RUNS_MAX)
-            .collect();
+        let sizes: Vec<u64> = sizes.iter().copied().filter(|&n| n <= BASELINE_RUNS_MAX).collect();
         let grown = grow(&mut start(baseline).await?, &sizes, scale).await;
         old = grown.map_err(|error| format!("with the baseline: {error}"))?;
     }
     let mut servers = start(compare::subject()).await?;
     let points = grow(&mut servers, sizes, scale).await?;
-    let old_figures: Vec<Figure> = (0..old.len())
-        .flat_map(|at| figures(&old, at, None))
-        .collect();
-    let all = (0..points.len())
-        .flat_map(|at| figures(&points, at, old.last()))
-        .collect();
+    let old_figures: Vec<Figure> = (0..old.len()).flat_map(|at| figures(&old, at, None)).collect();
+    let all = (0..points.len()).flat_map(|at| figures(&points, at, old.last())).collect();
     let mut all = compare::merge(all, &old_figures);
-    if let Some(last) = points
-        .last()
-        .filter(|_| has_retention_flags(compare::subject()))
-    {
+    if let Some(last) = points.last().filter(|_| has_retention_flags(compare::subject())) {
         all.extend(shrink(&mut servers, last, scale).await?);
     }
     Ok(all)
@@ -98,11 +87,7 @@ fn has_retention_flags(binary: &Path) -> bool {
 
 async fn start(binary: &'static Path) -> Result<Servers> {
     let keep_all = ["--retention-runs", "1000000"];
-    let flags = if has_retention_flags(binary) {
-        &keep_all[..]
-    } else {
-        &[]
-    };
+    let flags = if has_retention_flags(binary) { &keep_all[..] } else { &[] };
     let servers = Servers::launch(Launch::of(binary), 1, flags).await?;
     load::put_workflows(&servers, NOOP).await?;
     Ok(servers)
@@ -112,18 +97,12 @@ async fn grow(servers: &mut Servers, sizes: &[u64], scale: Scale) -> Result<Vec<
     let address = servers.address(0).to_owned();
     let mut points: Vec<Point> = Vec::new();
     for &size in sizes {
-        let (from, pid) = (
-            points.last().map_or(0, |point| point.size),
-            servers.pids()[0],
-        );
+        let (from, pid) = (points.last().map_or(0, |point| point.size), servers.pids()[0]);
         let is_last = Some(&size) == sizes.last();
         let near = from.max(size.saturating_sub(WINDOW));
         let (step, mut filling) = (CpuTimer::start(pid)?, Duration::ZERO);
         let mut cpu_near = 0.0;
-        for numbers in [from..near, near..size]
-            .into_iter()
-            .filter(|range| !range.is_empty())
-        {
+        for numbers in [from..near, near..size].into_iter().filter(|range| !range.is_empty()) {
             let (window, begun) = (CpuTimer::start(pid)?, Instant::now());
             load::fill(&address, numbers).await?;
             filling += begun.elapsed();
@@ -140,11 +119,7 @@ async fn grow(servers: &mut Servers, sizes: &[u64], scale: Scale) -> Result<Vec<
             listings.push(get_ms(&address, &format!("/v1/runs?{query}"), scale.calls).await?);
         }
         // A restart at the first size would hide a part of the growth up to the second.
-        let restart = if from > 0 || is_last {
-            Some(restart(servers).await?)
-        } else {
-            None
-        };
+        let restart = if from > 0 || is_last { Some(restart(servers).await?) } else { None };
         // The check reads every run. Before the last size, it would fill the server's caches.
         if is_last {
             verify(&address, size).await?;
@@ -160,11 +135,9 @@ async fn grow(servers: &mut Servers, sizes: &[u64], scale: Scale) -> Result<Vec<
 
 /// Waits until all finished runs have moved from memory to the history.
 async fn await_history(address: &str) -> Result<()> {
-    eventually(
-        "all runs are in the history",
-        Duration::from_millis(500),
-        async || Ok(metric(address, "quorate_runs_live").await? == 0.0),
-    )
+    eventually("all runs are in the history", Duration::from_millis(500), async || {
+        Ok(metric(address, "quorate_runs_live").await? == 0.0)
+    })
     .await
 }
 
@@ -172,16 +145,11 @@ async fn await_history(address: &str) -> Result<()> {
 async fn restart(servers: &mut Servers) -> Result<(f64, Memory)> {
     let begun = Instant::now();
     servers.crash(0, Duration::ZERO).await?;
-    eventually(
-        "the server lists runs again",
-        Duration::from_millis(2),
-        async || Ok(get(servers.address(0), "/v1/runs?limit=1").await.is_ok()),
-    )
+    eventually("the server lists runs again", Duration::from_millis(2), async || {
+        Ok(get(servers.address(0), "/v1/runs?limit=1").await.is_ok())
+    })
     .await?;
-    Ok((
-        begun.elapsed().as_secs_f64(),
-        Memory::of(servers.pids()[0])?,
-    ))
+    Ok((begun.elapsed().as_secs_f64(), Memory::of(servers.pids()[0])?))
 }
 
 /// Counts the succeeded runs of one workflow, and checks the tasks of the newest.
@@ -189,13 +157,9 @@ async fn count(address: &str, workflow: u64) -> Result<u64> {
     let path = format!("/v1/runs?workflow=w{workflow}&state=succeeded&limit=1&count=true");
     let page: Page<RunView> = serde_json::from_str(&get(address, &path).await?).map_err(text)?;
     if let Some(run) = page.items.iter().find(|run| run.tasks.succeeded != TASKS) {
-        return Err(format!(
-            "run {} does not have {TASKS} succeeded tasks",
-            run.id
-        ));
+        return Err(format!("run {} does not have {TASKS} succeeded tasks", run.id));
     }
-    page.total
-        .ok_or_else(|| format!("{path} returned no total"))
+    page.total.ok_or_else(|| format!("{path} returned no total"))
 }
 
 /// Fails unless every workflow has exactly its share of `size` runs.
@@ -203,9 +167,7 @@ async fn verify(address: &str, size: u64) -> Result<()> {
     for workflow in 0..WORKFLOWS {
         let (found, started) = (count(address, workflow).await?, size / WORKFLOWS);
         if found != started {
-            return Err(format!(
-                "w{workflow} has {found} succeeded runs; {started} were started"
-            ));
+            return Err(format!("w{workflow} has {found} succeeded runs; {started} were started"));
         }
     }
     Ok(())
@@ -215,34 +177,18 @@ async fn verify(address: &str, size: u64) -> Result<()> {
 fn figures(points: &[Point], at: usize, old: Option<&Point>) -> Vec<Figure> {
     let point = &points[at];
     let new = |measure: &str, value, unit| {
-        Figure::new(
-            "G1",
-            1,
-            &format!("{} runs: {measure}", point.size),
-            value,
-            unit,
-        )
+        Figure::new("G1", 1, &format!("{} runs: {measure}", point.size), value, unit)
     };
     let mut resident = new("resident memory", point.memory.resident, "MiB");
     let mut cpu = new("CPU per run near this size", point.cpu_near, "ms");
     let mut disk = new("disk", point.disk.values().sum(), "MiB");
     if let Some(previous) = points[..at].last() {
-        let growth = if at == 1 {
-            GROWTH_MIB_MAX
-        } else {
-            FLAT_MIB_MAX
-        };
+        let growth = if at == 1 { GROWTH_MIB_MAX } else { FLAT_MIB_MAX };
         resident = resident
-            .against(
-                &format!("{} runs", previous.size),
-                Some(previous.memory.resident),
-            )
+            .against(&format!("{} runs", previous.size), Some(previous.memory.resident))
             .aiming(Goal::AboveYardstick(growth));
         cpu = cpu
-            .against(
-                &format!("{} runs", points[0].size),
-                Some(points[0].cpu_near),
-            )
+            .against(&format!("{} runs", points[0].size), Some(points[0].cpu_near))
             .aiming(Goal::TimesYardstick(CPU_FACTOR_MAX));
     }
     if at == 1 {
@@ -265,10 +211,7 @@ fn figures(points: &[Point], at: usize, old: Option<&Point>) -> Vec<Figure> {
         let restart = new("restart after SIGKILL", seconds, "s");
         all.push(match old.filter(|old| old.size < point.size) {
             Some(old) => restart
-                .against(
-                    &format!("baseline at {}", old.size),
-                    old.restart.map(|(took, _)| took),
-                )
+                .against(&format!("baseline at {}", old.size), old.restart.map(|(took, _)| took))
                 .aiming(Goal::TimesYardstick(RESTART_FACTOR_MAX)),
             None => restart.aiming(Goal::TimesBaseline(RESTART_FACTOR_MAX)),
         });
@@ -280,12 +223,7 @@ fn figures(points: &[Point], at: usize, old: Option<&Point>) -> Vec<Figure> {
 /// Lowers the retention to a tenth of the runs, and measures the disk space afterwards.
 async fn shrink(servers: &mut Servers, full: &Point, scale: Scale) -> Result<Vec<Figure>> {
     let keep = (full.size / WORKFLOWS).div_ceil(10);
-    servers.set_flags(&[
-        "--retention-runs",
-        &keep.to_string(),
-        "--retention-interval",
-        "1s",
-    ]);
+    servers.set_flags(&["--retention-runs", &keep.to_string(), "--retention-interval", "1s"]);
     restart(servers).await?;
     let (address, begun) = (servers.address(0).to_owned(), Instant::now());
     let mut left = 0;
@@ -296,9 +234,7 @@ async fn shrink(servers: &mut Servers, full: &Point, scale: Scale) -> Result<Vec
             found = count(&address, workflow).await?;
         }
         if found < keep {
-            return Err(format!(
-                "retention left {found} runs of w{workflow} instead of {keep}"
-            ));
+            return Err(format!("retention left {found} runs of w{workflow} instead of {keep}"));
         }
         left += found;
     }
@@ -312,10 +248,7 @@ async fn shrink(servers: &mut Servers, full: &Point, scale: Scale) -> Result<Vec
     let new = |measure: &str, value, unit| {
         Figure::new("G1", 1, &format!("after retention: {measure}"), value, unit)
     };
-    let (name, before) = (
-        format!("{} runs", full.size),
-        Some(full.disk.values().sum()),
-    );
+    let (name, before) = (format!("{} runs", full.size), Some(full.disk.values().sum()));
     let mut all = vec![
         new("runs left", left as f64, "runs").aiming(Goal::AtMost((keep * WORKFLOWS) as f64)),
         new("time taken", took, "s"),

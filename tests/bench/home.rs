@@ -20,10 +20,7 @@ pub(crate) async fn home_page(scale: Scale) -> Result<Vec<Figure>> {
 
 async fn measure(binary: &'static Path, scale: Scale) -> Result<Vec<Figure>> {
     let (few, many) = (scale.waiting / 10, scale.waiting);
-    let servers = [
-        with_waiting(binary, few).await?,
-        with_waiting(binary, many).await?,
-    ];
+    let servers = [with_waiting(binary, few).await?, with_waiting(binary, many).await?];
     let mut took = [Vec::new(), Vec::new()];
     for _ in 0..scale.calls {
         for (servers, took) in servers.iter().zip(&mut took) {
@@ -31,15 +28,7 @@ async fn measure(binary: &'static Path, scale: Scale) -> Result<Vec<Figure>> {
         }
     }
     let [with_few, with_many] = took.map(|mut took| median(&mut took));
-    let new = |runs, ms| {
-        Figure::new(
-            "H1",
-            1,
-            &format!("home page, {runs} waiting runs"),
-            ms,
-            "ms",
-        )
-    };
+    let new = |runs, ms| Figure::new("H1", 1, &format!("home page, {runs} waiting runs"), ms, "ms");
     Ok(vec![
         new(few, with_few),
         new(many, with_many)
@@ -58,14 +47,7 @@ async fn with_waiting(binary: &'static Path, runs: u64) -> Result<Servers> {
 /// Starts `runs` runs on servers that have no worker, and checks that they all wait.
 pub(crate) async fn add_waiting(servers: &Servers, runs: u64) -> Result<()> {
     load::fill(&servers.leader().await?.1, 0..runs).await?;
-    let cluster = Client::new([servers.leader().await?.1])
-        .map_err(text)?
-        .cluster()
-        .await;
+    let cluster = Client::new([servers.leader().await?.1]).map_err(text)?.cluster().await;
     let waiting = cluster.map_err(text)?.runs_live as u64;
-    if waiting == runs {
-        Ok(())
-    } else {
-        Err(format!("{waiting} of {runs} runs are waiting"))
-    }
+    if waiting == runs { Ok(()) } else { Err(format!("{waiting} of {runs} runs are waiting")) }
 }

@@ -24,10 +24,7 @@ impl Connection {
         let failed = |error| format!("could not connect to {address}: {error}");
         let stream = TcpStream::connect(address).await.map_err(failed)?;
         stream.set_nodelay(true).map_err(failed)?;
-        Ok(Self {
-            address: address.to_owned(),
-            stream: BufReader::new(stream),
-        })
+        Ok(Self { address: address.to_owned(), stream: BufReader::new(stream) })
     }
 
     /// Returns the status and the body. Each line of `headers` must end with CRLF.
@@ -54,10 +51,7 @@ impl Connection {
         self.stream.write_all(request.as_bytes()).await?;
         let mut line = String::new();
         self.read_line(&mut line).await?;
-        let status = line
-            .get(9..12)
-            .and_then(|code| code.parse().ok())
-            .ok_or_else(invalid)?;
+        let status = line.get(9..12).and_then(|code| code.parse().ok()).ok_or_else(invalid)?;
         let (mut length, mut is_chunked) = (0, false);
         loop {
             self.read_line(&mut line).await?;
@@ -94,11 +88,7 @@ impl Connection {
 
 /// Sends one request on a new connection. Returns the body, or fails unless the status is 200.
 pub(crate) async fn call(address: &str, method: &str, path: &str, body: &str) -> Result<String> {
-    match Connection::open(address)
-        .await?
-        .send(method, path, "", body)
-        .await?
-    {
+    match Connection::open(address).await?.send(method, path, "", body).await? {
         (200, body) => Ok(body),
         (status, body) => Err(format!("{method} {path} returned {status}: {body:.300}")),
     }
@@ -124,7 +114,5 @@ pub(crate) async fn get_ms(address: &str, path: &str, count: usize) -> Result<f6
 pub(crate) async fn metric(address: &str, name: &str) -> Result<f64> {
     let all = get(address, "/metrics").await?;
     let value = |line: &str| line.strip_prefix(name)?.strip_prefix(' ')?.parse().ok();
-    all.lines()
-        .find_map(value)
-        .ok_or_else(|| format!("{address} has no metric {name}"))
+    all.lines().find_map(value).ok_or_else(|| format!("{address} has no metric {name}"))
 }

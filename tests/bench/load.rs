@@ -39,10 +39,7 @@ pub(crate) async fn put_workflows(servers: &Servers, task: &str) -> Result<()> {
     }
     let client = servers.client()?;
     for number in 0..WORKFLOWS {
-        client
-            .put_workflow(&format!("w{number}"), &source, None)
-            .await
-            .map_err(text)?;
+        client.put_workflow(&format!("w{number}"), &source, None).await.map_err(text)?;
     }
     Ok(())
 }
@@ -81,16 +78,8 @@ impl Load {
         window: Option<Arc<Semaphore>>,
     ) -> Self {
         let (address, next, end) = (address.to_owned(), numbers.start.into(), numbers.end);
-        let shared = Arc::new(Shared {
-            address,
-            next,
-            end,
-            started: 0.into(),
-            window,
-        });
-        let senders = (0..connections)
-            .map(|_| send(Arc::clone(&shared)))
-            .collect();
+        let shared = Arc::new(Shared { address, next, end, started: 0.into(), window });
+        let senders = (0..connections).map(|_| send(Arc::clone(&shared))).collect();
         Self { senders, shared }
     }
 
@@ -121,10 +110,7 @@ async fn send(shared: Arc<Shared>) -> Result<()> {
 async fn start(connection: &mut Connection, number: u64) -> Result<()> {
     let path = format!("/v1/workflows/w{}/runs", number % WORKFLOWS);
     // The server stores every key. Like those of the client, these have 36 bytes and sort by time.
-    let ms = SystemTime::now()
-        .duration_since(UNIX_EPOCH)
-        .unwrap_or_default()
-        .as_millis();
+    let ms = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
     let key = format!("idempotency-key: {ms:012x}-{:023x}\r\n", machine::random());
     let begun = Instant::now();
     loop {

@@ -40,37 +40,18 @@ pub(crate) async fn ranges(scale: Scale) -> Result<Vec<Figure>, String> {
     }
     let budget = READ_MS_MAX * scale.limit_factor;
     Ok(vec![
-        Figure::new(
-            "W10",
-            1,
-            "64 KiB of a 1 GiB log, p50",
-            median(&mut ranges),
-            "ms",
-        )
-        .within(budget),
-        Figure::new(
-            "W10",
-            1,
-            "its last 100 lines, p50",
-            median(&mut tails),
-            "ms",
-        )
-        .within(budget),
+        Figure::new("W10", 1, "64 KiB of a 1 GiB log, p50", median(&mut ranges), "ms")
+            .within(budget),
+        Figure::new("W10", 1, "its last 100 lines, p50", median(&mut tails), "ms").within(budget),
     ])
 }
 
 /// Finds a task log under a directory.
 pub(crate) fn find_log(folder: &Path) -> Option<PathBuf> {
-    let entries = fs::read_dir(folder)
-        .ok()?
-        .flatten()
-        .map(|entry| entry.path());
+    let entries = fs::read_dir(folder).ok()?.flatten().map(|entry| entry.path());
     let (folders, files): (Vec<_>, Vec<_>) = entries.partition(|path| path.is_dir());
     let is_log = |path: &PathBuf| path.file_name().is_some_and(|name| name == "log");
-    files
-        .into_iter()
-        .find(is_log)
-        .or_else(|| folders.iter().find_map(|folder| find_log(folder)))
+    files.into_iter().find(is_log).or_else(|| folders.iter().find_map(|folder| find_log(folder)))
 }
 
 fn enlarge(log: &Path) -> io::Result<()> {

@@ -46,10 +46,7 @@ pub(crate) fn measure(jobs: usize, failovers: usize) -> Result<Option<Measured>>
         println!("N1 skipped: nomad is not installed");
         return Ok(None);
     }
-    let probe = Command::new("unshare")
-        .args(UNSHARE)
-        .args(["ip", "link"])
-        .output();
+    let probe = Command::new("unshare").args(UNSHARE).args(["ip", "link"]).output();
     if !probe.is_ok_and(|output| output.status.success()) {
         println!("N1 skipped: a network namespace for Nomad needs root, unshare and ip");
         return Ok(None);
@@ -57,18 +54,33 @@ pub(crate) fn measure(jobs: usize, failovers: usize) -> Result<Option<Measured>>
     // This process removes the folder, because Nomad's mounts in it end with the namespace.
     let folder = tempfile::tempdir().map_err(text)?;
     let mut inside = Command::new("unshare");
-    inside
-        .args(UNSHARE)
-        .arg(std::env::current_exe().map_err(text)?)
-        .arg(INSIDE);
-    inside
-        .arg(folder.path())
-        .args([jobs.to_string(), failovers.to_string()]);
-    let output = inside.stderr(Stdio::inherit()).output().map_err(text)?;
-    let printed = String::from_utf8_lossy(&output.stdout);
-    serde_json::from_str(&printed)
-        .map(Some)
-        .map_err(|_| format!("Nomad: {}", printed.trim()))
+    inside.args(UNSHARE).arg(std::env::current_exe().map_err(text)?).arg(INSIDE);
+    inside.arg(folder.path()).args([jobs.to_string(), failovers.to_string()]);
+    let existing = cgroups();
+    let output = inside.env("TMPDIR", folder.path()).stderr(Stdio::inherit()).output();
+    cgroups().iter().filter(|group| !existing.contains(group)).for_each(|new| remove_cgroup(new));
+    let printed = String::from_utf8(output.map_err(text)?.stdout).map_err(text)?;
+    serde_json::from_str(&printed).map(Some).map_err(|_| {
+        let log = fs::read_to_string(folder.path().join("0.log")).unwrap_or_default();
+        let lines: Vec<&str> = log.lines().collect();
+        let tail = lines[lines.len().saturating_sub(10)..].join("\n");
+        format!("{}\nThe log of the first Nomad agent ends with:\n{tail}", printed.trim())
+    })
+}
+
+/// Nomad's cgroups, in version 1 or 2. They outlive the namespaces.
+fn cgroups() -> Vec<PathBuf> {
+    let root = Path::new("/sys/fs/cgroup");
+    let controllers = fs::read_dir(root).into_iter().flatten().flatten();
+    let groups = controllers.map(|controller| controller.path().join("nomad"));
+    groups.chain([root.join("nomad.slice")]).filter(|group| group.is_dir()).collect()
+}
+
+/// Removes a cgroup and its descendants. The kernel refuses to remove one that has processes.
+fn remove_cgroup(group: &Path) {
+    let children = fs::read_dir(group).into_iter().flatten().flatten().map(|entry| entry.path());
+    children.filter(|child| child.is_dir()).for_each(|child| remove_cgroup(&child));
+    drop(fs::remove_dir(group));
 }
 
 /// The main function of the process inside the namespaces. Returns [`Measured`] as JSON.
@@ -76,15 +88,11 @@ pub(crate) async fn inside(arguments: &[String]) -> Result<String> {
     let [folder, jobs, failovers] = arguments else {
         return Err("invalid arguments".to_owned());
     };
-    let (jobs, failovers): (usize, usize) = (
-        jobs.parse().map_err(text)?,
-        failovers.parse().map_err(text)?,
-    );
+    let (jobs, failovers): (usize, usize) =
+        (jobs.parse().map_err(text)?, failovers.parse().map_err(text)?);
     enable_loopback_only()?;
     let folder = PathBuf::from(folder);
-    let mut agents: Vec<Child> = (0..NODES)
-        .map(|at| start(&folder, at))
-        .collect::<Result<_>>()?;
+    let mut agents: Vec<Child> = (0..NODES).map(|at| start(&folder, at)).collect::<Result<_>>()?;
     // A first job on every node shows that the cluster is ready.
     for node in 0..NODES {
         run_one(&folder, &format!("first-{node}"), node).await?;
@@ -95,10 +103,7 @@ pub(crate) async fn inside(arguments: &[String]) -> Result<String> {
         // The job is tied to a survivor, so that it cannot be placed on the dead node's client.
         let (survivor, name) = ((leader + 1) % NODES, format!("failover-{round}"));
         let ledger = register(&folder, &name, Some(survivor)).await?;
-        agents[leader]
-            .kill()
-            .and_then(|()| agents[leader].wait())
-            .map_err(text)?;
+        agents[leader].kill().and_then(|()| agents[leader].wait()).map_err(text)?;
         let killed = now();
         dispatch(survivor, name).await?;
         gaps.push((nth_start(&ledger, 1).await? - killed) * 1_000.0);
@@ -107,36 +112,20 @@ pub(crate) async fn inside(arguments: &[String]) -> Result<String> {
     }
     let (ledger, leader) = (register(&folder, "job", None).await?, leader().await?);
     let called = now();
-    let calls: JoinSet<_> = (0..jobs)
-        .map(|_| dispatch(leader, "job".to_owned()))
-        .collect();
+    let calls: JoinSet<_> = (0..jobs).map(|_| dispatch(leader, "job".to_owned())).collect();
     calls.join_all().await.into_iter().collect::<Result<()>>()?;
     let jobs_seconds = nth_start(&ledger, jobs).await? - called;
-    serde_json::to_string(&Measured {
-        jobs_seconds,
-        failover_ms: median(&mut gaps),
-    })
-    .map_err(text)
+    serde_json::to_string(&Measured { jobs_seconds, failover_ms: median(&mut gaps) }).map_err(text)
 }
 
 /// Fails unless this process is in new namespaces, where no interface is up. Then enables loopback.
 fn enable_loopback_only() -> Result<()> {
-    let up = Command::new("ip")
-        .args(["-o", "link", "show", "up"])
-        .output()
-        .map_err(text)?;
+    let up = Command::new("ip").args(["-o", "link", "show", "up"]).output().map_err(text)?;
     if std::process::id() != 1 || !up.status.success() || !up.stdout.is_empty() {
         return Err("refusing to start Nomad outside new network and PID namespaces".to_owned());
     }
-    let status = Command::new("ip")
-        .args(["link", "set", "lo", "up"])
-        .status()
-        .map_err(text)?;
-    if status.success() {
-        Ok(())
-    } else {
-        Err("could not enable loopback".to_owned())
-    }
+    let status = Command::new("ip").args(["link", "set", "lo", "up"]).status().map_err(text)?;
+    if status.success() { Ok(()) } else { Err("could not enable loopback".to_owned()) }
 }
 
 /// The HTTP, RPC and gossip ports of a node. Every port is free in a new namespace.
@@ -150,13 +139,7 @@ fn address(node: usize, service: usize) -> String {
 
 fn start(folder: &Path, node: usize) -> Result<Child> {
     let [http, rpc, serf] = ports(node);
-    let all = |service| {
-        json!(
-            (0..NODES)
-                .map(|at| address(at, service))
-                .collect::<Vec<_>>()
-        )
-    };
+    let all = |service| json!((0..NODES).map(|at| address(at, service)).collect::<Vec<_>>());
     let (servers, gossip) = (all(1), all(2));
     let state = json!(folder.join(node.to_string()));
     let config = format!(
@@ -192,12 +175,8 @@ plugin "raw_exec" {{ config {{ enabled = true }} }}
     fs::write(&file, config).map_err(text)?;
     let log = fs::File::create(folder.join(format!("{node}.log"))).map_err(text)?;
     let mut agent = Command::new("nomad");
-    agent
-        .args(["agent", "-config"])
-        .arg(file)
-        .stdin(Stdio::null())
-        .stdout(log);
-    agent.spawn().map_err(text)
+    agent.args(["agent", "-config"]).arg(file).stdin(Stdio::null());
+    agent.stderr(log.try_clone().map_err(text)?).stdout(log).spawn().map_err(text)
 }
 
 /// The leader's number, once all nodes name the same one.
@@ -206,11 +185,7 @@ async fn leader() -> Result<usize> {
     eventually("Nomad has a leader", POLL, async || {
         let mut named = Vec::new();
         for node in 0..NODES {
-            named.push(
-                get(&address(node, 0), "/v1/status/leader")
-                    .await
-                    .unwrap_or_default(),
-            );
+            named.push(get(&address(node, 0), "/v1/status/leader").await.unwrap_or_default());
         }
         found = (0..NODES).find(|&node| named.iter().all(|name| name.contains(&address(node, 1))));
         Ok(found.is_some())
@@ -241,13 +216,7 @@ async fn register(folder: &Path, name: &str, node: Option<usize>) -> Result<Path
         "Constraints": node.map(on_node).into_iter().collect::<Vec<Value>>(),
         "TaskGroups": [{"Name": "group", "EphemeralDisk": {"SizeMB": 10}, "Tasks": [task]}],
     }});
-    call(
-        &address(leader().await?, 0),
-        "POST",
-        "/v1/jobs",
-        &job.to_string(),
-    )
-    .await?;
+    call(&address(leader().await?, 0), "POST", "/v1/jobs", &job.to_string()).await?;
     Ok(ledger)
 }
 

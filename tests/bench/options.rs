@@ -29,11 +29,7 @@ impl Options {
     pub(crate) fn parse(mut arguments: impl Iterator<Item = String>) -> Result<Self> {
         let mut options = Self::default();
         while let Some(flag) = arguments.next() {
-            let mut value = || {
-                arguments
-                    .next()
-                    .ok_or_else(|| format!("{flag} needs a value"))
-            };
+            let mut value = || arguments.next().ok_or_else(|| format!("{flag} needs a value"));
             match flag.as_str() {
                 "--smoke" => options.is_smoke = true,
                 "--json" => options.json = Some(value()?),
@@ -48,9 +44,7 @@ impl Options {
                 "--remote" => options.rows.push("R1"),
                 "--security" => options.rows.push("security"),
                 _ => {
-                    return Err(format!(
-                        "unknown argument {flag:?}; see the top of scripts/bench"
-                    ));
+                    return Err(format!("unknown argument {flag:?}; see the top of scripts/bench"));
                 }
             }
         }
@@ -69,11 +63,7 @@ fn rows(list: &str) -> Result<Vec<&'static str>> {
     let all = all_rows();
     let find = |id: &str| {
         // W8 and W9 share a server, and run together.
-        let id = if id.eq_ignore_ascii_case("W9") {
-            "W8"
-        } else {
-            id
-        };
+        let id = if id.eq_ignore_ascii_case("W9") { "W8" } else { id };
         let found = all.iter().copied().find(|row| row.eq_ignore_ascii_case(id));
         found.ok_or_else(|| format!("unknown row {id:?}; choose from {}", all.join(", ")))
     };
@@ -81,24 +71,16 @@ fn rows(list: &str) -> Result<Vec<&'static str>> {
 }
 
 fn program(path: &str) -> Result<PathBuf> {
-    let found = std::fs::canonicalize(path)
-        .ok()
-        .filter(|path| path.is_file());
+    let found = std::fs::canonicalize(path).ok().filter(|path| path.is_file());
     found.ok_or_else(|| format!("{path} is not a file; give the path of a quorate binary"))
 }
 
 fn sizes(list: &str) -> Result<Vec<u64>> {
     let size = |text: &str| {
-        text.parse()
-            .ok()
-            .filter(|size: &u64| *size > 0 && size.is_multiple_of(WORKFLOWS))
+        text.parse().ok().filter(|size: &u64| *size > 0 && size.is_multiple_of(WORKFLOWS))
     };
     let sizes: Option<Vec<u64>> = list.split(',').map(size).collect();
-    sizes
-        .filter(|sizes| sizes.is_sorted_by(|a, b| a < b))
-        .ok_or_else(|| {
-            format!(
-                "invalid --sizes {list:?}; give ascending multiples of {WORKFLOWS}, as in 500,5000"
-            )
-        })
+    sizes.filter(|sizes| sizes.is_sorted_by(|a, b| a < b)).ok_or_else(|| {
+        format!("invalid --sizes {list:?}; give ascending multiples of {WORKFLOWS}, as in 500,5000")
+    })
 }

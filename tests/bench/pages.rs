@@ -81,25 +81,12 @@ pub(crate) async fn pages(scale: Scale) -> Result<Vec<Figure>, String> {
     let graph = start(&client, "graph", &graph).await?;
     let log = start(&client, "log", "tasks: [{id: a, run: seq 100000}]").await?;
     let (_, address) = servers.leader().await?;
-    let page = |path: &&str| {
-        (
-            format!("{path}, first byte, p95"),
-            (*path).to_owned(),
-            FIRST_BYTE_MS_MAX,
-        )
-    };
+    let page =
+        |path: &&str| (format!("{path}, first byte, p95"), (*path).to_owned(), FIRST_BYTE_MS_MAX);
     let mut works: Vec<_> = PAGES.iter().map(page).collect();
     works.extend([
-        (
-            "run of 300 tasks, p95".to_owned(),
-            format!("/runs/{graph}"),
-            GRAPH_MS_MAX,
-        ),
-        (
-            "log of 100,000 lines, p95".to_owned(),
-            format!("/runs/{log}/tasks/a"),
-            LOG_MS_MAX,
-        ),
+        ("run of 300 tasks, p95".to_owned(), format!("/runs/{graph}"), GRAPH_MS_MAX),
+        ("log of 100,000 lines, p95".to_owned(), format!("/runs/{log}/tasks/a"), LOG_MS_MAX),
     ]);
     let mut figures = Vec::new();
     for (measure, path, budget) in works {
@@ -122,24 +109,15 @@ pub(crate) async fn pages(scale: Scale) -> Result<Vec<Figure>, String> {
 
 /// Starts a run and returns its id.
 pub(crate) async fn submit(client: &Client, name: &str, source: &str) -> Result<RunId, String> {
-    let what = What::Inline {
-        source: source.to_owned(),
-        name: name.to_owned(),
-    };
-    let started = client
-        .start(&Start::of(what))
-        .await
-        .map_err(|error| error.to_string())?;
+    let what = What::Inline { source: source.to_owned(), name: name.to_owned() };
+    let started = client.start(&Start::of(what)).await.map_err(|error| error.to_string())?;
     Ok(started.id)
 }
 
 /// Runs a workflow to completion and returns the run id.
 pub(crate) async fn start(client: &Client, name: &str, source: &str) -> Result<String, String> {
     let run = submit(client, name, source).await?;
-    let ended = client
-        .wait(run, RUN_WITHIN)
-        .await
-        .map_err(|error| error.to_string())?;
+    let ended = client.wait(run, RUN_WITHIN).await.map_err(|error| error.to_string())?;
     Ok(ended.id.to_string())
 }
 

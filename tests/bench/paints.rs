@@ -63,11 +63,7 @@ pub(crate) async fn paints(
         browser.open(&format!("http://{address}{path}"));
         browser.painted().0
     };
-    let best_paint = |path: &str| {
-        (0..TRIES)
-            .map(|_| paint(path))
-            .fold(f64::INFINITY, f64::min)
-    };
+    let best_paint = |path: &str| (0..TRIES).map(|_| paint(path)).fold(f64::INFINITY, f64::min);
 
     let mut figures = Vec::new();
     let updates = [
@@ -112,11 +108,7 @@ pub(crate) async fn paints(
     browser.command("Network.enable", &json!({}));
     browser.command("Network.setCacheDisabled", &json!({"cacheDisabled": true}));
     let over_4g = best_paint(&format!("/runs/{hundred}"));
-    figures.push(figure(
-        "run of 100 tasks painted over 4G",
-        over_4g,
-        OVER_4G_MS_MAX,
-    ));
+    figures.push(figure("run of 100 tasks painted over 4G", over_4g, OVER_4G_MS_MAX));
     Ok(figures)
 }
 
@@ -132,18 +124,10 @@ async fn update_delays(
     let script = format!("until [ -e {} ]; do sleep 0.02; done", file.display());
     let mut source = format!("tasks:\n  - {{id: s0, run: \"{script}\"}}\n");
     for at in 1..chain {
-        let _ = writeln!(
-            source,
-            "  - {{id: s{at}, needs: s{}, run: sleep 0.3}}",
-            at - 1
-        );
+        let _ = writeln!(source, "  - {{id: s{at}, needs: s{}, run: sleep 0.3}}", at - 1);
     }
     for at in 0..noops {
-        let _ = writeln!(
-            source,
-            "  - {{id: n{at}, needs: s{}, noop: true}}",
-            chain - 1
-        );
+        let _ = writeln!(source, "  - {{id: n{at}, needs: s{}, noop: true}}", chain - 1);
     }
     let run = submit(&servers.client()?, "watched", &source).await?;
     let (_, address) = servers.leader().await?;
@@ -155,18 +139,11 @@ async fn update_delays(
     browser.until("Object.values(green).every(at => at > 0)");
     fs::remove_file(&file).map_err(|error| error.to_string())?;
     let delays = browser.value(GREEN_AFTER);
-    let delays: Vec<f64> = delays
-        .as_array()
-        .into_iter()
-        .flatten()
-        .filter_map(Value::as_f64)
-        .collect();
+    let delays: Vec<f64> =
+        delays.as_array().into_iter().flatten().filter_map(Value::as_f64).collect();
     if delays.len() == chain {
         Ok(delays)
     } else {
-        Err(format!(
-            "{} of {chain} finished tasks were painted",
-            delays.len()
-        ))
+        Err(format!("{} of {chain} finished tasks were painted", delays.len()))
     }
 }

@@ -30,8 +30,7 @@ pub(crate) async fn against_nomad(scale: Scale) -> Result<Vec<Figure>> {
     let mut gaps = works::failover_gaps(Scale { failovers, ..scale }).await?;
     let measure = format!("{} jobs, first call to last start", scale.jobs);
     Ok(vec![
-        jobs.figure("N1", 3, &measure, "s")
-            .against("Nomad", Some(nomad.jobs_seconds)),
+        jobs.figure("N1", 3, &measure, "s").against("Nomad", Some(nomad.jobs_seconds)),
         gaps.figure("N1", 3, "leader killed to next job started, p50", "ms")
             .against("Nomad", Some(nomad.failover_ms)),
     ])
@@ -48,10 +47,7 @@ async fn short_jobs(binary: &'static Path, count: usize) -> Result<f64> {
     let called = now();
     let submit = |_| {
         let client = client.clone();
-        let start = Start::of(What::Stored {
-            name: "job".to_owned(),
-            version: None,
-        });
+        let start = Start::of(What::Stored { name: "job".to_owned(), version: None });
         async move { client.start(&start).await.map(drop).map_err(text) }
     };
     let calls: JoinSet<_> = (0..count).map(submit).collect();
@@ -61,13 +57,9 @@ async fn short_jobs(binary: &'static Path, count: usize) -> Result<f64> {
 
 /// Waits until a ledger has `count` starts, and returns the time of the last of those.
 pub(crate) async fn nth_start(ledger: &Path, count: usize) -> Result<f64> {
-    eventually(
-        "all jobs have started",
-        Duration::from_millis(20),
-        async || {
-            Ok(fs::read_to_string(ledger).is_ok_and(|text| text.matches('\n').count() >= count))
-        },
-    )
+    eventually("all jobs have started", Duration::from_millis(20), async || {
+        Ok(fs::read_to_string(ledger).is_ok_and(|text| text.matches('\n').count() >= count))
+    })
     .await?;
     let mut times = starts(ledger)?;
     times.sort_by(f64::total_cmp);

@@ -36,10 +36,7 @@ pub(crate) async fn bundle_start(scale: Scale) -> Result<Vec<Figure>> {
     let [folder, copy, archive, ledger] =
         ["project", "copy", "project.tar", "ledger"].map(|name| servers.folder().join(name));
     let bundle = write_project(&folder, &archive).map_err(text)?;
-    client
-        .upload_bundle(bundle, &archive, |_| {})
-        .await
-        .map_err(text)?;
+    client.upload_bundle(bundle, &archive, |_| {}).await.map_err(text)?;
     // The first run fills the worker's cache.
     time_start(&client, &ledger, Some(bundle)).await?;
     let (mut with_files, mut without, mut copies) = (Vec::new(), Vec::new(), Vec::new());
@@ -78,46 +75,27 @@ async fn time_start(client: &Client, ledger: &Path, bundle: Option<BundleId>) ->
         None => ("plain", "", ""),
     };
     let source = format!("{files}run: '{}{check}'\n", stamp(ledger));
-    let start = Start::of(WorkflowRef::Inline {
-        source,
-        name: name.to_owned(),
-    });
+    let start = Start::of(WorkflowRef::Inline { source, name: name.to_owned() });
     drop(fs::remove_file(ledger));
     let called = now();
     let options = InlineOptions::default().with_bundle(bundle);
     let started = client.start_with(&start, options).await.map_err(text)?;
-    let state = client
-        .wait(started.id, RUN_WITHIN)
-        .await
-        .map_err(text)?
-        .state
-        .to_string();
+    let state = client.wait(started.id, RUN_WITHIN).await.map_err(text)?.state.to_string();
     if state != "succeeded" {
         return Err(format!("{name} ended as {state}"));
     }
     tokio::time::sleep(SETTLE).await;
-    let started = starts(ledger)?
-        .first()
-        .copied()
-        .ok_or("nothing was started")?;
+    let started = starts(ledger)?.first().copied().ok_or("nothing was started")?;
     Ok((started - called) * 1_000.0)
 }
 
 /// Milliseconds that `cp -r` takes.
 fn time_copy(from: &Path, to: &Path) -> Result<f64> {
     let begun = Instant::now();
-    let status = Command::new("cp")
-        .arg("-r")
-        .args([from, to])
-        .status()
-        .map_err(text)?;
+    let status = Command::new("cp").arg("-r").args([from, to]).status().map_err(text)?;
     let took = begun.elapsed().as_secs_f64() * 1_000.0;
     fs::remove_dir_all(to).map_err(text)?;
-    if status.success() {
-        Ok(took)
-    } else {
-        Err("cp failed".to_owned())
-    }
+    if status.success() { Ok(took) } else { Err("cp failed".to_owned()) }
 }
 
 /// W12: passes a large artifact from one node to another and measures the growth in memory.
@@ -129,19 +107,11 @@ pub(crate) async fn large_input(scale: Scale) -> Result<Vec<Figure>> {
     let before = memory_mib(&servers.pids(), "VmRSS:")?;
     let took = run(&client, "pass", passing(scale.artifact_mib)).await?;
     let peaks = memory_mib(&servers.pids(), "VmHWM:")?;
-    let growth = peaks
-        .iter()
-        .map(|(pid, peak)| peak - before.get(pid).unwrap_or(&0.0));
+    let growth = peaks.iter().map(|(pid, peak)| peak - before.get(pid).unwrap_or(&0.0));
     let growth = growth.fold(0.0, f64::max);
     let size = scale.artifact_mib;
     Ok(vec![
-        Figure::new(
-            "W12",
-            3,
-            &format!("pass {size} MiB between nodes"),
-            took.as_secs_f64(),
-            "s",
-        ),
+        Figure::new("W12", 3, &format!("pass {size} MiB between nodes"), took.as_secs_f64(), "s"),
         Figure::new("W12", 3, "largest growth of a process", growth, "MiB").within(GROWTH_MIB_MAX),
     ])
 }
@@ -169,25 +139,15 @@ fn passing(mib: u64) -> String {
 pub(crate) fn memory_mib(servers: &[u32], field: &str) -> Result<BTreeMap<u32, f64>> {
     let mut pids = servers.to_vec();
     for server in servers {
-        for thread in fs::read_dir(format!("/proc/{server}/task"))
-            .map_err(text)?
-            .flatten()
-        {
+        for thread in fs::read_dir(format!("/proc/{server}/task")).map_err(text)?.flatten() {
             let children = fs::read_to_string(thread.path().join("children")).unwrap_or_default();
-            pids.extend(
-                children
-                    .split_whitespace()
-                    .filter_map(|pid| pid.parse::<u32>().ok()),
-            );
+            pids.extend(children.split_whitespace().filter_map(|pid| pid.parse::<u32>().ok()));
         }
     }
     let read = |pid: u32| {
         let status = fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
         let value = status.lines().find_map(|line| line.strip_prefix(field))?;
-        Some((
-            pid,
-            value.split_whitespace().next()?.parse::<f64>().ok()? / 1_024.0,
-        ))
+        Some((pid, value.split_whitespace().next()?.parse::<f64>().ok()? / 1_024.0))
     };
     let found: BTreeMap<u32, f64> = pids.into_iter().filter_map(read).collect();
     match servers.iter().find(|pid| !found.contains_key(pid)) {

@@ -25,16 +25,9 @@ pub(crate) async fn lost_worker(scale: Scale) -> Result<Vec<Figure>, String> {
     let mut servers = Servers::start(NODES, &["--lease", "2s"]).await?;
     let ledger = servers.folder().join("starts");
     // The output creates a log, which shows where the task runs. Only the first attempt stays.
-    let script = format!(
-        "echo hi; echo >> {}; test $QUORATE_ATTEMPT -gt 1 || sleep 60",
-        ledger.display()
-    );
-    submit(
-        &servers.client()?,
-        "lost",
-        &format!("tasks: [{{id: a, run: '{script}'}}]"),
-    )
-    .await?;
+    let script =
+        format!("echo hi; echo >> {}; test $QUORATE_ATTEMPT -gt 1 || sleep 60", ledger.display());
+    submit(&servers.client()?, "lost", &format!("tasks: [{{id: a, run: '{script}'}}]")).await?;
     await_starts(&ledger, 1);
     let holder = until("a node has the task's log", || {
         (0..NODES).find(|node| find_log(&servers.folder().join(node.to_string())).is_some())
@@ -52,14 +45,8 @@ pub(crate) async fn lost_worker(scale: Scale) -> Result<Vec<Figure>, String> {
     start(&servers.client()?, "afterwards", &source).await?;
     let chain = begun.elapsed().as_secs_f64() * 1_000.0;
     Ok(vec![
-        Figure::new(
-            "F2",
-            NODES,
-            "worker killed to task restarted",
-            restart,
-            "ms",
-        )
-        .within(RESTART_MS_MAX * scale.limit_factor),
+        Figure::new("F2", NODES, "worker killed to task restarted", restart, "ms")
+            .within(RESTART_MS_MAX * scale.limit_factor),
         Figure::new("F2", NODES, "chain of 6 tasks afterwards", chain, "ms")
             .within(CHAIN_MS_MAX * scale.limit_factor),
     ])

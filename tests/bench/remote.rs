@@ -47,11 +47,8 @@ pub(crate) async fn jobs_in_flight(scale: Scale) -> Result<Vec<Figure>> {
         return Ok(Vec::new());
     };
     let plane = ControlPlane::start(&programs);
-    let (admin, logs, count) = (
-        &plane.admin,
-        PodLogs::serve(plane.server_tls.clone()),
-        scale.parallel,
-    );
+    let (admin, logs, count) =
+        (&plane.admin, PodLogs::serve(plane.server_tls.clone()), scale.parallel);
     admin.create_namespace(NAMESPACE);
     admin.create_node(logs.address);
     let servers = Servers::start(1, &["--no-worker"]).await?;
@@ -61,14 +58,11 @@ pub(crate) async fn jobs_in_flight(scale: Scale) -> Result<Vec<Figure>> {
     let run = submit(&client, "remote", &source).await?;
 
     let pods = start_pods(admin, &logs, count)?;
-    until("all logs are followed", || {
-        pods.iter().all(|pod| logs.of(name(pod)).requests() > 0)
-    })?;
+    until("all logs are followed", || pods.iter().all(|pod| logs.of(name(pod)).requests() > 0))?;
     let (pid, watch) = ([worker.0.id()], scale.watch * 6);
     let (requests, cpu) = (plane.requests().len(), cpu_seconds(&pid)?);
     for _ in 0..watch.as_secs() / 3 {
-        pods.iter()
-            .for_each(|pod| logs.of(name(pod)).push("still working".to_owned()));
+        pods.iter().for_each(|pod| logs.of(name(pod)).push("still working".to_owned()));
         tokio::time::sleep(Duration::from_secs(3)).await;
     }
     let idle_requests = ratio((plane.requests().len() - requests) as u64, watch);
@@ -78,12 +72,7 @@ pub(crate) async fn jobs_in_flight(scale: Scale) -> Result<Vec<Figure>> {
         logs.of(name(pod)).close();
         admin.set_state(pod, "Succeeded", &json!({"terminated": {"exitCode": 0}}));
     }
-    let state = client
-        .wait(run, PHASE_WITHIN)
-        .await
-        .map_err(text)?
-        .state
-        .to_string();
+    let state = client.wait(run, PHASE_WITHIN).await.map_err(text)?.state.to_string();
     if state != "succeeded" {
         return Err(format!("the run of Kubernetes jobs ended as {state}"));
     }
@@ -106,10 +95,7 @@ async fn start_worker(servers: &Servers, plane: &ControlPlane) -> Result<Worker>
     command.arg("--data").arg(servers.folder().join("worker"));
     command.arg("--kubeconfig").arg(plane.kubeconfig(NAMESPACE));
     command.env_remove("HTTPS_PROXY").env_remove("https_proxy");
-    command
-        .stdin(Stdio::null())
-        .stdout(Stdio::null())
-        .stderr(Stdio::null());
+    command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
     command.spawn().map(Worker).map_err(text)
 }
 
@@ -118,11 +104,7 @@ fn start_pods(admin: &Admin, logs: &PodLogs, count: usize) -> Result<Vec<Value>>
     let unbound = format!("/api/v1/namespaces/{NAMESPACE}/pods?fieldSelector=spec.nodeName%3D");
     let mut pods = Vec::new();
     until("all pods run", || {
-        for pod in admin
-            .list(&unbound)
-            .into_iter()
-            .filter(|pod| admin.bind(pod))
-        {
+        for pod in admin.list(&unbound).into_iter().filter(|pod| admin.bind(pod)) {
             logs.of(name(&pod)).push("started".to_owned());
             admin.set_state(&pod, "Running", &json!({"running": {}}));
             pods.push(pod);

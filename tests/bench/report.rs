@@ -83,10 +83,7 @@ impl Figure {
 
     /// Makes the benchmark fail if the value exceeds `limit`.
     pub(crate) fn within(self, limit: f64) -> Self {
-        Self {
-            limit: Some(limit),
-            ..self
-        }
+        Self { limit: Some(limit), ..self }
     }
 
     /// Whether the value exceeds its limit.
@@ -96,60 +93,43 @@ impl Figure {
 
     /// Attaches a yardstick.
     pub(crate) fn against(self, name: &str, value: Option<f64>) -> Self {
-        Self {
-            yardstick: self.compare(name, value),
-            ..self
-        }
+        Self { yardstick: self.compare(name, value), ..self }
     }
 
     /// Attaches the value of the baseline binary.
     pub(crate) fn beside(self, value: Option<f64>) -> Self {
-        Self {
-            baseline: self.compare("baseline", value),
-            ..self
-        }
+        Self { baseline: self.compare("baseline", value), ..self }
     }
 
     /// Attaches a target.
     pub(crate) fn aiming(self, goal: Goal) -> Self {
-        Self {
-            goal: Some(goal),
-            ..self
-        }
+        Self { goal: Some(goal), ..self }
     }
 
     fn compare(&self, name: &str, value: Option<f64>) -> Option<Comparison> {
         let value = value.filter(|value| *value > 0.0)?;
-        Some(Comparison {
-            name: name.to_owned(),
-            value,
-            ratio: self.value / value,
-        })
+        Some(Comparison { name: name.to_owned(), value, ratio: self.value / value })
     }
 
     fn verdict(&self) -> Option<Verdict> {
         let (yardstick, baseline) = (self.yardstick.as_ref(), self.baseline.as_ref());
         let (text, met) = match self.goal? {
-            Goal::AtMost(most) => (
-                format!("at most {most} {}", self.unit),
-                Some(self.value <= most),
-            ),
+            Goal::AtMost(most) => {
+                (format!("at most {most} {}", self.unit), Some(self.value <= most))
+            }
             Goal::AboveYardstick(most) => (
                 format!("at most {most} {} more", self.unit),
                 yardstick.map(|other| self.value - other.value <= most),
             ),
-            Goal::TimesYardstick(most) => (
-                format!("at most {most} x"),
-                yardstick.map(|other| other.ratio <= most),
-            ),
-            Goal::AtLeastTimesYardstick(least) => (
-                format!("at least {least} x"),
-                yardstick.map(|other| other.ratio >= least),
-            ),
-            Goal::TimesBaseline(most) => (
-                format!("at most {most:.2} x baseline"),
-                baseline.map(|other| other.ratio <= most),
-            ),
+            Goal::TimesYardstick(most) => {
+                (format!("at most {most} x"), yardstick.map(|other| other.ratio <= most))
+            }
+            Goal::AtLeastTimesYardstick(least) => {
+                (format!("at least {least} x"), yardstick.map(|other| other.ratio >= least))
+            }
+            Goal::TimesBaseline(most) => {
+                (format!("at most {most:.2} x baseline"), baseline.map(|other| other.ratio <= most))
+            }
         };
         Some(Verdict { text, met })
     }
@@ -159,12 +139,8 @@ impl Figure {
         let describe = |Comparison { name, value, ratio }: &Comparison| {
             format!("{ratio:.2} x {name} ({value:.2})")
         };
-        let mut notes: Vec<String> = self
-            .yardstick
-            .iter()
-            .chain(&self.baseline)
-            .map(describe)
-            .collect();
+        let mut notes: Vec<String> =
+            self.yardstick.iter().chain(&self.baseline).map(describe).collect();
         notes.extend(self.limit.map(|limit| match self.exceeds_limit() {
             true => format!("MORE THAN {limit:.2}"),
             false => format!("at most {limit:.2}"),
@@ -174,14 +150,7 @@ impl Figure {
             Some(false) => format!("target {text}: MISSED"),
             None => format!("target {text}: not compared"),
         }));
-        let Self {
-            work,
-            nodes,
-            measure,
-            value,
-            unit,
-            ..
-        } = self;
+        let Self { work, nodes, measure, value, unit, .. } = self;
         let row = format!("{work:<5} {nodes:>5}  {measure:<48} {value:>10.2} {unit:<6}");
         format!("{row} {}", notes.join("; ")).trim_end().to_owned()
     }
@@ -213,10 +182,7 @@ pub(crate) fn percentile(values: &mut [f64], percent: usize) -> f64 {
 }
 
 /// The rate per second.
-#[expect(
-    clippy::cast_precision_loss,
-    reason = "counts of a benchmark are far below 2^53"
-)]
+#[expect(clippy::cast_precision_loss, reason = "counts of a benchmark are far below 2^53")]
 pub(crate) fn ratio(count: u64, during: Duration) -> f64 {
     count as f64 / during.as_secs_f64()
 }

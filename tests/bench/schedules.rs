@@ -48,12 +48,8 @@ pub(crate) async fn fires(nodes: usize, scale: Scale) -> Result<Vec<Figure>> {
     let mut servers = Servers::start(nodes, &["--no-worker"]).await?;
     let client = servers.client()?;
     let pattern = |at: u64| format!("{}-59/{PERIOD} * * * * *", at % PERIOD);
-    let source = |at| {
-        format!(
-            "schedule: '{}'\ntasks: [{{id: nothing, noop: true}}]\n",
-            pattern(at)
-        )
-    };
+    let source =
+        |at| format!("schedule: '{}'\ntasks: [{{id: nothing, noop: true}}]\n", pattern(at));
     put(&client, scale.schedules, source).await?;
 
     let from = second_after(0);
@@ -72,21 +68,13 @@ pub(crate) async fn fires(nodes: usize, scale: Scale) -> Result<Vec<Figure>> {
 
     let mut runs = runs_since(&client, from).await?;
     runs.retain(|run| (from..to).contains(&run.logical_time.0));
-    let once: BTreeSet<_> = runs
-        .iter()
-        .map(|run| (&run.workflow, run.logical_time))
-        .collect();
+    let once: BTreeSet<_> = runs.iter().map(|run| (&run.workflow, run.logical_time)).collect();
     let wanted = scale.schedules * scale.seconds / PERIOD;
     if (once.len() as u64, runs.len() as u64) != (wanted, wanted) {
         let (once, runs) = (once.len(), runs.len());
-        return Err(format!(
-            "{wanted} scheduled times started {runs} runs, {once} distinct"
-        ));
+        return Err(format!("{wanted} scheduled times started {runs} runs, {once} distinct"));
     }
-    let mut late: Vec<f64> = runs
-        .iter()
-        .map(|run| ms(run.created_at, run.logical_time))
-        .collect();
+    let mut late: Vec<f64> = runs.iter().map(|run| ms(run.created_at, run.logical_time)).collect();
     let rate = ratio(wanted, Duration::from_secs(scale.seconds));
     let killed = if nodes > 1 { ", leaders killed" } else { "" };
     let measure = format!("{} schedules{killed}: runs started", scale.schedules);
@@ -95,13 +83,7 @@ pub(crate) async fn fires(nodes: usize, scale: Scale) -> Result<Vec<Figure>> {
         Figure::new("S1", nodes, "late by, p50", median(&mut late), "ms"),
         Figure::new("S1", nodes, "late by, p99", percentile(&mut late, 99), "ms")
             .against("target", Some(LATE_MS_MAX)),
-        Figure::new(
-            "S1",
-            nodes,
-            "late by, worst",
-            percentile(&mut late, 100),
-            "ms",
-        ),
+        Figure::new("S1", nodes, "late by, worst", percentile(&mut late, 100), "ms"),
     ])
 }
 
@@ -120,10 +102,7 @@ pub(crate) async fn due_at_once(nodes: usize, scale: Scale) -> Result<Vec<Figure
     let deadline = Instant::now() + FINISH_TIMEOUT;
     let runs = loop {
         let runs = runs_since(&client, due).await?;
-        let succeeded = runs
-            .iter()
-            .filter(|run| run.state == RunState::Succeeded)
-            .count();
+        let succeeded = runs.iter().filter(|run| run.state == RunState::Succeeded).count();
         if succeeded as u64 == scale.at_once {
             break runs;
         }
@@ -143,14 +122,8 @@ pub(crate) async fn due_at_once(nodes: usize, scale: Scale) -> Result<Vec<Figure
     let measure = format!("{} workflows due at once: late by, p99", scale.at_once);
     Ok(vec![
         Figure::new("S2", nodes, &measure, percentile(&mut begun, 99), "ms"),
-        Figure::new(
-            "S2",
-            nodes,
-            "last run finished",
-            percentile(&mut ended, 100),
-            "s",
-        )
-        .against("xargs -P2 -n1 true", Some(bare)),
+        Figure::new("S2", nodes, "last run finished", percentile(&mut ended, 100), "s")
+            .against("xargs -P2 -n1 true", Some(bare)),
     ])
 }
 
@@ -169,10 +142,7 @@ pub(crate) async fn idle(scale: Scale) -> Result<Vec<Figure>> {
     let restart = begun.elapsed().as_secs_f64() * 1_000.0;
     let left = client.schedules(None).await.map_err(text)?.len() as u64;
     if left != scale.idle {
-        return Err(format!(
-            "of {} schedules, {left} are left after a restart",
-            scale.idle
-        ));
+        return Err(format!("of {} schedules, {left} are left after a restart", scale.idle));
     }
     let measure = format!("idle CPU with {} schedules", scale.idle);
     Ok(vec![
@@ -194,19 +164,12 @@ async fn put(client: &Client, count: u64, source: impl Fn(u64) -> String) -> Res
     let mut puts = JoinSet::new();
     for at in 0..count {
         if puts.len() >= PUTS_AT_ONCE {
-            puts.join_next()
-                .await
-                .ok_or("no request is in flight")?
-                .map_err(text)??;
+            puts.join_next().await.ok_or("no request is in flight")?.map_err(text)??;
         }
         let (client, name) = (client.clone(), format!("w{at}"));
         let source = format!("labels: {{number: '{at}'}}\n{}", source(at));
         puts.spawn(async move {
-            client
-                .put_workflow(&name, &source, None)
-                .await
-                .map(drop)
-                .map_err(text)
+            client.put_workflow(&name, &source, None).await.map(drop).map_err(text)
         });
     }
     puts.join_all().await.into_iter().collect()
@@ -218,16 +181,9 @@ async fn decided(client: &Client, upto: UnixMs) -> Result<()> {
     loop {
         let schedules = client.schedules(None).await.map_err(text)?;
         if let Some(odd) = schedules.iter().find(|one| one.missed + one.skipped > 0) {
-            return Err(format!(
-                "{} skipped or missed {} times",
-                odd.id,
-                odd.missed + odd.skipped
-            ));
+            return Err(format!("{} skipped or missed {} times", odd.id, odd.missed + odd.skipped));
         }
-        let behind = schedules
-            .iter()
-            .filter(|one| one.decided_to.0 < upto)
-            .count();
+        let behind = schedules.iter().filter(|one| one.decided_to.0 < upto).count();
         if behind == 0 {
             return Ok(());
         }
@@ -241,11 +197,7 @@ async fn decided(client: &Client, upto: UnixMs) -> Result<()> {
 /// All runs created since `from`.
 async fn runs_since(client: &Client, from: UnixMs) -> Result<Vec<RunView>> {
     let created_after = Some(Time(from));
-    let mut query = RunQuery {
-        created_after,
-        limit: PAGE_LIMIT_MAX,
-        ..RunQuery::default()
-    };
+    let mut query = RunQuery { created_after, limit: PAGE_LIMIT_MAX, ..RunQuery::default() };
     let mut runs = Vec::new();
     loop {
         let page = client.runs(&query).await.map_err(text)?;
@@ -258,9 +210,7 @@ async fn runs_since(client: &Client, from: UnixMs) -> Result<Vec<RunView>> {
 }
 
 fn now() -> UnixMs {
-    let now = SystemTime::now()
-        .duration_since(UNIX_EPOCH)
-        .unwrap_or_default();
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     UnixMs(u64::try_from(now.as_millis()).unwrap_or_default())
 }
 
@@ -270,10 +220,7 @@ fn second_after(ms: u64) -> UnixMs {
 }
 
 /// The milliseconds between two times.
-#[expect(
-    clippy::cast_precision_loss,
-    reason = "minutes in milliseconds are far below 2^53"
-)]
+#[expect(clippy::cast_precision_loss, reason = "minutes in milliseconds are far below 2^53")]
 fn ms(later: Time, earlier: Time) -> f64 {
     later.since(earlier).0.0 as f64
 }

@@ -37,11 +37,7 @@ impl Secure {
         quorate(&["cluster", "key", "new", &key_file])?;
         let key = ClusterKey::of(&fs::read_to_string(&key_file).map_err(text)?);
         let ca = quorate(&["cluster", "ca", "--cluster-key", &key_file])?;
-        Ok(Self {
-            key,
-            key_file,
-            trust: Trust::certificates(&ca).map_err(text)?,
-        })
+        Ok(Self { key, key_file, trust: Trust::certificates(&ca).map_err(text)? })
     }
 
     /// Starts a cluster with TLS and isolation, or with neither.
@@ -50,10 +46,7 @@ impl Secure {
             return Servers::start(nodes, &[&NO_ISOLATION[..], extra].concat()).await;
         }
         let flags = [&["--tls", "--cluster-key", &self.key_file], extra].concat();
-        let launch = Launch {
-            trust: Some(self.trust.clone()),
-            ..Launch::of(subject())
-        };
+        let launch = Launch { trust: Some(self.trust.clone()), ..Launch::of(subject()) };
         Servers::launch(launch, nodes, &flags).await
     }
 }
@@ -61,11 +54,7 @@ impl Secure {
 fn quorate(args: &[&str]) -> Result<Vec<u8>> {
     let output = Command::new(subject()).args(args).output().map_err(text)?;
     let error = String::from_utf8_lossy(&output.stderr).into_owned();
-    if output.status.success() {
-        Ok(output.stdout)
-    } else {
-        Err(error)
-    }
+    if output.status.success() { Ok(output.stdout) } else { Err(error) }
 }
 
 /// Measures the three workloads with one node and with three.
@@ -79,11 +68,9 @@ pub(crate) async fn costs(scale: Scale) -> Result<Vec<Figure>> {
             tasks(&secure, nodes, scale, &mut fan_out, &mut chain).await?;
         }
         let transitions = transitions(&secure, nodes, scale).await?;
-        for (work, unit, samples) in [
-            ("W3", "s", fan_out),
-            ("W4", "ms", chain),
-            ("T1", "us", transitions),
-        ] {
+        for (work, unit, samples) in
+            [("W3", "s", fan_out), ("W4", "ms", chain), ("T1", "us", transitions)]
+        {
             figures.extend(compare(work, nodes, unit, samples, scale));
         }
     }
@@ -104,10 +91,7 @@ async fn tasks(
     fan_out: &mut Samples,
     chain: &mut Samples,
 ) -> Result<()> {
-    let clusters = [
-        secure.start(false, nodes, &[]).await?,
-        secure.start(true, nodes, &[]).await?,
-    ];
+    let clusters = [secure.start(false, nodes, &[]).await?, secure.start(true, nodes, &[]).await?];
     // The first run also starts the sandboxes, so it does not count.
     for servers in &clusters {
         works::fan_out_seconds(servers, SHELL, scale.parallel).await?;
@@ -123,14 +107,9 @@ async fn tasks(
 /// Fails if tasks can read a data folder, because the comparison would then leave out isolation.
 async fn check_isolation(servers: &Servers) -> Result<()> {
     let key = servers.folder().join("0/cluster.key");
-    let source = format!(
-        "runs_on: {{bench: node-0}}\nrun: test ! -r '{}'\n",
-        key.display()
-    );
+    let source = format!("runs_on: {{bench: node-0}}\nrun: test ! -r '{}'\n", key.display());
     let checked = works::run(&servers.client()?, "isolated", source).await;
-    checked
-        .map(drop)
-        .map_err(|error| format!("tasks are not isolated on this machine: {error}"))
+    checked.map(drop).map_err(|error| format!("tasks are not isolated on this machine: {error}"))
 }
 
 /// T1, as microseconds per transition. Each sample has a new cluster, as in the full benchmark.
@@ -152,27 +131,12 @@ fn compare(
     [mut plain, mut secure]: Samples,
     scale: Scale,
 ) -> [Figure; 2] {
-    let mut ratios: Vec<f64> = secure
-        .iter()
-        .zip(&plain)
-        .map(|(with, without)| with / without)
-        .collect();
+    let mut ratios: Vec<f64> =
+        secure.iter().zip(&plain).map(|(with, without)| with / without).collect();
     [
-        Figure::new(
-            work,
-            nodes,
-            "time with TLS and isolation",
-            median(&mut secure),
-            unit,
-        )
-        .against("neither", Some(median(&mut plain))),
-        Figure::new(
-            work,
-            nodes,
-            "ratio within a round, p50",
-            median(&mut ratios),
-            "x",
-        )
-        .within(COST_MAX * scale.limit_factor),
+        Figure::new(work, nodes, "time with TLS and isolation", median(&mut secure), unit)
+            .against("neither", Some(median(&mut plain))),
+        Figure::new(work, nodes, "ratio within a round, p50", median(&mut ratios), "x")
+            .within(COST_MAX * scale.limit_factor),
     ]
 }

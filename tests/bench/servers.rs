@@ -27,11 +27,7 @@ pub(crate) struct Launch {
 
 impl Launch {
     pub(crate) fn of(binary: &'static Path) -> Self {
-        Self {
-            binary,
-            trust: None,
-            disk: None,
-        }
+        Self { binary, trust: None, disk: None }
     }
 }
 
@@ -81,13 +77,8 @@ impl Servers {
     ) -> Result<Self, String> {
         let folder = tempfile::tempdir().map_err(|error| error.to_string())?;
         let extra = extra.iter().map(|&flag| flag.to_owned()).collect();
-        let mut servers = Self {
-            nodes: Vec::new(),
-            extra,
-            launch,
-            folder,
-            first_ready: Duration::ZERO,
-        };
+        let mut servers =
+            Self { nodes: Vec::new(), extra, launch, folder, first_ready: Duration::ZERO };
         for number in 0..nodes {
             let begun = Instant::now();
             let node = servers.serve(number, "127.0.0.1:0").await?;
@@ -108,29 +99,14 @@ impl Servers {
         let out = fs::File::create(&printed).map_err(|error| error.to_string())?;
         let mut command = slow_disk::command(self.launch.disk.as_ref(), self.launch.binary);
         command.args(["server", "--no-tokens", "--listen", listen]);
-        command.args([
-            "--election-timeout",
-            "300ms",
-            "--label",
-            &format!("bench=node-{number}"),
-        ]);
-        command
-            .arg("--data")
-            .arg(self.data_folder(number))
-            .args(&self.extra);
-        command
-            .stdin(Stdio::null())
-            .stdout(out)
-            .stderr(log.map_err(|error| error.to_string())?);
+        command.args(["--election-timeout", "300ms", "--label", &format!("bench=node-{number}")]);
+        command.arg("--data").arg(self.data_folder(number)).args(&self.extra);
+        command.stdin(Stdio::null()).stdout(out).stderr(log.map_err(|error| error.to_string())?);
         if let Some(first) = self.nodes.first() {
             command.args(["--join", &first.address]);
         }
         let process = command.spawn().map_err(|error| error.to_string())?;
-        let mut node = Node {
-            number,
-            process,
-            address: String::new(),
-        };
+        let mut node = Node { number, process, address: String::new() };
         let waited = eventually("the node listens", POLL, async || {
             Ok(listening(&printed).is_some() || !matches!(node.process.try_wait(), Ok(None)))
         })
@@ -171,9 +147,7 @@ impl Servers {
             let leader = members.iter().find(|member| member.leader);
             let position =
                 |address: &str| self.nodes.iter().position(|node| node.address == address);
-            found = leader
-                .map(|member| member.address.as_str())
-                .and_then(position);
+            found = leader.map(|member| member.address.as_str()).and_then(position);
             Ok(found.is_some())
         })
         .await?;
@@ -215,9 +189,7 @@ impl Servers {
     pub(crate) async fn crash(&mut self, at: usize, away: Duration) -> Result<(), String> {
         self.nodes[at].kill();
         tokio::time::sleep(away).await;
-        let Node {
-            number, address, ..
-        } = &self.nodes[at];
+        let Node { number, address, .. } = &self.nodes[at];
         self.nodes[at] = self.serve(*number, address).await?;
         Ok(())
     }
@@ -232,17 +204,8 @@ impl Servers {
 pub(crate) fn sibling_program(name: &str) -> Result<PathBuf, String> {
     let this = std::env::current_exe().map_err(|error| error.to_string())?;
     // Cargo puts examples, such as this program, one folder below the binaries.
-    let mut places = this
-        .ancestors()
-        .skip(1)
-        .take(2)
-        .map(|folder| folder.join(name));
-    let missing = || {
-        format!(
-            "{name} is missing near {}: scripts/bench builds it",
-            this.display()
-        )
-    };
+    let mut places = this.ancestors().skip(1).take(2).map(|folder| folder.join(name));
+    let missing = || format!("{name} is missing near {}: scripts/bench builds it", this.display());
     places.find(|program| program.is_file()).ok_or_else(missing)
 }
 

@@ -21,12 +21,7 @@ impl SlowDisk {
     fn build(folder: &Path) -> Result<Self> {
         let (source, program) = (folder.join("slow_fsync.c"), folder.join("slow-fsync"));
         fs::write(&source, include_str!("slow_fsync.c")).map_err(text)?;
-        succeed(
-            Command::new("cc")
-                .args(["-O2", "-pthread", "-o"])
-                .arg(&program)
-                .arg(&source),
-        )?;
+        succeed(Command::new("cc").args(["-O2", "-pthread", "-o"]).arg(&program).arg(&source))?;
         let disk = Self(program);
         succeed(command(Some(&disk), Path::new("sync")).arg(&source))?;
         Ok(disk)
@@ -35,15 +30,9 @@ impl SlowDisk {
 
 fn succeed(command: &mut Command) -> Result<()> {
     let program = command.get_program().display().to_string();
-    let output = command
-        .output()
-        .map_err(|error| format!("{program}: {error}"))?;
+    let output = command.output().map_err(|error| format!("{program}: {error}"))?;
     let error = String::from_utf8_lossy(&output.stderr);
-    if output.status.success() {
-        Ok(())
-    } else {
-        Err(format!("{program}: {}", error.trim()))
-    }
+    if output.status.success() { Ok(()) } else { Err(format!("{program}: {}", error.trim())) }
 }
 
 /// A command for `program`, with the delay if there is a `disk`.
@@ -68,9 +57,7 @@ pub(crate) fn check_delay(program: &str, fsync_ms: f64) -> Result<()> {
     if fsync_ms >= DELAY_MS {
         return Ok(());
     }
-    Err(format!(
-        "the delay of {DELAY_MS} ms has no effect: {program} syncs in {fsync_ms:.2} ms"
-    ))
+    Err(format!("the delay of {DELAY_MS} ms has no effect: {program} syncs in {fsync_ms:.2} ms"))
 }
 
 pub(crate) async fn slow_disk(scale: Scale) -> Result<Vec<Figure>> {
@@ -82,15 +69,8 @@ pub(crate) async fn slow_disk(scale: Scale) -> Result<Vec<Figure>> {
             return Ok(Vec::new());
         }
     };
-    let scale = Scale {
-        rounds: scale.rounds.min(3),
-        ..scale
-    };
-    let setup = Setup {
-        nodes: NODES,
-        scale,
-        disk: Some(&disk),
-    };
+    let scale = Scale { rounds: scale.rounds.min(3), ..scale };
+    let setup = Setup { nodes: NODES, scale, disk: Some(&disk) };
     // T1 comes first, because it checks that the delay takes effect.
     let mut figures = works::transitions(setup).await?;
     figures.extend([works::fan_out(setup).await?, works::chain(setup).await?]);

@@ -2,18 +2,10 @@
 //! wrongly grow with the size of the DAG.
 
 #[path = "../../raft/model/tests/model/notation.rs"]
-#[allow(
-    dead_code,
-    clippy::unwrap_used,
-    reason = "test code, of which the benchmark uses a part"
-)]
+#[allow(dead_code, clippy::unwrap_used, reason = "test code, of which the benchmark uses a part")]
 mod notation;
 #[path = "../../raft/model/tests/model/schedule_notation.rs"]
-#[allow(
-    dead_code,
-    clippy::unwrap_used,
-    reason = "test code, of which the benchmark uses a part"
-)]
+#[allow(dead_code, clippy::unwrap_used, reason = "test code, of which the benchmark uses a part")]
 mod schedule_notation;
 #[path = "../../raft/model/tests/model/workloads.rs"]
 mod workloads;
@@ -39,30 +31,13 @@ pub(crate) fn figures() -> Vec<Figure> {
     let mut add = |name: &str, bench: &Bench| {
         for (phase, total) in [("apply", bench.applying), ("plan", bench.planning)] {
             let micros = (total / bench.transitions).as_secs_f64() * 1e6;
-            figures.push(figure(
-                &format!("{phase}, {name}"),
-                micros,
-                "us",
-                TRANSITION_MICROS_MAX,
-            ));
+            figures.push(figure(&format!("{phase}, {name}"), micros, "us", TRANSITION_MICROS_MAX));
         }
     };
-    add(
-        "fan of 10,000 tasks",
-        &workloads::fan_out_and_in_of_ten_thousand_tasks(),
-    );
-    add(
-        "10,000 due schedules",
-        &workloads::ten_thousand_schedules_due_in_the_same_second(),
-    );
-    add(
-        "10,000 items",
-        &workloads::ten_thousand_items_of_one_task(|_| {}),
-    );
-    add(
-        "10,000 templates",
-        &workloads::ten_thousand_tasks_with_templates(),
-    );
+    add("fan of 10,000 tasks", &workloads::fan_out_and_in_of_ten_thousand_tasks());
+    add("10,000 due schedules", &workloads::ten_thousand_schedules_due_in_the_same_second());
+    add("10,000 items", &workloads::ten_thousand_items_of_one_task(|_| {}));
+    add("10,000 templates", &workloads::ten_thousand_tasks_with_templates());
     let blocked = workloads::a_thousand_tasks_behind_ten_thousand_unassignable_ones();
     add("behind 10,000 blocked tasks", &blocked);
     let runs = workloads::a_thousand_runs_of_ten_tasks();
@@ -76,12 +51,7 @@ pub(crate) fn figures() -> Vec<Figure> {
         copy
     });
     add("fan during a snapshot", &with_copy);
-    figures.push(figure(
-        "copy 10,000 tasks",
-        copying.as_secs_f64() * 1e3,
-        "ms",
-        COPY_MS_MAX,
-    ));
+    figures.push(figure("copy 10,000 tasks", copying.as_secs_f64() * 1e3, "ms", COPY_MS_MAX));
 
     let started = Instant::now();
     black_box(runs.state.hash());

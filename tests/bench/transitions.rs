@@ -44,10 +44,7 @@ pub(crate) async fn per_second(
         containment,
         kinds: Default::default(),
     };
-    link.outgoing
-        .send(register)
-        .await
-        .map_err(|error| error.to_string())?;
+    link.outgoing.send(register).await.map_err(|error| error.to_string())?;
     let (mut recorded, mut sequence, mut begun) = (0, 0, None);
     while recorded < tasks {
         let next = tokio::time::timeout(TIMEOUT, link.incoming.recv()).await;
@@ -58,10 +55,7 @@ pub(crate) async fn per_second(
                 sequence += 1;
                 let report = done(start.dispatch);
                 let report = FromWorker::Report { sequence, report };
-                link.outgoing
-                    .send(report)
-                    .await
-                    .map_err(|error| error.to_string())?;
+                link.outgoing.send(report).await.map_err(|error| error.to_string())?;
             }
             ToWorker::Recorded { .. } => recorded += 1,
             ToWorker::Registered { .. }

@@ -24,12 +24,7 @@ pub(crate) struct CpuTimer {
 impl CpuTimer {
     pub(crate) fn start(pid: u32) -> Result<Self> {
         let (total, threads) = (cpu_seconds(&[pid])?, thread_seconds(pid)?);
-        Ok(Self {
-            pid,
-            begun: Instant::now(),
-            total,
-            threads,
-        })
+        Ok(Self { pid, begun: Instant::now(), total, threads })
     }
 
     /// The CPU seconds so far. The scheduler counts nanoseconds, but only for living threads. The
@@ -38,11 +33,7 @@ impl CpuTimer {
         let used = |(thread, now): (OsString, f64)| now - self.threads.get(&thread).unwrap_or(&0.0);
         let precise: f64 = thread_seconds(self.pid)?.into_iter().map(used).sum();
         let total = cpu_seconds(&[self.pid])? - self.total;
-        Ok(if total - precise > STAT_ERROR_SECONDS {
-            total
-        } else {
-            precise
-        })
+        Ok(if total - precise > STAT_ERROR_SECONDS { total } else { precise })
     }
 
     /// The CPU use so far, in percent of one core.
@@ -77,14 +68,9 @@ impl Memory {
         let mib = |field: &str| {
             let line = status.lines().find_map(|line| line.strip_prefix(field));
             let kib = line.and_then(|line| line.split_whitespace().next()?.parse::<f64>().ok());
-            kib.map(|kib| kib / 1_024.0)
-                .ok_or_else(|| format!("process {pid} has exited"))
+            kib.map(|kib| kib / 1_024.0).ok_or_else(|| format!("process {pid} has exited"))
         };
-        Ok(Self {
-            resident: mib("VmRSS:")?,
-            anonymous: mib("RssAnon:")?,
-            peak: mib("VmHWM:")?,
-        })
+        Ok(Self { resident: mib("VmRSS:")?, anonymous: mib("RssAnon:")?, peak: mib("VmHWM:")? })
     }
 }
 
@@ -93,9 +79,7 @@ pub(crate) fn shared_mib(pid: u32) -> Result<f64> {
     let mut kib = 0.0;
     let children = fs::read_to_string(format!("/proc/{pid}/task/{pid}/children"));
     let children = children.unwrap_or_default();
-    let family = children
-        .split_whitespace()
-        .filter_map(|child| child.parse().ok());
+    let family = children.split_whitespace().filter_map(|child| child.parse().ok());
     for pid in std::iter::once(pid).chain(family) {
         let rollup = fs::read_to_string(format!("/proc/{pid}/smaps_rollup")).map_err(text)?;
         let line = rollup.lines().find_map(|line| line.strip_prefix("Pss:"));
@@ -111,11 +95,7 @@ pub(crate) fn disk_mib(folder: &Path) -> Result<BTreeMap<String, f64>> {
         let name = entry.file_name().to_string_lossy().into_owned();
         (name, blocks(&entry.path()) as f64 / 2_048.0)
     };
-    Ok(fs::read_dir(folder)
-        .map_err(text)?
-        .flatten()
-        .map(measure)
-        .collect())
+    Ok(fs::read_dir(folder).map_err(text)?.flatten().map(measure).collect())
 }
 
 /// The 512-byte blocks of a file or a tree. A file that is deleted meanwhile has none.
@@ -124,10 +104,6 @@ fn blocks(path: &Path) -> u64 {
         return 0;
     };
     let entries = metadata.is_dir().then(|| fs::read_dir(path).ok()).flatten();
-    let inside = entries
-        .into_iter()
-        .flatten()
-        .flatten()
-        .map(|entry| blocks(&entry.path()));
+    let inside = entries.into_iter().flatten().flatten().map(|entry| blocks(&entry.path()));
     metadata.blocks() + inside.sum::<u64>()
 }

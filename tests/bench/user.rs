@@ -7,10 +7,7 @@ const POLL: Duration = Duration::from_millis(10);
 
 /// Skips a workload that needs a missing tool, or fails if `QUORATE_TESTS_COMPULSORY` is set.
 pub(crate) fn missing<T>(what: &str) -> Option<T> {
-    assert!(
-        std::env::var_os("QUORATE_TESTS_COMPULSORY").is_none(),
-        "{what} is not installed"
-    );
+    assert!(std::env::var_os("QUORATE_TESTS_COMPULSORY").is_none(), "{what} is not installed");
     println!("skipped: {what} is not installed");
     None
 }

@@ -93,10 +93,7 @@ pub(crate) struct Setup<'a> {
 impl Setup<'_> {
     /// Starts a cluster of the binary at position `side`.
     async fn start(self, side: usize, extra: &[&str]) -> Result<Servers> {
-        let launch = Launch {
-            disk: self.disk.cloned(),
-            ..Launch::of(&binaries()[side])
-        };
+        let launch = Launch { disk: self.disk.cloned(), ..Launch::of(&binaries()[side]) };
         Servers::launch(launch, self.nodes, extra).await
     }
 
@@ -126,30 +123,19 @@ impl Setup<'_> {
 
     /// Attaches a target that is set only for three nodes.
     fn aim(self, figure: Figure, goal: Goal) -> Figure {
-        if self.nodes == 3 {
-            figure.aiming(goal)
-        } else {
-            figure
-        }
+        if self.nodes == 3 { figure.aiming(goal) } else { figure }
     }
 }
 
 /// Submits a workflow, waits for the run, and returns the elapsed time.
 pub(crate) async fn run(client: &Client, name: &str, source: String) -> Result<Duration> {
-    let what = What::Inline {
-        source,
-        name: name.to_owned(),
-    };
+    let what = What::Inline { source, name: name.to_owned() };
     let begun = Instant::now();
     let started = client.start(&Start::of(what)).await.map_err(text)?;
     let run = client.wait(started.id, RUN_WITHIN).await.map_err(text)?;
     let took = begun.elapsed();
     let state = run.state.to_string();
-    if state == "succeeded" {
-        Ok(took)
-    } else {
-        Err(format!("{name} ended as {state}"))
-    }
+    if state == "succeeded" { Ok(took) } else { Err(format!("{name} ended as {state}")) }
 }
 
 pub(crate) fn text(error: impl std::fmt::Display) -> String {
@@ -161,15 +147,8 @@ pub(crate) fn reading(scale: Scale) -> Result<Figure> {
     let mut source = "tasks:\n  - {id: t0, run: 'true'}\n".to_owned();
     for at in 1..TASKS_MAX {
         let env = format!("N: '${{{{ tasks.t{}.outputs.n }}}}'", at - 1);
-        let _ = writeln!(
-            source,
-            "  - id: t{at}\n    needs: t{}\n    env: {{{env}}}",
-            at - 1
-        );
-        let _ = writeln!(
-            source,
-            "    run: |\n      echo \"n=$((N + 1))\" >> \"$QUORATE_OUTPUT\""
-        );
+        let _ = writeln!(source, "  - id: t{at}\n    needs: t{}\n    env: {{{env}}}", at - 1);
+        let _ = writeln!(source, "    run: |\n      echo \"n=$((N + 1))\" >> \"$QUORATE_OUTPUT\"");
     }
     let mut took = Vec::new();
     for _ in 0..scale.rounds + 5 {
@@ -186,46 +165,32 @@ pub(crate) fn reading(scale: Scale) -> Result<Figure> {
 pub(crate) async fn light_tasks(setup: Setup<'_>) -> Result<Vec<Figure>> {
     let Setup { nodes, scale, .. } = setup;
     let program = "def fib(n):\n    return n if n < 2 else fib(n - 1) + fib(n - 2)\nfib(10)\n";
-    let python = |_| {
-        Command::new("python3")
-            .args(["-c", program])
-            .status()
-            .is_ok_and(|s| s.success())
-    };
+    let python =
+        |_| Command::new("python3").args(["-c", program]).status().is_ok_and(|s| s.success());
     if !python(0) {
         return Ok(Vec::new());
     }
     let mut source = "tasks:\n".to_owned();
     for at in 0..scale.python {
         let indented = program.trim_end().replace('\n', "\n      ");
-        let needs = at
-            .checked_sub(1)
-            .map_or(String::new(), |last| format!("    needs: t{last}\n"));
+        let needs = at.checked_sub(1).map_or(String::new(), |last| format!("    needs: t{last}\n"));
         let _ = write!(
             source,
             "  - id: t{at}\n{needs}    shell: python\n    run: |\n      {indented}\n"
         );
     }
     let work = async |servers: &Servers| {
-        Ok(run(&servers.client()?, "light", source.clone())
-            .await?
-            .as_secs_f64())
+        Ok(run(&servers.client()?, "light", source.clone()).await?.as_secs_f64())
     };
     let bare = || {
         let begun = Instant::now();
         let is_ok = (0..scale.python).all(python);
-        if is_ok {
-            Ok(begun.elapsed().as_secs_f64())
-        } else {
-            Err("python3 failed".to_owned())
-        }
+        if is_ok { Ok(begun.elapsed().as_secs_f64()) } else { Err("python3 failed".to_owned()) }
     };
     let mut samples = setup.alternate(work, bare).await?;
     let measure = format!("{} light Python tasks in a row", scale.python);
     let figure = samples.figure("W1", nodes, &measure, "s");
-    Ok(vec![
-        figure.against("bare starts of Python", samples.yardstick()),
-    ])
+    Ok(vec![figure.against("bare starts of Python", samples.yardstick())])
 }
 
 /// W3: one task, then many in parallel, then one that joins them, against `xargs`.
@@ -235,12 +200,7 @@ pub(crate) async fn fan_out(setup: Setup<'_>) -> Result<Figure> {
     let work = async |servers: &Servers| fan_out_seconds(servers, SHELL, count).await;
     let bare = || Ok(time_script(&format!("seq {count} | {xargs}"))?.as_secs_f64());
     let mut samples = setup.alternate(work, bare).await?;
-    let figure = samples.figure(
-        "W3",
-        setup.nodes,
-        &format!("1 + {count} parallel + 1 tasks"),
-        "s",
-    );
+    let figure = samples.figure("W3", setup.nodes, &format!("1 + {count} parallel + 1 tasks"), "s");
     Ok(setup.aim(figure.against(&xargs, samples.yardstick()), FAN_OUT_GOAL))
 }
 
@@ -253,14 +213,8 @@ pub(crate) async fn fan_out_seconds(servers: &Servers, shell: &str, count: usize
         let _ = writeln!(source, "  - {{id: t{at}, needs: first, run: 'true'}}");
         joined.push(format!("t{at}"));
     }
-    let _ = writeln!(
-        source,
-        "  - {{id: last, needs: [{}], run: 'true'}}",
-        joined.join(", ")
-    );
-    Ok(run(&servers.client()?, "fan-out", source)
-        .await?
-        .as_secs_f64())
+    let _ = writeln!(source, "  - {{id: last, needs: [{}], run: 'true'}}", joined.join(", "));
+    Ok(run(&servers.client()?, "fan-out", source).await?.as_secs_f64())
 }
 
 pub(crate) fn bare_starts(count: usize) -> Result<Duration> {
@@ -269,15 +223,8 @@ pub(crate) fn bare_starts(count: usize) -> Result<Duration> {
 
 fn time_script(script: &str) -> Result<Duration> {
     let begun = Instant::now();
-    let status = Command::new("sh")
-        .args(["-c", script])
-        .status()
-        .map_err(text)?;
-    if status.success() {
-        Ok(begun.elapsed())
-    } else {
-        Err(format!("`{script}` failed"))
-    }
+    let status = Command::new("sh").args(["-c", script]).status().map_err(text)?;
+    if status.success() { Ok(begun.elapsed()) } else { Err(format!("`{script}` failed")) }
 }
 
 /// W4: a chain of no-op processes. Measures the mean time from one start to the next.
@@ -286,9 +233,7 @@ pub(crate) async fn chain(setup: Setup<'_>) -> Result<Figure> {
     // A worker resolves its shell once, so a bare start does not search `PATH` either.
     let path = std::env::var_os("PATH").unwrap_or_default();
     let mut places = std::env::split_paths(&path).map(|folder| folder.join(SHELL));
-    let shell = places
-        .find(|shell| shell.is_file())
-        .ok_or("bash is not installed")?;
+    let shell = places.find(|shell| shell.is_file()).ok_or("bash is not installed")?;
     let work = async |servers: &Servers| hop_ms(servers, SHELL, count).await;
     let bare = || {
         let begun = Instant::now();
@@ -303,12 +248,7 @@ pub(crate) async fn chain(setup: Setup<'_>) -> Result<Figure> {
         Ok(begun.elapsed().as_secs_f64() * 1_000.0 / count as f64)
     };
     let mut samples = setup.alternate(work, bare).await?;
-    let figure = samples.figure(
-        "W4",
-        setup.nodes,
-        &format!("hop in a chain of {count}"),
-        "ms",
-    );
+    let figure = samples.figure("W4", setup.nodes, &format!("hop in a chain of {count}"), "ms");
     let name = format!("{SHELL} -c true in a row");
     Ok(setup.aim(figure.against(&name, samples.yardstick()), CHAIN_GOAL))
 }
@@ -319,11 +259,7 @@ pub(crate) async fn hop_ms(servers: &Servers, shell: &str, count: usize) -> Resu
     for at in 0..count {
         let _ = writeln!(source, "  - {{id: t{at}, run: 'true'}}");
     }
-    Ok(run(&servers.client()?, "chain", source)
-        .await?
-        .as_secs_f64()
-        * 1_000.0
-        / count as f64)
+    Ok(run(&servers.client()?, "chain", source).await?.as_secs_f64() * 1_000.0 / count as f64)
 }
 
 /// A shell command that appends the time to a file. Bash does it without another process.
@@ -335,34 +271,20 @@ pub(crate) fn stamp(ledger: &Path) -> String {
 pub(crate) fn starts(ledger: &Path) -> Result<Vec<f64>> {
     let text = fs::read_to_string(ledger).map_err(text)?;
     text.lines()
-        .map(|line| {
-            line.parse()
-                .map_err(|_| format!("{line:?} is not a timestamp"))
-        })
+        .map(|line| line.parse().map_err(|_| format!("{line:?} is not a timestamp")))
         .collect()
 }
 
 /// W5: the time from the API call to the start of the first process, on an idle system.
 pub(crate) async fn first_start(setup: Setup<'_>) -> Result<Figure> {
     let clusters = setup.start_all().await?;
-    let clients: Vec<Client> = clusters
-        .iter()
-        .map(Servers::client)
-        .collect::<Result<_>>()?;
+    let clients: Vec<Client> = clusters.iter().map(Servers::client).collect::<Result<_>>()?;
     let wait = async |side: usize| {
         let ledger = clusters[side].folder().join("first");
         drop(fs::remove_file(&ledger));
         let called = now();
-        run(
-            &clients[side],
-            "first",
-            format!("run: '{}'\n", stamp(&ledger)),
-        )
-        .await?;
-        let started = starts(&ledger)?
-            .first()
-            .copied()
-            .ok_or("nothing was started")?;
+        run(&clients[side], "first", format!("run: '{}'\n", stamp(&ledger))).await?;
+        let started = starts(&ledger)?.first().copied().ok_or("nothing was started")?;
         Ok((started - called) * 1_000.0)
     };
     let mut waits = alternate(setup.scale.calls, wait, || Ok(None)).await?;
@@ -370,10 +292,7 @@ pub(crate) async fn first_start(setup: Setup<'_>) -> Result<Figure> {
 }
 
 pub(crate) fn now() -> f64 {
-    SystemTime::now()
-        .duration_since(UNIX_EPOCH)
-        .unwrap_or_default()
-        .as_secs_f64()
+    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs_f64()
 }
 
 /// W6: the startup time, and the memory and CPU use of an idle node.
@@ -386,41 +305,22 @@ pub(crate) async fn idle(setup: Setup<'_>) -> Result<Vec<Figure>> {
     let timers: Vec<Vec<CpuTimer>> = clusters.iter().map(start).collect::<Result<_>>()?;
     tokio::time::sleep(setup.scale.rest).await;
     let figures = |side: usize| idle_figures(&clusters[side], &timers[side]);
-    let baseline = if clusters.len() > 1 {
-        figures(1)?
-    } else {
-        Vec::new()
-    };
+    let baseline = if clusters.len() > 1 { figures(1)? } else { Vec::new() };
     Ok(merge(figures(0)?, &baseline))
 }
 
 fn idle_figures(servers: &Servers, timers: &[CpuTimer]) -> Result<Vec<Figure>> {
     let (pids, nodes) = (servers.pids(), timers.len());
     let cpu = timers.iter().map(CpuTimer::percent).sum::<Result<f64>>()? / nodes as f64;
-    let memory: Vec<Memory> = pids
-        .iter()
-        .map(|&pid| Memory::of(pid))
-        .collect::<Result<_>>()?;
+    let memory: Vec<Memory> = pids.iter().map(|&pid| Memory::of(pid)).collect::<Result<_>>()?;
     let largest = |part: fn(&Memory) -> f64| memory.iter().map(part).fold(0.0, f64::max);
     let mut shared: Vec<f64> = pids.into_iter().map(shared_mib).collect::<Result<_>>()?;
     let new = |measure, value, unit| Figure::new("W6", nodes, measure, value, unit);
     Ok(vec![
-        new(
-            "cold start to ready, first node",
-            servers.first_ready.as_secs_f64() * 1e3,
-            "ms",
-        ),
-        new(
-            "idle resident memory, largest server",
-            largest(|one| one.resident),
-            "MiB",
-        )
-        .aiming(IDLE_MEMORY_GOAL),
-        new(
-            "idle anonymous memory, largest server",
-            largest(|one| one.anonymous),
-            "MiB",
-        ),
+        new("cold start to ready, first node", servers.first_ready.as_secs_f64() * 1e3, "ms"),
+        new("idle resident memory, largest server", largest(|one| one.resident), "MiB")
+            .aiming(IDLE_MEMORY_GOAL),
+        new("idle anonymous memory, largest server", largest(|one| one.anonymous), "MiB"),
         new("idle memory of a node (PSS)", median(&mut shared), "MiB"),
         new("idle CPU of a node", cpu, "%").aiming(IDLE_CPU_GOAL),
     ])
@@ -432,17 +332,9 @@ pub(crate) fn cpu_seconds(pids: &[u32]) -> Result<f64> {
     for pid in pids {
         let stat = fs::read_to_string(format!("/proc/{pid}/stat")).map_err(text)?;
         // Fields 14 and 15, counted from 1. They follow the name, which may contain anything.
-        let fields: Vec<&str> = stat
-            .rsplit(')')
-            .next()
-            .unwrap_or("")
-            .split_whitespace()
-            .collect();
+        let fields: Vec<&str> = stat.rsplit(')').next().unwrap_or("").split_whitespace().collect();
         for at in [11, 12] {
-            ticks += fields
-                .get(at)
-                .and_then(|field| field.parse::<f64>().ok())
-                .unwrap_or(0.0);
+            ticks += fields.get(at).and_then(|field| field.parse::<f64>().ok()).unwrap_or(0.0);
         }
     }
     Ok(ticks / 100.0)
@@ -451,14 +343,9 @@ pub(crate) fn cpu_seconds(pids: &[u32]) -> Result<f64> {
 /// F1: the time from killing the leader until the next task starts on any node.
 pub(crate) async fn failover(scale: Scale) -> Result<Vec<Figure>> {
     let mut gaps = failover_gaps(scale).await?;
-    let worst: Vec<f64> = gaps
-        .sides
-        .iter_mut()
-        .map(|gaps| percentile(gaps, 100))
-        .collect();
+    let worst: Vec<f64> = gaps.sides.iter_mut().map(|gaps| percentile(gaps, 100)).collect();
     Ok(vec![
-        gaps.figure("F1", 3, "leader killed to next task started, p50", "ms")
-            .aiming(FAILOVER_GOAL),
+        gaps.figure("F1", 3, "leader killed to next task started, p50", "ms").aiming(FAILOVER_GOAL),
         Figure::new("F1", 3, "the same, worst", worst[0], "ms")
             .beside(worst.get(1).copied())
             .within(FAILOVER_MS_MAX * scale.limit_factor),
@@ -469,13 +356,7 @@ pub(crate) async fn failover(scale: Scale) -> Result<Vec<Figure>> {
 pub(crate) async fn failover_gaps(scale: Scale) -> Result<Samples> {
     let mut gaps = Samples::new();
     for round in 0..scale.failovers {
-        let mut clusters = Setup {
-            nodes: 3,
-            scale,
-            disk: None,
-        }
-        .start_all()
-        .await?;
+        let mut clusters = Setup { nodes: 3, scale, disk: None }.start_all().await?;
         tokio::time::sleep(scale.rest / 10).await;
         for side in turns(round) {
             gaps.sides[side].push(one_failover(&mut clusters[side]).await?);
@@ -491,16 +372,8 @@ async fn one_failover(servers: &mut Servers) -> Result<f64> {
     servers.kill(leader);
     let killed = now();
     // The dead node's worker has no task, so this measures the election and not the lease.
-    run(
-        &servers.client()?,
-        "failover",
-        format!("run: '{}'\n", stamp(&ledger)),
-    )
-    .await?;
-    let started = starts(&ledger)?
-        .first()
-        .copied()
-        .ok_or("nothing was started")?;
+    run(&servers.client()?, "failover", format!("run: '{}'\n", stamp(&ledger))).await?;
+    let started = starts(&ledger)?.first().copied().ok_or("nothing was started")?;
     Ok((started - killed) * 1_000.0)
 }
 
@@ -510,9 +383,8 @@ pub(crate) async fn transitions(setup: Setup<'_>) -> Result<Vec<Figure>> {
     let Setup { nodes, scale, disk } = setup;
     let (mut fsyncs, mut etcd_fsyncs) = (Samples::new(), Vec::new());
     let rate = async |side: usize| {
-        let servers = setup.start(side, &["--no-worker"]).await?;
-        let rate = transition_rate(&servers, None, scale).await?;
-        fsyncs.sides[side].push(slow_disk::fsync_ms(&servers).await?);
+        let (rate, fsync_ms) = transition_round(setup, side).await?;
+        fsyncs.sides[side].push(fsync_ms);
         Ok(rate)
     };
     let puts = || {
@@ -522,24 +394,35 @@ pub(crate) async fn transitions(setup: Setup<'_>) -> Result<Vec<Figure>> {
     };
     let mut rates = alternate(scale.rounds, rate, puts).await?;
     if disk.is_some() {
-        fsyncs
-            .sides
-            .iter()
-            .flatten()
-            .try_for_each(|&ms| slow_disk::check_delay("Quorate", ms))?;
-        etcd_fsyncs
-            .iter()
-            .try_for_each(|&ms| slow_disk::check_delay("etcd", ms))?;
+        fsyncs.sides.iter().flatten().try_for_each(|&ms| slow_disk::check_delay("Quorate", ms))?;
+        etcd_fsyncs.iter().try_for_each(|&ms| slow_disk::check_delay("etcd", ms))?;
     }
     let rate = rates.figure("T1", nodes, "committed transitions, 512 in flight", "1/s");
     let fsync = fsyncs.figure("T1", nodes, "mean fsync of the log", "ms");
     Ok(vec![
-        setup.aim(
-            rate.against("etcd puts", rates.yardstick()),
-            TRANSITIONS_GOAL,
-        ),
+        setup.aim(rate.against("etcd puts", rates.yardstick()), TRANSITIONS_GOAL),
         fsync.against("etcd", Some(median(&mut etcd_fsyncs))),
     ])
+}
+
+/// The transitions per second of a new cluster, and its mean fsync in milliseconds.
+async fn transition_round(setup: Setup<'_>, side: usize) -> Result<(f64, f64)> {
+    let mut repeats = 0;
+    loop {
+        let servers = setup.start(side, &["--no-worker"]).await?;
+        let client = servers.client()?;
+        let term = async || client.cluster().await.map(|view| view.term).map_err(text);
+        let first_term = term().await?;
+        match transition_rate(&servers, None, setup.scale).await {
+            Ok(rate) => return Ok((rate, slow_disk::fsync_ms(&servers).await?)),
+            // A busy machine can cause an election, which ends the fake worker's session.
+            Err(error) if repeats < 2 && term().await? > first_term => {
+                println!("repeating a round of T1 after an election: {error}");
+                repeats += 1;
+            }
+            Err(error) => return Err(error),
+        }
+    }
 }
 
 /// The transitions per second of servers that have no worker of their own.
@@ -550,13 +433,7 @@ pub(crate) async fn transition_rate(
 ) -> Result<f64> {
     let client = servers.client()?;
     let (_, leader) = servers.leader().await?;
-    let cluster = client
-        .cluster()
-        .await
-        .map_err(text)?
-        .id
-        .parse()
-        .map_err(text)?;
+    let cluster = client.cluster().await.map_err(text)?.id.parse().map_err(text)?;
     let mut source = "tasks:\n".to_owned();
     for at in 0..scale.transitions {
         let _ = writeln!(source, "  - {{id: t{at}, run: 'true'}}");
@@ -572,15 +449,8 @@ pub(crate) async fn transition_rate(
 fn puts_into_etcd(Setup { nodes, scale, disk }: Setup<'_>) -> Option<(f64, f64)> {
     let mut yardstick = slow_disk::command(disk, &sibling_program("quorate-etcd").ok()?);
     let seconds = scale.watch.as_secs().min(2);
-    yardstick.args([
-        nodes.to_string(),
-        IN_FLIGHT.to_string(),
-        seconds.to_string(),
-    ]);
-    let result = yardstick
-        .output()
-        .ok()
-        .filter(|output| output.status.success())?;
+    yardstick.args([nodes.to_string(), IN_FLIGHT.to_string(), seconds.to_string()]);
+    let result = yardstick.output().ok().filter(|output| output.status.success())?;
     let printed = String::from_utf8(result.stdout).ok()?;
     let (puts, fsync_ms) = printed.trim().split_once(' ')?;
     Some((puts.parse().ok()?, fsync_ms.parse().ok()?))
@@ -589,10 +459,7 @@ fn puts_into_etcd(Setup { nodes, scale, disk }: Setup<'_>) -> Option<(f64, f64)>
 /// Describes this machine for the report.
 pub(crate) fn machine() -> String {
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
-    let kernel = Command::new("uname")
-        .arg("-r")
-        .stderr(Stdio::null())
-        .output();
+    let kernel = Command::new("uname").arg("-r").stderr(Stdio::null()).output();
     let kernel = kernel.map(|output| String::from_utf8_lossy(&output.stdout).trim().to_owned());
     format!("{cores} cores, Linux {}", kernel.unwrap_or_default())
 }

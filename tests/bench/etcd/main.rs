@@ -37,9 +37,7 @@ async fn main() -> ExitCode {
     let Some(etcd) = Etcd::start(nodes).await else {
         return ExitCode::FAILURE;
     };
-    let puts = etcd
-        .puts_per_second(in_flight, Duration::from_secs(seconds as u64))
-        .await;
+    let puts = etcd.puts_per_second(in_flight, Duration::from_secs(seconds as u64)).await;
     let Some(fsync_ms) = etcd.fsync_ms().await else {
         return ExitCode::FAILURE;
     };
@@ -66,11 +64,7 @@ impl Drop for Etcd {
 impl Etcd {
     /// Starts a cluster of `nodes`; `None` if etcd is not installed.
     async fn start(nodes: usize) -> Option<Self> {
-        Command::new("etcd")
-            .arg("--version")
-            .stdout(Stdio::null())
-            .status()
-            .ok()?;
+        Command::new("etcd").arg("--version").stdout(Stdio::null()).status().ok()?;
         let folder = tempfile::tempdir().ok()?;
         let client_ports = free_ports(nodes).await?;
         let peer_ports = free_ports(nodes).await?;
@@ -83,18 +77,8 @@ impl Etcd {
                 .args(["--name", &format!("n{at}"), "--log-level", "error"])
                 .arg("--data-dir")
                 .arg(folder.path().join(at.to_string()))
-                .args([
-                    "--listen-client-urls",
-                    &client,
-                    "--advertise-client-urls",
-                    &client,
-                ])
-                .args([
-                    "--listen-peer-urls",
-                    &peer(at),
-                    "--initial-advertise-peer-urls",
-                    &peer(at),
-                ])
+                .args(["--listen-client-urls", &client, "--advertise-client-urls", &client])
+                .args(["--listen-peer-urls", &peer(at), "--initial-advertise-peer-urls", &peer(at)])
                 .args(["--initial-cluster", &cluster.join(",")])
                 .stdout(Stdio::null())
                 .stderr(Stdio::null())
@@ -102,11 +86,7 @@ impl Etcd {
                 .ok()?;
             servers.push(server);
         }
-        let etcd = Self {
-            servers,
-            client_ports,
-            _data: folder,
-        };
+        let etcd = Self { servers, client_ports, _data: folder };
         etcd.ready().await.then_some(etcd)
     }
 
@@ -126,20 +106,13 @@ impl Etcd {
 
     /// The mean duration of the first node's log fsyncs, by its own metrics.
     async fn fsync_ms(&self) -> Option<f64> {
-        let mut stream = TcpStream::connect(("127.0.0.1", self.client_ports[0]))
-            .await
-            .ok()?;
-        stream
-            .write_all(b"GET /metrics HTTP/1.0\r\n\r\n")
-            .await
-            .ok()?;
+        let mut stream = TcpStream::connect(("127.0.0.1", self.client_ports[0])).await.ok()?;
+        stream.write_all(b"GET /metrics HTTP/1.0\r\n\r\n").await.ok()?;
         let mut metrics = String::new();
         stream.read_to_string(&mut metrics).await.ok()?;
         let read = |part: &str| {
             let name = format!("etcd_disk_wal_fsync_duration_seconds_{part} ");
-            metrics
-                .lines()
-                .find_map(|line| line.strip_prefix(&name)?.parse::<f64>().ok())
+            metrics.lines().find_map(|line| line.strip_prefix(&name)?.parse::<f64>().ok())
         };
         Some(read("sum")? * 1_000.0 / read("count")?)
     }
@@ -176,10 +149,7 @@ async fn free_ports(count: usize) -> Option<Vec<u16>> {
     for _ in 0..count {
         listeners.push(TcpListener::bind("127.0.0.1:0").await.ok()?);
     }
-    listeners
-        .iter()
-        .map(|listener| Some(listener.local_addr().ok()?.port()))
-        .collect()
+    listeners.iter().map(|listener| Some(listener.local_addr().ok()?.port())).collect()
 }
 
 async fn connect(port: u16) -> Option<SendRequest<Bytes>> {
