@@ -14,7 +14,10 @@ use crate::request::Request;
 use crate::{Client, RunSearch};
 
 /// Extends the timeout of a request for each of its runs, which the server commits one by one.
-const TIME_PER_RUN: Duration = Duration::from_millis(50);
+const TIME_PER_COMMIT: Duration = Duration::from_millis(150);
+
+/// Extends the timeout of a dry run for each of its runs.
+const TIME_PER_PREVIEW: Duration = Duration::from_millis(20);
 
 /// Delay before repeating a request in which a run failed for a temporary reason.
 const REPEAT_DELAY: Duration = Duration::from_millis(250);
@@ -59,7 +62,8 @@ impl Bulk {
             BulkAction::Delete => post("delete").json(&body),
         };
         let count = runs.map_or(BULK_RUNS_MAX, <[RunId]>::len).min(BULK_RUNS_MAX);
-        let time = TIME_PER_RUN * u32::try_from(count).unwrap_or_default();
+        let per_run = if dry_run { TIME_PER_PREVIEW } else { TIME_PER_COMMIT };
+        let time = per_run * u32::try_from(count).unwrap_or_default();
         request.key(self.key.clone()).long_poll(time)
     }
 }

@@ -310,7 +310,9 @@ impl Batch {
         item.outcome = if is_skipped { BulkOutcome::Skipped } else { BulkOutcome::Failed };
         item.rerun = self.reruns.get(&item.id).copied().filter(|_| code == Code::AlreadyRerun);
         item.code = Some(code.text().to_owned());
-        item.detail = Some(detail);
+        // The single-run message repeats the ID, which is too long for a list.
+        let is_short = code == Code::NothingFailed;
+        item.detail = Some(if is_short { "no failed tasks".to_owned() } else { detail });
         item.retryable = code.is_retryable();
     }
 

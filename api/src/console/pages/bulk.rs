@@ -29,6 +29,8 @@ struct Verb {
     route: &'static str,
     label: &'static str,
     past: &'static str,
+    /// The result of one run.
+    done: &'static str,
     explanation: &'static str,
 }
 
@@ -37,6 +39,7 @@ const VERBS: [Verb; 3] = [
         route: "retry",
         label: "Rerun",
         past: "Reran",
+        done: "started",
         explanation: "Each run gets a new run with the same version and logical date. The oldest \
                       date goes first.",
     },
@@ -44,12 +47,14 @@ const VERBS: [Verb; 3] = [
         route: "cancel",
         label: "Cancel",
         past: "Cancelled",
+        done: "cancelled",
         explanation: "Stops running tasks and starts no new ones. This cannot be undone.",
     },
     Verb {
         route: "delete",
         label: "Delete",
         past: "Deleted",
+        done: "deleted",
         explanation: "Deletes the runs with their logs, artifacts and sub-workflow runs. This \
                       cannot be undone.",
     },
@@ -156,7 +161,7 @@ impl BulkPage<'_> {
             BulkOutcome::Selected => {
                 widgets::state("queued", &format!("will {}", self.verb.label.to_lowercase()))
             }
-            BulkOutcome::Done => widgets::state("succeeded", "done"),
+            BulkOutcome::Done => widgets::state("succeeded", self.verb.done),
             BulkOutcome::Skipped => widgets::state("skipped", "skipped"),
             BulkOutcome::Failed => widgets::state("failed", "error"),
         }

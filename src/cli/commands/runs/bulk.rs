@@ -25,7 +25,7 @@ use crate::cli::session::run_filter::RunFilterArgs;
 const LIMIT_MAX: u32 = 100_000;
 
 /// Runs per request. Small requests keep an interrupted command from doing much more.
-const RUNS_PER_REQUEST: usize = 100;
+const RUNS_PER_REQUEST: usize = 50;
 
 /// How many workflows the summary names.
 const WORKFLOWS_NAMED_MAX: usize = 5;
