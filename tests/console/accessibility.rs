@@ -66,10 +66,13 @@ const NOT_PAGES: &[&str] = &[
 const IS_READY: &str = "location.pathname == '/docs' ? !!document.querySelector('.opblock') \
      : !document.querySelector('#canvas') || document.body.dataset.editor == 'ready'";
 
-/// Lists the serious and critical violations. Live updates stop first, so that the page holds
-/// still, and two frames pass, so that scripts can react to a new theme or width.
+/// Lists the serious and critical violations. Live updates and color transitions stop first, so
+/// that the page holds still. Two frames pass, so that scripts can react to a new theme or width.
 const VIOLATIONS: &str = "(async options => { \
      window.fetch = () => new Promise(() => {}); \
+     const still = new CSSStyleSheet(); \
+     still.replaceSync('*, ::before, ::after { transition: none !important }'); \
+     document.adoptedStyleSheets.push(still); \
      await new Promise(done => requestAnimationFrame(() => requestAnimationFrame(done))); \
      const {violations} = await axe.run({resultTypes: ['violations'], preload: false, ...options}); \
      return violations.flatMap(({id, nodes}) => nodes \
@@ -181,7 +184,7 @@ fn pages_have_no_serious_violations() {
     for (page, control, shown) in [
         ("/runs/{running}", ".act summary", ".act[open]"),
         ("/workflows/etl/edit", "#canvas .task", "#canvas-task-id"),
-        ("/workers", "#find", "dialog[open] li a"),
+        ("/workers", "#find", "dialog[open] a[href^='/runs/']"),
         ("/docs", ".opblock-get .opblock-summary-control", ".opblock-body select[aria-label]"),
     ] {
         auditor.open(&server, &fill(page), 200);
