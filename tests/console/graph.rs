@@ -145,6 +145,8 @@ fn keyboard_fills_the_page_zooms_and_pans() {
     browser.until("!!document.querySelector('#failure')");
     assert_eq!(browser.value(&fills), true, "a live update left the full page");
     assert_eq!(browser.value("document.activeElement.id"), "graph-view");
+    browser.presses("1");
+    until_scale(&browser, 1.0);
     browser.value(&format!("{VIEW}.scrollTop = 0"));
     browser.presses(ARROW_DOWN);
     browser.until(&format!("{VIEW}.scrollTop > 0"));
