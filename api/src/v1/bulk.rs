@@ -32,7 +32,7 @@ use super::run::{explain_not_found, grace_period};
 use super::safeguard::Safeguard;
 use crate::server::body::invalid;
 use crate::server::context::AppState;
-use crate::server::error::ApiError;
+use crate::server::error::{ApiError, mark_replayed};
 use crate::server::refusals;
 use crate::server::request::{Query, RequestContext, WriteRequest, bad_query};
 use crate::server::response::ApiResult;
@@ -128,13 +128,15 @@ async fn respond(write: WriteRequest, request: BulkRequest, action: Action) -> A
         }
     };
     let batch = Batch::new(&context, key, action, &targets).await?;
-    let mut report = if request.dry_run {
-        BulkReport::sorted(batch.each(&targets, true).await)
-    } else {
-        BulkReport::of(batch.each(&targets, false).await)
-    };
+    let (items, is_replayed) = batch.each(&targets, request.dry_run).await;
+    let mut report =
+        if request.dry_run { BulkReport::sorted(items) } else { BulkReport::of(items) };
     report.next_page_token = query.page(Vec::<()>::new(), end.as_deref()).next_page_token;
-    Ok(Json(report).into_response())
+    let mut response = Json(report).into_response();
+    if is_replayed {
+        mark_replayed(response.headers_mut());
+    }
+    Ok(response)
 }
 
 /// Reads the runs with these IDs, each once.
@@ -251,19 +253,23 @@ impl Batch {
     }
 
     /// Previews or performs the action for one run after the other, so that reruns queue in order.
-    async fn each(&self, targets: &[Target], is_dry: bool) -> Vec<BulkItem> {
+    /// Also returns whether the request only replayed the results of an earlier request.
+    async fn each(&self, targets: &[Target], is_dry: bool) -> (Vec<BulkItem>, bool) {
+        let (mut has_replay, mut has_change) = (false, false);
         let mut items = Vec::with_capacity(targets.len());
         // Without a leader, every remaining run would wait for its own timeout.
         let mut outage: Option<ApiError> = None;
         for (id, found) in targets {
-            let mut item = BulkItem::new(*id, found.as_ref());
+            let mut item = BulkItem::new(*id, found.as_ref().filter(|_| is_dry));
             let found = found.as_ref().ok_or_else(|| ApiError::no_such_run(*id));
             let command = found.and_then(|found| self.command(found));
             let result = match &outage {
                 Some(failure) => Err(failure.clone()),
-                None if is_dry => self.preview(command).await,
+                None if is_dry => self.preview(command).await.map(|()| false),
                 None => self.commit(&mut item, command).await,
             };
+            has_replay |= result.as_ref().map_or_else(|failure| failure.replayed, |is| *is);
+            has_change |= matches!(result, Ok(false));
             if let Err(failure) = result {
                 if failure.code.is_retryable() && outage.is_none() {
                     let detail =
@@ -275,7 +281,7 @@ impl Batch {
             items.push(item);
             tokio::task::yield_now().await;
         }
-        items
+        (items, has_replay && !has_change)
     }
 
     async fn preview(&self, command: Result<Command, ApiError>) -> Result<(), ApiError> {
@@ -283,25 +289,26 @@ impl Batch {
         caller.check_scope(app, &command?).await
     }
 
+    /// Commits the command of one run. Returns whether the result was replayed.
     async fn commit(
         &self,
         item: &mut BulkItem,
         command: Result<Command, ApiError>,
-    ) -> Result<(), ApiError> {
+    ) -> Result<bool, ApiError> {
         let RequestContext { app, caller, .. } = &self.write.context;
         let mut write = self.write.clone();
         write.key = self.key_of(item.id);
         let applied = write.commit(command).await.map_err(|failure| {
             refusals::record(app, failure.code, caller.asker.clone(), self.action.route());
             // A run that the caller may not read must stay "not found".
-            let is_readable = item.workflow.is_some();
+            let is_readable = self.runs.contains(&item.id);
             if is_readable { explain_not_found(app, item.id, failure) } else { failure }
         })?;
         item.outcome = BulkOutcome::Done;
         if let Reply::RunStarted { run, .. } = applied.reply {
             item.rerun = Some(run);
         }
-        Ok(())
+        Ok(applied.replayed)
     }
 
     fn explain(&self, item: &mut BulkItem, failure: ApiError) {

@@ -319,6 +319,7 @@ async fn console_reruns_only_the_previewed_runs_and_only_once() {
     for _ in 0..2 {
         let result = confirm(&site, path, &preview).await.text;
         assert!(result.contains("<h1>Reran 2 runs</h1>"), "{result}");
+        assert_eq!(result.matches("\">etl</a>").count(), 2, "{result}");
         assert_eq!(rerun_originals(&site).await, week);
     }
     let later = site.page(path).await;

@@ -227,7 +227,16 @@ pub(crate) async fn submit(context: PageContext, form: Form) -> PageResult {
     }
     let (path, key) = (format!("/v1/bulk/runs/{}", verb.route), form.one("key"));
     let headers = [(IDEMPOTENCY_KEY, key)];
-    let report = context.console.api.send(Method::POST, &path, &headers, &body).await?;
+    // Only a dry run describes the runs, and a deleted run can no longer be described.
+    let (api, mut dry) = (&context.console.api, body.clone());
+    dry["dry_run"] = json!(true);
+    let before: BulkReport = api.send(Method::POST, &path, &[], &dry).await?;
+    let mut report: BulkReport = api.send(Method::POST, &path, &headers, &body).await?;
+    for item in &mut report.items {
+        if let Some(preview) = before.items.iter().find(|preview| preview.id == item.id) {
+            item.describe_as(preview);
+        }
+    }
     let (key, next) = (key.to_owned(), form.one("next").to_owned());
     let words = [form.one("by"), form.one("reason")];
     let page = BulkPage { context: &context, verb, report, is_preview: false, key, next, words };

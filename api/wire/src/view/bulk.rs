@@ -97,14 +97,14 @@ pub struct BulkItem {
     pub id: RunId,
     /// The effect on the run.
     pub outcome: BulkOutcome,
-    /// Workflow name. Absent if the run was not found.
+    /// Workflow name. Only in a dry run, and only if the run was found.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "schema", schemars(with = "Option<crate::schema::Name>"))]
     pub workflow: Option<Name>,
-    /// State of the run before the action. Absent if the run was not found.
+    /// State of the run. Only in a dry run, and only if the run was found.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub state: Option<RunState>,
-    /// Logical date of the run. Absent if the run was not found.
+    /// Logical date of the run. Only in a dry run, and only if the run was found.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub logical_time: Option<Time>,
     /// ID of the new run, or of the earlier rerun because of which this run was skipped.
@@ -122,7 +122,14 @@ pub struct BulkItem {
 }
 
 impl BulkItem {
-    /// Describes a run before the action. `found` is `None` if the run was not found.
+    /// Copies the description of the run from its preview. A result has none, because it must stay
+    /// the same when the request is repeated.
+    pub fn describe_as(&mut self, preview: &Self) {
+        self.workflow.clone_from(&preview.workflow);
+        (self.state, self.logical_time) = (preview.state, preview.logical_time);
+    }
+
+    /// Creates the item of a selected run, with a description if `found` is given.
     #[must_use]
     pub fn new(id: RunId, found: Option<&ArchivedRun>) -> Self {
         let run = found.map(|found| &*found.run);

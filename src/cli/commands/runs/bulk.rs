@@ -223,7 +223,8 @@ async fn apply(client: &Client, bulk: &Bulk, items: &mut [BulkItem]) -> Result<(
         let runs: Vec<_> = some.iter().map(|item| item.id).collect();
         let results = client.apply_bulk(bulk, &runs).await?.items;
         let has_outage = results.iter().any(|result| result.retryable);
-        for (item, result) in some.iter_mut().zip(results) {
+        for (item, mut result) in some.iter_mut().zip(results) {
+            result.describe_as(item);
             **item = result;
         }
         if has_outage {
