@@ -10,6 +10,7 @@ const UNPRINTABLE = /[\x00-\x08\x0b-\x1f\x7f-\x9f\u2028\u2029\ufeff\ufffe\uffff]
  * @typedef {object} Style
  * @property {number} step Spaces per level of indentation.
  * @property {boolean} [isJson] Whether the file is JSON, and must stay JSON.
+ * @property {string[]} [numerals] Strings to write as numbers.
  * @property {string} [quote] The scalar type of the replaced or neighbouring value.
  */
 
@@ -25,7 +26,8 @@ function isPlain(text, inFlow) {
 
 /** Writes a value on one line. */
 export function inline(value, style, inFlow) {
-  if (style.isJson) return JSON.stringify(toJson(value))
+  if (style.numerals?.includes(value)) return value
+  if (style.isJson && !(style.numerals?.length && isCollection(value))) return JSON.stringify(toJson(value))
   if (Array.isArray(value)) return `[${value.map(item => inline(item, style, true)).join(', ')}]`
   if (value instanceof Map) return `{${[...value].map(([key, child]) => flowPair(key, child, style)).join(', ')}}`
   if (typeof value !== 'string') return String(value)
@@ -35,7 +37,7 @@ export function inline(value, style, inFlow) {
   return prefersSingle ? `'${value.replaceAll("'", "''")}'` : doubleQuoted(value)
 }
 
-const keyText = (key, style) => inline(key, { ...style, quote: undefined }, true)
+const keyText = (key, style) => inline(key, { ...style, quote: undefined, numerals: [] }, true)
 export const flowPair = (key, value, style) => `${keyText(key, style)}: ${inline(value, style, true)}`
 
 /** Whether a `|` block can hold the string without depending on the blank lines around it. */

@@ -22,9 +22,10 @@ export function draft(value) {
 export function patch(source, wanted) {
   // A value from an anchor may change with its anchor. Only if it does not is it overridden.
   for (const overrides of [false, true]) {
-    const changes = new Patcher(source, overrides).run(wanted)
+    const patcher = new Patcher(source, overrides)
+    const changes = patcher.run(wanted)
     const result = tryChanges(source.text, changes)
-    if (result && isEqual(result.data, wanted)) return { changes, result }
+    if (result && isEqual(result.data, wanted, patcher.numerals)) return { changes, result }
   }
   let hasAliases = false
   visit(source.root, { Alias: () => { hasAliases = true } })
@@ -72,6 +73,19 @@ function align(olds, news, comparator) {
   return steps
 }
 
+/**
+ * The strings to write without quotes when `wanted` replaces `node`. The data holds a number such as
+ * `1.0` as a string, and quoting it would change the type of a parameter.
+ */
+function numeralsFor(node, old, wanted) {
+  if (!isScalar(node) || typeof node.value !== 'number') return []
+  if (typeof wanted !== 'string') return typeof old === 'string' ? [old] : []
+  // A number such as `007` is an id.
+  if (/^0\d+$/.test(node.source)) return []
+  const couldBeNumber = typeof old === 'number' && String(Number(wanted)) === wanted
+  return /^-?\d*\.?\d+$/.test(wanted) && !couldBeNumber ? [wanted] : []
+}
+
 /** Collects the text changes for one edit. */
 class Patcher {
   constructor(source, overrides) {
@@ -79,6 +93,8 @@ class Patcher {
     this.text = source.text
     this.overrides = overrides
     this.changes = []
+    /** The strings that were written as numbers. */
+    this.numerals = new Set()
     const step = /^[^\s#-].*:[ \t]*(?:#.*)?\n(?:\s*#.*\n|[ \t]*\n)*( {2,8})[^\s#]/m.exec(this.text)?.[1].length ?? 2
     this.style = { step, isJson: /^\s*\{\s*"/.test(this.text) }
   }
@@ -142,8 +158,10 @@ class Patcher {
     const hasItems = node?.items?.length && (isMap(node) ? wanted instanceof Map && wanted.size : Array.isArray(wanted) && (wanted.length || node.flow))
     if (isAlias(node) && !this.mayOverride(old, wanted)) return
     if (hasItems && this.collection(node, old, wanted)) return
-    if (isScalar(node) && this.replaceWords(node, old, wanted)) return
-    const style = { ...this.style, quote: isScalar(node) && !(wanted instanceof Map) ? node.type : undefined }
+    const numerals = numeralsFor(node, old, wanted)
+    numerals.forEach(text => this.numerals.add(text))
+    if (isScalar(node) && !numerals.length && this.replaceWords(node, old, wanted)) return
+    const style = { ...this.style, numerals, quote: isScalar(node) && !(wanted instanceof Map) ? node.type : undefined }
     if (!entry.inFlow) return this.replaceInBlock(entry, wanted, style)
     const text = inline(wanted, style, true)
     if (node && !isEmpty(node)) this.change(node.range[0], entry.end, text)

@@ -88,13 +88,13 @@ export function mapChildren(value, convert) {
   return Array.isArray(value) ? value.map(child => convert(child)) : value
 }
 
-/** Compares data. The order of keys does not matter. */
-export function isEqual(one, other) {
+/** Compares data. The order of keys does not matter. A number in `one` may be one of `numerals` in `other`. */
+export function isEqual(one, other, numerals) {
   if (one instanceof Map && other instanceof Map) {
-    return one.size === other.size && [...one].every(([key, value]) => other.has(key) && isEqual(value, other.get(key)))
+    return one.size === other.size && [...one].every(([key, value]) => other.has(key) && isEqual(value, other.get(key), numerals))
   }
-  if (Array.isArray(one) && Array.isArray(other)) return one.length === other.length && one.every((item, at) => isEqual(item, other[at]))
-  return one === other
+  if (Array.isArray(one) && Array.isArray(other)) return one.length === other.length && one.every((item, at) => isEqual(item, other[at], numerals))
+  return one === other || typeof one === 'number' && String(one) === other && !!numerals?.has(other)
 }
 
 export function toJson(value) {

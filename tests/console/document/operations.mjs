@@ -44,6 +44,24 @@ edits('adds a task after the last one and before the next section', addC, `
   # The results.
   outputs: {}
 `)
+edits('a number stays a number, and a string stays a string', doc => doc.batch(() => {
+  const values = { a: '2.5', b: '2.0', c: { default: '0.50' }, d: '2.5', e: '7' }
+  for (const [name, value] of Object.entries(values)) doc.setField(null, ['params', name], value)
+}), `
+  params:
+<   a: 1.0
+<   b: 1.5
+<   c: 0.50
+<   d: "1.0"
+<   e: 6
+>   a: 2.5
+>   b: 2.0
+>   c:
+>     default: 0.50
+>   d: "2.5"
+>   e: "7"
+  run: one
+`)
 edits('adds a task with the same spacing and indentation', addC, `
   steps:
   -   id: a
