@@ -58,13 +58,22 @@ pub(crate) struct Console {
 }
 
 /// Builds the console's router. Requests that match no page go to the API.
-#[rustfmt::skip]
 pub(crate) fn router(api: Router, app: Arc<AppState>) -> Router {
     let (pictures, fragments) = (Arc::default(), Arc::default());
     let console = Console { api: Api::new(api.clone()), app, pictures, fragments };
     let finalize = from_fn_with_state(console.clone(), middleware::finalize);
     let not_found_page = from_fn_with_state(console.clone(), middleware::not_found_page);
     let cookies = from_fn_with_state(console.clone(), cookies::adjust);
+    routes()
+        .method_not_allowed_fallback(middleware::redirect_to_form)
+        .layer(finalize)
+        .with_state(console)
+        .fallback_service(Router::new().fallback_service(api).layer(not_found_page))
+        .layer(cookies)
+}
+
+#[rustfmt::skip]
+fn routes() -> Router<Console> {
     Router::new()
         .route("/", get(home::page))
         .route("/runs", get(runs::page))
@@ -127,9 +136,4 @@ pub(crate) fn router(api: Router, app: Arc<AppState>) -> Router {
         .route("/time", post(clock::save))
         .route("/bell", get(live_reload::subscribe))
         .route("/assets/{*name}", get(asset::get).layer(compression::asset_layer()))
-        .method_not_allowed_fallback(middleware::redirect_to_form)
-        .layer(finalize)
-        .with_state(console)
-        .fallback_service(Router::new().fallback_service(api).layer(not_found_page))
-        .layer(cookies)
 }
