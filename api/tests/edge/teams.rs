@@ -251,6 +251,8 @@ async fn filters_counts_and_page_tokens_cover_only_readable_workflows() {
     for (list, total) in [
         ("runs?", 2),
         ("runs?asking=true&", 1),
+        ("runs?order_by=logical_time&", 2),
+        ("runs?logical_after=2000-01-01T00:00:00Z&", 2),
         ("workflows?", 1),
         ("schedules?", 1),
         ("schedules?order_by=next&", 1),
@@ -279,6 +281,12 @@ async fn filters_counts_and_page_tokens_cover_only_readable_workflows() {
     ] {
         assert_eq!(teams.get(&teams.token, &path).await.is(200)["items"], json!([]), "{path}");
     }
+    let by_part = teams.get(&teams.token, "/runs?workflow=etl").await;
+    assert!(
+        by_part.text.contains(&teams.ours.run) && !teams.leaks("", &by_part),
+        "{}",
+        by_part.text
+    );
     teams.get(&teams.token, "/v1/runs?workflow=zebra-etl").await.refused(403, "forbidden");
     for path in [format!("/v1/runs/{archived}"), format!("/v1/runs?parent={run}")] {
         teams.get(&teams.token, &path).await.refused(404, "no-such-run");

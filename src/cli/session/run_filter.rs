@@ -68,8 +68,8 @@ impl RunFilterArgs {
             let failure = Failure::new(Exit::Usage, "--timezone requires --from or --to");
             return Err(failure.hint("set TZ to change the time zone of the output"));
         }
-        let zone = self.timezone.as_ref().unwrap_or(local_time::zone());
-        let range = TimeRange::parse(from, to, zone)
+        let zone = self.timezone.clone().unwrap_or_else(|| local_time::zone().clone());
+        let range = TimeRange::parse(from, to, &zone)
             .map_err(|error| Failure::new(Exit::Usage, error.to_string()))?;
         let query = RunQuery {
             workflows: self.workflows.clone(),
