@@ -299,19 +299,7 @@ async fn history_filters_by_workflow_and_result_and_paginates() {
         paged.extend(page.iter().map(|retired| retired.id));
     }
     assert_eq!(paged, newest);
-
-    for workflows in [vec![], vec!["w1".to_owned(), "w2*".to_owned()]] {
-        let before = Some((UnixMs(u64::MAX), parent));
-        let query = HistoryQuery { before, workflows, limit: 5, ..HistoryQuery::default() };
-        let listed = node.history().list(&query).unwrap();
-        let expected: Vec<_> =
-            listed.iter().flat_map(|it| RunSummary::of(it.id, &it.run)).collect();
-        assert_eq!((expected.len(), node.history().summaries(&query).unwrap()), (5, expected));
-    }
-    let workflows = node.history().workflows().unwrap();
-    let streamed = workflows.iter().flat_map(|name| node.history().entries_of(name).unwrap());
-    let streamed: Vec<_> = streamed.map(Result::unwrap).collect();
-    assert_eq!((streamed.len(), streamed), (9, node.history().entries().unwrap()));
+    assert_indexes_match_runs(node, 9);
 
     // The runs alternate among three workflows.
     let workflows = vec!["w0".to_owned(), "w2".to_owned(), "none".to_owned()];
@@ -333,6 +321,22 @@ async fn history_filters_by_workflow_and_result_and_paginates() {
     assert_eq!(list(query(vec![RunEnd::Cancelled])), of_two);
     assert_eq!(list(query(vec![RunEnd::Succeeded, RunEnd::Failed])), []);
     assert_eq!(list(HistoryQuery { workflows: vec![], ..query(vec![RunEnd::Cancelled]) }), newest);
+}
+
+/// Asserts that the reads that use only an index agree with the others.
+fn assert_indexes_match_runs(node: &Node, runs: usize) {
+    for workflows in [vec![], vec!["w1".to_owned(), "w2*".to_owned()]] {
+        let before = Some((UnixMs(u64::MAX), run_id(0)));
+        let query = HistoryQuery { before, workflows, limit: 5, ..HistoryQuery::default() };
+        let listed = node.history().list(&query).unwrap();
+        let expected: Vec<_> =
+            listed.iter().flat_map(|it| RunSummary::of(it.id, &it.run)).collect();
+        assert_eq!((expected.len(), node.history().summaries(&query).unwrap()), (5, expected));
+    }
+    let workflows = node.history().workflows().unwrap();
+    let streamed = workflows.iter().flat_map(|name| node.history().entries_of(name).unwrap());
+    let streamed: Vec<_> = streamed.map(Result::unwrap).collect();
+    assert_eq!((streamed.len(), streamed), (runs, node.history().entries().unwrap()));
 }
 
 /// Completes a run with a `for_each` task over two items, and its child run.
