@@ -100,7 +100,9 @@ pub(super) async fn fire(
     if matches!(is_accepted, Ok(false)) {
         return ignored("the trigger's `when` condition is false");
     }
-    let event = Event { id, about, logical_time: now(), since: now(), depth: 0 };
+    // Read the clock once, or the data interval could start after the logical date.
+    let at = now();
+    let event = Event { id, about, logical_time: at, since: at, depth: 0 };
     let key = event.key(&found);
     let vars = app.with_state(|state| state.settings(SettingKind::Variable));
     let start = is_accepted.and_then(|_| run_of_event(&found, RunId(Uuid::now_v7()), event, &vars));
