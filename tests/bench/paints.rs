@@ -52,9 +52,7 @@ pub(crate) async fn paints(
     log: &str,
     scale: Scale,
 ) -> Result<Vec<Figure>, String> {
-    let Some(browser) = Browser::start() else {
-        return Ok(Vec::new());
-    };
+    let Some(browser) = Browser::start() else { return Ok(Vec::new()) };
     let (_, address) = servers.leader().await?;
     let figure = |measure: &str, value: f64, budget: f64| {
         Figure::new("W9", 1, measure, value, "ms").within(budget * scale.limit_factor)
