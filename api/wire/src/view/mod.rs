@@ -38,6 +38,7 @@ mod wait;
 mod worker;
 mod worker_credential;
 mod workflow;
+mod workflow_summary;
 mod workspace;
 
 pub use account::{NewSession, SessionView, SignInMethods, UserView};
@@ -83,9 +84,10 @@ pub use wait::PollView;
 pub use worker::{DrainView, Isolation, QuarantineView, WorkerAccepted, WorkerState, WorkerView};
 pub use worker_credential::{NewWorkerCredential, WorkerCredentialView};
 pub use workflow::{
-    ConcurrencyView, ForEachView, ParamView, Put, RecentRun, RetryView, TaskDefinitionView,
-    ValidationResult, VersionSummary, WorkflowAccepted, WorkflowSummary, WorkflowView,
+    ConcurrencyView, ForEachView, ParamView, Put, RetryView, TaskDefinitionView, ValidationResult,
+    VersionSummary, WorkflowAccepted, WorkflowView,
 };
+pub use workflow_summary::{RecentRun, WorkflowSummary};
 pub use workspace::{InputView, LimitsView, WorkspaceView};
 
 #[doc(hidden)]

@@ -8,7 +8,7 @@ use quorate_model::workflow::{
     OnLost, OnMasterLoss, Param, ParamKind, PoolShare, Requirements, Resources, Retry, RetryCause,
     Switch, TaskDefinition, TriggerRule, Version, Workflow,
 };
-use quorate_model::{AlertKind, AlertRule, BundleId, Json, LogIndex, Name, Run, RunId, UnixMs};
+use quorate_model::{AlertKind, AlertRule, BundleId, Json, LogIndex, Name, UnixMs};
 use quorate_spec::Parsed;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -16,7 +16,6 @@ use serde_json::{Value, json};
 use super::graph::GraphView;
 use super::intervention::PauseView;
 use super::retention::RetentionSpecView;
-use super::run::RunState;
 use super::schedule::{Forecast, ScheduleDefinitionView};
 use super::text_and_ms;
 use super::trigger::TriggerView;
@@ -24,77 +23,6 @@ use super::wait::PollView;
 use super::workspace::WorkspaceView;
 use crate::error::ValidationIssue;
 use crate::time::{Span, Time};
-
-/// A summary of a workflow.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-pub struct WorkflowSummary {
-    /// Workflow name.
-    #[cfg_attr(feature = "schema", schemars(with = "crate::schema::Name"))]
-    pub name: Name,
-    /// Latest version.
-    pub version: u32,
-    /// Description of the workflow.
-    pub description: String,
-    /// Labels, for filtering.
-    #[cfg_attr(feature = "schema", schemars(with = "BTreeMap<String, String>"))]
-    pub labels: BTreeMap<Name, String>,
-    /// Number of tasks.
-    pub tasks: usize,
-    /// Who paused the workflow, when and why. Its runs start no tasks until it is resumed.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub pause: Option<PauseView>,
-    /// When the latest version was created.
-    pub updated_at: Time,
-    /// Log index at which the latest version was created.
-    pub index: u64,
-    /// The newest runs, newest first. Present only in lists with `?recent_runs=N`. Runs of files
-    /// that were not saved count toward `N`, but are left out.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub recent_runs: Vec<RecentRun>,
-}
-
-/// The state and duration of one of a workflow's newest runs.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-pub struct RecentRun {
-    /// Run ID.
-    #[cfg_attr(feature = "schema", schemars(with = "crate::schema::RunId"))]
-    pub id: RunId,
-    /// State of the run.
-    pub state: RunState,
-    /// When the run was submitted.
-    pub created_at: Time,
-    /// Time from submission to finish, in milliseconds.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub duration_ms: Option<u64>,
-}
-
-impl RecentRun {
-    /// Builds the view from the stored state.
-    pub fn of(id: RunId, run: &Run) -> Self {
-        let duration_ms = run.ended_at().map(|at| at.since(run.created.at).0);
-        Self { id, state: RunState::from(run), created_at: Time(run.created.at), duration_ms }
-    }
-}
-
-impl WorkflowSummary {
-    /// Builds the view from the stored state.
-    pub fn of(name: &Name, workflow: &Workflow, spec: &Definition) -> Self {
-        let (number, version) = workflow.latest();
-        Self {
-            name: name.clone(),
-            version: number,
-            pause: workflow.pause.as_ref().map(PauseView::of),
-            description: spec.description.clone(),
-            labels: spec.labels.clone(),
-            tasks: spec.tasks.len(),
-            updated_at: Time(version.created_at),
-            index: version.created_index.0,
-            recent_runs: Vec::new(),
-        }
-    }
-}
 
 /// A summary of a workflow version.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
