@@ -526,6 +526,8 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
 
     async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
         let (replica, live) = (Arc::clone(&self.replica), std::mem::take(&mut self.live));
+        // The checkpoint writes to sled, which cannot wait for space.
+        replica.storage.wait_for_space_to_apply().await;
         blocking(move || {
             let meta = live.meta();
             // Flush the history first: the snapshot allows purging the log that could repair it.

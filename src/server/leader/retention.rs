@@ -44,6 +44,9 @@ struct Scan {
     /// The longest time for which the history keeps any run.
     age_max: DurationMs,
     reused_until: UnixMs,
+    /// The dependents from before the scan, if a retry was live. That retry may be archived after
+    /// the scan has passed its place, and is then neither in the scan nor in the state.
+    earlier: Option<Dependents>,
 }
 
 /// Prunes the history periodically while this node is the leader. Never returns.
@@ -108,7 +111,12 @@ impl Search {
         // This comes after the slow scan, so that it includes a retry that started meanwhile.
         let dependents = node.with_state(Dependents::of);
         let entries = |workflow: &Name| history.entries_of(workflow)?.collect();
-        let runs = dependents.unneeded(&scan.surplus, now, entries, |id| history.run(id))?;
+        let unneeded =
+            |of: &Dependents| of.unneeded(&scan.surplus, now, entries, |id| history.run(id));
+        let mut runs = unneeded(&dependents)?;
+        if let Some(earlier) = scan.earlier.as_ref().map(unneeded).transpose()? {
+            runs.retain(|run| earlier.contains(run));
+        }
         // Limit the batch, because applying a deletion delays the entries after it.
         let batch = history.with_descendants(&runs, PRUNE_MAX)?;
         if let Some(&last) = runs.iter().rfind(|run| batch.contains(run))
@@ -123,17 +131,17 @@ impl Search {
     /// Streams the index of each workflow that may have exceeded its limits.
     fn scan_history(&mut self, node: &Node, limits: &mut Limits) -> Result<Scan, HistoryError> {
         let (history, now) = (node.history(), limits.now());
-        // A retry that is live now may be archived after the scan has passed it.
         let is_retry = |run: &Run| matches!(run.trigger, Trigger::Retry { .. });
-        let has_retry = node.with_state(|state| state.runs().values().any(|run| is_retry(run)));
-        let reused_until = if has_retry { now } else { now.after(SCAN_REUSED_MAX) };
+        let earlier = node.with_state(|state| {
+            state.runs().values().any(|run| is_retry(run)).then(|| Dependents::of(state))
+        });
         let (surplus, age_max) = (Surplus::default(), limits.cluster().runs.few_age);
-        let mut scan = Scan { surplus, age_max, reused_until };
-        let (added, mut earlier) = (history.runs_added()?, std::mem::take(&mut self.skipped));
+        let mut scan = Scan { surplus, age_max, reused_until: now.after(SCAN_REUSED_MAX), earlier };
+        let (added, mut known) = (history.runs_added()?, std::mem::take(&mut self.skipped));
         for workflow in history.workflows()? {
             let limits = limits.load(&workflow)?.runs;
             scan.age_max = scan.age_max.max(limits.few_age);
-            let mut skipped = earlier.remove(&workflow);
+            let mut skipped = known.remove(&workflow);
             skipped.take_if(|it| it.limits != limits || now >= it.until || added > it.added_max);
             if skipped.is_none() {
                 let entries = history.entries_of(&workflow)?;

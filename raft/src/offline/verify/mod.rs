@@ -8,7 +8,7 @@
 mod replay;
 mod scheduled_times;
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
 
@@ -136,10 +136,12 @@ fn choose_base(bases: &[Base], purged: Option<u64>, from: Option<u64>) -> Result
 /// Checks that every run in the history has a valid record, and that no pruned run is still there.
 fn check_history(
     history: &History,
-    pruned: &BTreeSet<quorate_model::RunId>,
+    pruned: &BTreeMap<quorate_model::RunId, quorate_model::LogIndex>,
     report: &mut VerifyReport,
 ) -> Result<(), crate::error::HistoryError> {
     history.check()?;
+    // A crash may lose the prunes after this index. The next start repeats them.
+    let durable = history.durable()?;
     let mut before = None;
     loop {
         let children = true;
@@ -150,7 +152,7 @@ fn check_history(
         before = Some((last.run.created.at, last.id));
         for retired in &page {
             report.history_runs += 1;
-            if pruned.contains(&retired.id) {
+            if pruned.get(&retired.id).is_some_and(|&index| index <= durable) {
                 report.fault(format!("run {} was pruned but is still in the history", retired.id));
             }
             let faults = run_faults(&retired.run, true);
@@ -220,4 +222,26 @@ fn task_faults(task: &Task, is_finished: bool) -> Vec<String> {
 /// Prefixes a message with the log index.
 fn at(index: LogIndex, message: &str) -> String {
     format!("entry {index}: {message}")
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_model::{LogIndex, RunId};
+
+    use super::*;
+    use crate::store::history::tests::store_runs;
+
+    #[test]
+    fn pruned_run_is_a_violation_only_once_the_prune_is_durable() {
+        let dir = tempfile::tempdir().unwrap();
+        let history = History::open(dir.path()).unwrap();
+        store_runs(&history, 1);
+        history.checkpoint(LogIndex(5)).unwrap();
+        for (index, faults) in [(5, 1), (6, 0)] {
+            let pruned = [(RunId(uuid::Uuid::from_u128(1)), LogIndex(index))].into();
+            let mut report = VerifyReport::default();
+            check_history(&history, &pruned, &mut report).unwrap();
+            assert_eq!(report.faults.len(), faults, "{:?}", report.faults);
+        }
+    }
 }

@@ -42,7 +42,7 @@ pub(super) struct Replay {
     term: u64,
     /// The live runs as of the previous entry.
     runs: BTreeMap<RunId, Arc<Run>>,
-    pruned: BTreeSet<RunId>,
+    pruned: BTreeMap<RunId, LogIndex>,
     instants: ScheduledTimes,
     /// Tasks with a manual action in the current entry. Such an action may reopen a failed task.
     decided: BTreeSet<TaskId>,
@@ -119,7 +119,7 @@ impl Replay {
             self.requests(index, &commands, &applied.answers);
         }
         self.touched(index, &applied, counted);
-        self.pruned.extend(&applied.pruned);
+        self.pruned.extend(applied.pruned.iter().map(|&run| (run, index)));
         if index.0.is_multiple_of(CHECK_EVERY) {
             self.check(index);
         }
@@ -234,8 +234,8 @@ impl Replay {
         follows || self.decided.contains(&id)
     }
 
-    /// Returns the report and the pruned runs.
-    pub(super) fn finish(mut self) -> (VerifyReport, BTreeSet<RunId>) {
+    /// Returns the report and the index at which each pruned run was pruned.
+    pub(super) fn finish(mut self) -> (VerifyReport, BTreeMap<RunId, LogIndex>) {
         self.check(LogIndex(self.report.last));
         self.report.hash = format!("{:016x}", self.state.hash());
         (self.report, self.pruned)

@@ -20,7 +20,7 @@
 mod audit_log;
 mod index;
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 mod tiered;
 mod transfer;
 mod trees;

@@ -16,7 +16,7 @@ fn id(number: u128) -> RunId {
 }
 
 /// Stores runs of one definition, with the ids from 1 to `count`.
-fn store_runs(history: &History, count: u128) {
+pub(crate) fn store_runs(history: &History, count: u128) {
     let task = TaskDefinition::new("a".parse().unwrap(), Action::Noop);
     let definition = Definition { tasks: vec![task], ..Definition::default() };
     let source = WorkflowSource::Inline { name: "w".parse().unwrap(), definition };

@@ -169,7 +169,7 @@ pub(super) fn take_bytes<'a>(rest: &mut &'a [u8], count: usize) -> io::Result<&'
     rest.split_off(..count).ok_or_else(|| damaged("a record ends early"))
 }
 
-/// The error for stored bytes that are wrong, as opposed to a read that failed.
+/// The error for stored bytes that are wrong or unreadable.
 pub(super) fn damaged(cause: impl std::fmt::Display) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, cause.to_string())
 }

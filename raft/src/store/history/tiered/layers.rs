@@ -2,6 +2,7 @@
 
 use std::io;
 use std::ops::Bound;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
 use super::TREES;
@@ -9,6 +10,7 @@ use super::block::{Block, Change, damaged};
 use super::buffer::Buffer;
 use super::journal::{Catalog, failed};
 use super::segment::{Cache, Segment};
+use crate::error::HistoryError;
 use crate::platform::kv::{Store, Tree};
 
 /// Greater than every key, because a key begins with the position of its tree in [`TREES`].
@@ -119,7 +121,13 @@ impl Plain {
 
     fn blocks(&self, id: u8, from: &[u8]) -> impl Iterator<Item = io::Result<Arc<Block>>> + use<> {
         let range = (Bound::Included(from.to_vec()), Bound::Unbounded);
-        let mut pairs = self.tree(id).range(range).fuse();
+        let mut unguarded = self.tree(id).range(range);
+        // Sled often panics on corrupt files instead of returning an error.
+        let next = move || {
+            let corrupt = |_| Some(Err(HistoryError("its files are corrupt".into())));
+            catch_unwind(AssertUnwindSafe(|| unguarded.next())).unwrap_or_else(corrupt)
+        };
+        let mut pairs = std::iter::from_fn(next).fuse();
         std::iter::from_fn(move || {
             let mut block = Block::default();
             for pair in pairs.by_ref().take(PLAIN_ENTRIES) {

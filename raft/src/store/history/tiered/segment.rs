@@ -156,12 +156,9 @@ impl Segment {
 
     fn frame(&self, at: u64, length: u32) -> io::Result<Vec<u8>> {
         let mut bytes = vec![0; length as usize];
-        self.file.read_at(at, &mut bytes).map_err(|error| {
-            if error.kind() == io::ErrorKind::UnexpectedEof {
-                return self.damage("it ends early");
-            }
-            io::Error::other(format!("could not read {}: {error}", self.path.display()))
-        })?;
+        // A failed read counts as damage, or a merge would stop the node again after each start.
+        let read = self.file.read_at(at, &mut bytes);
+        read.map_err(|error| self.damage(&format!("reading at byte {at} failed: {error}")))?;
         let payload = bytes.len().saturating_sub(CHECKSUM_BYTES);
         if bytes[payload..] != checksum(self.id.number, at, &bytes[..payload]) {
             return Err(self.damage(&format!("the checksum of the frame at byte {at} is wrong")));

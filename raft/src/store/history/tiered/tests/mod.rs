@@ -212,6 +212,20 @@ fn damage_to_any_byte_of_a_segment_is_detected() {
 }
 
 #[test]
+fn merge_that_cannot_read_a_segment_has_the_next_start_verify_it() {
+    let (world, store) = filled(20);
+    let name = world.disk.image().into_keys().next().unwrap();
+    Disk::open(&world.disk, &name).unwrap().truncate(10).unwrap();
+    let runs = store.tree("runs").unwrap();
+    let error = (20..200_u32).try_for_each(|run| {
+        runs.insert(&run.to_be_bytes(), value(run)).unwrap();
+        store.0.compact()
+    });
+    assert!(store.0.fail(&error.unwrap_err()).0.contains("reading at byte"));
+    assert!(world.is_suspect());
+}
+
+#[test]
 fn store_opens_again_when_the_damage_was_transient() {
     let (world, store) = filled(20);
     let expected = contents(&store).unwrap();

@@ -43,7 +43,7 @@ pub(super) struct Files {
     pub(super) lacks_room: bool,
     /// Denies the conversion its disk space, so that segments are merged above the plain store.
     keeps_plain: bool,
-    /// Scans of this tree fail.
+    /// Scans of this tree panic, as sled does on a corrupt page.
     pub(super) unreadable: Option<&'static str>,
     /// The number of operations on the segments' disk so far.
     pub(super) time: usize,
@@ -234,7 +234,7 @@ impl Tree for Memory {
 
     fn range(&self, range: Range) -> Box<dyn Iterator<Item = Pair> + Send> {
         if self.world.files().unreadable == Some(&self.tree) {
-            return Box::new([Err(HistoryError("a page is damaged".into()))].into_iter());
+            return Box::new(std::iter::from_fn(|| panic!("a page is damaged")));
         }
         let pairs = pairs_in(&self.world.files().now[self.store], &self.tree, &range);
         Box::new(pairs.into_iter().map(Ok))
