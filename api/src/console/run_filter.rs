@@ -72,9 +72,14 @@ fn states_of(word: &str) -> Vec<&str> {
     }
 }
 
+/// Returns the text of the workflow filter. An empty repeat of the parameter must not hide it.
+fn workflow_text(context: &PageContext) -> &str {
+    context.params("workflow").next().unwrap_or_default().trim()
+}
+
 /// Returns the stored workflow whose name is the filter text.
 async fn named_workflow(context: &PageContext) -> Result<Option<WorkflowView>, PageError> {
-    let Ok(name) = context.param("workflow").trim().parse::<Name>() else { return Ok(None) };
+    let Ok(name) = workflow_text(context).parse::<Name>() else { return Ok(None) };
     match context.get(&format!("/v1/workflows/{name}"), &[]).await {
         Ok(workflow) => Ok(Some(workflow)),
         Err(PageError(problem)) if [403, 404].contains(&problem.status) => Ok(None),
@@ -84,7 +89,7 @@ async fn named_workflow(context: &PageContext) -> Result<Option<WorkflowView>, P
 
 /// Returns the workflows whose name contains the filter text. An exact match excludes all others.
 async fn workflows(context: &PageContext) -> Result<Vec<String>, PageError> {
-    let piece = context.param("workflow").trim();
+    let piece = workflow_text(context);
     if piece.is_empty() {
         return Ok(Vec::new());
     }

@@ -50,7 +50,8 @@ pub(super) async fn retry(write: WriteRequest) -> ApiResult {
 }
 
 /// `POST /v1/bulk/runs/cancel`: cancel several runs. To act on a filter, send it with `dry_run`,
-/// and then send the IDs of the selected runs. Finished runs are skipped.
+/// and then send the IDs of the selected runs. Queued runs are cancelled first, and finished runs
+/// are skipped.
 pub(super) async fn cancel(write: WriteRequest) -> ApiResult {
     let (request, BulkCancelOptions { force, grace, by, reason, .. }) = write.fields()?;
     let grace = grace_period(CancelOptions { force, grace })?;
@@ -187,31 +188,41 @@ fn original_of(run: &Run) -> Option<RunId> {
     if let Trigger::Retry { of, .. } = run.trigger { Some(of) } else { None }
 }
 
-/// Finds the latest rerun of each run that has one. A rerun has the workflow and the logical date
-/// of its original, so an index of the history names the few runs to read.
+/// Maps each run to the newest run of its family, unless it is that run. A family is a run with all
+/// direct and indirect reruns of it. They share the workflow and the logical date, so an index of
+/// the history names the few runs to read.
 fn find_reruns(app: &AppState, runs: &[Arc<Run>]) -> Result<BTreeMap<RunId, RunId>, ApiError> {
     let mut workflows: BTreeMap<&Name, (UnixMs, BTreeSet<UnixMs>)> = BTreeMap::new();
     for run in runs {
+        // The family of a rerun includes older runs.
+        let start = if original_of(run).is_some() { UnixMs(0) } else { run.created.at };
         let (since, dates) =
-            workflows.entry(&run.workflow).or_insert_with(|| (run.created.at, BTreeSet::new()));
-        *since = run.created.at.min(*since);
+            workflows.entry(&run.workflow).or_insert_with(|| (start, BTreeSet::new()));
+        *since = start.min(*since);
         dates.insert(run.logical_time);
     }
-    let mut pairs: BTreeSet<(RunId, RunId)> = BTreeSet::new();
+    let link = |id: RunId, run: &Run| Some((run.created.index.0, id, original_of(run)?));
+    let mut links: BTreeSet<(u64, RunId, RunId)> = BTreeSet::new();
     for (workflow, (since, dates)) in workflows {
         // Read live runs first. A run archived in between then appears in both, not in neither.
         app.with_state(|state| {
-            let live = state.runs_of(workflow.as_str());
-            pairs.extend(live.filter_map(|(id, run)| Some((original_of(run)?, id))));
+            links.extend(state.runs_of(workflow.as_str()).filter_map(|(id, run)| link(id, run)));
         });
         let summaries = app.backend.courses(workflow, since)?;
         for summary in summaries.iter().filter(|summary| dates.contains(&summary.logical_time)) {
             let found = app.backend.finished_run(summary.run)?;
-            pairs.extend(found.and_then(|found| Some((original_of(&found.run)?, found.id))));
+            links.extend(found.and_then(|found| link(found.id, &found.run)));
         }
     }
-    // The IDs of reruns start with a timestamp, and the last pair of an original wins.
-    Ok(pairs.into_iter().collect())
+    // The links are in the order of creation, so an original comes before its reruns.
+    let (mut roots, mut newest) = (BTreeMap::<RunId, RunId>::new(), BTreeMap::new());
+    for (_, rerun, original) in links {
+        let root = *roots.entry(original).or_insert(original);
+        roots.insert(rerun, root);
+        newest.insert(root, rerun);
+    }
+    let pairs = roots.into_iter().filter_map(|(run, root)| Some((run, *newest.get(&root)?)));
+    Ok(pairs.filter(|(run, newest)| run != newest).collect())
 }
 
 /// An action, with the facts that it needs about all of its runs.
@@ -222,7 +233,7 @@ struct Batch {
     key: Option<(u128, u64)>,
     action: Action,
     runs: BTreeSet<RunId>,
-    /// The latest rerun of each run that is skipped because it has one.
+    /// The newest run of the family of each run that is skipped as already rerun.
     reruns: BTreeMap<RunId, RunId>,
 }
 
@@ -256,10 +267,17 @@ impl Batch {
     /// Also returns whether the request only replayed the results of an earlier request.
     async fn each(&self, targets: &[Target], is_dry: bool) -> (Vec<BulkItem>, bool) {
         let (mut has_replay, mut has_change) = (false, false);
-        let mut items = Vec::with_capacity(targets.len());
+        let mut items = BTreeMap::new();
         // Without a leader, every remaining run would wait for its own timeout.
         let mut outage: Option<ApiError> = None;
-        for (id, found) in targets {
+        let mut order: Vec<_> = targets.iter().enumerate().collect();
+        if matches!(self.action, Action::Cancel(..)) {
+            // Cancelling a running run frees its slot, which would start a queued run.
+            order.sort_by_key(|(_, (_, found))| {
+                !found.as_ref().is_some_and(|it| it.run.is_queued())
+            });
+        }
+        for (position, (id, found)) in order {
             let mut item = BulkItem::new(*id, found.as_ref().filter(|_| is_dry));
             let found = found.as_ref().ok_or_else(|| ApiError::no_such_run(*id));
             let command = found.and_then(|found| self.command(found));
@@ -278,10 +296,10 @@ impl Batch {
                 }
                 self.explain(&mut item, failure);
             }
-            items.push(item);
+            items.insert(position, item);
             tokio::task::yield_now().await;
         }
-        (items, has_replay && !has_change)
+        (items.into_values().collect(), has_replay && !has_change)
     }
 
     async fn preview(&self, command: Result<Command, ApiError>) -> Result<(), ApiError> {

@@ -54,7 +54,10 @@ fn results(report: &Value) -> Vec<(RunId, &str)> {
     let items = report["items"].as_array().unwrap().iter();
     items
         .map(|item| {
-            (id(&item["id"]), item.get("code").unwrap_or(&item["outcome"]).as_str().unwrap())
+            (
+                id(&item["id"]),
+                item.get("code").unwrap_or_else(|| &item["outcome"]).as_str().unwrap(),
+            )
         })
         .collect()
 }
@@ -174,6 +177,38 @@ async fn run_that_has_a_rerun_is_skipped_unless_asked_again() {
     skips().await;
     site.post(RETRY, &json!({"runs": [first], "again": true})).await.is(200);
     assert_eq!(rerun_originals(&site).await, [first, first]);
+}
+
+#[tokio::test]
+async fn only_the_newest_run_of_a_family_of_reruns_is_selected() {
+    let site = Site::new();
+    let rerun = async |run: RunId| {
+        let started = site.post(&format!("/v1/runs/{run}/retry"), &json!({})).await.is(201);
+        let run = fail(&site, id(&started["id"]));
+        site.bare.pass(ARCHIVED);
+        run
+    };
+    let original = failed(&site, 9).await;
+    let first = rerun(original).await;
+    let second = rerun(first).await;
+    let newest = rerun(original).await;
+    let preview = site.post(RETRY, &json!({"dry_run": true})).await.is(200);
+    assert_eq!([&preview["selected"], &preview["skipped"]], [1, 3]);
+    assert!(results(&preview).contains(&(newest, "selected")), "{preview}");
+    let alone = site.post(RETRY, &json!({"runs": [second]})).await.is(200);
+    assert_eq!((&alone["skipped"], id(&alone["items"][0]["rerun"])), (&json!(1), newest));
+}
+
+#[tokio::test]
+async fn queued_runs_are_cancelled_before_the_run_that_holds_their_slot() {
+    let site = Site::new();
+    let source = "{name: serial, concurrency: 1, tasks: [{id: only, run: x}]}";
+    let (running, queued) = (site.start(source).await, site.start(source).await);
+    let get = async |run: RunId| site.get(&format!("/v1/runs/{run}")).await.is(200);
+    assert_eq!(get(queued).await["state"], "queued");
+    let report = site.post(CANCEL, &json!({"runs": [running, queued]})).await.is(200);
+    assert_eq!(results(&report), [(running, "done"), (queued, "done")]);
+    assert!(get(queued).await["index"].as_u64() < get(running).await["index"].as_u64());
 }
 
 #[tokio::test]
@@ -332,6 +367,8 @@ async fn console_never_widens_an_empty_selection() {
     failed(&site, 9).await;
     let page = site.page("/runs/bulk?state=failed&of=selected&action=delete").await;
     assert!(page.contains("No runs are selected") && hidden(&page, "key").is_empty(), "{page}");
+    let page = site.page("/runs/bulk?workflow=&workflow=other&of=filter&action=delete").await;
+    assert!(page.contains("<h1>No runs to delete</h1>"), "{page}");
     assert_eq!(site.get("/runs/bulk?action=purge&of=filter").await.status, 400);
     assert_eq!(site.get("/runs/bulk").await.header("location"), Some("/runs"));
 }

@@ -14,7 +14,7 @@ pub const BULK_RUNS_MAX: usize = 500;
 #[serde(default)]
 #[non_exhaustive]
 pub struct BulkRequest {
-    /// IDs of at most 500 runs, which are changed in this order. Omit the field in a dry run to
+    /// IDs of at most 500 runs, which are rerun in this order. Omit the field in a dry run to
     /// select runs with the filters in the query.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "schema", schemars(with = "Option<Vec<crate::schema::RunId>>"))]

@@ -9,7 +9,7 @@ use anyhow::bail;
 use quorate_api::client::{self, Bulk, BulkAction, Client, RunSearch};
 use quorate_api::request::{BULK_RUNS_MAX, BulkCancelOptions, BulkRetryOptions, RetryScope};
 use quorate_api::time::Span;
-use quorate_api::view::{BulkItem, BulkOutcome, BulkReport};
+use quorate_api::view::{BulkItem, BulkOutcome, BulkReport, RunState};
 
 use super::control::ReasonArgs;
 use crate::cli::render::local_time;
@@ -219,6 +219,8 @@ async fn preview_named(
 async fn apply(client: &Client, bulk: &Bulk, items: &mut [BulkItem]) -> Result<(), client::Error> {
     let mut selected: Vec<&mut BulkItem> =
         items.iter_mut().filter(|item| item.outcome == BulkOutcome::Selected).collect();
+    // Cancelling a running run frees its slot, which would start a queued run of a later request.
+    selected.sort_by_key(|item| item.state != Some(RunState::Queued));
     for some in selected.chunks_mut(RUNS_PER_REQUEST) {
         let runs: Vec<_> = some.iter().map(|item| item.id).collect();
         let results = client.apply_bulk(bulk, &runs).await?.items;
