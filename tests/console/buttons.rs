@@ -152,7 +152,8 @@ fn leadership_is_transferred_and_buttons_are_disabled_without_quorum() {
         browser.open(&format!("{}{path}", server.url));
         let notice = browser.value("document.querySelector('#unled').innerText");
         assert!(notice.as_str().unwrap().contains("Changes are disabled"), "{path}: {notice}");
-        let free = "document.querySelectorAll('#main form[method=post] button:enabled:not([value=check])').length";
+        // A button of type `button`, such as the editor's Undo, submits nothing.
+        let free = "document.querySelectorAll('#main form[method=post] button:enabled:not([value=check], [type=button])').length";
         assert_eq!(browser.value(free), 0, "{path} has an enabled button without a quorum");
     }
 }
