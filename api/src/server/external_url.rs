@@ -11,10 +11,11 @@ const PATH_BYTES_MAX: usize = 200;
 /// The first segments of the server's own paths. A prefix must not start with one, because the
 /// server could not tell whether the proxy has removed it.
 #[rustfmt::skip]
-const RESERVED: [&str; 26] = [
+const RESERVED: [&str; 28] = [
     "account", "approvals", "assets", "audit", "backfills", "bell", "channels", "check", "cluster",
-    "docs", "healthz", "metrics", "new", "pools", "readyz", "runs", "schedules", "settings",
-    "sign-in", "sign-out", "theme", "tokens", "users", "v1", "workers", "workflows",
+    "dependencies", "docs", "healthz", "metrics", "new", "pools", "readyz", "runs", "schedules",
+    "settings", "sign-in", "sign-out", "theme", "time", "tokens", "users", "v1", "workers",
+    "workflows",
 ];
 
 /// An `http` or `https` URL with an optional path, such as `https://example.com/quorate`.
