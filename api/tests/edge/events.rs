@@ -146,6 +146,8 @@ async fn slow_client_blocks_nothing() {
     for _ in 0..quorate_api::EVENTS_KEPT_MAX / 2 {
         site.bare.worker();
     }
+    // A reset replaces all earlier changes, so start the run after it.
+    assert_eq!(next(&mut stream).await.1, "reset");
     let run = site.start(ONE).await;
     loop {
         let (_, name, change) = next(&mut stream).await;
