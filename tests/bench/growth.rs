@@ -40,6 +40,9 @@ const SHRUNK_FACTOR_MAX: f64 = 0.9;
 /// How long retention may take. The report shows how many runs are left after that.
 const PRUNE_WITHIN: Duration = Duration::from_secs(120);
 
+/// The pause before memory is measured. A server returns freed memory every 5 s.
+const SETTLE: Duration = Duration::from_secs(6);
+
 /// The timed listings: their names and queries.
 const LISTINGS: [(&str, &str); 3] = [
     ("the newest runs", "limit=50"),
@@ -113,6 +116,9 @@ async fn grow(servers: &mut Servers, sizes: &[u64], scale: Scale) -> Result<Vec<
             cpu_near = window.seconds()? * 1_000.0 / (size - near) as f64;
         }
         let cpu_mean = step.seconds()? * 1_000.0 / (size - from) as f64;
+        if !scale.is_smoke {
+            sleep(SETTLE).await;
+        }
         let (memory, disk) = (Memory::of(pid)?, disk_mib(&servers.data_folder(0))?);
         let mut listings = Vec::new();
         for (_, query) in LISTINGS {
