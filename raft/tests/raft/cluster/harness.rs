@@ -221,6 +221,13 @@ impl Drop for Cluster {
     fn drop(&mut self) {
         let numbers: Vec<usize> = self.members.keys().copied().collect();
         numbers.into_iter().for_each(|number| self.kill(number));
+        // A killed node still writes for a moment, which makes a single attempt fail.
+        let deadline = std::time::Instant::now() + SOON;
+        while self.dir.path().exists() && std::time::Instant::now() < deadline {
+            if std::fs::remove_dir_all(self.dir.path()).is_err() {
+                std::thread::sleep(Duration::from_millis(10));
+            }
+        }
     }
 }
 
