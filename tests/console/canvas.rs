@@ -354,6 +354,8 @@ fn form_edits_nested_values_and_keeps_those_it_cannot_show() {
     browser.type_text(&field("artifacts:add"), ENTER);
     editor.fill("artifacts/1", "b.csv");
     browser.until(&format!("{SOURCE}.includes('b.csv')"));
+    browser.type_text(&field("artifacts/1:up"), ENTER);
+    browser.until("document.activeElement.dataset.field == 'artifacts/0:down'");
     let parsed = browser.value(&format!(
         "import('/assets/editor/source.js') \
          .then(({{parse, toJson}}) => toJson(parse({SOURCE}).data).tasks[0])"
@@ -361,7 +363,7 @@ fn form_edits_nested_values_and_keeps_those_it_cannot_show() {
     let expected = json!({
         "id": "a", "run": "echo one\necho two\n", "retry": {"limit": 3, "delay": "5s"},
         "timeout": ["1m"], "env": {"CODE": "007"}, "continue_on_failure": true,
-        "on_lost": "hold", "artifacts": ["a.csv", "b.csv"],
+        "on_lost": "hold", "artifacts": ["b.csv", "a.csv"],
     });
     assert_eq!(parsed, expected, "{}", editor.source());
 }

@@ -162,6 +162,8 @@ export class WorkflowDocument {
   /** `path` holds keys and list indexes, starting at the task, or at the top for the id `null`. */
   setField(id, path, value) { this.#edit(operations.setField, id, path, value) }
   removeField(id, path) { this.#edit(operations.removeField, id, path) }
+  /** Swaps item `at` of the list at `path` with the next item. */
+  swapItems(id, path, at) { this.#edit(operations.swapItems, id, path, at) }
 
   cycle(from, to) { return findCycle(this.model().tasks, from, to) }
 

@@ -20,6 +20,7 @@ const ENTRIES_MAX = 100
 const DEPTH_MAX = 8
 /** The pause in typing after which the YAML follows a control. */
 const TYPING_MS = 400
+const [UP, DOWN] = ['M4 10l4-4 4 4', 'M4 6l4 4 4-4']
 const MULTI_LINE = ['run', 'query', 'body']
 /** Optional keys that are shown without opening "More fields". */
 const COMMON = ['method', 'image', 'run', 'command']
@@ -105,7 +106,7 @@ function field(form, spec) {
   if (path.length > DEPTH_MAX || Object.keys(value ?? {}).length > ENTRIES_MAX) return unsupported(form, path, label, 'This value is too large for the form.')
   const content = type === 'array' ? listItems(form, spec, shape) : shape.properties ? objectFields(form, path, shape) : mapEntries(form, spec, shape)
   const { description } = resolve(form.schema, spec.schema)
-  return html('fieldset', { 'data-field': nameOf(path) }, html('legend', {}, label), (spec.isEntry || !spec.isKept) && remover(form, spec),
+  return html('fieldset', { 'data-field': nameOf(path) }, html('legend', {}, label), movers(form, spec), (spec.isEntry || !spec.isKept) && remover(form, spec),
     description && !spec.isEntry && html('small', {}, ...prose(description.replace(/ A (string|number) (is|sets) [^.]*\.$/, ''))),
     ...content, type === 'array' && expander(form, spec, shapes))
 }
@@ -141,6 +142,26 @@ function remover(form, { path, label, isEntry }) {
   const element = iconButton(`Remove ${label}`, CROSS, { 'data-field': nameOf(path, 'remove'), click })
   if (!isEntry) form.watch(() => { element.hidden = form.read(path) === undefined })
   return element
+}
+
+/** The buttons that move a list item up and down. @param {Form} form @param {Field} spec */
+function movers(form, { path, label }) {
+  const [list, index] = [path.slice(0, -1), path.at(-1)]
+  if (typeof index !== 'number') return undefined
+  const isMovable = (/** @type {number} */ at) => {
+    const item = form.read([...list, at])
+    // The `else` branch of a switch must stay last.
+    return item !== undefined && !(nameOf(list) === 'switch' && item?.else !== undefined)
+  }
+  const mover = (/** @type {string} */ way, /** @type {string} */ shape, /** @type {number} */ step) => {
+    const to = index + step
+    // The focus follows the item. At the end of the list, only its other button is enabled.
+    const click = () => form.restructure(nameOf([...list, to], (step < 0) === isMovable(to + step) ? 'up' : 'down'), () => form.swap(list, Math.min(index, to)))
+    const element = iconButton(`Move ${label} ${way}`, shape, { 'data-field': nameOf(path, way), click })
+    form.watch(() => { element.disabled = !isMovable(index) || !isMovable(to) })
+    return element
+  }
+  return html('div', { class: 'movers' }, mover('up', UP, -1), mover('down', DOWN, 1))
 }
 
 /** A button that turns a shorthand into its full form. @param {Form} form @param {Field} spec @param {import('./schema.js').Shapes} shapes */
@@ -233,7 +254,7 @@ function scalarField(form, spec, shapes) {
   const offersList = shapes.list && !(isEntry && (form.read(path) ?? '') !== '')
   const links = [offersList && appender(form, spec, 'Use a list'), expander(form, spec, shapes)].filter(Boolean)
   return html('div', { class: `entry${isEntry ? typeof path.at(-1) === 'number' ? ' item' : ' pair' : ''}` },
-    html('label', { for: control.id }, label), control, isEntry && remover(form, spec), fault, help, links.length > 0 && html('div', { class: 'links' }, ...links))
+    html('label', { for: control.id }, label), control, movers(form, spec), isEntry && remover(form, spec), fault, help, links.length > 0 && html('div', { class: 'links' }, ...links))
 }
 
 /** @param {Form} form @param {Field} spec @param {boolean} fallback @param {(message: string) => void} report */

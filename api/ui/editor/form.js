@@ -91,6 +91,11 @@ export class Form {
     else this.doc.removeField(this.#task, path)
   }
 
+  /** Swaps a list item with the next one. @param {Path} path The list. @param {number} at */
+  swap(path, at) {
+    this.doc.swapItems(this.#task, path, at)
+  }
+
   /** Stores the value of a control, or removes it if `undefined`. Returns the reason for a refusal. @param {Path} path @param {any} value */
   store(path, value) {
     return this.#withoutRebuild(() => this.canvas.edit(() => value === undefined ? this.unset(path) : this.set(path, value)))

@@ -4,6 +4,7 @@ import {
   SINGLE_TASK_KEYS, branchesOf, declaredRule, field, findCycle, graphOf, isId, isSequential, listOf, resolver, spelling,
   spellingAtTop, tasksOf, unitOf,
 } from './model.js'
+import { swap } from './patch.js'
 import { editItems, renameInTemplates, retarget } from './references.js'
 import { EditError, fromJson, isCollection } from './source.js'
 
@@ -174,4 +175,13 @@ export function removeField(data, id, [key, ...path]) {
   if (key === 'id') throw new EditError('A task needs an id.')
   const fields = fieldsFor(data, id, key)
   removeAt(fields, [spelling(fields, key), ...path])
+}
+
+/** Swaps item `at` of the list at `path` with the next item. */
+export function swapItems(data, id, [key, ...path], at) {
+  const fields = id === null ? data : fieldsFor(data, id, key)
+  const top = fields.get(id === null ? spellingAtTop(data, key) : spelling(fields, key))
+  const list = path.reduce((parent, step) => parent instanceof Map ? parent.get(step) : parent?.[step], top)
+  if (!Array.isArray(list) || !(at >= 0 && at + 1 < list.length)) throw new EditError(`The list has no items ${at + 1} and ${at + 2}.`)
+  swap(list, at)
 }

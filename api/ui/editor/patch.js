@@ -11,6 +11,15 @@ import { diffArrays, isAlias, isMap, isScalar, isSeq, visit } from './vendor.js'
 /** The original of each copied collection. It identifies a list item that has been changed. */
 const originals = new WeakMap()
 
+/** The copied lists in which an item has changed places with the next one, and that item's index. */
+const swaps = new WeakMap()
+
+/** Swaps an item of a copied list with the next one. Both keep their text and their comments. */
+export function swap(list, at) {
+  list.splice(at, 2, list[at + 1], list[at])
+  swaps.set(list, at)
+}
+
 /** Copies data for an operation to change. */
 export function draft(value) {
   const copy = mapChildren(value, draft)
@@ -207,6 +216,10 @@ class Patcher {
   /** Patches the entries of a collection. Returns false if none of them remains. */
   collection(node, old, wanted) {
     const all = this.entries(node)
+    if (swaps.has(wanted)) {
+      this.swap(all.slice(swaps.get(wanted), swaps.get(wanted) + 2))
+      return true
+    }
     const entries = all.filter(({ pair }) => !pair || !isMergeKey(pair))
     const [olds, news] = isMap(node) ? this.ownKeys(entries, old, wanted) : [old, wanted]
     const isSame = (before, after) => originals.has(after) ? originals.get(after) === before : isEqual(before, after)
@@ -238,6 +251,29 @@ class Patcher {
       first = last
     }
     return true
+  }
+
+  /** Exchanges the text of two list items. Items on their own lines take their comments along. */
+  swap(items) {
+    const hasLines = items.every(item => item.inFlow ? this.isAlone(item) : this.startsLine(item.start))
+    const ranges = item => {
+      const from = hasLines ? this.head(item) : item.start
+      if (!item.inFlow) return [[from, this.tail(item)]]
+      // The comma stays, because the last item may have none.
+      return hasLines ? [[from, item.end], [this.comma(item), this.lineEnd(item.end)]] : [[from, item.end]]
+    }
+    const [first, second] = items.map(ranges)
+    for (const [own, other] of [[first, second], [second, first]]) {
+      own.forEach(([from, to], at) => this.change(from, to, this.text.slice(...other[at])))
+    }
+  }
+
+  /** The start of an entry's first line, or of the comment lines directly above it. */
+  head({ start }) {
+    const comment = `${' '.repeat(this.column(start))}#`
+    let at = this.lineStart(start)
+    while (at && this.text.startsWith(comment, this.lineStart(at - 1))) at = this.lineStart(at - 1)
+    return at
   }
 
   /** The keys that are written in a mapping, before and after. Merged keys are not among them. */

@@ -470,3 +470,52 @@ test('a field is found under another spelling, or else its parent', () => {
   const lines = [['a', ['retry', 'limit']], ['a', ['retry', 'delay']], ['a', ['env']], [null, ['name']], [null, ['env']]]
   assert.deepEqual(lines.map(([id, path]) => doc.lineOf(id, path)), [5, 4, 3, 1, null])
 })
+
+edits('swaps list items with their comments and quotes', doc => doc.swapItems('a', ['artifacts'], 0), `
+  tasks:
+    - id: a
+      run: one
+      artifacts:
+<       # The report.
+<       - 'a.csv'  # large
+        - 1.0
+>       # The report.
+>       - 'a.csv'  # large
+        - c.csv
+`)
+
+edits('swaps the items of a list on one line', doc => doc.swapItems('a', ['command'], 1), `
+  tasks:
+<   - {id: a, command: [echo, "x y", 007]}  # stays
+>   - {id: a, command: [echo, 007, "x y"]}  # stays
+`)
+
+edits('swaps the items of a flow list on several lines', doc => doc.swapItems(null, ['schedule'], 0), `
+  schedule: [
+<   '0 1 * * *',  # night
+<   '0 9 * * *'  # morning
+>   '0 9 * * *',  # morning
+>   '0 1 * * *'  # night
+  ]
+  run: one
+`)
+
+edits('swaps mappings of several lines', doc => doc.swapItems('a', ['switch'], 0), `
+  tasks:
+    - id: a
+      switch:
+<       - when: |
+<           params.x
+<         then: b
+        - {when: params.y, then: c}
+>       - when: |
+>           params.x
+>         then: b
+        - else: d
+`)
+
+refuses('to swap the last item with the next', doc => doc.swapItems('a', ['command'], 1),
+  'tasks: [{id: a, command: [x, y]}]', /no items 2 and 3/)
+
+refuses('to swap the items of a shared list', doc => doc.swapItems('b', ['command'], 0),
+  'tasks: [{id: a, command: &both [x, y]}, {id: b, command: *both}]', /anchor/)
