@@ -250,13 +250,15 @@ function ago(ms) {
   return ms < 0 ? `in ${age}` : `${age} ago`
 }
 
-/** Update interval while a task is running. */
+/** Update interval for the logs of running tasks. A timeline sets its own. */
 const STALE_MS = 5_000
 
 setInterval(() => {
   // Running tasks advance without change events.
-  const works = document.querySelector(':is(.track, [id^=log-] h2) [data-state=running]')
-  if (works && away.hidden && !document.hidden && !drawing && Date.now() - seen.getTime() > STALE_MS) redraw()
+  const works = document.querySelector('[data-refresh], [id^=log-] h2 [data-state=running]')
+  // An update ends between two ticks, so round to the nearest tick.
+  const isStale = works && Date.now() - seen.getTime() + 500 > Number(works.getAttribute('data-refresh') ?? STALE_MS)
+  if (isStale && away.hidden && !document.hidden && !drawing) redraw()
   for (const time of document.querySelectorAll('time:is(.lasting, .ago)')) {
     const ms = Date.now() - ahead - Date.parse(time.getAttribute('datetime') ?? '')
     const text = time.className === 'ago' ? ago(ms) : span(Math.max(ms, 0))

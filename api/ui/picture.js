@@ -80,10 +80,14 @@ function mount(view) {
   byId('graph-tools').hidden = false
   resize()
   // On a narrow screen, fit the graph if it stays readable.
-  if (innerWidth <= 800 && room() >= 0.6 && room() < 0.98) zoom(room())
-  const first = (graph.querySelector('[aria-current]') ?? graph.querySelector('a'))?.getBoundingClientRect()
+  // A map may get smaller, because a table repeats it.
+  const isMap = graph.matches('.map')
+  if (innerWidth <= 800 && room() < 0.98) zoom(room() >= (isMap ? 0.4 : 0.6) ? room() : isMap ? 0.7 : 1)
+  // The boxes of a map are sorted by name, so without a focus it opens at its top left corner.
+  const first = graph.querySelector(isMap ? '[aria-current]' : 'a')?.getBoundingClientRect()
   const frame = view.getBoundingClientRect()
   if (first) view.scrollBy(first.x + first.width / 2 - frame.x - frame.width / 2, first.y - frame.y - frame.height / 2)
+  else view.scrollTo(0, 0)
 }
 
 // A live update may add the graph.

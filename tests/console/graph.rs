@@ -177,7 +177,7 @@ fn two_fingers_zoom_and_one_finger_pans() {
 }
 
 #[test]
-fn dependency_map_appears_and_changes_color_live() {
+fn dependency_map_appears_changes_color_live_and_fits_a_phone() {
     let Some((_gate, browser, user, server)) = setup() else { return };
     browser.open(&format!("{}/dependencies", server.url));
     for (name, rest) in [("load", ""), ("report", ", triggers: [{workflow: load}]")] {
@@ -193,4 +193,18 @@ fn dependency_map_appears_and_changes_color_live() {
     browser.click("#node-report");
     browser.click(".tabs a[href='/dependencies?workflow=report']");
     browser.until("document.querySelector('.map [aria-current]')?.id == 'node-report'");
+
+    // On a phone, a map of three columns opens fitted. A wider one opens at its first column.
+    let size = json!({"width": 390, "height": 800, "deviceScaleFactor": 1, "mobile": false});
+    browser.command("Emulation.setDeviceMetricsOverride", &size);
+    let open_with = |name: &str, upstream: &str| {
+        let text = format!("{{name: {name}, run: 'true', triggers: [{{workflow: {upstream}}}]}}");
+        user.run(&format!("quorate apply -f {}", user.file("one.yaml", &text))).exits(0);
+        browser.open(&format!("{}/dependencies", server.url));
+        browser.until("document.querySelector('#graph-tools')?.hidden === false");
+        browser.value(&format!("[{VIEW}.scrollWidth > {VIEW}.clientWidth, {VIEW}.scrollLeft]"))
+    };
+    let (long, longer) = ("archive-of-all-the-reports", "archive-of-all-the-other-archives");
+    assert_eq!(open_with(long, "report"), json!([false, 0]));
+    assert_eq!(open_with(longer, long), json!([true, 0]));
 }

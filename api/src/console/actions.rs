@@ -22,7 +22,7 @@ const ONLY_HELD: &str = "only_held";
 /// The form field with the page to return to. It is not sent to the API.
 pub(crate) const BACK: &str = "back";
 
-/// A button that asks for a name and a reason before it acts.
+/// A button that asks for a reason before it acts, and for a name if nobody is signed in.
 #[derive(Clone, Debug, Template)]
 #[template(path = "action.html")]
 pub(crate) struct Action<'a> {

@@ -4,7 +4,7 @@ use axum::extract::FromRequestParts;
 use axum::http::header;
 use axum::http::request::Parts;
 use axum::response::Response;
-use quorate_model::{Role, UnixMs};
+use quorate_model::{Name, Role, UnixMs};
 use quorate_wire::page::Page;
 use quorate_wire::time::{Time, now};
 use quorate_wire::view::{CallerView, ClusterView, MemberView};
@@ -82,7 +82,7 @@ pub(crate) struct PageContext {
     pub(crate) now: Clock,
     /// `light` or `dark`. `None` follows the system preference.
     pub(crate) theme: Option<&'static str>,
-    /// The name that the user last entered in a form.
+    /// The name of the signed-in user or token. Without sign-in, the name last entered in a form.
     pub(crate) by: String,
     /// The scheme of links to other nodes.
     pub(crate) scheme: &'static str,
@@ -115,7 +115,7 @@ impl PageContext {
             now: clock,
             theme: ["light", "dark"].into_iter().find(|known| theme.as_deref() == Some(known)),
             by: cookie(headers, "by")
-                .filter(|_| me.session.is_none())
+                .filter(|_| me.name.is_empty())
                 .unwrap_or_else(|| me.name.clone()),
             me,
             scheme: console.app.nodes.scheme(&parts.extensions),
@@ -186,6 +186,12 @@ impl PageContext {
     /// Whether a change can be committed, as far as this node knows.
     pub(crate) fn can_change(&self) -> bool {
         self.cluster.quorate && self.cluster.leader.is_some()
+    }
+
+    /// Whether the user's read limit covers a workflow.
+    pub(crate) fn may_read(&self, workflow: &Name) -> bool {
+        let CallerView { readable, workflows, .. } = &self.me;
+        readable.is_empty() || readable.iter().chain(workflows).any(|one| one.covers(workflow))
     }
 
     /// Returns the `disabled` attribute for buttons if the user cannot make changes now.

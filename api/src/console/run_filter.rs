@@ -4,7 +4,7 @@ use quorate_model::Name;
 use quorate_wire::error::Code;
 use quorate_wire::page::Page;
 use quorate_wire::time::TimeRange;
-use quorate_wire::view::{CallerView, WorkflowSummary, WorkflowView};
+use quorate_wire::view::{WorkflowSummary, WorkflowView};
 
 use super::api::PageError;
 use super::clock::{Clock, ZoneChoice};
@@ -106,13 +106,8 @@ async fn workflows(context: &PageContext) -> Result<Vec<String>, PageError> {
     }
     names.retain(|name| name.to_lowercase().contains(&piece.to_lowercase()));
     // Runs outlive their workflow. An invalid name that matches nothing gets the API's error.
-    if names.is_empty() || piece.parse().is_ok_and(|name| may_read(&context.me, &name)) {
+    if names.is_empty() || piece.parse().is_ok_and(|name| context.may_read(&name)) {
         names.push(piece.to_owned());
     }
     Ok(names)
-}
-
-fn may_read(me: &CallerView, workflow: &Name) -> bool {
-    me.readable.is_empty()
-        || me.readable.iter().chain(&me.workflows).any(|one| one.covers(workflow))
 }

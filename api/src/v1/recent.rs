@@ -15,6 +15,9 @@ use crate::server::request::{Query, bad_query};
 /// Maximum recent runs in one response, over all of its workflows.
 const TOTAL_MAX: usize = 2_000;
 
+/// The search of a workflow's history ends after this many child runs of `for_each` tasks.
+const SKIPPED_MAX: usize = 1_000;
+
 /// Parses the `recent_runs` parameter of a list with `limit` workflows per page.
 pub(super) fn wanted(query: Query<'_>, limit: usize) -> Result<usize, ApiError> {
     let count: usize = query.parsed("recent_runs")?.unwrap_or(0);
@@ -48,24 +51,34 @@ pub(super) async fn add(
     tokio::task::spawn_blocking(read).await.map_err(broken)?
 }
 
-/// Returns the saved runs among the `count` newest of a workflow, newest first.
+/// Returns the saved runs among the `count` newest of a workflow, newest first. Sub-workflow runs
+/// count. The child run of a `for_each` task does not, because it is a part of its parent.
 fn of_workflow(app: &AppState, name: &Name, count: usize) -> Result<Vec<RecentRun>, ApiError> {
     let entry = |id: RunId, run: &Run| {
-        ((run.created.at, id), (!run.is_unsaved()).then(|| RecentRun::of(id, run)))
+        let shown = (!run.is_unsaved()).then(|| RecentRun::of(id, run));
+        run.items().is_none().then_some(((run.created.at, id), shown))
     };
-    let selection = RunSelection { workflows: Some([name.clone()].into()), ..Default::default() };
+    let workflows = Some([name.clone()].into());
+    let selection = RunSelection { workflows, children: true, ..RunSelection::default() };
     // Read live runs first. A run archived in between then appears in both, not in neither.
     let mut runs: BTreeMap<RunKey, Option<RecentRun>> = app.with_state(|state| {
-        let newest = state.newest_runs(&selection, None).take(count);
-        newest.map(|(_, id)| entry(id, &state.runs()[&id])).collect()
+        let newest = state.newest_runs(&selection, None);
+        newest.filter_map(|(_, id)| entry(id, &state.runs()[&id])).take(count).collect()
     });
-    let query = FinishedQuery {
-        before: None,
-        workflows: vec![name.to_string()],
-        ends: Vec::new(),
-        children: false,
-        limit: count,
-    };
-    runs.extend(app.backend.finished_runs(&query)?.iter().map(|found| entry(found.id, &found.run)));
+    let workflows = vec![name.to_string()];
+    let mut query = FinishedQuery { workflows, children: true, ..FinishedQuery::default() };
+    let (mut finished, mut skipped) = (Vec::new(), 0);
+    while finished.len() < count && skipped < SKIPPED_MAX {
+        // Reads grow with the skipped runs, so that many `for_each` tasks take few reads.
+        query.limit = (count - finished.len()).max(skipped.min(SKIPPED_MAX - skipped));
+        let batch = app.backend.finished_runs(&query)?;
+        skipped += batch.iter().filter(|found| found.run.items().is_some()).count();
+        finished.extend(batch.iter().filter_map(|found| entry(found.id, &found.run)));
+        if batch.len() < query.limit {
+            break;
+        }
+        query.before = batch.last().map(|found| (found.run.created.at, found.id));
+    }
+    runs.extend(finished);
     Ok(runs.into_values().rev().take(count).flatten().collect())
 }

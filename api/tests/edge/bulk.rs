@@ -367,6 +367,7 @@ async fn console_never_widens_an_empty_selection() {
     failed(&site, 9).await;
     let page = site.page("/runs/bulk?state=failed&of=selected&action=delete").await;
     assert!(page.contains("No runs are selected") && hidden(&page, "key").is_empty(), "{page}");
+    assert!(!page.contains(">selected runs<"), "{page}");
     let page = site.page("/runs/bulk?workflow=&workflow=other&of=filter&action=delete").await;
     assert!(page.contains("<h1>No runs to delete</h1>"), "{page}");
     assert_eq!(site.get("/runs/bulk?action=purge&of=filter").await.status, 400);

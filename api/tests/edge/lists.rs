@@ -3,7 +3,8 @@
 use axum::body::Body;
 use axum::http::Method;
 use quorate_api::AuthMode;
-use quorate_model::{DurationMs, RunId, TokenDigest};
+use quorate_model::{DurationMs, Role, RunId, TokenDigest};
+use quorate_wire::time::{Time, now};
 use serde_json::{Value, json};
 
 use crate::console::{asking, failed};
@@ -107,4 +108,48 @@ async fn approval_asks_for_a_name_only_without_sign_in() {
     let page = strict.send(Method::GET, "/approvals", &cookie, Body::empty()).await.text;
     assert!(page.contains(">Approve</button>"), "{page}");
     assert!(!page.contains("Your name") && !page.contains("mallory"), "{page}");
+}
+
+#[tokio::test]
+async fn actions_ask_for_a_name_only_without_sign_in() {
+    let open = Site::new();
+    let (run, worker) = (open.start(ONE).await, open.bare.worker());
+    let paths = [
+        format!("/runs/{run}"),
+        format!("/runs/bulk?action=cancel&run={run}"),
+        format!("/workers/{}", worker.0.0),
+        "/workflows/one".to_owned(),
+    ];
+    for path in &paths {
+        assert!(open.page(path).await.contains("Your name"), "{path}");
+    }
+
+    let mode = AuthMode::Tokens(TokenDigest::of("own"));
+    let router = quorate_api::router(std::sync::Arc::clone(&open.bare) as _, mode);
+    let strict = Site { router, ..open };
+    let cookie = format!("quorate_token={}; by=mallory", strict.token("ann", Role::Admin, None));
+    for path in &paths {
+        let page = strict.send(Method::GET, path, &[("cookie", &cookie)], Body::empty()).await.text;
+        assert!(page.contains("<input type=\"hidden\" name=\"by\" value=\"ann\">"), "{page}");
+        assert!(!page.contains("Your name") && !page.contains("mallory"), "{page}");
+    }
+}
+
+#[tokio::test]
+async fn home_page_labels_logical_dates_and_further_failures() {
+    let site = Site::new();
+    // The page selects recent failures by the real clock, and the backend's clock starts earlier.
+    let first = site.finish(ONE).await;
+    let created = site.get(&format!("/v1/runs/{first}")).await.is(200)["created_at"].take();
+    let created: Time = serde_json::from_value(created).unwrap();
+    site.bare.pass(DurationMs(now().0.saturating_sub(created.0.0)));
+    failed(&site).await;
+    site.start(ONE).await;
+    let page = site.page("/").await;
+    assert_eq!(page.matches(">Logical date</th>").count(), 2, "{page}");
+    assert!(!page.contains("more failed run"), "{page}");
+    for words in [">1 more failed run of this workflow<", ">2 more failed runs of this workflow<"] {
+        failed(&site).await;
+        assert!(site.page("/").await.contains(words), "{words}");
+    }
 }

@@ -31,6 +31,7 @@ mod live;
 mod names;
 mod nested;
 mod openapi;
+mod origins;
 mod pages;
 mod pause;
 mod pictures;

@@ -150,3 +150,19 @@ async fn cluster_page_shows_follower_lag_and_snapshot_age() {
         "{newest}"
     );
 }
+
+#[tokio::test]
+async fn timeline_asks_for_updates_until_its_bars_stop_growing() {
+    let site = Site::new();
+    let run = site.start(ONE).await;
+    let interval = async || {
+        let page = site.page(&format!("/runs/{run}")).await;
+        let (_, rest) = page.split_once(" data-refresh=\"")?;
+        Some(rest.split('"').next()?.parse::<u64>().unwrap())
+    };
+    let (worker, task) = (site.bare.worker(), TaskId::new(run, 0));
+    let attempt = site.bare.assign(worker, task);
+    assert!(matches!(interval().await, Some(1_000..=5_000)));
+    site.bare.report(worker, task, attempt, Outcome::Exited { code: 1 });
+    assert_eq!(interval().await, None);
+}

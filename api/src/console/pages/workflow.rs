@@ -1,11 +1,16 @@
 //! The workflow list with recent results, and the page of one workflow.
 
+use std::cmp::Reverse;
+
 use askama::Template;
 use quorate_model::{Name, UNSAVED_VERSION};
 use quorate_wire::page::Page;
-use quorate_wire::view::{RunView, ScheduleView, ScheduledTimeView, WorkflowSummary, WorkflowView};
+use quorate_wire::view::{
+    RunView, ScheduleView, ScheduledTimeView, TriggerView, WorkflowSummary, WorkflowView,
+};
 
 use crate::console::actions::Action;
+use crate::console::api::PageError;
 use crate::console::context::PageContext;
 use crate::console::render::{PageResult, render};
 use crate::console::widgets;
@@ -25,6 +30,9 @@ const NAMES_PER_QUERY: usize = 15;
 
 /// Schedules shown per workflow.
 const SCHEDULES_SHOWN: usize = 3;
+
+/// Triggers shown per workflow.
+const TRIGGERS_SHOWN: usize = 3;
 
 /// Recent runs shown per workflow.
 const LATEST: &str = "14";
@@ -62,6 +70,15 @@ impl Listed {
         }
     }
 
+    fn triggers(&self) -> &[TriggerView] {
+        let all = &self.workflow.triggers;
+        &all[..all.len().min(TRIGGERS_SHOWN)]
+    }
+
+    fn more_triggers(&self) -> usize {
+        self.workflow.triggers.len().saturating_sub(TRIGGERS_SHOWN)
+    }
+
     /// Returns the action of the pause switch.
     fn switch(&self) -> &'static str {
         if self.workflow.pause.is_some() { "Resume" } else { "Pause" }
@@ -71,6 +88,33 @@ impl Listed {
 /// An unsaved run says nothing about the health of the stored workflow with its name.
 fn is_saved(run: &RunView) -> bool {
     run.version != UNSAVED_VERSION
+}
+
+/// Whether a run holds the items of a `for_each` task. Such a run has the workflow name of its
+/// parent, and tasks named `TASK.0`, `TASK.1` and so on.
+fn holds_items(run: &RunView) -> bool {
+    run.parent.as_ref().is_some_and(|parent| {
+        let prefix = format!("{}.", parent.task);
+        run.task_states.keys().all(|id| id.as_str().starts_with(&prefix))
+    })
+}
+
+/// Fetches the newest saved runs of a workflow with their task states, including sub-workflow runs.
+async fn newest_runs(context: &PageContext, name: &Name) -> Result<Vec<RunView>, PageError> {
+    let (path, limit) = (format!("/v1/workflows/{name}/runs"), RUNS_MAX.to_string());
+    let query = [("children", "true"), ("tasks", "true"), ("limit", limit.as_str())];
+    let all: Page<RunView> = context.get(&path, &query).await?;
+    let mut runs = all.items;
+    runs.retain(|run| !holds_items(run));
+    if runs.len() < RUNS_MAX && all.next_page_token.is_some() {
+        // The child runs of `for_each` tasks took the place of older runs.
+        runs.extend(context.get::<Page<RunView>>(&path, &query[1..]).await?.items);
+        runs.sort_by_key(|run| Reverse((run.created_at, run.id)));
+        runs.dedup_by_key(|run| run.id);
+        runs.truncate(RUNS_MAX);
+    }
+    runs.retain(is_saved);
+    Ok(runs)
 }
 
 /// `GET /workflows`. `q` filters by part of the name, and `label` by label.
@@ -107,11 +151,7 @@ const LISTED: usize = 8;
 /// `GET /workflows/{name}`.
 pub(crate) async fn page(Path(name): Path<Name>, context: PageContext) -> PageResult {
     let workflow: WorkflowView = context.get(&format!("/v1/workflows/{name}"), &[]).await?;
-    let limit = RUNS_MAX.to_string();
-    let path = format!("/v1/workflows/{name}/runs");
-    let mut runs: Page<RunView> =
-        context.get(&path, &[("tasks", "true"), ("limit", &limit)]).await?;
-    runs.items.retain(is_saved);
+    let runs = newest_runs(&context, &name).await?;
     let schedules: Page<ScheduleView> =
         context.get("/v1/schedules", &[("workflow", name.as_str())]).await?;
     let mut schedules = schedules.items;
@@ -124,7 +164,7 @@ pub(crate) async fn page(Path(name): Path<Name>, context: PageContext) -> PageRe
         schedules,
         picture: picture::of_workflow(&context.console.pictures, &workflow.tasks).await?,
         workflow: &workflow,
-        runs: runs.items.iter().take(LISTED).cloned().collect(),
-        grid: Grid::of(&workflow.tasks, runs.items).with_clock(&context.now),
+        runs: runs.iter().take(LISTED).cloned().collect(),
+        grid: Grid::of(&workflow.tasks, runs).with_clock(&context.now),
     })
 }

@@ -12,6 +12,8 @@ pub(crate) struct Timeline<'a> {
     pub(crate) rows: Vec<Row<'a>>,
     /// The axis labels: start, middle and end.
     pub(crate) scale: [String; 3],
+    /// The time between page updates while a bar grows, which causes no change events.
+    pub(crate) refresh_ms: Option<u64>,
 }
 
 /// A task and its bars.
@@ -44,6 +46,11 @@ const DROP_ORDER: [(TaskState, bool); 6] = [
 /// Minimum visible bar length, in percent.
 const LENGTH_MIN: f64 = 0.4;
 
+/// A growing bar is updated in steps of this fraction of the scale, within the bounds below.
+const REFRESH_STEPS: u64 = 60;
+const REFRESH_MS_MIN: u64 = 1_000;
+const REFRESH_MS_MAX: u64 = 5_000;
+
 impl<'a> Timeline<'a> {
     pub(crate) fn of(run: &RunView, tasks: &'a [TaskView], now: Time) -> Self {
         let begin = run.created_at;
@@ -62,7 +69,10 @@ impl<'a> Timeline<'a> {
             (started.is_none(), started, row.task.position)
         });
         let whole = end.since(begin).0.0;
-        Self { rows, scale: [brief(0), brief(whole / 2), brief(whole)] }
+        let grows = rows.iter().any(|row| row.task.ended_at.is_none() && !row.bars.is_empty());
+        let refresh_ms = (grows && run.ended_at.is_none())
+            .then_some((whole / REFRESH_STEPS).clamp(REFRESH_MS_MIN, REFRESH_MS_MAX));
+        Self { rows, scale: [brief(0), brief(whole / 2), brief(whole)], refresh_ms }
     }
 }
 

@@ -328,7 +328,7 @@ impl RunView {
             ending: ending(&run.status),
             reason,
             trigger: run.trigger.to_string(),
-            event: EventView::of(&run.trigger),
+            event: EventView::of(&run.trigger, definition),
             retry: RetryOfView::of(&run.trigger),
             schedule: run.schedule(),
             data_since: Some(run.data_since()).filter(|at| *at != run.logical_time).map(Time),

@@ -1,6 +1,6 @@
 //! Wire types for event triggers.
 
-use quorate_model::workflow::{EventSource, TriggerDefinition, Workflow};
+use quorate_model::workflow::{Definition, EventSource, TriggerDefinition, Workflow};
 use quorate_model::{Name, Trigger};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -82,13 +82,22 @@ pub struct EventView {
     pub trigger: Name,
     /// ID of the event. It identifies a run, a file or a webhook request.
     pub id: String,
+    /// The upstream workflow, if the event is the end of a run. `id` is then the ID of that run.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "schema", schemars(with = "Option<crate::schema::Name>"))]
+    pub workflow: Option<Name>,
 }
 
 impl EventView {
-    pub(super) fn of(trigger: &Trigger) -> Option<Self> {
+    pub(super) fn of(trigger: &Trigger, definition: &Definition) -> Option<Self> {
         match trigger {
             Trigger::Event { trigger, event, .. } => {
-                Some(Self { trigger: trigger.clone(), id: event.clone() })
+                let spec = definition.triggers.iter().find(|spec| spec.name == *trigger);
+                let workflow = spec.and_then(|spec| match &spec.source {
+                    EventSource::Runs { workflow, .. } => Some(workflow.clone()),
+                    EventSource::Webhook { .. } | EventSource::File { .. } => None,
+                });
+                Some(Self { trigger: trigger.clone(), id: event.clone(), workflow })
             }
             Trigger::Manual
             | Trigger::Retry { .. }

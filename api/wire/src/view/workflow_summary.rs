@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::intervention::PauseView;
 use super::run::RunState;
+use super::trigger::TriggerView;
 use crate::time::Time;
 
 /// A summary of a workflow.
@@ -26,6 +27,9 @@ pub struct WorkflowSummary {
     pub labels: BTreeMap<Name, String>,
     /// Number of tasks.
     pub tasks: usize,
+    /// Event triggers of the latest version.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub triggers: Vec<TriggerView>,
     /// Who paused the workflow, when and why. Its runs start no tasks until it is resumed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pause: Option<PauseView>,
@@ -33,8 +37,8 @@ pub struct WorkflowSummary {
     pub updated_at: Time,
     /// Log index at which the latest version was created.
     pub index: u64,
-    /// The newest runs, newest first. Present only in lists with `?recent_runs=N`. Runs of files
-    /// that were not saved count toward `N`, but are left out.
+    /// The newest runs, newest first. Present only in lists with `?recent_runs=N`. Includes
+    /// sub-workflow runs. Runs of files that were not saved count toward `N`, but are left out.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub recent_runs: Vec<RecentRun>,
 }
@@ -74,6 +78,7 @@ impl WorkflowSummary {
             description: spec.description.clone(),
             labels: spec.labels.clone(),
             tasks: spec.tasks.len(),
+            triggers: spec.triggers.iter().map(|one| TriggerView::of(one, workflow)).collect(),
             updated_at: Time(version.created_at),
             index: version.created_index.0,
             recent_runs: Vec::new(),
