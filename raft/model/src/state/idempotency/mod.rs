@@ -27,8 +27,8 @@ const GENERATION_SPAN: DurationMs = DurationMs(3_600_000);
 /// Maximum number of keys per generation. Bounds what a request copies after a snapshot.
 const GENERATION_KEYS_MAX: usize = 20_000;
 
-/// Maximum number of generations: a million keys, about 60 MB. Beyond that the oldest expire
-/// early, which takes more than eleven requests per second for a whole day.
+/// Maximum number of generations: a million keys, or 56 MB if they are UUIDs. Beyond that the
+/// oldest expire early, which takes more than eleven requests per second for a whole day.
 const GENERATIONS_MAX: usize = 50;
 
 /// Distinguishes a repeated request from a new one. Kept for a day.
@@ -121,7 +121,7 @@ impl IdempotencyCache {
     /// Returns the latest record for a key. A result may be in a newer generation than its claim.
     fn record(&self, key: &str) -> Option<Record> {
         let key = key.into();
-        self.generations.iter().rev().find_map(|old| old.records.get(&key))
+        self.generations.iter().rev().find_map(|old| old.records.get(key))
     }
 
     /// Drops expired generations.

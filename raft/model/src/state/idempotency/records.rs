@@ -1,11 +1,13 @@
-//! The records of one generation, packed into 56 bytes each.
+//! The records of one generation, packed into 56 bytes each, plus the text of a key that is no UUID.
 //!
-//! Nearly every key is a UUID, and nearly every reply is `Done` or `RunStarted`. Those need no
-//! allocation of their own. The stored form is a map from the key's text to a [`Record`].
+//! A key has no allocation of its own, and neither have the usual replies, `Done` and `RunStarted`.
+//! Small allocations that live for a day would pin the heap pages that finished runs have freed.
+//! The stored form is a map from the key's text to a [`Record`].
 
 use std::cmp::Ordering;
 use std::fmt;
 use std::hash::{Hash, Hasher};
+use std::ops::Range;
 
 use serde::de::{MapAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -23,15 +25,27 @@ pub(super) struct Record {
     pub(super) reply: Result<Reply, Rejection>,
 }
 
-/// Records in the order of their keys' text.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Records(Vec<(Key, u64, PackedReply)>);
+/// A map from keys to records.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Records {
+    /// In the order of the keys' text.
+    entries: Vec<(PackedKey, u64, PackedReply)>,
+    /// The keys that are no UUIDs, in the order of their insertion.
+    texts: String,
+}
 
-/// A key. Only a UUID in lower case with hyphens is packed, so that its text can be restored.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Key {
+/// A key. It is a UUID only in lower case with hyphens, so that its text can be restored.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Key<'a> {
     Uuid(Uuid),
-    Text(Box<str>),
+    Text(&'a str),
+}
+
+#[derive(Clone, Debug)]
+enum PackedKey {
+    Uuid(Uuid),
+    /// A part of [`Records::texts`].
+    Text(Range<usize>),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -50,55 +64,86 @@ impl Record {
 
 impl Records {
     pub(super) fn len(&self) -> usize {
-        self.0.len()
+        self.entries.len()
     }
 
-    pub(super) fn get(&self, key: &Key) -> Option<Record> {
-        let (_, request_hash, reply) = &self.0[self.find(key).ok()?];
+    pub(super) fn get(&self, key: Key<'_>) -> Option<Record> {
+        let (_, request_hash, reply) = &self.entries[self.find(key).ok()?];
         Some(Record { request_hash: *request_hash, reply: reply.unpack() })
     }
 
     /// Adds or replaces a record.
     pub(super) fn insert(&mut self, key: &str, Record { request_hash, reply }: Record) {
-        let entry = (Key::from(key), request_hash, PackedReply::pack(reply));
-        match self.find(&entry.0) {
-            Ok(at) => self.0[at] = entry,
-            Err(at) => self.0.insert(at, entry),
+        let (key, reply) = (Key::from(key), PackedReply::pack(reply));
+        match self.find(key) {
+            Ok(at) => self.entries[at] = (self.entries[at].0.clone(), request_hash, reply),
+            Err(at) => {
+                let key = self.pack(key);
+                self.entries.insert(at, (key, request_hash, reply));
+            }
         }
     }
 
     pub(super) fn shrink_to_fit(&mut self) {
-        self.0.shrink_to_fit();
+        self.entries.shrink_to_fit();
+        self.texts.shrink_to_fit();
     }
 
-    fn iter(&self) -> impl Iterator<Item = (&Key, Record)> {
-        self.0.iter().map(|(key, request_hash, reply)| {
-            (key, Record { request_hash: *request_hash, reply: reply.unpack() })
+    fn pack(&mut self, key: Key<'_>) -> PackedKey {
+        match key {
+            Key::Uuid(uuid) => PackedKey::Uuid(uuid),
+            Key::Text(text) => {
+                let start = self.texts.len();
+                self.texts.push_str(text);
+                PackedKey::Text(start..self.texts.len())
+            }
+        }
+    }
+
+    fn unpack(&self, key: &PackedKey) -> Key<'_> {
+        match key {
+            PackedKey::Uuid(uuid) => Key::Uuid(*uuid),
+            PackedKey::Text(range) => Key::Text(&self.texts[range.clone()]),
+        }
+    }
+
+    fn iter(&self) -> impl Iterator<Item = (Key<'_>, Record)> {
+        self.entries.iter().map(|(key, request_hash, reply)| {
+            (self.unpack(key), Record { request_hash: *request_hash, reply: reply.unpack() })
         })
     }
 
-    fn find(&self, key: &Key) -> Result<usize, usize> {
+    fn find(&self, key: Key<'_>) -> Result<usize, usize> {
         // The keys of our own clients ascend, and so do those of a snapshot.
-        if self.0.last().is_none_or(|(last, ..)| last.compare(key).is_lt()) {
-            return Err(self.0.len());
+        if self.entries.last().is_none_or(|(last, ..)| self.unpack(last).compare(key).is_lt()) {
+            return Err(self.len());
         }
-        self.0.binary_search_by(|(known, ..)| known.compare(key))
+        self.entries.binary_search_by(|(known, ..)| self.unpack(known).compare(key))
     }
 }
 
-impl From<&str> for Key {
-    fn from(text: &str) -> Self {
+/// Ignores the order of insertion, which a snapshot does not keep.
+impl PartialEq for Records {
+    fn eq(&self, other: &Self) -> bool {
+        self.iter().eq(other.iter())
+    }
+}
+
+impl Eq for Records {}
+
+impl<'a> From<&'a str> for Key<'a> {
+    fn from(text: &'a str) -> Self {
         let is_plain =
             text.len() == Hyphenated::LENGTH && !text.bytes().any(|b| b.is_ascii_uppercase());
         match Uuid::try_parse(text) {
             Ok(uuid) if is_plain => Self::Uuid(uuid),
-            Ok(_) | Err(_) => Self::Text(text.into()),
+            Ok(_) | Err(_) => Self::Text(text),
         }
     }
 }
 
-impl Key {
-    fn with_text<T>(&self, read: impl FnOnce(&str) -> T) -> T {
+impl Key<'_> {
+    fn with_text<T>(self, read: impl FnOnce(&str) -> T) -> T {
         match self {
             Self::Uuid(uuid) => read(uuid.hyphenated().encode_lower(&mut [0; Hyphenated::LENGTH])),
             Self::Text(text) => read(text),
@@ -106,9 +151,9 @@ impl Key {
     }
 
     /// Compares the texts. UUIDs have the same order as their texts.
-    fn compare(&self, other: &Self) -> Ordering {
-        if let (Self::Uuid(left), Self::Uuid(right)) = (self, other) {
-            return left.cmp(right);
+    fn compare(self, other: Key<'_>) -> Ordering {
+        if let (Self::Uuid(left), Key::Uuid(right)) = (self, other) {
+            return left.cmp(&right);
         }
         self.with_text(|left| other.with_text(|right| left.cmp(right)))
     }
@@ -132,7 +177,7 @@ impl PackedReply {
     }
 }
 
-impl Serialize for Key {
+impl Serialize for Key<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         self.with_text(|text| serializer.serialize_str(text))
     }
@@ -214,7 +259,7 @@ mod tests {
                 map.insert(key, record(number));
             }
             for key in map.keys().chain([&absent]) {
-                prop_assert_eq!(records.get(&key.as_str().into()), map.get(key).cloned());
+                prop_assert_eq!(records.get(key.as_str().into()), map.get(key).cloned());
             }
             let bytes = encode(&map);
             prop_assert_eq!(&encode(&records), &bytes);
@@ -225,6 +270,6 @@ mod tests {
 
     #[test]
     fn a_record_takes_56_bytes() {
-        assert_eq!(size_of::<(Key, u64, PackedReply)>(), 56);
+        assert_eq!(size_of::<(PackedKey, u64, PackedReply)>(), 56);
     }
 }
