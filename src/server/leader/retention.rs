@@ -196,3 +196,68 @@ async fn propose(node: &Node, term: u64, command: Command) -> bool {
     let proposed = node.propose_as(term, &[command.into()], DEADLINE).await;
     proposed.inspect_err(|error| debug!(%error, "could not apply retention")).is_ok()
 }
+
+#[cfg(test)]
+mod tests {
+    use quorate_model::FormatVersion;
+    use quorate_model::command::{AdvanceClock, StartRun, UpgradeCluster, WorkflowSource};
+    use quorate_model::plan::{RerunScope, rerun};
+    use quorate_model::workflow::{Action, Definition, RetentionSpec, TaskDefinition};
+    use quorate_raft::{Options, Start};
+
+    use super::*;
+    use crate::server::retention::RetentionConfig;
+
+    const SOON: Duration = Duration::from_secs(60);
+
+    fn id(number: u128) -> RunId {
+        RunId(uuid::Uuid::from_u128(number))
+    }
+
+    async fn commit(node: &Node, command: Command) {
+        node.propose(command.into(), SOON).await.unwrap().answer.reply.unwrap();
+    }
+
+    /// Advances the log's clock until every run has moved to the history.
+    async fn archive_all(node: &Node) {
+        let archived = async {
+            while node.with_state(|state| !state.runs().is_empty()) {
+                tokio::time::sleep(Duration::from_millis(250)).await;
+                commit(node, Command::AdvanceClock(AdvanceClock {})).await;
+            }
+        };
+        tokio::time::timeout(SOON, archived).await.unwrap();
+    }
+
+    #[tokio::test]
+    async fn retry_that_is_archived_after_the_scan_protects_the_run_that_it_reuses() {
+        let dir = tempfile::tempdir().unwrap();
+        let options = Options::new(dir.path(), "127.0.0.1:1", Start::Bootstrap);
+        let node = Node::open(options).await.unwrap();
+        let upgrade = UpgradeCluster { to: FormatVersion::V2, release_hold: false };
+        commit(&node, Command::UpgradeCluster(upgrade)).await;
+        let tasks = ["a", "b"].map(|id| TaskDefinition::new(id.parse().unwrap(), Action::Noop));
+        let definition = Definition { tasks: tasks.into(), ..Definition::default() };
+        let source = WorkflowSource::Inline { name: "w".parse().unwrap(), definition };
+        for run in [1, 2, 3].map(id) {
+            commit(&node, Command::StartRun(Box::new(StartRun::new(run, source.clone())))).await;
+        }
+        archive_all(&node).await;
+        let reused = node.history().get(id(1)).unwrap().unwrap();
+        let retry = rerun(id(4), &reused, RerunScope::Only(1)).unwrap();
+        commit(&node, Command::StartRun(Box::new(retry))).await;
+
+        let defaults = RetentionSpec { runs: Some(1), ..RetentionSpec::default() };
+        let settings = RetentionSettings { defaults, ..RetentionSettings::default() };
+        commit(&node, Command::SetRetention(SetRetention { node: node.id(), settings })).await;
+        let config = RetentionConfig { settings, interval: DurationMs(1_000) };
+        let retainer = Retainer::new(node.clone(), config);
+        // A batch reads the clock before it scans, however long the scan then takes.
+        let (limits, mut search) = (retainer.limits(), Search::default());
+        search.scan = Some(search.scan_history(&node, &mut retainer.limits()).unwrap());
+        archive_all(&node).await;
+
+        assert_eq!(search.next_batch(&node, limits).unwrap().0, [id(2)]);
+        node.shutdown().await;
+    }
+}
