@@ -168,6 +168,7 @@ async fn measure(id: &str, scale: Scale) -> Result<Vec<Figure>> {
         "R1" => remote::jobs_in_flight(scale).await,
         "S3" => schedules::idle(scale).await,
         "G1" => growth::growth(scale).await,
+        "G2" => growth::restart_under_load(scale).await,
         "H1" => home::home_page(scale).await,
         "C1" => capacity::connected_workers(scale).await,
         "L1" => capacity::saturation(scale).await,

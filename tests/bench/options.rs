@@ -10,7 +10,7 @@ const TASK_ROWS: [&str; 15] = [
     "W7", "model", "W8", "W6", "W5", "W1", "W3", "W4", "T1", "F1", "F2", "R1", "W11", "W12", "W10",
 ];
 const SCHEDULE_ROWS: [&str; 3] = ["S1", "S2", "S3"];
-const SCALE_ROWS: [&str; 6] = ["H1", "C1", "D1", "L1", "N1", "G1"];
+const SCALE_ROWS: [&str; 7] = ["H1", "C1", "D1", "L1", "N1", "G1", "G2"];
 
 /// The parsed arguments.
 #[derive(Debug, Default)]
@@ -19,7 +19,7 @@ pub(crate) struct Options {
     pub(crate) json: Option<String>,
     pub(crate) binary: Option<PathBuf>,
     pub(crate) baseline: Option<PathBuf>,
-    /// The numbers of finished runs at which G1 measures, in ascending order.
+    /// The numbers of finished runs at which G1 and G2 measure, in ascending order.
     pub(crate) sizes: Option<Vec<u64>>,
     /// The ids of the rows to run, in order.
     pub(crate) rows: Vec<&'static str>,

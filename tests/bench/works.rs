@@ -72,7 +72,7 @@ pub(crate) struct Scale {
     pub(crate) limit_factor: f64,
     /// How long a steady state is observed.
     pub(crate) rest: Duration,
-    /// The numbers of finished runs at which G1 measures.
+    /// The numbers of finished runs at which G1 and G2 measure.
     pub(crate) sizes: &'static [u64],
     /// Runs that wait for a worker.
     pub(crate) waiting: u64,
