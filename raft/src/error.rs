@@ -37,7 +37,8 @@ pub enum ProposeError {
     /// A node lacks disk space. The request has no effect; retry once space is freed.
     #[error(
         "the disk of node {node} is almost full, so requests that start work are refused; free \
-         disk space on that node, or transfer leadership to a node with more space"
+         disk space on that node, lower its --min-free-disk, or transfer leadership to a node with \
+         more space"
     )]
     DiskFull {
         /// The leader for a write, or the serving node for a read.

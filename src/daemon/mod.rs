@@ -28,7 +28,7 @@ use quorate_api::client::Fingerprint;
 use quorate_api::{IdentityProvider, RouterOptions, SignInOptions};
 use quorate_raft::codec::{self, Endpoint, Security, Service};
 use quorate_raft::store::identity::Identity;
-use quorate_raft::{ClusterId, Node, Options, Start, Timing};
+use quorate_raft::{ClusterId, DiskUsage, Node, Options, Start, Timing};
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -169,6 +169,7 @@ impl Server {
     ///
     /// Fails if the server cannot listen, join the cluster or open its storage.
     pub(crate) async fn start(config: Config) -> Result<Self, StartError> {
+        config.min_free_disk.into_iter().for_each(DiskUsage::set_min_free);
         let identity = existing_identity(&config).await?;
         let keyring = Arc::new(Keyring::new(config.secret_keys.clone())?);
         let tracer = Tracer::of(config.otlp_endpoint.as_deref()).map_err(StartError::Traces)?;

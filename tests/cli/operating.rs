@@ -253,3 +253,17 @@ fn server_and_worker_raise_their_file_limit_but_not_that_of_tasks() {
         assert_eq!(columns[0], columns[1], "{place}");
     }
 }
+
+#[test]
+fn min_free_disk_decides_whether_runs_are_accepted() {
+    let _gate = Gate::one();
+    let mut user = User::new();
+    let server = Server::start_with(&mut user, &["--min-free-disk", "1000Ti"]);
+    await_metric(&server, "storage_state");
+    let refused = user.run("quorate submit examples/hello.quorate.yaml");
+    assert!(refused.err.contains("lower its --min-free-disk"), "{}", refused.err);
+    drop(server);
+
+    let _server = Server::start_with(&mut user, &["--min-free-disk", "64Mi"]);
+    user.run("quorate submit examples/hello.quorate.yaml --wait").exits(0);
+}

@@ -2,6 +2,7 @@
 
 use std::io;
 use std::path::Path;
+use std::sync::OnceLock;
 
 use crate::platform;
 
@@ -28,6 +29,9 @@ const FULL_BYTES_MAX: u64 = 1 << 30;
 /// keeps a node from flapping between levels.
 const LEAVE_PERCENT: u64 = 125;
 
+/// The low threshold that the operator chose. Like the disks, it belongs to the whole process.
+static MIN_FREE: OnceLock<u64> = OnceLock::new();
+
 /// The size and free space of a file system.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct DiskUsage {
@@ -49,6 +53,15 @@ pub enum DiskPressure {
 }
 
 impl DiskUsage {
+    /// The smallest value that [`set_min_free`](Self::set_min_free) applies.
+    pub const MIN_FREE_FLOOR: u64 = LOW_BYTES_MIN;
+
+    /// Sets the free space below which a disk is [low](DiskPressure::Low), in place of a share of
+    /// its size. This holds for every disk of this process. Only the first call has an effect.
+    pub fn set_min_free(bytes: u64) {
+        MIN_FREE.get_or_init(|| bytes);
+    }
+
     /// Measures the file system of `dir` as `df` does, excluding blocks reserved for root.
     ///
     /// # Errors
@@ -67,11 +80,17 @@ impl DiskUsage {
     /// Computes the pressure level. The previous level, `before`, provides hysteresis.
     #[must_use]
     pub fn pressure(self, before: DiskPressure) -> DiskPressure {
+        self.pressure_with(MIN_FREE.get().copied(), before)
+    }
+
+    fn pressure_with(self, min_free: Option<u64>, before: DiskPressure) -> DiskPressure {
         let part = |percent: u64| self.bytes_total / 100 * percent;
-        let full = part(FULL_PERCENT).clamp(FULL_BYTES_MIN, FULL_BYTES_MAX);
-        let low = part(LOW_PERCENT).clamp(LOW_BYTES_MIN, LOW_BYTES_MAX);
+        let share = part(LOW_PERCENT).min(LOW_BYTES_MAX);
+        let low = min_free.unwrap_or(share).max(LOW_BYTES_MIN);
+        // Running work needs the space between the two thresholds to finish.
+        let full = part(FULL_PERCENT).min(low / 2).clamp(FULL_BYTES_MIN, FULL_BYTES_MAX);
         let is_below = |limit: u64, was_below: bool| {
-            let limit = if was_below { limit / 100 * LEAVE_PERCENT } else { limit };
+            let limit = if was_below { (limit / 100).saturating_mul(LEAVE_PERCENT) } else { limit };
             self.bytes_free < limit
         };
         if is_below(full, before == DiskPressure::Full) {
@@ -108,6 +127,22 @@ mod tests {
         assert_eq!(pressure(200 * MIB, 30 * MIB, DiskPressure::Ample), DiskPressure::Full);
         assert_eq!(pressure(10_000 * GIB, 20 * GIB, DiskPressure::Ample), DiskPressure::Ample);
         assert_eq!(pressure(10_000 * GIB, 2 * GIB, DiskPressure::Ample), DiskPressure::Low);
+    }
+
+    #[test]
+    fn chosen_minimum_replaces_the_share_of_the_disk() {
+        let with = |min_free, bytes_free| {
+            let usage = DiskUsage { bytes_total: 500 * GIB, bytes_free };
+            usage.pressure_with(min_free, DiskPressure::Ample)
+        };
+        assert_eq!(with(None, 15 * GIB), DiskPressure::Low);
+        assert_eq!(with(Some(GIB), 15 * GIB), DiskPressure::Ample);
+        assert_eq!(with(Some(GIB), 600 * MIB), DiskPressure::Low);
+        assert_eq!(with(Some(GIB), 500 * MIB), DiskPressure::Full);
+        assert_eq!(with(Some(50 * GIB), 40 * GIB), DiskPressure::Low);
+        assert_eq!(with(Some(50 * GIB), 2 * GIB), DiskPressure::Low);
+        assert_eq!(with(Some(0), 60 * MIB), DiskPressure::Low);
+        assert_eq!(with(Some(0), 30 * MIB), DiskPressure::Full);
     }
 
     #[test]

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use quorate_api::ExternalUrl;
+use quorate_raft::DiskUsage;
 
 use super::{Config, ConfigError};
 
@@ -119,6 +120,12 @@ impl Config {
         if !(1..=BACKUP_KEEP_MAX).contains(&self.backup_keep) {
             let keep = self.backup_keep;
             return Err(format!("--backup-keep {keep} is not between 1 and {BACKUP_KEEP_MAX}"));
+        }
+        if self.min_free_disk.is_some_and(|bytes| bytes < DiskUsage::MIN_FREE_FLOOR) {
+            return Err(format!(
+                "--min-free-disk leaves too little space for active runs; use {}Mi or more",
+                DiskUsage::MIN_FREE_FLOOR >> 20
+            ));
         }
         let caps =
             [("--max-live-runs", self.max_live_runs), ("--max-workflows", self.max_workflows)];

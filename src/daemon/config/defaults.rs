@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use quorate_api::{SESSION_LIFETIME_DEFAULT, bundle};
 use quorate_model::Containment;
-use quorate_raft::SNAPSHOT_AFTER_DEFAULT;
+use quorate_raft::{DiskUsage, SNAPSHOT_AFTER_DEFAULT};
 
 use super::{Config, ConfigError, LISTEN_DEFAULT, Overrides};
 use crate::http::LOOPBACK;
@@ -49,6 +49,8 @@ impl Overrides {
         let http_allow = http_allow.chain(LOOPBACK.into_iter().filter(|_| is_dev)).collect();
         let folder = self.data.unwrap_or_else(|| "quorate-data".into());
         let secret_keys = key_source(self.secret_keys, self.secret_key, is_dev, &folder);
+        // A laptop is often nine tenths full.
+        let dev_min_free = is_dev.then_some(DiskUsage::MIN_FREE_FLOOR);
         Config {
             dev: is_dev,
             data: folder,
@@ -93,6 +95,7 @@ impl Overrides {
             backup_dir: self.backup_dir,
             backup_every: self.backup_every.map_or(BACKUP_EVERY_DEFAULT, |span| span.0),
             backup_keep: self.backup_keep.unwrap_or(BACKUP_KEEP_DEFAULT),
+            min_free_disk: self.min_free_disk.map(|size| size.0).or(dev_min_free),
             log_format: self.log_format.unwrap_or_default(),
             max_live_runs: self.max_live_runs.unwrap_or(MAX_LIVE_RUNS_DEFAULT),
             max_workflows: self.max_workflows.unwrap_or(MAX_WORKFLOWS_DEFAULT),

@@ -119,6 +119,8 @@ pub(crate) struct Config {
     pub(crate) backup_every: Duration,
     /// How many scheduled backups are kept.
     pub(crate) backup_keep: u32,
+    /// The free disk space below which new runs are refused. If unset, it depends on the disk.
+    pub(crate) min_free_disk: Option<u64>,
     /// The format of the log on stderr.
     pub(crate) log_format: LogFormat,
     /// The number of unfinished runs at which new runs are refused.

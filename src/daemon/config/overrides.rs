@@ -119,6 +119,8 @@ pub(crate) struct Overrides {
     pub(crate) backup_every: Option<Span>,
     /// See [`Config::backup_keep`].
     pub(crate) backup_keep: Option<u32>,
+    /// See [`Config::min_free_disk`]: a size with a unit, such as `2Gi`.
+    pub(crate) min_free_disk: Option<Size>,
     /// See [`Config::log_format`].
     pub(crate) log_format: Option<LogFormat>,
     /// See [`Config::max_live_runs`].
@@ -213,6 +215,7 @@ impl Overrides {
             backup_dir: self.backup_dir.or(other.backup_dir),
             backup_every: self.backup_every.or(other.backup_every),
             backup_keep: self.backup_keep.or(other.backup_keep),
+            min_free_disk: self.min_free_disk.or(other.min_free_disk),
             log_format: self.log_format.or(other.log_format),
             max_live_runs: self.max_live_runs.or(other.max_live_runs),
             max_workflows: self.max_workflows.or(other.max_workflows),

@@ -79,6 +79,7 @@ fn out_of_range_settings_are_refused_by_name() {
         ("drain_timeout = '8d'", "--drain-timeout"),
         ("backup_every = '0s'", "--backup-every"),
         ("backup_keep = 0", "--backup-keep"),
+        ("min_free_disk = '63Mi'", "use 64Mi or more"),
         ("max_live_runs = 0", "--max-live-runs"),
         ("max_workflows = 0", "--max-workflows"),
     ] {

@@ -69,6 +69,7 @@ impl Overrides {
             "QUORATE_BACKUP_DIR" => self.backup_dir = Some(value.into()),
             "QUORATE_BACKUP_EVERY" => self.backup_every = Some(parse(value)?),
             "QUORATE_BACKUP_KEEP" => self.backup_keep = Some(parse(value)?),
+            "QUORATE_MIN_FREE_DISK" => self.min_free_disk = Some(parse(value)?),
             "QUORATE_LOG_FORMAT" => self.log_format = Some(parse(value)?),
             "QUORATE_MAX_LIVE_RUNS" => self.max_live_runs = Some(parse(value)?),
             "QUORATE_MAX_WORKFLOWS" => self.max_workflows = Some(parse(value)?),

@@ -49,11 +49,14 @@ pub(crate) async fn watch_disk_space(node: Weak<Inner>) {
         let Some(inner) = node.upgrade() else { return };
         inner.storage.refresh_usage();
         inner.replica.history.secure_room();
-        let now = inner.storage.status().state;
+        let status = inner.storage.status();
+        let now = status.state;
         if now != previous {
             tracing::warn!(
                 before = previous.as_str(),
                 now = now.as_str(),
+                free_mib = status.usage.bytes_free >> 20,
+                total_mib = status.usage.bytes_total >> 20,
                 "disk space level changed"
             );
             previous = now;

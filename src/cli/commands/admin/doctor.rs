@@ -244,7 +244,9 @@ fn disk_space(folder: &Path) -> Finding {
     match usage.pressure(DiskPressure::Ample) {
         DiskPressure::Ample => Finding::good("disk", found),
         DiskPressure::Low => {
-            Finding::poor("disk", found, "free up space; a leader on this disk rejects new runs")
+            let cure =
+                "free up space; a leader here rejects new runs unless --min-free-disk is low";
+            Finding::poor("disk", found, cure)
         }
         DiskPressure::Full => {
             Finding::bad("disk", found, "free up space, or choose another directory with --data")

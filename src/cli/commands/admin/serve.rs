@@ -123,6 +123,10 @@ pub(crate) struct ServerArgs {
     /// Number of scheduled backups to keep [default: 7]
     #[arg(long, value_name = "COUNT")]
     backup_keep: Option<u32>,
+    /// Refuse new runs when the disk has less free space [default: 10% of the disk, between 64Mi
+    /// and 16Gi; 64Mi with --dev]
+    #[arg(long, value_name = "BYTES")]
+    min_free_disk: Option<Size>,
     /// Format of the log on stderr: text or json [default: text]
     #[arg(long, value_name = "FORMAT")]
     log_format: Option<LogFormat>,
@@ -380,6 +384,7 @@ impl From<ServerArgs> for Overrides {
             backup_dir: args.backup_dir,
             backup_every: args.backup_every,
             backup_keep: args.backup_keep,
+            min_free_disk: args.min_free_disk,
             log_format: args.log_format,
             max_live_runs: args.max_live_runs,
             max_workflows: args.max_workflows,

@@ -82,6 +82,8 @@ impl Nodes {
         command
             .args(["server", "--no-tokens", "--listen", "127.0.0.1:0", "--lease", LEASE])
             .args(["--election-timeout", ELECTION_TIMEOUT, "--slots", SLOTS, "--name", &name])
+            // The demo writes little, and must also run on a laptop whose disk is nine tenths full.
+            .args(["--min-free-disk", "64Mi"])
             .arg("--data")
             .arg(self.path().join(&name))
             .stdin(Stdio::null())
