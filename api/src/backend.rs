@@ -66,6 +66,19 @@ pub trait Backend: Send + Sync + 'static {
     /// If the history cannot be read.
     fn finished_runs(&self, query: &FinishedQuery) -> Result<Vec<ArchivedRun>, StoreError>;
 
+    /// Like [`finished_runs`](Self::finished_runs), but may skip the child runs of `for_each`
+    /// tasks, which can be large. The caller must still filter them out. By default, skips none.
+    ///
+    /// # Errors
+    ///
+    /// If the history cannot be read.
+    fn finished_runs_skipping_for_each(
+        &self,
+        query: &FinishedQuery,
+    ) -> Result<Vec<ArchivedRun>, StoreError> {
+        self.finished_runs(query)
+    }
+
     /// Like [`finished_runs`](Self::finished_runs), but returns only summaries, and accepts a limit
     /// of up to 10,000. By default, this reads the whole runs.
     ///

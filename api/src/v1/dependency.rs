@@ -279,7 +279,7 @@ fn latest_run(app: &AppState, name: &Name) -> Result<Option<LatestRunView>, ApiE
     let mut query = FinishedQuery { workflows, children: true, ..FinishedQuery::default() };
     for limit in HISTORY_READS {
         query.limit = limit;
-        let batch = app.backend.finished_runs(&query)?;
+        let batch = app.backend.finished_runs_skipping_for_each(&query)?;
         let finished = batch.iter().find_map(|found| counted(found.id, &found.run));
         if finished.is_some() || batch.len() < limit {
             return Ok(live.into_iter().chain(finished).max_by_key(order));

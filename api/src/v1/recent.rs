@@ -15,7 +15,7 @@ use crate::server::request::{Query, bad_query};
 /// Maximum recent runs in one response, over all of its workflows.
 const TOTAL_MAX: usize = 2_000;
 
-/// The search of a workflow's history ends after this many child runs of `for_each` tasks.
+/// The search of a workflow's history ends after reading this many child runs of `for_each` tasks.
 const SKIPPED_MAX: usize = 1_000;
 
 /// Parses the `recent_runs` parameter of a list with `limit` workflows per page.
@@ -71,7 +71,7 @@ fn of_workflow(app: &AppState, name: &Name, count: usize) -> Result<Vec<RecentRu
     while finished.len() < count && skipped < SKIPPED_MAX {
         // Reads grow with the skipped runs, so that many `for_each` tasks take few reads.
         query.limit = (count - finished.len()).max(skipped.min(SKIPPED_MAX - skipped));
-        let batch = app.backend.finished_runs(&query)?;
+        let batch = app.backend.finished_runs_skipping_for_each(&query)?;
         skipped += batch.iter().filter(|found| found.run.items().is_some()).count();
         finished.extend(batch.iter().filter_map(|found| entry(found.id, &found.run)));
         if batch.len() < query.limit {

@@ -154,6 +154,14 @@ impl Backend for NodeBackend {
         finished_runs(self.node.history(), query)
     }
 
+    fn finished_runs_skipping_for_each(
+        &self,
+        query: &FinishedQuery,
+    ) -> Result<Vec<ArchivedRun>, StoreError> {
+        let runs = self.node.history().list_skipping_for_each(&history_query(query));
+        runs.map_err(|error| StoreError(error.to_string()))
+    }
+
     fn finished_summaries(&self, query: &FinishedQuery) -> Result<Vec<RunSummary>, StoreError> {
         let summaries = self.node.history().summaries(&history_query(query));
         summaries.map_err(|error| StoreError(error.to_string()))

@@ -28,6 +28,7 @@ const OF_CHILD: u8 = 0x80;
 /// Flags in the value of an index entry. Part of the on-disk format.
 const UNSAVED: u8 = 1;
 const RETRY: u8 = 2;
+const FOR_EACH: u8 = 4;
 
 /// A run's position in the indexes. Sorts newest first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -65,6 +66,11 @@ pub(super) struct Listed {
 impl Listed {
     pub(super) fn run(&self) -> RunId {
         run_at(&self.position.place)
+    }
+
+    /// Whether this is the child run of a `for_each` task. Always false if 0.1.0 wrote the entry.
+    pub(super) fn is_for_each(&self) -> bool {
+        decode_summary(&self.value).is_some_and(|(_, _, flags)| flags & FOR_EACH != 0)
     }
 
     /// Reads the run itself only if an older version stored an empty index value.
@@ -224,7 +230,8 @@ pub(super) fn encode_summary(run: &Run) -> Vec<u8> {
     let mut value = [run.logical_time.0.to_be_bytes(), took.0.to_be_bytes()].concat();
     let unsaved = if run.is_unsaved() { UNSAVED } else { 0 };
     let retry = if matches!(run.trigger, Trigger::Retry { .. }) { RETRY } else { 0 };
-    value.extend(Some(unsaved | retry).filter(|&flags| flags != 0));
+    let for_each = if run.items().is_some() { FOR_EACH } else { 0 };
+    value.extend(Some(unsaved | retry | for_each).filter(|&flags| flags != 0));
     value
 }
 

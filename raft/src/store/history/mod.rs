@@ -158,16 +158,41 @@ impl History {
     ///
     /// If the history cannot be read.
     pub fn list(&self, query: &HistoryQuery) -> Result<Vec<ArchivedRun>, HistoryError> {
+        self.list_runs(query, false)
+    }
+
+    /// Like [`list`](Self::list), but skips the child runs of `for_each` tasks without reading
+    /// them. Those that release 0.1.0 stored are not marked in the index, and are still listed.
+    ///
+    /// # Errors
+    ///
+    /// If the history cannot be read.
+    pub fn list_skipping_for_each(
+        &self,
+        query: &HistoryQuery,
+    ) -> Result<Vec<ArchivedRun>, HistoryError> {
+        self.list_runs(query, true)
+    }
+
+    fn list_runs(
+        &self,
+        query: &HistoryQuery,
+        skip_for_each: bool,
+    ) -> Result<Vec<ArchivedRun>, HistoryError> {
         let limit = query.limit.min(LIST_RUNS_MAX);
         let staged: Vec<ArchivedRun> = self
             .staged()
             .iter()
             .filter(|retired| index::matches(query, retired))
+            .filter(|retired| !(skip_for_each && retired.run.items().is_some()))
             .cloned()
             .collect();
         let trees = self.trees()?;
         let (mut found, mut definitions) = (Vec::new(), BTreeMap::new());
-        for listed in index::newest(&trees, query)?.take(limit) {
+        let wanted = index::newest(&trees, query)?.filter(|listed| {
+            !(skip_for_each && listed.as_ref().is_ok_and(index::Listed::is_for_each))
+        });
+        for listed in wanted.take(limit) {
             let id = listed?.run();
             let Some(value) = trees.runs.get(&run_key(id))? else { continue };
             found.extend(trees.retired(id, &value, &mut definitions)?);

@@ -3,7 +3,7 @@ use std::time::{Duration, Instant};
 
 use quorate_model::command::{AdvanceClock, StartRun, WorkflowSource};
 use quorate_model::workflow::{Action, Definition, TaskDefinition};
-use quorate_model::{Command, Entry, State};
+use quorate_model::{Command, Entry, Items, Parent, State, TaskId};
 use uuid::Uuid;
 
 use super::*;
@@ -66,6 +66,38 @@ fn summaries_include_runs_that_an_older_release_indexed() {
     let (key, _) = trees.by_end.range(ALL).next().unwrap().unwrap();
     trees.by_end.insert(&key, Vec::new()).unwrap();
     assert_eq!(history.summaries(&query).unwrap(), expected);
+}
+
+#[test]
+fn skipped_for_each_runs_do_not_count_towards_the_limit() {
+    let dir = tempfile::tempdir().unwrap();
+    let history = History::open(dir.path()).unwrap();
+    store_runs(&history, 1);
+    let child = |number, items| {
+        let mut child = ArchivedRun { id: id(number), ..history.get(id(1)).unwrap().unwrap() };
+        Arc::make_mut(&mut child.run).parent = Some(Box::new(Parent {
+            task: TaskId { run: id(1), index: 0 },
+            name: "a".parse().unwrap(),
+            attempt: quorate_model::Attempt(1),
+            depth: 1,
+            is_awaited: true,
+            timeout: None,
+            deadline: None,
+            items,
+        }));
+        child
+    };
+    let items = Items { values: [].into(), parallel: None, let_in: 0, passed_over: 0 };
+    // Run 2 is a sub-workflow run.
+    history.stage(&[child(2, None), child(3, Some(items.clone())), child(4, Some(items))]);
+    let query = HistoryQuery { children: true, limit: 2, ..Default::default() };
+    let ids = |runs: Vec<ArchivedRun>| runs.iter().map(|it| it.id).collect::<Vec<_>>();
+    // Check the runs while they are staged, and again after they are stored.
+    for _ in 0..2 {
+        assert_eq!(ids(history.list_skipping_for_each(&query).unwrap()), [2, 1].map(id));
+        assert_eq!(ids(history.list(&query).unwrap()), [4, 3].map(id));
+        history.store_staged().unwrap();
+    }
 }
 
 #[test]
