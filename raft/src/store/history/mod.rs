@@ -162,7 +162,7 @@ impl History {
     }
 
     /// Like [`list`](Self::list), but skips the child runs of `for_each` tasks without reading
-    /// them. Those that release 0.1.0 stored are not marked in the index, and are still listed.
+    /// them. This uses an index flag, so it cannot skip runs stored by release 0.1.0.
     ///
     /// # Errors
     ///
