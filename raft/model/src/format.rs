@@ -39,8 +39,10 @@ impl FormatVersion {
     pub const V1: Self = Self(1);
     /// The format of release 0.2.0, which adds the cluster version.
     pub const V2: Self = Self(2);
+    /// The format of release 0.3.0.
+    pub const V3: Self = Self(3);
     /// The newest format that this build reads and writes.
-    pub const LATEST: Self = Self::V2;
+    pub const LATEST: Self = Self::V3;
 
     /// Whether this build can read the format.
     #[must_use]
