@@ -110,6 +110,6 @@ async fn every_route_matches_the_golden_file() {
             Step::Ask(request) => play.note(&request, &site.answer(&request).await),
         }
     }
-    let golden = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/edge/exchanges.golden");
+    let golden = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/server/exchanges.golden");
     play.compare(&golden);
 }

@@ -51,7 +51,7 @@ async fn pages_match_the_golden_file() {
     });
     let lost = main_of(&site.page("/cluster").await);
     written += &format!("=== a cluster without a quorum\n{lost}");
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/edge/pages.golden");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/server/pages.golden");
     if std::env::var_os("UPDATE_GOLDENFILES").is_some() {
         std::fs::write(&path, &written).unwrap();
     }

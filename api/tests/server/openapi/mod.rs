@@ -1,7 +1,7 @@
 //! Generates the OpenAPI 3.1 document from the route table, the handlers' doc comments and the wire
 //! types. Also validates every response in these tests against that document.
 //!
-//! To regenerate it, run `UPDATE_GOLDENFILES=1 cargo test -p quorate-api --test edge` and review
+//! To regenerate it, run `UPDATE_GOLDENFILES=1 cargo test -p quorate-api --test server` and review
 //! the diff.
 
 mod aliases;
