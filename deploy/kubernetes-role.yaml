@@ -1,5 +1,5 @@
 # The permissions that a worker needs in each namespace where it runs `kubernetes` tasks.
-# See docs/kubernetes.md.
+# See docs/tasks/kubernetes.md.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:

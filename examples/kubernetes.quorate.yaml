@@ -1,5 +1,5 @@
 # Runs two Kubernetes Jobs: one from short fields, and one from a pod template.
-# The worker needs credentials for a cluster; see docs/kubernetes.md.
+# The worker needs credentials for a cluster; see docs/tasks/kubernetes.md.
 #
 #   quorate submit examples/kubernetes.quorate.yaml --wait
 name: kubernetes

@@ -3,7 +3,7 @@
 #   quorate run examples/spark.quorate.yaml
 #   quorate submit examples/spark.quorate.yaml -p master=yarn
 #
-# On YARN, add `deploy_mode: cluster` to let the job outlive its worker. See docs/spark.md.
+# On YARN, add `deploy_mode: cluster` to let the job outlive its worker. See docs/tasks/spark.md.
 files: spark/primes.py
 params:
   master: local[2]

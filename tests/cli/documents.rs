@@ -11,9 +11,10 @@ use crate::gate::Gate;
 use crate::user::{Ran, Running, User, until};
 
 const README: &str = include_str!("../../README.md");
-const TUTORIAL: &str = include_str!("../../docs/tutorial.md");
-const SCHEDULES: &str = include_str!("../../docs/schedules.md");
-const OPERATIONS: &str = include_str!("../../docs/operations.md");
+const TUTORIAL: &str = include_str!("../../docs/start/tutorial.md");
+const SCHEDULES: &str = include_str!("../../docs/guides/schedules.md");
+const OPERATIONS: &str = include_str!("../../docs/operate/nodes.md");
+const BACKUP: &str = include_str!("../../docs/operate/backup.md");
 
 /// The network of the tutorial's real hosts. The test maps it to a loopback range of its own.
 const NETWORK: &str = "10.0.0.";
@@ -186,7 +187,7 @@ impl Reader {
     }
 
     fn restores_a_backup(&mut self) {
-        let lines = blocks(OPERATIONS, "## Back up").concat();
+        let lines = blocks(BACKUP, "## Back up").concat();
         let [save, inspect] = &lines[..] else { panic!("expected a save and a check: {lines:?}") };
         let file = self.run(save).exits(0).word();
         self.run(&filled(inspect, &[("FILE", &file)])).exits(0).prints("verified");
@@ -194,7 +195,7 @@ impl Reader {
         let own = self.address(9);
         self.exports.push_str(&format!("export QUORATE_ADDR=http://{own}\n"));
         let names = [("FILE", &*file), ("EMPTY", "new"), ("OWN:PORT", &*own), ("NAME", "hello")];
-        let lines = blocks(OPERATIONS, "## Restore").concat();
+        let lines = blocks(BACKUP, "## Restore").concat();
         self.follows(&lines.iter().map(|line| filled(line, &names)).collect::<Vec<_>>());
         self.run("quorate submit hello --wait").exits(0);
     }

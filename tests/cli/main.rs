@@ -263,7 +263,7 @@ fn logical_time_sets_the_dates_of_a_run() {
         .prints_stderr("use a format like 2026-11-20");
 }
 
-/// Checks the precedence table in `docs/expressions.md`.
+/// Checks the precedence table in `docs/reference/expressions.md`.
 #[test]
 fn the_most_specific_value_takes_precedence() {
     let _gate = Gate::one();

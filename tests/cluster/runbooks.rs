@@ -1,4 +1,4 @@
-//! Runs the runbooks in `docs/operations.md` as written, against a cluster under load.
+//! Runs the runbooks in `docs/operate/nodes.md` as written, against a cluster under load.
 
 use std::net::{Ipv4Addr, TcpListener};
 use std::path::Path;
@@ -11,7 +11,7 @@ use crate::harness::{Cluster, LONG_LEASE, Options, SOON, until};
 use crate::tasks::{LONG_THEN_NEXT, chain};
 use crate::verdict::assert_history_valid;
 
-const OPERATIONS: &str = include_str!("../../docs/operations.md");
+const OPERATIONS: &str = include_str!("../../docs/operate/nodes.md");
 
 /// The commands of a runbook, with their placeholders filled in.
 #[track_caller]

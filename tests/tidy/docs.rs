@@ -13,10 +13,8 @@ const FOLDERS: &[&str] =
 
 /// Every Markdown file in the repository.
 fn pages() -> Vec<Source> {
-    let listed = [root().to_owned(), root().join("docs")].into_iter().flat_map(|folder| {
-        let entries = fs::read_dir(folder).expect("the folder can be listed");
-        entries.map(|entry| entry.expect("the entry can be read").path())
-    });
+    let top = fs::read_dir(root()).expect("the folder can be listed");
+    let listed = top.map(|entry| entry.expect("the entry can be read").path());
     let paths = listed.chain(files()).filter(|path| path.extension().is_some_and(|it| it == "md"));
     paths.map(|path| page(&relative(&path))).collect()
 }
@@ -131,7 +129,8 @@ fn rule_numbers_are_found_in_comments_and_test_names() {
 
 #[test]
 fn every_rule_number_in_the_code_is_defined() {
-    let (guarantees, testing) = (page("docs/guarantees.md"), page("docs/testing.md"));
+    let (guarantees, testing) =
+        (page("docs/reference/guarantees.md"), page("docs/internals/testing.md"));
     let citation = pattern(CITATION);
     // Benchmarks have their own ids, and test data is arbitrary text.
     let skipped = ["tests/bench/", "scripts/bench"];
@@ -178,8 +177,12 @@ fn names_of_tests() -> BTreeSet<String> {
 /// A name that ends in `*` or `…` is a prefix.
 #[test]
 fn every_test_and_function_that_the_docs_name_exists() {
-    for name in ["guarantees", "testing", "operations", "architecture"] {
-        let page = page(&format!("docs/{name}.md"));
+    let places = ["docs/reference/guarantees.md", "docs/internals/"];
+    let runbooks =
+        ["cluster", "nodes", "backup", "disks"].map(|it| format!("docs/operate/{it}.md"));
+    let cites_code =
+        |page: &Source| runbooks.contains(&page.path) || places.iter().any(|it| page.is_in(it));
+    for page in pages().into_iter().filter(cites_code) {
         let missing = tests_missing(&page.text).into_iter();
         assert_none(missing.map(|word| format!("{} names {word}: no such item", page.path)));
     }

@@ -73,10 +73,11 @@ fn relative(path: &Path) -> String {
     path.to_string_lossy().replace('\\', "/")
 }
 
-/// Every file in the source, test, script and example folders.
+/// Every file in the source, test, script, example and docs folders.
 fn files() -> Vec<PathBuf> {
-    let mut open: Vec<PathBuf> =
-        ["src", "raft", "api", "tests", "scripts", "examples"].map(|dir| root().join(dir)).into();
+    let mut open: Vec<PathBuf> = ["src", "raft", "api", "tests", "scripts", "examples", "docs"]
+        .map(|dir| root().join(dir))
+        .into();
     let mut found = Vec::new();
     while let Some(folder) = open.pop() {
         let Ok(entries) = fs::read_dir(&folder) else { continue };

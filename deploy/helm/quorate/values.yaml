@@ -1,4 +1,4 @@
-# See docs/deploying-a-cluster.md in the Quorate repository.
+# See docs/operate/deploying-a-cluster.md in the Quorate repository.
 
 image:
   # Required. Build the image with deploy/Dockerfile and push it to your registry.
@@ -79,7 +79,7 @@ workers:
 jobs:
   # The namespaces in which `kubernetes` tasks may run; the first is the default. They must exist,
   # and must not include the release's own. The chart creates a Role in each, and a service account
-  # unless you name one below. See docs/kubernetes.md.
+  # unless you name one below. See docs/tasks/kubernetes.md.
   namespaces: []
 
 # Tasks get this account's token only if `mountToken` is set.

@@ -3,7 +3,7 @@
     python3 scheduled_times.py RECORD.json
 
 Computes the scheduled times independently, with croniter (PyPI) and Python's time zones. Derives
-the expected outcomes from the rules for `catchup`, `dst` and calendars in docs/schedules.md, and
+the expected outcomes from the rules for `catchup`, `dst` and calendars in docs/guides/schedules.md, and
 compares them with the cluster's decisions. Prints any differences and exits with 1.
 
 The record holds the `gaps` in which the cluster had no leader, its `end` and the `calendars`. For

@@ -115,7 +115,7 @@ fn network(address: &str) -> Option<(bool, u128)> {
 
 impl Default for Throttle {
     fn default() -> Self {
-        // `docs/limits.md` lists these rates.
+        // `docs/reference/limits.md` lists these rates.
         Self(Mutex::new(Tables {
             token_addresses: Buckets::new(BUCKETS, 30, 500),
             tokens: Buckets::new(BUCKETS, 10, 1_000),

@@ -1,4 +1,4 @@
-//! Checks each row of the DolphinScheduler table in `docs/expressions.md` against values that
+//! Checks the DolphinScheduler table in `docs/reference/expressions.md` against values that
 //! `dolphinscheduler/generate.py` computed independently.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -24,7 +24,7 @@ fn equivalents(page: &str) -> BTreeMap<String, String> {
 
 #[test]
 fn every_documented_equivalent_gives_the_same_value() {
-    let table = equivalents(&read("../../docs/expressions.md"));
+    let table = equivalents(&read("../../docs/reference/expressions.md"));
     let (mut mismatches, mut seen) = (Vec::new(), BTreeSet::new());
     for line in read("tests/expression/dolphinscheduler/expected.tsv").lines() {
         let [zone, at, original, expected] = line.split('\t').collect::<Vec<_>>()[..] else {

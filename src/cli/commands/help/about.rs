@@ -15,10 +15,18 @@ use crate::cli::session::options::Global;
 use crate::daemon::config::SETTINGS;
 
 /// What templates can look up and do.
-const EXPRESSIONS: &str = include_str!("../../../../docs/expressions.md");
+const EXPRESSIONS: &str = include_str!("../../../../docs/reference/expressions.md");
 
 /// What to do with the nodes of a cluster; at hand when nothing else is.
-const OPERATIONS: &str = include_str!("../../../../docs/operations.md");
+const OPERATIONS: &str = concat!(
+    include_str!("../../../../docs/operate/cluster.md"),
+    "\n",
+    include_str!("../../../../docs/operate/nodes.md"),
+    "\n",
+    include_str!("../../../../docs/operate/backup.md"),
+    "\n",
+    include_str!("../../../../docs/operate/disks.md"),
+);
 
 /// The commit that this binary was built from, or empty if `build.rs` found none.
 const COMMIT: &str = env!("BUILD_COMMIT");

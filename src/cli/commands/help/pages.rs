@@ -1,4 +1,4 @@
-//! Generates the reference pages in `docs/` and checks that they are current.
+//! Generates the reference pages in `docs/reference` and checks that they are current.
 //!
 //! To rewrite them, run `UPDATE_GOLDENFILES=1 cargo test --lib help::pages`.
 
@@ -33,14 +33,14 @@ fn assert_current(name: &str, title: &str, source: &str, body: &str) {
          UPDATE_GOLDENFILES=1 cargo test --lib help::pages -->\n\n{}\n",
         body.trim()
     );
-    let docs = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs");
+    let docs = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/reference");
     if std::env::var_os("UPDATE_GOLDENFILES").is_some() {
         std::fs::create_dir_all(&docs).unwrap();
         std::fs::write(docs.join(name), &page).unwrap();
     }
     let stored = std::fs::read_to_string(docs.join(name)).unwrap_or_default();
     let differs = stored.lines().zip(page.lines()).find(|(old, new)| old != new);
-    assert!(stored == page, "docs/{name} is stale; set UPDATE_GOLDENFILES=1: {differs:#?}");
+    assert!(stored == page, "{name} is stale; set UPDATE_GOLDENFILES=1: {differs:#?}");
 }
 
 /// Escapes the characters that Markdown would interpret outside code spans.
@@ -261,8 +261,8 @@ fn api_reference_is_current() {
     let mut page = format!(
         "{}\n\nRole is the lowest role that may call a route. In ascending order, the roles are \
          `viewer`,\n`operator`, `author` and `admin`. A route with the role `none` needs no token. \
-         For parameters\nand schemas, see [`api/openapi.json`](../api/openapi.json), which every \
-         server also serves\nat `/v1/openapi.json`.\n\nSections: {}.\n",
+         For parameters\nand schemas, see [`api/openapi.json`](../../api/openapi.json), which \
+         every server also serves\nat `/v1/openapi.json`.\n\nSections: {}.\n",
         api["info"]["description"].as_str().unwrap(),
         index.join(", ")
     );
