@@ -87,7 +87,7 @@ fn graph_supports_every_format() {
     user.run(&format!("quorate graph {etl}")).exits(0).prints("<svg ").prints("id=\"transform\"");
     user.run(&format!("quorate graph {etl} -o dot")).exits(0).prints("digraph \"etl\" {");
     user.run(&format!("quorate graph {etl} -o mermaid")).exits(0).prints("flowchart TB\n");
-    let all = "quorate graph api/testdata/spec/complete.yaml";
+    let all = "quorate graph api/spec/testdata/spec/complete.yaml";
     user.run(all).exits(0).prints("id=\"per_region\"");
     user.run("quorate graph tests/cli/bad.yaml").exits(1).prints_stderr("is not a valid workflow");
 }

@@ -79,7 +79,7 @@ fn completion_follows_the_schema_and_merges_keep_both_changes() {
 
 #[test]
 fn editor_and_server_read_the_same_graph_before_and_after_edits() {
-    let files = ["examples", "api/testdata/spec"].map(workflows).concat();
+    let files = ["examples", "api/spec/testdata/spec"].map(workflows).concat();
     assert!(files.len() > 60, "{files:?}");
     let Some(output) = node("sweep.mjs", &files) else { return };
     assert!(output.lines().count() > 2 * files.len(), "{output}");

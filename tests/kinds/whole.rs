@@ -1,4 +1,4 @@
-//! Runs the workflow that uses every feature (`api/testdata/spec/complete.yaml`), except for
+//! Runs the workflow that uses every feature (`api/spec/testdata/spec/complete.yaml`), except for
 //! `docker`, which needs a container engine.
 
 use std::fs;
@@ -30,7 +30,7 @@ fn run_with(rows: u32, url: &str) -> (String, User, Server) {
     let server = Server::start_with(&mut user, &["--label", "zone=eu", "--label", "gpu=false"]);
     script(&user, "extract.sh", &format!("[ \"$1\" = --day ] && seq {rows}"));
     script(&user, "report.sh", "echo \"report on $1\"");
-    let mut text = fs::read_to_string("api/testdata/spec/complete.yaml").unwrap();
+    let mut text = fs::read_to_string("api/spec/testdata/spec/complete.yaml").unwrap();
     let folder = user.home.path().display().to_string();
     let docker = text.lines().find(|line| line.contains(" docker: ")).unwrap().to_owned();
     for (there, here) in [

@@ -484,7 +484,7 @@ mod tests {
     fn formatting_is_idempotent_for_all_sample_workflows() {
         let root = Path::new(env!("CARGO_MANIFEST_DIR"));
         let mut count = 0;
-        for folder in ["../../examples", "../../examples/postgres", "../testdata/spec"] {
+        for folder in ["../../examples", "../../examples/postgres", "testdata/spec"] {
             for path in fs::read_dir(root.join(folder)).expect("the directory exists").flatten() {
                 let Some(file) = path.path().to_str().map(str::to_owned) else { continue };
                 let Some(name) = name_of_file(&file).filter(|_| file.ends_with(".yaml")) else {

@@ -108,7 +108,7 @@ mod tests {
         assert_same_keys(&schema, &PROJECT_TABLES);
         let events = quorate_model::AlertKind::ALL.map(quorate_model::AlertKind::text);
         assert_eq!(schema["$defs"]["event"]["enum"], serde_json::json!(events[..]));
-        let sample = include_str!("../../testdata/project/complete.yaml");
+        let sample = include_str!("../testdata/project/complete.yaml");
         let validator = jsonschema::draft202012::new(&schema).expect("the schema compiles");
         validator.validate(&json(&document::read(sample).unwrap())).unwrap();
     }
@@ -170,7 +170,7 @@ mod tests {
         let folders =
             ["", "postgres", "project", "sql"].map(|name| root.join("../../examples").join(name));
         let mut checked = 0;
-        for folder in folders.iter().chain([&root.join("../testdata/spec")]) {
+        for folder in folders.iter().chain([&root.join("testdata/spec")]) {
             for path in fs::read_dir(folder).expect("the directory exists").flatten() {
                 let path = path.path();
                 let Some(file) = path.to_str().filter(|file| file.ends_with(".yaml")) else {

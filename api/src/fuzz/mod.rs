@@ -14,7 +14,7 @@ fn corpus(target: &str) -> PathBuf {
 /// Returns the seed inputs: the workflow fixtures and the examples.
 fn documents() -> Vec<Vec<u8>> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let folders = [root.join("testdata/spec"), root.join("../examples")];
+    let folders = [root.join("spec/testdata/spec"), root.join("../examples")];
     let entries = folders.iter().flat_map(|folder| fs::read_dir(folder).expect("open folder"));
     let mut paths: Vec<_> = entries.map(|entry| entry.expect("list folder").path()).collect();
     paths.retain(|path| path.extension().is_some_and(|kind| kind == "yaml" || kind == "json"));

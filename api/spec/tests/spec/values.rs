@@ -1,8 +1,8 @@
 //! Values keep their spelling, keys accept quoted numbers, and merge keys are expanded.
 
-use quorate_api::spec::{self, Code, Parsed};
 use quorate_expression::Context;
 use quorate_model::workflow::{Action, Definition, ParamKind};
+use quorate_spec::{self as spec, Code, Parsed};
 use serde_json::{Value, json};
 
 #[track_caller]

@@ -4,11 +4,11 @@
 use std::fmt::Write;
 use std::time::Duration;
 
-use quorate_api::spec::{self, Code, DEPTH_MAX, DOCUMENT_BYTES_MAX, Diagnostic, NODES_MAX};
 use quorate_model::workflow::TERMS_MAX;
 use quorate_model::workflow::validate::{
     EDGES_MAX, ENV_BYTES_MAX, RETRIES_MAX, TASKS_MAX, TRIGGERS_MAX,
 };
+use quorate_spec::{self as spec, Code, DEPTH_MAX, DOCUMENT_BYTES_MAX, Diagnostic, NODES_MAX};
 
 fn refused(text: &str) -> Vec<Diagnostic> {
     spec::parse(text, Some("limits")).map(|parsed| parsed.warnings).unwrap_err()

@@ -1,6 +1,6 @@
 //! Text that was pasted from a web page, a chat or another tool is reported by its name and line.
 
-use quorate_api::spec::{self, Diagnostic, project};
+use quorate_spec::{self as spec, Diagnostic, project};
 
 fn only(found: Vec<Diagnostic>) -> (String, u32, u32) {
     let [found] = <[Diagnostic; 1]>::try_from(found).unwrap();

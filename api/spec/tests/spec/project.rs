@@ -2,12 +2,10 @@
 
 use std::io;
 
-use quorate_api::spec::project::{
-    self, FileKind, MISSING_BUNDLE, Origin, ProjectFiles, READ_BYTES_MAX,
-};
-use quorate_api::spec::{self, Diagnostic, Parsed};
 use quorate_model::workflow::Action;
 use quorate_model::{AlertKind, BundleId, FormatVersion, Shift};
+use quorate_spec::project::{self, FileKind, MISSING_BUNDLE, Origin, ProjectFiles, READ_BYTES_MAX};
+use quorate_spec::{self as spec, Diagnostic, Parsed};
 use serde_json::json;
 
 const BUNDLE: BundleId = BundleId([7; 32]);

@@ -1,9 +1,9 @@
 //! Validation of run parameters against the workflow's declarations.
 
-use quorate_api::spec::{self, Code};
 use quorate_expression::{Context, RunFacts, Zone};
 use quorate_model::command::PARAMS_BYTES_MAX;
 use quorate_model::workflow::Definition;
+use quorate_spec::{self as spec, Code};
 use serde_json::{Map, Value, json};
 
 fn definition() -> Definition {

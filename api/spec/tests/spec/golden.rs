@@ -1,12 +1,12 @@
 //! Golden tests for the workflow parser. Each `testdata/spec/*.yaml` has an expected `.out` file.
 //!
-//! `UPDATE_GOLDENFILES=1 cargo test -p quorate-api --test spec` regenerates the outputs. Review
+//! `UPDATE_GOLDENFILES=1 cargo test -p quorate-spec --test spec` regenerates the outputs. Review
 //! the diff afterwards.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use quorate_api::spec::{self, name_of_file};
+use quorate_spec::{self as spec, name_of_file};
 
 #[test]
 fn every_file_matches_its_golden_output() {
@@ -42,7 +42,7 @@ fn assert_golden(folder: &str, outcome: fn(&str, &str) -> String) {
 
 #[test]
 fn every_example_parses_without_warnings() {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../examples");
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../examples");
     let mut examples = files(&folder);
     examples.extend(files(&folder.join("postgres")));
     examples.extend(files(&folder.join("sql")));
