@@ -33,10 +33,6 @@
 //! The meaning of a request is defined in `quorate-model`. The `quorate` binary listens for
 //! connections, schedules tasks and carries out [`Effects`]. HTTP is in `quorate-api`.
 
-// `sim_disk` is shared with the integration tests, so it refers to this crate by name.
-#[cfg(test)]
-extern crate self as quorate_raft;
-
 pub mod codec;
 mod compat;
 #[cfg(test)]
@@ -50,10 +46,10 @@ mod options;
 #[doc(hidden)] // for simulations
 pub mod platform;
 mod replica;
-#[cfg(test)]
-#[path = "../tests/storage/sim_disk.rs"]
-#[allow(dead_code, reason = "the integration tests use the rest")]
-mod sim_disk;
+#[cfg(any(test, feature = "sim-disk"))]
+#[doc(hidden)] // for this crate's integration tests
+#[allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+pub mod sim_disk;
 pub mod store;
 mod transport;
 #[doc(hidden)] // for this crate's integration tests

@@ -2,8 +2,10 @@
 //!
 //! Values that vary between runs or machines are masked. Clients can rely on what remains.
 
-#[path = "mask.rs"]
-pub(crate) mod mask;
+#![allow(clippy::missing_panics_doc, reason = "a test fails by panicking")]
+#![allow(missing_docs, missing_debug_implementations, reason = "only tests use these items")]
+
+pub mod mask;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -31,7 +33,7 @@ const MACHINE_DEPENDENT: [&str; 5] =
     ["containment", "isolation", "cause", "last_failure", "quorate"];
 
 /// A line of the file.
-pub(crate) enum Step {
+pub enum Step {
     /// An action or a wait.
     Act(Vec<String>),
     /// Sends a request.
@@ -39,12 +41,12 @@ pub(crate) enum Step {
 }
 
 /// A request.
-pub(crate) struct Ask {
-    pub(crate) method: String,
-    pub(crate) target: String,
-    pub(crate) body: Option<String>,
+pub struct Ask {
+    pub method: String,
+    pub target: String,
+    pub body: Option<String>,
     /// Whether the body is signed with the secret `HOOK`.
-    pub(crate) is_signed: bool,
+    pub is_signed: bool,
     /// The name and JSON pointer of a response value that later requests use.
     keeps: Option<(String, String)>,
     /// The original line in the file.
@@ -52,15 +54,15 @@ pub(crate) struct Ask {
 }
 
 /// A response.
-pub(crate) struct Answer {
-    pub(crate) status: u16,
-    pub(crate) headers: Vec<(String, String)>,
-    pub(crate) body: Vec<u8>,
+pub struct Answer {
+    pub status: u16,
+    pub headers: Vec<(String, String)>,
+    pub body: Vec<u8>,
 }
 
 /// Replays the file and records the transcript.
 #[derive(Default)]
-pub(crate) struct Play {
+pub struct Play {
     names: BTreeMap<String, String>,
     asked: BTreeSet<(&'static str, &'static str)>,
     written: String,
@@ -68,12 +70,12 @@ pub(crate) struct Play {
 
 impl Play {
     /// The lines to run, before their placeholders are filled in.
-    pub(crate) fn lines() -> impl Iterator<Item = &'static str> {
+    pub fn lines() -> impl Iterator<Item = &'static str> {
         REQUESTS.lines().filter(|line| !line.is_empty() && !line.starts_with('#'))
     }
 
     /// Parses a line, filling in the values saved so far.
-    pub(crate) fn step(&self, line: &str) -> Step {
+    pub fn step(&self, line: &str) -> Step {
         let filled = self.names.iter().fold(with_bundle(line), |text, (name, value)| {
             text.replace(&format!("{{{name}}}"), value)
         });
@@ -99,7 +101,7 @@ impl Play {
 
     /// Records a response and saves the value that later requests need.
     #[track_caller]
-    pub(crate) fn note(&mut self, ask: &Ask, answer: &Answer) {
+    pub fn note(&mut self, ask: &Ask, answer: &Answer) {
         let mut json: Option<Value> = serde_json::from_slice(&answer.body).ok();
         // The number of samples depends on timing, so keep only the last.
         if let Some(items) = json.as_mut().and_then(|json| json.get_mut("items")?.as_array_mut())
@@ -125,7 +127,7 @@ impl Play {
     /// Compares the transcript with a golden file, and checks that every route succeeded at least
     /// once. `UPDATE_GOLDENFILES=1` rewrites the file; review the diff.
     #[track_caller]
-    pub(crate) fn compare(&self, path: &Path) {
+    pub fn compare(&self, path: &Path) {
         if std::env::var_os("UPDATE_GOLDENFILES").is_some() {
             std::fs::write(path, &self.written).expect("the golden file is writable");
         }
@@ -152,7 +154,7 @@ fn with_bundle(line: &str) -> String {
 
 /// The most specific route that matches a request.
 #[track_caller]
-pub(crate) fn route(ask: &Ask) -> &'static Route {
+pub fn route(ask: &Ask) -> &'static Route {
     let path = ask.target.split('?').next().unwrap_or_default();
     let matches = |route: &&Route| {
         let (mut asked, mut known) = (path.split('/'), route.path.split('/'));

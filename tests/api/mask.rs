@@ -24,7 +24,7 @@ const MASKS: [(&str, &str); 17] = [
     (r"/(members|workers|backfills)/\d+", "/$1/<n>"),
 ];
 
-pub(crate) fn mask(text: &str) -> String {
+pub fn mask(text: &str) -> String {
     static COMPILED: LazyLock<Vec<(Regex, &str)>> = LazyLock::new(|| {
         let compile =
             |(pattern, instead)| (Regex::new(pattern).expect("the pattern is valid"), instead);

@@ -5,14 +5,8 @@
 
 #![allow(clippy::print_stdout, reason = "a benchmark prints its figures")]
 
-#[path = "../console/browser.rs"]
-#[allow(dead_code, clippy::unwrap_used, reason = "test code, of which the benchmark uses a part")]
-mod browser;
 mod capacity;
 mod compare;
-#[path = "../engines/kubernetes/control_plane.rs"]
-#[allow(clippy::unwrap_used, reason = "test code")]
-mod control_plane;
 mod fleet;
 mod growth;
 mod home;
@@ -24,9 +18,6 @@ mod options;
 mod pages;
 mod paints;
 mod peer;
-#[path = "../engines/kubernetes/pod_logs.rs"]
-#[allow(dead_code, clippy::unwrap_used, reason = "test code, of which the benchmark uses a part")]
-mod pod_logs;
 mod project;
 mod recovery;
 mod remote;
@@ -38,7 +29,6 @@ mod slow_disk;
 mod state_machine;
 mod transitions;
 mod usage;
-mod user;
 mod works;
 
 use std::process::ExitCode;

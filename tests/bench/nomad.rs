@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
+use quorate_test_support::skip::skip;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
@@ -43,12 +44,12 @@ pub(crate) struct Measured {
 pub(crate) fn measure(jobs: usize, failovers: usize) -> Result<Option<Measured>> {
     let path = std::env::var_os("PATH").unwrap_or_default();
     if !std::env::split_paths(&path).any(|folder| folder.join("nomad").is_file()) {
-        println!("N1 skipped: nomad is not installed");
+        skip("N1: nomad is not installed");
         return Ok(None);
     }
     let probe = Command::new("unshare").args(UNSHARE).args(["ip", "link"]).output();
     if !probe.is_ok_and(|output| output.status.success()) {
-        println!("N1 skipped: a network namespace for Nomad needs root, unshare and ip");
+        skip("N1: a network namespace for Nomad needs root, unshare and ip");
         return Ok(None);
     }
     // This process removes the folder, because Nomad's mounts in it end with the namespace.

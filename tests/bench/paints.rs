@@ -3,9 +3,9 @@
 use std::fmt::Write as _;
 use std::fs;
 
+use quorate_test_support::browser::Browser;
 use serde_json::{Value, json};
 
-use crate::browser::Browser;
 use crate::pages::{PAGES, start, submit};
 use crate::report::{Figure, median, percentile};
 use crate::servers::Servers;

@@ -5,11 +5,12 @@ use std::fs;
 use std::path::Path;
 use std::time::Instant;
 
+use quorate_test_support::user::until;
+
 use crate::logs::find_log;
 use crate::pages::{start, submit};
 use crate::report::Figure;
 use crate::servers::Servers;
-use crate::user::until;
 use crate::works::Scale;
 
 const NODES: usize = 3;

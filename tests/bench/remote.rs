@@ -6,15 +6,15 @@
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
+use quorate_test_support::kubernetes::control_plane::{Admin, ControlPlane, Programs};
+use quorate_test_support::kubernetes::pod_logs::PodLogs;
+use quorate_test_support::skip::missing;
 use serde_json::{Value, json};
 
-use crate::control_plane::{Admin, ControlPlane, Programs};
 use crate::pages::submit;
-use crate::pod_logs::PodLogs;
 use crate::project::memory_mib;
 use crate::report::{Figure, ratio};
 use crate::servers::Servers;
-use crate::user::missing;
 use crate::works::{Result, Scale, cpu_seconds, text};
 
 const NAMESPACE: &str = "bench";

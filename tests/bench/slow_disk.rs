@@ -4,6 +4,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use quorate_test_support::skip::skip;
+
 use crate::http::metric;
 use crate::report::Figure;
 use crate::servers::Servers;
@@ -65,7 +67,7 @@ pub(crate) async fn slow_disk(scale: Scale) -> Result<Vec<Figure>> {
     let disk = match SlowDisk::build(folder.path()) {
         Ok(disk) => disk,
         Err(error) => {
-            println!("D1 skipped: cannot delay fsyncs on this machine: {error}");
+            skip(&format!("D1: cannot delay fsyncs on this machine: {error}"));
             return Ok(Vec::new());
         }
     };

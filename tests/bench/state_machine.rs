@@ -1,20 +1,12 @@
 //! Measures the state machine alone, without Raft. The limits are generous: they catch costs that
 //! wrongly grow with the size of the DAG.
 
-#[path = "../../raft/model/tests/model/notation.rs"]
-#[allow(dead_code, clippy::unwrap_used, reason = "test code, of which the benchmark uses a part")]
-mod notation;
-#[path = "../../raft/model/tests/model/schedule_notation.rs"]
-#[allow(dead_code, clippy::unwrap_used, reason = "test code, of which the benchmark uses a part")]
-mod schedule_notation;
-#[path = "../../raft/model/tests/model/workloads.rs"]
-mod workloads;
-
 use std::hint::black_box;
 use std::time::{Duration, Instant};
 
+use quorate_test_notation::workloads::{self, Bench};
+
 use crate::report::Figure;
-use workloads::Bench;
 
 /// The limit on the mean time to apply or to plan a transition.
 const TRANSITION_MICROS_MAX: f64 = 500.0;

@@ -7,12 +7,13 @@ use std::process::{Command, Stdio};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use quorate_test_support::skip::{missing, skipped};
 use serde_json::Value;
 
 use super::gate::Gate;
 use super::monitoring::metrics;
 use super::site::{RecordedRequest, Site, ok};
-use super::user::{Running, Server, User, missing, until};
+use super::user::{Running, Server, User, until};
 
 /// Shorter than the 20 s timeout for an unresponsive channel.
 const SOON: Duration = Duration::from_secs(15);
@@ -225,7 +226,9 @@ fn alertmanager_notifies_of_each_failure_and_recovery_and_relearns_firing_alerts
     let _gate = Gate::one();
     let mut user = User::new();
     let receiver = Site::start(|_| ok(""));
-    let Some((_first, url)) = start_alertmanager(&user, "first", &receiver) else { return };
+    let Some((_first, url)) = start_alertmanager(&user, "first", &receiver) else {
+        return skipped();
+    };
     let _server = Server::start(&mut user);
     user.run(&format!("quorate channel set am alertmanager url={url}/ resend=1s --every 0s"))
         .exits(0);

@@ -10,9 +10,10 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::thread;
 
 use quorate_raft::codec::MAGIC;
+use quorate_test_support::skip::{missing, skipped};
 
 use crate::gate::Gate;
-use crate::user::{Ran, Running, User, missing, until};
+use crate::user::{Ran, Running, User, until};
 
 const SECRET: &str = "secret-5d41402abc4b";
 const SCRIPT: &str = "script-7d793037a076";
@@ -298,7 +299,7 @@ fn server_off_loopback_requires_tls_without_any_flag() {
     };
     if !in_namespace(setup).output().is_ok_and(|output| output.status.success()) {
         missing::<()>("`unshare` with network namespaces, or `ip`,");
-        return;
+        return skipped();
     }
     let (home, quorate) = (user.home.path().display(), env!("CARGO_BIN_EXE_quorate"));
     let server = Running::of(&mut in_namespace(&format!(

@@ -3,11 +3,12 @@
 use std::fs;
 use std::process::Stdio;
 
+use quorate_test_support::skip::{missing, skipped};
 use serde_json::{Value, json};
 
 use crate::gate::Gate;
 use crate::site::Site;
-use crate::user::{Running, Server, User, missing, until};
+use crate::user::{Running, Server, User, until};
 
 /// Sets the title, the clipboard and a colour, clears the screen, reverses text and forges a line.
 const HOSTILE: &str =
@@ -132,13 +133,13 @@ fn user_text_reaches_no_terminal_or_server_log_raw() {
 
     let mut silent = Vec::new();
     for line in QUOTING.into_iter().chain(OTHERS) {
-        let Some(shown) = on_terminal(&user, line) else { return };
+        let Some(shown) = on_terminal(&user, line) else { return skipped() };
         assert_harmless(line, &shown);
         assert!(!shown.contains("Usage:"), "{line}: {shown}");
         silent.extend(Some(line).filter(|line| QUOTING.contains(line) && !shown.contains("evil")));
     }
     assert_eq!(silent, [""; 0]);
-    let Some(shown) = on_terminal(&user, "logs @last say") else { return };
+    let Some(shown) = on_terminal(&user, "logs @last say") else { return skipped() };
     assert!(shown.starts_with("evil\x1b[35m\\u009b2J\\u202e\\u007f"), "{shown:?}");
 }
 

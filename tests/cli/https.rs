@@ -4,10 +4,11 @@ use std::fs;
 use std::io::Write as _;
 use std::process::{Command, Stdio};
 
+use quorate_test_support::skip::{missing, skipped};
 use serde_json::Value;
 
 use crate::gate::Gate;
-use crate::user::{Ran, Running, Server, User, missing, until};
+use crate::user::{Ran, Running, Server, User, until};
 
 /// A server whose stdout and stderr go to one file.
 struct Node {
@@ -118,7 +119,7 @@ fn cli_needs_the_cluster_ca_and_login_saves_it() {
 #[test]
 fn openssl_accepts_the_certificate_in_strict_mode() {
     if !has_openssl() {
-        return;
+        return skipped();
     }
     let _gate = Gate::one();
     let user = User::new();
@@ -164,7 +165,7 @@ fn https_to_a_plain_server_fails_without_falling_back() {
 #[test]
 fn given_certificate_is_reloaded_and_a_mismatched_pair_is_ignored() {
     if !has_openssl() {
-        return;
+        return skipped();
     }
     let _gate = Gate::one();
     let mut user = User::new();
@@ -230,7 +231,7 @@ fn follower_forwards_over_tls() {
 #[test]
 fn follower_forwards_over_tls_with_a_certificate_that_only_clients_trust() {
     if !has_openssl() {
-        return;
+        return skipped();
     }
     let _gate = Gate::one();
     let mut user = User::new();
@@ -262,7 +263,7 @@ fn off_loopback_plain_http_is_refused_and_local_commands_switch_to_https() {
     let tried = user.program("unshare").args(private).args(["ip", "link"]).output();
     if !tried.is_ok_and(|tried| tried.status.success()) {
         missing::<()>("unshare with network namespaces and ip");
-        return;
+        return skipped();
     }
     let mut command = user.program("unshare");
     command.args(private).args(["sh", "-c", OFF_LOOPBACK, env!("CARGO_BIN_EXE_quorate")]);

@@ -7,10 +7,12 @@ use std::os::unix::process::CommandExt as _;
 use std::path::PathBuf;
 use std::process::Command;
 
+use quorate_test_support::machine::Need;
+use quorate_test_support::skip::{lacks, skipped};
 use serde_json::{Value, json};
 
 use crate::gate::Gate;
-use crate::user::{Ran, Server, User, skipped, until};
+use crate::user::{Ran, Server, User, until};
 
 const NOBODY: u32 = 65_534;
 
@@ -50,14 +52,9 @@ struct Node {
     site: tempfile::TempDir,
 }
 
-fn is_root() -> bool {
-    fs::metadata("/proc/self").unwrap().uid() == 0
-}
-
 /// Returns the users to run a server as. `None` is the test's own.
 fn owners() -> Vec<Option<u32>> {
-    if !is_root() {
-        skipped("only root can test the isolation of root tasks");
+    if lacks(Need::Root) {
         return vec![None];
     }
     vec![None, Some(NOBODY)]
@@ -66,6 +63,14 @@ fn owners() -> Vec<Option<u32>> {
 impl Node {
     /// Returns `None` if this machine cannot provide `mode`.
     fn start(owner: Option<u32>, mode: &str, flags: &[&str]) -> Option<Self> {
+        let need = match mode {
+            "namespace" => Some(Need::MountNamespace(owner)),
+            "landlock" => Some(Need::Landlock),
+            _ => None,
+        };
+        if need.is_some_and(lacks) {
+            return None;
+        }
         // Landlock is not used for a data directory under `/tmp`.
         let (mut user, site) = (User::new(), tempfile::tempdir_in("/var/tmp").unwrap());
         let setup = "chmod 755 .; mkdir -m 755 etc private; mkdir -m 777 data home tmp share
@@ -94,10 +99,7 @@ impl Node {
             let json = user.run("quorate ls workers -o json").exits(0).out;
             Some(json.split_once("\"isolation\":")?.1.split('"').nth(1)?.to_owned())
         });
-        if found != mode {
-            skipped(&format!("this machine has no {mode} isolation"));
-            return None;
-        }
+        assert_eq!(found, mode, "as {owner:?}");
         user.run("quorate ls workers").exits(0).prints(mode);
         Some(Self { server, user, site })
     }
@@ -186,7 +188,7 @@ fn task_reaches_everything_without_isolation() {
 #[test]
 fn key_file_stays_hidden_when_it_is_replaced_or_moved() {
     let _gate = Gate::one();
-    let Some(node) = Node::start(None, "namespace", &[]) else { return };
+    let Some(node) = Node::start(None, "namespace", &[]) else { return skipped() };
     let run = |script: &str| node.run(&json!([{"id": "a", "run": script}])).exits(0);
     run("! cat $SITE/etc/secret.keys");
     let keys = node.path("etc/secret.keys");
@@ -201,7 +203,7 @@ fn key_file_stays_hidden_when_it_is_replaced_or_moved() {
 #[test]
 fn artifacts_and_inputs_do_not_reach_protected_files() {
     let _gate = Gate::one();
-    let Some(node) = Node::start(None, "namespace", &[]) else { return };
+    let Some(node) = Node::start(None, "namespace", &[]) else { return skipped() };
     let site = node.site.path();
     for (workdir, artifact, run) in [
         (site.join("data"), "cluster.key", "true"),
@@ -228,10 +230,12 @@ fn artifacts_and_inputs_do_not_reach_protected_files() {
 #[test]
 fn task_runs_as_an_allowed_user_only() {
     let _gate = Gate::one();
-    if !is_root() {
-        return skipped("only root can switch users");
+    if lacks(Need::Root) {
+        return skipped();
     }
-    let Some(node) = Node::start(None, "namespace", &["--task-user", "nobody"]) else { return };
+    let Some(node) = Node::start(None, "namespace", &["--task-user", "nobody"]) else {
+        return skipped();
+    };
     let as_nobody = "test $(id -un) = nobody; test $USER = nobody; test $(id -G) != 0
         echo x > /dev/stderr; echo more >> in; echo k=v >> $QUORATE_OUTPUT";
     let tasks = json!([
@@ -296,7 +300,7 @@ fn hidden_socket_cannot_be_reached() {
     let [hidden, open] = ["hidden", "open"].map(|name| folder.path().join(name));
     let _listeners = [&hidden, &open].map(|path| UnixListener::bind(path).unwrap());
     let flags = ["--hide", hidden.to_str().unwrap()];
-    let Some(node) = Node::start(None, "namespace", &flags) else { return };
+    let Some(node) = Node::start(None, "namespace", &flags) else { return skipped() };
     let connect = |socket: &PathBuf| {
         let script = "import socket, sys; socket.socket(socket.AF_UNIX).connect(sys.argv[1])";
         node.run(

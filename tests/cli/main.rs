@@ -22,8 +22,6 @@ mod import;
 mod interface;
 mod isolation;
 mod limits;
-#[path = "../api/mask.rs"]
-mod mask;
 mod monitoring;
 mod names;
 mod operating;
@@ -36,7 +34,6 @@ mod stopping;
 mod systemd;
 mod teams;
 mod transcript;
-mod user;
 mod users;
 mod workers;
 mod workflows;
@@ -46,7 +43,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use gate::Gate;
-use quorate_test_support::{book, gate, site};
+use quorate_test_support::{book, gate, site, user};
 use user::{Running, Server, User, until};
 
 /// Compares with a file in `tests/cli`. `UPDATE_GOLDENFILES=1` writes it; read the diff.

@@ -5,9 +5,12 @@ use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::process::Command;
 
+use quorate_test_support::ports;
+use quorate_test_support::skip::{missing, skipped};
+
 use crate::assert_golden;
 use crate::gate::Gate;
-use crate::user::{Running, Server, User, missing};
+use crate::user::{Running, Server, User};
 
 /// Fetches `/metrics`.
 pub(crate) fn metrics(server: &Server) -> String {
@@ -69,7 +72,7 @@ fn doctor_checks_the_machine_and_its_node() {
         .exits(0)
         .prints("a node is listening")
         .prints("node 1 is the leader");
-    user.address = "http://127.0.0.1:1".to_owned();
+    user.address = format!("http://{}", ports::closed());
     user.run(&format!("{line} {address}")).exits(1).prints("choose another address with --listen");
 }
 
@@ -110,7 +113,7 @@ fn openmetrics_parser_accepts_the_metrics_and_every_histogram_ends_at_infinity()
     let python = |args: &[&str]| Command::new("python3").args(args).output();
     if !python(&["-c", "import prometheus_client"]).is_ok_and(|ended| ended.status.success()) {
         missing::<()>("the Python package prometheus_client");
-        return;
+        return skipped();
     }
     let _gate = Gate::one();
     let mut user = User::new();

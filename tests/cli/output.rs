@@ -3,8 +3,11 @@
 use std::io::{BufRead as _, BufReader};
 use std::process::Stdio;
 
+use quorate_test_support::ports;
+use quorate_test_support::skip::missing;
+
 use crate::gate::Gate;
-use crate::user::{Running, Server, User, missing, until};
+use crate::user::{Running, Server, User, until};
 
 /// Starts an ANSI style sequence.
 const ESCAPE: char = '\x1b';
@@ -109,7 +112,7 @@ fn output_formats_past_state_and_contexts() {
     // Contexts and shell completion.
     let address = std::mem::take(&mut user.address);
     user.run(&format!("quorate config set lab {address}")).exits(0);
-    user.run("quorate config set prod http://127.0.0.1:1").exits(0);
+    user.run(&format!("quorate config set prod http://{}", ports::closed())).exits(0);
     user.run("quorate config ls").exits(0).prints("lab      yes");
     user.run("quorate ls -q").exits(0).prints(&run);
     user.run("quorate ls --context prod").exits(9);

@@ -5,8 +5,10 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use quorate_test_support::skip::{missing, skipped};
+
 use crate::gate::Gate;
-use crate::user::{Running, Server, User, missing, until};
+use crate::user::{Running, Server, User, until};
 
 const SUMMARY: &str = "33 of 247 countries and territories have more than one time zone.";
 
@@ -40,7 +42,7 @@ fn the_example_project_runs_locally() {
 
 #[test]
 fn the_python_task_of_the_example_runs_in_a_virtual_environment() {
-    let Some(()) = has_python("ensurepip, zoneinfo") else { return };
+    let Some(()) = has_python("ensurepip, zoneinfo") else { return skipped() };
     let _gate = Gate::one();
     let user = User::new();
     let project = copy_example(&user);
@@ -151,7 +153,7 @@ fn tasks_know_their_user() {
 
 #[test]
 fn python_output_reaches_the_log_before_the_task_ends() {
-    let Some(()) = has_python("time") else { return };
+    let Some(()) = has_python("time") else { return skipped() };
     let _gate = Gate::one();
     let mut user = User::new();
     let _server = Server::start(&mut user);

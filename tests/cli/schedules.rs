@@ -2,6 +2,7 @@
 
 use std::process::Stdio;
 
+use quorate_test_support::ports;
 use serde_json::Value;
 
 use super::gate::Gate;
@@ -38,8 +39,11 @@ fn previews_a_cron_expression_without_a_server() {
         .prints("T07:00:00+0")
         .prints(":weekly");
     // Days that the calendar excludes are not listed.
-    let line = "quorate schedule next examples/calendar.quorate.yaml --count 1 -q \
-                --from 2026-12-24T12:00:00Z --address http://127.0.0.1:1";
+    let line = &format!(
+        "quorate schedule next examples/calendar.quorate.yaml --count 1 -q \
+         --from 2026-12-24T12:00:00Z --address http://{}",
+        ports::closed()
+    );
     user.run(line).exits(9).prints_stderr(
         "business-days is not in any --calendar FILE and must be fetched from a server",
     );

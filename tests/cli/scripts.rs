@@ -1,5 +1,8 @@
 //! The processes of scripts: background processes with the real grace period, and `limits`.
 
+use quorate_test_support::machine::Need;
+use quorate_test_support::skip::{lacks, skipped};
+
 use crate::gate::Gate;
 use crate::user::{Server, User};
 
@@ -53,10 +56,10 @@ tasks:
     let file = user.file("greedy.yaml", workflow);
     user.run(&format!("quorate submit {file} --wait")).exits(3);
     let why = user.run("quorate why @last").out;
-    if why.contains("cannot enforce `limits`") {
-        assert!(std::env::var_os("QUORATE_TESTS_COMPULSORY").is_none(), "{why}");
+    if lacks(Need::CgroupLimits) {
+        assert!(why.contains("cannot enforce `limits`"), "{why}");
         user.run(&format!("quorate run {file}")).exits(0);
-        return;
+        return skipped();
     }
     assert!(why.contains("out of memory"), "{why}");
     user.run("quorate describe run/@last").exits(0).prints("out of memory");

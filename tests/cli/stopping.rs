@@ -4,8 +4,10 @@ use std::fs::{self, File};
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
+use quorate_test_support::skip::{skip, skipped};
+
 use crate::gate::Gate;
-use crate::user::{Running, User, skipped, until};
+use crate::user::{Running, User, until};
 
 const QUORATE: &str = env!("CARGO_BIN_EXE_quorate");
 
@@ -74,7 +76,7 @@ fn kill(pid: u32, signal: &str) {
 fn as_pid_one(user: &User, program: &[&str]) -> Option<Command> {
     let tried = user.program("unshare").args(AS_PID_ONE).arg("true").output();
     if !tried.is_ok_and(|tried| tried.status.success()) {
-        skipped("this machine cannot create a PID namespace with its own /proc");
+        skip("this machine cannot create a PID namespace with its own /proc");
         return None;
     }
     let mut command = user.program("unshare");
@@ -200,7 +202,7 @@ fn an_idle_server_keeps_serving_until_a_draining_worker_has_finished() {
 fn a_second_signal_ends_a_drain() {
     let _gate = Gate::one();
     let mut user = User::new();
-    let Some(command) = as_pid_one(&user, &[QUORATE]) else { return };
+    let Some(command) = as_pid_one(&user, &[QUORATE]) else { return skipped() };
     let server = Daemon::server(&mut user, command, "--drain-timeout 1h");
     let task = Task::start(&user, "endless");
     kill(server.pid_one(), "TERM");
@@ -221,7 +223,7 @@ fn pid_one_reaps_orphans_and_leaves_task_exit_codes_alone() {
     let _gate = Gate::one();
     let mut user = User::new();
     let script = "(while [ ! -e orphan.release ]; do sleep 0.05; done) & exec \"$0\" \"$@\"";
-    let Some(command) = as_pid_one(&user, &["sh", "-c", script, QUORATE]) else { return };
+    let Some(command) = as_pid_one(&user, &["sh", "-c", script, QUORATE]) else { return skipped() };
     let server = Daemon::server(&mut user, command, "--containment pgroup");
     let init = server.pid_one();
     assert_eq!(children(init).len(), 2, "the orphan and the server");
@@ -238,9 +240,9 @@ fn pid_one_reaps_orphans_and_leaves_task_exit_codes_alone() {
 fn pid_one_exits_with_the_code_of_the_server() {
     let _gate = Gate::one();
     let mut user = User::new();
-    let Some(command) = as_pid_one(&user, &[QUORATE]) else { return };
+    let Some(command) = as_pid_one(&user, &[QUORATE]) else { return skipped() };
     Daemon::start(&user, command, "worker --drain-timeout 8d").exits(2);
-    let Some(command) = as_pid_one(&user, &[QUORATE]) else { return };
+    let Some(command) = as_pid_one(&user, &[QUORATE]) else { return skipped() };
     let server = Daemon::server(&mut user, command, "--no-worker");
     kill(server.pid_one(), "HUP");
     server.exits(128 + 1);
@@ -252,7 +254,7 @@ fn a_worker_as_pid_one_stops_its_tasks_and_releases_its_lease() {
     let mut user = User::new();
     let command = user.program(QUORATE);
     let _server = Daemon::server(&mut user, command, "--no-worker");
-    let Some(command) = as_pid_one(&user, &[QUORATE]) else { return };
+    let Some(command) = as_pid_one(&user, &[QUORATE]) else { return skipped() };
     let worker = Daemon::worker(&user, command, "--drain-timeout 100ms");
     let task = Task::start(&user, "endless");
     kill(worker.pid_one(), "TERM");

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use quorate_test_exchange::mask::mask;
 use regex::Regex;
 
 use crate::assert_golden;
 use crate::gate::Gate;
-use crate::mask::mask;
 use crate::user::{Ran, Server, User};
 
 const TYPED: &str = include_str!("typed");

@@ -2,9 +2,11 @@
 
 use std::process::Command;
 
+use quorate_test_support::skip::{missing, skip, skipped};
+
 use crate::gate::Gate;
 use crate::monitoring::metrics;
-use crate::user::{Running, Server, User, missing, skipped, until};
+use crate::user::{Running, Server, User, until};
 
 /// Starts a second worker named `hand`, the only one with the label `gpu`.
 fn begin_worker(user: &User, server: &Server) -> Running {
@@ -156,7 +158,7 @@ fn faketime() -> Option<std::path::PathBuf> {
 
 #[test]
 fn a_worker_whose_clock_is_off_by_two_percent_is_quarantined_and_a_good_one_is_not() {
-    let Some(library) = faketime() else { return };
+    let Some(library) = faketime() else { return skipped() };
     let _gate = Gate::alone();
     let mut user = User::new();
     let server = Server::start(&mut user);
@@ -191,8 +193,7 @@ fn a_worker_without_namespaces_reports_its_containment() {
         command
     };
     if !within(none).output().is_ok_and(|done| done.status.success()) {
-        skipped("PID namespaces cannot be disabled on this machine");
-        return;
+        return skip("PID namespaces cannot be disabled on this machine");
     }
     let mut command = within(&format!("{none}; exec \"$0\" \"$@\""));
     command.args([env!("CARGO_BIN_EXE_quorate"), "server", "--dev", "--listen", "127.0.0.1:0"]);

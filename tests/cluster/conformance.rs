@@ -24,6 +24,7 @@ use std::process::{Command, Output};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread;
 
+use quorate_test_support::environment::isolate;
 use serde_json::Value;
 use tempfile::TempDir;
 
@@ -120,7 +121,7 @@ impl User {
         let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
         command.args(line.split(' ')).current_dir(env!("CARGO_MANIFEST_DIR"));
         command.env("QUORATE_ADDR", &self.addresses).env("XDG_STATE_HOME", home.join("state"));
-        command.output().expect("quorate runs")
+        isolate(&mut command, home).output().expect("quorate runs")
     }
 
     #[track_caller]

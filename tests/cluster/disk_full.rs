@@ -8,7 +8,7 @@ use std::thread;
 
 use crate::harness::cluster::folder;
 use crate::harness::disk::{Disk, allocate};
-use crate::harness::{Cluster, Gate, Options, Request, Response, SOON, skip, until};
+use crate::harness::{Cluster, Gate, Options, Request, Response, SOON, skip, skipped, until};
 use crate::load::{StopOnDrop, submit_until_stopped};
 use crate::tasks::{LONG_THEN_NEXT, SHORT};
 use crate::verdict::{assert_history_valid, seen};
@@ -134,7 +134,7 @@ fn free_space(ballast: &Path) {
 
 #[test]
 fn low_disk_rejects_new_runs_and_finishes_active_ones() {
-    let Some(testbed) = DiskCluster::start(1) else { return };
+    let Some(testbed) = DiskCluster::start(1) else { return skipped() };
     let client = &testbed.cluster.client;
     let (held, doomed) = (client.submit(LONG_THEN_NEXT), client.submit(LONG_THEN_NEXT));
     testbed.cluster.await_start(&held, "long");
@@ -160,7 +160,7 @@ fn low_disk_rejects_new_runs_and_finishes_active_ones() {
 
 #[test]
 fn leader_with_full_disk_steps_down_serves_reads_and_recovers() {
-    let Some(testbed) = DiskCluster::start(3) else { return };
+    let Some(testbed) = DiskCluster::start(3) else { return skipped() };
     testbed.run_some();
     let old = testbed.cluster.await_leader();
     let ballast = testbed.fill_up(old);
@@ -185,7 +185,7 @@ fn leader_with_full_disk_steps_down_serves_reads_and_recovers() {
 fn follower_with_full_disk_disrupts_no_node() {
     // Load from other tests could also cause an election.
     let _gate = Gate::alone();
-    let Some(mut testbed) = DiskCluster::start(3) else { return };
+    let Some(mut testbed) = DiskCluster::start(3) else { return skipped() };
     let leader = testbed.cluster.await_leader();
     let follower = (leader + 1) % 3;
     let ballast = testbed.fill_up(follower);
@@ -210,7 +210,7 @@ fn follower_with_full_disk_disrupts_no_node() {
 
 #[test]
 fn single_node_with_full_disk_serves_reads_rejects_writes_and_recovers() {
-    let Some(mut testbed) = DiskCluster::start(1) else { return };
+    let Some(mut testbed) = DiskCluster::start(1) else { return skipped() };
     testbed.run_some();
     for restart in [false, true] {
         // The released reserve is also enough for a restart.
@@ -235,7 +235,7 @@ fn single_node_with_full_disk_serves_reads_rejects_writes_and_recovers() {
 /// until space is freed.
 #[test]
 fn worker_with_full_disk_reports_running_tasks_and_starts_none() {
-    let Some(testbed) = DiskCluster::start_with(3, true) else { return };
+    let Some(testbed) = DiskCluster::start_with(3, true) else { return skipped() };
     let client = &testbed.cluster.client;
     let leader = testbed.cluster.await_leader();
     let held = until(SOON, "a follower's worker has a task", || {
@@ -274,7 +274,7 @@ fn worker_with_full_disk_reports_running_tasks_and_starts_none() {
 /// The disk fills completely and too fast for the node to reject new work first.
 #[test]
 fn disk_filling_under_load_loses_no_acknowledged_run() {
-    let Some(testbed) = DiskCluster::start(3) else { return };
+    let Some(testbed) = DiskCluster::start(3) else { return skipped() };
     let stop = AtomicBool::new(false);
     thread::scope(|scope| {
         for _ in 0..4 {

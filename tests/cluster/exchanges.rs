@@ -13,10 +13,11 @@ use quorate_model::workflow::Resources;
 use quorate_model::{Containment, WorkerKinds};
 use quorate_raft::ClusterId;
 use quorate_raft::codec::{self, Service};
+use quorate_test_exchange::{Answer, Ask, Play, Step};
+use quorate_test_support::environment::isolate;
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::exchange::{Answer, Ask, Play, Step};
 use crate::harness::{Cluster, LONG_LEASE, Options, Request, SOON, skip, until};
 use crate::tasks::SHORT;
 
@@ -134,6 +135,7 @@ async fn submit_job(node: &str) {
 fn node_with_keys(home: &TempDir) -> Cluster {
     let keys = home.path().join("secret.keys");
     let mut make = Command::new(env!("CARGO_BIN_EXE_quorate"));
+    isolate(&mut make, home.path());
     let made = make.args(["secret", "new-key"]).arg(&keys).output().expect("quorate runs");
     assert!(made.status.success());
     let keys = keys.to_string_lossy().into_owned();

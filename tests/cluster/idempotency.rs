@@ -2,6 +2,7 @@
 
 use std::thread;
 
+use quorate_test_support::ports;
 use serde_json::{Value, json};
 
 use crate::harness::{Cluster, Options, Request, Response, SOON, until};
@@ -43,7 +44,7 @@ fn send_to_all(cluster: &Cluster, request: &Request) -> Response {
 #[test]
 fn one_key_sent_to_all_nodes_adds_one_member() {
     let cluster = Cluster::start(3, &Options { workers: false, ..Options::default() });
-    let address = "127.0.0.1:1";
+    let address = ports::closed().to_string();
     let join = Request::post("/v1/cluster/members");
     let joined = send_to_all(&cluster, &join.json(&json!({"address": address, "voter": false})));
     assert_eq!(joined.status, 201, "{}", joined.text());

@@ -3,6 +3,7 @@
 use std::fs;
 use std::process::{Command, Output};
 
+use quorate_test_support::environment::isolate;
 use serde_json::{Value, json};
 
 use crate::harness::bundle::Bundle;
@@ -55,7 +56,7 @@ fn await_repair(cluster: &Cluster) {
 /// Runs `quorate cluster health` against one node.
 fn health(cluster: &Cluster, node: usize, format: &str) -> Output {
     let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
-    quorate_test_support::proxy::without_inherited(&mut command);
+    isolate(&mut command, cluster.folder());
     command.args(["cluster", "health", "-o", format]).env("NO_COLOR", "1");
     command.env("QUORATE_ADDR", cluster.nodes[node].address().to_string());
     command.output().expect("quorate runs")

@@ -14,8 +14,6 @@ mod conformance;
 mod deposed_leader;
 mod disk_error;
 mod disk_full;
-#[path = "../api/exchange.rs"]
-mod exchange;
 mod exchanges;
 mod failover;
 mod formation;

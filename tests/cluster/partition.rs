@@ -1,7 +1,10 @@
 //! Workers that are partitioned from the cluster, alone or together with a deposed leader.
 
+use quorate_test_support::machine::Need;
+use quorate_test_support::skip::lacks;
+
 use crate::harness::network::Network;
-use crate::harness::{Cluster, Options, SOON, skip, until};
+use crate::harness::{Cluster, Options, SOON, skip, skipped, until};
 use crate::judge::Mark;
 use crate::tasks::{LONG_THEN_NEXT, continue_then_next};
 use crate::verdict::{assert_history_valid, assert_history_valid_with_losses};
@@ -11,7 +14,7 @@ fn start() -> Option<Cluster> {
     start_with("pidns")
 }
 
-/// Like [`start`], with this containment mode if it is available.
+/// Like [`start`], with this containment mode.
 fn start_with(containment: &str) -> Option<Cluster> {
     let network = match Network::create(5) {
         Ok(network) => network,
@@ -64,14 +67,15 @@ fn finish(cluster: &Cluster, run: &str) {
 #[test]
 fn partitioned_worker_kills_its_task_before_it_restarts_elsewhere() {
     // The guarantee applies to these two modes.
-    for containment in ["pidns", "cgroup"] {
-        let Some(cluster) = start_with(containment) else { return };
+    for (containment, need) in [("pidns", Need::PidNamespace), ("cgroup", Need::CgroupKill)] {
+        if lacks(need) {
+            continue;
+        }
+        let Some(cluster) = start_with(containment) else { return skipped() };
         let workers = until(SOON, "both workers are registered", || {
             Some(cluster.client.list("/v1/workers")).filter(|workers| workers.len() == 2)
         });
-        if workers.iter().any(|worker| worker["containment"] != containment) {
-            return skip(&format!("{containment} containment is not available"));
-        }
+        assert!(workers.iter().all(|worker| worker["containment"] == containment), "{workers:?}");
         let run = cluster.client.submit(LONG_THEN_NEXT);
         cluster.await_start(&run, "long");
         let host = host_of(&cluster, &run, "long");
@@ -91,7 +95,7 @@ fn partitioned_worker_kills_its_task_before_it_restarts_elsewhere() {
 /// reports it as stuck.
 #[test]
 fn continue_task_on_partitioned_worker_is_not_reassigned() {
-    let Some(cluster) = start() else { return };
+    let Some(cluster) = start() else { return skipped() };
     let run = cluster.client.submit(&continue_then_next());
     cluster.await_start(&run, "long");
     let host = host_of(&cluster, &run, "long");
@@ -118,7 +122,7 @@ fn continue_task_on_partitioned_worker_is_not_reassigned() {
 /// them.
 #[test]
 fn leader_without_quorum_cannot_extend_a_lease() {
-    let Some(cluster) = start() else { return };
+    let Some(cluster) = start() else { return skipped() };
     let run = cluster.client.submit(LONG_THEN_NEXT);
     cluster.await_start(&run, "long");
     let worker = host_of(&cluster, &run, "long");

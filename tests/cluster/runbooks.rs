@@ -4,6 +4,8 @@ use std::net::{Ipv4Addr, TcpListener};
 use std::path::Path;
 use std::process::{Command, Output};
 
+use quorate_test_support::environment::isolate;
+
 use crate::book::{blocks, filled};
 use crate::harness::cluster::own_address;
 use crate::harness::node::{Process, Role, Setup};
@@ -56,6 +58,7 @@ impl Cluster {
     fn try_cli(&self, line: &str) -> Output {
         let nodes = self.serving().into_iter().map(|node| self.nodes[node].address().to_string());
         let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
+        isolate(&mut command, self.folder());
         // There is no terminal for a confirmation prompt.
         command.args(line.split_whitespace().skip(1)).arg("--yes");
         command.env("QUORATE_ADDR", nodes.collect::<Vec<_>>().join(","));

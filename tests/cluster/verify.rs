@@ -1,8 +1,9 @@
 //! Tests of `quorate verify`, and helpers that run it on test clusters.
 
 use std::path::Path;
-use std::process::{Command, Output};
+use std::process::Output;
 
+use quorate_test_support::user::User;
 use serde_json::Value;
 
 use crate::harness::node::Process;
@@ -65,8 +66,9 @@ fn verify_data(home: &Path, more: &[&str]) -> Output {
 }
 
 fn run(arguments: &[&str]) -> Output {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
-    command.arg("verify").args(arguments).env("NO_COLOR", "1");
+    let user = User::new();
+    let mut command = user.command("quorate verify");
+    command.args(arguments).env("NO_COLOR", "1");
     command.output().expect("quorate runs")
 }
 

@@ -4,13 +4,15 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 
+use quorate_test_support::environment::tools;
+use quorate_test_support::skip::{missing, skipped};
 use regex::Regex;
 use serde_json::json;
 
 use super::{FAILS, SEED_COMMANDS, setup};
 use crate::browser::{Browser, ENTER};
 use crate::gate::Gate;
-use crate::user::{Server, User, missing, until};
+use crate::user::{Server, User, until};
 
 /// The pages to check. Braces stand for the id of a run from [`seed`].
 const PAGES: &[&str] = &[
@@ -100,9 +102,9 @@ struct Auditor<'a> {
 impl<'a> Auditor<'a> {
     /// Reports a skip and returns `None` if axe-core is not installed.
     fn new(browser: &'a Browser) -> Option<Self> {
-        let modules = Path::new(env!("CARGO_MANIFEST_DIR")).join("target/node/node_modules");
+        let modules = tools().join("node/node_modules");
         let Ok(source) = fs::read_to_string(modules.join("axe-core/axe.min.js")) else {
-            return missing("axe-core (npm install --prefix target/node axe-core@4.14.1)");
+            return missing("axe-core (npm install --prefix target/tools/node axe-core@4.14.1)");
         };
         // The content security policy would refuse a script element.
         browser.command("Page.addScriptToEvaluateOnNewDocument", &json!({ "source": source }));
@@ -168,8 +170,8 @@ fn seed(user: &User) -> [(&'static str, String); 4] {
 
 #[test]
 fn pages_have_no_serious_violations() {
-    let Some((_gate, browser, user, server)) = setup() else { return };
-    let Some(mut auditor) = Auditor::new(&browser) else { return };
+    let Some((_gate, browser, user, server)) = setup() else { return skipped() };
+    let Some(mut auditor) = Auditor::new(&browser) else { return skipped() };
     let runs = seed(&user);
     let fill =
         |page: &str| runs.iter().fold(page.to_owned(), |path, run| path.replace(run.0, &run.1));
@@ -198,8 +200,8 @@ fn pages_have_no_serious_violations() {
 #[test]
 fn sign_in_and_account_pages_have_no_serious_violations() {
     let _gate = Gate::alone();
-    let Some(browser) = Browser::start() else { return };
-    let Some(mut auditor) = Auditor::new(&browser) else { return };
+    let Some(browser) = Browser::start() else { return skipped() };
+    let Some(mut auditor) = Auditor::new(&browser) else { return skipped() };
     let mut user = User::new();
     let (server, admin) = Server::strict(&mut user);
     let create = format!("quorate --token {admin} user create ann --role admin");
@@ -219,8 +221,8 @@ fn sign_in_and_account_pages_have_no_serious_violations() {
 #[test]
 fn audit_reports_violations_in_each_theme() {
     let _gate = Gate::alone();
-    let Some(browser) = Browser::start() else { return };
-    let Some(mut auditor) = Auditor::new(&browser) else { return };
+    let Some(browser) = Browser::start() else { return skipped() };
+    let Some(mut auditor) = Auditor::new(&browser) else { return skipped() };
     // The text is readable only in the light theme, and the button has no name.
     browser.open(
         "data:text/html,<html lang=en><title>Test</title><button></button><p \

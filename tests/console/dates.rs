@@ -1,5 +1,6 @@
 //! The browser's time zone, and run filters during live updates.
 
+use quorate_test_support::skip::skipped;
 use serde_json::json;
 
 use super::setup;
@@ -9,7 +10,7 @@ const DATES: &str = "[...document.querySelectorAll('td.date')].map(td => td.inne
 
 #[test]
 fn filtered_list_follows_the_time_zone_of_the_browser_and_updates_live() {
-    let Some((_gate, browser, user, server)) = setup() else { return };
+    let Some((_gate, browser, user, server)) = setup() else { return skipped() };
     let file = user.file("one.yaml", "name: one\nrun: \"true\"\n");
     let submit = |date: &str| {
         user.run(&format!("quorate submit {file} --logical-time 2026-03-{date}Z")).exits(0);

@@ -7,9 +7,8 @@ use std::path::Path;
 use std::process::Command;
 
 use quorate_test_support::gate::Gate;
+use quorate_test_support::skip::{missing, skipped};
 use serde::Deserialize;
-
-use crate::user::missing;
 
 const ROOT: &str = env!("CARGO_MANIFEST_DIR");
 
@@ -67,13 +66,13 @@ fn workflows(folder: &str) -> Vec<String> {
 
 #[test]
 fn visual_edits_change_only_the_intended_text() {
-    let Some(report) = node("operations.mjs", &[]) else { return };
+    let Some(report) = node("operations.mjs", &[]) else { return skipped() };
     assert!(report.contains("refuses a cycle"), "{report}");
 }
 
 #[test]
 fn completion_follows_the_schema_and_merges_keep_both_changes() {
-    let Some(report) = node("text.mjs", &[]) else { return };
+    let Some(report) = node("text.mjs", &[]) else { return skipped() };
     assert!(report.contains("a merge keeps both changes"), "{report}");
 }
 
@@ -81,7 +80,7 @@ fn completion_follows_the_schema_and_merges_keep_both_changes() {
 fn editor_and_server_read_the_same_graph_before_and_after_edits() {
     let files = ["examples", "api/spec/testdata/spec"].map(workflows).concat();
     assert!(files.len() > 60, "{files:?}");
-    let Some(output) = node("sweep.mjs", &files) else { return };
+    let Some(output) = node("sweep.mjs", &files) else { return skipped() };
     assert!(output.lines().count() > 2 * files.len(), "{output}");
     for line in output.lines() {
         let Edited { step, text, graph: drawn } = serde_json::from_str(line).unwrap();

@@ -6,7 +6,9 @@ use std::os::fd::OwnedFd;
 use std::path::PathBuf;
 use std::process::Command;
 
-use crate::user::{Running, User, missing, signal};
+use quorate_test_support::skip::missing;
+
+use crate::user::{Running, User, signal};
 
 /// Only moves nginx's files into its prefix folder. `user` lets a worker that root started write
 /// there, and is ignored for other users.

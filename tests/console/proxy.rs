@@ -4,6 +4,7 @@ use std::fs::{self, File};
 use std::process::Stdio;
 
 use quorate_test_support::site::{Site, ok};
+use quorate_test_support::skip::skipped;
 
 use crate::browser::{Browser, ENTER};
 use crate::editor_text::{self, BACKSPACE, CONTROL, END};
@@ -33,7 +34,7 @@ fn shows(browser: &Browser, heading: &str) {
 #[test]
 fn console_works_through_nginx_and_at_the_port_of_the_node() {
     let _gate = Gate::alone();
-    let (Some(port), Some(browser)) = (Port::open(), Browser::start()) else { return };
+    let (Some(port), Some(browser)) = (Port::open(), Browser::start()) else { return skipped() };
     let mut user = User::new();
     let url = port.url();
     let (_node, direct, token) = start_node(&user, &format!("--external-url {url}"));
@@ -93,10 +94,10 @@ fn console_works_through_nginx_and_at_the_port_of_the_node() {
 #[test]
 fn provider_sign_in_works_through_an_nginx_that_keeps_the_prefix() {
     let _gate = Gate::alone();
-    let (Some(port), Some(browser)) = (Port::open(), Browser::start()) else { return };
+    let (Some(port), Some(browser)) = (Port::open(), Browser::start()) else { return skipped() };
     let user = User::new();
     let url = port.url();
-    let Some((_provider, file)) = start_provider(&user, &url) else { return };
+    let Some((_provider, file)) = start_provider(&user, &url) else { return skipped() };
     let settings = fs::read_to_string(&file).unwrap();
     fs::write(&file, settings.replace("console_url", "# console_url")).unwrap();
     let flags = format!("--no-worker --oidc {file} --external-url {url} --trusted-proxy 127.0.0.1");
@@ -115,7 +116,7 @@ fn provider_sign_in_works_through_an_nginx_that_keeps_the_prefix() {
 #[test]
 fn cli_and_alerts_use_the_address_of_nginx() {
     let _gate = Gate::one();
-    let Some(port) = Port::open() else { return };
+    let Some(port) = Port::open() else { return skipped() };
     let mut user = User::new();
     let url = port.url();
     let server = Server::start_with(&mut user, &["--external-url", &url]);

@@ -6,11 +6,13 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
+use quorate_test_support::environment::tools;
+use quorate_test_support::skip::{missing, skipped};
 use serde_json::json;
 
 use crate::browser::{Browser, ENTER};
 use crate::gate::Gate;
-use crate::user::{Running, Server, User, missing, until};
+use crate::user::{Running, Server, User, until};
 
 const SETTINGS: &str = r#"
 issuer = "ISSUER"
@@ -24,9 +26,11 @@ groups.sales = { role = "operator", readable = ["sales-*"] }
 /// Starts the provider, and returns the path of the settings for it.
 pub(crate) fn start_provider(user: &User, console: &str) -> Option<(Running, String)> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let prefix = root.join("target/node");
+    let prefix = tools().join("node");
     if !prefix.join("node_modules/oidc-provider").exists() {
-        return missing("oidc-provider (npm install --prefix target/node oidc-provider@8.8.1)");
+        return missing(
+            "oidc-provider (npm install --prefix target/tools/node oidc-provider@8.8.1)",
+        );
     }
     let printed = user.home.path().join("provider.out");
     let mut command = Command::new("node");
@@ -81,14 +85,14 @@ pub(crate) fn audit_row(browser: &Browser, who: &str) -> String {
 #[test]
 fn console_and_cli_sign_in_through_a_provider() {
     let _gate = Gate::alone();
-    let Some(browser) = Browser::start() else { return };
+    let Some(browser) = Browser::start() else { return skipped() };
     let mut user = User::new();
     // The provider must know the console's address before the nodes start.
     let [first, second] = [(); 2]
         .map(|()| TcpListener::bind("127.0.0.1:0").unwrap())
         .map(|reserved| reserved.local_addr().unwrap().to_string());
     let console = format!("http://{first}");
-    let Some((_provider, file)) = start_provider(&user, &console) else { return };
+    let Some((_provider, file)) = start_provider(&user, &console) else { return skipped() };
     let _first = start_node(&user, "first", &first, &format!("--oidc {file}"));
     let key = user.home.path().join("first/cluster.key");
     let flags = format!("--oidc {file} --join {first} --cluster-key {}", key.display());
@@ -121,7 +125,7 @@ fn console_and_cli_sign_in_through_a_provider() {
 #[test]
 fn admin_creates_a_user_who_signs_in_and_changes_the_password() {
     let _gate = Gate::alone();
-    let Some(browser) = Browser::start() else { return };
+    let Some(browser) = Browser::start() else { return skipped() };
     let mut user = User::new();
     let (server, admin) = Server::strict(&mut user);
     let sign_in = |password: &str| {

@@ -5,10 +5,11 @@ use std::os::unix::fs::symlink;
 use std::path::PathBuf;
 use std::process::Command;
 
+use quorate_test_support::machine::which;
+use quorate_test_support::skip::{missing, skipped};
 use tempfile::TempDir;
 
-use crate::harness::{Ledger, Rig, Worker, is_long, which};
-use crate::user::missing;
+use crate::harness::{Ledger, Rig, Worker};
 
 /// The settings of every container. The test creates no network.
 const BOX: &str = "image: localhost/box, pull: never, network: none";
@@ -81,10 +82,6 @@ impl Podman {
         Some(Self { worker: rig.worker("w", &flags, &[]), program, store, rig })
     }
 
-    fn start_long() -> Option<Self> {
-        is_long().then(|| Self::with_lease("8s"))?
-    }
-
     fn file(&self, name: &str) -> PathBuf {
         self.store.path().join(name)
     }
@@ -147,7 +144,7 @@ impl Drop for Podman {
 
 #[test]
 fn container_gets_files_inputs_and_secrets_and_returns_outputs() {
-    let Some(podman) = Podman::start() else { return };
+    let Some(podman) = Podman::start() else { return skipped() };
     let rig = &podman.rig;
     rig.secret("TOKEN", "correct horse");
     rig.secret("KEY", KEY);
@@ -203,7 +200,7 @@ outputs:
 
 #[test]
 fn failures_and_refusals_name_their_cause() {
-    let Some(podman) = Podman::start() else { return };
+    let Some(podman) = Podman::start() else { return skipped() };
     podman.rig.secret("TOKEN", "correct horse");
     let home = podman.rig.user.home.path().display();
     let said = podman.failure(&format!("docker: {{{BOX}, run: 'echo last words; exit 3'}}"));
@@ -225,7 +222,7 @@ fn failures_and_refusals_name_their_cause() {
 
 #[test]
 fn killed_worker_adopts_its_container_and_cancel_stops_one() {
-    let Some(mut podman) = Podman::start() else { return };
+    let Some(mut podman) = Podman::start() else { return skipped() };
     let (run, ledger) = podman.start_job("adopted");
     podman.worker.restart();
     podman.rig.until("the job is found", || {
@@ -243,7 +240,7 @@ fn killed_worker_adopts_its_container_and_cancel_stops_one() {
 
 #[test]
 fn container_that_was_created_but_not_recorded_starts_once() {
-    let Some(mut podman) = Podman::start() else { return };
+    let Some(mut podman) = Podman::start() else { return skipped() };
     fs::write(podman.file("hold"), "").unwrap();
     let (run, ledger) = podman.submit_job("ledger");
     podman.rig.until("the container exists", || podman.file("held").exists().then_some(()));
@@ -259,8 +256,9 @@ fn container_that_was_created_but_not_recorded_starts_once() {
 }
 
 #[test]
+#[ignore = "long"]
 fn task_of_a_dead_worker_starts_nowhere_else_and_its_cancel_waits() {
-    let Some(mut podman) = Podman::start_long() else { return };
+    let Some(mut podman) = Podman::with_lease("8s") else { return skipped() };
     for is_cancelled in [false, true] {
         let (run, ledger) = podman.start_job(&format!("ledger-{is_cancelled}"));
         podman.worker.kill();
@@ -283,8 +281,9 @@ fn task_of_a_dead_worker_starts_nowhere_else_and_its_cancel_waits() {
 }
 
 #[test]
+#[ignore = "long"]
 fn worker_that_loses_its_lease_removes_its_container() {
-    let Some(podman) = Podman::start_long() else { return };
+    let Some(podman) = Podman::with_lease("8s") else { return skipped() };
     let (run, ledger) = podman.start_job("ledger");
     podman.worker.signal("STOP");
     podman.rig.await_why(&run, "worker forget");
@@ -294,8 +293,9 @@ fn worker_that_loses_its_lease_removes_its_container() {
 }
 
 #[test]
+#[ignore = "long"]
 fn task_waits_while_the_engine_is_down() {
-    let Some(podman) = Podman::start_long() else { return };
+    let Some(podman) = Podman::with_lease("8s") else { return skipped() };
     fs::write(podman.file("down"), "").unwrap();
     let (run, ledger) = podman.submit_job("ledger");
     podman.rig.await_why(&run, "the engine is down");
@@ -304,8 +304,9 @@ fn task_waits_while_the_engine_is_down() {
 }
 
 #[test]
+#[ignore = "long"]
 fn memory_limit_ends_the_container() {
-    let Some(podman) = Podman::start_long() else { return };
+    let Some(podman) = Podman::with_lease("8s") else { return skipped() };
     let grow = "x=x; while [ ${#x} -lt 200000000 ]; do x=$x$x; done";
     let said =
         podman.failure(&format!("limits: {{memory: 32Mi}}, docker: {{{BOX}, run: '{grow}'}}"));

@@ -19,18 +19,6 @@ const DEADLINE: Duration = Duration::from_secs(180);
 /// Polling interval. Most conditions start a process, so it is not shorter.
 const POLL: Duration = Duration::from_millis(100);
 
-/// Returns whether to run the long form of the tests, as `scripts/engines` does.
-pub(crate) fn is_long() -> bool {
-    std::env::var_os("QUORATE_TESTS_LONG").is_some_and(|value| !value.is_empty())
-}
-
-/// Finds a program on `PATH`, or in the directories of system programs.
-pub(crate) fn which(name: &str) -> Option<PathBuf> {
-    let path = std::env::var_os("PATH").unwrap_or_default();
-    let folders = std::env::split_paths(&path).chain(["/usr/sbin".into(), "/sbin".into()]);
-    folders.map(|folder| folder.join(name)).find(|file| file.is_file())
-}
-
 /// A cluster of one server, and a user who talks to it.
 pub(crate) struct Rig {
     _server: Server,
@@ -47,7 +35,7 @@ impl Rig {
     pub(crate) fn with_lease(lease: &str) -> Self {
         let (gate, mut user) = (Gate::one(), User::new());
         let server = Server::start_with(&mut user, &["--no-worker", "--lease", lease]);
-        for folder in ["bin", "home", "shared"] {
+        for folder in ["bin", "shared"] {
             fs::create_dir(user.home.path().join(folder)).unwrap();
         }
         Self { _server: server, user, _gate: gate }
@@ -77,8 +65,7 @@ impl Rig {
         command.args(["worker", "--name", name, "--server", server]).args(flags);
         command.arg("--data").arg(home.join(name));
         let path = format!("{}:{}", home.join("bin").display(), std::env::var("PATH").unwrap());
-        command.env("PATH", path).env("HOME", home.join("home")).env_remove("KUBECONFIG");
-        command.env_remove("KUBERNETES_SERVICE_HOST").envs(env.iter().copied());
+        command.env("PATH", path).envs(env.iter().copied());
         let log = fs::File::options().create(true).append(true).open(home.join("workers.log"));
         command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(log.unwrap());
         Worker { child: command.spawn().unwrap(), command }

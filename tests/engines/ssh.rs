@@ -10,8 +10,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
-use crate::harness::{Ledger, Rig, Worker, is_long, which};
-use crate::user::missing;
+use quorate_test_support::machine::which;
+use quorate_test_support::skip::{missing, skipped};
+
+use crate::harness::{Ledger, Rig, Worker};
 
 /// A multi-line secret with characters that are special to a shell.
 const TOKEN: &str = "first-line 'a' \"$b\" `c`\n}\\n";
@@ -152,7 +154,7 @@ impl Drop for Host {
 
 #[test]
 fn script_gets_env_and_secrets_and_leaves_no_process() {
-    let Some(host) = Host::start() else { return };
+    let Some(host) = Host::start() else { return skipped() };
     let (rig, ledger) = (&host.rig, host.rig.ledger("ledger"));
     rig.secret("TOKEN", TOKEN);
     let script = format!(
@@ -173,7 +175,7 @@ fn script_gets_env_and_secrets_and_leaves_no_process() {
 
 #[test]
 fn failures_name_their_cause() {
-    let Some(host) = Host::start() else { return };
+    let Some(host) = Host::start() else { return skipped() };
     let said = host.failure(&host.workflow("", "echo last words; exit 255"));
     assert!(said.contains("last words") && said.contains("code 255"), "{said}");
 
@@ -192,7 +194,7 @@ fn failures_name_their_cause() {
 
 #[test]
 fn script_ends_with_a_cancel_and_with_its_worker() {
-    let Some(mut host) = Host::start() else { return };
+    let Some(mut host) = Host::start() else { return skipped() };
     let ledger = host.rig.ledger("cancelled");
     let run = host.start_job(&host.job(&ledger, ""), &ledger);
     host.rig.quorate(&format!("cancel {run}")).exits(0);
@@ -208,7 +210,7 @@ fn script_ends_with_a_cancel_and_with_its_worker() {
 
 #[test]
 fn job_that_was_submitted_but_not_recorded_starts_once() {
-    let Some(mut host) = Host::start() else { return };
+    let Some(mut host) = Host::start() else { return skipped() };
     let ledger = host.rig.ledger("ledger");
     fs::write(host.file("hold"), "").unwrap();
     let run = host.rig.submit(&host.job(&ledger, ""));
@@ -218,7 +220,7 @@ fn job_that_was_submitted_but_not_recorded_starts_once() {
 
 #[test]
 fn stored_exit_status_is_used_instead_of_a_second_start() {
-    let Some(mut host) = Host::start() else { return };
+    let Some(mut host) = Host::start() else { return skipped() };
     let ledger = host.rig.ledger("ledger");
     let hold = format!("touch {}", host.file("hold").display());
     let run = host.start_job(&host.job(&ledger, &hold), &ledger);
@@ -228,8 +230,9 @@ fn stored_exit_status_is_used_instead_of_a_second_start() {
 }
 
 #[test]
+#[ignore = "long"]
 fn other_worker_confirms_the_end_before_it_cancels_or_starts_again() {
-    let Some(mut host) = is_long().then(|| Host::with_lease("8s")).flatten() else { return };
+    let Some(mut host) = Host::with_lease("8s") else { return skipped() };
     for is_cancelled in [false, true] {
         let ledger = host.rig.ledger(&format!("ledger-{is_cancelled}"));
         // The script outlives its connection by the grace period.
@@ -255,8 +258,9 @@ fn other_worker_confirms_the_end_before_it_cancels_or_starts_again() {
 }
 
 #[test]
+#[ignore = "long"]
 fn script_ends_when_the_heartbeats_stop() {
-    let Some(host) = is_long().then(|| Host::with_lease("5m")).flatten() else { return };
+    let Some(host) = Host::with_lease("5m") else { return skipped() };
     let ledger = host.rig.ledger("ledger");
     let stopped = host.file("stopped");
     let script = format!("trap 'touch {}; exit' TERM; {}", stopped.display(), ledger.script());

@@ -9,7 +9,8 @@ use std::process::{Child, Command, Output, Stdio};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use crate::user::missing;
+use quorate_test_support::machine::is_root;
+use quorate_test_support::skip::missing;
 
 /// Timeout for a server to start and for a command to finish.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
@@ -52,10 +53,6 @@ fn programs() -> Option<PathBuf> {
     debian.chain(std::env::split_paths(&path)).find(has_all)
 }
 
-fn is_root() -> bool {
-    fs::metadata("/proc/self").is_ok_and(|found| std::os::unix::fs::MetadataExt::uid(&found) == 0)
-}
-
 /// A command that runs as the current user, or as `nobody` instead of root.
 fn command(program: &Path) -> Command {
     let mut command = Command::new(program);
@@ -68,7 +65,7 @@ fn command(program: &Path) -> Command {
 
 #[cfg(feature = "sql")]
 fn free_port() -> u16 {
-    std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port()
+    quorate_test_support::ports::reserve(std::net::Ipv4Addr::LOCALHOST).port()
 }
 
 /// The path of a test certificate or key.

@@ -6,6 +6,9 @@ use std::process::{Command, Output};
 use std::thread;
 use std::time::Instant;
 
+use quorate_test_support::environment::isolate;
+use quorate_test_support::skip::skipped;
+
 use crate::database::{POLL, Postgres, TIMEOUT};
 
 /// Starts a server with the example's fence installed.
@@ -26,7 +29,7 @@ fn write_as(postgres: &Postgres, token: u64, statement: &str) -> Output {
 /// Runs a workflow without a server, against this database.
 fn quorate(postgres: &Postgres, file: &Path) -> Output {
     let scratch = tempfile::tempdir().unwrap();
-    Command::new(env!("CARGO_BIN_EXE_quorate"))
+    isolate(&mut Command::new(env!("CARGO_BIN_EXE_quorate")), scratch.path())
         .args(["run", "-p", "user=quorate", "-p"])
         .arg(format!("host={}", postgres.home.path().display()))
         .arg(file)
@@ -48,7 +51,7 @@ fn assert_refused(output: &Output, why: &str) {
 
 #[test]
 fn example_write_fences_out_older_tokens() {
-    let Some(postgres) = fenced() else { return };
+    let Some(postgres) = fenced() else { return skipped() };
     let ran = quorate(&postgres, &example());
     assert!(ran.status.success(), "{}", String::from_utf8_lossy(&ran.stderr));
     let rows = "SELECT string_agg(country || ' ' || amount, ', ' ORDER BY country) FROM revenue";
@@ -69,7 +72,7 @@ fn example_write_fences_out_older_tokens() {
 
 #[test]
 fn token_of_a_superseded_attempt_is_rejected() {
-    let Some(postgres) = fenced() else { return };
+    let Some(postgres) = fenced() else { return skipped() };
     let folder = tempfile::tempdir().unwrap();
     let (first, file) = (folder.path().join("first"), folder.path().join("revenue.yaml"));
     let text = fs::read_to_string(example()).unwrap();
@@ -97,7 +100,7 @@ const AWAIT_BLOCKED_WRITER: &str = "DO $$ BEGIN FOR tries IN 1..1200 LOOP \
 
 #[test]
 fn writers_are_serialized_between_check_and_commit() {
-    let Some(postgres) = fenced() else { return };
+    let Some(postgres) = fenced() else { return skipped() };
     let insert =
         |country: &str| format!("INSERT INTO revenue VALUES ('2026-11-23', '{country}', 1)");
     thread::scope(|scope| {

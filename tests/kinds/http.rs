@@ -5,7 +5,8 @@ use std::net::TcpListener;
 use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering};
 
-use quorate_test_support::proxy;
+use quorate_test_support::environment::isolate;
+use quorate_test_support::ports;
 use serde_json::{Value, json};
 
 use crate::site::{RecordedRequest, Site, ok};
@@ -176,7 +177,7 @@ fn transient_and_permanent_errors_have_different_exit_codes() {
     assert_eq!(code(&site.url("/busy")), Some(75));
     assert_eq!(code(&site.url("/wrong")), Some(1));
     // Nothing listens on a port that was just released.
-    let free = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+    let free = ports::closed();
     assert_eq!(code(&format!("http://{free}/")), Some(75));
     user.run("quorate task http nowhere.json")
         .exits(1)
@@ -233,7 +234,7 @@ impl Strict {
         let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
         command.args(["server", "--no-tokens", "--listen", "127.0.0.1:0", "--data"]);
         command.arg(tempfile::tempdir_in(user.home.path()).unwrap().keep()).args(flags);
-        proxy::without_inherited(&mut command).envs(env.iter().copied());
+        isolate(&mut command, user.home.path()).envs(env.iter().copied());
         let child = command.stdin(Stdio::null()).stdout(out).stderr(Stdio::null()).spawn();
         let strict = Self(child.unwrap());
         user.address = until("the server listens", || {

@@ -5,7 +5,7 @@ use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use quorate_test_support::proxy;
+use quorate_test_support::environment::isolate;
 use serde_json::json;
 
 use crate::http::{run, run_child};
@@ -20,7 +20,7 @@ impl Worker {
         let server = server.trim_start_matches("http://");
         command.args(["worker", "--http-allow", "127.0.0.1", "--name", name, "--server", server]);
         command.arg("--data").arg(home.join(name)).stdin(Stdio::null()).stderr(Stdio::null());
-        Self(proxy::without_inherited(&mut command).spawn().unwrap())
+        Self(isolate(&mut command, home).spawn().unwrap())
     }
 
     /// Simulates a lost machine. The keeper kills the tasks when the lease expires.

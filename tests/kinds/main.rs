@@ -14,11 +14,8 @@ mod sql;
 #[cfg(feature = "sql")]
 mod sql_client;
 mod tls;
-#[allow(dead_code, reason = "these tests use only part of the module")]
-#[path = "../cli/user.rs"]
-mod user;
 mod whole;
 #[cfg(not(feature = "sql"))]
 mod without;
 
-use quorate_test_support::{gate, site};
+use quorate_test_support::{gate, site, user};

@@ -6,13 +6,14 @@ use std::io::ErrorKind;
 use std::net::{SocketAddr, TcpListener};
 use std::process::{Child, Command, Stdio};
 
+use quorate_test_support::skip::{missing, skipped};
 use serde_json::{Value, json};
 
 use crate::gate::Gate;
 use crate::http::{Strict, child_command, run};
 use crate::site::{Site, ok};
 use crate::tls;
-use crate::user::{Running, Server, User, missing, until};
+use crate::user::{Running, Server, User, until};
 
 /// A tinyproxy that requires the user `ann` and the password `open-sesame`. Stopped on drop.
 struct Proxy {
@@ -72,7 +73,7 @@ impl Drop for Proxy {
 
 #[test]
 fn task_uses_the_proxy_in_its_env_for_http_and_https() {
-    let Some(proxy) = Proxy::start("127.0.0.1") else { return };
+    let Some(proxy) = Proxy::start("127.0.0.1") else { return skipped() };
     let (user, site, port) = (User::new(), Site::start(|_| ok("")), tls::start(false).port());
     let secure = json!({
         "url": format!("https://localhost:{port}/"), "tls": {"ca": tls::file("ca.pem")},
@@ -100,7 +101,7 @@ fn task_uses_the_proxy_in_its_env_for_http_and_https() {
 
 #[test]
 fn proxy_errors_name_the_proxy_but_not_its_password() {
-    let Some(proxy) = Proxy::start("127.0.0.1") else { return };
+    let Some(proxy) = Proxy::start("127.0.0.1") else { return skipped() };
     let (user, site) = (User::new(), Site::start(|_| ok("")));
     let ask = |url: &str, proxy: &str| {
         let mut command = child_command(&user, &json!({"url": url}));
@@ -144,7 +145,7 @@ fn name_that_does_not_resolve_is_left_to_the_proxy() {
 #[test]
 fn node_proxy_serves_tasks_and_sensors_under_the_egress_policy() {
     // The node allows only 127.0.0.1, so it blocks the addresses of both the proxy and `blocked`.
-    let Some(proxy) = Proxy::start("127.0.0.3") else { return };
+    let Some(proxy) = Proxy::start("127.0.0.3") else { return skipped() };
     let blocked = TcpListener::bind("127.0.0.2:0").unwrap();
     blocked.set_nonblocking(true).unwrap();
     let target = blocked.local_addr().unwrap();
@@ -181,7 +182,7 @@ fn node_proxy_serves_tasks_and_sensors_under_the_egress_policy() {
 #[test]
 fn channels_use_the_proxy_of_the_server() {
     let _gate = Gate::one();
-    let Some(proxy) = Proxy::start("127.0.0.1") else { return };
+    let Some(proxy) = Proxy::start("127.0.0.1") else { return skipped() };
     let (mut user, url) = (User::new(), proxy.url());
     let [site, near] = [(); 2].map(|()| Site::start(|_| ok("")));
     let (port, ca) = (tls::start(false).port(), tls::file("ca.pem").display().to_string());

@@ -4,6 +4,8 @@ use std::fs;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
+use quorate_test_support::ports;
+use quorate_test_support::skip::skipped;
 use serde_json::{Value, json};
 
 use crate::database::{MySql, Postgres};
@@ -237,7 +239,7 @@ fn sqlite_tasks_work() {
 
 #[test]
 fn postgresql_tasks_work() {
-    let Some(postgres) = Postgres::start() else { return };
+    let Some(postgres) = Postgres::start() else { return skipped() };
     let url = postgres.url();
     assert_runs_queries(&url);
     assert_sensor_waits(&url);
@@ -291,7 +293,7 @@ fn postgresql_tasks_work() {
 
 #[test]
 fn server_certificate_is_verified() {
-    let Some(postgres) = Postgres::start_with_tls() else { return };
+    let Some(postgres) = Postgres::start_with_tls() else { return skipped() };
     let user = User::new();
     let encrypted = "select ssl from pg_stat_ssl where pid = pg_backend_pid()";
     assert_eq!(
@@ -309,7 +311,7 @@ fn server_certificate_is_verified() {
 
 #[test]
 fn mariadb_tasks_work() {
-    let Some(mariadb) = MySql::start_mariadb() else { return };
+    let Some(mariadb) = MySql::start_mariadb() else { return skipped() };
     let url = mariadb.url("mysql");
     assert_runs_queries(&url);
     assert_sensor_waits(&url);
@@ -339,7 +341,7 @@ fn transient_and_permanent_errors_have_different_exit_codes() {
         Running::of(&mut attempt(&user, &spec, 1)).ends()
     };
     code("sqlite::memory:", "select from").exits(1).prints_stderr("syntax error");
-    code("postgres://nobody@127.0.0.1:1/x", "select 1").exits(75);
+    code(&format!("postgres://nobody@{}/x", ports::closed()), "select 1").exits(75);
     code("oracle://x", "select 1").exits(1).prints_stderr("postgres:, mysql: or sqlite:");
     code("SHOP", "select 1").exits(1).prints_stderr("environment variable SHOP is not set");
 }

@@ -4,6 +4,7 @@ use std::cell::Cell;
 use std::fs;
 
 use quorate_model::workflow::Action;
+use quorate_test_support::skip::skipped;
 use serde_json::{Value, json};
 
 use crate::database::{MySql, Postgres, tls_file};
@@ -138,7 +139,7 @@ select string_agg(note, '|' order by id) as notes from log
 
 #[test]
 fn postgresql_matches_psql() {
-    let Some(postgres) = Postgres::start_with_tls() else { return };
+    let Some(postgres) = Postgres::start_with_tls() else { return skipped() };
     let url = postgres.tcp_url("localhost");
     postgres.query("create schema by_psql; create schema by_task");
     let expected = postgres.client("-c search_path=by_psql", POSTGRES_SCRIPT);
@@ -289,7 +290,7 @@ fn assert_mysql_values_are_exact(tasks: &Tasks) {
 
 #[test]
 fn mariadb_matches_its_client() {
-    let Some(mariadb) = MySql::start_mariadb() else { return };
+    let Some(mariadb) = MySql::start_mariadb() else { return skipped() };
     let script = format!("create database by_client; use by_client;{MYSQL_SCRIPT}");
     assert_eq!(mariadb.client("mysql", &script), MYSQL_NOTES);
     let tasks = assert_mysql_works(&mariadb);
@@ -298,7 +299,7 @@ fn mariadb_matches_its_client() {
 
 #[test]
 fn mysql_works_like_mariadb() {
-    let Some(mysql) = MySql::start_mysql() else { return };
+    let Some(mysql) = MySql::start_mysql() else { return skipped() };
     let tasks = assert_mysql_works(&mysql);
     let long = "select cast('{\"id\": 18446744073709551615}' as json) as j";
     assert_eq!(tasks.query(long), json!({"j": {"id": u64::MAX}}));

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::sync::mpsc::{self, Sender};
 use std::time::Duration;
 
+use quorate_test_support::skip::missing;
 use serde_json::{Value, json};
 use tokio::io::{
     AsyncBufReadExt as _, AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, BufReader,
@@ -22,7 +23,7 @@ use tokio_rustls::rustls::{RootCertStore, ServerConfig};
 use crate::gate::Gate;
 use crate::http::run_child;
 use crate::site::{Site, ok};
-use crate::user::{Ran, Server, User, missing, until};
+use crate::user::{Ran, Server, User, until};
 
 /// A file with a test-only certificate or key. The certificates are valid for a hundred years.
 pub(crate) fn file(name: &str) -> PathBuf {

@@ -5,6 +5,7 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::process::Stdio;
 
+use quorate_test_support::skip::skipped;
 use serde_json::Value;
 
 use crate::site::{Site, ok};
@@ -93,7 +94,7 @@ fn complete_workflow_runs() {
 #[cfg(feature = "sql")]
 #[test]
 fn complete_workflow_runs_its_sql_branch() {
-    let Some(postgres) = crate::database::Postgres::start() else { return };
+    let Some(postgres) = crate::database::Postgres::start() else { return skipped() };
     let procedure = "CREATE TABLE sales (day date, region text);
         CREATE PROCEDURE load_sales(day date, region text)
             LANGUAGE sql AS 'INSERT INTO sales VALUES (day, region)';";

@@ -5,6 +5,7 @@ mod coverage;
 mod docs;
 mod imports;
 mod packaging;
+mod skips;
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -19,7 +20,6 @@ const BANNED_STEMS: &[&str] = &["util", "utils", "helper", "helpers", "common", 
 const BANNED_WORDS: &[(&str, &str)] = &[
     (concat!("TO", "DO"), "open an issue"),
     (concat!("FIX", "ME"), "fix it, or open an issue"),
-    (concat!("#[ig", "nore"), "print why the test is skipped, and fail where it is required"),
     (concat!("todo", "!("), "finish it"),
     (concat!("unimple", "mented!("), "finish it"),
     (concat!("dbg", "!("), "remove it"),

@@ -11,9 +11,9 @@ use axum::middleware::map_request;
 use quorate_api::{AuthMode, ROUTES, Route, token};
 use quorate_model::command::CreateToken;
 use quorate_model::{Command, Grant, KeyId, Role, TokenDigest, UnixMs};
+use quorate_test_exchange::{Play, Step, route};
 use serde_json::{Value, json};
 
-use crate::exchange::{Play, Step, route};
 use crate::site::{Answer, ONE, SOON, Site};
 
 /// Values for path parameters that match no existing object.

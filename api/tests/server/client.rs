@@ -15,6 +15,7 @@ use quorate_api::client::{
 use quorate_api::error::Problem;
 use quorate_api::view::{ChangeView, RunState, TaskState, Transition};
 use quorate_model::{RunId, TaskId};
+use quorate_test_support::ports;
 use tokio::net::TcpListener;
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::oneshot;
@@ -61,11 +62,6 @@ impl Node {
     fn client(&self) -> Client {
         Client::new([self.address.to_string()]).unwrap().with_deadline(SOON)
     }
-}
-
-/// Returns an address with no listener.
-async fn nowhere() -> String {
-    TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap().to_string()
 }
 
 fn inline(source: &str) -> Start {
@@ -145,7 +141,7 @@ async fn finds_a_run_by_partial_id() {
 #[tokio::test]
 async fn tries_the_next_address_and_waits_out_an_election() {
     let node = Node::start().await;
-    let addresses = [nowhere().await, node.address.to_string()];
+    let addresses = [ports::closed().to_string(), node.address.to_string()];
     let client = Client::new(addresses).unwrap().with_deadline(SOON);
     assert!(client.workflows(None, 1).await.unwrap().items.is_empty());
     node.bare.fail_next(ProposeError::NoLeader, 3);
@@ -160,7 +156,7 @@ async fn tries_the_next_address_and_waits_out_an_election() {
 #[tokio::test]
 async fn gives_up_at_its_deadline() {
     let short = Duration::from_millis(300);
-    let client = Client::new([nowhere().await]).unwrap().with_deadline(short);
+    let client = Client::new([ports::closed().to_string()]).unwrap().with_deadline(short);
     let error = client.cluster().await.unwrap_err();
     assert!(matches!(error, Error::Unreachable { .. }), "{error:?}");
     let node = Node::start().await;
@@ -198,7 +194,7 @@ async fn refuse_after(wait: Duration) -> String {
 
 #[tokio::test]
 async fn reports_no_leader_even_close_to_the_deadline() {
-    let addresses = [refuse_after(Duration::from_millis(600)).await, nowhere().await];
+    let addresses = [refuse_after(Duration::from_millis(600)).await, ports::closed().to_string()];
     let client = Client::new(addresses).unwrap().with_deadline(Duration::from_secs(1));
     let read = client.workflows(None, 1).await.unwrap_err();
     assert_eq!(read.code(), Some("no-leader"), "{read:?}");

@@ -6,9 +6,9 @@ use axum::http::Method;
 use quorate_api::backend::Backend as _;
 use quorate_model::command::EndLease;
 use quorate_model::{Attempt, Command, Effect, KeyId, LeaseEnd, Outcome, State, TaskId};
+use quorate_test_exchange::{Answer, Ask, Play, Step};
 
 use crate::bare::Holder;
-use crate::exchange::{Answer, Ask, Play, Step};
 use crate::site::Site;
 use crate::triggers::SIGNED_HUB;
 

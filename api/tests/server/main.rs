@@ -18,8 +18,6 @@ mod dates;
 mod dependencies;
 mod editor;
 mod events;
-#[path = "../../../tests/api/exchange.rs"]
-mod exchange;
 mod exchanges;
 mod files;
 mod jobs;

@@ -4,10 +4,10 @@ use std::path::Path;
 use std::sync::LazyLock;
 
 use quorate_model::{Outcome, TaskId, UnixMs};
+use quorate_test_exchange::mask::mask;
 use regex::Regex;
 
 use crate::console::{asking, failed};
-use crate::exchange::mask::mask;
 use crate::site::{CHAIN, ONE, Site};
 
 /// Extracts the main content of a page, masking IDs and everything that depends on timing.

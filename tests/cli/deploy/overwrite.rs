@@ -3,9 +3,11 @@
 use std::io::Write as _;
 use std::process::Stdio;
 
+use quorate_test_support::skip::{missing, skipped};
+
 use super::Repo;
 use crate::gate::Gate;
-use crate::user::{Ran, Running, missing};
+use crate::user::{Ran, Running};
 
 const SALES: [(&str, &str); 2] = [
     (
@@ -48,7 +50,7 @@ fn submit_asks_on_a_terminal() {
     let _gate = Gate::one();
     let repo = Repo::with_server(&SALES);
     repo.run("quorate apply sales.yaml").exits(0);
-    let Some(declined) = on_terminal(&repo, "submit draft.yaml", "n\n") else { return };
+    let Some(declined) = on_terminal(&repo, "submit draft.yaml", "n\n") else { return skipped() };
     declined.exits(2).prints("replace the stored workflow sales?");
     repo.run("quorate diff sales.yaml").exits(0);
     on_terminal(&repo, "submit draft.yaml", "y\n").unwrap().exits(0);
@@ -63,7 +65,7 @@ fn a_large_upload_shows_progress_only_on_a_terminal() {
     let piped = repo.run("quorate apply .").exits(0);
     assert_eq!(piped.err, "uploaded 2 files of w (8.0 MiB)\n");
     repo.write("new.txt", "");
-    let Some(shown) = on_terminal(&repo, "apply .", "") else { return };
+    let Some(shown) = on_terminal(&repo, "apply .", "") else { return skipped() };
     shown.exits(0).prints("uploading");
 }
 

@@ -4,9 +4,11 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::process::Stdio;
 
+use quorate_test_support::skip::missing;
+
 use super::Repo;
 use crate::gate::Gate;
-use crate::user::{Ran, Running, Server, User, missing, until};
+use crate::user::{Ran, Running, Server, User, until};
 
 const TRUE: &str = "run: 'true'\n";
 

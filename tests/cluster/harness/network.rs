@@ -161,7 +161,7 @@ mod tests {
     use std::process::{Child, Stdio};
     use std::time::{Duration, Instant};
 
-    use super::super::{SOON, skip, until};
+    use super::super::{SOON, skip, skipped, until};
     use super::*;
 
     /// A process on a host that sends data when it reads a line from stdin.
@@ -243,7 +243,7 @@ mod tests {
 
     #[test]
     fn partition_drops_silently_and_heals() {
-        let Some(network) = create(3) else { return };
+        let Some(network) = create(3) else { return skipped() };
         assert!(reached(&network, 0, 1) && reached(&network, 1, 0) && reached(&network, 0, 2));
         network.cut(0, 1);
         assert!(is_cut(&network, 0, 1) && is_cut(&network, 1, 0));
@@ -254,7 +254,7 @@ mod tests {
 
     #[test]
     fn link_fault_affects_one_direction_only() {
-        let Some(network) = create(1) else { return };
+        let Some(network) = create(1) else { return skipped() };
         let tester = network.tester();
         // Fill the ARP caches, so that only datagrams are sent from here on.
         until(SOON, "the first datagram arrives", || {
@@ -270,7 +270,7 @@ mod tests {
 
     #[test]
     fn link_delays_drops_and_duplicates_frames() {
-        let Some(network) = create(1) else { return };
+        let Some(network) = create(1) else { return skipped() };
         let tester = network.tester();
         until(SOON, "the first datagram arrives", || {
             (datagrams(&network, 1, 0).0 == 1).then_some(())
@@ -296,7 +296,7 @@ mod tests {
 
     #[test]
     fn link_resets_connections() {
-        let Some(network) = create(1) else { return };
+        let Some(network) = create(1) else { return skipped() };
         let here = network.address(network.tester());
         let listener = TcpListener::bind((here, 0)).expect("the test has an address there");
         let port = listener.local_addr().expect("the socket is bound").port();

@@ -3,11 +3,14 @@
 use std::fs::{self, File, OpenOptions};
 use std::io::{BufRead, BufReader};
 use std::net::SocketAddr;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::mpsc::{self, Receiver};
 use std::thread;
 use std::time::Duration;
+
+use quorate_test_support::environment::isolate;
 
 use super::http::{NoResponse, Request, Response};
 use super::network::processes_in;
@@ -266,11 +269,11 @@ fn command(setup: &Setup) -> Command {
             command
         }
     };
-    quorate_test_support::proxy::without_inherited(&mut command);
-    for (name, _) in std::env::vars_os() {
-        if name.to_string_lossy().starts_with("QUORATE_") {
-            command.env_remove(name);
-        }
+    isolate(&mut command, &setup.folder);
+    // A node with a small disk of its own keeps the default, which the disk tests depend on.
+    let device = |path: &Path| path.ancestors().find_map(|path| Some(path.metadata().ok()?.dev()));
+    if device(&setup.folder.join(&setup.home)) != device(&setup.folder) {
+        command.env_remove("QUORATE_MIN_FREE_DISK");
     }
     let level = std::env::var("QUORATE_TESTS_LOG").unwrap_or_else(|_| "info".to_owned());
     match setup.role {

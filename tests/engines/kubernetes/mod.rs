@@ -1,22 +1,21 @@
 //! `kubernetes` tasks against a real API server, etcd and controller manager. The test plays the
 //! scheduler and the kubelet, and workers have only the role that the docs prescribe.
 
-mod control_plane;
 mod node;
-mod pod_logs;
 mod proxy;
 mod scenarios;
 
 use std::path::Path;
 
+use quorate_test_support::gate::Gate;
+use quorate_test_support::kubernetes::control_plane::{ControlPlane, Programs};
+use quorate_test_support::kubernetes::pod_logs::PodLogs;
+use quorate_test_support::skip::{missing, skip, skipped};
 use serde_json::{Value, json};
 
-use self::control_plane::{ControlPlane, Programs};
 use self::node::Node;
-use self::pod_logs::PodLogs;
 use self::proxy::{Mode, Proxy};
-use crate::harness::{Ledger, Rig, Worker, is_long};
-use crate::user::missing;
+use crate::harness::{Ledger, Rig, Worker};
 
 /// A name, which is also the namespace, and the scenario.
 type Scenario = (&'static str, fn(&Scene<'_>));
@@ -42,19 +41,34 @@ const LONG: [Scenario; 10] = [
     ("leftover", scenarios::leftover_job_is_removed),
 ];
 
-/// One test, because the control plane takes long to start.
 #[test]
 fn kubernetes_jobs_follow_the_contract() {
-    let Some(programs) = Programs::find().map_or_else(missing, Some) else { return };
+    run_scenarios(&SHORT);
+}
+
+#[test]
+#[ignore = "long"]
+fn kubernetes_jobs_survive_faults() {
+    run_scenarios(&LONG);
+}
+
+/// The scenarios share a control plane, because it takes long to start.
+fn run_scenarios(scenarios: &[Scenario]) {
+    let only = std::env::var("QUORATE_TEST_SCENARIO").unwrap_or_default();
+    let is_chosen =
+        |(name, _): &&Scenario| only.is_empty() || only.split(',').any(|it| it == *name);
+    let chosen: Vec<&Scenario> = scenarios.iter().filter(is_chosen).collect();
+    if chosen.is_empty() {
+        return skip("QUORATE_TEST_SCENARIO names none of this test's scenarios");
+    }
+    let Some(programs) = Programs::find().map_or_else(missing, Some) else { return skipped() };
+    // Only one of these tests runs at a time.
+    let _gate = Gate::heavy();
     let rig = Rig::with_lease("8s");
     let plane = ControlPlane::start(&programs);
     let logs = PodLogs::serve(plane.server_tls.clone());
     let _node = Node::start(plane.admin.clone(), logs.clone());
-    let only = std::env::var("QUORATE_TEST_SCENARIO").unwrap_or_default();
-    let all = SHORT.iter().chain(LONG.iter().filter(|_| is_long()));
-    for &(name, scenario) in
-        all.filter(|(name, _)| only.is_empty() || only.split(',').any(|it| it == *name))
-    {
+    for &(name, scenario) in chosen {
         plane.admin.create_namespace(name);
         scenario(&Scene { name, rig: &rig, programs: &programs, plane: &plane, logs: &logs });
     }

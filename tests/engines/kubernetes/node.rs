@@ -12,11 +12,10 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
+use quorate_test_support::kubernetes::control_plane::{Admin, path_of};
+use quorate_test_support::kubernetes::pod_logs::PodLogs;
 use rustix::process::{Pid, Signal, kill_process_group};
 use serde_json::{Value, json};
-
-use super::control_plane::{Admin, path_of};
-use super::pod_logs::PodLogs;
 
 /// An image that cannot be pulled.
 pub(super) const MISSING_IMAGE: &str = "example.test/missing";

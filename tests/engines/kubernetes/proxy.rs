@@ -3,13 +3,12 @@
 use std::io;
 use std::sync::Arc;
 
+use quorate_test_support::kubernetes::control_plane::Admin;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::watch;
 use tokio_rustls::TlsConnector;
-
-use super::control_plane::Admin;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Mode {

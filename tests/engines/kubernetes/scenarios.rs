@@ -1,8 +1,8 @@
 //! The scenarios of the `kubernetes` test.
 
+use quorate_test_support::kubernetes::control_plane::ControlPlane;
 use serde_json::{Value, json};
 
-use super::control_plane::ControlPlane;
 use super::node::{HUNGRY_IMAGE, MISSING_IMAGE};
 use super::proxy::Mode;
 use super::{Scene, script};

@@ -5,12 +5,13 @@ use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
+use quorate_test_support::machine::which;
+use quorate_test_support::skip::{missing, skipped};
 use rustix::process::{Pid, Signal, kill_process_group};
 
 use super::resource_manager::standby_master;
 use super::{assert_contains, await_end, await_id, job_id, worker};
-use crate::harness::{Ledger, Rig, is_long, which};
-use crate::user::missing;
+use crate::harness::{Ledger, Rig};
 
 /// Makes a short-lived JVM start faster.
 const JVM_OPTIONS: &str = "-XX:TieredStopAtLevel=1 -XX:+UseSerialGC -XX:-UsePerfData";
@@ -130,7 +131,7 @@ fn java_hash(text: &str) -> i32 {
 
 #[test]
 fn drivers_of_a_killed_worker_are_adopted_or_cancelled() {
-    let Some(home) = spark_home() else { return };
+    let Some(home) = spark_home() else { return skipped() };
     // Six JVMs beside another test could make the worker lose its lease.
     let _gate = quorate_test_support::gate::Gate::alone();
     let rig = Rig::with_lease("10s");
@@ -171,8 +172,9 @@ fn drivers_of_a_killed_worker_are_adopted_or_cancelled() {
 }
 
 #[test]
+#[ignore = "long"]
 fn drivers_succeed_fail_and_stop() {
-    let Some(home) = is_long().then(spark_home).flatten() else { return };
+    let Some(home) = spark_home() else { return skipped() };
     let rig = Rig::with_lease("10s");
     let spark = Spark::start(&rig, &home);
     let mut first = worker(&rig, "first");
@@ -213,8 +215,9 @@ fn drivers_succeed_fail_and_stop() {
 }
 
 #[test]
+#[ignore = "long"]
 fn example_runs_in_local_mode() {
-    let Some(home) = is_long().then(spark_home).flatten() else { return };
+    let Some(home) = spark_home() else { return skipped() };
     let rig = Rig::with_lease("10s");
     install(&rig, &home);
     let _worker = worker(&rig, "first");

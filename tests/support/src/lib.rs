@@ -1,6 +1,23 @@
-//! Code that several end-to-end test targets share. It does not depend on the product.
+//! The test harness. It does not depend on the product, so the tests of every crate can use it.
+
+#![allow(clippy::unwrap_used, clippy::missing_panics_doc, reason = "a test fails by panicking")]
+#![allow(
+    missing_docs,
+    missing_debug_implementations,
+    clippy::missing_errors_doc,
+    reason = "only tests use these items"
+)]
 
 pub mod book;
+#[cfg(feature = "browser")]
+pub mod browser;
+pub mod environment;
 pub mod gate;
+#[cfg(feature = "kubernetes")]
+pub mod kubernetes;
+pub mod machine;
+pub mod ports;
 pub mod proxy;
 pub mod site;
+pub mod skip;
+pub mod user;

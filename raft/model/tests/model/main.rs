@@ -3,17 +3,15 @@
 mod fuzz;
 mod jobs;
 mod life_cycle;
-mod notation;
 mod performance;
 mod poison;
 mod project;
 mod random_commands;
 mod replicas;
 mod rng;
-mod schedule_notation;
 mod script;
 mod simulation;
 mod testscripts;
-#[allow(dead_code, reason = "only the benchmark reads the timings")]
-mod workloads;
 mod world;
+
+use quorate_test_notation::{notation, schedule_notation, workloads};

@@ -5,11 +5,11 @@ use std::sync::mpsc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_raft::sim_disk::SimDisk;
 use quorate_raft::store::wal::record::{Ballot, Entry, EntryKind, PAYLOAD_BYTES_MAX, Position};
 use quorate_raft::store::wal::{Wal, WalError, WalOptions};
 
 use crate::storage::model::Model;
-use crate::storage::sim_disk::SimDisk;
 
 /// A generous timeout, even for the slowest machine.
 const DEADLINE: Duration = Duration::from_secs(20);

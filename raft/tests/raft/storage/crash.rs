@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use proptest::prelude::*;
+use quorate_raft::sim_disk::{Image, SimDisk, random};
 use quorate_raft::store::wal::record::Position;
 use quorate_raft::store::wal::{OpenError, Wal, WalOptions};
 
 use crate::storage::model::{Model, Step, steps};
-use crate::storage::sim_disk::{Image, SimDisk, random};
 
 /// A few frames per segment, and a cache so small that almost all reads go to disk.
 const SMALL: WalOptions = WalOptions { segment_bytes: 700, cache_bytes: 100 };

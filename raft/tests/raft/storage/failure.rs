@@ -3,11 +3,11 @@
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
+use quorate_raft::sim_disk::{SimDisk, random};
 use quorate_raft::store::wal::record::{Ballot, Position};
 use quorate_raft::store::wal::{OpenError, Wal, WalError, WalOptions};
 
 use crate::storage::model::{Model, Step};
-use crate::storage::sim_disk::{SimDisk, random};
 
 /// A few frames per segment, so that segments are constantly created, sealed and deleted.
 const SMALL: WalOptions = WalOptions { segment_bytes: 700, cache_bytes: 100 };

@@ -5,10 +5,10 @@ use std::path::Path;
 use std::sync::Arc;
 
 use quorate_fuzz::Fuzz;
+use quorate_raft::sim_disk::{Image, SimDisk};
 use quorate_raft::store::wal::{OpenError, Wal, WalOptions};
 
 use crate::storage::model::{Model, Step};
-use crate::storage::sim_disk::{Image, SimDisk};
 
 /// A single segment, and a cache so small that almost all reads go to disk.
 const ONE_SEGMENT: WalOptions = WalOptions { segment_bytes: 1 << 20, cache_bytes: 100 };

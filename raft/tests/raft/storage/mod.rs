@@ -7,6 +7,4 @@ mod fuzz;
 mod identity;
 mod model;
 // Shared with the unit tests of the crate.
-#[path = "../../storage/sim_disk.rs"]
-mod sim_disk;
 mod suite;

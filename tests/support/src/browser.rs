@@ -7,10 +7,11 @@ use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use quorate_api::encoding::base64;
+use base64::prelude::{BASE64_STANDARD, Engine as _};
 use serde_json::{Value, json};
 
-use crate::user::{missing, until};
+use crate::skip::missing;
+use crate::user::until;
 
 /// Measures the largest contentful paint and the layout shift. Shifts are observed first, so they
 /// are delivered before the paint.
@@ -34,8 +35,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 const ELEMENT: &str = "element-6066-11e4-a52e-4f735466cecf";
 
 /// The protocol's codes for special keys.
-pub(crate) const TAB: &str = "\u{e004}";
-pub(crate) const ENTER: &str = "\u{e007}";
+pub const TAB: &str = "\u{e004}";
+pub const ENTER: &str = "\u{e007}";
 
 /// The most Tab presses that reaching an element may take.
 const TABS_MAX: usize = 60;
@@ -61,7 +62,7 @@ const FLAGS: [&str; 8] = [
 
 /// A browser with one page open. Closed when dropped.
 #[derive(Debug)]
-pub(crate) struct Browser {
+pub struct Browser {
     driver: Child,
     port: u16,
     session: String,
@@ -70,7 +71,7 @@ pub(crate) struct Browser {
 
 impl Browser {
     /// Starts a browser. Reports a skip and returns `None` if none is installed.
-    pub(crate) fn start() -> Option<Self> {
+    pub fn start() -> Option<Self> {
         if Command::new("chromedriver").arg("--version").output().is_err() {
             return missing("chromedriver (Debian: chromium and chromium-driver)");
         }
@@ -131,12 +132,12 @@ impl Browser {
     }
 
     /// Opens a URL and waits until the page has loaded.
-    pub(crate) fn open(&self, url: &str) {
+    pub fn open(&self, url: &str) {
         self.post("url", &json!({ "url": url }));
     }
 
     /// The current URL.
-    pub(crate) fn url(&self) -> String {
+    pub fn url(&self) -> String {
         let url = self.request("GET", &format!("/session/{}/url", self.session), &Value::Null);
         url.as_str().unwrap().to_owned()
     }
@@ -155,17 +156,17 @@ impl Browser {
         }
     }
 
-    pub(crate) fn click(&self, css: &str) {
+    pub fn click(&self, css: &str) {
         self.post(&format!("element/{}/click", self.element(css)), &json!({}));
     }
 
     /// Types into an element. Use `body` for keyboard shortcuts.
-    pub(crate) fn type_text(&self, css: &str, text: &str) {
+    pub fn type_text(&self, css: &str, text: &str) {
         self.post(&format!("element/{}/value", self.element(css)), &json!({ "text": text }));
     }
 
     /// Presses a key, wherever the focus is.
-    pub(crate) fn presses(&self, key: &str) {
+    pub fn presses(&self, key: &str) {
         let steps = ["keyDown", "keyUp"].map(|step| json!({"type": step, "value": key}));
         let keyboard = json!({"type": "key", "id": "keyboard", "actions": steps});
         self.post("actions", &json!({ "actions": [keyboard] }));
@@ -173,7 +174,7 @@ impl Browser {
 
     /// Presses Tab until an element has the focus. The focus must be visible at every step.
     #[track_caller]
-    pub(crate) fn tabs_to(&self, css: &str) {
+    pub fn tabs_to(&self, css: &str) {
         for _ in 0..TABS_MAX {
             self.presses(TAB);
             // The body has the focus on a new page and after the last element.
@@ -190,7 +191,7 @@ impl Browser {
     }
 
     /// Throttles the network to Chromium's "regular 4G" preset.
-    pub(crate) fn throttle_to_4g(&self) {
+    pub fn throttle_to_4g(&self) {
         let bytes_per_second = 4 * 1_024 * 1_024 / 8;
         let network = json!({
             "offline": false,
@@ -202,7 +203,7 @@ impl Browser {
     }
 
     /// The text of an element. Retries if the page navigates in between.
-    pub(crate) fn text(&self, css: &str) -> String {
+    pub fn text(&self, css: &str) -> String {
         until(css, || {
             let path = format!("/session/{}/element/{}/text", self.session, self.element(css));
             self.try_request("GET", &path, &Value::Null).ok()?.as_str().map(str::to_owned)
@@ -211,19 +212,19 @@ impl Browser {
 
     /// The largest contentful paint in milliseconds and the cumulative layout shift, as Web Vitals
     /// defines them.
-    pub(crate) fn painted(&self) -> (f64, f64) {
+    pub fn painted(&self) -> (f64, f64) {
         let seen = self.value(PAINTED);
         (seen[0].as_f64().unwrap(), seen[1].as_f64().unwrap())
     }
 
     /// Evaluates a JavaScript expression on the page.
-    pub(crate) fn value(&self, js: &str) -> Value {
+    pub fn value(&self, js: &str) -> Value {
         self.post("execute/sync", &json!({"script": format!("return {js}"), "args": []}))
     }
 
     /// Waits until an expression is true, across navigations.
     #[track_caller]
-    pub(crate) fn until(&self, js: &str) {
+    pub fn until(&self, js: &str) {
         let deadline = Instant::now() + SOON;
         while self.value(js) != Value::Bool(true) {
             let page = || self.value("document.body.innerText");
@@ -234,7 +235,7 @@ impl Browser {
 
     /// Checks the page in the light and dark themes and returns the text with too little contrast.
     /// Saves screenshots in `CI_ARTIFACTS` if it is set.
-    pub(crate) fn check_both_themes(&self, name: &str) -> Vec<String> {
+    pub fn check_both_themes(&self, name: &str) -> Vec<String> {
         let mut low_contrast = Vec::new();
         let folder = std::env::var_os("CI_ARTIFACTS").map(PathBuf::from);
         for (theme, background) in [("light", "rgb(250, 250, 248)"), ("dark", "rgb(18, 19, 21)")] {
@@ -248,7 +249,7 @@ impl Browser {
             let Some(folder) = &folder else { continue };
             let path = format!("/session/{}/screenshot", self.session);
             let picture = self.request("GET", &path, &Value::Null);
-            let picture = base64(picture.as_str().unwrap()).unwrap();
+            let picture = BASE64_STANDARD.decode(picture.as_str().unwrap()).unwrap();
             std::fs::create_dir_all(folder).unwrap();
             std::fs::write(folder.join(format!("{name}-{theme}.png")), picture).unwrap();
         }
@@ -256,7 +257,7 @@ impl Browser {
     }
 
     /// Sends a Chrome `DevTools` Protocol command.
-    pub(crate) fn command(&self, name: &str, params: &Value) {
+    pub fn command(&self, name: &str, params: &Value) {
         self.post("goog/cdp/execute", &json!({"cmd": name, "params": params}));
     }
 }

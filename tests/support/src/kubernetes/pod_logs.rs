@@ -11,7 +11,7 @@ use tokio_rustls::rustls::{ServerConfig, ServerConnection, StreamOwned};
 
 /// The log of one pod.
 #[derive(Default)]
-pub(crate) struct PodLog {
+pub struct PodLog {
     state: Mutex<State>,
     changed: Condvar,
 }
@@ -31,36 +31,36 @@ impl PodLog {
         self.changed.notify_all();
     }
 
-    pub(crate) fn push(&self, line: String) {
+    pub fn push(&self, line: String) {
         self.change(|state| state.lines.push((Timestamp::now(), line)));
     }
 
     /// Returns how often the API server has asked for the log.
-    pub(crate) fn requests(&self) -> usize {
+    pub fn requests(&self) -> usize {
         self.state.lock().unwrap().requests
     }
 
     /// Marks the container as exited.
-    pub(crate) fn close(&self) {
+    pub fn close(&self) {
         self.change(|state| state.is_closed = true);
     }
 
     /// Ends the open streams, as a restart of the kubelet does.
-    pub(crate) fn interrupt(&self) {
+    pub fn interrupt(&self) {
         self.change(|state| state.restarts += 1);
     }
 }
 
 /// The endpoint, and the logs by pod name.
 #[derive(Clone)]
-pub(crate) struct PodLogs {
-    pub(crate) address: SocketAddr,
+pub struct PodLogs {
+    pub address: SocketAddr,
     logs: Arc<Mutex<HashMap<String, Arc<PodLog>>>>,
 }
 
 impl PodLogs {
     /// Serves until the process ends.
-    pub(crate) fn serve(tls: Arc<ServerConfig>) -> Self {
+    pub fn serve(tls: Arc<ServerConfig>) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let logs = Self { address: listener.local_addr().unwrap(), logs: Arc::default() };
         let shared = logs.clone();
@@ -73,7 +73,7 @@ impl PodLogs {
         logs
     }
 
-    pub(crate) fn of(&self, pod: &str) -> Arc<PodLog> {
+    pub fn of(&self, pod: &str) -> Arc<PodLog> {
         Arc::clone(self.logs.lock().unwrap().entry(pod.to_owned()).or_default())
     }
 

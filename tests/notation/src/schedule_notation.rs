@@ -12,7 +12,7 @@ use super::notation::name;
 /// name, omitted for the main schedule. The timing is `cron=` with `_` for spaces, `quartz=`,
 /// `every=`, or `at=` with comma-separated times. The options are
 /// `zone= start= end= jitter= calendar= paused= give=NAME/VALUE catchup=none|last|all/WINDOW/LIMIT`.
-pub(crate) fn schedules(line: &str) -> Result<Vec<ScheduleDefinition>, String> {
+pub fn schedules(line: &str) -> Result<Vec<ScheduleDefinition>, String> {
     line.split(';').map(schedule).collect()
 }
 

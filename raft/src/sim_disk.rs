@@ -6,10 +6,10 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::{Arc, Condvar, Mutex};
 
-use quorate_raft::platform::disk::{Disk, DiskFile};
+use crate::platform::disk::{Disk, DiskFile};
 
 /// The files of a disk, by name.
-pub(crate) type Image = BTreeMap<String, Vec<u8>>;
+pub type Image = BTreeMap<String, Vec<u8>>;
 
 /// The atomic write unit. Much smaller than a real sector, so that small frames can be torn.
 const SECTOR_BYTES: usize = 16;
@@ -21,7 +21,7 @@ const EIO: i32 = 5;
 type Inode = usize;
 
 /// A seeded xorshift generator, so that failures are reproducible.
-pub(crate) fn random(seed: u64) -> impl FnMut() -> u64 {
+pub fn random(seed: u64) -> impl FnMut() -> u64 {
     let mut state = seed | 1;
     move || {
         state ^= state << 13;
@@ -71,13 +71,13 @@ struct Inner {
 }
 
 #[derive(Clone, Debug, Default)]
-pub(crate) struct SimDisk {
+pub struct SimDisk {
     inner: Arc<(Mutex<Inner>, Condvar)>,
 }
 
 impl SimDisk {
     /// A disk on which `image` is durable.
-    pub(crate) fn new(image: Image) -> Self {
+    pub fn new(image: Image) -> Self {
         let disk = Self::default();
         {
             let mut inner = disk.lock();
@@ -95,7 +95,7 @@ impl SimDisk {
     }
 
     /// The current contents, including unsynced data.
-    pub(crate) fn image(&self) -> Image {
+    pub fn image(&self) -> Image {
         let inner = self.lock();
         let file = |(name, &inode): (&String, &Inode)| {
             (name.clone(), inner.files[inode].lock().unwrap().clone())
@@ -104,42 +104,42 @@ impl SimDisk {
     }
 
     /// The number of recorded operations, used as a logical clock.
-    pub(crate) fn time(&self) -> usize {
+    pub fn time(&self) -> usize {
         self.lock().events.len()
     }
 
     /// The number of attempted operations.
-    pub(crate) fn tries(&self) -> usize {
+    pub fn tries(&self) -> usize {
         self.lock().tries
     }
 
     /// Fails the operation with this number: a write, sync, creation, rename or deletion.
-    pub(crate) fn fail_try(&self, number: usize) {
+    pub fn fail_try(&self, number: usize) {
         self.lock().failing = Some(number);
     }
 
     /// The number of attempted file fsyncs.
-    pub(crate) fn syncs(&self) -> usize {
+    pub fn syncs(&self) -> usize {
         self.lock().syncs
     }
 
-    pub(crate) fn fail_sync(&self, number: usize) {
+    pub fn fail_sync(&self, number: usize) {
         self.lock().failing_sync = Some(number);
     }
 
     /// Blocks or unblocks fsyncs.
-    pub(crate) fn hold(&self, held: bool) {
+    pub fn hold(&self, held: bool) {
         self.lock().held = held;
         self.inner.1.notify_all();
     }
 
     /// Makes the disk full, or frees space.
-    pub(crate) fn fill(&self, full: bool) {
+    pub fn fill(&self, full: bool) {
         self.lock().full = full;
     }
 
     /// Flips one bit in every byte, including those of open files.
-    pub(crate) fn spoil(&self) {
+    pub fn spoil(&self) {
         for file in &self.lock().files {
             file.lock().unwrap().iter_mut().for_each(|byte| *byte ^= 1);
         }
@@ -148,7 +148,7 @@ impl SimDisk {
     /// The images that a power cut after `time` operations could leave. They keep none, all, every
     /// prefix, or a random subset of the unsynced sectors, combined with none, all, or a random
     /// subset of the unsynced directory changes.
-    pub(crate) fn cut_at(&self, time: usize, random: &mut impl FnMut() -> u64) -> Vec<Image> {
+    pub fn cut_at(&self, time: usize, random: &mut impl FnMut() -> u64) -> Vec<Image> {
         let inner = self.lock();
         let mut cut = Cut::new(&inner.first);
         for event in &inner.events[..time] {

@@ -14,10 +14,12 @@ use tokio_rustls::rustls::{
     ClientConfig, ClientConnection, RootCertStore, ServerConfig, StreamOwned,
 };
 
-/// The name of the only node.
-pub(crate) const NODE: &str = "stand-in";
+use crate::environment::repository;
 
-const ROLE: &str = include_str!("../../../deploy/kubernetes-role.yaml");
+/// The name of the only node.
+pub const NODE: &str = "stand-in";
+
+const ROLE: &str = "deploy/kubernetes-role.yaml";
 
 /// Each token equals the name of its user.
 const USERS: &str = "admin,admin,admin,system:masters\nworker,worker,worker\n";
@@ -28,11 +30,11 @@ const AUDIT_POLICY: &str = "apiVersion: audit.k8s.io/v1\nkind: Policy\nrules: \
 const READY_WITHIN: Duration = Duration::from_secs(300);
 
 /// The programs of a control plane.
-pub(crate) struct Programs([PathBuf; 3]);
+pub struct Programs([PathBuf; 3]);
 
 impl Programs {
     /// Looks in `QUORATE_TEST_KUBERNETES_BIN` and on `PATH`. The error names a missing program.
-    pub(crate) fn find() -> Result<Self, &'static str> {
+    pub fn find() -> Result<Self, &'static str> {
         let lists = ["QUORATE_TEST_KUBERNETES_BIN", "PATH"].map(std::env::var_os);
         let find = |name| {
             let folders = lists.iter().flatten().flat_map(std::env::split_paths);
@@ -44,14 +46,14 @@ impl Programs {
 
 /// A client of the API server with all permissions.
 #[derive(Clone)]
-pub(crate) struct Admin {
-    pub(crate) address: SocketAddr,
-    pub(crate) tls: Arc<ClientConfig>,
+pub struct Admin {
+    pub address: SocketAddr,
+    pub tls: Arc<ClientConfig>,
 }
 
 impl Admin {
     /// Sends a request, and returns the status and the body. The status is 0 without a response.
-    pub(crate) fn try_send(&self, method: &str, path: &str, body: &str) -> (u16, Value) {
+    pub fn try_send(&self, method: &str, path: &str, body: &str) -> (u16, Value) {
         let media_type = if method == "PATCH" { "merge-patch+json" } else { "yaml" };
         let mut response = Vec::new();
         if let Ok(socket) = TcpStream::connect(self.address) {
@@ -76,7 +78,7 @@ impl Admin {
 
     /// Sends a request that must succeed.
     #[track_caller]
-    pub(crate) fn send(&self, method: &str, path: &str, body: &Value) -> Value {
+    pub fn send(&self, method: &str, path: &str, body: &Value) -> Value {
         let body = if body.is_null() { String::new() } else { body.to_string() };
         let (code, answer) = self.try_send(method, path, &body);
         assert!((200..300).contains(&code), "{method} {path}: {code} {answer}");
@@ -85,15 +87,16 @@ impl Admin {
 
     /// Returns the items of a collection.
     #[track_caller]
-    pub(crate) fn list(&self, path: &str) -> Vec<Value> {
+    pub fn list(&self, path: &str) -> Vec<Value> {
         serde_json::from_value(self.send("GET", path, &Value::Null)["items"].take()).unwrap()
     }
 
     /// Creates a namespace in which the user `worker` has the role that the docs prescribe.
-    pub(crate) fn create_namespace(&self, name: &str) {
+    pub fn create_namespace(&self, name: &str) {
         self.send("POST", "/api/v1/namespaces", &json!({"metadata": {"name": name}}));
         let rbac = format!("/apis/rbac.authorization.k8s.io/v1/namespaces/{name}");
-        assert_eq!(self.try_send("POST", &format!("{rbac}/roles"), ROLE).0, 201);
+        let role = fs::read_to_string(repository().join(ROLE)).unwrap();
+        assert_eq!(self.try_send("POST", &format!("{rbac}/roles"), &role).0, 201);
         let binding = json!({
             "metadata": {"name": "quorate-jobs"},
             "roleRef": {"kind": "Role", "name": "quorate-jobs"},
@@ -104,13 +107,7 @@ impl Admin {
     }
 
     /// Waits until the authorizer has seen a change to the permissions of the user `worker`.
-    pub(crate) fn await_permission(
-        &self,
-        namespace: &str,
-        resource: &str,
-        verb: &str,
-        is_allowed: bool,
-    ) {
+    pub fn await_permission(&self, namespace: &str, resource: &str, verb: &str, is_allowed: bool) {
         let attributes = json!({"namespace": namespace, "resource": resource, "verb": verb});
         let review = json!({"spec": {"user": "worker", "resourceAttributes": attributes}});
         let path = "/apis/authorization.k8s.io/v1/subjectaccessreviews";
@@ -118,7 +115,7 @@ impl Admin {
     }
 
     /// Registers the node, whose kubelet endpoint is at this address.
-    pub(crate) fn create_node(&self, kubelet: SocketAddr) {
+    pub fn create_node(&self, kubelet: SocketAddr) {
         let status = json!({
             "addresses": [{"type": "InternalIP", "address": kubelet.ip()}],
             "daemonEndpoints": {"kubeletEndpoint": {"Port": kubelet.port()}},
@@ -132,28 +129,28 @@ impl Admin {
     }
 
     /// Assigns a pod to the node, as the scheduler does. Returns `false` if the pod is deleted.
-    pub(crate) fn bind(&self, pod: &Value) -> bool {
+    pub fn bind(&self, pod: &Value) -> bool {
         let binding =
             json!({"metadata": {"name": pod["metadata"]["name"]}, "target": {"name": NODE}});
         self.try_send("POST", &format!("{}/binding", path_of(pod)), &binding.to_string()).0 == 201
     }
 
     /// Changes the status of a pod, unless it is gone.
-    pub(crate) fn set_status(&self, pod: &Value, status: &Value) {
+    pub fn set_status(&self, pod: &Value, status: &Value) {
         let patch = json!({ "status": status }).to_string();
         let (code, answer) = self.try_send("PATCH", &format!("{}/status", path_of(pod)), &patch);
         assert!(matches!(code, 200 | 404), "{code} {answer}");
     }
 
     /// Sets the phase of a pod and the state of its first container, as the kubelet does.
-    pub(crate) fn set_state(&self, pod: &Value, phase: &str, state: &Value) {
+    pub fn set_state(&self, pod: &Value, phase: &str, state: &Value) {
         let container = json!({"name": pod["spec"]["containers"][0]["name"], "state": state});
         self.set_status(pod, &json!({"phase": phase, "containerStatuses": [container]}));
     }
 }
 
 /// Returns the API path of a pod.
-pub(crate) fn path_of(pod: &Value) -> String {
+pub fn path_of(pod: &Value) -> String {
     let field = |name: &str| pod["metadata"][name].as_str().unwrap();
     format!("/api/v1/namespaces/{}/pods/{}", field("namespace"), field("name"))
 }
@@ -170,16 +167,16 @@ fn poll(mut is_done: impl FnMut() -> bool) -> bool {
 }
 
 /// A running control plane. Killed when dropped.
-pub(crate) struct ControlPlane {
-    pub(crate) admin: Admin,
+pub struct ControlPlane {
+    pub admin: Admin,
     /// The TLS settings for a kubelet endpoint.
-    pub(crate) server_tls: Arc<ServerConfig>,
+    pub server_tls: Arc<ServerConfig>,
     processes: Vec<Child>,
     folder: tempfile::TempDir,
 }
 
 impl ControlPlane {
-    pub(crate) fn start(Programs([etcd, api_server, controllers]): &Programs) -> Self {
+    pub fn start(Programs([etcd, api_server, controllers]): &Programs) -> Self {
         // These programs cannot listen on port 0. On an address of their own, no other test can
         // take a port between our check and their start.
         let [_, a, b, c] = std::process::id().to_be_bytes();
@@ -261,12 +258,12 @@ impl ControlPlane {
     }
 
     /// Writes a kubeconfig for the user `worker`.
-    pub(crate) fn kubeconfig(&self, namespace: &str) -> PathBuf {
+    pub fn kubeconfig(&self, namespace: &str) -> PathBuf {
         self.kubeconfig_of("worker", &format!("https://{}", self.admin.address), namespace)
     }
 
     /// Writes a kubeconfig whose context is named `test`.
-    pub(crate) fn kubeconfig_of(&self, user: &str, server: &str, namespace: &str) -> PathBuf {
+    pub fn kubeconfig_of(&self, user: &str, server: &str, namespace: &str) -> PathBuf {
         let context = json!({"cluster": "c", "user": "u", "namespace": namespace});
         let cluster = json!({"server": server, "certificate-authority": "cert.pem"});
         let config = json!({
@@ -284,7 +281,7 @@ impl ControlPlane {
     }
 
     /// Returns the requests of the user `worker` so far, such as `watch jobs`, from the audit log.
-    pub(crate) fn requests(&self) -> Vec<String> {
+    pub fn requests(&self) -> Vec<String> {
         let log = fs::read_to_string(self.folder.path().join("audit.log")).unwrap_or_default();
         let events = log.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
         let describe = |event: Value| {

@@ -1,6 +1,5 @@
 //! Large workloads for the state machine. `performance` checks their results, and the benchmark in
 //! `tests/bench/state_machine.rs` checks their timings.
-#![allow(clippy::disallowed_methods, reason = "tests may read the clock, unlike the model")]
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -17,12 +16,12 @@ use super::{notation, schedule_notation};
 
 /// A state, and the cost of the transitions that produced it.
 #[derive(Default)]
-pub(super) struct Bench {
-    pub(super) state: State,
+pub struct Bench {
+    pub state: State,
     index: u64,
-    pub(super) transitions: u32,
-    pub(super) applying: Duration,
-    pub(super) planning: Duration,
+    pub transitions: u32,
+    pub applying: Duration,
+    pub planning: Duration,
 }
 
 impl Bench {
@@ -132,7 +131,7 @@ fn chain(count: u32) -> Definition {
     notation::workflow(&(0..count).map(task).collect::<String>()).expect("a chain")
 }
 
-pub(super) fn fan_out_and_in_of_ten_thousand_tasks() -> Bench {
+pub fn fan_out_and_in_of_ten_thousand_tasks() -> Bench {
     let mut bench = Bench::default();
     bench.register();
     bench.start(1, fan(10_000));
@@ -141,7 +140,7 @@ pub(super) fn fan_out_and_in_of_ten_thousand_tasks() -> Bench {
 }
 
 /// Every schedule fires, and each costs no more than it would alone.
-pub(super) fn ten_thousand_schedules_due_in_the_same_second() -> Bench {
+pub fn ten_thousand_schedules_due_in_the_same_second() -> Bench {
     const AT: u64 = 20_000;
     let mut bench = Bench::default();
     let mut definition = chain(1);
@@ -161,7 +160,7 @@ pub(super) fn ten_thousand_schedules_due_in_the_same_second() -> Bench {
 
 /// Each item is a task of a child run, which shares the parent task's definition.
 /// `inspect` sees the state once all items exist.
-pub(super) fn ten_thousand_items_of_one_task(inspect: impl FnOnce(&State)) -> Bench {
+pub fn ten_thousand_items_of_one_task(inspect: impl FnOnce(&State)) -> Bench {
     let mut bench = Bench::default();
     bench.register();
     let mut definition = notation::workflow("a:each=10000").expect("a workflow");
@@ -173,7 +172,7 @@ pub(super) fn ten_thousand_items_of_one_task(inspect: impl FnOnce(&State)) -> Be
     bench
 }
 
-pub(super) fn a_thousand_runs_of_ten_tasks() -> Bench {
+pub fn a_thousand_runs_of_ten_tasks() -> Bench {
     let mut bench = Bench::default();
     bench.register();
     for run in 1..=1_000 {
@@ -183,7 +182,7 @@ pub(super) fn a_thousand_runs_of_ten_tasks() -> Bench {
     bench
 }
 
-pub(super) fn ten_thousand_tasks_with_templates() -> Bench {
+pub fn ten_thousand_tasks_with_templates() -> Bench {
     let mut bench = Bench::default();
     let mut definition = fan(10_000);
     for task in &mut definition.tasks {
@@ -196,7 +195,7 @@ pub(super) fn ten_thousand_tasks_with_templates() -> Bench {
 }
 
 /// Tasks that no worker can run must neither slow down nor block the others.
-pub(super) fn a_thousand_tasks_behind_ten_thousand_unassignable_ones() -> Bench {
+pub fn a_thousand_tasks_behind_ten_thousand_unassignable_ones() -> Bench {
     let mut bench = Bench::default();
     let mut stuck = fan(10_000);
     for task in &mut stuck.tasks {
@@ -216,7 +215,7 @@ pub(super) fn a_thousand_tasks_behind_ten_thousand_unassignable_ones() -> Bench 
 
 /// Runs a fan while holding the copy of the state that `copy` makes, as a snapshot does. Only the
 /// first change pays for copying the run.
-pub(super) fn fan_during_a_snapshot(copy: impl FnOnce(&State) -> State) -> Bench {
+pub fn fan_during_a_snapshot(copy: impl FnOnce(&State) -> State) -> Bench {
     let mut bench = Bench::default();
     bench.register();
     bench.start(1, fan(10_000));

@@ -40,7 +40,7 @@ use quorate_model::{DurationMs, Json, Name};
 use serde_json::json;
 
 /// Parses a workflow.
-pub(crate) fn workflow(line: &str) -> Result<Definition, String> {
+pub fn workflow(line: &str) -> Result<Definition, String> {
     if let Some((count, edges)) = line.strip_prefix("wide=").and_then(|rest| rest.split_once('/')) {
         let number = |text: &str| text.parse::<u32>().map_err(|error| format!("{line}: {error}"));
         return Ok(wide(number(count)?, number(edges)?));
@@ -60,7 +60,7 @@ pub(crate) fn workflow(line: &str) -> Result<Definition, String> {
 }
 
 /// `count` tasks, each of which needs up to `edges` of those before it.
-pub(crate) fn wide(count: u32, edges: u32) -> Definition {
+pub fn wide(count: u32, edges: u32) -> Definition {
     let task = |position: u32| {
         let needs = (position.saturating_sub(edges)..position).collect();
         task(&format!("t{position}"), needs).expect("a name")
@@ -69,22 +69,22 @@ pub(crate) fn wide(count: u32, edges: u32) -> Definition {
 }
 
 /// A workflow of these tasks and nothing else.
-pub(crate) fn of_tasks(tasks: Vec<TaskDefinition>) -> Definition {
+pub fn of_tasks(tasks: Vec<TaskDefinition>) -> Definition {
     Definition { tasks, ..Definition::default() }
 }
 
 /// Creates a task with default options.
-pub(crate) fn task(id: &str, needs: Vec<u32>) -> Result<TaskDefinition, String> {
+pub fn task(id: &str, needs: Vec<u32>) -> Result<TaskDefinition, String> {
     let id = id.parse().map_err(|error| format!("{error}"))?;
     Ok(TaskDefinition { needs, ..TaskDefinition::new(id, script("true")) })
 }
 
 /// Runs a script.
-pub(crate) fn script(text: &str) -> Action {
+pub fn script(text: &str) -> Action {
     Action::Work { kind: name("run"), params: Json::new(&json!({"script": text})) }
 }
 
-pub(crate) fn name(text: &str) -> Name {
+pub fn name(text: &str) -> Name {
     text.parse().expect("the name is valid")
 }
 
@@ -211,7 +211,7 @@ fn call(text: &str) -> Result<Call, String> {
 
 /// A trigger for runs of a workflow: `NAME`, or `NAME/failed`. `?CONDITION` may follow.
 #[allow(dead_code, reason = "not every test has triggers")]
-pub(crate) fn trigger(text: &str) -> TriggerDefinition {
+pub fn trigger(text: &str) -> TriggerDefinition {
     let (text, when) = text.split_once('?').map_or((text, None), |(text, when)| (text, Some(when)));
     let (workflow, word) = text.split_once('/').unwrap_or((text, ""));
     let wanted = if word == "failed" { ExpectedResult::Failed } else { ExpectedResult::Succeeded };
