@@ -1,4 +1,4 @@
-# Three Quorate nodes on one machine. Run ./create-keys first; see docs/operate/deploying-a-cluster.md.
+# Three Quorate nodes on one machine. Run ./create-keys first; see docs/operate/compose.md.
 name: quorate
 
 x-node: &node

@@ -11,12 +11,16 @@ use crate::gate::Gate;
 use crate::user::{Ran, Running, User, until};
 
 const README: &str = include_str!("../../README.md");
-const TUTORIAL: &str = include_str!("../../docs/start/tutorial.md");
+const TUTORIAL: &str = concat!(
+    include_str!("../../docs/start/first-workflow.md"),
+    include_str!("../../docs/start/first-cluster.md"),
+);
+const SETUP: &str = include_str!("../../docs/operate/cluster.md");
 const SCHEDULES: &str = include_str!("../../docs/guides/schedules.md");
 const OPERATIONS: &str = include_str!("../../docs/operate/nodes.md");
 const BACKUP: &str = include_str!("../../docs/operate/backup.md");
 
-/// The network of the tutorial's real hosts. The test maps it to a loopback range of its own.
+/// The network of the setup page's hosts. The test maps it to a loopback range of its own.
 const NETWORK: &str = "10.0.0.";
 
 /// The host in that range that replaces the reader's own machine.
@@ -150,6 +154,7 @@ impl Reader {
     }
 
     fn uses_one_server(&mut self) {
+        fs::write(self.folder().join("first.quorate.yaml"), fenced(TUTORIAL, "yaml")[0]).unwrap();
         self.follows_section(TUTORIAL, "## Run a workflow without a server");
         self.follows_section(TUTORIAL, "## Start a server");
         let rerun = blocks(TUTORIAL, "## Rerun a failed run");
@@ -171,7 +176,7 @@ impl Reader {
     }
 
     fn runs_on_three_hosts_and_restarts_a_node(&mut self) {
-        let hosts = blocks(TUTORIAL, "## Run on real hosts");
+        let hosts = blocks(SETUP, "## Grow from one node");
         // The test's hosts are loopback addresses, where TLS is not the default.
         self.exports.push_str("export QUORATE_TLS=true\n");
         self.follows(&hosts[0]);

@@ -1,4 +1,4 @@
-# See docs/operate/deploying-a-cluster.md in the Quorate repository.
+# See docs/operate/kubernetes.md in the Quorate repository.
 
 image:
   # Required. Build the image with deploy/Dockerfile and push it to your registry.
