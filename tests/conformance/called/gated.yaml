@@ -1,5 +1,4 @@
-# What a task of a case runs. It says when its first task begins and ends; its second fails if it starts
-# before it may.
+# A sub-workflow. The first task records its start and end. The second fails if it starts too early.
 name: gated
 params: {home: ""}
 env: {HERE: "${{ params.home }}"}

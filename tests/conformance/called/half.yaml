@@ -1,4 +1,4 @@
-# What a task of a case runs. Its first task cannot be done twice, its second fails without a gate.
+# A sub-workflow. The first task fails if it runs twice. The second fails without the file `gate`.
 name: half
 params: {home: ""}
 env: {HERE: "${{ params.home }}"}

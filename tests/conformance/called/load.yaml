@@ -1,4 +1,4 @@
-# What tasks of the cases run. Neither of its tasks can be done twice.
+# A sub-workflow. Each task fails if it runs twice.
 name: called
 params: {home: ""}
 env: {HERE: "${{ params.home }}"}

@@ -11,7 +11,7 @@ name: recover-stopped
 params: {home: ""}
 env: {HERE: "${{ params.home }}"}
 tasks:
-  # It would fail if it were done twice.
+  # This task fails if it runs twice.
   - {id: first, run: 'mkdir "$HERE/once"'}
   - {id: second, needs: first, run: 'until [ -e "$HERE/gate" ]; do sleep 0.05; done'}
   - {id: third, needs: second, run: "true"}

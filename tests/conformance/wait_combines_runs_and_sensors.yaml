@@ -10,7 +10,7 @@
 #= either succeeded
 #= never skipped
 #= report succeeded
-# A time of its own: other cases run `called` too, and stop it, and one may begin in the same millisecond.
+# The logical date is unique, because other cases start and cancel `called` at the same time.
 name: dependent-on-both
 params: {home: ""}
 env: {HERE: "${{ params.home }}"}
