@@ -10,6 +10,8 @@ use quorate_api::client::{Client, Start, What};
 use quorate_api::spec;
 use quorate_model::workflow::validate::TASKS_MAX;
 use quorate_raft::codec::{ClusterKey, Credentials};
+use quorate_test_support::machine::Need;
+use quorate_test_support::skip::lacks;
 
 use crate::compare::{Samples, alternate, binaries, merge, turns};
 use crate::report::{Figure, Goal, median, percentile};
@@ -447,6 +449,9 @@ pub(crate) async fn transition_rate(
 
 /// etcd's puts per second and its mean fsync in milliseconds, or `None` if it is not installed.
 fn puts_into_etcd(Setup { nodes, scale, disk }: Setup<'_>) -> Option<(f64, f64)> {
+    if lacks(Need::Program("etcd")) {
+        return None;
+    }
     let mut yardstick = slow_disk::command(disk, &sibling_program("quorate-etcd").ok()?);
     let seconds = scale.watch.as_secs().min(2);
     yardstick.args([nodes.to_string(), IN_FLIGHT.to_string(), seconds.to_string()]);

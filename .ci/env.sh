@@ -1,0 +1,9 @@
+# shellcheck shell=bash
+# Tells the tests where `.ci/install` puts their tools. Source this file from the repository root.
+
+export QUORATE_CI_TOOLS
+QUORATE_CI_TOOLS=$(realpath -m "${QUORATE_CI_TOOLS:-${QUORATE_CI_CACHE:-target}/tools}")
+export PYTHONPATH=$QUORATE_CI_TOOLS/python
+export QUORATE_TEST_KUBERNETES_BIN=$QUORATE_CI_TOOLS/kubernetes/bin
+export QUORATE_TEST_MYSQLD=$QUORATE_CI_TOOLS/mysql/bin/mysqld
+export QUORATE_TEST_SPARK_HOME=$QUORATE_CI_TOOLS/spark/pyspark

@@ -1,0 +1,78 @@
+# Build with scripts/site, which adds the navigation from docs/index.md.
+site_name: Quorate
+use_directory_urls: false
+not_in_nav: /repository/
+
+theme:
+  name: material
+  font: false # The site loads nothing from other hosts.
+  palette:
+    - {media: "(prefers-color-scheme: light)", scheme: default}
+    - {media: "(prefers-color-scheme: dark)", scheme: slate}
+  features: [content.code.copy, navigation.footer, navigation.tabs, search.highlight]
+extra_css: [style.css]
+
+validation:
+  omitted_files: warn
+  absolute_links: warn
+  unrecognized_links: warn
+  anchors: warn
+
+markdown_extensions:
+  - sane_lists
+  - pymdownx.highlight
+  - pymdownx.superfences
+  - toc:
+      permalink: true
+      # The same anchors as on GitHub.
+      slugify: !!python/object/apply:pymdownx.slugs.slugify {kwds: {case: lower}}
+
+plugins:
+  - search
+  - redirects:
+      redirect_maps:
+        access.md: secure/access.md
+        api-reference.md: reference/api-reference.md
+        architecture.md: internals/architecture.md
+        benchmarks.md: internals/benchmarks.md
+        bulk-actions.md: guides/bulk-actions.md
+        cli.md: reference/cli.md
+        concepts.md: start/concepts.md
+        configuration.md: reference/configuration.md
+        console.md: guides/console.md
+        containers.md: tasks/containers.md
+        deploying-a-cluster.md: operate/cluster.md
+        deploying.md: guides/deploying.md
+        editor.md: guides/editor.md
+        expressions.md: reference/expressions.md
+        files.md: reference/files.md
+        guarantees.md: reference/guarantees.md
+        http.md: tasks/http.md
+        installing.md: start/installing.md
+        isolation.md: secure/isolation.md
+        kubernetes.md: tasks/kubernetes.md
+        limits.md: reference/limits.md
+        migrating.md: migrate/index.md
+        monitoring.md: operate/monitoring.md
+        notifications.md: guides/notifications.md
+        operations.md: operate/nodes.md
+        projects.md: guides/projects.md
+        proxy.md: operate/proxy.md
+        remote-jobs.md: tasks/remote-jobs.md
+        rest-api.md: guides/rest-api.md
+        retention.md: operate/retention.md
+        safeguards.md: secure/safeguards.md
+        schedules.md: guides/schedules.md
+        security.md: secure/threat-model.md
+        spark.md: tasks/spark.md
+        sql.md: tasks/sql.md
+        ssh.md: tasks/ssh.md
+        tasks.md: tasks/index.md
+        templates.md: tasks/templates.md
+        testing.md: internals/testing.md
+        tls.md: secure/tls.md
+        tracing.md: operate/tracing.md
+        tutorial.md: start/first-workflow.md
+        upgrading.md: operate/upgrading.md
+        workflow-reference.md: reference/workflow-reference.md
+        workflows.md: guides/workflows.md
