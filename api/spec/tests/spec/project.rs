@@ -97,10 +97,10 @@ fn workflow_without_the_new_keys_stays_in_the_old_format() {
         FormatVersion::required_by(&spec::parse(source, Some("w")).unwrap().definition)
     };
     let old = format("run: x");
-    assert_ne!(old, FormatVersion::LATEST);
+    assert_eq!(old, FormatVersion::V1);
     assert_eq!(format("tasks: [{name: 抽取, run: x}]"), old);
     assert_eq!(format("{workdir: ., path: [], run: x}"), old);
-    assert_eq!(format("{workdir: src, run: x}"), FormatVersion::LATEST);
+    assert_eq!(format("{workdir: src, run: x}"), FormatVersion::V2);
 }
 
 #[test]
