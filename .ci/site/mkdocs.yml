@@ -11,6 +11,7 @@ theme:
     - {media: "(prefers-color-scheme: dark)", scheme: slate}
   features: [content.code.copy, navigation.footer, navigation.tabs, search.highlight]
 extra_css: [style.css]
+extra_javascript: [search.js]
 
 validation:
   omitted_files: warn
@@ -28,7 +29,10 @@ markdown_extensions:
       slugify: !!python/object/apply:pymdownx.slugs.slugify {kwds: {case: lower}}
 
 plugins:
-  - search
+  - search:
+      separator: '[\s\-,.:;!=\[\]()"/]+'
+      # With the default boost, one word in a heading outranks a whole pasted message.
+      fields: {title: {boost: 2}}
   - redirects:
       redirect_maps:
         access.md: secure/access.md

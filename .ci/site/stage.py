@@ -16,9 +16,8 @@ HERE = Path(__file__).resolve().parent
 ROOT = HERE.parent.parent
 DOCS = ROOT / "docs"
 IMAGES = {".png", ".svg"}
-CODE_OR_LINK = re.compile(r"```.*?```|`[^`]*`|\]\((?P<path>[^):#]+)(?P<anchor>#[^)]*)?\)", re.DOTALL)
+CODE_OR_LINK = re.compile(r"(?s)```.*?```|`[^`]*`|\]\((?P<path>[^):#]+)(?P<anchor>#[^)]*)?\)")
 NOT_SEARCHED = "---\nsearch:\n  exclude: true\n---\n\n"
-
 
 def staged_path(source: Path) -> Path:
     """Returns the place of a file or folder among the site's sources."""
@@ -27,7 +26,6 @@ def staged_path(source: Path) -> Path:
     # MkDocs leaves out names that start with a dot.
     path = Path("repository", *(part.lstrip(".") for part in source.relative_to(ROOT).parts))
     return path if path.suffix in {".md", *IMAGES} else path.with_name(f"{path.name}.md")
-
 
 def convert_markdown(text: str) -> str:
     """Rewrites the two constructs that Python-Markdown reads differently from GitHub."""
@@ -42,7 +40,6 @@ def convert_markdown(text: str) -> str:
         text,
     )
 
-
 def read_page(source: Path) -> str:
     """Returns a page, a source file or a list of a folder's tracked files as Markdown."""
     if source.suffix == ".md":
@@ -53,7 +50,6 @@ def read_page(source: Path) -> str:
     tracked = subprocess.check_output(["git", "ls-files", "-z"], cwd=source, text=True)
     names = sorted({path.split("/")[0] for path in tracked.split("\0") if path})
     return title + "".join(f"- [`{name}`]({source.name}/{name})\n" for name in names)
-
 
 def stage_file(source: Path, folder: Path) -> list[Path]:
     """Writes one file into the folder, and returns the targets of its links."""
@@ -79,7 +75,6 @@ def stage_file(source: Path, folder: Path) -> list[Path]:
         destination.write_text(read_page(source), "utf-8")
     return linked
 
-
 def read_navigation(index: Path) -> list[object]:
     """Turns each heading of the index into a section, and each listed link into a page."""
     navigation: list[object] = [{"Home": index.name}]
@@ -87,7 +82,6 @@ def read_navigation(index: Path) -> list[object]:
         links = re.findall(r"(?m)^- \[(.+?)\]\((.+?)\)", section)
         navigation.append({section.splitlines()[0]: [{title: path} for title, path in links]})
     return navigation
-
 
 def main(folder: Path) -> None:
     pending = list(DOCS.rglob("*.md"))
@@ -97,10 +91,10 @@ def main(folder: Path) -> None:
         if source not in staged:
             staged.add(source)
             pending += stage_file(source, folder / "docs")
-    shutil.copy(HERE / "style.css", folder / "docs")
+    for asset in ("search.js", "style.css"):
+        shutil.copy(HERE / asset, folder / "docs")
     config = {"INHERIT": str(HERE / "mkdocs.yml"), "nav": read_navigation(folder / "docs/index.md")}
     (folder / "mkdocs.yml").write_text(json.dumps(config), "utf-8")
-
 
 if __name__ == "__main__":
     main(Path(sys.argv[1]))
