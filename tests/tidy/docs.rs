@@ -1,5 +1,7 @@
 //! Checks that the documentation's links, paths, code names and rule numbers all resolve.
 
+mod flags;
+
 use std::collections::BTreeSet;
 use std::fs;
 
@@ -30,7 +32,7 @@ fn pattern(regex: &str) -> Regex {
 
 /// The text outside fenced code blocks.
 fn prose(markdown: &str) -> String {
-    markdown.split("\n```").step_by(2).collect()
+    markdown.split("```").step_by(2).collect()
 }
 
 /// The words inside code spans and fenced code blocks.
@@ -90,11 +92,12 @@ fn every_link_and_anchor_resolves() {
 }
 
 #[test]
-fn the_readme_links_to_every_page_of_the_manual() {
-    let linked = links(&page("README.md").text);
-    let manual = pages().into_iter().filter(|page| page.is_in("docs/"));
-    let unlisted = manual.filter(|page| !linked.contains(&page.path));
-    assert_none(unlisted.map(|page| format!("{}: add it to the table in README.md", page.path)));
+fn the_index_lists_every_page_of_the_manual() {
+    let linked = links(&page("docs/index.md").text);
+    let manual =
+        pages().into_iter().filter_map(|it| it.path.strip_prefix("docs/").map(str::to_owned));
+    let unlisted = manual.filter(|path| path != "index.md" && !linked.contains(path));
+    assert_none(unlisted.map(|path| format!("docs/{path}: add it to docs/index.md")));
 }
 
 #[test]
@@ -129,8 +132,9 @@ fn rule_numbers_are_found_in_comments_and_test_names() {
 
 #[test]
 fn every_rule_number_in_the_code_is_defined() {
-    let (guarantees, testing) =
-        (page("docs/reference/guarantees.md"), page("docs/internals/testing.md"));
+    let [guarantees, rules, testing] =
+        ["reference/guarantees", "internals/rules", "internals/testing"]
+            .map(|name| page(&format!("docs/{name}.md")));
     let citation = pattern(CITATION);
     // Benchmarks have their own ids, and test data is arbitrary text.
     let skipped = ["tests/bench/", "scripts/bench"];
@@ -143,7 +147,11 @@ fn every_rule_number_in_the_code_is_defined() {
     for path in files().iter().map(|path| relative(path)).filter(is_code) {
         for rule in cited_rules(&format!("{path} {}", page(&path).text), &citation) {
             // Fuzz targets and mutants are tests, not rules.
-            let home = if rule.starts_with(['F', 'M']) { &testing } else { &guarantees };
+            let home = match &rule[..1] {
+                "A" => &guarantees,
+                "F" | "M" => &testing,
+                _ => &rules,
+            };
             if !home.text.contains(&format!("\n| {rule} | ")) {
                 broken.push(format!("{path} cites {rule}: define it in {}", home.path));
             }
@@ -152,7 +160,7 @@ fn every_rule_number_in_the_code_is_defined() {
     assert_none(broken);
 }
 
-/// The names of all functions, modules and scripts, with and without their parent module.
+/// The names of functions, constants, modules and scripts, with and without their parent module.
 fn names_of_tests() -> BTreeSet<String> {
     let mut names = BTreeSet::new();
     for path in files() {
@@ -165,8 +173,8 @@ fn names_of_tests() -> BTreeSet<String> {
         let inner =
             source.text.split("\nmod ").skip(1).filter_map(|rest| rest.split([' ', ';']).next());
         let modules: Vec<&str> = source.path.split(['/', '.']).chain(inner).collect();
-        let functions = source.text.split("fn ").skip(1);
-        for name in functions.filter_map(|rest| rest.split(['(', '<']).next()) {
+        let items = ["fn ", "const "].into_iter().flat_map(|it| source.text.split(it).skip(1));
+        for name in items.filter_map(|rest| rest.split(['(', '<', ':']).next()) {
             names.insert(name.to_owned());
             names.extend(modules.iter().map(|module| format!("{module}::{name}")));
         }
