@@ -9,6 +9,7 @@ use openraft::alias::WatchReceiverOf;
 use openraft::async_runtime::WatchReceiver;
 use openraft::storage::RaftLogStorage;
 use openraft::{Config, SnapshotPolicy};
+use quorate_model::FormatVersion;
 use tokio::sync::watch;
 
 use crate::codec::{Endpoint, Security};
@@ -52,7 +53,8 @@ pub(crate) async fn open(options: Options, security: Security) -> Result<Node, O
         let identity = identity.clone();
         blocking(move || LogStore::open_as(&identity, wal).map_err(|error| refused(&error))).await?
     };
-    let founds = begin_log(&identity, &mut log).await? || start == Start::Bootstrap;
+    let planned = begin_log(&identity, &mut log).await?.filter(|format| format.is_supported());
+    let founding = if start == Start::Bootstrap { Some(FormatVersion::LATEST) } else { planned };
     let log_state = log.get_log_state().await;
     let purged = log_state.map_err(|e| OpenError::Storage(e.to_string()))?.last_purged_log_id;
     let digests = Digests::new(options.digest_every, log.committed().unwrap_or(0));
@@ -60,7 +62,7 @@ pub(crate) async fn open(options: Options, security: Security) -> Result<Node, O
     let marker = identity.format_marker();
     let replica = blocking(move || {
         let mut replica = Replica::open(&dir, storage, purged, digests)?;
-        replica.track_format(marker, founds)?;
+        replica.track_format(marker, founding)?;
         Ok(replica)
     });
     let replica = Arc::new(replica.await?);

@@ -161,10 +161,12 @@ impl Replica {
     }
 
     /// Makes the replica keep the format in the identity file up to date. Blocks.
-    pub(crate) fn track_format(&mut self, marker: FormatMarker, founds: bool) -> io::Result<()> {
-        if founds {
-            self.founding_version = FormatVersion::LATEST;
-        }
+    pub(crate) fn track_format(
+        &mut self,
+        marker: FormatMarker,
+        founding: Option<FormatVersion>,
+    ) -> io::Result<()> {
+        self.founding_version = founding.unwrap_or_default();
         self.marker = marker;
         self.marker.raise(self.cluster_version())
     }

@@ -125,15 +125,17 @@ fn parse(text: &str) -> Option<Record> {
 }
 
 /// Writes the first entries if the node is a founder that does not have them all yet. Call this
-/// before Raft starts. Returns whether the cluster starts at this build's version.
-pub(crate) async fn begin_log(identity: &Identity, log: &mut LogStore) -> Result<bool, OpenError> {
+/// before Raft starts. Returns the version at which the cluster starts, if the node is a founder.
+/// Another release may have planned that version.
+pub(crate) async fn begin_log(
+    identity: &Identity,
+    log: &mut LogStore,
+) -> Result<Option<FormatVersion>, OpenError> {
     let (dir, cluster) = (identity.dir().to_owned(), identity.cluster());
     let from = dir.clone();
     let Promises { nonce, plans } = match blocking(move || Ok(read(&from)?)).await? {
         Record::Promised(promises) => promises,
-        Record::Founded(founded, format) => {
-            return Ok(founded == cluster && format == FormatVersion::LATEST);
-        }
+        Record::Founded(founded, format) => return Ok((founded == cluster).then_some(format)),
         // Without the plan, node 1 would make itself the only voter.
         Record::Corrupt if log.last().is_none() => {
             let path = dir.join(FILE);
@@ -142,11 +144,11 @@ pub(crate) async fn begin_log(identity: &Identity, log: &mut LogStore) -> Result
                 path.display()
             )));
         }
-        Record::Corrupt | Record::Missing => return Ok(false),
+        Record::Corrupt | Record::Missing => return Ok(None),
     };
     let is_own =
         |plan: &Plan| plan.cluster() == cluster && plan.id_of(nonce) == Some(identity.node());
-    let Some(plan) = plans.into_iter().find(is_own) else { return Ok(false) };
+    let Some(plan) = plans.into_iter().find(is_own) else { return Ok(None) };
     let present = log.last().map(|(_, index)| index);
     let mut entries = first_entries(&plan)?;
     entries.retain(|entry| Some(entry.log_id.index) > present);
@@ -155,7 +157,7 @@ pub(crate) async fn begin_log(identity: &Identity, log: &mut LogStore) -> Result
     }
     let text = render_founded(cluster, plan.format);
     blocking(move || Ok(replace_file(&Directory::open(&dir)?, FILE, &text)?)).await?;
-    Ok(plan.format == FormatVersion::LATEST)
+    Ok(Some(plan.format))
 }
 
 /// The membership, and one blank entry for each founder. An allocated node id is at least the index

@@ -5,6 +5,8 @@ use quorate_model::{FormatVersion, KeyId};
 use super::plan::{Plan, Waiting};
 use super::record::{FILE, Promises};
 use super::survey::{Answer, Candidate, Terms, without_unused_family};
+use crate::store::identity::Identity;
+use crate::{Node, Options, Start};
 
 const TERMS: Terms = Terms { expect: 3, secret_key: None, format: FormatVersion::LATEST };
 
@@ -23,6 +25,21 @@ fn three() -> [Candidate; 3] {
 
 fn plan(candidates: &[Candidate]) -> Result<Plan, Waiting> {
     Plan::of(&candidates[0], &answers(candidates))
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn founder_that_is_upgraded_before_the_first_entry_keeps_the_planned_version() {
+    let dir = tempfile::tempdir().unwrap();
+    let terms = Some(Terms { expect: 1, format: FormatVersion::V2, ..TERMS });
+    let plan = plan(&[Candidate { terms, ..candidate("127.0.0.1:1", 7) }]).unwrap();
+    drop(Identity::create(dir.path(), plan.cluster(), 1).unwrap());
+    Promises { nonce: 7, plans: vec![plan] }.store(dir.path()).unwrap();
+
+    // The only node of a cluster connects to no other.
+    let options = Options::new(dir.path(), "127.0.0.1:1", Start::Resume);
+    let node = Box::pin(Node::open(options)).await.unwrap();
+    assert_eq!(node.cluster_version(), FormatVersion::V2);
+    node.shutdown().await;
 }
 
 #[test]
