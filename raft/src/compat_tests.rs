@@ -1,9 +1,11 @@
-//! The format 1 bytes of this crate's private types: snapshots, history and peer messages.
+//! The released bytes of the log, snapshots, history and peer messages.
 
-#[path = "../../tests/compat/pinned/mod.rs"]
-mod pinned;
+use quorate_model::workflow::Definition;
+use quorate_model::{Answer, Command, Deed, Entry, Rejection, Reply, Run, State};
+use quorate_pinned::Pinned;
 
 use crate::codec::proof::ChallengeResponse;
+use crate::codec::{Greeting, Hello};
 use crate::error::ProposeError;
 use crate::node::forward::{ForwardRequest, ForwardResponse};
 use crate::store::history::Record;
@@ -11,8 +13,28 @@ use crate::store::snapshot::Section;
 use crate::transport::message::{PeerRequest, PeerResponse};
 
 #[test]
+fn public_types_keep_their_bytes() {
+    let mut pinned = Pinned::open("public.txt");
+    // The history stores runs, definitions and audit records.
+    pinned.check::<Definition>("Definition");
+    pinned.check::<Run>("Run");
+    pinned.check::<Deed>("Deed");
+    // The log stores entries. Snapshots store the state, which includes cached replies.
+    pinned.check::<Command>("Command");
+    pinned.check::<Reply>("Reply");
+    pinned.check::<Rejection>("Rejection");
+    pinned.check::<Entry>("Entry");
+    pinned.check::<Answer>("Answer");
+    pinned.check::<State>("State");
+    pinned.check::<Hello>("Hello");
+    pinned.check::<Greeting>("Greeting");
+    pinned.check::<ProposeError>("ProposeError");
+    pinned.finish();
+}
+
+#[test]
 fn stored_types_and_peer_messages_keep_their_bytes() {
-    let mut pinned = pinned::Pinned::open("../tests/compat/v1/variants/raft.txt");
+    let mut pinned = Pinned::open("raft.txt");
     pinned.check::<Section>("Section");
     pinned.check::<Record>("HistoryRecord");
     pinned.check::<ChallengeResponse>("ChallengeAnswer");

@@ -1,36 +1,8 @@
-//! The format 1 bytes of the public types. `src/compat_tests.rs` and `raft/src/compat_tests.rs`
-//! check the private ones.
+//! Tests the comparison of samples. The `compat_tests.rs` files of the crates apply it to their
+//! types.
 
-#[path = "pinned/mod.rs"]
-mod pinned;
-
-use quorate_model::workflow::Definition;
-use quorate_model::{Answer, Command, Deed, Entry, Rejection, Reply, Run, State};
-use quorate_raft::ProposeError;
-use quorate_raft::codec::{Greeting, Hello};
+use quorate_pinned::compare;
 use serde::{Deserialize, Serialize};
-
-use pinned::{Pinned, compare};
-
-#[test]
-fn public_types_keep_their_bytes() {
-    let mut pinned = Pinned::open("tests/compat/v1/variants/public.txt");
-    // The history stores runs, definitions and audit records.
-    pinned.check::<Definition>("Definition");
-    pinned.check::<Run>("Run");
-    pinned.check::<Deed>("Deed");
-    // The log stores entries. Snapshots store the state, which includes cached replies.
-    pinned.check::<Command>("Command");
-    pinned.check::<Reply>("Reply");
-    pinned.check::<Rejection>("Rejection");
-    pinned.check::<Entry>("Entry");
-    pinned.check::<Answer>("Answer");
-    pinned.check::<State>("State");
-    pinned.check::<Hello>("Hello");
-    pinned.check::<Greeting>("Greeting");
-    pinned.check::<ProposeError>("ProposeError");
-    pinned.finish();
-}
 
 const SAMPLE: &str = "000102 Span{from:1,to:2}";
 

@@ -9,7 +9,7 @@
 //!
 //! Encoding fails if the value uses anything that its format cannot hold, so data is never dropped
 //! silently. Outside any scope the format is 1. JSON omits a new field unless it is set, which
-//! keeps the id of every existing definition. `docs/operate/upgrading.md` has the recipe.
+//! keeps the id of every existing definition. `docs/internals/formats.md` has the recipe.
 
 use std::cell::Cell;
 use std::hash::{Hash, Hasher};

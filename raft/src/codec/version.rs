@@ -77,15 +77,19 @@ mod tests {
 
     #[test]
     fn upgraded_cluster_refuses_old_members_but_not_old_workers() {
-        let (v1, v2) = (FormatVersion::V1, FormatVersion::V2);
+        let (v1, v2, v3) = (FormatVersion::V1, FormatVersion::V2, FormatVersion::V3);
         for service in [Service::Raft, Service::Forward] {
             assert_eq!(check(hello(4, service), v1), Ok(v1));
             assert_eq!(check(hello(5, service), v1), Ok(v2));
+            assert_eq!(check(hello(6, service), v1), Ok(v3));
             let refusal = check(hello(4, service), v2).unwrap_err();
             assert!(refusal.contains("supports only version 1: upgrade it"), "{refusal}");
+            let refusal = check(hello(5, service), v3).unwrap_err();
+            assert!(refusal.contains("supports only version 2: upgrade it"), "{refusal}");
         }
         for service in [Service::Worker, Service::Files] {
-            assert_eq!(check(hello(4, service), v2), Ok(v1));
+            assert_eq!(check(hello(4, service), v3), Ok(v1));
+            assert_eq!(check(hello(5, service), v3), Ok(v2));
         }
     }
 }

@@ -47,6 +47,8 @@
 //! minority of a plan stays unlisted for 30 s, the others erase their nonces and promises. That is
 //! equivalent to a wipe, so the old plan can never have a quorum.
 
+#[cfg(test)]
+mod compat_tests;
 mod plan;
 pub(crate) mod record;
 mod survey;
