@@ -56,11 +56,18 @@ def expect(condition: object, problem: str) -> None:
 class Binary:
     """A build of Quorate."""
 
-    label: str
     path: Path
     version: str
     # The highest cluster version that this build supports.
     supported_version: int
+
+    @property
+    def has_tls(self) -> bool:
+        return self.supported_version >= 2
+
+    @property
+    def has_projects(self) -> bool:
+        return self.supported_version >= 2
 
 
 class Process:
@@ -89,7 +96,7 @@ class Process:
     def spawn(self, binary: Binary) -> None:
         self.binary = binary
         with self.log.open("ab", buffering=0) as log:
-            log.write(f"==== starting the {binary.label} binary\n".encode())
+            log.write(f"==== starting the {binary.version} binary\n".encode())
             self.log_start = log.tell()
             # In its own session, so that Ctrl-C reaches only the test, which then cleans up.
             self.child = subprocess.Popen(
@@ -139,7 +146,7 @@ class Process:
         return found
 
     def __str__(self) -> str:
-        return f"{self.name} ({self.binary.label} binary)"
+        return f"{self.name} ({self.binary.version} binary)"
 
 
 class Server(Process):
@@ -158,7 +165,7 @@ class Server(Process):
         self.args[self.args.index("--insecure")] = "--tls"
 
     def refuses_plaintext(self) -> bool:
-        """Greets the server as a worker of the release does, and checks for a refusal."""
+        """Greets the server as a worker of 0.1.0 does, and checks for a refusal."""
         host, port = self.address.split(":")
         # Protocol 4, no cluster id, and the worker service.
         hello = bytes([4, 0, 2])
@@ -180,6 +187,7 @@ class Cluster:
         self.token = ""
         self.key = root / "cluster.key"
         self.is_closed = False
+        self.starts_with_tls = False
         # Keepers outlive their servers. As a subreaper we inherit them, so `close` finds them.
         arguments = map(ctypes.c_ulong, (1, 0, 0, 0))
         require(ctypes.CDLL(None).prctl(PR_SET_CHILD_SUBREAPER, *arguments) == 0, "prctl failed")
@@ -190,6 +198,8 @@ class Cluster:
         if self.servers:
             join = ["--join", self.servers[0].address, "--cluster-key", str(self.key)]
         server = Server(self.root, name, binary, join)
+        if self.starts_with_tls:
+            server.require_tls()
         self.processes.append(server)
         return server
 
@@ -315,7 +325,7 @@ class Cluster:
                 check=False,
             )
         except subprocess.TimeoutExpired:
-            raise Failure(f"{binary.label} CLI: `{' '.join(args)}` did not exit") from None
+            raise Failure(f"{binary.version} CLI: `{' '.join(args)}` did not exit") from None
 
     def cli(self, binary: Binary, *args: str, via: Server | None = None) -> str:
         """Runs a CLI command that must succeed, and returns its standard output."""
@@ -324,7 +334,7 @@ class Cluster:
         check = require if done.returncode == 2 else expect
         check(
             done.returncode == 0,
-            f"{binary.label} CLI against {via or 'the cluster'}: `{' '.join(args)}` exited with "
+            f"{binary.version} CLI against {via or 'the cluster'}: `{' '.join(args)}` exited with "
             f"{done.returncode}: {(done.stderr + done.stdout).strip()}",
         )
         return done.stdout

@@ -1,11 +1,12 @@
-"""Tests a rolling upgrade from the last release. Run it with `scripts/upgrade-test`.
+"""Tests a rolling upgrade from one release. Run it with `scripts/upgrade-test`.
+
+The arguments are the binaries of that release, of each later release, and of the current code.
 
 `Scenario.run` lists the steps. `cluster.py` manages the processes, and `workload.py` generates
 the load and checks it.
 """
 
 import json
-import lzma
 import os
 import re
 import shutil
@@ -19,8 +20,7 @@ from pathlib import Path
 from cluster import SNAPSHOT_AFTER, Binary, Cluster, Failure, Process, Server, expect, require
 from workload import Workload
 
-OLD_CLUSTER_VERSION = 1
-NEW_CLUSTER_VERSION = 2
+REPOSITORY = Path(__file__).resolve().parents[2]
 
 # Without a hold, the leader finalizes this many seconds after the last member is upgraded.
 FINALIZE_AFTER = 30
@@ -36,9 +36,11 @@ TROUBLE = "panicked at|ERROR quorate_raft::(agreement|node::tasks::divergence)"
 
 
 class Scenario:
-    """Upgrades three servers and a separate worker, with a rollback on the way and TLS after."""
+    """Upgrades three servers and a separate worker, with a rollback on the way."""
 
-    def __init__(self, cluster: Cluster, old: Binary, new: Binary) -> None:
+    def __init__(self, cluster: Cluster, binaries: list[Binary]) -> None:
+        old, *self.between, new = binaries
+        cluster.starts_with_tls = old.has_tls
         self.cluster = cluster
         self.old = old
         self.new = new
@@ -53,7 +55,7 @@ class Scenario:
         self.load = Workload(cluster, old, new)
 
     def step(self, title: str) -> None:
-        print(f"{time.monotonic() - self.started:4.0f}s  {title}", flush=True)
+        print(f"{self.old.version} {time.monotonic() - self.started:4.0f}s  {title}", flush=True)
 
     def run(self) -> str:
         cluster, old, new = self.cluster, self.old, self.new
@@ -71,6 +73,12 @@ class Scenario:
         self.restart(first, new)
         self.lead_mixed_cluster(second)
         self.lead_mixed_cluster(first)
+
+        for binary in self.between:
+            self.step(f"run {binary.version} on server-2, so that each server has another release")
+            self.restart(second, binary)
+            for leader in (second, third, first):
+                self.lead_mixed_cluster(leader)
 
         self.step("upgrade server-2, which catches up from a snapshot of the old leader")
         self.restart_from_snapshot(second, new, leader=third)
@@ -92,9 +100,10 @@ class Scenario:
 
         self.step("finalize, and run tasks on the old worker")
         self.check_versions(held=True)
-        self.upgrade_command("finalize", held=False, version=NEW_CLUSTER_VERSION)
-        self.check_versions(held=False, version=NEW_CLUSTER_VERSION)
+        self.upgrade_command("finalize", held=False, is_final=True)
+        self.check_versions(held=False, is_final=True)
         self.load.check_progress(self.worker)
+        self.load.check_reasons(self.worker)
         self.check_cli(old, third)
 
         self.step("check that old servers are refused")
@@ -103,10 +112,11 @@ class Scenario:
 
         self.step("upgrade the worker")
         self.restart(self.worker, new)
-        self.check_versions(held=False, version=NEW_CLUSTER_VERSION)
+        self.check_versions(held=False, is_final=True)
 
-        self.step("turn TLS on, one server at a time")
-        self.turn_tls_on()
+        if not cluster.starts_with_tls:
+            self.step("turn TLS on, one server at a time")
+            self.turn_tls_on()
 
         self.step("rotate the cluster key")
         self.rotate_key()
@@ -217,26 +227,29 @@ class Scenario:
         """Checks that all workers run tasks under this leader, and that finalizing fails."""
         self.cluster.make_leader(leader)
         self.load.check_progress(*self.load.workers)
+        self.load.check_reasons(self.worker)
         self.check_versions(held=True)
         done = self.cluster.try_cli(self.new, "cluster", "upgrade", "finalize", via=leader)
         require(done.returncode != 0, f"finalize succeeded with old members, led by {leader}")
         for server in self.cluster.servers:
-            if server.binary == self.old:
+            if server.binary != self.new:
                 require(
                     re.search(rf"\bnode {server.id}\b", done.stderr),
                     f"finalize on {leader} does not name old node {server.id}: {done.stderr}",
                 )
 
-    def upgrade_command(self, verb: str, held: bool, version: int = OLD_CLUSTER_VERSION) -> None:
+    def upgrade_command(self, verb: str, held: bool, is_final: bool = False) -> None:
+        version = (self.new if is_final else self.old).supported_version
         view = json.loads(self.cluster.cli(self.new, "cluster", "upgrade", verb, "-o", "json"))
         require(
             (view["cluster_version"], view["held"]) == (version, held),
             f"`cluster upgrade {verb}` printed {view}; expected version {version}, held {held}",
         )
 
-    def check_versions(self, held: bool, version: int = OLD_CLUSTER_VERSION) -> None:
+    def check_versions(self, held: bool, is_final: bool = False) -> None:
         """Checks the upgrade status through every server."""
         cluster = self.cluster
+        version = (self.new if is_final else self.old).supported_version
         members = [
             {
                 "id": server.id,
@@ -260,7 +273,7 @@ class Scenario:
                     expect({key: view[key] for key in expected} == expected, problem)
                 if server.binary == self.new:
                     supported = views[-1]["supported_version"]
-                    require(supported == NEW_CLUSTER_VERSION, f"{server} supports {supported}")
+                    require(supported == self.new.supported_version, f"{server}: {views[-1]}")
                     text = cluster.cli(self.new, "cluster", "status", via=server)
                     shown = all(member.binary.version in text for member in cluster.servers)
                     expect(shown, f"`cluster status` on {server} omits a version:\n{text}")
@@ -284,7 +297,7 @@ class Scenario:
 
         def check() -> None:
             view = control.get("/v1/cluster/upgrade")
-            expect(view["cluster_version"] == NEW_CLUSTER_VERSION, f"it reports {view}")
+            expect(view["cluster_version"] == self.new.supported_version, f"it reports {view}")
 
         control.wait("a cluster without a hold to finalize", check)
         delay = time.monotonic() - upgraded_at
@@ -308,7 +321,7 @@ class Scenario:
             (["ls", "workers"], "server-3"),
             (["apply", "-f", str(self.cluster.root / "short.json")], "v1"),
             (["schedule", "history", "scheduled"], ""),
-            (["variable", "set", "written_by", binary.label], ""),
+            (["variable", "set", "written_by", binary.version], ""),
             (["variable", "ls"], "written_by"),
             (["cluster", "status"], server.address),
             (["cluster", "health"], server.address),
@@ -317,7 +330,7 @@ class Scenario:
             output = self.cluster.cli(binary, *args, via=server)
             require(
                 wanted in output,
-                f"{binary.label} CLI against {server}: `{' '.join(args)}` did not print "
+                f"{binary.version} CLI against {server}: `{' '.join(args)}` did not print "
                 f"{wanted!r}:\n{output}",
             )
 
@@ -366,7 +379,7 @@ class Scenario:
             code > 0 and "version" in server.output(),
             f"{server} exited with {code}; expected a version error:\n{server.log_tail()}",
         )
-        self.check_versions(held=False, version=NEW_CLUSTER_VERSION)
+        self.check_versions(held=False, is_final=True)
 
     def check_replicas(self) -> None:
         """Compares the final state of all nodes, and looks for earlier trouble in their logs."""
@@ -392,19 +405,26 @@ def snapshots(server: Server) -> list[int]:
     return [int(file.name.split("-")[0]) for file in server.data.glob("snapshots/*.snapshot")]
 
 
-def install(source: Path, root: Path, label: str, supported_version: int) -> Binary:
-    """Copies or unpacks a binary, so that a rebuild during the test cannot replace it."""
-    path = root / f"quorate-{label}"
+def supported_version(version: str) -> int:
+    """Returns the format of a release, or else the latest format in the source."""
+    releases = (REPOSITORY / "tests/compat/releases.txt").read_text()
+    if found := re.search(rf"^(\d+) {re.escape(version)} ", releases, re.MULTILINE):
+        return int(found[1])
+    source = (REPOSITORY / "raft/model/src/format.rs").read_text()
+    (latest,) = re.findall(r"const LATEST: Self = Self::V(\d+)", source)
+    return int(latest)
+
+
+def install(source: str, path: Path) -> Binary:
+    """Copies a binary, so that a rebuild during the test cannot replace it."""
     try:
-        opener = lzma.open if source.suffix == ".xz" else open
-        with opener(source, "rb") as original, path.open("wb") as copy:
-            shutil.copyfileobj(original, copy)
-        path.chmod(0o755)
+        shutil.copy(source, path)
         output = subprocess.check_output([path, "--version"], text=True, stdin=subprocess.DEVNULL)
-    except (OSError, EOFError, lzma.LZMAError, subprocess.CalledProcessError) as error:
-        raise Failure(f"cannot run {source} as the {label} binary: {error}") from None
+    except (OSError, subprocess.CalledProcessError) as error:
+        raise Failure(f"cannot run {source}: {error}") from None
     require(output.startswith("quorate "), f"{source} is not a quorate binary")
-    return Binary(label, path, output.split()[1], supported_version)
+    version = output.split()[1]
+    return Binary(path, version, supported_version(version))
 
 
 def isolate_environment(root: Path) -> None:
@@ -413,10 +433,11 @@ def isolate_environment(root: Path) -> None:
         if name.startswith(("QUORATE_", "XDG_")) or name.lower().endswith("_proxy"):
             del os.environ[name]
     os.environ.update(HOME=str(root), NO_COLOR="1")
+    # Workers must not look for engines, and the free space of this machine must not matter.
+    os.environ.update(QUORATE_KINDS="none", QUORATE_MIN_FREE_DISK="64Mi")
 
 
 def main() -> int:
-    old_path, new_path = map(Path, sys.argv[1:])
     # SIGTERM and SIGHUP clean up in the same way as Ctrl-C.
     for number in (signal.SIGTERM, signal.SIGHUP):
         signal.signal(number, signal.default_int_handler)
@@ -425,16 +446,16 @@ def main() -> int:
     cluster = Cluster(root)
     passed = False
     try:
-        old = install(old_path, root, "old", OLD_CLUSTER_VERSION)
-        new = install(new_path, root, "new", NEW_CLUSTER_VERSION)
-        require(old.version != new.version, f"both binaries have version {old.version}")
-        scenario = Scenario(cluster, old, new)
+        binaries = [install(path, root / f"quorate-{n}") for n, path in enumerate(sys.argv[1:])]
+        old, new = binaries[0], binaries[-1]
+        require(binaries[-2].version != new.version, f"two binaries have version {new.version}")
+        scenario = Scenario(cluster, binaries)
         summary = scenario.run()
         elapsed = time.monotonic() - scenario.started
         print(f"passed: upgraded {old.version} to {new.version} in {elapsed:.0f} s\n{summary}")
         passed = True
     except Failure as failure:
-        print(f"FAILED: {failure}", file=sys.stderr)
+        print(f"FAILED from {Path(sys.argv[1]).name}: {failure}", file=sys.stderr)
     except KeyboardInterrupt:
         print("interrupted", file=sys.stderr)
     finally:

@@ -19,6 +19,9 @@ from cluster import Binary, Cluster, Failure, Process, Server, expect, require
 SCHEDULE_EVERY = 2
 SUBMIT_EVERY = 0.7
 
+# The only workflow whose runs must not succeed. Its tasks are not in the ledger.
+CANCELLED = "cancelled"
+
 # The tasks of each workflow that is not pinned to a worker, with their dependencies.
 GRAPHS: dict[str, dict[str, list[str]]] = {
     "short": {"first": [], "left": ["first"], "right": ["first"], "last": ["left", "right"]},
@@ -69,8 +72,11 @@ class Workload:
         wait = f"until [ -e {shlex.quote(str(self.release))} ]; do sleep 0.5; done"
         names = [worker.name for worker in self.workers]
         self.apply("long", [self.task(name, wait, runs_on={"name": name}) for name in names])
+        (self.cluster.root / "shipped.txt").write_text("a project file")
+        files = {"files": ["shipped.txt"]} if self.old.has_projects else {}
+        body = "test -s shipped.txt" if files else "true"
         for name in names:
-            self.apply(f"on-{name}", [self.task("only", "true", runs_on={"name": name})])
+            self.apply(f"on-{name}", [self.task("only", body, runs_on={"name": name})], **files)
         tasks = {
             workflow: [self.task(name, "sleep 0.3", needs=needs) for name, needs in graph.items()]
             for workflow, graph in GRAPHS.items()
@@ -116,6 +122,28 @@ class Workload:
             unharmed = task["state"] == "running" and task["attempts_begun"] == 1
             require(unharmed, f"the long task on {task['id']} was interrupted: {task}")
 
+    def check_reasons(self, worker: Process) -> None:
+        """Ends tasks by a worker, a timer and a user. Every release must replicate the reasons."""
+        cluster, reason = self.cluster, "postponed until Monday"
+        tasks: list[dict[str, object]] = [
+            {"id": "exits", "run": "exit 3", "runs_on": {"name": worker.name}},
+            {"id": "stuck", "run": "true", "group": "nowhere", "dispatch_timeout": "100ms"},
+            {"id": "waits", "run": "true", "delay": "1h"},
+        ]
+        self.apply(CANCELLED, tasks)
+        run = cluster.cli(self.new, "submit", CANCELLED, "-q").strip()
+
+        def check_failed() -> None:
+            counts = cluster.get(f"/v1/runs/{run}")["tasks"]
+            expect(counts.get("failed") == 2, f"the tasks are {counts}")
+
+        cluster.wait("two tasks to fail", check_failed)
+        cluster.cli(self.new, "cancel", run, "--reason", reason)
+        for server in cluster.servers:
+            shown = [cluster.get(f"/v1/runs/{run}{part}", server) for part in ("", "/tasks")]
+            for wanted in (reason, "in time: it waited for a worker"):
+                require(wanted in str(shown), f"{server} does not show {wanted!r}: {shown}")
+
     def wait_for_success(self, run: str) -> None:
         def check() -> None:
             view = self.cluster.get(f"/v1/runs/{run}")
@@ -140,7 +168,7 @@ class Workload:
         while token := page.get("next_page_token"):
             page = self.cluster.get(f"/v1/runs?limit=1000&page_token={token}")
             runs += page["items"]
-        return runs
+        return [run for run in runs if run["workflow"] != CANCELLED]
 
     def finish(self) -> str:
         """Ends the load, checks all of it, and returns a summary."""
@@ -210,5 +238,5 @@ class Workload:
                 line = f"{event} {run['id']} {task}\n"
                 require(
                     log.count(line) == 1,
-                    f"{binary.label} CLI against {server}: expected {line!r} once in {log!r}",
+                    f"{binary.version} CLI against {server}: expected {line!r} once in {log!r}",
                 )
