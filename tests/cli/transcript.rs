@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use quorate_test_exchange::mask::mask;
+use quorate_test_support::ports;
 use regex::Regex;
 
 use crate::assert_golden;
@@ -78,6 +79,7 @@ fn every_command_matches_the_transcript() {
     let server = Server::start(&mut user);
     let home = user.home.path().to_string_lossy().into_owned();
     let mut names = BTreeMap::from([("home", home.clone()), ("url", server.url.clone())]);
+    names.insert("closed", ports::closed().to_string());
     let mut all = String::new();
     for line in TYPED.lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
         let (hides, command) =
