@@ -5,11 +5,10 @@
 mod pinned;
 
 use quorate_api::backend::{Chunk, ReadError};
-
-use crate::output::replicas::{FileRequest, Peer, pack};
-use crate::protocol::messages::{FromWorker, ToWorker};
-use crate::worker::keeper::{KeeperEvent, KeeperRequest};
-use crate::worker::{attempt, outbox};
+use quorate_runtime::output::replicas::{FileRequest, Peer, pack};
+use quorate_runtime::protocol::messages::{FromWorker, ToWorker};
+use quorate_worker::keeper::{KeeperEvent, KeeperRequest};
+use quorate_worker::{attempt, outbox};
 
 #[test]
 fn stored_types_and_worker_messages_keep_their_bytes() {

@@ -1,12 +1,12 @@
-//! Connects the backup settings to the node's [scheduled backups](crate::server::backups).
+//! Connects the backup settings to the node's [scheduled backups](quorate_server::backups).
 
 use std::sync::Arc;
 
+use quorate_server::backend::NodeBackend;
+use quorate_server::backups::BackupSchedule;
 use tokio_util::sync::CancellationToken;
 
 use super::{Config, StartError};
-use crate::server::backend::NodeBackend;
-use crate::server::backups::BackupSchedule;
 
 fn schedule(config: &Config) -> Option<BackupSchedule> {
     let (dir, data_dir) = (config.backup_dir.clone()?, config.data.clone());

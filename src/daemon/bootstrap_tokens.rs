@@ -17,11 +17,11 @@ use quorate_model::command::CreateToken;
 use quorate_model::format::Since;
 use quorate_model::{AuditAction, Command, IdempotencyKey, Request, Role, TokenDigest};
 use quorate_raft::{Node, ProposeError};
+use quorate_runtime::protocol::secret::Secret;
+use quorate_server::keyring::read_keys;
 use tracing::{info, warn};
 
 use super::config::Config;
-use crate::protocol::secret::Secret;
-use crate::server::keyring::read_keys;
 
 /// The file in the data directory that holds the node's own token. It restores access for an
 /// operator who has lost all other tokens. The token changes on every start.

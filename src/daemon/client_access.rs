@@ -6,10 +6,10 @@ use std::sync::Arc;
 use quorate_api::client::Fingerprint;
 use quorate_api::{NodeTls, ProxyOptions};
 use quorate_raft::codec::Security;
+use quorate_server::tls::{self, Https, HttpsError};
 use tokio_util::sync::CancellationToken;
 
 use super::config::Config;
-use crate::server::tls::{self, Https, HttpsError};
 
 /// The file in the data directory that holds the certificate of the cluster's CA.
 const CA_FILE: &str = "ca.pem";

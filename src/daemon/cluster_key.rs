@@ -9,10 +9,10 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use quorate_raft::codec::{ClusterKey, Security};
+use quorate_server::keyring::{KeyError, add_key, new_key, read_keys, write_keys};
 use tracing::{error, info, warn};
 
 use super::config::Config;
-use crate::server::keyring::{KeyError, add_key, new_key, read_keys, write_keys};
 
 /// The file's name in a node's data directory.
 const FILE: &str = "cluster.key";

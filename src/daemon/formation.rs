@@ -6,13 +6,13 @@ use std::net::SocketAddr;
 
 use quorate_raft::codec::Security;
 use quorate_raft::{Admission, Formation, FormationError, FormationOptions, Start};
+use quorate_server::keyring::Keyring;
+use quorate_server::waiting::WaitingPort;
 use tokio::net::TcpListener;
 
 use super::client_access::ClientAccess;
 use super::config::Config;
 use super::{StartError, advertise};
-use crate::server::keyring::Keyring;
-use crate::server::waiting::WaitingPort;
 
 /// A node that is about to enter its cluster.
 pub(super) struct Entrant<'a> {

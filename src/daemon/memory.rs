@@ -3,8 +3,7 @@
 use std::time::Duration;
 
 use quorate_raft::{Node, platform};
-
-use crate::worker::sys;
+use quorate_worker::sys;
 
 /// The time between two releases on a busy node. Each takes a few milliseconds.
 const RELEASE_EVERY: Duration = Duration::from_secs(5);

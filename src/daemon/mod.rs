@@ -1,7 +1,7 @@
 //! The server process: its configuration, startup and shutdown.
 //!
-//! This module opens the Raft node, starts the [`server`](crate::server) services on it, and starts
-//! the embedded [`worker`]. It is the only place that connects the two, and the embedded worker
+//! This module opens the Raft node, starts the [`server`](quorate_server) services on it, and starts
+//! the embedded [`worker`](quorate_worker). It is the only place that connects the two, and the embedded worker
 //! uses the node's port like any other worker. Signals and the terminal are left to the CLI.
 
 mod advertise;
@@ -29,31 +29,29 @@ use quorate_api::{IdentityProvider, RouterOptions, SignInOptions};
 use quorate_raft::codec::{self, Endpoint, Security, Service};
 use quorate_raft::store::identity::Identity;
 use quorate_raft::{ClusterId, DiskUsage, Node, Options, Start, Timing};
+use quorate_runtime::output::replicas::ReplicaStore;
+use quorate_runtime::protocol::secret::Secret;
+use quorate_server::acceptor::{Acceptor, FIRST_BYTES_MAX};
+use quorate_server::backend::{FileStores, NodeBackend};
+use quorate_server::bundles::Bundles;
+use quorate_server::caps::Caps;
+use quorate_server::keyring::{KeyError, Keyring};
+use quorate_server::leader::Sessions;
+use quorate_server::metrics_history::MetricsHistory;
+use quorate_server::notifier::Notifier;
+use quorate_server::oidc;
+use quorate_server::retention::Retainer;
+use quorate_server::services::Services;
+use quorate_server::tls::HttpsError;
+use quorate_server::traces::{self, Tracer};
+use quorate_worker::discovery::{self, SeedServers};
+use quorate_worker::isolation::{Policy, make_private};
+use quorate_worker::{Worker, WorkerHandle, WorkerOptions, capacity};
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::{info, warn};
 
-use crate::output::replicas::ReplicaStore;
-use crate::protocol::secret::Secret;
-use crate::server::acceptor::{Acceptor, FIRST_BYTES_MAX};
-use crate::server::backend::{FileStores, NodeBackend};
-use crate::server::bundles::Bundles;
-use crate::server::caps::Caps;
-use crate::server::file_triggers;
-use crate::server::health_monitor;
-use crate::server::keyring::{KeyError, Keyring};
-use crate::server::leader::{self, Sessions};
-use crate::server::metrics_history::MetricsHistory;
-use crate::server::notifier::Notifier;
-use crate::server::oidc;
-use crate::server::retention::Retainer;
-use crate::server::tls::HttpsError;
-use crate::server::traces::{self, Tracer};
-use crate::worker::capacity;
-use crate::worker::discovery::{self, SeedServers};
-use crate::worker::isolation::{Policy, make_private};
-use crate::worker::{self, Worker, WorkerHandle, WorkerOptions};
 use bootstrap_tokens::Tokens;
 use client_access::ClientAccess;
 use config::Config;
@@ -145,7 +143,7 @@ pub(crate) enum StartError {
     Traces(String),
     /// The worker failed to start.
     #[error(transparent)]
-    Worker(#[from] worker::StartError),
+    Worker(#[from] quorate_worker::StartError),
 }
 
 /// A running server.
@@ -218,16 +216,15 @@ impl Server {
         let https = access.https.as_ref().map(|https| https.server_config());
         tasks.spawn(backups::run(&config, Arc::clone(&backend), stop.clone()));
         let acceptor = Acceptor::new(node.clone(), Arc::clone(&sessions), backend, app, https);
-        tasks.spawn(Arc::new(acceptor).accept(listener, stop.clone()));
+        #[rustfmt::skip]
+        let services = Services {
+            node: node.clone(), election_timeout: config.election_timeout,
+            listener, acceptor, sessions, notifier, caps, files, samples,
+        };
+        services.spawn(&tasks, &stop);
         tasks.spawn(access.maintain(&config, stop.clone()));
         tasks.spawn(follow_keys(&config, &node, stop.clone()));
-        tasks.spawn(samples.watch(node.clone(), Arc::clone(&sessions), stop.clone()));
         tasks.spawn(stop.clone().run_until_cancelled_owned(memory::release_freed(node.clone())));
-        tasks.spawn(files.maintain(stop.clone()));
-        tasks.spawn(file_triggers::watch(node.clone(), Arc::clone(&caps), stop.clone()));
-        let (alerts, timeout) = (Arc::clone(&notifier), config.election_timeout);
-        tasks.spawn(leader::run_with_caps(node.clone(), sessions, alerts, caps, stop.clone()));
-        tasks.spawn(health_monitor::run(node.clone(), notifier, timeout, stop.clone()));
         tasks.close();
         if admission.founder.is_some() {
             // This needs a quorum, and so the acceptor.

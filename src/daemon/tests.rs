@@ -16,11 +16,11 @@ use quorate_model::{
 };
 use quorate_raft::codec::{self, Service};
 use quorate_raft::{ClusterId, Member, REQUEST_BYTES_MAX, Status};
+use quorate_runtime::protocol::link::{self, Link};
+use quorate_runtime::protocol::messages::{FromWorker, ToWorker};
 
 use super::config::Overrides;
 use super::{Server, ShutdownMode};
-use crate::protocol::link::{self, Link};
-use crate::protocol::messages::{FromWorker, ToWorker};
 
 type LeaderLink = Link<ToWorker, FromWorker>;
 
@@ -279,7 +279,7 @@ async fn decision_too_large_for_the_log_fails_its_task() {
     let task = TaskId { run, index: 0 };
     let assign = Command::AssignTask(AssignTask { task, worker, epoch, rendered });
     let term = server.node.status().term;
-    crate::server::leader::propose(&server.node, term, &[assign.into()]).await;
+    quorate_server::leader::propose(&server.node, term, &[assign.into()]).await;
     let run = client.wait(run, TIMEOUT).await.unwrap();
     assert_eq!(run.state, RunState::Failed);
     let tasks = client.tasks(run.id).await.unwrap();

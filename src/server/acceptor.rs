@@ -20,6 +20,7 @@ use quorate_api::error::{PROBLEM_JSON, Problem};
 use quorate_raft::Node;
 use quorate_raft::codec::{self, Accepted, Connection, FrameError, Hello, Service, Unverified};
 use quorate_raft::platform::Stream;
+use quorate_runtime::protocol::link;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncWriteExt as _, Interest};
 use tokio::net::{TcpListener, TcpStream};
@@ -34,10 +35,9 @@ use tracing::{debug, warn};
 use super::backend::NodeBackend;
 use super::credential;
 use super::leader::Sessions;
-use crate::protocol::link;
 
 /// How long a new connection may take to identify its protocol.
-pub(crate) const FIRST_BYTES_MAX: Duration = Duration::from_secs(10);
+pub const FIRST_BYTES_MAX: Duration = Duration::from_secs(10);
 
 /// The poll interval while only part of the magic bytes has arrived, which is rare and brief.
 const PEEK_AGAIN: Duration = Duration::from_millis(10);
@@ -70,7 +70,7 @@ pub(super) enum Protocol {
 
 /// Accepts connections and routes them to the services.
 #[derive(Debug)]
-pub(crate) struct Acceptor {
+pub struct Acceptor {
     node: Node,
     sessions: Arc<Sessions>,
     backend: Arc<NodeBackend>,
@@ -81,7 +81,7 @@ pub(crate) struct Acceptor {
 
 impl Acceptor {
     /// Creates an acceptor that passes HTTP requests to `app`, and serves HTTPS with `https`.
-    pub(crate) fn new(
+    pub fn new(
         node: Node,
         sessions: Arc<Sessions>,
         backend: Arc<NodeBackend>,

@@ -16,7 +16,7 @@ const WARN_EVERY: Duration = Duration::from_secs(60);
 
 /// The caps of a node.
 #[derive(Debug)]
-pub(crate) struct Caps {
+pub struct Caps {
     /// The setting `max_live_runs`.
     pub(crate) runs_max: u64,
     /// The setting `max_workflows`.
@@ -26,7 +26,7 @@ pub(crate) struct Caps {
 
 impl Caps {
     /// Creates the caps from the settings `max_live_runs` and `max_workflows`.
-    pub(crate) fn new(runs_max: u64, workflows_max: u64) -> Self {
+    pub fn new(runs_max: u64, workflows_max: u64) -> Self {
         Self { runs_max, workflows_max, warned_at: Mutex::default() }
     }
 
@@ -69,7 +69,7 @@ impl Caps {
     /// # Errors
     ///
     /// The reason, if the command would add a run, a backfill or a workflow beyond a cap.
-    pub(crate) fn check(&self, state: &State, command: &Command) -> Result<(), String> {
+    pub fn check(&self, state: &State, command: &Command) -> Result<(), String> {
         let (adds_runs, saved) = if let Command::StartRun(start) = command {
             let is_saved = matches!(start.source, WorkflowSource::Inline { .. });
             (!is_repeated_event(state, start), is_saved.then(|| start.source.name()))

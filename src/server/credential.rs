@@ -9,9 +9,8 @@ use quorate_api::worker_credential::verify;
 use quorate_model::{CredentialId, CredentialVerifier, Name, State, WorkerId};
 use quorate_raft::Node;
 use quorate_raft::codec::{FrameError, Unverified};
-
-use crate::output::replicas::FileConnection;
-use crate::protocol::credential::{CredentialProof, CredentialResponse, context};
+use quorate_runtime::output::replicas::FileConnection;
+use quorate_runtime::protocol::credential::{CredentialProof, CredentialResponse, context};
 
 /// How long a worker may take to authenticate.
 const HANDSHAKE_MAX: Duration = Duration::from_secs(5);
@@ -70,7 +69,7 @@ pub(super) async fn revoked(node: &Node, principal: Option<&Principal>) {
     }
 }
 
-/// Runs the server's side of the [handshake](crate::protocol::credential).
+/// Runs the server's side of the [handshake](quorate_runtime::protocol::credential).
 ///
 /// # Errors
 ///

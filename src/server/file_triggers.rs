@@ -22,6 +22,7 @@ use quorate_model::{
     TriggerState, UnixMs,
 };
 use quorate_raft::{Node, platform};
+use quorate_runtime::glob::{Directories, find_files};
 use serde_json::json;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -29,7 +30,6 @@ use tracing::{debug, warn};
 use uuid::Uuid;
 
 use super::caps::Caps;
-use crate::glob::{Directories, find_files};
 
 /// How often to check which triggers are due.
 const POLL_EVERY: Duration = Duration::from_secs(1);

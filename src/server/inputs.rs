@@ -13,10 +13,10 @@ use quorate_model::{
     ArchivedRun, Attempt, Dispatch, ManualAction, Outcome, RunId, Task, TaskEnd, TaskId, WorkerId,
 };
 use quorate_raft::{HistoryError, Node};
+use quorate_runtime::glob;
+use quorate_runtime::protocol::project::{ArtifactId, InputFile, lost_input};
 
 use super::leader::find_run;
-use crate::glob;
-use crate::protocol::project::{ArtifactId, InputFile, lost_input};
 
 /// Maximum number of input files of an attempt.
 const FILES_MAX: usize = 50_000;

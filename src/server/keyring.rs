@@ -14,19 +14,18 @@ use std::sync::{Mutex, PoisonError};
 
 use quorate_api::spec::text::unix_lines;
 use quorate_model::{KeyId, Name, Sealed};
+use quorate_runtime::protocol::secret::Secret;
+use quorate_runtime::text_file;
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use ring::digest::{SHA256, digest};
 use ring::rand::{SecureRandom as _, SystemRandom};
-
-use crate::protocol::secret::Secret;
-use crate::text_file;
 
 /// The key length in bytes.
 const KEY_BYTES: usize = 32;
 
 /// A problem with this node's keys. Each message includes the fix.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum KeyError {
+pub enum KeyError {
     /// No key is configured.
     #[error(
         "this node has no key for secrets; create one with `quorate secret new-key FILE` and \
@@ -107,7 +106,7 @@ pub(crate) enum KeyError {
 
 /// The source of the master keys.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) enum KeySource {
+pub enum KeySource {
     /// No keys are configured.
     #[default]
     None,
@@ -145,7 +144,7 @@ impl Keyring {
     /// # Errors
     ///
     /// Fails if the keys are malformed, unreadable or accessible to other users.
-    pub(crate) fn new(source: KeySource) -> Result<Self, KeyError> {
+    pub fn new(source: KeySource) -> Result<Self, KeyError> {
         let keys = Mutex::new(source.read()?);
         Ok(Self { source, keys })
     }
@@ -155,7 +154,7 @@ impl Keyring {
     /// # Errors
     ///
     /// Fails if this node has no key.
-    pub(crate) fn newest(&self) -> Result<KeyId, KeyError> {
+    pub fn newest(&self) -> Result<KeyId, KeyError> {
         let mut keys = self.keys.lock().unwrap_or_else(PoisonError::into_inner);
         if let KeySource::Own(path) = &self.source
             && !path.exists()
@@ -202,7 +201,7 @@ impl Keyring {
     /// # Errors
     ///
     /// Fails if this node does not have the key, or the secret was tampered with.
-    pub(crate) fn open(&self, name: &Name, sealed: &Sealed) -> Result<Secret, KeyError> {
+    pub fn open(&self, name: &Name, sealed: &Sealed) -> Result<Secret, KeyError> {
         let data_key = self.key(sealed.key)?.unwrap_key(name, &sealed.wrapped)?;
         let (nonce, mut body) = (Nonce::assume_unique_for_key([0; NONCE_LEN]), sealed.body.clone());
         let opened = key(&data_key).open_in_place(nonce, associated_data(name), &mut body);
@@ -282,7 +281,7 @@ impl KeySource {
 /// # Errors
 ///
 /// Fails if the file cannot be read or is accessible to other users.
-pub(crate) fn read_keys(path: &Path) -> Result<String, KeyError> {
+pub fn read_keys(path: &Path) -> Result<String, KeyError> {
     let failed = |reason| KeyError::Read { path: path.to_owned(), reason };
     let mode = fs::metadata(path).map_err(failed)?.mode();
     // Kubernetes and systemd provide secrets with mode 0440.
@@ -298,7 +297,7 @@ pub(crate) fn read_keys(path: &Path) -> Result<String, KeyError> {
 /// # Errors
 ///
 /// Fails if the file cannot be written or is accessible to other users.
-pub(crate) fn add_key(path: &Path) -> Result<KeyId, KeyError> {
+pub fn add_key(path: &Path) -> Result<KeyId, KeyError> {
     let before = if path.exists() { read_keys(path)? } else { String::new() };
     let key = new_key();
     write_keys(path, &format!("{}\n{before}", key.reveal()))?;
@@ -310,7 +309,7 @@ pub(crate) fn add_key(path: &Path) -> Result<KeyId, KeyError> {
 /// # Errors
 ///
 /// Fails if the file cannot be written.
-pub(crate) fn write_keys(path: &Path, text: &str) -> Result<(), KeyError> {
+pub fn write_keys(path: &Path, text: &str) -> Result<(), KeyError> {
     let mut temporary = path.as_os_str().to_owned();
     temporary.push(".new");
     let write = || {
@@ -325,7 +324,7 @@ pub(crate) fn write_keys(path: &Path, text: &str) -> Result<(), KeyError> {
 }
 
 /// Generates a random key, encoded as hex.
-pub(crate) fn new_key() -> Secret {
+pub fn new_key() -> Secret {
     let key: [u8; KEY_BYTES] = random();
     Secret::new(hex::encode(key))
 }

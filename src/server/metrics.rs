@@ -8,12 +8,12 @@ use prometheus_client::metrics::MetricType;
 use prometheus_client::registry::Registry;
 use quorate_model::{AlertOutbox, Containment, State, UnixMs};
 use quorate_raft::{Node, SYNC_BOUNDS, Status, StorageState, SyncTimes};
+use quorate_runtime::protocol::status::{WorkerProbe, WorkerStatus};
 
 use super::backups::BackupReport;
 use super::caps::Caps;
 use super::leader::Sessions;
 use super::run_metrics::RunMetrics;
-use crate::protocol::status::{WorkerProbe, WorkerStatus};
 
 /// Renders all metrics of a node in the OpenMetrics text format.
 #[must_use]

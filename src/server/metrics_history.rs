@@ -25,7 +25,7 @@ const KEPT_MAX: usize = 4_320;
 
 /// A node's samples of the last 12 hours, oldest first. Clones share the same buffer.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct MetricsHistory(Arc<Mutex<VecDeque<MetricsSample>>>);
+pub struct MetricsHistory(Arc<Mutex<VecDeque<MetricsSample>>>);
 
 impl MetricsHistory {
     /// Samples a node until `stop` is cancelled.

@@ -14,14 +14,14 @@ use quorate_model::plan::{Dependents, RetentionLimits, RetentionPolicy};
 use quorate_model::workflow::{RetentionSettings, RetentionSpec};
 use quorate_model::{Command, DurationMs, FormatVersion, NESTING_MAX, Name, Run, RunId, UnixMs};
 use quorate_raft::{HistoryError, HistoryQuery, Node, platform};
+use quorate_runtime::output::replicas::ReplicaStore;
+use quorate_runtime::output::retention::{
+    ASKED_RUNS_MAX, Advisor, FileLimits, Part, Verdict, Verdicts, enforce_retention,
+};
 use tokio::sync::Semaphore;
 use tracing::{debug, info, warn};
 
 use super::leader;
-use crate::output::replicas::ReplicaStore;
-use crate::output::retention::{
-    ASKED_RUNS_MAX, Advisor, FileLimits, Part, Verdict, Verdicts, enforce_retention,
-};
 
 /// Timeout of a proposal or a linearizable read.
 const DEADLINE: Duration = Duration::from_secs(5);
@@ -34,15 +34,15 @@ const PAGE_RUNS: usize = 8;
 
 /// The retention settings of this node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct RetentionConfig {
-    pub(crate) settings: RetentionSettings,
+pub struct RetentionConfig {
+    pub settings: RetentionSettings,
     /// The time between checks for expired runs and files.
-    pub(crate) interval: DurationMs,
+    pub interval: DurationMs,
 }
 
 /// See the [module](self).
 #[derive(Clone, Debug)]
-pub(crate) struct Retainer {
+pub struct Retainer {
     node: Node,
     config: RetentionConfig,
     /// Lets one request for verdicts run at a time, however many workers ask.
@@ -50,20 +50,20 @@ pub(crate) struct Retainer {
 }
 
 impl Retainer {
-    pub(crate) fn new(node: Node, config: RetentionConfig) -> Self {
+    pub fn new(node: Node, config: RetentionConfig) -> Self {
         Self { node, config, turn: Arc::new(Semaphore::new(1)) }
     }
 
-    pub(super) fn node(&self) -> &Node {
+    pub fn node(&self) -> &Node {
         &self.node
     }
 
-    pub(super) fn interval(&self) -> Duration {
+    pub fn interval(&self) -> Duration {
         Duration::from_millis(self.config.interval.0)
     }
 
     /// Runs all loops. Never returns.
-    pub(super) async fn run(&self, copies: &Arc<ReplicaStore>) {
+    pub(crate) async fn run(&self, copies: &Arc<ReplicaStore>) {
         tokio::join!(
             self.record_settings(),
             self.report_differences(),

@@ -23,7 +23,7 @@ const READ_ONLY: &str = "this operation is not available on a read-only view of 
 
 /// A past state, with the runs that had finished by then.
 #[derive(Debug)]
-pub(crate) struct SnapshotBackend {
+pub struct SnapshotBackend {
     then: Unpacked,
     /// No events are ever sent.
     events: broadcast::Sender<(LogIndex, Event)>,
@@ -31,7 +31,7 @@ pub(crate) struct SnapshotBackend {
 
 impl SnapshotBackend {
     /// Creates a backend from an unpacked backup.
-    pub(crate) fn new(then: Unpacked) -> Self {
+    pub fn new(then: Unpacked) -> Self {
         Self { then, events: broadcast::Sender::new(1) }
     }
 }

@@ -36,17 +36,17 @@ const ACCEPT_RETRY: Duration = Duration::from_millis(100);
 
 /// The services of a waiting node.
 #[derive(Clone, Debug)]
-pub(crate) struct WaitingPort {
+pub struct WaitingPort {
     /// `None` if the node already belongs to a cluster.
-    pub(crate) formation: Option<Formation>,
-    pub(crate) https: Option<Arc<ServerConfig>>,
+    pub formation: Option<Formation>,
+    pub https: Option<Arc<ServerConfig>>,
     /// Whether plain HTTP is served only to this machine.
-    pub(crate) is_strict: bool,
+    pub is_strict: bool,
 }
 
 impl WaitingPort {
     /// Serves `listener`. Dropping the future closes all its connections.
-    pub(crate) async fn serve(self, listener: &TcpListener) -> Infallible {
+    pub async fn serve(self, listener: &TcpListener) -> Infallible {
         let mut connections = JoinSet::new();
         loop {
             while connections.try_join_next().is_some() {}

@@ -23,20 +23,20 @@ use quorate_model::command::ReportTask;
 use quorate_model::workflow::OnMasterLoss;
 use quorate_model::{Containment, Dispatch, DurationMs, Outcome, StopReason, Usage};
 use quorate_raft::platform;
+use quorate_runtime::protocol::messages::StartTask;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use super::attempt::{self, Attempt, Finished, Host, Prepared, Termination};
-use super::attempt::{Workspace, WorkspaceGuard};
+use super::attempt::{self, Attempt, Finished, Host, Prepared, WorkspaceGuard};
 use super::keeper::{Exit, KeeperEvent, KeeperRequest, Keepers, Key, Received};
 use super::lease::Refusal;
 use super::lease_handle::LeaseHandle;
 use super::outbox::{Journal, Outbox};
 use super::pressure::Shortage;
-use super::remote;
 use super::status::Counters;
-use crate::protocol::messages::StartTask;
+use crate::keeper::Termination;
+use crate::workspace::Workspace;
 use ended::Ended;
 use programs::Programs;
 use running::RunningAttempts;
@@ -193,7 +193,7 @@ impl Agent {
             AgentCommand::Detach => {} // Handled by the main loop.
             AgentCommand::Drain { patience, done } => {
                 self.return_unstarted();
-                self.jobs.drain(remote::Drain::Begun);
+                self.jobs.drain(attempt::controls::Drain::Begun);
                 let until = Some(Instant::now() + patience);
                 self.drain = Some(Drain { until, done: Some(done) });
             }
@@ -305,12 +305,14 @@ impl Agent {
         let Prepared { mut spawn, pipes, attempt } =
             match attempt::prepare(start, staged, key, abilities, &self.setup.host) {
                 Ok(prepared) => prepared,
-                Err(attempt::Refusal::Task(reason)) => {
+                Err(super::error::Refusal::Task(reason)) => {
                     tracing::info!(%dispatch, %reason, "cannot start the attempt");
                     self.report_outcome(dispatch, Outcome::Broken { reason }, Usage::default());
                     return;
                 }
-                Err(attempt::Refusal::Machine(error)) => return self.put_back(dispatch, &error),
+                Err(super::error::Refusal::Machine(error)) => {
+                    return self.put_back(dispatch, &error);
+                }
             };
         let fds: Vec<_> = pipes.iter().map(AsFd::as_fd).chain(attempt.pipes()).collect();
         // The workspaces of these attempts are reused from here on, so a later agent must not learn

@@ -8,11 +8,12 @@ use std::time::Duration;
 use async_trait::async_trait;
 use quorate_api::worker_credential::WorkerKeys;
 use quorate_raft::codec::{self, FrameError, Service};
+use quorate_runtime::output::replicas::FileConnection;
+use quorate_runtime::protocol::credential::{CredentialProof, CredentialResponse, context};
 use tokio::time::Instant;
 
-use super::{Link, Servers, discovery};
-use crate::output::replicas::FileConnection;
-use crate::protocol::credential::{CredentialProof, CredentialResponse, context};
+use super::discovery;
+use crate::servers::{Link, Servers};
 
 /// The timeout for connecting and authenticating, after which the next server is tried.
 const CONNECT_MAX: Duration = Duration::from_secs(2);
@@ -22,7 +23,7 @@ const WARN_EVERY: Duration = Duration::from_secs(60);
 
 /// Why a connection with a credential failed.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum DialError {
+pub enum DialError {
     #[error(
         "the server refused the worker credential: it was revoked or belongs to another cluster; \
          create one with `quorate worker credential create NAME` and pass its file to --credential"
@@ -44,7 +45,7 @@ pub(crate) enum DialError {
 /// # Errors
 ///
 /// Fails if the server is unreachable, refuses the credential or does not know it.
-pub(crate) async fn dial(
+pub async fn dial(
     address: &str,
     service: Service,
     keys: &WorkerKeys,
@@ -72,7 +73,7 @@ pub(crate) async fn dial(
 /// A refusal is not authenticated, so it never stops the worker or its tasks. Without renewals, the
 /// lease does that.
 #[derive(Debug)]
-pub(crate) struct CredentialServers {
+pub struct CredentialServers {
     addresses: Vec<String>,
     keys: WorkerKeys,
     /// When the last failure was logged, for each server that has not accepted the worker since.
@@ -81,7 +82,7 @@ pub(crate) struct CredentialServers {
 
 impl CredentialServers {
     /// Creates a seed list with the credential for connecting to it.
-    pub(crate) fn new(addresses: Vec<String>, keys: WorkerKeys) -> Self {
+    pub fn new(addresses: Vec<String>, keys: WorkerKeys) -> Self {
         Self { addresses, keys, warned: Mutex::default() }
     }
 

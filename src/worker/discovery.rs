@@ -12,11 +12,13 @@ use quorate_model::workflow::Resources;
 use quorate_model::{FormatVersion, Name};
 use quorate_raft::codec::{self, Credentials, Endpoint, FrameError, Service};
 use quorate_raft::{ClusterId, platform};
+use quorate_runtime::output::replicas::{self, FileConnection};
+use quorate_runtime::protocol::link;
+use quorate_runtime::protocol::messages::{FromWorker, fit_report};
 
-use crate::output::replicas::{self, FileConnection};
-use crate::protocol::link;
-use crate::protocol::messages::{FromWorker, fit_report};
-use crate::worker::{Link, Profile, Servers, default_slots};
+use crate::capacity::default_slots;
+use crate::identity::Profile;
+use crate::servers::{Link, Servers};
 
 /// The connect timeout, after which the next server is tried.
 const CONNECT_MAX: Duration = Duration::from_secs(2);
@@ -140,7 +142,7 @@ pub(super) fn session_link(connection: FileConnection) -> Link {
 /// # Errors
 ///
 /// Fails if the name or a label key is not a valid [`Name`].
-pub(crate) fn profile(
+pub fn profile(
     name: Option<&str>,
     labels: &BTreeMap<String, String>,
     slots: Option<u32>,

@@ -10,7 +10,7 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 static ORIGINAL: OnceLock<u64> = OnceLock::new();
 
 /// Raises this process's soft limit to the hard limit.
-pub(crate) fn raise() {
+pub fn raise() {
     let original = getrlimit(Resource::Nofile).current;
     match (super::sys::raise_file_limit(), original) {
         (Ok(_), Some(original)) => _ = ORIGINAL.set(original),
@@ -25,7 +25,7 @@ pub(super) fn original() -> Option<u64> {
 }
 
 /// Sets the soft limit to `original`.
-pub(crate) fn restore(original: u64) {
+pub fn restore(original: u64) {
     let limit = Rlimit { current: Some(original), ..getrlimit(Resource::Nofile) };
     if let Err(error) = setrlimit(Resource::Nofile, limit) {
         tracing::warn!(%error, "could not restore the limit on open files for tasks");

@@ -6,8 +6,9 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use quorate_model::{Dispatch, Epoch};
 
 use super::keeper::{KeeperRequest, KeeperSender, LeaseGrant};
-use super::lease::{BootNs, Lease, Refusal};
+use super::lease::{Lease, Refusal};
 use super::sys;
+use crate::sys::BootNs;
 
 /// The lease, if there is one, and the keeper that enforces it.
 ///

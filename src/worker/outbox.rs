@@ -5,7 +5,7 @@
 //! cluster answers faster than an fsync, so the file is synced only for reports that have been
 //! pending for a while.
 
-pub(crate) mod journal;
+pub mod journal;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;

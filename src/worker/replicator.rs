@@ -7,31 +7,28 @@
 
 mod durable;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_model::{Attempt, Containment, RunId, TaskId};
 use quorate_raft::platform;
-use tokio::sync::{Notify, watch};
-
-use super::attempt::directory::{AttemptDir, Named, open_to_read};
-use super::logs::Logs;
-use super::session::Servers;
-use crate::output::replicas::pack::Packer;
-use crate::output::replicas::{
+use quorate_runtime::output::replicas::pack::Packer;
+use quorate_runtime::output::replicas::{
     FileConnection, FileRequest, PROJECT_ANSWER_MAX, Peer, ProjectRequest, ask,
 };
-use crate::protocol::credential::FOREIGN_ATTEMPT;
+use quorate_runtime::protocol::credential::FOREIGN_ATTEMPT;
+use tokio::sync::watch;
+
+use super::logs::Logs;
+use super::logs::queue::WAITING_MAX;
+use crate::servers::Servers;
+use crate::workspace::directory::{AttemptDir, Named, open_to_read};
 
 pub(crate) use durable::DurableCopier;
-
-/// Maximum number of attempts queued in memory, about 0.5 MB. Any others are found on disk once the
-/// queue is empty.
-const WAITING_MAX: usize = 16_384;
 
 /// Delay after an attempt finishes, so that attempts that finish soon after join the same batch.
 const GATHER: Duration = Duration::from_millis(300);
@@ -48,72 +45,6 @@ const ANSWER_MAX: Duration = Duration::from_secs(10);
 /// Maximum bytes replicated per attempt. Larger data belongs in external storage, and would evict
 /// the copies of many other attempts.
 const COPY_BYTES_MAX: u64 = 2 << 30;
-
-/// Finished attempts that are not replicated yet.
-#[derive(Debug, Default)]
-pub(crate) struct ReplicationQueue {
-    inner: Mutex<Inner>,
-    more: Notify,
-}
-
-#[derive(Debug, Default)]
-struct Inner {
-    /// Attempts with files, in the order in which they finished.
-    left: VecDeque<(TaskId, Attempt)>,
-    /// Attempts without files.
-    nothing: Vec<(TaskId, Attempt)>,
-    /// Every attempt on disk without a marker is in `left` or still running.
-    is_complete: bool,
-}
-
-impl ReplicationQueue {
-    /// Queues a finished attempt. `has_left` says whether it has any files.
-    pub(super) fn add(&self, task: TaskId, attempt: Attempt, has_left: bool) {
-        let mut inner = self.lock();
-        let Inner { left, nothing, is_complete } = &mut *inner;
-        if has_left && left.len() < WAITING_MAX {
-            left.push_back((task, attempt));
-        } else if has_left {
-            *is_complete = false;
-        } else if nothing.len() < WAITING_MAX {
-            nothing.push((task, attempt));
-        }
-        drop(inner);
-        self.more.notify_one();
-    }
-
-    /// Returns the number of queued attempts whose files exist only on this worker.
-    pub(super) fn len(&self) -> usize {
-        self.lock().left.len()
-    }
-
-    /// Waits until there may be something to do.
-    async fn more(&self) {
-        loop {
-            let more = self.more.notified();
-            let is_idle = {
-                let inner = self.lock();
-                inner.is_complete && inner.left.is_empty() && inner.nothing.is_empty()
-            };
-            if !is_idle {
-                return;
-            }
-            more.await;
-        }
-    }
-
-    /// Removes and returns one run's attempts without files.
-    fn take_nothing(&self) -> Option<(RunId, Vec<(u32, Attempt)>)> {
-        let nothing = &mut self.lock().nothing;
-        let run = nothing.last()?.0.run;
-        let taken = nothing.extract_if(.., |(task, _)| task.run == run);
-        Some((run, taken.map(|(task, attempt)| (task.index, attempt)).collect()))
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Inner> {
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
 
 /// See the [module](self).
 pub(crate) struct Replicator {
@@ -395,12 +326,12 @@ mod tests {
     use quorate_model::DurationMs;
     use quorate_raft::ClusterId;
     use quorate_raft::codec;
+    use quorate_runtime::output::replicas::{self, ReplicaStore};
     use tokio::net::{TcpListener, TcpStream};
     use uuid::Uuid;
 
     use super::*;
-    use crate::output::replicas::{self, ReplicaStore};
-    use crate::worker::session::Link;
+    use crate::servers::Link;
 
     /// The index of a task whose copies the nodes refuse permanently.
     const FOREIGN: u32 = 9;
@@ -492,7 +423,7 @@ mod tests {
     /// The replicator of the worker on node 1.
     fn replicator(dir: &std::path::Path, nodes: &Arc<Nodes>) -> Replicator {
         let (_, containment) = watch::channel(None);
-        let logs = Arc::new(Logs::new(dir.join("attempts"), crate::worker::LOG_BYTES_DEFAULT));
+        let logs = Arc::new(Logs::new(dir.join("attempts"), crate::LOG_BYTES_DEFAULT));
         fs::create_dir_all(dir.join("attempts")).unwrap();
         Replicator { logs, servers: nodes.clone(), node: Some(1), containment }
     }

@@ -9,12 +9,14 @@ use std::time::{Duration, SystemTime};
 use async_trait::async_trait;
 use quorate_model::{Containment, FormatVersion, RunId};
 use quorate_raft::{ClusterId, platform};
+use quorate_runtime::output::replicas::{FileRequest, ask};
+use quorate_runtime::output::retention::{
+    Advisor, FixedLimits, Verdict, Verdicts, enforce_retention,
+};
 use tokio::sync::watch;
 
 use super::logs::Logs;
-use super::session::Servers;
-use crate::output::replicas::{FileRequest, ask};
-use crate::output::retention::{Advisor, FixedLimits, Verdict, Verdicts, enforce_retention};
+use crate::servers::Servers;
 
 /// The response timeout. A node reads each run from its history, for one worker at a time.
 const ANSWER_MAX: Duration = Duration::from_secs(60);

@@ -15,30 +15,29 @@
 mod dial;
 mod tracked;
 
-use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use quorate_api::backend::{Read, ReadError};
 use quorate_model::format::Since;
 use quorate_model::{Containment, DurationMs, Epoch, Registration, WorkerId, WorkerKinds};
 use quorate_raft::platform;
+use quorate_runtime::protocol::messages::{FromWorker, RenewalReceipt, ToWorker};
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 use tokio::time::Instant;
 
 use super::agent::AgentCommand;
 use super::identity::{Identity, Profile};
 use super::isolation::Isolator;
-use super::lease::{BootNs, Lease};
+use super::lease::Lease;
 use super::lease_handle::LeaseHandle;
 use super::logs::Logs;
 use super::outbox::Outbox;
 use super::pressure::Shortage;
 use super::remote::Requests;
+use super::servers::{Link, Servers};
 use super::sys;
-use crate::output::replicas::FileConnection;
-use crate::protocol::messages::{FromWorker, RenewalReceipt, ToWorker};
+use crate::sys::BootNs;
 use dial::Dial;
 
 pub(crate) use tracked::TrackedServers;
@@ -54,33 +53,6 @@ const RELEASE_MAX: Duration = Duration::from_millis(500);
 
 /// The limit on pending log and artifact reads, which allows a few per slot.
 const READS_MAX: usize = 256;
-
-/// A connection to a server, as two queues of messages. Dropping it closes it.
-#[derive(Debug)]
-pub struct Link {
-    /// Messages to the server.
-    pub(crate) to_leader: mpsc::Sender<FromWorker>,
-    /// Messages from the server. The channel closes with the connection.
-    pub(crate) from_leader: mpsc::Receiver<ToWorker>,
-}
-
-/// The servers of the cluster, any of which may be the leader.
-#[async_trait]
-pub trait Servers: Send + Sync + 'static {
-    /// Returns the addresses, most likely leader first. Called before each connection.
-    fn addresses(&self) -> Vec<String>;
-
-    /// Returns the addresses to try for the file service, nearest first.
-    fn file_addresses(&self) -> Vec<String> {
-        self.addresses()
-    }
-
-    /// Opens a session connection. The future may be dropped at any time.
-    async fn connect(&self, address: &str) -> io::Result<Link>;
-
-    /// Connects to a node's file service, to query or store replicas.
-    async fn files(&self, address: &str) -> io::Result<FileConnection>;
-}
 
 /// Why a session over one connection ended.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::Registry;
+use quorate_runtime::protocol::status::{WorkerProbe, WorkerStatus};
 use tokio::sync::watch;
 
 use super::lease_handle::LeaseHandle;
@@ -13,7 +14,6 @@ use super::logs::Logs;
 use super::outbox::Outbox;
 use super::pressure::Shortage;
 use super::sys;
-use crate::protocol::status::{WorkerProbe, WorkerStatus};
 
 /// Metrics that the agent updates.
 #[derive(Debug)]

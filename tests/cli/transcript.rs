@@ -135,7 +135,7 @@ fn every_command_is_in_the_transcript() {
     let tests = [
         include_str!("main.rs"),
         include_str!("output.rs"),
-        include_str!("user.rs"),
+        include_str!("../support/src/user.rs"),
         include_str!("workers.rs"),
     ];
     let known = |verb: &String| {

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::path::Path;
 
 use quorate_test_support::environment::tools;
 use quorate_test_support::skip::{missing, skipped};

@@ -117,14 +117,14 @@ fn kebab(name: &str) -> String {
     dashed.collect()
 }
 
-/// The top-level CLI commands.
-fn cli_verbs() -> Vec<String> {
-    let text = fs::read_to_string(root().join("src/cli/mod.rs")).expect("there is a command line");
-    let body = text.split_once("enum Verb {").expect("it has verbs").1;
+/// The top-level CLI commands that a file declares.
+fn cli_verbs(file: &str) -> Vec<String> {
+    let text = fs::read_to_string(root().join(file)).expect("there is a command line");
+    let body = text.split_once("Verb {").expect("it has verbs").1;
     let body = body.split_once("\n}").expect("the enum ends").0;
     let lines = body.lines().map(str::trim).filter(|line| !line.starts_with(['/', '#']));
     let names = lines.filter_map(|line| line.split(['(', ',', ' ']).next());
-    names.filter(|name| !name.is_empty()).map(kebab).collect()
+    names.filter(|name| !["", "Client"].contains(name)).map(kebab).collect()
 }
 
 #[test]
@@ -143,7 +143,8 @@ fn every_cli_command_is_in_a_test() {
                 || test.lines().any(|line| line.split_whitespace().next() == Some(verb))
         })
     };
+    let verbs = ["src/commands/mod.rs", "src/cli/verb.rs"].into_iter().flat_map(cli_verbs);
     // `keeper` is internal. The worker tests cover it.
-    let untested = cli_verbs().into_iter().filter(|verb| verb != "keeper" && !is_tested(verb));
+    let untested = verbs.filter(|verb| verb != "keeper" && !is_tested(verb));
     assert_none(untested.map(|verb| format!("quorate {verb}: no test runs it")));
 }

@@ -1,6 +1,6 @@
 //! Checks that imports go one way: down the layers of each crate, and only to permitted libraries.
 
-use super::{Source, assert_none, sources};
+use super::{Source, assert_none, root, sources};
 
 /// The layers of each crate, lowest first. A module may import only itself and lower layers, so the
 /// modules of one layer do not import each other.
@@ -23,22 +23,48 @@ const LAYERS: &[(&str, &[&[&str]])] = &[
     ),
     ("api/src/", &[&["suggest"], &["backend", "channel"], &["server"], &["v1"], &["console"]]),
     (
-        "src/",
+        "src/runtime/",
         &[
-            &["escape", "text_file"],
+            &["escape", "log_filter", "text_file"],
             &["glob", "logging", "http", "protocol"],
             &["output"],
-            &["server", "worker"],
-            &["daemon"],
-            &["cli"],
         ],
     ),
-    ("src/cli/", &[&["render"], &["session"], &["commands"]]),
+    (
+        "src/worker/",
+        &[
+            // System calls, and the types that several layers share.
+            &["sys", "error", "local_format", "servers"],
+            &["capacity", "file_limit", "lease", "outbox", "pressure"],
+            // The keeper.
+            &["keeper"],
+            &["identity", "lease_handle"],
+            // Workspaces, their isolation, and the files that enter and leave them.
+            &["workspace"],
+            &["isolation"],
+            &["artifacts"],
+            &["logs", "project"],
+            &["replicator", "retention"],
+            // Task kinds and engines.
+            &["task"],
+            &["env"],
+            &["remote"],
+            // Attempts.
+            &["attempt"],
+            // The agent and its session.
+            &["discovery", "status"],
+            &["agent", "credential"],
+            &["session"],
+            &["handle"],
+        ],
+    ),
+    ("src/cli/", &[&["render"], &["session"], &["commands"], &["verb"]]),
+    ("src/", &[&["daemon"], &["commands"]]),
 ];
 
 /// Modules outside the layers: crate roots, aliases of released names, and test-only code.
 const UNLAYERED: &[&str] =
-    &["lib", "main", "mod", "compat", "compat_tests", "fuzz", "internal", "sim_disk"];
+    &["lib", "main", "mod", "compat", "compat_tests", "fuzz", "internal", "sim_disk", "tests"];
 
 /// Guards against a rule that passes because its folder has moved.
 #[track_caller]
@@ -78,10 +104,9 @@ fn segments_after(code: &str, prefix: &str) -> Vec<String> {
 /// Returns the names directly under `folder` that `source` imports, by `crate::` or `super::`.
 fn imports(source: &Source, folder: &str) -> Vec<String> {
     let code = source.code_lines().collect::<Vec<_>>().join(" ");
-    let (_, module) = folder.rsplit_once("src/").expect("layers are under src/");
     let depth = source.path[folder.len()..].matches('/').count();
     let supers = "super::".repeat(depth + usize::from(source.stem() != "mod"));
-    let mut found = segments_after(&code, &format!("crate::{}", module.replace('/', "::")));
+    let mut found = segments_after(&code, "crate::");
     found.extend(segments_after(&code, &supers));
     found
 }
@@ -98,20 +123,19 @@ fn layers_import_only_downwards() {
         for source in sources.iter().filter(|source| source.is_in(folder)) {
             let path = &source.path;
             let own = path[folder.len()..].split(['/', '.']).next().unwrap_or_default();
-            if UNLAYERED.contains(&own) {
+            let is_other_crate = root().join(folder).join(own).join("Cargo.toml").exists();
+            if is_other_crate || UNLAYERED.contains(&own) {
                 continue;
             }
             let Some(own_level) = level(own) else {
                 problems.push(format!("{path}: add `{own}` to LAYERS"));
                 continue;
             };
-            // The CLI's commands and its root module, which dispatches them, form one layer.
-            let may_use_root = path.starts_with("src/cli/commands/") && *folder == "src/cli/";
             for name in imports(source, folder).into_iter().filter(|name| name != own) {
                 match level(&name) {
                     Some(level) if level < own_level => {}
                     Some(_) => problems.push(format!("{path}: `{name}` is not in a lower layer")),
-                    None if may_use_root || UNLAYERED.contains(&name.as_str()) => {}
+                    None if UNLAYERED.contains(&name.as_str()) => {}
                     None => problems.push(format!("{path}: import `{name}` from its own module")),
                 }
             }
@@ -220,25 +244,43 @@ const RESTRICTIONS: &[Restriction] = &[
     },
     Restriction {
         within: "src/cli/",
-        never: &["crate::server::leader", "crate::server::backend"],
+        never: &["quorate_server::", "quorate_worker::", "quorate_raft::"],
         but: &[],
         why: "the CLI is an ordinary API client",
     },
     Restriction {
+        within: "src/commands/",
+        never: &["quorate_server::leader", "quorate_server::backend"],
+        but: &[],
+        why: "a command reaches a running node only through its API",
+    },
+    Restriction {
+        within: "src/server/",
+        never: &["quorate_worker::", "quorate_cli::"],
+        but: &[],
+        why: "the server reaches workers only through the session protocol",
+    },
+    Restriction {
+        within: "src/worker/",
+        never: &["quorate_server::", "quorate_cli::"],
+        but: &[],
+        why: "a worker reaches the leader only through the session protocol",
+    },
+    Restriction {
         within: "src/",
         never: &["anyhow::"],
-        but: &["src/cli/"],
+        but: &["src/cli/", "src/commands/"],
         why: "callers match on errors; only the CLI, which prints them, uses anyhow",
     },
     Restriction {
         within: "src/",
         never: &["println!", "print!", "std::process::exit"],
-        but: &["src/cli/"],
+        but: &["src/cli/", "src/commands/"],
         why: "only the CLI writes to stdout or exits",
     },
     Restriction { within: "raft/src/", but: &["raft/src/platform/mod.rs"], ..SIMULATED },
     Restriction { within: "src/server/leader/", ..SIMULATED },
-    Restriction { within: "src/protocol/", ..SIMULATED },
+    Restriction { within: "src/runtime/protocol/", ..SIMULATED },
     Restriction { within: "src/worker/", but: &["src/worker/tests/"], ..SIMULATED },
 ];
 

@@ -5,6 +5,7 @@
 #[expect(dead_code, reason = "only cargo calls the script's `main`")]
 mod build;
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -83,6 +84,31 @@ fn test_modules(sources: &[Source]) -> Vec<PathBuf> {
     modules
 }
 
+fn is_library_source(file: &Path) -> bool {
+    relative(file).split('/').any(|folder| folder == "src")
+}
+
+/// A change recompiles its whole crate, so one large crate slows most changes.
+#[test]
+fn no_crate_holds_more_than_a_quarter_of_the_source() {
+    let sources = sources();
+    let test_modules = test_modules(&sources);
+    let mut sizes = BTreeMap::<String, usize>::new();
+    for source in sources.iter().filter(|source| !source.is_in("tests/")) {
+        let file = root().join(&source.path);
+        let is_test = test_modules.iter().any(|module| file.with_extension("").starts_with(module));
+        if is_library_source(&file) && !is_test {
+            let package = package_of(&file).expect("every file is in a package");
+            *sizes.entry(relative(&package.join("Cargo.toml"))).or_default() +=
+                source.code_lines().count();
+        }
+    }
+    let total: usize = sizes.values().sum();
+    assert!(sizes.len() >= 10, "found only {sizes:?}");
+    let large = sizes.iter().filter(|(_, lines)| **lines * 4 > total);
+    assert_none(large.map(|(name, lines)| format!("{name}: {lines} of {total} lines; split it")));
+}
+
 /// A packaged crate holds only its own folder, without the packages nested in it.
 #[test]
 fn every_included_file_is_in_the_package_that_includes_it() {
@@ -95,7 +121,7 @@ fn every_included_file_is_in_the_package_that_includes_it() {
         let file = root().join(&source.path);
         let package = package_of(&file).expect("every file is in a package");
         let is_test = test_modules.iter().any(|module| file.with_extension("").starts_with(module));
-        if is_test || !file.starts_with(package.join("src")) {
+        if is_test || !is_library_source(&file) {
             continue;
         }
         let package = package.canonicalize().expect("the package exists");

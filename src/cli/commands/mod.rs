@@ -1,8 +1,7 @@
 //! The commands, grouped by subject. Each module has a command's arguments and its implementation.
 //!
-//! To add a command, write its module, then add a variant and a dispatch arm in `src/cli/mod.rs`.
+//! To add a command, write its module, then add a variant and a dispatch arm in `src/cli/verb.rs`.
 
-pub(crate) mod admin;
-pub(crate) mod help;
-pub(crate) mod runs;
-pub(crate) mod workflows;
+pub mod admin;
+pub mod runs;
+pub mod workflows;

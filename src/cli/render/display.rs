@@ -20,21 +20,21 @@ const TICK: Duration = Duration::from_millis(100);
 const BARS_MAX: usize = 12;
 
 /// Renders the progress of a run.
-pub(crate) struct Display {
+pub struct Display {
     began: Instant,
     bars: Option<Bars>,
 }
 
 impl Display {
     /// Creates a display that uses bars if stderr is a terminal.
-    pub(crate) fn new() -> Self {
+    pub fn new() -> Self {
         let dumb = std::env::var_os("TERM").is_some_and(|term| term == "dumb");
         let live = std::io::stderr().is_terminal() && !dumb;
         Self { began: Instant::now(), bars: live.then(Bars::new) }
     }
 
     /// Creates a display without bars, for use while logs are printed to the same terminal.
-    pub(crate) fn of_lines() -> Self {
+    pub fn of_lines() -> Self {
         Self { began: Instant::now(), bars: None }
     }
 
@@ -53,7 +53,7 @@ impl Display {
     }
 
     /// Prints a timestamped line above the bars.
-    pub(crate) fn note(&self, text: &str) {
+    pub fn note(&self, text: &str) {
         let at = self.began.elapsed().as_millis();
         let line =
             format!("{DIM}{:>6}{PLAIN}  {text}", format!("{}.{}s", at / 1_000, at % 1_000 / 100));
@@ -64,7 +64,7 @@ impl Display {
     }
 
     /// Removes the bars. Printed lines remain.
-    pub(crate) fn clear(&mut self) {
+    pub fn clear(&mut self) {
         if let Some(bars) = self.bars.take() {
             bars.clear();
         }
@@ -154,7 +154,7 @@ fn style(template: &str) -> ProgressStyle {
 }
 
 /// Summarizes a finished run in one line.
-pub(crate) fn summary(run: &RunView) -> String {
+pub fn summary(run: &RunView) -> String {
     let state = run.state.text();
     let took = run.duration_ms.map(duration::show).unwrap_or_default();
     let (well, total) = (run.tasks.succeeded, run.tasks.total);

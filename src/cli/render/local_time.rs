@@ -20,7 +20,7 @@ pub(crate) fn zone() -> &'static TimeZone {
 }
 
 /// Formats a time as `2026-04-30 00:30:00 CEST`.
-pub(crate) fn show(time: Time) -> String {
+pub fn show(time: Time) -> String {
     zoned(time, &USER_ZONE).strftime(SECONDS).to_string()
 }
 

@@ -3,13 +3,13 @@
 use std::fmt::Write as _;
 
 /// Maximum line width.
-pub(crate) const WIDTH: usize = 92;
+pub const WIDTH: usize = 92;
 
 /// Width of a table's first column.
-pub(crate) const MARGIN: usize = 18;
+pub const MARGIN: usize = 18;
 
 /// Converts Markdown to plain text.
-pub(crate) fn text(markdown: &str) -> String {
+pub fn text(markdown: &str) -> String {
     let (mut out, mut is_code) = (String::new(), false);
     let mut lines = markdown.lines().peekable();
     while let Some(line) = lines.next() {
@@ -52,7 +52,7 @@ fn push_row(out: &mut String, row: &str) {
 }
 
 /// Writes `beside`, then `text` wrapped and indented to `margin`.
-pub(crate) fn push_wrapped(out: &mut String, beside: &str, text: &str, margin: usize) {
+pub fn push_wrapped(out: &mut String, beside: &str, text: &str, margin: usize) {
     let mut line = format!("{beside:margin$}");
     if margin > 0 && beside.chars().count() >= margin {
         line.push(' ');

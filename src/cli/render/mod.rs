@@ -3,14 +3,14 @@
 //! Human-readable output may change between releases; machine-readable output may not. This layer
 //! knows nothing about global options, exit codes or individual commands.
 
-pub(crate) mod display;
-pub(crate) mod duration;
-pub(crate) mod local_time;
-pub(crate) mod manual;
-pub(crate) mod output;
-pub(crate) mod progress;
+pub mod display;
+pub mod duration;
+pub mod local_time;
+pub mod manual;
+pub mod output;
+pub mod progress;
 pub(crate) mod rows;
 pub(crate) mod sarif;
-pub(crate) mod stdio;
+pub mod stdio;
 pub(crate) mod worker_names;
 pub(crate) mod workflow_status;

@@ -10,30 +10,29 @@ use std::str::FromStr;
 
 use clap::builder::{PossibleValue, StringValueParser, TypedValueParser};
 use minijinja::value::Serde;
+use quorate_runtime::escape;
 use serde::Serialize;
 use serde_json::Value;
 use unicode_width::UnicodeWidthStr as _;
 
-use crate::escape;
-
 /// Failure.
-pub(crate) const RED: Paint = Paint("\x1b[31m");
+pub const RED: Paint = Paint("\x1b[31m");
 /// Success.
-pub(crate) const GREEN: Paint = Paint("\x1b[32m");
+pub const GREEN: Paint = Paint("\x1b[32m");
 /// Needs attention.
-pub(crate) const YELLOW: Paint = Paint("\x1b[33m");
+pub const YELLOW: Paint = Paint("\x1b[33m");
 /// In progress.
 pub(crate) const BLUE: Paint = Paint("\x1b[34m");
 /// Secondary text.
-pub(crate) const DIM: Paint = Paint("\x1b[2m");
+pub const DIM: Paint = Paint("\x1b[2m");
 /// Emphasis.
-pub(crate) const BOLD: Paint = Paint("\x1b[1m");
+pub const BOLD: Paint = Paint("\x1b[1m");
 /// Resets the style.
-pub(crate) const PLAIN: Paint = Paint("\x1b[0m");
+pub const PLAIN: Paint = Paint("\x1b[0m");
 
 /// An ANSI style sequence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Paint(&'static str);
+pub struct Paint(&'static str);
 
 impl fmt::Display for Paint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -56,7 +55,7 @@ pub(crate) fn paint(state: &str) -> Paint {
 }
 
 /// Formats a byte count in KiB, MiB or GiB, with one decimal.
-pub(crate) fn size(bytes: u64) -> String {
+pub fn size(bytes: u64) -> String {
     let (unit, name) = match bytes {
         0..0x10_0000 => (1 << 10, "KiB"),
         0x10_0000..0x4000_0000 => (1 << 20, "MiB"),
@@ -66,7 +65,7 @@ pub(crate) fn size(bytes: u64) -> String {
 }
 
 /// Formats a count with its noun: `1 task`, `2 tasks`.
-pub(crate) fn counted(count: impl TryInto<u64>, what: &str) -> String {
+pub fn counted(count: impl TryInto<u64>, what: &str) -> String {
     match count.try_into().unwrap_or(u64::MAX) {
         1 => format!("1 {what}"),
         count => format!("{count} {what}s"),
@@ -151,7 +150,7 @@ impl TypedValueParser for FormatParser {
 
 /// Options of every command that prints data.
 #[derive(Clone, Debug, Default, clap::Args)]
-pub(crate) struct OutputArgs {
+pub struct OutputArgs {
     /// Output format
     #[arg(
         short = 'o',
@@ -163,7 +162,7 @@ pub(crate) struct OutputArgs {
     pub(crate) format: Format,
     /// Print only IDs
     #[arg(short, long)]
-    pub(crate) quiet: bool,
+    pub quiet: bool,
     /// Omit the header row
     #[arg(long)]
     pub(crate) no_headers: bool,
@@ -171,18 +170,18 @@ pub(crate) struct OutputArgs {
 
 impl OutputArgs {
     /// Whether the output is human-readable.
-    pub(crate) fn is_human_readable(&self) -> bool {
+    pub fn is_human_readable(&self) -> bool {
         !self.quiet && matches!(self.format, Format::Table | Format::Wide)
     }
 
     /// Whether the output is the full machine-readable object, not just its ID.
-    pub(crate) fn is_machine_readable(&self) -> bool {
+    pub fn is_machine_readable(&self) -> bool {
         !self.quiet && !matches!(self.format, Format::Table | Format::Wide | Format::Name)
     }
 }
 
 /// A resource that can be printed in every output format.
-pub(crate) trait Item {
+pub trait Item {
     /// The prefix in `-o name` output, such as `run`.
     const KIND: &'static str;
     /// Column headings, with the wide-only columns last.
@@ -197,7 +196,7 @@ pub(crate) trait Item {
 
 /// A cell of a table.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Cell {
+pub struct Cell {
     text: String,
     paint: Option<Paint>,
 }
@@ -210,12 +209,12 @@ impl<T: Into<String>> From<T> for Cell {
 
 impl Cell {
     /// A state, in its colour.
-    pub(crate) fn state(state: &str) -> Self {
+    pub fn state(state: &str) -> Self {
         Self { text: state.to_owned(), paint: Some(paint(state)) }
     }
 
     /// An optional value, shown as `-` if absent.
-    pub(crate) fn maybe<T: fmt::Display>(value: Option<T>) -> Self {
+    pub fn maybe<T: fmt::Display>(value: Option<T>) -> Self {
         value.map_or_else(|| "-".to_owned(), |value| value.to_string()).into()
     }
 }
@@ -225,7 +224,7 @@ impl Cell {
 /// # Errors
 ///
 /// If `out` cannot be written.
-pub(crate) fn print_list<T: Item + Serialize>(
+pub fn print_list<T: Item + Serialize>(
     out: &mut dyn Write,
     args: &OutputArgs,
     items: &[T],
@@ -255,7 +254,7 @@ pub(crate) fn print_list<T: Item + Serialize>(
 /// # Errors
 ///
 /// If `out` cannot be written.
-pub(crate) fn print_one<T: Item + Serialize>(
+pub fn print_one<T: Item + Serialize>(
     out: &mut dyn Write,
     args: &OutputArgs,
     item: &T,
@@ -269,7 +268,7 @@ pub(crate) fn print_one<T: Item + Serialize>(
 /// # Errors
 ///
 /// If `out` cannot be written.
-pub(crate) fn print_id(
+pub fn print_id(
     out: &mut dyn Write,
     args: &OutputArgs,
     kind: &str,
@@ -399,14 +398,14 @@ pub(crate) fn padded(text: &str, width: usize) -> String {
 /// A borderless table. Columns are two spaces apart and aligned by display width, and lines have
 /// no trailing spaces.
 #[derive(Debug)]
-pub(crate) struct Table {
+pub struct Table {
     columns: usize,
     rows: Vec<Vec<Cell>>,
 }
 
 impl Table {
     /// Creates a table, with or without a header row.
-    pub(crate) fn new(headings: &[&str], with_headings: bool) -> Self {
+    pub fn new(headings: &[&str], with_headings: bool) -> Self {
         let heading = |text: &&str| Cell { text: (*text).to_owned(), paint: Some(DIM) };
         let rows =
             if with_headings { vec![headings.iter().map(heading).collect()] } else { Vec::new() };
@@ -414,7 +413,7 @@ impl Table {
     }
 
     /// Adds a row. Extra cells are dropped, and control characters are escaped.
-    pub(crate) fn push(&mut self, mut cells: Vec<Cell>) {
+    pub fn push(&mut self, mut cells: Vec<Cell>) {
         cells.truncate(self.columns);
         for cell in cells.iter_mut().filter(|cell| cell.text.contains(escape::is_unsafe)) {
             cell.text = escape::line(&cell.text).into_owned();
@@ -427,7 +426,7 @@ impl Table {
     /// # Errors
     ///
     /// If `out` cannot be written.
-    pub(crate) fn print(&self, out: &mut dyn Write) -> io::Result<()> {
+    pub fn print(&self, out: &mut dyn Write) -> io::Result<()> {
         let mut widths = vec![0; self.columns];
         for row in &self.rows {
             for (width, cell) in widths.iter_mut().zip(row) {

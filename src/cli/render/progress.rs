@@ -5,14 +5,14 @@ use std::fmt::Write as _;
 
 use quorate_api::view::{AttemptState, AttemptView, JobView, TaskState, TaskView};
 use quorate_model::WorkerId;
+use quorate_runtime::escape;
 use unicode_width::UnicodeWidthStr as _;
 
 use super::duration;
-use crate::escape;
 
 /// The current state of a task.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct TaskNow {
+pub struct TaskNow {
     /// The task ID.
     pub(crate) id: String,
     /// The task state.
@@ -149,20 +149,20 @@ pub(crate) fn why(attempt: &AttemptView) -> Option<String> {
 
 /// Task counts by state.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Counts {
+pub struct Counts {
     /// All tasks.
-    pub(crate) all: usize,
+    pub all: usize,
     /// Tasks in a final state.
-    pub(crate) ended: usize,
+    pub ended: usize,
     /// Running tasks.
-    pub(crate) running: usize,
+    pub running: usize,
     /// Tasks that failed, timed out, were lost or had an upstream failure.
     pub(crate) failed: usize,
 }
 
 /// The tasks of a run, by their position in the workflow.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Progress {
+pub struct Progress {
     tasks: BTreeMap<u32, TaskNow>,
     /// The length of the longest task ID, in characters.
     pub(crate) id_width: usize,
@@ -184,12 +184,12 @@ impl Progress {
     }
 
     /// Returns the running tasks.
-    pub(crate) fn running(&self) -> impl Iterator<Item = &TaskNow> {
+    pub fn running(&self) -> impl Iterator<Item = &TaskNow> {
         self.tasks.values().filter(|task| task.state == TaskState::Running)
     }
 
     /// Counts the tasks by state.
-    pub(crate) fn counts(&self) -> Counts {
+    pub fn counts(&self) -> Counts {
         let count =
             |wanted: fn(&TaskNow) -> bool| self.tasks.values().filter(|task| wanted(task)).count();
         Counts {

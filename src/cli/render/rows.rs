@@ -404,7 +404,7 @@ mod tests {
             transcript::<ArtifactView>(&views, "artifacts"),
         ]
         .concat();
-        let golden = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/cli/tables.golden");
+        let golden = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/cli/tables.golden");
         if std::env::var_os("UPDATE_GOLDENFILES").is_some() {
             std::fs::write(golden, &shown).unwrap();
         }

@@ -7,10 +7,10 @@
 use std::fmt;
 use std::io::{self, BufWriter, IsTerminal as _, Write};
 
-use crate::{escape, logging};
+use quorate_runtime::{escape, logging};
 
 /// Prints a line to stderr, ignoring write errors. Line breaks in it are escaped.
-pub(crate) fn eprint_line(line: impl fmt::Display) {
+pub fn eprint_line(line: impl fmt::Display) {
     eprint_text(escape::styled_line(&line.to_string()));
 }
 
@@ -25,7 +25,7 @@ pub(crate) fn eprint_text(text: impl fmt::Display) {
 }
 
 /// Returns a buffered stdout. The caller must flush it.
-pub(crate) fn stdout() -> impl Write {
+pub fn stdout() -> impl Write {
     let out = BufWriter::new(anstream::stdout());
     Escaped { out, is_active: io::stdout().is_terminal(), has_colours: true, pending: Vec::new() }
 }

@@ -15,8 +15,8 @@ use super::exit::{Exit, Failure};
 use super::project::{self, LocalWorkflow};
 use super::selection::Selection;
 use super::transfer;
-use crate::cli::render::output::{counted, size};
-use crate::cli::render::stdio::eprint_line;
+use crate::render::output::{counted, size};
+use crate::render::stdio::eprint_line;
 
 /// A bundle in a temporary file. It has no name, so it vanishes even if the process is killed.
 #[derive(Debug)]
@@ -76,7 +76,7 @@ impl Archive {
 
 /// The action to take with packed files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Upload {
+pub enum Upload {
     /// Only compute the bundle's ID.
     Skip,
     /// Upload without a message.
@@ -90,7 +90,7 @@ pub(crate) enum Upload {
 /// # Errors
 ///
 /// Fails if the files exceed the cluster's limit, or cannot be packed or uploaded.
-pub(crate) async fn ship(
+pub async fn ship(
     client: &Client,
     workflow: &LocalWorkflow,
     upload: Upload,

@@ -4,7 +4,7 @@ use std::io::{self, BufRead as _, IsTerminal as _};
 
 use super::exit::{Exit, Failure};
 use super::options::Global;
-use crate::cli::render::stdio::eprint_line;
+use crate::render::stdio::eprint_line;
 
 /// Returns whether a person can answer a prompt.
 pub(crate) fn has_terminal() -> bool {
@@ -16,7 +16,7 @@ pub(crate) fn has_terminal() -> bool {
 /// # Errors
 ///
 /// Fails if the user declines or there is no terminal to prompt on.
-pub(crate) fn confirm(global: &Global, question: &str) -> anyhow::Result<()> {
+pub fn confirm(global: &Global, question: &str) -> anyhow::Result<()> {
     if global.yes {
         return Ok(());
     }

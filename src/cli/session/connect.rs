@@ -7,14 +7,13 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use axum::http::Method;
 use quorate_api::client::{self, Client, TlsFailure};
 use quorate_model::RunId;
+use quorate_runtime::logging;
 
 use super::context::{Cluster, Contexts};
 use super::exit::{Exit, Failure, HTTPS_REQUIRED};
-use super::last_run;
 use super::options::Global;
-use super::text_file;
 use super::trust::Ca;
-use crate::logging;
+use super::{last_run, text_file};
 
 /// The default server address.
 pub(crate) const ADDRESS_DEFAULT: &str = "http://127.0.0.1:8780";
@@ -41,7 +40,7 @@ const ASK_MAX: Duration = Duration::from_secs(1);
 ///
 /// If an address is invalid, or no server is listening. Later calls retry, but a missing server
 /// is reported immediately.
-pub(crate) async fn client(global: &Global) -> anyhow::Result<Client> {
+pub async fn client(global: &Global) -> anyhow::Result<Client> {
     let client =
         client_for(global, addresses(global)?)?.with_deadline(global.timeout.unwrap_or(CALL_MAX));
     let client = client.with_stale(global.stale);
@@ -61,7 +60,7 @@ pub(crate) async fn client(global: &Global) -> anyhow::Result<Client> {
 /// # Errors
 ///
 /// If the named context does not exist, or the config file cannot be read.
-pub(crate) fn addresses(global: &Global) -> anyhow::Result<Vec<String>> {
+pub fn addresses(global: &Global) -> anyhow::Result<Vec<String>> {
     Ok(selected(global)?.1.address)
 }
 
@@ -104,7 +103,7 @@ fn choose(
 /// # Errors
 ///
 /// If an address or the token is invalid, or the token file cannot be read.
-pub(crate) fn client_for(global: &Global, addresses: Vec<String>) -> anyhow::Result<Client> {
+pub fn client_for(global: &Global, addresses: Vec<String>) -> anyhow::Result<Client> {
     logging::log_requests(global.verbose);
     let client = anonymous(global, addresses)?;
     let message = match &global.token {
@@ -156,7 +155,7 @@ pub(crate) fn anonymous(global: &Global, addresses: Vec<String>) -> anyhow::Resu
 /// # Errors
 ///
 /// As [`client_for`], or if the member requires HTTPS and its CA is not trusted.
-pub(crate) async fn member(global: &Global, address: &str) -> anyhow::Result<Client> {
+pub async fn member(global: &Global, address: &str) -> anyhow::Result<Client> {
     let client = client_for(global, vec![address.to_owned()])?;
     if client.is_encrypted() || is_loopback(address) {
         return Ok(client);
@@ -181,7 +180,7 @@ async fn ask(client: Client) -> Option<client::Error> {
 }
 
 /// Returns the base URL of a client's first address.
-pub(crate) fn url(client: &Client) -> String {
+pub fn url(client: &Client) -> String {
     let scheme = if client.is_encrypted() { "https" } else { "http" };
     let address = client.addresses().first().map_or("", String::as_str);
     let rest = address.split_once("://").map_or(address, |(_, rest)| rest);
@@ -200,7 +199,7 @@ fn is_loopback(address: &str) -> bool {
 }
 
 /// Returns the host of a `HOST:PORT`, without brackets.
-pub(crate) fn host(address: &str) -> &str {
+pub fn host(address: &str) -> &str {
     address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']'])
 }
 
@@ -216,7 +215,7 @@ async fn probe(address: &str) -> std::io::Result<()> {
 }
 
 /// Extracts `HOST:PORT` from an address, with or without a scheme and a path.
-pub(crate) fn host_and_port(address: &str) -> String {
+pub fn host_and_port(address: &str) -> String {
     let host = address.split("://").last().unwrap_or(address);
     let host = host.split('/').next().unwrap_or(host);
     match host.rsplit_once(':') {
@@ -231,7 +230,7 @@ pub(crate) fn host_and_port(address: &str) -> String {
 /// # Errors
 ///
 /// If no run matches, or several do.
-pub(crate) async fn find_run(client: &Client, text: &str) -> anyhow::Result<RunId> {
+pub async fn find_run(client: &Client, text: &str) -> anyhow::Result<RunId> {
     // Accept the output of `-o name`.
     let text = text.strip_prefix("run/").unwrap_or(text);
     if text == LAST {
@@ -263,7 +262,7 @@ pub(crate) fn home(variable: &str, otherwise: &str) -> Option<PathBuf> {
 }
 
 /// Returns the current time in milliseconds since the Unix epoch.
-pub(crate) fn now_ms() -> u64 {
+pub fn now_ms() -> u64 {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
 }

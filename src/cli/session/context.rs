@@ -9,16 +9,16 @@ use std::process::{Command, Stdio};
 use std::sync::OnceLock;
 
 use anyhow::{Context as _, anyhow};
+use quorate_runtime::text_file;
 use serde::Deserialize;
 
 use super::connect;
 use super::exit::{Exit, Failure};
-use crate::text_file;
 
 /// The contents of `$XDG_CONFIG_HOME/quorate/config.toml`, by default under `~/.config`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-pub(crate) struct Contexts {
+pub struct Contexts {
     /// The current context.
     pub(crate) context: Option<String>,
     /// All contexts, by name.
@@ -28,17 +28,17 @@ pub(crate) struct Contexts {
 /// The addresses and credentials of a context.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-pub(crate) struct Cluster {
+pub struct Cluster {
     /// Server addresses, tried in order.
-    pub(crate) address: Vec<String>,
+    pub address: Vec<String>,
     /// The token, in the syntax of `--token`.
-    pub(crate) token: Option<String>,
+    pub token: Option<String>,
     /// A shell command that prints the token, so that it need not be stored in the file.
-    pub(crate) credential_command: Option<String>,
+    pub credential_command: Option<String>,
     /// The file with the CA certificate, as for `--ca-cert`.
-    pub(crate) ca_cert: Option<String>,
+    pub ca_cert: Option<String>,
     /// The fingerprints of the cluster's CA, as for `--ca-fingerprint`.
-    pub(crate) ca_fingerprint: Option<String>,
+    pub ca_fingerprint: Option<String>,
 }
 
 /// The cached output of the credential command. It runs only once, because it may prompt the user.
@@ -98,7 +98,7 @@ impl Contexts {
     /// # Errors
     ///
     /// If the file is unreadable or invalid.
-    pub(crate) fn read() -> anyhow::Result<Self> {
+    pub fn read() -> anyhow::Result<Self> {
         let Some(path) = path() else { return Ok(Self::default()) };
         match text_file::read(&path) {
             Ok(text) => text_file::toml(&text)
@@ -113,7 +113,7 @@ impl Contexts {
     /// # Errors
     ///
     /// If it does not exist.
-    pub(crate) fn find(&self, name: &str) -> anyhow::Result<&Cluster> {
+    pub fn find(&self, name: &str) -> anyhow::Result<&Cluster> {
         self.contexts.get(name).ok_or_else(|| {
             let failure = Failure::new(Exit::NotFound, format!("context {name:?} not found"));
             failure.hint(format!("create it with `quorate config set {name} URL`")).into()
@@ -121,13 +121,13 @@ impl Contexts {
     }
 
     /// Adds or replaces a context. It becomes the current context if there is none.
-    pub(crate) fn keep(&mut self, name: String, cluster: Cluster) {
+    pub fn keep(&mut self, name: String, cluster: Cluster) {
         self.context.get_or_insert_with(|| name.clone());
         self.contexts.insert(name, cluster);
     }
 
     /// Returns the context names.
-    pub(crate) fn names(&self) -> impl Iterator<Item = &String> {
+    pub fn names(&self) -> impl Iterator<Item = &String> {
         self.contexts.keys()
     }
 
@@ -136,7 +136,7 @@ impl Contexts {
     /// # Errors
     ///
     /// If it cannot be written.
-    pub(crate) fn write(&self) -> anyhow::Result<()> {
+    pub fn write(&self) -> anyhow::Result<()> {
         let path = path().context("neither XDG_CONFIG_HOME nor HOME is set")?;
         let failed = || format!("could not write {}", path.display());
         fs::create_dir_all(path.parent().context("the path has no parent")?)

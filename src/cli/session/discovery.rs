@@ -18,7 +18,7 @@ use quorate_import::Format;
 use super::document::{self, Document};
 use super::exit::{Exit, Failure};
 use super::ignore_rules::{GIT, IgnoreRules};
-use crate::cli::render::stdio::eprint_line;
+use crate::render::stdio::eprint_line;
 
 /// How many skipped files or directories a message lists.
 const PATHS_SHOWN: usize = 5;

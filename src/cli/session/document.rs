@@ -11,7 +11,7 @@ use quorate_api::spec::{self, Code, DOCUMENT_BYTES_MAX, Diagnostic, Parsed, Seve
 use quorate_import::Format;
 
 use super::exit::{Exit, Failure};
-use crate::cli::render::stdio::eprint_text;
+use crate::render::stdio::eprint_text;
 
 /// The file name that means standard input.
 const STDIN: &str = "-";
@@ -24,11 +24,11 @@ const READ_BYTES_MAX: usize = 2 * DOCUMENT_BYTES_MAX + 2;
 
 /// A workflow file or a project file.
 #[derive(Clone, Debug)]
-pub(crate) struct Document {
+pub struct Document {
     /// The file name to show in messages.
     pub(crate) file: String,
     /// The file's contents. They are only fit for display unless [`Self::check_text`] passes.
-    pub(crate) source: String,
+    pub source: String,
     /// Whether it came from standard input.
     pub(crate) is_stdin: bool,
     /// Why `source` is not the exact text of the file.
@@ -52,7 +52,7 @@ pub(crate) fn has_ending(path: &Path) -> bool {
 /// # Errors
 ///
 /// Fails if the input cannot be read. A wrong encoding is reported when the file is parsed.
-pub(crate) fn read(file: &str) -> anyhow::Result<Document> {
+pub fn read(file: &str) -> anyhow::Result<Document> {
     if file == STDIN {
         let read = Document::read("stdin", io::stdin()).context("could not read standard input")?;
         return Ok(Document { is_stdin: true, ..read });
@@ -120,7 +120,7 @@ impl Document {
     }
 
     /// Returns the directory that the workflow's paths are relative to.
-    pub(crate) fn dir(&self) -> &Path {
+    pub fn dir(&self) -> &Path {
         let parent = Path::new(&self.file).parent().filter(|dir| !dir.as_os_str().is_empty());
         parent.unwrap_or_else(|| Path::new("."))
     }

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use super::exit::{Exit, Failure};
 use super::text_file;
-use crate::cli::render::stdio::eprint_line;
+use crate::render::stdio::eprint_line;
 
 /// One assignment.
 #[derive(PartialEq, Eq)]

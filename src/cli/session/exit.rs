@@ -5,17 +5,17 @@ use std::process::ExitCode;
 
 use quorate_api::client::{self, TlsFailure};
 use quorate_api::error::{Problem, ValidationIssue};
+use quorate_runtime::escape;
 
-use crate::cli::render::output::{PLAIN, RED};
-use crate::cli::render::stdio::eprint_text;
-use crate::escape;
+use crate::render::output::{PLAIN, RED};
+use crate::render::stdio::eprint_text;
 
 /// The error code with which a server refuses plain HTTP.
 pub(crate) const HTTPS_REQUIRED: &str = "https-required";
 
 /// An exit code. Scripts rely on the numbers, so their meanings never change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Exit {
+pub enum Exit {
     /// Success.
     Done,
     /// A failure that has no more specific code.
@@ -67,7 +67,7 @@ impl Exit {
 
 /// Where the exit code comes from after waiting for a run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
-pub(crate) enum ExitCodeOf {
+pub enum ExitCodeOf {
     /// The result of the run; see `quorate help exit-codes`
     #[default]
     Run,
@@ -76,7 +76,7 @@ pub(crate) enum ExitCodeOf {
 }
 
 /// The table of `quorate help exit-codes`.
-pub(crate) const EXIT_CODES: &str = "\
+pub const EXIT_CODES: &str = "\
   0  success; with --wait, the run succeeded
   1  error
   2  invalid command line
@@ -99,7 +99,7 @@ impl From<Exit> for ExitCode {
 
 /// An error with its own exit code and an optional hint.
 #[derive(Debug)]
-pub(crate) struct Failure {
+pub struct Failure {
     exit: Exit,
     message: String,
     hint: Option<String>,
@@ -107,13 +107,13 @@ pub(crate) struct Failure {
 
 impl Failure {
     /// Creates a failure. `message` starts in lower case and has no final full stop.
-    pub(crate) fn new(exit: Exit, message: impl Into<String>) -> Self {
+    pub fn new(exit: Exit, message: impl Into<String>) -> Self {
         Self { exit, message: message.into(), hint: None }
     }
 
     /// Adds a suggested fix.
     #[must_use]
-    pub(crate) fn hint(mut self, hint: impl Into<String>) -> Self {
+    pub fn hint(mut self, hint: impl Into<String>) -> Self {
         self.hint = Some(hint.into());
         self
     }
@@ -130,7 +130,7 @@ impl std::error::Error for Failure {}
 /// Prints `error` to stderr and returns the exit code.
 ///
 /// A closed stdout, as in `quorate ls | head`, is not an error.
-pub(crate) fn report(error: &anyhow::Error) -> Exit {
+pub fn report(error: &anyhow::Error) -> Exit {
     if is_broken_pipe(error) {
         return Exit::Done;
     }
@@ -201,7 +201,7 @@ fn exit_of(error: &client::Error) -> Exit {
 }
 
 /// Suggests a fix if HTTPS failed, or if the server requires it.
-pub(crate) fn https_hint(error: &client::Error) -> Option<&'static str> {
+pub fn https_hint(error: &client::Error) -> Option<&'static str> {
     if error.code() == Some(HTTPS_REQUIRED) {
         return Some("also pass the --ca-fingerprint that the server prints at start");
     }

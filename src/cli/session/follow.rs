@@ -10,9 +10,9 @@ use quorate_api::view::{ChangeView, RunView, TaskView};
 use quorate_model::{RunId, WorkerId};
 
 use super::connect::now_ms;
-use crate::cli::render::display::Display;
-use crate::cli::render::progress::{Progress, TaskNow};
-use crate::cli::render::worker_names::WorkerNames;
+use crate::render::display::Display;
+use crate::render::progress::{Progress, TaskNow};
+use crate::render::worker_names::WorkerNames;
 
 /// The long-poll timeout, used when streaming does not work.
 const POLL_WAIT: Duration = Duration::from_secs(10);
@@ -24,7 +24,7 @@ const QUIET_MAX: Duration = Duration::from_secs(10);
 type Changes = Pin<Box<dyn Stream<Item = Result<ChangeView, Error>> + Send>>;
 
 /// A run that is being followed.
-pub(crate) struct Follow {
+pub struct Follow {
     client: Client,
     workers: BTreeMap<WorkerId, String>,
     /// `None` after streaming has failed; the run is then polled.
@@ -41,11 +41,7 @@ impl Follow {
     /// # Errors
     ///
     /// Fails if the run does not exist or the cluster is unreachable.
-    pub(crate) async fn begin(
-        client: &Client,
-        id: RunId,
-        display: &mut Display,
-    ) -> Result<Self, Error> {
+    pub async fn begin(client: &Client, id: RunId, display: &mut Display) -> Result<Self, Error> {
         let run = client.run(id).await?;
         let watch = Watch { runs: vec![id], index: Some(run.index), ..Watch::default() };
         let changes: Changes = Box::pin(client.changes(watch));
@@ -63,17 +59,17 @@ impl Follow {
 
     /// Returns the last known state of the run. Once the run has finished, this includes its
     /// outputs.
-    pub(crate) fn run(&self) -> &RunView {
+    pub fn run(&self) -> &RunView {
         &self.run
     }
 
     /// Returns the progress displayed so far.
-    pub(crate) fn progress(&self) -> &Progress {
+    pub fn progress(&self) -> &Progress {
         &self.progress
     }
 
     /// Returns whether the run has finished.
-    pub(crate) fn has_ended(&self) -> bool {
+    pub fn has_ended(&self) -> bool {
         self.run.state.is_final()
     }
 
@@ -82,7 +78,7 @@ impl Follow {
     /// # Errors
     ///
     /// Fails if the cluster stays unreachable past the client's timeout.
-    pub(crate) async fn step(&mut self, display: &mut Display) -> Result<(), Error> {
+    pub async fn step(&mut self, display: &mut Display) -> Result<(), Error> {
         if self.stale {
             return self.reload(display).await;
         }

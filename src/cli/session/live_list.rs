@@ -12,8 +12,8 @@ use serde_json::Value;
 
 use super::connect::now_ms;
 use super::exit::Exit;
-use crate::cli::render::output::{Item, OutputArgs, print_list};
-use crate::cli::render::stdio::{eprint_line, stdout};
+use crate::render::output::{Item, OutputArgs, print_list};
+use crate::render::stdio::{eprint_line, stdout};
 
 /// Changes arrive in bursts. Those within this window cause a single refresh.
 const BURST: Duration = Duration::from_millis(200);

@@ -6,21 +6,21 @@ use std::time::Duration;
 use clap::{ArgAction, ColorChoice};
 use quorate_api::client::Fingerprint;
 
-use crate::cli::render::duration;
+use crate::render::duration;
 
 /// Options that every command accepts.
 #[derive(Clone, Debug, Default, clap::Args)]
 #[command(next_help_heading = "Global options")]
-pub(crate) struct Global {
+pub struct Global {
     /// Server addresses, tried in order [env: QUORATE_ADDR] [default: http://127.0.0.1:8780]
     #[arg(long, global = true, value_name = "URL", value_delimiter = ',')]
-    pub(crate) address: Vec<String>,
+    pub address: Vec<String>,
     /// Context to use, as saved by `quorate login` or `quorate config set` [env: QUORATE_CONTEXT]
     #[arg(long, global = true, value_name = "NAME", conflicts_with = "address")]
-    pub(crate) context: Option<String>,
+    pub context: Option<String>,
     /// Read from the contacted node's own state, which may be out of date
     #[arg(long, global = true)]
-    pub(crate) stale: bool,
+    pub stale: bool,
     /// API token, or @FILE to read it from a file
     #[arg(
         long,
@@ -29,34 +29,34 @@ pub(crate) struct Global {
         hide_env_values = true,
         value_name = "TOKEN"
     )]
-    pub(crate) token: Option<String>,
+    pub token: Option<String>,
     /// Trust this CA certificate instead of the system's [env: QUORATE_CA_CERT]
     #[arg(long, global = true, value_name = "FILE", conflicts_with = "ca_fingerprint")]
-    pub(crate) ca_cert: Option<PathBuf>,
+    pub ca_cert: Option<PathBuf>,
     /// Trust the cluster CA with this fingerprint [env: QUORATE_CA_FINGERPRINT]
     #[arg(long, global = true, value_name = "SHA256", value_delimiter = ',')]
-    pub(crate) ca_fingerprint: Vec<Fingerprint>,
+    pub ca_fingerprint: Vec<Fingerprint>,
     /// Request timeout [default: 10s]; when waiting for a run, also the maximum wait
     #[arg(long, global = true, value_name = "DURATION", value_parser = duration::parse)]
-    pub(crate) timeout: Option<Duration>,
+    pub timeout: Option<Duration>,
     /// When to use colour
     #[arg(long, global = true, value_name = "WHEN", default_value_t)]
-    pub(crate) color: ColorChoice,
+    pub color: ColorChoice,
     /// Log each request and its duration to stderr; -vv also logs when it starts
     #[arg(short, long, global = true, action = ArgAction::Count)]
-    pub(crate) verbose: u8,
+    pub verbose: u8,
     /// Skip confirmation prompts
     #[arg(short, long, global = true)]
-    pub(crate) yes: bool,
+    pub yes: bool,
 }
 
 /// The local user name, recorded with manual actions.
-pub(crate) fn user() -> String {
+pub fn user() -> String {
     std::env::var("USER").unwrap_or_default()
 }
 
 /// Parses `KEY=VALUE`.
-pub(crate) fn key_value(text: &str) -> Result<(String, String), String> {
+pub fn key_value(text: &str) -> Result<(String, String), String> {
     match text.split_once('=') {
         Some((key, value)) if !key.is_empty() => Ok((key.to_owned(), value.to_owned())),
         Some(_) | None => Err("expected KEY=VALUE".to_owned()),

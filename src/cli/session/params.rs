@@ -14,7 +14,7 @@ use super::{env_file, params_file, text_file};
 
 /// The parameters of a run.
 #[derive(Clone, Debug, clap::Args)]
-pub(crate) struct ParamArgs {
+pub struct ParamArgs {
     /// Set a parameter (repeatable); @FILE reads the value from a file
     #[arg(
         short = 'p',
@@ -35,7 +35,7 @@ pub(crate) struct ParamArgs {
     vars: Vec<(String, String)>,
     /// Logical date of the run, such as 2026-11-20 or 2026-11-20T09:30 [default: now]
     #[arg(long, value_name = "TIME")]
-    pub(crate) logical_time: Option<String>,
+    pub logical_time: Option<String>,
 }
 
 impl ParamArgs {
@@ -44,14 +44,14 @@ impl ParamArgs {
     /// # Errors
     ///
     /// If a file cannot be read or parsed.
-    pub(crate) fn env(&self) -> anyhow::Result<BTreeMap<String, String>> {
+    pub fn env(&self) -> anyhow::Result<BTreeMap<String, String>> {
         let files = self.env_file.iter().map(|path| env_file::read(path));
         Ok(files.collect::<anyhow::Result<Vec<_>>>()?.into_iter().flatten().collect())
     }
 
     /// Returns the variables, all as strings. Variables are stored with the run in plain text, so
     /// only the entries of `env` that the workflow uses are included.
-    pub(crate) fn vars(
+    pub fn vars(
         &self,
         env: &BTreeMap<String, String>,
         definition: &Definition,
@@ -67,7 +67,7 @@ impl ParamArgs {
     /// # Errors
     ///
     /// If a value has the wrong type, a parameter is not declared, or a file cannot be read.
-    pub(crate) fn read(
+    pub fn read(
         &self,
         more: &[(String, String)],
         definition: &Definition,

@@ -5,13 +5,13 @@ use std::path::Path;
 
 use quorate_api::spec::{Diagnostic, json_text_of, text};
 use quorate_model::workflow::{Definition, ParamKind};
+use quorate_runtime::text_file::describe;
 use serde::Deserializer as _;
 use serde::de::{Error as _, MapAccess, Visitor};
 use serde_json::Value;
 
 use super::exit::{Exit, Failure};
 use super::{env_file, text_file};
-use crate::text_file::describe;
 
 /// Returns each parameter with its value as it would be written after `-p NAME=`.
 ///

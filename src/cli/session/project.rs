@@ -9,11 +9,11 @@ use quorate_api::spec::project::{
     self, DeclaredFile, Inspection, MentionedPath, Origin, ProjectFiles,
 };
 use quorate_api::spec::{self, Diagnostic, Parsed, Severity, uses};
+use quorate_runtime::text_file;
 
 use super::document::Document;
 use super::selection::Selection;
-use crate::cli::render::output::size;
-use crate::text_file;
+use crate::render::output::size;
 
 /// How many files a message lists.
 const FILES_SHOWN: usize = 5;
@@ -35,9 +35,9 @@ const CREDENTIALS: [&str; 8] = [
 
 /// A valid workflow and its project files.
 #[derive(Debug)]
-pub(crate) struct LocalWorkflow {
+pub struct LocalWorkflow {
     /// The compiled workflow. Its bundle ID is a placeholder until the files are packed.
-    pub(crate) parsed: Parsed,
+    pub parsed: Parsed,
     /// The files to ship, if the workflow names any.
     pub(crate) files: Option<Selection>,
 }
@@ -87,7 +87,7 @@ pub(crate) fn check(document: &Document) -> Result<LocalWorkflow, Vec<Diagnostic
 /// # Errors
 ///
 /// Fails if the workflow is invalid or names a file that cannot be shipped.
-pub(crate) fn load(document: &Document) -> anyhow::Result<LocalWorkflow> {
+pub fn load(document: &Document) -> anyhow::Result<LocalWorkflow> {
     let workflow = check(document).map_err(|found| document.reject(&found, "workflow"))?;
     document.print_diagnostics(&workflow.parsed.warnings);
     Ok(workflow)

@@ -11,7 +11,7 @@ use quorate_model::UnixMs;
 
 use super::exit::{Exit, Failure};
 use super::options::key_value;
-use crate::cli::render::{duration, local_time};
+use crate::render::{duration, local_time};
 
 /// Filters for runs. A run must match all of them.
 #[derive(Clone, Debug, Default, clap::Args)]

@@ -13,7 +13,7 @@ const RETRY: Duration = Duration::from_millis(10);
 
 /// A temporary directory that can hold the data of running servers. Removed on drop.
 #[derive(Debug)]
-pub(crate) struct Scratch {
+pub struct Scratch {
     path: PathBuf,
     dir: Option<TempDir>,
 }
@@ -24,18 +24,18 @@ impl Scratch {
     /// # Errors
     ///
     /// Fails if the directory cannot be created.
-    pub(crate) fn new(prefix: &str) -> std::io::Result<Self> {
+    pub fn new(prefix: &str) -> std::io::Result<Self> {
         let dir = tempfile::Builder::new().prefix(prefix).tempdir()?;
         Ok(Self { path: dir.path().to_owned(), dir: Some(dir) })
     }
 
     /// Returns the directory's path.
-    pub(crate) fn path(&self) -> &Path {
+    pub fn path(&self) -> &Path {
         &self.path
     }
 
     /// Disables the removal on drop.
-    pub(crate) fn keep(&mut self) {
+    pub fn keep(&mut self) {
         if let Some(dir) = self.dir.take() {
             // The returned path is already in `self.path`.
             drop(dir.keep());

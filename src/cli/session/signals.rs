@@ -6,7 +6,7 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 
 /// A listener for Ctrl-C. A signal that arrives while no one is waiting is not lost.
 #[derive(Debug)]
-pub(crate) struct Interrupts(Signal);
+pub struct Interrupts(Signal);
 
 impl Interrupts {
     /// Installs the handler.
@@ -14,12 +14,12 @@ impl Interrupts {
     /// # Errors
     ///
     /// Fails if the handler cannot be installed.
-    pub(crate) fn new() -> io::Result<Self> {
+    pub fn new() -> io::Result<Self> {
         signal(SignalKind::interrupt()).map(Self)
     }
 
     /// Waits for the next Ctrl-C.
-    pub(crate) async fn next(&mut self) {
+    pub async fn next(&mut self) {
         if self.0.recv().await.is_none() {
             // No more signals can arrive. Blocking is safe, because callers also wait for something
             // else.
@@ -30,7 +30,7 @@ impl Interrupts {
 
 /// The signal that asked the process to stop.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Stop {
+pub enum Stop {
     /// SIGINT: the user pressed Ctrl-C.
     Interrupt,
     /// SIGTERM, which service managers send both to stop and to restart a process.
@@ -39,7 +39,7 @@ pub(crate) enum Stop {
 
 /// A listener for SIGINT and SIGTERM.
 #[derive(Debug)]
-pub(crate) struct Stops {
+pub struct Stops {
     interrupts: Interrupts,
     terminate: Signal,
 }
@@ -50,13 +50,13 @@ impl Stops {
     /// # Errors
     ///
     /// Fails if a handler cannot be installed.
-    pub(crate) fn new() -> io::Result<Self> {
+    pub fn new() -> io::Result<Self> {
         let terminate = signal(SignalKind::terminate())?;
         Ok(Self { interrupts: Interrupts::new()?, terminate })
     }
 
     /// Waits for the next stop signal.
-    pub(crate) async fn next(&mut self) -> Stop {
+    pub async fn next(&mut self) -> Stop {
         tokio::select! {
             () = self.interrupts.next() => Stop::Interrupt,
             _ = self.terminate.recv() => Stop::Terminate,

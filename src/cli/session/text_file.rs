@@ -5,9 +5,9 @@ use std::path::Path;
 
 use anyhow::Context as _;
 use quorate_api::spec::text;
+use quorate_runtime::text_file::{self, BYTES_MAX};
 
-use crate::cli::render::stdio::eprint_line;
-use crate::text_file::{self, BYTES_MAX};
+use crate::render::stdio::eprint_line;
 
 /// Reads a file. The result has no byte-order mark, and its lines end with LF.
 ///

@@ -7,13 +7,13 @@ use std::time::Duration;
 use quorate_api::{SESSION_LIFETIME_DEFAULT, bundle};
 use quorate_model::Containment;
 use quorate_raft::{DiskUsage, SNAPSHOT_AFTER_DEFAULT};
+use quorate_runtime::http::LOOPBACK;
+use quorate_runtime::protocol::secret::Secret;
+use quorate_server::keyring::KeySource;
+use quorate_worker::LOG_BYTES_DEFAULT;
+use quorate_worker::isolation::Policy;
 
 use super::{Config, ConfigError, LISTEN_DEFAULT, Overrides};
-use crate::http::LOOPBACK;
-use crate::protocol::secret::Secret;
-use crate::server::keyring::KeySource;
-use crate::worker::LOG_BYTES_DEFAULT;
-use crate::worker::isolation::Policy;
 
 /// The default worker lease. A shorter lease detects dead workers sooner. A longer one survives
 /// longer leader outages without killing tasks.

@@ -16,17 +16,16 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use quorate_model::Containment;
-
-use crate::http::Network;
-use crate::logging::LogFormat;
-use crate::server::keyring::KeySource;
-use crate::server::retention::RetentionConfig;
-use crate::text_file;
-use crate::worker::capacity::{Cores, Memory};
-use crate::worker::isolation::Policy;
 pub(crate) use check::check_drain_timeout;
 pub(crate) use overrides::Overrides;
+use quorate_model::Containment;
+use quorate_runtime::http::Network;
+use quorate_runtime::logging::LogFormat;
+use quorate_runtime::text_file;
+use quorate_server::keyring::KeySource;
+use quorate_server::retention::RetentionConfig;
+use quorate_worker::capacity::{Cores, Memory};
+use quorate_worker::isolation::Policy;
 pub(crate) use retention::{Age, LogSize};
 pub(crate) use values::{Size, Span};
 
@@ -67,7 +66,7 @@ pub(crate) struct Config {
     /// excluding cloud metadata services. `--dev` adds loopback.
     pub(crate) http_allow: Vec<Network>,
     /// The settings for remote jobs.
-    pub(crate) remote: crate::worker::remote::Settings,
+    pub(crate) remote: quorate_worker::remote::Settings,
     /// The directory of programs that channels may run. If unset, they may run none.
     pub(crate) alert_scripts: Option<PathBuf>,
     /// The file with the key that authenticates nodes and workers. The key is stored on first

@@ -9,14 +9,15 @@ use serde::Deserialize;
 
 #[cfg(doc)]
 use super::Config;
+use quorate_runtime::http::Network;
+use quorate_runtime::logging::LogFormat;
+use quorate_runtime::protocol::secret::Secret;
+use quorate_worker::capacity::{Cores, Memory};
+
 use super::{Age, LogSize, Size, Span};
-use crate::http::Network;
-use crate::logging::LogFormat;
-use crate::protocol::secret::Secret;
-use crate::worker::capacity::{Cores, Memory};
 #[cfg(doc)]
-use crate::worker::isolation::Policy;
-use crate::worker::remote;
+use quorate_worker::isolation::Policy;
+use quorate_worker::remote;
 
 /// A partial configuration from one source. Also the format of the configuration file.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]

@@ -6,11 +6,11 @@ use quorate_api::spec::parse_retention_age;
 use quorate_model::DurationMs;
 use quorate_model::plan::Retention;
 use quorate_model::workflow::{RETAINED_RUNS_MAX, RetentionSettings, RetentionSpec};
+use quorate_server::retention::RetentionConfig;
+use quorate_worker::LOG_BYTES_RANGE;
 use serde::Deserialize;
 
 use super::{Overrides, Size};
-use crate::server::retention::RetentionConfig;
-use crate::worker::LOG_BYTES_RANGE;
 
 const INTERVAL_DEFAULT: DurationMs = DurationMs(60_000);
 

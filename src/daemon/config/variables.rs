@@ -2,8 +2,9 @@
 
 use std::path::PathBuf;
 
+use quorate_runtime::protocol::secret::Secret;
+
 use super::{ConfigError, Overrides};
-use crate::protocol::secret::Secret;
 
 impl Overrides {
     /// Reads `QUORATE_*` variables. Ignores those meant for the client or for tasks.

@@ -8,6 +8,13 @@ use quorate_api::worker_credential::WorkerKeys;
 use quorate_model::{Attempt, BundleId, Dispatch, DurationMs, FormatVersion, Registration};
 use quorate_raft::ClusterId;
 use quorate_raft::codec::{self, Accepted, Credentials, Endpoint, FrameError, Service};
+use quorate_runtime::output::replicas::pack::Packer;
+use quorate_runtime::output::replicas::{self, FileRequest, ProjectRequest};
+use quorate_runtime::protocol::credential::{CredentialProof, CredentialResponse, FOREIGN_ATTEMPT};
+use quorate_runtime::protocol::link;
+use quorate_runtime::protocol::messages::{FromWorker, ToWorker};
+use quorate_runtime::protocol::project::{ArtifactId, FilePart, InputFile};
+use quorate_worker::credential::{DialError, dial};
 use serde::de::DeserializeOwned;
 use tokio::net::TcpListener;
 use tokio_rustls::{LazyConfigAcceptor, rustls};
@@ -15,13 +22,6 @@ use tokio_rustls::{LazyConfigAcceptor, rustls};
 use super::{LeaderLink, TIMEOUT, address, next, register_request, succeeded};
 use crate::daemon::config::{Overrides, Span};
 use crate::daemon::{Server, ShutdownMode};
-use crate::output::replicas::pack::Packer;
-use crate::output::replicas::{self, FileRequest, ProjectRequest};
-use crate::protocol::credential::{CredentialProof, CredentialResponse, FOREIGN_ATTEMPT};
-use crate::protocol::link;
-use crate::protocol::messages::{FromWorker, ToWorker};
-use crate::protocol::project::{ArtifactId, FilePart, InputFile};
-use crate::worker::credential::{DialError, dial};
 
 const WORKFLOW: &str = "
 files: [data.txt]

@@ -6,13 +6,13 @@ use quorate_api::view::JobState;
 use quorate_model::command::{JobChange, ReportTask, UpdateJob};
 use quorate_model::format::Since;
 use quorate_model::{Dispatch, JobPhase, Outcome, StopReason, WorkerKinds};
+use quorate_runtime::protocol::job::{JobOrder, JobVerdict};
+use quorate_runtime::protocol::messages::{FromWorker, ToWorker};
 
 use super::{
     LeaderLink, address, connect_worker, next, node, register, register_request, succeeded,
 };
 use crate::daemon::{Server, ShutdownMode};
-use crate::protocol::job::{JobOrder, JobVerdict};
-use crate::protocol::messages::{FromWorker, ToWorker};
 
 fn kinds() -> Since<2, WorkerKinds> {
     Since(WorkerKinds { kinds: ["docker".parse().unwrap()].into(), remote_slots: 0 })

@@ -7,12 +7,12 @@ use futures_util::stream::FuturesUnordered;
 use quorate_api::backend::{Backend as _, Chunk, Read, ReadError, StoreError};
 use quorate_model::{Attempt, AttemptRecord, State, Task, WorkerId};
 use quorate_raft::codec::{Connection, FrameError, FrameWriter};
+use quorate_runtime::output::replicas::{self, FileRequest, Incoming, Peer};
+use quorate_runtime::output::retention::{Advisor as _, Part};
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use super::NodeBackend;
 use super::project::Transfer;
-use crate::output::replicas::{self, FileRequest, Incoming, Peer};
-use crate::output::retention::{Advisor as _, Part};
 
 /// Extra time allowed for a read through the leader, on top of the read's own wait.
 const READ_MARGIN: Duration = Duration::from_secs(7);
@@ -31,7 +31,7 @@ struct Origin {
 impl NodeBackend {
     /// Reads an attempt's log or artifact from its worker. Falls back to a copy if the worker is
     /// gone or has deleted the file.
-    pub(super) async fn find(&self, read: Read) -> Result<Chunk, ReadError> {
+    pub(crate) async fn find(&self, read: Read) -> Result<Chunk, ReadError> {
         let Origin { worker, has_ended } = self.origin(&read)?;
         match self.ask_worker(worker, read.clone()).await {
             Err(missing) if has_ended => {

@@ -24,6 +24,9 @@ use quorate_model::{
     UnixMs, WorkerId,
 };
 use quorate_raft::{History, HistoryQuery, MemberRelease, Node, Release};
+use quorate_runtime::output::replicas::ReplicaStore;
+use quorate_runtime::protocol::secret::Secret;
+use quorate_runtime::protocol::status::WorkerProbe;
 use ring::hmac;
 use tokio::sync::broadcast;
 use tokio_util::sync::CancellationToken;
@@ -38,9 +41,6 @@ use super::metrics_history::MetricsHistory;
 use super::notifier::{Batch, Destination, Notifier};
 use super::retention::Retainer;
 use super::run_metrics::RunMetrics;
-use crate::output::replicas::ReplicaStore;
-use crate::protocol::secret::Secret;
-use crate::protocol::status::WorkerProbe;
 
 /// Timeout of a write or a linearizable read. It is longer than an election and shorter than the
 /// client's timeout.
@@ -51,13 +51,13 @@ const MEMBERSHIP_DEADLINE: Duration = Duration::from_secs(20);
 
 /// The files that a node stores beside the log.
 #[derive(Clone, Debug)]
-pub(crate) struct FileStores {
+pub struct FileStores {
     /// Replicas of logs and artifacts.
-    pub(crate) copies: Arc<ReplicaStore>,
+    pub copies: Arc<ReplicaStore>,
     /// Project files.
-    pub(crate) bundles: Arc<Bundles>,
+    pub bundles: Arc<Bundles>,
     /// Decides what to delete from both stores, from the history and from workers.
-    pub(crate) retainer: Retainer,
+    pub retainer: Retainer,
 }
 
 impl FileStores {
@@ -73,7 +73,7 @@ impl FileStores {
 
 /// Implements the API's [`Backend`] on top of this node.
 #[derive(Debug)]
-pub(crate) struct NodeBackend {
+pub struct NodeBackend {
     node: Node,
     sessions: Arc<Sessions>,
     keyring: Arc<Keyring>,
@@ -86,15 +86,15 @@ pub(crate) struct NodeBackend {
     run_metrics: RunMetrics,
     vitals: MetricsHistory,
     /// The caps on runs and workflows.
-    pub(crate) caps: Arc<Caps>,
+    pub caps: Arc<Caps>,
     /// The state of scheduled backups.
-    pub(crate) backups: BackupStatus,
+    pub backups: BackupStatus,
 }
 
 impl NodeBackend {
     /// Creates the backend of `node`, whose workers are connected to `sessions`.
     #[must_use]
-    pub(crate) fn new(
+    pub fn new(
         node: Node,
         sessions: Arc<Sessions>,
         keyring: Arc<Keyring>,
@@ -122,7 +122,7 @@ impl NodeBackend {
 
     /// Sets the caps on runs and workflows.
     #[must_use]
-    pub(crate) fn with_caps(self, caps: Caps) -> Self {
+    pub fn with_caps(self, caps: Caps) -> Self {
         Self { caps: Arc::new(caps), ..self }
     }
 }

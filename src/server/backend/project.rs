@@ -9,13 +9,15 @@ use quorate_api::backend::{BundleError, READ_BYTES_MAX, Read, ReadError, ReadFro
 use quorate_model::{Attempt, BundleId, Dispatch, DurationMs, TaskId};
 use quorate_raft::codec::{FrameError, FrameWriter};
 use quorate_raft::{IncomingBundle, platform};
+use quorate_runtime::output::range;
+use quorate_runtime::output::replicas::{
+    self, FileConnection, FileRequest, Incoming, ProjectRequest,
+};
+use quorate_runtime::protocol::project::{ArtifactId, FilePart, InputFile};
 use tokio::io::AsyncWrite;
 
 use super::{DEADLINE, NodeBackend};
-use crate::output::range;
-use crate::output::replicas::{self, FileConnection, FileRequest, Incoming, ProjectRequest};
-use crate::protocol::project::{ArtifactId, FilePart, InputFile};
-use crate::server::inputs::{self, Placement, Producer};
+use crate::inputs::{self, Placement, Producer};
 
 /// How many producers are asked at a time for the files that their patterns matched.
 const LISTINGS_MAX: usize = 16;

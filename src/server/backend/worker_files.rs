@@ -10,16 +10,16 @@ use quorate_api::backend::ReadError;
 use quorate_model::{Attempt, BundleId, Dispatch, Effect, RunId, State, TaskId, WorkerId};
 use quorate_raft::codec::FrameError;
 use quorate_raft::{Node, platform};
+use quorate_runtime::output::replicas::{FileConnection, FileRequest, ProjectRequest};
+use quorate_runtime::protocol::credential::FOREIGN_ATTEMPT;
+use quorate_runtime::protocol::project::ArtifactId;
 
 use super::files::attempt_worker;
 use super::project::Transfer;
 use super::{DEADLINE, NodeBackend};
-use crate::output::replicas::{FileConnection, FileRequest, ProjectRequest};
-use crate::protocol::credential::FOREIGN_ATTEMPT;
-use crate::protocol::project::ArtifactId;
-use crate::server::credential::{Principal, is_revoked, revoked};
-use crate::server::inputs;
-use crate::server::leader::find_run;
+use crate::credential::{Principal, is_revoked, revoked};
+use crate::inputs;
+use crate::leader::find_run;
 
 /// A permission that a request needs.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -27,17 +27,17 @@ const SLEEP_MAX: Duration = Duration::from_secs(300);
 
 /// The backup settings of a node.
 #[derive(Clone, Debug)]
-pub(crate) struct BackupSchedule {
-    pub(crate) dir: PathBuf,
-    pub(crate) every: Duration,
-    pub(crate) keep: u32,
+pub struct BackupSchedule {
+    pub dir: PathBuf,
+    pub every: Duration,
+    pub keep: u32,
     /// The node's data directory, whose disk a backup must not fill.
-    pub(crate) data_dir: PathBuf,
+    pub data_dir: PathBuf,
 }
 
 /// The state of scheduled backups, for metrics. All zero if they are off.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct BackupReport {
+pub struct BackupReport {
     pub(crate) every: Duration,
     /// The Unix time of the newest backup in the directory, in seconds.
     pub(crate) newest_at: u64,
@@ -49,7 +49,7 @@ pub(crate) struct BackupReport {
 
 /// A [`BackupReport`] shared between the schedule and the metrics.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct BackupStatus(Arc<Mutex<BackupReport>>);
+pub struct BackupStatus(Arc<Mutex<BackupReport>>);
 
 impl BackupStatus {
     pub(crate) fn read(&self) -> BackupReport {
@@ -74,12 +74,12 @@ impl BackupSchedule {
     /// # Errors
     ///
     /// Fails if the directory or its lock file cannot be created.
-    pub(crate) fn prepare(&self) -> io::Result<()> {
+    pub fn prepare(&self) -> io::Result<()> {
         folder::open_lock(&self.dir).map(drop)
     }
 
     /// Takes backups until `stop` is cancelled.
-    pub(crate) async fn run(
+    pub async fn run(
         self,
         backend: Arc<dyn Backend>,
         status: BackupStatus,

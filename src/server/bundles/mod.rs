@@ -24,17 +24,16 @@ use quorate_api::backend::{BundleError, ProposeError, ReadError};
 use quorate_model::BundleId;
 use quorate_raft::codec::FrameError;
 use quorate_raft::{BundleStore, DiskPressure, DiskUsage, IncomingBundle, Member, Node, platform};
+use quorate_runtime::output::replicas::{
+    self, FileConnection, FileRequest, PROJECT_ANSWER_MAX, ProjectRequest,
+};
+use quorate_runtime::protocol::project::FilePart;
 use serde::de::DeserializeOwned;
 use tracing::{error, info, warn};
 
-use crate::output::replicas::{
-    self, FileConnection, FileRequest, PROJECT_ANSWER_MAX, ProjectRequest,
-};
-use crate::protocol::project::FilePart;
-
 /// The bundles of one node.
 #[derive(Debug)]
-pub(crate) struct Bundles {
+pub struct Bundles {
     node: Node,
     /// The data directory, for measuring free space.
     data: PathBuf,
@@ -45,7 +44,7 @@ pub(crate) struct Bundles {
 
 impl Bundles {
     /// Opens the bundles of `node`, which accepts uploads of up to `size_max` bytes.
-    pub(crate) fn open(node: Node, data_dir: PathBuf, size_max: u64) -> Self {
+    pub fn open(node: Node, data_dir: PathBuf, size_max: u64) -> Self {
         if let Err(error) = node.bundles().remove_partial() {
             warn!(%error, "could not remove partly received bundles");
         }

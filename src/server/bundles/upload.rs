@@ -11,11 +11,11 @@ use quorate_api::backend::{BundleError, ByteStream};
 use quorate_api::bundle::{self, Summary};
 use quorate_model::BundleId;
 use quorate_raft::{IncomingBundle, Member, platform};
+use quorate_runtime::output::range;
+use quorate_runtime::output::replicas::ProjectRequest;
+use quorate_runtime::output::replicas::pack::Piece;
 
 use super::{Bundles, ask, unreachable};
-use crate::output::range;
-use crate::output::replicas::ProjectRequest;
-use crate::output::replicas::pack::Piece;
 
 impl Bundles {
     /// Receives an archive, and returns once a quorum of voters has it on disk. The caller then

@@ -16,7 +16,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, warn};
 
 use super::{DEADLINE, RETRY_AFTER};
-use crate::server::notifier::{Batch, Destination, Notifier, Outcome, Progress, resend_every};
+use crate::notifier::{Batch, Destination, Notifier, Outcome, Progress, resend_every};
 
 /// How long an alert is sent again if no event is expected to resolve it.
 const ONE_OFF_FOR: DurationMs = DurationMs(24 * 3_600_000);

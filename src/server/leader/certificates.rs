@@ -15,7 +15,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::debug;
 
 use super::DEADLINE;
-use crate::server::notifier::{Destination, Notifier};
+use crate::notifier::{Destination, Notifier};
 
 /// How long before expiry the alert is raised. Automatic renewal happens earlier than this.
 const WARN_BEFORE: DurationMs = DurationMs(14 * DAY_MS);

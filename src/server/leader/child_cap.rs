@@ -11,7 +11,7 @@ use quorate_model::command::FailTask;
 use quorate_model::workflow::Action;
 use quorate_model::{Command, RunId, State, TaskId};
 
-use crate::server::caps::Caps;
+use crate::caps::Caps;
 
 /// Selects the tasks that one planning pass may decide.
 #[derive(Debug)]

@@ -11,10 +11,10 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use quorate_model::{Epoch, WorkerId};
+use quorate_runtime::protocol::messages::RenewalReceipt;
 use tokio::time::Instant;
 
 use super::leases::DRIFT_PERCENT;
-use crate::protocol::messages::RenewalReceipt;
 
 /// The drift above which a worker is quarantined: half of what the lease margin allows.
 const DRIFT_PPM_MAX: f64 = DRIFT_PERCENT as f64 * 10_000.0 / 2.0;

@@ -2,7 +2,7 @@
 //!
 //! Each duty is a loop that lives for one term. The loops keep nothing that cannot be rebuilt from
 //! the replicated state, so the next leader can take over at any point. This module knows workers
-//! only through the [`protocol`](crate::protocol).
+//! only through the [`protocol`](quorate_runtime::protocol).
 
 mod alerts;
 mod certificates;
@@ -141,7 +141,7 @@ pub(super) fn find_run(node: &Node, id: RunId) -> Result<Option<ArchivedRun>, Hi
 
 /// Proposes a loop's plan. If it is too large for one entry, proposes only a prefix that fits. The
 /// loop then plans again.
-pub(crate) async fn propose(node: &Node, term: u64, planned: &[Request]) {
+pub async fn propose(node: &Node, term: u64, planned: &[Request]) {
     let (mut requests, mut count) = (planned, planned.len());
     let proposed = loop {
         match node.propose_as(term, &requests[..count], DEADLINE).await {

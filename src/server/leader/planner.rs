@@ -11,7 +11,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::child_cap::ChildCap;
 use super::{Sessions, children, propose, waits};
-use crate::server::caps::Caps;
+use crate::caps::Caps;
 
 /// Plans whenever an entry is applied or a worker becomes available, until the term ends.
 ///

@@ -12,7 +12,7 @@ use quorate_raft::{HistoryError, Node, platform};
 use tracing::{debug, info, warn};
 
 use super::DEADLINE;
-use crate::server::retention::{Limits, Retainer, describe};
+use crate::retention::{Limits, Retainer, describe};
 
 /// How long one scan of the history supplies batches. Well below the 10 s for which a finished run
 /// stays live, so that a retry that starts after the scan still protects the runs that it reuses.
@@ -206,7 +206,7 @@ mod tests {
     use quorate_raft::{Options, Start};
 
     use super::*;
-    use crate::server::retention::RetentionConfig;
+    use crate::retention::RetentionConfig;
 
     const SOON: Duration = Duration::from_secs(60);
 

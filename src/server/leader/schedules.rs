@@ -15,10 +15,8 @@ use quorate_model::{Json, Name, Request, RunId, SettingKind, Settings, UnixMs};
 use quorate_raft::{Node, platform};
 use tokio_util::sync::CancellationToken;
 
-use super::propose;
-
-use super::triggers;
-use crate::server::caps::Caps;
+use super::{propose, triggers};
+use crate::caps::Caps;
 
 /// The longest sleep, so that a wall clock correction is noticed.
 const SLEEP_MAX: Duration = Duration::from_secs(5);

@@ -23,6 +23,8 @@ use quorate_model::{
     Answer, Command, DurationMs, Epoch, FormatVersion, Rejection, Reply, State, WorkerId,
 };
 use quorate_raft::{Node, platform};
+use quorate_runtime::protocol::link::Link;
+use quorate_runtime::protocol::messages::{FromWorker, ToWorker, fit_report};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -31,11 +33,9 @@ use tracing::{debug, info, warn};
 use super::DEADLINE;
 use super::drift::Clocks;
 use super::leases::Leases;
-use crate::protocol::link::Link;
-use crate::protocol::messages::{FromWorker, ToWorker, fit_report};
-use crate::server::credential::{Principal, is_revoked, revoked};
-use crate::server::keyring::Keyring;
-use crate::server::traces::Tracer;
+use crate::credential::{Principal, is_revoked, revoked};
+use crate::keyring::Keyring;
+use crate::traces::Tracer;
 use renewals::Renewal;
 
 /// How long a worker may take to send its first message.
@@ -52,7 +52,7 @@ pub struct Sessions {
     /// The lease duration of new registrations.
     lease: DurationMs,
     /// Set if tracing is on. Start orders then carry the trace context.
-    pub(in crate::server) tracer: Option<Arc<Tracer>>,
+    pub(crate) tracer: Option<Arc<Tracer>>,
     open: Mutex<Open>,
     /// Incremented when a worker connects or its ability to start tasks changes.
     arrivals: watch::Sender<u64>,
@@ -122,7 +122,7 @@ impl Sessions {
     }
 
     /// Turns tracing on, if there is a tracer.
-    pub(crate) fn with_tracer(self, tracer: Option<Arc<Tracer>>) -> Self {
+    pub fn with_tracer(self, tracer: Option<Arc<Tracer>>) -> Self {
         Self { tracer, ..self }
     }
 
@@ -142,7 +142,7 @@ impl Sessions {
     }
 
     /// Returns how a connected worker isolates new tasks, if it has said so.
-    pub(crate) fn isolation(&self, worker: WorkerId) -> Option<Isolation> {
+    pub fn isolation(&self, worker: WorkerId) -> Option<Isolation> {
         self.open().sessions.get(&worker)?.isolation
     }
 

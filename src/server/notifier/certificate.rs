@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 
 use quorate_api::channel::{Kind, Transport as By};
 use quorate_model::UnixMs;
+use quorate_runtime::http::{RequestOptions, TlsOptions, address};
 
 use super::mail::{Server, TlsMode, start_tls};
 use super::{Destination, Notifier, TIMEOUT};
-use crate::http::{RequestOptions, TlsOptions, address};
 
 impl Notifier {
     /// Returns when the certificate of a channel's server expires, if that is before `before`.

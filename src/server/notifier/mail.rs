@@ -14,12 +14,12 @@ use lettre::transport::smtp::commands::{Data, Mail, Rcpt};
 use lettre::transport::smtp::extension::{ClientId, Extension, MailBodyParameter, MailParameter};
 use lettre::{Address, Message};
 use quorate_api::channel::{AlertPayload, Retry};
+use quorate_runtime::http::{Network, resolve_host};
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use super::{Part, Progress, SendError, TIMEOUT};
-use crate::http::{Network, resolve_host};
 
 /// How long an address may take to accept a connection, if there is another address to try.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -312,11 +312,11 @@ fn compose(from: &Mailbox, to: &[Mailbox], payload: &AlertPayload) -> Result<Mes
 #[cfg(test)]
 mod tests {
     use quorate_model::{AlertKind, Notification, Subject, UnixMs};
+    use quorate_runtime::http::LOOPBACK;
     use tokio::net::TcpListener;
 
     use super::*;
-    use crate::http::LOOPBACK;
-    use crate::server::notifier::Outcome;
+    use crate::notifier::Outcome;
 
     /// Serves one SMTP session. A line that contains the first text of a pair in `replies` gets the
     /// second as its reply. Returns all that the server received.

@@ -27,12 +27,12 @@ use quorate_raft::platform;
 use tracing::{info, warn};
 
 pub(crate) use progress::{Outcome, Progress};
-use progress::{Part, SendError};
+use quorate_runtime::http::{HttpRequest, Network, RequestOptions, Response, TlsOptions, address};
+use quorate_runtime::protocol::mask::Masks;
+use quorate_runtime::protocol::secret::Secret;
 
 use super::keyring::Keyring;
-use crate::http::{HttpRequest, Network, RequestOptions, Response, TlsOptions, address};
-use crate::protocol::mask::Masks;
-use crate::protocol::secret::Secret;
+use progress::{Part, SendError};
 
 /// The delivery timeout. It allows for mail servers that do slow sender lookups.
 const TIMEOUT: Duration = Duration::from_secs(20);
@@ -111,7 +111,7 @@ struct Receiver<'a> {
 
 impl Notifier {
     /// Creates a notifier for a node of `cluster` whose console URL is `console`.
-    pub(crate) fn new(
+    pub fn new(
         keyring: Arc<Keyring>,
         allowed: Vec<Network>,
         scripts: Option<PathBuf>,
@@ -122,7 +122,7 @@ impl Notifier {
     }
 
     /// Returns a message's idempotency key, prefixed with the cluster id.
-    pub(crate) fn key(&self, payload: impl std::fmt::Display) -> String {
+    pub fn key(&self, payload: impl std::fmt::Display) -> String {
         format!("{}-{payload}", self.cluster)
     }
 
@@ -350,11 +350,11 @@ fn check_response(response: &Response, taken: Option<&str>, masks: &Masks) -> Re
 #[cfg(test)]
 mod tests {
     use quorate_model::{DurationMs, Subject};
+    use quorate_runtime::http::LOOPBACK;
     use tokio::net::TcpListener;
 
     use super::*;
-    use crate::http::LOOPBACK;
-    use crate::server::keyring::KeySource;
+    use crate::keyring::KeySource;
 
     async fn deliver_test_alert(
         kind: &str,

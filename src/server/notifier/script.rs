@@ -44,7 +44,7 @@ pub(super) async fn run(
     command.env_clear().env("PATH", PATH).current_dir(folder).kill_on_drop(true);
     // The script's stderr goes to the node's log.
     command.stdin(Stdio::piped()).stdout(Stdio::null());
-    if crate::logging::is_json() {
+    if quorate_runtime::logging::is_json() {
         command.stderr(Stdio::piped());
     }
     let mut child = command.spawn().map_err(failed)?;

@@ -5,12 +5,12 @@ use std::path::Path;
 
 use quorate_api::request::Password;
 use quorate_model::{GROUPS_MAX, Grant, Role, WorkflowPattern, is_valid_claim};
+use quorate_runtime::http::address;
+use quorate_runtime::text_file;
 use serde::Deserialize;
 use url::{Host, Url};
 
-use crate::http::address;
-use crate::server::keyring::read_keys;
-use crate::text_file;
+use crate::keyring::read_keys;
 
 /// The settings for an OpenID Connect provider.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]

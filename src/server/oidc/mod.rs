@@ -17,6 +17,7 @@ use axum::http::{HeaderMap, HeaderValue, Method};
 use quorate_api::encoding::{percent_encode, to_base64};
 use quorate_api::{IdentityProvider, ProviderError, pkce};
 use quorate_model::Grant;
+use quorate_runtime::http::{HttpRequest, LOOPBACK, Network, RequestOptions, Response, TlsOptions};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -25,8 +26,6 @@ use url::form_urlencoded::Serializer;
 
 use config::{OidcConfig, secure_url};
 use id_token::{Claims, Expected, KeySet};
-
-use crate::http::{HttpRequest, LOOPBACK, Network, RequestOptions, Response, TlsOptions};
 
 /// The timeout of one request to the provider.
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -65,7 +64,7 @@ struct Tokens {
 
 /// A configured provider.
 #[derive(Debug)]
-pub(crate) struct Provider {
+pub struct Provider {
     config: OidcConfig,
     console_url: String,
     allowed: Vec<Network>,
@@ -81,7 +80,7 @@ impl Provider {
     /// # Errors
     ///
     /// Returns a message if the file is unreadable or a setting is invalid.
-    pub(crate) fn load(
+    pub fn load(
         file: &Path,
         allowed: &[Network],
         external_url: Option<&str>,

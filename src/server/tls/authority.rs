@@ -37,15 +37,15 @@ pub(super) const BACKDATE: u64 = DAY;
 
 /// The CA of one cluster key.
 #[derive(Debug)]
-pub(crate) struct Authority {
+pub struct Authority {
     issuer: Issuer<'static, CaKey>,
-    pub(crate) certificate: CertificateDer<'static>,
-    pub(crate) fingerprint: Fingerprint,
+    pub certificate: CertificateDer<'static>,
+    pub fingerprint: Fingerprint,
 }
 
 impl Authority {
     /// Derives the CA from a cluster key.
-    pub(crate) fn of(key: &ClusterKey) -> Self {
+    pub fn of(key: &ClusterKey) -> Self {
         let key = CaKey::derive(key);
         let fingerprint = Fingerprint::of_key(&key.subject_public_key_info());
         let mut params = named(&common_name(fingerprint));
@@ -78,7 +78,7 @@ impl Authority {
     }
 
     /// Whether a certificate has the name and the key of a cluster CA. This verifies nothing.
-    pub(crate) fn is_named_in(certificate: &[u8]) -> bool {
+    pub fn is_named_in(certificate: &[u8]) -> bool {
         let Some(fingerprint) = Fingerprint::of_certificate(certificate) else { return false };
         let name = common_name(fingerprint);
         certificate.windows(name.len()).any(|part| part == name.as_bytes())
@@ -99,7 +99,7 @@ fn named(common_name: &str) -> CertificateParams {
 }
 
 /// Encodes a certificate as PEM.
-pub(crate) fn pem(certificate: &[u8]) -> String {
+pub fn pem(certificate: &[u8]) -> String {
     // 48 bytes make a line of 64 characters.
     let lines: String = certificate.chunks(48).map(|line| STANDARD.encode(line) + "\n").collect();
     format!("-----BEGIN CERTIFICATE-----\n{lines}-----END CERTIFICATE-----\n")

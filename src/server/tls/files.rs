@@ -5,6 +5,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use quorate_runtime::http::certificate_validity;
+use quorate_runtime::text_file;
 use tokio_rustls::rustls::crypto::ring::default_provider;
 use tokio_rustls::rustls::pki_types::pem::PemObject as _;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
@@ -13,8 +15,6 @@ use tokio_rustls::rustls::{Error, InconsistentKeys};
 use tracing::{info, warn};
 
 use super::HttpsError;
-use crate::http::certificate_validity;
-use crate::text_file;
 
 /// The maximum size of each file.
 const BYTES_MAX: usize = 1024 * 1024;

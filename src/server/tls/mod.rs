@@ -28,10 +28,10 @@ use tokio_rustls::rustls::{ClientConfig, ServerConfig};
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
-pub(crate) use authority::{Authority, pem};
+pub use authority::{Authority, pem};
 use authority::{BACKDATE, RENEW_AFTER};
 use files::CertificateFiles;
-pub(crate) use names::names;
+pub use names::names;
 
 /// The ALPN name of HTTP/1.1.
 const HTTP: &[u8] = b"http/1.1";
@@ -45,7 +45,7 @@ const CHECK_EVERY: Duration = Duration::from_secs(1);
 
 /// An unusable HTTPS setting.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum HttpsError {
+pub enum HttpsError {
     /// The file from `--tls-cert` or `--tls-key` is unusable.
     #[error("cannot use {file} for HTTPS: {reason}")]
     File {
@@ -67,7 +67,7 @@ pub(crate) enum HttpsError {
 
 /// A node's HTTPS certificates.
 #[derive(Debug)]
-pub(crate) struct Https {
+pub struct Https {
     config: Arc<ServerConfig>,
     served: Arc<Served>,
     names: Vec<String>,
@@ -121,7 +121,7 @@ impl Https {
     /// # Errors
     ///
     /// Fails if the files are unusable.
-    pub(crate) fn new(
+    pub fn new(
         keys: &[ClusterKey],
         names: Vec<String>,
         files: Option<(&Path, &Path)>,
@@ -148,30 +148,30 @@ impl Https {
     }
 
     /// Returns the server configuration, which always uses the current certificates.
-    pub(crate) fn server_config(&self) -> Arc<ServerConfig> {
+    pub fn server_config(&self) -> Arc<ServerConfig> {
         Arc::clone(&self.config)
     }
 
     /// Returns the configuration for requests to other nodes, unless this node has no cluster key.
-    pub(crate) fn node_client_config(&self) -> Option<ClientConfig> {
+    pub fn node_client_config(&self) -> Option<ClientConfig> {
         let has_key = self.served.lock().issued.is_some();
         has_key.then(|| node_client::config(Arc::clone(&self.served)))
     }
 
     /// Returns the fingerprint that clients can pin, unless they get the operator's certificate.
-    pub(crate) fn fingerprint(&self) -> Option<Fingerprint> {
+    pub fn fingerprint(&self) -> Option<Fingerprint> {
         let Certificates { issued, given } = self.served.lock().clone();
         Fingerprint::of_certificate(issued.filter(|_| given.is_none())?.cert.get(1)?)
     }
 
     /// Writes the CA certificates to `file`, now and whenever they change.
-    pub(crate) fn publish_ca(&self, file: PathBuf) {
+    pub fn publish_ca(&self, file: PathBuf) {
         self.write_ca(&file);
         self.sources.lock().unwrap_or_else(PoisonError::into_inner).ca_file = Some(file);
     }
 
     /// Renews and reloads the certificates until `stop` is cancelled.
-    pub(crate) async fn maintain(self: Arc<Self>, security: Security, stop: CancellationToken) {
+    pub async fn maintain(self: Arc<Self>, security: Security, stop: CancellationToken) {
         let mut changes = security.changes();
         loop {
             tokio::select! {

@@ -17,7 +17,7 @@ const LOOPBACK: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
 /// # Errors
 ///
 /// Fails if an extra name is invalid, or there are too many.
-pub(crate) fn names(addresses: &[&str], extra: &[String]) -> Result<Vec<String>, HttpsError> {
+pub fn names(addresses: &[&str], extra: &[String]) -> Result<Vec<String>, HttpsError> {
     if extra.len() > EXTRA_MAX {
         return Err(HttpsError::TooManyNames(EXTRA_MAX));
     }

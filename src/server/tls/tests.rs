@@ -1,11 +1,11 @@
 //! Handshakes in memory, against certificates at chosen times.
 
 use quorate_api::client::Trust;
+use quorate_runtime::http::certificate_validity;
 use rcgen::{CertificateParams, KeyPair, date_time_ymd};
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 use super::*;
-use crate::http::certificate_validity;
 
 const DAY: u64 = 24 * 60 * 60;
 

@@ -12,13 +12,13 @@ use hyper::header::{CONTENT_TYPE, HeaderValue};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::registry::Registry;
 use quorate_raft::platform;
+use quorate_runtime::http::{EVERYWHERE, HttpRequest, Proxies, RequestOptions, Response};
 use tokio::sync::mpsc::Receiver;
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
 use super::protobuf;
 use super::settings::Settings;
-use crate::http::{EVERYWHERE, HttpRequest, Proxies, RequestOptions, Response};
 
 /// The most spans in one request.
 const BATCH_SPANS_MAX: usize = 512;

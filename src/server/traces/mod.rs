@@ -18,12 +18,12 @@ use std::time::Duration;
 use prometheus_client::registry::Registry;
 use quorate_model::{LogIndex, UnixMs};
 use quorate_raft::Node;
+use quorate_runtime::http::Proxies;
+use quorate_runtime::protocol::messages::StartTask;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
-use crate::http::Proxies;
-use crate::protocol::messages::StartTask;
 use export::{Exporter, Tally, Timing};
 use ids::Ids;
 use settings::Settings;
@@ -45,7 +45,7 @@ const QUEUE_SPANS_MAX: usize = 16_384;
 
 /// The tracing state of a node. A node without an OTLP endpoint has none.
 #[derive(Debug)]
-pub(crate) struct Tracer {
+pub struct Tracer {
     settings: Settings,
     tally: Tally,
 }
@@ -56,7 +56,7 @@ impl Tracer {
     /// # Errors
     ///
     /// Fails if the endpoint or a variable is invalid.
-    pub(crate) fn of(endpoint: Option<&str>) -> Result<Option<Arc<Self>>, String> {
+    pub fn of(endpoint: Option<&str>) -> Result<Option<Arc<Self>>, String> {
         let Some(endpoint) = endpoint else { return Ok(None) };
         let settings = Settings::read(endpoint, &|name| std::env::var(name).ok())?;
         Ok(Some(Arc::new(Self { settings, tally: Tally::default() })))
@@ -124,7 +124,7 @@ pub(super) fn propagate(node: &Node, task: &mut StartTask) {
 
 /// Returns the task that exports spans until `stop` is cancelled, and then flushes the queue. It
 /// covers everything that finishes after this call.
-pub(crate) fn run(
+pub fn run(
     tracer: Option<Arc<Tracer>>,
     node: Node,
     stop: CancellationToken,

@@ -5,9 +5,8 @@
 
 use quorate_model::Json;
 use quorate_model::workflow::SENSOR_KIND;
+use quorate_runtime::protocol::messages::StartTask;
 use serde_json::Value;
-
-use crate::protocol::messages::StartTask;
 
 const VARIABLE: &str = "TRACEPARENT";
 const HEADER: &str = "traceparent";

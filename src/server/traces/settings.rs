@@ -8,9 +8,8 @@ use std::collections::BTreeMap;
 
 use hyper::header::{self, HeaderMap, HeaderName, HeaderValue};
 use percent_encoding::percent_decode_str;
+use quorate_runtime::http::{TlsOptions, address};
 use url::Url;
-
-use crate::http::{TlsOptions, address};
 
 const TRACES_PATH: &str = "/v1/traces";
 

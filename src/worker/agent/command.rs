@@ -3,18 +3,17 @@
 use std::time::Duration;
 
 use quorate_model::{Dispatch, StopReason};
+use quorate_runtime::protocol::messages::StartTask;
 use tokio::sync::oneshot;
-
-use crate::protocol::messages::StartTask;
 
 /// See the [module](self).
 #[derive(Debug)]
 pub(crate) enum AgentCommand {
-    /// As in [`ToWorker::Start`](crate::protocol::messages::ToWorker::Start).
+    /// As in [`ToWorker::Start`](quorate_runtime::protocol::messages::ToWorker::Start).
     Start(Box<StartTask>),
-    /// As in [`ToWorker::Stop`](crate::protocol::messages::ToWorker::Stop).
+    /// As in [`ToWorker::Stop`](quorate_runtime::protocol::messages::ToWorker::Stop).
     Stop(Dispatch, StopReason),
-    /// As in [`ToWorker::AbandonJob`](crate::protocol::messages::ToWorker::AbandonJob).
+    /// As in [`ToWorker::AbandonJob`](quorate_runtime::protocol::messages::ToWorker::AbandonJob).
     Abandon(Dispatch),
     /// Kill the tasks that must not outlive the registration, without reporting them.
     Quiesce {

@@ -9,17 +9,22 @@ use quorate_model::format::Since;
 use quorate_model::workflow::OnMasterLoss;
 use quorate_model::{Dispatch, FencingToken, Outcome, StopReason, TaskId, Usage};
 use quorate_raft::platform;
+use quorate_runtime::protocol::job::JobOrder;
+use quorate_runtime::protocol::messages::StartTask;
 use tokio::sync::{Semaphore, mpsc, watch};
 use tokio::task::JoinSet;
 
 use super::{Agent, Setup};
-use crate::protocol::job::JobOrder;
-use crate::protocol::messages::StartTask;
-use crate::worker::attempt::remote::Files;
-use crate::worker::attempt::{self, AttemptDir, BaseEnv};
-use crate::worker::project::Plan;
-use crate::worker::remote::{Chore, Done, Drain, Dropped, Engine, JanitorHandle, JobContext};
-use crate::worker::remote::{Janitor, Leftover, ProgramOrder, Requests, Services, Wishes, drive};
+use crate::attempt;
+use crate::attempt::controls::{Controls, Drain, Dropped};
+use crate::attempt::driver::{Done, drive};
+use crate::attempt::remote::Files;
+use crate::env::BaseEnv;
+use crate::project::Plan;
+use crate::remote::{
+    Chore, Engine, Janitor, JanitorHandle, JobContext, Leftover, ProgramOrder, Requests, Services,
+};
+use crate::workspace::AttemptDir;
 
 /// A worker runs as many short programs of jobs at once as it has slots, and at least this many.
 const TURNS_MIN: usize = 8;
@@ -40,7 +45,7 @@ pub(crate) struct Jobs {
 
 struct Live {
     name: String,
-    wishes: watch::Sender<Wishes>,
+    controls: watch::Sender<Controls>,
 }
 
 /// An event for the agent's main loop.
@@ -62,6 +67,9 @@ impl Jobs {
         let ((order_sender, orders), (unused_sender, unused)) =
             (mpsc::unbounded_channel(), mpsc::unbounded_channel());
         let services = Arc::new(Services {
+            attempts: setup.host.attempts.clone(),
+            workspaces: Arc::clone(&setup.host.workspaces),
+            logs: Arc::clone(&setup.host.logs),
             requests: Arc::clone(&requests),
             lease_handle: Arc::clone(&setup.lease_handle),
             orders: order_sender,
@@ -107,7 +115,7 @@ impl Jobs {
 
     /// Returns whether an attempt of an ended registration is still running.
     pub(super) fn has_outdated(&self) -> bool {
-        self.live.values().any(|live| live.wishes.borrow().dropped == Some(Dropped::LeaseOver))
+        self.live.values().any(|live| live.controls.borrow().dropped == Some(Dropped::LeaseOver))
     }
 
     /// Waits for the next event. Cancel-safe.
@@ -127,7 +135,8 @@ impl Jobs {
     pub(super) fn stop(&self, dispatch: &Dispatch, reason: StopReason) -> bool {
         let grace = self.grace(reason);
         let live = self.live.get(&(dispatch.task, dispatch.token));
-        live.map(|live| live.wish(|wishes| wishes.stop = wishes.stop.or(Some(grace)))).is_some()
+        live.map(|live| live.control(|controls| controls.stop = controls.stop.or(Some(grace))))
+            .is_some()
     }
 
     fn grace(&self, reason: StopReason) -> Duration {
@@ -149,13 +158,13 @@ impl Jobs {
     /// Ends all attempts, because the registration has ended.
     pub(super) fn drop_all(&self) {
         for live in self.live.values() {
-            live.wish(|wishes| wishes.dropped = Some(Dropped::LeaseOver));
+            live.control(|controls| controls.dropped = Some(Dropped::LeaseOver));
         }
     }
 
     /// Tells all attempts how far the shutdown has come.
     pub(super) fn drain(&self, stage: Drain) {
-        self.live.values().for_each(|live| live.wish(|wishes| wishes.drain = Some(stage)));
+        self.live.values().for_each(|live| live.control(|controls| controls.drain = Some(stage)));
     }
 
     /// Drops all drivers, so that none acts beside the next agent.
@@ -166,12 +175,12 @@ impl Jobs {
 }
 
 impl Live {
-    fn wish(&self, change: impl FnOnce(&mut Wishes)) {
-        self.wishes.send_modify(change);
+    fn control(&self, change: impl FnOnce(&mut Controls)) {
+        self.controls.send_modify(change);
     }
 
     fn abandon(&self) {
-        self.wish(|wishes| wishes.dropped = wishes.dropped.or(Some(Dropped::Abandoned)));
+        self.control(|controls| controls.dropped = controls.dropped.or(Some(Dropped::Abandoned)));
     }
 }
 
@@ -212,12 +221,12 @@ impl Agent {
             let _ = jobs.janitor.try_send(Chore::Used(engine.kind()));
         }
         let stop = order.stop.map(|reason| jobs.grace(reason));
-        let (wishes, wished) = watch::channel(Wishes { stop, ..Wishes::default() });
+        let (controls, watched) = watch::channel(Controls { stop, ..Controls::default() });
         let files = Files::new(Plan::of(&start), host);
-        let context = JobContext::new(start, order, host, Arc::clone(&jobs.services));
-        let live = Live { name: context.name().to_owned(), wishes };
+        let context = JobContext::new(start, order, Arc::clone(&jobs.services));
+        let live = Live { name: context.name().to_owned(), controls };
         jobs.live.insert((dispatch.task, dispatch.token), live);
-        jobs.drivers.spawn(platform::task(Box::pin(drive(context, engine, files, wished))));
+        jobs.drivers.spawn(platform::task(Box::pin(drive(context, engine, files, watched))));
         self.setup.counters.started(self.running());
     }
 

@@ -13,10 +13,11 @@ use quorate_model::workflow::OnMasterLoss;
 use tokio::sync::oneshot;
 
 use super::Agent;
-use crate::worker::attempt::remote::{PROGRAM_MEMO, prepare_program};
-use crate::worker::attempt::{self, Refusal, Termination};
-use crate::worker::keeper::{KeeperEvent, KeeperRequest, Key};
-use crate::worker::remote::{Launch, ProgramOrder, Started};
+use crate::attempt;
+use crate::attempt::remote::{PROGRAM_MEMO, prepare_program};
+use crate::error::Refusal;
+use crate::keeper::{KeeperEvent, KeeperRequest, Key, Termination};
+use crate::remote::{Launch, ProgramOrder, Started};
 
 /// The keeper that runs the programs.
 const LEASED: OnMasterLoss = OnMasterLoss::Stop;

@@ -7,8 +7,8 @@ use quorate_model::{Dispatch, DurationMs, TaskId};
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 
-use crate::worker::attempt::{Attempt, Termination};
-use crate::worker::keeper::{Exit, KeeperRequest, Key};
+use crate::attempt::Attempt;
+use crate::keeper::{Exit, KeeperRequest, Key, Termination};
 
 /// See the [module](self).
 #[derive(Debug, Default)]

@@ -5,14 +5,15 @@ use std::io;
 
 use quorate_model::{Dispatch, Outcome, Usage};
 use quorate_raft::platform;
+use quorate_runtime::protocol::messages::StartTask;
 use tokio::task::{JoinError, JoinSet};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::{Agent, WAIT_MAX, Waiting};
-use crate::protocol::messages::StartTask;
-use crate::worker::attempt::{AttemptDir, Host, WorkspaceGuard};
-use crate::worker::project::Plan;
+use crate::attempt::{Host, WorkspaceGuard};
+use crate::project::Plan;
+use crate::workspace::AttemptDir;
 
 /// See the [module](self).
 #[derive(Default)]

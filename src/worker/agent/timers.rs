@@ -4,7 +4,7 @@ use quorate_raft::platform;
 use tokio::time::Instant;
 
 use super::{Agent, Setup};
-use crate::worker::remote;
+use crate::attempt::controls::Drain;
 
 impl Agent {
     pub(super) fn next_timer(&self) -> Option<Instant> {
@@ -27,7 +27,7 @@ impl Agent {
         self.return_waiting(|waiting| waiting.until <= now);
         if is_due(self.drain_until()) {
             self.drain.as_mut().map(|drain| drain.until.take());
-            self.jobs.drain(remote::Drain::Due);
+            self.jobs.drain(Drain::Due);
             let grace = self.setup.kill_after;
             for key in self.attempts.keys() {
                 self.stop_if_running(key, grace).await;

@@ -6,8 +6,8 @@ use std::path::Path;
 
 use quorate_model::workflow::{LimitReached, Limits};
 
-use super::directory::open_to_read;
-use crate::worker::keeper::{Exit, LEFTOVER_GRACE};
+use crate::keeper::{Exit, LEFTOVER_GRACE};
+use crate::workspace::directory::open_to_read;
 
 /// How much of the end of the log is searched.
 const TAIL_BYTES: u64 = 2_048;

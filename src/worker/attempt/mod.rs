@@ -1,13 +1,10 @@
 //! One attempt of a task, from the start request to the report.
 
-pub(crate) mod artifacts;
-pub(crate) mod directory;
-mod env;
+pub(crate) mod controls;
+pub(crate) mod driver;
 mod hint;
-pub(crate) mod outputs;
-mod printed;
+pub(crate) mod launch;
 pub(crate) mod remote;
-mod workspace;
 
 use std::fs;
 use std::io;
@@ -22,27 +19,27 @@ use quorate_model::format::Since;
 use quorate_model::workflow::{Limits, OnMasterLoss, SENSOR_KIND};
 use quorate_model::{Dispatch, Outcome, Usage};
 use quorate_raft::platform;
+use quorate_runtime::protocol::mask::Masks;
+use quorate_runtime::protocol::messages::StartTask;
+use quorate_runtime::protocol::secret::Secret;
 use serde::{Deserialize, Serialize};
 use tokio::net::unix::pipe;
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 
+use super::artifacts::{self, Origin};
+use super::env::BaseEnv;
+use super::error::Refusal;
 use super::isolation::{Isolator, Protected};
-use super::keeper::{self, Abilities, Cause, Exit, Key, LimitRequest, Spawn, Status, TaskSettings};
+use super::keeper::{
+    self, Abilities, Cause, Exit, Key, LimitRequest, Spawn, Status, TaskSettings, Termination,
+};
 use super::logs::{Capture, Checkpoints, Logs};
 use super::project::Stager;
-use super::project::launch::{self, Launcher};
 use super::replicator::DurableCopier;
 use super::task::{Context, Kinds};
-use crate::protocol::mask::Masks;
-use crate::protocol::messages::StartTask;
-use crate::protocol::secret::Secret;
-use artifacts::Origin;
-
-pub(crate) use directory::{AttemptDir, open_plain, run_directory};
-pub(crate) use env::BaseEnv;
-pub(crate) use printed::Printed;
-pub(crate) use workspace::{JOB_PREFIX, Workspace, Workspaces, remove_all};
+use super::workspace::{AttemptDir, Printed, Workspace, Workspaces};
+use launch::Launcher;
 
 /// How long to keep reading the pipes after a task has exited. Only a process that escaped the
 /// keeper can still hold them open.
@@ -82,40 +79,6 @@ impl Host {
                         restart the worker once its tasks have finished";
         let request = LimitRequest { limits, is_optional: self.are_limits_optional };
         abilities.map(|_| request).ok_or_else(|| outdated.to_owned())
-    }
-}
-
-/// How an attempt ended.
-#[derive(Debug)]
-pub(crate) enum Termination {
-    /// Its process exited.
-    Exited(Exit),
-    /// It could not be started.
-    Refused(String),
-    /// It never started, because the lease had expired or the machine was short of resources.
-    NotBegun,
-    /// The keeper died, and its tasks with it.
-    KeeperLost,
-}
-
-/// Why an attempt could not be started.
-#[derive(Debug)]
-pub(crate) enum Refusal {
-    /// The task itself is the cause, so no worker could start it.
-    Task(String),
-    /// This machine is the cause. The attempt may start elsewhere or later.
-    Machine(io::Error),
-}
-
-impl From<String> for Refusal {
-    fn from(reason: String) -> Self {
-        Self::Task(reason)
-    }
-}
-
-impl From<io::Error> for Refusal {
-    fn from(error: io::Error) -> Self {
-        Self::Machine(error)
     }
 }
 
@@ -175,7 +138,7 @@ impl MemoExtension {
 
 /// The attempt data that the keeper stores so that a later agent can adopt the attempt.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct Memo {
+pub struct Memo {
     dispatch: Dispatch,
     artifacts: Vec<String>,
     printed: Option<Printed>,

@@ -11,13 +11,17 @@ use quorate_model::{Outcome, Usage};
 use quorate_raft::platform;
 use tokio_util::sync::CancellationToken;
 
-use super::{Attempt, Host, Refusal, artifacts, broken, hint, remove_all};
-use crate::worker::isolation::Protected;
-use crate::worker::keeper::{self, Abilities, Key, Spawn, TaskSettings};
-use crate::worker::project::{Plan, Stager, launch};
-use crate::worker::remote::{End, JobContext};
-use crate::worker::replicator::DurableCopier;
-use crate::worker::task::find_program;
+use super::{Attempt, Host, broken, hint};
+use crate::artifacts;
+use crate::attempt::launch;
+use crate::error::Refusal;
+use crate::isolation::Protected;
+use crate::keeper::{self, Abilities, Key, Spawn, TaskSettings};
+use crate::project::{Plan, Stager};
+use crate::remote::{End, JobContext};
+use crate::replicator::DurableCopier;
+use crate::task::find_program;
+use crate::workspace::remove_all;
 
 /// The memo of a program that runs on an engine's behalf. No attempt's memo is this short.
 pub(crate) const PROGRAM_MEMO: &[u8] = b"program";

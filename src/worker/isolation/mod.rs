@@ -10,13 +10,12 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use quorate_api::view::Isolation;
+use quorate_runtime::protocol::project::Project;
 
-use super::StartError;
-use super::attempt::{Refusal, Workspace};
 use super::keeper::{Abilities, Confinement};
-use super::project::{self, launch};
 use super::sys::{self, Account};
-use crate::protocol::project::Project;
+use crate::error::{Refusal, StartError};
+use crate::workspace::{VENVS, Workspace, venvs_of};
 
 pub(crate) use protected::{CheckedPath, Protected};
 
@@ -25,20 +24,20 @@ const HOME: &str = "home";
 
 /// A worker's isolation settings.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Policy {
+pub struct Policy {
     /// The preferred mode. A weaker one is used if the machine lacks it.
-    pub(crate) wanted: Isolation,
+    pub wanted: Isolation,
     /// The files and directories to hide, besides the worker directory.
-    pub(crate) hidden: Vec<PathBuf>,
+    pub hidden: Vec<PathBuf>,
     /// The users that a task may name in `user`.
-    pub(crate) users: Vec<String>,
+    pub users: Vec<String>,
     /// Whether every task runs as the worker's user, whatever its `user`. A local run sets this.
-    pub(crate) ignores_users: bool,
+    pub ignores_users: bool,
 }
 
 impl Policy {
     /// Creates a policy. Without a mode, it asks for the strongest.
-    pub(crate) fn new(wanted: Option<Isolation>, hidden: Vec<PathBuf>, users: Vec<String>) -> Self {
+    pub fn new(wanted: Option<Isolation>, hidden: Vec<PathBuf>, users: Vec<String>) -> Self {
         Self { wanted: wanted.unwrap_or(Isolation::Namespace), hidden, users, ignores_users: false }
     }
 }
@@ -181,7 +180,7 @@ impl Isolator {
             shared.push(self.dir.join(HOME));
         }
         if project.requirements.is_some() {
-            shared.push(launch::venvs_of(&self.dir.join(project::VENVS), project));
+            shared.push(venvs_of(&self.dir.join(VENVS), project));
         }
         for folder in &shared {
             fs::create_dir_all(folder)?;
@@ -227,7 +226,7 @@ fn strongest(wanted: Isolation, abilities: Abilities, is_landlock_harmful: bool)
 }
 
 /// Returns the mode that a worker would use by default with this data directory.
-pub(crate) fn default_mode(abilities: Abilities, dir: &Path) -> Isolation {
+pub fn default_mode(abilities: Abilities, dir: &Path) -> Isolation {
     let dir = fs::canonicalize(dir).or_else(|_| std::path::absolute(dir));
     strongest(Isolation::Namespace, abilities, dir.is_ok_and(|dir| is_landlock_harmful(&dir)))
 }
@@ -259,7 +258,7 @@ fn find_users(policy: &Policy) -> Result<BTreeMap<String, Account>, StartError> 
 }
 
 /// Takes all access to a data directory away from other users, or warns if that is not possible.
-pub(crate) fn make_private(folder: &Path) {
+pub fn make_private(folder: &Path) {
     const STICKY: u32 = 0o1000;
     let tightened = fs::metadata(folder).and_then(|found| match found.mode() {
         mode if mode & 0o077 == 0 => Ok(()),

@@ -9,9 +9,9 @@ use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use crate::worker::attempt::directory::open_to_read;
-use crate::worker::keeper::{FileId, Hidden};
-use crate::worker::sys::{open_path, path_of};
+use crate::keeper::{FileId, Hidden};
+use crate::sys::{open_path, path_of};
+use crate::workspace::directory::open_to_read;
 
 /// Whether a file can be hidden. A pipe or device, such as `/dev/stdin`, holds nothing to protect.
 pub(super) fn can_hide(file: &fs::Metadata) -> bool {

@@ -9,9 +9,9 @@ use quorate_model::{Containment, DurationMs, Epoch, WorkerId};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::super::lease::BootNs;
 use super::Abilities;
 use super::wire::{KeeperEvent, KeeperRequest, Key, LeaseGrant, VERSION, decode, encode};
+use crate::sys::BootNs;
 
 /// The first byte selects the sender, and the rest is the message.
 fn read_message(input: &[u8]) -> String {
@@ -61,7 +61,7 @@ fn seeds() -> Vec<Vec<u8>> {
 
 #[test]
 fn no_message_makes_agent_or_keeper_panic() {
-    let corpus = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/testdata/fuzz/keeper");
+    let corpus = Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata/fuzz/keeper");
     let demanded = &[
         "the agent, understood",
         "the agent, not understood",

@@ -28,7 +28,7 @@ pub struct Program {
     /// Its arguments. `--dir` and `--containment` are appended.
     pub(crate) arguments: Vec<OsString>,
     /// The preferred containment mode.
-    pub(crate) containment: Containment,
+    pub containment: Containment,
     /// Whether its tasks continue after the lease expires.
     pub(crate) is_lasting: bool,
     /// Connects to the keeper of a directory instead of starting a process. Only the simulation
@@ -92,7 +92,7 @@ impl Keeper {
         if program.is_lasting {
             command.arg("--lasting");
         }
-        if crate::logging::is_json() {
+        if quorate_runtime::logging::is_json() {
             command.args(["--log-format", "json"]);
         }
         if let Some(limit) = file_limit::original() {

@@ -39,6 +39,7 @@ mod respawner;
 mod sandbox;
 mod sandboxes;
 mod survivors;
+mod termination;
 mod wire;
 
 use std::fs::{File, TryLockError};
@@ -51,8 +52,8 @@ use std::process::ExitCode;
 use quorate_model::format::Since;
 use quorate_model::{Containment, DurationMs};
 
-use super::lease::BootNs;
 use super::sys::{self, Children, KillTimer, Poll};
+use crate::sys::BootNs;
 use containment::SandboxSettings;
 use peer::{AgentConnection, Disconnected};
 use sandboxes::{SandboxEvent, Sandboxes};
@@ -67,6 +68,7 @@ pub(crate) use link::Keeper;
 pub(crate) use link::KeeperSender;
 pub use link::Program;
 pub(crate) use survivors::boot_id;
+pub(crate) use termination::Termination;
 pub(crate) use wire::MARKER;
 pub use wire::{
     Cause, Exit, Invocation, KeeperEvent, KeeperRequest, Key, LeaseGrant, MESSAGE_BYTES_MAX, Memo,
@@ -81,6 +83,9 @@ pub(crate) const SOCKET: &str = "keeper.sock";
 
 /// The directory under which all tasks run, next to the lock file.
 pub(crate) const WORKSPACES: &str = "workspaces";
+
+/// The start of the name of a remote job's workspace.
+pub(crate) const JOB_PREFIX: &str = "job-";
 
 /// How long before the kernel's kill timer the keeper kills its tasks itself. This preserves their
 /// exit statuses and lets a healthy keeper survive the expiry.
@@ -110,7 +115,7 @@ const DEAF_TO: [i32; 3] = [libc::SIGTERM, libc::SIGINT, libc::SIGHUP];
 ///
 /// The first agent is connected on stdin. Tasks get the strongest available containment up to
 /// `wanted`. If `is_lasting` is set, tasks are not killed when the lease expires.
-pub(crate) fn run(dir: &Path, wanted: Containment, is_lasting: bool) -> ExitCode {
+pub fn run(dir: &Path, wanted: Containment, is_lasting: bool) -> ExitCode {
     run_with_grace(dir, wanted, is_lasting, LEFTOVER_GRACE)
 }
 
@@ -136,7 +141,7 @@ pub(super) fn run_with_grace(
 /// # Errors
 ///
 /// If no containment mode works.
-pub(crate) fn best_containment() -> io::Result<(Containment, Abilities)> {
+pub fn best_containment() -> io::Result<(Containment, Abilities)> {
     let files = sys::raise_file_limit()?;
     let found = SandboxSettings::find(Containment::Pidns, files);
     sys::set_file_limit(files)?;

@@ -19,7 +19,6 @@ use quorate_model::format::Since;
 use quorate_model::{Containment, DurationMs, Usage};
 use serde::{Deserialize, Serialize};
 
-use super::super::lease::BootNs;
 use super::super::sys::{self, Children, Poll, Reaped};
 use super::drain;
 use super::isolation::Isolator;
@@ -28,6 +27,7 @@ use super::peer::is_retryable;
 use super::wire::{
     Invocation, MESSAGE_BYTES_MAX, Status, TaskSettings, decode, encode, is_shortage,
 };
+use crate::sys::BootNs;
 
 /// How many killed processes are reported by name.
 const NAMES_MAX: usize = 5;

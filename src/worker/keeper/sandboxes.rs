@@ -9,7 +9,6 @@ use quorate_model::format::Since;
 use quorate_model::workflow::LimitReached;
 use quorate_model::{Containment, DurationMs, Usage};
 
-use super::super::lease::BootNs;
 use super::super::sys::{self, FileLimit, Reaped};
 use super::containment::{Opened, SandboxSettings};
 use super::isolation::{Abilities, Confinement};
@@ -21,6 +20,7 @@ use super::wire::{
     Cause, Exit, Invocation, Key, MESSAGE_BYTES_MAX, Memo, Spawn, Status, TaskSettings, decode,
     encode,
 };
+use crate::sys::BootNs;
 
 /// Maximum number of idle sandboxes kept for reuse. Opening a sandbox costs as much as starting a
 /// program in it. Most machines run fewer tasks at once, so more would only waste memory.

@@ -17,9 +17,9 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use super::super::lease::BootNs;
 use super::super::sys;
 use super::wire::MARKER;
+use crate::sys::BootNs;
 
 /// The file that lists the open sandboxes.
 const FILE: &str = "keeper.cells";

@@ -11,10 +11,10 @@ use quorate_model::{Containment, DurationMs, Epoch, Usage, WorkerId};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::super::lease::BootNs;
 use super::super::local_format;
 use super::isolation::{Abilities, Confinement};
 use super::limits::LimitRequest;
+use crate::sys::BootNs;
 
 /// The protocol version. Raise it with every change except new events at the end, which are safe
 /// because an agent is never older than its keeper, and [`Since`] fields at the end of a message,

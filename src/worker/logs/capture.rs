@@ -14,22 +14,22 @@ use std::sync::Arc;
 use jiff::Timestamp;
 use quorate_api::view::size_text;
 use quorate_model::workflow::Resources;
+use quorate_runtime::protocol::mask::{Masked, Masks};
 use tokio::net::unix::pipe;
 use tokio::time::Instant;
 
 use super::Follow;
-use crate::protocol::mask::{Masked, Masks};
-use crate::worker::attempt::outputs::{LINE_PREFIX, Outputs};
-use crate::worker::attempt::{AttemptDir, open_plain};
-use crate::worker::sys;
+use crate::sys;
+use crate::workspace::outputs::{LINE_PREFIX, Outputs};
+use crate::workspace::{AttemptDir, open_plain};
 
 pub(crate) use checkpoint::Checkpoints;
 
 /// The default size at which the log of one attempt is cut, which protects the disk.
-pub(crate) const LOG_BYTES_DEFAULT: u64 = 10 * 1024 * 1024;
+pub const LOG_BYTES_DEFAULT: u64 = 10 * 1024 * 1024;
 
 /// The valid sizes: from a few long lines to a log that can still be replicated.
-pub(crate) const LOG_BYTES_RANGE: RangeInclusive<u64> = 64 << 10..=1 << 30;
+pub const LOG_BYTES_RANGE: RangeInclusive<u64> = 64 << 10..=1 << 30;
 
 /// How much of the tail of an oversized log is kept, since programs usually print errors last.
 const END_BYTES_MAX: usize = 64 * 1024;

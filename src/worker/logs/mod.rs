@@ -5,6 +5,7 @@
 //! written. Files are never read whole.
 
 mod capture;
+pub(crate) mod queue;
 
 use std::collections::HashMap;
 use std::fs;
@@ -16,15 +17,17 @@ use std::time::Duration;
 
 use quorate_api::backend::{Chunk, READ_WAIT_MAX, Read, ReadError, ReadFrom};
 use quorate_model::{Attempt, RunId, TaskId};
+use quorate_runtime::output::range;
+use quorate_runtime::output::retention::{Part, RunDirectories};
 use tokio::sync::Notify;
 
-use super::attempt::directory::{self, open_to_read};
-use super::attempt::{AttemptDir, artifacts, run_directory};
-use super::replicator::ReplicationQueue;
-use crate::output::range;
-use crate::output::retention::{Part, RunDirectories};
+use crate::artifacts;
+use crate::logs::queue::ReplicationQueue;
+use crate::workspace::directory::{self, open_to_read};
+use crate::workspace::{AttemptDir, run_directory};
 
-pub(crate) use capture::{Capture, Checkpoints, LOG_BYTES_DEFAULT, LOG_BYTES_RANGE};
+pub(crate) use capture::{Capture, Checkpoints};
+pub use capture::{LOG_BYTES_DEFAULT, LOG_BYTES_RANGE};
 
 /// A log that is being written.
 #[derive(Debug)]

@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use super::Outbox;
-use crate::worker::local_format;
+use crate::local_format;
 
 const FILE: &str = "outbox";
 const MAGIC: &[u8; 8] = b"QOUTBOX1";
@@ -31,7 +31,7 @@ const KEEP_BYTES_MAX: u64 = 64 * 1024;
 const SYNC_AFTER: Duration = Duration::from_millis(25);
 
 #[derive(Serialize, Deserialize)]
-pub(crate) enum Record {
+pub enum Record {
     Added { sequence: u64, report: ReportTask },
     Recorded { sequence: u64 },
 }

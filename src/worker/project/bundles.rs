@@ -15,15 +15,15 @@ use std::time::{Duration, SystemTime};
 
 use quorate_api::bundle::{self, BundleFile};
 use quorate_model::BundleId;
+use quorate_runtime::output::replicas::ProjectRequest;
 use tempfile::NamedTempFile;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::source::{FetchError, Source};
 use super::{BUFFER_BYTES, Cancellable, blocking, check};
-use crate::output::replicas::ProjectRequest;
-use crate::worker::attempt::directory::open_to_read;
-use crate::worker::attempt::remove_all;
+use crate::workspace::directory::open_to_read;
+use crate::workspace::remove_all;
 
 /// The cache is trimmed to these limits after each fetch. Bundles in use are never removed.
 const LIMITS: Limits = Limits { bytes: 2 << 30, bundles: 256 };

@@ -7,16 +7,17 @@ use std::path::{Component, Path};
 use std::sync::Arc;
 
 use quorate_model::Dispatch;
+use quorate_runtime::output::replicas::ProjectRequest;
+use quorate_runtime::protocol::project::InputFile;
 use tempfile::NamedTempFile;
 use tokio_util::sync::CancellationToken;
 
 use super::source::{FetchError, Source};
 use super::{BUFFER_BYTES, Cancellable, blocking, check};
-use crate::output::replicas::ProjectRequest;
-use crate::protocol::project::InputFile;
-use crate::worker::attempt::directory::open_to_read;
-use crate::worker::attempt::{AttemptDir, artifacts};
-use crate::worker::isolation::{CheckedPath, Protected};
+use crate::artifacts;
+use crate::isolation::{CheckedPath, Protected};
+use crate::workspace::AttemptDir;
+use crate::workspace::directory::open_to_read;
 
 /// Fetches every input of an attempt. `attempts` holds this worker's own artifacts. `protected` is
 /// set if `directory` lies outside the attempt's workspace.

@@ -3,11 +3,10 @@
 //! Staging runs beside the agent's main loop, starts no process and can be cancelled between any
 //! two file operations. It grants nothing: the agent checks rule R6 again afterwards. The steps
 //! that do start processes, a setup script and a virtual environment, are part of the task's own
-//! command and so run under the keeper; see [`launch`].
+//! command and so run under the keeper; see [`launch`](crate::attempt::launch).
 
 mod bundles;
 mod inputs;
-pub(super) mod launch;
 mod source;
 
 use std::fs;
@@ -17,19 +16,16 @@ use std::sync::Arc;
 
 use quorate_model::{BundleId, Dispatch};
 use quorate_raft::platform;
+use quorate_runtime::protocol::messages::StartTask;
 use tokio_util::sync::CancellationToken;
 
 use super::isolation::Protected;
-use super::session::Servers;
-use crate::protocol::messages::StartTask;
+use crate::servers::Servers;
 use bundles::BundleCache;
 use source::Source;
 
 /// The subdirectory of the worker directory that holds the bundle cache.
 pub(super) const BUNDLES: &str = "bundles";
-
-/// The subdirectory of the worker directory that holds the virtual environments.
-pub(super) const VENVS: &str = "venvs";
 
 /// The buffer size for copying files.
 const BUFFER_BYTES: usize = 256 * 1024;

@@ -6,17 +6,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_api::backend::ReadError;
+use quorate_runtime::output::replicas::{
+    self, FileConnection, FileRequest, PROJECT_ANSWER_MAX, ProjectRequest,
+};
+use quorate_runtime::protocol::project::FilePart;
 use serde::de::DeserializeOwned;
 use tempfile::NamedTempFile;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::blocking;
-use crate::output::replicas::{
-    self, FileConnection, FileRequest, PROJECT_ANSWER_MAX, ProjectRequest,
-};
-use crate::protocol::project::FilePart;
-use crate::worker::session::Servers;
+use crate::servers::Servers;
 
 /// How long one request is retried. It covers an election and the restart of a node.
 const PATIENCE: Duration = Duration::from_secs(300);

@@ -10,22 +10,29 @@ use std::time::Duration;
 
 use quorate_model::workflow::OnMasterLoss;
 use quorate_model::{Dispatch, JobPhase, Name};
+use quorate_runtime::protocol::job::JobOrder;
+use quorate_runtime::protocol::mask::Masks;
+use quorate_runtime::protocol::messages::StartTask;
+use quorate_runtime::protocol::project::Project;
 use serde_json::Value;
 use tokio::sync::{Semaphore, mpsc, watch};
 use tokio_util::task::TaskTracker;
 
 use super::status::Shown;
 use super::{Handle, ProgramOrder, Requests};
-use crate::protocol::job::JobOrder;
-use crate::protocol::mask::Masks;
-use crate::protocol::messages::StartTask;
-use crate::protocol::project::Project;
-use crate::worker::attempt::{AttemptDir, BaseEnv, Host, Printed, Workspace};
-use crate::worker::lease_handle::LeaseHandle;
-use crate::worker::logs::Capture;
+use crate::env::BaseEnv;
+use crate::lease_handle::LeaseHandle;
+use crate::logs::{Capture, Logs};
+use crate::workspace::{AttemptDir, Printed, Workspace, Workspaces};
 
 /// The parts of the worker that all jobs share.
 pub(crate) struct Services {
+    /// The directory for the logs and artifacts of all attempts.
+    pub(crate) attempts: PathBuf,
+    /// The directories in which attempts run.
+    pub(crate) workspaces: Arc<Workspaces>,
+    /// The task logs.
+    pub(crate) logs: Arc<Logs>,
     /// Carries requests to the leader.
     pub(crate) requests: Arc<Requests>,
     /// The current registration and lease.
@@ -63,17 +70,17 @@ pub struct JobContext {
     has_secret_in_params: bool,
     secret_variables: Vec<String>,
     /// The task's `env`, before any variable is added.
-    pub(in crate::worker) given_env: BTreeMap<String, String>,
+    pub(crate) given_env: BTreeMap<String, String>,
     env: BTreeMap<String, String>,
     project: Project,
     workspace: Workspace,
-    pub(in crate::worker) artifacts: Vec<String>,
-    pub(in crate::worker) printed: Option<Printed>,
-    pub(in crate::worker) on_master_loss: OnMasterLoss,
-    pub(in crate::worker) place: AttemptDir,
-    pub(in crate::worker) masks: Masks,
+    pub(crate) artifacts: Vec<String>,
+    pub(crate) printed: Option<Printed>,
+    pub(crate) on_master_loss: OnMasterLoss,
+    pub(crate) place: AttemptDir,
+    pub(crate) masks: Masks,
     /// Why the attempt cannot use the engine, if it cannot.
-    pub(super) problem: Option<String>,
+    pub(crate) problem: Option<String>,
     /// An earlier agent has called the engine under this attempt's token.
     was_engaged: bool,
     /// `None` once the log is complete.
@@ -81,7 +88,7 @@ pub struct JobContext {
     pub(super) shown: watch::Sender<Shown>,
     /// Held while a change is in flight, so that changes are committed in order.
     pub(super) updating: tokio::sync::Mutex<()>,
-    pub(super) services: Arc<Services>,
+    pub(crate) services: Arc<Services>,
     pub(super) programs: TaskTracker,
     stops: Mutex<Vec<mpsc::WeakUnboundedSender<Duration>>>,
 }
@@ -96,7 +103,7 @@ impl fmt::Debug for JobContext {
 /// A fact about an attempt that the next agent under the same registration must know. The leader
 /// may repeat an outdated start request to that agent.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Mark {
+pub(crate) enum Mark {
     /// The engine may have been asked to create or start the job.
     Engaged,
     /// A report may be on its way.
@@ -115,12 +122,7 @@ impl Mark {
 
 impl JobContext {
     /// Builds the context of an attempt, and opens its log.
-    pub(in crate::worker) fn new(
-        start: StartTask,
-        order: JobOrder,
-        host: &Host,
-        services: Arc<Services>,
-    ) -> Arc<Self> {
+    pub(crate) fn new(start: StartTask, order: JobOrder, services: Arc<Services>) -> Arc<Self> {
         let StartTask { dispatch, workflow, id, params, mut env, secrets, project, .. } = start;
         let mut params = params.value();
         let masks = Masks::new(secrets.iter().flat_map(|secrets| secrets.values.values()));
@@ -130,9 +132,9 @@ impl JobContext {
             .and_then(|secrets| secrets.fill(&mut params, &mut env))
             .and_then(|()| services.env.variables(&dispatch, &workflow, &id, env.clone()));
         let printed = params.get("capture").and_then(|it| serde_json::from_value(it.clone()).ok());
-        let place = AttemptDir::of(&host.attempts, dispatch.task, dispatch.attempt);
+        let place = AttemptDir::of(&services.attempts, dispatch.task, dispatch.attempt);
         let was_engaged = Mark::Engaged.path(&place, &dispatch).exists();
-        let follow = host.logs.begin(dispatch.task, dispatch.attempt);
+        let follow = services.logs.begin(dispatch.task, dispatch.attempt);
         // The engine repeats the output from its beginning, and `capture` must not see it twice.
         let capture = Capture::fed(place.clone(), follow, &masks, was_engaged && printed.is_none());
         Arc::new_cyclic(|this| Self {
@@ -140,7 +142,7 @@ impl JobContext {
             dispatch,
             workflow,
             task: id,
-            workspace: host.workspaces.of_job(&order.name),
+            workspace: services.workspaces.of_job(&order.name),
             cluster: order.cluster.to_string(),
             order,
             params,
@@ -245,7 +247,7 @@ impl JobContext {
     }
 
     /// Returns the id that was committed when this attempt began.
-    pub(super) fn committed(&self) -> Option<Handle> {
+    pub(crate) fn committed(&self) -> Option<Handle> {
         Some(Handle { id: self.order.id.clone()?, link: self.order.link.clone() })
     }
 
@@ -257,7 +259,7 @@ impl JobContext {
     }
 
     /// Writes the incomplete last lines of these streams.
-    pub(super) fn end_lines(&self, stdout: bool, stderr: bool) {
+    pub(crate) fn end_lines(&self, stdout: bool, stderr: bool) {
         if let Some(capture) = lock(&self.capture).as_mut() {
             let ended = [stdout.then_some(true), stderr.then_some(false)];
             ended.into_iter().flatten().for_each(|is_stdout| capture.feed(is_stdout, &[]));
@@ -274,7 +276,7 @@ impl JobContext {
     }
 
     /// Takes the log. Later output is discarded.
-    pub(in crate::worker) fn take_capture(&self) -> Option<Capture> {
+    pub(crate) fn take_capture(&self) -> Option<Capture> {
         lock(&self.capture).take()
     }
 
@@ -285,12 +287,12 @@ impl JobContext {
     }
 
     /// Returns whether this attempt has left a mark.
-    pub(super) fn has_mark(&self, mark: Mark) -> bool {
+    pub(crate) fn has_mark(&self, mark: Mark) -> bool {
         mark.path(&self.place, &self.dispatch).exists()
     }
 
     /// Leaves a mark. It needs no fsync, because a registration does not survive a reboot.
-    pub(super) fn mark(&self, mark: Mark) -> io::Result<()> {
+    pub(crate) fn mark(&self, mark: Mark) -> io::Result<()> {
         self.place.create()?;
         File::create(mark.path(&self.place, &self.dispatch)).map(drop)
     }
@@ -306,7 +308,7 @@ impl JobContext {
     }
 
     /// Stops all programs, and waits until their processes are gone.
-    pub(super) async fn stop_programs(&self) {
+    pub(crate) async fn stop_programs(&self) {
         for stop in lock(&self.stops).drain(..).filter_map(|stop| stop.upgrade()) {
             // The program may have exited.
             let _ = stop.send(self.services.kill_after);

@@ -1,4 +1,4 @@
-//! The contract between the [driver](super::driver) and an engine.
+//! The contract between the [driver](crate::attempt::driver) and an engine.
 //!
 //! ```text
 //! prepare ─► commit "submitting" ─► submit ─► commit the id ─► follow ─► report ─► remove

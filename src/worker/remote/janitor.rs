@@ -11,14 +11,14 @@ use std::time::Duration;
 
 use futures_util::{StreamExt as _, stream};
 use quorate_raft::platform;
+use quorate_runtime::protocol::job::JOB_NAMES_MAX;
+use quorate_runtime::protocol::messages::{FromWorker, ToWorker};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::{Engine, Handle, Job, Requests};
-use crate::protocol::job::JOB_NAMES_MAX;
-use crate::protocol::messages::{FromWorker, ToWorker};
-use crate::worker::attempt::{Workspaces, remove_all};
-use crate::worker::outbox::Outbox;
+use crate::outbox::Outbox;
+use crate::workspace::{Workspaces, remove_all};
 
 /// The subdirectory of the worker directory with an empty file for each kind that it has run.
 /// Other engines are never contacted.

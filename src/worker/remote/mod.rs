@@ -3,14 +3,14 @@
 //! ```text
 //!   leader ◄── updates ── driver ──► Job ──► engine
 //!                           ▲         └────► programs, which the keeper runs
-//!                   agent ──┘ wishes
+//!                   agent ──┘ controls
 //! ```
-//! An attempt of such a task is an async task in the agent, not a process. The [`driver`] runs the
-//! same protocol for every [`engine`], and the [`janitor`] removes jobs that no task uses any more.
+//! An attempt of such a task is an async task in the agent, not a process. The
+//! [`driver`](crate::attempt::driver) runs the same protocol for every [`engine`], and the
+//! [`janitor`] removes jobs that no task uses any more.
 
 mod context;
 mod docker;
-mod driver;
 mod engine;
 mod hooks;
 mod janitor;
@@ -22,17 +22,15 @@ mod settings;
 mod spark;
 mod ssh;
 mod status;
-mod wishes;
 
 pub use context::JobContext;
-pub(super) use context::Services;
 pub(crate) use context::Stream;
-pub(super) use driver::{Done, drive};
+pub(super) use context::{Mark, Services};
 pub use engine::{End, Engine, Fault, Found, Handle, Job, Listed, Traits};
 pub(super) use janitor::{Chore, Janitor, JanitorHandle, Leftover};
 pub(super) use program::{Launch, ProgramOrder, Started};
 pub(crate) use program::{Program, ProgramExit, Ran, Running};
 pub(super) use registry::{advertised, built_in};
 pub(super) use requests::Requests;
-pub(crate) use settings::{KINDS, Settings, Site};
-pub(super) use wishes::{Drain, Dropped, Wishes};
+pub(crate) use settings::Site;
+pub use settings::{KINDS, Settings};

@@ -18,8 +18,7 @@ use tokio::sync::{Mutex, mpsc, oneshot, watch};
 use tokio::time::{sleep, timeout};
 
 use super::{JobContext, Stream};
-use crate::worker::attempt::Termination;
-use crate::worker::keeper::{Cause, Key, Status};
+use crate::keeper::{Cause, Key, Status, Termination};
 
 /// How much of the end of stderr is kept.
 const STDERR_BYTES: usize = 8 * 1024;

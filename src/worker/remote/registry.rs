@@ -7,7 +7,7 @@ use quorate_model::WorkerKinds;
 use super::{Engine, Settings, Site};
 
 /// Builds every built-in engine. No engine may start a program or use the network here.
-pub(in crate::worker) fn built_in(site: &Site) -> Vec<Arc<dyn Engine>> {
+pub(crate) fn built_in(site: &Site) -> Vec<Arc<dyn Engine>> {
     vec![
         Arc::new(super::docker::Docker::new(site)),
         Arc::new(super::hooks::Hooks::new(site)),
@@ -18,10 +18,7 @@ pub(in crate::worker) fn built_in(site: &Site) -> Vec<Arc<dyn Engine>> {
 }
 
 /// Returns the kinds to advertise: those that the operator named, or else the detected ones.
-pub(in crate::worker) fn advertised(
-    engines: &[Arc<dyn Engine>],
-    settings: &Settings,
-) -> WorkerKinds {
+pub(crate) fn advertised(engines: &[Arc<dyn Engine>], settings: &Settings) -> WorkerKinds {
     let is_offered = |engine: &&Arc<dyn Engine>| {
         let (kind, missing) = (engine.kind(), engine.detect().err());
         let Some(named) = &settings.kinds else {

@@ -8,10 +8,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use quorate_runtime::protocol::messages::{FromWorker, ToWorker};
 use tokio::sync::{Notify, Semaphore, oneshot};
 use tokio::time::Instant;
-
-use crate::protocol::messages::{FromWorker, ToWorker};
 
 /// How long to wait for an answer before resending. This is longer than a leader needs to commit.
 const ANSWER_MAX: Duration = Duration::from_secs(5);

@@ -3,11 +3,10 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use crate::http::Network;
-use crate::worker::isolation::Protected;
+use quorate_runtime::http::Network;
 
-/// The kinds that a worker can advertise.
-pub(crate) const KINDS: [&str; 5] = ["docker", "hooks", "kubernetes", "spark", "ssh"];
+use crate::isolation::Protected;
+pub use crate::task::REMOTE_KINDS as KINDS;
 
 /// The default number of concurrent jobs that only wait for an engine.
 const REMOTE_SLOTS_DEFAULT: u32 = 1_000;
@@ -17,21 +16,21 @@ const REMOTE_SLOTS_MAX: u32 = 10_000;
 
 /// The worker settings that concern remote jobs.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Settings {
+pub struct Settings {
     /// The kinds to advertise. `None` means those that are detected.
-    pub(crate) kinds: Option<Vec<String>>,
+    pub kinds: Option<Vec<String>>,
     /// Maximum number of concurrent jobs that only wait for an engine.
-    pub(crate) remote_slots: u32,
+    pub remote_slots: u32,
     /// The container program, as a name or an absolute path. `None` means `docker` or `podman`.
-    pub(crate) container_cli: Option<String>,
+    pub container_cli: Option<String>,
     /// The exact host paths that a container may mount. The suffix `:ro` allows only reading.
-    pub(crate) container_mounts: Vec<PathBuf>,
+    pub container_mounts: Vec<PathBuf>,
     /// Whether a container may ask for privileges.
-    pub(crate) container_privileged: bool,
+    pub container_privileged: bool,
     /// The kubeconfig file. `None` means the usual places.
-    pub(crate) kubeconfig: Option<PathBuf>,
+    pub kubeconfig: Option<PathBuf>,
     /// The namespaces in which tasks may create Jobs. Empty if the operator named none.
-    pub(crate) kubernetes_namespaces: Vec<String>,
+    pub kubernetes_namespaces: Vec<String>,
 }
 
 impl Default for Settings {
@@ -54,7 +53,7 @@ impl Settings {
     /// # Errors
     ///
     /// A message that names the invalid setting.
-    pub(crate) fn check(&self) -> Result<(), String> {
+    pub fn check(&self) -> Result<(), String> {
         let is_valid = |kind: &&String| KINDS.contains(&kind.as_str()) || *kind == "none";
         if let Some(kind) = self.kinds.iter().flatten().find(|kind| !is_valid(kind)) {
             return Err(format!(

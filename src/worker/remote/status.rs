@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use quorate_model::command::{JobChange, UpdateJob};
+use quorate_runtime::protocol::job::JobVerdict;
+use quorate_runtime::protocol::messages::{FromWorker, ToWorker};
 use tokio::time::{Instant, sleep};
 
 use super::JobContext;
-use crate::protocol::job::JobVerdict;
-use crate::protocol::messages::{FromWorker, ToWorker};
 
 /// The pause after a change. It doubles while the status keeps changing.
 const PAUSE_MIN: Duration = Duration::from_secs(1);
@@ -25,7 +25,7 @@ pub(super) struct Shown {
 
 impl JobContext {
     /// Sets the status text.
-    pub(super) fn show(&self, text: &str, needs_operator: bool) {
+    pub(crate) fn show(&self, text: &str, needs_operator: bool) {
         let mut text = self.mask(text).replace(char::is_control, " ");
         text.truncate(text.floor_char_boundary(TEXT_BYTES_MAX));
         self.shown.send_if_modified(|shown| {
@@ -36,7 +36,7 @@ impl JobContext {
     }
 
     /// Commits a change under the attempt's fencing token.
-    pub(super) async fn commit(&self, change: JobChange) -> JobVerdict {
+    pub(crate) async fn commit(&self, change: JobChange) -> JobVerdict {
         let _updating = self.updating.lock().await;
         let update = UpdateJob { dispatch: self.dispatch(), change };
         loop {
@@ -50,7 +50,7 @@ impl JobContext {
     }
 
     /// Commits the changes to [`Shown`]. Returns if the attempt is no longer the current one.
-    pub(super) async fn publish(&self) {
+    pub(crate) async fn publish(&self) {
         let mut changes = self.shown.subscribe();
         // An earlier agent may have left a status.
         let mut committed = (!self.was_submitted_earlier()).then(Shown::default);

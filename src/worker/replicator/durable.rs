@@ -15,8 +15,8 @@ use quorate_raft::platform;
 use tokio::time::Instant;
 
 use super::{PeerSet, ReplicationError};
-use crate::worker::attempt::directory::{AttemptDir, open_to_read};
-use crate::worker::session::Servers;
+use crate::servers::Servers;
+use crate::workspace::directory::{AttemptDir, open_to_read};
 
 /// How long to retry before the attempt fails. It covers the restart of a node.
 const PATIENCE: Duration = Duration::from_secs(300);

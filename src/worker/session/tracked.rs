@@ -4,9 +4,9 @@ use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use async_trait::async_trait;
+use quorate_runtime::output::replicas::FileConnection;
 
-use super::{Link, Servers};
-use crate::output::replicas::FileConnection;
+use crate::servers::{Link, Servers};
 
 /// Adds the session's server, normally the leader, to the addresses for file transfers.
 pub(crate) struct TrackedServers {

@@ -14,23 +14,19 @@ use super::check;
 
 /// A cgroup for a new process to join.
 #[derive(Debug)]
-pub(in crate::worker) struct CgroupEntry {
+pub(crate) struct CgroupEntry {
     /// The cgroup's `cgroup.procs`, open for writing.
-    pub(in crate::worker) procs: File,
+    pub(crate) procs: File,
     /// The cgroup's folder.
-    pub(in crate::worker) path: CString,
+    pub(crate) path: CString,
     /// All mount points of its hierarchy. The first one contains `path`.
-    pub(in crate::worker) mounts: Vec<CString>,
+    pub(crate) mounts: Vec<CString>,
 }
 
 /// Makes the command join the cgroups before it runs, and hides the rest of their hierarchies
 /// from it. Without the privilege to hide them, it fails only if `must_hide` is set.
 #[allow(unsafe_code, reason = "std cannot start a process in a cgroup")]
-pub(in crate::worker) fn start_in_cgroups(
-    command: &mut Command,
-    entries: Vec<CgroupEntry>,
-    must_hide: bool,
-) {
+pub(crate) fn start_in_cgroups(command: &mut Command, entries: Vec<CgroupEntry>, must_hide: bool) {
     let enter = move || {
         for entry in &entries {
             (&entry.procs).write_all(b"0")?;
@@ -72,7 +68,7 @@ fn hide_other_cgroups(entries: &[CgroupEntry]) -> io::Result<()> {
 
 /// Returns whether systemd has marked a cgroup as delegated. It does so for system units since
 /// version 244, and only root can read that mark before version 251.
-pub(in crate::worker) fn is_marked_delegated(cgroup: &Path) -> bool {
+pub(crate) fn is_marked_delegated(cgroup: &Path) -> bool {
     [c"trusted.delegate", c"user.delegate"].into_iter().any(|name| {
         let mut value = [0_u8; 1];
         rustix::fs::getxattr(cgroup, name, &mut value[..]).is_ok() && value == *b"1"

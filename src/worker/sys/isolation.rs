@@ -42,7 +42,7 @@ const GROUPS_MAX: usize = 65_536;
 
 /// Moves this process into a new mount namespace, and into a new user namespace if `with_users`.
 #[allow(unsafe_code, reason = "std has no namespaces")]
-pub(in crate::worker) fn unshare_mounts(with_users: bool) -> io::Result<()> {
+pub(crate) fn unshare_mounts(with_users: bool) -> io::Result<()> {
     let flags = libc::CLONE_NEWNS | if with_users { libc::CLONE_NEWUSER } else { 0 };
     // SAFETY: the call accesses no memory, and these flags leave all descriptors as they are.
     check(unsafe { libc::unshare(flags) }).map(drop)
@@ -50,7 +50,7 @@ pub(in crate::worker) fn unshare_mounts(with_users: bool) -> io::Result<()> {
 
 /// Keeps the [`DENIED`] capabilities from every program that this process starts, including setuid
 /// programs. This process keeps them, and for that reason those programs cannot trace it.
-pub(in crate::worker) fn withhold_capabilities() -> io::Result<()> {
+pub(crate) fn withhold_capabilities() -> io::Result<()> {
     for capability in DENIED {
         match thread::remove_capability_from_bounding_set(capability) {
             // An older kernel lacks some of them.
@@ -77,7 +77,7 @@ fn renounce_privileges() -> io::Result<()> {
 
 /// A Landlock ruleset. It denies each access that it handles, except where a rule allows it.
 #[derive(Debug)]
-pub(in crate::worker) struct Ruleset(OwnedFd);
+pub(crate) struct Ruleset(OwnedFd);
 
 /// `struct landlock_path_beneath_attr`.
 #[repr(C, packed)]
@@ -89,7 +89,7 @@ struct PathBeneath {
 #[allow(unsafe_code, reason = "std and rustix have no Landlock")]
 impl Ruleset {
     /// Returns the kernel's Landlock ABI version, or 0 if Landlock is unavailable.
-    pub(in crate::worker) fn version() -> u32 {
+    pub(crate) fn version() -> u32 {
         const VERSION: u32 = 1;
         // SAFETY: with this flag, the call reads no memory.
         let version = unsafe {
@@ -99,7 +99,7 @@ impl Ruleset {
     }
 
     /// Creates a ruleset that handles these file access rights.
-    pub(in crate::worker) fn new(handled: u64) -> io::Result<Self> {
+    pub(crate) fn new(handled: u64) -> io::Result<Self> {
         // SAFETY: `handled` is the first field of the attributes, and the size says so.
         let fd = unsafe {
             libc::syscall(libc::SYS_landlock_create_ruleset, &raw const handled, 8_usize, 0_u32)
@@ -110,7 +110,7 @@ impl Ruleset {
     }
 
     /// Allows access to a file, or to a directory and everything under it.
-    pub(in crate::worker) fn allow(&self, file: BorrowedFd<'_>, access: u64) -> io::Result<()> {
+    pub(crate) fn allow(&self, file: BorrowedFd<'_>, access: u64) -> io::Result<()> {
         const PATH_BENEATH: u32 = 1;
         let rule = PathBeneath { allowed_access: access, parent_fd: file.as_raw_fd() };
         let ruleset = self.0.as_raw_fd();
@@ -131,7 +131,7 @@ impl Ruleset {
 
     /// Makes a command run under the ruleset. Unless `is_privileged`, which means that this process
     /// has `CAP_SYS_ADMIN`, the command also gives up all means of gaining privileges.
-    pub(in crate::worker) fn apply_to(self, command: &mut Command, is_privileged: bool) {
+    pub(crate) fn apply_to(self, command: &mut Command, is_privileged: bool) {
         let restrict = move || {
             if !is_privileged {
                 renounce_privileges()?;
@@ -145,18 +145,18 @@ impl Ruleset {
 
 /// A user account of this machine.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(in crate::worker) struct Account {
-    pub(in crate::worker) uid: u32,
-    pub(in crate::worker) gid: u32,
+pub(crate) struct Account {
+    pub(crate) uid: u32,
+    pub(crate) gid: u32,
     /// The supplementary groups.
-    pub(in crate::worker) groups: Vec<u32>,
-    pub(in crate::worker) home: String,
+    pub(crate) groups: Vec<u32>,
+    pub(crate) home: String,
 }
 
 #[allow(unsafe_code, reason = "std has no user database and cannot set groups")]
 impl Account {
     /// Looks up a user by name. This may ask a directory server, and so may block.
-    pub(in crate::worker) fn find(name: &str) -> io::Result<Option<Self>> {
+    pub(crate) fn find(name: &str) -> io::Result<Option<Self>> {
         let name = CString::new(name)?;
         let mut buffer = vec![0; ENTRY_BYTES_MAX];
         let mut found = ptr::null_mut();
@@ -183,7 +183,7 @@ impl Account {
     }
 
     /// Makes a command run as this user, and enter `directory` with that user's rights.
-    pub(in crate::worker) fn apply_to(&self, command: &mut Command, directory: CString) {
+    pub(crate) fn apply_to(&self, command: &mut Command, directory: CString) {
         let groups: Vec<Gid> = self.groups.iter().copied().map(Gid::from_raw).collect();
         let (uid, gid) = (Uid::from_raw(self.uid), Gid::from_raw(self.gid));
         let switch = move || {
@@ -201,7 +201,7 @@ impl Account {
 /// Makes a command start in `directory`, which must not be named through a link such as
 /// `/proc/self/fd/N`. Before its `exec`, the child could follow those to any hidden directory.
 #[allow(unsafe_code, reason = "std has no safe hook before exec")]
-pub(in crate::worker) fn start_in(command: &mut Command, directory: &Path) -> io::Result<()> {
+pub(crate) fn start_in(command: &mut Command, directory: &Path) -> io::Result<()> {
     let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
     let path = CString::new(directory.as_os_str().as_encoded_bytes())?;
     let enter = move || {
@@ -215,11 +215,11 @@ pub(in crate::worker) fn start_in(command: &mut Command, directory: &Path) -> io
 }
 
 /// Opens a file or directory without access to its contents. Follows symbolic links.
-pub(in crate::worker) fn open_path(path: &Path) -> io::Result<File> {
+pub(crate) fn open_path(path: &Path) -> io::Result<File> {
     Ok(rustix::fs::open(path, OFlags::PATH | OFlags::CLOEXEC, Mode::empty())?.into())
 }
 
 /// Returns a path that names an open file, even if the file is renamed or covered by a mount.
-pub(in crate::worker) fn path_of(file: &File) -> PathBuf {
+pub(crate) fn path_of(file: &File) -> PathBuf {
     format!("/proc/self/fd/{}", file.as_raw_fd()).into()
 }

@@ -5,6 +5,7 @@
 //! They use `rustix`, or `libc` where `rustix` has no call with the same behaviour.
 
 mod cgroup;
+mod clock;
 mod isolation;
 mod process;
 mod sandbox;
@@ -19,9 +20,8 @@ use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 use quorate_raft::platform;
 use rustix::pipe::{SpliceFlags, tee};
 
-use super::lease::BootNs;
-
 pub(super) use cgroup::*;
+pub use clock::BootNs;
 pub(super) use isolation::*;
 pub(super) use process::*;
 pub(super) use sandbox::*;
@@ -46,7 +46,7 @@ pub(super) fn boottime() -> BootNs {
 /// Returns the free pages of the heap to the kernel. On its own, glibc returns only those at the
 /// end of the heap.
 #[allow(unsafe_code, reason = "std has no malloc_trim")]
-pub(crate) fn trim_heap() {
+pub fn trim_heap() {
     #[cfg(target_env = "gnu")]
     if platform::simulated().is_none() {
         // SAFETY: the call takes no pointers, and affects no memory that is in use.
@@ -56,7 +56,7 @@ pub(crate) fn trim_heap() {
 
 /// Returns whether the kernel reports the wall clock as synchronized, for example by NTP.
 #[allow(unsafe_code, reason = "std has no adjtimex")]
-pub(crate) fn is_clock_synchronised() -> io::Result<bool> {
+pub fn is_clock_synchronised() -> io::Result<bool> {
     // SAFETY: `timex` holds only integers. With all fields zero, the call changes nothing.
     let mut question: libc::timex = unsafe { std::mem::zeroed() };
     // SAFETY: `question` is valid for writes.

@@ -12,13 +12,13 @@ use rustix::process::{Pid, Resource, Rlimit, WaitOptions, getrlimit, setrlimit, 
 use super::check;
 
 /// Starts a new session, which detaches this process from the terminal and its signals.
-pub(in crate::worker) fn start_session() -> io::Result<()> {
+pub(crate) fn start_session() -> io::Result<()> {
     rustix::process::setsid()?;
     Ok(())
 }
 
 /// Makes this process inherit its orphaned descendants, so that it can find and kill them.
-pub(in crate::worker) fn become_subreaper() -> io::Result<()> {
+pub(crate) fn become_subreaper() -> io::Result<()> {
     // The kernel reads the argument as a flag: any pid turns the attribute on.
     Ok(rustix::process::set_child_subreaper(Some(Pid::INIT))?)
 }
@@ -43,13 +43,13 @@ extern "C" fn on_child(_: libc::c_int) {
 }
 
 /// Prevents these signals from terminating this process.
-pub(in crate::worker) fn ignore_signals(signals: &[i32]) -> io::Result<()> {
+pub(crate) fn ignore_signals(signals: &[i32]) -> io::Result<()> {
     signals.iter().try_for_each(|&signal| catch(signal, on_signal))
 }
 
 /// Returns a descriptor that becomes readable when a child exits. Call it once per process; a
 /// forked child needs its own.
-pub(in crate::worker) fn child_fd() -> io::Result<OwnedFd> {
+pub(crate) fn child_fd() -> io::Result<OwnedFd> {
     let ours = eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?;
     CHILDREN.store(ours.try_clone()?.into_raw_fd(), Ordering::Relaxed);
     catch(libc::SIGCHLD, on_child)?;
@@ -70,7 +70,7 @@ fn catch(signal: i32, handler: extern "C" fn(libc::c_int)) -> io::Result<()> {
 
 /// Signals every other process in the PID namespace. This process must be its PID 1.
 #[allow(unsafe_code, reason = "std cannot signal")]
-pub(in crate::worker) fn signal_namespace(signal: i32) {
+pub(crate) fn signal_namespace(signal: i32) {
     // From any other process, this would signal the whole machine.
     assert_eq!(std::process::id(), 1, "only PID 1 may signal its whole namespace");
     // SAFETY: the call accesses no memory. It is harmless if there is no other process.
@@ -79,7 +79,7 @@ pub(in crate::worker) fn signal_namespace(signal: i32) {
 
 /// Signals one process, or only probes it if `signal` is 0. Returns `false` if it does not exist.
 #[allow(unsafe_code, reason = "std can kill its own children only")]
-pub(in crate::worker) fn signal_process(pid: u32, signal: i32) -> io::Result<bool> {
+pub(crate) fn signal_process(pid: u32, signal: i32) -> io::Result<bool> {
     assert!(pid > 1, "pid {pid} would signal a process group or init");
     // SAFETY: the call accesses no memory.
     found(unsafe { libc::kill(pid.cast_signed(), signal) })
@@ -95,21 +95,21 @@ fn found(result: i32) -> io::Result<bool> {
 
 /// A reaped child process.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::worker) struct Reaped {
-    pub(in crate::worker) pid: u32,
+pub(crate) struct Reaped {
+    pub(crate) pid: u32,
     /// The raw status from `wait`.
-    pub(in crate::worker) status: i32,
+    pub(crate) status: i32,
     /// CPU time of the child and of the descendants that it waited for, in microseconds.
-    pub(in crate::worker) user_us: u64,
+    pub(crate) user_us: u64,
     /// See `user_us`.
-    pub(in crate::worker) system_us: u64,
+    pub(crate) system_us: u64,
     /// Peak resident set size in KiB.
-    pub(in crate::worker) memory_kib_max: u64,
+    pub(crate) memory_kib_max: u64,
 }
 
 /// The result of [`reap`].
 #[derive(Clone, Copy, Debug)]
-pub(in crate::worker) enum Children {
+pub(crate) enum Children {
     /// A child had exited.
     Reaped(Reaped),
     /// All children are still running.
@@ -119,12 +119,12 @@ pub(in crate::worker) enum Children {
 }
 
 /// Reaps any one exited child, without blocking.
-pub(in crate::worker) fn reap() -> Children {
+pub(crate) fn reap() -> Children {
     wait(libc::WNOHANG)
 }
 
 /// Waits for a child to exit and reaps it. Returns `None` if there are no children.
-pub(in crate::worker) fn wait_and_reap() -> Option<Reaped> {
+pub(crate) fn wait_and_reap() -> Option<Reaped> {
     loop {
         match wait(0) {
             Children::Reaped(child) => return Some(child),
@@ -135,7 +135,7 @@ pub(in crate::worker) fn wait_and_reap() -> Option<Reaped> {
 }
 
 /// Waits for one child to exit and reaps it. Returns whether it succeeded.
-pub(in crate::worker) fn wait_for_success(pid: u32) -> bool {
+pub(crate) fn wait_for_success(pid: u32) -> bool {
     let pid = Pid::from_raw(pid.cast_signed());
     let waited = rustix::io::retry_on_intr(|| waitpid(pid, WaitOptions::empty()));
     waited.ok().flatten().is_some_and(|(_, status)| status.exit_status() == Some(0))
@@ -171,10 +171,10 @@ fn micros(time: libc::timeval) -> u64 {
 
 /// The soft and hard limits on open file descriptors.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::worker) struct FileLimit(Rlimit);
+pub(crate) struct FileLimit(Rlimit);
 
 /// Raises the soft descriptor limit to the hard limit. Returns the previous limits.
-pub(in crate::worker) fn raise_file_limit() -> io::Result<FileLimit> {
+pub(crate) fn raise_file_limit() -> io::Result<FileLimit> {
     let limit = getrlimit(Resource::Nofile);
     set_file_limit(FileLimit(Rlimit { current: limit.maximum, ..limit }))?;
     Ok(FileLimit(limit))
@@ -182,6 +182,6 @@ pub(in crate::worker) fn raise_file_limit() -> io::Result<FileLimit> {
 
 /// Sets the descriptor limits. Tasks need the original ones, because programs that use `select`
 /// cannot handle high descriptor numbers.
-pub(in crate::worker) fn set_file_limit(FileLimit(limit): FileLimit) -> io::Result<()> {
+pub(crate) fn set_file_limit(FileLimit(limit): FileLimit) -> io::Result<()> {
     Ok(setrlimit(Resource::Nofile, limit)?)
 }

@@ -9,7 +9,7 @@ use rustix::process::{Signal, getegid, geteuid, set_parent_process_death_signal}
 
 /// Which side of a fork this is.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::worker) enum Fork {
+pub(crate) enum Fork {
     /// The child process.
     Child,
     /// The parent process, with the child's pid.
@@ -18,7 +18,7 @@ pub(in crate::worker) enum Fork {
 
 /// The new namespaces that a child process gets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::worker) enum Namespaces {
+pub(crate) enum Namespaces {
     /// None.
     None,
     /// PID and mount namespaces. Requires privileges.
@@ -29,7 +29,7 @@ pub(in crate::worker) enum Namespaces {
 
 /// Forks this process, which must be single-threaded.
 #[allow(unsafe_code, reason = "std cannot fork")]
-pub(in crate::worker) fn fork(namespaces: Namespaces) -> io::Result<Fork> {
+pub(crate) fn fork(namespaces: Namespaces) -> io::Result<Fork> {
     let own = libc::CLONE_NEWPID | libc::CLONE_NEWNS;
     let flags = match namespaces {
         Namespaces::None => 0,
@@ -48,12 +48,12 @@ pub(in crate::worker) fn fork(namespaces: Namespaces) -> io::Result<Fork> {
 }
 
 /// Returns the effective uid and gid. Call it before entering a user namespace, which maps neither.
-pub(in crate::worker) fn user_and_group() -> (u32, u32) {
+pub(crate) fn user_and_group() -> (u32, u32) {
     (geteuid().as_raw(), getegid().as_raw())
 }
 
 /// Maps the original uid and gid to themselves in the new user namespace.
-pub(in crate::worker) fn keep_identity((user, group): (u32, u32)) -> io::Result<()> {
+pub(crate) fn keep_identity((user, group): (u32, u32)) -> io::Result<()> {
     // An unprivileged process must deny setgroups before it can write gid_map.
     fs::write("/proc/self/setgroups", "deny")?;
     fs::write("/proc/self/uid_map", format!("{user} {user} 1"))?;
@@ -61,12 +61,12 @@ pub(in crate::worker) fn keep_identity((user, group): (u32, u32)) -> io::Result<
 }
 
 /// Makes the kernel kill this process when its parent dies for any reason.
-pub(in crate::worker) fn die_with_parent() -> io::Result<()> {
+pub(crate) fn die_with_parent() -> io::Result<()> {
     Ok(set_parent_process_death_signal(Some(Signal::KILL))?)
 }
 
 /// Mounts a `/proc` for this PID namespace without affecting other processes' mounts.
-pub(in crate::worker) fn mount_own_proc() -> io::Result<()> {
+pub(crate) fn mount_own_proc() -> io::Result<()> {
     // Making /proc private keeps the new mount in this namespace. All other mounts stay shared,
     // so the mounts of a task without isolation affect the whole machine.
     mount_change(c"/proc", MountPropagationFlags::PRIVATE)?;
@@ -76,7 +76,7 @@ pub(in crate::worker) fn mount_own_proc() -> io::Result<()> {
 
 /// Closes every inherited descriptor except stdin, stdout, stderr and `kept`.
 #[allow(unsafe_code, reason = "std closes only what it opened")]
-pub(in crate::worker) fn close_all_but(kept: BorrowedFd<'_>) {
+pub(crate) fn close_all_but(kept: BorrowedFd<'_>) {
     let kept = kept.as_raw_fd().unsigned_abs();
     // SAFETY: this is a forked child, in which the owners of these descriptors never run again.
     unsafe {

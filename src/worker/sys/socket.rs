@@ -77,7 +77,7 @@ pub fn receive(socket: BorrowedFd<'_>, buffer: &mut [u8]) -> io::Result<(usize, 
 const BACKLOG: i32 = 4;
 
 /// Listens on a message socket at `name` in `dir`, replacing any existing file.
-pub(in crate::worker) fn listen(dir: &Path, name: &str) -> io::Result<OwnedFd> {
+pub(crate) fn listen(dir: &Path, name: &str) -> io::Result<OwnedFd> {
     match std::fs::remove_file(dir.join(name)) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
         Ok(()) | Err(_) => {}
@@ -90,7 +90,7 @@ pub(in crate::worker) fn listen(dir: &Path, name: &str) -> io::Result<OwnedFd> {
 }
 
 /// Connects to the socket that [listens](listen) at `name` in `dir`.
-pub(in crate::worker) fn connect(dir: &Path, name: &str) -> io::Result<OwnedFd> {
+pub(crate) fn connect(dir: &Path, name: &str) -> io::Result<OwnedFd> {
     let socket = message_socket()?;
     let (_dir, address) = address(dir, name)?;
     // A local connection succeeds or fails immediately.
@@ -106,7 +106,7 @@ const _: () = assert!(size_of::<libc::ucred>() == 12);
     unsafe_code,
     reason = "rustix cannot represent the pid 0 of a peer in another PID namespace"
 )]
-pub(in crate::worker) fn accept(listener: BorrowedFd<'_>) -> io::Result<(OwnedFd, u32)> {
+pub(crate) fn accept(listener: BorrowedFd<'_>) -> io::Result<(OwnedFd, u32)> {
     let socket = net::accept_with(listener, FLAGS)?;
     // SAFETY: `ucred` holds only integers, and `length` is its size.
     let (user, pid) = unsafe {

@@ -11,15 +11,15 @@ use rustix::time::{
 };
 
 use super::check;
-use crate::worker::lease::BootNs;
+use crate::sys::BootNs;
 
 /// Creates a timer on `CLOCK_BOOTTIME` that becomes readable when it fires.
-pub(in crate::worker) fn timer_fd() -> io::Result<OwnedFd> {
+pub(crate) fn timer_fd() -> io::Result<OwnedFd> {
     Ok(timerfd_create(TimerfdClockId::Boottime, TimerfdFlags::CLOEXEC | TimerfdFlags::NONBLOCK)?)
 }
 
 /// Sets a [`timer_fd`] to fire at `at`, or disarms it.
-pub(in crate::worker) fn set_timer(timer: BorrowedFd<'_>, at: Option<BootNs>) -> io::Result<()> {
+pub(crate) fn set_timer(timer: BorrowedFd<'_>, at: Option<BootNs>) -> io::Result<()> {
     let libc::timespec { tv_sec, tv_nsec } = once(at).it_value;
     let time =
         Itimerspec { it_interval: Timespec::default(), it_value: Timespec { tv_sec, tv_nsec } };
@@ -38,12 +38,12 @@ fn once(at: Option<BootNs>) -> libc::itimerspec {
 /// A timer that sends SIGKILL to this process. The kernel delivers it even if the process is
 /// stopped, frozen or stuck in a loop.
 #[derive(Debug)]
-pub(in crate::worker) struct KillTimer(libc::timer_t);
+pub(crate) struct KillTimer(libc::timer_t);
 
 impl KillTimer {
     /// Creates a disarmed timer. Forked processes do not inherit it.
     #[allow(unsafe_code, reason = "std has no POSIX timers")]
-    pub(in crate::worker) fn new() -> io::Result<Self> {
+    pub(crate) fn new() -> io::Result<Self> {
         // SAFETY: all zeros is a valid sigevent, and `timer` is valid for writes.
         unsafe {
             let mut event: libc::sigevent = mem::zeroed();
@@ -58,7 +58,7 @@ impl KillTimer {
 
     /// Sets the timer to fire at `at`, or disarms it.
     #[allow(unsafe_code, reason = "std has no POSIX timers")]
-    pub(in crate::worker) fn set(&self, at: Option<BootNs>) -> io::Result<()> {
+    pub(crate) fn set(&self, at: Option<BootNs>) -> io::Result<()> {
         let time = once(at);
         // SAFETY: the timer exists as long as `self`, and `time` outlives the call.
         check(unsafe {

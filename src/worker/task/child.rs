@@ -13,7 +13,7 @@ use quorate_expression::Context;
 use serde_json::{Map, Value};
 
 use super::super::keeper::MARKER;
-pub(super) use crate::http::failure::Failure;
+pub(super) use quorate_runtime::http::failure::Failure;
 
 /// Exit code for a transient failure: `EX_TEMPFAIL` from sysexits.h.
 const MAY_PASS: u8 = 75;
@@ -57,7 +57,7 @@ impl AttemptIdentity {
 }
 
 /// Runs a built-in task in this process. Reads the spec from [`SPEC`] if set, or else from `spec`.
-pub(crate) fn run(kind: &str, spec: &Path) -> ExitCode {
+pub fn run(kind: &str, spec: &Path) -> ExitCode {
     if kind == super::python::KIND {
         return super::python::run(spec);
     }

@@ -10,12 +10,12 @@
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
+use quorate_runtime::glob::{Directories, find_files};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::child::{Failure, Outputs};
 use super::{Context, Invocation, TaskKind};
-use crate::glob::{Directories, find_files};
 
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]

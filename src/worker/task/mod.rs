@@ -17,13 +17,14 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 
+use quorate_runtime::http::Network;
 use serde_json::Value;
 
-use super::attempt::{Printed, Workspace};
-use crate::http::Network;
+use crate::workspace::{Printed, Workspace};
 use child::{AttemptIdentity, Failure, Outputs};
 
-pub(crate) use child::{SPEC, run as run_child};
+pub(crate) use child::SPEC;
+pub use child::run as run_child;
 
 /// Turns the parameters of a task into a command.
 pub(crate) trait TaskKind: Send + Sync {
@@ -109,14 +110,17 @@ async fn execute(kind: &str, spec: Value, identity: &AttemptIdentity) -> Result<
     }
 }
 
+/// The remote kinds that a worker can advertise.
+pub const REMOTE_KINDS: [&str; 5] = ["docker", "hooks", "kubernetes", "spark", "ssh"];
+
 /// Optional task kinds. Each is enabled by the Cargo feature of the same name.
 const FEATURES: [&str; 1] = ["sql"];
 
 /// Worker settings for the task kinds.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Settings {
+pub struct Settings {
     /// Networks that `http` tasks may reach in addition to the default ones.
-    pub(crate) http_allow: Vec<Network>,
+    pub http_allow: Vec<Network>,
 }
 
 /// The task kinds that this worker supports.
@@ -169,7 +173,7 @@ impl Kinds {
                      with `cargo build --release --features {kind}`"
                 );
             }
-            if super::remote::KINDS.contains(&kind) {
+            if REMOTE_KINDS.contains(&kind) {
                 return format!(
                     "this {kind} task was stored by an earlier release; apply its workflow again"
                 );

@@ -13,8 +13,8 @@
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::super::attempt::Printed;
 use super::{Context, Invocation, TaskKind, find_program};
+use crate::workspace::Printed;
 
 /// Maximum script size. A longer script belongs in a repository.
 const SCRIPT_BYTES_MAX: usize = 1024 * 1024;

@@ -5,13 +5,13 @@ use std::fs;
 
 use quorate_api::backend::{ReadError, ReadFrom};
 use quorate_model::{Dispatch, Json, Name, Outcome, SecretPlace, SecretSlot};
+use quorate_runtime::protocol::secret::{Secret, Secrets};
 use serde_json::json;
 use tokio::sync::oneshot;
 
 use super::fixture::*;
-use crate::protocol::secret::{Secret, Secrets};
-use crate::worker::attempt::{Prepared, Termination, memo_of, prepare};
-use crate::worker::keeper::Key;
+use crate::attempt::{Prepared, memo_of, prepare};
+use crate::keeper::{Key, Termination};
 
 async fn outcome_of(line: &mut Connection, script: &str, token: u64) -> Outcome {
     line.start(task(dispatch(0, 1, token), script)).await;

@@ -6,8 +6,8 @@ use quorate_model::{Containment, DurationMs, Epoch};
 
 use super::fixture::*;
 use super::keeper::{grant_lease, note, start};
-use crate::worker::keeper::{Keeper, KeeperEvent, KeeperRequest};
-use crate::worker::sys;
+use crate::keeper::{Keeper, KeeperEvent, KeeperRequest};
+use crate::sys;
 
 const STARTS: u64 = 50;
 

@@ -4,12 +4,12 @@ use std::fs;
 use std::process::Command;
 
 use quorate_model::{Json, Outcome};
+use quorate_runtime::protocol::messages::StartTask;
+use quorate_runtime::protocol::project::Project;
 use serde_json::json;
 
 use super::fixture::*;
 use super::node::*;
-use crate::protocol::messages::StartTask;
-use crate::protocol::project::Project;
 
 const WHEEL: &str = "greeting-1.0-py3-none-any.whl";
 

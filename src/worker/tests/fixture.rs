@@ -19,14 +19,16 @@ use quorate_model::{
     StopReason, TaskId, WorkerId,
 };
 use quorate_raft::ClusterId;
+use quorate_runtime::output::replicas;
+use quorate_runtime::protocol::messages::{FromWorker, StartTask, ToWorker};
+use quorate_runtime::protocol::secret::Secrets;
 use serde_json::{Value, json};
 use tokio::sync::mpsc;
 use uuid::Uuid;
 
-use crate::output::replicas;
-use crate::protocol::messages::{FromWorker, StartTask, ToWorker};
-use crate::protocol::secret::Secrets;
-use crate::worker::{Link, Profile, Program, Servers, Worker, WorkerHandle, WorkerOptions};
+use crate::identity::Profile;
+use crate::servers::{Link, Servers};
+use crate::{Program, Worker, WorkerHandle, WorkerOptions};
 
 /// The timeout for any event that a test expects.
 pub(super) const PATIENCE: Duration = Duration::from_secs(20);
@@ -80,7 +82,7 @@ pub(super) fn this_program(test: &str) -> Program {
 
 /// Returns a command that runs this test binary as a keeper.
 pub(super) fn keeper_program() -> Program {
-    this_program("worker::tests::keeper_process")
+    this_program("tests::keeper_process")
 }
 
 /// Waits until a condition is true.
@@ -360,7 +362,7 @@ pub(super) fn options(dir: PathBuf, servers: Arc<dyn Servers>) -> WorkerOptions 
     let (name, labels) = ("test".parse().unwrap(), BTreeMap::new());
     let profile = Profile { name, labels, slots: 4, resources: Resources::default() };
     let program = std::env::current_exe().unwrap();
-    let entry = ["--exact", "worker::tests::task_process", "--nocapture", "--", "--task"];
+    let entry = ["--exact", "tests::task_process", "--nocapture", "--", "--task"];
     WorkerOptions {
         task_command: [program.to_str().unwrap()]
             .into_iter()

@@ -9,16 +9,17 @@ use quorate_model::format::Since;
 use quorate_model::workflow::OnMasterLoss;
 use quorate_model::{Dispatch, DurationMs, JobPhase, Json, Outcome, StopReason};
 use quorate_raft::ClusterId;
+use quorate_runtime::protocol::job::{JobOrder, JobVerdict};
+use quorate_runtime::protocol::messages::{FromWorker, StartTask, ToWorker};
+use quorate_runtime::protocol::project::Project;
 use serde_json::json;
 use tokio::sync::{mpsc, oneshot};
 
 use super::fixture::*;
-use crate::protocol::job::{JobOrder, JobVerdict};
-use crate::protocol::messages::{FromWorker, StartTask, ToWorker};
-use crate::protocol::project::Project;
-use crate::worker::Worker;
-use crate::worker::remote::{End, Engine, Fault, Found, Handle, Job, JobContext, Traits};
-use crate::worker::remote::{Program, ProgramExit, Stream};
+use crate::Worker;
+use crate::remote::{
+    End, Engine, Fault, Found, Handle, Job, JobContext, Program, ProgramExit, Stream, Traits,
+};
 
 /// A call to the engine, and the channel for its answer.
 #[derive(Debug)]

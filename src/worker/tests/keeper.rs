@@ -5,15 +5,13 @@ use std::os::fd::AsFd as _;
 use std::time::Duration;
 
 use quorate_model::{DurationMs, Epoch, WorkerId};
+use quorate_runtime::protocol::messages::FromWorker;
 
 use super::fixture::*;
 use super::processes::{children, keeper_in};
-use crate::protocol::messages::FromWorker;
-use crate::worker::keeper::{
-    Invocation, Keeper, KeeperEvent, KeeperRequest, Key, LeaseGrant, Memo, Spawn,
-};
-use crate::worker::lease::BootNs;
-use crate::worker::sys;
+use crate::keeper::{Invocation, Keeper, KeeperEvent, KeeperRequest, Key, LeaseGrant, Memo, Spawn};
+use crate::sys;
+use crate::sys::BootNs;
 
 /// R6 at the last line of defense: the keeper checks the lease when it starts a task.
 #[tokio::test]

@@ -8,12 +8,12 @@ use std::time::{Duration, Instant};
 
 use quorate_model::workflow::OnMasterLoss;
 use quorate_model::{Containment, Dispatch, DurationMs, Epoch, Outcome};
+use quorate_runtime::protocol::messages::{FromWorker, StartTask, ToWorker};
 
 use super::fixture::*;
 use super::processes::keeper_in;
-use crate::protocol::messages::{FromWorker, StartTask, ToWorker};
-use crate::worker::keeper::{KeeperEvent, LASTING, LOCK, SOCKET, VERSION, encode};
-use crate::worker::sys;
+use crate::keeper::{KeeperEvent, LASTING, LOCK, SOCKET, VERSION, encode};
+use crate::sys;
 
 /// Long enough to start a few tasks under it.
 const SHORT: DurationMs = DurationMs(1_500);
@@ -223,13 +223,13 @@ async fn a_keeper_of_another_version_is_killed() {
     let worker = dir.path().join("worker");
     let home = worker.join(LASTING);
     fs::create_dir_all(&home).unwrap();
-    let program = this_program("worker::tests::strange_keeper_process");
+    let program = this_program("tests::strange_keeper_process");
     let mut command = Command::new(program.path);
     command.args(program.arguments).arg("--strange").arg(&home).stdout(Stdio::null());
     let mut strange = command.spawn().unwrap();
     until("it listens", || home.join(SOCKET).exists()).await;
     let (servers, mut lines) = lines();
-    let _worker = crate::worker::Worker::start(options(worker, servers)).unwrap();
+    let _worker = crate::Worker::start(options(worker, servers)).unwrap();
     let mut line = tokio::time::timeout(PATIENCE, lines.recv()).await.unwrap().unwrap();
     assert!(matches!(line.next().await, Some(FromWorker::Register { last: None, .. })));
     let status = strange.try_wait().unwrap().expect("the keeper is dead before registration");

@@ -3,11 +3,11 @@
 use std::time::{Duration, Instant};
 
 use quorate_model::{DurationMs, Epoch, Outcome, WorkerId};
+use quorate_runtime::protocol::messages::{FromWorker, ToWorker};
 
 use super::fixture::*;
-use crate::protocol::messages::{FromWorker, ToWorker};
-use crate::worker::lease::BootNs;
-use crate::worker::sys;
+use crate::sys;
+use crate::sys::BootNs;
 
 const SHORT: DurationMs = DurationMs(1_500);
 

@@ -9,8 +9,8 @@ use serde_json::json;
 use super::attempts::{log, reason};
 use super::fixture::*;
 use super::keeper::{grant_lease, note, start};
-use crate::worker::keeper::{Cause, Exit, Keeper, KeeperEvent, KeeperRequest, Key, Status};
-use crate::worker::{Program, sys};
+use crate::keeper::{Cause, Exit, Keeper, KeeperEvent, KeeperRequest, Key, Status};
+use crate::{Program, sys};
 
 /// A lease that expires during the test.
 const SHORT: DurationMs = DurationMs(1_500);

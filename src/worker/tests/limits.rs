@@ -6,12 +6,12 @@ use std::path::PathBuf;
 use quorate_model::format::Since;
 use quorate_model::workflow::{LimitReached, Limits};
 use quorate_model::{Containment, Dispatch, Outcome};
+use quorate_runtime::protocol::messages::StartTask;
+use quorate_runtime::protocol::project::Project;
 
 use super::attempts::log;
 use super::fixture::*;
-use crate::protocol::messages::StartTask;
-use crate::protocol::project::Project;
-use crate::worker::sys;
+use crate::sys;
 
 const ALL: Limits = Limits { memory_bytes: Some(64 << 20), cpu_millis: Some(900), pids: Some(50) };
 

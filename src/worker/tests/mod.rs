@@ -22,7 +22,7 @@ mod project;
 #[test]
 fn keeper_process() {
     if let Some(dir) = fixture::argument_after("--dir") {
-        crate::logging::init("warn");
+        quorate_runtime::logging::init("warn");
         let containment = fixture::argument_after("--containment").unwrap();
         let is_lasting = std::env::args().any(|argument| argument == "--lasting");
         // Many tests leave processes behind, and should not wait long for them.

@@ -9,12 +9,12 @@ use quorate_api::bundle;
 use quorate_model::format::Since;
 use quorate_model::{BundleId, Containment, Dispatch, DurationMs, Outcome};
 use quorate_raft::{ClusterId, codec};
+use quorate_runtime::output::replicas::{FileRequest, Peer, ProjectRequest};
+use quorate_runtime::protocol::messages::StartTask;
+use quorate_runtime::protocol::project::{FilePart, InputFile, Project};
 use tokio::net::{TcpListener, TcpStream};
 
 use super::fixture::*;
-use crate::output::replicas::{FileRequest, Peer, ProjectRequest};
-use crate::protocol::messages::StartTask;
-use crate::protocol::project::{FilePart, InputFile, Project};
 
 /// Small, so that every file takes several requests.
 const PART_BYTES: usize = 1_000;

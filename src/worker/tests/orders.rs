@@ -3,10 +3,10 @@
 use std::process::Command;
 
 use quorate_model::{Epoch, Outcome, WorkerId};
+use quorate_runtime::protocol::messages::{FromWorker, ToWorker};
 
 use super::fixture::*;
 use super::processes::keeper_in;
-use crate::protocol::messages::{FromWorker, ToWorker};
 
 fn succeeded() -> Outcome {
     Outcome::Succeeded { outputs: None }
@@ -250,7 +250,7 @@ async fn a_restarted_worker_keeps_its_id_and_its_reports_and_nothing_else() {
     drop(harness.worker.take());
     // The directory is free when the agent's thread has ended.
     until("it is gone", || {
-        let restarted = crate::worker::Worker::start(harness.options());
+        let restarted = crate::Worker::start(harness.options());
         harness.worker = restarted.ok();
         harness.worker.is_some()
     })
@@ -273,7 +273,7 @@ async fn restarted_worker_reports_before_it_registers() {
     let (_, reported) = line.report().await;
     drop(harness.worker.take());
     until("it restarts", || {
-        harness.worker = crate::worker::Worker::start(harness.options()).ok();
+        harness.worker = crate::Worker::start(harness.options()).ok();
         harness.worker.is_some()
     })
     .await;
@@ -384,6 +384,6 @@ async fn attempt_is_lost_if_the_keeper_runs_out_of_descriptors() {
 #[tokio::test]
 async fn two_workers_do_not_share_a_directory() {
     let (harness, _line) = Harness::registered(LONG).await;
-    let refused = crate::worker::Worker::start(harness.options()).err().unwrap();
+    let refused = crate::Worker::start(harness.options()).err().unwrap();
     assert!(refused.to_string().starts_with("another worker is already running in"), "{refused}");
 }

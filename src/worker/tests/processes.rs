@@ -8,15 +8,15 @@ use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use quorate_model::{Containment, DurationMs, Epoch, Json, Outcome, WorkerId};
+use quorate_runtime::output::retention::FixedLimits;
+use quorate_runtime::protocol::messages::{FromWorker, ToWorker};
 use serde_json::json;
 
 use super::fixture::*;
 use super::keeper::{note, start};
-use crate::output::retention::FixedLimits;
-use crate::protocol::messages::{FromWorker, ToWorker};
-use crate::worker::attempt::memo_of;
-use crate::worker::keeper::{Keeper, KeeperEvent};
-use crate::worker::{Worker, WorkerHandle, sys};
+use crate::attempt::memo_of;
+use crate::keeper::{Keeper, KeeperEvent};
+use crate::{Worker, WorkerHandle, sys};
 
 /// The lease of a [`worker_process`](super::worker_process).
 const LEASE: DurationMs = DurationMs(2_000);
@@ -85,7 +85,7 @@ impl WorkerProcess {
     ) -> Self {
         let dir = tempfile::tempdir().unwrap();
         fs::write(dir.path().join("script"), script).unwrap();
-        let program = this_program("worker::tests::worker_process");
+        let program = this_program("tests::worker_process");
         let mut command = Command::new(program.path);
         command.args(program.arguments).arg("--worker").arg(dir.path());
         command.arg("--contain").arg(containment.text());

@@ -5,12 +5,12 @@ use std::os::unix::fs::FileExt as _;
 
 use quorate_api::backend::{Read, ReadFrom};
 use quorate_model::{BundleId, DurationMs, Outcome};
+use quorate_runtime::protocol::messages::{FromWorker, StartTask, ToWorker};
+use quorate_runtime::protocol::project::{ArtifactId, InputFile, Project};
 
 use super::attempts::reason;
 use super::fixture::*;
 use super::node::*;
-use crate::protocol::messages::{FromWorker, StartTask, ToWorker};
-use crate::protocol::project::{ArtifactId, InputFile, Project};
 
 fn input(path: &str, destination: &str) -> InputFile {
     let producer = attempt(0);

@@ -6,16 +6,16 @@ use std::io::{Read, Write as _};
 use anyhow::Context as _;
 use futures_util::StreamExt as _;
 use quorate_api::BODY_BYTES_MAX;
+use quorate_runtime::text_file;
 
-use crate::cli::render::stdio::data_stdout;
-use crate::cli::session::connect;
-use crate::cli::session::exit::{Exit, Failure};
-use crate::cli::session::options::Global;
-use crate::text_file;
+use crate::render::stdio::data_stdout;
+use crate::session::connect;
+use crate::session::exit::{Exit, Failure};
+use crate::session::options::Global;
 
 /// Arguments of `quorate api`.
 #[derive(Clone, Debug, clap::Args)]
-pub(crate) struct ApiArgs {
+pub struct ApiArgs {
     /// Optional HTTP method, then the path; the method defaults to get, or to post with --data
     #[arg(value_name = "METHOD PATH", num_args = 1..=2, required = true)]
     words: Vec<String>,

@@ -7,18 +7,18 @@ use quorate_api::time::{Span, Time};
 use quorate_api::view::AuditRecordView;
 use quorate_model::UnixMs;
 
-use crate::cli::commands::runs::list;
-use crate::cli::render::local_time;
-use crate::cli::render::output::{Cell, Item, OutputArgs, print_list};
-use crate::cli::render::rows::age;
-use crate::cli::render::stdio::stdout;
-use crate::cli::session::connect::{self, now_ms};
-use crate::cli::session::exit::Exit;
-use crate::cli::session::options::Global;
+use crate::commands::runs::list;
+use crate::render::local_time;
+use crate::render::output::{Cell, Item, OutputArgs, print_list};
+use crate::render::rows::age;
+use crate::render::stdio::stdout;
+use crate::session::connect::{self, now_ms};
+use crate::session::exit::Exit;
+use crate::session::options::Global;
 
 /// Arguments of `quorate audit`.
 #[derive(Clone, Debug, clap::Args)]
-pub(crate) struct AuditArgs {
+pub struct AuditArgs {
     /// Filter by target: run/ID, workflow/NAME, or a kind such as `secret`
     #[arg(value_name = "TARGET")]
     subjects: Vec<String>,

@@ -8,19 +8,17 @@ use quorate_api::view::{Channel, ChannelView};
 use quorate_model::AlertKind;
 
 use super::setting::{self, RmArgs};
-use crate::cli::render::local_time;
-use crate::cli::render::output::{
-    Cell, Item, OutputArgs, print_field, print_id, print_list, print_one,
-};
-use crate::cli::render::rows::age;
-use crate::cli::render::stdio::{eprint_line, stdout};
-use crate::cli::session::connect::{self, now_ms};
-use crate::cli::session::exit::Exit;
-use crate::cli::session::options::{Global, key_value};
+use crate::render::local_time;
+use crate::render::output::{Cell, Item, OutputArgs, print_field, print_id, print_list, print_one};
+use crate::render::rows::age;
+use crate::render::stdio::{eprint_line, stdout};
+use crate::session::connect::{self, now_ms};
+use crate::session::exit::Exit;
+use crate::session::options::{Global, key_value};
 
 /// Subcommands of `quorate channel`.
 #[derive(Clone, Debug, clap::Subcommand)]
-pub(crate) enum ChannelVerb {
+pub enum ChannelVerb {
     /// Create or replace a channel
     Set(SetArgs),
     /// Show a channel and its delivery status
@@ -35,7 +33,7 @@ pub(crate) enum ChannelVerb {
 
 /// Arguments of `quorate channel set`.
 #[derive(Clone, Debug, clap::Args)]
-pub(crate) struct SetArgs {
+pub struct SetArgs {
     /// Channel name that workflows refer to, as in `to: ops`
     name: String,
     /// Channel kind: webhook, slack, dingtalk, wecom, feishu, telegram, pagerduty, alertmanager,
@@ -57,7 +55,7 @@ pub(crate) struct SetArgs {
 
 /// Arguments of `quorate channel get`.
 #[derive(Clone, Debug, clap::Args)]
-pub(crate) struct GetArgs {
+pub struct GetArgs {
     /// Channel name
     name: String,
     #[command(flatten)]
@@ -66,7 +64,7 @@ pub(crate) struct GetArgs {
 
 /// Arguments of `quorate channel test`.
 #[derive(Clone, Debug, clap::Args)]
-pub(crate) struct TestArgs {
+pub struct TestArgs {
     /// Channel name
     name: String,
 }

@@ -7,22 +7,21 @@ use quorate_api::client::{Client, Error};
 use quorate_api::page::Page;
 use quorate_api::view::{ClusterView, MemberView, SecretKeyView, UpgradeView};
 
-use super::ca::{self, CaArgs};
-use super::cluster_keys::{self, KeyVerb};
 use super::health;
 use super::upgrade::{self, UpgradeVerb};
-use crate::cli::render::output::{
+use crate::render::output::{
     BOLD, GREEN, OutputArgs, PLAIN, RED, counted, print_done, print_id, print_list, size,
 };
-use crate::cli::render::stdio::{eprint_line, stdout};
-use crate::cli::session::confirm::confirm;
-use crate::cli::session::connect::{self, now_ms};
-use crate::cli::session::exit::{Exit, Failure};
-use crate::cli::session::options::Global;
+use crate::render::stdio::{eprint_line, stdout};
+use crate::session::confirm::confirm;
+use crate::session::connect::{self, now_ms};
+use crate::session::executor::block_on;
+use crate::session::exit::{Exit, Failure};
+use crate::session::options::Global;
 
-/// Subcommands of `quorate cluster`.
+/// Subcommands of `quorate cluster` that use the API.
 #[derive(Clone, Debug, clap::Subcommand)]
-pub(crate) enum ClusterVerb {
+pub enum ClusterVerb {
     /// Show cluster status as seen by the responding node
     Status(OutputArgs),
     /// Check the health of every node; exit with 1 if any is unhealthy
@@ -43,16 +42,11 @@ pub(crate) enum ClusterVerb {
     /// Show, hold or finalize a rolling upgrade
     #[command(subcommand)]
     Upgrade(UpgradeVerb),
-    /// Create, rotate and check the cluster key
-    #[command(subcommand)]
-    Key(KeyVerb),
-    /// Print the certificate of the cluster's CA, for browsers and other HTTPS clients
-    Ca(CaArgs),
 }
 
 /// Arguments of `quorate cluster add`.
 #[derive(Clone, Debug, clap::Args)]
-pub(crate) struct AddArgs {
+pub struct AddArgs {
     /// Address of the new node
     #[arg(value_name = "HOST:PORT")]
     node: String,
@@ -65,7 +59,7 @@ pub(crate) struct AddArgs {
 
 /// Arguments of the subcommands that act on one node.
 #[derive(Clone, Debug, clap::Args)]
-pub(crate) struct NodeArgs {
+pub struct NodeArgs {
     /// Node id
     node: u64,
     #[command(flatten)]
@@ -75,7 +69,7 @@ pub(crate) struct NodeArgs {
 /// Arguments of `quorate cluster leader`.
 #[derive(Clone, Debug, clap::Args)]
 #[command(args_conflicts_with_subcommands = true)]
-pub(crate) struct LeaderArgs {
+pub struct LeaderArgs {
     #[command(subcommand)]
     verb: Option<LeaderVerb>,
     #[command(flatten)]
@@ -99,13 +93,11 @@ enum LeaderVerb {
 /// # Errors
 ///
 /// If the cluster is unreachable or rejects the request.
-pub(crate) async fn cluster(global: &Global, verb: ClusterVerb) -> anyhow::Result<Exit> {
-    if let ClusterVerb::Key(verb) = verb {
-        return cluster_keys::run(verb).await;
-    }
-    if let ClusterVerb::Ca(args) = verb {
-        return ca::ca(global, &args).await;
-    }
+pub fn cluster(global: &Global, verb: ClusterVerb) -> anyhow::Result<Exit> {
+    block_on(run(global, verb))
+}
+
+async fn run(global: &Global, verb: ClusterVerb) -> anyhow::Result<Exit> {
     let client = connect::client(global).await?;
     let mut out = stdout();
     match verb {
@@ -127,7 +119,6 @@ pub(crate) async fn cluster(global: &Global, verb: ClusterVerb) -> anyhow::Resul
         }
         ClusterVerb::Health(args) => return health::health(global, &args).await,
         ClusterVerb::Upgrade(verb) => upgrade::run(&mut out, global, &client, verb).await?,
-        ClusterVerb::Key(_) | ClusterVerb::Ca(_) => unreachable!("these need no client"),
         ClusterVerb::Debug => return health::debug(global).await,
         ClusterVerb::Promote(args) => {
             client.promote_member(args.node).await?;

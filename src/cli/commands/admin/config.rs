@@ -5,17 +5,17 @@ use std::io::Write as _;
 use quorate_api::page::Page;
 use serde::Serialize;
 
-use crate::cli::render::output::{Cell, Item, OutputArgs, print_list};
-use crate::cli::render::stdio::{eprint_line, stdout};
-use crate::cli::session::connect::{self, now_ms};
-use crate::cli::session::context::{self, Cluster, Contexts};
-use crate::cli::session::exit::Exit;
-use crate::cli::session::options::Global;
-use crate::cli::session::trust;
+use crate::render::output::{Cell, Item, OutputArgs, print_list};
+use crate::render::stdio::{eprint_line, stdout};
+use crate::session::connect::{self, now_ms};
+use crate::session::context::{self, Cluster, Contexts};
+use crate::session::exit::Exit;
+use crate::session::options::Global;
+use crate::session::trust;
 
 /// Subcommands of `quorate config`.
 #[derive(Clone, Debug, clap::Subcommand)]
-pub(crate) enum ConfigVerb {
+pub enum ConfigVerb {
     /// List contexts
     #[command(visible_alias = "ls", aliases = ["list", "get-contexts"])]
     Contexts(OutputArgs),
@@ -32,7 +32,7 @@ pub(crate) enum ConfigVerb {
 
 /// Arguments of `quorate config set`.
 #[derive(Clone, Debug, clap::Args)]
-pub(crate) struct SetArgs {
+pub struct SetArgs {
     /// Context name
     name: String,
     /// Server addresses
@@ -45,7 +45,7 @@ pub(crate) struct SetArgs {
 
 /// Arguments of the subcommands that take only a context name.
 #[derive(Clone, Debug, clap::Args)]
-pub(crate) struct NameArgs {
+pub struct NameArgs {
     /// Context name
     #[arg(id = "cluster", value_name = "NAME")]
     name: String,

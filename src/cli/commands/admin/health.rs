@@ -12,11 +12,11 @@ use quorate_api::view::{ClusterView, MemberView};
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use crate::cli::render::output::{Cell, Item, OutputArgs, counted, print_list};
-use crate::cli::render::stdio::{eprint_line, stdout};
-use crate::cli::session::connect::{self, now_ms};
-use crate::cli::session::exit::{Exit, Failure};
-use crate::cli::session::options::Global;
+use crate::render::output::{Cell, Item, OutputArgs, counted, print_list};
+use crate::render::stdio::{eprint_line, stdout};
+use crate::session::connect::{self, now_ms};
+use crate::session::exit::{Exit, Failure};
+use crate::session::options::Global;
 
 /// Timeout of a request to one node.
 const NODE_DEADLINE: Duration = Duration::from_secs(3);

@@ -4,12 +4,11 @@ use quorate_api::client::{Client, Error};
 use quorate_api::request::{CreateSessionRequest, Password};
 
 use super::{login_oidc, secret};
-use crate::cli::render::stdio::eprint_line;
-use crate::cli::session::connect;
-use crate::cli::session::context::Contexts;
-use crate::cli::session::exit::{Exit, Failure};
-use crate::cli::session::options::Global;
-use crate::cli::session::trust;
+use crate::render::stdio::eprint_line;
+use crate::session::context::Contexts;
+use crate::session::exit::{Exit, Failure};
+use crate::session::options::Global;
+use crate::session::{connect, trust};
 
 /// The context name used when none is given.
 const NAME_DEFAULT: &str = "default";
@@ -18,7 +17,7 @@ const NAME_DEFAULT: &str = "default";
 #[derive(Clone, Debug, Default, clap::Args)]
 #[command(after_help = "Prompts for an API token, or with --user for a password, without echoing \
                         it, or reads it from standard input.")]
-pub(crate) struct LoginArgs {
+pub struct LoginArgs {
     /// Context name [default: the current context, or `default` if URL is given]
     #[arg(id = "cluster", value_name = "NAME")]
     name: Option<String>,

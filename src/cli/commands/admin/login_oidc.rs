@@ -19,8 +19,8 @@ use tokio::net::TcpListener;
 use tokio::sync::mpsc;
 use url::{Url, form_urlencoded};
 
-use crate::cli::render::stdio::eprint_line;
-use crate::cli::session::exit::{Exit, Failure};
+use crate::render::stdio::eprint_line;
+use crate::session::exit::{Exit, Failure};
 
 /// How long the user may take in the browser.
 const WAIT_MAX: Duration = Duration::from_secs(600);

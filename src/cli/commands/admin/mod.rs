@@ -1,30 +1,20 @@
-//! Commands that operate a cluster: servers, workers, backups, access and shared resources.
+//! Commands that operate a cluster: members, workers, access and shared resources.
 
 pub(crate) mod api;
-pub(crate) mod at;
 pub(crate) mod audit;
-pub(crate) mod ca;
 pub(crate) mod channel;
-pub(crate) mod cluster;
-pub(crate) mod cluster_keys;
+pub mod cluster;
 pub(crate) mod config;
-pub(crate) mod doctor;
 pub(crate) mod health;
 pub(crate) mod login;
 mod login_oidc;
 pub(crate) mod pool;
-pub(crate) mod raft_log;
-pub(crate) mod recover;
-pub(crate) mod secret;
-pub(crate) mod serve;
+pub mod raft_log;
+pub mod secret;
 pub(crate) mod session;
 pub(crate) mod setting;
-mod shutdown;
-pub(crate) mod snapshot;
-mod systemd;
 pub(crate) mod token;
 pub(crate) mod upgrade;
 pub(crate) mod user;
-pub(crate) mod verify;
-pub(crate) mod worker;
+pub mod worker;
 mod worker_credential;

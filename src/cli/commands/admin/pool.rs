@@ -4,15 +4,15 @@ use std::io::Write as _;
 
 use quorate_api::page::Page;
 
-use crate::cli::render::output::{OutputArgs, print_id, print_list, print_one};
-use crate::cli::render::stdio::stdout;
-use crate::cli::session::connect::{self, now_ms};
-use crate::cli::session::exit::Exit;
-use crate::cli::session::options::Global;
+use crate::render::output::{OutputArgs, print_id, print_list, print_one};
+use crate::render::stdio::stdout;
+use crate::session::connect::{self, now_ms};
+use crate::session::exit::Exit;
+use crate::session::options::Global;
 
 /// Subcommands of `quorate pool`.
 #[derive(Clone, Debug, clap::Subcommand)]
-pub(crate) enum PoolVerb {
+pub enum PoolVerb {
     /// Create or resize a pool; with 0 slots, running tasks finish and no new ones start
     Set(SetArgs),
     /// Show a pool and the tasks using it
@@ -25,7 +25,7 @@ pub(crate) enum PoolVerb {
 
 /// Arguments of `quorate pool set`.
 #[derive(Clone, Debug, clap::Args)]
-pub(crate) struct SetArgs {
+pub struct SetArgs {
     /// Pool name that tasks refer to, as in `pool: reports`
     name: String,
     /// Number of slots
@@ -36,7 +36,7 @@ pub(crate) struct SetArgs {
 
 /// Arguments of `quorate pool get`.
 #[derive(Clone, Debug, clap::Args)]
-pub(crate) struct NameArgs {
+pub struct NameArgs {
     /// Pool name
     name: String,
     #[command(flatten)]
@@ -45,14 +45,14 @@ pub(crate) struct NameArgs {
 
 /// Arguments of `quorate pool ls`.
 #[derive(Clone, Debug, clap::Args)]
-pub(crate) struct ListArgs {
+pub struct ListArgs {
     #[command(flatten)]
     output: OutputArgs,
 }
 
 /// Arguments of `quorate pool rm`.
 #[derive(Clone, Debug, clap::Args)]
-pub(crate) struct RemoveArgs {
+pub struct RemoveArgs {
     /// Pool names
     #[arg(required = true)]
     names: Vec<String>,

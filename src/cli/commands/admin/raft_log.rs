@@ -7,13 +7,13 @@ use quorate_api::page::Page;
 use quorate_api::view::EntryView;
 use serde_json::Value;
 
-use crate::cli::commands::runs::list;
-use crate::cli::render::local_time;
-use crate::cli::render::output::{Cell, Format, Item, OutputArgs, Table, print_list};
-use crate::cli::render::stdio::stdout;
-use crate::cli::session::connect::{self, now_ms};
-use crate::cli::session::exit::Exit;
-use crate::cli::session::options::Global;
+use crate::commands::runs::list;
+use crate::render::local_time;
+use crate::render::output::{Cell, Format, Item, OutputArgs, Table, print_list};
+use crate::render::stdio::stdout;
+use crate::session::connect::{self, now_ms};
+use crate::session::exit::Exit;
+use crate::session::options::Global;
 
 /// The polling interval for `--follow`.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -23,7 +23,7 @@ const SAID_MAX: usize = 96;
 
 /// Arguments of `quorate log`.
 #[derive(Clone, Debug, clap::Args)]
-pub(crate) struct LogArgs {
+pub struct LogArgs {
     /// Log index to start from [default: show the latest entries]
     #[arg(value_name = "ENTRY", value_parser = entry)]
     from: Option<u64>,
@@ -38,7 +38,7 @@ pub(crate) struct LogArgs {
 }
 
 /// Parses a log index: `4711`, or `@4711` as other commands print it.
-pub(crate) fn entry(text: &str) -> Result<u64, String> {
+pub fn entry(text: &str) -> Result<u64, String> {
     let number = text.strip_prefix('@').unwrap_or(text).parse();
     number.map_err(|_| format!("invalid log index {text:?}; expected a number such as 4711"))
 }

@@ -1,43 +1,37 @@
 //! `secret`: manages secrets and their encryption keys.
 
-use std::ffi::OsString;
 use std::io::{self, Write as _};
-use std::path::PathBuf;
 
 use anyhow::Context as _;
-use clap::error::ErrorKind;
 use console::Term;
 use quorate_api::view::{Secret, SecretKeyView, SettingView};
 use quorate_model::WorkflowPattern;
+use quorate_runtime::text_file;
 use serde::Serialize;
 
 use super::setting::{self, RmArgs, version};
 use super::token::patterns;
-use crate::cli::block_on;
-use crate::cli::commands::help::usage;
-use crate::cli::render::output::{Cell, Item, OutputArgs, print_id, print_list};
-use crate::cli::render::rows::age;
-use crate::cli::render::stdio::{eprint_line, stdout};
-use crate::cli::session::connect::{self, now_ms};
-use crate::cli::session::exit::{Exit, Failure};
-use crate::cli::session::options::Global;
-use crate::server::keyring;
-use crate::text_file;
+use crate::render::output::{Cell, Item, OutputArgs, print_id, print_list};
+use crate::render::rows::age;
+use crate::render::stdio::stdout;
+use crate::session::connect::{self, now_ms};
+use crate::session::executor::block_on;
+use crate::session::exit::{Exit, Failure};
+use crate::session::options::Global;
 
-const VALUE_HINT: &str = "the value is never an argument: run `quorate secret set NAME` and enter \
+/// The hint for a command line that may hold the value of a secret.
+pub const VALUE_HINT: &str = "the value is never an argument: run `quorate secret set NAME` and enter \
                           it at the prompt, or pass it on standard input";
 
-/// Subcommands of `quorate secret`.
+/// Subcommands of `quorate secret` that use the API.
 #[derive(Clone, Debug, clap::Subcommand)]
-pub(crate) enum SecretVerb {
+pub enum SecretVerb {
     /// Set a secret from standard input or a hidden prompt
     Set(SetArgs),
     /// List secrets, without their values
     Ls(OutputArgs),
     /// Delete secrets
     Rm(RmArgs),
-    /// Add a new encryption key to a key file for `quorate server --secret-keys`
-    NewKey(NewKeyArgs),
     /// Re-encrypt all secrets with the newest key of the contacted node
     Rotate(OutputArgs),
     /// Show which nodes have the current encryption key
@@ -46,7 +40,7 @@ pub(crate) enum SecretVerb {
 
 /// Arguments of `quorate secret set`.
 #[derive(Clone, Debug, clap::Args)]
-pub(crate) struct SetArgs {
+pub struct SetArgs {
     /// Secret name, which is also its environment variable in tasks, such as PG_URL
     name: String,
     /// Allow only a workflow name or a prefix such as 'sales-*' (repeatable) [default: keep the
@@ -58,47 +52,6 @@ pub(crate) struct SetArgs {
     all_workflows: bool,
     #[command(flatten)]
     output: OutputArgs,
-}
-
-/// Arguments of `quorate secret new-key`.
-#[derive(Clone, Debug, clap::Args)]
-pub(crate) struct NewKeyArgs {
-    /// Key file; if missing, it is created readable only by its owner
-    file: PathBuf,
-}
-
-/// Replaces a parse error of `quorate secret` that could quote a secret value.
-///
-/// clap repeats the offending argument in its message and its tips, and stderr often ends up in
-/// CI logs.
-pub(crate) fn redact(error: clap::Error, words: &[OsString]) -> clap::Error {
-    let quotes_nothing =
-        [ErrorKind::MissingRequiredArgument, ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand];
-    if !error.use_stderr() || quotes_nothing.contains(&error.kind()) || !may_hold_value(words) {
-        return error;
-    }
-    let message =
-        "invalid arguments for `quorate secret` (not shown, as they may contain a secret)";
-    clap::Error::raw(error.kind(), format!("{message}\nhint: {VALUE_HINT}\n"))
-}
-
-/// Whether the command is `secret`, followed by `set` or by something like `NAME=VALUE`.
-fn may_hold_value(words: &[OsString]) -> bool {
-    let root = usage::command();
-    let takes_value = |word: &str| {
-        let mut options = root.get_arguments().filter(|arg| arg.get_action().takes_values());
-        options.any(|arg| arg.get_long() == word.strip_prefix("--"))
-    };
-    let mut words = words.iter().skip(1).map(|word| word.to_string_lossy());
-    while let Some(word) = words.next() {
-        if takes_value(&word) {
-            words.next();
-        } else if let Some(command) = root.find_subcommand(&*word) {
-            let is_risky = words.any(|word| word == "set" || word.contains('='));
-            return command.get_name() == "secret" && is_risky;
-        }
-    }
-    false
 }
 
 /// Rejects an invalid name without quoting it or sending it to the server: it may be the value.
@@ -118,16 +71,8 @@ fn check_name(name: &str) -> Result<(), Failure> {
 /// # Errors
 ///
 /// If the secret does not exist, or the cluster has no encryption key.
-pub(crate) fn secret(global: &Global, verb: SecretVerb) -> anyhow::Result<Exit> {
+pub fn secret(global: &Global, verb: SecretVerb) -> anyhow::Result<Exit> {
     match verb {
-        SecretVerb::NewKey(args) => {
-            let id = keyring::add_key(&args.file)?;
-            eprint_line(format_args!("added key {id} to {}", args.file.display()));
-            eprint_line(
-                "copy the file to every node; if secrets exist, then run `quorate secret rotate`",
-            );
-            Ok(Exit::Done)
-        }
         SecretVerb::Set(args) => {
             check_name(&args.name)?;
             // Prompt before connecting, so that no timeout runs while the user types.

@@ -7,18 +7,18 @@ use quorate_api::page::Page;
 use quorate_api::view::{CallerView, SessionView};
 
 use super::user::{groups_cell, scope_cells};
-use crate::cli::render::local_time;
-use crate::cli::render::output::{Cell, Item, OutputArgs, print_done, print_list, print_one};
-use crate::cli::render::rows::age;
-use crate::cli::render::stdio::{eprint_line, stdout};
-use crate::cli::session::connect::{self, now_ms};
-use crate::cli::session::context::Contexts;
-use crate::cli::session::exit::{Exit, Failure};
-use crate::cli::session::options::Global;
+use crate::render::local_time;
+use crate::render::output::{Cell, Item, OutputArgs, print_done, print_list, print_one};
+use crate::render::rows::age;
+use crate::render::stdio::{eprint_line, stdout};
+use crate::session::connect::{self, now_ms};
+use crate::session::context::Contexts;
+use crate::session::exit::{Exit, Failure};
+use crate::session::options::Global;
 
 /// Subcommands of `quorate session`.
 #[derive(Clone, Debug, clap::Subcommand)]
-pub(crate) enum SessionVerb {
+pub enum SessionVerb {
     /// List your sessions, or all sessions if you are an admin
     Ls(OutputArgs),
     /// End sessions immediately
@@ -27,7 +27,7 @@ pub(crate) enum SessionVerb {
 
 /// Arguments of `quorate session revoke`.
 #[derive(Clone, Debug, clap::Args)]
-pub(crate) struct RevokeArgs {
+pub struct RevokeArgs {
     /// Session IDs
     #[arg(required_unless_present = "who", conflicts_with = "who")]
     ids: Vec<String>,
@@ -41,7 +41,7 @@ pub(crate) struct RevokeArgs {
 /// Arguments of `quorate logout`.
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_help = "An API token is only removed from the context, and stays valid.")]
-pub(crate) struct LogoutArgs {
+pub struct LogoutArgs {
     /// Context name [default: the current context]
     #[arg(id = "cluster", value_name = "NAME")]
     name: Option<String>,

@@ -10,18 +10,18 @@ use quorate_model::{LogIndex, VersionTag};
 use serde::Serialize;
 use serde_json::Value;
 
-use crate::cli::commands::runs::describe::plain;
-use crate::cli::render::output::{Cell, Format, Item, OutputArgs, print_id, print_list, print_one};
-use crate::cli::render::rows::age;
-use crate::cli::render::stdio::{data_stdout, stdout};
-use crate::cli::session::connect::{self, now_ms};
-use crate::cli::session::exit::{Exit, Failure};
-use crate::cli::session::options::{Global, key_value};
-use crate::cli::session::{env_file, text_file};
+use crate::commands::runs::describe::plain;
+use crate::render::output::{Cell, Format, Item, OutputArgs, print_id, print_list, print_one};
+use crate::render::rows::age;
+use crate::render::stdio::{data_stdout, stdout};
+use crate::session::connect::{self, now_ms};
+use crate::session::exit::{Exit, Failure};
+use crate::session::options::{Global, key_value};
+use crate::session::{env_file, text_file};
 
 /// Subcommands of `quorate variable`.
 #[derive(Clone, Debug, clap::Subcommand)]
-pub(crate) enum VariableVerb {
+pub enum VariableVerb {
     /// Set a variable, available to templates as vars.NAME
     Set(SetVariableArgs),
     /// Print the value of a variable
@@ -34,7 +34,7 @@ pub(crate) enum VariableVerb {
 
 /// Subcommands of `quorate environment`.
 #[derive(Clone, Debug, clap::Subcommand)]
-pub(crate) enum EnvironmentVerb {
+pub enum EnvironmentVerb {
     /// Set variables or the setup script of an environment, keeping the rest
     Set(SetEnvironmentArgs),
     /// Print the variables and the setup script of an environment
@@ -47,7 +47,7 @@ pub(crate) enum EnvironmentVerb {
 
 /// Arguments of `quorate variable set`.
 #[derive(Clone, Debug, clap::Args)]
-pub(crate) struct SetVariableArgs {
+pub struct SetVariableArgs {
     /// Variable name: letters, digits and '_'
     name: String,
     /// Value, or @FILE to read it from a file
@@ -61,7 +61,7 @@ pub(crate) struct SetVariableArgs {
 
 /// Arguments of `quorate environment set`.
 #[derive(Clone, Debug, clap::Args)]
-pub(crate) struct SetEnvironmentArgs {
+pub struct SetEnvironmentArgs {
     /// Environment name; a workflow or a task selects it with `environment: NAME`
     name: String,
     /// Variables to set, or @FILE to read NAME=VALUE lines; values can be templates
@@ -96,7 +96,7 @@ fn assignments(text: &str) -> Result<Assignments, String> {
 
 /// Arguments of a `get` subcommand.
 #[derive(Clone, Debug, clap::Args)]
-pub(crate) struct GetArgs {
+pub struct GetArgs {
     /// Name to look up
     pub(crate) name: String,
     #[command(flatten)]
@@ -105,7 +105,7 @@ pub(crate) struct GetArgs {
 
 /// Arguments of an `rm` subcommand.
 #[derive(Clone, Debug, clap::Args)]
-pub(crate) struct RmArgs {
+pub struct RmArgs {
     /// Names to delete
     #[arg(required = true)]
     names: Vec<String>,

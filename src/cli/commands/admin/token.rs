@@ -7,17 +7,17 @@ use quorate_api::page::Page;
 use quorate_api::view::TokenView;
 use quorate_model::{Name, Role, WorkflowPattern};
 
-use crate::cli::render::local_time;
-use crate::cli::render::output::{Cell, Item, OutputArgs, print_done, print_id, print_list};
-use crate::cli::render::rows::age;
-use crate::cli::render::stdio::stdout;
-use crate::cli::session::connect::{self, now_ms};
-use crate::cli::session::exit::Exit;
-use crate::cli::session::options::Global;
+use crate::render::local_time;
+use crate::render::output::{Cell, Item, OutputArgs, print_done, print_id, print_list};
+use crate::render::rows::age;
+use crate::render::stdio::stdout;
+use crate::session::connect::{self, now_ms};
+use crate::session::exit::Exit;
+use crate::session::options::Global;
 
 /// Subcommands of `quorate token`.
 #[derive(Clone, Debug, clap::Subcommand)]
-pub(crate) enum TokenVerb {
+pub enum TokenVerb {
     /// Create a token and print it; it is shown only once
     Create(CreateArgs),
     /// List tokens and when each was last used
@@ -35,7 +35,7 @@ pub(crate) enum TokenVerb {
                         operator  start, stop and manage runs; drain workers; resize pools\n  \
                         author    edit workflows, variables and secrets (can run any code)\n  \
                         admin     manage tokens and the cluster")]
-pub(crate) struct CreateArgs {
+pub struct CreateArgs {
     /// Token name, shown in lists and in the audit trail
     name: Name,
     /// Role: viewer, operator, author or admin
@@ -56,7 +56,7 @@ pub(crate) struct CreateArgs {
 
 /// Arguments of `quorate token revoke`.
 #[derive(Clone, Debug, clap::Args)]
-pub(crate) struct RevokeArgs {
+pub struct RevokeArgs {
     /// Token names
     #[arg(required = true)]
     names: Vec<String>,

@@ -9,17 +9,17 @@ use quorate_api::error::Code;
 use quorate_api::view::{MemberVersionView, MemberView, UpgradeView};
 use quorate_model::FormatVersion;
 
-use crate::cli::render::output::{Cell, Item, OutputArgs, print_id, print_list};
-use crate::cli::session::connect::{self, now_ms};
-use crate::cli::session::exit::{Exit, Failure};
-use crate::cli::session::options::Global;
+use crate::render::output::{Cell, Item, OutputArgs, print_id, print_list};
+use crate::session::connect::{self, now_ms};
+use crate::session::exit::{Exit, Failure};
+use crate::session::options::Global;
 
 /// How long a member may take to report its release.
 const ASK_DEADLINE: Duration = Duration::from_secs(2);
 
 /// Subcommands of `quorate cluster upgrade`.
 #[derive(Clone, Debug, clap::Subcommand)]
-pub(crate) enum UpgradeVerb {
+pub enum UpgradeVerb {
     /// Show the cluster version and the release of each node
     Status(OutputArgs),
     /// Keep the cluster version unchanged, so that nodes can be rolled back

@@ -9,16 +9,16 @@ use quorate_api::view::UserView;
 use quorate_model::{Name, Role, WorkflowPattern};
 
 use super::secret::prompt_secret;
-use crate::cli::render::output::{Cell, Item, OutputArgs, print_done, print_list};
-use crate::cli::render::rows::age;
-use crate::cli::render::stdio::{eprint_line, stdout};
-use crate::cli::session::connect::{self, now_ms};
-use crate::cli::session::exit::{Exit, Failure};
-use crate::cli::session::options::Global;
+use crate::render::output::{Cell, Item, OutputArgs, print_done, print_list};
+use crate::render::rows::age;
+use crate::render::stdio::{eprint_line, stdout};
+use crate::session::connect::{self, now_ms};
+use crate::session::exit::{Exit, Failure};
+use crate::session::options::Global;
 
 /// Subcommands of `quorate user`.
 #[derive(Clone, Debug, clap::Subcommand)]
-pub(crate) enum UserVerb {
+pub enum UserVerb {
     /// Create a user, with a password from a hidden prompt or standard input
     Create(CreateArgs),
     /// List local users
@@ -47,7 +47,7 @@ pub(crate) struct ScopeArgs {
 
 /// Arguments of `quorate user create`.
 #[derive(Clone, Debug, clap::Args)]
-pub(crate) struct CreateArgs {
+pub struct CreateArgs {
     /// User name, shown as user:NAME in the audit trail
     name: Name,
     /// Role: viewer, operator, author or admin
@@ -62,7 +62,7 @@ pub(crate) struct CreateArgs {
 /// Arguments of `quorate user set`.
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_help = "Each option replaces its whole list. Omitted options keep their values.")]
-pub(crate) struct SetArgs {
+pub struct SetArgs {
     /// User name
     name: String,
     /// Role: viewer, operator, author or admin
@@ -86,7 +86,7 @@ pub(crate) struct SetArgs {
     after_help = "Prompts for the password, or reads it from standard input. To change your \
                         own from standard input, pass the current and the new one on two lines."
 )]
-pub(crate) struct PasswdArgs {
+pub struct PasswdArgs {
     /// User name; only an admin can name another user [default: you]
     name: Option<String>,
     #[command(flatten)]
@@ -95,7 +95,7 @@ pub(crate) struct PasswdArgs {
 
 /// Arguments of `quorate user rm`.
 #[derive(Clone, Debug, clap::Args)]
-pub(crate) struct RmArgs {
+pub struct RmArgs {
     /// User names
     #[arg(required = true)]
     names: Vec<String>,

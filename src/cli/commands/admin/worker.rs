@@ -8,16 +8,17 @@ use quorate_api::view::WorkerState;
 use quorate_model::WorkerId;
 
 use super::worker_credential::{self, CredentialVerb};
-use crate::cli::render::output::{OutputArgs, counted, print_done, print_id};
-use crate::cli::render::stdio::{eprint_line, stdout};
-use crate::cli::render::worker_names::WorkerNames;
-use crate::cli::session::connect;
-use crate::cli::session::exit::{Exit, Failure};
-use crate::cli::session::options::{Global, user};
+use crate::render::output::{OutputArgs, counted, print_done, print_id};
+use crate::render::stdio::{eprint_line, stdout};
+use crate::render::worker_names::WorkerNames;
+use crate::session::connect;
+use crate::session::executor::block_on;
+use crate::session::exit::{Exit, Failure};
+use crate::session::options::{Global, user};
 
 /// Subcommands of `quorate worker`.
 #[derive(Clone, Debug, clap::Subcommand)]
-pub(crate) enum WorkerVerb {
+pub enum WorkerVerb {
     /// Stop assigning tasks to a worker; running tasks finish
     Drain(DrainArgs),
     /// Resume assigning tasks to a drained worker
@@ -31,7 +32,7 @@ pub(crate) enum WorkerVerb {
 
 /// Arguments of `quorate worker drain`.
 #[derive(Clone, Debug, clap::Args)]
-pub(crate) struct DrainArgs {
+pub struct DrainArgs {
     /// Worker name or ID
     worker: String,
     /// Reason to record
@@ -43,7 +44,7 @@ pub(crate) struct DrainArgs {
 
 /// Arguments of `quorate worker eligible`.
 #[derive(Clone, Debug, clap::Args)]
-pub(crate) struct EligibleArgs {
+pub struct EligibleArgs {
     /// Worker name or ID
     worker: String,
     #[command(flatten)]
@@ -52,7 +53,7 @@ pub(crate) struct EligibleArgs {
 
 /// Arguments of `quorate worker forget`.
 #[derive(Clone, Debug, clap::Args)]
-pub(crate) struct ForgetArgs {
+pub struct ForgetArgs {
     /// Worker names or IDs
     #[arg(value_name = "WORKER", required = true)]
     workers: Vec<String>,
@@ -65,7 +66,11 @@ pub(crate) struct ForgetArgs {
 /// # Errors
 ///
 /// If the worker does not exist, or the cluster is unreachable.
-pub(crate) async fn worker(global: &Global, verb: WorkerVerb) -> anyhow::Result<Exit> {
+pub fn worker(global: &Global, verb: WorkerVerb) -> anyhow::Result<Exit> {
+    block_on(run(global, verb))
+}
+
+async fn run(global: &Global, verb: WorkerVerb) -> anyhow::Result<Exit> {
     let client = connect::client(global).await?;
     let (by, names) = (user(), WorkerNames::fetch(&client).await);
     let mut out = stdout();

@@ -1,28 +1,24 @@
 //! `worker credential`: manages the credentials that admit workers without the cluster key.
 
 use std::io::Write as _;
-use std::path::Path;
 
-use anyhow::Context as _;
 use quorate_api::client::Client;
 use quorate_api::page::Page;
 use quorate_api::request::CreateWorkerCredentialRequest;
 use quorate_api::view::WorkerCredentialView;
-use quorate_api::worker_credential::WorkerKeys;
 use quorate_model::Name;
 
-use crate::cli::render::output::{Cell, Item, OutputArgs, print_done, print_id, print_list};
-use crate::cli::render::rows::age;
-use crate::cli::render::stdio::stdout;
-use crate::cli::session::connect::now_ms;
-use crate::cli::session::options::key_value;
-use crate::server::keyring::read_keys;
+use crate::render::output::{Cell, Item, OutputArgs, print_done, print_id, print_list};
+use crate::render::rows::age;
+use crate::render::stdio::stdout;
+use crate::session::connect::now_ms;
+use crate::session::options::key_value;
 
 const KIND: &str = "worker-credential";
 
 /// Subcommands of `quorate worker credential`.
 #[derive(Clone, Debug, clap::Subcommand)]
-pub(crate) enum CredentialVerb {
+pub enum CredentialVerb {
     /// Create a worker credential and print it; it is shown only once
     Create(CreateArgs),
     /// List worker credentials and their live workers
@@ -33,7 +29,7 @@ pub(crate) enum CredentialVerb {
 
 /// Arguments of `quorate worker credential create`.
 #[derive(Clone, Debug, clap::Args)]
-pub(crate) struct CreateArgs {
+pub struct CreateArgs {
     /// Credential name, shown in lists and in the audit trail
     name: Name,
     /// Allow its workers to have this label, and no unlisted one (repeatable) [default: any label]
@@ -45,7 +41,7 @@ pub(crate) struct CreateArgs {
 
 /// Arguments of `quorate worker credential revoke`.
 #[derive(Clone, Debug, clap::Args)]
-pub(crate) struct RevokeArgs {
+pub struct RevokeArgs {
     /// Credential names
     #[arg(required = true)]
     names: Vec<String>,
@@ -91,22 +87,6 @@ pub(super) async fn run(client: &Client, verb: CredentialVerb) -> anyhow::Result
         }
     }
     Ok(out.flush()?)
-}
-
-/// Reads a worker's credential file.
-///
-/// # Errors
-///
-/// Fails if the file cannot be read, is accessible to other users, or holds no credential.
-pub(super) fn read(file: &Path) -> anyhow::Result<WorkerKeys> {
-    let text = read_keys(file)?;
-    WorkerKeys::parse(text.trim_start_matches('\u{feff}').trim()).with_context(|| {
-        format!(
-            "{} does not hold a worker credential, or holds a truncated one; it must contain the \
-             line that `quorate worker credential create` printed, which starts with qw_",
-            file.display()
-        )
-    })
 }
 
 impl Item for WorkerCredentialView {

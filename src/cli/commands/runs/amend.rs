@@ -5,17 +5,17 @@ use std::io::Write as _;
 use anyhow::bail;
 use quorate_model::{Amendment, Name};
 
-use crate::cli::commands::workflows::workflow;
-use crate::cli::render::output::{OutputArgs, print_done, print_id};
-use crate::cli::render::stdio::{eprint_line, stdout};
-use crate::cli::session::confirm::confirm;
-use crate::cli::session::connect;
-use crate::cli::session::exit::{Exit, Failure};
-use crate::cli::session::options::{Global, key_value, user};
+use crate::commands::workflows::workflow;
+use crate::render::output::{OutputArgs, print_done, print_id};
+use crate::render::stdio::{eprint_line, stdout};
+use crate::session::confirm::confirm;
+use crate::session::connect;
+use crate::session::exit::{Exit, Failure};
+use crate::session::options::{Global, key_value, user};
 
 /// Arguments of `quorate amend`.
 #[derive(Clone, Debug, clap::Args)]
-pub(crate) struct AmendArgs {
+pub struct AmendArgs {
     /// Run IDs, unique parts of IDs, or @last
     #[arg(required = true)]
     runs: Vec<String>,
@@ -63,7 +63,7 @@ pub(crate) async fn amend(global: &Global, args: AmendArgs) -> anyhow::Result<Ex
 
 /// Arguments of `quorate delete`.
 #[derive(Clone, Debug, clap::Args)]
-pub(crate) struct DeleteArgs {
+pub struct DeleteArgs {
     /// Workflow names (their runs continue and are kept), or run/ID for a finished run
     #[arg(value_name = "WORKFLOW", required = true)]
     what: Vec<String>,

@@ -5,15 +5,15 @@ use std::io::Write as _;
 use quorate_api::client::ApprovalDecision;
 use serde_json::{Map, Value};
 
-use crate::cli::render::output::{OutputArgs, print_id};
-use crate::cli::render::stdio::stdout;
-use crate::cli::session::connect;
-use crate::cli::session::exit::Exit;
-use crate::cli::session::options::{Global, key_value, user};
+use crate::render::output::{OutputArgs, print_id};
+use crate::render::stdio::stdout;
+use crate::session::connect;
+use crate::session::exit::Exit;
+use crate::session::options::{Global, key_value, user};
 
 /// Arguments of `quorate approve`.
 #[derive(Clone, Debug, clap::Args)]
-pub(crate) struct ApproveArgs {
+pub struct ApproveArgs {
     #[command(flatten)]
     question: QuestionArgs,
     /// Set an input that the approval asks for (repeatable)
@@ -25,7 +25,7 @@ pub(crate) struct ApproveArgs {
 
 /// Arguments of `quorate reject`.
 #[derive(Clone, Debug, clap::Args)]
-pub(crate) struct RejectArgs {
+pub struct RejectArgs {
     #[command(flatten)]
     question: QuestionArgs,
     #[command(flatten)]

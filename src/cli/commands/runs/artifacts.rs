@@ -12,19 +12,19 @@ use quorate_api::client::Client;
 use quorate_api::page::Page;
 use quorate_api::view::ArtifactView;
 use quorate_model::RunId;
+use quorate_runtime::escape;
 
-use crate::cli::render::output::{OutputArgs, print_list};
-use crate::cli::render::stdio::{data_stdout, eprint_line, stdout};
-use crate::cli::session::connect::{self, now_ms};
-use crate::cli::session::exit::{Exit, Failure};
-use crate::cli::session::options::Global;
-use crate::cli::session::signals::Interrupts;
-use crate::cli::session::transfer;
-use crate::escape;
+use crate::render::output::{OutputArgs, print_list};
+use crate::render::stdio::{data_stdout, eprint_line, stdout};
+use crate::session::connect::{self, now_ms};
+use crate::session::exit::{Exit, Failure};
+use crate::session::options::Global;
+use crate::session::signals::Interrupts;
+use crate::session::transfer;
 
 /// Subcommands of `quorate artifacts`.
 #[derive(Clone, Debug, clap::Subcommand)]
-pub(crate) enum ArtifactsVerb {
+pub enum ArtifactsVerb {
     /// List the artifacts of a run
     Ls(LsArgs),
     /// Download artifacts of a run
@@ -33,7 +33,7 @@ pub(crate) enum ArtifactsVerb {
 
 /// Arguments of `quorate artifacts ls`.
 #[derive(Clone, Debug, clap::Args)]
-pub(crate) struct LsArgs {
+pub struct LsArgs {
     /// Run ID, a unique part of one, or @last
     #[arg(default_value = "@last")]
     run: String,
@@ -46,7 +46,7 @@ pub(crate) struct LsArgs {
 
 /// Arguments of `quorate artifacts get`.
 #[derive(Clone, Debug, clap::Args)]
-pub(crate) struct GetArgs {
+pub struct GetArgs {
     /// Run ID, a unique part of one, or @last
     run: String,
     /// Artifacts or folders of artifacts; without PATH and --task, all are saved as TASK/PATH

@@ -10,20 +10,18 @@ use serde::Serialize;
 use serde_json::Value;
 
 use super::control::ReasonArgs;
-use crate::cli::commands::workflows::schedule::{print_page, widened};
-use crate::cli::render::local_time;
-use crate::cli::render::output::{
-    Cell, Item, OutputArgs, counted, print_id, print_list, print_one,
-};
-use crate::cli::render::stdio::{eprint_line, stdout};
-use crate::cli::session::connect;
-use crate::cli::session::exit::Exit;
-use crate::cli::session::options::{Global, key_value};
+use crate::commands::workflows::schedule::{print_page, widened};
+use crate::render::local_time;
+use crate::render::output::{Cell, Item, OutputArgs, counted, print_id, print_list, print_one};
+use crate::render::stdio::{eprint_line, stdout};
+use crate::session::connect;
+use crate::session::exit::Exit;
+use crate::session::options::{Global, key_value};
 
 /// Arguments of `quorate backfill`.
 #[derive(Clone, Debug, clap::Args)]
 #[command(args_conflicts_with_subcommands = true)]
-pub(crate) struct BackfillArgs {
+pub struct BackfillArgs {
     #[command(subcommand)]
     verb: Option<BackfillVerb>,
     #[command(flatten)]

@@ -12,14 +12,14 @@ use quorate_api::time::Span;
 use quorate_api::view::{BulkItem, BulkOutcome, BulkReport, RunState};
 
 use super::control::ReasonArgs;
-use crate::cli::render::local_time;
-use crate::cli::render::output::{Cell, Item, OutputArgs, counted, print_list};
-use crate::cli::render::stdio::{eprint_line, stdout};
-use crate::cli::session::confirm::{confirm, has_terminal};
-use crate::cli::session::connect::{self, now_ms};
-use crate::cli::session::exit::{Exit, Failure};
-use crate::cli::session::options::Global;
-use crate::cli::session::run_filter::RunFilterArgs;
+use crate::render::local_time;
+use crate::render::output::{Cell, Item, OutputArgs, counted, print_list};
+use crate::render::stdio::{eprint_line, stdout};
+use crate::session::confirm::{confirm, has_terminal};
+use crate::session::connect::{self, now_ms};
+use crate::session::exit::{Exit, Failure};
+use crate::session::options::Global;
+use crate::session::run_filter::RunFilterArgs;
 
 /// The largest value of `--limit`.
 const LIMIT_MAX: u32 = 100_000;
@@ -32,7 +32,7 @@ const WORKFLOWS_NAMED_MAX: usize = 5;
 
 /// Subcommands of `quorate bulk`.
 #[derive(Clone, Debug, clap::Subcommand)]
-pub(crate) enum BulkVerb {
+pub enum BulkVerb {
     /// Rerun finished runs, oldest logical date first
     Retry(RetryArgs),
     /// Cancel unfinished runs
@@ -43,7 +43,7 @@ pub(crate) enum BulkVerb {
 
 /// Arguments of `quorate bulk retry`.
 #[derive(Clone, Debug, clap::Args)]
-pub(crate) struct RetryArgs {
+pub struct RetryArgs {
     /// Rerun every task, not only failed tasks and their downstream tasks
     #[arg(long)]
     all: bool,
@@ -58,7 +58,7 @@ pub(crate) struct RetryArgs {
 
 /// Arguments of `quorate bulk cancel`.
 #[derive(Clone, Debug, clap::Args)]
-pub(crate) struct CancelArgs {
+pub struct CancelArgs {
     /// Kill running tasks with no grace period
     #[arg(long, conflicts_with = "grace")]
     force: bool,
@@ -74,7 +74,7 @@ pub(crate) struct CancelArgs {
 
 /// The runs to change, and the options that all bulk actions share.
 #[derive(Clone, Debug, clap::Args)]
-pub(crate) struct SelectionArgs {
+pub struct SelectionArgs {
     /// Run IDs, unique parts of IDs, or @last; or select runs with filters instead
     runs: Vec<String>,
     #[command(flatten)]
@@ -271,7 +271,7 @@ fn finish(output: &OutputArgs, report: &BulkReport, headline: &str) -> anyhow::R
     }
     if let Some(first) = report.items.iter().find(|item| item.outcome == BulkOutcome::Failed) {
         let (failed, all) = (report.failed, counted(report.items.len(), "run"));
-        let detail = crate::escape::line(first.detail.as_deref().unwrap_or_default());
+        let detail = quorate_runtime::escape::line(first.detail.as_deref().unwrap_or_default());
         let message = format!("the action failed for {failed} of {all}; first error: {detail}");
         bail!(Failure::new(Exit::Error, message));
     }

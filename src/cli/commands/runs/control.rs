@@ -6,16 +6,16 @@ use quorate_api::client::Attribution;
 use quorate_api::time::Span;
 
 use super::target::{self, Target};
-use crate::cli::commands::workflows::schedule::report_backlogs;
-use crate::cli::render::output::{OutputArgs, print_id};
-use crate::cli::render::stdio::{eprint_line, stdout};
-use crate::cli::session::connect;
-use crate::cli::session::exit::Exit;
-use crate::cli::session::options::{Global, user};
+use crate::commands::workflows::schedule::report_backlogs;
+use crate::render::output::{OutputArgs, print_id};
+use crate::render::stdio::{eprint_line, stdout};
+use crate::session::connect;
+use crate::session::exit::Exit;
+use crate::session::options::{Global, user};
 
 /// Arguments of `quorate cancel`.
 #[derive(Clone, Debug, clap::Args)]
-pub(crate) struct CancelArgs {
+pub struct CancelArgs {
     /// Run IDs, unique parts of IDs, or @last
     #[arg(required = true)]
     runs: Vec<String>,
@@ -34,7 +34,7 @@ pub(crate) struct CancelArgs {
 
 /// Arguments of `quorate pause`.
 #[derive(Clone, Debug, clap::Args)]
-pub(crate) struct PauseArgs {
+pub struct PauseArgs {
     /// Run IDs, unique parts of IDs, @last, or a workflow (NAME or workflow/NAME) for all its runs
     #[arg(value_name = "TARGET", required = true)]
     what: Vec<String>,
@@ -46,7 +46,7 @@ pub(crate) struct PauseArgs {
 
 /// Arguments of `quorate resume`.
 #[derive(Clone, Debug, clap::Args)]
-pub(crate) struct ResumeArgs {
+pub struct ResumeArgs {
     #[command(flatten)]
     paused: PauseArgs,
     /// Show what the workflow's schedules would catch up on, without resuming

@@ -7,15 +7,15 @@ use quorate_api::request::AbandonJobRequest;
 use quorate_model::ManualAction;
 use serde_json::{Map, Value};
 
-use crate::cli::render::output::{OutputArgs, print_id};
-use crate::cli::render::stdio::{eprint_line, stdout};
-use crate::cli::session::exit::{Exit, Failure};
-use crate::cli::session::options::{Global, key_value, user};
-use crate::cli::session::{connect, last_run};
+use crate::render::output::{OutputArgs, print_id};
+use crate::render::stdio::{eprint_line, stdout};
+use crate::session::exit::{Exit, Failure};
+use crate::session::options::{Global, key_value, user};
+use crate::session::{connect, last_run};
 
 /// Arguments that identify a task and give the reason for an action.
 #[derive(Clone, Debug, clap::Args)]
-pub(crate) struct TaskArgs {
+pub struct TaskArgs {
     /// Run ID, a unique part of the ID, or @last
     run: String,
     /// Unfinished task in the run
@@ -29,7 +29,7 @@ pub(crate) struct TaskArgs {
 
 /// Arguments of `quorate mark-success`.
 #[derive(Clone, Debug, clap::Args)]
-pub(crate) struct MarkArgs {
+pub struct MarkArgs {
     #[command(flatten)]
     task: TaskArgs,
     /// Set an output of the task (repeatable)
@@ -60,7 +60,7 @@ pub(crate) async fn kill(global: &Global, args: TaskArgs) -> anyhow::Result<Exit
 
 /// Arguments of `quorate abandon`.
 #[derive(Clone, Debug, clap::Args)]
-pub(crate) struct AbandonArgs {
+pub struct AbandonArgs {
     #[command(flatten)]
     task: TaskArgs,
     /// Fail unless the task's current job has this name
@@ -167,7 +167,7 @@ async fn send_decision(
 
 /// Arguments of `quorate decide`.
 #[derive(Clone, Debug, clap::Args)]
-pub(crate) struct DecideArgs {
+pub struct DecideArgs {
     /// Run ID, a unique part of the ID, or @last
     run: String,
     /// Held task in the run

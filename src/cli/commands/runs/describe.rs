@@ -13,25 +13,25 @@ use serde_json::Value;
 
 use super::submit;
 use super::target::{self, Target};
-use crate::cli::commands::admin::worker;
-use crate::cli::render::output::{
+use crate::commands::admin::worker;
+use crate::render::output::{
     Cell, Format, OutputArgs, Table, counted, print_field, print_list, print_one, size,
 };
-use crate::cli::render::progress::why;
-use crate::cli::render::rows::{TaskRow, state_of};
-use crate::cli::render::stdio::{eprint_line, stdout};
-use crate::cli::render::worker_names::WorkerNames;
-use crate::cli::render::{duration, local_time};
-use crate::cli::session::connect::{self, now_ms};
-use crate::cli::session::exit::{Exit, Failure};
-use crate::cli::session::options::Global;
+use crate::render::progress::why;
+use crate::render::rows::{TaskRow, state_of};
+use crate::render::stdio::{eprint_line, stdout};
+use crate::render::worker_names::WorkerNames;
+use crate::render::{duration, local_time};
+use crate::session::connect::{self, now_ms};
+use crate::session::exit::{Exit, Failure};
+use crate::session::options::Global;
 
 /// How many project files of a workflow are listed by default.
 const FILES_SHOWN: usize = 20;
 
 /// Arguments of `quorate describe`.
 #[derive(Clone, Debug, clap::Args)]
-pub(crate) struct DescribeArgs {
+pub struct DescribeArgs {
     /// Run ID (or a unique part of it), @last, a workflow (NAME or workflow/NAME) or worker/NAME
     #[arg(value_name = "RESOURCE", default_value = "@last")]
     what: String,
@@ -420,7 +420,7 @@ fn print_run(
 }
 
 /// Formats a JSON value, without quotes if it is a string.
-pub(crate) fn plain(value: &Value) -> String {
+pub fn plain(value: &Value) -> String {
     value.as_str().map_or_else(|| value.to_string(), str::to_owned)
 }
 

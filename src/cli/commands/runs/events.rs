@@ -6,21 +6,21 @@ use futures_util::StreamExt as _;
 use quorate_api::client::Watch;
 use quorate_api::view::ChangeView;
 
-use crate::cli::commands::admin::raft_log;
-use crate::cli::render::output::{OutputArgs, PLAIN, paint, print_id};
-use crate::cli::render::rows;
-use crate::cli::render::stdio::stdout;
-use crate::cli::render::worker_names::WorkerNames;
-use crate::cli::session::connect;
-use crate::cli::session::exit::Exit;
-use crate::cli::session::options::Global;
+use crate::commands::admin::raft_log;
+use crate::render::output::{OutputArgs, PLAIN, paint, print_id};
+use crate::render::rows;
+use crate::render::stdio::stdout;
+use crate::render::worker_names::WorkerNames;
+use crate::session::connect;
+use crate::session::exit::Exit;
+use crate::session::options::Global;
 
 /// Arguments of `quorate events`.
 #[derive(Clone, Debug, clap::Args)]
 #[command(
     after_help = "Streams events until you press Ctrl-C, and reconnects if the connection is lost."
 )]
-pub(crate) struct EventsArgs {
+pub struct EventsArgs {
     /// Filter by run: IDs, unique parts of IDs, or @last
     runs: Vec<String>,
     /// Filter by workflow, including its runs and versions (repeatable)

@@ -8,18 +8,18 @@ use quorate_api::view::{Calendar, EnvironmentDefinition, Secret, Variable};
 use serde::Serialize;
 
 use super::list::{self, Kind, ListOptions, LsArgs};
-use crate::cli::commands::admin::worker;
-use crate::cli::render::output::{Item, OutputArgs, print_one};
-use crate::cli::render::rows::TaskRow;
-use crate::cli::render::stdio::stdout;
-use crate::cli::render::worker_names::WorkerNames;
-use crate::cli::session::connect::{self, now_ms};
-use crate::cli::session::exit::{Exit, Failure};
-use crate::cli::session::options::Global;
+use crate::commands::admin::worker;
+use crate::render::output::{Item, OutputArgs, print_one};
+use crate::render::rows::TaskRow;
+use crate::render::stdio::stdout;
+use crate::render::worker_names::WorkerNames;
+use crate::session::connect::{self, now_ms};
+use crate::session::exit::{Exit, Failure};
+use crate::session::options::Global;
 
 /// Arguments of `quorate get`.
 #[derive(Clone, Debug, clap::Args)]
-pub(crate) struct GetArgs {
+pub struct GetArgs {
     /// Kind to list, such as runs or workflows; or one resource, as KIND/NAME, task/RUN/TASK or
     /// @last
     #[arg(value_name = "KIND[/NAME]")]

@@ -9,20 +9,20 @@ use quorate_api::view::{
 };
 use serde::Serialize;
 
-use crate::cli::render::output::{Format, Item, OutputArgs};
-use crate::cli::render::rows::TaskRow;
-use crate::cli::render::stdio::eprint_line;
-use crate::cli::render::worker_names::WorkerNames;
-use crate::cli::render::workflow_status;
-use crate::cli::session::connect::{self, now_ms};
-use crate::cli::session::exit::{Exit, Failure};
-use crate::cli::session::live_list;
-use crate::cli::session::options::Global;
-use crate::cli::session::run_filter::RunFilterArgs;
+use crate::render::output::{Format, Item, OutputArgs};
+use crate::render::rows::TaskRow;
+use crate::render::stdio::eprint_line;
+use crate::render::worker_names::WorkerNames;
+use crate::render::workflow_status;
+use crate::session::connect::{self, now_ms};
+use crate::session::exit::{Exit, Failure};
+use crate::session::live_list;
+use crate::session::options::Global;
+use crate::session::run_filter::RunFilterArgs;
 
 /// Arguments of `quorate ls`.
 #[derive(Clone, Debug, clap::Args)]
-pub(crate) struct LsArgs {
+pub struct LsArgs {
     /// Kind of resource to list
     #[arg(value_enum, default_value_t)]
     pub(crate) kind: Kind,

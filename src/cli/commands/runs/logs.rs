@@ -10,14 +10,14 @@ use futures_util::{Stream, StreamExt as _};
 use quorate_api::client::{Client, Error, LogQuery};
 use quorate_api::view::{LogLine, LogStream, RunView, TaskView};
 use quorate_model::RunId;
+use quorate_runtime::escape;
 use serde::Serialize;
 
-use crate::cli::render::output::{DIM, PLAIN, Paint, YELLOW, print_line};
-use crate::cli::render::stdio::{eprint_line, has_colours};
-use crate::cli::session::connect;
-use crate::cli::session::exit::{Exit, Failure};
-use crate::cli::session::options::Global;
-use crate::escape;
+use crate::render::output::{DIM, PLAIN, Paint, YELLOW, print_line};
+use crate::render::stdio::{eprint_line, has_colours};
+use crate::session::connect;
+use crate::session::exit::{Exit, Failure};
+use crate::session::options::Global;
 
 /// How long a poll waits for the run to change before checking for new attempts anyway.
 const LOOK_WAIT: Duration = Duration::from_secs(10);
@@ -31,7 +31,7 @@ const POLL_BACKOFF: u32 = 4;
 
 /// Arguments of `quorate logs`.
 #[derive(Clone, Debug, Default, clap::Args)]
-pub(crate) struct LogsArgs {
+pub struct LogsArgs {
     /// Run ID, a unique part of the ID, or @last
     run: String,
     /// Task to show [default: all tasks]
@@ -117,7 +117,7 @@ pub(crate) async fn logs(global: &Global, args: LogsArgs) -> anyhow::Result<Exit
 /// # Errors
 ///
 /// Fails if the run does not exist, the cluster stays unreachable, or stdout cannot be written.
-pub(crate) async fn follow_run(client: &Client, id: RunId) -> anyhow::Result<RunView> {
+pub async fn follow_run(client: &Client, id: RunId) -> anyhow::Result<RunView> {
     let args = LogsArgs { follow: true, ..LogsArgs::default() };
     let mut logs = Logs::new(connect::with_follow_timeout(client), &args);
     let mut printer = Printer::to_stdout(&args);

@@ -6,15 +6,15 @@ use serde_json::{Map, Value};
 use super::control::ReasonArgs;
 use super::decision;
 use super::submit::{FollowArgs, show_preview, start_and_follow};
-use crate::cli::render::output::OutputArgs;
-use crate::cli::session::connect;
-use crate::cli::session::exit::{Exit, Failure};
-use crate::cli::session::options::{Global, key_value};
-use crate::cli::session::params::param_value;
+use crate::render::output::OutputArgs;
+use crate::session::connect;
+use crate::session::exit::{Exit, Failure};
+use crate::session::options::{Global, key_value};
+use crate::session::params::param_value;
 
 /// Arguments of `quorate retry`.
 #[derive(Clone, Debug, clap::Args)]
-pub(crate) struct RetryArgs {
+pub struct RetryArgs {
     /// Run ID, a unique part of it, or @last
     run: String,
     /// Failed task to retry in an active run; for a finished run, use --only

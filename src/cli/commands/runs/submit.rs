@@ -11,22 +11,22 @@ use quorate_api::view::{Preview, RunState, RunView, Started, WorkflowView};
 use quorate_model::{Name, RunId, Settings, UNSAVED_VERSION};
 
 use super::logs;
-use crate::cli::commands::workflows::{schedule, workflow};
-use crate::cli::render::display::{self, Display};
-use crate::cli::render::output::{OutputArgs, print_id, print_list, print_one};
-use crate::cli::render::rows::TaskRow;
-use crate::cli::render::stdio::{eprint_line, eprint_text, stdout};
-use crate::cli::render::worker_names::WorkerNames;
-use crate::cli::session::archive::{self, Upload};
-use crate::cli::session::confirm::{confirm, has_terminal};
-use crate::cli::session::connect::{self, now_ms};
-use crate::cli::session::exit::{Exit, ExitCodeOf, Failure};
-use crate::cli::session::follow::Follow;
-use crate::cli::session::options::{Global, key_value, user};
-use crate::cli::session::params::ParamArgs;
-use crate::cli::session::project::{self, LocalWorkflow};
-use crate::cli::session::signals::Interrupts;
-use crate::cli::session::{document, last_run};
+use crate::commands::workflows::{schedule, workflow};
+use crate::render::display::{self, Display};
+use crate::render::output::{OutputArgs, print_id, print_list, print_one};
+use crate::render::rows::TaskRow;
+use crate::render::stdio::{eprint_line, eprint_text, stdout};
+use crate::render::worker_names::WorkerNames;
+use crate::session::archive::{self, Upload};
+use crate::session::confirm::{confirm, has_terminal};
+use crate::session::connect::{self, now_ms};
+use crate::session::exit::{Exit, ExitCodeOf, Failure};
+use crate::session::follow::Follow;
+use crate::session::options::{Global, key_value, user};
+use crate::session::params::ParamArgs;
+use crate::session::project::{self, LocalWorkflow};
+use crate::session::signals::Interrupts;
+use crate::session::{document, last_run};
 
 /// A second Ctrl-C within this time cancels the run.
 const CANCEL_WINDOW: Duration = Duration::from_secs(2);
@@ -38,7 +38,7 @@ const LOOK_WAIT: Duration = Duration::from_secs(10);
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_help = "To start a run later, add `schedule: {at: 2026-12-24T18:00}` to the file \
                         and use `quorate apply`.")]
-pub(crate) struct SubmitArgs {
+pub struct SubmitArgs {
     /// Name of a stored workflow, or a file (- for standard input)
     workflow: String,
     #[command(flatten)]
@@ -374,11 +374,7 @@ pub(crate) async fn hint_at_logs(client: &Client, run: &RunView) {
 }
 
 /// Returns the exit code for a finished run, honouring `--exit-code`.
-pub(crate) async fn exit_as(
-    client: &Client,
-    run: &RunView,
-    of: ExitCodeOf,
-) -> anyhow::Result<Exit> {
+pub async fn exit_as(client: &Client, run: &RunView, of: ExitCodeOf) -> anyhow::Result<Exit> {
     if let (ExitCodeOf::Task, Some(failed)) = (of, run.failed_tasks.first()) {
         let task = client.task(run.id, failed.as_str()).await?;
         let code = task.attempts.last().and_then(|attempt| attempt.exit_code);
@@ -403,7 +399,7 @@ pub(crate) fn exit_of(run: &RunView) -> Exit {
 
 /// Arguments of `quorate wait`.
 #[derive(Clone, Debug, clap::Args)]
-pub(crate) struct WaitArgs {
+pub struct WaitArgs {
     /// Run IDs, unique parts of them, or @last
     #[arg(required = true)]
     runs: Vec<String>,

@@ -3,9 +3,9 @@
 use quorate_api::client::{Client, Error};
 use quorate_model::{Name, RunId};
 
-use crate::cli::render::stdio::eprint_line;
-use crate::cli::session::connect;
-use crate::cli::session::exit::{Exit, Failure};
+use crate::render::stdio::eprint_line;
+use crate::session::connect;
+use crate::session::exit::{Exit, Failure};
 
 /// The subject of `describe`, `pause` or `resume`.
 #[derive(Debug)]

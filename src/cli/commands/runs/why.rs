@@ -11,27 +11,25 @@ use quorate_api::view::{
     WorkerState, WorkerView,
 };
 use quorate_model::workflow::{OnLost, OnMasterLoss};
+use quorate_runtime::escape;
 use serde::Serialize;
 
-use crate::cli::commands::workflows::schedule;
-use crate::cli::render::local_time;
-use crate::cli::render::output::{
-    BOLD, Cell, Item, OutputArgs, PLAIN, Table, print_list, print_one,
-};
-use crate::cli::render::progress::{approval_question, held, why as why_ended};
-use crate::cli::render::stdio::stdout;
-use crate::cli::render::worker_names::WorkerNames;
-use crate::cli::session::connect;
-use crate::cli::session::exit::{Exit, Failure};
-use crate::cli::session::options::Global;
-use crate::escape;
+use crate::commands::workflows::schedule;
+use crate::render::local_time;
+use crate::render::output::{BOLD, Cell, Item, OutputArgs, PLAIN, Table, print_list, print_one};
+use crate::render::progress::{approval_question, held, why as why_ended};
+use crate::render::stdio::stdout;
+use crate::render::worker_names::WorkerNames;
+use crate::session::connect;
+use crate::session::exit::{Exit, Failure};
+use crate::session::options::Global;
 
 /// Maximum rows per table, so that the output fits on one screen.
 const ROWS_MAX: usize = 12;
 
 /// Arguments of `quorate why`.
 #[derive(Clone, Debug, clap::Args)]
-pub(crate) struct WhyArgs {
+pub struct WhyArgs {
     /// Run ID (or a unique part of it) or @last, optionally with a task; or SCHEDULE@TIME, such as
     /// etl@2026-12-24T18:00
     #[arg(value_name = "RUN[/TASK]", default_value = "@last")]
@@ -513,7 +511,7 @@ mod tests {
         writeln!(out, "\n# without a quorum").unwrap();
         known.print_leader(&mut out).unwrap();
         let shown = String::from_utf8(anstream::adapter::strip_bytes(&out).into_vec()).unwrap();
-        let golden = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/cli/why.golden");
+        let golden = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/cli/why.golden");
         if std::env::var_os("UPDATE_GOLDENFILES").is_some() {
             std::fs::write(golden, &shown).unwrap();
         }

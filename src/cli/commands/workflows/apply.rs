@@ -14,19 +14,19 @@ use quorate_model::{BundleId, Name};
 use super::schedule::{report_next_times, report_pending_catch_up, warn_about_removals};
 use super::settings::Declarations;
 use super::workflow::{delete_all, find, warn_about_dependents};
-use crate::cli::render::output::{OutputArgs, print_list};
-use crate::cli::render::stdio::{eprint_line, stdout};
-use crate::cli::session::archive::{self, Upload};
-use crate::cli::session::connect::{self, now_ms};
-use crate::cli::session::discovery::{self, Recursion};
-use crate::cli::session::document::Document;
-use crate::cli::session::exit::{Exit, Failure};
-use crate::cli::session::options::{Global, key_value};
-use crate::cli::session::project::{self, LocalWorkflow};
+use crate::render::output::{OutputArgs, print_list};
+use crate::render::stdio::{eprint_line, stdout};
+use crate::session::archive::{self, Upload};
+use crate::session::connect::{self, now_ms};
+use crate::session::discovery::{self, Recursion};
+use crate::session::document::Document;
+use crate::session::exit::{Exit, Failure};
+use crate::session::options::{Global, key_value};
+use crate::session::project::{self, LocalWorkflow};
 
 /// Arguments of `quorate apply`.
 #[derive(Clone, Debug, clap::Args)]
-pub(crate) struct ApplyArgs {
+pub struct ApplyArgs {
     /// Workflow file, project file, directory of files, or - for standard input
     #[arg(value_name = "FILE", required_unless_present = "files")]
     paths: Vec<String>,

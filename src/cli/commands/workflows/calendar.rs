@@ -14,17 +14,17 @@ use quorate_model::workflow::Definition;
 use quorate_model::{LogStamp, Name, Setting, SettingValue, Settings, Shift};
 use serde::Deserialize;
 
-use crate::cli::commands::admin::setting::{GetArgs, RmArgs, ls, print, rm, version};
-use crate::cli::render::output::{Cell, Item, OutputArgs, print_id};
-use crate::cli::render::rows::age;
-use crate::cli::render::stdio::stdout;
-use crate::cli::session::exit::{Exit, Failure};
-use crate::cli::session::options::Global;
-use crate::cli::session::{connect, day_list, text_file};
+use crate::commands::admin::setting::{GetArgs, RmArgs, ls, print, rm, version};
+use crate::render::output::{Cell, Item, OutputArgs, print_id};
+use crate::render::rows::age;
+use crate::render::stdio::stdout;
+use crate::session::exit::{Exit, Failure};
+use crate::session::options::Global;
+use crate::session::{connect, day_list, text_file};
 
 /// Subcommands of `quorate calendar`.
 #[derive(Clone, Debug, clap::Subcommand)]
-pub(crate) enum CalendarVerb {
+pub enum CalendarVerb {
     /// Create or replace a calendar; a schedule uses it with `calendar: NAME`
     Set(SetArgs),
     /// Show the days of a calendar
@@ -37,7 +37,7 @@ pub(crate) enum CalendarVerb {
 
 /// Arguments of `quorate calendar set`.
 #[derive(Clone, Debug, clap::Args)]
-pub(crate) struct SetArgs {
+pub struct SetArgs {
     /// Calendar name
     name: String,
     /// Days to include: MON-FRI, 12-24 (every year), 2026-12-24 or 2026-12-24..2027-01-02; @FILE

@@ -8,6 +8,7 @@ use quorate_api::diff::{self, Change};
 use quorate_api::page::Page;
 use quorate_api::view::{BundleFileView, WorkflowView};
 use quorate_model::Name;
+use quorate_runtime::escape;
 use serde::Serialize;
 use serde_json::Value;
 use similar::{ChangeTag, TextDiff};
@@ -15,15 +16,14 @@ use similar::{ChangeTag, TextDiff};
 use super::apply::load_all;
 use super::settings::Declarations;
 use super::workflow;
-use crate::cli::render::output::{BOLD, DIM, GREEN, PLAIN, RED, YELLOW, counted, print_json};
-use crate::cli::render::stdio::stdout;
-use crate::cli::session::archive::Archive;
-use crate::cli::session::discovery::{self, Recursion};
-use crate::cli::session::exit::{self, Exit, Failure};
-use crate::cli::session::options::Global;
-use crate::cli::session::project::{self, LocalWorkflow};
-use crate::cli::session::{connect, document, workflow_arg};
-use crate::escape;
+use crate::render::output::{BOLD, DIM, GREEN, PLAIN, RED, YELLOW, counted, print_json};
+use crate::render::stdio::stdout;
+use crate::session::archive::Archive;
+use crate::session::discovery::{self, Recursion};
+use crate::session::exit::{self, Exit, Failure};
+use crate::session::options::Global;
+use crate::session::project::{self, LocalWorkflow};
+use crate::session::{connect, document, workflow_arg};
 
 /// Lines of context shown around a change in a script.
 const CONTEXT_LINES: usize = 2;
@@ -34,7 +34,7 @@ const CONTEXT_LINES: usize = 2;
     after_help = "Exits with 0 if the workflows are equivalent, 1 if they differ, and 2 or higher \
                   if the comparison fails."
 )]
-pub(crate) struct DiffArgs {
+pub struct DiffArgs {
     /// FILE, NAME or NAME@VERSION; a single FILE or directory is compared with the cluster
     #[arg(value_name = "OLD")]
     old: String,

@@ -6,10 +6,10 @@ use std::path::Path;
 use anyhow::Context as _;
 use quorate_api::spec::{self, Diagnostic, project, uses};
 
-use crate::cli::render::stdio::{eprint_line, stdout};
-use crate::cli::session::discovery::{self, Recursion};
-use crate::cli::session::document::Document;
-use crate::cli::session::exit::Exit;
+use crate::render::stdio::{eprint_line, stdout};
+use crate::session::discovery::{self, Recursion};
+use crate::session::document::Document;
+use crate::session::exit::Exit;
 
 /// Arguments of `quorate fmt`.
 #[derive(Clone, Debug, clap::Args)]
@@ -21,7 +21,7 @@ use crate::cli::session::exit::Exit;
                   a file with anchors. A file is left unchanged if it is not a valid workflow, or \
                   if formatting would change its meaning or drop a comment."
 )]
-pub(crate) struct FmtArgs {
+pub struct FmtArgs {
     /// Files or directories; - reads standard input and writes to standard output
     #[arg(required = true, value_name = "FILE")]
     files: Vec<String>,

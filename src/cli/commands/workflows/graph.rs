@@ -6,11 +6,11 @@ use std::io::Write as _;
 use quorate_api::graph::{Graph, layout};
 use quorate_api::view::TaskView;
 
-use crate::cli::render::progress::TaskNow;
-use crate::cli::render::stdio::data_stdout;
-use crate::cli::session::exit::Exit;
-use crate::cli::session::options::Global;
-use crate::cli::session::{connect, workflow_arg};
+use crate::render::progress::TaskNow;
+use crate::render::stdio::data_stdout;
+use crate::session::exit::Exit;
+use crate::session::options::Global;
+use crate::session::{connect, workflow_arg};
 
 /// Arguments of `quorate graph`.
 #[derive(Clone, Debug, clap::Args)]
@@ -18,7 +18,7 @@ use crate::cli::session::{connect, workflow_arg};
     after_help = "In a run's graph, each task is marked with its state: ✓ succeeded, ✗ failed, ▶ \
                   running, ↻ waiting to retry, ? needs a decision, - skipped, · waiting."
 )]
-pub(crate) struct GraphArgs {
+pub struct GraphArgs {
     /// FILE, NAME, NAME@VERSION or - for standard input; run/ID or @last shows a run's task states
     #[arg(value_name = "WORKFLOW")]
     workflow: String,

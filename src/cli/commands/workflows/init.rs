@@ -9,10 +9,10 @@ use anyhow::Context as _;
 use quorate_api::spec::name_of_file;
 use quorate_api::spec::project::PROJECT_FILE;
 
-use crate::cli::render::stdio::eprint_line;
-use crate::cli::session::exit::{Exit, Failure};
-use crate::cli::session::options::Global;
-use crate::cli::session::{connect, document};
+use crate::render::stdio::eprint_line;
+use crate::session::exit::{Exit, Failure};
+use crate::session::options::Global;
+use crate::session::{connect, document};
 
 /// The template of a new file. [`scaffold`] prepends a line that depends on the current context.
 const SCAFFOLD: &str = include_str!("init/scaffold.yaml");
@@ -36,7 +36,7 @@ const NAME_DEFAULT: &str = "hello";
 
 /// Arguments of `quorate init`.
 #[derive(Clone, Debug, clap::Args)]
-pub(crate) struct InitArgs {
+pub struct InitArgs {
     /// Workflow name, or path of the file to create
     #[arg(value_name = "NAME", default_value = NAME_DEFAULT)]
     name: String,

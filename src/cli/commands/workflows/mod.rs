@@ -10,7 +10,7 @@ pub(crate) mod init;
 pub(crate) mod retention;
 pub(crate) mod schedule;
 pub(crate) mod schema;
-pub(crate) mod settings;
+pub mod settings;
 pub(crate) mod template;
 pub(crate) mod validate;
 pub(crate) mod workflow;

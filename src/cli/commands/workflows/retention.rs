@@ -7,15 +7,15 @@ use quorate_api::view::{
     NodeRetentionView, RetentionSpecView, RetentionView, WorkflowView, size_text,
 };
 
-use crate::cli::render::output::{OutputArgs, print_id};
-use crate::cli::render::stdio::{eprint_line, stdout};
-use crate::cli::session::connect;
-use crate::cli::session::exit::Exit;
-use crate::cli::session::options::Global;
+use crate::render::output::{OutputArgs, print_id};
+use crate::render::stdio::{eprint_line, stdout};
+use crate::session::connect;
+use crate::session::exit::Exit;
+use crate::session::options::Global;
 
 /// Arguments of `quorate retention`.
 #[derive(Clone, Debug, clap::Args)]
-pub(crate) struct RetentionArgs {
+pub struct RetentionArgs {
     /// Workflow name [default: the limits for workflows that set none]
     workflow: Option<String>,
     #[command(flatten)]

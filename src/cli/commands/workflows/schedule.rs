@@ -19,20 +19,20 @@ use quorate_model::{Name, PauseScope, ScheduleId, Settings, UnixMs};
 use serde_json::json;
 
 use super::calendar;
-use crate::cli::commands::runs::control::ReasonArgs;
-use crate::cli::render::local_time;
-use crate::cli::render::output::{
+use crate::commands::runs::control::ReasonArgs;
+use crate::render::local_time;
+use crate::render::output::{
     self, BOLD, Cell, Format, Item, OutputArgs, PLAIN, paint, print_field, print_id, print_list,
 };
-use crate::cli::render::stdio::{eprint_line, stdout};
-use crate::cli::session::connect::{self, now_ms};
-use crate::cli::session::exit::{Exit, Failure};
-use crate::cli::session::options::Global;
-use crate::cli::session::{document, last_run};
+use crate::render::stdio::{eprint_line, stdout};
+use crate::session::connect::{self, now_ms};
+use crate::session::exit::{Exit, Failure};
+use crate::session::options::Global;
+use crate::session::{document, last_run};
 
 /// Subcommands of `quorate schedule`.
 #[derive(Clone, Debug, clap::Subcommand)]
-pub(crate) enum ScheduleVerb {
+pub enum ScheduleVerb {
     /// List schedules
     #[command(visible_alias = "list")]
     Ls(LsArgs),
@@ -50,7 +50,7 @@ pub(crate) enum ScheduleVerb {
 
 /// Arguments of `quorate schedule ls`.
 #[derive(Clone, Debug, clap::Args)]
-pub(crate) struct LsArgs {
+pub struct LsArgs {
     /// List only the schedules of this workflow
     workflow: Option<String>,
     #[command(flatten)]
@@ -59,7 +59,7 @@ pub(crate) struct LsArgs {
 
 /// Arguments of `quorate schedule next`.
 #[derive(Clone, Debug, clap::Args)]
-pub(crate) struct NextArgs {
+pub struct NextArgs {
     /// WORKFLOW, WORKFLOW:NAME, or a workflow file
     #[arg(required_unless_present = "cron", conflicts_with = "cron")]
     schedule: Option<String>,
@@ -94,7 +94,7 @@ pub(crate) struct NextArgs {
 
 /// Arguments of `quorate schedule pause`.
 #[derive(Clone, Debug, clap::Args)]
-pub(crate) struct PauseArgs {
+pub struct PauseArgs {
     /// WORKFLOW or WORKFLOW:NAME
     schedule: ScheduleId,
     #[command(flatten)]
@@ -105,7 +105,7 @@ pub(crate) struct PauseArgs {
 
 /// Arguments of `quorate schedule resume`.
 #[derive(Clone, Debug, clap::Args)]
-pub(crate) struct ResumeArgs {
+pub struct ResumeArgs {
     /// WORKFLOW or WORKFLOW:NAME
     schedule: ScheduleId,
     /// Report the catch-up runs without resuming
@@ -117,7 +117,7 @@ pub(crate) struct ResumeArgs {
 
 /// Arguments of the subcommands that take only a schedule.
 #[derive(Clone, Debug, clap::Args)]
-pub(crate) struct OneArgs {
+pub struct OneArgs {
     /// WORKFLOW or WORKFLOW:NAME
     schedule: ScheduleId,
     #[command(flatten)]

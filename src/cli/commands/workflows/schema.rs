@@ -4,8 +4,8 @@ use std::io::Write as _;
 
 use quorate_api::spec::JSON_SCHEMA;
 
-use crate::cli::render::stdio::stdout;
-use crate::cli::session::exit::Exit;
+use crate::render::stdio::stdout;
+use crate::session::exit::Exit;
 
 /// Prints the schema that servers also serve at `/v1/schema/workflow.json`.
 ///

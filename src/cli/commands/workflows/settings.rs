@@ -19,9 +19,9 @@ use serde::Serialize;
 use serde_json::Value;
 
 use super::calendar;
-use crate::cli::render::stdio::eprint_line;
-use crate::cli::session::document::{self, Document};
-use crate::cli::session::ignore_rules::project_dirs;
+use crate::render::stdio::eprint_line;
+use crate::session::document::{self, Document};
+use crate::session::ignore_rules::project_dirs;
 
 /// The minimum interval between the messages of a channel that does not set `every`.
 const EVERY_DEFAULT: DurationMs = DurationMs(60_000);
@@ -110,7 +110,7 @@ impl Setting {
 
 /// A setting and the file that declares it.
 #[derive(Debug)]
-struct Declaration {
+pub struct Declaration {
     name: Name,
     setting: Setting,
     file: String,
@@ -118,7 +118,7 @@ struct Declaration {
 
 /// The settings of one or more project files.
 #[derive(Debug, Default)]
-pub(crate) struct Declarations(Vec<Declaration>);
+pub struct Declarations(Vec<Declaration>);
 
 impl Declarations {
     /// Reads project files, and prints their diagnostics to stderr.
@@ -142,7 +142,7 @@ impl Declarations {
     /// # Errors
     ///
     /// If that file is invalid.
-    pub(crate) fn for_local_run(dir: &Path) -> anyhow::Result<Self> {
+    pub fn for_local_run(dir: &Path) -> anyhow::Result<Self> {
         let dir = dir.canonicalize().unwrap_or_else(|_| dir.to_owned());
         let mut paths = project_dirs(&dir).into_iter().map(|dir| dir.join(PROJECT_FILE));
         let Some(path) = paths.find(|path| path.is_file()) else { return Ok(Self::default()) };
@@ -157,7 +157,7 @@ impl Declarations {
     /// # Errors
     ///
     /// Returns all diagnostics if the file is invalid, or contradicts an earlier one.
-    pub(crate) fn add(
+    pub fn add(
         &mut self,
         document: &Document,
     ) -> Result<(usize, Vec<Diagnostic>), Vec<Diagnostic>> {
@@ -199,7 +199,7 @@ impl Declarations {
     }
 
     /// Returns the values and setup scripts of the declared environments.
-    pub(crate) fn environment_templates(&self) -> Vec<String> {
+    pub fn environment_templates(&self) -> Vec<String> {
         let mut templates = Vec::new();
         for Declaration { setting, .. } in &self.0 {
             if let Setting::Environment(environment) = setting {
@@ -214,7 +214,7 @@ impl Declarations {
     /// # Errors
     ///
     /// If the cluster's settings cannot be read.
-    pub(crate) async fn changes(&self, client: &Client) -> anyhow::Result<Vec<Change>> {
+    pub async fn changes(&self, client: &Client) -> anyhow::Result<Vec<Change>> {
         let mut changes = Vec::new();
         for Declaration { name, setting, .. } in &self.0 {
             let stored = setting.stored(client, name.as_str()).await?;
@@ -258,7 +258,7 @@ impl Declarations {
     /// # Errors
     ///
     /// If the cluster rejects a setting.
-    pub(crate) async fn store_all(&self, client: &Client) -> anyhow::Result<()> {
+    pub async fn store_all(&self, client: &Client) -> anyhow::Result<()> {
         for Declaration { name, setting, .. } in &self.0 {
             setting.store(client, name.as_str()).await?;
         }

@@ -4,8 +4,8 @@ use std::io::Write as _;
 
 use quorate_api::spec::uses::{self, JSON_SCHEMA, SHIPPED};
 
-use crate::cli::render::stdio::stdout;
-use crate::cli::session::exit::{Exit, Failure};
+use crate::render::stdio::stdout;
+use crate::session::exit::{Exit, Failure};
 
 /// Arguments of `quorate template`.
 #[derive(Clone, Debug, clap::Args)]
@@ -14,7 +14,7 @@ use crate::cli::session::exit::{Exit, Failure};
                   change a template, save it under another name as templates/NAME.yaml beside the \
                   workflow file."
 )]
-pub(crate) struct TemplateArgs {
+pub struct TemplateArgs {
     /// Template to print; without it, list all
     name: Option<String>,
     /// Print the JSON Schema for template files

@@ -12,21 +12,21 @@ use quorate_model::{Settings, UnixMs};
 use serde::Serialize;
 
 use super::settings::Declarations;
-use crate::cli::render::output::{BOLD, GREEN, PLAIN, RED, counted, print_json, size};
-use crate::cli::render::sarif;
-use crate::cli::render::stdio::{eprint_line, stdout};
-use crate::cli::session::connect::now_ms;
-use crate::cli::session::discovery::{self, Found, Recursion};
-use crate::cli::session::document::Document;
-use crate::cli::session::exit::Exit;
-use crate::cli::session::project::{self, LocalWorkflow};
+use crate::render::output::{BOLD, GREEN, PLAIN, RED, counted, print_json, size};
+use crate::render::sarif;
+use crate::render::stdio::{eprint_line, stdout};
+use crate::session::connect::now_ms;
+use crate::session::discovery::{self, Found, Recursion};
+use crate::session::document::Document;
+use crate::session::exit::Exit;
+use crate::session::project::{self, LocalWorkflow};
 
 /// How many upcoming times to show per schedule: enough to see what its pattern means.
 const FORECAST: usize = 3;
 
 /// Arguments of `quorate validate`.
 #[derive(Clone, Debug, clap::Args)]
-pub(crate) struct ValidateArgs {
+pub struct ValidateArgs {
     /// Files, directories, or - for standard input
     #[arg(required = true, value_name = "FILE")]
     files: Vec<String>,

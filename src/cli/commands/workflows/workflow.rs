@@ -8,12 +8,12 @@ use quorate_api::page::Page;
 use quorate_api::view::WorkflowView;
 use quorate_model::Name;
 
-use crate::cli::render::output::{OutputArgs, print_done, print_list};
-use crate::cli::render::stdio::{eprint_line, stdout};
-use crate::cli::session::confirm::confirm;
-use crate::cli::session::connect::{self, now_ms};
-use crate::cli::session::exit::{Exit, Failure};
-use crate::cli::session::options::Global;
+use crate::render::output::{OutputArgs, print_done, print_list};
+use crate::render::stdio::{eprint_line, stdout};
+use crate::session::confirm::confirm;
+use crate::session::connect::{self, now_ms};
+use crate::session::exit::{Exit, Failure};
+use crate::session::options::Global;
 
 /// Returns the stored workflow, if it exists.
 pub(crate) async fn find(client: &Client, name: &Name) -> Result<Option<WorkflowView>, Error> {
@@ -67,7 +67,7 @@ pub(crate) async fn delete_all(
 
 /// Arguments of `quorate restore`.
 #[derive(Clone, Debug, clap::Args)]
-pub(crate) struct RestoreArgs {
+pub struct RestoreArgs {
     /// Workflow name
     workflow: String,
     /// Version to restore; it is stored again as the newest version

@@ -5,7 +5,7 @@ use quorate_model::{Command, IdempotencyKey, Request, WorkerId};
 use sha2::{Digest as _, Sha256};
 
 use super::{DEADLINE, Sessions};
-use crate::server::credential::{Principal, is_revoked};
+use crate::credential::{Principal, is_revoked};
 
 /// Builds the request that registers a worker.
 pub(super) fn registration(

@@ -2,12 +2,12 @@
 
 use quorate_model::command::{SetWorkerKinds, UpdateJob};
 use quorate_model::{Command, FormatVersion, JobError, Rejection, WorkerKinds};
+use quorate_runtime::protocol::job::{JOB_NAMES_MAX, JobVerdict};
+use quorate_runtime::protocol::messages::ToWorker;
 use tokio::sync::mpsc;
 use tracing::{debug, info, warn};
 
 use super::{Admitted, DEADLINE, Sessions};
-use crate::protocol::job::{JOB_NAMES_MAX, JobVerdict};
-use crate::protocol::messages::ToWorker;
 
 impl Sessions {
     /// Commits a change to a job and answers the worker. Without an answer, the worker resends it.

@@ -11,21 +11,21 @@ use quorate_model::{
     TaskProject,
 };
 use quorate_raft::{ClusterId, Effects};
+use quorate_runtime::protocol::job::JobOrder;
+use quorate_runtime::protocol::messages::{StartTask, ToWorker};
+use quorate_runtime::protocol::project::Project;
+use quorate_runtime::protocol::secret::Secrets;
 use tokio::sync::broadcast;
 use tokio::sync::broadcast::error::RecvError;
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
 use super::Sessions;
-use crate::protocol::job::JobOrder;
-use crate::protocol::messages::{StartTask, ToWorker};
-use crate::protocol::project::Project;
-use crate::protocol::secret::Secrets;
-use crate::server::traces;
+use crate::traces;
 
 impl Sessions {
     /// Sends each effect to its worker, until the term ends.
-    pub(in crate::server::leader) async fn dispatch_effects(
+    pub(in crate::leader) async fn dispatch_effects(
         self: Arc<Self>,
         mut effects: broadcast::Receiver<Arc<Effects>>,
         stop: CancellationToken,

@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use quorate_api::backend::{Chunk, Read, ReadError};
 use quorate_model::WorkerId;
+use quorate_runtime::protocol::messages::ToWorker;
 use tokio::sync::oneshot;
 
 use super::Sessions;
-use crate::protocol::messages::ToWorker;
 
 /// Extra time allowed for a read, on top of its requested wait.
 const READ_MARGIN: Duration = Duration::from_secs(5);

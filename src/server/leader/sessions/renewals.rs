@@ -7,14 +7,14 @@ use quorate_model::command::{
     BeginWorkerShutdown, CancelWorkerShutdown, EndLease, RecordClockDrift,
 };
 use quorate_model::{Command, Epoch, LeaseEnd, Request, WorkerId};
+use quorate_runtime::protocol::messages::{RenewalReceipt, ToWorker};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 
 use super::{Admitted, DEADLINE, Sessions};
-use crate::protocol::messages::{RenewalReceipt, ToWorker};
-use crate::server::leader::drift::ClockAssessment;
+use crate::leader::drift::ClockAssessment;
 
 /// The retry delay after a failure to end a lease.
 const RETRY_AFTER: Duration = Duration::from_millis(100);
@@ -166,7 +166,7 @@ impl Sessions {
     }
 
     /// Ensures that this leader tracks a lease for every live worker, so that each can expire.
-    pub(in crate::server::leader) fn take_over_leases(&self) {
+    pub(in crate::leader) fn take_over_leases(&self) {
         let live = self.node.with_state(|state| {
             let live = state.workers().iter().filter(|(_, worker)| worker.is_live());
             live.map(|(&id, worker)| (id, worker.epoch, worker.lease)).collect::<Vec<_>>()
@@ -175,7 +175,7 @@ impl Sessions {
     }
 
     /// Ends expired leases until the term ends.
-    pub(in crate::server::leader) async fn watch_leases(
+    pub(in crate::leader) async fn watch_leases(
         self: Arc<Self>,
         term: u64,
         stop: CancellationToken,

@@ -13,7 +13,7 @@ use std::path::Path;
 use rustix::fs::{Mode, OFlags};
 
 use super::{Confinement, FileId, Hidden};
-use crate::worker::sys::{Ruleset, open_path};
+use crate::sys::{Ruleset, open_path};
 
 // Access rights, from `linux/landlock.h`.
 const EXECUTE: u64 = 1 << 0;

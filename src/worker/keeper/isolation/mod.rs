@@ -23,8 +23,8 @@ use quorate_api::view::Isolation;
 use serde::{Deserialize, Serialize};
 
 use super::LASTING;
-use crate::worker::attempt::JOB_PREFIX;
-use crate::worker::sys::{self, Account, Namespaces};
+use crate::keeper::JOB_PREFIX;
+use crate::sys::{self, Account, Namespaces};
 use mounts::Mounts;
 
 /// How many ancestors of a process are examined. A longer chain counts as a task's.
@@ -51,40 +51,40 @@ impl Abilities {
 /// How one task is isolated.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Confinement {
-    pub(in crate::worker) mode: Isolation,
+    pub(crate) mode: Isolation,
     /// The protected files and directories. None lies inside another.
-    pub(in crate::worker) hidden: Vec<Hidden>,
+    pub(crate) hidden: Vec<Hidden>,
     /// The task's workspace. It and the paths below are in the same hidden directory.
-    pub(in crate::worker) workspace: PathBuf,
+    pub(crate) workspace: PathBuf,
     /// The directories that the task may write, and shares with other tasks.
-    pub(in crate::worker) shared: Vec<PathBuf>,
+    pub(crate) shared: Vec<PathBuf>,
     /// The `quorate` executable, if it would be hidden.
-    pub(in crate::worker) program: Option<PathBuf>,
+    pub(crate) program: Option<PathBuf>,
     /// The user to run as, if it is not the keeper's.
-    pub(in crate::worker) user: Option<Account>,
+    pub(crate) user: Option<Account>,
 }
 
 /// A protected file or directory.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(in crate::worker) struct Hidden {
+pub(crate) struct Hidden {
     /// Its canonical path, which need not be UTF-8.
-    pub(in crate::worker) path: OsString,
+    pub(crate) path: OsString,
     /// Detects a rename between the agent's lookup and the sandbox's.
-    pub(in crate::worker) id: FileId,
+    pub(crate) id: FileId,
 }
 
 /// The device and inode numbers of a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(in crate::worker) struct FileId(u64, u64);
+pub(crate) struct FileId(u64, u64);
 
 impl FileId {
-    pub(in crate::worker) fn of(metadata: &Metadata) -> Self {
+    pub(crate) fn of(metadata: &Metadata) -> Self {
         Self(metadata.dev(), metadata.ino())
     }
 }
 
 impl Hidden {
-    pub(in crate::worker) fn path(&self) -> &Path {
+    pub(crate) fn path(&self) -> &Path {
         Path::new(&self.path)
     }
 }

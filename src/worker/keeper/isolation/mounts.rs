@@ -21,7 +21,7 @@ use rustix::mount::{
 };
 
 use super::{Confinement, FileId, Hidden};
-use crate::worker::sys::{open_path, path_of, user_and_group};
+use crate::sys::{open_path, path_of, user_and_group};
 
 /// The flags of a read-only mount. In a user namespace, a remount may add such flags but must keep
 /// those that the original has.

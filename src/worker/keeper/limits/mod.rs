@@ -31,9 +31,9 @@ use quorate_model::workflow::{LimitReached, Limits};
 use quorate_model::{Containment, DurationMs};
 use serde::{Deserialize, Serialize};
 
-use super::super::lease::BootNs;
 use super::super::sys::{self, CgroupEntry};
 use super::wire::Key;
+use crate::sys::BootNs;
 use cgroupfs::{Cgroupfs, Kernel};
 use group::Group;
 use hierarchy::{Controller, Hierarchy, Layout};

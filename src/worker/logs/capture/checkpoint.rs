@@ -24,14 +24,14 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use quorate_model::Dispatch;
+use quorate_runtime::protocol::mask::{Masked, Masks};
 use serde::{Deserialize, Serialize};
 use tokio::net::unix::pipe;
 
 use super::{Capture, LINE_BYTES_MAX, READ, Stream};
-use crate::protocol::mask::{Masked, Masks};
-use crate::worker::attempt::{AttemptDir, open_plain};
-use crate::worker::logs::Follow;
-use crate::worker::sys;
+use crate::logs::Follow;
+use crate::sys;
+use crate::workspace::{AttemptDir, open_plain};
 
 /// The file has two slots that are written in turn, because SIGKILL can cut a write short. A slot
 /// is `length u32 | CRC32C u32 | bincode`, little-endian, and has room for two incomplete lines.
@@ -279,10 +279,10 @@ mod tests {
     use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 
     use quorate_model::{Attempt, Epoch, FencingToken, TaskId, WorkerId};
+    use quorate_runtime::protocol::secret::Secret;
 
     use super::*;
-    use crate::protocol::secret::Secret;
-    use crate::worker::logs::capture::READ_BYTES;
+    use crate::logs::capture::READ_BYTES;
 
     /// The number of points in one read at which a kill is simulated.
     const STEPS: u32 = 6;

@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
+use quorate_runtime::protocol::mask::Masks;
+
 use super::{Capture, Follow};
-use crate::protocol::mask::Masks;
-use crate::worker::attempt::AttemptDir;
+use crate::workspace::AttemptDir;
 
 impl Capture {
     /// Creates such a capture. If `is_resumed`, it continues the log of an earlier agent.

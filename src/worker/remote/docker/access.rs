@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::{Component, Path, PathBuf};
 
-use crate::worker::isolation::Protected;
+use crate::isolation::Protected;
 
 /// The directory in the container that holds the task's own files.
 pub(super) const TASK_ROOT: &str = "/quorate";

@@ -11,7 +11,7 @@ use quorate_model::workflow::Limits;
 use serde::Deserialize;
 
 use super::access::Mount;
-use crate::worker::attempt::Workspace;
+use crate::workspace::Workspace;
 
 /// The task's directory in the container.
 const WORK: &str = "/quorate/work";

@@ -23,7 +23,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::{
     End, Engine, Fault, Found, Handle, Job, JobContext, Listed, Site, Stream, Traits, ssh,
 };
-use crate::worker::task::find_program;
+use crate::task::find_program;
 use access::Mount;
 use cli::{Cli, Failure, JOB_LABEL, State};
 use create::{ImageConfig, Params, Pull, Variables};

@@ -3,7 +3,7 @@
 //! Exit codes carry no answer, because any command in a script can fail with any code. An answer
 //! counts only if the hook exited with 0.
 
-use crate::worker::remote::Handle;
+use crate::remote::Handle;
 
 /// The start of an answer line.
 const MARK: &str = "::job ";

@@ -27,8 +27,8 @@ use super::{
     End, Engine, Fault, Found, Handle, Job, JobContext, Program, ProgramExit, Ran, Site, Stream,
     Traits,
 };
-use crate::worker::task::Context;
-use crate::worker::task::uses::{Checked, Uses};
+use crate::task::Context;
+use crate::task::uses::{Checked, Uses};
 use answer::Answer;
 
 /// How long `find`, `follow` and `cancel` may run.

@@ -18,7 +18,7 @@ use super::objects::{
 use super::view::{View, describe_exit, failed_container};
 use super::watch::Subscription;
 use super::{Clusters, delete};
-use crate::worker::remote::{End, Fault, Found, Handle, Job, JobContext, Traits};
+use crate::remote::{End, Fault, Found, Handle, Job, JobContext, Traits};
 
 /// How long a finished task waits for the rest of its log, which may hold `::output` lines.
 const LOG_WAIT: Duration = Duration::from_secs(120);

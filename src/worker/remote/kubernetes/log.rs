@@ -8,7 +8,7 @@ use tokio::time::{Instant, sleep_until, timeout};
 
 use super::api::{Api, Error, next_chunk};
 use super::objects::{self, escaped};
-use crate::worker::remote::{JobContext, Stream};
+use crate::remote::{JobContext, Stream};
 
 /// The bounds of the delay between two requests for a log.
 const DELAY_MIN: Duration = Duration::from_secs(1);

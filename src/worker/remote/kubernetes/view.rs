@@ -2,7 +2,7 @@
 
 use super::api::one_line;
 use super::objects::{Container, Detail, Job, Pod, Warning, condition};
-use crate::worker::remote::End;
+use crate::remote::End;
 
 /// Maximum number of pods that are remembered after they ended. A Job has a second pod only if
 /// a user suspends and resumes it.

@@ -7,9 +7,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 
 use super::launcher::Launcher;
-use crate::worker::remote::{
-    End, Fault, Found, Handle, Job, Program, ProgramExit, Running, Traits,
-};
+use crate::remote::{End, Fault, Found, Handle, Job, Program, ProgramExit, Running, Traits};
 
 pub(super) struct ClientJob {
     launcher: Arc<Launcher>,

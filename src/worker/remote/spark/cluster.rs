@@ -12,16 +12,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use quorate_runtime::http::failure::Failure;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, sleep};
 
 use super::launcher::{Launcher, ending};
 use super::spec::Properties;
 use super::web::POLL_INTERVAL;
-use crate::http::failure::Failure;
-use crate::worker::remote::{
-    End, Fault, Found, Handle, Job, Program, ProgramExit, Running, Traits,
-};
+use crate::remote::{End, Fault, Found, Handle, Job, Program, ProgramExit, Running, Traits};
 
 /// How long a submission may take to appear after its sender has exited.
 const SETTLE: Duration = Duration::from_secs(10);

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
+use quorate_runtime::http::failure::Failure;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep};
 
 use super::web::{self, POLL_INTERVAL, Web};
-use crate::http::failure::Failure;
-use crate::worker::remote::{JobContext, Stream};
+use crate::remote::{JobContext, Stream};
 
 /// The size of one download.
 const CHUNK_BYTES: u64 = 256 * 1024;

@@ -7,7 +7,7 @@ use sha2::{Digest as _, Sha256};
 use tokio::sync::OnceCell;
 
 use super::spec::{Properties, Spec};
-use crate::worker::remote::{JobContext, Program, ProgramExit};
+use crate::remote::{JobContext, Program, ProgramExit};
 
 const INSTALLATION: &str = include_str!("installation.sh");
 

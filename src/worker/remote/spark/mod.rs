@@ -18,6 +18,7 @@ mod yarn_site;
 use std::sync::Arc;
 
 use quorate_api::spec::spark::ClusterManager;
+use quorate_runtime::http::Network;
 use tokio::sync::Semaphore;
 
 use self::client::ClientJob;
@@ -28,8 +29,7 @@ use self::standalone::{Master, Standalone};
 use self::web::Registry;
 use self::yarn::{ResourceManager, Yarn};
 use super::{Engine, Job, JobContext, Site};
-use crate::http::Network;
-use crate::worker::task::find_program;
+use crate::task::find_program;
 
 /// Maximum number of concurrent submissions in cluster mode. Each one is a JVM.
 const SUBMISSIONS_MAX: usize = 4;

@@ -13,6 +13,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use async_trait::async_trait;
 use quorate_api::spec::spark::MARK_PROPERTY;
+use quorate_runtime::http::Response;
+use quorate_runtime::http::failure::Failure;
 use serde::Deserialize;
 use tokio::sync::OwnedMutexGuard;
 use tokio::time::timeout;
@@ -23,9 +25,7 @@ use super::driver_log::{DriverLog, Source, note_gap};
 use super::launcher::Launcher;
 use super::spec::Properties;
 use super::web::{self, POLL_INTERVAL, Poll, Web};
-use crate::http::Response;
-use crate::http::failure::Failure;
-use crate::worker::remote::{End, Handle};
+use crate::remote::{End, Handle};
 
 /// The default port of a master's web interface.
 const WEB_PORT: u16 = 8080;

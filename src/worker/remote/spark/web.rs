@@ -8,12 +8,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use hyper::header::{self, HeaderMap, HeaderName, HeaderValue};
 use hyper::{Method, StatusCode};
+use quorate_runtime::http::failure::Failure;
+use quorate_runtime::http::{HttpRequest, Network, RequestOptions, Response, TlsOptions, address};
 use serde::de::DeserializeOwned;
 use tokio::time::{Instant, sleep_until};
 use url::Url;
-
-use crate::http::failure::Failure;
-use crate::http::{HttpRequest, Network, RequestOptions, Response, TlsOptions, address};
 
 /// The time between two polls of one cluster manager.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_secs(2);

@@ -8,6 +8,8 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use hyper::StatusCode;
+use quorate_runtime::http::Response;
+use quorate_runtime::http::failure::Failure;
 use serde::Deserialize;
 use tokio::time::{sleep, timeout};
 
@@ -17,9 +19,7 @@ use super::launcher::{Launcher, digest};
 use super::spec::Properties;
 use super::web::{self, POLL_INTERVAL, Poll, Web};
 use super::{Shared, yarn_site};
-use crate::http::Response;
-use crate::http::failure::Failure;
-use crate::worker::remote::{End, Handle, Program, Stream};
+use crate::remote::{End, Handle, Program, Stream};
 
 const APPS: &str = "/ws/v1/cluster/apps";
 

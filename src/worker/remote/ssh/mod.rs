@@ -23,7 +23,7 @@ use super::{
     End, Engine, Fault, Found, Handle, Job, JobContext, Program, ProgramExit, Ran, Running, Site,
     Stream, Traits,
 };
-use crate::worker::task::find_program;
+use crate::task::find_program;
 use reply::Reply;
 
 const CONNECT: &str = include_str!("connect.sh");

@@ -1,6 +1,6 @@
 //! Reads the replies of `remote.sh`, and the errors of `ssh`.
 
-use crate::worker::remote::{ProgramExit, Ran};
+use crate::remote::{ProgramExit, Ran};
 
 const MARKER: &[u8] = b"\nquorate-reply ";
 

@@ -9,11 +9,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use hyper::StatusCode;
+use quorate_runtime::http::{HttpRequest, Response, address};
 use serde::Deserialize;
 
 use super::super::child::{Failure, log_line};
 use super::{Expected, Requester, header_map, holds, judge, show};
-use crate::http::{HttpRequest, Response, address};
 
 /// Default poll interval.
 const EVERY_DEFAULT_MS: u64 = 5_000;

@@ -21,12 +21,14 @@ use bytes::Bytes;
 use hyper::header::{CONTENT_LENGTH, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
 use hyper::{Method, StatusCode};
 use quorate_expression::Context as Known;
+use quorate_runtime::http::{
+    HttpRequest, Network, Proxies, RequestOptions, Response, TlsOptions, address,
+};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::child::{AttemptIdentity, Failure, Outputs, evaluate, log_line};
 use super::{Context, Invocation, TaskKind};
-use crate::http::{HttpRequest, Network, Proxies, RequestOptions, Response, TlsOptions, address};
 
 /// Default request timeout.
 const TIMEOUT_DEFAULT_MS: u64 = 30_000;

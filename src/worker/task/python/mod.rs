@@ -27,7 +27,7 @@ use serde::{Deserialize, Serialize};
 
 use super::child::log_line;
 use super::find_program;
-use crate::worker::attempt::remove_all;
+use crate::workspace::remove_all;
 
 /// The `KIND` argument of `quorate task`. Workflows cannot name it.
 pub(crate) const KIND: &str = "python";

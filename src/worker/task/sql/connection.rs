@@ -36,7 +36,7 @@ impl Target {
         if path.trim_start().starts_with("-----BEGIN") {
             return Ok(Some(path.as_bytes().to_vec()));
         }
-        let text = crate::text_file::read(Path::new(&*path)).map_err(|error| {
+        let text = quorate_runtime::text_file::read(Path::new(&*path)).map_err(|error| {
             sqlx::Error::InvalidArgument(format!("cannot read the TLS file {path}: {error}"))
         })?;
         Ok(Some(text.into_bytes()))

@@ -10,15 +10,14 @@ use futures_util::TryStreamExt as _;
 use quorate_api::client::{Attribution, Client, Error, LogQuery, RunQuery};
 use quorate_api::view::{LogLine, RunState, TaskView};
 use quorate_model::RunId;
+use quorate_runtime::escape;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, MissedTickBehavior};
 
-use crate::cli::render::stdio::stdout;
-use crate::cli::session::connect;
-use crate::cli::session::exit::Exit;
-use crate::cli::session::options::Global;
-use crate::cli::session::options::user;
-use crate::escape;
+use crate::render::stdio::stdout;
+use crate::session::connect;
+use crate::session::exit::Exit;
+use crate::session::options::{Global, user};
 use screen::{Action, Screen};
 
 /// The refresh interval.
@@ -45,7 +44,7 @@ const CLOSE: &str = "\x1b[?7h\x1b[?25h\x1b[?1049l";
                   shows the queue, / filters by workflow, and q quits.\n\nWithout a terminal, the \
                   view is printed once."
 )]
-pub(crate) struct TopArgs {}
+pub struct TopArgs {}
 
 /// Shows the live view until the user quits.
 ///

@@ -7,13 +7,13 @@ use quorate_api::view::{
     ClusterView, QueuedView, RunState, RunView, TaskView, WorkerState, WorkerView,
 };
 use quorate_model::RunId;
+use quorate_runtime::escape;
 use serde::Serialize;
 use tokio::time::Instant;
 
-use crate::cli::render::output::{BOLD, DIM, Item, OutputArgs, PLAIN, RED, print_list};
-use crate::cli::render::rows::TaskRow;
-use crate::cli::render::worker_names::WorkerNames;
-use crate::escape;
+use crate::render::output::{BOLD, DIM, Item, OutputArgs, PLAIN, RED, print_list};
+use crate::render::rows::TaskRow;
+use crate::render::worker_names::WorkerNames;
 
 /// The maximum rows for workers. Runs get the remaining space.
 const WORKERS: usize = 8;

@@ -8,9 +8,9 @@ use std::path::{Path, PathBuf};
 
 use quorate_api::spec::text;
 use quorate_import::{Format, Importer};
+use quorate_runtime::text_file;
 
-use crate::cli::session::transfer;
-use crate::text_file;
+use crate::session::transfer;
 
 /// The largest input file. One export can hold all workflows of a project.
 const BYTES_MAX: usize = 256 << 20;

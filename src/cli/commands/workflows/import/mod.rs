@@ -12,15 +12,15 @@ use indicatif::ProgressBar;
 use quorate_expression::Zone;
 use quorate_import::{CrontabForm, Importer, Options};
 
-use crate::cli::render::output::print_json;
-use crate::cli::render::stdio::{eprint_line, stdout};
-use crate::cli::session::exit::{Exit, Failure};
-use crate::cli::session::options::Global;
-use crate::cli::session::transfer;
+use crate::render::output::print_json;
+use crate::render::stdio::{eprint_line, stdout};
+use crate::session::exit::{Exit, Failure};
+use crate::session::options::Global;
+use crate::session::transfer;
 
 /// Arguments of `quorate import`.
 #[derive(Clone, Debug, clap::Args)]
-pub(crate) struct ImportArgs {
+pub struct ImportArgs {
     /// Files, directories, or - for standard input
     #[arg(value_name = "PATH", required_unless_present = "from_url")]
     paths: Vec<PathBuf>,

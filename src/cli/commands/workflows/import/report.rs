@@ -3,9 +3,9 @@
 use std::io::{self, Write};
 
 use quorate_import::report::{Entry, Level, Need, NeedKind, Problem, Report, Status, Summary};
+use quorate_runtime::escape::line;
 
-use crate::cli::render::output::{BOLD, DIM, GREEN, PLAIN, RED, YELLOW, counted};
-use crate::escape::line;
+use crate::render::output::{BOLD, DIM, GREEN, PLAIN, RED, YELLOW, counted};
 
 /// How many workflows a thing to provide lists.
 const WORKFLOWS_SHOWN: usize = 3;

@@ -8,15 +8,15 @@ use hyper::header::{self, HeaderMap, HeaderValue};
 use indicatif::ProgressBar;
 use quorate_import::Importer;
 use quorate_import::rest::{Api, Error, Reply};
+use quorate_runtime::http::{EVERYWHERE, HttpRequest, RequestOptions, TlsOptions};
+use quorate_runtime::text_file;
 use tokio::runtime::{Builder, Runtime};
 use url::Url;
 
 use super::ImportArgs;
-use crate::cli::session::exit::{Exit, Failure};
-use crate::cli::session::options::Global;
-use crate::cli::session::transfer;
-use crate::http::{EVERYWHERE, HttpRequest, RequestOptions, TlsOptions};
-use crate::text_file;
+use crate::session::exit::{Exit, Failure};
+use crate::session::options::Global;
+use crate::session::transfer;
 
 const TOKEN_VARIABLE: &str = "DOLPHINSCHEDULER_TOKEN";
 

@@ -9,8 +9,8 @@ use std::path::Path;
 use anyhow::Context as _;
 use quorate_import::File;
 
-use crate::cli::session::exit::{Exit, Failure};
-use crate::cli::session::transfer;
+use crate::session::exit::{Exit, Failure};
+use crate::session::transfer;
 
 /// Writes all files, or none if one of them is in the way. Never writes through a link in `dir`.
 ///

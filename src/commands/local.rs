@@ -1,0 +1,292 @@
+//! `run`: runs a workflow file locally, on a temporary in-process node.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::Write as _;
+use std::path::{Path, PathBuf};
+
+use anyhow::Context as _;
+use futures_util::StreamExt as _;
+use quorate_api::client::{Attribution, Client, InlineOptions, Start, WorkflowRef};
+use quorate_api::view::{ArtifactView, RunView, Started};
+use quorate_cli::commands::runs::describe::plain;
+use quorate_cli::commands::runs::logs;
+use quorate_cli::commands::runs::submit::exit_as;
+use quorate_cli::commands::workflows::settings::Declarations;
+use quorate_cli::render::display::{self, Display};
+use quorate_cli::render::output::{OutputArgs, print_list, print_one};
+use quorate_cli::render::stdio::{eprint_line, stdout};
+use quorate_cli::session::archive::{self, Upload};
+use quorate_cli::session::connect::now_ms;
+use quorate_cli::session::exit::{Exit, ExitCodeOf};
+use quorate_cli::session::follow::Follow;
+use quorate_cli::session::options::{key_value, user};
+use quorate_cli::session::params::ParamArgs;
+use quorate_cli::session::scratch::Scratch;
+use quorate_cli::session::signals::Interrupts;
+use quorate_cli::session::{document, project};
+use quorate_expression::secrets;
+use quorate_model::Name;
+use quorate_model::workflow::{Action, Definition, ParamKind, TaskDefinition, Term};
+use quorate_runtime::escape;
+use serde_json::{Map, Value};
+
+use crate::daemon::config::{Config, Overrides, Size};
+use crate::daemon::{Server, ShutdownMode};
+
+/// How many log lines to show for a failed task.
+const LOG_LINES_SHOWN: u64 = 10;
+
+/// Raises the limit on project files, for a project whose cluster allows more than the default.
+const SIZE_VARIABLE: &str = "QUORATE_BUNDLE_MAX_SIZE";
+
+/// Arguments of `quorate run`.
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct RunArgs {
+    /// Workflow file, or - for standard input
+    file: String,
+    #[command(flatten)]
+    params: ParamArgs,
+    /// Additional parameters, the same as -p
+    #[arg(last = true, value_name = "NAME=VALUE", value_parser = key_value)]
+    more_params: Vec<(String, String)>,
+    /// Save the run's artifacts to this directory
+    #[arg(long, value_name = "DIR")]
+    artifacts: Option<PathBuf>,
+    /// Source of the exit code when the run fails
+    #[arg(long, value_name = "SOURCE", value_enum, default_value_t)]
+    exit_code: ExitCodeOf,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+/// Runs a workflow file and streams its task logs. The exit code reflects the run's result.
+///
+/// # Errors
+///
+/// Fails if the workflow is invalid or the node does not start.
+pub(crate) async fn run(args: RunArgs) -> anyhow::Result<Exit> {
+    let document = document::read(&args.file)?;
+    let workflow = project::load(&document)?;
+    let (parsed, declared) = (&workflow.parsed, Declarations::for_local_run(document.dir())?);
+    let env = args.params.env()?;
+    let params = args.params.read(&args.more_params, &parsed.definition)?;
+    let (source, name) = (document.source, parsed.name.to_string());
+    let logical_time = args.params.logical_time.clone();
+    let vars = args.params.vars(&env, &parsed.definition);
+    let start =
+        Start { params, vars, logical_time, ..Start::of(WorkflowRef::Inline { source, name }) };
+
+    // Install the signal handler before creating anything that needs cleanup.
+    let mut interrupts = Interrupts::new()?;
+    quorate_runtime::logging::init("error");
+    let scratch = Scratch::new("quorate-run-")?;
+    let server = Server::start(config(scratch.path(), &env)?).await?;
+    let client = Client::new([server.url()])?;
+    let outcome = async {
+        make_pools(&client, &parsed.definition).await?;
+        make_channels(&client, &parsed.definition).await?;
+        set_secrets(&client, &parsed.definition, &start.params, &declared, &env).await?;
+        declared.store_all(&client).await?;
+        let bundle = archive::ship(&client, &workflow, Upload::Quietly).await?;
+        let started =
+            client.start_with(&start, InlineOptions::default().with_bundle(bundle)).await?;
+        Box::pin(on_node(&client, &started, &args, &mut interrupts)).await
+    };
+    let outcome = outcome.await;
+    // Shut down on errors too, so that no task is left running.
+    server.shutdown(ShutdownMode::Leave).await;
+    outcome
+}
+
+/// Sets each secret that the workflow references from the entry of the same name in `env` or,
+/// failing that, in this process's environment.
+async fn set_secrets(
+    client: &Client,
+    definition: &Definition,
+    given: &Map<String, Value>,
+    declared: &Declarations,
+    env: &BTreeMap<String, String>,
+) -> anyhow::Result<()> {
+    let search = |term: &Term| match term {
+        Term::Look { params, .. } => params.value().to_string(),
+        Term::For(_) | Term::Until(_) | Term::Runs(_) => String::new(),
+    };
+    let of_task = |task: &TaskDefinition| {
+        let params = match &task.action {
+            Action::Work { params, .. } => params.value().to_string(),
+            Action::Wait(wait) => wait.terms().map(search).collect(),
+            Action::Noop | Action::Switch(_) | Action::Approval(_) | Action::Workflow(_) => {
+                String::new()
+            }
+        };
+        task.env.values().cloned().chain([params]).collect::<Vec<_>>()
+    };
+    let texts = definition.env.values().cloned().chain(definition.tasks.iter().flat_map(of_task));
+    let texts = texts.chain(declared.environment_templates());
+    let mut names: BTreeSet<String> =
+        texts.flat_map(|text| secrets(&text).map(str::to_owned).collect::<Vec<_>>()).collect();
+    let named = definition.params.iter().filter(|(_, param)| param.kind == ParamKind::Secret);
+    names.extend(named.filter_map(|(name, param)| {
+        let given = given.get(name.as_str()).cloned();
+        given.or_else(|| Some(param.default.as_ref()?.value()))?.as_str().map(str::to_owned)
+    }));
+    for name in names {
+        if let Some(value) = env.get(&name).cloned().or_else(|| std::env::var(&name).ok()) {
+            client.put_secret(&name, &value, None).await?;
+        }
+    }
+    Ok(())
+}
+
+fn config(dir: &Path, env: &BTreeMap<String, String>) -> anyhow::Result<Config> {
+    let size_max = std::env::var(SIZE_VARIABLE).ok().map(|size| size.parse::<Size>()).transpose();
+    let isolation = std::env::var("QUORATE_ISOLATION").ok().map(|mode| mode.parse()).transpose();
+    let settings = Overrides {
+        isolation: isolation.map_err(|error| anyhow::anyhow!("QUORATE_ISOLATION: {error}"))?,
+        bundle_max_size: size_max.map_err(|error| anyhow::anyhow!("{SIZE_VARIABLE}: {error}"))?,
+        dev: Some(true),
+        data: Some(dir.to_owned()),
+        listen: Some("127.0.0.1:0".to_owned()),
+        name: Some("local".to_owned()),
+        // A task whose engine is missing fails with a reason, instead of waiting for a worker.
+        kinds: Some(quorate_worker::remote::KINDS.map(str::to_owned).into()),
+        ..Overrides::remote_from_env()?
+    };
+    // Ignore the rest of the environment, whose settings are meant for real servers.
+    let mut config = settings.complete()?;
+    config.are_limits_optional = true;
+    config.isolation.ignores_users = true;
+    for (name, value) in env {
+        if name.starts_with("LD_") || name.starts_with("QUORATE_") {
+            eprint_line(format_args!(
+                "warning: tasks do not get {name}; LD_* and QUORATE_* are reserved"
+            ));
+        } else {
+            config.task_env.insert(name.clone(), value.clone());
+        }
+    }
+    Ok(config)
+}
+
+/// Creates the pools that tasks use, each sized to the largest single request. The real pool sizes
+/// are unknown here, so this is the smallest size at which every task can run.
+async fn make_pools(client: &Client, definition: &Definition) -> anyhow::Result<()> {
+    let shares = definition.tasks.iter().filter_map(|task| task.demand.pool.as_ref());
+    let mut pools: BTreeMap<&Name, u32> = BTreeMap::new();
+    for share in shares {
+        pools
+            .entry(&share.name)
+            .and_modify(|most| *most = share.slots.max(*most))
+            .or_insert(share.slots);
+    }
+    for (name, slots) in pools {
+        client.set_pool(name.as_str(), slots).await?;
+    }
+    Ok(())
+}
+
+/// Creates the workflow's channels with kind `log`, so that a local run notifies no one.
+async fn make_channels(client: &Client, definition: &Definition) -> anyhow::Result<()> {
+    let named = definition.alerts.iter().flatten().flat_map(|rule| &rule.to);
+    for name in named.collect::<BTreeSet<_>>() {
+        client.put_channel(name.as_str(), "log", &BTreeMap::new(), None, None).await?;
+    }
+    Ok(())
+}
+
+async fn on_node(
+    client: &Client,
+    started: &Started,
+    args: &RunArgs,
+    interrupts: &mut Interrupts,
+) -> anyhow::Result<Exit> {
+    // With machine-readable output, keep task logs off stdout.
+    let shows_logs = args.output.is_human_readable();
+    let mut display = if shows_logs { Display::of_lines() } else { Display::new() };
+    let mut follow = Follow::begin(client, started.id, &mut display).await?;
+    let mut logs = std::pin::pin!(logs::follow_run(client, started.id));
+    let (mut cancelled, mut is_reported) = (false, !shows_logs);
+    while !(follow.has_ended() && is_reported) {
+        tokio::select! {
+            told = &mut logs, if !is_reported => is_reported = told.map(|_| true)?,
+            step = follow.step(&mut display), if !follow.has_ended() => step?,
+            () = interrupts.next() => {
+                if cancelled {
+                    return Ok(Exit::Interrupted);
+                }
+                display.note("cancelling; press Ctrl-C again to exit without waiting");
+                let reason = "interrupted".to_owned();
+                let words = Attribution { by: user(), reason };
+                client.cancel(started.id, &words, None).await?;
+                cancelled = true;
+            }
+        }
+    }
+    display.clear();
+    let run = follow.run();
+    eprint_line(display::summary(run));
+    if !shows_logs {
+        explain_failure(client, run).await?;
+    }
+    let artifacts = client.artifacts(run.id).await?;
+    if let Some(dir) = &args.artifacts {
+        save(client, run, &artifacts, dir).await?;
+    }
+    print(args, run, &artifacts)?;
+    exit_as(client, run, args.exit_code).await
+}
+
+/// Prints the log tail of each failed task, because the logs are deleted with the temporary node.
+async fn explain_failure(client: &Client, run: &RunView) -> anyhow::Result<()> {
+    use quorate_api::client::LogQuery;
+    for name in &run.failed_tasks {
+        let task = client.task(run.id, name.as_str()).await?;
+        let Some(latest) = task.attempts.last() else { continue };
+        let query = LogQuery { tail: Some(LOG_LINES_SHOWN), ..LogQuery::default() };
+        let lines = client.log(run.id, name.as_str(), latest.attempt, query);
+        let mut lines = std::pin::pin!(lines);
+        while let Some(line) = lines.next().await {
+            eprint_line(format_args!("  {name} | {}", line?.line));
+        }
+    }
+    Ok(())
+}
+
+fn print(args: &RunArgs, run: &RunView, artifacts: &[ArtifactView]) -> std::io::Result<()> {
+    let mut out = stdout();
+    if args.output.is_machine_readable() {
+        print_one(&mut out, &args.output, run, now_ms())?;
+        return out.flush();
+    }
+    for (name, value) in run.outputs.iter().filter_map(Value::as_object).flatten() {
+        let line = format!("{name}={}", plain(value));
+        // A script that reads the outputs needs their line breaks.
+        let is_shown = std::io::IsTerminal::is_terminal(&std::io::stdout());
+        writeln!(out, "{}", if is_shown { escape::line(&line) } else { line.as_str().into() })?;
+    }
+    if !artifacts.is_empty() && !args.output.quiet {
+        print_list(&mut out, &args.output, artifacts, &artifacts, now_ms())?;
+    }
+    out.flush()
+}
+
+async fn save(
+    client: &Client,
+    run: &RunView,
+    artifacts: &[ArtifactView],
+    dir: &Path,
+) -> anyhow::Result<()> {
+    for artifact in artifacts {
+        // One directory per task, since two tasks may use the same artifact name.
+        let path = dir.join(artifact.task.as_str()).join(&artifact.path);
+        let parent = path.parent().context("the artifact path has no parent directory")?;
+        std::fs::create_dir_all(parent)?;
+        let mut file = std::fs::File::create(&path)?;
+        let bytes = client.artifact(run.id, &artifact.path, Some(artifact.task.as_str())).await?;
+        let mut bytes = std::pin::pin!(bytes);
+        while let Some(chunk) = bytes.next().await {
+            file.write_all(&chunk?)?;
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,213 @@
+//! The command line interface: parses the arguments and dispatches to one command.
+//!
+//! The modules here are the commands that start or open a node, and the help, which describes every
+//! command. The client commands are in [`quorate_cli`].
+
+mod at;
+mod ca;
+mod cluster;
+mod cluster_keys;
+mod credential_file;
+mod doctor;
+mod help;
+mod local;
+mod pid_one;
+mod recover;
+mod secret;
+mod serve;
+mod shutdown;
+mod snapshot;
+mod systemd;
+mod verify;
+
+use std::ffi::OsString;
+use std::process::ExitCode;
+
+use clap::error::{ContextKind, ContextValue};
+use clap::{ColorChoice, CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
+use quorate_cli::ClientVerb;
+use quorate_cli::commands::admin::worker;
+use quorate_cli::session::executor::block_on;
+use quorate_cli::session::exit::{self, Exit};
+use quorate_cli::session::options::Global;
+
+use help::{about, complete, demo, usage};
+
+/// Quorate is a highly available workflow scheduler in a single binary.
+#[derive(Debug, Parser)]
+#[command(
+    name = "quorate",
+    version,
+    disable_help_subcommand = true,
+    infer_long_args = false,
+    after_help = "Run `quorate help COMMAND` or `quorate help TOPIC` for details."
+)]
+struct Cli {
+    #[command(flatten)]
+    global: Global,
+    #[command(subcommand)]
+    verb: Verb,
+}
+
+#[derive(Debug, Subcommand)]
+enum Verb {
+    /// Run a demo: start three nodes and kill the leader during a run
+    Demo(demo::DemoArgs),
+    /// Run a workflow file locally, without a server
+    Run(local::RunArgs),
+    /// Start a server
+    Server(Box<serve::ServerArgs>),
+    /// Start a standalone worker, or drain and manage workers
+    #[command(alias = "node")]
+    Worker(serve::WorkerArgs),
+    /// Supervise a worker's tasks and kill them when its lease expires
+    #[command(hide = true)]
+    Keeper(serve::KeeperArgs),
+    /// Execute a built-in task kind
+    #[command(hide = true)]
+    Task(serve::TaskArgs),
+    #[command(flatten)]
+    Client(ClientVerb),
+    /// Manage secrets and their encryption keys
+    #[command(subcommand)]
+    Secret(secret::SecretVerb),
+    /// Inspect the cluster and manage its members
+    #[command(subcommand)]
+    Cluster(cluster::ClusterVerb),
+    /// Run a read-only command on the state at a past log entry
+    At(at::AtArgs),
+    /// Save, inspect and restore backups
+    #[command(subcommand, visible_alias = "backup")]
+    Snapshot(snapshot::SnapshotVerb),
+    /// Recover a cluster from one node after permanent loss of quorum
+    Recover(recover::RecoverArgs),
+    /// Check that this machine can run a node
+    Doctor(doctor::DoctorArgs),
+    /// Check a node's data for duplicate task execution
+    Verify(verify::VerifyArgs),
+    /// Print the client and server versions
+    Version(about::VersionArgs),
+    /// Print a shell completion script
+    Completion(complete::CompletionArgs),
+    /// Generate man pages
+    Man(about::ManArgs),
+    /// Show help for a command or a topic
+    Help(about::HelpArgs),
+}
+
+/// Parses the command line and runs the command.
+pub fn main() -> ExitCode {
+    complete::answer();
+    let Cli { global, verb } = parse(std::env::args_os()).unwrap_or_else(|error| error.exit());
+    stream_colours(global.color).write_global();
+    if let Verb::Task(args) = &verb {
+        // It exits with the task's code, not with one of the CLI's codes.
+        return serve::task(args);
+    }
+    let is_daemon = matches!(verb, Verb::Server(_))
+        || matches!(&verb, Verb::Worker(args) if args.verb.is_none());
+    if is_daemon && pid_one::is_this_process() {
+        return pid_one::supervise().unwrap_or_else(|error| exit::report(&error).into());
+    }
+    let exit = dispatch(&global, verb).unwrap_or_else(|error| exit::report(&error));
+    exit.into()
+}
+
+/// Parses a command line, including the program name. Errors never quote a secret value.
+fn parse(words: impl IntoIterator<Item = impl Into<OsString>>) -> Result<Cli, clap::Error> {
+    let words: Vec<OsString> = words.into_iter().map(Into::into).collect();
+    let matches = usage::command().try_get_matches_from(&words);
+    let matches = matches.map_err(|error| secret::redact(without_hidden(error), &words))?;
+    Cli::from_arg_matches(&matches)
+}
+
+/// Removes internal commands from the suggestions of an error.
+fn without_hidden(mut error: clap::Error) -> clap::Error {
+    let (cli, kind) = (Cli::command(), ContextKind::SuggestedSubcommand);
+    if let Some(ContextValue::Strings(mut names)) = error.remove(kind) {
+        names.retain(|name| cli.find_subcommand(name).is_none_or(|verb| !verb.is_hide_set()));
+        if !names.is_empty() {
+            error.insert(kind, ContextValue::Strings(names));
+        }
+    }
+    error
+}
+
+fn dispatch(global: &Global, verb: Verb) -> anyhow::Result<Exit> {
+    match verb {
+        Verb::Client(verb) => verb.run(global),
+        // Runs without tokio, to keep it single-threaded and small.
+        Verb::Keeper(args) => Ok(serve::keeper(&args)),
+        Verb::Task(_) => unreachable!("main handles this command"),
+        // It forks, so it must start single-threaded.
+        Verb::Doctor(args) => doctor::doctor(global, &args),
+        Verb::Completion(args) => complete::completion(&args),
+        Verb::Man(args) => about::man(&args),
+        Verb::Help(args) => about::help(&args),
+        Verb::Server(args) => block_on(serve::server(*args)),
+        Verb::Worker(mut args) => match args.verb.take() {
+            Some(verb) => worker::worker(global, verb),
+            None => block_on(serve::worker(global, args)),
+        },
+        Verb::Demo(args) => block_on(demo::demo(args)),
+        Verb::Run(args) => block_on(local::run(args)),
+        Verb::Secret(verb) => secret::secret(global, verb),
+        Verb::Cluster(verb) => cluster::cluster(global, verb),
+        Verb::At(args) => at::at(global, args),
+        Verb::Snapshot(verb) => block_on(snapshot::snapshot(global, verb)),
+        Verb::Recover(args) => block_on(recover::recover(global, args)),
+        Verb::Verify(args) => block_on(verify::verify(global, args)),
+        Verb::Version(args) => block_on(about::version(global, args)),
+    }
+}
+
+fn stream_colours(choice: ColorChoice) -> anstream::ColorChoice {
+    match choice {
+        ColorChoice::Auto => anstream::ColorChoice::Auto,
+        ColorChoice::Always => anstream::ColorChoice::Always,
+        ColorChoice::Never => anstream::ColorChoice::Never,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_command_line_is_consistent() {
+        usage::command().debug_assert();
+    }
+
+    #[test]
+    fn suggestions_omit_hidden_commands() {
+        let message = |word| parse(["quorate", word]).unwrap_err().to_string();
+        assert!(!message("keepr").contains("keeper"), "{}", message("keepr"));
+        assert!(message("submt").contains("submit"), "{}", message("submt"));
+    }
+
+    #[test]
+    fn aliases_resolve_to_their_commands() {
+        for (alias, verb) in [
+            ("ps", "Ls"),
+            ("list", "Ls"),
+            ("stop @last", "Cancel"),
+            ("trigger hello", "Submit"),
+            ("status @last", "Describe"),
+            ("rerun @last", "Retry"),
+            ("secrets list", "Secret(Ls"),
+            ("pool delete p", "Pool(Rm"),
+        ] {
+            let words = format!("quorate {alias}");
+            let cli = parse(words.split(' ')).unwrap();
+            let parsed = format!("{:?}", cli.verb).replace("Client(", "");
+            assert!(parsed.starts_with(verb), "{alias}");
+        }
+    }
+
+    #[test]
+    fn addresses_accumulate_across_flags() {
+        let line = "quorate ls --address http://a:1,http://b:2 --address http://c:3";
+        let cli = parse(line.split(' ')).unwrap();
+        assert_eq!(cli.global.address, ["http://a:1", "http://b:2", "http://c:3"]);
+    }
+}

@@ -1,0 +1,236 @@
+//! `snapshot`: saves, inspects and restores cluster backups.
+
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::{Path, PathBuf};
+
+use anyhow::Context as _;
+use futures_util::StreamExt as _;
+use quorate_api::time::Time;
+use quorate_cli::commands::admin::raft_log;
+use quorate_cli::render::local_time;
+use quorate_cli::render::output::{BOLD, OutputArgs, PLAIN, counted, print_id, size};
+use quorate_cli::render::stdio::{eprint_line, stdout};
+use quorate_cli::session::connect;
+use quorate_cli::session::exit::{Exit, Failure};
+use quorate_cli::session::options::{Global, user};
+use quorate_raft::{Backup, inspect, restore};
+use quorate_server::keyring::add_key;
+use quorate_worker::isolation::make_private;
+use serde::Serialize;
+
+use crate::daemon::cluster_key;
+
+/// The suffix of a backup file that is still being downloaded.
+const PARTIAL: &str = "partial";
+
+/// Subcommands of `quorate snapshot`.
+#[derive(Clone, Debug, clap::Subcommand)]
+pub(crate) enum SnapshotVerb {
+    /// Save a backup of the running cluster to a file
+    #[command(alias = "backup")]
+    Save(SaveArgs),
+    /// Verify a backup and show its contents
+    Inspect(InspectArgs),
+    /// Create a new cluster from a backup
+    Restore(RestoreArgs),
+}
+
+/// Arguments of `quorate snapshot save`.
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct SaveArgs {
+    /// Output file; an existing file is replaced only after the new backup is verified [default:
+    /// quorate-ENTRY.snapshot]
+    file: Option<PathBuf>,
+    /// Back up the state at this log index, if it is still retained
+    #[arg(long, value_name = "ENTRY", value_parser = raft_log::entry)]
+    at: Option<u64>,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+/// Arguments of `quorate snapshot inspect`.
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct InspectArgs {
+    /// Backup file
+    file: PathBuf,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+/// Arguments of `quorate snapshot restore`.
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct RestoreArgs {
+    /// Backup file
+    file: PathBuf,
+    /// Data directory for the first node of the new cluster
+    #[arg(long, value_name = "DIR", default_value = "quorate-data")]
+    data: PathBuf,
+    /// Pause all workflows, so that nothing starts until you resume them
+    #[arg(long)]
+    paused: bool,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+/// A backup's metadata, for output.
+#[derive(Debug, Serialize)]
+struct View<'a> {
+    file: &'a Path,
+    /// When its last entry was proposed.
+    at: Time,
+    #[serde(flatten)]
+    backup: &'a Backup,
+}
+
+/// Runs a `snapshot` subcommand.
+///
+/// # Errors
+///
+/// Fails if the cluster is unreachable, the backup is invalid, or disk I/O fails.
+pub(crate) async fn snapshot(global: &Global, verb: SnapshotVerb) -> anyhow::Result<Exit> {
+    let mut out = stdout();
+    match verb {
+        SnapshotVerb::Save(args) => {
+            let (file, backup) = save(global, &args).await?;
+            let view = View { file: &file, at: Time(backup.at), backup: &backup };
+            print_id(&mut out, &args.output, "file", &file.display(), &view)?;
+            eprint_line(format_args!("{}", sentence(&backup)));
+            warn_if_incomplete(&backup);
+        }
+        SnapshotVerb::Inspect(InspectArgs { file, output }) => {
+            let backup = inspect_file(&file).await?;
+            let view = View { file: &file, at: Time(backup.at), backup: &backup };
+            print(&mut out, &output, &view)?;
+            warn_if_incomplete(&backup);
+        }
+        SnapshotVerb::Restore(args) => restored(&mut out, args).await?,
+    }
+    out.flush()?;
+    Ok(Exit::Done)
+}
+
+/// Downloads a backup to a temporary file next to the target, verifies it, then renames it.
+async fn save(global: &Global, args: &SaveArgs) -> anyhow::Result<(PathBuf, Backup)> {
+    let aim = args.file.clone().unwrap_or_else(|| "quorate.snapshot".into());
+    let mut partial = aim.into_os_string();
+    partial.push(format!(".{PARTIAL}"));
+    let partial = PathBuf::from(partial);
+    let taken = async {
+        fetch(global, args.at, &partial).await?;
+        let backup = inspect_file(&partial).await?;
+        let named = || format!("quorate-{}.snapshot", backup.index).into();
+        let file = args.file.clone().unwrap_or_else(named);
+        fs::rename(&partial, &file)
+            .with_context(|| format!("could not rename the backup to {}", file.display()))?;
+        anyhow::Ok((file, backup))
+    };
+    let taken = taken.await;
+    if taken.is_err() {
+        // A partial backup is useless, and the original error is the one to report.
+        drop(fs::remove_file(&partial));
+    }
+    taken
+}
+
+/// Downloads a backup of the current state, or of the state at log index `at`.
+///
+/// # Errors
+///
+/// Fails if the download fails or the file cannot be written.
+pub(crate) async fn fetch(global: &Global, at: Option<u64>, file: &Path) -> anyhow::Result<()> {
+    let client = connect::client(global).await?;
+    let failed = || format!("could not write {}", file.display());
+    let mut pieces = Box::pin(client.backup(at).await?);
+    // An existing file would keep its mode, and others may have it open.
+    drop(fs::remove_file(file));
+    let copy = File::options().write(true).create_new(true).mode(0o600).open(file);
+    let mut copy = copy.with_context(failed)?;
+    while let Some(piece) = pieces.next().await {
+        copy.write_all(&piece?).with_context(failed)?;
+    }
+    copy.sync_all().with_context(failed)
+}
+
+async fn inspect_file(file: &Path) -> anyhow::Result<Backup> {
+    let path = file.to_owned();
+    let looked = tokio::task::spawn_blocking(move || inspect(&path)).await?;
+    looked.map_err(|error| {
+        let exit =
+            if error.kind() == io::ErrorKind::NotFound { Exit::NotFound } else { Exit::Error };
+        Failure::new(exit, format!("{} is not a valid backup: {error}", file.display())).into()
+    })
+}
+
+async fn restored(out: &mut dyn Write, args: RestoreArgs) -> anyhow::Result<()> {
+    let RestoreArgs { file, data: folder, paused, output } = args;
+    let backup = inspect_file(&file).await?;
+    let restored = restore(&file, &folder, paused.then(user)).await?;
+    make_private(&folder);
+    let cluster = restored.cluster.to_string();
+    let body = serde_json::json!({
+        "cluster": &cluster, "knows": restored.knows, "begins": restored.begins,
+    });
+    print_id(out, &output, "cluster", &cluster, &body)?;
+    eprint_line(format_args!("{}", sentence(&backup)));
+    warn_if_incomplete(&backup);
+    if !paused {
+        eprint_line(
+            "runs that were active in the backup will resume; make sure the old cluster is stopped",
+        );
+    }
+    if let Some(key) = backup.secret_key {
+        eprint_line(format_args!(
+            "secrets are encrypted with key {key}; start nodes with --secret-keys"
+        ));
+    }
+    // Generate a new cluster key. Backups omit the old one, since many people may have access to
+    // them.
+    let key = cluster_key::file_in(&folder);
+    add_key(&key)?;
+    eprint_line(format_args!("start the node: quorate server --data {}", folder.display()));
+    eprint_line(format_args!("to add nodes, start them with --cluster-key {}", key.display()));
+    Ok(())
+}
+
+fn warn_if_incomplete(backup: &Backup) {
+    let Some(first) = backup.missing_bundles.first() else { return };
+    eprint_line(format_args!(
+        "warning: the backup is incomplete: it lacks {} of project files, such as {first}; tasks \
+         that need those files fail until `quorate apply` uploads them again",
+        counted(backup.missing_bundles.len(), "bundle")
+    ));
+}
+
+/// Summarizes a backup in one line.
+fn sentence(backup: &Backup) -> String {
+    let Backup { index, at, workflows, runs_live, runs_finished, bytes, .. } = backup;
+    format!(
+        "backup at entry @{index} ({}): {}, {} active, {runs_finished} finished, {}",
+        local_time::show(Time(*at)),
+        counted(*workflows, "workflow"),
+        counted(*runs_live, "run"),
+        size(*bytes)
+    )
+}
+
+fn print(out: &mut dyn Write, args: &OutputArgs, view: &View<'_>) -> io::Result<()> {
+    if !args.is_human_readable() {
+        return print_id(out, args, "file", &view.file.display(), view);
+    }
+    let Backup { index, term, members, workflows, runs_live, runs_finished, .. } = view.backup;
+    let Backup { secret_key, state_hash, bytes, .. } = view.backup;
+    let mut field = |name: &str, value: String| writeln!(out, "{BOLD}{name:<10}{PLAIN}{value}");
+    field("Backup", format!("{}, {}, verified", view.file.display(), size(*bytes)))?;
+    field("Entry", format!("@{index} at {}, term {term}", local_time::show(view.at)))?;
+    for (id, address) in members {
+        field("Node", format!("{id} at {address}"))?;
+    }
+    field("Workflows", workflows.to_string())?;
+    field("Runs", format!("{runs_live} active, {runs_finished} finished"))?;
+    if let Some(key) = secret_key {
+        field("Secrets", format!("encrypted with key {key}, which is not in the backup"))?;
+    }
+    field("State", state_hash.clone())
+}

@@ -1,0 +1,22 @@
+//! The code that the server, the worker and the CLI share: session messages, outgoing HTTP, file
+//! patterns, stored task output and logging.
+//!
+//! This crate is a part of the `quorate` executable, and makes no compatibility promise.
+
+#![allow(
+    missing_debug_implementations,
+    missing_docs,
+    clippy::missing_errors_doc,
+    clippy::missing_panics_doc,
+    clippy::should_implement_trait,
+    reason = "these lints are for public libraries, and only the executable uses this crate"
+)]
+
+pub mod escape;
+pub mod glob;
+pub mod http;
+mod log_filter;
+pub mod logging;
+pub mod output;
+pub mod protocol;
+pub mod text_file;

@@ -1,0 +1,277 @@
+//! Retention of attempt logs and artifacts, and of their replicas.
+//!
+//! A worker or node periodically lists its run directories and asks an [`Advisor`] for a
+//! [`Verdict`] on each run. Only the cluster knows whether a run is still needed, so nothing is
+//! removed without an answer.
+
+mod selection;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Weak};
+use std::time::{Duration, Instant, SystemTime};
+
+use async_trait::async_trait;
+use quorate_model::plan::RetentionPolicy;
+use quorate_model::workflow::RetentionSpec;
+use quorate_model::{DurationMs, Name, RunId};
+use quorate_raft::{DiskUsage, platform};
+use serde::{Deserialize, Serialize};
+
+use selection::{Measured, Removal};
+
+/// The most runs in one request for verdicts.
+pub const ASKED_RUNS_MAX: usize = 10_000;
+
+/// The most runs that are removed after one confirmation by the cluster.
+const CONFIRMED_RUNS_MAX: usize = 500;
+
+/// A sweep walks all files, so the pause after it is this many times as long as the walk took.
+const PAUSE_FACTOR: u32 = 100;
+
+/// The longest pause that [`PAUSE_FACTOR`] can cause.
+const PAUSE_MAX: Duration = Duration::from_secs(15 * 60);
+
+/// The first and the longest delay after a failed sweep.
+const RETRY_MIN: Duration = Duration::from_secs(1);
+const RETRY_MAX: Duration = Duration::from_secs(60);
+
+/// The cluster's answer about the files of some runs.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Verdicts {
+    /// One verdict for each run in the request, in order.
+    pub runs: Vec<Verdict>,
+    /// The maximum total size of the files of finished runs in one store.
+    pub bytes_max: u64,
+    /// The time between sweeps.
+    pub interval: DurationMs,
+}
+
+/// The cluster's answer about the files of one run.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Verdict {
+    /// The run is live, or a live run needs its files.
+    InUse,
+    /// The cluster no longer has the run.
+    Deleted,
+    /// The files may stay within these limits.
+    Finished(FileLimits),
+}
+
+/// The limits on the files of a finished run.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FileLimits {
+    /// The time since the run ended. If unknown, the time since its files changed counts.
+    pub age: Option<DurationMs>,
+    /// The maximum age of logs.
+    pub log_age: DurationMs,
+    /// The maximum age of artifacts.
+    pub artifact_age: DurationMs,
+    /// The run's workflow and the maximum size of its files in one store, if it sets one.
+    pub quota: Option<(Name, u64)>,
+}
+
+/// The source of verdicts.
+#[async_trait]
+pub trait Advisor: Send + Sync + 'static {
+    /// Returns the verdicts on up to [`ASKED_RUNS_MAX`] runs, or why there are none.
+    async fn verdicts(&self, runs: Vec<RunId>) -> Result<Verdicts, String>;
+}
+
+/// The rules of release 0.1.0, for a cluster whose servers cannot give verdicts.
+#[derive(Clone, Copy, Debug)]
+pub struct FixedLimits {
+    pub age_max: DurationMs,
+    pub bytes_max: u64,
+}
+
+impl Default for FixedLimits {
+    fn default() -> Self {
+        let limits = RetentionPolicy::default().limits(RetentionSpec::default());
+        Self { age_max: limits.log_age, bytes_max: limits.disk_bytes }
+    }
+}
+
+impl FixedLimits {
+    /// Returns the verdict on a run of which nothing is known.
+    pub fn verdict(self) -> Verdict {
+        let (log_age, artifact_age) = (self.age_max, self.age_max);
+        Verdict::Finished(FileLimits { age: None, log_age, artifact_age, quota: None })
+    }
+}
+
+#[async_trait]
+impl Advisor for FixedLimits {
+    async fn verdicts(&self, runs: Vec<RunId>) -> Result<Verdicts, String> {
+        let runs = vec![self.verdict(); runs.len()];
+        Ok(Verdicts { runs, bytes_max: self.bytes_max, interval: DurationMs(60_000) })
+    }
+}
+
+/// A kind of files that can expire while the other kind stays.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Part {
+    Logs,
+    Artifacts,
+}
+
+impl Part {
+    /// Returns the empty file that tells readers that this part of a run has expired. Its
+    /// modification time is that of the last complete removal.
+    pub fn marker(self, run_directory: &Path) -> PathBuf {
+        run_directory.join(match self {
+            Self::Logs => "logs-expired",
+            Self::Artifacts => "artifacts-expired",
+        })
+    }
+}
+
+/// A directory with one subdirectory per run.
+pub trait RunDirectories: Send + Sync + 'static {
+    /// Returns the directory's path.
+    fn folder(&self) -> &Path;
+
+    /// Returns whether a run is being written here, whatever the cluster says.
+    fn is_in_use(&self, _run: RunId) -> bool {
+        false
+    }
+
+    /// Removes the logs or the artifacts of all attempts in a run's directory.
+    fn remove_part(&self, run_directory: &Path, part: Part) -> io::Result<()>;
+}
+
+/// Periodically removes old files until `store` is dropped.
+pub async fn enforce_retention(store: Weak<impl RunDirectories>, advisor: &dyn Advisor) {
+    let mut retry = RETRY_MIN;
+    while let Some(store) = store.upgrade() {
+        let pause = match sweep(store, advisor).await {
+            Ok(pause) => {
+                retry = RETRY_MIN;
+                pause
+            }
+            Err(reason) => {
+                // Brief failures are normal during a start or an election.
+                if retry < RETRY_MAX && 2 * retry >= RETRY_MAX {
+                    tracing::warn!(reason, "cannot clean up old task logs and artifacts; retrying");
+                }
+                let next = (2 * retry).min(RETRY_MAX);
+                std::mem::replace(&mut retry, next)
+            }
+        };
+        tokio::time::sleep(pause).await;
+    }
+}
+
+/// Removes everything that is due. Returns the time until the next sweep.
+async fn sweep(store: Arc<impl RunDirectories>, advisor: &dyn Advisor) -> Result<Duration, String> {
+    let began = Instant::now();
+    let listed = Arc::clone(&store);
+    let listed = platform::blocking(move || (list(&*listed), DiskUsage::of(listed.folder()).ok()));
+    let (runs, disk) = listed.await.map_err(|error| error.to_string())?;
+    let runs = runs.map_err(|error| format!("{}: {error}", store.folder().display()))?;
+    let answer = ask(advisor, runs.iter().map(|run| run.id).collect()).await?;
+    let pause = (began.elapsed() * PAUSE_FACTOR).min(PAUSE_MAX);
+    let bytes_max = disk.map_or(answer.bytes_max, |disk| selection::fit(answer.bytes_max, disk));
+    let judged = runs.into_iter().zip(answer.runs).collect();
+    for batch in selection::select(judged, bytes_max, SystemTime::now()).chunks(CONFIRMED_RUNS_MAX)
+    {
+        // Ask again, because a retry may have started while earlier batches were removed.
+        let again = ask(advisor, batch.iter().map(|(run, _)| run.id).collect()).await?;
+        let confirmed = batch.iter().zip(again.runs).filter(|((_, removal), verdict)| {
+            *verdict == Verdict::Deleted
+                || (*verdict != Verdict::InUse && *removal != Removal::Deleted)
+        });
+        let confirmed: Vec<_> = confirmed.map(|(due, _)| due.clone()).collect();
+        let store = Arc::clone(&store);
+        let removed = platform::blocking(move || remove_all(&*store, &confirmed));
+        removed.await.map_err(|error| error.to_string())?;
+    }
+    Ok(pause.max(Duration::from_millis(answer.interval.0)))
+}
+
+/// Gets the verdicts on any number of runs.
+async fn ask(advisor: &dyn Advisor, runs: Vec<RunId>) -> Result<Verdicts, String> {
+    let mut batches = runs.chunks(ASKED_RUNS_MAX);
+    let mut all = advisor.verdicts(batches.next().unwrap_or_default().to_vec()).await?;
+    for batch in batches {
+        all.runs.extend(advisor.verdicts(batch.to_vec()).await?.runs);
+    }
+    if all.runs.len() != runs.len() {
+        return Err(format!("got {} verdicts on {} runs", all.runs.len(), runs.len()));
+    }
+    Ok(all)
+}
+
+fn remove_all(store: &impl RunDirectories, due: &[(Measured, Removal)]) {
+    let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
+    for (run, removal) in due.iter().filter(|(run, _)| !store.is_in_use(run.id)) {
+        let removed = match removal.part() {
+            Some(part) => remove_part(store, &run.path, part),
+            None => fs::remove_dir_all(&run.path),
+        };
+        match removed {
+            Ok(()) => *counts.entry(removal.reason()).or_default() += 1,
+            Err(error) => {
+                let path = run.path.display();
+                tracing::warn!(%path, %error, "cannot remove old task logs and artifacts");
+            }
+        }
+    }
+    for (reason, runs) in counts {
+        let folder = store.folder().display();
+        tracing::info!(%folder, runs, reason, "removed old task logs or artifacts");
+    }
+}
+
+/// The marker comes first, so that no reader mistakes a removed log for an empty one. It is dated
+/// last, so that an interrupted removal is repeated.
+fn remove_part(store: &impl RunDirectories, run_directory: &Path, part: Part) -> io::Result<()> {
+    let marker = File::create(part.marker(run_directory))?;
+    marker.set_modified(SystemTime::UNIX_EPOCH)?;
+    store.remove_part(run_directory, part)?;
+    marker.set_modified(SystemTime::now())
+}
+
+/// Measures the directory of every run that is not being written.
+fn list(store: &impl RunDirectories) -> io::Result<Vec<Measured>> {
+    let entries = match fs::read_dir(store.folder()) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
+        entries => entries?,
+    };
+    let idle = entries.flatten().filter_map(|entry| {
+        let run = entry.file_name().to_str()?.parse().ok().filter(|&run| !store.is_in_use(run))?;
+        measure(run, entry.path()).ok()
+    });
+    Ok(idle.collect())
+}
+
+fn measure(id: RunId, path: PathBuf) -> io::Result<Measured> {
+    let changed = fs::metadata(&path)?.modified()?;
+    let mut bytes = 0;
+    let changed = walk(&path, &mut bytes)?.max(changed);
+    let is_removed = |part: &Part| {
+        let marked = fs::metadata(part.marker(&path)).and_then(|marker| marker.modified());
+        marked.is_ok_and(|at| at >= changed)
+    };
+    let removed = [Part::Logs, Part::Artifacts].into_iter().find(is_removed);
+    Ok(Measured { id, path, changed, bytes, removed })
+}
+
+/// Adds the sizes of all files under `directory` to `bytes`. Returns the latest modification time.
+fn walk(directory: &Path, bytes: &mut u64) -> io::Result<SystemTime> {
+    let mut changed = SystemTime::UNIX_EPOCH;
+    for entry in fs::read_dir(directory)?.flatten() {
+        let metadata = entry.metadata()?;
+        changed = changed.max(metadata.modified()?);
+        if metadata.is_dir() {
+            changed = changed.max(walk(&entry.path(), bytes)?);
+        } else {
+            *bytes += metadata.len();
+        }
+    }
+    Ok(changed)
+}

@@ -1,0 +1,85 @@
+//! Messages about project files: what a worker prepares for an attempt, and how it gets the bundle
+//! and the inputs from a node's file service. All of them need format 2.
+
+use bytes::Bytes;
+use quorate_model::workflow::Limits;
+use quorate_model::{Attempt, BundleId, RunId, TaskId, WorkerId};
+use serde::{Deserialize, Serialize};
+
+/// The most bytes in a [`FilePart`].
+pub(crate) const PART_BYTES_MAX: usize = 1 << 20;
+
+/// The files and settings that a worker prepares before it starts an attempt.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Project {
+    /// The files to copy into the attempt's directory.
+    pub bundle: Option<BundleId>,
+    /// The folder in which the task starts: relative to the attempt's directory, or absolute.
+    pub workdir: Option<String>,
+    /// The path in the bundle of a requirements file for a Python virtual environment.
+    pub requirements: Option<String>,
+    /// Folders to prepend to `PATH`, in order.
+    pub path: Vec<String>,
+    /// A shell script to source before the task.
+    pub setup: Option<String>,
+    /// Whether the task takes artifacts of other tasks. The file service lists them.
+    pub has_inputs: bool,
+    /// Whether a later task takes the artifacts. They must then be fsynced, here and on another
+    /// node if there is one, before the attempt is reported as succeeded.
+    pub replicate_artifacts: bool,
+    /// The user that the task runs as.
+    pub user: Option<String>,
+    /// The resource limits to enforce.
+    pub limits: Limits,
+}
+
+/// Identifies an artifact of a finished attempt.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ArtifactId {
+    /// The task that produced the file.
+    pub task: TaskId,
+    /// Its successful attempt.
+    pub attempt: Attempt,
+    /// The worker that ran the attempt.
+    pub worker: WorkerId,
+    /// The path among the attempt's artifacts.
+    pub path: String,
+}
+
+/// A file that an attempt takes from an upstream task.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct InputFile {
+    /// The id of the task that `inputs` names.
+    pub producer: String,
+    /// The run in which `producer` is a task.
+    pub run: RunId,
+    /// Where to read the file.
+    pub artifact: ArtifactId,
+    /// The path of the file to create, relative to the working directory. No other input of the
+    /// attempt has this path or lies under it.
+    pub destination: String,
+}
+
+impl InputFile {
+    /// Returns the failure message for a file that cannot be fetched. It names the task to rerun.
+    pub fn lost(&self, reason: &str) -> String {
+        lost_input(&self.artifact.path, &self.producer, self.run, reason)
+    }
+}
+
+/// Returns the failure message for an artifact of `producer` that cannot be fetched.
+pub fn lost_input(path: &str, producer: &str, run: RunId, reason: &str) -> String {
+    format!(
+        "cannot get input {path:?} from task {producer}: {reason}; rerun that task with \
+         `quorate retry {run} --from {producer}`"
+    )
+}
+
+/// A range of a bundle or an artifact.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FilePart {
+    /// At most [`PART_BYTES_MAX`] bytes from the requested offset. Empty only at the end.
+    pub bytes: Bytes,
+    /// The size of the whole file.
+    pub size: u64,
+}

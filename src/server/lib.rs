@@ -1,0 +1,39 @@
+//! The services of a node on top of the replicated state: the leader's loops, the API backend,
+//! bundles and inputs, notifications, file triggers, metrics and traces.
+//!
+//! The state changes only through committed Raft entries. This layer runs no tasks and never
+//! imports the worker; it reaches workers through the [`protocol`](quorate_runtime::protocol).
+//! The `quorate` package starts these services.
+//!
+//! This crate is a part of the `quorate` executable, and makes no compatibility promise.
+
+#![allow(
+    missing_debug_implementations,
+    missing_docs,
+    clippy::missing_errors_doc,
+    clippy::missing_panics_doc,
+    reason = "these lints are for public libraries, and only the executable uses this crate"
+)]
+
+pub mod acceptor;
+pub mod backend;
+pub mod backups;
+pub mod bundles;
+pub mod caps;
+mod credential;
+mod file_triggers;
+mod health_monitor;
+mod inputs;
+pub mod keyring;
+pub mod leader;
+pub(crate) mod metrics;
+pub mod metrics_history;
+pub mod notifier;
+pub mod oidc;
+pub mod retention;
+pub(crate) mod run_metrics;
+pub mod services;
+pub mod snapshot_backend;
+pub mod tls;
+pub mod traces;
+pub mod waiting;

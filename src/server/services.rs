@@ -1,0 +1,56 @@
+//! Starts the long-running services of a node.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_raft::Node;
+use tokio::net::TcpListener;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+
+use crate::acceptor::Acceptor;
+use crate::backend::FileStores;
+use crate::caps::Caps;
+use crate::leader::{self, Sessions};
+use crate::metrics_history::MetricsHistory;
+use crate::notifier::Notifier;
+use crate::{file_triggers, health_monitor};
+
+/// The parts that a node's services are built from.
+pub struct Services {
+    /// The Raft node.
+    pub node: Node,
+    /// The node's port.
+    pub listener: TcpListener,
+    /// Handles the connections to that port.
+    pub acceptor: Acceptor,
+    /// The sessions of workers.
+    pub sessions: Arc<Sessions>,
+    /// Delivers alerts.
+    pub notifier: Arc<Notifier>,
+    /// The limits on live runs and workflows.
+    pub caps: Arc<Caps>,
+    /// The bundles, and the replicas of logs and artifacts.
+    pub files: FileStores,
+    /// Recent values of the metrics.
+    pub samples: MetricsHistory,
+    /// The longest wait before a follower starts an election.
+    pub election_timeout: Duration,
+}
+
+impl Services {
+    /// Runs every service in `tasks` until `stop` is cancelled.
+    ///
+    /// A future is compiled in the crate that spawns it. Spawning here keeps the server's code out
+    /// of the top package, which every change recompiles.
+    pub fn spawn(self, tasks: &TaskTracker, stop: &CancellationToken) {
+        let Self { node, sessions, notifier, caps, .. } = self;
+        tasks.spawn(Arc::new(self.acceptor).accept(self.listener, stop.clone()));
+        tasks.spawn(self.samples.watch(node.clone(), Arc::clone(&sessions), stop.clone()));
+        tasks.spawn(self.files.maintain(stop.clone()));
+        tasks.spawn(file_triggers::watch(node.clone(), Arc::clone(&caps), stop.clone()));
+        let alerts = Arc::clone(&notifier);
+        tasks.spawn(leader::run_with_caps(node.clone(), sessions, alerts, caps, stop.clone()));
+        tasks.spawn(health_monitor::run(node, notifier, self.election_timeout, stop.clone()));
+    }
+}

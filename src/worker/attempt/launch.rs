@@ -1,0 +1,95 @@
+//! Wraps a task's command in the steps that set up its environment.
+//!
+//! ```text
+//! shell: source the setup script, extend PATH ─► quorate task python: activate the venv ─► task
+//! ```
+//! Each step is left out if the task does not need it, and replaces itself with the next by `exec`.
+//! The keeper therefore sees one ordinary task, and the output of every step is in the task log.
+
+use std::path::{Path, PathBuf};
+
+use quorate_runtime::protocol::project::Project;
+
+use crate::error::Refusal;
+use crate::task::{find_program, python};
+use crate::workspace::{Workspace, venvs_of};
+
+/// Fails the attempt if the setup script exits, even with code 0, since the task has not run.
+const EXIT_TRAP: &str = "trap 'code=$?; echo \"quorate: the setup script of the environment ended \
+     with exit code $code before the task started\" >&2; exit $((code ? code : 1))' EXIT";
+
+/// Builds the commands of attempts.
+#[derive(Debug)]
+pub(crate) struct Launcher {
+    /// The command that runs `quorate task`.
+    pub(crate) task_command: Vec<String>,
+    /// The directory of the virtual environments.
+    pub(crate) venvs: PathBuf,
+    /// The `PATH` in which to find the shell.
+    pub(crate) path: String,
+}
+
+/// Returns whether the steps can change `PATH`. The task's program must then be found afterwards.
+pub(crate) fn changes_path(project: &Project) -> bool {
+    project.setup.is_some() || project.requirements.is_some() || !project.path.is_empty()
+}
+
+impl Launcher {
+    /// Returns the command that sets up the environment and then runs `argv` in `directory`.
+    ///
+    /// # Errors
+    ///
+    /// If a file cannot be written to the workspace, or the worker has no shell.
+    pub(crate) fn wrap(
+        &self,
+        mut argv: Vec<String>,
+        project: &Project,
+        workspace: &Workspace,
+        directory: &Path,
+    ) -> Result<Vec<String>, Refusal> {
+        let root = workspace.work();
+        if let Some(requirements) = project.requirements.clone() {
+            let (venvs, root, bundle) =
+                (venvs_of(&self.venvs, project), root.clone(), project.bundle);
+            let spec = python::Spec { venvs, root, requirements, bundle, argv };
+            let file = workspace.python_spec();
+            workspace
+                .write(&file, serde_json::to_vec(&spec).map_err(|error| error.to_string())?)?;
+            argv = self.task_command.clone();
+            argv.extend([python::KIND.to_owned(), file.to_string_lossy().into_owned()]);
+        }
+        if project.setup.is_none() && project.path.is_empty() {
+            return Ok(argv);
+        }
+        let mut lines = Vec::new();
+        if let Some(setup) = &project.setup {
+            // The final `:` keeps a last line such as `test -f x && . x` from failing the script.
+            workspace.write(&workspace.setup(), format!("{setup}\n\n:\n"))?;
+            let (file, directory) = (quote_path(&workspace.setup()), quote_path(directory));
+            // `-a` exports every assignment. Stdout is reserved for the task's outputs.
+            lines.push(format!(
+                "{EXIT_TRAP}\nset -ae\n. {file} >&2\ncommand cd {directory}\nset +ae\ntrap - EXIT"
+            ));
+        }
+        if !project.path.is_empty() {
+            let folders = project.path.iter().map(|folder| root.join(folder));
+            let folders = std::env::join_paths(folders).map_err(|_| {
+                format!("cannot extend PATH with {:?}: a folder contains ':'", project.path)
+            })?;
+            lines
+                .push(format!("export PATH={}\"${{PATH:+:$PATH}}\"", quote_path(folders.as_ref())));
+        }
+        let words: Vec<String> = argv.iter().map(|word| quote(word)).collect();
+        lines.push(format!("exec {}", words.join(" ")));
+        let shell = find_program("bash", &self.path).or_else(|_| find_program("sh", &self.path))?;
+        Ok(vec![shell, "-c".to_owned(), lines.join("\n"), "quorate".to_owned()])
+    }
+}
+
+fn quote(word: &str) -> String {
+    format!("'{}'", word.replace('\'', r"'\''"))
+}
+
+fn quote_path(path: &Path) -> String {
+    quote(&path.to_string_lossy())
+}
