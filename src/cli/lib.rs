@@ -15,6 +15,7 @@
     clippy::missing_errors_doc,
     clippy::missing_panics_doc,
     clippy::new_without_default,
+    rustdoc::private_intra_doc_links,
     reason = "these lints are for public libraries, and only the executable uses this crate"
 )]
 

@@ -1,8 +1,8 @@
 //! The server process: its configuration, startup and shutdown.
 //!
-//! This module opens the Raft node, starts the [`server`](quorate_server) services on it, and starts
-//! the embedded [`worker`](quorate_worker). It is the only place that connects the two, and the embedded worker
-//! uses the node's port like any other worker. Signals and the terminal are left to the CLI.
+//! This module opens the Raft node, starts the [`quorate_server`] services on it, and starts the
+//! embedded [`Worker`]. It is the only place that connects the two, and the embedded worker uses
+//! the node's port like any other worker. Signals and the terminal are left to the CLI.
 
 mod advertise;
 mod backups;

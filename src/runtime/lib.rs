@@ -9,6 +9,7 @@
     clippy::missing_errors_doc,
     clippy::missing_panics_doc,
     clippy::should_implement_trait,
+    rustdoc::private_intra_doc_links,
     reason = "these lints are for public libraries, and only the executable uses this crate"
 )]
 

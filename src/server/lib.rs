@@ -12,6 +12,7 @@
     missing_docs,
     clippy::missing_errors_doc,
     clippy::missing_panics_doc,
+    rustdoc::private_intra_doc_links,
     reason = "these lints are for public libraries, and only the executable uses this crate"
 )]
 

@@ -14,8 +14,8 @@
 //!   lease expires.
 //! - A [`remote`] job is followed by an async task in the agent.
 //!
-//! A worker reaches the leader only through the [`protocol`](quorate_runtime::protocol), even when both run
-//! in the same process.
+//! A worker reaches the leader only through the [`protocol`](quorate_runtime::protocol), even
+//! when both run in the same process.
 //!
 //! This crate is a part of the `quorate` executable, and makes no compatibility promise.
 
@@ -24,6 +24,7 @@
     missing_docs,
     clippy::missing_errors_doc,
     clippy::missing_panics_doc,
+    rustdoc::private_intra_doc_links,
     reason = "these lints are for public libraries, and only the executable uses this crate"
 )]
 

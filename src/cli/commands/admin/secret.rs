@@ -20,8 +20,8 @@ use crate::session::exit::{Exit, Failure};
 use crate::session::options::Global;
 
 /// The hint for a command line that may hold the value of a secret.
-pub const VALUE_HINT: &str = "the value is never an argument: run `quorate secret set NAME` and enter \
-                          it at the prompt, or pass it on standard input";
+pub const VALUE_HINT: &str = "the value is never an argument: run `quorate secret set NAME` and \
+                              enter it at the prompt, or pass it on standard input";
 
 /// Subcommands of `quorate secret` that use the API.
 #[derive(Clone, Debug, clap::Subcommand)]
