@@ -161,7 +161,6 @@ pub struct Problem {
     pub request_id: String,
     /// ID of the run that the error is about, or that caused the conflict.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[cfg_attr(feature = "schema", schemars(with = "Option<crate::schema::RunId>"))]
     pub run: Option<RunId>,
     /// All validation errors in the workflow file or request body, with their positions.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]

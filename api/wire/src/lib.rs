@@ -22,10 +22,21 @@ pub mod header;
 pub mod page;
 pub mod pkce;
 pub mod request;
-#[cfg(feature = "schema")]
-pub mod schema;
 pub mod stored_text;
 pub mod time;
 pub mod token;
 pub mod view;
 pub mod worker_credential;
+
+/// Released aliases of model types that implement `JsonSchema`. New code imports the model's types.
+#[cfg(feature = "schema")]
+pub mod schema {
+    pub use quorate_model::workflow::{
+        CatchUpMode, Hook, OnConflict, OnFailure, OnLost, OnMasterLoss, OnWaitTimeout, ParamKind,
+        PoolShare, RepeatedTime, Resources, SkippedTime, TriggerRule,
+    };
+    pub use quorate_model::{
+        AlertKind, AlertRule, BundleId, Containment, InterventionKind, LeaseEnd, ManualAction,
+        Name, PauseScope, Role, RunId, Shift,
+    };
+}

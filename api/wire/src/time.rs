@@ -20,6 +20,9 @@ pub fn now() -> UnixMs {
 #[serde(try_from = "String", into = "String")]
 pub struct Time(pub UnixMs);
 
+#[cfg(feature = "schema")]
+quorate_model::scalar_schema!(Time as String, "format": "date-time");
+
 impl Time {
     /// Returns the time elapsed since `earlier`, or zero if `earlier` is later.
     #[must_use]
@@ -132,6 +135,9 @@ fn bounds(text: &str, zone: &TimeZone) -> Option<(i64, i64)> {
 /// weeks (`2d`, `1w`), where a day is 24 hours.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Span(pub DurationMs);
+
+#[cfg(feature = "schema")]
+quorate_model::scalar_schema!(Span as String, "pattern": "^[0-9]{1,4}(ms|s|m|h)$");
 
 impl Span {
     /// Converts to a [`Duration`].

@@ -174,6 +174,11 @@ fn restyle(schema: &mut Value, side: Side) {
         *text = markdown(text);
     }
     replace_number_format(object);
+    // Client generators recognize a map only by `additionalProperties`.
+    if let Some(Value::Object(by_pattern)) = object.remove("patternProperties") {
+        assert_eq!(by_pattern.len(), 1, "a map has one type of value");
+        object.extend(by_pattern.into_values().map(|of| ("additionalProperties".to_owned(), of)));
+    }
     let required = object.get("required").and_then(Value::as_array).cloned().unwrap_or_default();
     let properties = object.get_mut("properties").and_then(Value::as_object_mut);
     for (name, property) in properties.into_iter().flatten() {

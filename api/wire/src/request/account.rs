@@ -11,6 +11,9 @@ use serde::{Deserialize, Deserializer, Serialize};
 #[serde(transparent)]
 pub struct Password(pub String);
 
+#[cfg(feature = "schema")]
+quorate_model::scalar_schema!(Password as String);
+
 impl fmt::Debug for Password {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Password(..)")
@@ -31,21 +34,16 @@ impl<'de> Deserialize<'de> for Password {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct CreateUserRequest {
     /// Unique name of the user.
-    #[cfg_attr(feature = "schema", schemars(with = "crate::schema::Name"))]
     pub name: Name,
     /// The password, of at least 12 characters.
-    #[cfg_attr(feature = "schema", schemars(with = "String"))]
     pub password: Password,
     /// Role of the user.
-    #[cfg_attr(feature = "schema", schemars(with = "crate::schema::Role"))]
     pub role: Role,
     /// Workflows that the user may change, as names or patterns such as `sales-*`. Empty means all.
     #[serde(default)]
-    #[cfg_attr(feature = "schema", schemars(with = "Vec<String>"))]
     pub workflows: Vec<WorkflowPattern>,
     /// Workflows that the user may read. Empty means all.
     #[serde(default)]
-    #[cfg_attr(feature = "schema", schemars(with = "Vec<String>"))]
     pub readable: Vec<WorkflowPattern>,
     /// Groups of the user, which `approvers` can name.
     #[serde(default)]
@@ -57,13 +55,10 @@ pub struct CreateUserRequest {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct UpdateUserRequest {
     /// Role of the user.
-    #[cfg_attr(feature = "schema", schemars(with = "Option<crate::schema::Role>"))]
     pub role: Option<Role>,
     /// Workflows that the user may change. Empty means all.
-    #[cfg_attr(feature = "schema", schemars(with = "Option<Vec<String>>"))]
     pub workflows: Option<Vec<WorkflowPattern>>,
     /// Workflows that the user may read. Empty means all.
-    #[cfg_attr(feature = "schema", schemars(with = "Option<Vec<String>>"))]
     pub readable: Option<Vec<WorkflowPattern>>,
     /// Groups of the user.
     pub groups: Option<Vec<String>>,
@@ -74,10 +69,8 @@ pub struct UpdateUserRequest {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct SetPasswordRequest {
     /// The new password, of at least 12 characters.
-    #[cfg_attr(feature = "schema", schemars(with = "String"))]
     pub password: Password,
     /// The current password. Required to change your own.
-    #[cfg_attr(feature = "schema", schemars(with = "Option<String>"))]
     pub current_password: Option<Password>,
 }
 
@@ -88,12 +81,9 @@ pub struct CreateSessionRequest {
     /// Name of a local user.
     pub user: Option<String>,
     /// Password of that user.
-    #[cfg_attr(feature = "schema", schemars(with = "Option<String>"))]
     pub password: Option<Password>,
     /// Authorization code from the OpenID Connect provider.
-    #[cfg_attr(feature = "schema", schemars(with = "Option<String>"))]
     pub code: Option<Password>,
     /// PKCE verifier of the sign-in that produced the code.
-    #[cfg_attr(feature = "schema", schemars(with = "Option<String>"))]
     pub code_verifier: Option<Password>,
 }

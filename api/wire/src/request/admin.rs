@@ -28,7 +28,6 @@ pub struct PutChannelRequest {
     pub options: BTreeMap<String, String>,
     /// Events to send, for the cluster and for workflows without `alerts`. Default: all events that
     /// report a problem.
-    #[cfg_attr(feature = "schema", schemars(with = "Option<BTreeSet<crate::schema::AlertKind>>"))]
     pub when: Option<BTreeSet<AlertKind>>,
     /// Minimum interval between messages, up to `24h`. Default: `1m`.
     pub every: Option<String>,
@@ -64,7 +63,6 @@ pub struct SecretScope {
     /// Names or patterns such as `sales-*`. An empty list means all workflows. By default, an
     /// existing secret keeps its limit and a new secret has none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[cfg_attr(feature = "schema", schemars(with = "Option<Vec<String>>"))]
     pub workflows: Option<Vec<WorkflowPattern>>,
 }
 
@@ -75,7 +73,6 @@ pub struct ReadScope {
     /// Names or patterns such as `sales-*`. The token can read only these workflows and those in
     /// `workflows`. Empty means all.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    #[cfg_attr(feature = "schema", schemars(with = "Vec<String>"))]
     pub readable: Vec<WorkflowPattern>,
 }
 

@@ -17,7 +17,6 @@ pub struct BulkRequest {
     /// IDs of at most 500 runs, which are rerun in this order. Omit the field in a dry run to
     /// select runs with the filters in the query.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[cfg_attr(feature = "schema", schemars(with = "Option<Vec<crate::schema::RunId>>"))]
     pub runs: Option<Vec<RunId>>,
     /// Preview the action without changing any run.
     pub dry_run: bool,

@@ -75,7 +75,6 @@ pub struct Attribution {
 pub struct CreateBackfillRequest {
     /// Schedule to backfill, or a workflow that has at most one schedule. Required unless
     /// `failed_of` is set.
-    #[cfg_attr(feature = "schema", schemars(with = "Option<String>"))]
     pub schedule: Option<ScheduleId>,
     /// Start of the range, such as `2026-11-01` or `2026-11-01T09:30`.
     pub from: Option<String>,
@@ -85,7 +84,6 @@ pub struct CreateBackfillRequest {
     /// that day.
     pub instants: Vec<String>,
     /// ID of an earlier backfill. Selects the scheduled times whose runs did not succeed in it.
-    #[cfg_attr(feature = "schema", schemars(with = "Option<u64>"))]
     pub failed_of: Option<BackfillId>,
     /// Order in which the runs start.
     pub order: Order,
@@ -150,15 +148,12 @@ pub enum Order {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct CreateTokenRequest {
     /// Unique name of the token.
-    #[cfg_attr(feature = "schema", schemars(with = "crate::schema::Name"))]
     pub name: Name,
     /// Role that the token grants.
-    #[cfg_attr(feature = "schema", schemars(with = "crate::schema::Role"))]
     pub role: Role,
     /// Workflows that the token may change, as names or patterns such as `sales-*`. Empty means
     /// all that it may read.
     #[serde(default)]
-    #[cfg_attr(feature = "schema", schemars(with = "Vec<String>"))]
     pub workflows: Vec<WorkflowPattern>,
     /// Lifetime of the token, such as `90d` or `12h`. By default, the token never expires.
     pub expires_in: Option<String>,

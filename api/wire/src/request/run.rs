@@ -34,7 +34,6 @@ pub struct StartRunRequest<K: Ord = Name> {
     /// A value without an offset is in the workflow's time zone. Default: now.
     pub logical_time: Option<String>,
     /// ID for the new run. It must be an unused UUID. By default, one is generated.
-    #[cfg_attr(feature = "schema", schemars(with = "Option<crate::schema::RunId>"))]
     pub run_id: Option<RunId>,
     /// Run only this task and the tasks downstream of it.
     pub from: Option<String>,
@@ -124,7 +123,6 @@ pub struct UpdateRunRequest {
     #[serde(deserialize_with = "at_most::<REASON_BYTES_MAX, _>")]
     pub note: String,
     /// Labels to set. A null value removes the label. Other labels are unchanged.
-    #[cfg_attr(feature = "schema", schemars(with = "BTreeMap<String, Option<String>>"))]
     pub labels: BTreeMap<Name, Option<String>>,
     /// New priority. Tasks of runs with a higher priority are dispatched first. The priority of a
     /// finished run cannot be changed.

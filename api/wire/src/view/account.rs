@@ -11,18 +11,14 @@ use crate::time::Time;
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct UserView {
     /// Unique name of the user.
-    #[cfg_attr(feature = "schema", schemars(with = "crate::schema::Name"))]
     pub name: Name,
     /// Role of the user.
-    #[cfg_attr(feature = "schema", schemars(with = "crate::schema::Role"))]
     pub role: Role,
     /// Workflows that the user may change. Absent means all.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    #[cfg_attr(feature = "schema", schemars(with = "Vec<String>"))]
     pub workflows: Vec<WorkflowPattern>,
     /// Workflows that the user may read. Absent means all.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    #[cfg_attr(feature = "schema", schemars(with = "Vec<String>"))]
     pub readable: Vec<WorkflowPattern>,
     /// Groups of the user.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -52,15 +48,12 @@ pub struct SessionView {
     /// The person who signed in: `user:NAME` for a local user, or `oidc:NAME`.
     pub who: String,
     /// Role of the user.
-    #[cfg_attr(feature = "schema", schemars(with = "crate::schema::Role"))]
     pub role: Role,
     /// Workflows that the user may change. Absent means all.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    #[cfg_attr(feature = "schema", schemars(with = "Vec<String>"))]
     pub workflows: Vec<WorkflowPattern>,
     /// Workflows that the user may read. Absent means all.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    #[cfg_attr(feature = "schema", schemars(with = "Vec<String>"))]
     pub readable: Vec<WorkflowPattern>,
     /// Groups of the user.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -100,7 +93,6 @@ pub struct NewSession {
     /// The person who signed in: `user:NAME` for a local user, or `oidc:NAME`.
     pub who: String,
     /// Bearer token of the session. It cannot be retrieved again.
-    #[cfg_attr(feature = "schema", schemars(with = "String"))]
     pub token: Password,
     /// When the session expires.
     pub expires_at: Time,

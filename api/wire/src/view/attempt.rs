@@ -111,7 +111,6 @@ pub struct AttemptView {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stop: Option<StopCause>,
     /// ID of the assigned worker.
-    #[cfg_attr(feature = "schema", schemars(with = "u64"))]
     pub worker: WorkerId,
     /// Fencing token: the log index of the assignment. It increases with every attempt.
     pub token: u64,

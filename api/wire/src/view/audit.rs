@@ -25,7 +25,6 @@ pub struct AuditRecordView {
     pub subject: String,
     /// The affected workflow, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[cfg_attr(feature = "schema", schemars(with = "Option<crate::schema::Name>"))]
     pub workflow: Option<Name>,
 }
 

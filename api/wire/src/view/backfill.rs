@@ -15,10 +15,8 @@ const FAILED_MAX: usize = 10;
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct BackfillView {
     /// Backfill ID.
-    #[cfg_attr(feature = "schema", schemars(with = "u64"))]
     pub id: BackfillId,
     /// Schedule being backfilled.
-    #[cfg_attr(feature = "schema", schemars(with = "String"))]
     pub schedule: ScheduleId,
     /// Workflow version that the runs execute.
     pub version: u32,
@@ -26,7 +24,6 @@ pub struct BackfillView {
     pub state: String,
     /// ID of the backfill that must finish before this one starts. Absent once it has finished.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[cfg_attr(feature = "schema", schemars(with = "Option<u64>"))]
     pub after: Option<BackfillId>,
     /// Number of scheduled times to run.
     pub instants: usize,
@@ -63,13 +60,11 @@ pub struct BackfillView {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct BackfilledView {
     /// Backfill ID.
-    #[cfg_attr(feature = "schema", schemars(with = "u64"))]
     pub backfill: BackfillId,
     /// `waiting`, `running`, `succeeded`, `failed` or `cancelled`.
     pub state: String,
     /// ID of the run. Absent until the backfill reaches this scheduled time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[cfg_attr(feature = "schema", schemars(with = "Option<crate::schema::RunId>"))]
     pub run: Option<RunId>,
 }
 
@@ -144,6 +139,5 @@ impl BackfillView {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct BackfillAccepted {
     /// Backfill ID.
-    #[cfg_attr(feature = "schema", schemars(with = "u64"))]
     pub id: BackfillId,
 }

@@ -93,13 +93,11 @@ impl BulkOutcome {
 #[non_exhaustive]
 pub struct BulkItem {
     /// Run ID.
-    #[cfg_attr(feature = "schema", schemars(with = "crate::schema::RunId"))]
     pub id: RunId,
     /// The effect on the run.
     pub outcome: BulkOutcome,
     /// Workflow name. Only in a dry run, and only if the run was found.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[cfg_attr(feature = "schema", schemars(with = "Option<crate::schema::Name>"))]
     pub workflow: Option<Name>,
     /// State of the run. Only in a dry run, and only if the run was found.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -109,7 +107,6 @@ pub struct BulkItem {
     pub logical_time: Option<Time>,
     /// ID of the new run, or of the earlier rerun because of which this run was skipped.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[cfg_attr(feature = "schema", schemars(with = "Option<crate::schema::RunId>"))]
     pub rerun: Option<RunId>,
     /// For a skipped or failed run, the machine-readable error code, such as `forbidden`.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -11,7 +11,6 @@ use crate::time::Time;
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct BundleView {
     /// SHA-256 of the archive.
-    #[cfg_attr(feature = "schema", schemars(with = "crate::schema::BundleId"))]
     pub id: BundleId,
     /// Size of the archive in bytes.
     pub size: u64,

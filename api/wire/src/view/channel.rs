@@ -17,13 +17,11 @@ use crate::time::Time;
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Channel {
     /// Channel kind, such as `slack` or `email`.
-    #[cfg_attr(feature = "schema", schemars(with = "crate::schema::Name"))]
     pub kind: Name,
     /// Options for this kind of channel. Secrets appear as references, never as values. Credentials
     /// that were set as plain values appear as `***`.
     pub options: BTreeMap<String, String>,
     /// Events to send, for the cluster and for workflows without `alerts`.
-    #[cfg_attr(feature = "schema", schemars(with = "BTreeSet<crate::schema::AlertKind>"))]
     pub when: BTreeSet<AlertKind>,
     /// Minimum interval between messages.
     pub every: String,
@@ -191,12 +189,10 @@ impl ChannelView {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct AlertView {
     /// Event that caused the alert.
-    #[cfg_attr(feature = "schema", schemars(with = "crate::schema::AlertKind"))]
     pub event: AlertKind,
     /// When the event occurred.
     pub at: Time,
     /// Name of the notification channel.
-    #[cfg_attr(feature = "schema", schemars(with = "crate::schema::Name"))]
     pub channel: Name,
     /// Whether the alert is still waiting for delivery.
     pub pending: bool,
@@ -222,6 +218,5 @@ impl AlertView {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct ChannelTested {
     /// Name of the notification channel.
-    #[cfg_attr(feature = "schema", schemars(with = "crate::schema::Name"))]
     pub channel: Name,
 }

@@ -13,7 +13,6 @@ pub struct ChildView {
     /// Attempt number, starting at 1.
     pub attempt: u32,
     /// ID of the child run.
-    #[cfg_attr(feature = "schema", schemars(with = "crate::schema::RunId"))]
     pub run: RunId,
     /// When the child run started.
     pub started_at: Time,
@@ -43,10 +42,8 @@ impl ChildView {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct ParentView {
     /// ID of the parent run.
-    #[cfg_attr(feature = "schema", schemars(with = "crate::schema::RunId"))]
     pub run: RunId,
     /// ID of the parent task.
-    #[cfg_attr(feature = "schema", schemars(with = "crate::schema::Name"))]
     pub task: Name,
     /// Attempt number of the parent task.
     pub attempt: u32,

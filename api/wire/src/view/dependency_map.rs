@@ -25,7 +25,6 @@ pub struct DependencyMapView {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct MappedWorkflowView {
     /// Workflow name.
-    #[cfg_attr(feature = "schema", schemars(with = "crate::schema::Name"))]
     pub name: Name,
     /// Whether the workflow exists. Omitted if the caller may not read it; its name then comes from
     /// the file of a readable workflow.
@@ -45,7 +44,6 @@ pub struct MappedWorkflowView {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct LatestRunView {
     /// Run ID.
-    #[cfg_attr(feature = "schema", schemars(with = "crate::schema::RunId"))]
     pub id: RunId,
     /// State of the run.
     pub state: RunState,
@@ -58,11 +56,9 @@ pub struct LatestRunView {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct DependencyView {
     /// The workflow whose file has the call, the wait or the trigger.
-    #[cfg_attr(feature = "schema", schemars(with = "crate::schema::Name"))]
     pub workflow: Name,
     /// How it depends on the target: `calls`, `waits_for` or `triggered_by`.
     pub relation: String,
     /// The workflow that the file names.
-    #[cfg_attr(feature = "schema", schemars(with = "crate::schema::Name"))]
     pub target: Name,
 }

@@ -10,7 +10,6 @@ use serde::{Deserialize, Serialize};
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct DependentView {
     /// Name of the dependent workflow.
-    #[cfg_attr(feature = "schema", schemars(with = "crate::schema::Name"))]
     pub workflow: Name,
     /// How it depends on the other workflow: `calls`, `waits_for` or `triggered_by`.
     pub relation: String,

@@ -10,7 +10,6 @@ use crate::time::Time;
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct PauseView {
     /// The object that was paused, such as the `run` or its `workflow`.
-    #[cfg_attr(feature = "schema", schemars(with = "crate::schema::PauseScope"))]
     pub scope: PauseScope,
     /// Name given by the requester. It is not verified.
     pub by: String,
@@ -35,7 +34,6 @@ impl PauseView {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct InterventionView {
     /// The action: `pause`, `resume`, `cancel` or `amend`.
-    #[cfg_attr(feature = "schema", schemars(with = "crate::schema::InterventionKind"))]
     pub act: InterventionKind,
     /// Name given by the requester. It is not verified.
     pub by: String,

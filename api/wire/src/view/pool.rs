@@ -10,7 +10,6 @@ use crate::time::Time;
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct PoolView {
     /// Pool name.
-    #[cfg_attr(feature = "schema", schemars(with = "crate::schema::Name"))]
     pub name: Name,
     /// Total number of slots.
     pub slots: u32,
@@ -33,10 +32,8 @@ pub struct PoolView {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct HolderView {
     /// Run ID.
-    #[cfg_attr(feature = "schema", schemars(with = "crate::schema::RunId"))]
     pub run: RunId,
     /// Task ID.
-    #[cfg_attr(feature = "schema", schemars(with = "crate::schema::Name"))]
     pub task: Name,
     /// Number of slots held.
     pub slots: u32,
@@ -71,7 +68,6 @@ impl PoolView {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct PoolAccepted {
     /// Pool name.
-    #[cfg_attr(feature = "schema", schemars(with = "crate::schema::Name"))]
     pub name: Name,
     /// New number of slots.
     pub slots: u32,

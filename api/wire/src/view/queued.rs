@@ -10,13 +10,10 @@ use crate::time::Time;
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct QueuedView {
     /// Run ID.
-    #[cfg_attr(feature = "schema", schemars(with = "crate::schema::RunId"))]
     pub run: RunId,
     /// Task ID.
-    #[cfg_attr(feature = "schema", schemars(with = "crate::schema::Name"))]
     pub task: Name,
     /// Workflow name.
-    #[cfg_attr(feature = "schema", schemars(with = "crate::schema::Name"))]
     pub workflow: Name,
     /// When the task became ready.
     pub queued_at: Time,

@@ -13,7 +13,6 @@ use crate::time::{Span, Time};
 pub struct RetentionView {
     /// Workflow name. Absent for the limits of workflows that set none of their own.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[cfg_attr(feature = "schema", schemars(with = "Option<crate::schema::Name>"))]
     pub workflow: Option<Name>,
     /// How long a run is kept after it ends.
     pub age: String,

@@ -203,10 +203,8 @@ impl TaskCounts {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct RunView {
     /// Run ID.
-    #[cfg_attr(feature = "schema", schemars(with = "crate::schema::RunId"))]
     pub id: RunId,
     /// Workflow name.
-    #[cfg_attr(feature = "schema", schemars(with = "crate::schema::Name"))]
     pub workflow: Name,
     /// Workflow version, or 0 if the workflow file was run without being saved.
     pub version: u32,
@@ -242,7 +240,6 @@ pub struct RunView {
     pub retry: Option<RetryOfView>,
     /// For a scheduled or backfill run, the schedule.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[cfg_attr(feature = "schema", schemars(with = "Option<String>"))]
     pub schedule: Option<ScheduleId>,
     /// Start of the run's data interval. Absent if it equals `logical_time`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -251,7 +248,6 @@ pub struct RunView {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub parent: Option<ParentView>,
     /// Labels, for filtering.
-    #[cfg_attr(feature = "schema", schemars(with = "BTreeMap<String, String>"))]
     pub labels: BTreeMap<Name, String>,
     /// Priority. Tasks of runs with a higher priority are dispatched first.
     #[serde(default)]
@@ -282,7 +278,6 @@ pub struct RunView {
     pub tasks: TaskCounts,
     /// The first 10 tasks that failed, excluding upstream failures.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    #[cfg_attr(feature = "schema", schemars(with = "Vec<crate::schema::Name>"))]
     pub failed_tasks: Vec<Name>,
     /// Log index at which the run was created.
     pub created_index: u64,
@@ -293,18 +288,15 @@ pub struct RunView {
     pub params: Option<Value>,
     /// State of each task. Present only in lists with `?tasks=true`.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    #[cfg_attr(feature = "schema", schemars(with = "BTreeMap<String, TaskState>"))]
     pub task_states: BTreeMap<Name, TaskState>,
     /// Variables overridden for this run. Omitted in lists.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    #[cfg_attr(feature = "schema", schemars(with = "BTreeMap<String, Value>"))]
     pub vars: BTreeMap<Name, Value>,
     /// Outputs of the run, once it has finished. Omitted in lists.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub outputs: Option<Value>,
     /// Declared outputs that were not produced, each with the reason. Omitted in lists.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    #[cfg_attr(feature = "schema", schemars(with = "BTreeMap<String, String>"))]
     pub missing_outputs: BTreeMap<Name, String>,
 }
 
@@ -418,7 +410,6 @@ fn queued_reason(run: &Run, definition: &Definition) -> String {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct RetryOfView {
     /// ID of the original run.
-    #[cfg_attr(feature = "schema", schemars(with = "crate::schema::RunId"))]
     pub of: RunId,
     /// Name given by the requester. It is not verified.
     pub by: String,
@@ -489,10 +480,8 @@ fn failed_tasks(run: &Run, definition: &Definition) -> Vec<Name> {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Started {
     /// Run ID.
-    #[cfg_attr(feature = "schema", schemars(with = "crate::schema::RunId"))]
     pub id: RunId,
     /// Workflow name.
-    #[cfg_attr(feature = "schema", schemars(with = "crate::schema::Name"))]
     pub workflow: Name,
     /// Workflow version, or 0 if the workflow file was run without being saved.
     pub version: u32,
@@ -520,6 +509,5 @@ pub struct Preview {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Accepted {
     /// Run ID.
-    #[cfg_attr(feature = "schema", schemars(with = "crate::schema::RunId"))]
     pub id: RunId,
 }

@@ -32,10 +32,8 @@ const TICKS_MAX: usize = 10_000;
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct ScheduleView {
     /// Schedule ID, such as `etl`, or `etl:evening` if the workflow has several schedules.
-    #[cfg_attr(feature = "schema", schemars(with = "String"))]
     pub id: ScheduleId,
     /// Workflow name.
-    #[cfg_attr(feature = "schema", schemars(with = "crate::schema::Name"))]
     pub workflow: Name,
     /// Workflow version.
     pub version: u32,
@@ -51,10 +49,8 @@ pub struct ScheduleView {
     pub timezone: String,
     /// Calendar that restricts the days on which the schedule runs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[cfg_attr(feature = "schema", schemars(with = "Option<crate::schema::Name>"))]
     pub calendar: Option<Name>,
     /// Catch-up policy for missed scheduled times.
-    #[cfg_attr(feature = "schema", schemars(with = "crate::schema::CatchUpMode"))]
     pub catchup: CatchUpMode,
     /// Next scheduled time. Absent while the schedule is paused.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -80,7 +76,6 @@ pub struct ScheduleView {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct ScheduleDefinitionView {
     /// Schedule name, unique within the workflow.
-    #[cfg_attr(feature = "schema", schemars(with = "crate::schema::Name"))]
     pub name: Name,
     /// Cron expression. Exactly one of `cron`, `every` and `at` is present.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -97,10 +92,8 @@ pub struct ScheduleDefinitionView {
     /// Time zone of the schedule.
     pub timezone: String,
     /// How to handle local times that a daylight saving change skips.
-    #[cfg_attr(feature = "schema", schemars(with = "crate::schema::SkippedTime"))]
     pub skipped_times: SkippedTime,
     /// How to handle local times that a daylight saving change repeats.
-    #[cfg_attr(feature = "schema", schemars(with = "crate::schema::RepeatedTime"))]
     pub repeated_times: RepeatedTime,
     /// No runs are scheduled before this time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -113,7 +106,6 @@ pub struct ScheduleDefinitionView {
     /// Parameters for the runs.
     pub params: Value,
     /// Catch-up policy for missed scheduled times.
-    #[cfg_attr(feature = "schema", schemars(with = "crate::schema::CatchUpMode"))]
     pub catchup: CatchUpMode,
     /// Catch-up ignores scheduled times older than this duration.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -122,7 +114,6 @@ pub struct ScheduleDefinitionView {
     pub catchup_limit: u32,
     /// Calendar that restricts the days on which the schedule runs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[cfg_attr(feature = "schema", schemars(with = "Option<crate::schema::Name>"))]
     pub calendar: Option<Name>,
     /// Whether the file has `paused: true`. The schedule may have been resumed since.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -198,7 +189,6 @@ pub struct ScheduledTimeView {
     pub local: String,
     /// Schedule ID. Present only if the list covers several schedules.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[cfg_attr(feature = "schema", schemars(with = "Option<String>"))]
     pub schedule: Option<ScheduleId>,
 }
 
@@ -251,13 +241,11 @@ pub fn next_of(found: &DueSchedule) -> Option<ScheduledTimeView> {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Forecast {
     /// Schedule name.
-    #[cfg_attr(feature = "schema", schemars(with = "crate::schema::Name"))]
     pub schedule: Name,
     /// The next scheduled times.
     pub next: Vec<ScheduledTimeView>,
     /// Name of the schedule's calendar if it was not found. It may exclude some of these times.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[cfg_attr(feature = "schema", schemars(with = "Option<crate::schema::Name>"))]
     pub but_for: Option<Name>,
 }
 
@@ -422,7 +410,6 @@ pub struct ScheduleOutcomeView {
     pub reason: Option<String>,
     /// ID of the run that was started.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[cfg_attr(feature = "schema", schemars(with = "Option<crate::schema::RunId>"))]
     pub run: Option<RunId>,
     /// Delay from the scheduled time to the run's creation, including jitter, in milliseconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -543,6 +530,5 @@ fn skip_reason(pass: &SkipReason) -> (&'static str, String) {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct ScheduleAccepted {
     /// Schedule ID.
-    #[cfg_attr(feature = "schema", schemars(with = "String"))]
     pub id: ScheduleId,
 }

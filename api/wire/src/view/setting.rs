@@ -15,14 +15,12 @@ use crate::time::Time;
 #[cfg_attr(feature = "schema", schemars(rename = "{T}Setting"))]
 pub struct SettingView<T> {
     /// Name, unique among settings of this kind.
-    #[cfg_attr(feature = "schema", schemars(with = "crate::schema::Name"))]
     pub name: Name,
     /// The setting's content.
     #[serde(flatten)]
     pub content: T,
     /// Workflows that may use the setting. Absent means all. Only a secret can be limited.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    #[cfg_attr(feature = "schema", schemars(with = "Vec<String>"))]
     pub workflows: Vec<WorkflowPattern>,
     /// Version, starting at 1 and incremented by every change.
     pub version: u32,
@@ -138,7 +136,6 @@ pub struct Calendar {
     /// Days to exclude from the included days.
     pub exclude: Vec<String>,
     /// How to handle a scheduled time on a day that is not in the calendar.
-    #[cfg_attr(feature = "schema", schemars(with = "crate::schema::Shift"))]
     pub shift: Shift,
 }
 

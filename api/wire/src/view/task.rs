@@ -169,7 +169,6 @@ impl fmt::Display for TaskState {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct TaskView {
     /// Task ID, unique within the run.
-    #[cfg_attr(feature = "schema", schemars(with = "crate::schema::Name"))]
     pub id: Name,
     /// Position in the workflow, starting at 0.
     pub position: u32,
@@ -192,28 +191,22 @@ pub struct TaskView {
     pub stuck: bool,
     /// For a hook, the point in the run at which it executes. Hooks are not part of the DAG.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[cfg_attr(feature = "schema", schemars(with = "Option<crate::schema::Hook>"))]
     pub hook: Option<Hook>,
     /// IDs of the upstream tasks.
-    #[cfg_attr(feature = "schema", schemars(with = "Vec<crate::schema::Name>"))]
     pub needs: Vec<Name>,
     /// Which upstream results allow the task to run.
-    #[cfg_attr(feature = "schema", schemars(with = "crate::schema::TriggerRule"))]
     pub trigger_rule: TriggerRule,
     /// Labels that the worker must have.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    #[cfg_attr(feature = "schema", schemars(with = "BTreeMap<String, String>"))]
     pub runs_on: BTreeMap<Name, String>,
     /// For a remote job, the kind that the worker must advertise.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[cfg_attr(feature = "schema", schemars(with = "Option<crate::schema::Name>"))]
     pub worker_kind: Option<Name>,
     /// Whether the task takes one of a worker's remote slots instead of an ordinary slot.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub remote_slot: bool,
     /// Worker resources reserved while the task runs.
     #[serde(default, skip_serializing_if = "is_unset")]
-    #[cfg_attr(feature = "schema", schemars(with = "crate::schema::Resources"))]
     pub resources: Resources,
     /// Number of attempts started, including a running one.
     pub attempts_begun: u32,
@@ -225,30 +218,25 @@ pub struct TaskView {
     pub retries_max: u32,
     /// Action when the worker is lost: `retry`, `fail` or `hold`.
     #[serde(default)]
-    #[cfg_attr(feature = "schema", schemars(with = "crate::schema::OnLost"))]
     pub on_lost: OnLost,
     /// Action when the worker cannot reach a leader for longer than its lease: `stop` or
     /// `continue`.
     #[serde(default)]
-    #[cfg_attr(feature = "schema", schemars(with = "crate::schema::OnMasterLoss"))]
     pub on_master_loss: OnMasterLoss,
     /// For an approval task, the message shown to the approver.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub question: Option<String>,
     /// Input fields of a pending approval.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    #[cfg_attr(feature = "schema", schemars(with = "BTreeMap<String, ParamView>"))]
     pub inputs: BTreeMap<Name, ParamView>,
     /// The latest manual action or approval response.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub decision: Option<DecisionView>,
     /// For a reused task, the run that executed it. That run has the attempts, logs and artifacts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[cfg_attr(feature = "schema", schemars(with = "Option<crate::schema::RunId>"))]
     pub done_by: Option<RunId>,
     /// ID of the worker that is running the task.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[cfg_attr(feature = "schema", schemars(with = "Option<u64>"))]
     pub worker: Option<WorkerId>,
     /// When the task last became ready.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -404,7 +392,6 @@ impl TaskView {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct DecisionView {
     /// The action taken.
-    #[cfg_attr(feature = "schema", schemars(with = "crate::schema::ManualAction"))]
     pub verdict: ManualAction,
     /// Name given by the requester. It is not verified.
     pub by: String,
@@ -557,7 +544,6 @@ pub struct ArtifactView {
     /// Path relative to the task's working directory.
     pub path: String,
     /// ID of the task that produced the file.
-    #[cfg_attr(feature = "schema", schemars(with = "crate::schema::Name"))]
     pub task: Name,
     /// Number of the attempt that produced the file.
     pub attempt: u32,

@@ -10,18 +10,14 @@ use crate::time::Time;
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct TokenView {
     /// Unique name of the token.
-    #[cfg_attr(feature = "schema", schemars(with = "crate::schema::Name"))]
     pub name: Name,
     /// Role that the token grants.
-    #[cfg_attr(feature = "schema", schemars(with = "crate::schema::Role"))]
     pub role: Role,
     /// Workflows that the token may change. Absent means all that it may read.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    #[cfg_attr(feature = "schema", schemars(with = "Vec<String>"))]
     pub workflows: Vec<WorkflowPattern>,
     /// Workflows that the token may read, in addition to `workflows`. Absent means all.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    #[cfg_attr(feature = "schema", schemars(with = "Vec<String>"))]
     pub readable: Vec<WorkflowPattern>,
     /// When the token expires. Absent if it never expires.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -60,10 +56,8 @@ impl TokenView {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct NewToken {
     /// Unique name of the token.
-    #[cfg_attr(feature = "schema", schemars(with = "crate::schema::Name"))]
     pub name: Name,
     /// Role that the token grants.
-    #[cfg_attr(feature = "schema", schemars(with = "crate::schema::Role"))]
     pub role: Role,
     /// Secret value of the token. It cannot be retrieved again.
     pub token: String,
@@ -79,15 +73,12 @@ pub struct CallerView {
     /// Name of the caller's token, or `user:NAME` or `oidc:NAME`. Empty if authentication is off.
     pub name: String,
     /// Role of the caller.
-    #[cfg_attr(feature = "schema", schemars(with = "crate::schema::Role"))]
     pub role: Role,
     /// Workflows that the caller may change. Absent means all that it may read.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    #[cfg_attr(feature = "schema", schemars(with = "Vec<String>"))]
     pub workflows: Vec<WorkflowPattern>,
     /// Workflows that the caller may read, in addition to `workflows`. Absent means all.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    #[cfg_attr(feature = "schema", schemars(with = "Vec<String>"))]
     pub readable: Vec<WorkflowPattern>,
     /// Groups of the signed-in user.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]

@@ -79,7 +79,6 @@ pub struct TransitionView {
     pub event: Transition,
     /// Task ID. Absent for an event of the run itself.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[cfg_attr(feature = "schema", schemars(with = "Option<crate::schema::Name>"))]
     pub task: Option<Name>,
     /// Position of the task in the workflow.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -89,14 +88,12 @@ pub struct TransitionView {
     pub attempt: Option<u32>,
     /// ID of the attempt's worker.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[cfg_attr(feature = "schema", schemars(with = "Option<u64>"))]
     pub worker: Option<WorkerId>,
     /// Fencing token of the attempt.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub token: Option<u64>,
     /// ID of the child run.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[cfg_attr(feature = "schema", schemars(with = "Option<crate::schema::RunId>"))]
     pub child: Option<RunId>,
     /// Final state of the attempt, task or run, or the manual action taken.
     #[serde(default, skip_serializing_if = "Option::is_none")]

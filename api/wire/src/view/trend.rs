@@ -16,7 +16,6 @@ const STRETCHES_MAX: usize = 60;
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct TrendView {
     /// Workflow name.
-    #[cfg_attr(feature = "schema", schemars(with = "crate::schema::Name"))]
     pub workflow: Name,
     /// Time zone that defines the days.
     pub timezone: String,

@@ -12,7 +12,6 @@ use crate::time::{Span, Time};
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct TriggerView {
     /// Trigger name, unique within the workflow.
-    #[cfg_attr(feature = "schema", schemars(with = "crate::schema::Name"))]
     pub name: Name,
     /// Human-readable description of the event, with the trigger's condition if it has one.
     pub when: String,
@@ -78,13 +77,11 @@ pub struct IgnoredEvent {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct EventView {
     /// Name of the trigger.
-    #[cfg_attr(feature = "schema", schemars(with = "crate::schema::Name"))]
     pub trigger: Name,
     /// ID of the event. It identifies a run, a file or a webhook request.
     pub id: String,
     /// The upstream workflow, if the event is the end of a run. `id` is then the ID of that run.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[cfg_attr(feature = "schema", schemars(with = "Option<crate::schema::Name>"))]
     pub workflow: Option<Name>,
 }
 

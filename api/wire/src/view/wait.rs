@@ -18,7 +18,6 @@ pub struct PollView {
     /// Maximum total time to poll.
     pub timeout: String,
     /// Action when the timeout is reached.
-    #[cfg_attr(feature = "schema", schemars(with = "crate::schema::OnWaitTimeout"))]
     pub on_timeout: OnWaitTimeout,
 }
 

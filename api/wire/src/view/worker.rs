@@ -18,13 +18,10 @@ use crate::time::{Span, Time};
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct WorkerView {
     /// Worker ID. IDs are never reused.
-    #[cfg_attr(feature = "schema", schemars(with = "u64"))]
     pub id: WorkerId,
     /// Display name. It need not be unique.
-    #[cfg_attr(feature = "schema", schemars(with = "crate::schema::Name"))]
     pub name: Name,
     /// Matched against the `runs_on` of tasks.
-    #[cfg_attr(feature = "schema", schemars(with = "BTreeMap<String, String>"))]
     pub labels: BTreeMap<Name, String>,
     /// Whether the worker holds a lease.
     pub state: WorkerState,
@@ -45,7 +42,6 @@ pub struct WorkerView {
     pub quarantine: Option<QuarantineView>,
     /// Why the lease ended, if it has ended.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[cfg_attr(feature = "schema", schemars(with = "Option<crate::schema::LeaseEnd>"))]
     pub cause: Option<LeaseEnd>,
     /// Maximum number of concurrent tasks, not counting those in remote slots.
     pub slots: u32,
@@ -53,7 +49,6 @@ pub struct WorkerView {
     pub slots_free: usize,
     /// Kinds of remote jobs that the worker can run, such as `docker`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    #[cfg_attr(feature = "schema", schemars(with = "Vec<crate::schema::Name>"))]
     pub kinds: Vec<Name>,
     /// Maximum number of remote jobs that the worker follows in addition to its `slots`.
     #[serde(default, skip_serializing_if = "is_zero")]
@@ -63,21 +58,17 @@ pub struct WorkerView {
     pub remote_running: usize,
     /// Total resources available to tasks that request them.
     #[serde(default)]
-    #[cfg_attr(feature = "schema", schemars(with = "crate::schema::Resources"))]
     pub resources: Resources,
     /// Resources reserved by running tasks.
     #[serde(default)]
-    #[cfg_attr(feature = "schema", schemars(with = "crate::schema::Resources"))]
     pub taken: Resources,
     /// Number of running tasks.
     pub running: usize,
     /// IDs of the runs that those tasks belong to. Omitted in lists.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    #[cfg_attr(feature = "schema", schemars(with = "Vec<crate::schema::RunId>"))]
     pub runs: Vec<RunId>,
     /// How the worker contains a task's processes. Only `pidns` and `cgroup` guarantee that two
     /// attempts of a task never overlap.
-    #[cfg_attr(feature = "schema", schemars(with = "crate::schema::Containment"))]
     pub containment: Containment,
     /// How the worker keeps new tasks from its own data and keys. Absent if the worker is not
     /// connected to the leader, or runs a release without isolation.
@@ -301,6 +292,5 @@ impl QuarantineView {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct WorkerAccepted {
     /// Worker ID.
-    #[cfg_attr(feature = "schema", schemars(with = "u64"))]
     pub id: WorkerId,
 }

@@ -13,14 +13,11 @@ use crate::time::Time;
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct WorkerCredentialView {
     /// Unique name of the credential.
-    #[cfg_attr(feature = "schema", schemars(with = "crate::schema::Name"))]
     pub name: Name,
     /// The only labels that its workers may have. Absent means that any label is allowed.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    #[cfg_attr(feature = "schema", schemars(with = "BTreeMap<String, String>"))]
     pub labels: BTreeMap<Name, String>,
     /// IDs of the live workers that registered with the credential.
-    #[cfg_attr(feature = "schema", schemars(with = "Vec<u64>"))]
     pub workers: Vec<WorkerId>,
     /// When the credential was created.
     pub created_at: Time,
@@ -48,7 +45,6 @@ impl WorkerCredentialView {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct NewWorkerCredential {
     /// Unique name of the credential.
-    #[cfg_attr(feature = "schema", schemars(with = "crate::schema::Name"))]
     pub name: Name,
     /// Secret value of the credential. It cannot be retrieved again.
     pub credential: String,

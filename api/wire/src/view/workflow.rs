@@ -38,7 +38,6 @@ pub struct VersionSummary {
     pub tasks: usize,
     /// ID of the bundle that holds the project files. Absent if there are none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[cfg_attr(feature = "schema", schemars(with = "Option<crate::schema::BundleId>"))]
     pub bundle: Option<BundleId>,
 }
 
@@ -47,21 +46,17 @@ pub struct VersionSummary {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct WorkflowView {
     /// Workflow name.
-    #[cfg_attr(feature = "schema", schemars(with = "crate::schema::Name"))]
     pub name: Name,
     /// Version number.
     pub version: u32,
     /// Description of the workflow.
     pub description: String,
     /// Labels, for filtering.
-    #[cfg_attr(feature = "schema", schemars(with = "BTreeMap<String, String>"))]
     pub labels: BTreeMap<Name, String>,
     /// Parameters that a run accepts.
-    #[cfg_attr(feature = "schema", schemars(with = "BTreeMap<String, ParamView>"))]
     pub params: BTreeMap<Name, ParamView>,
     /// Variables defined by the workflow.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    #[cfg_attr(feature = "schema", schemars(with = "BTreeMap<String, Value>"))]
     pub vars: BTreeMap<Name, Value>,
     /// Named environment that applies to every task.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -84,7 +79,6 @@ pub struct WorkflowView {
     pub deadline_ms: Option<u64>,
     /// What happens to unrelated tasks when a task fails.
     #[serde(default)]
-    #[cfg_attr(feature = "schema", schemars(with = "crate::schema::OnFailure"))]
     pub on_failure: OnFailure,
     /// Concurrency limit for runs. Absent means unlimited.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -103,12 +97,10 @@ pub struct WorkflowView {
     pub triggers: Vec<TriggerView>,
     /// Alert rules, if the workflow defines any. A rule without channels notifies nobody.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    #[cfg_attr(feature = "schema", schemars(with = "Vec<crate::schema::AlertRule>"))]
     pub alerts: Vec<AlertRule>,
     /// Tasks of the workflow.
     pub tasks: Vec<TaskDefinitionView>,
     /// Templates for the outputs of a run.
-    #[cfg_attr(feature = "schema", schemars(with = "BTreeMap<String, String>"))]
     pub outputs: BTreeMap<Name, String>,
     /// Who paused the workflow, when and why. Its runs start no tasks until it is resumed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -119,7 +111,6 @@ pub struct WorkflowView {
     pub index: u64,
     /// ID of the bundle that holds the project files. Absent if there are none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[cfg_attr(feature = "schema", schemars(with = "Option<crate::schema::BundleId>"))]
     pub bundle: Option<BundleId>,
     /// The workflow file as submitted.
     pub source: String,
@@ -222,7 +213,6 @@ pub struct ConcurrencyView {
     /// Maximum number of active runs.
     pub limit: u32,
     /// What happens to a new run when the limit is reached.
-    #[cfg_attr(feature = "schema", schemars(with = "crate::schema::OnConflict"))]
     pub on_conflict: OnConflict,
     /// Template for the concurrency key. The limit applies separately to each key value.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -241,7 +231,6 @@ impl ConcurrencyView {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct WorkflowAccepted {
     /// Workflow name.
-    #[cfg_attr(feature = "schema", schemars(with = "crate::schema::Name"))]
     pub name: Name,
 }
 
@@ -251,7 +240,6 @@ pub struct WorkflowAccepted {
 pub struct ParamView {
     /// Type of the value.
     #[serde(rename = "type")]
-    #[cfg_attr(feature = "schema", schemars(with = "crate::schema::ParamKind"))]
     pub kind: ParamKind,
     /// Default value. A parameter without a default is required.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -301,7 +289,6 @@ impl From<&Param> for ParamView {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct TaskDefinitionView {
     /// Task ID, unique within the workflow.
-    #[cfg_attr(feature = "schema", schemars(with = "crate::schema::Name"))]
     pub id: Name,
     /// Display name. Default: the task ID.
     pub title: String,
@@ -323,13 +310,10 @@ pub struct TaskDefinitionView {
     pub continue_on_failure: bool,
     /// For a hook, the point in the run at which it executes. Hooks are not part of the DAG.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[cfg_attr(feature = "schema", schemars(with = "Option<crate::schema::Hook>"))]
     pub hook: Option<Hook>,
     /// IDs of the upstream tasks.
-    #[cfg_attr(feature = "schema", schemars(with = "Vec<crate::schema::Name>"))]
     pub needs: Vec<Name>,
     /// Which upstream results allow the task to run.
-    #[cfg_attr(feature = "schema", schemars(with = "crate::schema::TriggerRule"))]
     pub trigger_rule: TriggerRule,
     /// Named environment, applied in addition to the workflow's.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -343,12 +327,10 @@ pub struct TaskDefinitionView {
     pub retry: RetryView,
     /// Action when the worker is lost: `retry`, `fail` or `hold`.
     #[serde(default)]
-    #[cfg_attr(feature = "schema", schemars(with = "crate::schema::OnLost"))]
     pub on_lost: OnLost,
     /// Action when the worker cannot reach a leader for longer than its lease: `stop` or
     /// `continue`.
     #[serde(default)]
-    #[cfg_attr(feature = "schema", schemars(with = "crate::schema::OnMasterLoss"))]
     pub on_master_loss: OnMasterLoss,
     /// Maximum duration of one attempt.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -360,15 +342,12 @@ pub struct TaskDefinitionView {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub deadline_ms: Option<u64>,
     /// Labels that the worker must have.
-    #[cfg_attr(feature = "schema", schemars(with = "BTreeMap<String, String>"))]
     pub runs_on: BTreeMap<Name, String>,
     /// Worker resources reserved while the task runs.
     #[serde(default, skip_serializing_if = "is_unset")]
-    #[cfg_attr(feature = "schema", schemars(with = "crate::schema::Resources"))]
     pub resources: Resources,
     /// Pool slots held while the task runs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[cfg_attr(feature = "schema", schemars(with = "Option<crate::schema::PoolShare>"))]
     pub pool: Option<PoolShare>,
     /// Priority. Ready tasks with a higher priority are dispatched first.
     #[serde(default)]
@@ -500,7 +479,6 @@ pub struct ForEachView {
     pub items: Value,
     /// Name of the current item in templates.
     #[serde(rename = "as")]
-    #[cfg_attr(feature = "schema", schemars(with = "crate::schema::Name"))]
     pub name: Name,
     /// Maximum number of items processed at once. Absent means unlimited.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -573,7 +551,6 @@ impl From<Retry> for RetryView {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Put {
     /// Name of the workflow or setting.
-    #[cfg_attr(feature = "schema", schemars(with = "crate::schema::Name"))]
     pub name: Name,
     /// Latest version after the request.
     pub version: u32,
@@ -592,7 +569,6 @@ pub struct ValidationResult {
     pub valid: bool,
     /// Workflow name, if the file is valid.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[cfg_attr(feature = "schema", schemars(with = "Option<crate::schema::Name>"))]
     pub name: Option<Name>,
     /// Number of tasks, if the file is valid.
     #[serde(default, skip_serializing_if = "Option::is_none")]

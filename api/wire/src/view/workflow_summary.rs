@@ -16,14 +16,12 @@ use crate::time::Time;
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct WorkflowSummary {
     /// Workflow name.
-    #[cfg_attr(feature = "schema", schemars(with = "crate::schema::Name"))]
     pub name: Name,
     /// Latest version.
     pub version: u32,
     /// Description of the workflow.
     pub description: String,
     /// Labels, for filtering.
-    #[cfg_attr(feature = "schema", schemars(with = "BTreeMap<String, String>"))]
     pub labels: BTreeMap<Name, String>,
     /// Number of tasks.
     pub tasks: usize,
@@ -48,7 +46,6 @@ pub struct WorkflowSummary {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct RecentRun {
     /// Run ID.
-    #[cfg_attr(feature = "schema", schemars(with = "crate::schema::RunId"))]
     pub id: RunId,
     /// State of the run.
     pub state: RunState,

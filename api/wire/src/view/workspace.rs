@@ -48,7 +48,6 @@ pub struct LimitsView {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct InputView {
     /// ID of the upstream task.
-    #[cfg_attr(feature = "schema", schemars(with = "crate::schema::Name"))]
     pub task: Name,
     /// Pattern that selects artifacts. Absent means all.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -17,6 +17,7 @@ pub const ALERTS_KEPT_MAX: usize = 32;
 /// The kind of event that an alert reports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 pub enum AlertKind {
     /// A run started.
     Start,
@@ -182,6 +183,7 @@ impl AlertKind {
 
 /// Routes a workflow's alerts to channels.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 pub struct AlertRule {
     /// The kinds of alert to send.
     pub when: BTreeSet<AlertKind>,

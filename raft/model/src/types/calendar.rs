@@ -20,6 +20,7 @@ pub struct Calendar {
 /// How to handle a scheduled time on a day that the calendar excludes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 pub enum Shift {
     /// Skip the run.
     #[default]

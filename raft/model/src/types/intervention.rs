@@ -29,6 +29,7 @@ pub struct Intervention {
 /// A manual action on a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 pub enum InterventionKind {
     /// The run was paused.
     Pause,
@@ -98,6 +99,7 @@ pub struct Pause {
 /// The object that was paused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 pub enum PauseScope {
     /// The run itself. Resume the run to continue.
     Run,

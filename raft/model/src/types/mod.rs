@@ -31,6 +31,8 @@ pub(crate) mod reuse;
 pub(crate) mod run;
 pub(crate) mod run_summary;
 pub(crate) mod schedule;
+#[cfg(feature = "schemars")]
+mod schema;
 pub(crate) mod secret;
 pub(crate) mod setting;
 pub(crate) mod task;

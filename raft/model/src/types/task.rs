@@ -232,6 +232,7 @@ pub struct Decision {
 /// A manual action on a task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 pub enum ManualAction {
     /// Retry the task. If a retry is already scheduled, start it now.
     Retry,

@@ -22,6 +22,7 @@ pub const PATTERNS_MAX: usize = 64;
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
 #[serde(rename_all = "snake_case")]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 pub enum Role {
     /// Read everything except tokens and the audit trail.
     #[default]

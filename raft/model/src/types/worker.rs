@@ -98,6 +98,7 @@ pub struct Registration {
 /// How a worker ensures that all processes of a task are killed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 pub enum Containment {
     /// One PID namespace per task. The kernel kills all its processes at once, and none can escape.
     Pidns,
@@ -154,6 +155,7 @@ pub enum WorkerStatus {
 /// The reason a lease ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 pub enum LeaseEnd {
     /// The worker was unreachable for longer than the lease and its safety margins.
     Expired,

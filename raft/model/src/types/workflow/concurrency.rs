@@ -20,6 +20,7 @@ pub struct Concurrency {
 /// What happens to a new run when the concurrency limit is reached.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 pub enum OnConflict {
     /// The run is queued. Queued runs start in the order they were submitted.
     #[default]

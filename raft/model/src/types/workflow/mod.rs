@@ -221,6 +221,7 @@ pub struct Rules {
 /// The type of a parameter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 pub enum ParamKind {
     /// A string.
     String,
@@ -362,6 +363,7 @@ impl TaskDefinition {
 /// When a task becomes ready, based on the results of its dependencies.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 pub enum TriggerRule {
     /// All dependencies succeeded.
     #[default]
@@ -387,6 +389,7 @@ pub enum TriggerRule {
 /// result of the run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 pub enum Hook {
     /// The run starts. Other tasks do not wait for this hook, but the end of the run does.
     Start,
@@ -420,6 +423,7 @@ impl Hook {
 /// How an unhandled failure affects the other tasks of the run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 pub enum OnFailure {
     /// Other tasks continue as far as their dependencies allow.
     #[default]
@@ -431,6 +435,7 @@ pub enum OnFailure {
 /// What happens when an attempt is lost with its worker, so that its outcome is unknown.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 pub enum OnLost {
     /// Retry the task. It starts at least once.
     #[default]
@@ -447,6 +452,7 @@ pub enum OnLost {
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
 #[serde(rename_all = "snake_case")]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 pub enum OnMasterLoss {
     /// Kill the attempt. The task may start on another worker.
     #[default]

@@ -51,6 +51,7 @@ pub struct Requirements {
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 pub struct Resources {
     /// CPU in thousandths of a core.
     pub cpu_millis: u32,
@@ -60,10 +61,12 @@ pub struct Resources {
 
 /// A request for pool slots.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 pub struct PoolShare {
     /// The pool name. If the pool does not exist, the task waits until it does.
     pub name: Name,
     /// The number of slots; 1 to [`POOL_SLOTS_MAX`].
+    #[cfg_attr(feature = "schemars", schemars(description = "The number of slots; at least 1."))]
     pub slots: u32,
 }
 

@@ -91,6 +91,7 @@ pub struct ClockChange {
 /// How to handle a local time that a clock change skips.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 pub enum SkippedTime {
     /// Run later by the length of the clock change.
     #[default]
@@ -102,6 +103,7 @@ pub enum SkippedTime {
 /// How to handle a local time that occurs twice because of a clock change.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 pub enum RepeatedTime {
     /// Run at the first occurrence.
     #[default]
@@ -138,6 +140,7 @@ impl Default for CatchUp {
 /// Which missed scheduled times to run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 pub enum CatchUpMode {
     /// Run none.
     #[default]

@@ -90,6 +90,7 @@ pub enum ExpectedResult {
 /// What happens to a waiting task at its timeout.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 pub enum OnWaitTimeout {
     /// The task times out, which counts as a failure.
     #[default]
