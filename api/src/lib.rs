@@ -55,6 +55,8 @@ pub use v1::{ROUTES, Route};
 
 #[doc(hidden)]
 pub use compat::root::*;
+#[doc(hidden)]
+pub use console::CONSOLE_ROUTES;
 
 use backend::Backend;
 use server::context::AppState;

@@ -5,7 +5,6 @@ use std::fs;
 
 use quorate_test_support::environment::tools;
 use quorate_test_support::skip::{missing, skipped};
-use regex::Regex;
 use serde_json::json;
 
 use super::{FAILS, SEED_COMMANDS, setup};
@@ -59,8 +58,8 @@ const NOT_PAGES: &[&str] = &[
     "/bell",
     "/docs/{name}",
     "/runs/{run}/tasks/{task}/log",
-    "pkce::CALLBACK_PATH",
-    "pkce::START_PATH",
+    quorate_api::pkce::CALLBACK_PATH,
+    quorate_api::pkce::START_PATH,
 ];
 
 /// Whether the scripts of a page have finished building it.
@@ -246,13 +245,8 @@ fn serves(route: &str, path: &str) -> bool {
 
 #[test]
 fn every_page_route_is_audited() {
-    let source = include_str!("../../api/src/console/mod.rs");
-    assert!(!source.contains(".merge(") && !source.contains(".nest("), "routes are out of sight");
-    let route = Regex::new(r#"^\s*"?([^",]+)"?,"#).unwrap();
-    let get = Regex::new(r"\b(get|any)\(").unwrap();
-    let routes = source.split(".route(").skip(1).filter(|rest| get.is_match(rest));
-    let routes: BTreeSet<&str> =
-        routes.map(|rest| route.captures(rest).unwrap().get(1).unwrap().as_str()).collect();
+    let routes = quorate_api::CONSOLE_ROUTES.iter().filter(|(method, _)| *method == "get");
+    let routes: BTreeSet<&str> = routes.map(|(_, path)| *path).collect();
     let audited = PAGES.iter().chain(&ACCOUNT_PAGES).map(|page| {
         let path = page.split('?').next().unwrap();
         let matching = routes.iter().copied().filter(|route| serves(route, path));

@@ -33,7 +33,7 @@ use std::sync::Arc;
 
 use axum::Router;
 use axum::middleware::from_fn_with_state;
-use axum::routing::{get, post};
+use axum::routing::MethodRouter;
 use quorate_wire::pkce;
 
 use crate::server::context::AppState;
@@ -72,68 +72,80 @@ pub(crate) fn router(api: Router, app: Arc<AppState>) -> Router {
         .layer(cookies)
 }
 
-#[rustfmt::skip]
-fn routes() -> Router<Console> {
-    Router::new()
-        .route("/", get(home::page))
-        .route("/runs", get(runs::page))
-        .route("/runs/bulk", get(pages::bulk::preview).post(pages::bulk::submit))
-        .route("/runs/{run}", get(run::page))
-        .route("/runs/{run}/events", get(run::events))
-        .route("/runs/{run}/logs", get(run::logs))
-        .route("/runs/{run}/data", get(run::data))
-        .route("/runs/{run}/{act}", post(actions::send))
-        .route("/runs/{run}/tasks/{task}", get(task::page))
-        .route("/runs/{run}/tasks/{task}/log", get(log::follow))
-        .route("/runs/{run}/tasks/{task}/approve", post(approval::answer))
-        .route("/runs/{run}/tasks/{task}/{act}", post(actions::send))
-        .route("/workflows", get(workflow::list))
-        .route("/workflows/{name}", get(workflow::page))
-        .route("/workflows/{name}/trend", get(trend::page))
-        .route("/workflows/{name}/versions", get(version::page))
-        .route("/workflows/{name}/files", get(files::page))
-        .route("/workflows/{name}/edit", get(editor::page).post(editor::save))
-        .route("/workflows/{name}/run", get(start::page).post(start::submit))
-        .route("/workflows/{name}/{act}", post(actions::send))
-        .route("/dependencies", get(dependency::page))
-        .route("/new", get(editor::blank).post(editor::create))
-        .route("/check", post(editor::check))
-        .route("/schedules", get(schedule::list))
-        .route("/schedules/{schedule}", get(schedule::page))
-        .route("/schedules/{schedule}/{act}", post(actions::send))
-        .route("/backfills", get(backfill::list).post(backfill::start))
-        .route("/backfills/{backfill}/{act}", post(actions::send))
-        .route("/approvals", get(approval::page))
-        .route("/pools", get(pool::list).post(pool::set))
-        .route("/pools/{name}", get(pool::page))
-        .route("/pools/{name}/delete", post(pool::delete))
-        .route("/channels", get(channel::page))
-        .route("/channels/{name}/{act}", post(actions::send))
-        .route("/workers", get(worker::list))
-        .route("/workers/{worker}", get(worker::page))
-        .route("/workers/{worker}/{act}", post(actions::send))
-        .route("/settings", get(setting::list))
-        .route("/settings/{kind}", post(setting::set))
-        .route("/settings/{kind}/delete", post(setting::delete))
-        .route("/tokens", get(token::list).post(token::create))
-        .route("/tokens/{name}/revoke", post(token::revoke))
-        .route("/users", get(user::list).post(user::create))
-        .route("/users/{name}/update", post(user::update))
-        .route("/users/{name}/password", post(user::reset))
-        .route("/users/{name}/delete", post(user::delete))
-        .route("/account", get(user::account).post(user::set_password))
-        .route("/account/revoke", post(user::revoke))
-        .route("/audit", get(audit::page))
-        .route("/cluster", get(cluster::page))
-        .route("/cluster/{act}", post(actions::send))
-        .route("/docs", get(docs::page))
-        .route("/docs/{name}", get(docs::file))
-        .route("/sign-in", post(login::sign_in))
-        .route(pkce::START_PATH, get(oidc::start))
-        .route(pkce::CALLBACK_PATH, get(oidc::callback))
-        .route("/sign-out", post(login::sign_out))
-        .route("/theme", post(context::set_theme))
-        .route("/time", post(clock::save))
-        .route("/bell", get(live_reload::subscribe))
-        .route("/assets/{*name}", get(asset::get).layer(compression::asset_layer()))
+macro_rules! routes {
+    ($($path:expr => $($method:ident $handler:path),+ $([$layer:expr])?;)+) => {
+        /// The method, in lower case, and the path template of every console route.
+        pub const CONSOLE_ROUTES: &[(&str, &str)] = &[$($((stringify!($method), $path)),+),+];
+
+        fn routes() -> Router<Console> {
+            Router::new()
+                $(.route($path, MethodRouter::new()$(.$method($handler))+$(.layer($layer))?))+
+        }
+    };
+}
+
+// Path => method and handler [layer]. Tests check the access control and the accessibility of
+// every page in this table, so add no route elsewhere.
+routes! {
+    "/" => get home::page;
+    "/runs" => get runs::page;
+    "/runs/bulk" => get pages::bulk::preview, post pages::bulk::submit;
+    "/runs/{run}" => get run::page;
+    "/runs/{run}/events" => get run::events;
+    "/runs/{run}/logs" => get run::logs;
+    "/runs/{run}/data" => get run::data;
+    "/runs/{run}/{act}" => post actions::send;
+    "/runs/{run}/tasks/{task}" => get task::page;
+    "/runs/{run}/tasks/{task}/log" => get log::follow;
+    "/runs/{run}/tasks/{task}/approve" => post approval::answer;
+    "/runs/{run}/tasks/{task}/{act}" => post actions::send;
+    "/workflows" => get workflow::list;
+    "/workflows/{name}" => get workflow::page;
+    "/workflows/{name}/trend" => get trend::page;
+    "/workflows/{name}/versions" => get version::page;
+    "/workflows/{name}/files" => get files::page;
+    "/workflows/{name}/edit" => get editor::page, post editor::save;
+    "/workflows/{name}/run" => get start::page, post start::submit;
+    "/workflows/{name}/{act}" => post actions::send;
+    "/dependencies" => get dependency::page;
+    "/new" => get editor::blank, post editor::create;
+    "/check" => post editor::check;
+    "/schedules" => get schedule::list;
+    "/schedules/{schedule}" => get schedule::page;
+    "/schedules/{schedule}/{act}" => post actions::send;
+    "/backfills" => get backfill::list, post backfill::start;
+    "/backfills/{backfill}/{act}" => post actions::send;
+    "/approvals" => get approval::page;
+    "/pools" => get pool::list, post pool::set;
+    "/pools/{name}" => get pool::page;
+    "/pools/{name}/delete" => post pool::delete;
+    "/channels" => get channel::page;
+    "/channels/{name}/{act}" => post actions::send;
+    "/workers" => get worker::list;
+    "/workers/{worker}" => get worker::page;
+    "/workers/{worker}/{act}" => post actions::send;
+    "/settings" => get setting::list;
+    "/settings/{kind}" => post setting::set;
+    "/settings/{kind}/delete" => post setting::delete;
+    "/tokens" => get token::list, post token::create;
+    "/tokens/{name}/revoke" => post token::revoke;
+    "/users" => get user::list, post user::create;
+    "/users/{name}/update" => post user::update;
+    "/users/{name}/password" => post user::reset;
+    "/users/{name}/delete" => post user::delete;
+    "/account" => get user::account, post user::set_password;
+    "/account/revoke" => post user::revoke;
+    "/audit" => get audit::page;
+    "/cluster" => get cluster::page;
+    "/cluster/{act}" => post actions::send;
+    "/docs" => get docs::page;
+    "/docs/{name}" => get docs::file;
+    "/sign-in" => post login::sign_in;
+    pkce::START_PATH => get oidc::start;
+    pkce::CALLBACK_PATH => get oidc::callback;
+    "/sign-out" => post login::sign_out;
+    "/theme" => post context::set_theme;
+    "/time" => post clock::save;
+    "/bell" => get live_reload::subscribe;
+    "/assets/{*name}" => get asset::get [compression::asset_layer()];
 }

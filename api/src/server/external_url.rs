@@ -122,11 +122,9 @@ mod tests {
 
     #[test]
     fn first_segment_of_every_route_is_reserved() {
-        let routes = [include_str!("../console/mod.rs"), include_str!("../v1/mod.rs")].concat();
-        let paths = routes
-            .lines()
-            .filter_map(|line| line.trim_start().trim_start_matches(".route(").strip_prefix("\"/"));
-        let firsts: Vec<&str> = paths.filter_map(|path| path.split(['/', '"']).next()).collect();
+        let pages = crate::CONSOLE_ROUTES.iter().map(|(_, path)| *path);
+        let paths = pages.chain(crate::ROUTES.iter().map(|route| route.path));
+        let firsts: Vec<&str> = paths.filter_map(|path| path.split('/').nth(1)).collect();
         assert!(firsts.contains(&"bell") && firsts.contains(&"healthz"), "{firsts:?}");
         for first in firsts.into_iter().filter(|first| !first.is_empty()) {
             assert!(RESERVED.contains(&first), "add {first} to RESERVED");

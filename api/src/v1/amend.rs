@@ -30,7 +30,6 @@ fn plan_update(body: UpdateRunRequest, found: &ArchivedRun) -> Result<AmendRun, 
     Ok(AmendRun { run: found.id, workflow: found.run.workflow.clone(), amendment })
 }
 
-/// `PATCH /v1/runs/{run}`: update the note, labels or priority of a run.
 pub(super) async fn run(Path(run): Path<RunId>, write: WriteRequest) -> ApiResult {
     let change: UpdateRunRequest = write.read()?;
     write.context.app.backend.catch_up().await?;
@@ -40,8 +39,6 @@ pub(super) async fn run(Path(run): Path<RunId>, write: WriteRequest) -> ApiResul
     Ok(done.on(Json(Accepted { id: run })))
 }
 
-/// `DELETE /v1/runs/{run}`: delete a finished run. This also deletes the child runs that it waited
-/// for. Logs and artifacts become unavailable at once and are removed from disk later.
 pub(super) async fn delete_run(Path(run): Path<RunId>, write: WriteRequest) -> ApiResult {
     write.context.query(&[])?;
     write.context.app.backend.catch_up().await?;
@@ -52,7 +49,6 @@ pub(super) async fn delete_run(Path(run): Path<RunId>, write: WriteRequest) -> A
     Ok(done.on(StatusCode::NO_CONTENT))
 }
 
-/// `PATCH /v1/workflows/{name}`: pause or resume a workflow.
 pub(super) async fn workflow(Path(name): Path<Name>, write: WriteRequest) -> ApiResult {
     write.context.query(&[])?;
     if Precondition::of(&write.context)? != Precondition::None {

@@ -20,14 +20,12 @@ use crate::server::response::ApiResult;
 
 type TaskPath = Path<(RunId, String)>;
 
-/// `POST /v1/runs/{run}/tasks/{task}/approve`: approve a task.
 pub(super) async fn approve(place: TaskPath, write: WriteRequest) -> ApiResult {
     write.context.query(&[])?;
     let (reply, ApprovalInputs { inputs }) = write.fields()?;
     answer(place, &write, reply, Some(inputs)).await
 }
 
-/// `POST /v1/runs/{run}/tasks/{task}/reject`: reject an approval and fail its task.
 pub(super) async fn reject(place: TaskPath, write: WriteRequest) -> ApiResult {
     answer(place, &write, write.read()?, None).await
 }

@@ -21,7 +21,6 @@ use crate::server::response::{ApiResult, found};
 /// Maximum concurrent size lookups. They may all go to one worker, which also has other work.
 const SIZES_MAX: usize = 32;
 
-/// `GET /v1/runs/{run}/artifacts`: list the artifacts of a run in task order.
 pub(super) async fn list(Path(id): Path<RunId>, context: RequestContext) -> ApiResult {
     let Paging { query, limit, position } = context.paging(&[])?;
     let from = position.and_then(|position| Some(u64::from_be_bytes(position.try_into().ok()?)));
@@ -42,7 +41,6 @@ pub(super) async fn list(Path(id): Path<RunId>, context: RequestContext) -> ApiR
     Ok(found(index, &Page { total, ..page }))
 }
 
-/// `GET /v1/runs/{run}/artifacts/{*path}`: download an artifact.
 pub(super) async fn get(
     Path((id, path)): Path<(RunId, String)>,
     context: RequestContext,

@@ -21,7 +21,6 @@ const READ_AT_ONCE: usize = 500;
 /// Maximum reads per page. At this limit the page ends early, and the next page continues the scan.
 const READS_MAX: usize = 20;
 
-/// `GET /v1/audit`: list audit records, newest first.
 pub(super) async fn list(context: RequestContext) -> ApiResult {
     #[rustfmt::skip]
     let query = context.query(&[

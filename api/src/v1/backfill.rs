@@ -37,8 +37,6 @@ use crate::server::response::{ApiResult, found};
 
 const DAY_MS: u64 = 24 * 3_600_000;
 
-/// `GET /v1/backfills`: list backfills, newest first. Finished backfills are included while they
-/// are retained.
 pub(super) async fn list(context: RequestContext) -> ApiResult {
     let Paging { query, limit, position } = context.paging(&[])?;
     let before = position.and_then(|position| Some(u64::from_be_bytes(position.try_into().ok()?)));
@@ -59,7 +57,6 @@ pub(super) async fn list(context: RequestContext) -> ApiResult {
     Ok(found(index, &Page { total, ..query.page(views, end.as_ref().map(|end| &end[..])) }))
 }
 
-/// `GET /v1/backfills/{backfill}`: get a backfill and its progress.
 pub(super) async fn get(Path(id): Path<u64>, context: RequestContext) -> ApiResult {
     let (query, id) = (context.query(&READ_PARAMETERS)?, BackfillId(id));
     let fetch = || Ok((context.app.feed.changed(Topic::Schedules), find(&context.app, id)?));
@@ -72,8 +69,6 @@ fn find(app: &AppState, id: BackfillId) -> Result<Arc<Backfill>, ApiError> {
     found.ok_or_else(|| ApiError::new(Code::NoSuchBackfill, format!("backfill {id} not found")))
 }
 
-/// `POST /v1/backfills`: start a backfill. For a workflow without a schedule, set `every` or
-/// `dates`.
 pub(super) async fn create(write: WriteRequest) -> ApiResult {
     let query = write.context.query(&["dry_run"])?;
     let is_dry = query.flag("dry_run")?;
@@ -505,17 +500,14 @@ fn at_most(instants: usize) -> Result<(), ApiError> {
     Ok(())
 }
 
-/// `POST /v1/backfills/{backfill}/pause`: pause a backfill. Its active runs continue.
 pub(super) async fn pause(backfill: Path<u64>, write: WriteRequest) -> ApiResult {
     set_status(backfill, write, BackfillStatus::Paused).await
 }
 
-/// `POST /v1/backfills/{backfill}/resume`: resume a backfill.
 pub(super) async fn resume(backfill: Path<u64>, write: WriteRequest) -> ApiResult {
     set_status(backfill, write, BackfillStatus::Going).await
 }
 
-/// `POST /v1/backfills/{backfill}/cancel`: cancel a backfill and its active runs.
 pub(super) async fn cancel(backfill: Path<u64>, write: WriteRequest) -> ApiResult {
     set_status(backfill, write, BackfillStatus::Cancelled).await
 }

@@ -41,25 +41,17 @@ use crate::server::response::ApiResult;
 const SKIPPED: [Code; 4] =
     [Code::RunGoesOn, Code::RunEnded, Code::NothingFailed, Code::AlreadyRerun];
 
-/// `POST /v1/bulk/runs/retry`: rerun several finished runs. To act on a filter, send it with
-/// `dry_run`, and then send the IDs of the selected runs. Runs that already have a rerun are
-/// skipped.
 pub(super) async fn retry(write: WriteRequest) -> ApiResult {
     let (request, options) = write.fields()?;
     respond(write, request, Action::Retry(options)).await
 }
 
-/// `POST /v1/bulk/runs/cancel`: cancel several runs. To act on a filter, send it with `dry_run`,
-/// and then send the IDs of the selected runs. Queued runs are cancelled first, and finished runs
-/// are skipped.
 pub(super) async fn cancel(write: WriteRequest) -> ApiResult {
     let (request, BulkCancelOptions { force, grace, by, reason, .. }) = write.fields()?;
     let grace = grace_period(CancelOptions { force, grace })?;
     respond(write, request, Action::Cancel(Attribution { by, reason }, grace)).await
 }
 
-/// `POST /v1/bulk/runs/delete`: delete several finished runs. To act on a filter, send it with
-/// `dry_run`, and then send the IDs of the selected runs. Unfinished runs are skipped.
 pub(super) async fn delete(write: WriteRequest) -> ApiResult {
     let (request, Empty {}) = write.fields()?;
     respond(write, request, Action::Delete).await

@@ -39,7 +39,6 @@ const QUEUED_CHUNKS_MAX: usize = 4;
 /// Size of the chunks of a download.
 const CHUNK_BYTES: usize = 128 * 1024;
 
-/// `GET /v1/bundles`: list bundles.
 pub(super) async fn list(context: RequestContext) -> ApiResult {
     let query = context.query(&["limit", "page_token", "count", "stale"])?;
     let (limit, position) = (query.limit()?, query.page_position()?);
@@ -62,7 +61,6 @@ pub(super) async fn list(context: RequestContext) -> ApiResult {
     Ok(found(index, &page))
 }
 
-/// `GET /v1/bundles/{bundle}`: get a bundle. Use this to find out whether it must be uploaded.
 pub(super) async fn get(Path(id): Path<BundleId>, context: RequestContext) -> ApiResult {
     context.refresh(context.query(&["stale"])?).await?;
     let bundle = find(&*context.app.backend, id)?;
@@ -73,11 +71,6 @@ pub(super) async fn get(Path(id): Path<BundleId>, context: RequestContext) -> Ap
     Ok(found(context.app.applied(), &BundleView::of(id, &bundle)))
 }
 
-/// `PUT /v1/bundles/{bundle}`: upload a bundle. Its ID is the SHA-256 of the archive. A quorum of
-/// nodes has the bundle on disk when the request succeeds.
-///
-/// To use the bundle, pass its ID as `bundle` with a workflow file. A bundle that is never used is
-/// deleted after one day.
 pub(super) async fn put(
     Path(id): Path<BundleId>,
     context: RequestContext,
@@ -169,7 +162,6 @@ async fn forward(
     }
 }
 
-/// `GET /v1/bundles/{bundle}/archive`: download a bundle.
 pub(super) async fn archive(Path(id): Path<BundleId>, context: RequestContext) -> ApiResult {
     context.refresh(context.query(&["stale"])?).await?;
     let size = find(&*context.app.backend, id)?.bytes;
@@ -179,7 +171,6 @@ pub(super) async fn archive(Path(id): Path<BundleId>, context: RequestContext) -
     download(&context.app, id, archive, whole, MEDIA_TYPE).await
 }
 
-/// `GET /v1/bundles/{bundle}/files`: list the files of a bundle, sorted by path.
 pub(super) async fn files(Path(id): Path<BundleId>, context: RequestContext) -> ApiResult {
     let query = context.query(&["limit", "page_token", "count", "stale"])?;
     let (limit, after) = (query.limit()?, query.page_position()?.unwrap_or_default());
@@ -192,7 +183,6 @@ pub(super) async fn files(Path(id): Path<BundleId>, context: RequestContext) -> 
     Ok(found(context.app.applied(), &Page { total, ..query.page(items, end) }))
 }
 
-/// `GET /v1/bundles/{bundle}/files/{*path}`: download a file of a bundle.
 pub(super) async fn file(
     Path((id, path)): Path<(BundleId, String)>,
     context: RequestContext,

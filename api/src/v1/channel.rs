@@ -31,7 +31,6 @@ const EVERY_DEFAULT: DurationMs = DurationMs(60_000);
 /// Upper limit for the interval between messages.
 const EVERY_MAX: DurationMs = DurationMs(24 * 3_600_000);
 
-/// `GET /v1/channels`: list notification channels.
 pub(super) async fn list(context: RequestContext) -> ApiResult {
     let Paging { query, limit, position } = context.paging(&[])?;
     let after = position.and_then(|name| String::from_utf8(name).ok());
@@ -55,7 +54,6 @@ pub(super) async fn list(context: RequestContext) -> ApiResult {
     Ok(found(index, &page))
 }
 
-/// `GET /v1/channels/{name}`: get a notification channel and its delivery status.
 pub(super) async fn get(Path(name): Path<Name>, context: RequestContext) -> ApiResult {
     let fetch = || {
         let changed = context.app.feed.changed(Topic::All);
@@ -120,8 +118,6 @@ fn unmasked(
     Ok(options)
 }
 
-/// `PUT /v1/channels/{name}`: create or update a notification channel. A credential that is sent
-/// back in its masked form keeps its value.
 pub(super) async fn put(Path(name): Path<Name>, write: WriteRequest) -> ApiResult {
     let PutChannelRequest { kind, options, when, every } = write.read()?;
     let kind = Kind::named(&kind).map_err(|reason| invalid("kind", reason))?;
@@ -155,7 +151,6 @@ pub(super) async fn put(Path(name): Path<Name>, write: WriteRequest) -> ApiResul
     setting::put(&write, name, Ok(SettingValue::Channel(channel))).await
 }
 
-/// `POST /v1/channels/{name}/test`: send a test notification from this node.
 pub(super) async fn test(Path(name): Path<Name>, write: WriteRequest) -> ApiResult {
     let Attribution { .. } = write.read()?;
     write.context.app.backend.catch_up().await?;

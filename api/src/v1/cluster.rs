@@ -30,9 +30,6 @@ const ADDRESS_BYTES_MAX: usize = 260;
 /// Maximum number of samples returned for the last 12 hours: as many as a chart can show.
 const SAMPLES_MAX: usize = 120;
 
-/// `GET /v1/cluster`: get the cluster status as seen by the responding node.
-///
-/// `?hash=true` adds a hash of the state, which blocks the node while it is computed.
 pub(super) async fn get(context: RequestContext) -> ApiResult {
     let query = context.query(&["hash"])?;
     let with_hash = query.flag("hash")?;
@@ -53,7 +50,6 @@ pub(super) async fn get(context: RequestContext) -> ApiResult {
     Ok(Json(view).into_response())
 }
 
-/// `GET /v1/cluster/vitals`: list recent health samples of the responding node, oldest first.
 pub(super) async fn vitals(context: RequestContext) -> ApiResult {
     context.query(&["stale"])?;
     let vitals = context.app.backend.vitals();
@@ -63,7 +59,6 @@ pub(super) async fn vitals(context: RequestContext) -> ApiResult {
     Ok(Json(Page::whole(samples.map(MetricsSampleView::from).collect())).into_response())
 }
 
-/// `POST /v1/cluster/secret-key`: re-encrypt all secrets with the responding node's newest key.
 pub(super) async fn rotate(write: WriteRequest) -> ApiResult {
     let Empty {} = write.read()?;
     write.context.app.backend.catch_up().await?;
@@ -73,7 +68,6 @@ pub(super) async fn rotate(write: WriteRequest) -> ApiResult {
     Ok(done.on(Json(SecretKeyView { id, held: true })))
 }
 
-/// `GET /v1/cluster/members`: list cluster members by id, with their replication status.
 pub(super) async fn members(context: RequestContext) -> ApiResult {
     context.query(&[])?;
     let mut members = forward::members(&context.app, &context.headers).await;
@@ -81,9 +75,6 @@ pub(super) async fn members(context: RequestContext) -> ApiResult {
     Ok(Json(Page::whole(members)).into_response())
 }
 
-/// `POST /v1/cluster/members`: add a node to the cluster.
-///
-/// A retry with the same idempotency key returns the same node.
 pub(super) async fn add(write: WriteRequest) -> ApiResult {
     let AddMemberRequest { address, voter } = write.read()?;
     let has_port = address.rsplit_once(':').is_some_and(|(host, port)| {
@@ -104,7 +95,6 @@ pub(super) async fn add(write: WriteRequest) -> ApiResult {
     Ok(done.on((StatusCode::CREATED, Json(JoinedView { node, cluster }))))
 }
 
-/// `DELETE /v1/cluster/members/{member}`: remove a node permanently.
 pub(super) async fn remove(Path(member): Path<u64>, write: WriteRequest) -> ApiResult {
     write.context.query(&[])?;
     let known = is_member(&write, member);
@@ -118,7 +108,6 @@ pub(super) async fn remove(Path(member): Path<u64>, write: WriteRequest) -> ApiR
     Ok(noted.on(StatusCode::NO_CONTENT))
 }
 
-/// `POST /v1/cluster/members/{member}/promote`: promote a learner to voter once it has caught up.
 pub(super) async fn promote(Path(member): Path<u64>, write: WriteRequest) -> ApiResult {
     let Empty {} = write.read()?;
     let app = Arc::clone(&write.context.app);
@@ -129,9 +118,6 @@ pub(super) async fn promote(Path(member): Path<u64>, write: WriteRequest) -> Api
     Ok(done.on(StatusCode::NO_CONTENT))
 }
 
-/// `POST /v1/cluster/leader`: transfer leadership to another voter.
-///
-/// A retry with the same idempotency key does not transfer it again.
 pub(super) async fn transfer(write: WriteRequest) -> ApiResult {
     let TransferLeadershipRequest { to } = write.read()?;
     let fits = to.map_or(Ok(()), |to| is_member(&write, to));

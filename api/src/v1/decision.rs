@@ -17,35 +17,26 @@ use crate::server::response::ApiResult;
 
 type TaskPath = Path<(RunId, String)>;
 
-/// `POST /v1/runs/{run}/tasks/{task}/retry`: retry a task in an active run. If the task is waiting
-/// for an automatic retry, it is retried immediately.
 pub(super) async fn retry(place: TaskPath, write: WriteRequest) -> ApiResult {
     decide::<Empty>(place, write, ManualAction::Retry).await
 }
 
-/// `POST /v1/runs/{run}/tasks/{task}/mark-success`: mark a task as succeeded.
 pub(super) async fn mark_success(place: TaskPath, write: WriteRequest) -> ApiResult {
     decide::<TaskOutputs>(place, write, ManualAction::Succeeded).await
 }
 
-/// `POST /v1/runs/{run}/tasks/{task}/mark-failed`: mark a task as failed.
 pub(super) async fn mark_failed(place: TaskPath, write: WriteRequest) -> ApiResult {
     decide::<Empty>(place, write, ManualAction::Failed).await
 }
 
-/// `POST /v1/runs/{run}/tasks/{task}/skip`: skip a task.
 pub(super) async fn skip(place: TaskPath, write: WriteRequest) -> ApiResult {
     decide::<Empty>(place, write, ManualAction::Skipped).await
 }
 
-/// `POST /v1/runs/{run}/tasks/{task}/kill`: kill a task.
 pub(super) async fn kill(place: TaskPath, write: WriteRequest) -> ApiResult {
     decide::<Empty>(place, write, ManualAction::Killed).await
 }
 
-/// `POST /v1/runs/{run}/tasks/{task}/abandon`: stop waiting for a task's remote job. The job may
-/// still be running. A cancellation then completes. Otherwise the task is held for a decision, or
-/// ends as lost with `on_lost: fail`.
 pub(super) async fn abandon(Path((id, name)): TaskPath, write: WriteRequest) -> ApiResult {
     write.context.query(&[])?;
     let (AbandonJobRequest { by, comment, job }, Empty {}) = write.fields()?;

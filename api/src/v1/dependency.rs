@@ -38,11 +38,6 @@ const SCANNED_MAX: usize = 1_000;
 /// unless the newest run is unsaved or holds the items of a `for_each` task.
 const HISTORY_READS: [usize; 3] = [1, 19, 980];
 
-/// `GET /v1/dependencies`: get the map of calls, waits and triggers between workflows. By default
-/// it has every workflow with a dependency or a dependent.
-///
-/// A map has at most 200 workflows and 600 dependencies. With `workflow` or `q`, it keeps the
-/// nearest ones.
 pub(super) async fn map(context: RequestContext) -> ApiResult {
     let query = context.query(&["workflow", "q", "depth", "stale"])?;
     let selection = Selection::of(&context.caller, query)?;

@@ -42,7 +42,6 @@ const TOPICS_MAX: usize = 100;
 /// The last event that a client has seen.
 const LAST_EVENT_ID: HeaderName = HeaderName::from_static("last-event-id");
 
-/// `GET /v1/events`: stream change events.
 pub(super) async fn stream(context: RequestContext) -> ApiResult {
     let query = context.query(&["topics", "index"])?;
     let topics = Topics::of(query)?;

@@ -65,12 +65,10 @@ const LIST_PARAMETERS: [&str; 5] = ["tasks", "order_by", "limit", "page_token", 
 /// A page of runs, and the position for the next page token if more may follow.
 type RunPage = (Vec<ArchivedRun>, Option<Vec<u8>>);
 
-/// `GET /v1/runs`: list runs, newest first by default.
 pub(super) async fn all(context: RequestContext) -> ApiResult {
     list(&context, &FILTER_PARAMETERS, None).await
 }
 
-/// `GET /v1/workflows/{name}/runs`: list the runs of a workflow, newest first by default.
 pub(super) async fn of_workflow(Path(name): Path<Name>, context: RequestContext) -> ApiResult {
     list(&context, &FILTER_PARAMETERS[1..], Some(name)).await
 }

@@ -37,7 +37,6 @@ const UNREACHABLE_MAX: Duration = Duration::from_secs(30);
 /// Retry delay while the log is unreachable.
 const RETRY_AFTER: Duration = Duration::from_millis(200);
 
-/// `GET /v1/runs/{run}/tasks/{task}/attempts/{attempt}/log`: get or stream the log of an attempt.
 pub(super) async fn get(
     Path((run, task, which)): Path<(RunId, String, AttemptSelector)>,
     context: RequestContext,

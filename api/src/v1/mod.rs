@@ -78,6 +78,12 @@ pub struct Route {
     pub path: &'static str,
     /// HTTP method, in lower case.
     pub method: &'static str,
+    /// OpenAPI operation ID. Generated clients name their methods after it, so it never changes.
+    pub operation_id: &'static str,
+    /// One line that says what the route does, such as `List runs`.
+    pub summary: &'static str,
+    /// The lines of the Markdown text that follows the summary. An empty line ends a paragraph.
+    pub details: &'static [&'static str],
     /// Minimum role, or `None` for a public route.
     pub role: Option<Role>,
     /// How the route treats a caller who may read only some workflows.
@@ -101,20 +107,34 @@ macro_rules! read_check {
 
 macro_rules! routes {
     ($($path:literal: $(
-        $method:ident $role:ident $([$check:ident])? $($handler:ident)::+ $(::<$of:ident>)?
-        $(($($body:ident),+))?
+        #[doc = $summary:literal] $(#[doc = r""] $(#[doc = $details:literal])+)?
+        $id:ident: $method:ident $role:ident $([$check:ident])?
+        $($handler:ident)::+ $(::<$of:ident>)? $(($($body:ident),+))?
         => $($status:literal $($form:ty)?)|+
     ),+;)+) => {
         /// All routes.
         pub const ROUTES: &[Route] = &[$($(Route {
             path: $path,
             method: stringify!($method),
+            operation_id: stringify!($id),
+            summary: $summary.trim_ascii(),
+            details: &[$($($details.trim_ascii()),+)?],
             role: $role,
             read_check: read_check!($($check)?),
             handler: stringify!($($handler)::+),
             body: &[$($(stringify!($body)),+)?],
             answers: &[$(($status, stringify!($($form)?))),+],
         }),+),+];
+
+        /// Calls a macro with the body and response types of all routes. The OpenAPI generator
+        /// resolves the names, so the server needs no schema code.
+        #[doc(hidden)]
+        #[macro_export]
+        macro_rules! with_route_types {
+            ($callback:ident) => {
+                $callback![$($($($($body,)+)? $($($form,)?)+)+)+]
+            };
+        }
 
         pub(crate) fn routes(app: &Arc<AppState>) -> Router<Arc<AppState>> {
             Router::new()
@@ -130,168 +150,570 @@ macro_rules! routes {
     };
 }
 
-// Path: method, minimum role, [read check], handler(body types) => success responses. A route
-// without a read check refuses callers who may read only some workflows.
+// Each operation of a path is written as
+//
+//     /// Summary on one line: a verb and an object
+//     ///
+//     /// Optional details.
+//     operation_id: method ROLE [read check] handler(body types) => success responses
+//
+// A route without a read check refuses callers who may read only some workflows.
 routes! {
     "/v1/workflows":
-        get VIEWER [Filtered] workflow::list => 200 Page<WorkflowSummary>,
-        post AUTHOR [Filtered] workflow::create(Document) => 201 Put;
-    "/v1/workflows/validate": post VIEWER [Filtered] workflow::validate(Document) => 200 ValidationResult;
+        /// List workflows
+        list_workflows: get VIEWER [Filtered] workflow::list => 200 Page<WorkflowSummary>,
+        /// Create a workflow
+        create_workflow: post AUTHOR [Filtered] workflow::create(Document) => 201 Put;
+    "/v1/workflows/validate":
+        /// Validate a workflow file
+        ///
+        /// An invalid file also returns 200, with the errors in the body.
+        validate_workflow: post VIEWER [Filtered] workflow::validate(Document)
+            => 200 ValidationResult;
     "/v1/workflows/{name}":
-        get VIEWER [Workflow] workflow::get => 200 WorkflowView | 200 Yaml | 304,
-        put AUTHOR [Workflow] workflow::put(Document) => 201 Put | 200 Put,
-        patch OPERATOR [Workflow] amend::workflow(UpdateWorkflowRequest, Attribution) => 200 WorkflowAccepted,
-        delete AUTHOR [Workflow] workflow::delete => 204;
-    "/v1/workflows/{name}/versions": get VIEWER [Workflow] workflow::versions => 200 Page<VersionSummary>;
-    "/v1/workflows/{name}/versions/{version}": get VIEWER [Workflow] workflow::version => 200 WorkflowView | 200 Yaml | 304;
-    "/v1/workflows/{name}/versions/{version}/restore": post AUTHOR [Workflow] workflow::restore(Empty) => 200 Put;
-    "/v1/workflows/{name}/dependents": get VIEWER [Workflow] workflow::dependents => 200 Page<DependentView>;
-    "/v1/workflows/{name}/graph": get VIEWER [Workflow] workflow::graph => 200 Picture | 200 GraphView | 200 Text;
-    "/v1/workflows/{name}/retention": get VIEWER [Workflow] retention::of_workflow => 200 RetentionView;
-    "/v1/workflows/{name}/trend": get VIEWER [Workflow] trend::get => 200 TrendView;
-    "/v1/workflows/{name}/pause": post OPERATOR [Workflow] pause::workflow(Attribution) => 200 WorkflowAccepted;
-    "/v1/workflows/{name}/resume": post OPERATOR [Workflow] pause::resume_workflow(Empty) => 200 WorkflowAccepted;
-    "/v1/workflows/{name}/triggers/{trigger}": post ANYONE trigger::fire(Value) => 201 Started | 200 IgnoredEvent;
+        /// Get the latest version of a workflow
+        get_workflow: get VIEWER [Workflow] workflow::get => 200 WorkflowView | 200 Yaml | 304,
+        /// Create or update a workflow
+        ///
+        /// A new version is added only if the file or its bundle differs from the latest version.
+        put_workflow: put AUTHOR [Workflow] workflow::put(Document) => 201 Put | 200 Put,
+        /// Pause or resume a workflow
+        patch_workflow: patch OPERATOR [Workflow]
+            amend::workflow(UpdateWorkflowRequest, Attribution) => 200 WorkflowAccepted,
+        /// Delete a workflow and all its versions
+        ///
+        /// Its active runs continue.
+        ///
+        /// Workflows that depend on it do not prevent the deletion. The `Quorate-Dependents` header
+        /// of the response names the first 10.
+        delete_workflow: delete AUTHOR [Workflow] workflow::delete => 204;
+    "/v1/workflows/{name}/versions":
+        /// List the versions of a workflow, newest first
+        list_workflow_versions: get VIEWER [Workflow] workflow::versions
+            => 200 Page<VersionSummary>;
+    "/v1/workflows/{name}/versions/{version}":
+        /// Get a specific version of a workflow
+        get_workflow_version: get VIEWER [Workflow] workflow::version
+            => 200 WorkflowView | 200 Yaml | 304;
+    "/v1/workflows/{name}/versions/{version}/restore":
+        /// Restore an earlier version as the latest
+        ///
+        /// Its project files are restored with it.
+        restore_workflow_version: post AUTHOR [Workflow] workflow::restore(Empty) => 200 Put;
+    "/v1/workflows/{name}/dependents":
+        /// List the workflows that depend on a workflow
+        ///
+        /// These call it, wait for it or are triggered by it in their latest version. The workflow
+        /// itself need not exist.
+        list_workflow_dependents: get VIEWER [Workflow] workflow::dependents
+            => 200 Page<DependentView>;
+    "/v1/workflows/{name}/graph":
+        /// Get the task graph as SVG, JSON, DOT or Mermaid
+        get_workflow_graph: get VIEWER [Workflow] workflow::graph
+            => 200 Picture | 200 GraphView | 200 Text;
+    "/v1/workflows/{name}/retention":
+        /// Get a workflow's retention limits
+        ///
+        /// They combine its own `retention` with the cluster's settings.
+        get_workflow_retention: get VIEWER [Workflow] retention::of_workflow => 200 RetentionView;
+    "/v1/workflows/{name}/trend":
+        /// Get run statistics for the last year
+        ///
+        /// Only runs still in the history are counted.
+        get_workflow_trend: get VIEWER [Workflow] trend::get => 200 TrendView;
+    "/v1/workflows/{name}/pause":
+        /// Pause a workflow
+        ///
+        /// Its current and future runs start no new tasks.
+        pause_workflow: post OPERATOR [Workflow] pause::workflow(Attribution)
+            => 200 WorkflowAccepted;
+    "/v1/workflows/{name}/resume":
+        /// Resume a workflow
+        resume_workflow: post OPERATOR [Workflow] pause::resume_workflow(Empty)
+            => 200 WorkflowAccepted;
+    "/v1/workflows/{name}/triggers/{trigger}":
+        /// Trigger a run with a signed webhook
+        ///
+        /// Each event starts at most one run. The request is available as `event.body` and
+        /// `event.headers`. The body may have up to 4 MiB. A GitHub ping, or an event that fails
+        /// the trigger's `when` condition, starts no run and gets status 200.
+        post_workflow_trigger: post ANYONE trigger::fire(Value) => 201 Started | 200 IgnoredEvent;
     "/v1/workflows/{name}/runs":
-        get VIEWER [Workflow] listing::of_workflow => 200 Page<RunView>,
-        post OPERATOR [Workflow] start::stored(StartRunRequest, VersionSelector) => 201 Started | 200 Preview;
-    "/v1/dependencies": get VIEWER [Filtered] dependency::map => 200 DependencyMapView;
-    "/v1/bundles": get VIEWER [Filtered] bundle::list => 200 Page<BundleView>;
+        /// List the runs of a workflow, newest first by default
+        list_workflow_runs: get VIEWER [Workflow] listing::of_workflow => 200 Page<RunView>,
+        /// Start a run of a stored workflow
+        create_workflow_run: post OPERATOR [Workflow]
+            start::stored(StartRunRequest, VersionSelector) => 201 Started | 200 Preview;
+    "/v1/dependencies":
+        /// Get the map of calls, waits and triggers between workflows
+        ///
+        /// By default it has every workflow with a dependency or a dependent.
+        ///
+        /// A map has at most 200 workflows and 600 dependencies. With `workflow` or `q`, it keeps
+        /// the nearest ones.
+        get_dependencies: get VIEWER [Filtered] dependency::map => 200 DependencyMapView;
+    "/v1/bundles":
+        /// List bundles
+        list_bundles: get VIEWER [Filtered] bundle::list => 200 Page<BundleView>;
     "/v1/bundles/{bundle}":
-        get VIEWER [Bundle] bundle::get => 200 BundleView,
-        put AUTHOR [Shared] bundle::put(Archive) => 200 BundleView;
-    "/v1/bundles/{bundle}/archive": get VIEWER [Bundle] bundle::archive => 200 Archive;
-    "/v1/bundles/{bundle}/files": get VIEWER [Bundle] bundle::files => 200 Page<BundleFileView>;
-    "/v1/bundles/{bundle}/files/{*path}": get VIEWER [Bundle] bundle::file => 200 Attachment;
+        /// Get a bundle
+        ///
+        /// Use this to find out whether it must be uploaded.
+        get_bundle: get VIEWER [Bundle] bundle::get => 200 BundleView,
+        /// Upload a bundle
+        ///
+        /// Its ID is the SHA-256 of the archive. A quorum of nodes has the bundle on disk when the
+        /// request succeeds.
+        ///
+        /// To use the bundle, pass its ID as `bundle` with a workflow file. A bundle that is never
+        /// used is deleted after one day.
+        put_bundle: put AUTHOR [Shared] bundle::put(Archive) => 200 BundleView;
+    "/v1/bundles/{bundle}/archive":
+        /// Download a bundle
+        get_bundle_archive: get VIEWER [Bundle] bundle::archive => 200 Archive;
+    "/v1/bundles/{bundle}/files":
+        /// List the files of a bundle, sorted by path
+        list_bundle_files: get VIEWER [Bundle] bundle::files => 200 Page<BundleFileView>;
+    "/v1/bundles/{bundle}/files/{*path}":
+        /// Download a file of a bundle
+        get_bundle_file: get VIEWER [Bundle] bundle::file => 200 Attachment;
     "/v1/runs":
-        get VIEWER [Filtered] listing::all => 200 Page<RunView>,
-        post AUTHOR [Filtered] start::inline(StartRunRequest, InlineWorkflow) => 201 Started | 200 Preview;
+        /// List runs, newest first by default
+        list_runs: get VIEWER [Filtered] listing::all => 200 Page<RunView>,
+        /// Store an inline workflow and start a run of it
+        ///
+        /// With `save=false`, the workflow is not stored.
+        create_run: post AUTHOR [Filtered] start::inline(StartRunRequest, InlineWorkflow)
+            => 201 Started | 200 Preview;
     "/v1/runs/{run}":
-        get VIEWER [Run] run::get => 200 RunView,
-        patch OPERATOR [Run] amend::run(UpdateRunRequest) => 200 Accepted,
-        delete AUTHOR [Run] amend::delete_run => 204;
-    "/v1/runs/{run}/cancel": post OPERATOR [Run] run::cancel(Attribution, CancelOptions) => 202 Accepted;
-    "/v1/runs/{run}/pause": post OPERATOR [Run] pause::run(Attribution) => 200 Accepted;
-    "/v1/runs/{run}/resume": post OPERATOR [Run] pause::resume_run(Attribution) => 200 Accepted;
-    "/v1/runs/{run}/retry": post OPERATOR [Run] retry::retry(RetryRunRequest, Attribution) => 201 Started | 200 Preview;
-    "/v1/runs/{run}/wait": get VIEWER [Run] run::wait => 200 RunView;
-    "/v1/runs/{run}/events": get VIEWER [Run] run::events => 200 Page<TransitionView>;
-    "/v1/runs/{run}/tasks": get VIEWER [Run] task::list => 200 Page<TaskView>;
-    "/v1/runs/{run}/tasks/{task}": get VIEWER [Run] task::get => 200 TaskView;
-    "/v1/runs/{run}/tasks/{task}/retry": post OPERATOR [Run] decision::retry(TaskActionRequest) => 200 Accepted;
-    "/v1/runs/{run}/tasks/{task}/approve": post OPERATOR [Run] approval::approve(ApprovalResponse, ApprovalInputs) => 200 Accepted;
-    "/v1/runs/{run}/tasks/{task}/reject": post OPERATOR [Run] approval::reject(ApprovalResponse) => 200 Accepted;
-    "/v1/runs/{run}/tasks/{task}/skip": post OPERATOR [Run] decision::skip(TaskActionRequest) => 200 Accepted;
-    "/v1/runs/{run}/tasks/{task}/kill": post OPERATOR [Run] decision::kill(TaskActionRequest) => 200 Accepted;
-    "/v1/runs/{run}/tasks/{task}/mark-success": post OPERATOR [Run] decision::mark_success(TaskActionRequest, TaskOutputs) => 200 Accepted;
-    "/v1/runs/{run}/tasks/{task}/mark-failed": post OPERATOR [Run] decision::mark_failed(TaskActionRequest) => 200 Accepted;
-    "/v1/runs/{run}/tasks/{task}/abandon": post OPERATOR [Run] decision::abandon(AbandonJobRequest) => 200 Accepted;
-    "/v1/runs/{run}/tasks/{task}/attempts/{attempt}": get VIEWER [Run] task::attempt => 200 AttemptView;
-    "/v1/runs/{run}/tasks/{task}/attempts/{attempt}/log": get VIEWER [Run] log::get => 200 Text | 200 Lines | 200 Events | 206 Text;
-    "/v1/runs/{run}/artifacts": get VIEWER [Run] artifact::list => 200 Page<ArtifactView>;
-    "/v1/runs/{run}/artifacts/{*path}": get VIEWER [Run] artifact::get => 200 File | 206 File;
-    "/v1/bulk/runs/retry": post OPERATOR [Filtered] bulk::retry(BulkRequest, BulkRetryOptions) => 200 BulkReport;
-    "/v1/bulk/runs/cancel": post OPERATOR [Filtered] bulk::cancel(BulkRequest, BulkCancelOptions) => 200 BulkReport;
-    "/v1/bulk/runs/delete": post AUTHOR [Filtered] bulk::delete(BulkRequest) => 200 BulkReport;
-    "/v1/schedules": get VIEWER [Filtered] schedule::list => 200 Page<ScheduleView>;
-    "/v1/schedules/{schedule}": get VIEWER [Schedule] schedule::get => 200 ScheduleView;
-    "/v1/schedules/{schedule}/next": get VIEWER [Schedule] schedule::next => 200 Page<ScheduledTimeView>;
-    "/v1/schedules/{schedule}/history": get VIEWER [Schedule] schedule::history => 200 Page<ScheduleOutcomeView>;
-    "/v1/schedules/{schedule}/backlog": get VIEWER [Schedule] schedule::backlog => 200 Page<ScheduleOutcomeView>;
-    "/v1/schedules/{schedule}/instants/{instant}": get VIEWER [Schedule] schedule::instant => 200 ScheduleOutcomeView;
-    "/v1/schedules/{schedule}/pause": post OPERATOR [Schedule] schedule::pause(Attribution) => 200 ScheduleAccepted;
-    "/v1/schedules/{schedule}/resume": post OPERATOR [Schedule] schedule::resume(Empty) => 200 ScheduleAccepted;
-    "/v1/schedules/{schedule}/trigger": post OPERATOR [Schedule] start::of_schedule(StartRunRequest) => 201 Started | 200 Preview;
+        /// Get a run
+        get_run: get VIEWER [Run] run::get => 200 RunView,
+        /// Update the note, labels or priority of a run
+        patch_run: patch OPERATOR [Run] amend::run(UpdateRunRequest) => 200 Accepted,
+        /// Delete a finished run
+        ///
+        /// This also deletes the child runs that it waited for. Logs and artifacts become
+        /// unavailable at once and are removed from disk later.
+        delete_run: delete AUTHOR [Run] amend::delete_run => 204;
+    "/v1/runs/{run}/cancel":
+        /// Cancel a run
+        ///
+        /// Its state becomes `cancelled` after all of its tasks have stopped.
+        cancel_run: post OPERATOR [Run] run::cancel(Attribution, CancelOptions) => 202 Accepted;
+    "/v1/runs/{run}/pause":
+        /// Pause a run
+        ///
+        /// Running tasks finish, and no new tasks start.
+        pause_run: post OPERATOR [Run] pause::run(Attribution) => 200 Accepted;
+    "/v1/runs/{run}/resume":
+        /// Resume a run
+        resume_run: post OPERATOR [Run] pause::resume_run(Attribution) => 200 Accepted;
+    "/v1/runs/{run}/retry":
+        /// Rerun a finished run
+        ///
+        /// This creates a new run and leaves the original unchanged.
+        retry_run: post OPERATOR [Run] retry::retry(RetryRunRequest, Attribution)
+            => 201 Started | 200 Preview;
+    "/v1/runs/{run}/wait":
+        /// Wait for a run to finish
+        ///
+        /// On timeout, the run is returned in its current state.
+        get_run_wait: get VIEWER [Run] run::wait => 200 RunView;
+    "/v1/runs/{run}/events":
+        /// List the events of a run, oldest first
+        list_run_events: get VIEWER [Run] run::events => 200 Page<TransitionView>;
+    "/v1/runs/{run}/tasks":
+        /// List the tasks of a run in workflow order
+        list_run_tasks: get VIEWER [Run] task::list => 200 Page<TaskView>;
+    "/v1/runs/{run}/tasks/{task}":
+        /// Get a task
+        ///
+        /// Use a name like `load[3]` for one item of a `for_each` task.
+        get_run_task: get VIEWER [Run] task::get => 200 TaskView;
+    "/v1/runs/{run}/tasks/{task}/retry":
+        /// Retry a task in an active run
+        ///
+        /// If the task is waiting for an automatic retry, it is retried immediately.
+        retry_run_task: post OPERATOR [Run] decision::retry(TaskActionRequest) => 200 Accepted;
+    "/v1/runs/{run}/tasks/{task}/approve":
+        /// Approve a task
+        approve_run_task: post OPERATOR [Run] approval::approve(ApprovalResponse, ApprovalInputs)
+            => 200 Accepted;
+    "/v1/runs/{run}/tasks/{task}/reject":
+        /// Reject an approval and fail its task
+        reject_run_task: post OPERATOR [Run] approval::reject(ApprovalResponse) => 200 Accepted;
+    "/v1/runs/{run}/tasks/{task}/skip":
+        /// Skip a task
+        skip_run_task: post OPERATOR [Run] decision::skip(TaskActionRequest) => 200 Accepted;
+    "/v1/runs/{run}/tasks/{task}/kill":
+        /// Kill a task
+        kill_run_task: post OPERATOR [Run] decision::kill(TaskActionRequest) => 200 Accepted;
+    "/v1/runs/{run}/tasks/{task}/mark-success":
+        /// Mark a task as succeeded
+        mark_success_run_task: post OPERATOR [Run]
+            decision::mark_success(TaskActionRequest, TaskOutputs) => 200 Accepted;
+    "/v1/runs/{run}/tasks/{task}/mark-failed":
+        /// Mark a task as failed
+        mark_failed_run_task: post OPERATOR [Run] decision::mark_failed(TaskActionRequest)
+            => 200 Accepted;
+    "/v1/runs/{run}/tasks/{task}/abandon":
+        /// Stop waiting for a task's remote job
+        ///
+        /// The job may still be running. A cancellation then completes. Otherwise the task is held
+        /// for a decision, or ends as lost with `on_lost: fail`.
+        abandon_run_task: post OPERATOR [Run] decision::abandon(AbandonJobRequest) => 200 Accepted;
+    "/v1/runs/{run}/tasks/{task}/attempts/{attempt}":
+        /// Get an attempt by number, or `latest`
+        get_run_task_attempt: get VIEWER [Run] task::attempt => 200 AttemptView;
+    "/v1/runs/{run}/tasks/{task}/attempts/{attempt}/log":
+        /// Get or stream the log of an attempt
+        get_run_task_attempt_log: get VIEWER [Run] log::get
+            => 200 Text | 200 Lines | 200 Events | 206 Text;
+    "/v1/runs/{run}/artifacts":
+        /// List the artifacts of a run in task order
+        list_run_artifacts: get VIEWER [Run] artifact::list => 200 Page<ArtifactView>;
+    "/v1/runs/{run}/artifacts/{*path}":
+        /// Download an artifact
+        get_run_artifact: get VIEWER [Run] artifact::get => 200 File | 206 File;
+    "/v1/bulk/runs/retry":
+        /// Rerun several finished runs
+        ///
+        /// To act on a filter, send it with `dry_run`, and then send the IDs of the selected runs.
+        /// Runs that already have a rerun are skipped.
+        retry_bulk_run: post OPERATOR [Filtered] bulk::retry(BulkRequest, BulkRetryOptions)
+            => 200 BulkReport;
+    "/v1/bulk/runs/cancel":
+        /// Cancel several runs
+        ///
+        /// To act on a filter, send it with `dry_run`, and then send the IDs of the selected runs.
+        /// Queued runs are cancelled first, and finished runs are skipped.
+        cancel_bulk_run: post OPERATOR [Filtered] bulk::cancel(BulkRequest, BulkCancelOptions)
+            => 200 BulkReport;
+    "/v1/bulk/runs/delete":
+        /// Delete several finished runs
+        ///
+        /// To act on a filter, send it with `dry_run`, and then send the IDs of the selected runs.
+        /// Unfinished runs are skipped.
+        delete_bulk_run: post AUTHOR [Filtered] bulk::delete(BulkRequest) => 200 BulkReport;
+    "/v1/schedules":
+        /// List schedules
+        list_schedules: get VIEWER [Filtered] schedule::list => 200 Page<ScheduleView>;
+    "/v1/schedules/{schedule}":
+        /// Get a schedule
+        ///
+        /// A schedule is written `WORKFLOW:NAME`. On every route, the workflow name alone selects
+        /// its schedule `main`, or its only schedule.
+        get_schedule: get VIEWER [Schedule] schedule::get => 200 ScheduleView;
+    "/v1/schedules/{schedule}/next":
+        /// List upcoming scheduled times
+        ///
+        /// They are listed even if the schedule is paused.
+        list_schedule_next: get VIEWER [Schedule] schedule::next => 200 Page<ScheduledTimeView>;
+    "/v1/schedules/{schedule}/history":
+        /// List past scheduled times and their outcomes, newest first
+        list_schedule_history: get VIEWER [Schedule] schedule::history
+            => 200 Page<ScheduleOutcomeView>;
+    "/v1/schedules/{schedule}/backlog":
+        /// Preview the catch-up of a schedule
+        ///
+        /// This shows what resuming now would do with each scheduled time since the pause.
+        list_schedule_backlog: get VIEWER [Schedule] schedule::backlog
+            => 200 Page<ScheduleOutcomeView>;
+    "/v1/schedules/{schedule}/instants/{instant}":
+        /// Get the outcome of a scheduled time
+        get_schedule_instant: get VIEWER [Schedule] schedule::instant => 200 ScheduleOutcomeView;
+    "/v1/schedules/{schedule}/pause":
+        /// Pause a schedule
+        pause_schedule: post OPERATOR [Schedule] schedule::pause(Attribution)
+            => 200 ScheduleAccepted;
+    "/v1/schedules/{schedule}/resume":
+        /// Resume a schedule
+        ///
+        /// Its catch-up policy applies to the scheduled times that passed during the pause.
+        resume_schedule: post OPERATOR [Schedule] schedule::resume(Empty) => 200 ScheduleAccepted;
+    "/v1/schedules/{schedule}/trigger":
+        /// Start a run now with the parameters of a schedule
+        trigger_schedule: post OPERATOR [Schedule] start::of_schedule(StartRunRequest)
+            => 201 Started | 200 Preview;
     "/v1/backfills":
-        get VIEWER [Filtered] backfill::list => 200 Page<BackfillView>,
-        post OPERATOR [Filtered] backfill::create(CreateBackfillRequest, BackfillTimes) => 201 BackfillAccepted | 200 Page<ScheduledTimeView>;
-    "/v1/backfills/{backfill}": get VIEWER [Backfill] backfill::get => 200 BackfillView;
-    "/v1/backfills/{backfill}/pause": post OPERATOR [Backfill] backfill::pause(Attribution) => 200 BackfillAccepted;
-    "/v1/backfills/{backfill}/resume": post OPERATOR [Backfill] backfill::resume(Attribution) => 200 BackfillAccepted;
-    "/v1/backfills/{backfill}/cancel": post OPERATOR [Backfill] backfill::cancel(Attribution) => 200 BackfillAccepted;
-    "/v1/variables": get VIEWER [Shared] setting::list::<Variable> => 200 Page<SettingView<Variable>>;
+        /// List backfills, newest first
+        ///
+        /// Finished backfills are included while they are retained.
+        list_backfills: get VIEWER [Filtered] backfill::list => 200 Page<BackfillView>,
+        /// Start a backfill
+        ///
+        /// For a workflow without a schedule, set `every` or `dates`.
+        create_backfill: post OPERATOR [Filtered]
+            backfill::create(CreateBackfillRequest, BackfillTimes) => 201 BackfillAccepted | 200 Page<ScheduledTimeView>;
+    "/v1/backfills/{backfill}":
+        /// Get a backfill and its progress
+        get_backfill: get VIEWER [Backfill] backfill::get => 200 BackfillView;
+    "/v1/backfills/{backfill}/pause":
+        /// Pause a backfill
+        ///
+        /// Its active runs continue.
+        pause_backfill: post OPERATOR [Backfill] backfill::pause(Attribution)
+            => 200 BackfillAccepted;
+    "/v1/backfills/{backfill}/resume":
+        /// Resume a backfill
+        resume_backfill: post OPERATOR [Backfill] backfill::resume(Attribution)
+            => 200 BackfillAccepted;
+    "/v1/backfills/{backfill}/cancel":
+        /// Cancel a backfill and its active runs
+        cancel_backfill: post OPERATOR [Backfill] backfill::cancel(Attribution)
+            => 200 BackfillAccepted;
+    "/v1/variables":
+        /// List variables
+        list_variables: get VIEWER [Shared] setting::list::<Variable>
+            => 200 Page<SettingView<Variable>>;
     "/v1/variables/{name}":
-        get VIEWER [Shared] setting::get::<Variable> => 200 SettingView<Variable> | 304,
-        put AUTHOR setting::put_variable(Variable) => 201 Put | 200 Put,
-        delete AUTHOR setting::delete::<Variable> => 204;
-    "/v1/environments": get VIEWER [Shared] setting::list::<EnvironmentDefinition> => 200 Page<SettingView<EnvironmentDefinition>>;
+        /// Get a variable
+        get_variable: get VIEWER [Shared] setting::get::<Variable>
+            => 200 SettingView<Variable> | 304,
+        /// Set a variable
+        put_variable: put AUTHOR setting::put_variable(Variable) => 201 Put | 200 Put,
+        /// Delete a variable permanently
+        delete_variable: delete AUTHOR setting::delete::<Variable> => 204;
+    "/v1/environments":
+        /// List environments
+        list_environments: get VIEWER [Shared] setting::list::<EnvironmentDefinition>
+            => 200 Page<SettingView<EnvironmentDefinition>>;
     "/v1/environments/{name}":
-        get VIEWER [Shared] setting::get::<EnvironmentDefinition> => 200 SettingView<EnvironmentDefinition> | 304,
-        put AUTHOR setting::put_environment(EnvironmentDefinition) => 201 Put | 200 Put,
-        delete AUTHOR setting::delete::<EnvironmentDefinition> => 204;
-    "/v1/secrets": get VIEWER [Filtered] setting::list::<Secret> => 200 Page<SettingView<Secret>>;
+        /// Get an environment
+        get_environment: get VIEWER [Shared] setting::get::<EnvironmentDefinition>
+            => 200 SettingView<EnvironmentDefinition> | 304,
+        /// Create or replace an environment
+        put_environment: put AUTHOR setting::put_environment(EnvironmentDefinition)
+            => 201 Put | 200 Put,
+        /// Delete an environment permanently
+        delete_environment: delete AUTHOR setting::delete::<EnvironmentDefinition> => 204;
+    "/v1/secrets":
+        /// List secrets
+        list_secrets: get VIEWER [Filtered] setting::list::<Secret>
+            => 200 Page<SettingView<Secret>>;
     "/v1/secrets/{name}":
-        get VIEWER [Filtered] setting::get::<Secret> => 200 SettingView<Secret> | 304,
-        put AUTHOR setting::put_secret(SecretValue, SecretScope) => 201 Put | 200 Put,
-        delete AUTHOR setting::delete::<Secret> => 204;
-    "/v1/calendars": get VIEWER [Shared] setting::list::<Calendar> => 200 Page<SettingView<Calendar>>;
+        /// Get a secret
+        ///
+        /// The value of a secret is never returned.
+        get_secret: get VIEWER [Filtered] setting::get::<Secret> => 200 SettingView<Secret> | 304,
+        /// Set a secret
+        ///
+        /// The receiving node encrypts the value before it is replicated.
+        put_secret: put AUTHOR setting::put_secret(SecretValue, SecretScope) => 201 Put | 200 Put,
+        /// Delete a secret permanently
+        delete_secret: delete AUTHOR setting::delete::<Secret> => 204;
+    "/v1/calendars":
+        /// List calendars
+        list_calendars: get VIEWER [Shared] setting::list::<Calendar>
+            => 200 Page<SettingView<Calendar>>;
     "/v1/calendars/{name}":
-        get VIEWER [Shared] setting::get::<Calendar> => 200 SettingView<Calendar> | 304,
-        put AUTHOR setting::put_calendar(Calendar) => 201 Put | 200 Put,
-        delete AUTHOR setting::delete::<Calendar> => 204;
-    "/v1/channels": get VIEWER [Filtered] channel::list => 200 Page<ChannelView>;
+        /// Get a calendar
+        get_calendar: get VIEWER [Shared] setting::get::<Calendar>
+            => 200 SettingView<Calendar> | 304,
+        /// Create or replace a calendar
+        put_calendar: put AUTHOR setting::put_calendar(Calendar) => 201 Put | 200 Put,
+        /// Delete a calendar permanently
+        delete_calendar: delete AUTHOR setting::delete::<Calendar> => 204;
+    "/v1/channels":
+        /// List notification channels
+        list_channels: get VIEWER [Filtered] channel::list => 200 Page<ChannelView>;
     "/v1/channels/{name}":
-        get VIEWER [Filtered] channel::get => 200 ChannelView,
-        put AUTHOR channel::put(PutChannelRequest) => 201 Put | 200 Put,
-        delete AUTHOR setting::delete::<Channel> => 204;
-    "/v1/channels/{name}/test": post OPERATOR channel::test(Attribution) => 200 ChannelTested;
-    "/v1/workers": get VIEWER [Shared] worker::list => 200 Page<WorkerView>;
+        /// Get a notification channel and its delivery status
+        get_channel: get VIEWER [Filtered] channel::get => 200 ChannelView,
+        /// Create or update a notification channel
+        ///
+        /// A credential that is sent back in its masked form keeps its value.
+        put_channel: put AUTHOR channel::put(PutChannelRequest) => 201 Put | 200 Put,
+        /// Delete a notification channel permanently
+        delete_channel: delete AUTHOR setting::delete::<Channel> => 204;
+    "/v1/channels/{name}/test":
+        /// Send a test notification from this node
+        test_channel: post OPERATOR channel::test(Attribution) => 200 ChannelTested;
+    "/v1/workers":
+        /// List workers
+        ///
+        /// Workers that are gone stay listed until they are removed.
+        list_workers: get VIEWER [Shared] worker::list => 200 Page<WorkerView>;
     "/v1/workers/{worker}":
-        get VIEWER [Filtered] worker::get => 200 WorkerView,
-        delete OPERATOR worker::forget => 204;
-    "/v1/workers/{worker}/drain": post OPERATOR worker::drain(Attribution) => 200 WorkerAccepted;
-    "/v1/workers/{worker}/eligible": post OPERATOR worker::eligible(Actor) => 200 WorkerAccepted;
+        /// Get a worker and the runs that it is executing
+        get_worker: get VIEWER [Filtered] worker::get => 200 WorkerView,
+        /// Remove a worker that is gone
+        ///
+        /// Such workers are otherwise removed after a day.
+        delete_worker: delete OPERATOR worker::forget => 204;
+    "/v1/workers/{worker}/drain":
+        /// Drain a worker
+        ///
+        /// It gets no new tasks, and its running tasks finish.
+        drain_worker: post OPERATOR worker::drain(Attribution) => 200 WorkerAccepted;
+    "/v1/workers/{worker}/eligible":
+        /// Make a drained worker eligible for tasks again
+        eligible_worker: post OPERATOR worker::eligible(Actor) => 200 WorkerAccepted;
     "/v1/worker-credentials":
-        get ADMIN worker_credential::list => 200 Page<WorkerCredentialView>,
-        post ADMIN worker_credential::create(CreateWorkerCredentialRequest) => 201 NewWorkerCredential;
-    "/v1/worker-credentials/{name}": delete ADMIN worker_credential::revoke => 204;
-    "/v1/queue": get VIEWER [Filtered] queue::list => 200 Page<QueuedView>;
-    "/v1/pools": get VIEWER [Shared] pool::list => 200 Page<PoolView>;
+        /// List worker credentials
+        list_worker_credentials: get ADMIN worker_credential::list
+            => 200 Page<WorkerCredentialView>,
+        /// Create a worker credential
+        ///
+        /// Its value is returned only in this response.
+        create_worker_credential: post ADMIN
+            worker_credential::create(CreateWorkerCredentialRequest) => 201 NewWorkerCredential;
+    "/v1/worker-credentials/{name}":
+        /// Revoke a worker credential
+        ///
+        /// Its workers are disconnected, and their tasks are killed when their leases expire.
+        delete_worker_credential: delete ADMIN worker_credential::revoke => 204;
+    "/v1/queue":
+        /// List queued tasks in dispatch order
+        list_queue: get VIEWER [Filtered] queue::list => 200 Page<QueuedView>;
+    "/v1/pools":
+        /// List pools
+        list_pools: get VIEWER [Shared] pool::list => 200 Page<PoolView>;
     "/v1/pools/{name}":
-        get VIEWER [Filtered] pool::get => 200 PoolView | 304,
-        put OPERATOR pool::put(PutPoolRequest) => 200 PoolAccepted,
-        delete OPERATOR pool::delete => 204;
-    "/v1/cluster": get VIEWER [Shared] cluster::get => 200 ClusterView;
+        /// Get a pool and the tasks that use it
+        get_pool: get VIEWER [Filtered] pool::get => 200 PoolView | 304,
+        /// Create or resize a pool
+        put_pool: put OPERATOR pool::put(PutPoolRequest) => 200 PoolAccepted,
+        /// Delete an unused pool
+        delete_pool: delete OPERATOR pool::delete => 204;
+    "/v1/cluster":
+        /// Get the cluster status as seen by the responding node
+        ///
+        /// `?hash=true` adds a hash of the state, which blocks the node while it is computed.
+        get_cluster: get VIEWER [Shared] cluster::get => 200 ClusterView;
     "/v1/cluster/members":
-        get VIEWER [Shared] cluster::members => 200 Page<MemberView>,
-        post ADMIN cluster::add(AddMemberRequest) => 201 JoinedView;
-    "/v1/cluster/members/{member}": delete ADMIN cluster::remove => 204;
-    "/v1/cluster/members/{member}/promote": post ADMIN cluster::promote(Empty) => 204;
-    "/v1/cluster/vitals": get VIEWER [Shared] cluster::vitals => 200 Page<MetricsSampleView>;
-    "/v1/cluster/retention": get VIEWER [Shared] retention::of_cluster => 200 RetentionView;
-    "/v1/cluster/leader": post ADMIN cluster::transfer(TransferLeadershipRequest) => 204;
-    "/v1/cluster/upgrade": get VIEWER [Shared] upgrade::get => 200 UpgradeView;
-    "/v1/cluster/upgrade/hold": post ADMIN upgrade::hold(Empty) => 200 UpgradeView;
-    "/v1/cluster/upgrade/finalize": post ADMIN upgrade::finalize(Empty) => 200 UpgradeView;
-    "/v1/cluster/snapshot": get ADMIN raft_log::snapshot => 200 Bytes;
-    "/v1/cluster/log": get ADMIN raft_log::log => 200 Page<EntryView>;
-    "/v1/cluster/secret-key": post ADMIN cluster::rotate(Empty) => 200 SecretKeyView;
+        /// List cluster members by id, with their replication status
+        list_cluster_members: get VIEWER [Shared] cluster::members => 200 Page<MemberView>,
+        /// Add a node to the cluster
+        ///
+        /// A retry with the same idempotency key returns the same node.
+        create_cluster_member: post ADMIN cluster::add(AddMemberRequest) => 201 JoinedView;
+    "/v1/cluster/members/{member}":
+        /// Remove a node permanently
+        delete_cluster_member: delete ADMIN cluster::remove => 204;
+    "/v1/cluster/members/{member}/promote":
+        /// Promote a learner to voter once it has caught up
+        promote_cluster_member: post ADMIN cluster::promote(Empty) => 204;
+    "/v1/cluster/vitals":
+        /// List recent health samples of the responding node, oldest first
+        list_cluster_vitals: get VIEWER [Shared] cluster::vitals => 200 Page<MetricsSampleView>;
+    "/v1/cluster/retention":
+        /// Get the cluster's retention limits
+        ///
+        /// They apply to every workflow that sets none of its own.
+        get_cluster_retention: get VIEWER [Shared] retention::of_cluster => 200 RetentionView;
+    "/v1/cluster/leader":
+        /// Transfer leadership to another voter
+        ///
+        /// A retry with the same idempotency key does not transfer it again.
+        post_cluster_leader: post ADMIN cluster::transfer(TransferLeadershipRequest) => 204;
+    "/v1/cluster/upgrade":
+        /// Get the cluster version and the release of each member
+        get_cluster_upgrade: get VIEWER [Shared] upgrade::get => 200 UpgradeView;
+    "/v1/cluster/upgrade/hold":
+        /// Hold the cluster version
+        ///
+        /// Nodes can then be rolled back until the upgrade is finalized.
+        post_cluster_upgrade_hold: post ADMIN upgrade::hold(Empty) => 200 UpgradeView;
+    "/v1/cluster/upgrade/finalize":
+        /// Finalize an upgrade
+        ///
+        /// This raises the cluster version and removes the hold. It cannot be undone, and fails
+        /// while a member is older or does not respond.
+        post_cluster_upgrade_finalize: post ADMIN upgrade::finalize(Empty) => 200 UpgradeView;
+    "/v1/cluster/snapshot":
+        /// Download a backup
+        ///
+        /// If the backup cannot be completed, the download is aborted. The end of the file shows
+        /// whether it is complete.
+        get_cluster_snapshot: get ADMIN raft_log::snapshot => 200 Bytes;
+    "/v1/cluster/log":
+        /// List Raft log entries
+        ///
+        /// There is no page token. To continue, set `from` to the last index plus one.
+        list_cluster_log: get ADMIN raft_log::log => 200 Page<EntryView>;
+    "/v1/cluster/secret-key":
+        /// Re-encrypt all secrets with the responding node's newest key
+        post_cluster_secret_key: post ADMIN cluster::rotate(Empty) => 200 SecretKeyView;
     "/v1/tokens":
-        get ADMIN token::list => 200 Page<TokenView>,
-        post ADMIN token::create(CreateTokenRequest, ReadScope) => 201 NewToken;
-    "/v1/tokens/{name}": delete ADMIN token::revoke => 204;
+        /// List tokens
+        list_tokens: get ADMIN token::list => 200 Page<TokenView>,
+        /// Create a token
+        ///
+        /// Its value is returned only in this response.
+        create_token: post ADMIN token::create(CreateTokenRequest, ReadScope) => 201 NewToken;
+    "/v1/tokens/{name}":
+        /// Revoke a token
+        delete_token: delete ADMIN token::revoke => 204;
     "/v1/users":
-        get ADMIN user::list => 200 Page<UserView>,
-        post ADMIN user::create(CreateUserRequest) => 201 UserView;
+        /// List local users
+        list_users: get ADMIN user::list => 200 Page<UserView>,
+        /// Create a local user
+        create_user: post ADMIN user::create(CreateUserRequest) => 201 UserView;
     "/v1/users/{name}":
-        patch ADMIN user::update(UpdateUserRequest) => 200 UserView,
-        delete ADMIN user::delete => 204;
-    "/v1/users/{name}/password": put VIEWER [Shared] user::set_password(SetPasswordRequest) => 204;
+        /// Change the permissions of a user
+        ///
+        /// A change ends the user's sessions.
+        patch_user: patch ADMIN user::update(UpdateUserRequest) => 200 UserView,
+        /// Delete a user and the user's sessions
+        delete_user: delete ADMIN user::delete => 204;
+    "/v1/users/{name}/password":
+        /// Change a password
+        ///
+        /// This ends the user's sessions. Users can change their own password if they send the
+        /// current one. Only an admin can change another user's.
+        put_user_password: put VIEWER [Shared] user::set_password(SetPasswordRequest) => 204;
     "/v1/sessions":
-        get VIEWER [Shared] session::list => 200 Page<SessionView>,
-        post ANYONE session::create(CreateSessionRequest) => 201 NewSession;
-    "/v1/sessions/{session}": delete VIEWER [Shared] session::revoke => 204;
-    "/v1/auth/methods": get ANYONE session::methods => 200 SignInMethods;
-    "/v1/auth/me": get VIEWER [Shared] token::me => 200 CallerView;
-    "/v1/audit": get ADMIN audit::list => 200 Page<AuditRecordView>;
-    "/v1/search": get VIEWER [Filtered] search::find => 200 Page<HitView>;
-    "/v1/events": get VIEWER [Filtered] event::stream => 200 Events | 200 Lines;
-    "/v1/schema/workflow.json": get ANYONE schema::workflow => 200 Schema;
-    "/v1/openapi.json": get ANYONE schema::api => 200 Value;
-    "/v1/version": get VIEWER [Shared] probe::version => 200 VersionView;
-    "/healthz": get ANYONE probe::health => 200 Text;
-    "/readyz": get ANYONE probe::ready => 200 Text;
-    "/metrics": get VIEWER probe::metrics => 200 Metrics;
+        /// List sessions
+        ///
+        /// An admin sees all of them, and other users see their own.
+        list_sessions: get VIEWER [Shared] session::list => 200 Page<SessionView>,
+        /// Sign in
+        ///
+        /// The session's token is returned only in this response, and works like an API token until
+        /// it expires. An idempotency key has no effect.
+        create_session: post ANYONE session::create(CreateSessionRequest) => 201 NewSession;
+    "/v1/sessions/{session}":
+        /// Revoke a session
+        ///
+        /// Only an admin can revoke another user's.
+        delete_session: delete VIEWER [Shared] session::revoke => 204;
+    "/v1/auth/methods":
+        /// Get the ways to sign in
+        get_auth_methods: get ANYONE session::methods => 200 SignInMethods;
+    "/v1/auth/me":
+        /// Get the identity and role of the caller
+        get_auth_me: get VIEWER [Shared] token::me => 200 CallerView;
+    "/v1/audit":
+        /// List audit records, newest first
+        list_audit: get ADMIN audit::list => 200 Page<AuditRecordView>;
+    "/v1/search":
+        /// Search resources by name or run ID, best match first
+        list_search: get VIEWER [Filtered] search::find => 200 Page<HitView>;
+    "/v1/events":
+        /// Stream change events
+        get_events: get VIEWER [Filtered] event::stream => 200 Events | 200 Lines;
+    "/v1/schema/workflow.json":
+        /// Get the JSON Schema for workflow files
+        get_schema_workflow_json: get ANYONE schema::workflow => 200 Schema;
+    "/v1/openapi.json":
+        /// Get the OpenAPI 3.1 document
+        get_openapi_json: get ANYONE schema::api => 200 Value;
+    "/v1/version":
+        /// Get the server version
+        get_version: get VIEWER [Shared] probe::version => 200 VersionView;
+    "/healthz":
+        /// Check that the server process is alive
+        ///
+        /// Cluster health is ignored, because restarting a node that has lost its peers does not
+        /// help.
+        get_healthz: get ANYONE probe::health => 200 Text;
+    "/readyz":
+        /// Check that the node is ready to serve requests
+        get_readyz: get ANYONE probe::ready => 200 Text;
+    "/metrics":
+        /// Get metrics in the OpenMetrics text format
+        get_metrics: get VIEWER probe::metrics => 200 Metrics;
 }
 
 async fn no_such_route(uri: Uri) -> ApiError {

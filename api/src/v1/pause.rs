@@ -10,13 +10,11 @@ use super::run::explain_not_found;
 use crate::server::request::{Path, WriteRequest};
 use crate::server::response::ApiResult;
 
-/// `POST /v1/runs/{run}/pause`: pause a run. Running tasks finish, and no new tasks start.
 pub(super) async fn run(Path(run): Path<RunId>, write: WriteRequest) -> ApiResult {
     let Attribution { by, reason } = write.read()?;
     change_run(&write, run, Command::PauseRun(PauseRun { run, by, reason })).await
 }
 
-/// `POST /v1/runs/{run}/resume`: resume a run.
 pub(super) async fn resume_run(Path(run): Path<RunId>, write: WriteRequest) -> ApiResult {
     let Attribution { by, reason } = write.read()?;
     change_run(&write, run, Command::ResumeRun(ResumeRun { run, by, reason })).await
@@ -28,8 +26,6 @@ async fn change_run(write: &WriteRequest, run: RunId, command: Command) -> ApiRe
     Ok(done.on(Json(Accepted { id: run })))
 }
 
-/// `POST /v1/workflows/{name}/pause`: pause a workflow. Its current and future runs start no new
-/// tasks.
 pub(super) async fn workflow(Path(name): Path<Name>, write: WriteRequest) -> ApiResult {
     let Attribution { by, reason } = write.read()?;
     let command = PauseWorkflow { workflow: name.clone(), by, reason };
@@ -37,7 +33,6 @@ pub(super) async fn workflow(Path(name): Path<Name>, write: WriteRequest) -> Api
     Ok(done.on(Json(WorkflowAccepted { name })))
 }
 
-/// `POST /v1/workflows/{name}/resume`: resume a workflow.
 pub(super) async fn resume_workflow(Path(name): Path<Name>, write: WriteRequest) -> ApiResult {
     let Empty {} = write.read()?;
     let command = ResumeWorkflow { workflow: name.clone() };

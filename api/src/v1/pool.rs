@@ -20,7 +20,6 @@ use crate::server::middleware::auth::Caller;
 use crate::server::request::{Paging, Path, RequestContext, WriteRequest};
 use crate::server::response::{ApiResult, found};
 
-/// `GET /v1/pools`: list pools.
 pub(super) async fn list(context: RequestContext) -> ApiResult {
     let Paging { query, limit, position } = context.paging(&[])?;
     let after = position.and_then(|name| String::from_utf8(name).ok());
@@ -40,7 +39,6 @@ pub(super) async fn list(context: RequestContext) -> ApiResult {
     Ok(found(index, &page))
 }
 
-/// `GET /v1/pools/{name}`: get a pool and the tasks that use it.
 pub(super) async fn get(Path(name): Path<Name>, context: RequestContext) -> ApiResult {
     let fetch = || {
         let changed = context.app.feed.changed(Topic::All);
@@ -60,7 +58,6 @@ pub(super) async fn get(Path(name): Path<Name>, context: RequestContext) -> ApiR
     Ok((tag, found(index, &view)).into_response())
 }
 
-/// `PUT /v1/pools/{name}`: create or resize a pool.
 pub(super) async fn put(Path(name): Path<Name>, write: WriteRequest) -> ApiResult {
     let PutPoolRequest { slots } = write.read()?;
     let expected = match Precondition::of(&write.context)? {
@@ -80,7 +77,6 @@ pub(super) async fn put(Path(name): Path<Name>, write: WriteRequest) -> ApiResul
     Ok(done.on((tag, Json(PoolAccepted { name, slots }))))
 }
 
-/// `DELETE /v1/pools/{name}`: delete an unused pool.
 pub(super) async fn delete(Path(name): Path<Name>, write: WriteRequest) -> ApiResult {
     write.context.query(&[])?;
     let expected = match Precondition::for_existing(&write.context)? {

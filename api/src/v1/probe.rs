@@ -14,7 +14,6 @@ use crate::server::response::ApiResult;
 /// work.
 const LAG_MAX: u64 = 1_000;
 
-/// `GET /v1/version`: get the server version.
 pub(super) async fn version(context: RequestContext) -> ApiResult {
     context.query(&[])?;
     let view = VersionView {
@@ -25,13 +24,10 @@ pub(super) async fn version(context: RequestContext) -> ApiResult {
     Ok(Json(view).into_response())
 }
 
-/// `GET /healthz`: check that the server process is alive. Cluster health is ignored, because
-/// restarting a node that has lost its peers does not help.
 pub(super) async fn health() -> &'static str {
     "ok\n"
 }
 
-/// `GET /readyz`: check that the node is ready to serve requests.
 pub(super) async fn ready(context: RequestContext) -> ApiResult {
     context.query(&[])?;
     let cluster = context.app.backend.cluster();
@@ -46,7 +42,6 @@ pub(super) async fn ready(context: RequestContext) -> ApiResult {
     Ok("ok\n".into_response())
 }
 
-/// `GET /metrics`: get metrics in the OpenMetrics text format.
 pub(super) async fn metrics(context: RequestContext) -> ApiResult {
     context.query(&[])?;
     let media = "application/openmetrics-text; version=1.0.0; charset=utf-8";

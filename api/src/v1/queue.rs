@@ -12,7 +12,6 @@ use crate::server::feed::Topic;
 use crate::server::request::{Paging, RequestContext};
 use crate::server::response::{ApiResult, found};
 
-/// `GET /v1/queue`: list queued tasks in dispatch order.
 pub(super) async fn list(context: RequestContext) -> ApiResult {
     let Paging { query, limit, position } = context.paging(&["stuck"])?;
     let only_stuck = query.flag("stuck")?;

@@ -13,8 +13,6 @@ use quorate_wire::view::EntryView;
 use crate::server::request::RequestContext;
 use crate::server::response::ApiResult;
 
-/// `GET /v1/cluster/snapshot`: download a backup. If the backup cannot be completed, the download
-/// is aborted. The end of the file shows whether it is complete.
 pub(super) async fn snapshot(context: RequestContext) -> ApiResult {
     let at: Option<u64> = context.query(&["at"])?.parsed("at")?;
     let permit = context.app.open_stream()?;
@@ -30,8 +28,6 @@ pub(super) async fn snapshot(context: RequestContext) -> ApiResult {
     Ok((headers, Body::from_stream(pieces)).into_response())
 }
 
-/// `GET /v1/cluster/log`: list Raft log entries. There is no page token. To continue, set `from` to
-/// the last index plus one.
 pub(super) async fn log(context: RequestContext) -> ApiResult {
     let query = context.query(&["from", "limit"])?;
     let from: Option<u64> = query.parsed("from")?;

@@ -11,8 +11,6 @@ use crate::server::error::{ApiError, no_such_workflow};
 use crate::server::request::{Path, RequestContext};
 use crate::server::response::{ApiResult, found};
 
-/// `GET /v1/cluster/retention`: get the cluster's retention limits. They apply to every workflow
-/// that sets none of its own.
 pub(super) async fn of_cluster(context: RequestContext) -> ApiResult {
     let members = members(&context).await?;
     let (index, policy) =
@@ -21,8 +19,6 @@ pub(super) async fn of_cluster(context: RequestContext) -> ApiResult {
     Ok(found(index, &RetentionView::of(&policy, None, inherited, policy.limits(inherited))))
 }
 
-/// `GET /v1/workflows/{name}/retention`: get a workflow's retention limits. They combine its own
-/// `retention` with the cluster's settings.
 pub(super) async fn of_workflow(Path(name): Path<Name>, context: RequestContext) -> ApiResult {
     let members = members(&context).await?;
     let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();

@@ -22,8 +22,6 @@ use crate::server::error::ApiError;
 use crate::server::request::{Path, RequestContext, WriteRequest};
 use crate::server::response::ApiResult;
 
-/// `POST /v1/runs/{run}/retry`: rerun a finished run. This creates a new run and leaves the
-/// original unchanged.
 pub(super) async fn retry(Path(id): Path<RunId>, write: WriteRequest) -> ApiResult {
     write.context.query(&[])?;
     let (body, attribution): (RetryRunRequest, _) = write.fields()?;

@@ -28,7 +28,6 @@ pub(super) fn find_indexed(app: &AppState, id: RunId) -> Result<(LogIndex, Archi
     find(app, id).map(|found| (found.run.changed.index, found))
 }
 
-/// `GET /v1/runs/{run}`: get a run.
 pub(super) async fn get(Path(id): Path<RunId>, context: RequestContext) -> ApiResult {
     let query = context.query(&READ_PARAMETERS)?;
     let (index, run) =
@@ -42,8 +41,6 @@ fn full(app: &AppState, run: &ArchivedRun) -> RunView {
     app.with_state(|state| view.within(run, state))
 }
 
-/// `GET /v1/runs/{run}/wait`: wait for a run to finish. On timeout, the run is returned in its
-/// current state.
 pub(super) async fn wait(Path(id): Path<RunId>, context: RequestContext) -> ApiResult {
     let query = context.query(&["timeout", "stale"])?;
     let timeout = query.span("timeout", WAIT_DEFAULT, WAIT_MAX)?;
@@ -67,8 +64,6 @@ pub(super) fn grace_period(body: CancelOptions) -> Result<Option<DurationMs>, Ap
     Ok(Some(grace))
 }
 
-/// `POST /v1/runs/{run}/cancel`: cancel a run. Its state becomes `cancelled` after all of its tasks
-/// have stopped.
 pub(super) async fn cancel(Path(run): Path<RunId>, write: WriteRequest) -> ApiResult {
     write.context.query(&[])?;
     let (Attribution { by, reason }, options): (_, CancelOptions) = write.fields()?;
@@ -90,7 +85,6 @@ pub(super) fn explain_not_found(app: &AppState, run: RunId, failure: ApiError) -
     ApiError { code: Code::RunEnded, detail, ..failure }
 }
 
-/// `GET /v1/runs/{run}/events`: list the events of a run, oldest first.
 pub(super) async fn events(Path(id): Path<RunId>, context: RequestContext) -> ApiResult {
     let Paging { query, limit, position } = context.paging(&[])?;
     let after = position.and_then(|position| decode_position(&position));

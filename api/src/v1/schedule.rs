@@ -33,7 +33,6 @@ const INSTANTS_DEFAULT: usize = 10;
 /// A schedule's sort key. The time is set only when sorting by next scheduled time.
 type SortKey = (UnixMs, ScheduleId);
 
-/// `GET /v1/schedules`: list schedules.
 pub(super) async fn list(context: RequestContext) -> ApiResult {
     let Paging { query, limit, position } = context.paging(&["workflow", "order_by"])?;
     let is_by_time = match query.one("order_by")? {
@@ -203,8 +202,6 @@ async fn one(
     context.read(context.query(&[known, &READ_PARAMETERS].concat())?, Topic::Schedules, fetch).await
 }
 
-/// `GET /v1/schedules/{schedule}`: get a schedule. A schedule is written `WORKFLOW:NAME`. On every
-/// route, the workflow name alone selects its schedule `main`, or its only schedule.
 pub(super) async fn get(Path(id): Path<ScheduleId>, context: RequestContext) -> ApiResult {
     let (index, (schedule, pause)) = one(&context, &id, &[]).await?;
     let is_paused = pause.is_some();
@@ -213,8 +210,6 @@ pub(super) async fn get(Path(id): Path<ScheduleId>, context: RequestContext) -> 
     Ok(found(index, &view))
 }
 
-/// `GET /v1/schedules/{schedule}/next`: list upcoming scheduled times. They are listed even if the
-/// schedule is paused.
 pub(super) async fn next(Path(id): Path<ScheduleId>, context: RequestContext) -> ApiResult {
     let (index, (schedule, _)) = one(&context, &id, &["count", "from"]).await?;
     let query = context.query(&[&["count", "from"], &READ_PARAMETERS[..]].concat())?;
@@ -229,8 +224,6 @@ pub(super) async fn next(Path(id): Path<ScheduleId>, context: RequestContext) ->
     Ok(found(index, &Page::whole(coming)))
 }
 
-/// `GET /v1/schedules/{schedule}/history`: list past scheduled times and their outcomes, newest
-/// first.
 pub(super) async fn history(Path(id): Path<ScheduleId>, context: RequestContext) -> ApiResult {
     let (index, (schedule, _)) = one(&context, &id, &[]).await?;
     let definition = schedule.definition().ok_or_else(|| no_such_schedule(&id))?;
@@ -239,8 +232,6 @@ pub(super) async fn history(Path(id): Path<ScheduleId>, context: RequestContext)
     Ok(found(index, &Page::whole(ticks.collect())))
 }
 
-/// `GET /v1/schedules/{schedule}/backlog`: preview the catch-up of a schedule. This shows what
-/// resuming now would do with each scheduled time since the pause.
 pub(super) async fn backlog(Path(id): Path<ScheduleId>, context: RequestContext) -> ApiResult {
     let (index, (schedule, _)) = one(&context, &id, &["since"]).await?;
     let since = context
@@ -252,7 +243,6 @@ pub(super) async fn backlog(Path(id): Path<ScheduleId>, context: RequestContext)
     Ok(found(index, &Page::whole(simulate_catch_up(&schedule, since, now))))
 }
 
-/// `GET /v1/schedules/{schedule}/instants/{instant}`: get the outcome of a scheduled time.
 pub(super) async fn instant(
     Path((id, text)): Path<(ScheduleId, String)>,
     context: RequestContext,
@@ -336,15 +326,12 @@ fn is_scheduled_time(state: &State, schedule: &DueSchedule, at: UnixMs) -> bool 
     })
 }
 
-/// `POST /v1/schedules/{schedule}/pause`: pause a schedule.
 pub(super) async fn pause(Path(schedule): Path<ScheduleId>, write: WriteRequest) -> ApiResult {
     let Attribution { by, reason } = write.read()?;
     let command = |schedule| Command::PauseSchedule(PauseSchedule { schedule, by, reason });
     change(&write, &schedule, command).await
 }
 
-/// `POST /v1/schedules/{schedule}/resume`: resume a schedule. Its catch-up policy applies to the
-/// scheduled times that passed during the pause.
 pub(super) async fn resume(Path(schedule): Path<ScheduleId>, write: WriteRequest) -> ApiResult {
     let Empty {} = write.read()?;
     change(&write, &schedule, |schedule| Command::ResumeSchedule(ResumeSchedule { schedule })).await

@@ -18,12 +18,10 @@ pub(crate) const OPENAPI: &str = include_str!("../../openapi.json");
 static RELATIVE: LazyLock<String> =
     LazyLock::new(|| OPENAPI.replacen("\"url\": \"/\"", "\"url\": \"..\"", 1));
 
-/// `GET /v1/schema/workflow.json`: get the JSON Schema for workflow files.
 pub(super) async fn workflow(context: RequestContext) -> ApiResult {
     serve(&context, "application/schema+json", JSON_SCHEMA)
 }
 
-/// `GET /v1/openapi.json`: get the OpenAPI 3.1 document.
 pub(super) async fn api(arrival: Option<Extension<Arrival>>, context: RequestContext) -> ApiResult {
     let may_be_proxied = arrival.is_some_and(|Extension(arrival)| arrival.may_be_proxied);
     serve(&context, "application/json", if may_be_proxied { RELATIVE.as_str() } else { OPENAPI })

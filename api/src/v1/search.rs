@@ -21,7 +21,6 @@ const SETTINGS: [(SettingKind, SearchKind, &str); 5] = [
     (SettingKind::Channel, SearchKind::Channel, "channels"),
 ];
 
-/// `GET /v1/search`: search resources by name or run ID, best match first.
 pub(super) async fn find(context: RequestContext) -> ApiResult {
     let query = context.query(&[
         "q",

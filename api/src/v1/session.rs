@@ -25,15 +25,12 @@ use crate::server::response::{ApiResult, found};
 /// Maximum combined length of an authorization code and its verifier, in bytes.
 const CODE_BYTES_MAX: usize = 8 * 1_024;
 
-/// `GET /v1/auth/methods`: get the ways to sign in.
 pub(super) async fn methods(context: RequestContext) -> ApiResult {
     context.query(&[])?;
     let password = context.app.with_state(|state| !state.users().is_empty());
     Ok(Json(SignInMethods { password, oidc_url: context.app.sign_in.oidc_url() }).into_response())
 }
 
-/// `POST /v1/sessions`: sign in. The session's token is returned only in this response, and works
-/// like an API token until it expires. An idempotency key has no effect.
 pub(super) async fn create(mut write: WriteRequest) -> ApiResult {
     // The key's hash would cover the password, and a replay could not return the token.
     write.key = None;
@@ -108,7 +105,6 @@ fn may_manage(caller: &Caller, session: &LoginSession) -> bool {
     caller.role == Role::Admin || caller.is(&session.identity)
 }
 
-/// `GET /v1/sessions`: list sessions. An admin sees all of them, and other users see their own.
 pub(super) async fn list(context: RequestContext) -> ApiResult {
     let Paging { query, limit, position } = context.paging(&[])?;
     let after = position.and_then(|bytes| String::from_utf8(bytes).ok()?.parse::<SessionId>().ok());
@@ -129,7 +125,6 @@ pub(super) async fn list(context: RequestContext) -> ApiResult {
     Ok(found(index, &page))
 }
 
-/// `DELETE /v1/sessions/{session}`: revoke a session. Only an admin can revoke another user's.
 pub(super) async fn revoke(Path(id): Path<String>, write: WriteRequest) -> ApiResult {
     let RequestContext { app, caller, .. } = &write.context;
     write.context.query(&[])?;

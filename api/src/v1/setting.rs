@@ -33,7 +33,6 @@ const SECRET_BYTES_MIN: usize = 4;
 /// Maximum length of a secret: half of the size limit for a task's environment.
 const SECRET_BYTES_MAX: usize = 32 * 1024;
 
-/// `GET /v1/variables`, `/v1/environments`, `/v1/secrets`, `/v1/calendars`: list settings.
 pub(super) async fn list<T: Content>(context: RequestContext) -> ApiResult {
     let Paging { query, limit, position } = context.paging(&[])?;
     let after = match &position {
@@ -55,8 +54,6 @@ pub(super) async fn list<T: Content>(context: RequestContext) -> ApiResult {
     Ok(found(index, &Page { total, ..page }))
 }
 
-/// `GET /v1/variables/{name}`, `/v1/environments/{name}`, `/v1/secrets/{name}`,
-/// `/v1/calendars/{name}`: get a setting. The value of a secret is never returned.
 pub(super) async fn get<T: Content>(Path(name): Path<Name>, context: RequestContext) -> ApiResult {
     let fetch = || {
         let settings = context.app.with_state(|state| state.settings(T::KIND));
@@ -74,14 +71,12 @@ pub(super) async fn get<T: Content>(Path(name): Path<Name>, context: RequestCont
     Ok((tag, found(index, &view)).into_response())
 }
 
-/// `PUT /v1/variables/{name}`: set a variable.
 pub(super) async fn put_variable(Path(name): Path<Name>, write: WriteRequest) -> ApiResult {
     check_identifier(name.as_str()).map_err(|reason| ApiError::new(Code::Validation, reason))?;
     let Variable { value } = write.read()?;
     put(&write, name, Ok(SettingValue::Variable(Json::new(&value)))).await
 }
 
-/// `PUT /v1/environments/{name}`: create or replace an environment.
 pub(super) async fn put_environment(Path(name): Path<Name>, write: WriteRequest) -> ApiResult {
     let EnvironmentDefinition { env, setup } = write.read()?;
     if setup.as_ref().is_some_and(|setup| setup.contains('\0')) {
@@ -95,8 +90,6 @@ pub(super) async fn put_environment(Path(name): Path<Name>, write: WriteRequest)
     put(&write, name, Ok(SettingValue::environment(env, setup))).await
 }
 
-/// `PUT /v1/secrets/{name}`: set a secret. The receiving node encrypts the value before it is
-/// replicated.
 pub(super) async fn put_secret(Path(name): Path<Name>, write: WriteRequest) -> ApiResult {
     check_variable(name.as_str()).map_err(|reason| ApiError::new(Code::Validation, reason))?;
     let write = write.without_body_hash()?;
@@ -119,7 +112,6 @@ pub(super) async fn put_secret(Path(name): Path<Name>, write: WriteRequest) -> A
         .await
 }
 
-/// `PUT /v1/calendars/{name}`: create or replace a calendar.
 pub(super) async fn put_calendar(Path(name): Path<Name>, write: WriteRequest) -> ApiResult {
     let Calendar { include, exclude, shift } = write.read()?;
     for (field, days) in [("include", &include), ("exclude", &exclude)] {
@@ -177,8 +169,6 @@ async fn put_limited(
     Ok(done.on((status, [(header::ETAG, etag(tag))], Body(&view))))
 }
 
-/// `DELETE /v1/variables/{name}`, `/v1/environments/{name}`, `/v1/secrets/{name}`,
-/// `/v1/calendars/{name}`, `/v1/channels/{name}`: delete a setting permanently.
 pub(super) async fn delete<T: Content>(Path(name): Path<Name>, write: WriteRequest) -> ApiResult {
     write.context.query(&[])?;
     let expected = match Precondition::for_existing(&write.context)? {

@@ -42,7 +42,6 @@ const LABEL_BYTES_MAX: usize = 256;
 /// Name of an inline workflow if neither the file nor the request sets one.
 const INLINE_NAME: &str = "inline";
 
-/// `POST /v1/workflows/{name}/runs`: start a run of a stored workflow.
 pub(super) async fn stored(Path(name): Path<Name>, write: WriteRequest) -> ApiResult {
     write.context.query(&[])?;
     let (body, VersionSelector { version }): (StartRunRequest, _) = write.fields()?;
@@ -76,7 +75,6 @@ pub(super) fn find(
     })
 }
 
-/// `POST /v1/schedules/{schedule}/trigger`: start a run now with the parameters of a schedule.
 pub(super) async fn of_schedule(Path(id): Path<ScheduleId>, write: WriteRequest) -> ApiResult {
     let mut body: StartRunRequest = write.read()?;
     check_request(&body)?;
@@ -103,8 +101,6 @@ pub(super) async fn of_schedule(Path(id): Path<ScheduleId>, write: WriteRequest)
     begin(&write, start, is_dry, name, Vec::new()).await
 }
 
-/// `POST /v1/runs`: store an inline workflow and start a run of it. With `save=false`, the
-/// workflow is not stored.
 pub(super) async fn inline(write: WriteRequest) -> ApiResult {
     let query = write.context.query(&["name", "bundle", "save"])?;
     let (bundle, is_saved) =

@@ -18,7 +18,6 @@ use crate::server::long_poll::READ_PARAMETERS;
 use crate::server::request::{Paging, Path, RequestContext};
 use crate::server::response::{ApiResult, found};
 
-/// `GET /v1/runs/{run}/tasks`: list the tasks of a run in workflow order.
 pub(super) async fn list(Path(id): Path<RunId>, context: RequestContext) -> ApiResult {
     let Paging { query, limit, position } = context.paging(&["asking", "state"])?;
     let asking = query.flag("asking")?;
@@ -50,8 +49,6 @@ pub(super) fn awaits_decision(task: &Task) -> bool {
     matches!(task.status, TaskStatus::Asking { .. } | TaskStatus::Held)
 }
 
-/// `GET /v1/runs/{run}/tasks/{task}`: get a task. Use a name like `load[3]` for one item of a
-/// `for_each` task.
 pub(super) async fn get(
     Path((id, task)): Path<(RunId, String)>,
     context: RequestContext,
@@ -64,7 +61,6 @@ pub(super) async fn get(
     Ok(found(index, &context.app.with_state(|state| view.within(state, id))))
 }
 
-/// `GET /v1/runs/{run}/tasks/{task}/attempts/{attempt}`: get an attempt by number, or `latest`.
 pub(super) async fn attempt(
     Path((id, task, which)): Path<(RunId, String, AttemptSelector)>,
     context: RequestContext,

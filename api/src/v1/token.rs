@@ -22,7 +22,6 @@ use crate::server::middleware::auth::Caller;
 use crate::server::request::{Paging, Path, RequestContext, WriteRequest};
 use crate::server::response::{ApiResult, found};
 
-/// `GET /v1/tokens`: list tokens.
 pub(super) async fn list(context: RequestContext) -> ApiResult {
     let Paging { query, limit, position } = context.paging(&[])?;
     let after = position.and_then(|name| String::from_utf8(name).ok());
@@ -41,7 +40,6 @@ pub(super) async fn list(context: RequestContext) -> ApiResult {
     Ok(found(index, &page))
 }
 
-/// `POST /v1/tokens`: create a token. Its value is returned only in this response.
 pub(super) async fn create(write: WriteRequest) -> ApiResult {
     write.context.query(&[])?;
     let (CreateTokenRequest { name, role, workflows, expires_in }, ReadScope { readable }) =
@@ -78,14 +76,12 @@ fn lifetime(text: &str) -> Result<DurationMs, ApiError> {
     Ok(lifetime)
 }
 
-/// `DELETE /v1/tokens/{name}`: revoke a token.
 pub(super) async fn revoke(Path(name): Path<Name>, write: WriteRequest) -> ApiResult {
     write.context.query(&[])?;
     let done = write.commit(Ok(Command::RevokeToken(RevokeToken { name }))).await?;
     Ok(done.on(StatusCode::NO_CONTENT))
 }
 
-/// `GET /v1/auth/me`: get the identity and role of the caller.
 pub(super) async fn me(context: RequestContext) -> ApiResult {
     context.query(&[])?;
     let Caller { asker, role, workflows, readable, session } = context.caller;

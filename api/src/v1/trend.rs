@@ -14,8 +14,6 @@ use crate::server::response::{ApiResult, found};
 /// The period covered: one year and one day.
 const SINCE: DurationMs = DurationMs(366 * 24 * 3_600_000);
 
-/// `GET /v1/workflows/{name}/trend`: get run statistics for the last year. Only runs still in the
-/// history are counted.
 pub(super) async fn get(Path(name): Path<Name>, context: RequestContext) -> ApiResult {
     let query = context.query(&["stale"])?;
     context.refresh(query).await?;

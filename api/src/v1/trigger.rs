@@ -57,10 +57,6 @@ struct Signed {
     tags: Vec<Vec<u8>>,
 }
 
-/// `POST /v1/workflows/{name}/triggers/{trigger}`: trigger a run with a signed webhook. Each event
-/// starts at most one run. The request is available as `event.body` and `event.headers`. The body
-/// may have up to 4 MiB. A GitHub ping, or an event that fails the trigger's `when` condition,
-/// starts no run and gets status 200.
 pub(super) async fn fire(
     Path((name, trigger)): Path<(Name, Name)>,
     write: WriteRequest,

@@ -12,14 +12,11 @@ use crate::server::context::AppState;
 use crate::server::request::{RequestContext, WriteRequest};
 use crate::server::response::ApiResult;
 
-/// `GET /v1/cluster/upgrade`: get the cluster version and the release of each member.
 pub(super) async fn get(context: RequestContext) -> ApiResult {
     context.query(&[])?;
     Ok(Json(view(&context.app).await).into_response())
 }
 
-/// `POST /v1/cluster/upgrade/hold`: hold the cluster version. Nodes can then be rolled back until
-/// the upgrade is finalized.
 pub(super) async fn hold(write: WriteRequest) -> ApiResult {
     let Empty {} = write.read()?;
     let name = UPGRADE_HOLD.parse().expect("the constant is a valid name");
@@ -32,8 +29,6 @@ pub(super) async fn hold(write: WriteRequest) -> ApiResult {
     Ok(done.on(Json(view(&write.context.app).await)))
 }
 
-/// `POST /v1/cluster/upgrade/finalize`: finalize an upgrade. This raises the cluster version and
-/// removes the hold. It cannot be undone, and fails while a member is older or does not respond.
 pub(super) async fn finalize(write: WriteRequest) -> ApiResult {
     let Empty {} = write.read()?;
     let upgrade = UpgradeCluster { to: FormatVersion::LATEST, release_hold: true };

@@ -18,7 +18,6 @@ use crate::server::feed::Topic;
 use crate::server::request::{Paging, Path, RequestContext, WriteRequest};
 use crate::server::response::{ApiResult, found};
 
-/// `GET /v1/users`: list local users.
 pub(super) async fn list(context: RequestContext) -> ApiResult {
     let Paging { query, limit, position } = context.paging(&[])?;
     let after = position.and_then(|name| String::from_utf8(name).ok());
@@ -35,7 +34,6 @@ pub(super) async fn list(context: RequestContext) -> ApiResult {
     Ok(found(index, &page))
 }
 
-/// `POST /v1/users`: create a local user.
 pub(super) async fn create(write: WriteRequest) -> ApiResult {
     let write = write.without_body_hash()?;
     let CreateUserRequest { name, password, role, workflows, readable, groups } = write.read()?;
@@ -46,7 +44,6 @@ pub(super) async fn create(write: WriteRequest) -> ApiResult {
     Ok(done.on((StatusCode::CREATED, Json(view(&write.context.app, name)?))))
 }
 
-/// `PATCH /v1/users/{name}`: change the permissions of a user. A change ends the user's sessions.
 pub(super) async fn update(Path(name): Path<Name>, write: WriteRequest) -> ApiResult {
     let UpdateUserRequest { role, workflows, readable, groups } = write.read()?;
     let update = UpdateUser { name: name.clone(), role, workflows, readable, groups };
@@ -54,15 +51,12 @@ pub(super) async fn update(Path(name): Path<Name>, write: WriteRequest) -> ApiRe
     Ok(done.on(Json(view(&write.context.app, name)?)))
 }
 
-/// `DELETE /v1/users/{name}`: delete a user and the user's sessions.
 pub(super) async fn delete(Path(name): Path<Name>, write: WriteRequest) -> ApiResult {
     write.context.query(&[])?;
     let done = write.commit(Ok(Command::DeleteUser(DeleteUser { name }))).await?;
     Ok(done.on(StatusCode::NO_CONTENT))
 }
 
-/// `PUT /v1/users/{name}/password`: change a password. This ends the user's sessions. Users can
-/// change their own password if they send the current one. Only an admin can change another user's.
 pub(super) async fn set_password(Path(name): Path<Name>, write: WriteRequest) -> ApiResult {
     let write = write.without_body_hash()?;
     let SetPasswordRequest { password, current_password } = write.read()?;

@@ -18,7 +18,6 @@ use crate::server::middleware::forward;
 use crate::server::request::{Paging, Path, RequestContext, WriteRequest};
 use crate::server::response::{ApiResult, found};
 
-/// `GET /v1/workers`: list workers. Workers that are gone stay listed until they are removed.
 pub(super) async fn list(context: RequestContext) -> ApiResult {
     let Paging { query, limit, position } = context.paging(&[])?;
     let after = position.and_then(|position| Some(u64::from_be_bytes(position.try_into().ok()?)));
@@ -38,8 +37,6 @@ pub(super) async fn list(context: RequestContext) -> ApiResult {
     Ok(found(index, &page))
 }
 
-/// `DELETE /v1/workers/{worker}`: remove a worker that is gone. Such workers are otherwise removed
-/// after a day.
 pub(super) async fn forget(Path(id): Path<u64>, write: WriteRequest) -> ApiResult {
     write.context.query(&[])?;
     let command = Command::ForgetWorker(ForgetWorker { worker: WorkerId(id) });
@@ -47,7 +44,6 @@ pub(super) async fn forget(Path(id): Path<u64>, write: WriteRequest) -> ApiResul
     Ok(done.on(StatusCode::NO_CONTENT))
 }
 
-/// `GET /v1/workers/{worker}`: get a worker and the runs that it is executing.
 pub(super) async fn get(Path(id): Path<u64>, context: RequestContext) -> ApiResult {
     let query = context.query(&READ_PARAMETERS)?;
     let id = WorkerId(id);
@@ -60,14 +56,11 @@ pub(super) async fn get(Path(id): Path<u64>, context: RequestContext) -> ApiResu
     Ok(found(index, &view))
 }
 
-/// `POST /v1/workers/{worker}/drain`: drain a worker. It gets no new tasks, and its running tasks
-/// finish.
 pub(super) async fn drain(worker: Path<u64>, write: WriteRequest) -> ApiResult {
     let attribution = write.read()?;
     set_eligibility(worker, &write, false, attribution).await
 }
 
-/// `POST /v1/workers/{worker}/eligible`: make a drained worker eligible for tasks again.
 pub(super) async fn eligible(worker: Path<u64>, write: WriteRequest) -> ApiResult {
     let Actor { by } = write.read()?;
     set_eligibility(worker, &write, true, Attribution { by, ..Attribution::default() }).await

@@ -24,7 +24,6 @@ const LABELS_MAX: usize = 64;
 /// Maximum length of a label's value, in bytes.
 const LABEL_BYTES_MAX: usize = 256;
 
-/// `GET /v1/worker-credentials`: list worker credentials.
 pub(super) async fn list(context: RequestContext) -> ApiResult {
     let Paging { query, limit, position } = context.paging(&[])?;
     let after = position.and_then(|name| String::from_utf8(name).ok());
@@ -44,8 +43,6 @@ pub(super) async fn list(context: RequestContext) -> ApiResult {
     Ok(found(index, &page))
 }
 
-/// `POST /v1/worker-credentials`: create a worker credential. Its value is returned only in this
-/// response.
 pub(super) async fn create(write: WriteRequest) -> ApiResult {
     let CreateWorkerCredentialRequest { name, labels } = write.read()?;
     if labels.len() > LABELS_MAX || labels.values().any(|value| value.len() > LABEL_BYTES_MAX) {
@@ -65,8 +62,6 @@ pub(super) async fn create(write: WriteRequest) -> ApiResult {
     Ok(done.on((StatusCode::CREATED, Json(NewWorkerCredential { name, credential }))))
 }
 
-/// `DELETE /v1/worker-credentials/{name}`: revoke a worker credential. Its workers are
-/// disconnected, and their tasks are killed when their leases expire.
 pub(super) async fn revoke(Path(name): Path<Name>, write: WriteRequest) -> ApiResult {
     write.context.query(&[])?;
     let revoke = Command::RevokeWorkerCredential(RevokeWorkerCredential { name });

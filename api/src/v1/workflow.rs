@@ -59,7 +59,6 @@ impl<'a> Filter<'a> {
     }
 }
 
-/// `GET /v1/workflows`: list workflows.
 pub(super) async fn list(context: RequestContext) -> ApiResult {
     let query = context.query(&[
         "q",
@@ -113,7 +112,6 @@ fn summary(state: &State, name: &Name, workflow: &Workflow) -> WorkflowSummary {
     WorkflowSummary::of(name, workflow, state.definition(version.definition))
 }
 
-/// `POST /v1/workflows`: create a workflow.
 pub(super) async fn create(write: WriteRequest) -> ApiResult {
     let bundle = write.context.query(&["bundle"])?.parsed("bundle")?;
     let document = Document::of(&write, None, bundle).await?;
@@ -124,8 +122,6 @@ pub(super) async fn create(write: WriteRequest) -> ApiResult {
     })
 }
 
-/// `PUT /v1/workflows/{name}`: create or update a workflow. A new version is added only if the file
-/// or its bundle differs from the latest version.
 pub(super) async fn put(Path(name): Path<Name>, write: WriteRequest) -> ApiResult {
     let bundle = write.context.query(&["bundle"])?.parsed("bundle")?;
     let precondition = Precondition::of(&write.context)?;
@@ -184,10 +180,6 @@ async fn commit(
     Ok(done.on((status, headers, Json(&view))))
 }
 
-/// `DELETE /v1/workflows/{name}`: delete a workflow and all its versions. Its active runs continue.
-///
-/// Workflows that depend on it do not prevent the deletion. The `Quorate-Dependents` header of the
-/// response names the first 10.
 pub(super) async fn delete(Path(name): Path<Name>, write: WriteRequest) -> ApiResult {
     write.context.query(&[])?;
     let expected = match Precondition::for_existing(&write.context)? {
@@ -204,9 +196,6 @@ pub(super) async fn delete(Path(name): Path<Name>, write: WriteRequest) -> ApiRe
     Ok(done.on((StatusCode::NO_CONTENT, headers, ())))
 }
 
-/// `GET /v1/workflows/{name}/dependents`: list the workflows that depend on a workflow. These call
-/// it, wait for it or are triggered by it in their latest version. The workflow itself need not
-/// exist.
 pub(super) async fn dependents(Path(name): Path<Name>, context: RequestContext) -> ApiResult {
     let index = context.refresh_list(context.query(&READ_PARAMETERS)?, Topic::Workflows).await?;
     let users = readable_users(&context, &name);
@@ -221,8 +210,6 @@ fn readable_users(context: &RequestContext, name: &Name) -> Vec<(Name, WorkflowU
     users
 }
 
-/// `POST /v1/workflows/validate`: validate a workflow file. An invalid file also returns 200, with
-/// the errors in the body.
 pub(super) async fn validate(write: WriteRequest) -> ApiResult {
     let query = write.context.query(&["name", "graph", "bundle"])?;
     let name = query.one("name")?.map(str::to_owned);
@@ -246,12 +233,10 @@ async fn place(graph: Graph) -> Result<GraphView, ApiError> {
     placed.map_err(|error| ApiError::new(Code::Internal, format!("cannot draw the graph: {error}")))
 }
 
-/// `GET /v1/workflows/{name}`: get the latest version of a workflow.
 pub(super) async fn get(Path(name): Path<Name>, context: RequestContext) -> ApiResult {
     one(&context, name, None).await
 }
 
-/// `GET /v1/workflows/{name}/versions/{version}`: get a specific version of a workflow.
 pub(super) async fn version(
     Path((name, version)): Path<(Name, u32)>,
     context: RequestContext,
@@ -299,8 +284,6 @@ fn view(state: &State, name: &Name, version: Option<u32>) -> Result<WorkflowView
     Ok(WorkflowView::of(name.clone(), workflow, (number, found), spec))
 }
 
-/// `POST /v1/workflows/{name}/versions/{version}/restore`: restore an earlier version as the
-/// latest. Its project files are restored with it.
 pub(super) async fn restore(
     Path((name, version)): Path<(Name, u32)>,
     write: WriteRequest,
@@ -314,7 +297,6 @@ pub(super) async fn restore(
     commit(&write, Document { name, definition, warnings: Vec::new() }, expected).await
 }
 
-/// `GET /v1/workflows/{name}/graph`: get the task graph as SVG, JSON, DOT or Mermaid.
 pub(super) async fn graph(Path(name): Path<Name>, context: RequestContext) -> ApiResult {
     let query = context.query(&["format", READ_PARAMETERS[0]])?;
     let is_json = context.accepts("application/json");
@@ -339,7 +321,6 @@ pub(super) async fn graph(Path(name): Path<Name>, context: RequestContext) -> Ap
     Ok(([(header::CONTENT_TYPE, media)], text).into_response())
 }
 
-/// `GET /v1/workflows/{name}/versions`: list the versions of a workflow, newest first.
 pub(super) async fn versions(Path(name): Path<Name>, context: RequestContext) -> ApiResult {
     let Paging { query, limit, position } = context.paging(&[])?;
     let before = position.and_then(|position| Some(u32::from_be_bytes(position.try_into().ok()?)));

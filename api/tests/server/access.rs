@@ -8,7 +8,7 @@ use axum::body::Body;
 use axum::extract::{ConnectInfo, Request};
 use axum::http::{HeaderValue, Method, StatusCode, header};
 use axum::middleware::map_request;
-use quorate_api::{AuthMode, ROUTES, Route, token};
+use quorate_api::{AuthMode, CONSOLE_ROUTES, ROUTES, Route, pkce, token};
 use quorate_model::command::CreateToken;
 use quorate_model::{Command, Grant, KeyId, Role, TokenDigest, UnixMs};
 use quorate_test_exchange::{Play, Step, route};
@@ -337,12 +337,11 @@ async fn every_write_has_an_audit_record() {
     assert!(unaudited.is_empty(), "writes without an audit record: {unaudited:#?}");
 }
 
-/// Extracts the page paths from the console's router source.
+/// Returns the paths of the console pages that need a signed-in user.
 fn pages() -> impl Iterator<Item = &'static str> {
-    let text = include_str!("../../src/console/mod.rs");
-    let routes = text.lines().filter_map(|line| line.trim().strip_prefix(".route(\""));
-    let pages = routes.filter(|route| route.contains("get("));
-    pages.filter_map(|route| route.split('"').next()).filter(|path| !path.starts_with("/assets"))
+    let public = ["/assets/{*name}", pkce::START_PATH, pkce::CALLBACK_PATH];
+    let pages = CONSOLE_ROUTES.iter().filter(|(method, _)| *method == "get");
+    pages.map(|(_, path)| *path).filter(move |path| !public.contains(path))
 }
 
 #[tokio::test]

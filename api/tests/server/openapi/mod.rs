@@ -1,5 +1,5 @@
-//! Generates the OpenAPI 3.1 document from the route table, the handlers' doc comments and the wire
-//! types. Also validates every response in these tests against that document.
+//! Generates the OpenAPI 3.1 document from the route table and the wire types. Also validates every
+//! response in these tests against that document.
 //!
 //! To regenerate it, run `UPDATE_GOLDENFILES=1 cargo test -p quorate-api --test server` and review
 //! the diff.
@@ -7,6 +7,7 @@
 mod aliases;
 mod operation;
 mod schemas;
+mod types;
 
 use std::collections::BTreeMap;
 use std::fs;

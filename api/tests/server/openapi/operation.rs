@@ -7,7 +7,8 @@ use quorate_api::{PARAMETERS, ROUTES, Route};
 use serde_json::{Map, Value, json};
 
 use super::aliases;
-use super::schemas::{Schemas, Side, markdown};
+use super::schemas::{Schemas, Side};
+use super::types::form;
 use crate::access::nowhere;
 use crate::site::Site;
 
@@ -24,34 +25,6 @@ key returns the original result. Keys are kept for one day, up to the latest mil
 of a new token is returned only once, so repeating that request returns 409.
 * **Consistency.** Reads reflect every acknowledged write, unless you pass `stale=true`.
 * **Watching.** Use `index` and `wait` to block until a change, or stream `/v1/events`.";
-
-/// The kinds of setting that share handlers: the path prefix, and the words that replace
-/// "settings" and "a setting" in a summary.
-const SETTINGS: [(&str, &str, &str); 5] = [
-    ("/v1/variables", "variables", "a variable"),
-    ("/v1/environments", "environments", "an environment"),
-    ("/v1/secrets", "secrets", "a secret"),
-    ("/v1/calendars", "calendars", "a calendar"),
-    ("/v1/channels", "notification channels", "a notification channel"),
-];
-
-/// Returns the media type and description of a response format that has no Rust type.
-fn form(name: &str) -> Option<(&'static str, &'static str)> {
-    Some(match name {
-        "Archive" => ("application/x-tar", "An uncompressed tar archive of project files."),
-        "Attachment" => ("application/octet-stream", "The content of the file."),
-        "Bytes" => ("application/octet-stream", "A backup file for `quorate snapshot restore`."),
-        "Events" => ("text/event-stream", "Server-sent events."),
-        "File" => ("*/*", "The file, or the requested byte range."),
-        "Lines" => ("application/x-ndjson", "One JSON object per line."),
-        "Metrics" => ("application/openmetrics-text", "Metrics for Prometheus."),
-        "Picture" => ("image/svg+xml", "An SVG image."),
-        "Schema" => ("application/schema+json", "A JSON Schema, draft 2020-12."),
-        "Text" => ("text/plain", "Plain text."),
-        "Yaml" => ("application/yaml", "The workflow file as submitted."),
-        _ => return None,
-    })
-}
 
 /// Returns the type of a path parameter.
 fn path_type(name: &str) -> &'static str {
@@ -124,15 +97,13 @@ struct Writer {
     /// A test server, used to discover the query parameters of each route.
     site: Site,
     /// Operation IDs used so far.
-    names: BTreeSet<String>,
+    names: BTreeSet<&'static str>,
 }
 
 impl Writer {
     async fn operation(&mut self, route: &Route) -> Value {
-        let Route { path, method, role, handler, body, .. } = *route;
-        let name = name(route);
-        assert!(self.names.insert(name.clone()), "duplicate operation ID {name}");
-        let handler = Handler::find(handler);
+        let Route { path, method, operation_id, summary, details, role, body, .. } = *route;
+        assert!(self.names.insert(operation_id), "duplicate operation ID {operation_id}");
         let names = path.split('/').filter_map(|word| word.strip_prefix('{'));
         let mut parameters = Vec::new();
         for name in names {
@@ -145,10 +116,11 @@ impl Writer {
             parameters.push(self.parameter(path, &known));
         }
         parameters.extend(headers(route));
-        let (summary, mut details) = handler.summary_and_details(path);
+        let paragraphs = details.split(|line| line.is_empty()).filter(|lines| !lines.is_empty());
+        let mut details: Vec<String> = paragraphs.map(|lines| lines.join(" ")).collect();
         details.extend(role.map(|role| format!("Requires the `{role}` role or higher.")));
         let mut operation = json!({
-            "operationId": name,
+            "operationId": operation_id,
             "tags": [path.split('/').nth(2).unwrap_or("probes")],
             "summary": summary,
             "parameters": parameters,
@@ -315,78 +287,4 @@ fn headers(route: &Route) -> Vec<Value> {
             .push(header("If-None-Match", "Return 304 if the current `ETag` matches this value."));
     }
     headers
-}
-
-/// Derives the operation ID, such as `list_runs`, `get_run`, `cancel_run` or `create_workflow_run`.
-fn name(route: &Route) -> String {
-    let path = route.path.trim_start_matches("/v1");
-    let words: Vec<&str> = path.split('/').filter(|word| !word.is_empty()).collect();
-    let last = *words.last().unwrap();
-    let is_list = route.answers.iter().any(|answer| answer.1.starts_with("Page"));
-    let is_collection = ROUTES.iter().any(|one| one.path == route.path && one.method == "get");
-    // True for `cancel` in `/runs/{run}/cancel`, false for `leader` in `/cluster/leader`.
-    let is_act = words.iter().rev().nth(1).is_some_and(|word| word.ends_with(['s', '}']));
-    let one = |noun: &&str| noun.trim_end_matches('s').to_owned();
-    let mut nouns: Vec<String> =
-        words.iter().filter(|word| !word.starts_with('{')).map(one).collect();
-    if !last.starts_with('{') {
-        nouns.pop();
-    }
-    let (verb, noun) = match route.method {
-        "get" if is_list => ("list", Some(last)),
-        "post" if is_collection => ("create", Some(last.trim_end_matches('s'))),
-        "post" if is_act && !last.starts_with('{') => (last, None),
-        other => (other, Some(last).filter(|last| !last.starts_with('{'))),
-    };
-    let words = [verb].into_iter().chain(nouns.iter().map(String::as_str)).chain(noun);
-    words.collect::<Vec<_>>().join("_").replace(['-', '.'], "_")
-}
-
-/// The doc comment of a handler function.
-struct Handler {
-    name: String,
-    comment: String,
-}
-
-impl Handler {
-    fn find(handler: &str) -> Self {
-        let name = handler.replace(' ', "");
-        let (module, function) = name.split_once("::").unwrap();
-        let path = format!("{}/src/v1/{module}.rs", env!("CARGO_MANIFEST_DIR"));
-        let source = std::fs::read_to_string(path).unwrap();
-        let signature = |bracket| source.find(&format!("pub(super) async fn {function}{bracket}"));
-        let start = signature('(').or_else(|| signature('<'));
-        let before = &source[..start.unwrap_or_else(|| panic!("no function {name}"))];
-        let header = before.rsplit("\n\n").next().unwrap();
-        let lines: Vec<_> = header.lines().filter_map(|line| line.strip_prefix("///")).collect();
-        Self { name, comment: markdown(&lines.join("\n")) }
-    }
-
-    /// Splits the doc comment into its first sentence and the remaining paragraphs. The comment
-    /// must start with a list of routes that includes `path`.
-    fn summary_and_details(&self, path: &str) -> (String, Vec<String>) {
-        let Self { name, comment } = self;
-        let (routes, text) = comment.split_once("`: ").unwrap_or_else(|| {
-            panic!("start the doc comment of {name} with `METHOD /path`: and a verb plus object")
-        });
-        assert!(routes.contains(path), "the comment of {name} does not name {path}");
-        let mut paragraphs = text.split("\n\n");
-        let first = paragraphs.next().unwrap();
-        let (summary, rest) =
-            first.split_once(". ").unwrap_or_else(|| (first.trim_end_matches('.'), ""));
-        let details = [rest].into_iter().chain(paragraphs).filter(|text| !text.is_empty());
-        let mut details: Vec<String> = details.map(str::to_owned).collect();
-        let mut summary = summary.to_owned();
-        if let Some((_, plural, singular)) = SETTINGS.iter().find(|kind| path.starts_with(kind.0))
-            && summary.contains("setting")
-        {
-            summary = summary.replace("settings", plural).replace("a setting", singular);
-            // The handler is shared, so drop remarks that are about another kind of setting.
-            let is_other = |text: &str, kind: &str| text.contains(kind) && kind != *singular;
-            details.retain(|text| !SETTINGS.iter().any(|kind| is_other(text, kind.2)));
-        }
-        let mut letters = summary.chars();
-        let summary = letters.next().into_iter().flat_map(char::to_uppercase).chain(letters);
-        (summary.collect(), details)
-    }
 }

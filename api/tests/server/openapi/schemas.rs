@@ -1,84 +1,13 @@
 //! Generates the JSON Schemas of the wire types with `schemars`, and converts them to the style of
 //! the OpenAPI document.
-//!
-//! To document a new type, derive `JsonSchema` for it as its neighbours do. If the route table or
-//! the parameter table names the type, also add it to [`generate`].
 
-use quorate_wire::error::Problem;
-use quorate_wire::page::Page;
-use quorate_wire::{request, schema, time, view};
+use schemars::SchemaGenerator;
 use schemars::generate::SchemaSettings;
-use schemars::{Schema, SchemaGenerator, json_schema};
 use serde_json::{Map, Value, json};
 
+use super::types::generate;
+
 const PREFIX: &str = "#/components/schemas/";
-
-/// Returns the schema of the type that a table spells as `name`, such as `Page<RunView>`.
-fn generate(generator: &mut SchemaGenerator, name: &str) -> Schema {
-    macro_rules! types {
-        ($($type:ty,)+) => {$(
-            if name == unqualified(stringify!($type)) {
-                return generator.subschema_for::<$type>();
-            }
-        )+};
-    }
-    types! {
-        bool, u32, u64, String, Value, Vec<String>, Problem, time::Span, time::Time, schema::Name,
-        schema::RunId, Vec<schema::Name>, Vec<view::RunState>, Vec<view::TaskState>,
-        view::LogStream, schema::BundleId,
-
-        request::Actor, request::AddMemberRequest, request::ApprovalInputs,
-        request::ApprovalResponse, request::Attribution, request::CancelOptions,
-        request::BackfillTimes, request::CreateBackfillRequest, request::CreateTokenRequest,
-        request::Empty, request::InlineWorkflow, request::PutChannelRequest,
-        request::PutPoolRequest, request::RetryRunRequest, request::SecretValue,
-        request::ReadScope, request::SecretScope, request::AbandonJobRequest,
-        request::TaskActionRequest, request::TaskOutputs, request::TransferLeadershipRequest,
-        request::UpdateRunRequest, request::UpdateWorkflowRequest, request::VersionSelector,
-        request::CreateUserRequest, request::UpdateUserRequest, request::SetPasswordRequest,
-        request::CreateSessionRequest, request::BulkRequest, request::BulkRetryOptions,
-        request::BulkCancelOptions, view::BulkReport,
-
-        view::UserView, view::NewSession, view::SignInMethods, Page<view::UserView>,
-        Page<view::SessionView>,
-        view::Accepted, view::AttemptView, view::BackfillAccepted, view::BackfillView,
-        view::Calendar, view::CallerView, view::ChannelTested, view::ChannelView, view::ClusterView,
-        view::EnvironmentDefinition, view::GraphView, view::JoinedView, view::NewToken,
-        view::PoolAccepted, view::PoolView, view::Preview, view::Put, view::RunView,
-        view::ScheduleAccepted, view::ScheduleOutcomeView, view::ScheduleView, view::SecretKeyView,
-        view::SettingView<view::Calendar>, view::SettingView<view::EnvironmentDefinition>,
-        view::SettingView<view::Secret>, view::SettingView<view::Variable>, view::Started,
-        view::TaskView, view::TrendView, view::UpgradeView, view::ValidationResult, view::Variable,
-        view::VersionView, view::WorkerAccepted, view::WorkerView, view::WorkflowAccepted,
-        view::WorkflowView, view::BundleView, view::IgnoredEvent, view::RetentionView,
-
-        Page<view::ArtifactView>, Page<view::AuditRecordView>, Page<view::BackfillView>,
-        Page<view::ChannelView>, Page<view::EntryView>, Page<view::HitView>, Page<view::MemberView>,
-        Page<view::MetricsSampleView>, Page<view::PoolView>, Page<view::QueuedView>,
-        Page<view::RunView>, Page<view::ScheduleOutcomeView>, Page<view::ScheduleView>,
-        Page<view::ScheduledTimeView>, Page<view::SettingView<view::Calendar>>,
-        Page<view::SettingView<view::EnvironmentDefinition>>, Page<view::SettingView<view::Secret>>,
-        Page<view::SettingView<view::Variable>>, Page<view::TaskView>, Page<view::TokenView>,
-        Page<view::TransitionView>, Page<view::VersionSummary>, Page<view::WorkerView>,
-        Page<view::WorkflowSummary>, Page<view::BundleView>, Page<view::BundleFileView>,
-        Page<view::DependentView>, view::DependencyMapView,
-        request::CreateWorkerCredentialRequest, view::NewWorkerCredential,
-        Page<view::WorkerCredentialView>,
-    }
-    match name {
-        "StartRunRequest" => generator.subschema_for::<request::StartRunRequest<String>>(),
-        "AttemptSelector" => {
-            json_schema!({"type": "string", "pattern": "^([1-9][0-9]{0,8}|latest)$"})
-        }
-        _ => panic!("add the type {name} to `generate` in {}", file!()),
-    }
-}
-
-/// Removes spaces and module paths from the name of a type.
-fn unqualified(name: &str) -> String {
-    let name = name.replace(char::is_whitespace, "");
-    name.split_inclusive('<').filter_map(|part| part.rsplit("::").next()).collect()
-}
 
 /// Where a type appears. A field with a default is optional in a request, but always present in a
 /// response.
@@ -110,14 +39,14 @@ impl Schemas {
             Side::Request => &mut self.requests,
             Side::Response => &mut self.responses,
         };
-        let mut schema = generate(generator, &unqualified(name)).to_value();
+        let mut schema = generate(generator, name).to_value();
         restyle(&mut schema, side);
         schema
     }
 
     /// Returns the first sentence of a response type's doc comment.
     pub(super) fn summary(&mut self, name: &str) -> String {
-        let schema = generate(&mut self.responses, &unqualified(name)).to_value();
+        let schema = generate(&mut self.responses, name).to_value();
         let Some(link) = schema["$ref"].as_str() else { return "JSON.".to_owned() };
         let definition = &self.responses.definitions()[link.trim_start_matches(PREFIX)];
         let text = markdown(definition["description"].as_str().unwrap());
@@ -152,7 +81,7 @@ fn public_name(name: &str) -> String {
 }
 
 /// Joins the lines of a doc comment's paragraphs, and reduces intra-doc links to code spans.
-pub(super) fn markdown(comment: &str) -> String {
+fn markdown(comment: &str) -> String {
     let join = |paragraph: &str| paragraph.lines().map(str::trim).collect::<Vec<_>>().join(" ");
     let paragraphs: Vec<_> = comment.split("\n\n").map(join).collect();
     paragraphs.join("\n\n").replace("[`", "`").replace("`]", "`")
