@@ -11,8 +11,6 @@
 //! Every change to another crate recompiles this one, so keep it small.
 
 mod commands;
-#[cfg(test)]
-mod compat_tests;
 mod daemon;
 #[doc(hidden)]
 pub mod internal;

@@ -1,8 +1,41 @@
-//! Tests the comparison of samples. The `compat_tests.rs` files of the crates apply it to their
-//! types.
+//! The released bytes of worker, file and keeper messages, and of the records that outlive a
+//! worker process. `raft/src/compat_tests.rs` checks the log, snapshots and peer messages.
 
-use quorate_pinned::compare;
+use quorate_api::backend::{Chunk, ReadError};
+use quorate_model::FormatVersion;
+use quorate_pinned::{Pinned, compare};
+use quorate_runtime::output::replicas::{FileRequest, Peer, pack};
+use quorate_runtime::output::retention::Verdicts;
+use quorate_runtime::protocol::credential::{CredentialProof, CredentialResponse};
+use quorate_runtime::protocol::messages::{FromWorker, ToWorker};
+use quorate_runtime::protocol::project::{FilePart, InputFile};
+use quorate_worker::keeper::{KeeperEvent, KeeperRequest};
+use quorate_worker::{attempt, outbox};
 use serde::{Deserialize, Serialize};
+
+#[test]
+fn stored_types_and_worker_messages_keep_their_bytes() {
+    let mut pinned = Pinned::open("worker.txt");
+    pinned.check::<FromWorker>("FromWorker");
+    pinned.check::<ToWorker>("ToWorker");
+    pinned.check::<FileRequest>("Question");
+    pinned.check::<Result<Chunk, ReadError>>("OriginalAnswer");
+    pinned.check::<Option<Chunk>>("CopyAnswer");
+    pinned.check::<Vec<Peer>>("NeighboursAnswer");
+    pinned.check::<Result<(), String>>("KeepAnswer");
+    pinned.check::<Vec<pack::Entry>>("PackIndex");
+    pinned.check::<KeeperRequest>("Order");
+    pinned.check::<KeeperEvent>("Note");
+    pinned.check::<attempt::Memo>("AttemptMemo");
+    pinned.check::<outbox::journal::Record>("OutboxRecord");
+    let v2 = FormatVersion::V2;
+    pinned.check_since::<CredentialProof>(v2, "CredentialProof");
+    pinned.check_since::<CredentialResponse>(v2, "CredentialResponse");
+    pinned.check_since::<Result<FilePart, ReadError>>(v2, "FilePartResponse");
+    pinned.check_since::<Result<Vec<InputFile>, ReadError>>(v2, "InputsResponse");
+    pinned.check_since::<Result<Verdicts, String>>(v2, "RetentionResponse");
+    pinned.finish();
+}
 
 const SAMPLE: &str = "000102 Span{from:1,to:2}";
 
