@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use quorate_api::client::{Client, Error};
-use quorate_api::error::Code;
 use quorate_api::view::{MemberVersionView, MemberView, UpgradeView};
 use quorate_model::FormatVersion;
 
@@ -71,32 +70,46 @@ async fn complete(global: &Global, mut view: UpgradeView) -> UpgradeView {
 
 async fn fetch_release(global: &Global, member: &mut MemberVersionView) {
     let Ok(client) = connect::member(global, &member.address).await else { return };
-    let Ok(reported) = client.with_deadline(ASK_DEADLINE).version().await else { return };
+    let client = client.with_deadline(ASK_DEADLINE);
+    let Ok(reported) = client.version().await else { return };
     member.supported_version = match reported.version.as_str() {
         "0.1.0" => Some(1),
         env!("CARGO_PKG_VERSION") => Some(FormatVersion::LATEST.0.into()),
-        _ => None,
+        _ => client.upgrade_status().await.ok().map(|view| view.supported_version),
     };
     member.version = Some(reported.version);
 }
 
 async fn finalize(global: &Global, client: &Client) -> anyhow::Result<UpgradeView> {
-    match client.finalize_upgrade().await {
-        Err(error) if error.code() == Some(Code::NoSuchRoute.text()) => {
-            let old =
-                behind(&status(global, client).await?.members, FormatVersion::LATEST.0.into());
-            let failure = Failure::new(Exit::Error, format!("cannot finalize: waiting for {old}"));
-            Err(failure.hint("upgrade or remove these nodes first").into())
-        }
-        finalized => Ok(finalized?),
+    let view = status(global, client).await?;
+    let refuse = |exit, version| {
+        let old = behind(&view.members, version);
+        let failure = Failure::new(exit, format!("cannot finalize: waiting for {old}"));
+        Err(failure.hint("upgrade or remove these nodes first").into())
+    };
+    let (latest, newest) = (FormatVersion::LATEST.0.into(), newest_supported(&view));
+    // Release 0.1.0 cannot finalize at all.
+    if view.supported_version == 1 {
+        return refuse(Exit::Error, latest);
     }
+    // A server finalizes at its own version. An older one would report success, and remove the hold
+    // in the middle of the upgrade.
+    if view.supported_version < newest.max(latest) && !behind(&view.members, newest).is_empty() {
+        return refuse(Exit::Conflict, newest);
+    }
+    Ok(client.finalize_upgrade().await?)
+}
+
+/// The newest cluster version that any member is known to support.
+fn newest_supported(view: &UpgradeView) -> u32 {
+    let known = view.members.iter().filter_map(|member| member.supported_version);
+    known.fold(view.supported_version, u32::max)
 }
 
 /// The cluster version, and what happens to it next.
 pub(crate) fn summary(view: &UpgradeView) -> String {
-    let UpgradeView { cluster_version: current, supported_version, held, members } = view;
-    let newest = members.iter().filter_map(|member| member.supported_version);
-    let newest = newest.fold(*supported_version, u32::max);
+    let UpgradeView { cluster_version: current, held, members, .. } = view;
+    let newest = newest_supported(view);
     let behind = behind(members, newest);
     if *held {
         format!("{current} (held until `quorate cluster upgrade finalize`)")
