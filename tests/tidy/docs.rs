@@ -200,7 +200,9 @@ fn tests_missing(text: &str) -> BTreeSet<&str> {
     const WORDS_OF_A_TEST: usize = 5;
     let is_name = |word: &&str| {
         let letter = |c: char| c.is_ascii_alphanumeric() || "_:*…".contains(c);
-        let is_long = word.split('_').count() >= WORDS_OF_A_TEST;
+        // A name in capitals is an environment variable, not a test.
+        let is_long =
+            word.split('_').count() >= WORDS_OF_A_TEST && word.contains(char::is_lowercase);
         word.chars().all(letter) && (word.contains("::") || is_long)
     };
     let names = names_of_tests();
