@@ -141,8 +141,7 @@ mod tests {
         const INNER: &str = "PANIC_WITH_JSON_LOG";
         if std::env::var_os(INNER).is_some() {
             init_service(LogFormat::Json);
-            assert!(std::thread::spawn(|| panic!("first\nsecond")).join().is_err());
-            return;
+            return assert!(std::thread::spawn(|| panic!("first\nsecond")).join().is_err());
         }
         let mut command = Command::new(std::env::current_exe().unwrap());
         command.args(["--exact", "logging::tests::panic_is_logged_as_one_json_line"]);

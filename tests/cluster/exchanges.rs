@@ -15,6 +15,7 @@ use quorate_raft::ClusterId;
 use quorate_raft::codec::{self, Service};
 use quorate_test_exchange::{Answer, Ask, Play, Step};
 use quorate_test_support::environment::isolate;
+use quorate_test_support::ports;
 use serde_json::Value;
 use tempfile::TempDir;
 
@@ -49,7 +50,9 @@ fn send(node: SocketAddr, ask: &Ask, key: Option<&str>) -> Answer {
     };
     let request =
         if ask.is_signed { request.header("x-hub-signature-256", SIGNATURE) } else { request };
-    let sent = request.body(ask.body.clone().unwrap_or_default()).send(node);
+    // A real node connects to the member that the requests add.
+    let (body, closed) = (ask.body.as_deref().unwrap_or_default(), ports::closed());
+    let sent = request.body(body.replace(r#""127.0.0.1:1""#, &format!(r#""{closed}""#))).send(node);
     let response = sent.unwrap_or_else(|error| panic!("{} {}: {error:?}", ask.method, ask.target));
     Answer { status: response.status, headers: response.headers, body: response.body }
 }

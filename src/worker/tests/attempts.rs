@@ -6,6 +6,8 @@ use std::fs;
 use quorate_api::backend::{ReadError, ReadFrom};
 use quorate_model::{Dispatch, Json, Name, Outcome, SecretPlace, SecretSlot};
 use quorate_runtime::protocol::secret::{Secret, Secrets};
+use quorate_test_support::machine::Need;
+use quorate_test_support::skip::{lacks, skipped};
 use serde_json::json;
 use tokio::sync::oneshot;
 
@@ -224,8 +226,8 @@ async fn shell_can_be_a_name_a_path_or_a_list() {
 
 #[tokio::test]
 async fn python_traceback_shows_the_source_line() {
-    if lacks_python() {
-        return;
+    if lacks(Need::Program("python3")) {
+        return skipped();
     }
     let (_world, mut line) = Harness::registered(LONG).await;
     let at = dispatch(0, 1, 11);

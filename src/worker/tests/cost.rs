@@ -3,6 +3,8 @@
 use std::fs;
 
 use quorate_model::{Containment, DurationMs, Epoch};
+use quorate_test_support::machine::Need;
+use quorate_test_support::skip::{lacks, skipped};
 
 use super::fixture::*;
 use super::keeper::{grant_lease, note, start};
@@ -15,8 +17,8 @@ const STARTS: u64 = 50;
 /// numbers its processes consecutively, so an extra process or thread would leave a gap.
 #[tokio::test]
 async fn contained_start_creates_one_process_in_a_reused_sandbox() {
-    if lacks_namespaces() {
-        return;
+    if lacks(Need::PidNamespace) {
+        return skipped();
     }
     let (dir, scratch) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let mut keeper = Keeper::start(&keeper_program(), dir.path()).unwrap();

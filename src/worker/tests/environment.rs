@@ -6,6 +6,8 @@ use std::process::Command;
 use quorate_model::{Json, Outcome};
 use quorate_runtime::protocol::messages::StartTask;
 use quorate_runtime::protocol::project::Project;
+use quorate_test_support::machine::Need;
+use quorate_test_support::skip::{lacks, skip, skipped};
 use serde_json::json;
 
 use super::fixture::*;
@@ -140,8 +142,8 @@ async fn half_built_failed_or_altered_environment_is_never_used() {
 
 #[tokio::test]
 async fn python_task_imports_a_local_wheel() {
-    if lacks_python() {
-        return;
+    if lacks(Need::Program("python3")) {
+        return skipped();
     }
     let python = |script: &str| Command::new("python3").args(["-c", script]).output().unwrap();
     if !python("import ensurepip").status.success() {

@@ -2,9 +2,8 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::io::{self, Write as _};
+use std::io;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
@@ -22,6 +21,8 @@ use quorate_raft::ClusterId;
 use quorate_runtime::output::replicas;
 use quorate_runtime::protocol::messages::{FromWorker, StartTask, ToWorker};
 use quorate_runtime::protocol::secret::Secrets;
+use quorate_test_support::machine::Need;
+use quorate_test_support::skip::lacks;
 use serde_json::{Value, json};
 use tokio::sync::mpsc;
 use uuid::Uuid;
@@ -41,48 +42,16 @@ pub(super) fn argument_after(flag: &str) -> Option<String> {
     std::env::args().skip_while(|argument| argument != flag).nth(1)
 }
 
-/// Returns whether PID namespaces are unavailable, as in most containers, and if so calls [`skip`].
-pub(super) fn lacks_namespaces() -> bool {
-    let grants = |arguments: &[&str]| {
-        let tried =
-            Command::new("unshare").args(arguments).args(["--pid", "--fork", "true"]).output();
-        tried.is_ok_and(|tried| tried.status.success())
-    };
-    let lacks = Command::new("unshare").arg("--version").output().is_ok()
-        && !grants(&[])
-        && !grants(&["--user"]);
-    if lacks {
-        skip("PID namespaces are unavailable");
-    }
-    lacks
-}
-
-/// Prints why a test is skipped, or fails it if `QUORATE_TESTS_COMPULSORY` is set.
-pub(super) fn skip(reason: &str) {
-    assert!(std::env::var_os("QUORATE_TESTS_COMPULSORY").is_none(), "{reason}");
-    let _ = writeln!(io::stderr(), "skipped: {reason}");
-}
-
-/// Returns whether Python is missing, and if so calls [`skip`].
-pub(super) fn lacks_python() -> bool {
-    let lacks =
-        !Command::new("python3").arg("--version").output().is_ok_and(|t| t.status.success());
-    if lacks {
-        skip("this machine has no python3");
-    }
-    lacks
-}
-
 /// Returns a command that runs one test of this binary. The harness ignores appended arguments.
 pub(super) fn this_program(test: &str) -> Program {
-    let arguments = ["--exact", test, "--test-threads=1", "--nocapture", "--"];
+    let arguments = ["--ignored", "--exact", test, "--test-threads=1", "--nocapture", "--"];
     let arguments = arguments.map(Into::into).to_vec();
     Program { path: "/proc/self/exe".into(), arguments, ..Program::default() }
 }
 
 /// Returns a command that runs this test binary as a keeper.
 pub(super) fn keeper_program() -> Program {
-    this_program("tests::keeper_process")
+    this_program("tests::keeper_subprocess")
 }
 
 /// Waits until a condition is true.
@@ -321,7 +290,10 @@ impl Harness {
         assert_eq!(last.map(|last| last.worker), id);
         // Not every machine allows creating cgroups.
         let is_less = (self.containment, containment) == (Containment::Cgroup, Containment::Pgroup);
-        assert!(containment == self.containment || is_less, "{containment:?}");
+        assert!(
+            containment == self.containment || (is_less && lacks(Need::CgroupKill)),
+            "{containment:?}"
+        );
         let (epoch, lease) = (Epoch(epoch), self.lease);
         line.say(ToWorker::Registered { worker: WorkerId(1), epoch, lease }).await;
         line
@@ -362,7 +334,7 @@ pub(super) fn options(dir: PathBuf, servers: Arc<dyn Servers>) -> WorkerOptions 
     let (name, labels) = ("test".parse().unwrap(), BTreeMap::new());
     let profile = Profile { name, labels, slots: 4, resources: Resources::default() };
     let program = std::env::current_exe().unwrap();
-    let entry = ["--exact", "tests::task_process", "--nocapture", "--", "--task"];
+    let entry = ["--ignored", "--exact", "tests::task_subprocess", "--nocapture", "--", "--task"];
     WorkerOptions {
         task_command: [program.to_str().unwrap()]
             .into_iter()

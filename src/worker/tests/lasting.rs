@@ -223,7 +223,7 @@ async fn a_keeper_of_another_version_is_killed() {
     let worker = dir.path().join("worker");
     let home = worker.join(LASTING);
     fs::create_dir_all(&home).unwrap();
-    let program = this_program("tests::strange_keeper_process");
+    let program = this_program("tests::strange_keeper_subprocess");
     let mut command = Command::new(program.path);
     command.args(program.arguments).arg("--strange").arg(&home).stdout(Stdio::null());
     let mut strange = command.spawn().unwrap();

@@ -8,6 +8,8 @@ use quorate_model::workflow::{LimitReached, Limits};
 use quorate_model::{Containment, Dispatch, Outcome};
 use quorate_runtime::protocol::messages::StartTask;
 use quorate_runtime::protocol::project::Project;
+use quorate_test_support::machine::Need;
+use quorate_test_support::skip::{lacks, skipped};
 
 use super::attempts::log;
 use super::fixture::*;
@@ -20,19 +22,15 @@ fn limited(at: Dispatch, limits: Limits, script: &str) -> StartTask {
     StartTask { project: Since(Some(Box::new(project))), ..task(at, script) }
 }
 
-/// Returns a worker that can enforce limits, or calls [`skip`].
+/// Returns a worker that can enforce limits, or skips the test.
 async fn worker(containment: Containment) -> Option<(Harness, Connection)> {
+    if lacks(Need::CgroupLimits) {
+        return None;
+    }
     let mut harness = Harness::new_with(LONG, containment);
     let mut line = harness.register(None, 10).await;
     line.start(limited(dispatch(9, 1, 10), ALL, "true")).await;
-    let outcome = line.outcome().await;
-    if let Outcome::Broken { reason } = &outcome
-        && reason.contains("cannot enforce `limits`")
-    {
-        skip(reason);
-        return None;
-    }
-    assert_eq!(outcome, Outcome::Succeeded { outputs: None });
+    assert_eq!(line.outcome().await, Outcome::Succeeded { outputs: None });
     Some((harness, line))
 }
 
@@ -50,7 +48,7 @@ fn task_cgroups(pid: u32) -> Vec<PathBuf> {
 #[tokio::test]
 async fn one_process_out_of_memory_kills_the_whole_task() {
     for containment in Containment::ALL {
-        let Some((_harness, mut line)) = worker(containment).await else { return };
+        let Some((_harness, mut line)) = worker(containment).await else { return skipped() };
         let token = token();
         // The script ignores the failure, and then exits or carries on.
         for (attempt, rest) in [(1, "exit 0".to_owned()), (2, format!("sleep {token}"))] {
@@ -75,7 +73,7 @@ async fn one_process_out_of_memory_kills_the_whole_task() {
 
 #[tokio::test]
 async fn refused_fork_is_reported_and_leaves_the_outcome_to_the_task() {
-    let Some((_harness, mut line)) = worker(Containment::Pidns).await else { return };
+    let Some((_harness, mut line)) = worker(Containment::Pidns).await else { return skipped() };
     let limits = Limits { pids: Some(1), ..Limits::default() };
     let at = dispatch(0, 1, 11);
     // `timeout` exits with 125 if it cannot fork, whereas a shell would keep trying.
@@ -89,7 +87,7 @@ async fn refused_fork_is_reported_and_leaves_the_outcome_to_the_task() {
 
 #[tokio::test]
 async fn cpu_limit_throttles_the_task() {
-    let Some((_harness, mut line)) = worker(Containment::Pidns).await else { return };
+    let Some((_harness, mut line)) = worker(Containment::Pidns).await else { return skipped() };
     let limits = Limits { cpu_millis: Some(50), ..Limits::default() };
     let script = "cd /sys/fs/cgroup; [ -e cpu.stat ] || cd cpu
                   until grep -q 'nr_throttled [1-9]' cpu.stat; do :; done";
@@ -101,7 +99,7 @@ async fn cpu_limit_throttles_the_task() {
 
 #[tokio::test]
 async fn task_sees_only_its_own_cgroup_and_cannot_change_it() {
-    let Some((_harness, mut line)) = worker(Containment::Pidns).await else { return };
+    let Some((_harness, mut line)) = worker(Containment::Pidns).await else { return skipped() };
     let script = "cd /sys/fs/cgroup; [ -e cgroup.procs ] || cd pids
                   cat pids.max
                   find . -mindepth 1 -type d
@@ -119,7 +117,7 @@ async fn task_sees_only_its_own_cgroup_and_cannot_change_it() {
 #[tokio::test]
 async fn cgroups_are_removed_after_a_stop_and_after_a_crash() {
     for is_crash in [false, true] {
-        let Some((harness, line)) = worker(Containment::Pidns).await else { return };
+        let Some((harness, line)) = worker(Containment::Pidns).await else { return skipped() };
         let (at, token) = (dispatch(0, 1, 11), token());
         line.start(limited(at, ALL, &format!("trap '' TERM; exec sleep {token}"))).await;
         until("the task runs", || sleepers(&token).len() == 1).await;

@@ -1,6 +1,6 @@
 //! Tests of a whole worker, with a real keeper process, against a fake leader.
 //!
-//! The keeper is this test binary, started again to run the pseudo-test [`keeper_process`]. A
+//! The keeper is this test binary, started again to run the pseudo-test [`keeper_subprocess`]. A
 //! worker that a test can kill is started the same way.
 
 mod attempts;
@@ -20,7 +20,8 @@ mod project;
 
 /// Not a test: the entry point of a keeper process.
 #[test]
-fn keeper_process() {
+#[ignore = "subprocess"]
+fn keeper_subprocess() {
     if let Some(dir) = fixture::argument_after("--dir") {
         quorate_runtime::logging::init("warn");
         let containment = fixture::argument_after("--containment").unwrap();
@@ -34,7 +35,8 @@ fn keeper_process() {
 
 /// Not a test: the entry point of a worker process that tests can kill.
 #[test]
-fn worker_process() {
+#[ignore = "subprocess"]
+fn worker_subprocess() {
     if let Some(dir) = fixture::argument_after("--worker") {
         let containment = fixture::argument_after("--contain").unwrap();
         processes::run_worker(dir.as_ref(), containment.parse().unwrap());
@@ -43,7 +45,8 @@ fn worker_process() {
 
 /// Not a test: the entry point of `quorate task python`.
 #[test]
-fn task_process() {
+#[ignore = "subprocess"]
+fn task_subprocess() {
     if fixture::argument_after("--task").is_some() {
         let spec = fixture::argument_after("python").unwrap();
         assert_eq!(super::run_child("python", spec.as_ref()), std::process::ExitCode::SUCCESS);
@@ -52,7 +55,8 @@ fn task_process() {
 
 /// Not a test: the entry point of a keeper with a different protocol version.
 #[test]
-fn strange_keeper_process() {
+#[ignore = "subprocess"]
+fn strange_keeper_subprocess() {
     if let Some(dir) = fixture::argument_after("--strange") {
         lasting::run_incompatible_keeper(dir.as_ref());
     }

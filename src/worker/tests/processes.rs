@@ -10,6 +10,8 @@ use std::time::{Duration, Instant};
 use quorate_model::{Containment, DurationMs, Epoch, Json, Outcome, WorkerId};
 use quorate_runtime::output::retention::FixedLimits;
 use quorate_runtime::protocol::messages::{FromWorker, ToWorker};
+use quorate_test_support::machine::Need;
+use quorate_test_support::skip::{lacks, skip, skipped};
 use serde_json::json;
 
 use super::fixture::*;
@@ -85,7 +87,7 @@ impl WorkerProcess {
     ) -> Self {
         let dir = tempfile::tempdir().unwrap();
         fs::write(dir.path().join("script"), script).unwrap();
-        let program = this_program("tests::worker_process");
+        let program = this_program("tests::worker_subprocess");
         let mut command = Command::new(program.path);
         command.args(program.arguments).arg("--worker").arg(dir.path());
         command.arg("--contain").arg(containment.text());
@@ -105,13 +107,13 @@ impl WorkerProcess {
         sleepers(&self.token)
     }
 
-    /// Returns whether the task is in the keeper's cgroup, and calls `skip` if not.
+    /// Asserts that the task is in the keeper's cgroup, unless the machine has none to offer.
     fn has_group(&self) -> bool {
-        let has_one = self.sleepers().into_iter().all(is_in_group);
-        if !has_one {
-            skip("cgroups are unavailable");
+        if lacks(Need::CgroupKill) {
+            return false;
         }
-        has_one
+        assert!(self.sleepers().into_iter().all(is_in_group), "the task is not in a cgroup");
+        true
     }
 
     fn any_lives(&self) -> bool {
@@ -353,7 +355,7 @@ async fn the_kernel_ends_the_tasks_of_a_worker_without_privileges_too() {
 async fn with_all_but_the_watcher_stopped_a_control_group_ends_with_the_lease() {
     let process = WorkerProcess::stubborn(Containment::Cgroup).await;
     if !process.has_group() {
-        return;
+        return skipped();
     }
     let within = process.everything().into_iter().filter(|&pid| is_in_group(pid));
     stop([process.child.id(), process.keeper()].into_iter().chain(within));
@@ -449,7 +451,7 @@ async fn survivors_are_killed_before_the_next_worker_registers() {
 async fn a_group_that_outlives_its_keeper_is_killed_before_the_next_worker_registers() {
     let mut process = WorkerProcess::stubborn(Containment::Cgroup).await;
     if !process.has_group() {
-        return;
+        return skipped();
     }
     let tasks = process.sleepers();
     process.signal(libc::SIGSTOP);
@@ -526,8 +528,8 @@ async fn a_task_is_stopped_with_all_that_it_has_started() {
 /// In a PID namespace, the task's pids match what `/proc` shows.
 #[tokio::test]
 async fn a_task_sees_its_own_processes() {
-    if lacks_namespaces() {
-        return;
+    if lacks(Need::PidNamespace) {
+        return skipped();
     }
     let (_world, mut line) = Harness::registered(LONG).await;
     let script = "read name < /proc/$$/comm; echo \"::output name=$name\"; \
