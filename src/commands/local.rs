@@ -154,8 +154,7 @@ fn config(dir: &Path, env: &BTreeMap<String, String>) -> anyhow::Result<Config> 
     };
     // Ignore the rest of the environment, whose settings are meant for real servers.
     let mut config = settings.complete()?;
-    config.are_limits_optional = true;
-    config.isolation.ignores_users = true;
+    config.is_local_run = true;
     for (name, value) in env {
         if name.starts_with("LD_") || name.starts_with("QUORATE_") {
             eprint_line(format_args!(

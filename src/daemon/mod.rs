@@ -45,7 +45,7 @@ use quorate_server::services::Services;
 use quorate_server::tls::HttpsError;
 use quorate_server::traces::{self, Tracer};
 use quorate_worker::discovery::{self, SeedServers};
-use quorate_worker::isolation::{Policy, make_private};
+use quorate_worker::isolation::make_private;
 use quorate_worker::{Worker, WorkerHandle, WorkerOptions, capacity};
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
@@ -169,7 +169,7 @@ impl Server {
     pub(crate) async fn start(config: Config) -> Result<Self, StartError> {
         config.min_free_disk.into_iter().for_each(DiskUsage::set_min_free);
         let identity = existing_identity(&config).await?;
-        let keyring = Arc::new(Keyring::new(config.secret_keys.clone())?);
+        let keyring = Arc::new(Keyring::new(config.key_source())?);
         let tracer = Tracer::of(config.otlp_endpoint.as_deref()).map_err(StartError::Traces)?;
         let sign_in = sign_in_options(&config)?;
         let (listener, address) = listen(&config).await?;
@@ -298,7 +298,7 @@ fn open_files(config: &Config, node: &Node) -> Result<FileStores, StartError> {
     let copies =
         ReplicaStore::open(copies.clone()).map_err(|error| StartError::Copies(copies, error))?;
     let copies = Arc::new(copies);
-    let retainer = Retainer::new(node.clone(), config.retention);
+    let retainer = Retainer::new(node.clone(), config.retention());
     let bundles = Bundles::open(node.clone(), config.data.clone(), config.bundle_max_size);
     Ok(FileStores { copies, bundles: Arc::new(bundles), retainer })
 }
@@ -406,12 +406,6 @@ fn worker_options(
     let servers = SeedServers::secured(vec![advertised.to_owned()], node.endpoint().clone());
     let mut options = WorkerOptions::new(config.data.join("worker"), profile, Arc::new(servers));
     options.node = Some(node.id());
-    options.keeper.containment = config.containment;
-    options.isolation = Policy { hidden: config.protected_paths(), ..config.isolation.clone() };
-    options.kinds.http_allow.clone_from(&config.http_allow);
-    options.remote.clone_from(&config.remote);
-    options.task_env.clone_from(&config.task_env);
-    options.log_bytes_max = config.task_log_max_size;
-    options.are_limits_optional = config.are_limits_optional;
+    config.configure_worker(&mut options, config.protected_paths());
     Ok(options)
 }

@@ -12,7 +12,6 @@ use quorate_cli::session::exit::{EXIT_CODES, Exit, Failure};
 use quorate_cli::session::options::Global;
 
 use super::{env_vars, reference, usage};
-use crate::daemon::config::SETTINGS;
 
 /// What templates can look up and do.
 const EXPRESSIONS: &str = include_str!("../../../docs/reference/expressions.md");
@@ -130,7 +129,8 @@ pub(crate) fn help(args: &HelpArgs) -> anyhow::Result<Exit> {
         ["env"] => out.write_all(env_vars::text().as_bytes())?,
         ["file"] => out.write_all(reference::text().as_bytes())?,
         ["config"] => {
-            write!(out, "CLIENT\n{CLIENT_CONFIG}\nSERVER\n{SERVER_CONFIG}\n{SETTINGS}")?;
+            let sample = env_vars::sample_config();
+            write!(out, "CLIENT\n{CLIENT_CONFIG}\nSERVER\n{SERVER_CONFIG}\n{sample}")?;
         }
         ["expressions"] => out.write_all(manual::text(EXPRESSIONS).as_bytes())?,
         ["operations"] => out.write_all(manual::text(OPERATIONS).as_bytes())?,

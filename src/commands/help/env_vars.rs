@@ -1,8 +1,8 @@
-//! The environment variables that Quorate reads and sets, for `quorate help env`.
+//! The environment variables that Quorate reads and sets, and the sample configuration file.
 
 use quorate_cli::render::manual::push_wrapped;
 
-use crate::daemon::config::SETTINGS;
+use crate::daemon::config::{SETTINGS, Setting};
 
 /// Variables that the CLI reads.
 pub(crate) const CLIENT: [(&str, &str); 11] = [
@@ -41,40 +41,19 @@ pub(crate) const TASK: [(&str, &str); 6] = [
 /// Width of the name column.
 const MARGIN: usize = 28;
 
-/// A key of the server's configuration file.
-#[derive(Debug)]
-pub(crate) struct Setting {
-    pub(crate) key: &'static str,
-    /// `None` if the sample file has the key commented out.
-    pub(crate) default: Option<&'static str>,
-    pub(crate) description: String,
-}
-
-impl Setting {
-    /// The environment variable that overrides the key.
-    pub(crate) fn variable(&self) -> String {
-        format!("QUORATE_{}", self.key.to_uppercase())
-    }
-}
-
-/// Reads the keys of the sample configuration file, with the comments above or beside each.
-pub(crate) fn settings() -> Vec<Setting> {
-    let (mut settings, mut comments) = (Vec::new(), Vec::new());
-    for line in SETTINGS.lines() {
-        let text = line.trim_start_matches(['#', ' ']);
-        match text.split_once(" = ").filter(|(key, _)| !key.contains(' ')) {
-            Some((key, rest)) => {
-                let (value, comment) = rest.split_once(" # ").unwrap_or((rest, ""));
-                comments.push(comment);
-                let default = (!line.starts_with('#')).then(|| value.trim());
-                let description = std::mem::take(&mut comments).join(" ").trim().to_owned();
-                settings.push(Setting { key, default, description });
-            }
-            None if text.is_empty() => comments.clear(),
-            None => comments.push(text),
-        }
-    }
-    settings
+/// Returns a configuration file with every setting. One without a default is commented out.
+pub(crate) fn sample_config() -> String {
+    let entry = |setting: &Setting| {
+        let (note, prefix) = match setting.default {
+            Some(_) => (String::new(), ""),
+            None => (setting.default_note(), "# "),
+        };
+        let mut about = String::new();
+        push_wrapped(&mut about, "", &(setting.description() + &note), "# ".len());
+        let comment: String = about.lines().map(|line| format!("# {}\n", line.trim())).collect();
+        format!("{comment}{prefix}{} = {}\n", setting.key, setting.sample_value())
+    };
+    SETTINGS.iter().map(entry).collect::<Vec<_>>().join("\n")
 }
 
 /// Returns the text of `quorate help env`.
@@ -85,13 +64,8 @@ pub(crate) fn text() -> String {
     let mut out = "Read by the CLI:\n".to_owned();
     CLIENT.iter().for_each(|(name, about)| row(&mut out, name, about));
     out.push_str("\nRead by a server (see also `quorate help config`):\n");
-    for setting in settings() {
-        // Drop the TOML syntax, which an environment variable does not use.
-        let default = setting.default.map(|value| value.trim_matches(['"', '[', ']', '{', '}']));
-        let default = default.filter(|value| !value.is_empty());
-        let default = default.map(|value| format!(" [default: {value}]"));
-        let about = format!("{}{}", setting.description, default.unwrap_or_default());
-        row(&mut out, &setting.variable(), &about);
+    for setting in SETTINGS {
+        row(&mut out, &setting.variable(), &(setting.description() + &setting.default_note()));
     }
     SERVER.iter().for_each(|(name, about)| row(&mut out, name, about));
     out.push_str("\nSet for every task:\n");
@@ -101,20 +75,16 @@ pub(crate) fn text() -> String {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeSet;
-
     use super::*;
+    use crate::daemon::config::Overrides;
 
     #[test]
-    fn lists_exactly_the_variables_that_the_server_reads() {
-        let arm = regex::Regex::new(r#""(QUORATE_\w+)" =>"#).unwrap();
-        let arms = arm.captures_iter(include_str!("../../daemon/config/variables.rs"));
-        let mut read: BTreeSet<String> = arms.map(|found| found[1].to_owned()).collect();
-        // The logger reads this one itself.
-        read.insert("QUORATE_LOG".to_owned());
-        let mut listed: BTreeSet<String> = settings().iter().map(Setting::variable).collect();
-        listed.extend(SERVER.map(|(name, _)| name.to_owned()));
-        assert_eq!(listed, read);
-        assert!(settings().iter().all(|setting| !setting.description.is_empty()));
+    fn sample_config_lists_every_setting_with_its_default() {
+        let sample = sample_config();
+        let file: Overrides = toml::from_str(&sample).unwrap();
+        assert_eq!(file.complete().unwrap(), Overrides::default().complete().unwrap());
+        let keys =
+            sample.lines().filter_map(|line| line.trim_start_matches("# ").split_once(" = "));
+        assert!(keys.map(|(key, _)| key).eq(SETTINGS.iter().map(|setting| setting.key)));
     }
 }

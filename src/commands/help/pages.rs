@@ -198,19 +198,13 @@ fn workflow_reference_is_current() {
 
 #[test]
 fn configuration_reference_is_current() {
-    let mut root = Cli::command();
-    root.build();
-    let server = root.find_subcommand("server").unwrap();
-    let flag = |key: &str| {
-        let name = key.replace('_', "-");
-        let names = [name.clone(), format!("no-{name}"), name.trim_end_matches('s').to_owned()];
-        let exists = |name: &String| server.get_arguments().any(|arg| arg.get_long() == Some(name));
-        names.into_iter().find(exists).map(|name| format!("`--{name}`")).unwrap_or_default()
-    };
-    let settings = env_vars::settings().into_iter().map(|setting| {
-        let default = setting.default.map_or_else(|| "unset".into(), |value| format!("`{value}`"));
+    let settings = SETTINGS.iter().map(|setting| {
+        let default = match setting.default {
+            Some(_) => format!("`{}`", setting.sample_value()),
+            None => setting.unset.unwrap_or("unset").to_owned(),
+        };
         let (key, variable) = (format!("`{}`", setting.key), format!("`{}`", setting.variable()));
-        [key, flag(setting.key), variable, default, setting.description]
+        [key, format!("`--{}`", setting.flag_name()), variable, default, setting.description()]
     });
     let variables = |rows: &[(&str, &str)]| {
         let rows = rows.iter().map(|(name, about)| [format!("`{name}`"), (*about).to_owned()]);
@@ -224,38 +218,29 @@ fn configuration_reference_is_current() {
         &variables(&env_vars::SERVER),
         "\nThe CLI reference lists all flags of [`quorate server`](cli.md#quorate-server) and\n\
          [`quorate worker`](cli.md#quorate-worker).\n",
-        &format!("\n### Sample file\n\n```toml\n{SETTINGS}```\n"),
+        &format!("\n### Sample file\n\n```toml\n{}```\n", env_vars::sample_config()),
         &format!("\n## Client\n\n{CLIENT_CONFIG}"),
         &variables(&env_vars::CLIENT),
         "\n## Task environment\n\nQuorate sets these variables for every task.\n",
         &variables(&env_vars::TASK),
     ];
-    let source = "src/daemon/config.toml and the help text in src/cli";
+    let source = "src/daemon/config/settings.rs and the help text in src/cli";
     assert_current("configuration.md", "Configuration", source, &page.concat());
-}
-
-/// An operation either opts out of authentication or names its role in its description.
-fn role(operation: &Value) -> &'static str {
-    if operation["security"].as_array().is_some_and(Vec::is_empty) {
-        return "none";
-    }
-    let description = operation["description"].as_str().unwrap_or_default();
-    let mut roles = ["viewer", "operator", "author", "admin"].into_iter();
-    let role = roles.find(|role| description.contains(&format!("`{role}`")));
-    role.unwrap_or_else(|| panic!("{} names no role", operation["operationId"]))
 }
 
 #[test]
 fn api_reference_is_current() {
     let api: Value = serde_json::from_str(include_str!("../../../api/openapi.json")).unwrap();
     let mut groups = BTreeMap::<&str, Vec<[String; 3]>>::new();
-    for (path, operations) in api["paths"].as_object().unwrap() {
-        for (method, operation) in operations.as_object().unwrap() {
-            let route = format!("`{} {path}`", method.to_uppercase());
-            let summary = operation["summary"].as_str().unwrap().to_owned();
-            let group = groups.entry(operation["tags"][0].as_str().unwrap()).or_default();
-            group.push([route, role(operation).to_owned(), summary]);
-        }
+    let mut routes: Vec<_> = quorate_api::ROUTES.iter().collect();
+    routes.sort_by_key(|route| (route.path, route.method));
+    for route in routes {
+        let path = route.path.replace("{*", "{");
+        let tag = api["paths"][&path][route.method]["tags"][0].as_str();
+        let group = groups.entry(tag.expect("api/openapi.json is current")).or_default();
+        let role = route.role.map_or_else(|| "none".to_owned(), |role| role.to_string());
+        let name = format!("`{} {path}`", route.method.to_uppercase());
+        group.push([name, role, route.summary.to_owned()]);
     }
     let index: Vec<_> = groups.keys().map(|tag| link(tag, tag)).collect();
     let mut page = format!(

@@ -67,7 +67,7 @@ impl Config {
             let text = "--dev starts a single-node cluster and cannot be used with --join";
             return range(text.to_owned());
         }
-        self.remote.check().or_else(range)?;
+        self.remote().check().or_else(range)?;
         self.check_formation().and_then(|()| self.check_operation()).or_else(range)
     }
 
@@ -110,7 +110,7 @@ impl Config {
             check_url("--otlp-endpoint", url, "http://localhost:4318")?;
         }
         check_drain_timeout(self.drain_timeout)?;
-        super::retention::check(&self.retention)?;
+        super::retention::check(&self.retention())?;
         if !(BACKUP_EVERY_MIN..=BACKUP_EVERY_MAX).contains(&self.backup_every) {
             return Err(format!(
                 "--backup-every {:?} is not between 1s and 365d",

@@ -10,9 +10,7 @@ use quorate_server::retention::RetentionConfig;
 use quorate_worker::LOG_BYTES_RANGE;
 use serde::Deserialize;
 
-use super::{Overrides, Size};
-
-const INTERVAL_DEFAULT: DurationMs = DurationMs(60_000);
+use super::{Config, Size};
 
 /// Below this, the checks would never rest. Above it, a disk could fill between two of them.
 const INTERVAL_MIN: DurationMs = DurationMs(100);
@@ -21,7 +19,7 @@ const INTERVAL_MAX: DurationMs = DurationMs(24 * 3_600_000);
 /// A retention age, such as `30d`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(try_from = "String")]
-pub(crate) struct Age(DurationMs);
+pub(crate) struct Age(pub DurationMs);
 
 impl FromStr for Age {
     type Err = String;
@@ -58,21 +56,19 @@ impl TryFrom<String> for LogSize {
     }
 }
 
-impl Overrides {
+impl Config {
     /// Collects the retention settings.
-    pub(super) fn retention(&self) -> RetentionConfig {
-        let age = |age: Option<Age>| age.map(|age| age.0);
+    pub(crate) fn retention(&self) -> RetentionConfig {
         let defaults = RetentionSpec {
-            age: age(self.retention_age),
+            age: self.retention_age,
             runs: self.retention_runs,
-            log_age: age(self.retention_log_age),
-            artifact_age: age(self.retention_artifact_age),
-            bytes: self.retention_size.map(|size| size.0),
+            log_age: self.retention_log_age,
+            artifact_age: self.retention_artifact_age,
+            bytes: self.retention_size,
         };
-        let (age_max, runs_max) = (age(self.retention_max_age), self.retention_max_runs);
-        let interval = self.retention_interval.map_or(INTERVAL_DEFAULT, |span| {
-            DurationMs(span.0.as_millis().try_into().unwrap_or(u64::MAX))
-        });
+        let (age_max, runs_max) = (self.retention_max_age, self.retention_max_runs);
+        let interval =
+            DurationMs(self.retention_interval.as_millis().try_into().unwrap_or(u64::MAX));
         RetentionConfig { settings: RetentionSettings { defaults, age_max, runs_max }, interval }
     }
 }
@@ -109,7 +105,7 @@ pub(super) fn check(config: &RetentionConfig) -> Result<(), String> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use crate::daemon::config::Overrides;
 
     #[test]
     fn ambiguous_zero_and_contradictory_values_are_refused() {

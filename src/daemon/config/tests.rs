@@ -1,40 +1,75 @@
 //! Tests of parsing, merging and checking settings.
 
+use std::time::Duration;
+
+use clap::{Args as _, Command, FromArgMatches as _};
 use quorate_api::bundle;
 
+use super::syntax::Shape;
 use super::*;
 
-#[test]
-fn flags_win_over_environment_over_file() {
-    let file: Overrides =
-        toml::from_str("listen = 'file:1'\nslots = 1\nlease = '4s'").expect("it is TOML");
-    let variables = [("QUORATE_LISTEN", "env:1"), ("QUORATE_SLOTS", "2")];
-    let variables = variables.map(|(name, value)| (name.to_owned(), value.to_owned()));
-    let env = Overrides::from_env(variables.into_iter()).expect("the values are valid");
-    let flags = Overrides { listen: Some("flag:1".to_owned()), ..Overrides::default() };
-    let config = flags.or(env).or(file).complete().expect("it is in range");
-    assert_eq!(config.listen, "flag:1");
-    assert_eq!(config.slots, Some(2));
-    assert_eq!(config.lease, Duration::from_secs(4));
+/// Merges a file, variables and flags, without this process's environment.
+fn merge(file: &str, variables: &[(&str, &str)], flags: &[&str]) -> Overrides {
+    let file: Overrides = toml::from_str(file).unwrap();
+    let mut variables = variables.iter().map(|(name, value)| (name.into(), value.into()));
+    let command = ServerFlags::augment_args(Command::new("server").no_binary_name(true));
+    let matches = command.mut_args(|arg| arg.env(None)).try_get_matches_from(flags).unwrap();
+    let flags = ServerFlags::from_arg_matches(&matches).unwrap();
+    flags.apply(file.with_variables(&mut variables, Scope::Server).unwrap())
 }
 
 #[test]
-fn sample_config_lists_every_setting_with_its_default() {
-    let table: toml::Table = toml::from_str(SETTINGS).expect("it is TOML");
-    let named = |line: &str| Some(line.trim_start_matches("# ").split_once(" = ")?.0.to_owned());
-    let keys: std::collections::BTreeSet<String> = SETTINGS.lines().filter_map(named).collect();
-    // The error for an unknown key lists all valid keys.
-    let refused = toml::from_str::<Overrides>("none = 1").expect_err("there is no such key");
-    let refused = refused.to_string();
-    let known = refused.split_once("expected one of").expect("the error lists the valid keys").1;
-    let known: Vec<&str> = known.split('`').skip(1).step_by(2).collect();
-    assert!(known.len() > 10, "{refused}");
-    for key in known {
-        assert!(keys.contains(key), "{key} is not in the sample");
+fn flags_win_over_environment_over_file() {
+    let file = "listen = 'file:1'\nslots = 1\nlease = '4s'\nworker = false\ntls = true";
+    let variables = [("QUORATE_LISTEN", "env:1"), ("QUORATE_SLOTS", "2")];
+    let config = merge(file, &variables, &["--listen=flag:1"]).complete().unwrap();
+    assert_eq!(config.listen, "flag:1");
+    assert_eq!(config.slots, Some(2));
+    assert_eq!(config.lease, Duration::from_secs(4));
+    assert!(config.tls && !config.worker, "an absent switch must not override the file");
+}
+
+#[test]
+fn key_variable_and_flag_of_every_setting_agree() {
+    for setting in SETTINGS {
+        let (key, name) = (setting.key, setting.flag_name());
+        let text = setting.default.or(setting.example).unwrap();
+        let from_variable = |text| merge("", &[(&setting.variable(), text)], &[]);
+        let from_file = merge(&format!("{key} = {}", setting.sample_value()), &[], &[]);
+        assert_ne!(from_file, Overrides::default(), "{key}");
+        assert_eq!(from_variable(text), from_file, "{key}");
+
+        let text = match setting.shape {
+            Shape::Switch if name.starts_with("no-") => "false",
+            Shape::Switch => "true",
+            Shape::Single => text,
+            Shape::List => "127.0.0.1",
+            Shape::Map => "a=b",
+        };
+        let is_switch = setting.shape == Shape::Switch;
+        let flag = if is_switch { format!("--{name}") } else { format!("--{name}={text}") };
+        assert_eq!(merge("", &[], &[&flag]), from_variable(text), "{key}");
     }
-    assert!(!table.is_empty());
-    let file: Overrides = toml::from_str(SETTINGS).expect("its keys are known");
-    assert_eq!(file.complete().ok(), Overrides::default().complete().ok());
+}
+
+#[test]
+fn list_flags_replace_the_file_and_split_at_commas_except_in_paths_and_labels() {
+    let file = "tls_names = ['x']\nlabels = {x = 'y'}";
+    let flags = ["--tls-name=a,b", "--tls-name=c", "--hide=a,b", "--label=k=a,b", "--group=g"];
+    let expected = "tls_names = ['a', 'b', 'c']\nhide = ['a,b']\nlabels = {k = 'a,b', group = 'g'}";
+    assert_eq!(merge(file, &[], &flags), merge(expected, &[], &[]));
+    let only_group = merge("labels = {group = 'g'}", &[], &[]);
+    assert_eq!(merge(file, &[], &["--group=g"]).labels, only_group.labels);
+}
+
+#[test]
+fn defaults_equal_those_of_the_libraries() {
+    let config = Overrides::default().complete().unwrap();
+    assert_eq!(config.snapshot_after, quorate_raft::SNAPSHOT_AFTER_DEFAULT);
+    assert_eq!(config.session_lifetime, quorate_api::SESSION_LIFETIME_DEFAULT);
+    assert_eq!(config.bundle_max_size, bundle::SIZE_MAX_DEFAULT);
+    assert_eq!(config.task_log_max_size, quorate_worker::LOG_BYTES_DEFAULT);
+    assert_eq!(config.remote(), remote::Settings::default());
 }
 
 #[test]
