@@ -14,7 +14,7 @@ use quorate_cli::commands::runs::submit::exit_as;
 use quorate_cli::commands::workflows::settings::Declarations;
 use quorate_cli::render::display::{self, Display};
 use quorate_cli::render::output::{OutputArgs, print_list, print_one};
-use quorate_cli::render::stdio::{eprint_line, stdout};
+use quorate_cli::render::stdio::{eprint_line, eprint_warning, stdout};
 use quorate_cli::session::archive::{self, Upload};
 use quorate_cli::session::connect::now_ms;
 use quorate_cli::session::exit::{Exit, ExitCodeOf};
@@ -157,8 +157,8 @@ fn config(dir: &Path, env: &BTreeMap<String, String>) -> anyhow::Result<Config> 
     config.is_local_run = true;
     for (name, value) in env {
         if name.starts_with("LD_") || name.starts_with("QUORATE_") {
-            eprint_line(format_args!(
-                "warning: tasks do not get {name}; LD_* and QUORATE_* are reserved"
+            eprint_warning(format_args!(
+                "tasks do not get {name}; LD_* and QUORATE_* are reserved"
             ));
         } else {
             config.task_env.insert(name.clone(), value.clone());

@@ -11,7 +11,7 @@ use quorate_api::time::Time;
 use quorate_cli::commands::admin::raft_log;
 use quorate_cli::render::local_time;
 use quorate_cli::render::output::{BOLD, OutputArgs, PLAIN, counted, print_id, size};
-use quorate_cli::render::stdio::{eprint_line, stdout};
+use quorate_cli::render::stdio::{eprint_line, eprint_warning, stdout};
 use quorate_cli::session::connect;
 use quorate_cli::session::exit::{Exit, Failure};
 use quorate_cli::session::options::{Global, user};
@@ -196,8 +196,8 @@ async fn restored(out: &mut dyn Write, args: RestoreArgs) -> anyhow::Result<()> 
 
 fn warn_if_incomplete(backup: &Backup) {
     let Some(first) = backup.missing_bundles.first() else { return };
-    eprint_line(format_args!(
-        "warning: the backup is incomplete: it lacks {} of project files, such as {first}; tasks \
+    eprint_warning(format_args!(
+        "the backup is incomplete: it lacks {} of project files, such as {first}; tasks \
          that need those files fail until `quorate apply` uploads them again",
         counted(backup.missing_bundles.len(), "bundle")
     ));

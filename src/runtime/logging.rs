@@ -4,7 +4,7 @@ use std::io::Write as _;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use anstream::{AutoStream, ColorChoice};
-use tracing::Level;
+pub use tracing::Level;
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::field::MakeExt as _;
 use tracing_subscriber::fmt::FormatFields;
@@ -73,14 +73,8 @@ pub fn is_json() -> bool {
 }
 
 /// Writes a message for the operator, such as a fatal error, as a JSON line. No filter applies.
-pub fn write_message(text: &str) {
-    let text = anstream::adapter::strip_str(text).to_string();
-    let (level, message) = match text.split_once(": ") {
-        Some(("error", message)) => (Level::ERROR, message),
-        Some(("warning", message)) => (Level::WARN, message),
-        Some(_) | None => (Level::INFO, text.as_str()),
-    };
-    write_json(level, "quorate", message);
+pub fn write_message(level: Level, text: &str) {
+    write_json(level, "quorate", &anstream::adapter::strip_str(text).to_string());
 }
 
 fn write_json(level: Level, target: &str, message: &str) {

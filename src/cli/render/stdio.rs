@@ -7,6 +7,7 @@
 use std::fmt;
 use std::io::{self, BufWriter, IsTerminal as _, Write};
 
+use quorate_runtime::logging::Level;
 use quorate_runtime::{escape, logging};
 
 /// Prints a line to stderr, ignoring write errors. Line breaks in it are escaped.
@@ -14,14 +15,23 @@ pub fn eprint_line(line: impl fmt::Display) {
     eprint_text(escape::styled_line(&line.to_string()));
 }
 
+/// Like [`eprint_line`], for a warning.
+pub fn eprint_warning(line: impl fmt::Display) {
+    eprint_labelled(Level::WARN, "warning: ", &escape::styled_line(&line.to_string()));
+}
+
 /// Like [`eprint_line`], for several lines.
 pub(crate) fn eprint_text(text: impl fmt::Display) {
-    let text = text.to_string();
-    let text = escape::styled_lines(&text);
+    eprint_labelled(Level::INFO, "", &text.to_string());
+}
+
+/// Prints a message after its label. A JSON log gets the level instead of the label.
+pub(crate) fn eprint_labelled(level: Level, label: &str, text: &str) {
+    let text = escape::styled_lines(text);
     if logging::is_json() {
-        return logging::write_message(&text);
+        return logging::write_message(level, &text);
     }
-    let _ = writeln!(anstream::stderr().lock(), "{text}");
+    let _ = writeln!(anstream::stderr().lock(), "{label}{text}");
 }
 
 /// Returns a buffered stdout. The caller must flush it.

@@ -18,7 +18,7 @@ use quorate_import::Format;
 use super::document::{self, Document};
 use super::exit::{Exit, Failure};
 use super::ignore_rules::{GIT, IgnoreRules};
-use crate::render::stdio::eprint_line;
+use crate::render::stdio::{eprint_line, eprint_warning};
 
 /// How many skipped files or directories a message lists.
 const PATHS_SHOWN: usize = 5;
@@ -202,11 +202,11 @@ impl Found {
         }
         if !self.unreadable.is_empty() {
             let paths = listed(&self.unreadable);
-            eprint_line(format_args!("warning: could not read {paths} to look for workflows"));
+            eprint_warning(format_args!("could not read {paths} to look for workflows"));
         }
         if !self.subdirectories.is_empty() {
-            eprint_line(format_args!(
-                "warning: skipped the workflows in {}; pass -R to include subdirectories",
+            eprint_warning(format_args!(
+                "skipped the workflows in {}; pass -R to include subdirectories",
                 listed(&self.subdirectories)
             ));
         }

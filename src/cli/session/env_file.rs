@@ -6,7 +6,7 @@ use std::path::Path;
 
 use super::exit::{Exit, Failure};
 use super::text_file;
-use crate::render::stdio::eprint_line;
+use crate::render::stdio::eprint_warning;
 
 /// One assignment.
 #[derive(PartialEq, Eq)]
@@ -38,8 +38,8 @@ pub(crate) fn assignments(path: &Path, text: &str) -> anyhow::Result<Vec<(String
         Failure::new(Exit::Usage, format!("{file}:{line}: {problem}"))
     })?;
     for Entry { name, line, .. } in entries.iter().filter(|entry| entry.has_reference) {
-        eprint_line(format_args!(
-            "warning: {file}:{line}: `$` in the value of {name} is not expanded; put the value in \
+        eprint_warning(format_args!(
+            "{file}:{line}: `$` in the value of {name} is not expanded; put the value in \
              single quotes if that is intended"
         ));
     }

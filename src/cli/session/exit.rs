@@ -6,9 +6,10 @@ use std::process::ExitCode;
 use quorate_api::client::{self, TlsFailure};
 use quorate_api::error::{Problem, ValidationIssue};
 use quorate_runtime::escape;
+use quorate_runtime::logging::Level;
 
 use crate::render::output::{PLAIN, RED};
-use crate::render::stdio::eprint_text;
+use crate::render::stdio::eprint_labelled;
 
 /// The error code with which a server refuses plain HTTP.
 pub(crate) const HTTPS_REQUIRED: &str = "https-required";
@@ -134,7 +135,7 @@ pub fn report(error: &anyhow::Error) -> Exit {
     if is_broken_pipe(error) {
         return Exit::Done;
     }
-    eprint_text(format_args!("{RED}error:{PLAIN} {}", render(error)));
+    eprint_labelled(Level::ERROR, &format!("{RED}error:{PLAIN} "), &render(error));
     match (error.downcast_ref::<Failure>(), error.downcast_ref::<client::Error>()) {
         (Some(failure), _) => failure.exit,
         (None, Some(error)) => exit_of(error),

@@ -7,7 +7,7 @@ use anyhow::Context as _;
 use quorate_api::spec::text;
 use quorate_runtime::text_file::{self, BYTES_MAX};
 
-use crate::render::stdio::eprint_line;
+use crate::render::stdio::eprint_warning;
 
 /// Reads a file. The result has no byte-order mark, and its lines end with LF.
 ///
@@ -43,11 +43,9 @@ pub(crate) fn read_value(file: &str) -> anyhow::Result<String> {
         return Ok(text);
     }
     if line.is_empty() {
-        eprint_line(format_args!("warning: {file} is empty"));
+        eprint_warning(format_args!("{file} is empty"));
     } else if line.ends_with(char::is_whitespace) {
-        eprint_line(format_args!(
-            "warning: the value in {file} ends with whitespace, which is kept"
-        ));
+        eprint_warning(format_args!("the value in {file} ends with whitespace, which is kept"));
     }
     Ok(line.to_owned())
 }

@@ -9,7 +9,7 @@ use quorate_model::WorkerId;
 
 use super::worker_credential::{self, CredentialVerb};
 use crate::render::output::{OutputArgs, counted, print_done, print_id};
-use crate::render::stdio::{eprint_line, stdout};
+use crate::render::stdio::{eprint_line, eprint_warning, stdout};
 use crate::render::worker_names::WorkerNames;
 use crate::session::connect;
 use crate::session::executor::block_on;
@@ -89,10 +89,7 @@ async fn run(global: &Global, verb: WorkerVerb) -> anyhow::Result<Exit> {
             print_id(&mut out, &output, "worker", &id, &accepted)?;
             let view = client.worker(id).await?;
             if let Some(why) = view.ineligible {
-                eprint_line(format_args!(
-                    "warning: worker {} is still ineligible: {why}",
-                    names.of(id)
-                ));
+                eprint_warning(format_args!("worker {} is still ineligible: {why}", names.of(id)));
             }
         }
         WorkerVerb::Forget(ForgetArgs { workers, output }) => {

@@ -19,7 +19,7 @@ use crate::render::output::{
 };
 use crate::render::progress::why;
 use crate::render::rows::{TaskRow, state_of};
-use crate::render::stdio::{eprint_line, stdout};
+use crate::render::stdio::{eprint_warning, stdout};
 use crate::render::worker_names::WorkerNames;
 use crate::render::{duration, local_time};
 use crate::session::connect::{self, now_ms};
@@ -136,7 +136,7 @@ async fn describe_workflow(
                     print_files(&mut out, bundle, &files, args.output.format == Format::Wide)?
                 }
                 Err(error) => {
-                    eprint_line(format_args!("warning: could not list the project files: {error}"))
+                    eprint_warning(format_args!("could not list the project files: {error}"))
                 }
             }
         }

@@ -15,7 +15,7 @@ use crate::commands::workflows::{schedule, workflow};
 use crate::render::display::{self, Display};
 use crate::render::output::{OutputArgs, print_id, print_list, print_one};
 use crate::render::rows::TaskRow;
-use crate::render::stdio::{eprint_line, eprint_text, stdout};
+use crate::render::stdio::{eprint_line, eprint_text, eprint_warning, stdout};
 use crate::render::worker_names::WorkerNames;
 use crate::session::archive::{self, Upload};
 use crate::session::confirm::{confirm, has_terminal};
@@ -186,7 +186,7 @@ fn warn(warnings: &[ValidationIssue]) {
     for ValidationIssue { message, help, .. } in
         warnings.iter().filter(|issue| issue.line.is_none())
     {
-        eprint_line(format_args!("warning: {message}"));
+        eprint_warning(message);
         if let Some(help) = help {
             eprint_line(format_args!("hint: {help}"));
         }

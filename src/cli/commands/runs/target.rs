@@ -3,7 +3,7 @@
 use quorate_api::client::{Client, Error};
 use quorate_model::{Name, RunId};
 
-use crate::render::stdio::eprint_line;
+use crate::render::stdio::eprint_warning;
 use crate::session::connect;
 use crate::session::exit::{Exit, Failure};
 
@@ -36,8 +36,8 @@ pub(super) async fn resolve<'a>(client: &Client, word: &'a str) -> anyhow::Resul
     match client.find_run(word).await {
         Ok(run) => {
             if is_workflow {
-                eprint_line(format_args!(
-                    "warning: {word} is a part of run ID {run}; for the workflow, write \
+                eprint_warning(format_args!(
+                    "{word} is a part of run ID {run}; for the workflow, write \
                      workflow/{word}"
                 ));
             }

@@ -8,7 +8,7 @@ use quorate_api::view::{
 };
 
 use crate::render::output::{OutputArgs, print_id};
-use crate::render::stdio::{eprint_line, stdout};
+use crate::render::stdio::{eprint_warning, stdout};
 use crate::session::connect;
 use crate::session::exit::Exit;
 use crate::session::options::Global;
@@ -88,8 +88,8 @@ pub(crate) fn warn_about_change(parsed: &Parsed, before: &WorkflowView) -> bool 
     if after == before.retention {
         return false;
     }
-    eprint_line(format_args!(
-        "warning: this file changes the retention of {} from {} to {}; runs and files beyond \
+    eprint_warning(format_args!(
+        "this file changes the retention of {} from {} to {}; runs and files beyond \
          lower limits will be deleted",
         parsed.name,
         describe(before.retention.as_ref()),

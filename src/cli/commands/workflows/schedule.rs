@@ -24,7 +24,7 @@ use crate::render::local_time;
 use crate::render::output::{
     self, BOLD, Cell, Format, Item, OutputArgs, PLAIN, paint, print_field, print_id, print_list,
 };
-use crate::render::stdio::{eprint_line, stdout};
+use crate::render::stdio::{eprint_line, eprint_warning, stdout};
 use crate::session::connect::{self, now_ms};
 use crate::session::exit::{Exit, Failure};
 use crate::session::options::Global;
@@ -257,7 +257,7 @@ async fn next(global: &Global, args: NextArgs) -> anyhow::Result<Exit> {
             let id = view.id;
             if let Some(pause) = view.pause {
                 let resume = recovery_hint(&id, pause.scope);
-                eprint_line(format_args!("warning: {id} is paused; resume it with `{resume}`"));
+                eprint_warning(format_args!("{id} is paused; resume it with `{resume}`"));
             }
             let from = from(&args, Some(&view.timezone))?.map(Time);
             client.next_instants(&id, from, count).await?.items
@@ -334,7 +334,7 @@ fn pattern(cron: &str, args: &NextArgs) -> anyhow::Result<Parsed> {
         Failure::new(Exit::Usage, message).hint(help.unwrap_or_default())
     })?;
     for found in parsed.warnings.iter().filter(|found| found.severity == Severity::Warning) {
-        eprint_line(format_args!("warning: {}", found.message));
+        eprint_warning(&found.message);
         if let Some(help) = &found.help {
             eprint_line(format_args!("hint: {help}"));
         }
@@ -369,7 +369,7 @@ pub(crate) fn warn_about_removals(parsed: &Parsed, before: Option<&WorkflowView>
         .map(|name| format!("trigger {name} of {}", parsed.name));
     let removed: Vec<String> = schedules.chain(triggers).collect();
     for what in &removed {
-        eprint_line(format_args!("warning: this file removes {what}, which it does not define"));
+        eprint_warning(format_args!("this file removes {what}, which it does not define"));
     }
     super::retention::warn_about_change(parsed, before) || !removed.is_empty()
 }
@@ -399,8 +399,8 @@ pub(crate) async fn report_next_times(
     for upcoming in forecast(&parsed.definition, &calendars, UnixMs(now_ms()), 1) {
         let id = ScheduleId { workflow: parsed.name.clone(), name: upcoming.schedule };
         if let Some(name) = upcoming.but_for {
-            eprint_line(format_args!(
-                "warning: {id} uses missing calendar {name}; run `quorate calendar set {name}`"
+            eprint_warning(format_args!(
+                "{id} uses missing calendar {name}; run `quorate calendar set {name}`"
             ));
             continue;
         }
@@ -410,7 +410,7 @@ pub(crate) async fn report_next_times(
                 let state = if is_paused { "is paused; it would next run" } else { "next runs" };
                 eprint_line(format_args!("{id} {state} at {}", local_time::show(next.at)));
             }
-            None => eprint_line(format_args!("warning: {id} has no future scheduled times")),
+            None => eprint_warning(format_args!("{id} has no future scheduled times")),
         }
     }
     Ok(())
@@ -423,8 +423,8 @@ async fn warn_missing_secrets(client: &Client, parsed: &Parsed) -> Result<(), Er
         match client.setting::<Secret>(secret.as_str()).await {
             Ok(_) => {}
             Err(Error::Problem(problem)) if problem.code == "no-such-setting" => {
-                eprint_line(format_args!(
-                    "warning: trigger {} rejects all requests until you run `quorate secret set \
+                eprint_warning(format_args!(
+                    "trigger {} rejects all requests until you run `quorate secret set \
                  {secret}`",
                     message.name
                 ))
@@ -447,8 +447,8 @@ async fn warn_missing_tasks(client: &Client, parsed: &Parsed) -> Result<(), Erro
                 Err(error) => return Err(error),
             };
             if found.tasks.iter().all(|one| one.id != *awaited) {
-                eprint_line(format_args!(
-                    "warning: task {} waits for task {awaited} of {workflow}, which does not exist",
+                eprint_warning(format_args!(
+                    "task {} waits for task {awaited} of {workflow}, which does not exist",
                     task.id
                 ));
             }

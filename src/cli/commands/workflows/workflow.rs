@@ -9,7 +9,7 @@ use quorate_api::view::WorkflowView;
 use quorate_model::Name;
 
 use crate::render::output::{OutputArgs, print_done, print_list};
-use crate::render::stdio::{eprint_line, stdout};
+use crate::render::stdio::{eprint_line, eprint_warning, stdout};
 use crate::session::confirm::confirm;
 use crate::session::connect::{self, now_ms};
 use crate::session::exit::{Exit, Failure};
@@ -37,7 +37,7 @@ pub(crate) async fn warn_about_dependents(client: &Client, names: &[String]) -> 
         let staying = dependents.iter().filter(|found| !names.contains(&found.workflow.as_str()));
         let staying: Vec<String> = staying.map(ToString::to_string).collect();
         if !staying.is_empty() {
-            eprint_line(format_args!("warning: {name} is still in use: {}", staying.join(", ")));
+            eprint_warning(format_args!("{name} is still in use: {}", staying.join(", ")));
         }
     }
     Ok(())
