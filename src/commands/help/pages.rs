@@ -103,7 +103,9 @@ fn argument(arg: &Arg) -> [String; 2] {
     if let Some(variable) = arg.get_env() {
         text += &format!(" Environment: `{}`.", variable.display());
     }
-    [format!("`{short}{arg}`"), text]
+    let aliases = arg.get_visible_aliases().unwrap_or_default();
+    let aliases: String = aliases.iter().map(|alias| format!("--{alias}, ")).collect();
+    [format!("`{short}{aliases}{arg}`"), text]
 }
 
 /// Renders the notes of a command. Preformatted notes keep their layout.

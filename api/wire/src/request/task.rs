@@ -13,8 +13,8 @@ pub struct ApprovalResponse {
     /// Name of the person who responds. It is not verified.
     #[serde(deserialize_with = "at_most::<BY_BYTES_MAX, _>")]
     pub by: String,
-    /// Comment on the decision.
-    #[serde(deserialize_with = "at_most::<REASON_BYTES_MAX, _>")]
+    /// Comment on the decision. The name `reason` is also accepted.
+    #[serde(alias = "reason", deserialize_with = "at_most::<REASON_BYTES_MAX, _>")]
     pub comment: String,
 }
 
@@ -35,8 +35,8 @@ pub struct TaskActionRequest {
     /// Name of the requester. It is not verified.
     #[serde(deserialize_with = "at_most::<BY_BYTES_MAX, _>")]
     pub by: String,
-    /// Comment on the action.
-    #[serde(deserialize_with = "at_most::<REASON_BYTES_MAX, _>")]
+    /// Comment on the action. The name `reason` is also accepted.
+    #[serde(alias = "reason", deserialize_with = "at_most::<REASON_BYTES_MAX, _>")]
     pub comment: String,
     /// Reject the request unless the task is held for a manual decision.
     pub only_held: bool,
@@ -50,8 +50,8 @@ pub struct AbandonJobRequest {
     /// Name of the requester. It is not verified.
     #[serde(deserialize_with = "at_most::<BY_BYTES_MAX, _>")]
     pub by: String,
-    /// Comment on the action.
-    #[serde(deserialize_with = "at_most::<REASON_BYTES_MAX, _>")]
+    /// Comment on the action. The name `reason` is also accepted.
+    #[serde(alias = "reason", deserialize_with = "at_most::<REASON_BYTES_MAX, _>")]
     pub comment: String,
     /// Reject the request unless the task's current job has this name. Default: any job.
     #[serde(deserialize_with = "at_most::<BY_BYTES_MAX, _>")]

@@ -38,8 +38,14 @@ struct QuestionArgs {
     run: String,
     /// Task that is waiting for approval
     task: String,
-    /// Comment to record with the decision
-    #[arg(short = 'm', long, default_value = "", hide_default_value = true)]
+    /// Reason to record with the decision
+    #[arg(
+        short = 'm',
+        long,
+        visible_alias = "reason",
+        default_value = "",
+        hide_default_value = true
+    )]
     comment: String,
 }
 

@@ -20,8 +20,14 @@ pub struct TaskArgs {
     run: String,
     /// Unfinished task in the run
     task: String,
-    /// Comment to record with the action
-    #[arg(short = 'm', long, default_value = "", hide_default_value = true)]
+    /// Reason to record with the action
+    #[arg(
+        short = 'm',
+        long,
+        visible_alias = "reason",
+        default_value = "",
+        hide_default_value = true
+    )]
     comment: String,
     #[command(flatten)]
     output: OutputArgs,
@@ -175,8 +181,14 @@ pub struct DecideArgs {
     /// Decision for the task
     #[arg(value_enum)]
     verdict: VerdictArg,
-    /// Comment to record with the decision
-    #[arg(short = 'm', long, default_value = "", hide_default_value = true)]
+    /// Reason to record with the decision
+    #[arg(
+        short = 'm',
+        long,
+        visible_alias = "reason",
+        default_value = "",
+        hide_default_value = true
+    )]
     comment: String,
     /// Set an output of the task; only with `succeeded` (repeatable)
     #[arg(long = "output-value", value_name = "NAME=VALUE", value_parser = key_value)]
