@@ -82,8 +82,8 @@ async function find() {
     // Ignore an outdated response.
     if (mine !== turn) return
     word = hits ? 'No results.' : 'Search is unavailable.'
-    far = (hits ?? []).map((/** @type {any} */ { kind, id, about, path }) => kind === 'run'
-      ? { name: `${about.split(' ')[0]} ${id.slice(-8)}`, kind: `${about.split(' ')[1]} run`, href: page(path) }
+    far = (hits ?? []).map((/** @type {any} */ { kind, id, about, path, workflow, state }) => kind === 'run'
+      ? { name: `${workflow} ${id.slice(-8)}`, kind: `${state} run`, href: page(path) }
       : { name: kind === 'worker' ? about : id, kind, href: page(path) })
     show()
   }

@@ -16,7 +16,7 @@ const NEWS_MS = 8_000
 const NOTICE_MS = 10_000
 const [away, onward, news] = ['away', 'onward', 'news'].map(id => /** @type {HTMLElement} */ (document.getElementById(id)))
 /** Returns the leader label, such as `node 1 is leader`. */
-const leads = () => document.querySelector('#quorum small')?.textContent ?? ''
+const leads = () => document.querySelector('#quorum small')?.getAttribute('data-leader') ?? ''
 let led = leads()
 let newsTimer = 0
 /** Timer for switching nodes; -1 while probing them. */
@@ -147,9 +147,9 @@ function free() {
 /** Announces a new leader. The page itself shows a missing leader. */
 function announceLeaderChange() {
   const now = leads()
-  if (now === led || !now.startsWith('node')) return
+  if (now === led || !now) return
   led = now
-  news.textContent = `Leader changed: ${now}.`
+  news.textContent = `Leader changed: node ${now} is leader.`
   clearTimeout(newsTimer)
   newsTimer = setTimeout(() => { news.textContent = '' }, NEWS_MS)
 }

@@ -248,7 +248,7 @@ async fn raise_alert(node: Node, notifier: Arc<Notifier>, term: u64, found: Heal
     let HealthChange { kind, other, detail } = found;
     let node_id = other.unwrap_or_else(|| node.id());
     let at = node.log_time();
-    let notice = Notification { kind, at, about: Subject::Node(node_id), detail };
+    let notice = Notification::new(kind, at, Subject::Node(node_id), detail);
     // The leader cannot send this alert again, because it is not in the log.
     let remind = async {
         if kind == AlertKind::NoQuorum {

@@ -27,6 +27,7 @@ mod names;
 mod operating;
 mod output;
 mod project;
+mod reasons;
 mod schedules;
 mod scripts;
 mod settings;

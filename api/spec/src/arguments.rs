@@ -19,6 +19,12 @@ use crate::{default, name, number};
 /// The model's limit on the total size of a run's parameters.
 const PARAMS_BYTES_MAX: usize = quorate_model::command::PARAMS_BYTES_MAX;
 
+/// The flag that passes a parameter to a run.
+const PARAM_FLAG: &str = "-p";
+
+/// The flag that passes an input to an approval.
+const INPUT_FLAG: &str = "-i";
+
 /// Resolves the parameters and the concurrency key of a new run.
 ///
 /// # Errors
@@ -163,7 +169,7 @@ pub fn coerce(definition: &Definition, key: &str, text: &str) -> Result<Value, D
     };
     value.ok_or_else(|| {
         let message = format!("{text:?} is not a valid value for parameter `{name}`");
-        let help = format!("for example: {}", example(name, param));
+        let help = suggest_type(PARAM_FLAG, name, param);
         about(Code::WrongType, name.as_str(), message).with_help(help)
     })
 }
@@ -204,10 +210,7 @@ pub fn coerce_all(
 
 fn missing(name: &Name, param: &Param) -> Diagnostic {
     let message = format!("missing required parameter `{name}`");
-    let mut help = format!("add {}", example(name, param));
-    if !param.description.is_empty() {
-        help = format!("{help}: {}", param.description);
-    }
+    let help = suggest_adding(PARAM_FLAG, name, param);
     about(Code::MissingParam, name.as_str(), message).with_help(help)
 }
 
@@ -224,7 +227,7 @@ pub(crate) fn typed(
     };
     let Some(value) = read else {
         let message = format!("parameter `{name}` must be of type {}", kind_name(param.kind));
-        let help = format!("for example: {}", example(name, param));
+        let help = suggest_type(PARAM_FLAG, name, param);
         return Err(about(Code::WrongType, name.as_str(), message).with_help(help));
     };
     match broken(&param.rules, param.kind, &value, zone) {
@@ -253,17 +256,39 @@ fn about(code: Code, key: &str, message: String) -> Diagnostic {
     found
 }
 
+/// Gives errors about the parameters of `form` the help that suits the inputs of an approval.
+pub fn suggest_inputs(form: &Definition, found: &mut [Diagnostic]) {
+    for error in found {
+        let key = error.pointer.strip_prefix("/params/").unwrap_or_default();
+        let Some((name, param)) = form.params.get_key_value(key) else { continue };
+        if error.code == Code::MissingParam {
+            error.help = Some(suggest_adding(INPUT_FLAG, name, param));
+        } else if error.code == Code::WrongType {
+            error.help = Some(suggest_type(INPUT_FLAG, name, param));
+        }
+    }
+}
+
+fn suggest_adding(flag: &str, name: &Name, param: &Param) -> String {
+    let separator = if param.description.is_empty() { "" } else { ": " };
+    format!("add {}{separator}{}", example(flag, name, param), param.description)
+}
+
+fn suggest_type(flag: &str, name: &Name, param: &Param) -> String {
+    format!("for example: {}", example(flag, name, param))
+}
+
 /// An example of passing the parameter on the command line.
-fn example(name: &Name, param: &Param) -> String {
+fn example(flag: &str, name: &Name, param: &Param) -> String {
     match param.kind {
-        ParamKind::String => format!("-p {name}=..."),
-        ParamKind::Int => format!("-p {name}=3"),
-        ParamKind::Float => format!("-p {name}=0.5"),
-        ParamKind::Bool => format!("-p {name}=true"),
-        ParamKind::Date => format!("-p {name}=2026-02-28"),
-        ParamKind::Datetime => format!("-p {name}=2026-02-28T09:30"),
-        ParamKind::List => format!("-p {name}='[\"a\", \"b\"]'"),
-        ParamKind::Map => format!("-p {name}='{{\"a\": 1}}'"),
-        ParamKind::Secret => format!("-p {name}=PG_URL (the name of a secret)"),
+        ParamKind::String => format!("{flag} {name}=..."),
+        ParamKind::Int => format!("{flag} {name}=3"),
+        ParamKind::Float => format!("{flag} {name}=0.5"),
+        ParamKind::Bool => format!("{flag} {name}=true"),
+        ParamKind::Date => format!("{flag} {name}=2026-02-28"),
+        ParamKind::Datetime => format!("{flag} {name}=2026-02-28T09:30"),
+        ParamKind::List => format!("{flag} {name}='[\"a\", \"b\"]'"),
+        ParamKind::Map => format!("{flag} {name}='{{\"a\": 1}}'"),
+        ParamKind::Secret => format!("{flag} {name}=PG_URL (the name of a secret)"),
     }
 }

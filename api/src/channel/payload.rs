@@ -2,6 +2,7 @@
 
 use quorate_model::{AlertKind, DurationMs, Notification, ScheduleId, Subject, UnixMs};
 use quorate_wire::time::Time;
+use quorate_wire::view::ReasonView;
 use serde_json::{Map, Value, json};
 use xxhash_rust::xxh3::xxh3_128;
 
@@ -314,7 +315,7 @@ fn lines(alert: &Value, mark: &str) -> String {
 }
 
 fn alert(notice: &Notification, cluster: &str, console: &str) -> Value {
-    let Notification { kind, at, about, detail } = notice;
+    let Notification { kind, at, about, .. } = notice;
     let mut fields = Map::new();
     let mut set = |name: &str, value: Value| fields.insert(name.to_owned(), value);
     let path = match about {
@@ -366,8 +367,11 @@ fn alert(notice: &Notification, cluster: &str, console: &str) -> Value {
     set("url", json!(format!("{console}/{}", encode_path(&path))));
     set("group", json!(group(notice, cluster)));
     let sentence = sentence(notice);
-    let detail = without_cut_link(detail);
-    let detail = quorate_wire::stored_text::reword(&detail);
+    let reason = notice.reason();
+    if let Some(code) = ReasonView::of(&reason) {
+        set("reason_code", json!(code));
+    }
+    let detail = without_cut_link(&reason.to_string());
     let text = if detail.is_empty() { sentence } else { format!("{sentence}: {detail}") };
     set("text", json!(text));
     Value::Object(fields)

@@ -133,7 +133,7 @@ async fn error_page(console: &Console, parts: &Parts, PageError(problem): &PageE
         {
             let is_refusal = problem.code == Code::CrossSite.text()
                 || parts.uri.path() == "/sign-in"
-                || problem.detail.ends_with(PREFIX_HINT);
+                || (problem.code == Code::NoSuchRoute.text() && may_be_proxied(parts));
             let refusal = is_refusal.then_some(problem.detail.as_str());
             login::prompt(console, parts, &why, refusal).into_response()
         }

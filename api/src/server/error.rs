@@ -28,6 +28,8 @@ pub(crate) struct ApiError {
     pub(crate) replayed: bool,
     /// The value of `Retry-After`, if it differs from the default for the code.
     pub(crate) retry_after_seconds: Option<u64>,
+    /// The rejection behind the error, for a handler that can explain it better.
+    pub(crate) rejection: Option<Box<Rejection>>,
 }
 
 impl ApiError {
@@ -39,6 +41,7 @@ impl ApiError {
             errors: Vec::new(),
             replayed: false,
             retry_after_seconds: None,
+            rejection: None,
         }
     }
 
@@ -108,9 +111,9 @@ impl IntoResponse for ApiError {
 
 impl From<Rejection> for ApiError {
     fn from(rejection: Rejection) -> Self {
-        let detail = quorate_wire::stored_text::reword(&rejection.to_string()).into_owned();
+        let detail = rejection.to_string();
         let (code, run) = classify(&rejection);
-        Self { run, ..Self::new(code, detail) }
+        Self { run, rejection: Some(Box::new(rejection)), ..Self::new(code, detail) }
     }
 }
 

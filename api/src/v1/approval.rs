@@ -79,10 +79,7 @@ fn form(approval: Approval, given: Map<String, Value>) -> Result<Json, ApiError>
     let filled =
         given.and_then(|given| quorate_spec::resolve_params(&form, &given, Context::default()));
     filled.map_err(|mut found| {
-        // `quorate approve` takes inputs with `-i`, while runs take parameters with `-p`.
-        for help in found.iter_mut().filter_map(|found| found.help.as_mut()) {
-            *help = help.replacen("-p ", "-i ", 1);
-        }
+        quorate_spec::suggest_inputs(&form, &mut found);
         refused(found)
     })
 }

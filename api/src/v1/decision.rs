@@ -3,7 +3,7 @@
 
 use quorate_model::command::{AbandonJob, DecideTask};
 use quorate_model::workflow::Action;
-use quorate_model::{Command, Json, ManualAction, RunId, TaskId};
+use quorate_model::{Command, JobError, Json, ManualAction, Rejection, RunId, TaskId};
 use quorate_wire::request::{AbandonJobRequest, Empty, TaskActionRequest, TaskOutputs};
 use quorate_wire::view::Accepted;
 use serde::de::DeserializeOwned;
@@ -92,10 +92,28 @@ async fn commit(
     let committed = write.commit(command).await;
     let done = committed.map_err(|failure| {
         let failure = run::explain_not_found(&write.context.app, id, failure);
-        // Rejections identify the task by position. Show its name instead.
-        let name = |task: TaskId| failure.detail.replace(&task.to_string(), name);
-        let detail = task.map_or_else(|missing| missing.detail, name);
+        let named = failure.rejection.as_deref().and_then(|found| explain_by_name(found, name));
+        let detail = task.err().map(|missing| missing.detail).or(named).unwrap_or(failure.detail);
         ApiError { detail, ..failure }
     })?;
     Ok(done.on(axum::Json(Accepted { id })))
+}
+
+/// Words a rejection with the task's name. The rejection itself knows only the task's position.
+#[expect(clippy::wildcard_enum_match_arm, reason = "no other rejection of an action names a task")]
+fn explain_by_name(rejection: &Rejection, task: &str) -> Option<String> {
+    Some(match rejection {
+        Rejection::NoSuchTask { .. } => format!("task {task} not found"),
+        Rejection::TaskEnded { status, .. } => {
+            format!("task {task} has already finished: {status}")
+        }
+        Rejection::NotHeld { status, .. } => format!("task {task} is {status}, not held"),
+        Rejection::Job(JobError::NoJob(_)) => {
+            format!("task {task} has no submitted job; only a running remote job can be abandoned")
+        }
+        Rejection::Job(JobError::OtherJob(_, job)) => {
+            format!("the current job of task {task} is {job}; check the task again")
+        }
+        _ => return None,
+    })
 }

@@ -39,7 +39,8 @@ pub(super) async fn find(context: RequestContext) -> ApiResult {
     let runs = listing::by_id(&context, &wanted, limit).await;
     hits.extend(runs.iter().map(|run| {
         let state = RunState::from(&*run.run);
-        hit(SearchKind::Run, &run.id, format!("{} {state}", run.run.workflow), "runs")
+        let found = hit(SearchKind::Run, &run.id, format!("{} {state}", run.run.workflow), "runs");
+        HitView { workflow: Some(run.run.workflow.to_string()), state: Some(state), ..found }
     }));
     hits.sort_by_cached_key(|hit| (distance(&hit.id, &wanted), hit.clone()));
     hits.truncate(limit);
@@ -54,7 +55,14 @@ fn distance(name: &str, wanted: &str) -> u8 {
 
 fn hit(kind: SearchKind, id: &impl ToString, about: String, folder: &str) -> HitView {
     let id = id.to_string();
-    HitView { kind, path: ascii_url(&format!("/v1/{folder}/{id}")), id, about }
+    HitView {
+        kind,
+        path: ascii_url(&format!("/v1/{folder}/{id}")),
+        id,
+        about,
+        workflow: None,
+        state: None,
+    }
 }
 
 /// Finds the readable resources whose name contains `wanted`.

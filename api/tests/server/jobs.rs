@@ -99,7 +99,9 @@ async fn abandoned_job_holds_its_task_and_is_audited() {
     let view = site.get(&task).await.is(200);
     assert_eq!(view["held"], true);
     let status = "job abandoned by ann: gone";
-    let job = json!({"name": name, "state": "abandoned", "id": "app-<1>", "status": status});
+    let mut job = json!({"name": name, "state": "abandoned", "id": "app-<1>", "status": status});
+    let args = json!({"by": "ann", "comment": "gone"});
+    job["status_code"] = json!({"code": "job_abandoned_by_with_comment", "args": args});
     assert_eq!(view["attempts"][0]["job"], job);
     let audit = site.get("/v1/audit?verb=abandon").await.is(200);
     assert_eq!(audit["items"].as_array().unwrap().len(), 1, "{audit}");

@@ -12,6 +12,7 @@ fn letter(details: &[&str]) -> AlertPayload {
         at: UnixMs(1_800_000_000_000),
         about: Subject::Run { workflow: "etl".parse().unwrap(), run: RunId::default(), task: None },
         detail: (*detail).to_owned(),
+        detail_code: Default::default(),
     };
     let notices: Vec<Notification> = details.iter().map(notice).collect();
     let key = format!("c-{}", MessageId(7));
@@ -62,6 +63,7 @@ fn alertmanager_receives_a_thousand_alerts() {
         at: UnixMs(0),
         about: Subject::Node(node),
         detail: "x".repeat(512),
+        detail_code: Default::default(),
     };
     let notices: Vec<Notification> = (1..=1_000).map(notice).collect();
     let kind = Kind::named("alertmanager").unwrap();
@@ -84,6 +86,7 @@ fn pagerduty_gets_one_request_per_problem() {
         at: UnixMs(0),
         about: Subject::Node(node),
         detail: String::new(),
+        detail_code: Default::default(),
     };
     use AlertKind::{Disk, DiskFreed, NodeBack, NodeLost};
     let notices = [
@@ -182,6 +185,7 @@ fn long_notices(letter: char) -> Vec<Notification> {
         at: UnixMs(0),
         about: Subject::Run { workflow: name(0), run: RunId::default(), task: Some(name(at)) },
         detail: letter.to_string().repeat(512 / letter.len_utf8()),
+        detail_code: Default::default(),
     };
     (0..50).map(notice).collect()
 }
@@ -239,9 +243,7 @@ fn pagerduty_event_stays_within_its_limits() {
 #[test]
 fn alertmanager_alert_lasts_until_its_resolution() {
     let kind = Kind::named("alertmanager").unwrap();
-    let notices = |kind| {
-        [Notification { kind, at: UnixMs(0), about: Subject::Node(1), detail: String::new() }]
-    };
+    let notices = |kind| [Notification::new(kind, UnixMs(0), Subject::Node(1), String::new())];
     let alert = |payloads: Vec<AlertPayload>| bodies(&kind, &payloads)[0].0[0].take();
     let raised = |event| alert(kind.payloads("k", "c", "http://x", &notices(event), 1));
     let disk = notices(AlertKind::Disk);

@@ -35,6 +35,7 @@ mod pause;
 mod pictures;
 mod pools;
 mod proxy;
+mod reasons;
 mod refusals;
 mod runs;
 mod safeguards;

@@ -22,6 +22,7 @@ pub mod header;
 pub mod page;
 pub mod pkce;
 pub mod request;
+#[doc(hidden)]
 pub mod stored_text;
 pub mod time;
 pub mod token;
@@ -29,7 +30,6 @@ pub mod view;
 pub mod worker_credential;
 
 /// Released aliases of model types that implement `JsonSchema`. New code imports the model's types.
-#[cfg(feature = "schema")]
 pub mod schema {
     pub use quorate_model::workflow::{
         CatchUpMode, Hook, OnConflict, OnFailure, OnLost, OnMasterLoss, OnWaitTimeout, ParamKind,

@@ -93,6 +93,7 @@ pub use types::job::{
     JobRecord, Orphan, TAKE_OVERS_MAX, WORKER_KINDS_MAX, WorkerKinds, job_name, task_of_job,
 };
 pub use types::pool::Pool;
+pub use types::reason::{Reason, ReasonArgument, ReasonCode};
 pub use types::rejection::Rejection;
 pub use types::reply::{Answer, Reply};
 pub use types::reuse::{Origin, ReusedTask, ReusedTasks};

@@ -306,7 +306,7 @@ impl Backend for NodeBackend {
         let to = to.ok_or_else(|| "the channel no longer exists".to_owned())?;
         let at = self.node.log_time();
         let about = Subject::Node(self.node.id());
-        let notices = [Notification { kind: AlertKind::Test, at, about, detail: String::new() }];
+        let notices = [Notification::new(AlertKind::Test, at, about, String::new())];
         let key = self.notifier.key(format_args!("test-{at}"));
         let batch = Batch { key: &key, notices: &notices, count: 1 };
         let delivered = tokio::time::timeout(DEADLINE, self.notifier.deliver(&to, batch)).await;

@@ -207,7 +207,7 @@ mod tests {
             (AlertKind::Approval, run.clone(), true),
             (AlertKind::Failure, run, false),
         ] {
-            let notice = Notification { kind, at: UnixMs(0), about, detail: String::new() };
+            let notice = Notification::new(kind, UnixMs(0), about, String::new());
             let at = |now| is_ongoing(&State::default(), &notice, UnixMs(now));
             assert_eq!((at(ONE_OFF_FOR.0 - 1), at(ONE_OFF_FOR.0)), (true, lasts), "{kind:?}");
         }

@@ -363,8 +363,7 @@ mod tests {
         ];
         let options = options.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
         let detail = "\u{e4}rger\r\nBcc: eve@example.com".to_owned();
-        let notice =
-            Notification { kind: AlertKind::Disk, at: UnixMs(0), about: Subject::Node(1), detail };
+        let notice = Notification::new(AlertKind::Disk, UnixMs(0), Subject::Node(1), detail);
         let payload = AlertPayload::new("c-m7", "c", "http://x", &[notice], 1);
         let (sent, received) = tokio::join!(
             send(&LOOPBACK, &options, &payload, progress),

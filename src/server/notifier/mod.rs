@@ -372,7 +372,7 @@ mod tests {
         };
         let to = Destination { name: "ops".parse().unwrap(), channel, secrets: [].into() };
         let (kind, detail) = (AlertKind::Test, String::new());
-        let notices = [Notification { kind, at: UnixMs(0), about: Subject::Node(1), detail }];
+        let notices = [Notification::new(kind, UnixMs(0), Subject::Node(1), detail)];
         notifier.deliver(&to, Batch { key: "k", notices: &notices, count: 1 }).await
     }
 
@@ -426,7 +426,7 @@ mod tests {
         let to = Destination { name: name.clone(), channel, secrets: [(name, sealed)].into() };
         let notifier = Notifier { keyring, ..Notifier::default() };
         let (kind, detail) = (AlertKind::Test, String::new());
-        let notices = [Notification { kind, at: UnixMs(0), about: Subject::Node(1), detail }];
+        let notices = [Notification::new(kind, UnixMs(0), Subject::Node(1), detail)];
         let batch = Batch { key: "k", notices: &notices, count: 1 };
         let reason = notifier.deliver(&to, batch).await.unwrap_err();
         assert!(reason.contains("invalid email address") && !reason.contains("secret"), "{reason}");

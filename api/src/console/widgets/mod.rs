@@ -20,7 +20,7 @@ use jiff::civil::DateTime;
 use quorate_model::{Containment, DurationMs};
 use quorate_wire::time::{Time, brief};
 use quorate_wire::view::{
-    AlertView, AttemptView, Backlog, RunState, RunView, ScheduledTimeView, TaskView,
+    AlertView, AttemptView, Backlog, MessagePart, RunState, RunView, ScheduledTimeView, TaskView,
     TransitionView, UsageView, WorkerState, WorkerView,
 };
 use serde_json::Value;
@@ -231,21 +231,17 @@ pub(crate) fn logical_date(run: &RunView, now: &Clock) -> Markup {
     Markup(format!("<time datetime=\"{at}\">{}</time>", now.for_run(run).logical(&at)))
 }
 
-/// Renders a message from the API with readable timestamps. A timestamp after the word `at`
-/// becomes a relative time, and any other becomes an exact time.
-pub(crate) fn message(text: &str, now: &Clock) -> Markup {
-    let mut words: Vec<String> = Vec::new();
-    for word in text.split(' ') {
-        match word.parse::<Time>() {
-            Ok(at) if !now.is_absolute && words.last().is_some_and(|last| last == "at") => {
-                words.pop();
-                words.push(ago(&at, now).0);
-            }
-            Ok(at) => words.push(now.exact(&at)),
-            Err(_) => words.push(ansi::html(word, &mut Style::default())),
-        }
-    }
-    Markup(words.join(" "))
+/// Renders a message from the API. A message with times comes in `parts`, so that they can be
+/// shown on the viewer's clock.
+pub(crate) fn message(text: &str, parts: &[MessagePart], now: &Clock) -> Markup {
+    let escape = |text: &str| ansi::html(text, &mut Style::default());
+    let render = |part: &MessagePart| match &part.time {
+        None => escape(&part.text),
+        Some(at) if !part.relative => now.exact(at),
+        Some(at) if now.is_absolute => format!("at {}", now.exact(at)),
+        Some(at) => ago(at, now).0,
+    };
+    Markup(if parts.is_empty() { escape(text) } else { parts.iter().map(render).collect() })
 }
 
 /// Renders the time elapsed since `since`. A script keeps it up to date.
@@ -372,13 +368,19 @@ mod tests {
     #[test]
     fn timestamps_in_messages_become_readable() {
         let now = Clock::utc(Time(UnixMs(1_795_167_000_000)));
-        let shown = |text: &str| message(text, &now).0;
-        let next = shown("its next try at 2026-11-20T09:30:20.000Z");
+        let shown = |text: &str, time: &str, relative| {
+            let start = MessagePart { text: text.to_owned(), time: None, relative: false };
+            let end = MessagePart { text: time.to_owned(), time: time.parse().ok(), relative };
+            message("", &[start, end], &now).0
+        };
+        let status = "its job: queued at 2026-11-20T09:30:20.000Z";
+        assert_eq!(message(status, &[], &now).0, status);
+        let next = shown("its next try ", "2026-11-20T09:30:20.000Z", true);
         assert!(
             next.starts_with("its next try <time") && next.ends_with(">in 20s</time>"),
             "{next}"
         );
-        let until = shown("<b> to approve it until 2026-11-21T09:30:00.000Z");
+        let until = shown("<b> to approve it until ", "2026-11-21T09:30:00.000Z", false);
         assert_eq!(until, "&lt;b&gt; to approve it until 2026-11-21 09:30:00 UTC");
     }
 

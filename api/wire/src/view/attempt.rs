@@ -4,11 +4,13 @@ use std::fmt;
 
 use quorate_model::workflow::LimitReached;
 use quorate_model::{
-    AttemptRecord, DurationMs, LogStamp, Outcome, RunningAttempt, StopReason, Task, Usage, WorkerId,
+    AttemptRecord, DurationMs, LogStamp, Outcome, Reason, RunningAttempt, StopReason, Task, Usage,
+    WorkerId,
 };
 use serde::{Deserialize, Serialize};
 
 use super::job::JobView;
+use super::reason::{ReasonView, text_and_code};
 use crate::time::{Span, Time};
 
 const PIDS_REACHED: &str = "reached its process limit";
@@ -135,6 +137,9 @@ pub struct AttemptView {
     /// its result discarded.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
+    /// Code and arguments of `reason`, unless it is free text.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reason_code: Option<ReasonView>,
     /// Resource usage, if the worker reported it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub usage: Option<UsageView>,
@@ -188,6 +193,7 @@ impl AttemptView {
             exit_code: None,
             signal: None,
             reason: None,
+            reason_code: None,
             usage: None,
             killed_processes: None,
             limit_reached: None,
@@ -201,12 +207,7 @@ impl AttemptView {
             Outcome::Succeeded { .. } => (AttemptState::Succeeded, Some(0), None, None),
             Outcome::Exited { code } => (AttemptState::Failed, Some(*code), None, None),
             Outcome::Signalled { signal } => (AttemptState::Failed, None, Some(*signal), None),
-            Outcome::Broken { reason } => (
-                AttemptState::Failed,
-                None,
-                None,
-                Some(crate::stored_text::reword(reason).into_owned()),
-            ),
+            Outcome::Broken { .. } => (AttemptState::Failed, None, None, record.reason()),
             Outcome::Stopped => (AttemptState::Stopped, None, None, None),
             Outcome::Returned => (AttemptState::Returned, None, None, None),
             Outcome::Lost => (AttemptState::Lost, None, None, None),
@@ -216,11 +217,12 @@ impl AttemptView {
         let failed_at = limit_reached.filter(|_| state == AttemptState::Failed);
         let reason = reason.or_else(|| {
             Some(match (failed_at?, exit_code, signal) {
-                (LimitKind::Memory, ..) => "out of memory".to_owned(),
-                (LimitKind::Pids, Some(code), _) => format!("exit code {code}; {PIDS_REACHED}"),
-                (LimitKind::Pids, None, signal) => format!("signal {}; {PIDS_REACHED}", signal?),
+                (LimitKind::Memory, ..) => Reason::out_of_memory(),
+                (LimitKind::Pids, Some(code), _) => Reason::exited_at_process_limit(&code),
+                (LimitKind::Pids, None, signal) => Reason::signalled_at_process_limit(&signal?),
             })
         });
+        let (reason, reason_code) = text_and_code(reason);
         let usage = (record.usage != Usage::default()).then(|| UsageView::from(record.usage));
         Self {
             attempt: record.attempt.0,
@@ -235,6 +237,7 @@ impl AttemptView {
             exit_code,
             signal,
             reason,
+            reason_code,
             usage,
             killed_processes: Some(*record.usage.killed_processes).filter(|&count| count > 0),
             limit_reached,

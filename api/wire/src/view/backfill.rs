@@ -5,6 +5,7 @@ use quorate_model::{
 };
 use serde::{Deserialize, Serialize};
 
+use super::reason::{ReasonView, text_and_code};
 use crate::time::Time;
 
 /// Maximum length of `failed_instants`.
@@ -45,6 +46,9 @@ pub struct BackfillView {
     /// The most recent reason why a run could not start.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub refusal: Option<String>,
+    /// Code and arguments of `refusal`, unless it is free text.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub refusal_code: Option<ReasonView>,
     /// Maximum number of concurrent runs.
     pub parallel: u32,
     /// Who started the backfill or last changed its state.
@@ -111,6 +115,7 @@ impl BackfillView {
         let created = Time(found.created.at);
         let Attribution { by, reason } = found.word.clone();
         let failed = found.failed.iter().take(FAILED_MAX);
+        let (refusal, refusal_code) = text_and_code(found.refusal_reason());
         Self {
             id,
             schedule: found.schedule.clone(),
@@ -125,7 +130,8 @@ impl BackfillView {
             succeeded: found.succeeded(),
             failed: found.failed.len(),
             failed_instants: failed.filter_map(|&position| at(position as usize)).collect(),
-            refusal: found.refusal.clone(),
+            refusal,
+            refusal_code,
             parallel: found.parallel,
             by,
             reason,

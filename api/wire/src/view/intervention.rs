@@ -3,6 +3,7 @@
 use quorate_model::{Intervention, InterventionKind, Pause, PauseScope};
 use serde::{Deserialize, Serialize};
 
+use super::reason::ReasonView;
 use crate::time::Time;
 
 /// Who paused a run, workflow or schedule, when and why.
@@ -15,6 +16,9 @@ pub struct PauseView {
     pub by: String,
     /// Reason for the pause.
     pub reason: String,
+    /// Code and arguments of `reason`, unless it is free text.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reason_code: Option<ReasonView>,
     /// When the pause began.
     pub at: Time,
     /// Log index of the pause.
@@ -24,8 +28,9 @@ pub struct PauseView {
 impl PauseView {
     /// Builds the view from the stored state.
     pub fn of(pause: &Pause) -> Self {
-        let Pause { scope, by, reason, mark } = pause.clone();
-        Self { scope, by, reason, at: Time(mark.at), index: mark.index.0 }
+        let (Pause { scope, by, mark, .. }, reason) = (pause.clone(), pause.reason());
+        let (reason, reason_code) = (reason.to_string(), ReasonView::of(&reason));
+        Self { scope, by, reason, reason_code, at: Time(mark.at), index: mark.index.0 }
     }
 }
 

@@ -1,5 +1,6 @@
 //! Wire types for remote jobs.
 
+use super::reason::{ReasonView, text_and_code};
 use quorate_model::{Job, JobEnd, JobPhase, JobRecord};
 use serde::{Deserialize, Serialize};
 
@@ -58,6 +59,9 @@ pub struct JobView {
     /// abandoned.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub status: Option<String>,
+    /// Code and arguments of `status`, unless it is free text.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub status_code: Option<ReasonView>,
     /// Whether only the attempt's worker can reach the running job, as with a container.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub pinned: bool,
@@ -73,18 +77,18 @@ impl JobView {
         };
         let Job { name, id, link, status, is_pinned, .. } = job.clone();
         let status = Some(status).filter(|status| !status.is_empty());
-        Self { name, state, id, link, status, pinned: is_pinned }
+        Self { name, state, id, link, status, status_code: None, pinned: is_pinned }
     }
 
     pub(super) fn ended(record: &JobRecord) -> Self {
-        let JobRecord { name, id, link, end, note } = record.clone();
+        let JobRecord { name, id, link, end, .. } = record.clone();
         let state = match end {
             JobEnd::Confirmed => JobState::Ended,
             JobEnd::TakenOver => JobState::TakenOver,
             JobEnd::Abandoned => JobState::Abandoned,
         };
-        let status = Some(note).filter(|note| !note.is_empty());
-        Self { name, state, id, link, status, pinned: false }
+        let (status, status_code) = text_and_code(record.reason());
+        Self { name, state, id, link, status, status_code, pinned: false }
     }
 
     /// Returns the link if it is safe to make clickable: an HTTP or HTTPS URL.
@@ -131,7 +135,7 @@ mod tests {
         let is_clickable = |link: &str| {
             let (name, link) = ("q-1".to_owned(), Some(link.to_owned()));
             let state = JobState::Submitted;
-            JobView { name, state, id: None, link, status: None, pinned: false }
+            JobView { name, state, id: None, link, status: None, status_code: None, pinned: false }
                 .web_link()
                 .is_some()
         };

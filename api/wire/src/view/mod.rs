@@ -23,6 +23,7 @@ mod job;
 mod metrics;
 mod pool;
 mod queued;
+mod reason;
 mod retention;
 mod run;
 mod schedule;
@@ -60,6 +61,7 @@ pub use job::{JobState, JobView};
 pub use metrics::MetricsSampleView;
 pub use pool::{HolderView, PoolAccepted, PoolView};
 pub use queued::QueuedView;
+pub use reason::{MessagePart, ReasonView};
 pub use retention::{NodeRetentionView, RetentionSpecView, RetentionView, size_text};
 pub use run::{
     Accepted, Preview, RetryOfView, RunState, RunStateError, RunView, Started, TaskCounts,

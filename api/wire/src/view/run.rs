@@ -7,8 +7,8 @@ use std::str::FromStr;
 use quorate_model::plan::{missing_outputs, render_outputs};
 use quorate_model::workflow::Definition;
 use quorate_model::{
-    ArchivedRun, Name, QueueBlockers, Run, RunEnd, RunId, RunStatus, RunStop, ScheduleId, State,
-    Task, TaskEnd, TaskStatus, Trigger,
+    ArchivedRun, Name, QueueBlockers, Run, RunEnd, RunId, RunStatus, ScheduleId, State, Task,
+    TaskEnd, TaskStatus, Trigger,
 };
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -16,6 +16,7 @@ use serde_json::Value;
 use super::channel::AlertView;
 use super::child::ParentView;
 use super::intervention::{InterventionView, PauseView};
+use super::reason::{ReasonView, text_and_code};
 use super::task::{TaskState, TaskView, first_assigned_at};
 use super::trigger::EventView;
 use crate::error::ValidationIssue;
@@ -230,6 +231,9 @@ pub struct RunView {
     /// Why the run was stopped, such as the cancellation reason or the task that failed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
+    /// Code and arguments of `reason`, unless it is free text.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reason_code: Option<ReasonView>,
     /// What started the run: `manual`, `retry`, `schedule`, `backfill`, `task` or `event`.
     pub trigger: String,
     /// The event that started the run, if any.
@@ -304,7 +308,8 @@ impl RunView {
     /// For lists and streams.
     pub fn brief(found: &ArchivedRun) -> Self {
         let ArchivedRun { id, run, definition } = found;
-        let (stopping, reason) = stop(&run.status);
+        let stopping = matches!(run.status, RunStatus::Stopping(_));
+        let (reason, reason_code) = text_and_code(run.stop_reason());
         let ended_at = run.ended_at().map(Time);
         let span = ended_at.map(|ended| ended.since(Time(run.created.at)));
         Self {
@@ -319,6 +324,7 @@ impl RunView {
             alerts: Vec::new(),
             ending: ending(&run.status),
             reason,
+            reason_code,
             trigger: run.trigger.to_string(),
             event: EventView::of(&run.trigger, definition),
             retry: RetryOfView::of(&run.trigger),
@@ -429,22 +435,6 @@ impl RetryOfView {
             Trigger::Retry { of, by, reason, since: _ } => Some(Self { of, by, reason }),
         }
     }
-}
-
-fn stop(status: &RunStatus) -> (bool, Option<String>) {
-    let (stopping, stop) = match status {
-        RunStatus::Queued | RunStatus::Running => (false, None),
-        RunStatus::Stopping(stop) => (true, Some(stop)),
-        RunStatus::Ending { stop, .. } | RunStatus::Ended { stop, .. } => (false, stop.as_ref()),
-    };
-    let reason = stop.and_then(|stop| match stop {
-        RunStop::Cancelled { reason } => Some(crate::stored_text::reword(reason).into_owned())
-            .filter(|reason| !reason.is_empty()),
-        RunStop::TimedOut => None,
-        RunStop::Failed { task } => Some(format!("task {task} failed")),
-        RunStop::Replaced { by } => Some(format!("replaced by run {by}")),
-    });
-    (stopping, reason)
 }
 
 fn ending(status: &RunStatus) -> Option<RunState> {

@@ -16,6 +16,7 @@ use serde_json::Value;
 
 use super::backfill::BackfilledView;
 use super::intervention::PauseView;
+use super::reason::{ReasonView, text_and_code};
 use crate::time::{Span, Time};
 
 /// The outcome of a scheduled time that is not yet processed and will start a run.
@@ -408,6 +409,9 @@ pub struct ScheduleOutcomeView {
     /// Why no run was started.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
+    /// Code and arguments of `reason`, unless it is free text.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reason_code: Option<ReasonView>,
     /// ID of the run that was started.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub run: Option<RunId>,
@@ -428,13 +432,16 @@ pub struct ScheduleOutcomeView {
 impl ScheduleOutcomeView {
     /// Builds the view from the stored state.
     pub fn of(tick: &Tick, spec: &ScheduleDefinition) -> Self {
-        let Tick { first, last, count, end, mark } = tick;
+        let Tick { first, last, count, end, mark, .. } = tick;
         let decided = match end {
             TickEnd::Fired { run } => {
                 let late_ms = Some(mark.at.since(*first).0);
                 Self { run: Some(*run), late_ms, ..Self::without_record(*first, spec, "fired") }
             }
-            TickEnd::Passed(why) => Self::passed(*first, *last, *count, why, spec),
+            TickEnd::Passed(why) => {
+                let (reason, reason_code) = text_and_code(tick.reason());
+                Self { reason, reason_code, ..Self::passed(*first, *last, *count, why, spec) }
+            }
         };
         Self { decided_at: Some(Time(mark.at)), index: Some(mark.index.0), ..decided }
     }
@@ -447,9 +454,10 @@ impl ScheduleOutcomeView {
         pass: &SkipReason,
         spec: &ScheduleDefinition,
     ) -> Self {
-        let (outcome, reason) = skip_reason(pass);
+        let outcome = if *pass == SkipReason::Missed { "missed" } else { "skipped" };
+        let (reason, reason_code) = text_and_code(Some(pass.reason()));
         let to = (first != last).then(|| ScheduledTimeView::of(last, &zone_of(spec)));
-        Self { to, count, reason: Some(reason), ..Self::without_record(first, spec, outcome) }
+        Self { to, count, reason, reason_code, ..Self::without_record(first, spec, outcome) }
     }
 
     /// A scheduled time that has not been processed yet.
@@ -490,38 +498,13 @@ impl ScheduleOutcomeView {
             count: 1,
             outcome: outcome.to_owned(),
             reason: None,
+            reason_code: None,
             run: None,
             late_ms: None,
             decided_at: None,
             index: None,
             backfills: Vec::new(),
         }
-    }
-}
-
-fn skip_reason(pass: &SkipReason) -> (&'static str, String) {
-    match pass {
-        SkipReason::Missed => {
-            ("missed", "the cluster had no leader, and catchup is none".to_owned())
-        }
-        SkipReason::Paused => {
-            ("skipped", "the schedule was paused, and catchup is none".to_owned())
-        }
-        SkipReason::BeyondCatchUp => {
-            ("skipped", "it is outside the catch-up window or limit".to_owned())
-        }
-        SkipReason::Refused { reason } => {
-            ("skipped", crate::stored_text::reword(reason).into_owned())
-        }
-        SkipReason::LeftOut { calendar } => ("skipped", format!("calendar {calendar} excludes it")),
-        SkipReason::Replaced => {
-            ("skipped", "a new workflow version removed this scheduled time".to_owned())
-        }
-        SkipReason::MadeUpFor => (
-            "skipped",
-            "it was shifted from a day that already had its run before the calendar excluded it"
-                .to_owned(),
-        ),
     }
 }
 

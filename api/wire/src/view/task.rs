@@ -10,7 +10,8 @@ use quorate_model::workflow::{
 };
 use quorate_model::{
     ArchivedRun, Attempt, BlockedReason, Decision, Json, ManualAction, Name, Pause, PauseScope,
-    Run, RunEnd, RunId, RunStatus, State, Task, TaskEnd, TaskId, TaskStatus, UnixMs, WorkerId,
+    Reason, Run, RunEnd, RunId, RunStatus, State, Task, TaskEnd, TaskId, TaskStatus, UnixMs,
+    WorkerId,
 };
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -18,6 +19,7 @@ use serde_json::Value;
 use super::attempt::AttemptView;
 use super::child::ChildView;
 use super::job::JobView;
+use super::reason::{MessagePart, ReasonView, text_and_code};
 use super::wait;
 use super::workflow::{ParamView, is_unset};
 use crate::time::Time;
@@ -27,9 +29,6 @@ const WAITS_FOR_MAX: usize = 3;
 
 /// Exit code of a sensor poll that found nothing: `EX_TEMPFAIL` from sysexits.h.
 const FOUND_NOTHING: i32 = 75;
-
-/// The `reason` of such a poll.
-const NOT_THERE: &str = "the condition is not met yet";
 
 /// The state of a task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -186,6 +185,9 @@ pub struct TaskView {
     /// Human-readable description of what the task is waiting for.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub waits_for: Option<String>,
+    /// `waits_for` in parts, if it mentions a time.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub waits_for_parts: Vec<MessagePart>,
     /// Whether the task cannot start or finish without operator action.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub stuck: bool,
@@ -262,6 +264,9 @@ pub struct TaskView {
     /// Human-readable explanation of the result, if no attempt provides one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub note: Option<String>,
+    /// Code and arguments of `note`, unless it is free text.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub note_code: Option<ReasonView>,
     /// Whether the task failed but the failure was handled, so the run succeeded.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_handled: bool,
@@ -283,8 +288,9 @@ pub struct TaskView {
 fn tries(task: &Task, spec: &TaskDefinition) -> Vec<AttemptView> {
     let mut tries = AttemptView::all(task);
     let polls = tries.iter_mut().filter(|_| spec.poll.is_some());
-    for poll in polls.filter(|poll| poll.exit_code == Some(FOUND_NOTHING)) {
-        poll.reason.get_or_insert_with(|| NOT_THERE.to_owned());
+    for poll in polls.filter(|poll| poll.exit_code == Some(FOUND_NOTHING) && poll.reason.is_none())
+    {
+        (poll.reason, poll.reason_code) = text_and_code(Some(Reason::poll_found_nothing()));
     }
     tries
 }
@@ -292,7 +298,10 @@ fn tries(task: &Task, spec: &TaskDefinition) -> Vec<AttemptView> {
 impl AttemptView {
     /// Whether this is a sensor poll that found nothing, which is not a failure.
     pub fn is_empty_poll(&self) -> bool {
-        self.reason.as_deref() == Some(NOT_THERE)
+        // Older servers send no `reason_code`. Only a poll or a limit gives an exit a reason.
+        self.exit_code == Some(FOUND_NOTHING)
+            && self.reason.is_some()
+            && self.limit_reached.is_none()
     }
 }
 
@@ -307,6 +316,9 @@ impl TaskView {
         let started_at = started_at.map(Time);
         let ended_at = task.ended.map(|mark| Time(mark.at));
         let span = started_at.zip(ended_at).map(|(from, to)| to.since(from));
+        let (note, note_code) = text_and_code(explain(task, spec, definition));
+        let parts = waits_for(run, definition, task, spec);
+        let has_time = |parts: &Vec<MessagePart>| parts.iter().any(|part| part.time.is_some());
         Some(Self {
             id: spec.id.clone(),
             position: u32::try_from(position).unwrap_or(u32::MAX),
@@ -315,7 +327,8 @@ impl TaskView {
             state: TaskState::from(&task.status),
             stopping: task.running_attempt().is_some_and(|flight| flight.stop.is_some()),
             held: task.status == TaskStatus::Held,
-            waits_for: waits_for(run, definition, task, spec),
+            waits_for: parts.as_ref().map(|parts| parts.iter().map(|part| &*part.text).collect()),
+            waits_for_parts: parts.filter(has_time).unwrap_or_default(),
             stuck: false,
             hook: spec.hook,
             needs: spec.needs.iter().filter_map(id).collect(),
@@ -342,11 +355,8 @@ impl TaskView {
             duration: span.map(|span| span.to_string()),
             duration_ms: span.map(|span| span.0.0),
             retry_at: retry_at(&task.status),
-            note: task
-                .note
-                .as_deref()
-                .map(|note| crate::stored_text::reword(note).into_owned())
-                .or_else(|| default_note(task, spec, definition)),
+            note,
+            note_code,
             is_handled: run.end() == Some(RunEnd::Succeeded)
                 && task.end().is_some_and(TaskEnd::is_failure),
             outputs: task.outputs.as_ref().map(Json::value),
@@ -410,30 +420,38 @@ impl DecisionView {
     }
 }
 
-/// Explains the result of a task that has no note of its own.
-fn default_note(task: &Task, spec: &TaskDefinition, definition: &Definition) -> Option<String> {
+/// Explains the result of a task. A manual action comes first, because the task's own note may be
+/// about an earlier attempt.
+fn explain(task: &Task, spec: &TaskDefinition, definition: &Definition) -> Option<Reason> {
+    let decision = task.decision.as_ref().filter(|made| took_effect(made.verdict, task));
+    if let Some(Decision { by, comment, .. }) = decision {
+        return Some(match (by.is_empty(), comment.is_empty()) {
+            (true, true) => Reason::decided(),
+            (true, false) => Reason::decided_with_comment(comment),
+            (false, true) => Reason::decided_by(by),
+            (false, false) => Reason::decided_by_with_comment(by, comment),
+        });
+    }
+    if let Some(reason) = task.reason() {
+        return Some(reason);
+    }
     if let Some(origin) = task.reused_from() {
-        return Some(format!("reused from run {}", origin.run));
+        return Some(Reason::reused(&origin.run));
     }
     if task.end() == Some(TaskEnd::Disabled) {
-        return Some(if spec.disabled { "disabled" } else { "not selected" }.to_owned());
-    }
-    if let Some(made) = task.decision.as_ref().filter(|made| took_effect(made.verdict, task)) {
-        let by = if made.by.is_empty() { "hand" } else { &made.by };
-        let comment = if made.comment.is_empty() { "" } else { ": " };
-        return Some(format!("by {by}{comment}{}", made.comment));
+        return Some(if spec.disabled { Reason::disabled() } else { Reason::not_selected() });
     }
     let (switch, arm) = spec.action.switch().zip(task.branch)?;
     let targets = switch.targets(arm);
     if targets.is_empty() {
-        return Some("selected no branch".to_owned());
+        return Some(Reason::selected_none());
     }
     let shown = targets.iter().take(WAITS_FOR_MAX);
     let names = shown.filter_map(|&at| Some(definition.tasks.get(at as usize)?.id.as_str()));
     let names = names.collect::<Vec<_>>().join(", ");
     Some(match targets.len().saturating_sub(WAITS_FOR_MAX) {
-        0 => format!("selected {names}"),
-        more => format!("selected {names} and {more} more"),
+        0 => Reason::selected(&names),
+        more => Reason::selected_many(&names, more as u64),
     })
 }
 
@@ -469,36 +487,32 @@ fn waits_for(
     definition: &Definition,
     task: &Task,
     spec: &TaskDefinition,
-) -> Option<String> {
+) -> Option<Vec<MessagePart>> {
+    let plain = |text: &str| Some(vec![MessagePart::text(text)]);
+    let timed = |text: &str, time| Some(vec![MessagePart::text(text), time]);
     match &task.status {
-        TaskStatus::Waiting(_) if run.status == RunStatus::Queued => {
-            Some("its run to start".to_owned())
-        }
-        TaskStatus::Waiting(_) if spec.hook.is_some() => Some("the run to finish".to_owned()),
-        TaskStatus::Waiting(_) if run.items().is_some() => {
-            Some("a free slot under max_parallel".to_owned())
-        }
-        TaskStatus::Waiting(_) => Some(open_needs(run, definition, spec)),
+        TaskStatus::Waiting(_) if run.status == RunStatus::Queued => plain("its run to start"),
+        TaskStatus::Waiting(_) if spec.hook.is_some() => plain("the run to finish"),
+        TaskStatus::Waiting(_) if run.items().is_some() => plain("a free slot under max_parallel"),
+        TaskStatus::Waiting(_) => plain(&open_needs(run, definition, spec)),
         TaskStatus::Ready | TaskStatus::Deciding if run.pause.is_some() => {
-            run.pause.as_ref().map(waits_for_resume)
+            plain(&waits_for_resume(run.pause.as_ref()?))
         }
         TaskStatus::Ready | TaskStatus::Deciding if run.preemption().is_some() => {
-            Some("its preempted run to continue".to_owned())
+            plain("its preempted run to continue")
         }
-        TaskStatus::Deciding => Some("its condition to be evaluated".to_owned()),
-        TaskStatus::Ready => Some(BlockedReason::full(&spec.demand).to_string()),
+        TaskStatus::Deciding => plain("its condition to be evaluated"),
+        TaskStatus::Ready => plain(&BlockedReason::full(&spec.demand).to_string()),
         TaskStatus::Delayed { at } if task.attempts_begun > Attempt(0) => {
-            Some(format!("its sensor condition; next poll at {}", Time(*at)))
+            timed("its sensor condition; next poll ", MessagePart::at(*at))
         }
         TaskStatus::Awaiting => wait::open(spec, task.awaited.as_deref()?),
-        TaskStatus::Delayed { at } => Some(format!("its delay to end at {}", Time(*at))),
-        TaskStatus::Retrying { at } => Some(format!("its next attempt at {}", Time(*at))),
-        TaskStatus::Asking { until } => Some(match until {
-            Some(until) => format!("approval until {}", Time(*until)),
-            None => "approval".to_owned(),
-        }),
-        TaskStatus::Held => Some("a manual decision".to_owned()),
-        TaskStatus::Nested => task.child().map(|child| format!("child run {}", child.run)),
+        TaskStatus::Delayed { at } => timed("its delay to end ", MessagePart::at(*at)),
+        TaskStatus::Retrying { at } => timed("its next attempt ", MessagePart::at(*at)),
+        TaskStatus::Asking { until: Some(at) } => timed("approval until ", MessagePart::time(*at)),
+        TaskStatus::Asking { until: None } => plain("approval"),
+        TaskStatus::Held => plain("a manual decision"),
+        TaskStatus::Nested => plain(&format!("child run {}", task.child()?.run)),
         TaskStatus::Running(_) | TaskStatus::Ended(_) => None,
     }
 }

@@ -1,10 +1,11 @@
 //! Wire types for event triggers.
 
 use quorate_model::workflow::{Definition, EventSource, TriggerDefinition, Workflow};
-use quorate_model::{Name, Trigger};
+use quorate_model::{Name, Refusal, Trigger};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use super::reason::{ReasonView, text_and_code};
 use crate::time::{Span, Time};
 
 /// An event trigger of a workflow.
@@ -24,6 +25,9 @@ pub struct TriggerView {
     /// The most recent reason why an event could not start a run.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub refusal: Option<String>,
+    /// Code and arguments of `refusal`, unless it is free text.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub refusal_code: Option<ReasonView>,
     /// When that event was rejected.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub refused_at: Option<Time>,
@@ -36,13 +40,14 @@ impl TriggerView {
         let condition = condition.as_deref().map(|text| format!(", when {}", text.trim()));
         let state = workflow.triggers.get(name);
         let refusal = state.and_then(|state| state.refusal.as_ref());
+        let (text, refusal_code) = text_and_code(refusal.map(Refusal::reason));
         Self {
             name: name.clone(),
             when: when(source) + &condition.unwrap_or_default(),
             params: params.value(),
             since: state.map(|state| Time(state.since.at)),
-            refusal: refusal
-                .map(|refusal| crate::stored_text::reword(&refusal.reason).into_owned()),
+            refusal: text,
+            refusal_code,
             refused_at: refusal.map(|refusal| Time(refusal.mark.at)),
         }
     }

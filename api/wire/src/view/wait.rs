@@ -7,7 +7,8 @@ use quorate_model::{DependencyWindow, DurationMs, Progress, WaitState};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use crate::time::{Span, Time};
+use super::reason::MessagePart;
+use crate::time::Span;
 
 /// The polling settings of a sensor.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -66,22 +67,25 @@ fn term(term: &Term) -> Value {
 }
 
 /// Describes the unmet parts of a wait condition.
-pub(super) fn open(spec: &TaskDefinition, awaited: &WaitState) -> Option<String> {
+pub(super) fn open(spec: &TaskDefinition, awaited: &WaitState) -> Option<Vec<MessagePart>> {
     let Action::Wait(wait) = &spec.action else { return None };
     let terms = wait.terms().zip(&awaited.terms).map(|(term, progress)| match progress {
         // The task wakes at its next pending time, so earlier times have already passed.
         Progress::Time(at) if awaited.wakes.is_some_and(|next| *at < next) => None,
-        Progress::Time(at) => Some(Time(*at).to_string()),
-        Progress::Runs(stretches) => runs(term, stretches),
-        Progress::Look => looked_for(term),
+        Progress::Time(at) => Some(MessagePart::time(*at)),
+        Progress::Runs(stretches) => runs(term, stretches).map(MessagePart::text),
+        Progress::Look => looked_for(term).map(MessagePart::text),
     });
-    let join = |needs_all, parts: Vec<Option<String>>| {
-        let open: Vec<String> = parts.into_iter().flatten().collect();
-        (!open.is_empty()).then(|| open.join(if needs_all { " and " } else { " or " }))
+    let join = |needs_all, parts: Vec<Option<Vec<MessagePart>>>| {
+        let open: Vec<_> = parts.into_iter().flatten().collect();
+        let separator = MessagePart::text(if needs_all { " and " } else { " or " });
+        (!open.is_empty()).then(|| open.join(&separator))
     };
-    let what = wait.fold(terms, join).flatten()?;
-    let until = awaited.until.map(|until| format!(", until {} at the latest", Time(until)));
-    Some(format!("{what}{}", until.unwrap_or_default()))
+    let mut parts = wait.fold(terms.map(|term| Some(vec![term?])), join).flatten()?;
+    if let Some(until) = awaited.until.map(MessagePart::time) {
+        parts.extend([MessagePart::text(", until "), until, MessagePart::text(" at the latest")]);
+    }
+    Some(parts)
 }
 
 fn looked_for(term: &Term) -> Option<String> {

@@ -13,6 +13,7 @@ use crate::format::FormatVersion;
 use crate::state::State;
 use crate::types::alert::{ALERTS_KEPT_MAX, AlertKind, AlertRule, Notification, Subject};
 use crate::types::id::{Name, RunId, TaskId, UnixMs};
+use crate::types::reason::Reason;
 use crate::types::run::{Run, RunEnd, RunStatus};
 use crate::types::schedule::ScheduleId;
 use crate::types::setting::{SettingKind, SettingValue};
@@ -53,7 +54,7 @@ impl State {
 
 /// Raises the alert for the start of a run.
 pub(crate) fn run_started(state: &mut State, run: RunId) {
-    for_top_level_run(state, run, AlertKind::Start, |_, _| String::new());
+    for_top_level_run(state, run, AlertKind::Start, |_, _| Reason::default());
 }
 
 /// Raises the alert for a run's result, once, and before its hooks because they may be slow. A
@@ -66,13 +67,15 @@ pub(crate) fn run_ended(state: &mut State, run: RunId, end: RunEnd) {
     resolve_by_run(state, run, end);
     match end {
         RunEnd::Succeeded => {
-            for_top_level_run(state, run, AlertKind::Success, |_, _| String::new())
+            for_top_level_run(state, run, AlertKind::Success, |_, _| Reason::default())
         }
         RunEnd::Failed => for_top_level_run(state, run, AlertKind::Failure, |state, run| {
             child::failure_summary(run, state.definition(run.definition), RunEnd::Failed)
                 .unwrap_or_default()
         }),
-        RunEnd::TimedOut => for_top_level_run(state, run, AlertKind::Timeout, |_, _| String::new()),
+        RunEnd::TimedOut => {
+            for_top_level_run(state, run, AlertKind::Timeout, |_, _| Reason::default())
+        }
         RunEnd::Cancelled => {}
     }
 }
@@ -121,7 +124,7 @@ fn for_top_level_run(
     state: &mut State,
     run: RunId,
     kind: AlertKind,
-    detail: impl FnOnce(&State, &Run) -> String,
+    detail: impl FnOnce(&State, &Run) -> Reason,
 ) {
     if state.runs.get(&run).is_some_and(|found| !found.is_awaited()) {
         for_run(state, run, None, kind, detail);
@@ -130,7 +133,7 @@ fn for_top_level_run(
 
 /// Raises the alert for a run that missed its deadline.
 pub(crate) fn run_late(state: &mut State, run: RunId) {
-    for_run(state, run, None, AlertKind::Deadline, |_, _| String::new());
+    for_run(state, run, None, AlertKind::Deadline, |_, _| Reason::default());
 }
 
 /// Raises the alert for a task that timed out and will not be retried. Only subscribers of
@@ -145,7 +148,7 @@ pub(crate) fn task_timed_out(state: &mut State, task: TaskId) {
 /// Raises an alert about a task.
 pub(crate) fn for_task(state: &mut State, task: TaskId, kind: AlertKind, detail: &str) {
     let name = state.task_definition(task).ok().map(|spec| spec.id.clone());
-    for_run(state, task.run, name, kind, |_, _| detail.to_owned());
+    for_run(state, task.run, name, kind, |_, _| Reason::text(detail));
 }
 
 /// Raises an alert about a run or task. For an awaited child run, the alert names the outermost run
@@ -155,7 +158,7 @@ fn for_run(
     id: RunId,
     task: Option<Name>,
     kind: AlertKind,
-    detail: impl FnOnce(&State, &Run) -> String,
+    detail: impl FnOnce(&State, &Run) -> Reason,
 ) {
     let Some(inner) = state.runs.get(&id) else { return };
     let Some((id, run, about)) = outermost(state, id, task) else { return };
@@ -164,7 +167,7 @@ fn for_run(
         return;
     }
     let detail = detail(state, inner);
-    let queued = state.notify(&to, kind, about, detail);
+    let queued = state.notify(&to, kind, about, &detail);
     let alerts = &mut state.run_mut(id).alerts;
     alerts.extend(queued);
     let surplus = alerts.len().saturating_sub(ALERTS_KEPT_MAX);
@@ -178,20 +181,20 @@ pub(crate) fn for_schedule(
     kind: AlertKind,
     (first, count): (UnixMs, u64),
     run: Option<RunId>,
-    detail: &str,
+    detail: &Reason,
 ) {
     let about = Subject::Schedule { schedule: schedule.clone(), first, count, run };
-    for_workflow(state, &schedule.workflow, kind, about, detail.to_owned());
+    for_workflow(state, &schedule.workflow, kind, about, detail);
 }
 
 /// Raises the alert for an event that failed to start a run.
-pub(crate) fn for_trigger(state: &mut State, workflow: &Name, trigger: Name, detail: String) {
+pub(crate) fn for_trigger(state: &mut State, workflow: &Name, trigger: Name, detail: &Reason) {
     let about = Subject::Trigger { workflow: workflow.clone(), trigger };
     for_workflow(state, workflow, AlertKind::Missed, about, detail);
 }
 
 /// Raises an alert using the rules of the workflow's latest version.
-fn for_workflow(state: &mut State, name: &Name, kind: AlertKind, about: Subject, detail: String) {
+fn for_workflow(state: &mut State, name: &Name, kind: AlertKind, about: Subject, detail: &Reason) {
     let Some(workflow) = state.workflows.get(name) else { return };
     let rules = state.definition(workflow.latest().1.definition).alerts.as_deref();
     let to = state.recipients(rules, kind, &about);
@@ -206,10 +209,10 @@ pub(crate) fn for_cluster(state: &mut State, kind: AlertKind, about: Subject, de
     if let Subject::Channel(name) = &about {
         to.remove(name);
     }
-    state.notify(&to, kind, about.clone(), detail);
+    state.notify(&to, kind, about.clone(), &Reason::text(detail));
     if kind.ended().is_some() {
         // A channel that no longer subscribes to the problem still needs its resolution.
-        let recovery = Notification { kind, at: state.now(), about, detail: String::new() };
+        let recovery = Notification::new(kind, state.now(), about, String::new());
         state.resolve_problems(|notice| notice.alert_key() == recovery.alert_key());
     }
 }

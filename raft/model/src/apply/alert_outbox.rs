@@ -18,6 +18,7 @@ use crate::state::State;
 use crate::types::alert::{Alert, AlertKind, DETAIL_BYTES_MAX, Notification, Subject};
 use crate::types::alert_outbox::{AlertOutbox, Channel, DeliveryError, NotificationBatch};
 use crate::types::id::{DurationMs, MessageId, Name, UnixMs};
+use crate::types::reason::Reason;
 use crate::types::timer::Timer;
 
 /// How long the first notification waits for others, so that related failures share a message.
@@ -42,11 +43,12 @@ impl State {
         to: &BTreeSet<Name>,
         kind: AlertKind,
         about: Subject,
-        mut detail: String,
+        reason: &Reason,
     ) -> Vec<Alert> {
+        let (mut detail, detail_code) = (reason.stored_text(), self.code_of(reason));
         detail.truncate(detail.floor_char_boundary(DETAIL_BYTES_MAX));
         let at = self.now();
-        let notification = Notification { kind, at, about, detail };
+        let notification = Notification { kind, at, about, detail, detail_code };
         let alert = |channel: &Name| {
             let message = self.add_to_batch(channel, notification.clone());
             Alert { kind, at, channel: channel.clone(), message }

@@ -8,6 +8,7 @@ use crate::types::alert::AlertKind;
 use crate::types::effect::Event;
 use crate::types::id::{TaskId, WorkerId};
 use crate::types::job::JobEnd;
+use crate::types::reason::{Reason, ReasonCode};
 use crate::types::task::{
     ATTEMPTS_KEPT_MAX, AttemptRecord, ForcedResult, LOSSES_MAX, Outcome, RunningAttempt,
     StopReason, TaskEnd, TaskStatus, Usage,
@@ -63,12 +64,17 @@ pub(crate) fn abandon(
     output: &mut Output,
     task: TaskId,
     on_lost: OnLost,
-    note: &str,
+    note: &Reason,
 ) {
     if let Some(found) = state.job_mut(task) {
-        found.status = job::bounded_status(note);
+        found.status = job::bounded_status(&note.stored_text());
     }
     finish(state, output, task, (Outcome::Lost, Usage::default()), JobEnd::Abandoned, on_lost);
+    let code = state.code_of(note);
+    let record = state.task_mut(task).attempts.last_mut();
+    if let Some(job) = record.and_then(|record| record.job.0.as_mut()) {
+        job.note_code = code;
+    }
 }
 
 fn finish(
@@ -97,7 +103,7 @@ fn finish(
     if let Outcome::Succeeded { outputs } = &mut outcome {
         found.outputs = outputs.take();
         // Clear the reason for a forced result that no longer applies.
-        found.note = None;
+        (found.note, found.note_code) = (None, ReasonCode::default());
     } else if let Some(ForcedResult { end, outputs }) = forced {
         found.outputs = outputs;
         next_step = Disposition::End(end);
@@ -111,6 +117,7 @@ fn finish(
     #[rustfmt::skip]
     found.attempts.push(AttemptRecord {
         attempt, worker, token, assigned_at, ended, outcome, late: false, usage, job,
+        reason_code: ReasonCode::default(),
     });
     apply_disposition(state, output, task, next_step);
     preemption::free_place_if_idle(state, output, task.run);

@@ -10,7 +10,8 @@ use crate::types::child::{COLLECTED_BYTES_MAX, Child, Items, Parent};
 use crate::types::effect::Event;
 use crate::types::id::{Json, LogIndex, RunId, TaskId};
 use crate::types::intervention::{Pause, PauseScope};
-use crate::types::run::{Run, RunEnd, RunStatus, RunStop};
+use crate::types::reason::Reason;
+use crate::types::run::{Run, RunEnd, RunStatus};
 use crate::types::task::{ForcedResult, OUTPUT_BYTES_MAX, Task, TaskEnd, TaskStatus};
 use crate::types::timer::Timer;
 use crate::types::workflow::Definition;
@@ -19,9 +20,9 @@ use crate::types::workflow::Definition;
 pub(crate) fn begin(state: &mut State, output: &mut Output, id: RunId, run: Run, of: Parent) {
     let begun = state.stamp();
     let Parent { task, attempt, is_awaited, .. } = of;
+    state.set_note(task, None);
     let found = state.task_mut(task);
     found.attempts_begun = attempt;
-    found.note = None;
     found.origin = None;
     found.children.push(Child { attempt, run: id, begun, ended: None, ruling: None });
     if is_awaited {
@@ -54,7 +55,7 @@ pub(crate) fn end(state: &mut State, output: &mut Output, id: RunId, end: RunEnd
         propagate::end_task(state, output, task, end);
         return;
     }
-    found.note = why;
+    state.set_note(task, why.as_ref());
     match end {
         RunEnd::Succeeded if has_outputs => {
             // Keep the run live until the leader has evaluated its outputs.
@@ -97,16 +98,13 @@ fn succeed(
     bytes_max: usize,
 ) {
     let bytes = outputs.as_ref().map_or(0, |outputs| outputs.as_str().len());
-    let found = state.task_mut(task);
     if bytes > bytes_max {
-        // Stored text: part of format 1, do not reword.
-        let advice = "put less out, or keep it as artifacts";
-        found.note =
-            Some(format!("its outputs take {bytes} bytes; {bytes_max} is the most: {advice}"));
+        let reason = Reason::child_outputs_too_large(bytes as u64, bytes_max as u64);
+        state.set_note(task, Some(&reason));
         propagate::end_task(state, output, task, TaskEnd::Failed);
         return;
     }
-    found.outputs = outputs;
+    state.task_mut(task).outputs = outputs;
     propagate::end_task(state, output, task, TaskEnd::Succeeded);
 }
 
@@ -117,26 +115,25 @@ fn collect_outputs(run: &Run) -> Json {
 }
 
 /// Explains why a run did not succeed, for the parent task's note or a failure alert.
-pub(crate) fn failure_summary(run: &Run, definition: &Definition, end: RunEnd) -> Option<String> {
+pub(crate) fn failure_summary(run: &Run, definition: &Definition, end: RunEnd) -> Option<Reason> {
     let ended = |matches_end: fn(TaskEnd) -> bool| {
         let tasks = run.tasks.iter().zip(&definition.tasks);
         tasks.filter(move |(task, _)| task.end().is_some_and(matches_end)).map(|(_, spec)| &spec.id)
     };
     // A task that failed is more informative than one that was cancelled as a result.
     let failed = || ended(|end| end.is_failure() && end != TaskEnd::Cancelled);
-    // Stored text: part of format 1, do not reword.
     match end {
         RunEnd::Succeeded => None,
         RunEnd::Failed => Some(match (failed().next(), failed().count()) {
-            (Some(first), 1) => format!("{first} failed"),
-            (Some(first), count) => format!("{first} and {} more failed", count - 1),
+            (Some(first), 1) => Reason::task_failed(first),
+            (Some(first), count) => Reason::tasks_failed(first, count as u64 - 1),
             (None, _) => {
                 let killed = ended(|end| end == TaskEnd::Cancelled).next()?;
-                format!("{killed} was killed")
+                Reason::task_killed(killed)
             }
         }),
-        RunEnd::TimedOut => Some("its run took too long".to_owned()),
-        RunEnd::Cancelled => Some("its run was cancelled".to_owned()),
+        RunEnd::TimedOut => Some(Reason::child_timed_out()),
+        RunEnd::Cancelled => Some(Reason::child_cancelled()),
     }
 }
 
@@ -173,18 +170,17 @@ fn items_mut(state: &mut State, run: RunId) -> Option<&mut Items> {
 /// result was forced or the child has already succeeded.
 pub(crate) fn stop(state: &mut State, output: &mut Output, task: TaskId) {
     let Some(child) = state.task(task).ok().and_then(|found| found.child()) else { return };
-    // Stored text: part of format 1, do not reword.
     let reason = match child.ruling {
-        Some(_) => "somebody had its task end",
-        None => "the run around it was stopped",
+        Some(_) => Reason::parent_task_ended(),
+        None => Reason::parent_run_stopped(),
     };
-    let (id, reason) = (child.run, reason.to_owned());
+    let id = child.run;
     if let Some(child) = state.task_mut(task).children.last_mut()
         && child.ended.is_none()
     {
         child.ruling.get_or_insert(ForcedResult { end: TaskEnd::Cancelled, outputs: None });
     }
-    propagate::stop_run(state, output, id, RunStop::Cancelled { reason });
+    propagate::cancel_run(state, output, id, &reason);
 }
 
 /// Pauses the awaited child runs of a run.

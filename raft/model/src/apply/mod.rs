@@ -10,7 +10,7 @@
 //!
 //! - Apply is deterministic. It reads only the state and the entry.
 //! - A command validates before it changes anything, so a rejected command has no effect.
-//! - Text that apply writes into the state is stored data and never changes; see [`stored_text`].
+//! - Apply stores a [`reason`] as a code and a frozen text, and never stores display text.
 //!
 //! Apply makes no policy decisions and evaluates no templates or cron patterns. The leader does
 //! that in [`plan`](crate::plan) and logs the result. Apply only checks that the result is still
@@ -32,8 +32,8 @@ mod job;
 mod output;
 mod preemption;
 mod propagate;
+mod reason;
 mod reopen;
 mod schedule;
-mod stored_text;
 mod trigger;
 mod wait;

@@ -21,6 +21,7 @@ use crate::types::concurrency::Preemption;
 use crate::types::effect::{Dispatch, Effect, Event};
 use crate::types::id::{RunId, TaskId};
 use crate::types::intervention::{Pause, PauseScope};
+use crate::types::reason::ReasonCode;
 use crate::types::run::Run;
 use crate::types::task::{StopReason, TaskStatus};
 
@@ -50,7 +51,12 @@ pub(crate) fn preempt_run(state: &mut State, output: &mut Output, id: RunId) {
     }
     output.events.push(Event::Run(id));
     let (scope, by, reason) = (PauseScope::Parent, String::new(), String::new());
-    child::pause(state, output, id, &Pause { scope, by, reason, mark: stamp });
+    child::pause(
+        state,
+        output,
+        id,
+        &Pause { scope, by, reason, mark: stamp, reason_code: ReasonCode::default() },
+    );
     preempt_attempts(state, output, id);
     free_place_if_idle(state, output, id);
 }

@@ -13,6 +13,7 @@ use crate::state::trigger_rule::{self, Readiness};
 use crate::state::{State, StoredDefinition};
 use crate::types::effect::{Dispatch, Effect, Event};
 use crate::types::id::{Attempt, RunId, TaskId};
+use crate::types::reason::Reason;
 use crate::types::run::{ArchivedRun, Run, RunEnd, RunStatus, RunStop};
 use crate::types::task::{ForcedResult, StopReason, Task, TaskEnd, TaskStatus, UpstreamCounts};
 use crate::types::timer::Timer;
@@ -378,6 +379,14 @@ pub(crate) fn stop_run(state: &mut State, output: &mut Output, run: RunId, why: 
         stop_task(state, output, task);
     }
     end_run_if_done(state, output, run);
+}
+
+/// Stops a run as cancelled. A run that is already ending keeps its reason.
+pub(crate) fn cancel_run(state: &mut State, output: &mut Output, run: RunId, reason: &Reason) {
+    if state.runs.get(&run).is_some_and(|found| !found.is_ending() && !found.has_ended()) {
+        state.run_mut(run).stop_code = state.code_of(reason);
+    }
+    stop_run(state, output, run, RunStop::Cancelled { reason: reason.stored_text() });
 }
 
 fn stop_task(state: &mut State, output: &mut Output, task: TaskId) {

@@ -7,13 +7,11 @@ use crate::state::State;
 use crate::types::calendar::{self, Shift};
 use crate::types::id::{Name, UnixMs};
 use crate::types::intervention::{Pause, PauseScope};
+use crate::types::reason::Reason;
 use crate::types::schedule::{Next, RemovedSchedule, Schedule, ScheduleId};
 use crate::types::setting::SettingKind;
 use crate::types::workflow::ScheduleDefinition;
 use crate::types::workflow::validate::SCHEDULES_MAX;
-
-// Stored text: part of format 2, do not reword.
-const PAUSED_BY_FILE: &str = "the workflow file has `paused: true`";
 
 impl State {
     /// Makes the leader recompute the schedules that use a changed calendar. Linear in the number
@@ -121,10 +119,12 @@ impl State {
         new: &ScheduleDefinition,
     ) {
         if *new.paused && !old.is_some_and(|old| *old.paused) {
+            let reason = Reason::paused_by_file();
             let pause = Pause {
                 scope: PauseScope::Schedule,
                 by: String::new(),
-                reason: PAUSED_BY_FILE.to_owned(),
+                reason: reason.stored_text(),
+                reason_code: self.code_of(&reason),
                 mark: self.stamp(),
             };
             self.change_schedule(id, |schedule| {
@@ -132,7 +132,7 @@ impl State {
             });
         } else if !*new.paused && self.cluster_version() >= FormatVersion::V2 {
             self.change_schedule(id, |schedule| {
-                schedule.pause.take_if(|old| old.by.is_empty() && old.reason == PAUSED_BY_FILE);
+                schedule.pause.take_if(|old| old.reason() == Reason::paused_by_file());
             });
         }
     }

@@ -22,16 +22,13 @@ use crate::state::State;
 use crate::state::wait::ConditionState;
 use crate::types::effect::Event;
 use crate::types::id::{Name, RunId, TaskId, UnixMs};
+use crate::types::reason::Reason;
 use crate::types::run::Run;
 use crate::types::task::{ForcedResult, Outcome, TaskEnd, TaskStatus};
 use crate::types::timer::Timer;
 use crate::types::wait::{Progress, WaitState};
 use crate::types::workflow::validate::PERIOD_MIN;
 use crate::types::workflow::{Definition, Poll, Term, Wait};
-
-/// The note of a task whose wait timed out.
-// Stored text: part of format 1, do not reword.
-const TIMEOUT_NOTE: &str = "it has waited as long as it may";
 
 /// The exit code of a sensor check that found nothing: `EX_TEMPFAIL` from `sysexits.h`.
 const NOT_YET: i32 = 75;
@@ -86,7 +83,7 @@ pub(crate) fn reevaluate(state: &mut State, output: &mut Output, task: TaskId) {
         ConditionState::Holds => (TaskEnd::Succeeded, None),
         ConditionState::Fails(why) => (TaskEnd::Failed, Some(why)),
         ConditionState::Open if is_overdue => {
-            (wait.on_timeout.end(), Some(TIMEOUT_NOTE.to_owned()))
+            (wait.on_timeout.end(), Some(Reason::wait_timed_out()))
         }
         ConditionState::Open => {
             let sensors_can_decide =
@@ -105,7 +102,7 @@ pub(crate) fn reevaluate(state: &mut State, output: &mut Output, task: TaskId) {
             return;
         }
     };
-    state.task_mut(task).note = note;
+    state.set_note(task, note.as_ref());
     propagate::force_result(state, output, task, ForcedResult { end, outputs: None });
 }
 
@@ -262,7 +259,7 @@ pub(crate) fn schedule_next_poll(state: &mut State, output: &mut Output, task: T
     let since = state.task(task).ok().and_then(|found| found.ready).map_or(now, |ready| ready.at);
     let until = since.after(poll.timeout);
     if until <= now {
-        state.task_mut(task).note = Some(TIMEOUT_NOTE.to_owned());
+        state.set_note(task, Some(&Reason::wait_timed_out()));
         propagate::end_task(state, output, task, poll.on_timeout.end());
         return;
     }

@@ -15,9 +15,6 @@ use crate::types::workflow::{Action, Switch};
 /// The most tasks decided per pass. Each can cost as much as a template.
 pub const DECISIONS_MAX: usize = 500;
 
-/// The most bytes of a false condition quoted in the skip reason.
-const CONDITION_SHOWN_MAX: usize = 200;
-
 /// The leader's next proposals: task decisions, then assignments to the `connected` workers, then
 /// preemptions.
 #[must_use]
@@ -61,8 +58,7 @@ pub(super) fn decide(
         && is_first
         && !rendering.condition(state, task, "when", when)?
     {
-        let shown = &when[..when.floor_char_boundary(CONDITION_SHOWN_MAX)];
-        let because = format!("condition is false: {shown}");
+        let because = SkipTask::explain(when).stored_text();
         return Ok(Command::SkipTask(SkipTask { task, because }));
     }
     if definition.is_nested() {

@@ -186,7 +186,7 @@ fn prerequisite(kind: &str) -> &'static str {
     }
 }
 
-// Apply must not store this text; it uses `stored_text::blocked_reason`.
+// Apply must not store this text; it uses `reason::of_dispatch_timeout`.
 impl fmt::Display for BlockedReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

@@ -1,9 +1,10 @@
 //! Evaluates wait conditions against the state.
 
 use crate::state::State;
-use crate::types::id::{TaskId, UnixMs};
+use crate::types::id::{RunId, TaskId, UnixMs};
+use crate::types::reason::Reason;
 use crate::types::wait::{ObservedRun, Progress, WaitState};
-use crate::types::workflow::{Dependency, Term, Wait};
+use crate::types::workflow::{Dependency, ExpectedResult, Term, Wait};
 
 /// The state of a condition.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -11,7 +12,7 @@ pub(crate) enum ConditionState {
     Open,
     Holds,
     /// The condition can never become true, for this reason.
-    Fails(String),
+    Fails(Reason),
 }
 
 /// Combines the states of subconditions. A failure counts only once no other operand can offset it.
@@ -23,6 +24,24 @@ fn combine(needs_all: bool, parts: Vec<ConditionState>) -> ConditionState {
         Some(why) if needs_all || !(is_open || holds) => why,
         Some(_) | None if holds && !(needs_all && is_open) => ConditionState::Holds,
         Some(_) | None => ConditionState::Open,
+    }
+}
+
+fn explain_failure(dependency: &Dependency, run: RunId) -> Reason {
+    let Dependency { workflow, task, wanted, .. } = dependency;
+    match (task, wanted) {
+        (None, ExpectedResult::Succeeded) => Reason::awaited_run_did_not_succeed(&run, workflow),
+        (None, ExpectedResult::Failed) => Reason::awaited_run_did_not_fail(&run, workflow),
+        (None, ExpectedResult::Ended) => Reason::awaited_run_did_not_end(&run, workflow),
+        (Some(task), ExpectedResult::Succeeded) => {
+            Reason::awaited_task_did_not_succeed(task, &run, workflow)
+        }
+        (Some(task), ExpectedResult::Failed) => {
+            Reason::awaited_task_did_not_fail(task, &run, workflow)
+        }
+        (Some(task), ExpectedResult::Ended) => {
+            Reason::awaited_task_did_not_end(task, &run, workflow)
+        }
     }
 }
 
@@ -72,16 +91,12 @@ impl State {
         let is_gone = !self.workflows.contains_key(workflow);
         let is_running = all().flatten().any(|run| run.holds.is_none());
         let failed = all().flatten().find(|run| run.holds == Some(false));
-        // Stored text: part of format 1, do not reword.
         match failed {
             Some(ObservedRun { run, .. }) if !wait.is_patient || is_gone => {
-                let task =
-                    wanted.task.as_ref().map(|task| format!("{task} in ")).unwrap_or_default();
-                let verb = wanted.wanted.verb();
-                ConditionState::Fails(format!("{task}run {run} of {workflow} did not {verb}"))
+                ConditionState::Fails(explain_failure(wanted, run))
             }
             Some(_) | None if is_gone && !is_running => {
-                ConditionState::Fails(format!("the workflow {workflow} was deleted"))
+                ConditionState::Fails(Reason::awaited_workflow_deleted(workflow))
             }
             Some(_) | None => ConditionState::Open,
         }

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 
 use crate::types::id::{MessageId, Name, RunId, UnixMs, WorkerId};
+use crate::types::reason::ReasonCode;
 use crate::types::schedule::ScheduleId;
 
 /// Maximum size of an alert's detail in bytes. Longer text is truncated.
@@ -202,6 +203,17 @@ pub struct Notification {
     pub about: Subject,
     /// Human-readable details; may be empty.
     pub detail: String,
+    /// The code of `detail`; see [`Self::reason()`].
+    #[serde(default, skip_serializing_if = "ReasonCode::is_omitted")]
+    pub detail_code: ReasonCode,
+}
+
+impl Notification {
+    /// Creates a notification without a reason code.
+    #[must_use]
+    pub fn new(kind: AlertKind, at: UnixMs, about: Subject, detail: String) -> Self {
+        Self { kind, at, about, detail, detail_code: ReasonCode::default() }
+    }
 }
 
 /// The object that an alert is about.

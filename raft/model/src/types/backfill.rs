@@ -19,6 +19,7 @@ use sha2::{Digest, Sha256};
 
 use crate::types::id::{BackfillId, Json, RunId, UnixMs};
 use crate::types::intervention::Attribution;
+use crate::types::reason::ReasonCode;
 use crate::types::schedule::{ScheduleId, instant_id};
 use crate::types::task::LogStamp;
 
@@ -63,6 +64,9 @@ pub struct Backfill {
     pub word: Attribution,
     /// When the backfill was created.
     pub created: LogStamp,
+    /// The code of `refusal`; see [`Self::refusal_reason()`].
+    #[serde(default, skip_serializing_if = "ReasonCode::is_omitted")]
+    pub refusal_code: ReasonCode,
 }
 
 /// A past scheduled time.

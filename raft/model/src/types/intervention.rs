@@ -6,6 +6,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use crate::types::id::Name;
+use crate::types::reason::ReasonCode;
 use crate::types::run::Run;
 use crate::types::task::LogStamp;
 
@@ -94,6 +95,9 @@ pub struct Pause {
     pub reason: String,
     /// When the pause began.
     pub mark: LogStamp,
+    /// The code of a schedule's `reason`; see [`Self::reason()`].
+    #[serde(default, skip_serializing_if = "ReasonCode::is_omitted")]
+    pub reason_code: ReasonCode,
 }
 
 /// The object that was paused.

@@ -13,6 +13,7 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 
 use crate::types::id::{Attempt, DurationMs, Name, RunId, TaskId, UnixMs, WorkerId};
+use crate::types::reason::ReasonCode;
 use crate::types::task::Usage;
 use crate::types::worker::SLOTS_MAX;
 
@@ -133,6 +134,9 @@ pub struct JobRecord {
     pub end: JobEnd,
     /// Why the job was abandoned, or the last problem before it was taken over; may be empty.
     pub note: String,
+    /// The code of `note`; see [`Self::reason()`].
+    #[serde(default, skip_serializing_if = "ReasonCode::is_omitted")]
+    pub note_code: ReasonCode,
 }
 
 /// The state of a job at the end of an attempt.
@@ -228,7 +232,9 @@ impl Job {
     pub(crate) fn record(&self, end: JobEnd) -> Option<Box<JobRecord>> {
         let (name, id, link) = (self.name.clone(), self.id.clone(), self.link.clone());
         let note = if end == JobEnd::Confirmed { String::new() } else { self.status.clone() };
-        self.may_exist().then(|| Box::new(JobRecord { name, id, link, end, note }))
+        self.may_exist().then(|| {
+            Box::new(JobRecord { name, id, link, end, note, note_code: ReasonCode::default() })
+        })
     }
 }
 

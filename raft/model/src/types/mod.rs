@@ -25,6 +25,7 @@ pub(crate) mod id;
 pub(crate) mod intervention;
 pub(crate) mod job;
 pub(crate) mod pool;
+pub(crate) mod reason;
 pub(crate) mod rejection;
 pub(crate) mod reply;
 pub(crate) mod reuse;

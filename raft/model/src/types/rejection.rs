@@ -1,8 +1,8 @@
 //! Reasons for rejecting a command.
 //!
 //! The fields of a [`Rejection`] are stored under idempotency keys. When a schedule, backfill,
-//! trigger or sub-workflow task fails to start a run, apply stores a message too. That message
-//! comes from the `stored_text` module, so the `Display` texts here are free to change.
+//! trigger or sub-workflow task fails to start a run, apply stores a [`Reason`](crate::Reason)
+//! instead of the `Display` text, which is therefore free to change.
 
 use serde::{Deserialize, Serialize};
 

@@ -11,6 +11,7 @@ use crate::types::child::Parent;
 use crate::types::concurrency::{ConcurrencyTicket, Preemption};
 use crate::types::id::{BackfillId, DurationMs, Json, Name, RunId, UnixMs};
 use crate::types::intervention::{INTERVENTIONS_KEPT_MAX, Intervention, Pause};
+use crate::types::reason::ReasonCode;
 use crate::types::schedule::ScheduleId;
 use crate::types::task::{LogStamp, Task};
 use crate::types::workflow::{Definition, DefinitionId, is_preemptible};
@@ -69,6 +70,9 @@ pub struct Run {
     pub tasks_open: u32,
     /// The parent task, if this is a child run.
     pub parent: Option<Box<Parent>>,
+    /// The code of a cancellation; see [`Self::stop_reason()`].
+    #[serde(default, skip_serializing_if = "ReasonCode::is_omitted")]
+    pub stop_code: ReasonCode,
 }
 
 /// The status of a run.
@@ -252,6 +256,7 @@ impl Run {
             tasks,
             tasks_open: u32::try_from(open).unwrap_or(u32::MAX),
             parent: None,
+            stop_code: ReasonCode::default(),
         }
     }
 

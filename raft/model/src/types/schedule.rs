@@ -22,6 +22,7 @@ use crate::types::id::{
     DurationMs, Name, NameError, NameParser, RunId, UnixMs, deserialize_names, serialize_names,
 };
 use crate::types::intervention::Pause;
+use crate::types::reason::ReasonCode;
 use crate::types::task::LogStamp;
 
 /// Maximum number of fired times kept per schedule; the oldest is dropped. Its run can still be
@@ -208,6 +209,9 @@ pub struct Tick {
     pub end: TickEnd,
     /// When the last time was processed.
     pub mark: LogStamp,
+    /// The code of a refusal; see [`Self::reason()`].
+    #[serde(default, skip_serializing_if = "ReasonCode::is_omitted")]
+    pub reason_code: ReasonCode,
 }
 
 /// The result of a scheduled time.
@@ -403,6 +407,7 @@ mod tests {
                 count: 1,
                 end,
                 mark: stamp,
+                reason_code: ReasonCode::default(),
             });
         };
         decide(1, TickEnd::Passed(SkipReason::Missed));

@@ -11,6 +11,7 @@ use crate::types::id::{
     Attempt, DurationMs, Epoch, FencingToken, Json, LogIndex, UnixMs, WorkerId,
 };
 use crate::types::job::{Job, JobRecord, TAKE_OVERS_MAX};
+use crate::types::reason::ReasonCode;
 use crate::types::reuse::Origin;
 use crate::types::secret::SecretSlot;
 use crate::types::wait::WaitState;
@@ -65,6 +66,9 @@ pub struct Task {
     /// The run whose result this task reuses. For an unfinished task, the run that completed some
     /// of its items.
     pub origin: Option<Origin>,
+    /// The code of `note`; see [`Self::reason()`].
+    #[serde(default, skip_serializing_if = "ReasonCode::is_omitted")]
+    pub note_code: ReasonCode,
 }
 
 impl Task {
@@ -90,6 +94,7 @@ impl Task {
             note: None,
             outputs: None,
             origin: None,
+            note_code: ReasonCode::default(),
         }
     }
 
@@ -437,6 +442,9 @@ pub struct AttemptRecord {
     /// The remote job, if one may have been submitted.
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     pub job: Since<2, Option<Box<JobRecord>>>,
+    /// The code of a broken outcome; see [`Self::reason()`].
+    #[serde(default, skip_serializing_if = "ReasonCode::is_omitted")]
+    pub reason_code: ReasonCode,
 }
 
 /// How an attempt ended.

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::types::id::{DurationMs, Name, UnixMs};
+use crate::types::reason::ReasonCode;
 use crate::types::task::LogStamp;
 
 /// Maximum length of a chain of runs that trigger each other. A longer chain is probably a loop.
@@ -39,6 +40,9 @@ pub struct Refusal {
     pub reason: String,
     /// When the refusal was recorded.
     pub mark: LogStamp,
+    /// The code of `reason`; see [`Self::reason()`].
+    #[serde(default, skip_serializing_if = "ReasonCode::is_omitted")]
+    pub reason_code: ReasonCode,
 }
 
 impl TriggerState {

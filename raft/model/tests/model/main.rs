@@ -7,6 +7,7 @@ mod performance;
 mod poison;
 mod project;
 mod random_commands;
+mod reasons;
 mod replicas;
 mod rng;
 mod script;

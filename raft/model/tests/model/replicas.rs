@@ -10,7 +10,7 @@ use quorate_model::{Applied, Entry, Event, FormatVersion, LogIndex, Request, Sta
 pub(crate) struct Replicas {
     pub(crate) state: State,
     twin: State,
-    log: Vec<(LogIndex, Entry)>,
+    pub(crate) log: Vec<(LogIndex, Entry)>,
     /// A snapshot, and the number of entries that it covers.
     snapshot: Option<(State, usize)>,
     /// The replies, effects and statuses that occurred, for coverage checks.

@@ -335,6 +335,7 @@ mod tests {
             late: false,
             usage: Usage::default(),
             job: Default::default(),
+            reason_code: Default::default(),
         }
     }
 

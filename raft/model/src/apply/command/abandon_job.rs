@@ -8,6 +8,7 @@ use crate::state::State;
 use crate::types::effect::{Dispatch, Effect};
 use crate::types::id::TaskId;
 use crate::types::job::JobError;
+use crate::types::reason::Reason;
 use crate::types::rejection::Rejection;
 use crate::types::reply::Reply;
 use crate::types::task::StopReason;
@@ -47,10 +48,13 @@ impl AbandonJob {
         if !running.is_orphaned() {
             output.effects.push(Effect::Stop(Dispatch::of(task, running), StopReason::Cancelled));
         }
-        // Stored text: part of format 2, do not reword.
-        let by = if by.is_empty() { by } else { format!(" by {by}") };
-        let comment = if comment.is_empty() { comment } else { format!(": {comment}") };
-        attempt::abandon(state, output, task, on_lost, &format!("job abandoned{by}{comment}"));
+        let reason = match (by.is_empty(), comment.is_empty()) {
+            (true, true) => Reason::job_abandoned(),
+            (true, false) => Reason::job_abandoned_with_comment(&comment),
+            (false, true) => Reason::job_abandoned_by(&by),
+            (false, false) => Reason::job_abandoned_by_with_comment(&by, &comment),
+        };
+        attempt::abandon(state, output, task, on_lost, &reason);
         Ok(Reply::Done)
     }
 }

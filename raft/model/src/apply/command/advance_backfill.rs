@@ -6,9 +6,10 @@ use serde::{Deserialize, Serialize};
 
 use super::{ResolvedParams, StartRun, WorkflowSource};
 use crate::apply::output::Output;
-use crate::apply::stored_text;
+use crate::apply::reason;
 use crate::state::State;
 use crate::types::id::BackfillId;
+use crate::types::reason::Reason;
 use crate::types::rejection::Rejection;
 use crate::types::reply::Reply;
 use crate::types::run::Trigger;
@@ -36,38 +37,40 @@ impl AdvanceBackfill {
         };
 
         let run = found.run(backfill, position);
-        let started = given.and_then(|ResolvedParams { params, concurrency_key }| {
-            let source = WorkflowSource::Stored {
-                name: found.schedule.workflow.clone(),
-                version: found.version,
-            };
-            let versions = state.workflows.get(&found.schedule.workflow);
-            let spec = versions.and_then(|workflow| workflow.versions.get(&found.version));
-            let labels = spec.map(|spec| state.definition(spec.definition).labels.clone());
-            let schedule = found.schedule.name.clone();
-            let start = StartRun {
-                params,
-                labels: labels.unwrap_or_default(),
-                trigger: Trigger::Backfill { backfill, schedule, since: instant.since },
-                logical_time: instant.at,
-                concurrency_key,
-                // Backfills yield to all current work.
-                priority: Some(-PRIORITY_MAX),
-                ..StartRun::new(run, source)
-            };
-            start.apply(state, output).map_err(|rejection| stored_text::rejection(&rejection))
-        });
+        let started =
+            given.map_err(Reason::text).and_then(|ResolvedParams { params, concurrency_key }| {
+                let source = WorkflowSource::Stored {
+                    name: found.schedule.workflow.clone(),
+                    version: found.version,
+                };
+                let versions = state.workflows.get(&found.schedule.workflow);
+                let spec = versions.and_then(|workflow| workflow.versions.get(&found.version));
+                let labels = spec.map(|spec| state.definition(spec.definition).labels.clone());
+                let schedule = found.schedule.name.clone();
+                let start = StartRun {
+                    params,
+                    labels: labels.unwrap_or_default(),
+                    trigger: Trigger::Backfill { backfill, schedule, since: instant.since },
+                    logical_time: instant.at,
+                    concurrency_key,
+                    // Backfills yield to all current work.
+                    priority: Some(-PRIORITY_MAX),
+                    ..StartRun::new(run, source)
+                };
+                start.apply(state, output).map_err(|rejection| reason::of_rejection(&rejection))
+            });
         // The run has already finished if none of its tasks does any work.
         let has_ended = state.runs.get(&run).is_some_and(|run| run.has_ended());
         let end = state.runs.get(&run).and_then(|run| run.end());
+        let refusal = started.err().map(|why| (Some(why.stored_text()), state.code_of(&why)));
         state.change_backfill(backfill, |found| {
             found.begun = found.begun.saturating_add(1);
-            if started.is_ok() {
-                found.live.insert(run, position);
-            } else {
+            if let Some(refusal) = refusal {
                 found.failed.push(position);
+                (found.refusal, found.refusal_code) = refusal;
+            } else {
+                found.live.insert(run, position);
             }
-            found.refusal = started.err().or_else(|| found.refusal.take());
         });
         if let Some(end) = end.filter(|_| has_ended) {
             state.record_backfill_result(output, run, end);

@@ -3,11 +3,12 @@
 use serde::{Deserialize, Serialize};
 
 use crate::apply::output::Output;
-use crate::apply::{alert, propagate, stored_text, wait};
+use crate::apply::{alert, propagate, reason, wait};
 use crate::state::State;
 use crate::types::alert::AlertKind;
 use crate::types::effect::{Dispatch, Effect, Event};
 use crate::types::id::TaskId;
+use crate::types::reason::Reason;
 use crate::types::rejection::Rejection;
 use crate::types::reply::Reply;
 use crate::types::run::RunStop;
@@ -78,9 +79,7 @@ fn fire(state: &mut State, output: &mut Output, timer: Timer) {
 fn time_out_dispatch(state: &mut State, output: &mut Output, task: TaskId) {
     let Some(blocker) = state.blocked_reason(task) else { return };
     state.dequeue(task);
-    let blocker = stored_text::blocked_reason(&blocker);
-    // Stored text: part of format 1, do not reword.
-    state.task_mut(task).note = Some(format!("not begun in time: it waited for {blocker}"));
+    state.set_note(task, Some(&reason::of_dispatch_timeout(&blocker)));
     propagate::end_task(state, output, task, TaskEnd::Failed);
 }
 
@@ -92,10 +91,8 @@ fn time_out_approval(state: &mut State, output: &mut Output, task: TaskId) {
         OnTimeout::Reject => (TaskEnd::TimedOut, None),
         OnTimeout::Approve => (TaskEnd::Succeeded, Some(approval.defaults())),
     };
-    let found = state.task_mut(task);
-    // Stored text: part of format 1, do not reword.
-    found.note = Some("nobody answered in time".to_owned());
-    found.outputs = outputs;
+    state.set_note(task, Some(&Reason::approval_timed_out()));
+    state.task_mut(task).outputs = outputs;
     propagate::end_task(state, output, task, end);
 }
 

@@ -4,10 +4,11 @@ use serde::{Deserialize, Serialize};
 
 use super::{ResolvedParams, StartRun, WorkflowSource};
 use crate::apply::output::Output;
-use crate::apply::{alert, stored_text};
+use crate::apply::{alert, reason};
 use crate::state::State;
 use crate::types::alert::AlertKind;
 use crate::types::id::{DurationMs, UnixMs};
+use crate::types::reason::{Reason, ReasonCode};
 use crate::types::rejection::Rejection;
 use crate::types::reply::Reply;
 use crate::types::run::Trigger;
@@ -95,22 +96,31 @@ impl AdvanceSchedule {
         let tick = match turn {
             TickDecision::Wait => None,
             TickDecision::Fire { at, since, given } => {
-                let end = fire(state, output, &schedule, version, (at, since), given);
+                let (end, code) = fire(state, output, &schedule, version, (at, since), given);
                 if let (true, &TickEnd::Fired { run }) = (late >= ON_TIME_WITHIN, &end) {
                     let (kind, span) = (AlertKind::LateStart, (at, 1));
-                    alert::for_schedule(state, &schedule, kind, span, Some(run), "");
+                    alert::for_schedule(
+                        state,
+                        &schedule,
+                        kind,
+                        span,
+                        Some(run),
+                        &Reason::default(),
+                    );
                 }
-                Some((at, at, 1, end))
+                Some((at, at, 1, end, code))
             }
             TickDecision::Pass { first, last, count, why } => {
                 alert_if_missed(state, &schedule, (first, count), &why);
-                Some((first, last, count, TickEnd::Passed(why)))
+                let is_refused = matches!(why, SkipReason::Refused { .. });
+                let code = is_refused.then(|| state.code_of(&why.reason()));
+                Some((first, last, count, TickEnd::Passed(why), code.unwrap_or_default()))
             }
         };
         let stamp = state.stamp();
         state.change_schedule(&schedule, |found| {
-            if let Some((first, last, count, end)) = tick {
-                found.record(Tick { first, last, count, end, mark: stamp });
+            if let Some((first, last, count, end, reason_code)) = tick {
+                found.record(Tick { first, last, count, end, mark: stamp, reason_code });
             }
             found.set_next(next);
         });
@@ -127,16 +137,15 @@ fn alert_if_missed(
     why: &SkipReason,
 ) {
     let reason = match why {
-        // Stored text: part of format 1, do not reword.
-        SkipReason::Missed => "nobody was there to start it",
-        SkipReason::Refused { reason } => reason,
+        SkipReason::Missed => Reason::no_leader(),
+        SkipReason::Refused { reason } => Reason::text(reason),
         SkipReason::Paused
         | SkipReason::BeyondCatchUp
         | SkipReason::LeftOut { .. }
         | SkipReason::Replaced
         | SkipReason::MadeUpFor => return,
     };
-    alert::for_schedule(state, schedule, AlertKind::Missed, span, None, reason);
+    alert::for_schedule(state, schedule, AlertKind::Missed, span, None, &reason);
 }
 
 /// Starts the run for a scheduled time. If the run is rejected, the time still counts as processed.
@@ -147,7 +156,7 @@ fn fire(
     version: u32,
     (at, since): (UnixMs, UnixMs),
     given: ResolvedParams,
-) -> TickEnd {
+) -> (TickEnd, ReasonCode) {
     let ScheduleId { workflow, name } = schedule.clone();
     let run = schedule.run(version, at);
     let latest = state.workflows.get(&workflow).map(|found| found.latest().1.definition);
@@ -160,13 +169,14 @@ fn fire(
         params, labels, trigger, logical_time: at, concurrency_key, ..new
     };
     match start.apply(state, output) {
-        Ok(_) => TickEnd::Fired { run },
+        Ok(_) => (TickEnd::Fired { run }, ReasonCode::default()),
         Err(rejection) => {
-            let why = SkipReason::Refused { reason: stored_text::rejection(&rejection) };
+            let reason = reason::of_rejection(&rejection);
             if !rejection.is_intended() {
-                alert_if_missed(state, schedule, (at, 1), &why);
+                alert::for_schedule(state, schedule, AlertKind::Missed, (at, 1), None, &reason);
             }
-            TickEnd::Passed(why)
+            let why = SkipReason::Refused { reason: reason.stored_text() };
+            (TickEnd::Passed(why), state.code_of(&reason))
         }
     }
 }

@@ -8,9 +8,10 @@ use crate::apply::{intervention, propagate};
 use crate::state::State;
 use crate::types::id::{DurationMs, RunId};
 use crate::types::intervention::{Intervention, InterventionKind};
+use crate::types::reason::Reason;
 use crate::types::rejection::Rejection;
 use crate::types::reply::Reply;
-use crate::types::run::{RunStatus, RunStop};
+use crate::types::run::RunStatus;
 
 /// Cancels a run: no more tasks start, and running tasks are killed.
 ///
@@ -38,14 +39,14 @@ impl CancelRun {
             RunStatus::Queued | RunStatus::Running | RunStatus::Ending { .. } => {
                 let (by, reason, stamp) =
                     (truncate_reason(by), truncate_reason(reason), state.stamp());
-                let stop = RunStop::Cancelled { reason: reason.clone() };
+                let why = Reason::text(&reason);
                 state.run_mut(run).note(Intervention {
                     act: InterventionKind::Cancel,
                     by,
                     reason,
                     mark: stamp,
                 });
-                propagate::stop_run(state, output, run, stop);
+                propagate::cancel_run(state, output, run, &why);
             }
         }
         if let Some(grace) = grace {

@@ -7,6 +7,7 @@ use crate::apply::output::Output;
 use crate::apply::propagate;
 use crate::state::State;
 use crate::types::id::TaskId;
+use crate::types::reason::Reason;
 use crate::types::rejection::Rejection;
 use crate::types::reply::Reply;
 use crate::types::task::{TaskEnd, TaskStatus};
@@ -34,7 +35,7 @@ impl FailTask {
         }
 
         state.dequeue(task);
-        state.task_mut(task).note = Some(truncate_reason(reason));
+        state.set_note(task, Some(&Reason::text(truncate_reason(reason))));
         propagate::end_task(state, output, task, TaskEnd::Failed);
         Ok(Reply::Done)
     }

@@ -2,12 +2,13 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{RefuseEvent, StartRun};
+use super::{StartRun, refuse_event};
 use crate::apply::output::Output;
-use crate::apply::stored_text;
+use crate::apply::reason;
 use crate::format::Since;
 use crate::state::State;
 use crate::types::id::{Name, RunId};
+use crate::types::reason::Reason;
 use crate::types::rejection::Rejection;
 use crate::types::reply::Reply;
 
@@ -42,9 +43,10 @@ impl FireTrigger {
         // This entry consumes the event, whether or not the run starts.
         let (reason, is_meant) = match start.map(|start| start.apply(state, output)) {
             Ok(Ok(_)) => return Ok(Reply::Done),
-            Ok(Err(rejection)) => (stored_text::rejection(&rejection), rejection.is_intended()),
-            Err(reason) => (reason, false),
+            Ok(Err(rejection)) => (reason::of_rejection(&rejection), rejection.is_intended()),
+            Err(reason) => (Reason::text(reason), false),
         };
-        RefuseEvent { workflow, trigger, reason, is_meant }.apply(state, output)
+        refuse_event::record(state, output, (workflow, trigger), &reason, is_meant);
+        Ok(Reply::Done)
     }
 }

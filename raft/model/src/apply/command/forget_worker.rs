@@ -7,6 +7,7 @@ use crate::apply::output::Output;
 use crate::state::State;
 use crate::types::effect::Event;
 use crate::types::id::WorkerId;
+use crate::types::reason::Reason;
 use crate::types::rejection::Rejection;
 use crate::types::reply::Reply;
 use crate::types::task::Task;
@@ -32,8 +33,7 @@ impl ForgetWorker {
         for task in found.running.clone() {
             let is_pinned = state.task(task).ok().and_then(Task::job).is_some_and(|j| j.is_pinned);
             if is_pinned && let Ok(on_lost) = state.task_definition(task).map(|spec| spec.on_lost) {
-                // Stored text: part of format 2, do not reword.
-                let note = format!("job abandoned, because worker {worker} was forgotten");
+                let note = Reason::job_worker_forgotten(&worker);
                 attempt::abandon(state, output, task, on_lost, &note);
             }
         }

@@ -8,6 +8,7 @@ use crate::apply::output::Output;
 use crate::state::State;
 use crate::types::id::RunId;
 use crate::types::intervention::{Intervention, InterventionKind, Pause, PauseScope};
+use crate::types::reason::ReasonCode;
 use crate::types::rejection::Rejection;
 use crate::types::reply::Reply;
 use crate::types::run::RunStatus;
@@ -43,8 +44,13 @@ impl PauseRun {
         }
 
         let (by, reason, stamp) = (truncate_reason(by), truncate_reason(reason), state.stamp());
-        let pause =
-            Pause { scope: PauseScope::Run, by: by.clone(), reason: reason.clone(), mark: stamp };
+        let pause = Pause {
+            scope: PauseScope::Run,
+            by: by.clone(),
+            reason: reason.clone(),
+            mark: stamp,
+            reason_code: ReasonCode::default(),
+        };
         intervention::pause_run(state, output, run, pause);
         state.run_mut(run).note(Intervention {
             act: InterventionKind::Pause,

@@ -7,6 +7,7 @@ use crate::apply::output::Output;
 use crate::state::State;
 use crate::types::effect::Event;
 use crate::types::intervention::{Pause, PauseScope};
+use crate::types::reason::Reason;
 use crate::types::rejection::Rejection;
 use crate::types::reply::Reply;
 use crate::types::schedule::ScheduleId;
@@ -31,10 +32,12 @@ impl PauseSchedule {
             return Err(Rejection::NoSuchSchedule { schedule });
         }
 
+        let reason = Reason::text(truncate_reason(reason));
         let pause = Pause {
             scope: PauseScope::Schedule,
             by: truncate_reason(by),
-            reason: truncate_reason(reason),
+            reason: reason.stored_text(),
+            reason_code: state.code_of(&reason),
             mark: stamp,
         };
         state.change_schedule(&schedule, |found| {

@@ -9,6 +9,7 @@ use crate::state::State;
 use crate::types::effect::Event;
 use crate::types::id::{Name, RunId};
 use crate::types::intervention::{Pause, PauseScope};
+use crate::types::reason::ReasonCode;
 use crate::types::rejection::Rejection;
 use crate::types::reply::Reply;
 use crate::types::run::{Run, RunStatus};
@@ -37,7 +38,13 @@ impl PauseWorkflow {
         }
 
         let (by, reason) = (truncate_reason(by), truncate_reason(reason));
-        let pause = Pause { scope: PauseScope::Workflow, by, reason, mark: stamp };
+        let pause = Pause {
+            scope: PauseScope::Workflow,
+            by,
+            reason,
+            mark: stamp,
+            reason_code: ReasonCode::default(),
+        };
         found.pause = Some(pause.clone());
         state.sync_schedule_pauses(&workflow);
         output.events.push(Event::Workflows);

@@ -8,9 +8,10 @@ use crate::apply::output::Output;
 use crate::state::State;
 use crate::types::effect::Event;
 use crate::types::id::Name;
+use crate::types::reason::Reason;
 use crate::types::rejection::Rejection;
 use crate::types::reply::Reply;
-use crate::types::trigger::Refusal;
+use crate::types::trigger::{Refusal, TriggerName};
 
 /// Records on a trigger why an event started no run, and raises an alert. Proposed by the node that
 /// observed the event.
@@ -30,16 +31,28 @@ pub struct RefuseEvent {
 impl RefuseEvent {
     pub(super) fn apply(self, state: &mut State, output: &mut Output) -> Result<Reply, Rejection> {
         let Self { workflow, trigger, reason, is_meant } = self;
-        let (stamp, reason) = (state.stamp(), truncate_reason(reason));
-        let found = state.trigger(&workflow, &trigger);
-        let Some(found) = found.filter(|found| !found.has_recent_refusal(&reason, stamp.at)) else {
-            return Ok(Reply::Done);
-        };
-        found.refusal = Some(Refusal { reason: reason.clone(), mark: stamp });
-        output.events.push(Event::Workflows);
-        if !is_meant {
-            alert::for_trigger(state, &workflow, trigger, reason);
-        }
+        record(state, output, (workflow, trigger), &Reason::text(reason), is_meant);
         Ok(Reply::Done)
+    }
+}
+
+/// Records a refusal, unless the trigger has recently recorded the same one.
+pub(super) fn record(
+    state: &mut State,
+    output: &mut Output,
+    (workflow, trigger): TriggerName,
+    why: &Reason,
+    is_meant: bool,
+) {
+    let (reason, reason_code) = (truncate_reason(why.stored_text()), state.code_of(why));
+    let stamp = state.stamp();
+    let found = state.trigger(&workflow, &trigger);
+    let Some(found) = found.filter(|found| !found.has_recent_refusal(&reason, stamp.at)) else {
+        return;
+    };
+    found.refusal = Some(Refusal { reason, mark: stamp, reason_code });
+    output.events.push(Event::Workflows);
+    if !is_meant {
+        alert::for_trigger(state, &workflow, trigger, why);
     }
 }

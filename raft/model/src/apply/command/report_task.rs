@@ -8,6 +8,7 @@ use crate::apply::{attempt, job};
 use crate::format::Since;
 use crate::state::State;
 use crate::types::id::{Attempt, Epoch, FencingToken, TaskId, WorkerId};
+use crate::types::reason::Reason;
 use crate::types::rejection::Rejection;
 use crate::types::reply::Reply;
 use crate::types::task::{Outcome, TaskStatus, Usage};
@@ -54,7 +55,9 @@ impl ReportTask {
         });
         if is_current {
             if *is_job_over || !job::orphan_if_submitted(state, output, task, &outcome, usage) {
-                attempt::end_attempt(state, output, task, bounded(outcome, bytes_max), usage);
+                let (outcome, reason) = bounded(outcome, bytes_max);
+                attempt::end_attempt(state, output, task, outcome, usage);
+                record_code(state, task, reason);
             }
             return Ok(Reply::Done);
         }
@@ -63,33 +66,40 @@ impl ReportTask {
                 (last.attempt, last.token, last.worker) == (attempt, token, worker)
                     && (last.job.is_none() || *is_job_over)
             });
-        if is_awaited
-            && attempt::apply_late_report(state, output, task, bounded(outcome, bytes_max), usage)
-        {
+        let (outcome, reason) = bounded(outcome, bytes_max);
+        if is_awaited && attempt::apply_late_report(state, output, task, outcome, usage) {
+            record_code(state, task, reason);
             return Ok(Reply::Done);
         }
         Err(Rejection::StaleAttempt { task, attempt, current })
     }
 }
 
+/// Adds the code of a broken outcome to the attempt that has just ended.
+fn record_code(state: &mut State, task: TaskId, reason: Option<Reason>) {
+    if let Some(code) = reason.map(|reason| state.code_of(&reason))
+        && let Some(record) = state.task_mut(task).attempts.last_mut()
+    {
+        record.reason_code = code;
+    }
+}
+
 /// Reduces an outcome to a size that the state can hold. Rejecting it would not work: the worker
 /// would treat the rejection as final, and the task would wait forever.
-fn bounded(outcome: Outcome, bytes_max: usize) -> Outcome {
+fn bounded(outcome: Outcome, bytes_max: usize) -> (Outcome, Option<Reason>) {
+    let broken = |reason: Reason| (Outcome::Broken { reason: reason.stored_text() }, Some(reason));
     match outcome {
         Outcome::Succeeded { outputs: Some(outputs) } if outputs.as_str().len() > bytes_max => {
-            let bytes = outputs.as_str().len();
-            // Stored text: part of format 1, do not reword.
-            let reason = format!("the outputs take {bytes} bytes; {bytes_max} is the most");
-            Outcome::Broken { reason }
+            broken(Reason::outputs_too_large(outputs.as_str().len() as u64, bytes_max as u64))
         }
-        Outcome::Broken { reason } => Outcome::Broken { reason: truncate_reason(reason) },
+        Outcome::Broken { reason } => broken(Reason::text(truncate_reason(reason))),
         // Only the state machine decides whether an attempt was preempted.
-        Outcome::Preempted => Outcome::Stopped,
+        Outcome::Preempted => (Outcome::Stopped, None),
         Outcome::Succeeded { .. }
         | Outcome::Exited { .. }
         | Outcome::Signalled { .. }
         | Outcome::Stopped
         | Outcome::Returned
-        | Outcome::Lost => outcome,
+        | Outcome::Lost => (outcome, None),
     }
 }

@@ -10,9 +10,9 @@ use crate::types::backfill::BackfillStatus;
 use crate::types::effect::Event;
 use crate::types::id::{BackfillId, RunId};
 use crate::types::intervention::Attribution;
+use crate::types::reason::Reason;
 use crate::types::rejection::Rejection;
 use crate::types::reply::Reply;
-use crate::types::run::RunStop;
 
 /// Pauses, resumes or cancels a backfill. Cancelling also cancels its active runs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -38,12 +38,11 @@ impl SetBackfillStatus {
         let word =
             Attribution { by: truncate_reason(word.by), reason: truncate_reason(word.reason) };
         let live: Vec<RunId> = found.live.keys().copied().collect();
-        let reason = word.reason.clone();
+        let reason = Reason::text(&word.reason);
         state.change_backfill(backfill, |found| (found.status, found.word) = (to, word));
         if to == BackfillStatus::Cancelled {
             for run in live {
-                let why = RunStop::Cancelled { reason: reason.clone() };
-                propagate::stop_run(state, output, run, why);
+                propagate::cancel_run(state, output, run, &reason);
             }
         }
         output.events.push(Event::Workflows);

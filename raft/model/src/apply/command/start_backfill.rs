@@ -15,6 +15,7 @@ use crate::types::backfill::{
 use crate::types::effect::Event;
 use crate::types::id::{BackfillId, Json};
 use crate::types::intervention::Attribution;
+use crate::types::reason::ReasonCode;
 use crate::types::rejection::Rejection;
 use crate::types::reply::Reply;
 use crate::types::schedule::ScheduleId;
@@ -104,6 +105,7 @@ impl StartBackfill {
                 live: BTreeMap::new(),
                 failed: Vec::new(),
                 refusal: None,
+                refusal_code: ReasonCode::default(),
                 status: BackfillStatus::Going,
                 after: begun.last().copied(),
                 word: word.clone(),

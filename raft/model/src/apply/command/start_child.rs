@@ -6,13 +6,14 @@ use serde::{Deserialize, Serialize};
 
 use super::PARAMS_BYTES_MAX;
 use crate::apply::output::Output;
-use crate::apply::{attempt, child, stored_text};
+use crate::apply::{attempt, child, reason};
 use crate::state::State;
 use crate::state::concurrency::{check_admission, inherits_preemptible, is_in_group};
 use crate::state::deadlock::find_deadlock;
 use crate::types::child::{Items, NESTING_MAX, Parent};
 use crate::types::concurrency::ConcurrencyTicket;
 use crate::types::id::{Attempt, Json, Name, RunId, TaskId};
+use crate::types::reason::Reason;
 use crate::types::rejection::Rejection;
 use crate::types::reply::Reply;
 use crate::types::reuse::{ReusedTask, ReusedTasks};
@@ -135,7 +136,7 @@ impl StartChild {
                 check_can_start(state, parent_run, group, spec.concurrency.as_ref())
             {
                 // A retry may find a free place.
-                state.task_mut(task).note = Some(refused);
+                state.set_note(task, Some(&refused));
                 attempt::retry_or_fail(state, output, task, TaskEnd::Failed);
                 return Ok(Reply::Done);
             }
@@ -154,19 +155,13 @@ fn check_can_start(
     parent_run: Option<RunId>,
     (workflow, turn): (&Name, &ConcurrencyTicket),
     concurrency: Option<&Concurrency>,
-) -> Result<(), String> {
+) -> Result<(), Reason> {
     check_admission(state, (workflow, &turn.key), turn.gives_way, concurrency)
-        .map_err(|refused| stored_text::rejection(&refused))?;
+        .map_err(|refused| reason::of_rejection(&refused))?;
     let group = (workflow.clone(), turn.key.clone());
     let first =
         parent_run.and_then(|run| find_deadlock(state, run, &group, concurrency, turn.gives_way));
-    first.map_or(Ok(()), |first| {
-        // Stored text: part of format 1, do not reword.
-        Err(format!(
-            "run {first} of workflow {workflow} goes first, and waits for this one: neither would \
-             ever end"
-        ))
-    })
+    first.map_or(Ok(()), |first| Err(Reason::deadlock(&first, workflow)))
 }
 
 /// Builds the child run and the definition for a `for_each` task.

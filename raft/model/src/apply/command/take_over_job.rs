@@ -9,6 +9,7 @@ use crate::state::State;
 use crate::types::effect::{Dispatch, Effect, Event};
 use crate::types::id::{Attempt, Epoch, FencingToken, TaskId, WorkerId};
 use crate::types::job::{Job, JobEnd, JobError, Orphan};
+use crate::types::reason::ReasonCode;
 use crate::types::rejection::Rejection;
 use crate::types::reply::Reply;
 use crate::types::task::{ATTEMPTS_KEPT_MAX, AttemptRecord, Outcome, RunningAttempt, TaskStatus};
@@ -48,6 +49,7 @@ impl TakeOverJob {
             late: false,
             usage: orphan.usage,
             job: Since(job.record(JobEnd::TakenOver)),
+            reason_code: ReasonCode::default(),
         };
         let take_overs = job.take_overs.saturating_add(1);
         let job =

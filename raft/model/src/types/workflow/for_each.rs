@@ -6,6 +6,7 @@ use serde_json::{Map, Value};
 use super::validate::{DefinitionError, TASKS_MAX};
 use super::{Action, Call, Definition, OnFailure, TaskDefinition};
 use crate::types::id::{Json, Name};
+use crate::types::reason::Reason;
 
 /// Maximum number of items of a task. Each item becomes a task of a child run.
 pub const ITEMS_MAX: usize = TASKS_MAX;
@@ -86,31 +87,26 @@ fn name_of_item(task: &Name, at: usize) -> Name {
 /// Validates the `for_each` settings of a task.
 pub(super) fn check(task: &TaskDefinition) -> Result<(), DefinitionError> {
     let Some(each) = &task.for_each else { return Ok(()) };
-    let broken = |why: String| Err(DefinitionError::BadItems { id: task.id.clone(), why });
+    let broken = |why: Reason| {
+        Err(DefinitionError::BadItems { id: task.id.clone(), why: why.stored_text() })
+    };
     if matches!(task.action, Action::Switch(_)) {
-        // Stored text: part of format 1, do not reword.
-        return broken("a switch chooses once".to_owned());
+        return broken(Reason::for_each_on_switch());
     }
     if each.parallel == Some(0) {
-        // Stored text: part of format 1, do not reword.
-        return broken("none may be under way at once; 1 is the least".to_owned());
+        return broken(Reason::for_each_without_parallelism());
     }
     let items = each.items.value().as_array().map_or(0, Vec::len);
     if items > ITEMS_MAX {
-        // Stored text: part of format 1, do not reword.
-        return broken(format!("{items} items; {ITEMS_MAX} is the most"));
+        return broken(Reason::too_many_items(items as u64, ITEMS_MAX as u64));
     }
     let bytes = each.items.as_str().len();
     if bytes > ITEMS_BYTES_MAX {
-        // Stored text: part of format 1, do not reword.
-        return broken(format!("its items take {bytes} bytes; {ITEMS_BYTES_MAX} is the most"));
+        return broken(Reason::items_too_large(bytes as u64, ITEMS_BYTES_MAX as u64));
     }
     let bytes = serde_json::to_string(&copy(task)).map_or(0, |text| text.len());
     if bytes > COPIED_BYTES_MAX {
-        // Stored text: part of format 1, do not reword.
-        return broken(format!(
-            "labels, artifacts and the like take {bytes} bytes; {COPIED_BYTES_MAX} is the most"
-        ));
+        return broken(Reason::item_settings_too_large(bytes as u64, COPIED_BYTES_MAX as u64));
     }
     Ok(())
 }

@@ -4,7 +4,7 @@
 //! checks the workflow file against the same rules first, and reports source positions.
 //!
 //! The fields of a [`DefinitionError`] are stored data, including `path` and `why`. The `Display`
-//! texts are free to change: apply stores the messages of the `stored_text` module instead.
+//! texts are free to change: apply stores a [`Reason`](crate::Reason) instead.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,6 +16,7 @@ use super::{
     workspace,
 };
 use crate::types::id::{DurationMs, Name};
+use crate::types::reason::legacy::{self, Place};
 
 /// Maximum number of tasks in a workflow. A live run keeps a record of each task in memory.
 pub const TASKS_MAX: usize = 10_000;
@@ -177,7 +178,7 @@ pub enum DefinitionError {
         slots: u32,
     },
     /// A task's `for_each` is invalid.
-    #[error("invalid `for_each` in task {id}: {why}")]
+    #[error("invalid `for_each` in task {id}: {}", legacy::decode(.why, &[Place::Definition]))]
     BadItems {
         /// The task.
         id: Name,
@@ -200,7 +201,7 @@ pub enum DefinitionError {
         name: Name,
     },
     /// A task's wait condition or polling settings are invalid.
-    #[error("invalid wait in task {id}: {why}")]
+    #[error("invalid wait in task {id}: {}", legacy::decode(.why, &[Place::Definition]))]
     BadWait {
         /// The task.
         id: Name,

@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::validate::{CONDITION_BYTES_MAX, DefinitionError, PERIOD_MIN};
 use super::{Action, TaskDefinition};
 use crate::types::id::{DurationMs, Json, Name};
+use crate::types::reason::Reason;
 use crate::types::task::TaskEnd;
 
 /// Maximum number of terms in a wait condition. Far more than a person can read.
@@ -184,42 +185,36 @@ impl Wait {
 
 /// Validates the wait and polling settings of a task.
 pub(super) fn check(task: &TaskDefinition) -> Result<(), DefinitionError> {
-    let broken = |why: &str| {
-        let (id, why) = (task.id.clone(), why.to_owned());
+    let broken = |why: Reason| {
+        let (id, why) = (task.id.clone(), why.stored_text());
         Err(DefinitionError::BadWait { id, why })
     };
     let looks = task.action.wait().map_or(0, Wait::sensor_count);
     if let Some(poll) = task.poll {
         if looks == 0 && !matches!(task.action, Action::Work { .. }) {
-            // Stored text: part of format 1, do not reword.
-            return broken("no worker carries it out, so it cannot look again");
+            return broken(Reason::poll_without_worker());
         }
         if poll.every < PERIOD_MIN {
-            // Stored text: part of format 1, do not reword.
-            return broken("a second is the shortest time from one look to the next");
+            return broken(Reason::poll_too_frequent());
         }
     }
     let Action::Wait(wait) = &task.action else { return Ok(()) };
     let count = wait.terms().count();
     if count > TERMS_MAX || wait.fold(vec![(); count], |_, _| ()).is_none() {
-        // Stored text: part of format 1, do not reword.
-        return broken("its condition is not whole, or has more than 100 terms");
+        return broken(Reason::wait_malformed(TERMS_MAX as u64));
     }
     if looks > 0 && task.poll.is_none() {
-        // Stored text: part of format 1, do not reword.
-        return broken("a worker has to look for something, and it does not say how often");
+        return broken(Reason::sensor_without_interval());
     }
     if wait.timeout.is_none() && (looks > 0 || wait.dependencies().next().is_some()) {
-        // Stored text: part of format 1, do not reword.
-        return broken("it waits for what may never come, and has no timeout");
+        return broken(Reason::wait_without_timeout());
     }
     let is_long = |term: &Term| match term {
         Term::Until(text) => text.len() > CONDITION_BYTES_MAX,
         Term::Runs(dependency) => dependency.window.len() > CONDITION_BYTES_MAX,
         Term::For(_) | Term::Look { .. } => false,
     };
-    // Stored text: part of format 1, do not reword.
-    if wait.terms().any(is_long) { broken("one of its texts is too long") } else { Ok(()) }
+    if wait.terms().any(is_long) { broken(Reason::wait_expression_too_long()) } else { Ok(()) }
 }
 
 impl ExpectedResult {
@@ -234,7 +229,6 @@ impl ExpectedResult {
     /// Returns the expected result as a verb.
     #[must_use]
     pub fn verb(self) -> &'static str {
-        // Stored text: part of format 1, do not reword.
         match self {
             Self::Succeeded => "succeed",
             Self::Failed => "fail",

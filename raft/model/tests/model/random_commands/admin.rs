@@ -6,8 +6,7 @@ use quorate_model::command::{
 };
 use quorate_model::format::Since;
 use quorate_model::{
-    AlertKind, AuditAction, Command, FormatVersion, MessageId, Reply, Role, State, TokenDigest,
-    UnixMs,
+    AlertKind, AuditAction, Command, MessageId, Reply, Role, State, TokenDigest, UnixMs,
 };
 
 use super::RandomCommands;
@@ -24,8 +23,7 @@ impl RandomCommands {
         let (channel, message) = in_flight.unwrap_or_else(|| (self.workflow(), MessageId(2)));
         // Open problems and dropped messages need format 2.
         if self.rng.percent(30) {
-            let to = FormatVersion::V2;
-            if state.cluster_version() < to {
+            if let Some(to) = state.cluster_version().and_newer().nth(1) {
                 return Command::UpgradeCluster(UpgradeCluster { to, release_hold: false });
             }
             return Command::DropMessage(DropMessage { channel, message, reason: String::new() });

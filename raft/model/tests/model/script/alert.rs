@@ -99,7 +99,7 @@ fn mailbox(name: &Name, found: &AlertOutbox) -> String {
 }
 
 fn notice(notice: &Notification) -> String {
-    let Notification { kind, at, about, detail } = notice;
+    let Notification { kind, at, about, detail, .. } = notice;
     let about = match about {
         Subject::Run { workflow, run, task: None } => format!("{workflow} {run}"),
         Subject::Run { workflow, run, task: Some(task) } => format!("{workflow} {run}, {task}"),

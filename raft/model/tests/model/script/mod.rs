@@ -27,6 +27,7 @@
 //!     [items=JSON | items_count=N | items_bytes=N]
 //! take TASK [outputs=JSON]
 //! report TASK OUTCOME [attempt=N] [token=N] [worker=W] [epoch=N] [code=N] [outputs=JSON]
+//!     [because=TEXT]                       the text of a broken outcome
 //! decide TASK retry|succeeded|failed|skipped|killed [BY] [COMMENT] [outputs=JSON] [only_held=true]
 //! drain WORKER [REASON] · eligible WORKER · withdraw WORKER [epoch=N] · return WORKER
 //! clock WORKER sound|unsound [ppm=N] [epoch=N]
@@ -77,7 +78,7 @@
 //! outstanding [WORKER] · timers · keys · plan
 //! mailboxes                                the pending alerts of each channel
 //! tokens · pools · why TASK                why: the reason that a ready task is blocked
-//! check · hash · outputs RUN · interventions RUN
+//! check · hash · outputs RUN · interventions RUN · reasons
 //! status NAME LINE... · event NAME LINE... · matrix TASK
 //! ```
 //!
@@ -112,9 +113,11 @@ use std::error::Error;
 use goldenscript::{Command as Line, Context};
 use quorate_model::command::TickDecision;
 use quorate_model::{
-    Actor, ArchivedRun, Attempt, Command, Dispatch, Request, RunId, TaskId, UnixMs, WorkerId, plan,
+    Actor, ArchivedRun, Attempt, Command, Dispatch, FormatVersion, Request, RunId, TaskId, UnixMs,
+    WorkerId, plan,
 };
 
+use crate::reasons;
 use crate::replicas::Replicas;
 use names::Names;
 pub(crate) use project::bundle_id;
@@ -161,6 +164,7 @@ impl goldenscript::Runner for Script {
             "ready" => self.replicas.state.ready().map(|task| format!("{task}\n")).collect(),
             "deciding" => self.replicas.state.deciding().map(|task| format!("{task}\n")).collect(),
             "timers" => self.show_timers(),
+            "reasons" => reasons::show(&self.replicas.state),
             "pools" => self.show_pools(),
             "mailboxes" => self.show_mailboxes(),
             "accounts" => account::show(&self.replicas.state),
@@ -243,6 +247,9 @@ impl goldenscript::Runner for Script {
 
     fn end_script(&mut self) -> Outcome<()> {
         self.replicas.agree();
+        if self.replicas.state.cluster_version() < FormatVersion::V3 {
+            reasons::assert_versions_agree(&self.replicas.log);
+        }
         Ok(())
     }
 }

@@ -476,7 +476,9 @@ fn outcome(args: &mut Args<'_>) -> Outcome<Ended> {
         "succeeded" => Ended::Succeeded { outputs: outputs(args)? },
         "exited" => Ended::Exited { code: take(args, "code")?.unwrap_or(1) },
         "signalled" => Ended::Signalled { signal: 9 },
-        "broken" => Ended::Broken { reason: "no such shell".to_owned() },
+        "broken" => {
+            Ended::Broken { reason: args.take_key("because").unwrap_or("no such shell").to_owned() }
+        }
         "stopped" => Ended::Stopped,
         "returned" => Ended::Returned,
         "lost" => Ended::Lost,

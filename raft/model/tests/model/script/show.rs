@@ -257,7 +257,7 @@ fn pause(pause: Option<&Pause>) -> String {
 }
 
 fn tick_line(tick: &Tick) -> String {
-    let Tick { first, last, count, end, mark } = tick;
+    let Tick { first, last, count, end, mark, .. } = tick;
     let end = match end {
         TickEnd::Fired { run } => format!("fired {run}"),
         TickEnd::Passed(SkipReason::Refused { reason }) => format!("refused: {reason}"),

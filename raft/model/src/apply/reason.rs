@@ -1,11 +1,13 @@
-//! Frozen messages that [`State::apply`](crate::State::apply) writes into the state.
+//! Stores reasons, and derives them from rejections and blockers.
 //!
-//! Every node must store the same bytes for the same log entry, whichever release it runs. These
-//! texts, and the limits they quote, are therefore part of format 1: do not reword them. Apply must
-//! format a [`Rejection`], [`DefinitionError`] or [`BlockedReason`] with this module and never with
-//! `Display`, whose text is for users and may change.
+//! Every node must store the same bytes for the same log entry, whichever release it runs. Apply
+//! must therefore never store the `Display` text of a [`Reason`], [`Rejection`],
+//! [`DefinitionError`] or [`BlockedReason`], which is for users and may change.
 
+use crate::state::State;
 use crate::state::blocker::BlockedReason;
+use crate::types::id::TaskId;
+use crate::types::reason::{Reason, ReasonCode};
 use crate::types::rejection::Rejection;
 use crate::types::workflow::validate::{
     ARMS_MAX, CATCH_UP_MAX, CONDITION_BYTES_MAX, DefinitionError, EDGES_MAX, ENV_BYTES_MAX,
@@ -13,40 +15,48 @@ use crate::types::workflow::validate::{
 };
 use crate::types::workflow::{LIMIT_MAX, POOL_SLOTS_MAX, Resources};
 
-/// Returns the stored reason why a run could not start.
-///
-/// Every rejection that `StartRun::apply` can return needs an arm here. Any other rejection gets a
-/// fixed text, so that a missing arm cannot make nodes diverge.
-#[expect(clippy::wildcard_enum_match_arm, reason = "starting a run returns no other rejection")]
-pub(crate) fn rejection(rejection: &Rejection) -> String {
-    match rejection {
-        Rejection::NoSuchWorkflow { workflow } => format!("no workflow {workflow}"),
-        Rejection::NoSuchVersion { workflow, version } => {
-            format!("workflow {workflow} has no version {version}")
-        }
-        Rejection::ParamsTooLarge { bytes, bytes_max } => format!(
-            "the parameters, variables and labels take {bytes} bytes; {bytes_max} is the most"
-        ),
-        Rejection::RunExists { run } => format!("run {run} exists already"),
-        Rejection::RunSkipped { workflow, run, limit } => format!(
-            "run {run} of workflow {workflow} is under way, and {limit} at once is the \
-             most: wait for it, or cancel it"
-        ),
-        Rejection::QueueFull { workflow, queued_max } => {
-            format!("{queued_max} runs of workflow {workflow} wait already, the most: cancel some")
-        }
-        Rejection::BadHeadStart { position } => format!(
-            "the task at position {position} cannot be what the run has behind it or \
-             begins with"
-        ),
-        Rejection::BadDefinition(error) => {
-            format!("the workflow is not valid: {}", definition_error(error))
-        }
-        Rejection::NoSuchBundle { bundle } => format!("bundle {bundle} not found"),
-        _ => "the run was rejected".to_owned(),
+impl State {
+    /// Returns the code field for a reason. It stays unset until the cluster version allows it.
+    pub(crate) fn code_of(&self, reason: &Reason) -> ReasonCode {
+        reason.stored_code(self.cluster_version())
+    }
+
+    /// Sets or clears the note of a task, which must exist.
+    pub(crate) fn set_note(&mut self, task: TaskId, reason: Option<&Reason>) {
+        let code = reason.map(|reason| self.code_of(reason)).unwrap_or_default();
+        let found = self.task_mut(task);
+        (found.note, found.note_code) = (reason.map(Reason::stored_text), code);
     }
 }
 
+/// Returns the reason why a run could not start.
+///
+/// Every rejection that `StartRun::apply` can return needs an arm here. Any other rejection gets a
+/// fixed reason, so that a missing arm cannot make nodes diverge.
+#[expect(clippy::wildcard_enum_match_arm, reason = "starting a run returns no other rejection")]
+pub(crate) fn of_rejection(rejection: &Rejection) -> Reason {
+    match rejection {
+        Rejection::NoSuchWorkflow { workflow } => Reason::workflow_not_found(workflow),
+        Rejection::NoSuchVersion { workflow, version } => {
+            Reason::version_not_found(workflow, u64::from(*version))
+        }
+        Rejection::ParamsTooLarge { bytes, bytes_max } => {
+            Reason::params_too_large(*bytes, *bytes_max)
+        }
+        Rejection::RunExists { run } => Reason::run_exists(run),
+        Rejection::RunSkipped { workflow, run, limit } => {
+            Reason::concurrency_limit(workflow, u64::from(*limit), run)
+        }
+        Rejection::QueueFull { workflow, queued_max } => Reason::queue_full(workflow, *queued_max),
+        Rejection::BadHeadStart { position } => Reason::task_not_reusable(u64::from(*position)),
+        Rejection::BadDefinition(error) => Reason::invalid_workflow(&definition_error(error)),
+        Rejection::NoSuchBundle { bundle } => Reason::bundle_not_found(bundle),
+        _ => Reason::run_rejected(),
+    }
+}
+
+/// Returns the frozen text of a definition error. These have no codes, because only a trigger that
+/// fires with an inline workflow stores one, and the leader never proposes that.
 fn definition_error(error: &DefinitionError) -> String {
     use DefinitionError as E;
     match error {
@@ -108,43 +118,32 @@ fn definition_error(error: &DefinitionError) -> String {
     }
 }
 
-/// Returns the stored description of what a task waited for until its dispatch timeout.
-pub(crate) fn blocked_reason(blocker: &BlockedReason) -> String {
+/// Returns the reason of a task that was still blocked at its dispatch timeout.
+pub(crate) fn of_dispatch_timeout(blocker: &BlockedReason) -> Reason {
     match blocker {
-        BlockedReason::NoSuchPool { pool } => format!("the pool {pool}, which does not exist"),
-        BlockedReason::PoolTooSmall { pool, slots: 0, .. } => {
-            format!("a slot of the pool {pool}, which is closed: it has none")
-        }
+        BlockedReason::NoSuchPool { pool } => Reason::dispatch_pool_missing(pool),
+        BlockedReason::PoolTooSmall { pool, slots: 0, .. } => Reason::dispatch_pool_closed(pool),
         BlockedReason::PoolTooSmall { pool, wanted, slots } => {
-            format!("{wanted} slots of the pool {pool}, which has {slots}")
+            Reason::dispatch_pool_too_small(u64::from(*wanted), pool, u64::from(*slots))
         }
         BlockedReason::PoolTaken { pool, taken, slots } => {
-            format!("a slot of the pool {pool}; {taken} of {slots} are taken")
+            Reason::dispatch_pool_full(pool, u64::from(*taken), u64::from(*slots))
         }
-        BlockedReason::NoWorker => "a worker; none is live".to_owned(),
-        BlockedReason::NoLabels { labels } => format!("a worker with {labels}; there is none"),
-        BlockedReason::TooLarge { wanted } => format!("a worker with {wanted}; there is none"),
-        BlockedReason::Barred => {
-            "a worker that takes tasks; those that suit are drained or leaving".to_owned()
-        }
-        BlockedReason::Away { worker, name } => format!(
-            "the worker {name}, which cannot be reached: it goes on there, and begins nowhere \
-             else. If that machine is off for good: quorate worker forget {worker}"
-        ),
-        BlockedReason::NoKind { job, .. } => {
-            format!("a worker that can run {} tasks; there is none", job.kind)
-        }
-        BlockedReason::Job(_) => "its job".to_owned(),
-        BlockedReason::Spared => {
-            "room beside what is kept free for what comes due meanwhile".to_owned()
-        }
+        BlockedReason::NoWorker => Reason::dispatch_no_worker(),
+        BlockedReason::NoLabels { labels } => Reason::dispatch_no_matching_worker(labels),
+        BlockedReason::TooLarge { wanted } => Reason::dispatch_no_matching_worker(wanted),
+        BlockedReason::Barred => Reason::dispatch_no_eligible_worker(),
+        BlockedReason::Away { worker, name } => Reason::dispatch_worker_unreachable(name, worker),
+        BlockedReason::NoKind { job, .. } => Reason::dispatch_no_worker_for_kind(&job.kind),
+        BlockedReason::Job(_) => Reason::dispatch_job_pending(),
+        BlockedReason::Spared => Reason::dispatch_capacity_reserved(),
         BlockedReason::Full { labels, resources } => {
-            let slot = if *resources == Resources::default() {
-                "a free slot".to_owned()
-            } else {
-                format!("a free slot and {resources}")
-            };
-            if labels.is_empty() { slot } else { format!("{slot} on a worker with {labels}") }
+            match (*resources == Resources::default(), labels.is_empty()) {
+                (true, true) => Reason::dispatch_no_slot(),
+                (true, false) => Reason::dispatch_no_slot_with_labels(labels),
+                (false, true) => Reason::dispatch_no_resources(resources),
+                (false, false) => Reason::dispatch_no_resources_with_labels(resources, labels),
+            }
         }
     }
 }
@@ -164,7 +163,8 @@ mod tests {
 
     #[test]
     fn rejection_texts_are_frozen() {
-        let pin = |found: &Rejection, text: &str| assert_eq!(rejection(found), text);
+        let pin =
+            |found: &Rejection, text: &str| assert_eq!(of_rejection(found).stored_text(), text);
         pin(&Rejection::NoSuchWorkflow { workflow: name() }, "no workflow etl");
         pin(
             &Rejection::NoSuchVersion { workflow: name(), version: 3 },
@@ -276,7 +276,10 @@ mod tests {
 
     #[test]
     fn obstacle_texts_are_frozen() {
-        let pin = |found: &BlockedReason, text: &str| assert_eq!(blocked_reason(found), text);
+        let pin = |found: &BlockedReason, text: &str| {
+            let stored = of_dispatch_timeout(found).stored_text();
+            assert_eq!(stored, format!("not begun in time: it waited for {text}"));
+        };
         let (none, some) =
             (Resources::default(), Resources { cpu_millis: 1_500, memory_bytes: 64 << 20 });
         let full =
