@@ -7,15 +7,45 @@ use quorate_model::{AlertKind, AlertRule};
 use crate::diagnostic::Code;
 use crate::name;
 use crate::report::Path;
-use crate::section::{Item, Reader, Schema};
+use crate::section::{Item, Reader};
+use crate::table::{Schema, keys, shape};
 
 /// Maximum number of alert rules in a workflow.
 const RULES_MAX: usize = 32;
 
-pub(crate) const ALERT: Schema = Schema {
+pub(crate) static ALERT: Schema = Schema {
     what: "an alert",
-    keys: &["when", "to"],
-    spellings: &[("event", "when"), ("events", "when"), ("channels", "to"), ("channel", "to")],
+    pointer: "/$defs/alert",
+    rules: shape!({
+        "required": ["when", "to"],
+        "$defs": {
+            "event": {
+                "enum": [
+                    "start", "success", "failure", "timeout", "deadline", "lost", "missed",
+                    "late_start", "approval",
+                ],
+            },
+        },
+    }),
+    keys: keys! {
+        /// Events to send alerts for: a run starts, succeeds, fails (including timeouts; `timeout`
+        /// selects only those) or is late; a task is lost with its worker or waits for a person; a
+        /// scheduled time is missed or its run starts late.
+        "when" | "event" | "events": {
+            "anyOf": [
+                {"$ref": "#/$defs/event"},
+                {"type": "array", "items": {"$ref": "#/$defs/event"}, "minItems": 1},
+            ],
+        },
+        /// Notification channel or list of channels. Create channels with `quorate channel set`;
+        /// all workflows share them.
+        "to" | "channels" | "channel": {
+            "anyOf": [
+                {"$ref": "#/$defs/name"},
+                {"type": "array", "items": {"$ref": "#/$defs/name"}, "minItems": 1},
+            ],
+        },
+    },
     later: &[],
     hints: &[("url", "channels are defined for the whole cluster: quorate channel set NAME KIND")],
 };

@@ -10,7 +10,8 @@ use crate::diagnostic::Code;
 use crate::document::Value;
 use crate::params;
 use crate::report::Path;
-use crate::section::{Item, Reader, Schema};
+use crate::section::{Item, Reader};
+use crate::table::{Schema, keys, shape};
 use crate::template::Role;
 
 /// Maximum size of the message, which is shown in lists.
@@ -19,10 +20,42 @@ const MESSAGE_BYTES_MAX: usize = 4 * 1024;
 /// Maximum number of approvers (people or groups).
 const APPROVERS_MAX: usize = 32;
 
-pub(crate) const APPROVAL: Schema = Schema {
+pub(crate) static APPROVAL: Schema = Schema {
     what: "`approval`",
-    keys: &["message", "approvers", "inputs", "timeout", "on_timeout"],
-    spellings: &[("prompt", "message"), ("input", "inputs")],
+    pointer: "/$defs/approval",
+    rules: shape! {
+        /// A request for approval by a person.
+        {
+            "required": ["message"],
+            "$defs": {
+                "question": {"type": "string", "pattern": "[^ \\t\\r\\n]", "maxLength": 4096},
+            },
+        }
+    },
+    keys: keys! {
+        /// Message shown to approvers.
+        "message" | "prompt": {"$ref": "#/$defs/question"},
+        /// Who may respond, in addition to admins: `user:NAME`, `oidc:NAME`, the name of a token,
+        /// or `group:finance` for the users in that group and all tokens whose names start with
+        /// `finance-`. Defaults to anyone who may control runs.
+        "approvers": {
+            "anyOf": [
+                {"$ref": "#/$defs/short"},
+                {"type": "array", "items": {"$ref": "#/$defs/short"}, "maxItems": 32},
+            ],
+        },
+        /// Values that the approver enters: a type for each name, or declarations like workflow
+        /// parameters.
+        "inputs" | "input" [FreeForm]: {
+            "type": "object", "maxProperties": 256,
+            "propertyNames": {"pattern": "^[A-Za-z_ª-ￜ][A-Za-z0-9_ª-ￜ]{0,127}$"},
+            "additionalProperties": {"$ref": "#/$defs/param"},
+        },
+        /// How long to wait for a response.
+        "timeout": {"$ref": "#/$defs/timeout"},
+        /// What to do if nobody responds before the timeout.
+        "on_timeout": {"enum": ["reject", "approve"], "default": "reject"},
+    },
     later: &[],
     hints: &[],
 };

@@ -7,14 +7,36 @@ use quorate_model::workflow::{Action, Arm, Switch, TaskDefinition, TriggerRule};
 use crate::diagnostic::{Code, Diagnostic, Severity};
 use crate::needs::{self, Positions};
 use crate::report::Path;
-use crate::section::{Item, Reader, Schema};
+use crate::section::{Item, Reader};
 use crate::state;
+use crate::table::{Schema, keys, shape};
 use crate::task::{Draft, Need};
 
-pub(crate) const ARM: Schema = Schema {
+pub(crate) static ARM: Schema = Schema {
     what: "a `switch` branch",
-    keys: &["when", "then", "else"],
-    spellings: &[("if", "when"), ("condition", "when"), ("default", "else"), ("otherwise", "else")],
+    pointer: "/$defs/arm",
+    rules: shape! {
+        /// A branch: a condition and its tasks. The last branch can be `else`, which is taken if no
+        /// condition is true.
+        {"oneOf": [{"required": ["when", "then"]}, {"required": ["else"]}]}
+    },
+    keys: keys! {
+        "when" | "if" | "condition" [Condition]: {"$ref": "#/$defs/task/properties/when"},
+        /// Tasks to run if the condition is true. They implicitly depend on the switch.
+        "then": {
+            "anyOf": [
+                {"$ref": "#/$defs/task/properties/id"},
+                {"type": "array", "items": {"$ref": "#/$defs/task/properties/id"}},
+            ],
+        },
+        /// Tasks to run if no condition is true.
+        "else" | "default" | "otherwise": {
+            "anyOf": [
+                {"$ref": "#/$defs/task/properties/id"},
+                {"type": "array", "items": {"$ref": "#/$defs/task/properties/id"}},
+            ],
+        },
+    },
     later: &[],
     hints: &[],
 };

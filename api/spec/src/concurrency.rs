@@ -4,13 +4,27 @@ use quorate_model::workflow::{Concurrency, LIMIT_MAX, OnConflict};
 
 use crate::diagnostic::{Code, Diagnostic, Severity};
 use crate::document::Value;
-use crate::section::{Item, Reader, Schema};
+use crate::section::{Item, Reader};
+use crate::table::{Schema, keys, shape};
 use crate::template::Role;
 
-pub(crate) const CONCURRENCY: Schema = Schema {
+pub(crate) static CONCURRENCY: Schema = Schema {
     what: "`concurrency`",
-    keys: &["limit", "on_conflict", "key"],
-    spellings: &[("group", "key"), ("overlap_policy", "on_conflict")],
+    pointer: "/$defs/concurrency",
+    rules: shape!({}),
+    keys: keys! {
+        /// Maximum number of active runs, across all versions of the workflow.
+        "limit": {"type": "integer", "minimum": 1, "maximum": 10000, "default": 1},
+        /// What to do with a new run when the limit is reached: queue it, skip it, replace the
+        /// oldest run once all of its tasks have stopped, or allow it anyway.
+        "on_conflict" | "overlap_policy": {
+            "enum": ["queue", "skip", "replace", "allow"], "default": "queue",
+        },
+        /// Template that groups runs. The limit applies separately to each value of the key.
+        "key" | "group": {
+            "type": "string", "maxLength": 16384, "examples": ["${{ params.region }}"],
+        },
+    },
     later: &[],
     hints: &[("cancel-in-progress", "use `on_conflict: replace`")],
 };

@@ -17,7 +17,8 @@ use std::ops::Range;
 use crate::diagnostic::{Code, Diagnostic, Severity, Span};
 use crate::document::{self, Key, Marks, Node, Scalar, Style, Value};
 use crate::project::{Project, read_project, settings};
-use crate::section::{Reader, Schema};
+use crate::section::Reader;
+use crate::table::Schema;
 use crate::uses::{Template, read_template};
 use crate::{parse, uses, workflow};
 
@@ -168,7 +169,7 @@ impl<'t> Format<'t> {
         let (mut parts, closing) = self.parts(&starts, region, column)?;
         let mut order: Vec<usize> = (0..entries.len()).collect();
         if let Some(table) = self.tables.get(&node.place.from) {
-            let rank = |at: &usize| table.keys.iter().position(|key| *key == entries[*at].0.text);
+            let rank = |at: &usize| table.names().position(|key| key == entries[*at].0.text);
             // Only a merge key has no rank, because unknown keys are errors.
             order.sort_by_key(|at| rank(at).unwrap_or(usize::MAX));
         }

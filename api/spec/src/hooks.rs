@@ -3,60 +3,42 @@
 use quorate_model::workflow::{Hook, TaskDefinition};
 
 use crate::report::Path;
-use crate::section::{Item, Reader, Schema};
-use crate::task::{self, Defaults};
+use crate::section::{Item, Reader};
+use crate::table::{Schema, Tag, keys, shape};
+use crate::task::{self, Defaults, TASK};
 use crate::template::Role;
 use crate::variable;
 
-pub(crate) const HOOKS: Schema = Schema {
+pub(crate) static HOOKS: Schema = Schema {
     what: "`hooks`",
-    keys: &["start", "success", "failure", "cancel", "finally"],
-    spellings: &[
-        ("init", "start"),
-        ("failed", "failure"),
-        ("abort", "cancel"),
-        ("exit", "finally"),
-        ("always", "finally"),
-    ],
+    pointer: "/$defs/hooks",
+    rules: shape! {
+        /// Tasks outside the DAG that run when a run starts or ends.
+        {}
+    },
+    keys: keys! {
+        /// Runs before the first task.
+        "start" | "init": {"$ref": "#/$defs/hook"},
+        /// Runs when the run has succeeded.
+        "success": {"$ref": "#/$defs/hook"},
+        /// Runs when the run has failed.
+        "failure" | "failed": {"$ref": "#/$defs/hook"},
+        /// Runs when the run was cancelled.
+        "cancel" | "abort": {"$ref": "#/$defs/hook"},
+        /// Runs last, whatever the result.
+        "finally" | "exit" | "always": {"$ref": "#/$defs/hook"},
+    },
     later: &[],
     hints: &[],
 };
 
-pub(crate) const HOOK: Schema = Schema {
+pub(crate) static HOOK: Schema = Schema {
     what: "a hook",
-    keys: &[
-        "inputs",
-        "run",
-        "http",
-        "sql",
-        "docker",
-        "kubernetes",
-        "spark",
-        "ssh",
-        "uses",
-        "with",
-        "workflow",
-        "shell",
-        "python",
-        "workdir",
-        "path",
-        "user",
-        "environment",
-        "secrets",
-        "env",
-        "retry",
-        "on_lost",
-        "on_master_loss",
-        "timeout",
-        "runs_on",
-        "group",
-        "resources",
-        "limits",
-        "pool",
-        "dispatch_timeout",
-        "artifacts",
-    ],
-    spellings: &[("call", "workflow")],
+    pointer: "/$defs/hook",
+    rules: shape!({}),
+    keys: keys! {
+        ..TASK.shared(|key| key.has(Tag::Hook)),
+    },
     later: &["email"],
     hints: &[("needs", "a hook runs before or after all tasks and cannot have dependencies")],
 };
@@ -70,7 +52,7 @@ pub(crate) fn read<'n>(
 ) -> Vec<TaskDefinition> {
     let mut hooks = Vec::new();
     let Some(fields) = reader.fields(item.node, &item.path, &HOOKS) else { return hooks };
-    for (key, hook) in HOOKS.keys.iter().zip(Hook::ALL) {
+    for (key, hook) in HOOKS.names().zip(Hook::ALL) {
         let Some(item) = fields.get(key) else { continue };
         let path: Path<'_> = item.path;
         let Some(fields) = reader.fields(item.node, &path, &HOOK) else { continue };

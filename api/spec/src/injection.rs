@@ -8,8 +8,9 @@ use quorate_model::workflow::{Action, Definition, Param, ParamKind, TaskDefiniti
 use serde_json::Value;
 
 use crate::diagnostic::{Code, Diagnostic, Severity};
+use crate::exposure::{Exposure, strings_at};
 use crate::name;
-use crate::reference::{Reference, references_in};
+use crate::reference::{Reference, Root, references_in};
 use crate::section::Reader;
 use crate::template::{Scope, Template};
 
@@ -52,19 +53,25 @@ pub(crate) fn check(
 #[must_use]
 pub fn pasted_value(definition: &Definition) -> Option<String> {
     definition.tasks.iter().find_map(|task| {
-        let Action::Work { params, .. } = &task.action else { return None };
+        let Action::Work { kind, params } = &task.action else { return None };
         let params = params.value();
-        let script = params["run"].as_str().or_else(|| inline_script(&params));
-        let script = script.filter(|script| is_template(script))?;
-        let is_shell = is_given_to_a_shell(Some(task));
-        let unquoted = if is_shell { words::without_quoted(script) } else { script.to_owned() };
-        let all = references_in(references(script).unwrap_or_default(), script);
-        let found = all.iter().find(|one| {
-            (can_inject(&definition.params, one) || is_open_item(Some(task), &one.root))
-                && (!is_shell || unquoted.contains(one.text.as_str()))
-        })?;
-        Some(format!("the value of `{}` is inserted into the script of {}", found.text, task.id))
+        let paths = Exposure::of(kind.as_str()).scripts.iter();
+        let scripts =
+            paths.flat_map(|path| strings_at(&params, path)).chain(inline_script(&params));
+        let mut scripts = scripts.filter(|script| is_template(script));
+        scripts.find_map(|script| pasted_into(definition, task, script))
     })
+}
+
+fn pasted_into(definition: &Definition, task: &TaskDefinition, script: &str) -> Option<String> {
+    let is_shell = is_given_to_a_shell(Some(task));
+    let unquoted = if is_shell { words::without_quoted(script) } else { script.to_owned() };
+    let all = references_in(references(script).unwrap_or_default(), script);
+    let found = all.iter().find(|one| {
+        (can_inject(&definition.params, one) || is_open_item(Some(task), &one.root))
+            && (!is_shell || unquoted.contains(one.text.as_str()))
+    })?;
+    Some(format!("the value of `{}` is inserted into the script of {}", found.text, task.id))
 }
 
 /// Returns the script of a container's command such as `[sh, -c, SCRIPT]`.
@@ -108,12 +115,10 @@ fn can_inject(params: &BTreeMap<Name, Param>, reference: &Reference) -> bool {
         return false;
     }
     let is_state = reference.fields.get(1).is_some_and(|field| field != "outputs");
-    let is_label =
-        reference.root == "workflow" && reference.fields.first().is_some_and(|f| f == "labels");
-    let is_given = match reference.root.as_str() {
-        "vars" => true,
-        "env" | "params" | "tasks" => !is_state,
-        _ => false,
-    };
-    is_given || is_label
+    match Root::find(&reference.root) {
+        Some(Root::Vars) => true,
+        Some(Root::Env | Root::Params | Root::Tasks) => !is_state,
+        Some(Root::Workflow) => reference.fields.first().is_some_and(|field| field == "labels"),
+        Some(Root::Run | Root::Secrets) | None => false,
+    }
 }

@@ -9,16 +9,30 @@ use crate::diagnostic::{Code, Diagnostic, Severity};
 use crate::document::Value;
 use crate::needs::{self, Positions};
 use crate::report::Path;
-use crate::section::{Item, Reader, Schema};
+use crate::section::{Item, Reader};
+use crate::table::{Schema, keys, shape};
 use crate::task::{Draft, Need};
 use crate::workspace;
 
 const PARAMS: &str = "parameters are declared under `params`, at the top of the file";
 
-pub(crate) const INPUT: Schema = Schema {
+pub(crate) static INPUT: Schema = Schema {
     what: "an input",
-    keys: &["task", "path", "to"],
-    spellings: &[("from", "task")],
+    pointer: "/$defs/input",
+    rules: shape! {
+        /// Artifacts that a task takes from an upstream task.
+        {"required": ["task"]}
+    },
+    keys: keys! {
+        /// Upstream task that declares `artifacts`, or that runs a sub-workflow.
+        "task" | "from": {"$ref": "#/$defs/task/properties/id"},
+        /// Path or glob that selects some of the artifacts. Defaults to all.
+        "path": {"$ref": "#/$defs/relative_path"},
+        /// Destination folder, relative to the working directory. Defaults to the working
+        /// directory; to `TASK/INDEX` after `for_each`; and to `TASK/CHILD_TASK` for a
+        /// sub-workflow.
+        "to": {"$ref": "#/$defs/relative_path"},
+    },
     later: &[],
     hints: &[
         ("parameters", PARAMS),

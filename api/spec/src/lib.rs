@@ -42,6 +42,7 @@ mod document;
 mod duplicate_keys;
 mod duration;
 mod event;
+mod exposure;
 mod foreign_syntax;
 mod format;
 mod hooks;
@@ -73,6 +74,7 @@ mod section;
 mod sensor;
 mod state;
 mod stray_syntax;
+mod table;
 mod task;
 mod task_id;
 mod task_keys;
@@ -86,6 +88,7 @@ mod variable;
 mod wait;
 mod worker_loss;
 mod workflow;
+mod workflow_keys;
 mod workspace;
 
 use quorate_model::Name;
@@ -97,7 +100,7 @@ pub use document::{ALIASED_DEPTH_MAX, DEPTH_MAX, DOCUMENT_BYTES_MAX, NODES_MAX};
 pub use duration::{DURATION_MAX, parse_duration};
 pub use event::{Event, run_of_event};
 pub use format::format;
-pub use kind::ahead_of_workers;
+pub use kind::{ahead_of_workers, job_kinds, prerequisite};
 // For the worker, which checks the evaluated values. Not a stable interface.
 #[doc(hidden)]
 pub use kind::spark_rules as spark;

@@ -5,12 +5,32 @@ use std::ops::RangeInclusive;
 use quorate_model::workflow::{Limits, Resources};
 
 use crate::diagnostic::Code;
-use crate::section::{Fields, Item, Reader, Schema};
+use crate::section::{Fields, Item, Reader};
+use crate::table::{Schema, keys, shape};
 
-pub(crate) const LIMITS: Schema = Schema {
+pub(crate) static LIMITS: Schema = Schema {
     what: "`limits`",
-    keys: &["memory", "cpu", "pids"],
-    spellings: &[("cpus", "cpu"), ("mem", "memory")],
+    pointer: "/$defs/limits",
+    rules: shape!({}),
+    keys: keys! {
+        /// Memory and swap together, with a unit: `512Mi` or `2G`. At least `1Mi`. A task that
+        /// needs more is killed.
+        "memory" | "mem": {
+            "type": "string",
+            "pattern": "^([1-9][0-9]{0,5}(Mi|Gi|G)|([2-9]|[1-9][0-9]{1,5})M|[1-9][0-9]{0,2}(Ti|T))$",
+            "examples": ["512Mi"],
+        },
+        /// Number of CPU cores: `2`, `0.5` or `500m`. At least `10m`. A task that needs more is
+        /// throttled.
+        "cpu" | "cpus": {
+            "anyOf": [
+                {"type": "number", "minimum": 0.01, "maximum": 10000},
+                {"type": "string", "pattern": "^[1-9][0-9]{1,5}m$"},
+            ],
+        },
+        /// Number of processes and threads. A task cannot create more.
+        "pids": {"type": "integer", "minimum": 1, "maximum": 4194304},
+    },
     later: &[],
     hints: &[
         ("swap", "`memory` limits memory and swap together"),

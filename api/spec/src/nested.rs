@@ -7,29 +7,70 @@ use serde_json::{Map, Value as Tree};
 use crate::diagnostic::Code;
 use crate::document::Value;
 use crate::report::Path;
-use crate::section::{Item, Reader, Schema};
+use crate::section::{Item, Reader};
+use crate::table::{Schema, keys, shape};
 use crate::template::{AIRFLOW_WORDS, LATER_ROOTS, ROOTS, Role};
 use crate::usage::{Subject, Usage};
 use crate::{kind, name};
 
-pub(crate) const CALL: Schema = Schema {
+pub(crate) static CALL: Schema = Schema {
     what: "`workflow`",
-    keys: &["name", "version", "params", "wait"],
-    spellings: &[("with", "params"), ("inputs", "params"), ("arguments", "params")],
+    pointer: "/$defs/call",
+    rules: shape! {
+        /// A sub-workflow that a task runs.
+        {"required": ["name"]}
+    },
+    keys: keys! {
+        /// Name of the workflow. It does not have to exist until the task starts.
+        "name": {"$ref": "#/$defs/workflow_name"},
+        /// Version to run. Defaults to the latest version when the task starts.
+        "version": {
+            "anyOf": [{"enum": ["latest"]}, {"type": "integer", "minimum": 1}], "default": "latest",
+        },
+        /// Parameters for the child run. Strings can be templates.
+        "params" | "with" | "inputs" | "arguments" [FreeForm]: {
+            "type": "object", "propertyNames": {"pattern": "^[A-Za-z_ª-ￜ][A-Za-z0-9_ª-ￜ]{0,127}$"},
+            "additionalProperties": {}, "examples": [{"day": "${{ params.day }}"}],
+        },
+        /// Whether the task waits for the child run and takes its result and outputs. If false, the
+        /// child run is independent.
+        "wait": {"type": "boolean", "default": true},
+    },
     later: &[],
     hints: &[("tasks", "define the sub-workflow in its own file and refer to it by `name`")],
 };
 
-pub(crate) const EACH: Schema = Schema {
+pub(crate) static EACH: Schema = Schema {
     what: "`for_each`",
-    keys: &["items", "as", "max_parallel", "fail_fast"],
-    spellings: &[
-        ("in", "items"),
-        ("list", "items"),
-        ("max-parallel", "max_parallel"),
-        ("max_concurrent", "max_parallel"),
-        ("fail-fast", "fail_fast"),
-    ],
+    pointer: "/$defs/for_each",
+    rules: shape! {
+        /// The items that a task runs for.
+        {
+            "required": ["items"],
+            "$defs": {
+                "items": {
+                    "anyOf": [
+                        {"type": "array", "maxItems": 10000},
+                        {"type": "string", "pattern": "^\\$\\{\\{[ -~]+\\}\\}$"},
+                    ],
+                },
+            },
+        }
+    },
+    keys: keys! {
+        /// A list, or a template that evaluates to a list or to a string with a JSON list.
+        "items" | "in" | "list": {"$ref": "#/$defs/items"},
+        /// Name of the item in templates.
+        "as": {
+            "type": "string", "pattern": "^[A-Za-z_ª-ￜ][A-Za-z0-9_ª-ￜ]{0,127}$", "default": "item",
+        },
+        /// Maximum number of items that run at once. Unlimited by default.
+        "max_parallel" | "max-parallel" | "max_concurrent": {
+            "type": "integer", "minimum": 1, "maximum": 10000,
+        },
+        /// Whether the first failure stops the other items.
+        "fail_fast" | "fail-fast": {"type": "boolean", "default": false},
+    },
     later: &[],
     hints: &[("run", "put `run` on the task, next to `for_each`")],
 };

@@ -10,7 +10,8 @@ use quorate_model::{Json, Name};
 use crate::diagnostic::{Code, Diagnostic, Severity};
 use crate::document::{Node, Scalar, Value};
 use crate::report::Path;
-use crate::section::{Fields, Item, Reader, Schema};
+use crate::section::{Fields, Item, Reader};
+use crate::table::{Schema, keys, shape};
 use crate::template::Role;
 use crate::usage::{Subject, Usage};
 use crate::value::{KINDS, broken, compare, compile, kind_name, kind_of, of_kind};
@@ -25,30 +26,53 @@ const CHOICES_MAX: usize = 256;
 /// Upper bound for length constraints. A longer value would exceed the total size limit.
 const LENGTH_MAX: u32 = 256 * 1024;
 
-pub(crate) const PARAM: Schema = Schema {
+pub(crate) static PARAM: Schema = Schema {
     what: "a parameter",
-    keys: &[
-        "type",
-        "default",
-        "description",
-        "required",
-        "enum",
-        "pattern",
-        "min",
-        "max",
-        "min_length",
-        "max_length",
-    ],
-    spellings: &[
-        ("values", "enum"),
-        ("options", "enum"),
-        ("choices", "enum"),
-        ("regex", "pattern"),
-        ("minimum", "min"),
-        ("maximum", "max"),
-        ("minLength", "min_length"),
-        ("maxLength", "max_length"),
-    ],
+    pointer: "/$defs/declared_param",
+    rules: shape!({
+        "anyOf": [{"required": ["type"]}, {"required": ["default"]}],
+        "$defs": {
+            "param": {
+                "description": "A parameter: its default value, or a mapping with more options.",
+                "anyOf": [
+                    {"type": ["string", "number", "boolean", "array"]},
+                    {"$ref": "#/$defs/declared_param"},
+                ],
+            },
+        },
+    }),
+    keys: keys! {
+        /// Type of the parameter. The value of a `secret` parameter is a secret's name; `${{
+        /// params.NAME }}` alone in `env` expands to the secret's value.
+        "type": {
+            "enum": [
+                "string", "int", "float", "bool", "date", "datetime", "enum", "list", "map",
+                "secret",
+            ],
+        },
+        /// Value used when a run does not set the parameter. Without a default, the parameter is
+        /// required.
+        "default": {},
+        /// Human-readable description.
+        "description": {"type": "string"},
+        /// Whether a run must set the parameter. True if there is no `default`.
+        "required": {"type": "boolean"},
+        /// Allowed values.
+        "enum" | "values" | "options" | "choices": {
+            "type": "array", "items": {"type": ["string", "number"]}, "minItems": 1,
+            "maxItems": 256,
+        },
+        /// Regular expression that the whole string must match.
+        "pattern" | "regex": {"type": "string"},
+        /// Minimum number or earliest time.
+        "min" | "minimum": {"type": ["string", "number"]},
+        /// Maximum number or latest time.
+        "max" | "maximum": {"type": ["string", "number"]},
+        /// Minimum number of characters, items or entries.
+        "min_length" | "minLength": {"type": "integer", "minimum": 0},
+        /// Maximum number of characters, items or entries.
+        "max_length" | "maxLength": {"type": "integer", "minimum": 0},
+    },
     later: &[],
     hints: &[("secret", "use `type: secret`; the value is then the name of a secret")],
 };

@@ -8,15 +8,30 @@ use quorate_model::workflow::{POOL_SLOTS_MAX, PRIORITY_MAX, PoolShare, Requireme
 use crate::diagnostic::Code;
 use crate::document::Value;
 use crate::name;
-use crate::section::{Fields, Item, Reader, Schema};
+use crate::section::{Fields, Item, Reader};
+use crate::table::{Schema, keys, shape};
 
 /// The worker label that `group` is shorthand for.
 const GROUP: &str = "group";
 
-pub(crate) const RESOURCES: Schema = Schema {
+pub(crate) static RESOURCES: Schema = Schema {
     what: "`resources`",
-    keys: &["cpu", "memory"],
-    spellings: &[("cpus", "cpu"), ("mem", "memory")],
+    pointer: "/$defs/resources",
+    rules: shape!({}),
+    keys: keys! {
+        /// Number of CPU cores: `2`, `0.5` or `500m`.
+        "cpu" | "cpus": {
+            "anyOf": [
+                {"type": "integer", "minimum": 1, "maximum": 1024},
+                {"type": "string", "pattern": "^[1-9][0-9]{0,5}m$"},
+            ],
+        },
+        /// Amount of memory, with a unit: `512Mi` or `2G`.
+        "memory" | "mem": {
+            "type": "string", "pattern": "^[1-9][0-9]{0,5}(Ki|Mi|Gi|Ti|k|M|G|T)$",
+            "examples": ["512Mi"],
+        },
+    },
     later: &[],
     hints: &[
         ("limits", "put `limits` next to `resources`, not inside it"),
@@ -24,10 +39,16 @@ pub(crate) const RESOURCES: Schema = Schema {
     ],
 };
 
-pub(crate) const POOL: Schema = Schema {
+pub(crate) static POOL: Schema = Schema {
     what: "`pool`",
-    keys: &["name", "slots"],
-    spellings: &[("pool_slots", "slots")],
+    pointer: "/$defs/pool",
+    rules: shape!({"required": ["name"]}),
+    keys: keys! {
+        /// Name of the pool.
+        "name": {"$ref": "#/$defs/name"},
+        /// Number of pool slots that the task uses.
+        "slots" | "pool_slots": {"type": "integer", "minimum": 1, "maximum": 1000000, "default": 1},
+    },
     later: &[],
     hints: &[],
 };

@@ -2,6 +2,35 @@
 
 use std::collections::BTreeSet;
 
+/// A top-level name in templates. The safeguards match on it, so they must handle a new one.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Root {
+    Env,
+    Params,
+    Run,
+    Secrets,
+    Tasks,
+    Vars,
+    Workflow,
+}
+
+impl Root {
+    pub(crate) const ALL: [(&str, Self); 7] = [
+        ("env", Self::Env),
+        ("params", Self::Params),
+        ("run", Self::Run),
+        ("secrets", Self::Secrets),
+        ("tasks", Self::Tasks),
+        ("vars", Self::Vars),
+        ("workflow", Self::Workflow),
+    ];
+
+    /// Returns `None` for other names, such as a `for_each` item or a date.
+    pub(crate) fn find(name: &str) -> Option<Self> {
+        Self::ALL.iter().find(|(known, _)| *known == name).map(|(_, root)| *root)
+    }
+}
+
 /// One reference in a template.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Reference {

@@ -7,12 +7,37 @@ use quorate_model::{DurationMs, UnixMs};
 use crate::diagnostic::{Code, Diagnostic, Severity};
 use crate::document::Value;
 use crate::duration;
-use crate::section::{Item, Reader, Schema};
+use crate::section::{Item, Reader};
+use crate::table::{Schema, keys, shape};
 
-pub(crate) const RETENTION: Schema = Schema {
+pub(crate) static RETENTION: Schema = Schema {
     what: "`retention`",
-    keys: &["age", "runs", "log_age", "artifact_age", "size"],
-    spellings: &[],
+    pointer: "/$defs/retention",
+    rules: shape!({
+        "$defs": {
+            "age": {
+                "description": "A duration of at least one second, with a unit. Write minutes as `min`.",
+                "allOf": [{"$ref": "#/$defs/timeout"}, {"not": {"pattern": "^\\d+ ?ms?$"}}],
+                "examples": ["30d"],
+            },
+        },
+    }),
+    keys: keys! {
+        /// How long a run is kept after it ends.
+        "age": {"$ref": "#/$defs/age"},
+        /// Maximum number of finished runs. The oldest are deleted first.
+        "runs": {"type": "integer", "minimum": 1, "maximum": 1000000},
+        /// How long logs are kept, unless their run is deleted first.
+        "log_age": {"$ref": "#/$defs/age"},
+        /// How long artifacts are kept, unless their run is deleted first.
+        "artifact_age": {"$ref": "#/$defs/age"},
+        /// Maximum size of this workflow's logs and artifacts on one worker or node, with a unit:
+        /// `500Mi` or `2G`. The oldest are deleted first.
+        "size": {
+            "type": "string", "pattern": "^[1-9][0-9]{0,5}(Ki|Mi|Gi|Ti|k|M|G|T)B?$",
+            "examples": ["500Mi"],
+        },
+    },
     later: &[],
     hints: &[
         ("days", "use `age`, such as `age: 30d`"),

@@ -5,20 +5,43 @@ use quorate_model::workflow::{Retry, RetryCause};
 
 use crate::diagnostic::Code;
 use crate::document::Value;
-use crate::section::{Item, Reader, Schema};
+use crate::section::{Item, Reader};
+use crate::table::{Schema, keys, shape};
 
 /// The largest backoff factor. A larger one is probably a typo.
 const BACKOFF_MAX: f64 = 100.0;
 
-pub(crate) const RETRY: Schema = Schema {
+pub(crate) static RETRY: Schema = Schema {
     what: "`retry`",
-    keys: &["limit", "delay", "backoff", "max_delay", "jitter", "on"],
-    spellings: &[
-        ("max_retries", "limit"),
-        ("interval_sec", "delay"),
-        ("max_interval_sec", "max_delay"),
-        ("exit_code", "on"),
-    ],
+    pointer: "/$defs/retry",
+    rules: shape!({
+        "required": ["limit"],
+        "$defs": {
+            "failure": {
+                "type": "string", "pattern": "^(exit|exit:[1-9][0-9]?|signal|timeout|worker_lost)$",
+            },
+        },
+    }),
+    keys: keys! {
+        /// Maximum number of retries after the first attempt.
+        "limit" | "max_retries": {"type": "integer", "minimum": 0, "maximum": 1000},
+        /// Delay before the first retry.
+        "delay" | "interval_sec": {"$ref": "#/$defs/duration", "default": "1s"},
+        /// Factor by which the delay is multiplied after each retry.
+        "backoff": {"type": "number", "minimum": 1, "maximum": 100, "default": 1},
+        /// Maximum delay between attempts.
+        "max_delay" | "max_interval_sec": {"$ref": "#/$defs/duration", "default": "1h"},
+        /// Fraction by which each delay may be shortened or lengthened.
+        "jitter": {"type": "number", "minimum": 0, "maximum": 1, "default": 0},
+        /// Failure causes to retry. Defaults to all.
+        "on" | "exit_code": {
+            "anyOf": [
+                {"$ref": "#/$defs/failure"},
+                {"type": "array", "items": {"$ref": "#/$defs/failure"}},
+            ],
+            "examples": [["exit:75", "timeout"]],
+        },
+    },
     later: &[],
     hints: &[
         ("attempts", "use `limit`, the number of retries after the first attempt"),

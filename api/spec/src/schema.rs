@@ -1,9 +1,9 @@
 //! The JSON Schema of the workflow file. Editors use it for completion, hover text and validation.
 //!
-//! `workflow.schema.json` is not generated, because it has more than the key tables do: types,
-//! patterns, defaults and examples. Tests check that it has the same keys as the tables that
-//! [`super::section`] uses, and that the parser accepts documents that match the schema, as far as
-//! a schema can express the rules.
+//! The schema files and the editor's `tables.js` are generated from the [key tables](crate::table).
+//! To update them, run `UPDATE_GOLDENFILES=1 cargo test -p quorate-spec --lib generated_files`.
+//! Tests also check that the parser accepts documents that match the schema, as far as a schema can
+//! express the rules.
 //!
 //! The schema has only canonical key names. The parser also accepts other tools' names, and `fmt`
 //! replaces them.
@@ -12,85 +12,39 @@
 pub const JSON_SCHEMA: &str = include_str!("workflow.schema.json");
 
 #[cfg(test)]
+mod derive;
+#[cfg(test)]
+mod editor;
+#[cfg(test)]
 pub(crate) mod generate;
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeSet;
     use std::fs;
     use std::path::{Path, PathBuf};
 
     use proptest::prelude::*;
     use serde_json::Value;
 
-    use super::{JSON_SCHEMA, generate};
+    use super::{JSON_SCHEMA, derive, editor, generate};
     use crate::document::{self, Node};
-    use crate::kind::{docker, http, kubernetes, spark, sql, ssh};
-    use crate::project::{self, settings};
-    use crate::section::Schema;
-    use crate::{Code, Severity, name_of_file, parse, render_text};
-    use crate::{
-        alerts, approval, branch, concurrency, hooks, input, nested, params, placement, retry,
-        schedule, sensor, task, trigger, uses, wait, workflow, workspace,
-    };
-
-    /// Each key table, with the JSON pointer of its definition in the schema.
-    const TABLES: &[(&str, &Schema)] = &[
-        ("", &workflow::FILE),
-        ("/$defs/schedule", &schedule::SCHEDULE),
-        ("/$defs/catchup", &schedule::CATCH_UP),
-        ("/$defs/trigger", &trigger::TRIGGER),
-        ("/$defs/task", &task::TASK),
-        ("/$defs/input", &input::INPUT),
-        ("/$defs/python", &workspace::PYTHON),
-        ("/$defs/defaults", &workflow::DEFAULTS),
-        ("/$defs/concurrency", &concurrency::CONCURRENCY),
-        ("/$defs/resources", &placement::RESOURCES),
-        ("/$defs/limits", &crate::limits::LIMITS),
-        ("/$defs/retention", &crate::retention::RETENTION),
-        ("/$defs/pool", &placement::POOL),
-        ("/$defs/arm", &branch::ARM),
-        ("/$defs/approval", &approval::APPROVAL),
-        ("/$defs/call", &nested::CALL),
-        ("/$defs/for_each", &nested::EACH),
-        ("/$defs/wait", &wait::WAIT),
-        ("/$defs/term", &wait::TERM),
-        ("/$defs/arrival", &sensor::ARRIVAL),
-        ("/$defs/hooks", &hooks::HOOKS),
-        ("/$defs/hook", &hooks::HOOK),
-        ("/$defs/alert", &alerts::ALERT),
-        ("/$defs/http", &http::HTTP),
-        ("/$defs/expect", &http::EXPECT),
-        ("/$defs/tls", &http::TLS),
-        ("/$defs/job", &http::JOB),
-        ("/$defs/sql", &sql::SQL),
-        ("/$defs/docker", &docker::DOCKER),
-        ("/$defs/kubernetes", &kubernetes::KUBERNETES),
-        ("/$defs/kubernetes/properties/pod", &kubernetes::POD),
-        ("/$defs/ssh", &ssh::SSH),
-        ("/$defs/spark", &spark::SPARK),
-        ("/$defs/retry", &retry::RETRY),
-        ("/$defs/declared_param", &params::PARAM),
-    ];
-
-    /// The same for the project file.
-    const PROJECT_TABLES: [(&str, &Schema); 5] = [
-        ("", &settings::PROJECT),
-        ("/$defs/pool", &settings::POOL),
-        ("/$defs/calendar", &settings::CALENDAR),
-        ("/$defs/environment", &settings::ENVIRONMENT),
-        ("/$defs/channel", &settings::CHANNEL),
-    ];
-
-    /// The same for a template file. Its inputs share the table of parameters.
-    const TEMPLATE_TABLES: [(&str, &Schema); 2] =
-        [("", &uses::file::TEMPLATE), ("/$defs/hooks", &uses::file::HOOKS)];
+    use crate::{Code, Severity, name_of_file, parse, project, render_text};
 
     #[test]
-    fn template_schema_matches_the_parser() {
-        let schema: Value = serde_json::from_str(uses::JSON_SCHEMA).unwrap();
-        assert_same_keys(&schema, &TEMPLATE_TABLES);
-        assert_same_keys(&schema, &[("/$defs/input", &params::PARAM)]);
+    fn generated_files_are_current() {
+        for (file, text) in [
+            ("src/workflow.schema.json", derive::workflow()),
+            ("src/project/project.schema.json", derive::project()),
+            ("src/uses/template.schema.json", derive::template()),
+            ("../ui/editor/tables.js", editor::tables()),
+        ] {
+            let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(file);
+            if fs::read_to_string(&path).unwrap_or_default() != text {
+                let may_update = std::env::var_os("UPDATE_GOLDENFILES").is_some();
+                assert!(may_update, "{file} is stale; run this test with UPDATE_GOLDENFILES=1");
+                fs::write(path, text).unwrap();
+            }
+        }
     }
 
     fn schema() -> Value {
@@ -98,41 +52,24 @@ mod tests {
     }
 
     #[test]
-    fn schema_and_parser_have_the_same_keys() {
-        assert_same_keys(&schema(), TABLES);
-    }
-
-    #[test]
     fn project_schema_matches_the_parser() {
         let schema: Value = serde_json::from_str(project::JSON_SCHEMA).unwrap();
-        assert_same_keys(&schema, &PROJECT_TABLES);
-        let events = quorate_model::AlertKind::ALL.map(quorate_model::AlertKind::text);
-        assert_eq!(schema["$defs"]["event"]["enum"], serde_json::json!(events[..]));
         let sample = include_str!("../testdata/project/complete.yaml");
         let validator = jsonschema::draft202012::new(&schema).expect("the schema compiles");
         validator.validate(&json(&document::read(sample).unwrap())).unwrap();
     }
 
-    fn assert_same_keys(schema: &Value, tables: &[(&str, &Schema)]) {
-        for (pointer, table) in tables {
-            let mapping = schema.pointer(pointer).expect("the mapping is described");
-            let properties = mapping["properties"].as_object().expect("it has properties");
-            let described: BTreeSet<&str> = properties.keys().map(String::as_str).collect();
-            let read: BTreeSet<&str> = table.keys.iter().copied().collect();
-            assert_eq!(described, read, "{pointer}: {}", table.what);
-        }
-    }
-
     #[test]
-    fn every_key_table_is_checked() {
+    fn every_key_table_is_in_a_schema() {
         let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
         let tables: usize = sources(&folder)
             .iter()
             .map(|path| fs::read_to_string(path).expect("a source file is text"))
             .map(|text| text.matches(concat!(": Schema", " = Schema {")).count())
             .sum();
-        let listed = TABLES.len() + PROJECT_TABLES.len() + TEMPLATE_TABLES.len();
-        assert_eq!(tables, listed, "name each table here, and describe its mapping");
+        let listed =
+            derive::workflow_tables().len() + derive::PROJECT.len() + derive::TEMPLATE.len();
+        assert_eq!(tables, listed, "list each table in its kind or in derive.rs");
     }
 
     fn sources(folder: &Path) -> Vec<PathBuf> {
@@ -147,7 +84,7 @@ mod tests {
     #[test]
     fn every_key_has_a_description() {
         let schema = schema();
-        for (pointer, _) in TABLES {
+        for pointer in derive::workflow_tables().iter().map(|table| table.pointer) {
             let mapping = schema.pointer(pointer).expect("the mapping is described");
             for (key, property) in mapping["properties"].as_object().expect("it has properties") {
                 let mut property = property;

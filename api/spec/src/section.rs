@@ -11,6 +11,7 @@ use crate::duplicate_keys::Seen;
 use crate::input::PendingInput;
 use crate::project::{DeclaredFile, Mention, ProjectFiles};
 use crate::report::{Path, Report};
+use crate::table::{Schema, folded};
 use crate::template::Template;
 use crate::usage::Usages;
 use crate::uses::Used;
@@ -21,67 +22,6 @@ pub(crate) const LABEL_BYTES_MAX: usize = 256;
 
 /// Maximum number of labels on a workflow or in `runs_on`.
 pub(crate) const LABELS_MAX: usize = 16;
-
-/// Key aliases that apply in every mapping, with their canonical names.
-const SPELLINGS: [(&str, &str); 13] = [
-    ("command", "run"),
-    ("script", "run"),
-    ("retries", "retry"),
-    ("max_retries", "retry"),
-    ("retry_policy", "retry"),
-    ("timeout_sec", "timeout"),
-    ("timeout-minutes", "timeout"),
-    ("runs-on", "runs_on"),
-    ("worker_selector", "runs_on"),
-    ("worker_group", "group"),
-    ("working_dir", "workdir"),
-    ("working-directory", "workdir"),
-    ("cwd", "workdir"),
-];
-
-/// The keys that a mapping may have.
-#[derive(Debug)]
-pub(crate) struct Schema {
-    /// The name of the mapping in messages.
-    pub(crate) what: &'static str,
-    /// The keys in canonical order.
-    pub(crate) keys: &'static [&'static str],
-    /// Key aliases and their canonical names, in addition to [`SPELLINGS`].
-    pub(crate) spellings: &'static [(&'static str, &'static str)],
-    /// Keys reserved for a later release.
-    pub(crate) later: &'static [&'static str],
-    /// Hints for keys that belong elsewhere.
-    pub(crate) hints: &'static [(&'static str, &'static str)],
-}
-
-impl Schema {
-    /// The canonical name of a key. If there is no exact match, `retryPolicy` and `retry-policy`
-    /// are treated as `retry_policy`.
-    pub(crate) fn word(&self, text: &str) -> Option<&'static str> {
-        let canonical = self.keys.iter().chain(self.later).map(|key| (*key, *key));
-        let of_all = SPELLINGS.iter().filter(|(_, canonical)| self.keys.contains(canonical));
-        let words = canonical.chain(self.spellings.iter().chain(of_all).copied());
-        let is_hint = || self.hints.iter().any(|(other, _)| *other == text);
-        let exact = words.clone().find(|(other, _)| *other == text);
-        let found = exact.or_else(|| {
-            let text = folded(text);
-            words.clone().find(|(other, _)| folded(other) == text).filter(|_| !is_hint())
-        });
-        found.map(|(_, canonical)| canonical)
-    }
-
-    /// Whether `text` is a spelling of the key `canonical`. Faster than [`Self::word`].
-    pub(crate) fn is_key(&self, text: &str, canonical: &str) -> bool {
-        let aliases = self.spellings.iter().filter(|(_, key)| *key == canonical);
-        let text = folded(text);
-        aliases.map(|(alias, _)| *alias).chain([canonical]).any(|key| folded(key) == text)
-    }
-}
-
-/// Normalizes a key, so that `retryPolicy`, `retry-policy` and `retry_policy` are equal.
-fn folded(key: &str) -> String {
-    key.chars().filter(|c| !matches!(c, '_' | '-')).flat_map(char::to_lowercase).collect()
-}
 
 /// A node and its path.
 #[derive(Clone, Copy, Debug)]
@@ -242,7 +182,7 @@ impl<'n> Reader<'n> {
             self.report.error(Code::NotSupportedYet, key.place, &path, message);
             return None;
         }
-        if let Some(&canonical) = schema.keys.iter().find(|known| **known == word) {
+        if let Some(canonical) = schema.names().find(|known| *known == word) {
             if canonical != text {
                 let message = format!("`{text}` is treated as `{canonical}`");
                 let found = Diagnostic::new(Severity::Note, Code::OtherSpelling, message);
@@ -258,11 +198,11 @@ impl<'n> Reader<'n> {
         let text = key.text.as_ref();
         let message = format!("unknown key `{text}` in {}", schema.what);
         let hint = schema.hints.iter().find(|(other, _)| folded(other) == folded(text));
-        let known = schema.keys.iter().chain(schema.later).copied();
+        let known = schema.names().chain(schema.later.iter().copied());
         let help = match (hint, name::nearest(text, known)) {
             (Some((_, hint)), _) => (*hint).to_owned(),
             (None, Some(near)) => format!("did you mean `{near}`?"),
-            (None, None) => format!("valid keys: {}", schema.keys.join(", ")),
+            (None, None) => format!("valid keys: {}", Vec::from_iter(schema.names()).join(", ")),
         };
         self.report.error_with_help(Code::UnknownKey, key.place, path, message, help);
     }
@@ -555,7 +495,7 @@ fn end_of_number(node: &Node<'_>) -> Option<usize> {
 }
 
 /// The unit that a key alias implies, and its length in milliseconds.
-fn implied_unit(key: &str) -> Option<(&'static str, f64)> {
+pub(crate) fn implied_unit(key: &str) -> Option<(&'static str, f64)> {
     if key.ends_with("_sec") || key.ends_with("Sec") || key.ends_with("Seconds") {
         Some(("s", 1_000.0))
     } else if key.ends_with("-minutes") {

@@ -9,7 +9,8 @@ use serde_json::{Value as Tree, json};
 use crate::diagnostic::Code;
 use crate::document::Value;
 use crate::kind::Kind;
-use crate::section::{Item, Reader, Schema};
+use crate::section::{Item, Reader};
+use crate::table::{Schema, keys, shape};
 use crate::template::Role;
 
 /// The default poll interval.
@@ -24,10 +25,19 @@ const POLL_TIME_MAX: DurationMs = DurationMs(60_000);
 /// Maximum number of checks in one poll. They all run concurrently.
 pub(crate) const SENSORS_MAX: usize = 20;
 
-pub(crate) const ARRIVAL: Schema = Schema {
+pub(crate) static ARRIVAL: Schema = Schema {
     what: "`file`",
-    keys: &["path", "unchanged_for"],
-    spellings: &[("pattern", "path"), ("min_age", "unchanged_for")],
+    pointer: "/$defs/arrival",
+    rules: shape!({"required": ["path"]}),
+    keys: keys! {
+        /// An absolute path, or a pattern with `*`, `?`, `**`, `[0-9]` and `{a,b}`.
+        "path" | "pattern": {
+            "type": "string", "pattern": "^(/|\\$\\{\\{)",
+            "examples": ["/data/in/${{ params.day }}.csv"],
+        },
+        /// How long the file must be unchanged before it counts.
+        "unchanged_for" | "min_age": {"$ref": "#/$defs/duration"},
+    },
     later: &[],
     hints: &[],
 };
@@ -94,7 +104,7 @@ fn one<'n>(
     match Kind::find(kind) {
         Some(kind) => {
             let mut values = kind.read(reader, item, outputs, index);
-            if kind.key == "sql" && values["response"]["condition"].is_null() {
+            if kind.key.name == "sql" && values["response"]["condition"].is_null() {
                 values["response"]["condition"] = json!(HAS_ROWS);
             }
             values

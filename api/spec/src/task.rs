@@ -1,6 +1,7 @@
 //! Reads one task.
 
 use std::borrow::Cow;
+use std::sync::LazyLock;
 
 use quorate_model::format::Since;
 use quorate_model::workflow::{
@@ -13,9 +14,10 @@ use serde_json::json;
 use crate::branch::{self, Targets};
 use crate::diagnostic::Code;
 use crate::document::{Key, Node, Place, Value};
-use crate::kind::{KINDS, Kind, OPTIONAL_KEYS};
+use crate::kind::{KINDS, Kind};
 use crate::report::Path;
 use crate::section::{Fields, Item, Reader};
+use crate::table::Tag;
 use crate::task_id::{id, id_of_key, placeholder};
 pub(crate) use crate::task_keys::TASK;
 use crate::template::Role;
@@ -25,30 +27,17 @@ use crate::{
 };
 
 /// The action keys besides those in [`KINDS`]. Each task has exactly one action key.
-const ACTIONS: [&str; 7] = ["run", "uses", "noop", "switch", "approval", "workflow", "wait"];
+pub(crate) const ACTIONS: [&str; 7] =
+    ["run", "uses", "noop", "switch", "approval", "workflow", "wait"];
 
-/// Keys for tasks that run on a worker. On a sub-workflow task they apply to the child's tasks.
-const WORKER_KEYS: [&str; 3] = ["env", "runs_on", "group"];
+/// The task keys that apply to only some of the kinds that workers run. All apply to `run`.
+static OPTIONAL_KEYS: LazyLock<Vec<&str>> = LazyLock::new(|| TASK.tagged(Tag::Optional).collect());
 
-/// Keys that only apply to tasks that run on a worker.
-const WORK_KEYS: [&str; 13] = [
-    "shell",
-    "capture",
-    "outputs",
-    "environment",
-    "secrets",
-    "on_lost",
-    "on_master_loss",
-    "resources",
-    "limits",
-    "pool",
-    "priority",
-    "dispatch_timeout",
-    "artifacts",
-];
-
-/// Keys for tasks that can be retried: worker tasks and sub-workflows.
-const ATTEMPT_KEYS: [&str; 3] = ["retry", "timeout", "deadline"];
+/// The kinds that accept `outputs`, for messages.
+static WITH_RESPONSE: LazyLock<String> = LazyLock::new(|| {
+    let kinds = KINDS.iter().filter(|kind| kind.response().is_some());
+    kinds.map(|kind| format!("`{}`", kind.key.name)).collect::<Vec<_>>().join(" or ")
+});
 
 /// The workflow's defaults for its tasks.
 #[derive(Clone, Debug, Default)]
@@ -162,19 +151,14 @@ pub(crate) fn body<'n>(
     // This includes a wait that combines a sensor with a time or with other runs.
     let works = matches!(task.action, Action::Work { .. }) || task.poll.is_some();
     if !works {
-        refuse_keys(reader, fields, task.action.kind(), &WORK_KEYS);
+        refuse_keys(reader, fields, task.action.kind(), &[Tag::Work]);
     }
     if matches!(task.action, Action::Wait(_)) && !works {
-        refuse_keys(reader, fields, task.action.kind(), &WORKER_KEYS);
+        refuse_keys(reader, fields, task.action.kind(), &[Tag::Worker]);
         return (task, targets);
     }
     if !works && !matches!(task.action, Action::Workflow(_)) {
-        refuse_keys(
-            reader,
-            fields,
-            task.action.kind(),
-            &[&WORKER_KEYS[..], &ATTEMPT_KEYS].concat(),
-        );
+        refuse_keys(reader, fields, task.action.kind(), &[Tag::Worker, Tag::Attempt]);
         return (task, targets);
     }
     let task = TaskDefinition {
@@ -213,17 +197,17 @@ fn optional_keys(
     }
     let Some(action) = key.filter(|action| *action != "run") else { return &OPTIONAL_KEYS };
     let kind = Kind::find(action);
-    let keys = kind.map(|kind| kind.keys).or_else(|| uses::keys(compiled.kind()));
-    let (keys, checked): (&'static [&'static str], &[&str]) = match keys {
-        Some(keys) => (keys, &OPTIONAL_KEYS),
+    let keys = kind.map(|kind| kind.task_keys).or_else(|| uses::keys(compiled.kind()));
+    let (keys, checked): (&'static [&'static str], Tag) = match keys {
+        Some(keys) => (keys, Tag::Optional),
         // These apply to a sensor. Other tasks report them with the other worker keys.
-        None => (&["limits", "artifacts", "on_master_loss"], &workspace::SCRIPT_KEYS),
+        None => (&["limits", "artifacts", "on_master_loss"], Tag::Script),
     };
-    let has_response = kind.is_some_and(|kind| !kind.response.is_empty());
-    for key in checked.iter().filter(|key| !keys.contains(key)) {
+    let has_response = kind.is_some_and(|kind| kind.response().is_some());
+    for key in TASK.tagged(checked).filter(|key| !keys.contains(key)) {
         let Some(item) = fields.get(key) else { continue };
         let message = format!("`{}` does not apply to `{action}` tasks", item.path.label());
-        let help = match *key {
+        let help = match key {
             "capture" if has_response => "use `outputs`",
             "on_master_loss" if action == "uses" => "remove it; this template starts a remote job",
             _ => "remove it",
@@ -301,7 +285,7 @@ fn action<'n>(
         (Some("workflow"), Some(item)) => nested::call(reader, item, index),
         (Some("uses"), _) => {
             let help = "declare the outputs in the template, whose script sets them";
-            refuse(reader, fields.get("outputs"), "`http` or `sql`", help);
+            refuse(reader, fields.get("outputs"), &WITH_RESPONSE, help);
             let (kind, params) = uses::read(reader, fields, index);
             work(kind, &params)
         }
@@ -319,7 +303,7 @@ fn action_key(
     fields: &Fields<'_, '_>,
     path: &Path<'_>,
 ) -> Option<&'static str> {
-    let all = ACTIONS.into_iter().chain(KINDS.iter().map(|kind| kind.key));
+    let all = ACTIONS.into_iter().chain(KINDS.iter().map(|kind| kind.key.name));
     let mut found = all.filter(|key| fields.has(key));
     let (first, second) = (found.next(), found.next());
     if let (Some(first), Some(second)) = (first, second) {
@@ -342,8 +326,8 @@ fn action_key(
 }
 
 /// Reports worker keys on a task that does not run on a worker.
-fn refuse_keys(reader: &mut Reader<'_>, fields: &Fields<'_, '_>, kind: &str, keys: &[&str]) {
-    for key in keys {
+fn refuse_keys(reader: &mut Reader<'_>, fields: &Fields<'_, '_>, kind: &str, tags: &[Tag]) {
+    for key in tags.iter().flat_map(|tag| TASK.tagged(*tag)) {
         if let Some(item) = fields.get(key) {
             let message =
                 format!("`{key}` does not apply to `{kind}` tasks, which do not run on a worker");
@@ -368,20 +352,20 @@ fn of_kind<'n>(
     item: Option<Item<'n, '_>>,
     (index, defaults): (usize, &Defaults),
 ) -> Action {
-    let outputs = fields.get("outputs").filter(|_| !kind.response.is_empty());
+    let outputs = fields.get("outputs").filter(|_| kind.response().is_some());
     if outputs.is_none() {
         let help = "the job sets an output by printing `::output NAME=VALUE`";
-        refuse(reader, fields.get("outputs"), "`http` or `sql`", help);
+        refuse(reader, fields.get("outputs"), &WITH_RESPONSE, help);
     }
     let params = item.map(|item| kind.read(reader, item, outputs, index));
     let mut params = params.unwrap_or_default();
-    if kind.keys.contains(&"shell") {
+    if kind.task_keys.contains(&"shell") {
         params["shell"] = shell(reader, fields, index, defaults);
     }
-    if let Some(item) = fields.get("capture").filter(|_| kind.keys.contains(&"capture")) {
+    if let Some(item) = fields.get("capture").filter(|_| kind.task_keys.contains(&"capture")) {
         params["capture"] = capture(reader, item).into();
     }
-    work(kind.key, &params)
+    work(kind.key.name, &params)
 }
 
 /// The task's `shell`, or else the default one. Null if there is neither.
@@ -420,7 +404,7 @@ fn script<'n>(
     refuse(
         reader,
         outputs,
-        "`http` or `sql`",
+        &WITH_RESPONSE,
         "a script writes its outputs to the file $QUORATE_OUTPUT",
     );
     let run = fields.get("run").map_or("", |item| reader.script(item, index));

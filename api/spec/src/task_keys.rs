@@ -1,82 +1,215 @@
 //! The keys that a task may have, and their spellings in other tools.
 
-use crate::section::Schema;
+use crate::kind;
+use crate::table::{Schema, keys, shape};
 
-pub(crate) const TASK: Schema = Schema {
+pub(crate) static TASK: Schema = Schema {
     what: "a task",
-    keys: &[
-        "id",
-        "name",
-        "needs",
-        "trigger_rule",
-        "when",
-        "disabled",
-        "inputs",
-        "run",
-        "http",
-        "sql",
-        "docker",
-        "kubernetes",
-        "spark",
-        "ssh",
-        "uses",
-        "with",
-        "noop",
-        "switch",
-        "approval",
-        "workflow",
-        "wait",
-        "for_each",
-        "outputs",
-        "shell",
-        "capture",
-        "python",
-        "workdir",
-        "path",
-        "user",
-        "environment",
-        "secrets",
-        "env",
-        "delay",
-        "retry",
-        "continue_on_failure",
-        "on_lost",
-        "on_master_loss",
-        "timeout",
-        "deadline",
-        "runs_on",
-        "group",
-        "resources",
-        "limits",
-        "pool",
-        "priority",
-        "dispatch_timeout",
-        "artifacts",
-    ],
-    spellings: &[
-        ("depends", "needs"),
-        ("depends_on", "needs"),
-        ("deps", "needs"),
-        ("dependencies", "needs"),
-        ("if", "when"),
-        ("preconditions", "when"),
-        ("continue-on-error", "continue_on_failure"),
-        ("continue_on", "continue_on_failure"),
-        ("call", "workflow"),
-        ("parallel", "for_each"),
-        ("withItems", "for_each"),
-        ("withParam", "for_each"),
-        ("task_id", "id"),
-        ("run_as_user", "user"),
-        ("bash_command", "run"),
-        ("execution_timeout", "timeout"),
-        ("activeDeadlineSeconds", "timeout"),
-        ("priority_weight", "priority"),
-        ("sla", "deadline"),
-        ("nodeSelector", "runs_on"),
-        ("fail_retry_times", "retry"),
-        ("k8s", "kubernetes"),
-    ],
+    pointer: "/$defs/task",
+    rules: shape! {
+        /// A task in the DAG.
+        {"required": ["id"], "dependentRequired": {"with": ["uses"]}}
+    },
+    keys: keys! {
+        /// Task id, unique within the workflow.
+        "id" | "task_id": {"type": "string", "pattern": "^[A-Za-z0-9_ª-ￜ][A-Za-z0-9_ª-ￜ-]{0,127}$"},
+        /// Display name. Defaults to the id.
+        "name": {"$ref": "#/$defs/short"},
+        /// Upstream tasks that must finish before this task starts. One id or a list.
+        "needs" | "depends" | "depends_on" | "deps" | "dependencies": {
+            "anyOf": [
+                {"$ref": "#/$defs/task/properties/id"},
+                {"type": "array", "items": {"$ref": "#/$defs/task/properties/id"}},
+            ],
+            "examples": [["extract", "check"]],
+        },
+        /// Upstream results required for the task to start. The default becomes `all_done` if a
+        /// condition uses `failure()` or `always()`, or is true when a task has failed.
+        "trigger_rule" [Defaults]: {
+            "enum": [
+                "all_success", "all_done", "one_success", "one_failed", "all_failed", "none_failed",
+                "none_failed_min_one_success", "always",
+            ],
+            "default": "all_success",
+        },
+        /// Condition for running the task; if it is false, the task is skipped. With `failure()` or
+        /// `always()` the task also runs after a failure, and the run still fails. A condition that
+        /// reads `tasks.ID.state` handles the failure of that task.
+        "when" | "if" | "preconditions" [Condition]: {
+            "type": "string", "maxLength": 16384,
+            "examples": ["params.region == \"eu\"", "failure()"],
+        },
+        /// Do not run the task, and treat it as succeeded.
+        "disabled": {"type": "boolean", "default": false},
+        /// Upstream tasks whose artifacts are copied into the working directory before the script
+        /// starts. One input or a list; a string is a task id.
+        "inputs" [Hook, Script, Optional]: {
+            "anyOf": [
+                {"$ref": "#/$defs/task/properties/id"}, {"$ref": "#/$defs/input"},
+                {
+                    "type": "array",
+                    "items": {
+                        "anyOf": [
+                            {"$ref": "#/$defs/task/properties/id"}, {"$ref": "#/$defs/input"},
+                        ],
+                    },
+                    "maxItems": 1000,
+                },
+            ],
+            "examples": [["extract"], [{"task": "extract", "path": "*.csv", "to": "raw"}]],
+        },
+        /// Shell script to run. Set `shell` to use another interpreter.
+        "run" | "bash_command" [Hook, Single]: {
+            "type": "string", "pattern": "[^ \\t\\r\\n]", "maxLength": 1048576,
+            "examples": ["echo hello", "echo \"rows=3\" >> \"$QUORATE_OUTPUT\"\n"],
+        },
+        ..kind::keys(),
+        /// Run a template: one that `quorate template` lists, the project file
+        /// `templates/NAME.yaml`, or a project file given by a path that contains `/`.
+        "uses" [Hook]: {
+            "type": "string",
+            "pattern": "^((\\./|[A-Za-z0-9_-]+/)+[A-Za-z0-9_][A-Za-z0-9_.-]*|[A-Za-z0-9_ª-ￜ][A-Za-z0-9_ª-ￜ-]{0,127})$",
+            "maxLength": 256, "examples": ["dbt", "./templates/load.yaml"],
+        },
+        /// Inputs of the template in `uses`. Strings can contain expressions and secrets.
+        "with" [Hook, FreeForm]: {
+            "type": "object", "maxProperties": 64,
+            "propertyNames": {"pattern": "^[a-z][a-z0-9_]{0,63}$"}, "additionalProperties": {},
+            "examples": [{"select": ["orders"], "target": "${{ params.target }}"}],
+        },
+        /// Do nothing. Useful for grouping dependencies.
+        "noop": {"const": true},
+        /// Choose which downstream tasks run. The first branch whose condition is true is taken.
+        "switch": {
+            "type": "array", "items": {"$ref": "#/$defs/arm"}, "minItems": 1, "maxItems": 256,
+        },
+        /// Wait for a person to approve. A string is the message shown to approvers.
+        "approval": {"anyOf": [{"$ref": "#/$defs/question"}, {"$ref": "#/$defs/approval"}]},
+        /// Run a sub-workflow and take its result. A string is the workflow's name.
+        "workflow" | "call" [Hook]: {
+            "anyOf": [{"$ref": "#/$defs/workflow_name"}, {"$ref": "#/$defs/call"}],
+        },
+        /// Wait for a duration, a time of day, a timestamp, runs of another workflow, or a sensor
+        /// that a worker polls.
+        "wait": {
+            "anyOf": [
+                {"$ref": "#/$defs/duration"}, {"$ref": "#/$defs/moment"}, {"$ref": "#/$defs/wait"},
+            ],
+            "examples": [
+                "10m", "06:00", {"workflow": "dw-refresh", "timeout": "3h"},
+                {"file": "/data/in/*.csv"},
+            ],
+        },
+        /// Run the task once per item. Templates can use `item` and its position `index`, and the
+        /// outputs are collected in a list. Accepts a list, a template that evaluates to a list, or
+        /// a mapping with more options.
+        "for_each" | "parallel" | "withItems" | "withParam" [FreeForm]: {
+            "anyOf": [{"$ref": "#/$defs/items"}, {"$ref": "#/$defs/for_each"}],
+            "examples": [["eu", "us"], "${{ params.regions }}"],
+        },
+        /// Outputs of an `http` or `sql` task, as templates over `response`.
+        "outputs" [Work, FreeForm]: {
+            "type": "object", "maxProperties": 256, "propertyNames": {"$ref": "#/$defs/name"},
+            "additionalProperties": {"$ref": "#/$defs/scalar"},
+            "examples": [{"rate": "${{ response.json.rate }}"}],
+        },
+        /// Interpreter for `run`: a program name, an absolute path, or a command as a list of
+        /// arguments.
+        "shell" [Hook, Single, Work, Optional, NoWait]: {
+            "anyOf": [
+                {"type": "string", "pattern": "^(/[^\\s]+|[^\\s/]+)$", "maxLength": 1024},
+                {
+                    "type": "array", "items": {"type": "string", "minLength": 1, "maxLength": 256},
+                    "minItems": 1, "maxItems": 16,
+                },
+            ],
+            "default": "bash", "examples": ["python3", ["bash", "-eu"]],
+        },
+        /// Turn the script's standard output into outputs: all of it as `stdout`, or the fields of
+        /// the JSON object it prints.
+        "capture" [Work, Optional, NoWait]: {"enum": ["stdout", "json"]},
+        /// Python virtual environment for the script. Replaces the workflow's.
+        "python" [Hook, Script, Optional]: {"$ref": "#/$defs/python"},
+        /// Folder in which the script starts: relative to the project files, or an absolute path on
+        /// the worker. Replaces the workflow's.
+        "workdir" [Hook, Script, Optional]: {"$ref": "#/$defs/folder"},
+        /// Folders to add in front of PATH, before those of the workflow.
+        "path" [Hook, Script, Optional]: {"$ref": "#/$defs/folders"},
+        /// User that the script runs as. The worker must allow it with `--task-user`. Replaces the
+        /// workflow's.
+        "user" | "run_as_user" [Hook, Script, Optional]: {"$ref": "#/$defs/user"},
+        /// Named set of environment variables, created with `quorate environment set`. Added to
+        /// those of the workflow.
+        "environment" [Hook, Work]: {"$ref": "#/$defs/environment"},
+        /// Secrets, created with `quorate secret set`, to add to the task's environment.
+        "secrets" [Hook, Work]: {"$ref": "#/$defs/secrets"},
+        /// Additional environment variables. On a `workflow` task they apply to the sub-workflow's
+        /// tasks, unless the sub-workflow or its tasks override them.
+        "env" [Hook, Worker, FreeForm]: {"$ref": "#/$defs/env"},
+        /// How long to wait after the task's dependencies are met.
+        "delay": {"$ref": "#/$defs/duration"},
+        /// Retry policy for known failures: an exit code, a signal or a timeout. A number sets
+        /// `limit`.
+        "retry" | "fail_retry_times" [Hook, Single, Defaults, Attempt, NoWait]: {
+            "anyOf": [
+                {"type": "integer", "minimum": 0, "maximum": 1000}, {"$ref": "#/$defs/retry"},
+            ],
+            "default": 0,
+        },
+        /// Treat a failure of this task as a success.
+        "continue_on_failure" | "continue-on-error" | "continue_on": {
+            "type": "boolean", "default": false,
+        },
+        /// What to do when the task's worker is lost and its progress is unknown: retry the task,
+        /// end it as lost, or hold it for an operator.
+        "on_lost" [Hook, Single, Defaults, Work, NoWait]: {
+            "enum": ["retry", "fail", "hold"], "default": "retry",
+        },
+        /// What to do when the task's worker cannot reach a leader for longer than its lease.
+        /// `stop` kills the task, which may then start elsewhere. `continue` keeps it running, and
+        /// it does not start elsewhere until that worker returns without it or is forgotten.
+        "on_master_loss" [Hook, Single, Defaults, Work, Optional, NoWait]: {
+            "enum": ["stop", "continue"], "default": "stop",
+        },
+        /// Maximum duration of one attempt. The attempt is killed when it is exceeded.
+        "timeout" | "execution_timeout" | "activeDeadlineSeconds" [Hook, Defaults, Attempt, NoWait]: {
+            "$ref": "#/$defs/timeout",
+        },
+        /// Duration after which an attempt or a `wait` is reported as late. It continues.
+        "deadline" | "sla" [Attempt]: {"$ref": "#/$defs/duration"},
+        /// Labels that the worker must have. On a `workflow` task they apply to the sub-workflow's
+        /// tasks, unless those override them.
+        "runs_on" | "nodeSelector" [Hook, Single, Defaults, Worker, FreeForm]: {
+            "$ref": "#/$defs/labels",
+        },
+        /// Required worker group. Shorthand for `runs_on: {group: NAME}`.
+        "group" [Hook, Single, Defaults, Worker]: {"$ref": "#/$defs/short"},
+        /// Resources reserved on the worker while the task runs. The task starts on a worker that
+        /// has enough free.
+        "resources" [Hook, Single, Defaults, Work]: {"$ref": "#/$defs/resources"},
+        /// The most that all processes of the task may use together, enforced with cgroups.
+        /// Replaces the default as a whole. The attempt fails on a worker that cannot enforce it.
+        "limits" [Hook, Single, Defaults, Work, Optional]: {"$ref": "#/$defs/limits"},
+        /// Pool, created with `quorate pool set`, in which the task holds a slot while it runs.
+        "pool" [Hook, Single, Defaults, Work]: {
+            "anyOf": [{"$ref": "#/$defs/name"}, {"$ref": "#/$defs/pool"}], "examples": ["reports"],
+        },
+        /// Priority of the task. Among runs of equal priority, ready tasks with a higher priority
+        /// start first.
+        "priority" | "priority_weight" [Defaults, Work]: {
+            "type": "integer", "minimum": -1000, "maximum": 1000, "default": 0,
+        },
+        /// How long the task may wait for a worker before it fails. Unlimited by default.
+        "dispatch_timeout" [Hook, Single, Defaults, Work]: {"$ref": "#/$defs/timeout"},
+        /// Files in the task's working directory to keep with the run. Patterns support `*`, `?`
+        /// and `**` (directories at any depth).
+        "artifacts" [Hook, Single, Work, Optional]: {
+            "anyOf": [
+                {"$ref": "#/$defs/artifact"},
+                {"type": "array", "items": {"$ref": "#/$defs/artifact"}, "maxItems": 100},
+            ],
+        },
+    },
     later: &["email", "hooks"],
     hints: &[
         ("params", "parameters are declared for the whole workflow, at the top of the file"),

@@ -2,6 +2,7 @@
 
 use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::LazyLock;
 
 use quorate_expression::{FILTERS, SyntaxError, check_format, is_template};
 use quorate_model::Name;
@@ -11,15 +12,16 @@ use serde_json::Value as Json;
 use crate::ancestors::Ancestors;
 use crate::diagnostic::{Code, Diagnostic, Severity, Span};
 use crate::document::{Node, Style, Value};
+use crate::kind::Kind;
 use crate::needs::Positions;
 use crate::parts::{ParseError, Parts};
-use crate::reference::{Reference, references_in, references_of_condition};
+use crate::reference::{Reference, Root, references_in, references_of_condition};
 use crate::section::{Item, Reader};
 use crate::{condition, foreign_syntax, injection, name, nested, secret, state, uses};
 
 /// The top-level names that a template can use in this release.
-pub(crate) const ROOTS: [&str; 7] =
-    ["env", "params", "run", "secrets", "tasks", "vars", "workflow"];
+pub(crate) static ROOTS: LazyLock<[&str; Root::ALL.len()]> =
+    LazyLock::new(|| Root::ALL.map(|(name, _)| name));
 
 /// Top-level names that are reserved for a later release.
 pub(crate) const LATER_ROOTS: [&str; 1] = ["response"];
@@ -477,7 +479,9 @@ fn check_output(task: &TaskDefinition, output: Option<&str>) -> Result<(), BadRe
             return Err(BadReference::new(message, Some(help)));
         }
         Action::Approval(approval) => approval.inputs.keys().map(Name::to_string).collect(),
-        Action::Work { kind, params } if matches!(kind.as_str(), "http" | "sql") => {
+        Action::Work { kind, params }
+            if Kind::find(kind.as_str()).and_then(Kind::response).is_some() =>
+        {
             let params = params.value();
             let outputs = params.pointer("/response/outputs").and_then(Json::as_object);
             // By default, a query outputs the columns of its row.

@@ -13,7 +13,8 @@ use crate::diagnostic::Code;
 use crate::document::Value;
 use crate::event::Event;
 use crate::report::Path;
-use crate::section::{Fields, Item, Reader, Schema};
+use crate::section::{Fields, Item, Reader};
+use crate::table::{Schema, keys, shape};
 use crate::{condition, name, sensor, wait};
 
 /// The default poll interval of a file trigger.
@@ -22,17 +23,42 @@ const POLL_DEFAULT: DurationMs = DurationMs(30_000);
 /// The only name available in a trigger's templates.
 const EVENT: &str = "event";
 
-pub(crate) const TRIGGER: Schema = Schema {
+pub(crate) static TRIGGER: Schema = Schema {
     what: "a trigger",
-    keys: &["name", "webhook", "workflow", "state", "file", "poll", "when", "params"],
-    spellings: &[
-        ("secret", "webhook"),
-        ("path", "file"),
-        ("interval", "poll"),
-        ("if", "when"),
-        ("filter", "when"),
-        ("condition", "when"),
-    ],
+    pointer: "/$defs/trigger",
+    rules: shape!({
+        "oneOf": [{"required": ["webhook"]}, {"required": ["workflow"]}, {"required": ["file"]}],
+    }),
+    keys: keys! {
+        /// Name of the trigger, unique within the workflow. Defaults to `main` for the first
+        /// trigger.
+        "name": {"$ref": "#/$defs/name"},
+        /// Name of the secret that webhook requests are signed with. Send requests to
+        /// /v1/workflows/WORKFLOW/triggers/NAME.
+        "webhook" | "secret": {
+            "type": "string", "pattern": "^(?!QUORATE_|LD_)[A-Za-z_][A-Za-z0-9_]{0,127}$",
+            "examples": ["ORDERS_HOOK"],
+        },
+        /// Upstream workflow. Each of its runs that reaches `state` starts a run.
+        "workflow": {"$ref": "#/$defs/workflow_name"},
+        "state": {"$ref": "#/$defs/term/properties/state"},
+        /// File to watch for on a server's machine: an absolute path, or a pattern with `*`.
+        "file" | "path": {
+            "anyOf": [{"$ref": "#/$defs/arrival/properties/path"}, {"$ref": "#/$defs/arrival"}],
+        },
+        /// How often to check for the file.
+        "poll" | "interval": {"$ref": "#/$defs/timeout", "default": "30s"},
+        /// Condition on `event`. An event for which it is false starts no run.
+        "when" | "if" | "filter" | "condition" [Condition]: {
+            "type": "string", "maxLength": 16384,
+            "examples": ["event.headers['x-github-event'] == 'push'"],
+        },
+        /// Parameters for the triggered runs. Strings can be templates over `event`.
+        "params" [FreeForm]: {
+            "type": "object", "propertyNames": {"$ref": "#/$defs/name"},
+            "examples": [{"order": "${{ event.body.id }}"}],
+        },
+    },
     later: &[],
     hints: &[("cron", "put `cron` under `schedule`"), ("schedule", "put it next to `triggers`")],
 };

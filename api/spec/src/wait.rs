@@ -13,9 +13,11 @@ use quorate_model::{DurationMs, Name};
 use crate::diagnostic::{Code, Diagnostic, Severity};
 use crate::document::Value;
 use crate::report::Path;
-use crate::section::{Fields, Item, Reader, Schema};
+use crate::section::{Fields, Item, Reader};
 use crate::sensor::{self, SENSORS_MAX};
+use crate::table::{Schema, Tag, keys, shape};
 use crate::task::Draft;
+use crate::task_keys::TASK;
 use crate::template::Role;
 use crate::{duration, name};
 
@@ -25,62 +27,90 @@ const TIMEOUT_DEFAULT: DurationMs = DurationMs(7 * 24 * 3_600_000);
 /// A sample time in the middle of a week and of a month, as Unix milliseconds.
 const SAMPLE_TIME: u64 = 1_795_005_000_000;
 
-pub(crate) const WAIT: Schema = Schema {
+pub(crate) static WAIT: Schema = Schema {
     what: "`wait`",
-    keys: &[
-        "for",
-        "until",
-        "workflow",
-        "task",
-        "logical_time",
-        "state",
-        "all",
-        "any",
-        "file",
-        "http",
-        "sql",
-        "poll",
-        "timeout",
-        "on_timeout",
-        "on_failure",
-    ],
-    spellings: &[
-        ("duration", "for"),
-        ("path", "file"),
-        ("url", "http"),
-        ("interval", "poll"),
-        ("poke_interval", "poll"),
-        ("external_dag_id", "workflow"),
-        ("external_task_id", "task"),
-        ("and", "all"),
-        ("or", "any"),
-    ],
+    pointer: "/$defs/wait",
+    rules: shape! {
+        /// The condition that a wait task waits for.
+        {"oneOf": KINDS.map(|key| serde_json::json!({"required": [key]}))}
+    },
+    keys: keys! {
+        ..TERM.shared(|_| true),
+        /// Poll interval for `file`, `http` or `sql`. At least one second.
+        "poll" | "interval" | "poke_interval": {"$ref": "#/$defs/timeout", "default": "1m"},
+        /// Maximum time to wait. Defaults to one week if the condition might never be met.
+        "timeout": {"$ref": "#/$defs/timeout"},
+        /// Whether the task fails or is skipped on timeout. With `continue_on_failure: true`,
+        /// downstream tasks still run.
+        "on_timeout": {"enum": ["fail", "skip"], "default": "fail"},
+        /// Whether the task fails as soon as an awaited run fails, or keeps waiting for that run to
+        /// be retried.
+        "on_failure": {"enum": ["fail", "wait"], "default": "fail"},
+    },
     later: &[],
     hints: &[("params", "a `wait` does not take parameters")],
 };
 
-pub(crate) const TERM: Schema = Schema {
+pub(crate) static TERM: Schema = Schema {
     what: "a `wait` condition",
-    keys: &[
-        "for",
-        "until",
-        "workflow",
-        "task",
-        "logical_time",
-        "state",
-        "all",
-        "any",
-        "file",
-        "http",
-        "sql",
-    ],
-    spellings: &[
-        ("duration", "for"),
-        ("path", "file"),
-        ("url", "http"),
-        ("and", "all"),
-        ("or", "any"),
-    ],
+    pointer: "/$defs/term",
+    rules: shape!({
+        "oneOf": KINDS.map(|key| serde_json::json!({"required": [key]})),
+        "$defs": {
+            "terms": {
+                "type": "array",
+                "items": {
+                    "anyOf": [
+                        {"$ref": "#/$defs/duration"}, {"$ref": "#/$defs/moment"},
+                        {"$ref": "#/$defs/term"},
+                    ],
+                },
+                "minItems": 1, "maxItems": 100,
+            },
+            "moment": {
+                "type": "string",
+                "pattern": "^([0-9]{2}:[0-9]{2}(:[0-9]{2})?|[0-9]{4}-[0-9]{2}-[0-9]{2}([T ].*)?|.*\\$\\{\\{.*)$",
+                "examples": ["06:00", "2026-11-20T09:30"],
+            },
+        },
+    }),
+    keys: keys! {
+        /// Duration to wait, counted from when the task's dependencies are met.
+        "for" | "duration": {"$ref": "#/$defs/duration"},
+        /// A time of day on the run's logical date, or a timestamp. Can be a template.
+        "until": {"$ref": "#/$defs/moment"},
+        /// Upstream workflow. The task waits until its runs reach `state`.
+        "workflow" | "external_dag_id": {"$ref": "#/$defs/workflow_name"},
+        /// Wait only for this task of the upstream workflow.
+        "task" | "external_task_id": {
+            "type": "string", "pattern": "^[A-Za-z0-9_ª-ￜ][A-Za-z0-9_ª-ￜ-]{0,127}$",
+        },
+        /// Logical dates of the upstream runs, relative to this run's logical date. For each hour
+        /// or day in the period, the most recently started run counts.
+        "logical_time": {
+            "type": "string",
+            "pattern": "^(same|same_hour|last_hour|last_([1-9][0-9]?|1[0-5][0-9]|16[0-8])_hours|same_day|today|last_day|yesterday|last_([1-9]|[1-5][0-9]|6[0-2])_days|(this|last)_(week|month)|last_(mon|tues|wednes|thurs|fri|satur|sun)day|(this|last)_month_(begin|end))$",
+            "default": "same_day", "examples": ["same", "same_day", "last_3_hours", "last_month"],
+        },
+        /// State that the upstream runs must reach.
+        "state": {"enum": ["succeeded", "failed", "ended"], "default": "succeeded"},
+        /// True when all of these conditions are met.
+        "all" | "and": {"$ref": "#/$defs/terms"},
+        /// True when any of these conditions is met.
+        "any" | "or": {"$ref": "#/$defs/terms"},
+        /// File that a worker polls for: an absolute path, or a pattern with `*`. `runs_on` selects
+        /// the worker. Outputs `path`, `size` and `count`.
+        "file" | "path": {
+            "anyOf": [{"$ref": "#/$defs/arrival/properties/path"}, {"$ref": "#/$defs/arrival"}],
+        },
+        /// HTTP request to repeat until the response meets `expect`. By default, any status from
+        /// 200 to 299 does.
+        "http" | "url": {
+            "anyOf": [{"$ref": "#/$defs/http/properties/url"}, {"$ref": "#/$defs/http"}],
+        },
+        /// SQL query to repeat until it returns rows or meets `expect`.
+        "sql": {"$ref": "#/$defs/sql"},
+    },
     later: &[],
     hints: &[(
         "timeout",
@@ -110,7 +140,7 @@ pub(crate) fn read<'n>(
     task: &Fields<'n, '_>,
     index: usize,
 ) -> (Action, Option<Poll>) {
-    for key in ["retry", "timeout", "on_lost", "on_master_loss", "shell", "capture"] {
+    for key in TASK.tagged(Tag::NoWait) {
         if let Some(item) = task.get(key) {
             let message = format!("`{key}` does not apply to a `wait`");
             let help = "to limit how long the task waits, use `wait: {timeout: 3h, ...}`";

@@ -16,9 +16,11 @@ use crate::diagnostic::{Code, Diagnostic, Severity};
 use crate::document::{Key, Node, Value};
 use crate::report::Path;
 use crate::schedule::{self, WorkflowSettings};
-use crate::section::{Fields, Item, Reader, Schema};
+use crate::section::{Fields, Item, Reader};
+use crate::table::Tag;
 use crate::task::{self, Defaults, Draft};
 use crate::template::{self, Role, Scope};
+pub(crate) use crate::workflow_keys::{DEFAULTS, FILE};
 use crate::{
     alerts, branch, concurrency, foreign_syntax, hooks, input, name, needs, params, placement,
     retention, retry, safeguard, trigger, variable, wait, worker_loss, workspace,
@@ -29,140 +31,6 @@ const OUTPUTS_MAX: usize = 256;
 
 /// The id of the only task of a file that has `run` at its top.
 const ONLY_TASK: &str = "main";
-
-/// The hint for other tools' overlap policy keys.
-const ON_CONFLICT: &str =
-    "use `concurrency: {limit: 1, on_conflict: skip}`, or `queue`, `replace` or `allow`";
-
-/// The keys after `run` apply to the task of a single-task workflow.
-pub(crate) const FILE: Schema = Schema {
-    what: "a workflow",
-    keys: &[
-        "name",
-        "description",
-        "labels",
-        "schedule",
-        "catchup",
-        "triggers",
-        "params",
-        "vars",
-        "allow_overrides",
-        "files",
-        "python",
-        "workdir",
-        "path",
-        "user",
-        "environment",
-        "secrets",
-        "env",
-        "timezone",
-        "timeout",
-        "deadline",
-        "on_failure",
-        "concurrency",
-        "priority",
-        "retention",
-        "hooks",
-        "alerts",
-        "defaults",
-        "order",
-        "tasks",
-        "outputs",
-        "run",
-        "shell",
-        "retry",
-        "on_lost",
-        "on_master_loss",
-        "runs_on",
-        "group",
-        "resources",
-        "limits",
-        "pool",
-        "dispatch_timeout",
-        "artifacts",
-    ],
-    spellings: &[
-        ("steps", "tasks"),
-        ("jobs", "tasks"),
-        ("time_zone", "timezone"),
-        ("tz", "timezone"),
-        ("handler_on", "hooks"),
-        ("max_active_runs", "concurrency"),
-        ("dag_id", "name"),
-        ("schedule_interval", "schedule"),
-        ("default_args", "defaults"),
-        ("inputs", "params"),
-        ("activeDeadlineSeconds", "timeout"),
-        ("dagrun_timeout", "timeout"),
-        ("parameters", "params"),
-        ("tags", "labels"),
-    ],
-    later: &[],
-    hints: &[
-        ("on", "use `schedule` or `triggers` to start runs automatically"),
-        ("needs", "put `needs` on a task"),
-        ("http", "put `http` on a task under `tasks`"),
-        ("sql", "put `sql` on a task under `tasks`"),
-        ("uses", "put `uses` on a task under `tasks`"),
-        ("kind", "a template cannot run by itself; name it in a task's `uses`"),
-        ("id", "use `name` to name the workflow"),
-        (
-            "start_date",
-            "set `start` in the schedule: `schedule: {cron: \"0 2 * * *\", start: 2026-01-01}`",
-        ),
-        ("requirements", "use `python: {requirements: requirements.txt}`"),
-        (
-            "execution_type",
-            "use `concurrency: {limit: 1, on_conflict: queue}`, or `skip` or `replace`",
-        ),
-        ("version", "the cluster assigns version numbers"),
-        ("type", "tasks without `needs` run in parallel, unless you set `order: sequential`"),
-        ("trigger_rule", "put `trigger_rule` on a task"),
-        ("depends_on", "use `needs` on a task"),
-        ("concurrencyPolicy", ON_CONFLICT),
-        ("overlap_policy", ON_CONFLICT),
-        ("prohibit_overlap", "use `concurrency: {limit: 1, on_conflict: skip}`"),
-        ("catchup_window", "use `catchup: {mode: all, window: 6h}`"),
-        ("onExit", "use `hooks: {finally: {run: ./clean-up}}`"),
-        ("warning_type", "use `alerts: [{when: failure, to: CHANNEL}]`"),
-        ("failure_strategy", "use `on_failure: continue`, or `stop`"),
-        ("successfulJobsHistoryLimit", "use `retention: {runs: 3}`"),
-        ("ttlStrategy", "use `retention: 7d`"),
-        ("hist_retention_days", "use `retention: 30d`"),
-        ("suspend", "use `quorate pause workflow/NAME` to stop new runs"),
-    ],
-};
-
-pub(crate) const DEFAULTS: Schema = Schema {
-    what: "`defaults`",
-    keys: &[
-        "trigger_rule",
-        "retry",
-        "on_lost",
-        "on_master_loss",
-        "timeout",
-        "runs_on",
-        "group",
-        "resources",
-        "limits",
-        "pool",
-        "priority",
-        "dispatch_timeout",
-        "shell",
-    ],
-    spellings: &[],
-    later: &[],
-    hints: &[
-        ("env", "put `env` at the top of the file to apply it to every task"),
-        ("workdir", "put `workdir` at the top of the file to apply it to every script"),
-        ("python", "put `python` at the top of the file to apply it to every script"),
-        ("path", "put `path` at the top of the file to apply it to every script"),
-        ("user", "put `user` at the top of the file to apply it to every script"),
-        ("retry_delay", "use `retry: {limit: 3, delay: 5m}`"),
-        ("owner", "put it under `labels`, at the top of the file"),
-        ("start_date", "set `start` in `schedule`"),
-    ],
-};
 
 /// Reads a whole file. The result is only meaningful if no error was reported.
 pub(crate) fn read<'n>(
@@ -402,8 +270,7 @@ fn tasks<'n>(
 
 /// Reports top-level task keys in a workflow that has `tasks`.
 fn misplaced(reader: &mut Reader<'_>, fields: &Fields<'_, '_>) {
-    let of_task = FILE.keys.iter().skip_while(|key| **key != "run").skip(1);
-    for key in of_task.copied() {
+    for key in FILE.tagged(Tag::Single).filter(|key| *key != "run") {
         let Some(item) = fields.get(key) else { continue };
         let message = format!("`{key}` must be set on a task");
         let help = if key == "artifacts" {

@@ -10,7 +10,9 @@ use crate::document::Value;
 use crate::input;
 use crate::project::{DeclaredFile, Origin};
 use crate::report::Path;
-use crate::section::{Fields, Item, Reader, Schema};
+use crate::section::{Fields, Item, Reader};
+use crate::table::{Schema, Tag, keys, shape};
+use crate::task_keys::TASK;
 
 /// Maximum number of entries in `files`.
 const FILES_MAX: usize = 1_000;
@@ -27,13 +29,18 @@ const ARTIFACT_BYTES_MAX: usize = 512;
 /// Maximum size of a user name, as in `LOGIN_NAME_MAX` without the terminator.
 const USER_BYTES_MAX: usize = 255;
 
-/// The task keys that apply only to kinds that start a program in the directory.
-pub(crate) const SCRIPT_KEYS: [&str; 5] = ["inputs", "python", "workdir", "path", "user"];
-
-pub(crate) const PYTHON: Schema = Schema {
+pub(crate) static PYTHON: Schema = Schema {
     what: "`python`",
-    keys: &["requirements"],
-    spellings: &[],
+    pointer: "/$defs/python",
+    rules: shape! {
+        /// A Python virtual environment. Each worker builds it once and reuses it.
+        {"required": ["requirements"]}
+    },
+    keys: keys! {
+        /// Requirements file for pip. The path is relative to the workflow file, and the file need
+        /// not be listed in `files`.
+        "requirements": {"$ref": "#/$defs/file_path", "examples": ["requirements.txt"]},
+    },
     later: &[],
     hints: &[
         ("version", "the worker's `python3` is used; select a worker with `runs_on`"),
@@ -59,7 +66,7 @@ pub(crate) fn of_task<'n>(
     shared: &WorkspaceSpec,
 ) -> Option<Box<WorkspaceSpec>> {
     let applies = |key: &str| keys.contains(&key);
-    if !SCRIPT_KEYS.into_iter().any(applies) {
+    if !TASK.tagged(Tag::Script).any(applies) {
         return None;
     }
     if let Some(item) = fields.get("inputs").filter(|_| applies("inputs")) {

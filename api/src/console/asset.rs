@@ -56,6 +56,7 @@ const ASSETS: &[(&str, &str, &str)] = &[
     asset!(JS, "editor/save.js"),
     asset!(JS, "editor/schema.js"),
     asset!(JS, "editor/source.js"),
+    asset!(JS, "editor/tables.js"),
     asset!(JS, "editor/text.js"),
     asset!(TEXT, "editor/vendor-licenses.txt"),
     asset!(JS, "editor/vendor.js"),

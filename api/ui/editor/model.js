@@ -1,51 +1,6 @@
 // Finds the tasks and dependencies in a workflow's data, by the same rules as `api/spec`.
 import { isCollection, keyOf, toJson } from './source.js'
-
-export const KINDS = ['run', 'http', 'sql', 'docker', 'kubernetes', 'spark', 'ssh', 'uses', 'noop', 'switch', 'approval', 'workflow', 'wait']
-
-/** The keys that belong to the task in a workflow with a top-level `run`. */
-export const SINGLE_TASK_KEYS = ['run', 'shell', 'retry', 'on_lost', 'on_master_loss', 'runs_on', 'group', 'resources', 'limits', 'pool', 'dispatch_timeout', 'artifacts']
-
-const spellings = table => new Map(Object.entries(table).flatMap(([key, others]) => others.split(' ').map(other => [other, key])))
-
-/** Other schedulers' names for keys, without case, dashes and underscores. */
-const SPELLINGS = spellings({
-  tasks: 'steps jobs',
-  defaults: 'defaultargs',
-  id: 'taskid',
-  needs: 'depends dependson deps dependencies',
-  when: 'if preconditions condition',
-  else: 'default otherwise',
-  task: 'from',
-  run: 'command script bashcommand',
-  retry: 'retries maxretries retrypolicy failretrytimes',
-  timeout: 'timeoutsec timeoutminutes executiontimeout activedeadlineseconds',
-  deadline: 'sla',
-  continue_on_failure: 'continueonerror continueon',
-  workflow: 'call',
-  for_each: 'parallel withitems withparam',
-  user: 'runasuser',
-  priority: 'priorityweight',
-  runs_on: 'workerselector nodeselector',
-  group: 'workergroup',
-  workdir: 'workingdir workingdirectory cwd',
-  kubernetes: 'k8s',
-})
-
-/** The spellings that apply only at the top of the file. */
-const TOP_SPELLINGS = spellings({
-  name: 'dagid',
-  labels: 'tags',
-  params: 'inputs parameters',
-  schedule: 'scheduleinterval',
-  timezone: 'timezone tz',
-  timeout: 'dagruntimeout',
-  hooks: 'handleron',
-  concurrency: 'maxactiveruns',
-})
-
-/** Spellings of `timeout` that imply a unit. */
-const UNITS = new Map([['timeoutsec', 's'], ['activedeadlineseconds', 's'], ['timeoutminutes', 'm']])
+import { KINDS, SINGLE_TASK_KEYS, SPELLINGS, TOP_SPELLINGS, UNITS } from './tables.js'
 
 const fold = key => key.replace(/[_-]/g, '').toLowerCase()
 export const unitOf = key => UNITS.get(fold(key))
@@ -196,7 +151,7 @@ export function modelOf({ text, root, data }) {
     const [from, to] = node ? rangeOfItem(text, node) : [0, 0]
     for (; counted < from; counted++) if (text[counted] === '\n') line++
     const data = dataOf(task)
-    return { id: task.id, kind: KINDS.find(kind => kind in data) ?? null, data, needs: [...task.upstream.keys()], line, range: [from, to] }
+    return { id: task.id, kind: Object.keys(KINDS).find(kind => kind in data) ?? null, data, needs: [...task.upstream.keys()], line, range: [from, to] }
   })
   const edges = graph.flatMap(({ id, upstream }) => [...upstream].map(([from, via]) => ({ from, to: id, via })))
   const top = data instanceof Map ? Object.fromEntries([...data].map(([key, value]) => jsonEntry(key, value, canonicalAtTop))) : {}

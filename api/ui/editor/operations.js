@@ -1,17 +1,18 @@
 // The edits that the canvas offers. Each one changes a copy of the workflow's data in place, or
 // throws an `EditError`. `patch.js` carries the change over to the text.
 import {
-  SINGLE_TASK_KEYS, branchesOf, declaredRule, field, findCycle, graphOf, isId, isSequential, listOf, resolver, spelling,
+  branchesOf, declaredRule, field, findCycle, graphOf, isId, isSequential, listOf, resolver, spelling,
   spellingAtTop, tasksOf, unitOf,
 } from './model.js'
 import { swap } from './patch.js'
 import { editItems, renameInTemplates, retarget } from './references.js'
 import { EditError, fromJson, isCollection } from './source.js'
+import { SINGLE_TASK_KEYS, TASK_KEYS } from './tables.js'
 
 const SINGLE_TASK = 'This workflow has a top-level "run" instead of "tasks". To do this, first move it into a list of tasks in the YAML.'
 
 /** The keys that lead a task. Any other new key is added at the end. */
-const LEADING_KEYS = ['id', 'name', 'needs', 'trigger_rule', 'when']
+const LEADING_KEYS = TASK_KEYS.slice(0, TASK_KEYS.indexOf('when') + 1)
 
 function find(data, id, allowsSingle) {
   const [task, duplicate] = tasksOf(data).filter(task => task.id === id)

@@ -1,6 +1,7 @@
 // Renames or removes the references to a task in a workflow's data.
 import { branchesOf, canonical, field, isSequential, listOf, resolver, spelling, tasksOf } from './model.js'
 import { isCollection } from './source.js'
+import { CONDITIONS, FREE_FORM } from './tables.js'
 
 /**
  * Converts each item of a value that is one item or a list. `convert` returns `undefined` to drop
@@ -37,11 +38,6 @@ export function retarget(data, id, newId) {
   }
   editItems(data, spelling(data, 'allow_overrides'), input => input === `tasks.${id}` ? newId && `tasks.${newId}` : input)
 }
-
-/** Keys that hold an expression without `${{ }}`. */
-const CONDITIONS = ['when', 'done', 'failed', 'expect']
-/** Keys of mappings in which the user chooses the names. */
-const FREE_FORM = ['env', 'with', 'params', 'vars', 'outputs', 'inputs', 'headers', 'query', 'body', 'json', 'form', 'labels', 'runs_on', 'for_each']
 
 const STRING = String.raw`"(?:[^"\\]|\\.)*"|'(?:[^'\\]|\\.)*'`
 const BLOCKS = new RegExp(String.raw`\$\{\{#.*?#\}\}|\$\{\{(?:${STRING}|[^"'])*?\}\}|\$\{%(?:${STRING}|[^"'])*?%\}`, 'gsu')

@@ -1,12 +1,15 @@
 //! The `docker` task kind.
 
 use quorate_expression::is_template;
+use quorate_model::workflow::SlotKind;
 use serde_json::{Map, Value as Json, json};
 
-use super::Response;
+use super::{Kind, Palette, Response, Runs};
 use crate::diagnostic::{Code, Diagnostic, Severity};
 use crate::document::Value;
-use crate::section::{Item, Reader, Schema};
+use crate::exposure::{Destination, Exposure, Sent};
+use crate::section::{Item, Reader};
+use crate::table::{Schema, key, keys, shape};
 use crate::template::Role;
 
 /// Maximum number of mounts.
@@ -15,21 +18,76 @@ const MOUNTS_MAX: usize = 64;
 const PULL_POLICIES: [(&str, &str); 3] =
     [("missing", "missing"), ("always", "always"), ("never", "never")];
 
-pub(crate) const DOCKER: Schema = Schema {
+pub(super) static KIND: Kind = Kind {
+    key: key! {
+        /// Run a container with Docker or Podman.
+        "docker": {"$ref": "#/$defs/docker"},
+    },
+    tables: &[&DOCKER],
+    task_keys: &["inputs", "capture", "limits", "artifacts", "on_master_loss"],
+    runs: Runs::Job {
+        slot: |_| SlotKind::Local,
+        prerequisite: "a working docker or podman command",
+    },
+    exposure: Exposure {
+        env: Sent::All,
+        destinations: &[Destination::Value("/image")],
+        scripts: &["/run"],
+    },
+    palette: Palette {
+        label: "Docker",
+        id: "container",
+        value: r#"{"image": "alpine:3", "run": "echo hello"}"#,
+        icon: "M8 1.8l5.5 3v6.4L8 14.2l-5.5-3V4.8zM2.5 4.8L8 8l5.5-3.2M8 8v6",
+    },
+    read,
+};
+
+static DOCKER: Schema = Schema {
     what: "`docker`",
-    keys: &[
-        "image",
-        "pull",
-        "entrypoint",
-        "command",
-        "run",
-        "workdir",
-        "mounts",
-        "user",
-        "network",
-        "privileged",
-    ],
-    spellings: &[("args", "command"), ("volumes", "mounts"), ("working_dir", "workdir")],
+    pointer: "/$defs/docker",
+    rules: shape!({"required": ["image"]}),
+    keys: keys! {
+        /// Container image.
+        "image": {"$ref": "#/$defs/short", "examples": ["alpine:3"]},
+        /// When to pull the image.
+        "pull": {"enum": ["missing", "always", "never"], "default": "missing"},
+        /// Program and arguments that replace the image's entrypoint. `[]` removes it.
+        "entrypoint": {
+            "anyOf": [{"type": "string"}, {"type": "array", "items": {"type": "string"}}],
+        },
+        /// Arguments that replace the image's command. A string is one argument.
+        "command" | "args": {
+            "anyOf": [{"type": "string"}, {"type": "array", "items": {"type": "string"}}],
+            "examples": [["publish", "${{ params.day }}"]],
+        },
+        /// Script for the image's `/bin/sh`, instead of `entrypoint` and `command`.
+        "run": {"type": "string", "pattern": "\\S"},
+        /// Working directory in the container. The default is the task's directory, or the image's
+        /// own if the image's command runs unchanged.
+        "workdir" | "working_dir": {"type": "string", "examples": ["/app"]},
+        /// Host paths to mount, as `HOST_PATH:CONTAINER_PATH[:ro]`. The worker must allow each
+        /// path.
+        "mounts" | "volumes": {
+            "type": "array",
+            "items": {
+                "anyOf": [
+                    {"type": "string", "pattern": "^/[ -9;-~]*:/[ -9;-~]*(:r[ow])?$"},
+                    {
+                        "type": "string",
+                        "pattern": "^[A-Za-z0-9_./:-]*\\$\\{\\{ *[a-z]+\\.[A-Za-z][A-Za-z0-9_.]* *\\}\\}[A-Za-z0-9_./:-]*$",
+                    },
+                ],
+            },
+            "maxItems": 64, "examples": [["/srv/data:/data:ro"]],
+        },
+        /// User in the container, as `USER` or `USER:GROUP`. The default is the image's user.
+        "user": {"type": ["string", "integer"], "examples": ["1000:1000"]},
+        /// Network to join. `host` needs the worker's permission.
+        "network": {"type": "string", "examples": ["none"]},
+        /// Run a privileged container. This needs the worker's permission.
+        "privileged": {"type": "boolean", "default": false},
+    },
     later: &[],
     hints: &[
         ("env", "put `env` on the task, next to `docker`"),
@@ -41,7 +99,7 @@ pub(crate) const DOCKER: Schema = Schema {
 };
 
 /// Reads `docker`. Returns the parameters for the worker, which checks the rendered values.
-pub(super) fn read<'n>(
+fn read<'n>(
     reader: &mut Reader<'n>,
     item: Item<'n, '_>,
     index: usize,

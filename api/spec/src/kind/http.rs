@@ -3,11 +3,13 @@
 use quorate_expression::is_template;
 use serde_json::{Map, Value as Json, json};
 
-use super::{Response, template, templates, tree};
+use super::{Kind, Palette, Response, Runs, template, templates, tree};
 use crate::diagnostic::Code;
 use crate::document::Value;
+use crate::exposure::{Destination, Exposure, Sent};
 use crate::name;
-use crate::section::{Item, Reader, Schema};
+use crate::section::{Item, Reader};
+use crate::table::{Schema, key, keys, shape};
 
 /// Maximum number of redirects. More than this indicates a loop.
 const REDIRECTS_MAX: u32 = 20;
@@ -17,23 +19,77 @@ const STATUSES_MAX: usize = 50;
 
 const METHODS: [&str; 7] = ["GET", "POST", "PUT", "PATCH", "DELETE", "HEAD", "OPTIONS"];
 
-pub(crate) const HTTP: Schema = Schema {
+pub(super) static KIND: Kind = Kind {
+    key: key! {
+        /// Send an HTTP request. A string is the URL of a GET request.
+        "http": {"anyOf": [{"$ref": "#/$defs/http/properties/url"}, {"$ref": "#/$defs/http"}]},
+    },
+    tables: &[&HTTP, &EXPECT, &TLS, &JOB],
+    task_keys: &["limits", "artifacts", "on_master_loss"],
+    runs: Runs::Request { response: "status, headers, text, json, url" },
+    exposure: Exposure {
+        env: Sent::Proxies,
+        destinations: &[Destination::Url("/url"), Destination::Url("/job/poll")],
+        scripts: &[],
+    },
+    palette: Palette {
+        label: "HTTP",
+        id: "request",
+        value: r#""https://example.com""#,
+        icon: "M8 2a6 6 0 1 0 0 12A6 6 0 0 0 8 2zM2 8h12M8 2c-3.2 3.2-3.2 8.8 0 12 3.2-3.2 \
+               3.2-8.8 0-12",
+    },
+    read,
+};
+
+static HTTP: Schema = Schema {
     what: "`http`",
-    keys: &[
-        "method",
-        "url",
-        "query",
-        "headers",
-        "body",
-        "json",
-        "form",
-        "expect",
-        "timeout",
-        "redirects",
-        "tls",
-        "job",
-    ],
-    spellings: &[("uri", "url"), ("data", "body"), ("params", "query")],
+    pointer: "/$defs/http",
+    rules: shape! {
+        /// An HTTP request.
+        {
+            "required": ["url"],
+            "$defs": {
+                "texts": {
+                    "type": "object", "propertyNames": {"$ref": "#/$defs/name"},
+                    "additionalProperties": {"$ref": "#/$defs/scalar"},
+                },
+            },
+        }
+    },
+    keys: keys! {
+        /// HTTP method.
+        "method": {
+            "enum": [
+                "GET", "POST", "PUT", "PATCH", "DELETE", "HEAD", "OPTIONS", "get", "post", "put",
+                "patch", "delete", "head", "options",
+            ],
+            "default": "GET",
+        },
+        /// URL of the request.
+        "url" | "uri": {"type": "string", "pattern": "^(https?://|\\$\\{\\{)"},
+        /// Query parameters to add to the URL.
+        "query" | "params" [FreeForm]: {"$ref": "#/$defs/texts"},
+        /// Request headers.
+        "headers" [FreeForm]: {
+            "type": "object", "propertyNames": {"pattern": "^[A-Za-z][A-Za-z0-9-]{0,63}$"},
+            "additionalProperties": {"$ref": "#/$defs/scalar"},
+        },
+        /// Raw request body. Use only one of `body`, `json` and `form`.
+        "body" | "data" [FreeForm]: {"type": "string"},
+        /// Request body, sent as JSON. A value that is one expression keeps its type.
+        "json" [FreeForm]: {},
+        /// Request body, sent as a form.
+        "form" [FreeForm]: {"$ref": "#/$defs/texts"},
+        /// Conditions that the response must meet for the task to succeed.
+        "expect": {"$ref": "#/$defs/expect"},
+        /// Timeout of the request.
+        "timeout": {"$ref": "#/$defs/timeout"},
+        /// Maximum number of redirects to follow.
+        "redirects": {"type": "integer", "minimum": 0, "maximum": 20},
+        "tls": {"$ref": "#/$defs/tls"},
+        "job": {"$ref": "#/$defs/job"},
+    },
     later: &[],
     hints: &[(
         "auth",
@@ -41,32 +97,74 @@ pub(crate) const HTTP: Schema = Schema {
     )],
 };
 
-pub(crate) const EXPECT: Schema = Schema {
+static EXPECT: Schema = Schema {
     what: "`expect`",
-    keys: &["status", "condition"],
-    spellings: &[("when", "condition")],
+    pointer: "/$defs/expect",
+    rules: shape!({"$defs": {"status": {"type": "integer", "minimum": 200, "maximum": 599}}}),
+    keys: keys! {
+        /// Status codes that count as success.
+        "status": {
+            "anyOf": [
+                {"$ref": "#/$defs/status"},
+                {"type": "array", "items": {"$ref": "#/$defs/status"}, "maxItems": 50},
+            ],
+        },
+        /// Condition on `response` that must be true.
+        "condition" | "when" [Condition]: {"type": "string"},
+    },
     later: &[],
     hints: &[("body", "use `condition: response.text == \"ok\"`")],
 };
 
-pub(crate) const TLS: Schema = Schema {
+static TLS: Schema = Schema {
     what: "`tls`",
-    keys: &["ca", "verify", "cert", "key"],
-    spellings: &[],
+    pointer: "/$defs/tls",
+    rules: shape! {
+        /// TLS settings.
+        {"dependentRequired": {"cert": ["key"], "key": ["cert"]}}
+    },
+    keys: keys! {
+        /// Path of a CA certificate file on the worker.
+        "ca": {"type": "string"},
+        /// Whether to verify the server's certificate.
+        "verify": {"type": "boolean", "default": true},
+        /// Path of the client certificate file on the worker.
+        "cert": {"type": "string"},
+        /// Path of the private key file for `cert` on the worker.
+        "key": {"type": "string"},
+    },
     later: &[],
     hints: &[],
 };
 
-pub(crate) const JOB: Schema = Schema {
+static JOB: Schema = Schema {
     what: "`job`",
-    keys: &["poll", "every", "done", "failed", "headers"],
-    spellings: &[("url", "poll"), ("interval", "every")],
+    pointer: "/$defs/job",
+    rules: shape! {
+        /// Wait for an asynchronous job that the request starts.
+        {"required": ["poll", "done"]}
+    },
+    keys: keys! {
+        /// URL of the job's status. It must be the same for every attempt.
+        "poll" | "url": {"type": "string"},
+        /// Poll interval.
+        "every" | "interval": {"$ref": "#/$defs/timeout"},
+        /// Condition on `response` that is true when the job has finished.
+        "done" [Condition]: {"type": "string"},
+        /// Condition on `response` that is true when the job has failed.
+        "failed" [Condition]: {"type": "string"},
+        /// Headers for the polls. Polls to the origin of `url` also carry the request's headers.
+        "headers" [FreeForm]: {
+            "type": "object", "propertyNames": {"pattern": "^[A-Za-z][A-Za-z0-9-]{0,63}$"},
+            "additionalProperties": {"$ref": "#/$defs/scalar"},
+        },
+    },
     later: &["cancel"],
     hints: &[],
 };
 
 /// Reads `http: URL`, or a mapping.
-pub(super) fn read<'n>(
+fn read<'n>(
     reader: &mut Reader<'n>,
     item: Item<'n, '_>,
     index: usize,

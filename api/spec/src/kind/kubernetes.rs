@@ -4,13 +4,16 @@
 //! depends on.
 
 use quorate_expression::is_template;
+use quorate_model::workflow::SlotKind;
 use serde_json::{Map, Value as Json, json};
 
-use super::{Response, template, templates, tree};
+use super::{Kind, Palette, Response, Runs, template, templates, tree};
 use crate::diagnostic::{Code, Diagnostic, Severity};
 use crate::document::{Node, Value};
+use crate::exposure::{Destination, Exposure, Sent};
 use crate::report::Path;
-use crate::section::{Fields, Item, Reader, Schema};
+use crate::section::{Fields, Item, Reader};
+use crate::table::{Schema, key, keys, shape};
 
 /// Maximum size of a namespace's name.
 const NAMESPACE_BYTES_MAX: usize = 63;
@@ -22,29 +25,84 @@ const SUFFIXES: [&str; 13] =
 const PULL_POLICIES: [(&str, &str); 3] =
     [("missing", "IfNotPresent"), ("always", "Always"), ("never", "Never")];
 
-pub(crate) const KUBERNETES: Schema = Schema {
+pub(super) static KIND: Kind = Kind {
+    key: key! {
+        /// Run a Kubernetes Job.
+        "kubernetes" | "k8s": {"$ref": "#/$defs/kubernetes"},
+    },
+    tables: &[&KUBERNETES, &POD],
+    task_keys: &[],
+    runs: Runs::Job {
+        slot: |_| SlotKind::Remote,
+        prerequisite: "a kubeconfig or in-cluster credentials",
+    },
+    exposure: Exposure {
+        env: Sent::All,
+        destinations: &[
+            Destination::Value("/image"),
+            Destination::Value("/context"),
+            Destination::Value("/namespace"),
+            Destination::Value("/pod/spec/containers/*/image"),
+            Destination::Value("/pod/spec/initContainers/*/image"),
+        ],
+        scripts: &[],
+    },
+    palette: Palette {
+        label: "Kubernetes",
+        id: "job",
+        value: r#"{"image": "alpine:3", "command": ["echo", "hello"]}"#,
+        icon: "M8 4a4 4 0 1 0 0 8 4 4 0 0 0 0-8zM8 1.5v13M2.4 4.7l11.2 6.6m0-6.6L2.4 11.3",
+    },
+    read,
+};
+
+static KUBERNETES: Schema = Schema {
     what: "`kubernetes`",
-    keys: &[
-        "image",
-        "command",
-        "args",
-        "context",
-        "namespace",
-        "cpu",
-        "memory",
-        "pull",
-        "image_pull_secret",
-        "service_account",
-        "labels",
-        "node_selector",
-        "pod",
-    ],
-    spellings: &[
-        ("cmds", "command"),
-        ("arguments", "args"),
-        ("service_account_name", "service_account"),
-        ("template", "pod"),
-    ],
+    pointer: "/$defs/kubernetes",
+    rules: shape!({
+        "anyOf": [{"required": ["image"]}, {"required": ["pod"]}],
+        "$defs": {
+            "kubernetes_quantity": {
+                "type": ["string", "number"], "minimum": 0,
+                "pattern": "^([0-9]+(\\.[0-9]+)?(m|k|[MGT]|[KMGT]i)?|[a-z0-9.-]*\\$\\{\\{[ -~]*)$",
+            },
+        },
+    }),
+    keys: keys! {
+        /// Container image.
+        "image": {"type": "string", "pattern": "^[!-~][ -~]*$", "examples": ["alpine:3"]},
+        /// Program and arguments that replace the image's entrypoint. No shell is involved.
+        "command" | "cmds": {
+            "type": "array", "items": {"$ref": "#/$defs/scalar"},
+            "examples": [["sh", "-c", "echo hello"]],
+        },
+        /// Arguments that replace the image's default arguments.
+        "args" | "arguments": {"type": "array", "items": {"$ref": "#/$defs/scalar"}},
+        /// Context in the worker's kubeconfig. Defaults to the current context.
+        "context": {"type": "string"},
+        /// Namespace of the Job. The worker must allow it. Defaults to the context's namespace.
+        "namespace": {
+            "type": "string",
+            "pattern": "^([a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?|[a-z0-9.-]*\\$\\{\\{[ -~]*)$",
+        },
+        /// CPU request, such as 500m or 2.
+        "cpu": {"$ref": "#/$defs/kubernetes_quantity"},
+        /// Memory request and limit, such as 1Gi.
+        "memory": {"$ref": "#/$defs/kubernetes_quantity"},
+        /// When to pull the image. Defaults to the rule of Kubernetes.
+        "pull": {"enum": ["missing", "always", "never"]},
+        /// Name of the Kubernetes Secret with the registry credentials.
+        "image_pull_secret": {"type": "string"},
+        /// Service account of the pod.
+        "service_account" | "service_account_name": {"type": "string"},
+        /// Labels of the Job and its pod.
+        "labels" [FreeForm]: {"type": "object", "additionalProperties": {"$ref": "#/$defs/scalar"}},
+        /// Labels that the pod's node must have.
+        "node_selector": {"type": "object", "additionalProperties": {"$ref": "#/$defs/scalar"}},
+        /// Pod template, as in `spec.template` of a Job. The other keys apply to its first
+        /// container.
+        "pod" | "template": {},
+    },
     later: &[],
     hints: &[
         ("env", "put `env` on the task, next to `kubernetes`"),
@@ -60,10 +118,16 @@ pub(crate) const KUBERNETES: Schema = Schema {
     ],
 };
 
-pub(crate) const POD: Schema = Schema {
+static POD: Schema = Schema {
     what: "`pod`",
-    keys: &["metadata", "spec"],
-    spellings: &[],
+    pointer: "/$defs/kubernetes/properties/pod",
+    rules: shape!({}),
+    keys: keys! {
+        /// Labels and annotations of the pod.
+        "metadata": {"type": "object"},
+        /// The pod specification.
+        "spec": {"type": "object"},
+    },
     later: &[],
     hints: &[
         ("apiVersion", "`pod` is a pod template; remove `apiVersion` and `kind`"),
@@ -73,7 +137,7 @@ pub(crate) const POD: Schema = Schema {
 };
 
 /// Reads `kubernetes`. Returns the parameters for the worker.
-pub(super) fn read<'n>(
+fn read<'n>(
     reader: &mut Reader<'n>,
     item: Item<'n, '_>,
     index: usize,
@@ -81,7 +145,7 @@ pub(super) fn read<'n>(
 ) -> Map<String, Json> {
     let mut params = Map::new();
     let Some(fields) = reader.fields(item.node, &item.path, &KUBERNETES) else { return params };
-    for &key in KUBERNETES.keys {
+    for key in KUBERNETES.names() {
         let Some(item) = fields.get(key) else { continue };
         let value = match key {
             "command" | "args" => words(reader, item, index),
@@ -181,7 +245,7 @@ fn quantity<'n>(
 fn pod<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>, index: usize) -> Option<Json> {
     let fields = reader.fields(item.node, &item.path, &POD)?;
     let mut pod = json!({});
-    for &key in POD.keys {
+    for key in POD.names() {
         let Some(item) = fields.get(key) else { continue };
         if !matches!(item.node.value, Value::Map(_)) {
             reader.wrong_type(item, "a mapping");

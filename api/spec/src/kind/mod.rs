@@ -3,16 +3,16 @@
 //! Each parser produces the JSON parameters that the worker receives. The worker's code documents
 //! how they are used.
 
-pub(super) mod docker;
-pub(super) mod http;
-pub(super) mod kubernetes;
-pub(super) mod spark;
+mod docker;
+mod http;
+mod kubernetes;
+mod spark;
 pub mod spark_rules;
-pub(super) mod sql;
+mod sql;
 mod sql_file;
 mod sql_readings;
 mod sql_token;
-pub(super) mod ssh;
+mod ssh;
 pub mod statement;
 
 use std::collections::BTreeSet;
@@ -24,72 +24,98 @@ use serde_json::{Map, Value as Json, json};
 
 use crate::diagnostic::Code;
 use crate::document::Value;
+use crate::exposure::Exposure;
 use crate::name;
 use crate::report::Path;
 use crate::section::{Item, Reader};
+use crate::table::{Row, Schema, Tag};
 use crate::template::Role;
 use crate::usage::{Subject, Usage};
 use crate::uses::call::HOOKS_KIND;
 
-/// The task kinds besides scripts and templates. To add a kind, add a module, a row here, and its
-/// key to the key tables of tasks and hooks.
-pub(super) static KINDS: &[Kind] = &[
-    Kind::request("http", "status, headers, text, json, url", http::read),
-    Kind::request("sql", "rows, count, affected", sql::read),
-    Kind::remote("docker", DOCKER_KEYS, |_| SlotKind::Local, docker::read),
-    Kind::remote("kubernetes", &[], |_| SlotKind::Remote, kubernetes::read),
-    Kind::remote("ssh", &["user"], |_| SlotKind::Local, ssh::read),
-    Kind::remote("spark", spark::KEYS, spark::slot, spark::read),
-];
-
-const DOCKER_KEYS: &[&str] = &["inputs", "capture", "limits", "artifacts", "on_master_loss"];
-
-/// The task keys that apply to only some of the kinds that workers run. All apply to `run`.
-pub(super) const OPTIONAL_KEYS: [&str; 10] = [
-    "shell",
-    "capture",
-    "inputs",
-    "python",
-    "workdir",
-    "path",
-    "user",
-    "limits",
-    "artifacts",
-    "on_master_loss",
-];
+/// The task kinds besides scripts and templates, in canonical order. To add a kind, add a module
+/// that declares it, and list it here.
+pub(super) static KINDS: &[&Kind] =
+    &[&http::KIND, &sql::KIND, &docker::KIND, &kubernetes::KIND, &spark::KIND, &ssh::KIND];
 
 /// Reads the settings of the task at an index. Returns the parameters for the worker.
 type Read = for<'n> fn(&mut Reader<'n>, Item<'n, '_>, usize, &mut Response) -> Map<String, Json>;
 
-/// A task kind as it appears in workflow files.
+/// The declaration of a task kind. It has no defaults, so that a new kind states every field.
+#[cfg_attr(not(test), expect(dead_code, reason = "only the generator reads some fields"))]
 pub(super) struct Kind {
-    /// The key that selects this kind. Workers use the same name.
-    pub(super) key: &'static str,
-    /// The fields of its response, for hints. Empty if it has no response.
-    pub(super) response: &'static str,
-    /// The [`OPTIONAL_KEYS`] that apply. The others are rejected on the task, and their
-    /// workflow-wide values are not inherited.
-    pub(super) keys: &'static [&'static str],
-    /// Set for a remote job: chooses the slot that the task takes, given its parameters.
-    slot: Option<fn(&Json) -> SlotKind>,
+    /// The key that selects this kind on a task or hook. Workers use the same name.
+    pub(super) key: Row,
+    /// The key table of its settings, followed by those of nested mappings.
+    pub(super) tables: &'static [&'static Schema],
+    /// The [optional](Tag::Optional) task keys that apply. The others are rejected on the task,
+    /// and their workflow-wide values are not inherited.
+    pub(super) task_keys: &'static [&'static str],
+    runs: Runs,
+    pub(super) exposure: Exposure,
+    pub(super) palette: Palette,
     read: Read,
 }
 
-impl Kind {
-    /// A kind that sends a request and takes its outputs from the response.
-    const fn request(key: &'static str, response: &'static str, read: Read) -> Self {
-        let keys = &["limits", "artifacts", "on_master_loss"];
-        Self { key, response, keys, slot: None, read }
-    }
-
-    /// A kind that runs as a remote job.
-    const fn remote(
-        key: &'static str,
-        keys: &'static [&'static str],
+/// The way in which a worker runs a kind.
+enum Runs {
+    /// It sends a request, and takes the outputs from the response.
+    Request {
+        /// The fields of the response, for hints.
+        response: &'static str,
+    },
+    /// It hands a remote job to an engine.
+    Job {
+        /// Chooses the slot that the task takes, given its parameters.
         slot: fn(&Json) -> SlotKind,
-        read: Read,
-    ) -> Self {
-        Self { key, response: "", keys, slot: Some(slot), read }
+        /// Completes "A worker needs" in the hint for a missing worker.
+        prerequisite: &'static str,
+    },
+}
+
+/// An entry in the editor's palette.
+#[cfg_attr(not(test), expect(dead_code, reason = "only the generator reads it"))]
+pub(super) struct Palette {
+    pub(super) label: &'static str,
+    /// The id of a new task.
+    pub(super) id: &'static str,
+    /// Valid settings for a new task, as JSON.
+    pub(super) value: &'static str,
+    /// An SVG path in a box of 16 by 16.
+    pub(super) icon: &'static str,
+}
+
+/// The rows that the kinds add to the key table of a task.
+pub(super) fn keys() -> Vec<Row> {
+    KINDS.iter().map(|kind| Row { tags: &[Tag::Hook], ..kind.key }).collect()
+}
+
+/// Returns the kinds of remote job that a worker can advertise, sorted by name.
+#[must_use]
+pub fn job_kinds() -> Vec<&'static str> {
+    let jobs = KINDS.iter().filter(|kind| matches!(kind.runs, Runs::Job { .. }));
+    let mut names: Vec<_> = jobs.map(|kind| kind.key.name).chain([HOOKS_KIND]).collect();
+    names.sort_unstable();
+    names
+}
+
+/// Says what a worker needs to advertise a kind of remote job.
+#[must_use]
+pub fn prerequisite(kind: &str) -> &'static str {
+    match Kind::find(kind).map(|kind| &kind.runs) {
+        Some(Runs::Job { prerequisite, .. }) => prerequisite,
+        None if kind == HOOKS_KIND => "release 0.2.0 or later",
+        Some(Runs::Request { .. }) | None => "a release that supports them",
+    }
+}
+
+impl Kind {
+    /// The fields of the kind's response, if it has one.
+    pub(super) fn response(&self) -> Option<&'static str> {
+        match self.runs {
+            Runs::Request { response } => Some(response),
+            Runs::Job { .. } => None,
+        }
     }
 
     /// The mark of a remote job, if the action is one.
@@ -98,13 +124,13 @@ impl Kind {
         if kind.as_str() == HOOKS_KIND {
             return Some(JobKind { kind: kind.clone(), slot: SlotKind::Remote });
         }
-        let slot = Self::find(kind.as_str())?.slot?;
+        let Runs::Job { slot, .. } = Self::find(kind.as_str())?.runs else { return None };
         Some(JobKind { kind: kind.clone(), slot: slot(&params.value()) })
     }
 
     /// Finds a kind by its key.
     pub(super) fn find(key: &str) -> Option<&'static Self> {
-        KINDS.iter().find(|kind| kind.key == key)
+        KINDS.iter().copied().find(|kind| kind.key.name == key)
     }
 
     /// Reads the kind's settings and the task's `outputs`. Returns the parameters for the worker.
@@ -115,7 +141,8 @@ impl Kind {
         outputs: Option<Item<'n, '_>>,
         index: usize,
     ) -> Json {
-        let mut response = Response { texts: Map::new(), fields: self.response };
+        let mut response =
+            Response { texts: Map::new(), fields: self.response().unwrap_or_default() };
         response.outputs(reader, outputs);
         let mut params = (self.read)(reader, item, index, &mut response);
         if !response.texts.is_empty() {

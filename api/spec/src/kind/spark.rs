@@ -5,12 +5,14 @@ use quorate_model::workflow::SlotKind;
 use serde_json::{Map, Value as Json, json};
 
 use super::spark_rules::{self as rules, ClusterManager};
-use super::{Response, template, templates};
+use super::{Kind, Palette, Response, Runs, template, templates};
 use crate::diagnostic::Code;
 use crate::document::Value;
+use crate::exposure::{Destination, Exposure, Sent};
 use crate::project::Mention;
 use crate::report::Path;
-use crate::section::{Fields, Item, Reader, Schema};
+use crate::section::{Fields, Item, Reader};
+use crate::table::{Schema, key, keys, shape};
 
 /// Maximum number of entries in `conf`, and in each list.
 const ENTRIES_MAX: usize = 1_000;
@@ -18,28 +20,91 @@ const ENTRIES_MAX: usize = 1_000;
 /// Maximum number of addresses in `web_url`.
 const ADDRESSES_MAX: usize = 8;
 
-/// The optional task keys that apply.
-pub(super) const KEYS: &[&str] =
-    &["inputs", "python", "workdir", "path", "user", "limits", "artifacts"];
+pub(super) static KIND: Kind = Kind {
+    key: key! {
+        /// Run a Spark application with `spark-submit`.
+        "spark": {"$ref": "#/$defs/spark"},
+    },
+    tables: &[&SPARK],
+    task_keys: &["inputs", "python", "workdir", "path", "user", "limits", "artifacts"],
+    runs: Runs::Job { slot, prerequisite: "spark-submit on its PATH" },
+    exposure: Exposure {
+        env: Sent::All,
+        destinations: &[Destination::Value("/master"), Destination::Url("/web_url")],
+        scripts: &[],
+    },
+    palette: Palette {
+        label: "Spark",
+        id: "spark",
+        value: r#"{"application": "job.py", "master": "local[*]"}"#,
+        icon: "M9 1.8L3.5 9H8l-1 5.2L12.5 7H8z",
+    },
+    read,
+};
 
-pub(crate) const SPARK: Schema = Schema {
+static SPARK: Schema = Schema {
     what: "`spark`",
-    keys: &[
-        "application",
-        "class",
-        "args",
-        "master",
-        "deploy_mode",
-        "conf",
-        "jars",
-        "files",
-        "py_files",
-        "options",
-        "web_url",
-        "web_headers",
-        "if_not_found",
-    ],
-    spellings: &[("main_class", "class"), ("java_class", "class"), ("application_args", "args")],
+    pointer: "/$defs/spark",
+    rules: shape!({
+        "required": ["application", "master"],
+        "$defs": {
+            "spark_words": {
+                "anyOf": [
+                    {"$ref": "#/$defs/scalar"},
+                    {"type": "array", "items": {"$ref": "#/$defs/scalar"}, "maxItems": 1000},
+                ],
+            },
+            "spark_url": {"type": "string", "pattern": "^(https?://|\\$\\{\\{)"},
+        },
+    }),
+    keys: keys! {
+        /// Jar, Python or R file, as a path or a URL.
+        "application": {
+            "type": "string", "pattern": "^[!-,.-~ª-ￜ][ -~ª-ￜ]*$",
+            "examples": ["jobs/daily.py", "hdfs:///apps/etl.jar"],
+        },
+        /// Main class of a jar.
+        "class" | "main_class" | "java_class": {"type": "string"},
+        /// Arguments of the application.
+        "args" | "application_args": {"$ref": "#/$defs/spark_words"},
+        /// Master URL.
+        "master": {
+            "type": "string", "pattern": "^[!-~][ -~]*$",
+            "not": {"pattern": "^yarn-(client|cluster)$"},
+            "examples": ["local[*]", "yarn", "spark://master:7077"],
+        },
+        /// Where the driver runs: on the worker (client, the default) or in the cluster.
+        "deploy_mode": {"enum": ["client", "cluster"]},
+        /// Spark properties. Values may contain secrets.
+        "conf": {
+            "type": "object", "propertyNames": {"pattern": "^[!-<>-~]+$"},
+            "additionalProperties": {"$ref": "#/$defs/scalar"},
+        },
+        /// Jars for the class paths of the driver and the executors.
+        "jars": {"$ref": "#/$defs/spark_words"},
+        /// Files for the working directory of each executor.
+        "files": {"$ref": "#/$defs/spark_words"},
+        /// Python files and archives for PYTHONPATH.
+        "py_files": {"$ref": "#/$defs/spark_words"},
+        /// More options of spark-submit, one word per item.
+        "options": {"$ref": "#/$defs/spark_words", "examples": [["--queue", "etl"]]},
+        /// Web address of the standalone master or the ResourceManager, for cluster mode. List
+        /// every standby too.
+        "web_url": {
+            "anyOf": [
+                {"$ref": "#/$defs/spark_url"},
+                {"type": "array", "items": {"$ref": "#/$defs/spark_url"}, "maxItems": 8},
+            ],
+        },
+        /// Headers for requests to `web_url`. Values may contain secrets.
+        "web_headers": {
+            "type": "object", "propertyNames": {"pattern": "^[A-Za-z][A-Za-z0-9-]{0,63}$"},
+            "additionalProperties": {"$ref": "#/$defs/scalar"},
+        },
+        /// Action when the job may have been submitted but the cluster does not list it. The
+        /// default, hold, waits for an operator. With submit, the job may run twice.
+        "if_not_found": {"enum": ["hold", "submit"]},
+    },
     later: &[],
     hints: &[
         ("env", "put `env` on the task, next to `spark`"),
@@ -54,12 +119,12 @@ pub(crate) const SPARK: Schema = Schema {
 };
 
 /// In client mode the driver runs on the worker. In cluster mode the task only waits.
-pub(super) fn slot(params: &Json) -> SlotKind {
+fn slot(params: &Json) -> SlotKind {
     if params["deploy_mode"] == "cluster" { SlotKind::Remote } else { SlotKind::Local }
 }
 
 /// Reads `spark`. Returns the parameters for the worker.
-pub(super) fn read<'n>(
+fn read<'n>(
     reader: &mut Reader<'n>,
     item: Item<'n, '_>,
     index: usize,

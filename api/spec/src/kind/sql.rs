@@ -6,12 +6,14 @@ use serde_json::{Map, Value as Json, json};
 
 use super::sql_readings::{Readings, Setting, Source};
 use super::statement::{Dialect, Statement};
-use super::{Response, sql_file, template, tree};
+use super::{Kind, Palette, Response, Runs, sql_file, template, tree};
 use crate::diagnostic::{Code, Diagnostic, Severity};
 use crate::document::Value;
+use crate::exposure::{Destination, Exposure, Sent};
 use crate::name;
 use crate::report::Path;
-use crate::section::{Fields, Item, Reader, Schema};
+use crate::section::{Fields, Item, Reader};
+use crate::table::{Schema, key, keys, shape};
 
 /// Maximum total size of the statements. Longer SQL belongs in a file run by the database's client.
 const QUERY_BYTES_MAX: usize = 256 * 1024;
@@ -26,24 +28,78 @@ pub(super) const USE_BIND: &str =
 /// Bind parameters that the worker provides, so they need no entry in `params`.
 const BUILT_IN: [&str; 2] = ["quorate_fencing_token", "quorate_idempotency_key"];
 
-pub(crate) const SQL: Schema = Schema {
+pub(super) static KIND: Kind = Kind {
+    key: key! {
+        /// Run SQL statements on a database.
+        "sql": {"$ref": "#/$defs/sql"},
+    },
+    tables: &[&SQL],
+    task_keys: &["limits", "artifacts", "on_master_loss"],
+    runs: Runs::Request { response: "rows, count, affected" },
+    exposure: Exposure {
+        env: Sent::All,
+        destinations: &[Destination::Connection("/connection")],
+        scripts: &[],
+    },
+    palette: Palette {
+        label: "SQL",
+        id: "query",
+        value: r#"{"connection": "WAREHOUSE", "query": "select 1"}"#,
+        icon: "M3 4c0-2.6 10-2.6 10 0S3 6.6 3 4v8c0 2.6 10 2.6 10 0V4M3 8c0 2.6 10 2.6 10 0",
+    },
+    read,
+};
+
+static SQL: Schema = Schema {
     what: "`sql`",
-    keys: &["connection", "query", "file", "params", "expect", "transaction", "once"],
-    spellings: &[
-        ("datasource", "connection"),
-        ("database", "connection"),
-        ("url", "connection"),
-        ("sql", "query"),
-        ("statement", "query"),
-        ("statements", "query"),
-        ("parameters", "params"),
-    ],
+    pointer: "/$defs/sql",
+    rules: shape!({
+        "required": ["connection"], "oneOf": [{"required": ["query"]}, {"required": ["file"]}],
+        "$defs": {"statement": {"type": "string", "pattern": "[^ \\t\\r\\n]"}},
+    }),
+    keys: keys! {
+        /// Name of the `env` or `secrets` entry that holds the database URL, or the URL itself if
+        /// it has no password.
+        "connection" | "datasource" | "database" | "url": {
+            "type": "string", "pattern": "^[A-Za-z][ -~]{0,200}$",
+            "not": {"pattern": "://[^/]*:[^/]*@"},
+            "examples": ["WAREHOUSE", "sqlite:/srv/sales.db"],
+        },
+        /// SQL statements separated by semicolons, or a list with one statement per item. Bind
+        /// values by name: `:day`.
+        "query" | "sql" | "statement" | "statements": {
+            "anyOf": [
+                {"$ref": "#/$defs/statement"},
+                {
+                    "type": "array", "items": {"$ref": "#/$defs/statement"}, "minItems": 1,
+                    "maxItems": 1000,
+                },
+            ],
+            "examples": ["delete from sales where day = :day"],
+        },
+        /// File with the SQL statements, instead of `query`. The path is relative to the workflow
+        /// file, and the file need not be listed in `files`.
+        "file": {"$ref": "#/$defs/file_path", "examples": ["sql/load.sql"]},
+        /// Values of the bind parameters. They are never interpolated into a statement.
+        "params" | "parameters" [FreeForm]: {
+            "type": "object", "propertyNames": {"pattern": "^[A-Za-z_ª-ￜ][A-Za-z0-9_ª-ￜ]{0,127}$"},
+            "examples": [{"day": "${{ params.day }}"}],
+        },
+        /// Condition on `response`. If it is false, the task fails and its changes are rolled back.
+        "expect" [Condition]: {"type": "string", "examples": ["response.affected > 0"]},
+        /// Whether to run all statements in one transaction. Defaults to true if there are several
+        /// statements, or if `expect` or `once` is set.
+        "transaction": {"type": "boolean"},
+        /// Record completion in the database, in the same transaction, so that a later attempt does
+        /// not repeat the statements.
+        "once": {"type": "boolean", "default": false},
+    },
     later: &[],
     hints: &[("outputs", "put `outputs` on the task, next to `sql`")],
 };
 
 /// Reads `sql`.
-pub(super) fn read<'n>(
+fn read<'n>(
     reader: &mut Reader<'n>,
     item: Item<'n, '_>,
     index: usize,

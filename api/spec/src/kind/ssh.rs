@@ -3,13 +3,16 @@
 use std::ops::RangeInclusive;
 
 use quorate_expression::is_template;
+use quorate_model::workflow::SlotKind;
 use serde_json::{Map, Value as Json, json};
 
 use super::docker::argument;
-use super::{Response, template};
+use super::{Kind, Palette, Response, Runs, template};
 use crate::diagnostic::Code;
+use crate::exposure::{Destination, Exposure, Sent};
 use crate::report::Path;
-use crate::section::{Item, Reader, Schema};
+use crate::section::{Item, Reader};
+use crate::table::{Schema, key, keys, shape};
 use crate::template::Role;
 
 /// Maximum number of entries in `options`.
@@ -30,20 +33,75 @@ const RESERVED: [&str; 8] = [
     "LogLevel",
 ];
 
-pub(crate) const SSH: Schema = Schema {
+pub(super) static KIND: Kind = Kind {
+    key: key! {
+        /// Run a script on another machine over SSH.
+        "ssh": {"$ref": "#/$defs/ssh"},
+    },
+    tables: &[&SSH],
+    task_keys: &["user"],
+    runs: Runs::Job { slot: |_| SlotKind::Local, prerequisite: "the OpenSSH client on its PATH" },
+    exposure: Exposure {
+        env: Sent::All,
+        destinations: &[
+            Destination::Value("/host"),
+            Destination::Value("/port"),
+            Destination::Value("/user"),
+            Destination::Value("/known_hosts"),
+            Destination::Value("/config"),
+            Destination::Value("/options"),
+        ],
+        scripts: &["/run"],
+    },
+    palette: Palette {
+        label: "SSH",
+        id: "ssh",
+        value: r#"{"host": "host.example.com", "run": "echo hello"}"#,
+        icon: "M2 3h12v8H2zM5.5 14h5M8 11v3M5 5.5L6.5 7 5 8.5",
+    },
+    read,
+};
+
+static SSH: Schema = Schema {
     what: "`ssh`",
-    keys: &[
-        "host",
-        "port",
-        "user",
-        "key",
-        "known_hosts",
-        "config",
-        "options",
-        "disconnect_timeout",
-        "run",
-    ],
-    spellings: &[("command", "run"), ("script", "run"), ("username", "user")],
+    pointer: "/$defs/ssh",
+    rules: shape!({"required": ["host", "run"]}),
+    keys: keys! {
+        /// Host name, address, or alias from the SSH configuration.
+        "host": {"type": "string", "examples": ["etl.example.com"]},
+        /// Port of the SSH server.
+        "port": {"type": "integer", "minimum": 1, "maximum": 65535, "default": 22},
+        /// User on the host.
+        "user" | "username": {"type": "string"},
+        /// Private key, from a secret. The default is the keys of the worker's user.
+        "key": {
+            "type": "string", "pattern": "^\\$\\{\\{ *[a-z]+\\.[A-Za-z][A-Za-z0-9_.]* *\\}\\}$",
+            "examples": ["${{ secrets.SSH_KEY }}"],
+        },
+        /// The host's public keys, as `known_hosts` lines. The default is the files of the worker's
+        /// user.
+        "known_hosts": {
+            "anyOf": [
+                {"type": "string", "pattern": "^[!-~]+ [!-~]+ [!-~][ -~\\n]*$"},
+                {
+                    "type": "string",
+                    "pattern": "^\\$\\{\\{ *[a-z]+\\.[A-Za-z][A-Za-z0-9_.]* *\\}\\}$",
+                },
+            ],
+        },
+        /// SSH configuration file on the worker, or `none`.
+        "config": {"type": "string"},
+        /// Further OpenSSH options.
+        "options": {
+            "type": "object", "propertyNames": {"pattern": "^[A-Za-z0-9]+$"},
+            "additionalProperties": {"$ref": "#/$defs/scalar"}, "maxProperties": 64,
+            "examples": [{"ProxyJump": "bastion.example.com"}],
+        },
+        /// Time without a heartbeat from the worker after which the host stops the script.
+        "disconnect_timeout": {"$ref": "#/$defs/timeout", "default": "1m"},
+        /// Script that runs on the host.
+        "run" | "command" | "script": {"type": "string", "pattern": "\\S"},
+    },
     later: &[],
     hints: &[
         ("env", "put `env` on the task, next to `ssh`"),
@@ -53,7 +111,7 @@ pub(crate) const SSH: Schema = Schema {
 };
 
 /// Reads `ssh`. Returns the parameters for the worker.
-pub(super) fn read<'n>(
+fn read<'n>(
     reader: &mut Reader<'n>,
     item: Item<'n, '_>,
     index: usize,

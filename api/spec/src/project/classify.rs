@@ -75,9 +75,9 @@ fn by_keys(keys: &[&str], is_marked: bool) -> FileKind {
         FILE.word(key).is_some_and(|word| BODY.contains(&word))
             || name::nearest(key, BODY).is_some()
     };
-    let is_setting = |key: &&str| name::nearest(key, PROJECT.keys.iter().copied()).is_some();
+    let is_setting = |key: &&str| name::nearest(key, PROJECT.names()).is_some();
     // Task keys such as `resources` are common in other files, and mean nothing without `run`.
-    let is_own = |word: &&str| FILE.keys.iter().take_while(|key| **key != "run").any(|k| k == word);
+    let is_own = |word: &&str| FILE.names().take_while(|key| *key != "run").any(|k| k == *word);
     let known = keys.iter().filter_map(|key| FILE.word(key)).filter(is_own).count();
     if keys.contains(&"apiVersion") {
         FileKind::Unrelated

@@ -12,7 +12,8 @@ use quorate_model::{
 use crate::diagnostic::{Code, Diagnostic, Severity, Span};
 use crate::document::{Node, Value};
 use crate::report::Path;
-use crate::section::{Item, Reader, Schema};
+use crate::section::{Item, Reader};
+use crate::table::{Schema, keys, shape};
 use crate::template::Role;
 use crate::{default, name, stray_syntax};
 
@@ -30,10 +31,48 @@ const SECRET_URLS: [&str; 4] = ["slack", "dingtalk", "wecom", "feishu"];
 
 const OWN_FILE: &str = "put each workflow in a file of its own";
 
-pub(crate) const PROJECT: Schema = Schema {
+pub(crate) static PROJECT: Schema = Schema {
     what: "a project file",
-    keys: &["pools", "calendars", "variables", "environments", "channels"],
-    spellings: &[],
+    pointer: "",
+    rules: shape! {
+        /// The cluster settings that `quorate apply` creates or updates before the workflows of a
+        /// project.
+        {
+            "$id": "urn:quorate:project:1", "title": "Quorate project",
+            "$defs": {
+                "strings": {
+                    "type": "object",
+                    "additionalProperties": {"type": ["string", "number", "boolean"]},
+                },
+            },
+        }
+    },
+    keys: keys! {
+        /// Pools by name. A number sets `slots`.
+        "pools": {
+            "type": "object", "maxProperties": 10000,
+            "additionalProperties": {
+                "anyOf": [{"$ref": "#/$defs/pool/properties/slots"}, {"$ref": "#/$defs/pool"}],
+            },
+        },
+        /// Calendars by name. A schedule selects one with `calendar: NAME`.
+        "calendars": {
+            "type": "object", "maxProperties": 10000,
+            "additionalProperties": {"$ref": "#/$defs/calendar"},
+        },
+        /// Variables, available to templates as vars.NAME.
+        "variables": {
+            "type": "object", "maxProperties": 10000,
+            "additionalProperties": {"type": ["string", "number", "boolean", "array", "object"]},
+        },
+        /// Environments by name. A workflow or a task selects one with `environment: NAME`.
+        "environments": {
+            "type": "object", "maxProperties": 10000,
+            "additionalProperties": {"$ref": "#/$defs/environment"},
+        },
+        /// Notification channels by name.
+        "channels": {"type": "object", "additionalProperties": {"$ref": "#/$defs/channel"}},
+    },
     later: &[],
     hints: &[
         ("secrets", "secrets do not belong in a file; use `quorate secret set NAME`"),
@@ -46,34 +85,75 @@ pub(crate) const PROJECT: Schema = Schema {
     ],
 };
 
-pub(crate) const POOL: Schema = Schema {
+pub(crate) static POOL: Schema = Schema {
     what: "a pool",
-    keys: &["slots"],
-    spellings: &[],
+    pointer: "/$defs/pool",
+    rules: shape!({"required": ["slots"]}),
+    keys: keys! {
+        /// Number of slots.
+        "slots": {"type": "integer", "minimum": 0},
+    },
     later: &[],
     hints: &[("size", "use `slots`"), ("limit", "use `slots`")],
 };
 
-pub(crate) const CALENDAR: Schema = Schema {
+pub(crate) static CALENDAR: Schema = Schema {
     what: "a calendar",
-    keys: &["include", "exclude", "shift"],
-    spellings: &[],
+    pointer: "/$defs/calendar",
+    rules: shape!({
+        "$defs": {
+            "days": {
+                "anyOf": [{"type": "string"}, {"type": "array", "items": {"type": "string"}}],
+                "examples": ["MON-FRI", ["12-25", "2026-12-24..2027-01-02"]],
+            },
+        },
+    }),
+    keys: keys! {
+        /// Days to include. Defaults to all days.
+        "include": {"$ref": "#/$defs/days"},
+        /// Days to exclude.
+        "exclude": {"$ref": "#/$defs/days"},
+        /// How to handle a run on a day outside the calendar: skip it, or move it to the next or
+        /// previous included day.
+        "shift": {"enum": ["skip", "next", "previous"], "default": "skip"},
+    },
     later: &[],
     hints: &[("holidays", "use `exclude: [12-25, 2026-04-06]`")],
 };
 
-pub(crate) const ENVIRONMENT: Schema = Schema {
+pub(crate) static ENVIRONMENT: Schema = Schema {
     what: "an environment",
-    keys: &["env", "setup"],
-    spellings: &[],
+    pointer: "/$defs/environment",
+    rules: shape!({}),
+    keys: keys! {
+        /// Environment variables. Values can be templates; `$NAME` is not expanded.
+        "env": {"$ref": "#/$defs/strings"},
+        /// Shell commands that are sourced before the task.
+        "setup": {"type": "string", "examples": [". /opt/spark/env.sh"]},
+    },
     later: &[],
     hints: &[("secrets", "use `env: {NAME: \"${{ secrets.NAME }}\"}`")],
 };
 
-pub(crate) const CHANNEL: Schema = Schema {
+pub(crate) static CHANNEL: Schema = Schema {
     what: "a channel",
-    keys: &["kind", "options", "when", "every"],
-    spellings: &[],
+    pointer: "/$defs/channel",
+    rules: shape!({"required": ["kind"], "$defs": {"event": {"enum": AlertKind::ALL.map(AlertKind::text)}}}),
+    keys: keys! {
+        /// Channel kind, as in `quorate channel set`.
+        "kind": {"type": "string", "examples": ["slack", "email", "webhook"]},
+        /// Options of that kind. Write a credential as `${{ secrets.NAME }}`.
+        "options": {"$ref": "#/$defs/strings"},
+        /// Events to send for the cluster and for workflows without `alerts`. Defaults to all
+        /// problems.
+        "when": {
+            "anyOf": [
+                {"$ref": "#/$defs/event"}, {"type": "array", "items": {"$ref": "#/$defs/event"}},
+            ],
+        },
+        /// Minimum interval between messages, up to 24h.
+        "every": {"type": "string", "default": "1m"},
+    },
     later: &[],
     hints: &[("type", "use `kind`"), ("url", "use `options: {url: ...}`")],
 };

@@ -9,6 +9,7 @@ use serde_json::Value;
 
 use super::inputs::{Tracer, is_web_url, origin};
 use super::{INHERITED_ENV, WHOLE_ENV};
+use crate::exposure::{Destination, Exposure, Sent, strings_at};
 
 /// The endings of environment variables that tell a program where to connect.
 const HOST_ENDINGS: [&str; 10] =
@@ -80,33 +81,47 @@ fn holds_secret(definition: &Definition, value: &Value) -> bool {
 
 /// Returns the kind and parameters of each piece of work that a task gives to a worker.
 fn work_of(task: &TaskDefinition) -> Vec<(&str, Value)> {
-    if let Action::Work { kind, params } = &task.action {
-        return vec![(kind.as_str(), params.value())];
-    }
-    let terms = task.action.wait().into_iter().flat_map(|wait| wait.terms());
-    let sensors = terms.filter_map(|term| {
+    let wait = match &task.action {
+        Action::Work { kind, params } => return vec![(kind.as_str(), params.value())],
+        Action::Wait(wait) => wait,
+        Action::Noop | Action::Switch(_) | Action::Approval(_) | Action::Workflow(_) => {
+            return Vec::new();
+        }
+    };
+    let sensors = wait.terms().filter_map(|term| {
         let Term::Look { kind, params } = term else { return None };
         Some((kind.as_str(), params.value()))
     });
     sensors.filter(|(kind, _)| *kind != "file").collect()
 }
 
-/// Traces the values that choose the machine or the image of a remote job, which gets the task's
-/// environment.
-fn trace_engine(tracer: &mut Tracer<'_>, at: u32, kind: &str, params: &Value) {
-    let places: &[&str] = match kind {
-        "docker" => &["/image"],
-        "kubernetes" => &["/image", "/context", "/namespace"],
-        "spark" => &["/master"],
-        "ssh" => &["/host", "/port", "/user", "/known_hosts", "/config", "/options"],
-        _ => return,
-    };
-    let lists = ["/pod/spec/containers", "/pod/spec/initContainers"].into_iter();
-    let containers = lists.filter_map(|list| params.pointer(list)?.as_array()).flatten();
-    let values = places.iter().filter_map(|place| params.pointer(place));
-    values.chain(containers.map(|one| &one["image"])).for_each(|value| tracer.tree(at, value));
-    let web_urls = params["web_url"].as_array().into_iter().flatten();
-    web_urls.filter_map(Value::as_str).for_each(|url| tracer.template(at, origin(url)));
+/// Traces the parameters that choose a destination. Returns the connections among them.
+fn trace_params<'v>(
+    tracer: &mut Tracer<'_>,
+    at: u32,
+    destinations: &[Destination],
+    params: &'v Value,
+) -> Vec<&'v str> {
+    let (mut texts, mut connections) = (Vec::new(), Vec::new());
+    for destination in destinations {
+        match *destination {
+            Destination::Value(path) => texts.extend(strings_at(params, path)),
+            Destination::Url(path) => {
+                texts.extend(strings_at(params, path).into_iter().map(origin))
+            }
+            Destination::Connection(path) => connections.extend(strings_at(params, path)),
+            Destination::Variables(path) => {
+                let variables = params.pointer(path).and_then(Value::as_object);
+                for (name, value) in variables.into_iter().flatten() {
+                    // Sqoop's name for its URL.
+                    let name = if name == "connect" { "url" } else { name };
+                    tracer.variable(at, name, value.as_str().unwrap_or_default());
+                }
+            }
+        }
+    }
+    texts.iter().chain(&connections).for_each(|text| tracer.template(at, text));
+    connections
 }
 
 /// Traces the destinations of a task that has a secret.
@@ -118,9 +133,11 @@ pub(super) fn trace(
 ) {
     let env = environment(definition, task, stored);
     for (kind, params) in work_of(task) {
-        let connection = params["connection"].as_str().unwrap_or_default();
-        // An HTTP task sends no environment variable, except the password of its proxy.
-        let is_read = |name: &str| kind != "http" || name.to_ascii_uppercase().ends_with("_PROXY");
+        let exposure = Exposure::of(kind);
+        let is_read = |name: &str| match exposure.env {
+            Sent::All => true,
+            Sent::Proxies => name.to_ascii_uppercase().ends_with("_PROXY"),
+        };
         let values = env.iter().filter(|(name, _)| is_read(name));
         let values = values.flat_map(|(name, all)| all.iter().map(move |one| (*name, *one)));
         let with_secret: Vec<_> =
@@ -129,25 +146,19 @@ pub(super) fn trace(
         if !is_in_params && with_secret.is_empty() {
             continue;
         }
-        let urls = [&params["url"], &params["job"]["poll"]].into_iter().filter(|_| is_in_params);
-        urls.filter_map(Value::as_str).for_each(|url| tracer.template(at, origin(url)));
-        for (name, value) in params["with"].as_object().into_iter().flatten() {
-            // Sqoop's name for its URL.
-            let name = if name == "connect" { "url" } else { name };
-            tracer.variable(at, name, value.as_str().unwrap_or_default());
-        }
-        trace_engine(tracer, at, kind, &params);
-        tracer.template(at, connection);
+        let is_for_proxy = !is_in_params && exposure.env == Sent::Proxies;
+        let destinations = if is_for_proxy { &[] } else { exposure.destinations };
+        let connections = trace_params(tracer, at, destinations, &params);
         tracer.input(at, INHERITED_ENV);
         // A template can name any variable.
-        let names_any = is_template(connection) && !connection.contains("://");
+        let names_any = connections.iter().any(|text| is_template(text) && !text.contains("://"));
         if names_any {
             tracer.input(at, WHOLE_ENV);
-        } else if !connection.is_empty() {
+        } else {
             let is_own =
-                task.env.contains_key(connection) || definition.env.contains_key(connection);
-            if !is_own {
-                tracer.input(at, &format!("{INHERITED_ENV}.{connection}"));
+                |name: &str| task.env.contains_key(name) || definition.env.contains_key(name);
+            for name in connections.iter().filter(|name| !is_own(name)) {
+                tracer.input(at, &format!("{INHERITED_ENV}.{name}"));
             }
         }
         // An environment that holds both a host and the secrets for it keeps them together.
@@ -155,7 +166,7 @@ pub(super) fn trace(
             is_in_params || with_secret.iter().any(|(_, one)| one.selector != Some(selector))
         };
         for (name, Candidate { text, selector }) in values {
-            if names_any || name == connection {
+            if names_any || connections.contains(&name) {
                 tracer.template(at, text);
             } else if !tracer.variable(at, name, text) {
                 continue;

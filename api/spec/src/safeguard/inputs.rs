@@ -11,7 +11,7 @@ use serde_json::Value;
 use super::destination::{is_url, names_host};
 use super::written::strings_behind;
 use super::{INHERITED_ENV, Sensitive, WHOLE_ENV, allowed};
-use crate::reference::{Reference, references_in, references_of_condition};
+use crate::reference::{Reference, Root, references_in, references_of_condition};
 
 /// Returns the references of a template or condition.
 pub(super) fn references(text: &str, is_condition: bool) -> BTreeSet<Reference> {
@@ -196,14 +196,19 @@ impl<'d> Tracer<'d> {
             let each = definition.tasks[task as usize].for_each.as_ref();
             if let Some(each) = each.filter(|each| each.name.as_str() == root) {
                 self.push_tree(&each.items.value());
-            } else if root == "vars" || root == "tasks" {
-                self.input(task, &input);
-            } else if root == "env" {
-                let env = definition.env.iter().filter(|(name, _)| is_meant(name));
-                env.for_each(|(_, text)| self.push_text(text));
-            } else if root == "params" {
-                let names = definition.params.keys().filter(|name| is_meant(name.as_str()));
-                names.for_each(|name| self.param(task, name.as_str()));
+                continue;
+            }
+            match Root::find(&root) {
+                Some(Root::Vars | Root::Tasks) => self.input(task, &input),
+                Some(Root::Env) => {
+                    let env = definition.env.iter().filter(|(name, _)| is_meant(name));
+                    env.for_each(|(_, text)| self.push_text(text));
+                }
+                Some(Root::Params) => {
+                    let names = definition.params.keys().filter(|name| is_meant(name.as_str()));
+                    names.for_each(|name| self.param(task, name.as_str()));
+                }
+                Some(Root::Run | Root::Secrets | Root::Workflow) | None => {}
             }
         }
     }

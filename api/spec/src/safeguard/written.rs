@@ -7,7 +7,7 @@ use quorate_model::{Json, Name, SettingValue, Settings};
 use serde_json::Value;
 
 use super::inputs::references;
-use crate::reference::Reference;
+use crate::reference::{Reference, Root};
 
 /// Returns the strings that a template of a task reads if the caller overrides nothing: variables,
 /// defaults, the parameters of schedules, `env` and `for_each` items.
@@ -62,15 +62,15 @@ fn values_of(
 ) -> Vec<Value> {
     let is_meant = |other: &str| name.is_none_or(|name| name == other);
     let meant = |(name, value): (&Name, &Json)| is_meant(name.as_str()).then(|| value.value());
-    match root {
-        "vars" => {
+    match Root::find(root) {
+        Some(Root::Vars) => {
             let shared = variables.iter().filter_map(|(name, one)| {
                 let SettingValue::Variable(value) = &one.value else { return None };
                 (!definition.vars.contains_key(name)).then_some((name, value))
             });
             definition.vars.iter().chain(shared).filter_map(meant).collect()
         }
-        "params" => {
+        Some(Root::Params) => {
             let params = definition.params.iter();
             let defaults = params.filter_map(|(name, one)| Some((name, one.default.as_ref()?)));
             let scheduled = definition.schedules.iter().filter_map(|one| {
@@ -79,10 +79,10 @@ fn values_of(
             });
             defaults.filter_map(meant).chain(scheduled).collect()
         }
-        "env" => {
+        Some(Root::Env) => {
             let env = definition.env.iter().filter(|(name, _)| is_meant(name));
             env.map(|(_, text)| Value::from(text.as_str())).collect()
         }
-        _ => Vec::new(),
+        Some(Root::Run | Root::Secrets | Root::Tasks | Root::Workflow) | None => Vec::new(),
     }
 }

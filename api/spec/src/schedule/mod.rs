@@ -20,34 +20,90 @@ use crate::arguments::typed;
 use crate::diagnostic::{Code, Diagnostic, Severity};
 use crate::document::{Node, Value};
 use crate::report::Path;
-use crate::section::{Fields, Item, Reader, Schema};
+use crate::section::{Fields, Item, Reader};
+use crate::table::{Schema, keys, shape};
 use crate::{cron_hash, default, duration, name, workflow};
 
-pub(crate) const SCHEDULE: Schema = Schema {
+pub(crate) static SCHEDULE: Schema = Schema {
     what: "a schedule",
-    keys: &[
-        "name", "cron", "every", "at", "timezone", "dialect", "dst", "start", "end", "jitter",
-        "calendar", "params", "paused",
-    ],
-    spellings: &[
-        ("time_zone", "timezone"),
-        ("tz", "timezone"),
-        ("crontab", "cron"),
-        ("expression", "cron"),
-        ("interval", "every"),
-        ("start_date", "start"),
-        ("start_time", "start"),
-        ("end_date", "end"),
-        ("end_time", "end"),
-    ],
+    pointer: "/$defs/schedule",
+    rules: shape!({
+        "oneOf": [
+            {"required": ["cron"]}, {"required": ["every"], "properties": {"dialect": false}},
+            {"required": ["at"], "properties": {"dialect": false}},
+        ],
+        "$defs": {
+            "cron": {
+                "type": "string", "maxLength": 256,
+                "examples": ["0 2 * * *", "@daily", "@every 10m"],
+            },
+        },
+    }),
+    keys: keys! {
+        /// Name of the schedule, unique within the workflow. A schedule with the same name in a new
+        /// version continues from where the previous one stopped.
+        "name": {"$ref": "#/$defs/name"},
+        /// Cron expression: minute, hour, day, month and weekday, optionally with seconds first and
+        /// the year last. Supports `L`, `W` and `#`. `H` is a number derived from the workflow
+        /// name, to spread load. A leading `CRON_TZ=ZONE` or `TZ=ZONE` sets the time zone.
+        "cron" | "crontab" | "expression": {"$ref": "#/$defs/cron"},
+        /// Fixed interval, counted from `start`, or from 1970 if there is no `start`.
+        "every" | "interval": {"$ref": "#/$defs/timeout"},
+        /// A timestamp or a list of timestamps.
+        "at": {
+            "anyOf": [
+                {"type": "string"},
+                {"type": "array", "items": {"type": "string"}, "minItems": 1, "maxItems": 1000},
+            ],
+            "examples": ["2026-12-24T18:00"],
+        },
+        /// Time zone of the schedule. Defaults to the workflow's time zone.
+        "timezone" | "time_zone" | "tz": {"type": "string", "examples": ["Europe/Paris"]},
+        /// The tool that `cron` was written for. With `posix`, a day fires if the day field or the
+        /// weekday field matches. `vixie` requires both if either starts with `*`, as a crontab
+        /// does. With `quartz`, seconds come first, weekdays count from 1 (Sunday) and ranges can
+        /// wrap around.
+        "dialect": {"enum": ["posix", "vixie", "quartz"], "default": "posix"},
+        /// Daylight saving policy. For a skipped time, `shift` moves it forward by the clock change
+        /// and `skip` omits it. For a repeated time, use `first`, `last` or `both`. The default is
+        /// shift and first, or skip and both for schedules that fire every hour.
+        "dst": {
+            "anyOf": [
+                {"enum": ["shift", "skip", "first", "last", "both"]},
+                {"type": "array", "items": {"enum": ["shift", "skip", "first", "last", "both"]}},
+            ],
+        },
+        /// The schedule does not fire before this time.
+        "start" | "start_date" | "start_time": {"type": "string", "examples": ["2026-11-20"]},
+        /// The schedule does not fire after this time.
+        "end" | "end_date" | "end_time": {"type": "string", "examples": ["2027-11-20T09:30"]},
+        /// Maximum extra delay before each run starts, to spread load.
+        "jitter": {"$ref": "#/$defs/duration"},
+        /// Calendar, created with `quorate calendar set`, that limits the days on which the
+        /// schedule fires.
+        "calendar": {"$ref": "#/$defs/name", "examples": ["business-days"]},
+        /// Parameters for the scheduled runs.
+        "params" [FreeForm]: {"type": "object", "propertyNames": {"$ref": "#/$defs/name"}},
+        /// Start paused. `quorate schedule resume` starts the schedule for good, even if later
+        /// versions keep this key. Removing the key also starts it.
+        "paused": {"type": "boolean", "default": false},
+    },
     later: &[],
     hints: &[("catchup", "put `catchup` next to `schedule`; it applies to all schedules")],
 };
 
-pub(crate) const CATCH_UP: Schema = Schema {
+pub(crate) static CATCH_UP: Schema = Schema {
     what: "`catchup`",
-    keys: &["mode", "window", "limit"],
-    spellings: &[("max", "limit")],
+    pointer: "/$defs/catchup",
+    rules: shape!({"required": ["mode"]}),
+    keys: keys! {
+        /// Which missed scheduled times still start a run.
+        "mode": {"enum": ["none", "last", "all"]},
+        /// Ignore missed times that are older than this.
+        "window": {"$ref": "#/$defs/duration"},
+        /// Maximum number of missed times to run. The most recent ones are kept.
+        "limit" | "max": {"type": "integer", "minimum": 0, "maximum": 1000, "default": 100},
+    },
     later: &[],
     hints: &[],
 };

@@ -12,7 +12,8 @@ use super::call::{Call, Hooks, Input, Presence};
 use crate::diagnostic::{Code, Diagnostic};
 use crate::document::{Node, Value};
 use crate::report::Path;
-use crate::section::{Fields, Item, Reader, Schema};
+use crate::section::{Fields, Item, Reader};
+use crate::table::{Schema, keys, shape};
 use crate::template::Role;
 use crate::usage::{Subject, Usage};
 use crate::{name, params, stray_syntax};
@@ -30,10 +31,37 @@ const POLL_DEFAULT: DurationMs = DurationMs(10_000);
 
 const SUBMIT_TIMEOUT_DEFAULT: DurationMs = DurationMs(600_000);
 
-pub(crate) const TEMPLATE: Schema = Schema {
+pub(crate) static TEMPLATE: Schema = Schema {
     what: "a template",
-    keys: &["kind", "description", "inputs", "one_of", "outputs", "shell", "run", "hooks"],
-    spellings: &[("params", "inputs"), ("parameters", "inputs")],
+    pointer: "",
+    rules: shape!({
+        "$id": "urn:quorate:template:1", "title": "Quorate task template", "required": ["kind"],
+        "oneOf": [{"required": ["run"]}, {"required": ["hooks"]}],
+    }),
+    keys: keys! {
+        /// Marks the file as a template.
+        "kind": {"const": "template"},
+        /// Human-readable description.
+        "description": {"type": "string"},
+        /// Inputs that a task sets in `with`. A script reads `day` as `$INPUT_DAY`.
+        "inputs" | "params" | "parameters": {
+            "type": "object", "maxProperties": 64,
+            "propertyNames": {"pattern": "^[a-z][a-z0-9_]{0,63}$"},
+            "additionalProperties": {"$ref": "#/$defs/input"},
+        },
+        /// Optional inputs of which a task must set exactly one.
+        "one_of": {"type": "array", "items": {"type": "string"}, "minItems": 2},
+        /// Names and descriptions of the outputs. Other tasks can read only these.
+        "outputs": {
+            "type": "object", "maxProperties": 64,
+            "additionalProperties": {"type": ["string", "null"]},
+        },
+        /// Interpreter for the script or the hooks, as for a task's `run`.
+        "shell": {"type": ["string", "array"], "items": {"type": "string"}, "default": "bash"},
+        /// Script to run. It cannot contain expressions.
+        "run": {"type": "string", "minLength": 1},
+        "hooks": {"$ref": "#/$defs/hooks"},
+    },
     later: &[],
     hints: &[
         ("name", "a template is named after its file"),
@@ -46,19 +74,32 @@ pub(crate) const TEMPLATE: Schema = Schema {
     ],
 };
 
-pub(crate) const HOOKS: Schema = Schema {
+pub(crate) static HOOKS: Schema = Schema {
     what: "`hooks`",
-    keys: &[
-        "poll",
-        "submit_timeout",
-        "unique_names",
-        "common",
-        "find",
-        "submit",
-        "follow",
-        "cancel",
-    ],
-    spellings: &[],
+    pointer: "/$defs/hooks",
+    rules: shape! {
+        /// Scripts that manage a job on another engine.
+        {"required": ["find", "submit", "follow", "cancel"]}
+    },
+    keys: keys! {
+        /// Longest pause between two runs of `follow`.
+        "poll": {"type": "string", "default": "10s"},
+        /// How long `submit` may run.
+        "submit_timeout": {"type": "string", "default": "10m"},
+        /// The engine never runs two jobs of one name, so `submit` may be repeated when `find` sees
+        /// no job.
+        "unique_names": {"type": "boolean", "default": false},
+        /// Code that goes in front of each hook.
+        "common": {"type": "string", "minLength": 1},
+        /// Prints `::job found ID` or `::job absent`.
+        "find": {"type": "string", "minLength": 1},
+        /// Creates the job. Prints `::job submitted ID` or `::job refused REASON`.
+        "submit": {"type": "string", "minLength": 1},
+        /// Prints `::job running`, `::job succeeded`, `::job failed` or `::job gone`.
+        "follow": {"type": "string", "minLength": 1},
+        /// Asks the engine to stop the job.
+        "cancel": {"type": "string", "minLength": 1},
+    },
     later: &[],
     hints: &[],
 };

@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod cron;
+mod exposure;
 mod golden;
 mod limits;
 mod params;

@@ -1,0 +1,66 @@
+//! Tests that the safeguards fail closed.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use quorate_model::workflow::{Action, Approval, Call, Definition};
+use quorate_model::{Json, Name, Settings};
+use quorate_spec::safeguard::{Analysis, Surroundings, pasted_value};
+use serde_json::json;
+
+struct Operator;
+
+impl Surroundings for Operator {
+    fn callee(&self, _: &Call) -> Option<Arc<Definition>> {
+        None
+    }
+
+    fn environments(&self) -> Settings {
+        Settings::default()
+    }
+
+    fn variables(&self) -> Settings {
+        Settings::default()
+    }
+
+    fn may_answer(&self, _: &Approval) -> bool {
+        false
+    }
+
+    fn may_edit(&self, _: &Name) -> bool {
+        false
+    }
+}
+
+fn with_secret(action: &str) -> Definition {
+    let file = format!("tasks: [{{id: a, secrets: [TOKEN], {action}}}]");
+    quorate_spec::parse(&file, Some("w")).unwrap().definition
+}
+
+fn protected_variables(definition: &Definition) -> Vec<String> {
+    let found = Analysis::new(&Operator).destinations(definition, false).into_iter();
+    let inputs: BTreeSet<String> = found.map(|one| one.input).collect();
+    inputs.into_iter().filter(|input| input.starts_with("vars.")).collect()
+}
+
+#[test]
+fn every_parameter_of_an_unknown_kind_is_protected() {
+    let mut definition = with_secret("run: echo");
+    let params = Json::new(&json!({"a": "${{ vars.a }}", "b": [{"c": "${{ vars.c }}"}]}));
+    definition.tasks[0].action = Action::Work { kind: "later".parse().unwrap(), params };
+    assert_eq!(protected_variables(&definition), ["vars.a", "vars.c"]);
+    assert!(pasted_value(&definition).unwrap().contains("vars.a"));
+}
+
+#[test]
+fn template_that_supplies_a_whole_container_is_protected() {
+    for containers in [
+        "'${{ vars.a }}'",
+        "['${{ vars.a }}']",
+        "[{image: '${{ vars.a }}', name: '${{ vars.free }}'}]",
+    ] {
+        let pod = format!("{{spec: {{initContainers: {containers}}}}}");
+        let definition = with_secret(&format!("kubernetes: {{image: alpine, pod: {pod}}}"));
+        assert_eq!(protected_variables(&definition), ["vars.a"], "{containers}");
+    }
+}
