@@ -41,7 +41,73 @@ impl Caller {
     }
 }
 
-#[expect(clippy::wildcard_enum_match_arm, reason = "the other commands name no author")]
+/// Matches the commands in which a caller supplies neither an author nor a workflow definition.
+/// They are listed, so that a new command cannot skip the checks of either by default.
+macro_rules! plain_command {
+    () => {
+        Command::AdvanceBackfill(_)
+            | Command::AdvanceClock(_)
+            | Command::AdvanceSchedule(_)
+            | Command::AskPerson(_)
+            | Command::AssignTask(_)
+            | Command::BeginDeed(_)
+            | Command::BeginWait(_)
+            | Command::CreateSession(_)
+            | Command::CreateToken(_)
+            | Command::CreateUser(_)
+            | Command::CreateWorkerCredential(_)
+            | Command::DeleteBundles(_)
+            | Command::DeletePool(_)
+            | Command::DeleteRun(_)
+            | Command::DeleteSetting(_)
+            | Command::DeleteUser(_)
+            | Command::DeleteWorkflow(_)
+            | Command::DropMessage(_)
+            | Command::EndDeed(_)
+            | Command::EndLease(_)
+            | Command::FailTask(_)
+            | Command::FireTrigger(_)
+            | Command::ForgetWorker(_)
+            | Command::JudgeClock(_)
+            | Command::MintNodeId(_)
+            | Command::NoteDeed(_)
+            | Command::NoteTokenUse(_)
+            | Command::PassTask(_)
+            | Command::PreemptTask(_)
+            | Command::PruneHistory(_)
+            | Command::PutBundle(_)
+            | Command::PutSetting(_)
+            | Command::RaiseAlert(_)
+            | Command::RecordDelivery(_)
+            | Command::RefuseEvent(_)
+            | Command::RegisterWithCredential(_)
+            | Command::RegisterWorker(_)
+            | Command::ReportTask(_)
+            | Command::ResumeSchedule(_)
+            | Command::ResumeWorkflow(_)
+            | Command::ReturnWorker(_)
+            | Command::RevokeSession(_)
+            | Command::RevokeToken(_)
+            | Command::RevokeWorkerCredential(_)
+            | Command::RewrapSecrets(_)
+            | Command::SetPassword(_)
+            | Command::SetPool(_)
+            | Command::SetRetention(_)
+            | Command::SetWorkerKinds(_)
+            | Command::SkipTask(_)
+            | Command::StartChild(_)
+            | Command::TakeBranch(_)
+            | Command::TakeOutputs(_)
+            | Command::TakeOverJob(_)
+            | Command::UpdateJob(_)
+            | Command::UpdateUser(_)
+            | Command::UpgradeCluster(_)
+            | Command::WithdrawWorker(_)
+    };
+}
+
+pub(super) use plain_command;
+
 fn by_of(command: &mut Command) -> Option<&mut String> {
     Some(match command {
         Command::AbandonJob(abandon) => &mut abandon.by,
@@ -57,8 +123,15 @@ fn by_of(command: &mut Command) -> Option<&mut String> {
         Command::SteerBackfill(steer) => &mut steer.word.by,
         Command::StartRun(start) => {
             let start = &mut **start;
-            if let Trigger::Retry { by, .. } = &mut start.trigger { by } else { &mut start.note.by }
+            match &mut start.trigger {
+                Trigger::Retry { by, .. } => by,
+                Trigger::Manual
+                | Trigger::Schedule { .. }
+                | Trigger::Backfill { .. }
+                | Trigger::Task { .. }
+                | Trigger::Event { .. } => &mut start.note.by,
+            }
         }
-        _ => return None,
+        Command::PutWorkflow(_) | plain_command!() => return None,
     })
 }

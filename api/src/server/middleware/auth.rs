@@ -120,7 +120,7 @@ async fn authorize(
         (AuthMode::Tokens(own), Some(digest)) if digest != own => {
             response.map(|body| while_valid(app, digest, body))
         }
-        _ => response,
+        (AuthMode::Tokens(_) | AuthMode::Open | AuthMode::Loopback, _) => response,
     })
 }
 

@@ -23,6 +23,7 @@ use super::auth::Caller;
 use crate::server::bundle::no_such_bundle;
 use crate::server::context::AppState;
 use crate::server::error::ApiError;
+use crate::server::identity::plain_command;
 use crate::server::request::Path;
 
 /// How many of the latest audit records are searched for the caller's upload of a bundle.
@@ -267,12 +268,24 @@ impl Caller {
             return Err(ApiError::new(Code::Forbidden, detail));
         }
         self.check_changes(app, command).await?;
-        if let Command::PutWorkflow(put) = command {
-            self.check_definition(app, &put.name, &put.definition).await?;
-        } else if let Command::StartRun(start) = command {
-            self.check_source(app, &start.source).await?;
+        match command {
+            Command::PutWorkflow(put) => {
+                self.check_definition(app, &put.name, &put.definition).await
+            }
+            Command::StartRun(start) => self.check_source(app, &start.source).await,
+            Command::AbandonJob(_)
+            | Command::AmendRun(_)
+            | Command::CancelRun(_)
+            | Command::DecideTask(_)
+            | Command::PauseRun(_)
+            | Command::PauseSchedule(_)
+            | Command::PauseWorkflow(_)
+            | Command::ResumeRun(_)
+            | Command::SetEligibility(_)
+            | Command::StartBackfill(_)
+            | Command::SteerBackfill(_)
+            | plain_command!() => Ok(()),
         }
-        Ok(())
     }
 
     async fn check_changes(&self, app: &AppState, command: &Command) -> Result<(), ApiError> {
