@@ -149,7 +149,7 @@ fn config(dir: &Path, env: &BTreeMap<String, String>) -> anyhow::Result<Config> 
         listen: Some("127.0.0.1:0".to_owned()),
         name: Some("local".to_owned()),
         // A task whose engine is missing fails with a reason, instead of waiting for a worker.
-        kinds: Some(quorate_worker::remote::KINDS.map(str::to_owned).into()),
+        kinds: Some(quorate_api::spec::job_kinds().into_iter().map(str::to_owned).collect()),
         ..Overrides::remote_from_env()?
     };
     // Ignore the rest of the environment, whose settings are meant for real servers.

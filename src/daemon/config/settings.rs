@@ -11,13 +11,13 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
+use quorate_api::spec::job_kinds;
 use quorate_api::view::Isolation;
 use quorate_model::Containment;
 use quorate_runtime::http::Network;
 use quorate_runtime::logging::LogFormat;
 use quorate_runtime::protocol::secret::Secret;
 use quorate_worker::capacity::{Cores, Memory};
-use quorate_worker::remote::KINDS;
 use serde::Deserialize;
 
 use super::setting::{Scope, Setting};
@@ -121,7 +121,7 @@ settings! {
     http_allow: Vec<Network> = "", scope(Scope::WorkerFlag);
 
     /// Remote job kinds to run; `none`, or any of
-    kinds: Vec<String>, choices(|| KINDS.to_vec()), value_name("KIND"), unset("those detected"),
+    kinds: Vec<String>, choices(job_kinds), value_name("KIND"), unset("those detected"),
         example("docker,ssh"), scope(Scope::Jobs);
     /// Maximum number of concurrent jobs that only wait for an engine
     remote_slots: u32 = "1000", scope(Scope::Jobs);

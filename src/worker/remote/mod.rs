@@ -32,5 +32,5 @@ pub(super) use program::{Launch, ProgramOrder, Started};
 pub(crate) use program::{Program, ProgramExit, Ran, Running};
 pub(super) use registry::{advertised, built_in};
 pub(super) use requests::Requests;
+pub use settings::Settings;
 pub(crate) use settings::Site;
-pub use settings::{KINDS, Settings};

@@ -30,3 +30,18 @@ pub(crate) fn advertised(engines: &[Arc<dyn Engine>], settings: &Settings) -> Wo
     let kinds = engines.iter().filter(is_offered).filter_map(|engine| engine.kind().parse().ok());
     WorkerKinds { kinds: kinds.collect(), remote_slots: settings.remote_slots }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_kind_of_remote_job_has_one_engine() {
+        let dir = tempfile::tempdir().unwrap();
+        let (settings, path, http_allow, protected) = Default::default();
+        let site = Site { settings, path, dir: dir.path().to_owned(), http_allow, protected };
+        let mut kinds: Vec<_> = built_in(&site).iter().map(|engine| engine.kind()).collect();
+        kinds.sort_unstable();
+        assert_eq!(kinds, quorate_api::spec::job_kinds());
+    }
+}

@@ -3,10 +3,10 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use quorate_api::spec::job_kinds;
 use quorate_runtime::http::Network;
 
 use crate::isolation::Protected;
-pub use crate::task::REMOTE_KINDS as KINDS;
 
 /// The default number of concurrent jobs that only wait for an engine.
 const REMOTE_SLOTS_DEFAULT: u32 = 1_000;
@@ -54,11 +54,11 @@ impl Settings {
     ///
     /// A message that names the invalid setting.
     pub fn check(&self) -> Result<(), String> {
-        let is_valid = |kind: &&String| KINDS.contains(&kind.as_str()) || *kind == "none";
+        let is_valid = |kind: &&String| job_kinds().contains(&kind.as_str()) || *kind == "none";
         if let Some(kind) = self.kinds.iter().flatten().find(|kind| !is_valid(kind)) {
             return Err(format!(
                 "unknown kind {kind:?} in --kinds; use {} or none",
-                KINDS.join(", ")
+                job_kinds().join(", ")
             ));
         }
         if !(1..=REMOTE_SLOTS_MAX).contains(&self.remote_slots) {

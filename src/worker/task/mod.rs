@@ -17,6 +17,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 
+use quorate_api::spec::job_kinds;
 use quorate_runtime::http::Network;
 use serde_json::Value;
 
@@ -110,9 +111,6 @@ async fn execute(kind: &str, spec: Value, identity: &AttemptIdentity) -> Result<
     }
 }
 
-/// The remote kinds that a worker can advertise.
-pub const REMOTE_KINDS: [&str; 5] = ["docker", "hooks", "kubernetes", "spark", "ssh"];
-
 /// Optional task kinds. Each is enabled by the Cargo feature of the same name.
 const FEATURES: [&str; 1] = ["sql"];
 
@@ -173,7 +171,7 @@ impl Kinds {
                      with `cargo build --release --features {kind}`"
                 );
             }
-            if REMOTE_KINDS.contains(&kind) {
+            if job_kinds().contains(&kind) {
                 return format!(
                     "this {kind} task was stored by an earlier release; apply its workflow again"
                 );

@@ -393,7 +393,11 @@ impl TaskView {
             return self;
         }
         let Some(obstacle) = state.blocked_reason(id) else { return self };
-        Self { waits_for: Some(obstacle.to_string()), stuck: obstacle.needs_operator(), ..self }
+        Self {
+            waits_for: Some(super::queued::explain(&obstacle)),
+            stuck: obstacle.needs_operator(),
+            ..self
+        }
     }
 }
 

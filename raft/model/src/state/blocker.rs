@@ -5,7 +5,7 @@ use std::fmt;
 use crate::state::State;
 use crate::state::job::JobBlocker;
 use crate::types::id::{Name, TaskId, WorkerId};
-use crate::types::job::{JobKind, SlotKind};
+use crate::types::job::JobKind;
 use crate::types::worker::Worker;
 use crate::types::workflow::{Requirements, Resources};
 
@@ -78,6 +78,15 @@ pub enum BlockedReason {
 }
 
 impl BlockedReason {
+    /// The kind of remote job that no live worker can run, if that blocks the task.
+    #[must_use]
+    pub fn missing_kind(&self) -> Option<&JobKind> {
+        if let Self::Job(JobBlocker::NoSuccessor(reason)) = self {
+            return reason.missing_kind();
+        }
+        if let Self::NoKind { job, .. } = self { Some(job) } else { None }
+    }
+
     /// Returns the blocked reason of a task that only has to wait for free capacity.
     #[must_use]
     pub fn full(demand: &Requirements) -> Self {
@@ -175,17 +184,6 @@ fn is_last_slot(worker: &Worker, demand: &Requirements) -> bool {
     slots > 0 && wanted.fit_in(free) && fits_once
 }
 
-/// Says what a worker needs to advertise a kind.
-fn prerequisite(kind: &str) -> &'static str {
-    match kind {
-        "docker" => "a working docker or podman command",
-        "kubernetes" => "a kubeconfig or in-cluster credentials",
-        "spark" => "spark-submit on its PATH",
-        "ssh" => "the OpenSSH client on its PATH",
-        _ => "release 0.2.0 or later",
-    }
-}
-
 // Apply must not store this text; it uses `reason::of_dispatch_timeout`.
 impl fmt::Display for BlockedReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -217,19 +215,10 @@ impl fmt::Display for BlockedReason {
                  start elsewhere. If that machine is permanently down, run: quorate worker \
                  forget {worker}"
             ),
-            Self::NoKind { job: JobKind { kind, slot }, labels } => {
+            Self::NoKind { job: JobKind { kind, .. }, labels } => {
                 let with =
                     if labels.is_empty() { String::new() } else { format!(" with {labels}") };
-                let slots = match slot {
-                    SlotKind::Local => "",
-                    SlotKind::Remote => ", and `remote_slots` above 0",
-                };
-                write!(
-                    f,
-                    "a worker{with} that can run {kind} tasks; no live worker can. A worker needs \
-                     {}{slots}. Its `kinds` setting overrides the detection",
-                    prerequisite(kind.as_str())
-                )
+                write!(f, "a worker{with} that can run {kind} tasks; no live worker can")
             }
             Self::Job(blocker) => blocker.fmt(f),
             Self::Spared => {
