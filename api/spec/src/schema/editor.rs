@@ -82,6 +82,7 @@ const HEADER: &str = "\
 // @ts-check
 // Generated from the key tables in `api/spec`. Do not edit. To update, run
 // UPDATE_GOLDENFILES=1 cargo test -p quorate-spec --lib generated_files
+/* oxlint-disable unicorn/no-thenable -- `then` is a key of a workflow file. */
 ";
 
 pub(super) fn tables() -> String {
