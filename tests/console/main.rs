@@ -371,7 +371,7 @@ fn commands_shown_on_pages_are_valid() {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR"));
     let drawn = Regex::new(r"\{\{.*?\}\}").unwrap();
     let mut lines = Vec::new();
-    for file in fs::read_dir(folder.join("api/ui")).unwrap() {
+    for file in fs::read_dir(folder.join("api/ui/templates")).unwrap() {
         let path = file.unwrap().path();
         if path.extension().is_some_and(|ending| ending == "html") {
             let text = fs::read_to_string(&path).unwrap();

@@ -15,10 +15,13 @@ const JS: &str = "text/javascript; charset=utf-8";
 const CSS: &str = "text/css; charset=utf-8";
 const TEXT: &str = "text/plain; charset=utf-8";
 
-/// Embeds a file of `api/ui`.
+/// Embeds a file of `api/ui/assets` or `api/ui/editor`.
 macro_rules! asset {
     ($media:expr, $name:literal) => {
-        ($name, $media, include_str!(concat!("../../ui/", $name)))
+        ($name, $media, include_str!(concat!("../../ui/assets/", $name)))
+    };
+    ($media:expr, editor, $name:literal) => {
+        (concat!("editor/", $name), $media, include_str!(concat!("../../ui/editor/", $name)))
     };
 }
 
@@ -34,33 +37,33 @@ const ASSETS: &[(&str, &str, &str)] = &[
     asset!(JS, "bulk.js"),
     asset!(JS, "docs.js"),
     asset!(CSS, "docs.css"),
-    asset!(CSS, "editor/canvas.css"),
-    asset!(JS, "editor/canvas.js"),
-    asset!(JS, "editor/compare.js"),
-    asset!(JS, "editor/complete.js"),
-    asset!(JS, "editor/document.js"),
-    asset!(JS, "editor/dom.js"),
-    asset!(CSS, "editor/editor.css"),
-    asset!(JS, "editor/fields.js"),
-    asset!(JS, "editor/form.js"),
-    asset!(JS, "editor/format.js"),
-    asset!(JS, "editor/gestures.js"),
-    asset!(JS, "editor/graph.js"),
-    asset!(JS, "editor/layout.js"),
-    asset!(JS, "editor/main.js"),
-    asset!(JS, "editor/model.js"),
-    asset!(JS, "editor/operations.js"),
-    asset!(JS, "editor/palette.js"),
-    asset!(JS, "editor/patch.js"),
-    asset!(JS, "editor/references.js"),
-    asset!(JS, "editor/save.js"),
-    asset!(JS, "editor/schema.js"),
-    asset!(JS, "editor/source.js"),
-    asset!(JS, "editor/tables.js"),
-    asset!(JS, "editor/text.js"),
-    asset!(TEXT, "editor/vendor-licenses.txt"),
-    asset!(JS, "editor/vendor.js"),
-    asset!(JS, "editor/viewport.js"),
+    asset!(CSS, editor, "canvas.css"),
+    asset!(JS, editor, "canvas.js"),
+    asset!(JS, editor, "compare.js"),
+    asset!(JS, editor, "complete.js"),
+    asset!(JS, editor, "document.js"),
+    asset!(JS, editor, "dom.js"),
+    asset!(CSS, editor, "editor.css"),
+    asset!(JS, editor, "fields.js"),
+    asset!(JS, editor, "form.js"),
+    asset!(JS, editor, "format.js"),
+    asset!(JS, editor, "gestures.js"),
+    asset!(JS, editor, "graph.js"),
+    asset!(JS, editor, "layout.js"),
+    asset!(JS, editor, "main.js"),
+    asset!(JS, editor, "model.js"),
+    asset!(JS, editor, "operations.js"),
+    asset!(JS, editor, "palette.js"),
+    asset!(JS, editor, "patch.js"),
+    asset!(JS, editor, "references.js"),
+    asset!(JS, editor, "save.js"),
+    asset!(JS, editor, "schema.js"),
+    asset!(JS, editor, "source.js"),
+    asset!(JS, editor, "tables.js"),
+    asset!(JS, editor, "text.js"),
+    asset!(TEXT, editor, "vendor-licenses.txt"),
+    asset!(JS, editor, "vendor.js"),
+    asset!(JS, editor, "viewport.js"),
 ];
 
 /// For responses that are the same for all users: browsers cache them but always revalidate.

@@ -248,7 +248,7 @@ mod tests {
 
     #[test]
     fn every_place_has_a_symbol() {
-        let symbols = include_str!("../../ui/symbols.html");
+        let symbols = include_str!("../../ui/templates/symbols.html");
         for NavItem { name, icon, .. } in PLACES.into_iter().flatten() {
             assert!(symbols.contains(&format!("<symbol id=\"{icon}\"")), "{name} lacks {icon}");
         }

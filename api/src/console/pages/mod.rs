@@ -1,6 +1,6 @@
 //! The page handlers, one module per page or resource.
 //!
-//! A handler reads from the API with the caller's token and renders a template from `api/ui`.
+//! A handler reads from the API with the caller's token and renders a file of `api/ui/templates`.
 
 pub(crate) mod approval;
 pub(crate) mod audit;
