@@ -40,7 +40,10 @@ fn task_actions_record_and_show_their_reason() {
         user.run(&format!("quorate why {run}/a")).exits(0).prints(LOOKALIKE);
     }
     let rerun = act(&user, "mark-success @last a --rerun");
-    assert_eq!(get(&user, &rerun)["retry"]["reason"], LOOKALIKE);
+    assert_eq!(
+        get(&user, &rerun)["retry"]["reason"],
+        format!("marked a as succeeded: {LOOKALIKE}")
+    );
 }
 
 #[test]
