@@ -1,20 +1,28 @@
-//! The released examples still compile to the definitions that the released binary stored.
+//! The released examples still compile to the definitions that the released binary stored, so
+//! applying an unchanged project after an upgrade creates no version.
 
-use std::fs;
-
-use quorate_api::spec;
-
-use crate::harness::{fixture, fixture_json};
+use crate::harness::{Sandbox, for_each_release};
 
 #[test]
 fn released_examples_keep_their_definition_ids() {
-    let ids = fixture_json("definition-ids.json");
-    let ids = ids.as_object().expect("ids by path");
-    assert_eq!(ids.len(), 33);
-    for (path, released) in ids {
-        let text = fs::read_to_string(fixture(path)).expect(path);
-        let name = spec::name_of_file(path);
-        let parsed = spec::parse(&text, name.as_deref()).expect(path);
-        assert_eq!(format!("{:032x}", parsed.definition.id().0), *released, "{path}");
-    }
+    for_each_release(|release| {
+        let ids = release.json("definition-ids.json");
+        let ids = ids.as_object().expect("ids by path");
+        assert!(ids.len() >= 33, "the recorded ids are incomplete");
+        // The data folder has the other settings that the examples refer to.
+        let mut sandbox = Sandbox::with(release, &["data", "examples"]);
+        sandbox.start_server();
+        sandbox.run("channel set night log");
+        sandbox.run("pool set reports 2");
+        let apply = |path| sandbox.run(&format!("apply -f {path} -q")).trim().parse().unwrap();
+        let names: Vec<quorate_model::Name> = ids.keys().map(apply).collect();
+
+        // The API does not show definition ids, but a backup has them.
+        sandbox.run("snapshot save examples.snapshot");
+        let state = sandbox.state_in("examples.snapshot");
+        for ((path, released), name) in ids.iter().zip(names) {
+            let mut versions = state.workflows()[&name].versions.values();
+            assert!(versions.any(|it| format!("{:032x}", it.definition.0) == *released), "{path}");
+        }
+    });
 }

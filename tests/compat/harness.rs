@@ -1,29 +1,30 @@
 //! Runs today's binary on temporary copies of the fixtures.
 
 use std::fs;
+use std::io::{self, Write as _};
+use std::net::TcpStream;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use quorate_model::{FormatVersion, State};
+use quorate_pinned::{Release, releases};
+use quorate_test_support::environment::isolate;
 use serde_json::Value;
 
 /// Timeout for anything a test waits for. The usual wait is under a second.
 pub(crate) const DEADLINE: Duration = Duration::from_secs(60);
 
-/// Returns the path of a fixture. Only read it.
-pub(crate) fn fixture(name: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/compat/v1").join(name)
-}
-
-pub(crate) fn fixture_json(name: &str) -> Value {
-    serde_json::from_slice(&fs::read(fixture(name)).expect(name)).expect(name)
-}
-
-/// Returns the id of a live run by its name in `cluster.json`.
-pub(crate) fn live_run(name: &str) -> String {
-    fixture_json("cluster.json")["runs"][name].as_str().expect(name).to_owned()
+/// Runs a test once for each release. The thread's name shows the release in a panic message.
+pub(crate) fn for_each_release(test: impl Fn(Release) + Sync) {
+    for release in releases() {
+        thread::scope(|scope| {
+            let thread = thread::Builder::new().name(format!("release {}", release.version));
+            thread.spawn_scoped(scope, || test(release)).expect("a thread starts");
+        });
+    }
 }
 
 #[track_caller]
@@ -40,38 +41,66 @@ pub(crate) fn until<T>(what: &str, mut found: impl FnMut() -> Option<T>) -> T {
 
 /// A temporary directory with copies of the fixtures, and the processes that run in it.
 pub(crate) struct Sandbox {
+    release: Release,
     dir: tempfile::TempDir,
     address: Option<String>,
     processes: Vec<(Child, PathBuf)>,
 }
 
 impl Sandbox {
-    /// Copies the keys and the backup, and unpacks the named folders.
-    pub(crate) fn with(folders: &[&str]) -> Self {
+    /// Copies a release's keys, backup and other files, and unpacks the named folders.
+    pub(crate) fn with(release: Release, folders: &[&str]) -> Self {
         let dir = tempfile::tempdir().expect("a temporary directory");
-        for name in ["admin.token", "backup.snapshot", "secret.keys"] {
-            let copy = dir.path().join(name);
-            fs::copy(fixture(name), &copy).expect(name);
-            // Git does not keep this mode, and a server refuses keys that others can read.
-            fs::set_permissions(copy, fs::Permissions::from_mode(0o600)).expect(name);
+        // Git does not keep this mode, and a server refuses keys that others can read.
+        let private = fs::Permissions::from_mode(0o600);
+        for entry in fs::read_dir(release.path("")).expect("the fixtures").flatten() {
+            let copy = dir.path().join(entry.file_name());
+            if entry.path().is_dir() {
+                std::os::unix::fs::symlink(entry.path(), copy).expect("a link");
+            } else {
+                fs::copy(entry.path(), &copy).expect("a copy");
+                fs::set_permissions(copy, private.clone()).expect("the copy is ours");
+            }
         }
-        for folder in folders {
+        for folder in folders.iter().filter(|folder| !release.path(folder).is_dir()) {
             // `-m` sets the modification times to now. Otherwise retention would delete the logs.
             let mut tar = Command::new("tar");
-            tar.arg("-xzmf").arg(fixture(&format!("{folder}.tar.gz"))).current_dir(dir.path());
+            tar.arg("-xzmf").arg(format!("{folder}.tar.gz")).current_dir(dir.path());
             assert!(tar.status().expect("tar is installed").success(), "cannot unpack {folder}");
         }
-        Self { dir, address: None, processes: Vec::new() }
+        Self { release, dir, address: None, processes: Vec::new() }
     }
 
     pub(crate) fn path(&self, name: &str) -> PathBuf {
         self.dir.path().join(name)
     }
 
+    /// Returns the id of a run by its name in `cluster.json`.
+    pub(crate) fn run_id(&self, name: &str) -> String {
+        self.release.json("cluster.json")["runs"][name].as_str().expect(name).to_owned()
+    }
+
+    /// Reads the state in a backup.
+    pub(crate) fn state_in(&self, backup: &str) -> State {
+        let unpacked = quorate_raft::unpack(&self.path(backup), &self.path("history"));
+        unpacked.expect("the backup is intact").state
+    }
+
+    pub(crate) fn address(&self) -> &str {
+        self.address.as_deref().expect("the server is started first")
+    }
+
+    /// Raises the cluster version to the latest.
+    pub(crate) fn finalize(&self) {
+        let view = self.json("cluster upgrade finalize -o json");
+        assert_eq!(view["cluster_version"], FormatVersion::LATEST.0);
+    }
+
     /// Starts a server without a worker on the folder `data`, on a free port.
     pub(crate) fn start_server(&mut self) {
         let flags = "--data data --secret-keys secret.keys --listen 127.0.0.1:0 --no-worker";
-        let log = self.start(&format!("server {flags}"));
+        let retention = "--retention-age 3650d --retention-runs 500";
+        let log = self.start(&format!("server {flags} {retention}"));
         let address = until("the server to listen", || {
             let printed = fs::read_to_string(&log).ok()?;
             let (_, rest) = printed.split_once("listening on http://")?;
@@ -86,9 +115,12 @@ impl Sandbox {
 
     /// Starts a worker on the folder `worker`.
     pub(crate) fn start_worker(&mut self, flags: &str) {
-        let address = self.address.as_deref().expect("the server is started first");
-        let folders = "--data worker --cluster-key data/cluster.key";
-        self.start(&format!("worker --server {address} {folders} --slots 8 {flags}"));
+        self.start_worker_with(&format!("--data worker --cluster-key data/cluster.key {flags}"));
+    }
+
+    /// Starts a worker whose `flags` name its folder and its key.
+    pub(crate) fn start_worker_with(&mut self, flags: &str) {
+        self.start(&format!("worker --server {} --slots 8 --kinds hooks {flags}", self.address()));
     }
 
     /// Runs a command that must succeed, and returns its stdout.
@@ -110,6 +142,21 @@ impl Sandbox {
         self.json(&format!("api {path}"))
     }
 
+    /// Like [`Self::get`], but without retries, and much faster than starting the CLI.
+    pub(crate) fn get_once(&self, path: &str) -> Value {
+        let (host, token) = (self.address(), self.release.text("admin.token"));
+        let url = url::Url::parse(&format!("http://{host}{path}")).expect("a valid path");
+        let target = &url[url::Position::BeforePath..];
+        let headers = format!("Host: {host}\r\nAuthorization: Bearer {}", token.trim());
+        let mut stream = TcpStream::connect(host).expect("the server listens");
+        stream.set_read_timeout(Some(DEADLINE)).expect("a valid timeout");
+        let request = format!("GET {target} HTTP/1.0\r\n{headers}\r\n\r\n");
+        stream.write_all(request.as_bytes()).expect("the request is sent");
+        let response = io::read_to_string(stream).expect("a response");
+        assert_eq!(response.split(' ').nth(1), Some("200"), "{path}: {response}");
+        serde_json::from_str(response.split_once("\r\n\r\n").expect("a body").1).expect(path)
+    }
+
     /// Waits for a run, which must succeed.
     #[track_caller]
     pub(crate) fn succeeds(&self, run: &str) {
@@ -128,10 +175,8 @@ impl Sandbox {
 
     fn command(&self, line: &str) -> Command {
         let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
-        quorate_test_support::proxy::without_inherited(&mut command);
-        for (name, _) in std::env::vars().filter(|(name, _)| name.starts_with("QUORATE_")) {
-            command.env_remove(name);
-        }
+        // The hooks of the stored remote jobs find their engine in the home directory.
+        isolate(&mut command, self.dir.path()).env("HOME", self.dir.path());
         command.args(line.split_whitespace()).current_dir(self.dir.path()).stdin(Stdio::null());
         command.env("XDG_STATE_HOME", self.path("state"));
         command.env("XDG_CONFIG_HOME", self.path("config"));

@@ -1,10 +1,12 @@
-//! Compatibility with version 0.1.0, checked against the fixtures in `v1/`.
+//! Compatibility with each release in `releases.txt`, checked against its fixtures in `vFORMAT/`.
 //!
-//! The released binary wrote the fixtures. Tests work on copies and never rewrite them, whatever
+//! The released binaries wrote the fixtures. Tests work on copies and never rewrite them, whatever
 //! `UPDATE_GOLDENFILES` says. A failure here means that an upgrade would break: fix the code.
 
 mod client;
+mod client_2;
 mod definitions;
+mod format_2;
 mod harness;
 mod interfaces;
 mod replay;

@@ -3,15 +3,42 @@
 use std::fs;
 use std::os::unix::fs::MetadataExt as _;
 
+use quorate_pinned::Release;
 use serde_json::{Value, json};
 
-use crate::harness::{Sandbox, fixture_json, live_run, until};
+use crate::harness::{Sandbox, for_each_release, until};
 
 /// Human-readable sentences. They must be present, but may be reworded.
 const SENTENCES: &[&str] = &["waits_for"];
 
 /// Fields that depend on the time of the test: a lease's countdown, and a token's last use.
 const TIME_DEPENDENT: &[&str] = &["lease_left_ms", "used_at"];
+
+/// Text that a release showed by mistake, and the text that the user had entered.
+const CORRECTIONS: &[(&str, &str)] = &[("workflow needed not found", "no workflow needed")];
+
+fn recorded_answers(release: Release) -> Value {
+    let correct = |text: String, &(shown, entered): &(&str, &str)| text.replace(shown, entered);
+    let text = CORRECTIONS.iter().fold(release.text("answers.json"), correct);
+    let mut answers: Value = serde_json::from_str(&text).expect("the responses are JSON");
+    // These fields come from a worker's connection. They are not stored.
+    let worker = answers["/v1/workers"]["items"][0].as_object_mut().expect("a worker");
+    worker.retain(|key, _| !["address", "isolation", "version"].contains(&key.as_str()));
+    answers
+}
+
+fn answers_of_backup(release: Release) -> Value {
+    let mut answers = recorded_answers(release);
+    // An event's `leader` comes from the log, which a backup does not contain.
+    for (path, answer) in answers.as_object_mut().expect("responses by path") {
+        if path.ends_with("/events") {
+            for event in answer["items"].as_array_mut().expect("a list") {
+                event.as_object_mut().expect("an event").remove("leader");
+            }
+        }
+    }
+    answers
+}
 
 /// Lists the recorded facts that `served` lacks. Additional fields are allowed.
 fn differences(at: &str, recorded: &Value, served: &Value) -> Vec<String> {
@@ -40,7 +67,7 @@ fn assert_serves(sandbox: &Sandbox, answers: &Value) {
     assert!(answers.len() > 100, "the recorded responses are incomplete");
     let found: Vec<String> = answers
         .iter()
-        .flat_map(|(path, recorded)| differences(path, recorded, &sandbox.get(path)))
+        .flat_map(|(path, recorded)| differences(path, recorded, &sandbox.get_once(path)))
         .collect();
     assert!(found.is_empty(), "\n{}", found.join("\n"));
 }
@@ -52,7 +79,7 @@ fn finished_run(sandbox: &Sandbox) -> String {
 
 /// Writes the copy's inode number into the registration, so that the worker folder counts as the
 /// original. A worker in a copied folder registers as a new worker.
-fn keep_registration(sandbox: &Sandbox) {
+pub(crate) fn keep_registration(sandbox: &Sandbox) {
     let path = sandbox.path("worker/registration");
     let inode = fs::metadata(&path).expect("a registration").ino().to_string();
     let text = fs::read_to_string(&path).expect("a registration");
@@ -63,14 +90,14 @@ fn keep_registration(sandbox: &Sandbox) {
 
 /// Does what each waiting run needs, and checks that it succeeds. Needs a worker of group `gpu`.
 fn finish_waiting_runs(sandbox: &Sandbox) {
-    let call = sandbox.get(&format!("/v1/runs/{}/tasks/call", live_run("parent")));
+    let call = sandbox.get(&format!("/v1/runs/{}/tasks/call", sandbox.run_id("parent")));
     for line in [
-        format!("approve {} ask --input copies=2", live_run("approval")),
+        format!("approve {} ask --input copies=2", sandbox.run_id("approval")),
         format!("approve {} ask", call["runs"][0]["run"].as_str().expect("a child run")),
-        format!("decide {} pay succeeded", live_run("held")),
-        format!("retry {} fetch", live_run("retrying")),
-        format!("mark-success {} later", live_run("delayed")),
-        format!("resume {}", live_run("paused")),
+        format!("decide {} pay succeeded", sandbox.run_id("held")),
+        format!("retry {} fetch", sandbox.run_id("retrying")),
+        format!("mark-success {} later", sandbox.run_id("delayed")),
+        format!("resume {}", sandbox.run_id("paused")),
         "submit upstream --logical-time 2026-01-01".to_owned(),
     ] {
         sandbox.run(&line);
@@ -78,7 +105,7 @@ fn finish_waiting_runs(sandbox: &Sandbox) {
     for name in
         "approval parent held retrying delayed paused waiting ready serial queued".split(' ')
     {
-        sandbox.succeeds(&live_run(name));
+        sandbox.succeeds(&sandbox.run_id(name));
     }
     // The backfill starts its second run after the first one.
     for _ in 0..2 {
@@ -117,81 +144,106 @@ fn comparison_allows_only_new_fields_and_reworded_sentences() {
 
 #[test]
 fn data_folder_serves_the_recorded_facts() {
-    let mut sandbox = Sandbox::with(&["data"]);
-    sandbox.start_server();
-    assert_serves(&sandbox, &fixture_json("answers.json"));
+    for_each_release(|release| {
+        let mut sandbox = Sandbox::with(release, &["data"]);
+        sandbox.start_server();
+        assert_serves(&sandbox, &recorded_answers(release));
 
-    // No worker is connected, so these come from the server's copies.
-    let run = finished_run(&sandbox);
-    assert_eq!(sandbox.run(&format!("logs {run} extract")), "reading db1 in us with ***\n");
-    assert_eq!(sandbox.run(&format!("api /v1/runs/{run}/artifacts/rows.csv")), "a,b\n");
+        // No worker is connected, so these come from the server's copies.
+        let run = finished_run(&sandbox);
+        assert_eq!(sandbox.run(&format!("logs {run} extract")), "reading db1 in us with ***\n");
+        assert_eq!(sandbox.run(&format!("api /v1/runs/{run}/artifacts/rows.csv")), "a,b\n");
+    });
+}
+
+#[test]
+fn backup_in_the_latest_format_keeps_the_recorded_facts() {
+    for_each_release(|release| {
+        let mut upgraded = Sandbox::with(release, &["data"]);
+        upgraded.start_server();
+        upgraded.finalize();
+        let mut restored = Sandbox::with(release, &[]);
+        upgraded.run(&format!("snapshot save {}", restored.path("latest.snapshot").display()));
+        restored.run("snapshot restore latest.snapshot --data data");
+        restored.start_server();
+        let mut answers = answers_of_backup(release);
+        // The upgrade has added records.
+        answers.as_object_mut().expect("responses by path").remove("/v1/audit");
+        assert_serves(&restored, &answers);
+    });
 }
 
 #[test]
 fn live_runs_in_the_data_folder_can_be_finished() {
-    let mut sandbox = Sandbox::with(&["data", "worker"]);
-    keep_registration(&sandbox);
-    sandbox.start_server();
-    sandbox.start_worker("--group gpu");
+    for_each_release(|release| {
+        let mut sandbox = Sandbox::with(release, &["data", "worker"]);
+        keep_registration(&sandbox);
+        sandbox.start_server();
+        sandbox.finalize();
+        sandbox.start_worker("--group gpu");
 
-    // The first attempt died with the old worker, so the task is retried.
-    let running = live_run("running");
-    sandbox.succeeds(&running);
-    let task = sandbox.get(&format!("/v1/runs/{running}/tasks/long"));
-    assert_eq!((&task["losses"], &task["attempts_begun"]), (&json!(1), &json!(2)), "{task}");
-    finish_waiting_runs(&sandbox);
-    assert_settings_are_used(&sandbox);
+        // The first attempt died with the old worker, so the task is retried.
+        let running = sandbox.run_id("running");
+        sandbox.succeeds(&running);
+        let task = sandbox.get(&format!("/v1/runs/{running}/tasks/long"));
+        assert_eq!((&task["losses"], &task["attempts_begun"]), (&json!(1), &json!(2)), "{task}");
+        finish_waiting_runs(&sandbox);
+        assert_settings_are_used(&sandbox);
+    });
 }
 
 #[test]
 fn worker_folder_delivers_its_pending_report_and_serves_its_log() {
-    let mut sandbox = Sandbox::with(&["data", "worker"]);
-    keep_registration(&sandbox);
-    sandbox.start_server();
-    let run = live_run("report");
-    let path = format!("/v1/runs/{run}/tasks/count");
-    let before = sandbox.get(&path);
-    assert_eq!(before["state"], "running");
+    for_each_release(|release| {
+        let mut sandbox = Sandbox::with(release, &["data", "worker"]);
+        keep_registration(&sandbox);
+        sandbox.start_server();
+        let run = sandbox.run_id("report");
+        let path = format!("/v1/runs/{run}/tasks/count");
+        let before = sandbox.get(&path);
+        assert_eq!(before["state"], "running");
 
-    sandbox.start_worker("");
-    sandbox.succeeds(&run);
-    let task = sandbox.get(&path);
-    assert_eq!((&task["attempts_begun"], &task["outputs"]), (&json!(1), &json!({"rows": "42"})));
-    assert_eq!(sandbox.run(&format!("logs {run} count")), "counted while the server was down\n");
-    let workers = sandbox.get("/v1/workers");
-    assert_eq!(
-        workers["items"].as_array().map(Vec::len),
-        Some(1),
-        "not the same worker: {workers}"
-    );
+        sandbox.start_worker("");
+        sandbox.succeeds(&run);
+        let task = sandbox.get(&path);
+        assert_eq!(
+            (&task["attempts_begun"], &task["outputs"]),
+            (&json!(1), &json!({"rows": "42"}))
+        );
+        assert_eq!(
+            sandbox.run(&format!("logs {run} count")),
+            "counted while the server was down\n"
+        );
+        let workers = sandbox.get("/v1/workers");
+        assert_eq!(
+            workers["items"].as_array().map(Vec::len),
+            Some(1),
+            "not the same worker: {workers}"
+        );
+    });
 }
 
 #[test]
 fn backup_is_inspected() {
-    let mut recorded = fixture_json("cluster.json")["backup"].take();
-    // The digest may change between versions.
-    recorded.as_object_mut().expect("an object").remove("state_hash");
-    let found = Sandbox::with(&[]).json("snapshot inspect backup.snapshot -o json");
-    assert_eq!(differences("backup", &recorded, &found), Vec::<String>::new());
+    for_each_release(|release| {
+        let mut recorded = release.json("cluster.json")["backup"].take();
+        // The digest may change between versions.
+        recorded.as_object_mut().expect("an object").remove("state_hash");
+        let found = Sandbox::with(release, &[]).json("snapshot inspect backup.snapshot -o json");
+        assert_eq!(differences("backup", &recorded, &found), Vec::<String>::new());
+    });
 }
 
 #[test]
 fn backup_is_restored_and_served() {
-    let mut sandbox = Sandbox::with(&[]);
-    sandbox.run("snapshot restore backup.snapshot --data data");
-    sandbox.start_server();
-    let mut answers = fixture_json("answers.json");
-    // An event's `leader` comes from the log, which a backup does not contain.
-    for (path, answer) in answers.as_object_mut().expect("responses by path") {
-        if path.ends_with("/events") {
-            for event in answer["items"].as_array_mut().expect("a list") {
-                event.as_object_mut().expect("an event").remove("leader");
-            }
-        }
-    }
-    assert_serves(&sandbox, &answers);
+    for_each_release(|release| {
+        let mut sandbox = Sandbox::with(release, &[]);
+        sandbox.run("snapshot restore backup.snapshot --data data");
+        sandbox.start_server();
+        assert_serves(&sandbox, &answers_of_backup(release));
 
-    sandbox.start_worker("--group gpu");
-    finish_waiting_runs(&sandbox);
-    assert_settings_are_used(&sandbox);
+        sandbox.start_worker("--group gpu");
+        finish_waiting_runs(&sandbox);
+        assert_settings_are_used(&sandbox);
+    });
 }

@@ -214,6 +214,8 @@ impl<'de> de::Deserializer<'de> for &mut Source<'_> {
         let index = match self.root.take() {
             Some(label) => self.choose(label, variants.len()),
             None if PINNED_SEPARATELY.contains(&name) => 0,
+            // Only its first variant, `Unix`, decodes here.
+            None if name == "OsString" => 0,
             None => self.choose(type_name::<V::Value>(), variants.len()),
         };
         visitor.visit_enum(Variant { source: self, index })

@@ -1,0 +1,37 @@
+"""Writes the fixtures of a release. Run it with `scripts/compat-fixtures`."""
+
+import shutil
+import sys
+from pathlib import Path
+
+from interfaces import write_interfaces
+from library import write_library
+from released import BINARY, WORK, find_release
+from stored import write_cluster, write_examples
+
+PARTS = {
+    "examples": write_examples,
+    "interfaces": write_interfaces,
+    "library": write_library,
+    "stored": write_cluster,
+}
+
+
+def main() -> None:
+    binary, version, folder, *parts = sys.argv[1:]
+    if unknown := set(parts) - set(PARTS):
+        sys.exit(f"unknown part {unknown.pop()}; use {', '.join(PARTS)}")
+    out = Path(folder).resolve()
+    for path in (out, WORK):
+        if path.exists():
+            sys.exit(f"{path} already exists")
+    out.mkdir()
+    WORK.mkdir()
+    shutil.copy(binary, BINARY)
+    for part in parts or PARTS:
+        PARTS[part](find_release(version), out)
+    shutil.rmtree(WORK)
+
+
+if __name__ == "__main__":
+    main()
