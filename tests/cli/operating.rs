@@ -226,6 +226,20 @@ fn json_log_covers_the_banner_the_keeper_and_the_worker() {
     }
 }
 
+#[test]
+fn log_filter_selects_a_module_by_its_released_path() {
+    let _gate = Gate::one();
+    let user = User::new();
+    let file = user.file("a.quorate.yaml", "tasks:\n  - id: a\n    run: 'true'\n");
+    let mut command = user.command(&format!("quorate run {file}"));
+    let output = command.env("QUORATE_LOG", "quorate::server::leader=info").output().unwrap();
+    let log = String::from_utf8_lossy(&output.stderr);
+    assert!(
+        output.status.success() && log.contains("leading") && !log.contains("serving"),
+        "{log}"
+    );
+}
+
 /// Returns a command that runs `quorate` with a soft limit of 300 open files.
 fn with_few_files(user: &User, words: &str) -> Command {
     let mut command = user.program("sh");
