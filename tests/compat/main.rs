@@ -1,4 +1,5 @@
-//! Compatibility with each release in `releases.txt`, checked against its fixtures in `vFORMAT/`.
+//! Compatibility with each release in `tests/pinned/releases.txt`, checked against its fixtures in
+//! `vFORMAT/`.
 //!
 //! The released binaries wrote the fixtures. Tests work on copies and never rewrite them, whatever
 //! `UPDATE_GOLDENFILES` says. A failure here means that an upgrade would break: fix the code.

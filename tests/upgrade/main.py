@@ -407,7 +407,7 @@ def snapshots(server: Server) -> list[int]:
 
 def supported_version(version: str) -> int:
     """Returns the format of a release, or else the latest format in the source."""
-    releases = (REPOSITORY / "tests/compat/releases.txt").read_text()
+    releases = (REPOSITORY / "tests/pinned/releases.txt").read_text()
     if found := re.search(rf"^(\d+) {re.escape(version)} ", releases, re.MULTILINE):
         return int(found[1])
     source = (REPOSITORY / "raft/model/src/format.rs").read_text()

@@ -104,15 +104,19 @@ def list_error_codes(release: Release) -> Facts:
 
 
 def list_variables(release: Release) -> list[str]:
-    """Lists the environment variables that both the product's code and its documentation name."""
+    """Lists the environment variables in the help, and those that both code and docs name."""
     pattern = "QUORATE_[A-Z_]+"
     code = git("grep", "-hoE", f'"{pattern}"', release.commit, "--", "src", "api", ":!*tests*")
-    docs = git("grep", "-hoE", pattern, release.commit, "docs") + quorate("help", "env")
-    return sorted(set(re.findall(pattern, code)) & set(re.findall(pattern, docs)))
+    docs = git("grep", "-hoE", pattern, release.commit, "docs")
+    named = set(re.findall(pattern, code)) & set(re.findall(pattern, docs))
+    # The variable of a server setting is derived from its key, so the code does not spell it.
+    listed = re.findall(r"^ *(QUORATE_[A-Z_]*[A-Z])\b", quorate("help", "env"), re.MULTILINE)
+    return sorted(named.union(listed))
 
 
 def list_schema_facts(document: str) -> list[str]:
-    return cargo("run", "--quiet", "--package", "quorate-pinned", stdin=document).splitlines()
+    example = ("--package", "quorate-pinned", "--example", "schema-facts")
+    return cargo("run", "--quiet", *example, stdin=document).splitlines()
 
 
 def write_interfaces(release: Release, out: Path) -> None:
@@ -126,7 +130,7 @@ def write_interfaces(release: Release, out: Path) -> None:
     helps = dict(walk_commands())
     write("commands.txt", render(list_flags(helps)))
     write("arguments.txt", list_arguments(release, helps))
-    write("config.toml", find_in_help("config", r"^(?:# )?(\w+ = .*?) +#"))
+    write("config.toml", find_in_help("config", r"^(?:# )?(\w+ = .*?)(?: +#|$)"))
     write("environment.txt", list_variables(release))
     write("exit-codes.txt", find_in_help("exit-codes", r"^ *(\d+) "))
     write("error-codes.txt", render(list_error_codes(release)))

@@ -33,7 +33,7 @@ class Release:
 
 
 def find_release(version: str) -> Release:
-    lines = (REPOSITORY / "tests/compat/releases.txt").read_text().splitlines()
+    lines = (REPOSITORY / "tests/pinned/releases.txt").read_text().splitlines()
     rows = [line.split() for line in lines if not line.startswith("#")]
     return next(Release(int(number), commit) for number, name, commit in rows if name == version)
 

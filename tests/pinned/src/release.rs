@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use quorate_model::FormatVersion;
 use serde_json::Value;
 
-/// A line of `tests/compat/releases.txt`.
+/// A line of `tests/pinned/releases.txt`.
 #[derive(Clone, Copy, Debug)]
 pub struct Release {
     /// The newest format that the release writes.
@@ -21,7 +21,7 @@ pub struct Release {
 ///
 /// If the list is malformed.
 pub fn releases() -> impl Iterator<Item = Release> {
-    let lines = include_str!("../../compat/releases.txt").lines();
+    let lines = include_str!("../releases.txt").lines();
     lines.filter(|line| !line.starts_with('#')).map(|line| {
         let words: Vec<_> = line.split(' ').collect();
         let [format, version, _commit] = words[..] else { panic!("malformed release: {line}") };

@@ -5,8 +5,9 @@ use quorate_model::{FormatVersion, KeyId};
 use super::plan::{Plan, Waiting};
 use super::record::{FILE, Promises};
 use super::survey::{Answer, Candidate, Terms, without_unused_family};
+use crate::node::Node;
+use crate::options::{Options, Start};
 use crate::store::identity::Identity;
-use crate::{Node, Options, Start};
 
 const TERMS: Terms = Terms { expect: 3, secret_key: None, format: FormatVersion::LATEST };
 
