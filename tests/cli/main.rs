@@ -24,6 +24,7 @@ mod isolation;
 mod limits;
 mod monitoring;
 mod names;
+mod old_kernel;
 mod operating;
 mod output;
 mod project;

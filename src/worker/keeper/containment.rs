@@ -174,7 +174,7 @@ impl SandboxSettings {
         } else {
             sys::become_subreaper()?;
         }
-        sys::close_all_but(socket.as_fd());
+        sys::close_all_but(socket.as_fd())?;
         if self.namespaces == Namespaces::PidAndUser {
             sys::keep_identity(me)?;
         }
@@ -252,7 +252,10 @@ impl Cgroup {
 
 /// Waits for the keeper to exit, then kills everything in its cgroup.
 fn watch(keeper: &OwnedFd, path: &Path) -> ! {
-    sys::close_all_but(keeper.as_fd());
+    if sys::close_all_but(keeper.as_fd()).is_err() {
+        // The keeper exits when its watcher does.
+        end(1);
+    }
     // This fails only for a process group leader, which a forked child is not.
     let _ = sys::start_session();
     while sys::poll(&[Poll::readable(keeper.as_fd())], -1) != [true] {}

@@ -1,6 +1,6 @@
 //! System calls that restrict a task: namespaces, capabilities, Landlock and user accounts.
 
-use std::ffi::{CStr, CString};
+use std::ffi::{CStr, CString, OsStr};
 use std::fs::File;
 use std::io;
 use std::os::fd::{AsRawFd as _, BorrowedFd, FromRawFd as _, OwnedFd};
@@ -203,11 +203,27 @@ impl Account {
 #[allow(unsafe_code, reason = "std has no safe hook before exec")]
 pub(crate) fn start_in(command: &mut Command, directory: &Path) -> io::Result<()> {
     let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
-    let path = CString::new(directory.as_os_str().as_encoded_bytes())?;
+    let open =
+        move |path: &CStr| openat2(CWD, path, flags, Mode::empty(), ResolveFlags::NO_MAGICLINKS);
+    let has_openat2 = !matches!(open(c"/"), Err(Errno::NOSYS | Errno::PERM));
+    let c_string = |path: &OsStr| CString::new(path.as_encoded_bytes());
+    // Before Linux 5.6, links are resolved by name here. The child then enters one component at a
+    // time and follows no link, in case the path has changed meanwhile.
+    let steps = if has_openat2 {
+        vec![c_string(directory.as_os_str())?]
+    } else {
+        directory.canonicalize()?.iter().map(c_string).collect::<Result<_, _>>()?
+    };
     let enter = move || {
-        let found =
-            openat2(CWD, path.as_c_str(), flags, Mode::empty(), ResolveFlags::NO_MAGICLINKS)?;
-        Ok(rustix::process::fchdir(found)?)
+        for step in steps.iter().map(CString::as_c_str) {
+            let found = if has_openat2 {
+                open(step)
+            } else {
+                rustix::fs::open(step, flags | OFlags::NOFOLLOW, Mode::empty())
+            };
+            rustix::process::fchdir(found?)?;
+        }
+        Ok(())
     };
     // SAFETY: the closure only makes system calls.
     unsafe { command.pre_exec(enter) };

@@ -75,14 +75,27 @@ pub(crate) fn mount_own_proc() -> io::Result<()> {
 }
 
 /// Closes every inherited descriptor except stdin, stdout, stderr and `kept`.
+///
+/// A child that kept the keeper's end of its socket would never notice the keeper's death, so it
+/// must exit if this fails.
 #[allow(unsafe_code, reason = "std closes only what it opened")]
-pub(crate) fn close_all_but(kept: BorrowedFd<'_>) {
+pub(crate) fn close_all_but(kept: BorrowedFd<'_>) -> io::Result<()> {
     let kept = kept.as_raw_fd().unsigned_abs();
-    // SAFETY: this is a forked child, in which the owners of these descriptors never run again.
-    unsafe {
-        if kept > 3 {
-            libc::syscall(libc::SYS_close_range, 3, kept - 1, 0);
-        }
-        libc::syscall(libc::SYS_close_range, kept + 1, u32::MAX, 0);
+    let close_range = |first: u32, last: u32| {
+        // SAFETY: this is a forked child, in which the owners of these descriptors never run again.
+        first > last || unsafe { libc::syscall(libc::SYS_close_range, first, last, 0) } == 0
+    };
+    if close_range(3, kept.saturating_sub(1)) && close_range(kept + 1, u32::MAX) {
+        return Ok(());
     }
+    // The call is missing before Linux 5.9, and older container runtimes forbid it.
+    let mut open = Vec::new();
+    for entry in fs::read_dir("/proc/self/fd")? {
+        open.extend(entry?.file_name().to_str().and_then(|name| name.parse::<u32>().ok()));
+    }
+    for descriptor in open.into_iter().filter(|&descriptor| descriptor > 2 && descriptor != kept) {
+        // SAFETY: as above. The listing's own descriptor is already closed, which is harmless.
+        unsafe { libc::close(descriptor.cast_signed()) };
+    }
+    Ok(())
 }
