@@ -110,7 +110,7 @@ tasks:
     needs: packages
     inputs: [lockfile, packages]
     run: crates/edges.sh
-    artifacts: [edges]
+    artifacts: [edges, acyclic]
 
   - id: depth
     name: The longest chain

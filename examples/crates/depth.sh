@@ -19,5 +19,5 @@ awk '
     for (id = 1; id <= count; id++) if (height(id) > heights[top]) top = id
     for (id = top; id; id = next_of[id]) print label[id]
   }
-' packages edges | tee chain
+' packages acyclic | tee chain
 echo "depth=$(wc -l < chain)" >> "$QUORATE_OUTPUT"

@@ -16,3 +16,16 @@ awk -F'"' '
 ' packages Cargo.lock > edges
 [ -s edges ] || { echo "no dependencies, no graph to measure" >&2; exit 1; }
 echo "count=$(wc -l < edges)" | tee -a "$QUORATE_OUTPUT"
+
+# Dev-dependencies may form cycles, and a cycle has no longest chain. `acyclic` leaves out each edge
+# that closes one.
+awk '
+  function visit(at,    i) {
+    if (at in entered) return
+    entered[at] = on_path[at] = 1
+    for (i = 1; i <= out[at]; i++) if (!on_path[to[at, i]]) { print at, to[at, i]; visit(to[at, i]) }
+    on_path[at] = 0
+  }
+      { to[$1, ++out[$1]] = $2; order[NR] = $1 }
+  END { for (line = 1; line <= NR; line++) visit(order[line]) }
+' edges > acyclic

@@ -5,7 +5,7 @@ set -euo pipefail
 # Repeatedly remove all packages without dependencies. The number of rounds is the length of
 # the longest chain.
 cut -d' ' -f1 packages | sort > left
-sort -k2,2 -o edges edges
+sort -k2,2 -o edges acyclic
 rounds=0
 while [ -s left ]; do
   cut -d' ' -f1 edges | sort -u > above
