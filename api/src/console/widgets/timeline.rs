@@ -175,6 +175,7 @@ mod tests {
         let poll = |number: u32, state: &str, reason: Option<&str>| {
             json!({
                 "attempt": number, "state": state, "worker": 1, "token": number, "reason": reason,
+                "exit_code": if reason.is_some() { 75 } else { 0 },
                 "assigned_at": at(number * 10), "ended_at": at(number * 10 + 1),
             })
         };
