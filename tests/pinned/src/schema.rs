@@ -60,7 +60,7 @@ impl<'a> Schemas<'a> {
         aliases.map(|(alias, _)| alias.as_str()).chain([name]).collect()
     }
 
-    /// Adds a schema. What one of several alternatives requires is not required overall.
+    /// Adds a schema. A field that only one alternative requires stays optional.
     fn add(&mut self, subject: &str, schema: &'a Value, is_input: bool, is_alternative: bool) {
         self.facts.add(subject, "-");
         if let Some(link) = schema["$ref"].as_str() {

@@ -28,7 +28,7 @@ pub(crate) enum Place {
     Definition,
 }
 
-/// Decodes a text from one of these places. Any other text is free text.
+/// Decodes a sentence stored in one of these places. An unknown sentence is free text.
 pub(crate) fn decode(text: &str, places: &[Place]) -> Reason {
     decode_if(text, &|place| places.contains(&place))
 }
@@ -60,7 +60,7 @@ fn capture(declared: &Declaration, sentence: &str, text: &str) -> Option<Reason>
 }
 
 impl Reason {
-    /// Decodes a text without its record, and so cannot tell whether a user wrote it. Exists only
+    /// Decodes a sentence without its record, so it cannot tell whether a user wrote it. Exists only
     /// for `quorate_wire::stored_text`.
     #[doc(hidden)]
     #[must_use]

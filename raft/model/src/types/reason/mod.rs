@@ -28,7 +28,7 @@ const TEXT: &str = "text";
 /// Maximum size of a stored argument in bytes. Longer ones are truncated.
 const ARGUMENT_BYTES_MAX: usize = 1_024;
 
-/// The code that a record stores next to a text. Unset in records of formats 1 and 2, and if the
+/// The code that a record stores with a reason. Unset in records of formats 1 and 2, and if the
 /// text is empty. Read it through the record, as in [`Task::reason`](crate::Task::reason).
 pub type ReasonCode = Since<3, Option<Box<Reason>>>;
 
