@@ -132,6 +132,27 @@ fn sqlite_expands_lists_and_refuses_unclear_ones_before_any_change() {
 }
 
 #[test]
+fn edition_2_refuses_an_inequality_with_a_list() {
+    let (_folder, url) = sqlite();
+    let tasks = Tasks::on(&url);
+    tasks.query(&format!("create table s (id int, region text, day date); {FILL}"));
+    let delete = |edition: u32, condition: &str, keep: Value| {
+        let query = format!("delete from s where {condition}");
+        let sql = json!({"connection": url, "query": query, "params": {"keep": keep}});
+        run(edition, &json!([{"id": "prune", "sql": sql}]))
+    };
+    for condition in ["region <> :keep", "region != ( :keep )", ":keep<>region"] {
+        for keep in [json!(["eu"]), json!("${{ ['eu'] }}"), json!("${{ ['eu'] | list }}")] {
+            delete(2, condition, keep).exits(3).prints_stderr("not in (:keep)");
+        }
+    }
+    assert_eq!(remaining(&tasks), 15);
+    delete(2, "id = 1 and region <> cast(:keep as text)", json!(["eu"])).exits(0);
+    delete(1, "id = 2 and region <> :keep", json!(["us"])).exits(0);
+    assert_eq!(remaining(&tasks), 12);
+}
+
+#[test]
 fn edition_1_expands_a_computed_list_and_loops_over_a_single_row() {
     let (_folder, url) = sqlite();
     let tasks = Tasks::on(&url);

@@ -58,6 +58,8 @@ differences! {
         => "a SQL sensor keeps waiting on a lone 0, false or null";
     SQL_LITERAL_TYPES: 2, "PostgreSQL reads a number or boolean as text where both would fit"
         => "a number or boolean keeps its type there";
+    SQL_LIST_INEQUALITY: 2, "`<>` compares with a list as one value, so it can match every row"
+        => "`<>` refuses a list that has no cast";
     EVERY_SCHEDULED_TIME: 2, "a window requires one run for each of its hours or days"
         => "a window requires every scheduled time of the upstream workflow";
 }

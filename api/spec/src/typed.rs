@@ -31,7 +31,7 @@ impl Typed {
     }
 
     /// The type of a template's result, if its text shows that. Dates count as strings.
-    fn result(&self, text: &str) -> Option<ParamKind> {
+    pub(crate) fn result(&self, text: &str) -> Option<ParamKind> {
         if !is_one_expression(text) {
             return Some(ParamKind::String);
         }

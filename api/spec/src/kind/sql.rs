@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use quorate_model::workflow::ParamKind;
 use serde_json::{Map, Value as Json, json};
 
 use super::sql_readings::{Readings, Setting, Source};
@@ -9,7 +10,7 @@ use super::statement::{Dialect, Statement};
 use super::{Kind, Palette, Response, Runs, sql_file, template, tree};
 use crate::diagnostic::{Code, Diagnostic, Severity};
 use crate::document::Value;
-use crate::edition::SQL_LITERAL_TYPES;
+use crate::edition::{SQL_LIST_INEQUALITY, SQL_LITERAL_TYPES};
 use crate::exposure::{Destination, Exposure, Sent};
 use crate::name;
 use crate::report::Path;
@@ -123,7 +124,20 @@ fn read<'n>(
     {
         reader.typed.is_used = true;
     }
-    params.extend(statements(reader, &fields, dialect, values.as_ref()).map(Readings::into_param));
+    let readings = statements(reader, &fields, dialect, values.as_ref());
+    if let Some(((item, values), readings)) = values.as_ref().zip(readings.as_ref()) {
+        let mut compared = readings.each().flatten().flat_map(Statement::compared_for_inequality);
+        let is_list = |value: &Json| {
+            value.is_array()
+                || value
+                    .as_str()
+                    .is_some_and(|text| reader.typed.result(text) == Some(ParamKind::List))
+        };
+        if compared.any(|name| values.get(name).is_some_and(is_list)) {
+            reader.typed.is_used |= reader.has(SQL_LIST_INEQUALITY, *item);
+        }
+    }
+    params.extend(readings.map(Readings::into_param));
     params.extend(values.map(|(_, values)| ("params".to_owned(), values.into())));
     response.condition(reader, "condition", fields.get("expect"));
     for key in ["transaction", "once"] {

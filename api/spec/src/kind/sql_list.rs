@@ -26,6 +26,20 @@ const WRAPPER_ENDS: [&str; 4] = [")", "::", "as", "collate"];
 type Values = BTreeMap<String, Value>;
 
 impl Statement {
+    /// Returns the parameters that stand next to `<>` or `!=` without a cast. A list in such a
+    /// place differs from every single value.
+    pub fn compared_for_inequality(&self) -> impl Iterator<Item = &str> {
+        self.pieces.windows(3).step_by(2).filter_map(|around| {
+            let before = around[0].trim_end_matches(|it: char| it.is_whitespace() || it == '(');
+            let after = around[2].trim_start();
+            let is_compared =
+                ["<>", "!="].iter().any(|it| before.ends_with(it) || after.starts_with(it));
+            let rest = after.trim_start_matches(|it: char| it.is_whitespace() || it == ')');
+            let is_converted = ["::", "->"].iter().any(|it| rest.starts_with(it));
+            (is_compared && !is_converted).then_some(around[1].as_str())
+        })
+    }
+
     /// Expands the lists that follow `IN`. Adds their items to `values`, with names like `ids[0]`.
     /// Returns whether the statement has changed.
     ///

@@ -133,6 +133,17 @@ impl<'p> Task<'p> {
             return Err(Failure::invalid(message));
         }
         let refuse = |reason: String| Failure::invalid(reason + "; no statement was run");
+        let is_list =
+            |name: &&str| params.params.get(*name).is_some_and(serde_json::Value::is_array);
+        if params.facts.keeps_types
+            && let Some(name) =
+                statements.iter().flat_map(Statement::compared_for_inequality).find(is_list)
+        {
+            return Err(refuse(format!(
+                "`:{name}` is a list, which differs from every single value; write \
+                 `not in (:{name})`, or cast the list to compare it whole"
+            )));
+        }
         let (mut values, mut list_values) = (params.params.clone(), 0);
         for statement in &mut statements {
             statement.expand_lists(dialect, &mut values).map_err(refuse)?;
