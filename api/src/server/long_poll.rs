@@ -81,6 +81,8 @@ pub(crate) async fn until<T>(
         if is_wanted(&value) || Instant::now() >= deadline {
             return Ok(value);
         }
+        // While a reader holds a run, apply must copy all its tasks to change one.
+        drop(value);
         if permit.is_none() {
             permit = Some(app.open_wait()?);
         }
