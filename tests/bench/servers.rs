@@ -23,11 +23,13 @@ pub(crate) struct Launch {
     /// The CA of the servers, if clients use HTTPS.
     pub(crate) trust: Option<Trust>,
     pub(crate) disk: Option<SlowDisk>,
+    /// Whether clients need a token and nodes need the cluster key, as by default.
+    pub(crate) has_tokens: bool,
 }
 
 impl Launch {
     pub(crate) fn of(binary: &'static Path) -> Self {
-        Self { binary, trust: None, disk: None }
+        Self { binary, trust: None, disk: None, has_tokens: false }
     }
 }
 
@@ -98,7 +100,12 @@ impl Servers {
         let log = fs::File::create(&logged);
         let out = fs::File::create(&printed).map_err(|error| error.to_string())?;
         let mut command = slow_disk::command(self.launch.disk.as_ref(), self.launch.binary);
-        command.args(["server", "--no-tokens", "--listen", listen]);
+        command.args(["server", "--listen", listen]);
+        if !self.launch.has_tokens {
+            command.arg("--no-tokens");
+        } else if number > 0 {
+            command.arg("--cluster-key").arg(self.data_folder(0).join("cluster.key"));
+        }
         command.args(["--election-timeout", "300ms", "--label", &format!("bench=node-{number}")]);
         command.arg("--data").arg(self.data_folder(number)).args(&self.extra);
         command.stdin(Stdio::null()).stdout(out).stderr(log.map_err(|error| error.to_string())?);
@@ -135,6 +142,11 @@ impl Servers {
             Some(trust) => Client::new(addresses.map(|address| format!("https://{address}")))
                 .and_then(|client| client.with_trust(trust.clone())),
             None => Client::new(addresses),
+        };
+        let token = fs::read_to_string(self.data_folder(0).join("admin.token")).ok();
+        let client = match token.filter(|_| self.launch.has_tokens) {
+            Some(token) => client.and_then(|client| client.with_token(token.trim())),
+            None => client,
         };
         client.map_err(|error| error.to_string())
     }

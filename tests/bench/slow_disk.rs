@@ -7,11 +7,14 @@ use std::process::Command;
 use quorate_test_support::skip::skip;
 
 use crate::http::metric;
-use crate::report::Figure;
+use crate::report::{Figure, Goal};
 use crate::servers::Servers;
 use crate::works::{self, Result, Scale, Setup, text};
 
 const DELAY_MS: f64 = 2.0;
+
+/// The target of a hop, relative to a bare start.
+const HOP_GOAL: Goal = Goal::TimesYardstick(3.5);
 
 const NODES: usize = 3;
 
@@ -78,7 +81,8 @@ pub(crate) async fn slow_disk(scale: Scale) -> Result<Vec<Figure>> {
     figures.extend([works::fan_out(setup).await?, works::chain(setup).await?]);
     for figure in &mut figures {
         figure.measure = format!("+{DELAY_MS} ms: {}", figure.measure);
-        (figure.work, figure.goal) = ("D1".to_owned(), None);
+        figure.goal = (figure.work == "W4").then_some(HOP_GOAL);
+        figure.work = "D1".to_owned();
     }
     Ok(figures)
 }

@@ -108,13 +108,18 @@ impl Setup<'_> {
         Ok(clusters)
     }
 
-    /// Alternates `work` on a cluster of each binary with the yardstick.
+    /// Alternates `work` on a cluster of each binary, with default settings, with the yardstick.
     async fn alternate(
         self,
         work: impl AsyncFn(&Servers) -> Result<f64>,
         yardstick: impl Fn() -> Result<f64>,
     ) -> Result<Samples> {
-        let clusters = self.start_all().await?;
+        let mut clusters = Vec::new();
+        for binary in binaries() {
+            let launch =
+                Launch { disk: self.disk.cloned(), has_tokens: true, ..Launch::of(binary) };
+            clusters.push(Servers::launch(launch, self.nodes, &[]).await?);
+        }
         // The first run also starts the sandboxes, so it does not count.
         for servers in clusters.iter().filter(|_| !self.scale.is_smoke) {
             work(servers).await?;
@@ -223,9 +228,15 @@ pub(crate) fn bare_starts(count: usize) -> Result<Duration> {
     time_script(&format!("seq {count} | xargs -P2 -I_ true"))
 }
 
+/// The locale of a task. Loading one takes a fifth of bash's start, so bare starts load it too.
+fn locale() -> String {
+    std::env::var("LANG").unwrap_or_else(|_| "C.UTF-8".to_owned())
+}
+
 fn time_script(script: &str) -> Result<Duration> {
     let begun = Instant::now();
-    let status = Command::new("sh").args(["-c", script]).status().map_err(text)?;
+    let status =
+        Command::new("sh").args(["-c", script]).env("LANG", locale()).status().map_err(text)?;
     if status.success() { Ok(begun.elapsed()) } else { Err(format!("`{script}` failed")) }
 }
 
@@ -243,6 +254,7 @@ pub(crate) async fn chain(setup: Setup<'_>) -> Result<Figure> {
             // With a socket as stdin, bash would read its startup files.
             Command::new(&shell)
                 .args(["-c", "true"])
+                .env("LANG", locale())
                 .stdin(Stdio::null())
                 .status()
                 .map_err(text)?;
