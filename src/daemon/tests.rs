@@ -284,6 +284,7 @@ async fn decision_too_large_for_the_log_fails_its_task() {
         epoch,
         rendered,
         grace: Default::default(),
+        after: Default::default(),
     });
     let term = server.node.status().term;
     quorate_server::leader::propose(&server.node, term, &[assign.into()]).await;

@@ -20,6 +20,7 @@ mod exchanges;
 mod failover;
 mod formation;
 mod harness;
+mod hop;
 mod idempotency;
 mod inputs;
 mod judge;

@@ -265,7 +265,14 @@ impl Bare {
     }
 
     pub(crate) fn assign(&self, Holder(worker, epoch): Holder, task: TaskId) -> (Attempt, u64) {
-        let assign = AssignTask { task, worker, epoch, rendered: None, grace: Default::default() };
+        let assign = AssignTask {
+            task,
+            worker,
+            epoch,
+            rendered: None,
+            grace: Default::default(),
+            after: Default::default(),
+        };
         let reply = self.commit(Command::AssignTask(assign));
         let Reply::Assigned { attempt, token } = reply else { panic!("{reply:?}") };
         (attempt, token.0)

@@ -87,6 +87,8 @@ struct Group {
     /// The format of `requests`. An entry has one format.
     format: FormatVersion,
     bytes: usize,
+    /// Whether the group must come in a later entry than the groups before it.
+    starts_entry: bool,
     /// The term in which this node must lead.
     term: Option<u64>,
     /// Set by the proposer to withdraw the group, or by the batcher to take it. The first wins.
@@ -143,8 +145,16 @@ impl Proposals {
         }
         let (answer, answered) = oneshot::channel();
         let taken = Arc::new(AtomicBool::new(false));
-        let group =
-            Group { requests: encoded, format, bytes, term, taken: Arc::clone(&taken), answer };
+        let starts_entry = requests.first().is_some_and(follows_report);
+        let group = Group {
+            requests: encoded,
+            format,
+            bytes,
+            starts_entry,
+            term,
+            taken: Arc::clone(&taken),
+            answer,
+        };
         self.enqueue(group, term.is_some() || requests.iter().all(is_urgent))?;
         match tokio::time::timeout_at(until, answered).await {
             Ok(Ok(outcome)) => outcome,
@@ -287,6 +297,7 @@ impl Batch {
     fn has_capacity_for(&self, group: &Group, requests_max: usize) -> bool {
         self.groups.first().is_none_or(|first| {
             first.format == group.format
+                && !group.starts_entry
                 && self.requests + group.requests.len() <= requests_max
                 && self.bytes + group.bytes <= ENTRY_BYTES_MAX
         })
@@ -296,6 +307,12 @@ impl Batch {
 /// Whether a request ends work, and so goes to the urgent queue.
 fn is_urgent(request: &Request) -> bool {
     matches!(request.command, Command::ReportTask(_) | Command::CancelRun(_) | Command::EndLease(_))
+}
+
+/// Whether a request needs a report in an earlier entry. openraft appends entries that are proposed
+/// back to back in one step, so the two still share a flush.
+fn follows_report(request: &Request) -> bool {
+    matches!(&request.command, Command::AssignTask(assign) if assign.after.is_some())
 }
 
 /// Proposes queued requests until the future is dropped.
@@ -418,6 +435,7 @@ mod tests {
                 requests: vec![Vec::new(); requests],
                 format: FormatVersion::V1,
                 bytes,
+                starts_entry: false,
                 term: None,
                 taken,
                 answer,
@@ -451,6 +469,16 @@ mod tests {
         }
         assert_eq!(sizes(&proposals.take_batch()), [1, 1]);
         assert_eq!(sizes(&proposals.take_batch()), [1]);
+    }
+
+    #[test]
+    fn an_early_assignment_starts_a_new_entry() {
+        let proposals = Proposals::default();
+        for (requests, starts_entry) in [(1, false), (2, true), (3, false)] {
+            proposals.enqueue(Group { starts_entry, ..group(requests, 1).0 }, true).unwrap();
+        }
+        assert_eq!(sizes(&proposals.take_batch()), [1]);
+        assert_eq!(sizes(&proposals.take_batch()), [2, 3]);
     }
 
     #[test]

@@ -27,6 +27,7 @@ pub(super) async fn run(
     let mut applied = node.applied();
     let mut arrivals = sessions.arrivals();
     loop {
+        let turn = sessions.planning.lock().await;
         applied.borrow_and_update();
         arrivals.borrow_and_update();
         let (available, outdated) = (sessions.with_queue_space(), sessions.outdated());
@@ -36,6 +37,7 @@ pub(super) async fn run(
         let commands = waits::add_history(&node, planned).await;
         let commands = children::reuse_finished_tasks(&node, commands).await;
         if commands.is_empty() {
+            drop(turn);
             tokio::select! {
                 () = stop.cancelled() => return,
                 changed = applied.changed() => if changed.is_err() { return },
@@ -53,26 +55,32 @@ pub(super) async fn run(
     }
 }
 
-/// Plans a pass. An `outdated` worker gets no workflow that uses a field of a newer format.
 fn draft(
     state: &State,
     available: &BTreeSet<WorkerId>,
     outdated: &BTreeMap<WorkerId, FormatVersion>,
     cap: &mut ChildCap<'_>,
 ) -> Draft {
+    let mut deciding = state.deciding().filter(|&task| cap.admits(state, task));
+    Draft::deciding_only(state, available, &can_run(state, outdated), &mut deciding)
+}
+
+/// An `outdated` worker gets no workflow that uses a field of a newer format.
+pub(super) fn can_run(
+    state: &State,
+    outdated: &BTreeMap<WorkerId, FormatVersion>,
+) -> impl Fn(WorkerId, RunId) -> bool {
     let required = RefCell::new(BTreeMap::new());
-    let can_run = |worker: WorkerId, run: RunId| {
+    move |worker: WorkerId, run: RunId| {
         // No stored definition is newer than the cluster.
         let format = outdated.get(&worker).filter(|&&format| format < state.cluster_version());
         let Some(&format) = format else { return true };
         *required.borrow_mut().entry(run).or_insert_with(|| state.worker_format(run)) <= format
-    };
-    let mut deciding = state.deciding().filter(|&task| cap.admits(state, task));
-    Draft::deciding_only(state, available, &can_run, &mut deciding)
+    }
 }
 
 /// Evaluates the templates of a draft on a blocking thread, where they delay no heartbeat.
-async fn evaluate(draft: Draft) -> Vec<Command> {
+pub(super) async fn evaluate(draft: Draft) -> Vec<Command> {
     let has_templates = draft.has_templates();
     let evaluate = move || {
         let planned = draft.evaluate(|state, command| (children::complete(state, command), ()));

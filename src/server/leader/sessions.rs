@@ -5,6 +5,7 @@
 //! after a quorum has confirmed that it is still the leader (R2).
 
 mod credentials;
+mod early;
 mod expiry;
 mod jobs;
 mod orders;
@@ -22,9 +23,7 @@ use quorate_api::backend::{Chunk, ReadError, WorkerLiveness, WorkerOrigin};
 use quorate_api::view::Isolation;
 use quorate_model::command::{RegisterWorker, ReportTask};
 use quorate_model::format::Since;
-use quorate_model::{
-    Answer, Command, DurationMs, Epoch, FormatVersion, Rejection, Reply, State, WorkerId,
-};
+use quorate_model::{Answer, DurationMs, Epoch, FormatVersion, Rejection, Reply, State, WorkerId};
 use quorate_raft::{Node, platform};
 use quorate_runtime::protocol::link::Link;
 use quorate_runtime::protocol::messages::{FromWorker, ToWorker, fit_report};
@@ -61,6 +60,8 @@ pub struct Sessions {
     open: Mutex<Open>,
     /// Incremented when a worker connects or its ability to start tasks changes.
     arrivals: watch::Sender<u64>,
+    /// Held from the start of a plan until it is applied, so that no two plans use the same slot.
+    pub(super) planning: tokio::sync::Mutex<()>,
 }
 
 #[derive(Debug, Default)]
@@ -125,7 +126,8 @@ impl Sessions {
     pub fn new(node: Node, keyring: Arc<Keyring>, lease: Duration) -> Self {
         let lease = DurationMs(u64::try_from(lease.as_millis()).unwrap_or(u64::MAX));
         let arrivals = watch::Sender::new(0);
-        Self { node, keyring, lease, grace: None, tracer: None, open: Mutex::default(), arrivals }
+        let (open, planning) = Default::default();
+        Self { node, keyring, lease, grace: None, tracer: None, open, arrivals, planning }
     }
 
     /// Turns tracing on, if there is a tracer.
@@ -545,8 +547,7 @@ impl Sessions {
             return Some(false);
         }
         fit_report(&mut report, self.node.cluster_version());
-        let request = Command::ReportTask(report).into();
-        match self.node.propose_as(term, &[request], DEADLINE).await {
+        match self.propose_report(term, report).await {
             Ok(committed) => {
                 let refused = committed.iter().find_map(|one| one.answer.reply.as_ref().err());
                 if let Some(rejection) = refused {

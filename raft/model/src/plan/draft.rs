@@ -9,6 +9,7 @@ use quorate_expression::with_task_fuel;
 
 use super::decision::{self, DECISIONS_MAX};
 use super::expression::{Rendering, TaskScope, TemplateError, Unrendered};
+use super::forecast::Forecast;
 use super::placement::{self, assignments};
 use super::preemption::preemptions;
 use super::{BYTES_PER_PASS, Budget, take_up_to};
@@ -56,8 +57,26 @@ impl Draft {
         deciding: &mut dyn Iterator<Item = TaskId>,
     ) -> Self {
         let deciding: Vec<TaskId> = deciding.take(DECISIONS_MAX).collect();
-        let assigned = assignments(state, connected, can_run);
+        let assigned = assignments(state, connected, can_run, None);
         let preempted = preemptions(state, connected, &assigned);
+        Self { preempted, ..Self::with_excerpt(state, deciding, assigned) }
+    }
+
+    /// Picks the assignments that can be proposed before a report is applied.
+    #[must_use]
+    pub fn after(
+        forecast: &Forecast<'_>,
+        connected: &BTreeSet<WorkerId>,
+        can_run: &dyn Fn(WorkerId, RunId) -> bool,
+    ) -> Option<Self> {
+        let assigned = assignments(forecast.state, connected, can_run, Some(forecast));
+        // Only an assignment can depend on a report.
+        let Command::AssignTask(_) = assigned.first()? else { return None };
+        let mut draft = Self::with_excerpt(forecast.state, Vec::new(), assigned);
+        forecast.assume(&mut draft.excerpt).then_some(draft)
+    }
+
+    fn with_excerpt(state: &State, deciding: Vec<TaskId>, assigned: Vec<Command>) -> Self {
         let mut needed = Needed::default();
         deciding.iter().for_each(|&task| needed.add_deciding(state, task));
         let with_templates = |command: Command| {
@@ -72,7 +91,7 @@ impl Draft {
         };
         let assigned = assigned.into_iter().map(with_templates).collect();
         let excerpt = state.excerpt(&needed.runs, &needed.workflows);
-        Self { excerpt, deciding, assigned, preempted }
+        Self { excerpt, deciding, assigned, preempted: Vec::new() }
     }
 
     /// Whether [`evaluate`](Self::evaluate) may run a template, and so may take a while.
@@ -118,6 +137,8 @@ impl Draft {
                         bytes += rendered.as_ref().map_or(0, placement::bytes);
                         assign.rendered = rendered;
                     }
+                    // A forecast is no ground for failing a task.
+                    Err(_) if assign.after.is_some() => break,
                     Err(error) => {
                         is_as_drafted = false;
                         command = failure(assign.task, &error);

@@ -4,8 +4,10 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, btree_set};
 
 use super::expression::Unrendered;
+use super::forecast::Forecast;
 use super::preemption::is_making_room;
 use crate::apply::command::{AssignTask, Command, TakeOverJob};
+use crate::format::Since;
 use crate::state::State;
 use crate::state::ready_queue::QueueKey;
 use crate::types::id::{Name, RunId, TaskId, WorkerId};
@@ -36,12 +38,19 @@ pub(super) fn assignments(
     state: &State,
     connected: &BTreeSet<WorkerId>,
     can_run: CanRun<'_>,
+    forecast: Option<&Forecast<'_>>,
 ) -> Vec<Command> {
     let mut skipped = 0;
     let mut free = FreeCapacity::new(state, connected);
+    if let Some(forecast) = forecast {
+        free.give_back(connected, forecast);
+    }
     let mut commands = take_overs(state, connected, can_run, &mut free);
     let is_preempting = is_making_room(state);
     let mut heads = if free.workers.is_empty() { Heads::default() } else { Heads::new(state) };
+    for (demand, line) in forecast.iter().flat_map(|forecast| forecast.ready.lines()) {
+        heads.advance(demand, line.iter());
+    }
     while let Some((place, demand, line)) = heads.pop() {
         if commands.len() >= ASSIGNMENTS_MAX || free.workers.is_empty() {
             break;
@@ -77,6 +86,7 @@ pub(super) fn assignments(
                 epoch,
                 rendered: None,
                 grace: Default::default(),
+                after: Since(forecast.map(|it| (it.report.task, it.report.token))),
             }));
         }
         heads.advance(demand, line);
@@ -182,6 +192,8 @@ struct FreeCapacity<'s> {
     workers: BTreeMap<WorkerId, (FreeSlots, Resources)>,
     /// Free pool slots.
     pools: BTreeMap<&'s Name, u32>,
+    /// The worker that has one attempt less than the state says.
+    reporter: Option<WorkerId>,
 }
 
 impl<'s> FreeCapacity<'s> {
@@ -196,7 +208,28 @@ impl<'s> FreeCapacity<'s> {
             .filter(|(_, (slots, _))| *slots != FreeSlots::default());
         let pools = state.pools().iter();
         let pools = pools.map(|(name, pool)| (name, pool.slots.saturating_sub(pool.taken)));
-        Self { workers: workers.collect(), pools: pools.collect() }
+        Self { workers: workers.collect(), pools: pools.collect(), reporter: None }
+    }
+
+    /// Adds the capacity of the reported attempt.
+    fn give_back(&mut self, connected: &BTreeSet<WorkerId>, forecast: &Forecast<'_>) {
+        let Forecast { state, report, freed, .. } = forecast;
+        self.reporter = Some(report.worker);
+        if let Some(holder) = state.workers().get(&report.worker)
+            && holder.is_live()
+            && holder.is_eligible()
+            && connected.contains(&report.worker)
+        {
+            let mut slots = FreeSlots::new(holder);
+            *slots.of_mut(freed) += 1;
+            let resources = holder.resources.minus(holder.taken.minus(freed.resources));
+            self.workers.insert(report.worker, (slots, resources));
+        }
+        if let Some(PoolShare { name, slots }) = &freed.pool
+            && let Some((pool, free)) = state.pools().get(name).zip(self.pools.get_mut(name))
+        {
+            *free = pool.slots.saturating_sub(pool.taken.saturating_sub(*slots));
+        }
     }
 
     /// The best worker for `demand`, keeping `spared` slots free on multi-slot workers and in the
@@ -241,8 +274,9 @@ impl<'s> FreeCapacity<'s> {
                         || leaves_room_for_another(demand.resources, *free, holder.resources))
             })
             .max_by_key(|&(slots, _, id, holder)| {
+                let load = holder.running.len() - usize::from(self.reporter == Some(id));
                 // Ties go to the oldest worker, so that placement is deterministic.
-                (slots, Reverse(holder.running.len()), Reverse(id.0))
+                (slots, Reverse(load), Reverse(id.0))
             })?;
         Some((id, holder))
     }

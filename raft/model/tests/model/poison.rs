@@ -79,6 +79,7 @@ fn unknown_ids_are_rejected() {
                 epoch,
                 rendered: None,
                 grace: Default::default(),
+                after: Default::default(),
             }),
             Command::FailTask(FailTask { task, reason: String::new() }),
             Command::ReportTask(report),
@@ -107,7 +108,14 @@ fn maximum_timestamps_and_durations_do_not_overflow() {
     propose(&mut replicas, u64::MAX, start_with(RUN, definition, "{}")).expect("a run");
     let task = TaskId { run: RUN, index: 0 };
     let (worker, epoch) = (WorkerId(2), Epoch(2));
-    let assign = AssignTask { task, worker, epoch, rendered: None, grace: Default::default() };
+    let assign = AssignTask {
+        task,
+        worker,
+        epoch,
+        rendered: None,
+        grace: Default::default(),
+        after: Default::default(),
+    };
     propose(&mut replicas, 0, Command::AssignTask(assign)).expect("an assignment");
     propose(&mut replicas, 0, Command::AdvanceClock(AdvanceClock {})).expect("everything is due");
     let lease = EndLease { worker, epoch, cause: LeaseEnd::Expired };
@@ -201,7 +209,14 @@ fn outputs_take_at_most_64_kib() {
         propose(&mut replicas, 0, start("a")).expect("a run");
         let task = TaskId { run: RUN, index: 0 };
         let (worker, epoch) = (WorkerId(2), Epoch(2));
-        let assign = AssignTask { task, worker, epoch, rendered: None, grace: Default::default() };
+        let assign = AssignTask {
+            task,
+            worker,
+            epoch,
+            rendered: None,
+            grace: Default::default(),
+            after: Default::default(),
+        };
         propose(&mut replicas, 0, Command::AssignTask(assign)).expect("an assignment");
         let frame = serde_json::json!({"n": ""}).to_string().len();
         let outputs = Json::new(&serde_json::json!({"n": "x".repeat(bytes - frame)}));

@@ -315,6 +315,7 @@ impl RandomCommands {
             epoch,
             rendered: None,
             grace: Default::default(),
+            after: Default::default(),
         }
     }
 

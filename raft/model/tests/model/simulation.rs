@@ -35,6 +35,17 @@ fn every_run_ends_once_faults_are_healed() {
 }
 
 #[test]
+fn forecasts_agree_with_the_planner_under_faults() {
+    with_seeds(WORLDS, &["Forecast"], |seed| {
+        let mut world = World::new(seed);
+        world.upgrade();
+        (0..STEPS).for_each(|_| world.step());
+        world.heal();
+        world.seen()
+    });
+}
+
+#[test]
 fn random_commands_keep_the_invariants_and_replay_to_the_same_state() {
     // Every rejection except those that need very large input, which the scripts cover.
     #[rustfmt::skip]

@@ -11,8 +11,9 @@ use crate::types::id::{Attempt, DurationMs, Epoch, FencingToken, TaskId, WorkerI
 use crate::types::job::Job;
 use crate::types::rejection::Rejection;
 use crate::types::reply::Reply;
-use crate::types::task::{Rendered, RunningAttempt, TaskStatus};
+use crate::types::task::{Outcome, Rendered, RunningAttempt, TaskEnd, TaskStatus};
 use crate::types::timer::Timer;
+use crate::types::worker::Worker;
 use crate::types::workflow::Requirements;
 
 /// Assigns a ready task to a worker. Proposed by the planner.
@@ -32,11 +33,15 @@ pub struct AssignTask {
     /// The leader's `disconnect_grace` setting, for a task that has none of its own.
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     pub grace: Since<3, Option<DurationMs>>,
+    /// The attempt whose success the leader assumed. An earlier entry must have recorded
+    /// that success, and no ready task may have a better claim to the slot.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub after: Since<3, Option<(TaskId, FencingToken)>>,
 }
 
 impl AssignTask {
     pub(super) fn apply(self, state: &mut State, output: &mut Output) -> Result<Reply, Rejection> {
-        let Self { task, worker, epoch, rendered, grace } = self;
+        let Self { task, worker, epoch, rendered, grace, after } = self;
         let stamp = state.stamp();
         let token = FencingToken(stamp.index.0);
         let found = state.task(task)?;
@@ -57,6 +62,12 @@ impl AssignTask {
         check_worker(task, &spec.demand, (worker, holder))?;
         let grace = Since(spec.grace(*grace, holder.lease));
         check_pool(state, task, &spec.demand)?;
+        if let Some(assumed) = *after
+            && (!has_succeeded(state, assumed)
+                || overtakes(state, task, &spec.demand, (worker, holder)))
+        {
+            return Err(Rejection::NotReady { task, status: "waiting for a new plan".to_owned() });
+        }
         let job = spec.demand.job.as_ref().map(|_| Job::reserved(task, attempt, stamp.at));
 
         state.dequeue(task);
@@ -80,6 +91,32 @@ impl AssignTask {
         output.events.push(Event::Task(task));
         Ok(Reply::Assigned { attempt, token })
     }
+}
+
+fn has_succeeded(state: &State, (task, token): (TaskId, FencingToken)) -> bool {
+    let found = state.task(task).ok().filter(|found| found.end() == Some(TaskEnd::Succeeded));
+    found.and_then(|found| found.attempts.last()).is_some_and(|last| {
+        last.token == token
+            && last.ended.index < state.stamp().index
+            && matches!(last.outcome, Outcome::Succeeded { .. })
+    })
+}
+
+/// Whether a task that is ahead in the ready queue could use this worker, or waits for this pool.
+fn overtakes(
+    state: &State,
+    task: TaskId,
+    demand: &Requirements,
+    worker: (WorkerId, &Worker),
+) -> bool {
+    let Some((own, _)) = state.queue_key(task) else { return true };
+    state.ready.lines().any(|(other, line)| {
+        let Some(head) = line.first().filter(|&&head| head < own) else { return false };
+        let pools = demand.pool.as_ref().zip(other.pool.as_ref());
+        pools.is_some_and(|(own, other)| own.name == other.name)
+            || (check_worker(head.task, other, worker).is_ok()
+                && check_pool(state, head.task, other).is_ok())
+    })
 }
 
 fn check_pool(state: &State, task: TaskId, demand: &Requirements) -> Result<(), Rejection> {

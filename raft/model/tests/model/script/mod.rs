@@ -25,6 +25,7 @@
 //! await TASK [UNTIL]... [as_of=N]          waits until these times, or for the planned terms
 //! child TASK RUN [attempt=N] [version=N] [params=JSON]
 //!     [items=JSON | items_count=N | items_bytes=N]
+//! forecast TASK OUTCOME ... · forecast     plans a report with its assignments; proposes both
 //! take TASK [outputs=JSON]
 //! report TASK OUTCOME [attempt=N] [token=N] [worker=W] [epoch=N] [code=N] [outputs=JSON]
 //!     [because=TEXT]                       the text of a broken outcome
@@ -121,8 +122,8 @@ use quorate_model::{
     WorkerId, plan,
 };
 
-use crate::reasons;
 use crate::replicas::Replicas;
+use crate::{forecast, reasons};
 use names::Names;
 pub(crate) use project::bundle_id;
 
@@ -143,6 +144,8 @@ pub(crate) struct Script {
     started: BTreeMap<(TaskId, Attempt), Dispatch>,
     /// Proposals that wait for the end of the batch.
     batch: Option<Vec<Request>>,
+    /// A report and the assignments that were planned with it.
+    forecast: Vec<Command>,
     /// The cases for `matrix`: each name, with the script lines that produce it.
     statuses: Vec<(String, Vec<String>)>,
     events: Vec<(String, Vec<String>)>,
@@ -192,6 +195,7 @@ impl goldenscript::Runner for Script {
             verb @ ("dates" | "effect") => self.show_dates(verb, &mut args)?,
             "uploads" => tally(&self.apply(project::uploads(&mut args)?, context)),
             "job_use" => self.show_job_use(&mut args)?,
+            "forecast" => self.forecast(line, &mut args, context)?,
             "flap" => self.flap(&mut args)?,
             "hash" => self.compare_hashes(),
             "status" => {
@@ -280,6 +284,25 @@ impl Script {
                 self.names.add_fired(turn.schedule.run(turn.version, at));
             }
         }
+    }
+
+    fn forecast(
+        &mut self,
+        line: &Line,
+        args: &mut goldenscript::ArgumentConsumer<'_>,
+        context: &Context,
+    ) -> Outcome<String> {
+        if line.args.is_empty() {
+            let mut report: Vec<_> = self.forecast.iter().cloned().map(Request::from).collect();
+            let assigned = report.split_off(1);
+            return Ok(self.apply(report, context) + &self.apply(assigned, context));
+        }
+        let (report, state) = (self.report(args)?, &self.replicas.state);
+        let assigned =
+            forecast::checked(state, &state.workers().keys().copied().collect(), &report);
+        let shown: String = assigned.iter().map(show::plan_line).collect();
+        self.forecast = [vec![Command::ReportTask(report)], assigned].concat();
+        Ok(if shown.is_empty() { "nothing\n".to_owned() } else { shown })
     }
 
     /// Shows the assignments if one worker is too old for one run.

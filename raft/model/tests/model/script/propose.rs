@@ -317,12 +317,12 @@ impl Script {
         let epoch = take(args, "epoch")?.unwrap_or_else(|| self.epoch(worker));
         let grace =
             quorate_model::format::Since(take(args, "grace")?.map(quorate_model::DurationMs));
-        Ok(AssignTask { task, worker, epoch, rendered: None, grace })
+        Ok(AssignTask { task, worker, epoch, rendered: None, grace, after: Default::default() })
     }
 
     /// Builds a worker's report for the latest or the given attempt. Its fields default to those of
     /// the attempt's dispatch.
-    fn report(&self, args: &mut Args<'_>) -> Outcome<ReportTask> {
+    pub(super) fn report(&self, args: &mut Args<'_>) -> Outcome<ReportTask> {
         let task = self.names.task(required(args, "task")?)?;
         let outcome = outcome(args)?;
         let latest = self.replicas.state.task(task).map_or(Attempt(0), |t| t.attempts_begun);

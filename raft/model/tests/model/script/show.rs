@@ -265,7 +265,7 @@ fn ineligibility(worker: &quorate_model::Worker) -> String {
     [drain, leaving, quarantine, extension].into_iter().flatten().collect()
 }
 
-fn plan_line(command: &Command) -> String {
+pub(super) fn plan_line(command: &Command) -> String {
     match command {
         Command::AssignTask(assign) => {
             let rendered = assign.rendered.as_ref();

@@ -5,13 +5,14 @@ use std::iter::successors;
 use std::sync::Arc;
 
 use quorate_model::command::{
-    AdvanceBackfill, AdvanceSchedule, DecideTask, ReleaseTask, RequestApproval, SkipTask,
-    TakeBranch, TickDecision,
+    AdvanceBackfill, AdvanceSchedule, DecideTask, ReleaseTask, ReportTask, RequestApproval,
+    SkipTask, TakeBranch, TickDecision,
 };
 use quorate_model::workflow::{Action, OnConflict, OnLost, TriggerRule};
 use quorate_model::{
-    Applied, Attempt, BackfillId, Command, Dispatch, Effect, FencingToken, ManualAction, Outcome,
-    Reply, Request, Run, RunId, ScheduleId, State, Task, TaskEnd, TaskId, TickEnd, UnixMs,
+    Applied, Attempt, BackfillId, Command, Dispatch, Effect, FencingToken, FormatVersion,
+    ManualAction, Outcome, Reply, Request, Run, RunId, ScheduleId, State, Task, TaskEnd, TaskId,
+    TickEnd, UnixMs,
 };
 
 use super::POOL_SLOTS;
@@ -80,6 +81,10 @@ impl Ledger {
             if successors(parent_of(&run), parent_of).any(|outer| outer.workflow == run.workflow) {
                 return None;
             }
+            // From cluster version 3, a version without a limit frees the queued runs.
+            if run.turn.as_ref().is_some_and(|turn| *turn.raised_limit == Some(u32::MAX)) {
+                return None;
+            }
             let concurrency = state.definition(run.definition).concurrency.as_ref();
             concurrency.filter(|limit| limit.on_conflict != OnConflict::Allow)
         };
@@ -142,14 +147,7 @@ impl Ledger {
                 }
                 (Command::ReportTask(report), Ok(_)) => {
                     touched.insert(report.task.run);
-                    let definition = state.task_definition(report.task);
-                    // A sensor's success may satisfy only part of the task's condition.
-                    let waits = definition
-                        .is_ok_and(|definition| matches!(definition.action, Action::Wait(_)));
-                    if !waits && matches!(report.outcome, Outcome::Succeeded { .. }) {
-                        let first = self.successes.insert(report.task);
-                        assert!(first, "{} succeeded twice", report.task);
-                    }
+                    self.record_report(report, state);
                 }
                 (Command::DecideTask(decide), Ok(_)) => {
                     touched.insert(decide.task.run);
@@ -180,6 +178,29 @@ impl Ledger {
             }
         }
         self.retired.extend(applied.retired.iter().map(|old| old.id));
+    }
+
+    fn record_report(&mut self, report: &ReportTask, state: &State) {
+        if state.cluster_version() >= FormatVersion::V3 {
+            let mut records = state.task(report.task).into_iter().flat_map(|task| &task.attempts);
+            // The result of a lost attempt is either only noted, or replaces the effects of the loss.
+            let record = records.find(|record| record.token == report.token);
+            let Some(record) = record.filter(|record| record.outcome != Outcome::Lost) else {
+                return;
+            };
+            if record.late {
+                self.interrupted.remove(&report.task);
+                self.ends.retain(|id, end| id.run != report.task.run || *end == TaskEnd::Succeeded);
+            }
+        }
+        // A sensor's success may satisfy only part of the task's condition.
+        let waits = state
+            .task_definition(report.task)
+            .is_ok_and(|definition| matches!(definition.action, Action::Wait(_)));
+        if !waits && matches!(report.outcome, Outcome::Succeeded { .. }) {
+            let first = self.successes.insert(report.task);
+            assert!(first, "{} succeeded twice", report.task);
+        }
     }
 
     /// Records an operator's decision on a finished or running task.

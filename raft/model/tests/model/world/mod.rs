@@ -10,12 +10,12 @@ use std::collections::BTreeSet;
 
 use quorate_model::command::{
     AdvanceClock, BeginWorkerShutdown, CancelRun, EndLease, PutSetting, PutWorkflow,
-    RecordDelivery, RegisterWorker, StartRun, WorkflowSource,
+    RecordDelivery, RegisterWorker, StartRun, UpgradeCluster, WorkflowSource,
 };
 use quorate_model::workflow::{Concurrency, OnMasterLoss, PRIORITY_MAX};
 use quorate_model::{
-    AlertKind, Answer, Channel, Command, DurationMs, Effect, Epoch, IdempotencyKey, LeaseEnd,
-    Rejection, Reply, Request, RunId, SettingValue, StopReason, UnixMs, WorkerId, plan,
+    AlertKind, Answer, Channel, Command, DurationMs, Effect, Epoch, FormatVersion, IdempotencyKey,
+    LeaseEnd, Rejection, Reply, Request, RunId, SettingValue, StopReason, UnixMs, WorkerId, plan,
 };
 use uuid::Uuid;
 
@@ -93,6 +93,12 @@ impl World {
             skew: 0,
             healed: false,
         }
+    }
+
+    /// Raises the cluster to the latest version.
+    pub(crate) fn upgrade(&mut self) {
+        let upgrade = UpgradeCluster { to: FormatVersion::LATEST, release_hold: false };
+        self.commit_entry(&[Proposal::Command(Command::UpgradeCluster(upgrade).into())]);
     }
 
     /// Performs one random action.
@@ -394,6 +400,12 @@ impl World {
         let count = if self.healed { self.to_leader.len() } else { 1 + self.rng.index(8) };
         let count = count.min(self.to_leader.len());
         let proposals: Vec<Proposal> = self.to_leader.drain(..count).collect();
+        // The proposals before the report can make its forecast wrong.
+        if let Some(Proposal::Report { report, .. }) = proposals.last() {
+            let early = crate::forecast::checked(&self.replicas.state, &self.connected(), report);
+            self.replicas.seen.extend(early.first().map(|_| "Forecast".to_owned()));
+            self.to_leader.splice(..0, early.into_iter().map(|it| Proposal::Command(it.into())));
+        }
         self.commit_entry(&proposals);
     }
 

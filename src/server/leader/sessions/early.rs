@@ -1,0 +1,49 @@
+//! Proposes a report together with the assignments that it enables, so that they share one flush.
+
+use std::time::Duration;
+
+use futures_util::future::join;
+use quorate_model::command::ReportTask;
+use quorate_model::plan::{Draft, Forecast};
+use quorate_model::{Command, Request};
+use quorate_raft::{Committed, ProposeError};
+
+use super::Sessions;
+use crate::leader::{DEADLINE, planner};
+
+/// How long templates may delay a report.
+const RENDER_MAX: Duration = Duration::from_millis(20);
+
+impl Sessions {
+    /// Commits a report, and returns its result.
+    pub(super) async fn propose_report(
+        &self,
+        term: u64,
+        report: ReportTask,
+    ) -> Result<Vec<Committed>, ProposeError> {
+        // A report never waits for another plan. The planner then makes its assignments.
+        let turn = self.planning.try_lock().ok();
+        let assigned = if turn.is_some() { self.enabled_by(&report).await } else { Vec::new() };
+        let _turn = turn.filter(|_| !assigned.is_empty());
+        let report = [Command::ReportTask(report).into()];
+        let assigned: Vec<Request> = assigned.into_iter().map(Request::from).collect();
+        let reporting = self.node.propose_as(term, &report, DEADLINE);
+        // If the assignments fail, the planner makes new ones.
+        join(reporting, self.node.propose_as(term, &assigned, DEADLINE)).await.0
+    }
+
+    async fn enabled_by(&self, report: &ReportTask) -> Vec<Command> {
+        // Listing the workers costs more than a forecast, and cannot happen under the state's lock.
+        if self.node.with_state(|state| Forecast::of(state, report).is_none()) {
+            return Vec::new();
+        }
+        let (available, outdated) = (self.with_queue_space(), self.outdated());
+        let draft = self.node.with_state(|state| {
+            let can_run = planner::can_run(state, &outdated);
+            Draft::after(&Forecast::of(state, report)?, &available, &can_run)
+        });
+        let Some(draft) = draft else { return Vec::new() };
+        let assigned = tokio::time::timeout(RENDER_MAX, planner::evaluate(draft)).await;
+        self.add_grace(assigned.unwrap_or_default(), &outdated)
+    }
+}
