@@ -137,6 +137,6 @@ fn by_of(command: &mut Command) -> Option<&mut String> {
                 | Trigger::Event { .. } => &mut start.note.by,
             }
         }
-        Command::PutWorkflow(_) | plain_command!() => return None,
+        Command::PutWorkflow(_) | Command::SetBundle(_) | plain_command!() => return None,
     })
 }

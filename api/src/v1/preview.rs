@@ -65,10 +65,9 @@ fn upload_of(state: &State, source: &WorkflowSource) -> Option<Command> {
 fn self_contained(state: &State, source: WorkflowSource) -> WorkflowSource {
     match source {
         WorkflowSource::Stored { name, version } => {
-            let workflow = state.workflows().get(&name);
-            match workflow.and_then(|workflow| workflow.versions.get(&version)) {
+            match state.version_definition(&name, version) {
                 Some(found) => {
-                    let definition = Definition::clone(state.definition(found.definition));
+                    let definition = Definition::clone(&found);
                     WorkflowSource::Executed { name, version, definition }
                 }
                 None => WorkflowSource::Stored { name, version },

@@ -76,8 +76,7 @@ impl<'a> Safeguard<'a> {
     pub(super) fn stored(&self, name: &Name, version: Option<u32>) -> Option<Arc<Definition>> {
         self.app.with_state(|state| {
             let workflow = state.workflows().get(name)?;
-            let found = workflow.versions.get(&version.unwrap_or_else(|| workflow.latest().0))?;
-            Some(Arc::clone(state.definition(found.definition)))
+            state.version_definition(name, version.unwrap_or_else(|| workflow.latest().0))
         })
     }
 

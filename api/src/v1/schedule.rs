@@ -8,7 +8,7 @@ use axum::Json;
 use quorate_expression::Zone;
 use quorate_model::command::{PauseSchedule, ResumeSchedule};
 use quorate_model::plan::DueSchedule;
-use quorate_model::workflow::ScheduleDefinition;
+use quorate_model::workflow::{Definition, ScheduleDefinition};
 use quorate_model::{Command, LogIndex, MAIN, Name, Next, Pause, ScheduleId, State, Tick, UnixMs};
 use quorate_wire::error::Code;
 use quorate_wire::page::Page;
@@ -317,10 +317,9 @@ fn outcome_at(
 
 /// Whether `at` is a scheduled time in any version. An older version may have processed it.
 fn is_scheduled_time(state: &State, schedule: &DueSchedule, at: UnixMs) -> bool {
-    let workflow = state.workflows().get(&schedule.id.workflow);
-    let mut versions = workflow.into_iter().flat_map(|found| found.versions.values());
-    versions.any(|version| {
-        let definition = Arc::clone(state.definition(version.definition));
+    state.version_outlines(&schedule.id.workflow).any(|version| {
+        let schedules = version.schedules.to_vec();
+        let definition = Arc::new(Definition { schedules, ..Definition::default() });
         let then = DueSchedule { definition, ..schedule.clone() };
         then.ticks().is_ok_and(|ticks| ticks.next(UnixMs(at.0.saturating_sub(1))) == Some(at))
     })

@@ -68,11 +68,11 @@ pub(super) fn find(
     write.context.app.with_state(|state: &State| {
         let workflow = state.workflows().get(name).ok_or_else(|| no_such_workflow(name))?;
         let number = version.unwrap_or_else(|| workflow.latest().0);
-        let found = workflow.versions.get(&number).ok_or_else(|| {
+        let found = state.version_definition(name, number).ok_or_else(|| {
             let detail = format!("workflow {name} has no version {number}");
             ApiError::new(Code::NoSuchVersion, detail)
         })?;
-        Ok((number, Arc::clone(state.definition(found.definition))))
+        Ok((number, found))
     })
 }
 

@@ -55,10 +55,9 @@ pub(super) async fn check(
 /// The result of the check would reveal the state of that workflow.
 fn definition_of(context: &RequestContext, start: &StartRun) -> Option<Arc<Definition>> {
     match &start.source {
-        WorkflowSource::Stored { name, version } => context.app.with_state(|state| {
-            let found = state.workflows().get(name)?.versions.get(version)?;
-            Some(Arc::clone(state.definition(found.definition)))
-        }),
+        WorkflowSource::Stored { name, version } => {
+            context.app.with_state(|state| state.version_definition(name, *version))
+        }
         WorkflowSource::Executed { definition, .. } => Some(Arc::new(definition.clone())),
         WorkflowSource::Inline { definition, .. } | WorkflowSource::Unsaved { definition, .. } => {
             let mut waits = definition.tasks.iter().filter_map(|task| task.action.wait());

@@ -276,12 +276,12 @@ async fn one(context: &RequestContext, name: Name, version: Option<u32>) -> ApiR
 fn view(state: &State, name: &Name, version: Option<u32>) -> Result<WorkflowView, ApiError> {
     let workflow = state.workflows().get(name).ok_or_else(|| no_such_workflow(name))?;
     let number = version.unwrap_or_else(|| workflow.latest().0);
-    let found = workflow.versions.get(&number).ok_or_else(|| {
+    let found = workflow.versions.get(&number).zip(state.version_definition(name, number));
+    let (found, spec) = found.ok_or_else(|| {
         let detail = format!("workflow {name} has no version {number}");
         ApiError::new(Code::NoSuchVersion, detail)
     })?;
-    let spec = state.definition(found.definition);
-    Ok(WorkflowView::of(name.clone(), workflow, (number, found), spec))
+    Ok(WorkflowView::of(name.clone(), workflow, (number, found), &spec))
 }
 
 pub(super) async fn restore(
@@ -327,13 +327,14 @@ pub(super) async fn versions(Path(name): Path<Name>, context: RequestContext) ->
     let index = context.refresh_list(query, Topic::Workflows).await?;
     let page = context.app.with_state(|state| {
         let workflow = state.workflows().get(&name).ok_or_else(|| no_such_workflow(&name))?;
-        let mut rest = workflow.versions.range(..before.unwrap_or(u32::MAX)).rev();
-        let items = rest.by_ref().take(limit).map(|(&number, version)| VersionSummary {
-            version: number,
-            created_at: quorate_wire::time::Time(version.created_at),
-            index: version.created_index.0,
-            tasks: state.definition(version.definition).tasks.len(),
-            bundle: state.definition(version.definition).bundle.0,
+        let before = before.unwrap_or(u32::MAX);
+        let mut rest = state.version_outlines(&name).filter(|outline| outline.number < before);
+        let items = rest.by_ref().take(limit).map(|outline| VersionSummary {
+            version: outline.number,
+            created_at: quorate_wire::time::Time(outline.version.created_at),
+            index: outline.version.created_index.0,
+            tasks: outline.tasks,
+            bundle: outline.bundle,
         });
         let items: Vec<_> = items.collect();
         let last = items.last().filter(|_| rest.next().is_some());

@@ -57,6 +57,7 @@ pub use state::live_runs::{RunKey, RunPhase, RunSelection};
 pub use state::project::TaskProject;
 pub use state::ready_queue::QueueKey;
 pub use state::usage::WorkflowUse;
+pub use state::versions::VersionOutline;
 pub use types::account::{
     AccountError, GROUPS_MAX, Grant, Identity, LoginSession, PasswordHash, SESSIONS_MAX,
     SESSIONS_PER_USER_MAX, Salt, SessionId, USERS_MAX, User, is_valid_claim,

@@ -87,8 +87,7 @@ fn resolve_params(
     let Action::Workflow(call) = &state.task_definition(start.task).ok()?.action else {
         return None;
     };
-    let pinned = state.workflows().get(&call.workflow)?.versions.get(&version)?;
-    let definition = state.definition(pinned.definition);
+    let definition = &state.version_definition(&call.workflow, version)?;
     let mut given: Map<String, Value> = serde_json::from_str(params.as_str()).unwrap_or_default();
     spec::coerce_passed(definition, &mut given);
     let parent = state.runs().get(&start.task.run)?;

@@ -223,10 +223,10 @@ impl Caller {
     /// Returns the bundles that the readable workflow versions and live runs use.
     pub(crate) fn readable_bundles(&self, state: &State) -> BTreeSet<BundleId> {
         let workflows = state.workflows().iter().filter(|(name, _)| self.may_read(name));
-        let versions = workflows.flat_map(|(_, workflow)| workflow.versions.values());
+        let versions = workflows.flat_map(|(name, _)| state.version_outlines(name));
         let runs = state.runs().values().filter(|run| self.may_read(&run.workflow));
-        let definitions = versions.map(|one| one.definition).chain(runs.map(|run| run.definition));
-        definitions.filter_map(|id| state.definition(id).bundle.0).collect()
+        let of_runs = runs.map(|run| state.definition(run.definition).bundle.0);
+        versions.map(|one| one.bundle).chain(of_runs).flatten().collect()
     }
 
     /// Reports a bundle that the caller may not read as not found. Knowing the ID is not enough,
@@ -271,6 +271,16 @@ impl Caller {
         match command {
             Command::PutWorkflow(put) => {
                 self.check_definition(app, &put.name, &put.definition).await
+            }
+            Command::SetBundle(set) => {
+                // New files run with the secrets and the references of the existing definition.
+                let (name, number) = (&set.name, set.expected.version);
+                let found = app.with_state(|state| state.version_definition(name, number));
+                let definition = found.ok_or_else(|| {
+                    let detail = format!("workflow {name} no longer has version {number}");
+                    ApiError::new(Code::VersionMismatch, detail)
+                })?;
+                self.check_definition(app, name, &definition).await
             }
             Command::StartRun(start) => self.check_source(app, &start.source).await,
             Command::AbandonJob(_)

@@ -28,6 +28,7 @@ impl Command {
         let session = |verb, id: SessionId| AuditAction::new(verb, "session", &id);
         Some(match self {
             Self::PutWorkflow(put) => workflow("put", &put.name),
+            Self::SetBundle(set) => workflow("put", &set.name),
             Self::DeleteWorkflow(delete) => workflow("delete", &delete.name),
             Self::PauseWorkflow(pause) => workflow("pause", &pause.workflow),
             Self::ResumeWorkflow(resume) => workflow("resume", &resume.workflow),

@@ -77,9 +77,8 @@ impl State {
         let now = self.now();
         let Some(found) = self.workflows.get(workflow) else { return };
         let spec = Arc::clone(self.definition(found.latest().1.definition));
-        let newest = found.latest().0;
-        let before = found.versions.range(..newest).next_back().map(|(&version, _)| version);
-        let old = before.map(|old| Arc::clone(self.definition(found.versions[&old].definition)));
+        let previous = self.version_outlines(workflow).nth(1);
+        let (before, old) = previous.map(|it| (it.number, it.schedules.to_vec())).unzip();
         let is_defined = |name: &Name| spec.schedules.iter().any(|one| one.name == *name);
         for id in self.schedules_of(workflow) {
             if is_defined(&id.name) {
@@ -100,7 +99,7 @@ impl State {
                 self.due_schedules.insert((UnixMs(0), id.clone()));
                 self.change_schedule(&id, |_| {});
             }
-            let mut old = old.iter().flat_map(|old| &old.schedules);
+            let mut old = old.iter().flatten();
             self.sync_declared_pause(&id, old.find(|old| old.name == id.name), schedule);
         }
         if let Some(removed) = self.removed_schedules.0.get_mut(workflow) {

@@ -23,12 +23,7 @@ impl State {
 
     /// Returns the triggers of the previous version.
     fn previous_triggers(&self, workflow: &Name) -> Vec<TriggerDefinition> {
-        let found = self.workflows.get(workflow);
-        let before = found.and_then(|found| {
-            let (latest, _) = found.latest();
-            found.versions.range(..latest).next_back().map(|(_, version)| version.definition)
-        });
-        before.map(|id| self.definition(id).triggers.clone()).unwrap_or_default()
+        self.version_outlines(workflow).nth(1).map(|it| it.triggers.to_vec()).unwrap_or_default()
     }
 
     /// Unregisters the triggers of the workflow's latest version.

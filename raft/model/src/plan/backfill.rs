@@ -74,9 +74,7 @@ pub fn dependent_workflows(state: &State, of: &Name) -> Vec<Name> {
 pub fn due_backfills(state: &State) -> Vec<DueBackfill> {
     let due = state.due_backfills.iter().filter_map(|&id| {
         let backfill = Arc::clone(state.backfills().get(&id)?);
-        let workflow = state.workflows().get(&backfill.schedule.workflow);
-        let version = workflow.and_then(|found| found.versions.get(&backfill.version));
-        let definition = version.map(|version| Arc::clone(state.definition(version.definition)));
+        let definition = state.version_definition(&backfill.schedule.workflow, backfill.version);
         Some(DueBackfill { id, backfill, definition })
     });
     due.collect()

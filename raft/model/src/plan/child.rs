@@ -75,15 +75,14 @@ fn workflow(
         return Err(failed("workflow", reason));
     };
     let version = version.unwrap_or_else(|| found.latest().0);
-    let Some(pinned) = found.versions.get(&version) else {
+    let Some(definition) = state.version_definition(workflow, version) else {
         let latest = found.latest().0;
         let reason =
             format!("workflow {workflow} has no version {version}; the latest is {latest}");
         return Err(failed("workflow", reason));
     };
-    let definition = state.definition(pinned.definition);
     if let Some(run) = state.runs().get(&task.run) {
-        let checked = check_call(state, &run.workflow, workflow, definition);
+        let checked = check_call(state, &run.workflow, workflow, &definition);
         checked.map_err(|reason| failed("workflow", reason))?;
     }
     let params = Json::new(&rendering.value(state, task, "workflow.params", params.value())?);

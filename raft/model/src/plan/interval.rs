@@ -42,10 +42,9 @@ pub(super) fn last_interval_end(state: &State, id: &ScheduleId) -> Option<UnixMs
     let is_successor = own.is_none() && workflow.schedules.len() == 1;
     let removed = state.removed_schedules.get(&id.workflow).filter(|_| is_successor);
     let end = own.or_else(|| removed?.iter().filter_map(|old| end_of(&old.schedule)).max())?;
-    let mut newer = workflow.versions.values().rev().take_while(|one| one.created_at >= end);
-    let is_continuous = newer.all(|version| {
-        let mut schedules = state.definition(version.definition).schedules.iter();
-        schedules.any(|spec| is_successor || spec.name == id.name)
-    });
+    let mut newer =
+        state.version_outlines(&id.workflow).take_while(|one| one.version.created_at >= end);
+    let is_continuous = newer
+        .all(|version| version.schedules.iter().any(|spec| is_successor || spec.name == id.name));
     is_continuous.then_some(end)
 }

@@ -141,7 +141,8 @@ pub fn partial_run(state: &State, start: &StartChild) -> Option<PartialRun> {
     let task = state.task_definition(start.task).ok()?;
     let Action::Workflow(call) = &task.action else { return None };
     let pinned = state.workflows().get(&call.workflow)?.versions.get(version)?.definition;
-    let effective = state.definition(pinned).called_by(task, env).ok()?;
+    let effective =
+        state.version_definition(&call.workflow, *version)?.called_by(task, env).ok()?;
     let executes = Some(effective.as_ref().map_or(pinned, Definition::id));
     Some(PartialRun { run, executes })
 }

@@ -120,17 +120,16 @@ impl RetentionPolicy {
     /// decides for the runs of all versions, and an unsaved run decides nothing.
     #[must_use]
     pub fn of_workflow(&self, state: &State, name: &Name, now: UnixMs) -> Option<RetentionLimits> {
-        let limits = |id| self.limits(*state.definition(id).retention);
-        let mut versions = state.workflows().get(name)?.versions.values().rev();
+        let mut versions = state.version_outlines(name);
         let mut successor = versions.next()?;
-        let mut in_force = limits(successor.definition);
+        let mut in_force = self.limits(successor.retention);
         for earlier in versions {
-            let until = successor.created_at.after(LOWERING_DELAY);
+            let until = successor.version.created_at.after(LOWERING_DELAY);
             if until <= now {
                 break;
             }
             let cluster = self.limits(RetentionSpec::default());
-            let raised = in_force.raised(&limits(earlier.definition), &cluster);
+            let raised = in_force.raised(&self.limits(earlier.retention), &cluster);
             if raised != in_force {
                 in_force =
                     RetentionLimits { held_until: in_force.held_until.or(Some(until)), ..raised };

@@ -97,8 +97,7 @@ impl DueSchedule {
         let (version, latest) = workflow.latest();
         let schedule = Arc::clone(state.schedule(id)?);
         let definition = |&PriorVersion { version, until }: &PriorVersion| {
-            let found = workflow.versions.get(&version)?;
-            Some((Arc::clone(state.definition(found.definition)), until))
+            Some((state.version_definition(&id.workflow, version)?, until))
         };
         let before = schedule.before.iter().filter_map(definition).collect();
         Some(Self {

@@ -52,10 +52,9 @@ impl State {
         Ok(())
     }
 
-    /// A definition is kept exactly as long as a version or a live run uses it.
+    /// A definition is kept exactly as long as a whole version or a live run uses it.
     fn check_definitions(&self) -> Result<(), String> {
-        let versions = self.workflows.values().flat_map(|workflow| workflow.versions.values());
-        let by_versions = versions.map(|version| version.definition);
+        let by_versions = self.workflows.keys().flat_map(|name| self.whole_versions(name));
         let by_runs = self.runs.values().map(|run| run.definition);
         let mut uses: BTreeMap<DefinitionId, u64> = BTreeMap::new();
         for id in by_versions.chain(by_runs) {

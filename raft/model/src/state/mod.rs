@@ -13,12 +13,14 @@ pub(crate) mod blocker;
 pub(crate) mod concurrency;
 mod date;
 pub(crate) mod deadlock;
+mod delta;
 mod grace;
 pub(crate) mod handover;
 pub(crate) mod idempotency;
 mod invariants;
 pub(crate) mod job;
 pub(crate) mod live_runs;
+mod packed;
 pub(crate) mod preemption;
 pub(crate) mod project;
 pub(crate) mod ready_queue;
@@ -29,6 +31,7 @@ pub(crate) mod setting;
 pub(crate) mod trigger;
 pub(crate) mod trigger_rule;
 pub(crate) mod usage;
+pub(crate) mod versions;
 pub(crate) mod wait;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -43,6 +46,7 @@ use crate::state::account::Accounts;
 use crate::state::concurrency::ConcurrencyGroups;
 use crate::state::idempotency::{IdempotencyCache, IdempotencyKey};
 use crate::state::live_runs::LiveRuns;
+use crate::state::packed::PackedVersions;
 use crate::state::ready_queue::ReadyQueue;
 use crate::types::alert_outbox::{AlertOutbox, NotificationBatch};
 use crate::types::backfill::Backfill;
@@ -146,6 +150,12 @@ pub struct State {
     /// The waiting tasks that have a window for the leader to look up.
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     pub(crate) due_lookups: Since<3, BTreeSet<TaskId>>,
+    /// The old versions of each workflow that has any. They hold nothing in `definitions`.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    packed: Since<3, BTreeMap<Name, Arc<PackedVersions>>>,
+    /// The workflows that may have whole old versions from before format 3.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub(crate) packing_backlog: Since<3, Vec<Name>>,
 }
 
 /// A definition, shared by the versions and runs that use it.
@@ -153,7 +163,7 @@ pub struct State {
 pub(crate) struct StoredDefinition {
     pub(crate) definition: Arc<Definition>,
     pub(crate) graph: Arc<Graph>,
-    /// The number of versions and live runs that use the definition. At zero it is dropped.
+    /// The number of whole versions and live runs that use the definition. At zero it is dropped.
     pub(crate) uses: u64,
 }
 
@@ -193,11 +203,15 @@ impl State {
     }
 
     /// Returns the log time of the next timer or take-over. It may be in the past, if more timers
-    /// were due than one entry may fire.
+    /// were due than one entry may fire, or if versions remain to be packed.
     #[must_use]
     pub fn next_deadline(&self) -> Option<UnixMs> {
         let timer = self.timers.first().map(|&(at, _)| at);
-        [timer, self.next_take_over(), self.next_avoidance_end()].into_iter().flatten().min()
+        let packing = self.is_packing_versions().then_some(self.now);
+        [timer, packing, self.next_take_over(), self.next_avoidance_end()]
+            .into_iter()
+            .flatten()
+            .min()
     }
 
     /// Returns a hash of the whole state. Nodes with the same build and architecture that have
@@ -305,12 +319,16 @@ impl State {
 
     /// Returns the definition with this id.
     ///
+    /// For an old version, prefer [`version_definition`](Self::version_definition). This method
+    /// searches every workflow for it, and keeps it in memory until its workflow changes.
+    ///
     /// # Panics
     ///
     /// If the id does not come from a workflow version or a live run of this state.
     #[must_use]
     pub fn definition(&self, id: DefinitionId) -> &Arc<Definition> {
-        &self.stored(id).definition
+        let whole = self.definitions.get(&id).map(|stored| &stored.definition);
+        whole.or_else(|| self.packed_definition(id)).expect("a definition is stored while in use")
     }
 
     /// Copies some runs and workflows with their definitions, and the settings. The copy is only
@@ -321,9 +339,10 @@ impl State {
         excerpt.runs = LiveRuns::without_index(runs.iter().filter_map(run).collect());
         let workflow = |&name: &&Name| Some((name.clone(), self.workflows.get(name)?.clone()));
         excerpt.workflows.extend(workflows.iter().filter_map(workflow));
-        let versions = excerpt.workflows.values().flat_map(|found| found.versions.values());
+        let packed = |&name: &&Name| Some((name.clone(), Arc::clone(self.packed.get(name)?)));
+        excerpt.packed.0.extend(workflows.iter().filter_map(packed));
         let used = excerpt.runs.values().map(|run| run.definition);
-        let used = used.chain(versions.map(|version| version.definition));
+        let used = used.chain(workflows.iter().flat_map(|name| self.whole_versions(name)));
         excerpt.definitions.extend(used.map(|id| (id, self.stored(id).clone())));
         excerpt.settings.clone_from(&self.settings);
         excerpt

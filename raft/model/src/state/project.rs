@@ -34,7 +34,12 @@ impl State {
     /// Returns the bundles that a workflow version or a live run uses.
     #[must_use]
     pub fn bundles_in_use(&self) -> BTreeSet<BundleId> {
-        self.stored_definitions().values().filter_map(|stored| *stored.definition.bundle).collect()
+        let whole = self.stored_definitions().values().map(|stored| *stored.definition.bundle);
+        let packed = self.packed.values().flat_map(|packed| packed.all()).map(|it| it.bundle);
+        // Most versions share their bundles, and `collect` would sort all the duplicates.
+        let mut in_use = BTreeSet::new();
+        in_use.extend(whole.chain(packed).flatten());
+        in_use
     }
 
     /// Checks that the bundle of a definition, if it has one, is stored.

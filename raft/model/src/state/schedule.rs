@@ -5,7 +5,7 @@ use std::sync::Arc;
 use crate::state::State;
 use crate::types::id::{Name, UnixMs};
 use crate::types::schedule::{PriorVersion, Schedule, ScheduleId};
-use crate::types::workflow::{ScheduleDefinition, Workflow};
+use crate::types::workflow::ScheduleDefinition;
 
 impl State {
     /// Returns a schedule by id.
@@ -37,17 +37,17 @@ impl State {
 
     /// Returns a schedule with unprocessed times from an earlier version that uses `calendar`.
     pub(crate) fn schedule_needing_calendar(&self, calendar: &Name) -> Option<ScheduleId> {
-        let used_calendar = |workflow: &Workflow, name: &Name, before: &PriorVersion| {
-            let version = workflow.versions.get(&before.version);
+        let used_calendar = |workflow: &Name, name: &Name, before: &PriorVersion| {
+            let version = self.version_outlines(workflow).find(|it| it.number == before.version);
             version.is_some_and(|version| {
-                let mut spec = self.definition(version.definition).schedules.iter();
+                let mut spec = version.schedules.iter();
                 spec.any(|spec| spec.name == *name && spec.calendar.as_ref() == Some(calendar))
             })
         };
         self.workflows.iter().find_map(|(id, workflow)| {
             let mut schedules = workflow.schedules.iter();
             let found = schedules.find(|(name, schedule)| {
-                schedule.before.iter().any(|before| used_calendar(workflow, name, before))
+                schedule.before.iter().any(|before| used_calendar(id, name, before))
             });
             let (name, _) = found?;
             Some(ScheduleId { workflow: id.clone(), name: name.clone() })

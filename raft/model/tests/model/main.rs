@@ -15,6 +15,7 @@ mod rng;
 mod script;
 mod simulation;
 mod testscripts;
+mod versions;
 mod world;
 
 use quorate_test_notation::{notation, schedule_notation, workloads};

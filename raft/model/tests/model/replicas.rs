@@ -36,7 +36,7 @@ impl Replicas {
         let reread = round_trip(&self.state);
         assert_eq!(reread, self.state, "the state survives a snapshot");
         self.twin = reread;
-        if let Err(broken) = self.state.check() {
+        if let Err(broken) = self.state.check().and_then(|()| self.state.check_packed_versions()) {
             panic!("invariant broken by entry {index} {decoded:?}: {broken}");
         }
         self.log.push((index, decoded));

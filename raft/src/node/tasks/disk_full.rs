@@ -165,6 +165,7 @@ fn starts_work(request: &Request) -> bool {
         request.command,
         Command::StartRun(_)
             | Command::PutWorkflow(_)
+            | Command::SetBundle(_)
             | Command::AdvanceSchedule(_)
             | Command::StartBackfill(_)
             | Command::AdvanceBackfill(_)

@@ -249,6 +249,9 @@ impl Replay {
     /// Returns the report and the index at which each pruned run was pruned.
     pub(super) fn finish(mut self) -> (VerifyReport, BTreeMap<RunId, LogIndex>) {
         self.check(LogIndex(self.report.last));
+        if let Err(what) = self.state.check_packed_versions() {
+            self.report.fault(at(LogIndex(self.report.last), &what));
+        }
         self.report.hash = format!("{:016x}", self.state.hash());
         (self.report, self.pruned)
     }

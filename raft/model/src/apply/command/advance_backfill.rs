@@ -64,9 +64,8 @@ impl AdvanceBackfill {
                     name: found.schedule.workflow.clone(),
                     version: found.version,
                 };
-                let versions = state.workflows.get(&found.schedule.workflow);
-                let spec = versions.and_then(|workflow| workflow.versions.get(&found.version));
-                let labels = spec.map(|spec| state.definition(spec.definition).labels.clone());
+                let spec = state.version_definition(&found.schedule.workflow, found.version);
+                let labels = spec.map(|spec| spec.labels.clone());
                 let start = StartRun {
                     params,
                     vars,

@@ -21,6 +21,8 @@ use crate::types::workflow::{Action, OnTimeout};
 pub const TIMERS_PER_ENTRY_MAX: usize = 1_000;
 
 /// Fires the timers that are due at the time of this entry. Proposed by the leader's clock.
+///
+/// After the upgrade to format 3, it also packs some of the old workflow versions.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AdvanceClock {}
 
@@ -31,6 +33,7 @@ impl AdvanceClock {
             let Some(timer) = state.pop_due_timer() else { break };
             fire(state, output, timer);
         }
+        state.pack_backlog();
         Ok(Reply::Done)
     }
 }

@@ -35,10 +35,8 @@ impl DeleteWorkflow {
         }
         state.removed_schedules.0.remove(&name);
         state.unregister_triggers(&name);
-        let workflow = state.workflows.remove(&name);
-        for version in workflow.iter().flat_map(|found| found.versions.values()) {
-            state.release_definition(version.definition);
-        }
+        state.trim_versions(&name, 0);
+        state.workflows.remove(&name);
         state.resolve_problems(|notice| notice.workflow() == Some(&name));
         output.events.push(Event::Workflows);
         wait::on_workflow_deleted(state, output, &name);

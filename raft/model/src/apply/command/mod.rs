@@ -60,6 +60,7 @@ mod revoke_token;
 mod revoke_worker_credential;
 mod rewrap_secrets;
 mod set_backfill_status;
+mod set_bundle;
 mod set_eligibility;
 mod set_password;
 mod set_pool;
@@ -145,6 +146,7 @@ pub use revoke_token::RevokeToken;
 pub use revoke_worker_credential::RevokeWorkerCredential;
 pub use rewrap_secrets::RewrapSecrets;
 pub use set_backfill_status::SetBackfillStatus;
+pub use set_bundle::SetBundle;
 pub use set_eligibility::SetEligibility;
 pub use set_password::SetPassword;
 pub use set_pool::SetPool;
@@ -340,6 +342,9 @@ pub enum Command {
     /// See [`ResolveDate`].
     #[serde(serialize_with = "crate::format::since::<3, _, _>")]
     ResolveDate(ResolveDate),
+    /// See [`SetBundle`].
+    #[serde(serialize_with = "crate::format::since::<3, _, _>")]
+    SetBundle(SetBundle),
 }
 
 /// Maximum size of a stored reason in bytes. Reasons are human-readable and stay in memory with
@@ -397,6 +402,7 @@ impl Command {
     fn dispatch(self, state: &mut State, output: &mut Output) -> Result<Reply, Rejection> {
         match self {
             Self::PutWorkflow(c) => c.apply(state, output),
+            Self::SetBundle(c) => c.apply(state, output),
             Self::DeleteWorkflow(c) => c.apply(state, output),
             Self::StartRun(c) => c.apply_once(state, output),
             Self::CancelRun(c) => c.apply(state, output),

@@ -1,6 +1,7 @@
 //! Start the child run of a task.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
@@ -125,11 +126,10 @@ impl StartChild {
 
         state.dequeue(task);
         if let Some(turn) = &mut new.turn {
-            let spec = made.as_ref().unwrap_or_else(|| state.definition(new.definition));
             let parent_run = parent.is_awaited.then_some(task.run);
             let group = (&new.workflow, &*turn);
             if let Err(refused) =
-                check_can_start(state, parent_run, group, spec.concurrency.as_ref())
+                check_can_start(state, parent_run, group, made.concurrency.as_ref())
             {
                 // A retry may find a free place.
                 state.set_note(task, Some(&refused));
@@ -138,7 +138,7 @@ impl StartChild {
             }
             turn.number = state.groups.next_number();
         }
-        state.hold_definition(new.definition, || made.expect("a version holds its definition"));
+        state.hold_definition(new.definition, || Arc::unwrap_or_clone(made));
         child::begin(state, output, run, new, parent);
         Ok(Reply::RunStarted { run, version })
     }
@@ -168,7 +168,7 @@ fn items_run(
     items: Vec<Json>,
     ended: Vec<ReusedTask>,
     parent: Parent,
-) -> Result<(Run, Parent, Option<Definition>), Rejection> {
+) -> Result<(Run, Parent, Arc<Definition>), Rejection> {
     let task = parent.task;
     let each = spec.for_each.as_ref().ok_or(Rejection::NoSuchBranch { task })?;
     let bytes = items.iter().map(|item| item.as_str().len()).sum::<usize>();
@@ -185,11 +185,11 @@ fn items_run(
     let items =
         Some(Items { values: items.into(), parallel: each.parallel, let_in: 0, passed_over });
     let labels = parent_run.labels.clone();
-    Ok((Run { labels, ..new }, Parent { items, ..parent }, Some(definition)))
+    Ok((Run { labels, ..new }, Parent { items, ..parent }, Arc::new(definition)))
 }
 
-/// Builds the run of a sub-workflow. Also returns a modified definition if the task passes labels
-/// or environment variables down.
+/// Builds the run of a sub-workflow. Also returns its definition, with the labels and environment
+/// variables that the task passes down.
 fn sub_workflow_run(
     state: &State,
     spec: &TaskDefinition,
@@ -197,24 +197,24 @@ fn sub_workflow_run(
     (version, head_start): (u32, ReusedTasks),
     params: Json,
     env: &BTreeMap<String, String>,
-) -> Result<(Run, Option<Definition>), Rejection> {
+) -> Result<(Run, Arc<Definition>), Rejection> {
     let workflow = call.workflow.clone();
     let Some(found) = state.workflows.get(&workflow) else {
         return Err(Rejection::NoSuchWorkflow { workflow });
     };
-    let Some(pinned) = found.versions.get(&version) else {
+    let definition = state.version_definition(&workflow, version);
+    let Some((pinned, definition)) = found.versions.get(&version).zip(definition) else {
         return Err(Rejection::NoSuchVersion { workflow, version });
     };
     if params.as_str().len() > PARAMS_BYTES_MAX {
         let (bytes, bytes_max) = (params.as_str().len() as u64, PARAMS_BYTES_MAX as u64);
         return Err(Rejection::ParamsTooLarge { bytes, bytes_max });
     }
-    let definition = state.definition(pinned.definition);
     let (labels, pause) = (definition.labels.clone(), found.pause.clone());
     let first = head_start.first;
-    let tasks = head_start.tasks(definition, state.stamp())?;
+    let tasks = head_start.tasks(&definition, state.stamp())?;
     let made = definition.called_by(spec, env).map_err(Rejection::BadDefinition)?;
     let id = made.as_ref().map_or(pinned.definition, Definition::id);
     let new = Run::new(workflow, version, id, tasks, state.stamp());
-    Ok((Run { params, labels, pause, first, ..new }, made))
+    Ok((Run { params, labels, pause, first, ..new }, made.map_or(definition, Arc::new)))
 }

@@ -1,6 +1,7 @@
 //! Start a run.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
@@ -198,8 +199,10 @@ impl StartRun {
 
     // Schedules, backfills and triggers store the message of any rejection returned here.
     pub(super) fn apply(self, state: &mut State, output: &mut Output) -> Result<Reply, Rejection> {
+        let stored = stored_definition(state, &self.source);
         // The order of the rejections is part of the format, so these two are returned later.
-        let found = look_up(state, &self.source).map(|spec| (spec, self.admit(state, spec)));
+        let found = look_up(state, &self.source, stored.as_deref());
+        let found = found.map(|spec| (spec, self.admit(state, spec)));
         #[rustfmt::skip]
         let Self {
             run, source: _, params, vars, labels, priority, trigger, logical_time, concurrency_key,
@@ -223,7 +226,7 @@ impl StartRun {
         let gives_way = is_preemptible(priority);
         let must_queue = Since(admitted?);
 
-        let (workflow, version, definition) = retain_definition(state, output, self.source);
+        let (workflow, version, definition) = retain_definition(state, output, self.source, stored);
         let number = state.groups.next_number();
         let turn = Some(ConcurrencyTicket {
             key: concurrency_key,
@@ -265,17 +268,27 @@ fn bounded(trigger: Trigger) -> Trigger {
     }
 }
 
+/// Returns the definition of the stored version that `source` names, if any.
+fn stored_definition(state: &State, source: &WorkflowSource) -> Option<Arc<Definition>> {
+    let WorkflowSource::Stored { name, version } = source else { return None };
+    state.version_definition(name, *version)
+}
+
 /// Returns the definition to execute, which must exist and be valid.
-fn look_up<'a>(state: &'a State, source: &'a WorkflowSource) -> Result<&'a Definition, Rejection> {
+fn look_up<'a>(
+    state: &State,
+    source: &'a WorkflowSource,
+    stored: Option<&'a Definition>,
+) -> Result<&'a Definition, Rejection> {
     match source {
         WorkflowSource::Stored { name, version } => {
-            let Some(workflow) = state.workflows.get(name) else {
+            if !state.workflows.contains_key(name) {
                 return Err(Rejection::NoSuchWorkflow { workflow: name.clone() });
-            };
-            let Some(found) = workflow.versions.get(version) else {
-                return Err(Rejection::NoSuchVersion { workflow: name.clone(), version: *version });
-            };
-            Ok(state.definition(found.definition))
+            }
+            stored.ok_or_else(|| Rejection::NoSuchVersion {
+                workflow: name.clone(),
+                version: *version,
+            })
         }
         WorkflowSource::Inline { definition, .. }
         | WorkflowSource::Executed { definition, .. }
@@ -292,6 +305,7 @@ fn retain_definition(
     state: &mut State,
     output: &mut Output,
     source: WorkflowSource,
+    stored: Option<Arc<Definition>>,
 ) -> (Name, u32, DefinitionId) {
     let (name, version) = match source {
         WorkflowSource::Stored { name, version } => (name, version),
@@ -312,6 +326,6 @@ fn retain_definition(
     };
     let found = state.workflows.get(&name).and_then(|found| found.versions.get(&version));
     let id = found.expect("the version was just looked up or stored").definition;
-    state.hold_definition(id, || unreachable!("a version holds its definition"));
+    state.hold_definition(id, || Arc::unwrap_or_clone(stored.expect("the version was unpacked")));
     (name, version, id)
 }

@@ -27,6 +27,10 @@ pub struct UpgradeCluster {
 impl UpgradeCluster {
     pub(super) fn apply(self, state: &mut State, output: &mut Output) -> Result<Reply, Rejection> {
         let Self { to, release_hold } = self;
+        if state.cluster_version() < FormatVersion::V3 && to >= FormatVersion::V3 {
+            state.packing_backlog = Since(state.workflows.keys().cloned().collect());
+            state.pack_backlog();
+        }
         state.cluster_version = Since(state.cluster_version().max(to));
         if release_hold && state.is_upgrade_held() {
             let variables = state.settings.entry(SettingKind::Variable).or_default();

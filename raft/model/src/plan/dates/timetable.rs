@@ -5,7 +5,6 @@
 
 use std::cmp::Reverse;
 use std::ops::Range;
-use std::sync::Arc;
 
 use super::{instant, window_ranges};
 use crate::plan::ticks::Ticks;
@@ -20,7 +19,7 @@ const INHERITED_DEPTH_MAX: usize = 16;
 
 pub(super) struct Timetable {
     /// The versions that changed the schedules, oldest first, each with its creation time.
-    versions: Vec<(UnixMs, Arc<Definition>)>,
+    versions: Vec<(UnixMs, Vec<ScheduleDefinition>)>,
     calendars: Settings,
 }
 
@@ -47,16 +46,13 @@ impl Timetable {
         };
         let chain = std::iter::successors(Some(workflow), |name| followed(latest(name)?));
         let is_scheduled = |name: &&Name| latest(name).is_some_and(|it| !it.schedules.is_empty());
-        let owner = state.workflows().get(chain.take(INHERITED_DEPTH_MAX).find(is_scheduled)?)?;
-        let mut versions: Vec<(UnixMs, Arc<Definition>)> = Vec::new();
-        for version in owner.versions.values() {
-            let definition = state.definition(version.definition);
-            // A version without schedules leaves a gap in the data, as a pause does.
-            let is_same = versions.last().is_some_and(|it| it.1.schedules == definition.schedules);
-            if !is_same && !definition.schedules.is_empty() {
-                versions.push((version.created_at, Arc::clone(definition)));
-            }
-        }
+        let owner = chain.take(INHERITED_DEPTH_MAX).find(is_scheduled)?;
+        // A version without schedules leaves a gap in the data, as a pause does.
+        let scheduled = state.version_outlines(owner).filter(|it| !it.schedules.is_empty());
+        let mut all: Vec<_> = scheduled.map(|it| (it.version.created_at, it.schedules)).collect();
+        all.reverse();
+        all.dedup_by_key(|(_, schedules)| *schedules);
+        let versions = all.into_iter().map(|(at, schedules)| (at, schedules.to_vec())).collect();
         Some(Self { versions, calendars: state.settings(SettingKind::Calendar) })
     }
 
@@ -93,8 +89,8 @@ impl Timetable {
 
     fn periods(&self) -> Vec<Period<'_>> {
         let ends = self.versions.iter().skip(1).map(|(at, _)| *at).chain([UnixMs(u64::MAX)]);
-        let all = self.versions.iter().zip(ends).map(|((start, definition), end)| {
-            let schedules = definition.schedules.iter().filter_map(|spec| {
+        let all = self.versions.iter().zip(ends).map(|((start, schedules), end)| {
+            let schedules = schedules.iter().filter_map(|spec| {
                 let name = spec.calendar.as_ref();
                 let days = name.and_then(|name| calendar(&self.calendars, name.as_str()));
                 Some((spec, Ticks::of(spec, days).ok()?))

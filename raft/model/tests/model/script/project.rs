@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate_model::command::{DeleteBundles, PutBundle, WorkflowSource};
+use quorate_model::command::{DeleteBundles, PutBundle, SetBundle, WorkflowSource};
 use quorate_model::format::Since;
 use quorate_model::{
     BundleId, Command, DurationMs, Name, Request, RunId, TaskId, TaskProject, UnixMs, plan,
@@ -43,6 +43,12 @@ pub(super) fn inline(name: Name, line: &str, args: &mut Args<'_>) -> Outcome<Wor
 pub(super) fn upload(args: &mut Args<'_>) -> Outcome<PutBundle> {
     let id = bundle_id(next(args, "bundle")?);
     Ok(PutBundle { id, bytes: take(args, "bytes")?.unwrap_or(1_024), files: 1 })
+}
+
+/// Parses `set_bundle WORKFLOW VERSION NUMBER`.
+pub(super) fn set_bundle(args: &mut Args<'_>) -> Outcome<SetBundle> {
+    let (name, expected) = (next(args, "workflow")?, next::<u32>(args, "version")?.into());
+    Ok(SetBundle { name, expected, bundle: bundle_id(next(args, "bundle")?) })
 }
 
 /// Parses `uploads COUNT`. `repeat` would parse a line for each, which is too slow at the limit.

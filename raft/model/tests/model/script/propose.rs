@@ -161,6 +161,7 @@ impl Script {
             "delete_run" => Command::DeleteRun(delete_run(args)?),
             "upgrade" => Command::UpgradeCluster(upgrade(args)?),
             "upload" => Command::PutBundle(project::upload(args)?),
+            "set_bundle" => Command::SetBundle(project::set_bundle(args)?),
             "retain" => Command::SetRetention(super::retention::set(args)?),
             "collect" => Command::DeleteBundles(project::collect(args, self.now)?),
             "mint" => Command::MintNodeId(MintNodeId {}),

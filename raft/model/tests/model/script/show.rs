@@ -310,6 +310,7 @@ pub(super) fn plan_line(command: &Command) -> String {
         | Command::MintNodeId(_)
         | Command::UpgradeCluster(_)
         | Command::PutBundle(_)
+        | Command::SetBundle(_)
         | Command::DeleteBundles(_)
         | Command::SetRetention(_)
         | Command::SetWorkerKinds(_)
