@@ -22,10 +22,10 @@ pub struct Options {
     pub cluster_key: Option<ClusterKey>,
     /// The heartbeat interval and election timeouts.
     pub timing: Timing,
-    /// The number of entries between snapshots. At least this many entries stay readable.
+    /// The number of entries between snapshots. This many stay readable, unless they are large.
     pub snapshot_after_entries: u64,
-    /// The bytes of entries that trigger an earlier snapshot. This bounds the log's size: an entry
-    /// can be 12 MiB, and the log can reach back over nine snapshots.
+    /// The bytes of entries that trigger an earlier snapshot. A large state waits for up to four
+    /// times as many. At least this many bytes stay readable if the entries are large.
     pub snapshot_after_bytes: u64,
     /// The size of a write-ahead log segment, in bytes.
     pub wal_segment_bytes: u64,
@@ -49,7 +49,7 @@ impl Options {
             cluster_key: None,
             timing: Timing::default(),
             snapshot_after_entries: SNAPSHOT_AFTER_DEFAULT,
-            snapshot_after_bytes: 256 * 1024 * 1024,
+            snapshot_after_bytes: 64 * 1024 * 1024,
             wal_segment_bytes: 64 * 1024 * 1024,
             digest_every: 4_096,
         }

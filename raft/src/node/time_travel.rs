@@ -151,7 +151,7 @@ impl Node {
 }
 
 impl Inner {
-    fn log(&self) -> Result<LogStore, ProposeError> {
+    pub(super) fn log(&self) -> Result<LogStore, ProposeError> {
         let log = self.log.lock().unwrap_or_else(PoisonError::into_inner);
         log.clone().ok_or(ProposeError::Stopping)
     }

@@ -171,7 +171,7 @@ impl Replica {
         self.marker.raise(self.cluster_version())
     }
 
-    fn cluster_version(&self) -> FormatVersion {
+    pub(crate) fn cluster_version(&self) -> FormatVersion {
         FormatVersion(self.cluster_version.load(Ordering::Acquire))
     }
 

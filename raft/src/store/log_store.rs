@@ -105,6 +105,11 @@ impl LogStore {
         self.wal.purged().map(|purged| purged.index)
     }
 
+    /// Counts entries backward from `last` until they hold `bytes`. `None` if the log is shorter.
+    pub(crate) fn entries_holding(&self, bytes: u64, last: u64) -> Option<u64> {
+        self.wal.entries_holding(bytes, last)
+    }
+
     /// The term and the index of the last entry.
     pub(crate) fn last(&self) -> Option<(u64, u64)> {
         self.wal.last().map(|last| (last.term, last.index))

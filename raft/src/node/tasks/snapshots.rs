@@ -4,20 +4,31 @@
 //! Between them, a busy node takes checkpoints to bound the replay at its next start. A checkpoint
 //! is an ordinary snapshot file that is deleted as soon as a newer snapshot exists. One that
 //! survives a restart counts as a regular snapshot.
+//!
+//! An upgrade can shrink the state. The node then takes two snapshots at once, so that it needs the
+//! large old ones neither for a restart nor as a fallback.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver;
-use quorate_model::LogIndex;
+use quorate_model::command::AdvanceClock;
+use quorate_model::{Command, FormatVersion, LogIndex, State};
 use tokio::time::Instant;
 
-use crate::node::Inner;
+use crate::node::{Inner, Node};
 use crate::platform;
 use crate::replica::state_machine::Totals;
 
 /// An idle node takes a snapshot at this fraction of the usual entry or byte threshold.
-const IDLE_ENTRIES_DIVISOR: u64 = 4;
-const IDLE_BYTES_DIVISOR: u64 = 16;
+const IDLE_DIVISOR: u64 = 4;
+
+/// A busy node waits until the new entries are as large as its last snapshot, but for at most this
+/// multiple of the byte threshold. Otherwise a large state would be rewritten for small changes.
+const LARGE_STATE_FACTOR: u64 = 4;
+
+/// How long a round waits for the entry that separates two snapshots.
+const PROPOSE_WITHIN: Duration = Duration::from_secs(1);
 
 /// How long a node must see little traffic to count as idle.
 const IDLE_AFTER: Duration = Duration::from_secs(5);
@@ -40,7 +51,7 @@ const CHECKPOINT_BYTES_PER_STEP: u64 = 256;
 pub(super) struct Snapshots {
     /// How many entries must stay readable, and the entries between regular snapshots.
     look_back: u64,
-    /// The bytes of entries between regular snapshots.
+    /// The same two limits in bytes of entries. The limit that is reached first applies.
     after_bytes: u64,
     /// The index of the newest snapshot, and of the newest regular one with the bytes applied then.
     newest: u64,
@@ -50,6 +61,8 @@ pub(super) struct Snapshots {
     /// The applied index and bytes in the last round, and when the node was last busy.
     seen: (u64, u64),
     busy_at: Option<Instant>,
+    /// The cluster version for which no large outdated snapshots remain.
+    settled_format: FormatVersion,
 }
 
 /// The position of a node in its log.
@@ -72,17 +85,24 @@ impl Snapshots {
             wants_checkpoint: false,
             seen: (0, 0),
             busy_at: None,
+            settled_format: FormatVersion::V1,
         }
     }
 
     /// Runs one round.
-    pub(super) async fn run(&mut self, inner: &Inner) {
+    pub(super) async fn run(&mut self, inner: &Arc<Inner>) {
         let replica = &inner.replica;
         let newest = inner.raft.metrics().borrow_watched().snapshot.map_or(0, |id| id.index);
         let (totals, at_snapshot) = replica.totals();
         if newest > self.newest {
             let obsolete = self.note_snapshot(newest, at_snapshot);
-            purge_log(inner, obsolete, self.look_back).await;
+            let large =
+                inner.log().ok().and_then(|log| log.entries_holding(self.after_bytes, newest));
+            purge_log(inner, obsolete, self.look_back.min(large.unwrap_or(u64::MAX))).await;
+        }
+        let format = replica.cluster_version();
+        if format > self.settled_format && replica.damage.get().is_none() {
+            return self.replace_outdated(inner, format).await;
         }
         let applied = replica.applied.borrow().0;
         let snapshot_bytes = replica.snapshot_bytes();
@@ -90,6 +110,30 @@ impl Snapshots {
         if self.is_due(position, Instant::now()) || replica.damage.get().is_some() {
             // If the core is gone, the node stops anyway.
             let _ = inner.raft.trigger().snapshot().await;
+        }
+    }
+
+    /// Takes one step toward replacing the large snapshots of formats before `format`.
+    async fn replace_outdated(&mut self, inner: &Arc<Inner>, format: FormatVersion) {
+        if inner.replica.with_state(State::is_packing_versions) {
+            return;
+        }
+        let snapshots = inner.replica.snapshots.clone();
+        let is_outdated = platform::blocking(move || snapshots.is_outdated(format)).await;
+        if !matches!(is_outdated, Ok(Ok(true))) {
+            self.settled_format = format;
+            return;
+        }
+        self.wants_checkpoint = false;
+        let applied = inner.replica.applied.borrow().0;
+        // The next round repeats a step that fails.
+        if applied > self.newest {
+            let _ = inner.raft.trigger().snapshot().await;
+        } else {
+            // Two snapshots need different indexes, and an idle cluster writes no entries.
+            let node = Node { inner: Arc::clone(inner) };
+            let _ =
+                node.propose(Command::AdvanceClock(AdvanceClock {}).into(), PROPOSE_WITHIN).await;
         }
     }
 
@@ -108,12 +152,14 @@ impl Snapshots {
         let Position { applied, totals, at_snapshot, snapshot_bytes } = position;
         let entries = applied.saturating_sub(self.regular.0);
         let bytes = totals.bytes.saturating_sub(self.regular.1);
-        let is_long = entries > self.look_back / IDLE_ENTRIES_DIVISOR
-            || bytes > self.after_bytes / IDLE_BYTES_DIVISOR;
+        let is_long =
+            entries > self.look_back / IDLE_DIVISOR || bytes > self.after_bytes / IDLE_DIVISOR;
         let is_idle = self.is_idle(applied, totals.bytes, now);
         // Without a checkpoint, openraft itself counts the entries.
         let is_overdue = self.newest > self.regular.0 && entries >= self.look_back;
-        if is_overdue || bytes > self.after_bytes || (is_idle && is_long) {
+        let bytes_max = snapshot_bytes
+            .clamp(self.after_bytes, self.after_bytes.saturating_mul(LARGE_STATE_FACTOR));
+        if is_overdue || bytes > bytes_max || (is_idle && is_long) {
             self.wants_checkpoint = false;
             if applied <= self.newest {
                 // Nothing has changed since the newest snapshot, so keep that one.

@@ -32,6 +32,7 @@ pub(crate) mod backup;
 #[cfg(test)]
 mod crash;
 mod reader;
+mod retention;
 
 pub(crate) use reader::SnapshotReader;
 
@@ -39,12 +40,6 @@ const MAGIC: [u8; 8] = *b"QRTSNAP1";
 
 /// The size of a section: small enough for memory, large enough to amortize the frame overhead.
 const SECTION_BYTES: usize = 256 * 1024;
-
-/// The fewest files to keep: the newest, and a fallback in case it is damaged.
-const FILES_KEPT: usize = 2;
-
-/// The most files to keep, when more are needed to reach back far enough.
-const FILES_MAX: usize = 9;
 
 const SUFFIX: &str = "snapshot";
 const PARTIAL: &str = "partial";
@@ -217,21 +212,6 @@ impl SnapshotStore {
         }
         found.sort_by(|a, b| b.0.cmp(&a.0).then_with(|| b.1.name.cmp(&a.1.name)));
         Ok(found)
-    }
-
-    /// Deletes the snapshots that are not needed to reach back `look_back` entries. Returns the
-    /// index of the oldest remaining one if the log can be purged up to it.
-    pub(crate) fn retain(&self, look_back: u64) -> io::Result<Option<LogIndex>> {
-        let mut files = self.list()?;
-        let newest = files.first().map_or(0, |(index, _)| index.0);
-        let is_far = |index: LogIndex| index.0.saturating_add(look_back) <= newest;
-        let far = files.iter().position(|&(index, _)| is_far(index));
-        let kept = far.map_or(FILES_MAX, |at| (at + 1).clamp(FILES_KEPT, FILES_MAX));
-        for (_, file) in files.drain(kept.min(files.len())..) {
-            self.disk.delete(&file.name)?;
-        }
-        let oldest = files.last().filter(|_| files.len() >= FILES_KEPT).map(|&(index, _)| index);
-        Ok(oldest.filter(|&index| is_far(index) || files.len() == FILES_MAX))
     }
 
     /// Deletes the snapshot at `index`, if it exists.

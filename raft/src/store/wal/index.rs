@@ -184,6 +184,17 @@ impl Index {
         Some(Position { term: slot.term, node: slot.node, index })
     }
 
+    /// Counts entries backward from `last` until they hold `bytes`. `None` if the log is shorter.
+    pub(super) fn entries_holding(&self, bytes: u64, last: u64) -> Option<u64> {
+        let count = usize::try_from(last.checked_sub(self.first)? + 1).ok()?;
+        let mut total = 0;
+        let at = self.slots.iter().take(count).rev().position(|slot| {
+            total += slot.location.map_or(0, |location| u64::from(location.length));
+            total >= bytes
+        })?;
+        Some(at as u64 + 1)
+    }
+
     /// Looks up the existing entries in `range`, stopping after `bytes_max` bytes of records.
     pub(super) fn find(&self, range: Range<u64>, bytes_max: usize) -> Vec<Found> {
         let range = range.start.max(self.first)..range.end.min(self.next());

@@ -459,6 +459,11 @@ impl Wal {
         self.shared.storage.failed()
     }
 
+    /// Counts entries backward from `last` until they hold `bytes`. `None` if the log is shorter.
+    pub(crate) fn entries_holding(&self, bytes: u64, last: u64) -> Option<u64> {
+        self.index().entries_holding(bytes, last)
+    }
+
     fn index(&self) -> MutexGuard<'_, Index> {
         self.shared.index.lock().expect("the index lock is not poisoned")
     }

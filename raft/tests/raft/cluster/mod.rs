@@ -4,6 +4,7 @@
 mod failures;
 mod harness;
 mod history;
+mod log_size;
 mod membership;
 mod refusals;
 mod restore;
