@@ -327,10 +327,8 @@ fn names_in_comments_and_tests_are_ignored() {
     assert_eq!(source.code_lines().count(), 1);
 }
 
-/// Starting a run can store a workflow, which is the one exception.
 #[test]
 fn commands_do_not_import_each_other() {
-    const ALLOWED: &[(&str, &str)] = &[("start_run", "put_workflow")];
     let sources = sources();
     assert_exists(&sources, "raft/model/src/apply/command/");
     let commands = || {
@@ -340,8 +338,7 @@ fn commands_do_not_import_each_other() {
     let mut problems = Vec::new();
     for one in commands() {
         for other in commands().filter(|other| other.path != one.path) {
-            let named = one.names(&format!("super::{}", other.stem()));
-            if named && !ALLOWED.contains(&(one.stem(), other.stem())) {
+            if one.names(&format!("super::{}", other.stem())) {
                 problems.push(format!("{} uses {}: move the shared code", one.path, other.path));
             }
         }

@@ -37,4 +37,5 @@ mod reason;
 mod reopen;
 mod schedule;
 mod trigger;
+mod version;
 mod wait;

@@ -86,6 +86,7 @@ use crate::types::rejection::Rejection;
 use crate::types::reply::Reply;
 use crate::types::run::Trigger;
 
+pub use super::version::VERSIONS_KEPT_MAX;
 pub use abandon_job::AbandonJob;
 pub use adjust_lease::AdjustLease;
 pub use advance_backfill::AdvanceBackfill;
@@ -125,7 +126,7 @@ pub use preempt_task::PreemptTask;
 pub use prune_history::PruneHistory;
 pub use put_bundle::PutBundle;
 pub use put_setting::PutSetting;
-pub use put_workflow::{PutWorkflow, VERSIONS_KEPT_MAX};
+pub use put_workflow::PutWorkflow;
 pub use raise_alert::RaiseAlert;
 pub use record_audit::RecordAudit;
 pub use record_clock_drift::RecordClockDrift;

@@ -2,19 +2,14 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::apply::concurrency;
 use crate::apply::output::Output;
-use crate::format::FormatVersion;
+use crate::apply::version::put;
 use crate::state::State;
-use crate::types::effect::Event;
 use crate::types::id::Name;
 use crate::types::rejection::Rejection;
 use crate::types::reply::Reply;
 use crate::types::version_tag::VersionTag;
-use crate::types::workflow::{Definition, DefinitionId, Version, Workflow};
-
-/// Maximum number of versions kept per workflow. A run keeps its definition regardless of age.
-pub const VERSIONS_KEPT_MAX: usize = 100;
+use crate::types::workflow::{Definition, Workflow};
 
 /// Stores a workflow as a new version, unless the latest version has the same definition.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -40,53 +35,4 @@ impl PutWorkflow {
         let (tag, changed) = put(state, output, &name, definition);
         Ok(Reply::WorkflowPut { tag, changed })
     }
-}
-
-/// Stores a valid definition; returns the newest version and whether it is new.
-pub(super) fn put(
-    state: &mut State,
-    output: &mut Output,
-    name: &Name,
-    definition: Definition,
-) -> (VersionTag, bool) {
-    let id = definition.id();
-    let latest = state.workflows.get(name).map(Workflow::latest);
-    if let Some((version, found)) = latest.filter(|(_, found)| found.definition == id) {
-        return (VersionTag::new(version, found.created_index), false);
-    }
-    state.unregister_triggers(name);
-    let tag = add_version(state, output, name, id, definition);
-    crate::apply::wait::on_schedules_changed(state);
-    (tag, true)
-}
-
-/// Adds a version to a workflow whose triggers are unregistered, or creates the workflow.
-pub(super) fn add_version(
-    state: &mut State,
-    output: &mut Output,
-    name: &Name,
-    id: DefinitionId,
-    definition: Definition,
-) -> VersionTag {
-    let number = state.workflows.get(name).map_or(1, |found| found.latest().0.saturating_add(1));
-    let stamp = state.stamp();
-    let version = Version { definition: id, created_at: stamp.at, created_index: stamp.index };
-    state.hold_definition(id, || definition);
-    let found = state.workflows.entry(name.clone()).or_insert_with(|| Workflow {
-        versions: [].into(),
-        pause: None,
-        schedules: [].into(),
-        left: stamp.index,
-        triggers: [].into(),
-    });
-    found.versions.insert(number, version);
-    state.trim_versions(name, VERSIONS_KEPT_MAX);
-    if state.cluster_version() >= FormatVersion::V3 {
-        state.pack_versions(name);
-    }
-    state.sync_schedules(name);
-    state.register_triggers(name);
-    concurrency::raise_limits(state, output, name);
-    output.events.push(Event::Workflows);
-    VersionTag::new(number, stamp.index)
 }

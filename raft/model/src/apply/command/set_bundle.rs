@@ -2,8 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::put_workflow::add_version;
 use crate::apply::output::Output;
+use crate::apply::version::add_version;
 use crate::state::State;
 use crate::types::bundle::BundleId;
 use crate::types::id::Name;

@@ -5,10 +5,10 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::put_workflow::put;
 use super::truncate_reason;
 use crate::apply::output::Output;
 use crate::apply::propagate;
+use crate::apply::version::put;
 use crate::format::{FormatVersion, Since};
 use crate::state::State;
 use crate::state::concurrency::check_admission;
