@@ -18,6 +18,7 @@ import time
 from pathlib import Path
 
 from cluster import SNAPSHOT_AFTER, Binary, Cluster, Failure, Process, Server, expect, require
+from versions import OldVersions
 from workload import Workload
 
 REPOSITORY = Path(__file__).resolve().parents[2]
@@ -124,6 +125,10 @@ class Scenario:
         self.step("check the runs, the ledger, the schedule, the logs and the replicas")
         summary = self.load.finish()
         self.check_replicas()
+
+        if old.has_projects:
+            self.step("upgrade a node with many workflow versions")
+            OldVersions(cluster.root / "versions", old).run(new)
         return summary
 
     def restart(self, process: Process, binary: Binary) -> None:
