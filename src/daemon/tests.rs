@@ -115,6 +115,7 @@ fn succeeded(dispatch: Dispatch) -> ReportTask {
         usage,
         is_job_over: Default::default(),
         error: Default::default(),
+        files: Default::default(),
     }
 }
 

@@ -87,5 +87,6 @@ pub(crate) fn done(dispatch: quorate_model::Dispatch) -> ReportTask {
         usage: Usage::default(),
         is_job_over: Default::default(),
         error: Default::default(),
+        files: Default::default(),
     }
 }

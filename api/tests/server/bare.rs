@@ -292,6 +292,7 @@ impl Bare {
             usage,
             is_job_over: Default::default(),
             error: Default::default(),
+            files: Default::default(),
         };
         self.commit(Command::ReportTask(report));
     }

@@ -79,6 +79,7 @@ pub use types::backfill::{
 pub use types::bundle::{BUNDLES_MAX, Bundle, BundleId, BundleIdError};
 pub use types::calendar::{Calendar, Shift, calendar};
 pub use types::checkpoint::{CHECKPOINT_BYTES_MAX, Checkpoint, Doubt};
+pub use types::checksum::{AttemptFiles, Checksum};
 pub use types::child::{COLLECTED_BYTES_MAX, Child, Items, NESTING_MAX, Parent};
 pub use types::concurrency::{ConcurrencyTicket, Preemption, QUEUED_RUNS_MAX};
 pub use types::date::{Date, DateState, DateTask, Staleness};

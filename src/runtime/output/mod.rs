@@ -4,6 +4,8 @@
 //! inputs, and that task then fails. Workers write the originals and servers hold the replicas.
 //! Capturing output is the worker's job.
 
+pub mod external;
+pub mod manifest;
 pub mod range;
 pub mod replicas;
 pub mod retention;

@@ -113,13 +113,15 @@ impl Advisor for FixedLimits {
 }
 
 /// A kind of files that can expire while the other kind stays.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Part {
     Logs,
     Artifacts,
 }
 
 impl Part {
+    pub const ALL: [Self; 2] = [Self::Logs, Self::Artifacts];
+
     /// Returns the empty file that tells readers that this part of a run has expired. Its
     /// modification time is that of the last complete removal.
     pub fn marker(self, run_directory: &Path) -> PathBuf {

@@ -65,6 +65,7 @@ fn from_worker() -> Vec<FromWorker> {
         usage: Usage::default(),
         is_job_over: Default::default(),
         error: Default::default(),
+        files: Default::default(),
     };
     vec![
         FromWorker::Register {

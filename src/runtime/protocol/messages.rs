@@ -47,6 +47,7 @@ impl<const V: u8> Added<V> {
 pub fn fit_report(report: &mut ReportTask, format: FormatVersion) {
     if format < FormatVersion::V3 {
         report.error = Since::default();
+        report.files = Since::default();
     }
     if format < FormatVersion::V2 {
         report.usage.killed_processes = Since::default();
@@ -305,6 +306,7 @@ mod tests {
                 usage: Usage { killed_processes: Since(3), ..Usage::default() },
                 is_job_over: Since(false),
                 error: Default::default(),
+                files: Default::default(),
             };
             fit_report(&mut report, format);
             assert_eq!(FormatVersion::required_by(&report), format);

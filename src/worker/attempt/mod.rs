@@ -548,5 +548,6 @@ pub fn report(dispatch: Dispatch, outcome: Outcome, usage: Usage) -> ReportTask 
         usage,
         is_job_over: Since(false),
         error: Since(None),
+        files: Since(None),
     }
 }

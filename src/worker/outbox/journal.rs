@@ -252,6 +252,7 @@ mod tests {
             usage: Usage::default(),
             is_job_over: Default::default(),
             error: Default::default(),
+            files: Default::default(),
         }
     }
 

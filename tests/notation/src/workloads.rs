@@ -111,6 +111,7 @@ fn report(effect: &Effect) -> Command {
         usage,
         is_job_over: Default::default(),
         error: Default::default(),
+        files: Default::default(),
     })
 }
 

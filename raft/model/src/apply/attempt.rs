@@ -139,6 +139,7 @@ fn finish(
     found.attempts.push(AttemptRecord {
         attempt, worker, token, assigned_at, ended, outcome, late: false, usage, job,
         reason_code: ReasonCode::default(), late_result: Since(None), error: Since(error),
+        files: Since(None),
     });
     apply_disposition(state, output, task, next_step);
     preemption::free_place_if_idle(state, output, task.run);

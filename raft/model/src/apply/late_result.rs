@@ -8,7 +8,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use crate::apply::command::report_task::bounded;
+use crate::apply::command::report_task::{bounded, record_files};
 use crate::apply::output::Output;
 use crate::apply::{attempt, propagate, reopen, wait};
 use crate::format::{FormatVersion, Since};
@@ -174,6 +174,7 @@ impl Late {
         let Self { position, mut outcome, code, change } = self;
         let outputs =
             if let Outcome::Succeeded { outputs } = &mut outcome { outputs.take() } else { None };
+        record_files(task, report.attempt, report.files);
         let record = &mut task.attempts[position];
         record.usage = report.usage;
         if change == Change::Note {

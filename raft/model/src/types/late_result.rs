@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::types::checksum::AttemptFiles;
 use crate::types::id::{Attempt, FencingToken, TaskId, WorkerId};
 use crate::types::task::{AttemptRecord, LogStamp, Outcome, Task, Usage};
 
@@ -17,6 +18,7 @@ pub struct LateReport {
     pub(crate) usage: Usage,
     pub(crate) is_job_over: bool,
     pub(crate) error: Option<String>,
+    pub(crate) files: Option<AttemptFiles>,
     pub(crate) mark: LogStamp,
 }
 

@@ -19,6 +19,7 @@ pub(crate) mod backfill;
 pub(crate) mod bundle;
 pub(crate) mod calendar;
 pub(crate) mod checkpoint;
+pub(crate) mod checksum;
 pub(crate) mod child;
 pub(crate) mod concurrency;
 pub(crate) mod date;

@@ -6,6 +6,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use crate::format::Since;
+use crate::types::checksum::AttemptFiles;
 use crate::types::child::Child;
 use crate::types::id::{
     Attempt, DurationMs, Epoch, FencingToken, Json, LogIndex, UnixMs, WorkerId,
@@ -460,6 +461,9 @@ pub struct AttemptRecord {
     /// See [`ReportTask::error`](crate::command::ReportTask::error).
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     pub error: Since<3, Option<String>>,
+    /// The checksums of the log and the artifacts, if the worker reported them.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub files: Since<3, Option<AttemptFiles>>,
 }
 
 /// How an attempt ended.

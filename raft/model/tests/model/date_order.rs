@@ -116,6 +116,7 @@ impl Cluster {
             usage,
             is_job_over,
             error,
+            files: Since(None),
         }));
     }
 }

@@ -206,6 +206,7 @@ fn job_commands(rng: &mut Rng, state: &State) -> Vec<Command> {
                 let report = ReportTask {
                     task, attempt, token, worker, epoch, outcome, usage, is_job_over,
                     error: Since(None),
+                    files: Since(None),
                 };
                 Command::ReportTask(report)
             }

@@ -71,6 +71,7 @@ fn unknown_ids_are_rejected() {
             usage: Usage::default(),
             is_job_over: Default::default(),
             error: Default::default(),
+            files: Default::default(),
         };
         let commands = [
             Command::AssignTask(AssignTask {
@@ -234,6 +235,7 @@ fn outputs_take_at_most_64_kib() {
             usage,
             is_job_over: Default::default(),
             error: Default::default(),
+            files: Default::default(),
         };
         propose(&mut replicas, 0, Command::ReportTask(report)).expect("a report is taken");
         let found = &replicas.state.task(task).expect("the run is live").status;

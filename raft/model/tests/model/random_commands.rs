@@ -356,6 +356,7 @@ impl RandomCommands {
             usage: Usage::default(),
             is_job_over: Default::default(),
             error: Default::default(),
+            files: Default::default(),
         }
     }
 

@@ -350,6 +350,7 @@ mod tests {
     fn lost(attempt: u32, token: u64) -> AttemptRecord {
         AttemptRecord {
             error: Default::default(),
+            files: Default::default(),
             attempt: Attempt(attempt),
             worker: WorkerId(1),
             token: FencingToken(token),

@@ -96,6 +96,7 @@ fn report() -> Request {
         usage: Default::default(),
         is_job_over: Default::default(),
         error: Default::default(),
+        files: Default::default(),
     };
     Command::ReportTask(report).into()
 }

@@ -7,12 +7,13 @@ use crate::apply::output::Output;
 use crate::apply::{attempt, job, late_result};
 use crate::format::Since;
 use crate::state::State;
+use crate::types::checksum::AttemptFiles;
 use crate::types::id::{Attempt, Epoch, FencingToken, TaskId, WorkerId};
 use crate::types::late_result::LateReport;
 use crate::types::reason::Reason;
 use crate::types::rejection::Rejection;
 use crate::types::reply::Reply;
-use crate::types::task::{Outcome, TaskStatus, Usage};
+use crate::types::task::{Outcome, Task, TaskStatus, Usage};
 
 /// Records how an attempt ended. Proposed for the worker that ran it.
 ///
@@ -45,11 +46,15 @@ pub struct ReportTask {
     /// [`REASON_BYTES_MAX`](super::REASON_BYTES_MAX).
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     pub error: Since<3, Option<String>>,
+    /// The checksums of the log and the artifacts.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub files: Since<3, Option<AttemptFiles>>,
 }
 
 impl ReportTask {
     pub(super) fn apply(self, state: &mut State, output: &mut Output) -> Result<Reply, Rejection> {
-        let Self { task, attempt, token, worker, epoch, outcome, usage, is_job_over, error } = self;
+        let Self { task, attempt, token, worker, epoch, outcome, usage, is_job_over, error, files } =
+            self;
         let error = error.0.map(truncate_reason);
         let is_running_or_held = state.task(task).is_ok_and(|found| {
             found.attempts_begun == attempt
@@ -66,6 +71,7 @@ impl ReportTask {
                 usage,
                 is_job_over,
                 error,
+                files: *files,
                 mark,
             };
             return late_result::accept(state, output, report).map(|()| Reply::Done);
@@ -82,6 +88,7 @@ impl ReportTask {
                 let (outcome, reason) = bounded(outcome, bytes_max);
                 attempt::end_reported(state, output, task, (outcome, usage, error));
                 record_code(state, task, reason);
+                record_files(state.task_mut(task), attempt, *files);
             }
             return Ok(Reply::Done);
         }
@@ -93,6 +100,7 @@ impl ReportTask {
         let (outcome, reason) = bounded(outcome, bytes_max);
         if is_awaited && attempt::apply_late_report(state, output, task, (outcome, usage, error)) {
             record_code(state, task, reason);
+            record_files(state.task_mut(task), attempt, *files);
             return Ok(Reply::Done);
         }
         Err(Rejection::StaleAttempt { task, attempt, current })
@@ -105,6 +113,13 @@ fn record_code(state: &mut State, task: TaskId, reason: Option<Reason>) {
         && let Some(record) = state.task_mut(task).attempts.last_mut()
     {
         record.reason_code = code;
+    }
+}
+
+/// Adds checksums to the attempt that wrote the files, even if a later attempt takes its result.
+pub(crate) fn record_files(task: &mut Task, attempt: Attempt, files: Option<AttemptFiles>) {
+    if let Some(record) = task.attempts.iter_mut().rfind(|record| record.attempt == attempt) {
+        record.files = Since(files);
     }
 }
 

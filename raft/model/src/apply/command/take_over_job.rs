@@ -52,6 +52,7 @@ impl TakeOverJob {
             job: Since(job.record(JobEnd::TakenOver)),
             reason_code: ReasonCode::default(),
             error: Since(None),
+            files: Since(None),
         };
         let take_overs = job.take_overs.saturating_add(1);
         let job =

@@ -163,6 +163,7 @@ impl<'p> Driver<'p> {
             usage,
             is_job_over: Default::default(),
             error: Default::default(),
+            files: Default::default(),
         };
         self.propose(Command::ReportTask(report)).expect("it is the attempt in flight");
     }

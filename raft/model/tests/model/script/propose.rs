@@ -346,6 +346,7 @@ impl Script {
             usage: Usage::default(),
             is_job_over: Since(take(args, "over")?.unwrap_or(false)),
             error: Default::default(),
+            files: Default::default(),
         })
     }
 

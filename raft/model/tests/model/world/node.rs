@@ -197,6 +197,7 @@ impl Node {
             usage,
             is_job_over: Default::default(),
             error: Default::default(),
+            files: Default::default(),
         });
     }
 }
