@@ -14,7 +14,7 @@ use quorate_model::{
 };
 use quorate_wire::bundle;
 use quorate_wire::page::PAGE_LIMIT_MAX;
-use quorate_wire::view::Isolation;
+use quorate_wire::view::{CopiesView, Isolation};
 use serde::{Deserialize, Serialize};
 use tokio::sync::{broadcast, mpsc};
 
@@ -183,6 +183,12 @@ pub trait Backend: Send + Sync + 'static {
 
     /// Reads part of an attempt's log or artifact from a worker that has it.
     async fn read(&self, read: Read) -> Result<Chunk, ReadError>;
+
+    /// Returns the leader's count of logs and artifacts with too few copies. If the count is older
+    /// than `age_max`, the leader starts a new one. By default, nothing is counted.
+    async fn copies(&self, _age_max: Option<DurationMs>) -> Result<CopiesView, ProposeError> {
+        Ok(CopiesView::default())
+    }
 
     /// Stores the archive of a bundle. Returns once its hash and contents are valid and a quorum of
     /// voters has it on disk; the caller then proposes `PutBundle`. An error in the stream aborts

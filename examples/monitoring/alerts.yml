@@ -138,6 +138,19 @@ groups:
         annotations:
           summary: "the newest backup of {{ $labels.instance }} lacks project files"
           action: "quorate snapshot inspect FILE -o json lists the missing bundles; upload them again with quorate apply"
+      - alert: QuorateTooFewCopies
+        expr: max(quorate_files_under_replicated) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} logs or artifacts have too few copies"
+          action: "quorate cluster health names the cause; do not remove or wipe a node meanwhile"
+      - alert: QuorateFilesLost
+        expr: max(quorate_files_lost) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} logs or artifacts have no intact copy"
+          action: "quorate cluster health -o json lists the runs; rerun or delete them, and check the disks"
       - alert: QuorateRunLimit
         expr: |
           max(quorate_runs_open / quorate_runs_open_limit) > 0.9

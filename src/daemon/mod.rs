@@ -29,12 +29,15 @@ use quorate_api::{IdentityProvider, RouterOptions, SignInOptions};
 use quorate_raft::codec::{self, Endpoint, Security, Service};
 use quorate_raft::store::identity::Identity;
 use quorate_raft::{ClusterId, DiskUsage, Node, Options, Start, Timing};
+use quorate_runtime::output::directory::ATTEMPTS;
+use quorate_runtime::output::holdings::Holdings;
 use quorate_runtime::output::replicas::ReplicaStore;
 use quorate_runtime::protocol::secret::Secret;
 use quorate_server::acceptor::{Acceptor, FIRST_BYTES_MAX};
 use quorate_server::backend::{FileStores, NodeBackend};
 use quorate_server::bundles::Bundles;
 use quorate_server::caps::Caps;
+use quorate_server::copies::{Copies, ScrubConfig};
 use quorate_server::keyring::{KeyError, Keyring};
 use quorate_server::leader::Sessions;
 use quorate_server::metrics_history::MetricsHistory;
@@ -191,7 +194,7 @@ impl Server {
         let options = config.worker.then(|| worker_options(&config, &node, &advertised));
         let worker = options.transpose()?.map(Worker::start).transpose()?;
         let probe = worker.as_ref().map(WorkerHandle::probe);
-        let files = open_files(&config, &node)?;
+        let files = open_files(&config, &node, &sessions)?;
         let notifier = Arc::new(notifier(&config, &node, &access, Arc::clone(&keyring)));
         let samples = MetricsHistory::default();
         let backend = NodeBackend::new(
@@ -296,11 +299,21 @@ fn sign_in_options(config: &Config) -> Result<SignInOptions, StartError> {
 }
 
 /// Opens the node's stores of bundles, and of replicas of logs and artifacts.
-fn open_files(config: &Config, node: &Node) -> Result<FileStores, StartError> {
+fn open_files(
+    config: &Config,
+    node: &Node,
+    sessions: &Arc<Sessions>,
+) -> Result<FileStores, StartError> {
     let copies = config.data.join(COPIES);
     let copies =
         ReplicaStore::open(copies.clone()).map_err(|error| StartError::Copies(copies, error))?;
-    let copies = Arc::new(copies);
+    let holdings = Holdings::new(Arc::new(copies), config.data.join("worker").join(ATTEMPTS));
+    let scrub = ScrubConfig {
+        interval: config.scrub_interval,
+        bytes_per_second: config.scrub_rate,
+        file: config.data.join("scrub.json"),
+    };
+    let copies = Arc::new(Copies::new(node.clone(), Arc::clone(sessions), holdings, scrub));
     let retainer = Retainer::new(node.clone(), config.retention());
     let bundles = Bundles::open(node.clone(), config.data.clone(), config.bundle_max_size);
     Ok(FileStores { copies, bundles: Arc::new(bundles), retainer })

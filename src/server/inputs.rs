@@ -7,12 +7,16 @@
 use std::collections::BTreeMap;
 
 use quorate_api::backend::ReadError;
+use quorate_model::format::Since;
 use quorate_model::workflow::{Action, Input};
 use quorate_model::{
-    ArchivedRun, Attempt, Dispatch, ManualAction, Outcome, RunId, Task, TaskEnd, TaskId, WorkerId,
+    ArchivedRun, Attempt, Checksum, Dispatch, ManualAction, Outcome, RunId, Task, TaskEnd, TaskId,
+    WorkerId,
 };
 use quorate_raft::{HistoryError, Node};
 use quorate_runtime::glob::{Directories, Hidden, Pattern};
+use quorate_runtime::output::copies::Stored;
+use quorate_runtime::output::retention::Part;
 use quorate_runtime::protocol::project::{ArtifactId, InputFile, lost_input};
 
 use super::leader::find_run;
@@ -42,6 +46,8 @@ pub(super) struct Producer {
     task: TaskId,
     attempt: Attempt,
     worker: WorkerId,
+    /// The record of its artifacts.
+    pub(super) stored: Option<Stored>,
     /// The paths and patterns in the task's `artifacts`.
     pub(super) declared: Vec<String>,
     /// The destination folder, relative to the consumer's working directory.
@@ -230,6 +236,7 @@ impl Search<'_> {
                 task: TaskId { run: run.id, index },
                 attempt: record.attempt,
                 worker: record.worker,
+                stored: Stored::of(TaskId { run: run.id, index }, record, Part::Artifacts),
                 declared: spec.artifacts.clone(),
                 folder,
             }),
@@ -298,11 +305,11 @@ impl Placement {
         &mut self,
         input: &ResolvedInput,
         producer: &Producer,
-        paths: Vec<String>,
+        paths: Vec<(String, Option<Checksum>)>,
     ) -> Result<usize, ReadError> {
         let mut selected = 0;
-        for path in paths.into_iter().map(|path| join("", &path)).filter(|path| input.selects(path))
-        {
+        let paths = paths.into_iter().map(|(path, checksum)| (join("", &path), checksum));
+        for (path, checksum) in paths.filter(|(path, _)| input.selects(path)) {
             selected += 1;
             let destination = join(&producer.folder, &path);
             let file = InputFile {
@@ -310,6 +317,7 @@ impl Placement {
                 run: input.run,
                 artifact: producer.artifact(path),
                 destination: destination.clone(),
+                checksum: Since(checksum),
             };
             match self.files.get(&destination) {
                 Some(known) if known.artifact == file.artifact => continue,
@@ -358,6 +366,7 @@ mod tests {
             task: TaskId { index, ..TaskId::default() },
             attempt: Attempt(1),
             worker: WorkerId(1),
+            stored: None,
             declared: declared.iter().map(|&path| path.to_owned()).collect(),
             folder: folder.to_owned(),
         }
@@ -375,7 +384,8 @@ mod tests {
         let place = || {
             let (mut placement, mut count) = (Placement::default(), 0);
             for producer in &input.producers {
-                count += placement.add(&input, producer, producer.declared.clone())?;
+                let paths = producer.declared.iter().map(|path| (path.clone(), None));
+                count += placement.add(&input, producer, paths.collect())?;
             }
             input.check_match(count)?;
             placement.finish()

@@ -21,6 +21,7 @@ pub mod backend;
 pub mod backups;
 pub mod bundles;
 pub mod caps;
+pub mod copies;
 mod credential;
 mod dates;
 mod file_triggers;

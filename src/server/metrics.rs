@@ -12,6 +12,7 @@ use quorate_runtime::protocol::status::{WorkerProbe, WorkerStatus};
 
 use super::backups::BackupReport;
 use super::caps::Caps;
+use super::copies::CopiesReport;
 use super::leader::Sessions;
 use super::run_metrics::RunMetrics;
 
@@ -24,6 +25,7 @@ pub(crate) fn metrics(
     run_metrics: &RunMetrics,
     (caps, backups): (&Caps, BackupReport),
     failure_tolerance: Option<u64>,
+    copies: CopiesReport,
 ) -> String {
     let mut registry = Registry::with_prefix("quorate");
     run_metrics.register(&mut registry);
@@ -35,6 +37,7 @@ pub(crate) fn metrics(
         "Further voter failures that the quorum survives; 0 unless this node is the leader",
         number(failure_tolerance.unwrap_or(0)),
     ));
+    readings.extend(read_copies(copies));
     readings.extend(read_caps(caps, node.with_state(|state| state.workflows().len())));
     readings.extend(read_backups(backups));
     readings.extend(worker.into_iter().flat_map(|worker| read_worker(worker.read())));
@@ -125,6 +128,23 @@ impl Collector for Syncs {
                 None,
             )
     }
+}
+
+fn read_copies(report: CopiesReport) -> [Reading; 5] {
+    let short = "Logs and artifact sets with too few copies; 0 unless this node is the leader";
+    let lost = "Logs and artifact sets with no intact copy; 0 unless this node is the leader";
+    let scrubbed = "When this node last finished a scrub, or else when it first started";
+    [
+        gauge("files_under_replicated", short, number(report.under_replicated)),
+        gauge("files_lost", lost, number(report.lost)),
+        counter("copies_damaged", "Copies on this node that failed verification", report.damaged),
+        counter(
+            "copies_repaired",
+            "Missing or damaged copies that this node made",
+            report.repaired,
+        ),
+        gauge("scrub_timestamp_seconds", scrubbed, number(report.scrubbed_at)),
+    ]
 }
 
 fn read(node: &Node, sessions: &Sessions) -> Vec<Reading> {

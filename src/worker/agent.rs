@@ -439,12 +439,13 @@ impl Agent {
     fn finish(&mut self, finished: Finished) {
         let Finished { dispatch, outcome, usage, is_job_over, workspace } = finished;
         let is_asked_for = self.attempts.end(&dispatch);
-        self.setup.host.logs.end(dispatch.task, dispatch.attempt);
+        let files = self.setup.host.logs.end(dispatch.task, dispatch.attempt);
         self.setup.counters.ended(self.running());
         tracing::debug!(%dispatch, ?outcome, "attempt finished");
         // The next registration marks a killed attempt as lost. Any other result must precede it.
         if is_asked_for || !matches!(outcome, Outcome::Lost | Outcome::Stopped) {
-            self.report(dispatch, &attempt::job_report(dispatch, outcome, usage, is_job_over));
+            let report = attempt::job_report(dispatch, outcome, usage, is_job_over, files);
+            self.report(dispatch, &report);
         } else {
             self.ended.insert(&dispatch);
         }

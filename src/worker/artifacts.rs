@@ -5,7 +5,7 @@ mod selection;
 
 use std::fs;
 use std::io;
-use std::path::{Component, Path, PathBuf};
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use quorate_api::artifact_list;
@@ -13,6 +13,7 @@ use quorate_api::artifact_list;
 use super::workspace::{Workspace, remove_all};
 use crate::isolation::Protected;
 use crate::workspace::directory::AttemptDir;
+pub(crate) use crate::workspace::directory::find;
 use selection::{Missing, Selection};
 
 /// Maximum number of artifacts per attempt. More files belong in an archive.
@@ -153,48 +154,6 @@ pub(crate) fn check(origin: &Origin, entries: &[String]) -> Result<(), String> {
 /// another user.
 fn share(from: &Path, to: &Path) -> io::Result<()> {
     fs::hard_link(from, to).or_else(|_| fs::rename(from, to))
-}
-
-/// Resolves `path` to a regular file under `root`, without following symlinks or leaving `root`.
-///
-/// # Errors
-///
-/// The problem, as a phrase to append to the artifact's name.
-pub(crate) fn find(root: &Path, path: impl AsRef<Path>) -> Result<PathBuf, String> {
-    let mut found = root.to_path_buf();
-    if fs::symlink_metadata(root).is_ok_and(|root| root.is_symlink()) {
-        return Err("is under a symbolic link".to_owned());
-    }
-    let mut kind = None;
-    for component in path.as_ref().components() {
-        match component {
-            Component::Normal(name) => found.push(name),
-            Component::CurDir => continue,
-            Component::ParentDir | Component::RootDir | Component::Prefix(_) => {
-                return Err("is outside the working directory".to_owned());
-            }
-        }
-        let file_type = match fs::symlink_metadata(&found) {
-            Ok(metadata) => metadata.file_type(),
-            Err(error) if is_absence(&error) => return Err("does not exist".to_owned()),
-            Err(error) => return Err(format!("cannot be read: {error}")),
-        };
-        if file_type.is_symlink() {
-            return Err("is a symbolic link or is under one".to_owned());
-        }
-        kind = Some(file_type);
-    }
-    match kind {
-        Some(kind) if kind.is_file() => Ok(found),
-        Some(_) | None => Err("is not a regular file".to_owned()),
-    }
-}
-
-fn is_absence(error: &io::Error) -> bool {
-    // InvalidInput means that the path contains a NUL, so no such file can exist.
-    let absent =
-        [io::ErrorKind::NotFound, io::ErrorKind::NotADirectory, io::ErrorKind::InvalidInput];
-    absent.contains(&error.kind())
 }
 
 #[cfg(test)]

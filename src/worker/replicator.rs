@@ -9,13 +9,13 @@ mod durable;
 
 use std::collections::BTreeMap;
 use std::fs::File;
-use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_model::{Attempt, Containment, RunId, TaskId};
 use quorate_raft::platform;
+use quorate_runtime::output::copies::rank;
 use quorate_runtime::output::replicas::pack::Packer;
 use quorate_runtime::output::replicas::{
     FileConnection, FileRequest, PROJECT_ANSWER_MAX, Peer, ProjectRequest, ask,
@@ -42,8 +42,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(60);
 /// Response timeout. The receiving node writes each chunk to disk before it responds.
 const ANSWER_MAX: Duration = Duration::from_secs(10);
 
-/// Maximum bytes replicated per attempt. Larger data belongs in external storage, and would evict
-/// the copies of many other attempts.
+/// Maximum bytes sent per attempt. The nodes fetch larger attempts, which would block the queue.
 const COPY_BYTES_MAX: u64 = 2 << 30;
 
 /// See the [module](self).
@@ -211,15 +210,9 @@ impl<'a> PeerSet<'a> {
         Err(reason)
     }
 
-    /// Orders the nodes by rendezvous hashing, which keeps one run's copies together and spreads
-    /// runs evenly. Readers query all nodes, so the order may change at any time.
     fn ranked(&self, run: RunId) -> Vec<Peer> {
         let mut nodes = self.nodes.clone();
-        nodes.sort_by_cached_key(|neighbour| {
-            let mut hasher = DefaultHasher::new();
-            (run.0.as_bytes(), neighbour.node).hash(&mut hasher);
-            hasher.finish()
-        });
+        nodes.sort_by_cached_key(|neighbour| rank(run, neighbour.node));
         nodes
     }
 
@@ -231,17 +224,21 @@ impl<'a> PeerSet<'a> {
         attempt: Attempt,
         place: AttemptDir,
     ) -> Result<(), ReplicationError> {
-        let listed =
-            platform::blocking(move || Ok((place.copied().exists(), place.files()?))).await;
+        let listed = platform::blocking(move || {
+            Ok((place.copied().exists(), place.files()?, place.manifests()))
+        })
+        .await;
         let listed = listed.map_err(|error| ReplicationError::Refused(error.to_string()))?;
-        let (is_copied, (files, bytes)) = listed.map_err(ReplicationError::Unreadable)?;
+        let (is_copied, (mut files, bytes), manifests) =
+            listed.map_err(ReplicationError::Unreadable)?;
+        files.extend(manifests);
         if is_copied {
             return Ok(());
         }
         if bytes > COPY_BYTES_MAX && !self.is_durable {
-            tracing::warn!(
+            tracing::info!(
                 %task, %attempt, bytes, COPY_BYTES_MAX,
-                "task output is too large to replicate"
+                "task output is too large to send; the nodes will fetch it"
             );
             return Ok(());
         }
@@ -388,6 +385,7 @@ mod tests {
                 FileRequest::Copy(_)
                 | FileRequest::Original { .. }
                 | FileRequest::Project(_)
+                | FileRequest::Copies(_)
                 | FileRequest::Retention(_) => {
                     panic!("{request:?}")
                 }

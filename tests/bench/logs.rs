@@ -1,7 +1,7 @@
 //! W10: checks the latency of reading a part of a very large task log.
 
-use std::fs::{self, File};
-use std::io::{self, Read as _, Write as _};
+use std::fs;
+use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::time::Instant;
@@ -20,15 +20,16 @@ const READ_MS_MAX: f64 = 50.0;
 /// Requests per measurement.
 const REQUESTS: u64 = 40;
 
-const LINE: &str =
-    "2026-11-20T09:30:00.000Z stdout F a line of a task that prints more than it should\n";
+const LINE_BYTES: usize = 500;
 
 /// Measures byte ranges and the tail of a 1 GiB log.
 pub(crate) async fn ranges(scale: Scale) -> Result<Vec<Figure>, String> {
-    let servers = Servers::start(1, &[]).await?;
-    let run = start(&servers.client()?, "log", "tasks: [{id: a, run: echo hi}]").await?;
-    let log = find_log(servers.folder()).ok_or("the task has no log")?;
-    enlarge(&log).map_err(|error| format!("{}: {error}", log.display()))?;
+    let servers = Servers::start(1, &["--task-log-max-size", "1Gi"]).await?;
+    let tasks = format!(
+        "tasks: [{{id: a, run: '(yes {} || true) | head -c {LOG_BYTES}'}}]",
+        "x".repeat(LINE_BYTES)
+    );
+    let run = start(&servers.client()?, "log", &tasks).await?;
     let (_, address) = servers.leader().await?;
     let path = format!("/v1/runs/{run}/tasks/a/attempts/1/log");
     let (mut ranges, mut tails) = (Vec::new(), Vec::new());
@@ -52,12 +53,6 @@ pub(crate) fn find_log(folder: &Path) -> Option<PathBuf> {
     let (folders, files): (Vec<_>, Vec<_>) = entries.partition(|path| path.is_dir());
     let is_log = |path: &PathBuf| path.file_name().is_some_and(|name| name == "log");
     files.into_iter().find(is_log).or_else(|| folders.iter().find_map(|folder| find_log(folder)))
-}
-
-fn enlarge(log: &Path) -> io::Result<()> {
-    let block = LINE.repeat((1 << 20) / LINE.len());
-    let mut file = File::create(log)?;
-    (0..=LOG_BYTES / block.len() as u64).try_for_each(|_| file.write_all(block.as_bytes()))
 }
 
 /// The milliseconds until a successful response is complete. Each header ends with CRLF.

@@ -11,6 +11,8 @@ mod bad_input;
 mod bundles;
 mod chaos;
 mod conformance;
+mod copies;
+mod damage;
 mod dates;
 mod deposed_leader;
 mod disk_error;

@@ -50,9 +50,10 @@ fn logs_and_artifacts_are_readable_from_every_node_after_worker_dies() {
     }
 
     // With no copy left, the log is reported as lost once its worker is gone.
-    (0..3).for_each(|node| drop(std::fs::remove_dir_all(copies(node))));
     let log = Request::get(format!("/v1/runs/{run}/tasks/talks/attempts/1/log"));
     let message = until(SOON, "the worker is declared gone", || {
+        // A repair that is in progress can still add a copy.
+        (0..3).for_each(|node| drop(std::fs::remove_dir_all(copies(node))));
         let response = cluster.nodes[0].send(&log).expect("the node answers");
         (response.status == 404).then(|| response.text())
     });
@@ -132,11 +133,13 @@ fn bytes_read(process: u32) -> u64 {
 #[test]
 fn large_log_range_is_served_with_few_reads_and_little_memory() {
     let cluster = Cluster::start(1, &Options::default());
-    let run = cluster.client.submit("  - {id: talks, run: echo hi}\n");
-    assert_eq!(cluster.client.await_end(&run), "succeeded");
+    let script = "echo hi; until [ -e $PROOF/go ]; do sleep 0.05; done";
+    let run = cluster.client.submit(&format!("  - {{id: talks, run: '{script}'}}\n"));
     let node = &cluster.nodes[0];
-    let log = find_log(&node.setup.home.join("attempts").join(&run));
-    let log = log.or_else(|| find_log(&node.setup.home)).expect("the task has a log");
+    let log = until(SOON, "the task has printed", || {
+        let log = find_log(&node.setup.home.join("worker/attempts").join(&run))?;
+        (log.metadata().ok()?.len() > 0).then_some(log)
+    });
     let line =
         "2026-11-20T09:30:00.000Z stdout F a line of a task that prints more than it should\n";
     let block = line.repeat((1 << 20) / line.len());
@@ -147,6 +150,9 @@ fn large_log_range_is_served_with_few_reads_and_little_memory() {
         file.write_all(block.as_bytes()).expect("the disk has space");
     }
     drop(file);
+    // The checksum is computed when the task ends.
+    cluster.ledger.release("go");
+    assert_eq!(cluster.client.await_end(&run), "succeeded");
 
     let path = format!("/v1/runs/{run}/tasks/talks/attempts/1/log");
     let process = node.pid().expect("the process is running");

@@ -21,6 +21,7 @@ fn runbook(title: &str, names: &[(&str, &str)]) -> Vec<String> {
     let commands = blocks(OPERATIONS, &format!("## {title}")).concat();
     // These clusters run without tokens, so they have no cluster key.
     let commands = commands.iter().map(|command| command.replace(" --cluster-key KEY", ""));
+    let commands = commands.map(|command| command.replace("--wait 1h", "--wait 90s"));
     commands.map(|command| filled(&command, names)).collect()
 }
 
@@ -55,7 +56,7 @@ fn setup_from_command(line: &str, name: &str, folder: &Path, options: &Options) 
 
 impl Cluster {
     /// Runs a command against the running nodes.
-    fn try_cli(&self, line: &str) -> Output {
+    pub(crate) fn try_cli(&self, line: &str) -> Output {
         let nodes = self.serving().into_iter().map(|node| self.nodes[node].address().to_string());
         let mut command = Command::new(quorate_test_support::environment::binary());
         isolate(&mut command, self.folder());
@@ -67,7 +68,7 @@ impl Cluster {
 
     /// Runs a command that must succeed, and returns its stdout.
     #[track_caller]
-    fn run_cli(&self, line: &str) -> String {
+    pub(crate) fn run_cli(&self, line: &str) -> String {
         let ran = self.try_cli(line);
         assert!(ran.status.success(), "{line}: {}", String::from_utf8_lossy(&ran.stderr));
         String::from_utf8_lossy(&ran.stdout).into_owned()
@@ -75,7 +76,7 @@ impl Cluster {
 
     /// Adds a voter by following a runbook, which may first remove the node `removed`.
     #[track_caller]
-    fn add_voter(&mut self, name: &str, title: &str, own: &str, removed: &str) {
+    pub(crate) fn add_voter(&mut self, name: &str, title: &str, own: &str, removed: &str) {
         let (folder, options) = (self.folder().join(name), Options::default());
         let home = folder.join("data").display().to_string();
         let other = self.nodes[0].address().to_string();
@@ -91,10 +92,6 @@ impl Cluster {
                 let node = Process::start(setup_from_command(&line, name, &folder, &options));
                 self.client.add_address(node.address());
                 self.nodes.push(node);
-            } else if line == "quorate cluster health" {
-                until(SOON, "all nodes are healthy", || {
-                    self.try_cli(&line).status.success().then_some(())
-                });
             } else {
                 self.run_cli(&line);
             }

@@ -10,7 +10,8 @@ use quorate_wire::request::{
     Actor, AddMemberRequest, Attribution, Empty, TransferLeadershipRequest,
 };
 use quorate_wire::view::{
-    ClusterView, EntryView, JoinedView, MemberView, VersionView, WorkerAccepted, WorkerView,
+    ClusterView, CopiesView, EntryView, JoinedView, MemberView, VersionView, WorkerAccepted,
+    WorkerView,
 };
 use reqwest::Method;
 
@@ -22,6 +23,17 @@ use crate::request::Request;
 const MEMBERSHIP_PATIENCE: Duration = Duration::from_secs(20);
 
 impl Client {
+    /// Gets the count of logs and artifacts that have too few copies. If it is older than
+    /// `max_age`, the leader starts a new count.
+    ///
+    /// # Errors
+    ///
+    /// See [`Error`].
+    pub async fn copies(&self, max_age: Option<Duration>) -> Result<CopiesView, Error> {
+        let max_age = max_age.map(|age| format!("{}ms", age.as_millis()));
+        self.view(Request::get("/v1/cluster/copies").query_if("max_age", max_age)).await
+    }
+
     /// Lists the workers, sorted by ID.
     ///
     /// # Errors

@@ -437,7 +437,7 @@ impl Client {
     ) -> Result<impl Stream<Item = Result<Bytes, Error>> + Send + use<>, Error> {
         let name: Vec<String> = name.split('/').map(segment).collect();
         let request = self.read(format!("{}/artifacts/{}", path(id), name.join("/")));
-        self.endpoints.chunks(request.query_if("task", task), self.deadline).await
+        self.download(request.query_if("task", task)).await
     }
 }
 

@@ -307,7 +307,7 @@ fn severity(kind: AlertKind) -> Severity {
         AlertKind::Failure | AlertKind::Timeout | AlertKind::Lost | AlertKind::Missed => {
             Severity::Error
         }
-        AlertKind::NoQuorum | AlertKind::StatesDiffer => Severity::Critical,
+        AlertKind::NoQuorum | AlertKind::StatesDiffer | AlertKind::Copies => Severity::Critical,
     }
 }
 
@@ -491,6 +491,7 @@ fn sentence(notice: &Notification) -> String {
         AlertKind::Clock => "has a clock that is wrong or was just corrected",
         AlertKind::NodeLost => "is not responding to the leader",
         AlertKind::NodeBack => "is no longer missing",
+        AlertKind::Copies => "is the leader, and found logs or artifacts with too few copies",
         AlertKind::StatesDiffer => "is the leader, and its state differs from that of other nodes",
     };
     format!("{subject} {predicate}")

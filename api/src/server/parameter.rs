@@ -23,6 +23,7 @@ pub const PARAMETERS: &[Parameter] = &[
         "Block until there is a change after this log index. Use the `Quorate-Index` header of \
          the previous response.",
     ),
+    ("max_age", "Span", "Maximum age of a current count, measured from its start."),
     ("wait", "Span", "Maximum time to block when `index` is set, up to `5m`. Default: `30s`."),
     (
         "/v1/events?index",

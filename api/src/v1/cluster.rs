@@ -14,6 +14,7 @@ use quorate_wire::cluster::MetricsSample;
 use quorate_wire::error::Code;
 use quorate_wire::page::Page;
 use quorate_wire::request::{AddMemberRequest, Empty, TransferLeadershipRequest};
+use quorate_wire::time::Span;
 use quorate_wire::view::{ClusterView, JoinedView, MemberView, MetricsSampleView, SecretKeyView};
 
 use crate::backend::{Join, Joined, ProposeError};
@@ -48,6 +49,11 @@ pub(super) async fn get(context: RequestContext) -> ApiResult {
         .with_state(State::secret_key)
         .map(|key| SecretKeyView { id: key.to_string(), held: context.app.backend.has_key(key) });
     Ok(Json(view).into_response())
+}
+
+pub(super) async fn copies(context: RequestContext) -> ApiResult {
+    let age_max: Option<Span> = context.query(&["max_age"])?.parsed("max_age")?;
+    Ok(Json(context.app.backend.copies(age_max.map(|Span(age)| age)).await?).into_response())
 }
 
 pub(super) async fn vitals(context: RequestContext) -> ApiResult {

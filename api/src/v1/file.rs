@@ -1,21 +1,29 @@
 //! Serves an attempt's log and artifacts from whichever worker has them.
 
 use std::io;
+use std::time::Duration;
 
 use axum::body::Body;
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::Response;
 use bytes::Bytes;
-use futures_util::stream;
+use futures_util::{StreamExt as _, stream};
 use quorate_model::{Attempt, DurationMs, TaskId};
 use quorate_wire::error::Code;
 use tokio::sync::OwnedSemaphorePermit;
+use tokio::time::{Instant, sleep};
 
 use crate::backend::{Chunk, READ_BYTES_MAX, Read, ReadError, ReadFrom};
 use crate::server::context::AppState;
 use crate::server::error::ApiError;
 use crate::server::request::RequestContext;
 use crate::server::response::ApiResult;
+
+/// How long an open file may be unreachable. This covers several elections and worker reconnects.
+pub(super) const UNREACHABLE_MAX: Duration = Duration::from_secs(30);
+
+/// Retry delay while the file is unreachable.
+pub(super) const RETRY_AFTER: Duration = Duration::from_millis(200);
 
 /// A file of an attempt.
 #[derive(Clone, Debug)]
@@ -64,8 +72,12 @@ pub(super) async fn send(
     };
     let permit = context.app.open_stream()?;
     let app = std::sync::Arc::clone(&context.app);
-    let sending = Download { app, source, at: range.from, to: range.to, _permit: permit };
-    let body = Body::from_stream(stream::try_unfold(sending, Download::next));
+    let mut sending = Download { app, source, at: range.from, to: range.to, _permit: permit };
+    // After the headers, an error can only abort the response.
+    let first = sending.read().await?;
+    sending.at += first.len() as u64;
+    let first = stream::iter([Ok(first)]);
+    let body = Body::from_stream(first.chain(stream::try_unfold(sending, Download::next)));
     let response = Response::builder()
         .status(status)
         .header(header::CONTENT_TYPE, media)
@@ -118,21 +130,32 @@ struct Download {
 }
 
 impl Download {
+    async fn read(&self) -> Result<Bytes, ReadError> {
+        let bytes_max = u32::try_from(self.to - self.at).unwrap_or(u32::MAX).min(READ_BYTES_MAX);
+        let from = ReadFrom::Offset(self.at);
+        let mut bytes = self.source.read(&self.app, from, bytes_max, DurationMs(0)).await?.bytes;
+        bytes.truncate(bytes_max as usize);
+        Ok(bytes.into())
+    }
+
     async fn next(mut self) -> io::Result<Option<(Bytes, Self)>> {
-        let rest = self.to - self.at;
-        if rest == 0 {
+        if self.at == self.to {
             return Ok(None);
         }
-        let bytes_max = u32::try_from(rest).unwrap_or(u32::MAX).min(READ_BYTES_MAX);
-        let from = ReadFrom::Offset(self.at);
-        let read = self.source.read(&self.app, from, bytes_max, DurationMs(0)).await;
-        let mut bytes = read.map_err(io::Error::other)?.bytes;
-        bytes.truncate(bytes_max as usize);
+        let began = Instant::now();
+        let bytes = loop {
+            match self.read().await {
+                Err(ReadError::Unavailable(_)) if began.elapsed() < UNREACHABLE_MAX => {
+                    sleep(RETRY_AFTER).await;
+                }
+                read => break read.map_err(io::Error::other)?,
+            }
+        };
         if bytes.is_empty() {
             return Err(io::Error::other("the file was truncated while it was being read"));
         }
         self.at += bytes.len() as u64;
-        Ok(Some((bytes.into(), self)))
+        Ok(Some((bytes, self)))
     }
 }
 

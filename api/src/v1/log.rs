@@ -2,7 +2,6 @@
 
 use std::io;
 use std::sync::Arc;
-use std::time::Duration;
 
 use axum::body::Body;
 use axum::http::{HeaderValue, header};
@@ -16,7 +15,7 @@ use quorate_wire::view::LogStream;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, sleep};
 
-use super::file::{Source, send};
+use super::file::{RETRY_AFTER, Source, UNREACHABLE_MAX, send};
 use super::task::{AttemptSelector, find_attempt};
 use crate::backend::{Chunk, READ_BYTES_MAX, READ_WAIT_MAX, ReadError, ReadFrom};
 use crate::server::context::AppState;
@@ -30,12 +29,6 @@ const PROBE_BYTES: u32 = 16 * 1024;
 
 /// Maximum value of `tail`.
 const TAIL_MAX: u64 = 100_000;
-
-/// How long a followed log may be unreachable. This covers several elections and worker reconnects.
-const UNREACHABLE_MAX: Duration = Duration::from_secs(30);
-
-/// Retry delay while the log is unreachable.
-const RETRY_AFTER: Duration = Duration::from_millis(200);
 
 pub(super) async fn get(
     Path((run, task, which)): Path<(RunId, String, AttemptSelector)>,

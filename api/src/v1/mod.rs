@@ -621,6 +621,12 @@ routes! {
     "/v1/cluster/vitals":
         /// List recent health samples of the responding node, oldest first
         list_cluster_vitals: get VIEWER [Shared] cluster::vitals => 200 Page<MetricsSampleView>;
+    "/v1/cluster/copies":
+        /// Count the logs and artifacts that have too few copies
+        ///
+        /// The response is the leader's latest count. If that is older than `max_age`, `current` is
+        /// false and the leader starts a new count.
+        get_cluster_copies: get VIEWER cluster::copies => 200 CopiesView;
     "/v1/cluster/retention":
         /// Get the cluster's retention limits
         ///

@@ -116,6 +116,7 @@ impl Config {
         }
         check_drain_timeout(self.drain_timeout)?;
         super::retention::check(&self.retention())?;
+        super::retention::check_scrub(self)?;
         if !(BACKUP_EVERY_MIN..=BACKUP_EVERY_MAX).contains(&self.backup_every) {
             return Err(format!(
                 "--backup-every {:?} is not between 1s and 365d",

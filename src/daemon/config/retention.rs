@@ -1,4 +1,4 @@
-//! The retention settings, and the size limit of a task's log.
+//! The retention and scrub settings, and the size limit of a task's log.
 
 use std::str::FromStr;
 
@@ -103,6 +103,17 @@ pub(super) fn check(config: &RetentionConfig) -> Result<(), String> {
     Ok(())
 }
 
+pub(super) fn check_scrub(config: &Config) -> Result<(), String> {
+    let Config { scrub_interval, scrub_rate, .. } = config;
+    if !(1..=365 * 86_400).contains(&scrub_interval.as_secs()) {
+        return Err(format!("--scrub-interval {scrub_interval:?} is not between 1s and 365d"));
+    }
+    if *scrub_rate < 64 << 10 {
+        return Err(format!("--scrub-rate is {scrub_rate} bytes per second; use at least 64Ki"));
+    }
+    Ok(())
+}
+
 #[cfg(test)]
 mod tests {
     use crate::daemon::config::Overrides;
@@ -124,6 +135,8 @@ mod tests {
             ("retention_runs = 9\nretention_max_runs = 8", "is above"),
             ("retention_max_runs = 100", "--retention-runs 10000 is above"),
             ("retention_max_age = '30d'", "70d by default"),
+            ("scrub_interval = '0s'", "between 1s and 365d"),
+            ("scrub_rate = '1Ki'", "at least 64Ki"),
             ("task_log_max_size = '1Ki'", "between 64Ki and 1Gi"),
         ] {
             let read = toml::from_str::<Overrides>(text).map_err(|error| error.to_string());

@@ -226,6 +226,10 @@ settings! {
     retention_max_runs: u32, unset("1000000"), example("100000");
     /// Time between checks for expired runs, logs and artifacts
     retention_interval: Span = "1m";
+    /// Time between scrubs, which read a node's stored files to find damage
+    scrub_interval: Span = "1d";
+    /// Most bytes that a scrub reads per second
+    scrub_rate: Size = "8Mi";
     /// Cut the log of a task attempt at this size
     task_log_max_size: LogSize = "10Mi", scope(Scope::Worker);
 }

@@ -49,13 +49,18 @@ impl ListedFile {
             let mut limited = io::Read::take(&mut content, BLOCK_BYTES as u64);
             if io::Read::read_to_end(&mut limited, &mut block)? > 0 {
                 each(&block)?;
-                file.size += block.len() as u64;
-                file.blocks.push(crc32c::crc32c(&block));
+                file.extend(&block);
             }
             if block.len() < BLOCK_BYTES {
                 return Ok(file);
             }
         }
+    }
+
+    /// Adds content, which must start at a block boundary.
+    pub(super) fn extend(&mut self, bytes: &[u8]) {
+        self.size += bytes.len() as u64;
+        self.blocks.extend(bytes.chunks(BLOCK_BYTES).map(crc32c::crc32c));
     }
 
     /// Returns the checksum of the content. For a single block, it is that block's checksum.
@@ -162,5 +167,39 @@ impl Manifest {
         let is_sound =
             |file: &ListedFile| file.blocks.len() as u64 == file.size.div_ceil(BLOCK_BYTES as u64);
         files.iter().all(is_sound).then(|| Self::new(files))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn listed(path: Option<&str>, content: &[u8]) -> ListedFile {
+        ListedFile::scan(path.map(str::to_owned), content, |_| Ok(())).unwrap()
+    }
+
+    /// The checksum is the standard check value of CRC-32C.
+    #[test]
+    fn checksums_and_their_encoding_are_stable() {
+        let (log, checksum) = (listed(None, b"123456789"), Checksum { bytes: 9, crc: 0xe306_9283 });
+        assert_eq!(log.checksum(), checksum);
+        assert_eq!(Manifest::implied(Part::Logs, checksum), Some(Manifest::new(vec![log])));
+        let manifest = Manifest::new(vec![listed(Some("b"), b"123456789"), listed(Some("a"), b"")]);
+        assert_eq!(manifest.body(), b"\x02\x01\x01a\0\0\x01\x01b\x09\x01\xfc\x83\x92\x06\xe3");
+        let encoded = manifest.encode();
+        assert!((0..encoded.len()).all(|cut| Manifest::decode(&encoded[..cut]).is_none()));
+        assert_eq!(Manifest::decode(&encoded), Some(manifest));
+    }
+
+    #[test]
+    fn only_whole_intact_blocks_count_as_verified() {
+        let mut bytes = vec![7; 2 * BLOCK_BYTES + 5];
+        let (file, size) = (listed(None, &bytes), bytes.len());
+        assert_eq!(file.verified_length(0, &bytes[..size - 1]), 2 * BLOCK_BYTES);
+        bytes.push(1);
+        assert_eq!(file.verified_length(0, &bytes), size);
+        bytes[BLOCK_BYTES] ^= 1;
+        assert_eq!(file.verified_length(0, &bytes), BLOCK_BYTES);
+        assert_eq!(file.verified_length(2 * BLOCK_BYTES as u64, &bytes[2 * BLOCK_BYTES..]), 5);
     }
 }

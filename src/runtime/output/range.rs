@@ -37,6 +37,17 @@ impl Source for File {
     }
 }
 
+impl Source for Vec<u8> {
+    fn size(&self) -> io::Result<u64> {
+        Ok(self.len() as u64)
+    }
+
+    fn read_exact_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
+        let rest = usize::try_from(offset).ok().and_then(|offset| self.get(offset..));
+        io::Read::read_exact(&mut rest.unwrap_or_default(), buffer)
+    }
+}
+
 /// Returns the chunk of an empty file.
 pub fn empty(complete: bool) -> Chunk {
     Chunk { offset: 0, bytes: Vec::new(), size: 0, complete }
@@ -70,9 +81,14 @@ pub fn read(
 ///
 /// Fails if the source cannot be read.
 pub fn read_part(source: &dyn Source, offset: u64) -> io::Result<FilePart> {
+    read_up_to(source, offset, PART_BYTES_MAX)
+}
+
+/// Reads at most `length` bytes at `offset`.
+pub(super) fn read_up_to(source: &dyn Source, offset: u64, length: usize) -> io::Result<FilePart> {
     let size = source.size()?;
     let left = usize::try_from(size.saturating_sub(offset)).unwrap_or(usize::MAX);
-    let mut bytes = vec![0; left.min(PART_BYTES_MAX)];
+    let mut bytes = vec![0; left.min(length)];
     source.read_exact_at(&mut bytes, offset.min(size))?;
     Ok(FilePart { bytes: bytes.into(), size })
 }

@@ -122,6 +122,11 @@ pub enum Part {
 impl Part {
     pub const ALL: [Self; 2] = [Self::Logs, Self::Artifacts];
 
+    /// Returns the part of an artifact, or of the log for `None`.
+    pub fn of(path: Option<&str>) -> Self {
+        if path.is_some() { Self::Artifacts } else { Self::Logs }
+    }
+
     /// Returns the empty file that tells readers that this part of a run has expired. Its
     /// modification time is that of the last complete removal.
     pub fn marker(self, run_directory: &Path) -> PathBuf {
@@ -213,7 +218,8 @@ fn remove_all(store: &impl RunDirectories, due: &[(Measured, Removal)]) {
     for (run, removal) in due.iter().filter(|(run, _)| !store.is_in_use(run.id)) {
         let removed = match removal.part() {
             Some(part) => remove_part(store, &run.path, part),
-            None => fs::remove_dir_all(&run.path),
+            None if *removal == Removal::Deleted => fs::remove_dir_all(&run.path),
+            None => remove_run(store, run),
         };
         match removed {
             Ok(()) => *counts.entry(removal.reason()).or_default() += 1,
@@ -227,6 +233,21 @@ fn remove_all(store: &impl RunDirectories, due: &[(Measured, Removal)]) {
         let folder = store.folder().display();
         tracing::info!(%folder, runs, reason, "removed old task logs or artifacts");
     }
+}
+
+/// Returns the folder that has an empty file for each run that was removed from the store in
+/// `folder`. The tombstone tells repair that the files are not lost. Only a node creates the folder.
+pub(super) fn tombstones(folder: &Path) -> PathBuf {
+    folder.with_extension("removed")
+}
+
+fn remove_run(store: &impl RunDirectories, run: &Measured) -> io::Result<()> {
+    let mark = || File::create(tombstones(store.folder()).join(run.id.to_string()));
+    let marked = mark();
+    fs::remove_dir_all(&run.path)?;
+    // A full disk has room only now.
+    let _ = marked.or_else(|_| mark());
+    Ok(())
 }
 
 /// The marker comes first, so that no reader mistakes a removed log for an empty one. It is dated

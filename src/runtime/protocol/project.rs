@@ -2,8 +2,9 @@
 //! and the inputs from a node's file service. All of them need format 2.
 
 use bytes::Bytes;
+use quorate_model::format::Since;
 use quorate_model::workflow::Limits;
-use quorate_model::{Attempt, BundleId, RunId, TaskId, WorkerId};
+use quorate_model::{Attempt, BundleId, Checksum, RunId, TaskId, WorkerId};
 use serde::{Deserialize, Serialize};
 
 /// The most bytes in a [`FilePart`].
@@ -58,6 +59,9 @@ pub struct InputFile {
     /// The path of the file to create, relative to the working directory. No other input of the
     /// attempt has this path or lies under it.
     pub destination: String,
+    /// The checksum of the file, unless an earlier release produced it.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub checksum: Since<3, Option<Checksum>>,
 }
 
 impl InputFile {

@@ -1,97 +1,107 @@
 //! Reads attempt logs and artifacts from the worker that produced them, or from a copy on a node.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use quorate_api::backend::{Backend as _, Chunk, Read, ReadError, StoreError};
-use quorate_model::{Attempt, AttemptRecord, State, Task, WorkerId};
+use quorate_model::{
+    Attempt, AttemptRecord, FormatVersion, Outcome, Run, RunId, State, Task, TaskId, WorkerId,
+};
 use quorate_raft::codec::{Connection, FrameError, FrameWriter};
-use quorate_runtime::output::replicas::{self, FileRequest, Incoming, Peer};
+use quorate_runtime::output::replicas::{FileRequest, Incoming};
 use quorate_runtime::output::retention::{Advisor as _, Part};
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use super::NodeBackend;
 use super::project::Transfer;
 
-/// Extra time allowed for a read through the leader, on top of the read's own wait.
-const READ_MARGIN: Duration = Duration::from_secs(7);
-
 /// Timeout for a node to look up a copy on its disk.
 const COPY_MAX: Duration = Duration::from_secs(5);
 
-/// The worker that ran an attempt.
-#[derive(Clone, Copy, Debug)]
-struct Origin {
-    worker: WorkerId,
-    /// Copies exist only for attempts that have ended.
-    has_ended: bool,
+/// An attempt whose files are read.
+pub(super) enum Origin {
+    Running(WorkerId),
+    Ended(Box<AttemptRecord>),
 }
 
+/// The last run that was read from the history. A loop's inputs are thousands of files of one run.
+pub(super) type LastRun = Option<(RunId, Arc<Run>)>;
+
 impl NodeBackend {
-    /// Reads an attempt's log or artifact from its worker. Falls back to a copy if the worker is
-    /// gone or has deleted the file.
+    /// Reads an attempt's log or artifact.
     pub(crate) async fn find(&self, read: Read) -> Result<Chunk, ReadError> {
-        let Origin { worker, has_ended } = self.origin(&read)?;
-        match self.ask_worker(worker, read.clone()).await {
-            Err(missing) if has_ended => {
-                let run = read.task.run;
-                let part = if read.artifact.is_some() { Part::Artifacts } else { Part::Logs };
-                if let Some(chunk) = self.find_copy(read).await {
-                    return Ok(chunk);
-                }
-                let expiry = self.retainer.expiry(run, part).await;
-                Err(expiry.map_or_else(|| self.lost(worker, missing), ReadError::NotFound))
+        let found = match self.origin(read.task, read.attempt, &mut None)? {
+            Origin::Running(worker) => return self.copies.ask_worker(worker, read).await,
+            Origin::Ended(it) if it.files.is_some() => {
+                Box::pin(self.copies.chunk(&it, &read)).await
             }
-            result => result,
-        }
-    }
-
-    fn origin(&self, read: &Read) -> Result<Origin, ReadError> {
-        let live = self.node.with_state(|state| {
-            state.task(read.task).ok().map(|t| attempt_origin(t, read.attempt))
-        });
-        let found = match live {
-            Some(found) => found,
-            None => {
-                let unavailable = |error: StoreError| ReadError::Unavailable(error.to_string());
-                let run = self.finished_run(read.task.run).map_err(unavailable)?;
-                let task = run.as_ref().and_then(|run| run.run.tasks.get(read.task.position()));
-                task.and_then(|task| attempt_origin(task, read.attempt))
-            }
+            Origin::Ended(record) => Box::pin(self.find_unverified(&record, &read)).await,
         };
-        found.ok_or_else(|| ReadError::NotFound("attempt not found".to_owned()))
+        let Err(missing) = found else { return found };
+        let expiry = self.retainer.expiry(read.task.run, Part::of(read.artifact.as_deref())).await;
+        Err(expiry.map_or(missing, ReadError::NotFound))
     }
 
-    /// Reads from a worker through the leader, which holds the worker sessions.
-    pub(super) async fn ask_worker(
+    /// Reads a file without a committed checksum, with the requests that every release knows. The
+    /// worker comes first, because an attempt that was declared lost may still be writing.
+    async fn find_unverified(
         &self,
-        worker: WorkerId,
-        read: Read,
+        record: &AttemptRecord,
+        read: &Read,
     ) -> Result<Chunk, ReadError> {
-        let leadership = self.node.leadership().borrow().clone();
-        if leadership.leads {
-            return self.sessions.read(worker, read).await;
+        let original = self.copies.ask_worker(record.worker, read.clone()).await;
+        // An empty log may be one that a power failure has emptied.
+        if original.as_ref().is_ok_and(|it| it.size > 0 || !it.complete || read.artifact.is_some())
+        {
+            return original;
         }
-        let Some((_, leader)) = leadership.leader else {
-            return Err(ReadError::Unavailable("no leader is known; try again".to_owned()));
+        let copy = self.find_copy(read.clone()).await;
+        let missing = match (copy, original) {
+            (Some(chunk), _) | (None, Ok(chunk)) => return Ok(chunk),
+            (None, Err(missing)) => self.lost(record.worker, missing),
         };
-        let timeout = Duration::from_millis(read.wait.0) + READ_MARGIN;
-        let answer = self.ask(&leader, &FileRequest::Original { worker, read }, timeout).await;
-        let reason = |error| format!("the leader did not respond: {error}");
-        answer.unwrap_or_else(|error| Err(ReadError::Unavailable(reason(error))))
+        if self.node.cluster_version() < FormatVersion::V3 {
+            return Err(missing);
+        }
+        // There may be a copy in the object store, or on a node that did not respond.
+        let found = self.copies.chunk(record, read).await;
+        // A lost attempt rarely has a copy, so its readers do not wait for that node.
+        found.map_err(|error| match error {
+            ReadError::Unavailable(_) if record.outcome != Outcome::Lost => error,
+            ReadError::Unavailable(_) | ReadError::NotFound(_) => missing,
+        })
+    }
+
+    pub(super) fn origin(
+        &self,
+        task: TaskId,
+        attempt: Attempt,
+        last: &mut LastRun,
+    ) -> Result<Origin, ReadError> {
+        let live = self
+            .node
+            .with_state(|state| state.task(task).ok().map(|it| attempt_origin(it, attempt)));
+        if live.is_none() && last.as_ref().is_none_or(|(id, _)| *id != task.run) {
+            let unavailable = |error: StoreError| ReadError::Unavailable(error.to_string());
+            *last = self.finished_run(task.run).map_err(unavailable)?.map(|it| (it.id, it.run));
+        }
+        let finished = || attempt_origin(last.as_ref()?.1.tasks.get(task.position())?, attempt);
+        live.unwrap_or_else(finished)
+            .ok_or_else(|| ReadError::NotFound("attempt not found".to_owned()))
     }
 
     /// Checks this node, then queries all others in parallel so that a down node causes no delay.
     async fn find_copy(&self, read: Read) -> Option<Chunk> {
-        let own = self.copies.read(read.clone()).await;
+        let own = self.copies.packs().read(read.clone()).await;
         if own.is_some() {
             return own;
         }
         let request = &FileRequest::Copy(read);
-        let others = self.peers().into_iter().filter(|other| other.node != self.node.id());
+        let others = self.copies.peers().into_iter().filter(|other| other.node != self.node.id());
         let mut answers: FuturesUnordered<_> = others
-            .map(|other| async move { self.ask(&other.address, request, COPY_MAX).await })
+            .map(|other| async move { self.copies.ask(&other.address, request, COPY_MAX).await })
             .collect();
         while let Some(answer) = answers.next().await {
             if let Ok(Some(chunk)) = answer {
@@ -113,21 +123,6 @@ impl NodeBackend {
         ReadError::NotFound(format!("worker {worker}, {reason}"))
     }
 
-    async fn ask<T: serde::de::DeserializeOwned>(
-        &self,
-        address: &str,
-        request: &FileRequest,
-        timeout: Duration,
-    ) -> Result<T, FrameError> {
-        let mut connection = replicas::connect(address, self.node.endpoint()).await?;
-        replicas::ask(&mut connection, request, timeout).await
-    }
-
-    pub(super) fn peers(&self) -> Vec<Peer> {
-        let members = self.node.status().members.into_iter();
-        members.map(|member| Peer { node: member.id, address: member.address }).collect()
-    }
-
     /// Serves a connection that reads files or uploads copies, for a peer with the cluster key.
     ///
     /// # Errors
@@ -137,8 +132,8 @@ impl NodeBackend {
     where
         S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
     {
+        let (mut incoming, mut transfer) = (None, Transfer::new(connection.format()));
         let (mut reader, mut writer) = connection.split();
-        let (mut incoming, mut transfer) = (None, Transfer::default());
         while let Some(request) = reader.next().await? {
             self.serve_file_request(request, &mut incoming, &mut transfer, &mut writer).await?;
         }
@@ -158,18 +153,19 @@ impl NodeBackend {
             FileRequest::Original { worker, read } => {
                 writer.send(&self.sessions.read(worker, read).await).await?;
             }
-            FileRequest::Copy(read) => writer.send(&self.copies.read(read).await).await?,
-            FileRequest::Neighbours => writer.send(&self.peers()).await?,
+            FileRequest::Copy(read) => writer.send(&self.copies.packs().read(read).await).await?,
+            FileRequest::Neighbours => writer.send(&self.copies.peers()).await?,
             FileRequest::Keep { task, attempt, piece } => {
-                let kept = self.copies.keep(incoming, task, attempt, piece).await;
+                let kept = self.copies.packs().keep(incoming, task, attempt, piece).await;
                 writer.send(&kept).await?;
             }
             FileRequest::KeepNothing { run, attempts } => {
-                writer.send(&self.copies.record_empty(run, attempts).await).await?;
+                writer.send(&self.copies.packs().record_empty(run, attempts).await).await?;
             }
             FileRequest::Retention(runs) => {
                 writer.send(&self.retainer.verdicts(runs).await).await?;
             }
+            FileRequest::Copies(request) => Box::pin(self.copies.serve(request, writer)).await?,
             FileRequest::Project(request) => {
                 Box::pin(self.serve_project(request, transfer, writer)).await?;
             }
@@ -180,12 +176,15 @@ impl NodeBackend {
 
 /// Returns the worker that ran an attempt, or is running it.
 pub(super) fn attempt_worker(task: &Task, attempt: Attempt) -> Option<WorkerId> {
-    attempt_origin(task, attempt).map(|origin| origin.worker)
+    attempt_origin(task, attempt).map(|origin| match origin {
+        Origin::Running(worker) => worker,
+        Origin::Ended(record) => record.worker,
+    })
 }
 
 fn attempt_origin(task: &Task, attempt: Attempt) -> Option<Origin> {
     let in_flight = task.running_attempt().filter(|flight| flight.attempt == attempt);
     let ended = || task.attempts.iter().find(|one: &&AttemptRecord| one.attempt == attempt);
-    let in_flight = in_flight.map(|flight| Origin { worker: flight.worker, has_ended: false });
-    in_flight.or_else(|| ended().map(|one| Origin { worker: one.worker, has_ended: true }))
+    let in_flight = in_flight.map(|flight| Origin::Running(flight.worker));
+    in_flight.or_else(|| ended().map(|record| Origin::Ended(Box::new(record.clone()))))
 }

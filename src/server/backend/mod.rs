@@ -16,15 +16,14 @@ use quorate_api::backend::{
 };
 use quorate_api::bundle;
 use quorate_api::encoding::base64;
-use quorate_api::view::ClusterView;
+use quorate_api::view::{ClusterView, CopiesView};
 use quorate_model::command::RewrapSecrets;
 use quorate_model::{
-    AlertKind, ArchivedRun, AuditRecord, BundleId, Command, Event, KeyId, LogIndex, Name,
-    Notification, Request, RunId, RunSummary, Sealed, SettingKind, SettingValue, State, Subject,
-    UnixMs, WorkerId,
+    AlertKind, ArchivedRun, AuditRecord, BundleId, Command, DurationMs, Event, KeyId, LogIndex,
+    Name, Notification, Request, RunId, RunSummary, Sealed, SettingKind, SettingValue, State,
+    Subject, UnixMs, WorkerId,
 };
 use quorate_raft::{History, HistoryQuery, MemberRelease, Node, Release};
-use quorate_runtime::output::replicas::ReplicaStore;
 use quorate_runtime::protocol::secret::Secret;
 use quorate_runtime::protocol::status::WorkerProbe;
 use ring::hmac;
@@ -34,6 +33,7 @@ use tokio_util::sync::CancellationToken;
 use super::backups::BackupStatus;
 use super::bundles::Bundles;
 use super::caps::Caps;
+use super::copies::Copies;
 use super::keyring::{self, Keyring};
 use super::leader::Sessions;
 use super::metrics;
@@ -53,7 +53,7 @@ const MEMBERSHIP_DEADLINE: Duration = Duration::from_secs(20);
 #[derive(Clone, Debug)]
 pub struct FileStores {
     /// Replicas of logs and artifacts.
-    pub copies: Arc<ReplicaStore>,
+    pub copies: Arc<Copies>,
     /// Project files.
     pub bundles: Arc<Bundles>,
     /// Decides what to delete from both stores, from the history and from workers.
@@ -66,7 +66,8 @@ impl FileStores {
         tokio::select! {
             () = stop.cancelled() => {}
             () = self.bundles.synchronize() => {}
-            () = self.retainer.run(&self.copies) => {}
+            () = self.retainer.run(self.copies.packs()) => {}
+            () = self.copies.run(&self.retainer) => {}
         }
     }
 }
@@ -80,7 +81,7 @@ pub struct NodeBackend {
     notifier: Arc<Notifier>,
     /// The worker of this process, if it has one.
     worker: Option<Box<dyn WorkerProbe>>,
-    copies: Arc<ReplicaStore>,
+    copies: Arc<Copies>,
     bundles: Arc<Bundles>,
     retainer: Retainer,
     run_metrics: RunMetrics,
@@ -253,6 +254,10 @@ impl Backend for NodeBackend {
         self.find(read).await
     }
 
+    async fn copies(&self, age_max: Option<DurationMs>) -> Result<CopiesView, ProposeError> {
+        self.copies.count(age_max).await
+    }
+
     async fn put_bundle(
         &self,
         id: BundleId,
@@ -336,6 +341,7 @@ impl Backend for NodeBackend {
             &self.run_metrics,
             (&self.caps, self.backups.read()),
             tolerance,
+            self.copies.report(),
         )
     }
 

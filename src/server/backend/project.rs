@@ -7,17 +7,23 @@ use futures_util::StreamExt as _;
 use futures_util::stream::{self, FuturesUnordered};
 use quorate_api::artifact_list::{self, Stored, has_wildcard};
 use quorate_api::backend::{BundleError, READ_BYTES_MAX, Read, ReadError, ReadFrom};
-use quorate_model::{Attempt, BundleId, Dispatch, DurationMs, TaskId, WorkerStatus};
+use quorate_model::{
+    Attempt, BundleId, Checksum, Dispatch, DurationMs, FormatVersion, Outcome, TaskId,
+};
 use quorate_raft::codec::{FrameError, FrameWriter};
 use quorate_raft::{IncomingBundle, platform};
+use quorate_runtime::output::manifest::ListedFile;
 use quorate_runtime::output::range;
 use quorate_runtime::output::replicas::{
     self, FileConnection, FileRequest, Incoming, ProjectRequest,
 };
+use quorate_runtime::output::retention::Part;
 use quorate_runtime::protocol::project::{ArtifactId, FilePart, InputFile};
 use tokio::io::AsyncWrite;
 
+use super::files::{LastRun, Origin};
 use super::{DEADLINE, NodeBackend};
+use crate::copies::{self, RANGE_BYTES_MAX, is_gone};
 use crate::inputs::{self, Placement, Producer, ResolvedInput};
 
 /// How many producers are asked at a time for the files that their patterns matched.
@@ -35,6 +41,15 @@ pub(super) struct Transfer {
     source: Option<((TaskId, Attempt), Source)>,
     incoming_copy: Option<Incoming>,
     incoming_bundle: Option<IncomingBundle>,
+    last_run: LastRun,
+    /// The format of the connection.
+    format: FormatVersion,
+}
+
+impl Transfer {
+    pub(super) fn new(format: FormatVersion) -> Self {
+        Self { format, ..Self::default() }
+    }
 }
 
 /// A place that has the artifacts of an attempt.
@@ -68,16 +83,24 @@ impl NodeBackend {
                 let kept = self.bundles.keep(&mut transfer.incoming_bundle, id, piece).await;
                 writer.send(&kept.map_err(|error| error.to_string())).await
             }
-            ProjectRequest::Inputs(dispatch) => writer.send(&self.inputs(dispatch).await).await,
+            ProjectRequest::Inputs(dispatch) => {
+                let mut inputs = self.inputs(dispatch).await;
+                if transfer.format < FormatVersion::V3 {
+                    inputs.iter_mut().flatten().for_each(|input| input.checksum.0 = None);
+                }
+                writer.send(&inputs).await
+            }
             ProjectRequest::Artifact { artifact, offset } => {
-                writer.send(&self.read_artifact(transfer, &artifact, offset).await).await
+                writer.send(&Box::pin(self.read_input(transfer, &artifact, offset)).await).await
             }
             ProjectRequest::ArtifactCopy { artifact, offset } => {
-                writer.send(&self.copies.read_artifact(&artifact, offset).await).await
+                writer.send(&self.copies.packs().read_artifact(&artifact, offset).await).await
             }
             ProjectRequest::KeepDurable { task, attempt, piece } => {
                 let incoming = &mut transfer.incoming_copy;
-                writer.send(&self.copies.keep_durable(incoming, task, attempt, piece).await).await
+                writer
+                    .send(&self.copies.packs().keep_durable(incoming, task, attempt, piece).await)
+                    .await
             }
         }
     }
@@ -107,20 +130,27 @@ impl NodeBackend {
         placement.finish()
     }
 
-    /// Returns the paths of a producer's artifacts.
+    /// Returns the paths of a producer's artifacts, with their checksums.
     async fn artifacts_of(
         &self,
         input: &ResolvedInput,
         producer: &Producer,
-    ) -> Result<Vec<String>, ReadError> {
+    ) -> Result<Vec<(String, Option<Checksum>)>, ReadError> {
+        let (stored, mut manifest) = (producer.stored.as_ref(), None);
+        if let (Some(stored), Some(first)) = (stored, producer.declared.first())
+            && stored.checksum.is_some()
+        {
+            let found = self.copies.manifest(stored).await;
+            manifest = Some(found.map_err(|error| input.lost(first, error))?);
+        }
         let mut paths = Vec::new();
         let (mut files, mut lists) = (Transfer::default(), Transfer::default());
         for entry in &producer.declared {
             let file = producer.artifact(entry.clone());
             let list = producer.artifact(artifact_list::path_of(entry, &producer.declared));
             // A read past the end transfers no content.
-            let file = Box::pin(self.read_artifact(&mut files, &file, u64::MAX));
-            let list = Box::pin(self.read_artifact(&mut lists, &list, 0));
+            let file = Box::pin(self.read_artifact(&mut files, stored, &file, u64::MAX));
+            let list = Box::pin(self.read_artifact(&mut lists, stored, &list, 0));
             match artifact_list::find(entry, file, list).await {
                 Ok(Stored::File(_)) => paths.push(entry.clone()),
                 Ok(Stored::List(FilePart { bytes, size })) => {
@@ -139,12 +169,57 @@ impl NodeBackend {
                 Err(error) => return Err(input.lost(entry, error)),
             }
         }
-        Ok(paths)
+        let with_checksum = |path: String| {
+            let Some(manifest) = &manifest else { return Ok((path, None)) };
+            let checksum = manifest.find(Some(&path)).map(ListedFile::checksum);
+            let checksum = checksum.ok_or_else(|| input.lost(&path, not_saved()))?;
+            Ok((path, Some(checksum)))
+        };
+        paths.into_iter().map(with_checksum).collect()
     }
 
-    /// Reads a part of an artifact. Copies come first: they have checksums, and reading them does
-    /// not load the session that renews the worker's lease.
+    async fn read_input(
+        &self,
+        transfer: &mut Transfer,
+        artifact: &ArtifactId,
+        offset: u64,
+    ) -> Result<FilePart, ReadError> {
+        let ArtifactId { task, attempt, .. } = *artifact;
+        let mut origin = self.origin(task, attempt, &mut transfer.last_run);
+        // After a failover, this node may not have applied the producer's result yet.
+        if !matches!(&origin, Ok(Origin::Ended(record)) if record.outcome != Outcome::Lost) {
+            let caught_up = self.node.catch_up(DEADLINE).await;
+            caught_up.map_err(|error| ReadError::Unavailable(error.to_string()))?;
+            origin = self.origin(task, attempt, &mut None);
+        }
+        let Origin::Ended(record) = origin? else { return Err(not_saved()) };
+        let stored = copies::Stored::of(task, &record, Part::Artifacts);
+        self.read_artifact(transfer, stored.as_ref(), artifact, offset).await
+    }
+
+    /// Reads a part of an artifact, and verifies it if its attempt has a checksum.
     async fn read_artifact(
+        &self,
+        transfer: &mut Transfer,
+        stored: Option<&copies::Stored>,
+        artifact: &ArtifactId,
+        offset: u64,
+    ) -> Result<FilePart, ReadError> {
+        let stored = stored.ok_or_else(not_saved)?;
+        if stored.checksum.is_none() {
+            let read = Box::pin(self.read_unverified(transfer, artifact, offset)).await;
+            if read.is_ok() || self.node.cluster_version() < FormatVersion::V3 {
+                return read;
+            }
+        }
+        let file = self.copies.open(stored, Some(&artifact.path)).await?;
+        let bytes = self.copies.read(stored, &file, offset, RANGE_BYTES_MAX).await?;
+        Ok(FilePart { bytes, size: file.size })
+    }
+
+    /// Reads with the requests that release 0.2.0 knows. Copies come first: they have checksums,
+    /// and reading them does not load the session that renews the worker's lease.
+    async fn read_unverified(
         &self,
         transfer: &mut Transfer,
         artifact: &ArtifactId,
@@ -154,7 +229,7 @@ impl NodeBackend {
         // Taken out, so that a cancelled read leaves no connection with an unread response.
         if let Some((_, mut source)) = transfer.source.take().filter(|(known, _)| *known == key) {
             let part = match &mut source {
-                Source::OwnCopy => self.copies.read_artifact(artifact, offset).await,
+                Source::OwnCopy => self.copies.packs().read_artifact(artifact, offset).await,
                 Source::PeerCopy(peer) => ask_copy(peer, artifact, offset).await.ok().flatten(),
                 Source::Worker => self.read_original(artifact, offset).await.ok(),
             };
@@ -173,10 +248,10 @@ impl NodeBackend {
         artifact: &ArtifactId,
         offset: u64,
     ) -> Result<(Source, FilePart), ReadError> {
-        if let Some(part) = self.copies.read_artifact(artifact, offset).await {
+        if let Some(part) = self.copies.packs().read_artifact(artifact, offset).await {
             return Ok((Source::OwnCopy, part));
         }
-        let members = self.peers();
+        let members = self.copies.peers();
         let others = members.iter().filter(|other| other.node != self.node.id()).cloned();
         let mut answers: FuturesUnordered<_> = others
             .map(|other| async move {
@@ -201,18 +276,11 @@ impl NodeBackend {
             Err(missing) => missing,
         };
         // A node that is behind the log may not know the worker, or the member that has the copy.
-        if self.node.catch_up(DEADLINE).await.is_err() || self.peers() != members {
+        if self.node.catch_up(DEADLINE).await.is_err() || self.copies.peers() != members {
             return Err(ReadError::Unavailable(missing.to_string()));
         }
-        // A worker that has delivered a result after its lease ended is about to register again.
-        let is_returning = self.node.with_state(|state| {
-            let status = state.workers().get(&artifact.worker).map(|worker| &worker.status);
-            let Some(WorkerStatus::Gone { mark, .. }) = status else { return false };
-            let mut attempts =
-                state.task(artifact.task).into_iter().flat_map(|task| &task.attempts);
-            attempts.any(|past| past.late || past.ended.index >= mark.index)
-        });
-        let missing = if is_returning { missing } else { self.lost(artifact.worker, missing) };
+        let is_gone = self.node.with_state(|state| is_gone(state, artifact.worker, artifact.task));
+        let missing = if is_gone { self.lost(artifact.worker, missing) } else { missing };
         Err(match silent {
             Some(node) => ReadError::Unavailable(format!(
                 "{missing}; node {node} may have a copy, but does not respond"
@@ -230,7 +298,7 @@ impl NodeBackend {
             bytes_max: READ_BYTES_MAX,
             wait: DurationMs(0),
         };
-        let chunk = self.ask_worker(id.worker, read).await?;
+        let chunk = self.copies.ask_worker(id.worker, read).await?;
         Ok(FilePart { bytes: chunk.bytes.into(), size: chunk.size })
     }
 }
@@ -265,6 +333,10 @@ async fn ask_copy(
 ) -> Result<Option<FilePart>, FrameError> {
     let request = ProjectRequest::ArtifactCopy { artifact: artifact.clone(), offset };
     replicas::ask(peer, &FileRequest::Project(request), COPY_MAX).await
+}
+
+fn not_saved() -> ReadError {
+    ReadError::NotFound("the artifact is lost or was never saved".to_owned())
 }
 
 fn stopping() -> ReadError {

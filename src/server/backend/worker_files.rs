@@ -65,8 +65,8 @@ impl NodeBackend {
         connection: FileConnection,
         principal: Principal,
     ) -> Result<(), FrameError> {
+        let (mut incoming, mut transfer) = (None, Transfer::new(connection.format()));
         let (mut reader, mut writer) = connection.split();
-        let (mut incoming, mut transfer) = (None, Transfer::default());
         let mut access = Access {
             node: self.node.clone(),
             principal: principal.clone(),
@@ -128,6 +128,7 @@ fn need_of(request: &FileRequest) -> Option<Need> {
         }
         FileRequest::Original { .. }
         | FileRequest::Copy(_)
+        | FileRequest::Copies(_)
         | FileRequest::Project(
             ProjectRequest::ArtifactCopy { .. }
             | ProjectRequest::BundleCopy { .. }

@@ -131,9 +131,9 @@ impl Channels {
 /// Whether an unresolved problem is still worth sending. Some alerts have no recovery, and a
 /// workflow that is not stored may never run again.
 fn is_ongoing(state: &State, notice: &Notification, now: UnixMs) -> bool {
-    use AlertKind::{Approval, Certificate, Clock, StatesDiffer};
+    use AlertKind::{Approval, Certificate, Clock, Copies, StatesDiffer};
     let is_unsaved = notice.workflow().is_some_and(|name| !state.workflows().contains_key(name));
-    let is_one_off = matches!(notice.kind, Certificate | Clock | StatesDiffer)
+    let is_one_off = matches!(notice.kind, Certificate | Clock | Copies | StatesDiffer)
         || (is_unsaved && notice.kind != Approval);
     !is_one_off || now < notice.at.after(ONE_OFF_FOR)
 }

@@ -452,6 +452,7 @@ impl Sessions {
         let mut open = self.open();
         if open.sessions.get(&worker).is_some_and(|session| session.serial == serial) {
             open.sessions.remove(&worker);
+            open.reads.retain(|(asked, _), _| *asked != worker);
         }
     }
 

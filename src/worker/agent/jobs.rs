@@ -5,7 +5,6 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_model::format::Since;
 use quorate_model::workflow::OnMasterLoss;
 use quorate_model::{Dispatch, FencingToken, Outcome, StopReason, TaskId, Usage};
 use quorate_raft::platform;
@@ -246,15 +245,14 @@ impl Agent {
         let Done { context, report, is_over, finished, submission: _submission } = done;
         let dispatch = context.dispatch();
         self.jobs.live.remove(&(dispatch.task, dispatch.token));
-        self.setup.host.logs.end(dispatch.task, dispatch.attempt);
+        let files = self.setup.host.logs.end(dispatch.task, dispatch.attempt);
         self.setup.counters.ended(self.running());
         tracing::debug!(%dispatch, ?report, is_over, "attempt of a job finished");
         // The next registration implies nothing about such an attempt, so it is always reported.
         let is_lasting = context.on_master_loss == OnMasterLoss::Continue;
         let report = report.or_else(|| is_lasting.then(|| (Outcome::Returned, Usage::default())));
         let Some((outcome, usage)) = report else { return self.ended.insert(&dispatch) };
-        let mut report = attempt::report(dispatch, outcome, usage);
-        report.is_job_over = Since(is_over);
+        let report = attempt::job_report(dispatch, outcome, usage, is_over, files);
         let sequence = self.report(dispatch, &report);
         if is_over {
             let leftover = Leftover { name: context.name().to_owned(), sequence, job: finished };

@@ -81,7 +81,9 @@ pub fn collect(
     if place.exists() {
         place.sync_artifacts()?;
     }
-    retry_while_full(|| results.save(job_report(dispatch, outcome.clone(), usage, is_job_over)))?;
+    let files = logs.end(dispatch.task, dispatch.attempt);
+    let report = job_report(dispatch, outcome, usage, is_job_over, files);
+    retry_while_full(|| results.save(report.clone()))?;
     tracing::info!(%dispatch, "saved the result of a task until the worker restarts");
     Ok(())
 }

@@ -21,7 +21,7 @@ use std::time::Duration;
 use quorate_model::command::ReportTask;
 use quorate_model::format::Since;
 use quorate_model::workflow::{Limits, OnMasterLoss, SENSOR_KIND};
-use quorate_model::{Dispatch, Outcome, Usage};
+use quorate_model::{AttemptFiles, Dispatch, Outcome, Usage};
 use quorate_raft::platform;
 use quorate_runtime::protocol::mask::Masks;
 use quorate_runtime::protocol::messages::StartTask;
@@ -427,12 +427,10 @@ impl Attempt {
             Termination::KeeperLost => (Outcome::Lost, Usage::default()),
         };
         let Self { dispatch, on_master_loss, place, workspace, capture, replication, .. } = self;
-        // This completes the log, which is part of the copy.
-        drop(capture);
-        if let Some(replication) = replication
-            && matches!(outcome, Outcome::Succeeded { .. })
-        {
-            let success = job_report(dispatch, outcome.clone(), usage, ending.is_some());
+        let replication = replication.filter(|_| matches!(outcome, Outcome::Succeeded { .. }));
+        let files = capture.seal(replication.is_some()).await;
+        if let Some(replication) = replication {
+            let success = job_report(dispatch, outcome.clone(), usage, ending.is_some(), files);
             let copied =
                 Box::pin(replication.copy(dispatch, &place, on_master_loss, success)).await;
             outcome = copied.map_or_else(broken, |()| outcome);
@@ -531,8 +529,13 @@ pub(crate) fn job_report(
     outcome: Outcome,
     usage: Usage,
     is_over: bool,
+    files: Option<AttemptFiles>,
 ) -> ReportTask {
-    ReportTask { is_job_over: Since(is_over), ..report(dispatch, outcome, usage) }
+    ReportTask {
+        is_job_over: Since(is_over),
+        files: Since(files),
+        ..report(dispatch, outcome, usage)
+    }
 }
 
 /// Builds the report for an attempt.

@@ -130,10 +130,11 @@ impl Files {
             // The failure of the job is the one to report.
             let _ = attempt.save_artifacts(artifacts::save_existing).await;
         }
-        // This completes the log, which is part of the copy.
-        drop(attempt);
-        let needs_copy = project.replicate_artifacts && !context.artifacts.is_empty();
-        if needs_copy && matches!(outcome, Outcome::Succeeded { .. }) {
+        let needs_copy = project.replicate_artifacts
+            && !context.artifacts.is_empty()
+            && matches!(outcome, Outcome::Succeeded { .. });
+        attempt.capture.seal(needs_copy).await;
+        if needs_copy {
             let (dispatch, of) = (context.dispatch(), context.on_master_loss);
             let copy = self.copier.copy(dispatch, &context.place, of, interrupt);
             outcome = Box::pin(copy).await.map_or_else(broken, |()| outcome);

@@ -10,6 +10,7 @@ use std::io::{self, BufRead as _, Write as _};
 use std::ops::RangeInclusive;
 use std::os::fd::{AsFd as _, BorrowedFd};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use jiff::Timestamp;
 use quorate_api::view::size_text;
@@ -199,6 +200,11 @@ impl Capture {
         self.log.follow.grown(self.log.bytes);
     }
 
+    /// Completes the log.
+    pub(super) fn close(self) -> (AttemptDir, Arc<Follow>) {
+        (self.log.place.clone(), Arc::clone(&self.log.follow))
+    }
+
     /// Returns the size at which the log is cut, such as `10 MiB`.
     pub(crate) fn size_limit(&self) -> String {
         size_text(self.log.bytes_max)
@@ -312,6 +318,7 @@ impl Drop for Capture {
             self.log.write(&pieces);
         }
         self.log.write_end();
+        self.log.follow.has_failed.store(self.log.state == Writing::Over, Ordering::Release);
         self.log.follow.end();
     }
 }
@@ -552,7 +559,8 @@ impl Log {
                 self.file.insert(open_plain(&mut options, &self.place.log())?)
             }
         };
-        file.write_all(bytes)?;
+        // The log must not end in the middle of a line.
+        file.write_all(bytes).inspect_err(|_| drop(file.set_len(self.bytes)))?;
         self.bytes += bytes.len() as u64;
         self.follow.grown(self.bytes);
         Ok(())

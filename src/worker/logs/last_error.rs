@@ -3,12 +3,15 @@
 use std::io::{Read as _, Seek as _, SeekFrom};
 use std::path::Path;
 
-use quorate_model::Outcome;
 use quorate_model::command::ReportTask;
 use quorate_model::format::Since;
+use quorate_model::{AttemptFiles, Outcome};
+use quorate_runtime::output::local_copy::LocalCopy;
+use quorate_runtime::output::manifest::{BLOCK_BYTES, Manifest};
+use quorate_runtime::output::retention::Part;
 
 use super::Logs;
-use crate::workspace::directory::open_to_read;
+use crate::workspace::directory::{AttemptDir, open_to_read};
 
 /// How much of the end of the log is searched. An earlier line is unlikely to explain the exit.
 const TAIL_BYTES: u64 = 16 * 1024;
@@ -21,11 +24,30 @@ impl Logs {
     /// message, because older releases read it too.
     pub(crate) fn with_error(&self, mut report: ReportTask) -> ReportTask {
         if matches!(report.outcome, Outcome::Exited { .. }) {
-            let tail = read_tail(&self.place(report.task, report.attempt).log());
+            let place = self.place(report.task, report.attempt);
+            let tail = match *report.files {
+                Some(files) => read_verified_tail(place, files),
+                None => read_tail(&place.log()),
+            };
             report.error = Since(tail.as_deref().and_then(last_error));
         }
         report
     }
+}
+
+/// A report can wait in the outbox through a power failure, which the log may not survive.
+fn read_verified_tail(place: AttemptDir, files: AttemptFiles) -> Option<String> {
+    let checksum = files.log.filter(|_| !files.is_log_incomplete)?;
+    let copy = LocalCopy::Original(place);
+    let manifest = Manifest::implied(Part::Logs, checksum)
+        .or_else(|| copy.saved_manifest(Part::Logs).ok())
+        .filter(|manifest| manifest.checksum() == Some(checksum))?;
+    let from = checksum.bytes.saturating_sub(TAIL_BYTES);
+    let offset = from - from % BLOCK_BYTES as u64;
+    let bytes = copy.read(None, offset, u32::MAX).ok()?.bytes;
+    let good = manifest.find(None)?.verified_length(offset, &bytes);
+    let tail = bytes.get(usize::try_from(from - offset).ok()?..good)?;
+    (offset + good as u64 == checksum.bytes).then(|| String::from_utf8_lossy(tail).into_owned())
 }
 
 fn read_tail(log: &Path) -> Option<String> {
@@ -71,6 +93,24 @@ fn plain(line: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn damaged_log_supplies_no_error_message() {
+        for lines in [0, 20_000] {
+            let dir = tempfile::tempdir().unwrap();
+            let place = AttemptDir::of(dir.path(), Default::default(), quorate_model::Attempt(1));
+            let log = "T stdout F row\n".repeat(lines) + "T stderr F no table\n";
+            place.create().and_then(|()| std::fs::write(place.log(), &log)).unwrap();
+            let manifest =
+                LocalCopy::Original(place.clone()).scan(Part::Logs, &mut |_| true).unwrap();
+            place.save_manifest(Part::Logs, &manifest).unwrap();
+            let files = AttemptFiles { log: manifest.checksum(), ..AttemptFiles::default() };
+            let error = || last_error(&read_verified_tail(place.clone(), files)?);
+            assert_eq!(error().as_deref(), Some("no table"));
+            std::fs::write(place.log(), log.replace("table", "cable")).unwrap();
+            assert_eq!(error(), None);
+        }
+    }
 
     #[test]
     fn error_is_the_last_plain_line_of_stderr() {

@@ -7,17 +7,19 @@
 mod capture;
 mod last_error;
 pub(crate) mod queue;
+mod seal;
 
 use std::collections::HashMap;
-use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
-use quorate_api::backend::{Chunk, READ_WAIT_MAX, Read, ReadError, ReadFrom};
-use quorate_model::{Attempt, RunId, TaskId};
+use quorate_api::backend::{Chunk, READ_BYTES_MAX, READ_WAIT_MAX, Read, ReadError, ReadFrom};
+use quorate_model::{Attempt, AttemptFiles, RunId, TaskId};
+use quorate_runtime::output::local_copy::LocalCopy;
+use quorate_runtime::output::manifest::Manifest;
 use quorate_runtime::output::range;
 use quorate_runtime::output::retention::{Part, RunDirectories};
 use tokio::sync::Notify;
@@ -39,6 +41,9 @@ pub(crate) struct Follow {
     bytes: AtomicU64,
     has_ended: AtomicBool,
     changed: Notify,
+    /// A write has failed, so output is missing.
+    has_failed: AtomicBool,
+    sealed: OnceLock<AttemptFiles>,
 }
 
 #[cfg(test)]
@@ -50,7 +55,14 @@ impl Default for Follow {
 
 impl Follow {
     fn new(bytes_max: u64) -> Self {
-        Self { bytes_max, bytes: 0.into(), has_ended: false.into(), changed: Notify::new() }
+        Self {
+            bytes_max,
+            bytes: 0.into(),
+            has_ended: false.into(),
+            changed: Notify::new(),
+            has_failed: false.into(),
+            sealed: OnceLock::new(),
+        }
     }
 
     fn grown(&self, bytes: u64) {
@@ -96,17 +108,7 @@ impl RunDirectories for Logs {
     }
 
     fn remove_part(&self, run_directory: &Path, part: Part) -> io::Result<()> {
-        for place in directory::of_run(run_directory)? {
-            let removed = match part {
-                Part::Logs => fs::remove_file(place.log()),
-                Part::Artifacts => fs::remove_dir_all(place.artifacts()),
-            };
-            match removed {
-                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-                removed => removed?,
-            }
-        }
-        Ok(())
+        directory::of_run(run_directory)?.try_for_each(|place| place.remove(part))
     }
 }
 
@@ -128,12 +130,13 @@ impl Logs {
     }
 
     /// Marks an attempt's log as complete and queues the attempt for replication.
-    pub(crate) fn end(&self, task: TaskId, attempt: Attempt) {
-        if let Some(follow) = self.with_running(|running| running.remove(&(task, attempt))) {
-            follow.end();
-            let has_left = self.place(task, attempt).exists();
-            self.uncopied.add(task, attempt, has_left);
-        }
+    /// Returns the checksums of its files, if they were sealed.
+    pub(crate) fn end(&self, task: TaskId, attempt: Attempt) -> Option<AttemptFiles> {
+        let follow = self.with_running(|running| running.remove(&(task, attempt)))?;
+        follow.end();
+        let has_left = self.place(task, attempt).exists();
+        self.uncopied.add(task, attempt, has_left);
+        follow.sealed.get().copied()
     }
 
     /// Returns whether an attempt is running or about to run.
@@ -174,6 +177,11 @@ impl Logs {
         let is_complete = follow.is_none_or(|follow| follow.has_ended.load(Ordering::Acquire));
         let run = run_directory(&self.attempts, task.run);
         let find_and_read = move || {
+            if let (Some(_), ReadFrom::Offset(offset)) =
+                (Manifest::named(artifact.as_deref()), from)
+            {
+                return read_manifest(place, artifact.as_deref(), offset);
+            }
             let is_kept = |part: Part| run.exists() && !part.marker(&run).exists();
             let path = match artifact {
                 None => place.log(),
@@ -208,6 +216,14 @@ impl Logs {
     }
 }
 
+fn read_manifest(place: AttemptDir, name: Option<&str>, offset: u64) -> Result<Chunk, ReadError> {
+    match LocalCopy::Original(place).read(name, offset, READ_BYTES_MAX) {
+        Ok(part) => Ok(Chunk { offset, bytes: part.bytes.into(), size: part.size, complete: true }),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Err(not_kept("files")),
+        Err(error) => Err(ReadError::Unavailable(format!("cannot read the file: {error}"))),
+    }
+}
+
 fn not_kept(what: &str) -> ReadError {
     ReadError::NotFound(format!(
         "the worker no longer has the {what} of this run; they expire by age and by total size, \
@@ -217,6 +233,8 @@ fn not_kept(what: &str) -> ReadError {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use quorate_model::DurationMs;
     use uuid::Uuid;
 

@@ -1,12 +1,13 @@
 //! Copies the artifacts of upstream tasks into an attempt's working directory.
 
 use std::fs::{self, Permissions};
-use std::io::{self, BufReader};
+use std::io::{self, BufReader, Write as _};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Component, Path};
 use std::sync::Arc;
 
-use quorate_model::Dispatch;
+use quorate_model::{Checksum, Dispatch};
+use quorate_runtime::output::manifest::ListedFile;
 use quorate_runtime::output::replicas::ProjectRequest;
 use quorate_runtime::protocol::project::InputFile;
 use tempfile::NamedTempFile;
@@ -72,9 +73,11 @@ async fn fetch_one(
     let own = AttemptDir::of(attempts, artifact.task, artifact.attempt).artifacts();
     let (beside, path, cancel) =
         (Arc::clone(&target), artifact.path.clone(), source.cancel.clone());
+    let expected = *input.checksum;
     let begun = blocking(move || {
         let mut file = temporary_beside(&beside.path)?;
-        if copy_own(&own, &path, &mut file, &cancel) {
+        let copied = copy_own(&own, &path, &mut file, &cancel);
+        if copied.is_some() && (expected.is_none() || copied == expected) {
             return Ok((file, true));
         }
         drop(file);
@@ -82,6 +85,7 @@ async fn fetch_one(
     });
     let (mut file, is_complete) = begun.await?;
     if !is_complete {
+        // The node verifies each part.
         let request = |offset| ProjectRequest::Artifact { artifact: artifact.clone(), offset };
         file = source.download(file, &request).await?;
     }
@@ -97,12 +101,15 @@ fn temporary_beside(target: &Path) -> io::Result<NamedTempFile> {
     tempfile::Builder::new().prefix(".quorate-input-").permissions(permissions).tempfile_in(folder)
 }
 
-/// Copies an artifact that this worker produced, and returns whether that worked. A hard link would
-/// let the consumer change the original.
-fn copy_own(own: &Path, path: &str, file: &mut NamedTempFile, cancel: &CancellationToken) -> bool {
-    let original = artifacts::find(own, path).ok().and_then(|found| open_to_read(&found).ok());
-    original.is_some_and(|original| {
-        let mut reader = BufReader::with_capacity(BUFFER_BYTES, Cancellable(original, cancel));
-        io::copy(&mut reader, file).is_ok()
-    })
+/// Copies an artifact that this worker produced, and returns the checksum of the copy. A hard link
+/// would let the consumer change the original.
+fn copy_own(
+    own: &Path,
+    path: &str,
+    file: &mut NamedTempFile,
+    cancel: &CancellationToken,
+) -> Option<Checksum> {
+    let original = open_to_read(&artifacts::find(own, path).ok()?).ok()?;
+    let reader = BufReader::with_capacity(BUFFER_BYTES, Cancellable(original, cancel));
+    Some(ListedFile::scan(None, reader, |block| file.write_all(block)).ok()?.checksum())
 }

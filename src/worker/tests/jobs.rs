@@ -228,6 +228,8 @@ impl Stage {
         let FromWorker::Report { sequence, report } = message else { panic!("{message:?}") };
         self.line.say(ToWorker::Recorded { sequence }).await;
         let ReportTask { outcome, is_job_over, .. } = report;
+        let has_ended = matches!(outcome, Outcome::Succeeded { .. } | Outcome::Exited { .. });
+        assert!(!has_ended || report.files.is_some(), "the result of a job has checksums");
         (outcome, is_job_over.0)
     }
 }

@@ -101,7 +101,10 @@ impl Node {
                 FileRequest::Keep { .. } | FileRequest::KeepNothing { .. } => {
                     writer.send(&Ok::<(), String>(())).await
                 }
-                FileRequest::Copy(_) | FileRequest::Original { .. } | FileRequest::Retention(_) => {
+                FileRequest::Copy(_)
+                | FileRequest::Original { .. }
+                | FileRequest::Copies(_)
+                | FileRequest::Retention(_) => {
                     return None;
                 }
             };

@@ -20,6 +20,7 @@ fn input(path: &str, destination: &str) -> InputFile {
         run: task.run,
         artifact: ArtifactId { task, attempt, worker, path: path.to_owned() },
         destination: destination.to_owned(),
+        checksum: Default::default(),
     }
 }
 

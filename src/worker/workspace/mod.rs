@@ -13,7 +13,6 @@
 //!
 //! A remote job has `workspaces/job-<name>` instead, which is not in the pool.
 
-pub(crate) mod directory;
 pub(crate) mod mid_line;
 pub(crate) mod outputs;
 mod printed;
@@ -33,6 +32,7 @@ use crate::keeper::{self, JOB_PREFIX};
 
 pub(crate) use directory::{AttemptDir, open_plain, run_directory};
 pub(crate) use printed::Printed;
+pub(crate) use quorate_runtime::output::directory;
 
 /// The subdirectory of the worker directory that holds the virtual environments.
 pub(crate) const VENVS: &str = "venvs";

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, Serializer};
 
-use crate::format::Since;
+use crate::format::{Since, since};
 use crate::types::failure::FailedTask;
 use crate::types::id::{MessageId, Name, RunId, UnixMs, WorkerId};
 use crate::types::reason::ReasonCode;
@@ -18,7 +18,7 @@ pub const ALERTS_KEPT_MAX: usize = 32;
 
 // The order of variants is part of the log format: only append.
 /// The kind of event that an alert reports.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Deserialize)]
 #[serde(rename_all = "snake_case")]
 #[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 pub enum AlertKind {
@@ -68,6 +68,25 @@ pub enum AlertKind {
     NodeBack,
     /// Voters have different states after applying the same log entry.
     StatesDiffer,
+    /// Logs or artifacts are lost or have too few copies. Subscribing to `disk` includes this.
+    Copies,
+}
+
+/// Not derived, because a format marker would change the JSON form of a unit variant.
+impl Serialize for AlertKind {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        struct Variant(AlertKind);
+        impl Serialize for Variant {
+            fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+                serializer.serialize_unit_variant("AlertKind", self.0 as u32, self.0.text())
+            }
+        }
+        if *self == Self::Copies {
+            since::<3, _, _>(&Variant(*self), serializer)
+        } else {
+            Variant(*self).serialize(serializer)
+        }
+    }
 }
 
 impl AlertKind {
@@ -119,6 +138,7 @@ impl AlertKind {
             Self::NodeLost => "node_lost",
             Self::NodeBack => "node_back",
             Self::StatesDiffer => "states_differ",
+            Self::Copies => "copies",
         }
     }
 
@@ -148,7 +168,8 @@ impl AlertKind {
             | Self::Certificate
             | Self::Clock
             | Self::NodeLost
-            | Self::StatesDiffer => None,
+            | Self::StatesDiffer
+            | Self::Copies => None,
         }
     }
 
@@ -166,6 +187,7 @@ impl AlertKind {
                 | Self::Clock
                 | Self::NodeLost
                 | Self::StatesDiffer
+                | Self::Copies
                 | Self::Test
         )
     }
@@ -180,7 +202,9 @@ impl AlertKind {
     #[must_use]
     pub fn is_included_in(self, asked: &BTreeSet<Self>) -> bool {
         let trouble = self.ended().unwrap_or(self);
-        asked.contains(&trouble) || (self == Self::Timeout && asked.contains(&Self::Failure))
+        asked.contains(&trouble)
+            || (self == Self::Timeout && asked.contains(&Self::Failure))
+            || (self == Self::Copies && asked.contains(&Self::Disk))
     }
 }
 

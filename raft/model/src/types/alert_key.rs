@@ -59,7 +59,7 @@ impl AlertKind {
     /// lost quorum itself, and the current leader reports expiring certificates.
     #[must_use]
     pub fn is_node_independent(self) -> bool {
-        matches!(self, Self::NoQuorum | Self::Certificate | Self::StatesDiffer)
+        matches!(self, Self::NoQuorum | Self::Certificate | Self::StatesDiffer | Self::Copies)
     }
 }
 

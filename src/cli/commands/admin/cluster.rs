@@ -25,7 +25,7 @@ pub enum ClusterVerb {
     /// Show cluster status as seen by the responding node
     Status(OutputArgs),
     /// Check the health of every node; exit with 1 if any is unhealthy
-    Health(OutputArgs),
+    Health(health::HealthArgs),
     /// Print diagnostics from every node as JSON
     Debug,
     /// List cluster members

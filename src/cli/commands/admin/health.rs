@@ -2,13 +2,14 @@
 //! its own local condition.
 
 use std::io::Write as _;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
 use futures_util::TryStreamExt as _;
 use futures_util::future::try_join_all;
 use quorate_api::client::Client;
-use quorate_api::view::{ClusterView, MemberView};
+use quorate_api::time::Span;
+use quorate_api::view::{ClusterView, CopiesView, MemberView};
 use serde::Serialize;
 use serde_json::{Value, json};
 
@@ -34,6 +35,19 @@ const TOLD: [(&str, &str); 5] = [
     ("queue", "/v1/queue?limit=100&stale=true"),
 ];
 
+/// The time between checks with `--wait`.
+const RECHECK_AFTER: Duration = Duration::from_millis(500);
+
+/// Arguments of `quorate cluster health`.
+#[derive(Clone, Debug, clap::Args)]
+pub struct HealthArgs {
+    /// Wait up to this long until all nodes are healthy and no log or artifact has too few copies
+    #[arg(long, value_name = "DURATION")]
+    wait: Option<Span>,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
 /// The health of one member.
 #[derive(Clone, Debug, Serialize)]
 struct Health {
@@ -47,6 +61,8 @@ struct Health {
     answered_by: Option<u64>,
     /// How many more voters can fail before the cluster loses its quorum; equal in all rows.
     failure_tolerance: usize,
+    /// The leader's count of files with too few copies, if it is available; equal in all rows.
+    copies: Option<CopiesView>,
     /// Whether the member can acknowledge entries.
     #[serde(skip)]
     is_available: bool,
@@ -57,15 +73,19 @@ struct Health {
 /// # Errors
 ///
 /// Fails if any member is unhealthy or the cluster is unreachable.
-pub(crate) async fn health(global: &Global, output: &OutputArgs) -> anyhow::Result<Exit> {
-    let cluster = connect::client(global).await?.cluster().await?;
-    if cluster.members.is_empty() {
-        let message = format!("node {} has not received the list of members yet", cluster.node);
-        let hint = "try again, or check that the leader can reach this node's advertised address";
-        return Err(Failure::new(Exit::Error, message).hint(hint).into());
-    }
-    let checks = cluster.members.iter().map(|member| check(global, &cluster, member));
-    let mut found = try_join_all(checks).await?;
+pub(crate) async fn health(global: &Global, args: &HealthArgs) -> anyhow::Result<Exit> {
+    let (client, output) = (connect::client(global).await?, &args.output);
+    let (mut found, copies) = match args.wait {
+        Some(Span(limit)) => wait(global, &client, Duration::from_millis(limit.0)).await?,
+        None => {
+            let found = check_all(global, &client).await?;
+            // A cluster without a leader, or of an earlier release, has no count.
+            let has_leader = found.iter().any(|member| member.is_available);
+            let client = client.with_deadline(NODE_DEADLINE);
+            (found, if has_leader { client.copies(None).await.ok() } else { None })
+        }
+    };
+    found.iter_mut().for_each(|member| member.copies.clone_from(&copies));
     let voters = found.iter().filter(|member| member.voter).count();
     let available = found.iter().filter(|member| member.voter && member.is_available).count();
     let tolerance = available.checked_sub(voters / 2 + 1);
@@ -75,14 +95,62 @@ pub(crate) async fn health(global: &Global, output: &OutputArgs) -> anyhow::Resu
     out.flush()?;
     if output.is_human_readable() {
         eprint_line(summary(available, voters, tolerance));
+        copies.iter().flat_map(CopiesView::problems).for_each(eprint_line);
+        if found.len() > 1 && copies.as_ref().is_some_and(|count| !count.current) {
+            eprint_line("the leader is still counting the copies of logs and artifacts");
+        }
     }
     let unhealthy = found.iter().filter(|node| !node.healthy).count();
-    if unhealthy == 0 {
+    if unhealthy == 0 && args.wait.is_some() && !copies.as_ref().is_some_and(is_replicated) {
+        let message = "timed out before every log and artifact was known to have enough copies";
+        let hint = "wait again before you remove or replace a node";
+        return Err(Failure::new(Exit::Error, message).hint(hint).into());
+    } else if unhealthy == 0 {
         return Ok(Exit::Done);
     }
     let failure =
         Failure::new(Exit::Error, format!("{unhealthy} of {} nodes are unhealthy", found.len()));
     Err(failure.hint("run `quorate help operations` to see how to replace a lost node").into())
+}
+
+fn is_replicated(count: &CopiesView) -> bool {
+    count.current && count.under_replicated == 0
+}
+
+/// Repeats the checks until they pass or `limit` is over. Only a count that began while all nodes
+/// were healthy is accepted.
+async fn wait(
+    global: &Global,
+    client: &Client,
+    limit: Duration,
+) -> anyhow::Result<(Vec<Health>, Option<CopiesView>)> {
+    let (began, mut healthy_since) = (Instant::now(), None);
+    // A wrong address or token fails at once.
+    client.cluster().await?;
+    loop {
+        let (found, mut copies) = (check_all(global, client).await, None);
+        if found.as_ref().is_ok_and(|found| found.iter().all(|member| member.healthy)) {
+            let since = healthy_since.get_or_insert_with(Instant::now);
+            copies = Some(client.copies(Some(since.elapsed())).await?);
+        } else {
+            healthy_since = None;
+        }
+        if copies.as_ref().is_some_and(is_replicated) || began.elapsed() >= limit {
+            return Ok((found?, copies));
+        }
+        tokio::time::sleep(RECHECK_AFTER).await;
+    }
+}
+
+async fn check_all(global: &Global, client: &Client) -> anyhow::Result<Vec<Health>> {
+    let cluster = client.cluster().await?;
+    if cluster.members.is_empty() {
+        let message = format!("node {} has not received the list of members yet", cluster.node);
+        let hint = "try again, or check that the leader can reach this node's advertised address";
+        return Err(Failure::new(Exit::Error, message).hint(hint).into());
+    }
+    let checks = cluster.members.iter().map(|member| check(global, &cluster, member));
+    try_join_all(checks).await
 }
 
 /// Asks whichever process listens at a member's address for its identity and status.
@@ -109,6 +177,7 @@ async fn check(
         voter: member.voter,
         answered_by,
         failure_tolerance: 0,
+        copies: None,
         is_available,
     })
 }

@@ -8,19 +8,21 @@
 //!              artifacts-expired        packs
 //! ```
 //! A worker pushes a copy when an attempt ends, regardless of the run's state. Like the originals,
-//! copies are not fsynced. A copy damaged by a power failure is treated as missing.
+//! copies are not fsynced. A copy damaged by a power failure is made again.
 //!
 //! The exception is an attempt whose artifacts a later task takes. Its copy is fsynced before the
 //! attempt succeeds.
 
 mod expiry;
 pub mod pack;
+mod part_writer;
 
+use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
-use std::time::Duration;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
 
 use quorate_api::backend::{Chunk, Read};
 use quorate_model::{Attempt, BundleId, Dispatch, RunId, TaskId, WorkerId};
@@ -30,10 +32,12 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tempfile::NamedTempFile;
 
+use super::copies::CopyRequest;
 use super::range;
 use super::retention::Part;
 use crate::protocol::project::{ArtifactId, FilePart};
 use pack::{Pack, Piece};
+pub use part_writer::PartWriter;
 
 /// The connect timeout. It is short so that a down node does not delay trying others.
 const CONNECT_MAX: Duration = Duration::from_secs(2);
@@ -47,6 +51,9 @@ const NEEDED: &str = "needed";
 /// A durable copy is fsynced after this many bytes, which keeps the last fsync short and leaves the
 /// disk free for the Raft log in between.
 const UNSYNCED_BYTES_MAX: usize = 32 << 20;
+
+/// A transfer counts as abandoned after this long without a piece.
+const PIECE_GAP_MAX: Duration = Duration::from_secs(10);
 
 /// A request of [`Service::Files`]. Each gets one response, of the type named on its variant.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -84,6 +91,9 @@ pub enum FileRequest {
     /// Asks which of these runs' files may be removed. `Result<Verdicts, String>`.
     #[serde(serialize_with = "quorate_model::format::since::<2, _, _>")]
     Retention(Vec<RunId>),
+    /// A request of a node about verified copies.
+    #[serde(serialize_with = "quorate_model::format::since::<3, _, _>")]
+    Copies(CopyRequest),
 }
 
 /// A request about bundles or inputs. Any node answers it.
@@ -164,6 +174,10 @@ pub async fn ask<T: DeserializeOwned>(
 #[derive(Debug)]
 pub struct ReplicaStore {
     folder: PathBuf,
+    /// When each partly received copy got its last piece.
+    arriving: Mutex<BTreeMap<(TaskId, Attempt), Instant>>,
+    /// Held while a repair merges its part with the existing pack.
+    installing: Mutex<()>,
 }
 
 /// A partly received copy. Dropping it deletes the partial file.
@@ -191,14 +205,20 @@ impl ReplicaStore {
     /// Fails if the directory cannot be created.
     pub fn open(folder: PathBuf) -> io::Result<Self> {
         fs::create_dir_all(&folder)?;
-        Ok(Self { folder })
+        Ok(Self { folder, arriving: Mutex::default(), installing: Mutex::default() })
     }
 
     fn run(&self, run: RunId) -> PathBuf {
         self.folder.join(run.to_string())
     }
 
-    fn pack(&self, task: TaskId, attempt: Attempt) -> PathBuf {
+    /// Whether a worker is sending its copy of an attempt.
+    pub(super) fn is_arriving(&self, task: TaskId, attempt: Attempt) -> bool {
+        let arriving = self.arriving.lock().unwrap_or_else(PoisonError::into_inner);
+        arriving.get(&(task, attempt)).is_some_and(|at| at.elapsed() < PIECE_GAP_MAX)
+    }
+
+    pub(super) fn pack(&self, task: TaskId, attempt: Attempt) -> PathBuf {
         self.run(task.run).join(format!("{}-{}", task.index, attempt.0))
     }
 
@@ -247,6 +267,9 @@ impl ReplicaStore {
             appended.map_err(|error| format!("could not write the copy: {error}"))
         });
         *incoming = kept.await.map_err(|error| error.to_string())??;
+        let mut arriving = self.arriving.lock().unwrap_or_else(PoisonError::into_inner);
+        arriving.retain(|key, at| *key != (task, attempt) && at.elapsed() < PIECE_GAP_MAX);
+        arriving.extend(incoming.as_ref().map(|_| ((task, attempt), Instant::now())));
         Ok(())
     }
 
@@ -278,7 +301,15 @@ impl ReplicaStore {
         if !piece.is_last {
             return Ok(Some(incoming));
         }
-        Pack::open(incoming.file.reopen()?)?;
+        let new = Pack::open(incoming.file.reopen()?)?;
+        // A worker that has lost power may send an attempt again, from damaged originals.
+        let size = |pack: &Pack, part| pack.list(part).iter().map(|(_, size)| size).sum::<u64>();
+        let has_all = |old| Part::ALL.into_iter().all(|part| size(&old, part) >= size(&new, part));
+        if durability == Durability::BestEffort
+            && File::open(self.pack(task, attempt)).and_then(Pack::open).is_ok_and(has_all)
+        {
+            return Ok(None);
+        }
         if is_durable {
             File::create(run.join(NEEDED))?;
         }
@@ -293,7 +324,10 @@ impl ReplicaStore {
     /// Refuses ordinary copies as soon as disk space is low, since they are the least important
     /// data. A running task waits for a durable copy, so that is accepted until the disk is full.
     fn check_disk_space(&self, durability: Durability) -> Result<(), String> {
-        let usage = DiskUsage::of(&self.folder).map_err(|error| error.to_string())?;
+        // The folder may have been deleted.
+        let again = |_| fs::create_dir(&self.folder).and_then(|()| DiskUsage::of(&self.folder));
+        let usage =
+            DiskUsage::of(&self.folder).or_else(again).map_err(|error| error.to_string())?;
         match usage.pressure(DiskPressure::Ample) {
             DiskPressure::Ample => Ok(()),
             DiskPressure::Low if durability == Durability::Fsynced => Ok(()),
@@ -457,6 +491,16 @@ mod tests {
             None,
             "only attempt 2 of this task was recorded as empty"
         );
+    }
+
+    #[tokio::test]
+    async fn copy_that_is_sent_again_replaces_only_a_shorter_one() {
+        let (dir, copies) = store();
+        for (sent, kept) in [("one", "one"), ("o", "one"), ("onX", "one"), ("one two", "one two")] {
+            let piece = piece(dir.path(), None, sent);
+            copies.keep(&mut None, task(1), Attempt(1), piece).await.unwrap();
+            assert_eq!(copies.read(read(task(1), None)).await.unwrap().bytes, kept.as_bytes());
+        }
     }
 
     #[tokio::test]

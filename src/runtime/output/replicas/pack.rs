@@ -17,11 +17,9 @@ use bytes::Bytes;
 use lz4_flex::block;
 use serde::{Deserialize, Serialize};
 
+use crate::output::manifest::{BLOCK_BYTES, Manifest};
 use crate::output::range::Source;
 use crate::output::retention::Part;
-
-/// The uncompressed block size. It equals the LZ4 window, so larger blocks would gain little.
-const BLOCK_BYTES: usize = 64 * 1024;
 
 /// The target size of a piece: several blocks, but still a moderately sized frame.
 const PIECE_BYTES: usize = 256 * 1024;
@@ -38,7 +36,7 @@ const INDEX_BYTES_MAX: usize = 8 << 20;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Entry {
     /// The artifact's path, or `None` for the log.
-    path: Option<String>,
+    pub(super) path: Option<String>,
     size: u64,
     /// The length of each block, its checksum included.
     blocks: Vec<u32>,
@@ -94,7 +92,7 @@ impl Packer {
             Some(file) => file,
             None => {
                 let Some((path, at)) = self.files.pop() else { return Ok(false) };
-                self.index.push(Entry { path, size: 0, blocks: Vec::new() });
+                self.index.push(Entry::new(path));
                 self.file.insert((self.open)(&at)?)
             }
         };
@@ -106,17 +104,13 @@ impl Packer {
         if text.is_empty() {
             return Ok(true);
         }
-        let begin = bytes.len();
-        bytes.extend_from_slice(&crc32c::crc32c(&text).to_le_bytes());
-        bytes.extend(block::compress(&text));
         let entry = self.index.last_mut().expect("it was pushed when the file was opened");
-        entry.size += text.len() as u64;
-        entry.blocks.push(length(bytes.len() - begin)?);
+        entry.append(&text, bytes)?;
         Ok(true)
     }
 }
 
-fn append_index(index: &[Entry], bytes: &mut Vec<u8>) -> io::Result<()> {
+pub(super) fn append_index(index: &[Entry], bytes: &mut Vec<u8>) -> io::Result<()> {
     let index = bincode::serde::encode_to_vec(index, bincode::config::standard());
     let index = index.map_err(io::Error::other)?;
     bytes.extend_from_slice(&index);
@@ -130,13 +124,13 @@ fn length(bytes: usize) -> io::Result<u32> {
     u32::try_from(bytes).map_err(io::Error::other)
 }
 
-fn damaged() -> io::Error {
+pub(crate) fn damaged() -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, "the copy is damaged")
 }
 
 /// A complete pack, open for reading.
 #[derive(Debug)]
-pub(crate) struct Pack {
+pub struct Pack {
     file: File,
     index: Vec<Entry>,
 }
@@ -180,6 +174,13 @@ impl Pack {
 
     /// Writes a pack with the files of the other kind. It copies their blocks as they are.
     pub(super) fn write_without(&self, part: Part, out: &mut File) -> io::Result<()> {
+        let mut end = Vec::new();
+        append_index(&self.copy_without(part, out)?, &mut end)?;
+        out.write_all(&end)
+    }
+
+    /// Copies the blocks of the files of the other kind, and returns their entries.
+    pub(super) fn copy_without(&self, part: Part, out: &mut File) -> io::Result<Vec<Entry>> {
         let (mut source, mut begin, mut index) = (&self.file, 0, Vec::new());
         for entry in &self.index {
             if entry.part() != part {
@@ -189,14 +190,21 @@ impl Pack {
             }
             begin += entry.packed_bytes();
         }
-        let mut end = Vec::new();
-        append_index(&index, &mut end)?;
-        out.write_all(&end)
+        Ok(index)
+    }
+
+    /// Returns the paths and the sizes of a part's files, without its manifest.
+    pub(crate) fn list(&self, part: Part) -> Vec<(Option<String>, u64)> {
+        let entries = self.index.iter().filter(|entry| entry.part() == part);
+        let files = entries.filter(|entry| Manifest::named(entry.path.as_deref()).is_none());
+        files.map(|entry| (entry.path.clone(), entry.size)).collect()
     }
 
     /// Finds an artifact by its path, or the log for `None`.
     pub(crate) fn find(&self, path: Option<&str>) -> Option<Packed<'_>> {
-        let at = self.index.iter().position(|entry| is_same(entry.path.as_deref(), path))?;
+        let paths = || self.index.iter().map(|entry| entry.path.as_deref());
+        let exact = paths().position(|known| known == path);
+        let at = exact.or_else(|| paths().position(|known| is_same(known, path)))?;
         let begin = self.index[..at].iter().map(Entry::packed_bytes).sum();
         Some(Packed { file: &self.file, entry: &self.index[at], begin })
     }
@@ -212,8 +220,23 @@ fn is_same(one: Option<&str>, other: Option<&str>) -> bool {
 }
 
 impl Entry {
+    pub(super) fn new(path: Option<String>) -> Self {
+        Self { path, size: 0, blocks: Vec::new() }
+    }
+
+    /// Packs the next block of the file into `bytes`.
+    pub(super) fn append(&mut self, text: &[u8], bytes: &mut Vec<u8>) -> io::Result<()> {
+        let begin = bytes.len();
+        bytes.extend_from_slice(&crc32c::crc32c(text).to_le_bytes());
+        bytes.extend(block::compress(text));
+        self.size += text.len() as u64;
+        self.blocks.push(length(bytes.len() - begin)?);
+        Ok(())
+    }
+
     fn part(&self) -> Part {
-        if self.path.is_some() { Part::Artifacts } else { Part::Logs }
+        let path = self.path.as_deref();
+        Manifest::named(path).unwrap_or_else(|| Part::of(path))
     }
 
     fn packed_bytes(&self) -> u64 {

@@ -48,7 +48,9 @@ impl Sessions {
         };
         match tokio::time::timeout(wait, answered).await {
             Ok(Ok(result)) => result,
-            Ok(Err(_)) => Err(unavailable("the leader changed; try again".to_owned())),
+            Ok(Err(_)) => {
+                Err(unavailable(format!("the session of worker {worker} ended; try again")))
+            }
             Err(_) => {
                 self.open().reads.remove(&(worker, request));
                 Err(unavailable(format!("worker {worker} did not respond in time")))

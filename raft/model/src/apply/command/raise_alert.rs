@@ -33,7 +33,7 @@ impl RaiseAlert {
             | AlertKind::Approval | AlertKind::WorkerLost | AlertKind::NoQuorum | AlertKind::Disk
             | AlertKind::Test | AlertKind::Channel | AlertKind::WorkerBack | AlertKind::QuorumBack
             | AlertKind::DiskFreed | AlertKind::ChannelBack | AlertKind::Certificate
-            | AlertKind::Clock | AlertKind::StatesDiffer => false,
+            | AlertKind::Clock | AlertKind::StatesDiffer | AlertKind::Copies => false,
         };
         if is_known {
             return Ok(Reply::Done);
