@@ -31,6 +31,7 @@ const KEEP_BYTES_MAX: u64 = 64 * 1024;
 const SYNC_AFTER: Duration = Duration::from_millis(25);
 
 #[derive(Serialize, Deserialize)]
+#[allow(clippy::large_enum_variant, reason = "a record exists only while it is encoded or decoded")]
 pub enum Record {
     Added { sequence: u64, report: ReportTask },
     Recorded { sequence: u64 },
