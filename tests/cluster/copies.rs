@@ -208,6 +208,7 @@ fn files_of_a_standalone_worker_reach_two_nodes_and_are_counted_while_one_is_dow
         health.contains("too few copies: 2").then_some(())
     });
     assert_eq!(cluster.stored(&pack).len(), 2, "a short absence causes no copy");
+    assert_eq!(cluster.try_cli("quorate cluster health --wait 1s").status.code(), Some(1));
     cluster.nodes[holder].restart();
     assert_eq!(cluster.await_copies()["lost"], 0);
 }
@@ -249,8 +250,10 @@ fn log_says_that_a_full_disk_has_cut_it() {
         Ok(disk) => disk,
         Err(reason) => return skip(&reason),
     };
-    let cluster =
-        Cluster::start(1, &Options { homes: vec![disk.folder().join("data")], ..options(&[]) });
+    // A standalone worker, because a node would make room by releasing its ballast.
+    let mut cluster = Cluster::start(1, &Options { workers: false, ..options(&[]) });
+    std::os::unix::fs::symlink(disk.folder(), cluster.folder().join("far")).unwrap();
+    cluster.start_worker("far", &[]);
     let wait = |name| format!("until [ -e $PROOF/{name} ]; do sleep 0.05; done");
     let script =
         format!("echo first; {}; seq 200000; touch $PROOF/printed; {}", wait("full"), wait("free"));

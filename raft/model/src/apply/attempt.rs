@@ -135,6 +135,8 @@ fn finish(
     if found.attempts.len() >= ATTEMPTS_KEPT_MAX || replaces_last_poll {
         found.attempts.remove(0);
     }
+    // Most tasks have one attempt, and a push alone would make room for four.
+    found.attempts.reserve_exact(1);
     #[rustfmt::skip]
     found.attempts.push(AttemptRecord {
         attempt, worker, token, assigned_at, ended, outcome, late: false, usage, job,

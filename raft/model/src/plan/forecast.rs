@@ -96,6 +96,7 @@ impl<'a> Forecast<'a> {
             attempt, worker, token, assigned_at, ended, outcome, late: false, usage,
             job: Default::default(), reason_code: Default::default(),
             late_result: Default::default(), error: Default::default(),
+            files: self.report.files,
         });
         found.outputs.clone_from(outputs);
         found.status = TaskStatus::Ended(TaskEnd::Succeeded);
