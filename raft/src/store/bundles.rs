@@ -3,6 +3,7 @@
 //! ```text
 //! bundles/<id>                    a complete archive, whose SHA-256 is <id>
 //!         <id>.<number>.partial   an archive that is being received
+//!         split/                  older archives, which share their unchanged parts
 //! ```
 //!
 //! The state lists which bundles exist, and their bytes travel beside the log. An archive gets its
@@ -24,9 +25,11 @@ use quorate_model::BundleId;
 use ring::digest::{Context, SHA256};
 use tokio::time::Instant;
 
+use super::chunks::{ChunkStore, if_found};
 use crate::platform::disk::{create_directory, sync_directory};
 
 const FOLDER: &str = "bundles";
+const SPLIT: &str = "split";
 const PARTIAL: &str = ".partial";
 
 /// The size of the reads that verify or copy an archive.
@@ -43,6 +46,7 @@ pub struct BundleStore(Arc<Shared>);
 #[derive(Debug)]
 struct Shared {
     folder: PathBuf,
+    split: ChunkStore,
     next_partial: AtomicU64,
     /// Held while an archive is renamed or deleted.
     marks: Mutex<Marks>,
@@ -54,6 +58,9 @@ struct Marks {
     unlisted: BTreeMap<BundleId, Instant>,
     /// The bundles that no member has.
     lost: BTreeSet<BundleId>,
+    /// The split archives that failed verification. They stay on disk, because splitting another
+    /// archive may repair their chunks.
+    damaged: BTreeSet<BundleId>,
 }
 
 impl BundleStore {
@@ -61,7 +68,9 @@ impl BundleStore {
     #[must_use]
     pub fn new(data_dir: &Path) -> Self {
         let (next_partial, marks) = (AtomicU64::new(0), Mutex::default());
-        Self(Arc::new(Shared { folder: data_dir.join(FOLDER), next_partial, marks }))
+        let folder = data_dir.join(FOLDER);
+        let split = ChunkStore::new(folder.join(SPLIT));
+        Self(Arc::new(Shared { folder, split, next_partial, marks }))
     }
 
     fn path(&self, id: BundleId) -> PathBuf {
@@ -88,7 +97,34 @@ impl BundleStore {
     ///
     /// If the folder cannot be read.
     pub fn list(&self) -> io::Result<BTreeSet<BundleId>> {
+        // In this order, an archive that is being split appears at least once.
+        let (whole, split) = (self.list_whole()?, self.0.split.list()?);
+        Ok(&whole | &(&split - &self.marks().damaged))
+    }
+
+    /// Lists the archives that are stored as one file.
+    ///
+    /// # Errors
+    ///
+    /// If the folder cannot be read.
+    pub fn list_whole(&self) -> io::Result<BTreeSet<BundleId>> {
         Ok(self.names()?.iter().filter_map(|name| name.parse().ok()).collect())
+    }
+
+    /// Replaces an archive's file with chunks that it shares with other split archives. Releases
+    /// before format 3 cannot read the result.
+    ///
+    /// # Errors
+    ///
+    /// If the disk fails or is full. The archive then stays whole.
+    pub fn split(&self, id: BundleId) -> io::Result<()> {
+        let Some(archive) = self.open_whole(id)? else { return Ok(()) };
+        self.0.split.insert(id, archive)?;
+        if self.open_split(id)?.is_none() {
+            return Err(io::Error::other(format!("the chunks of bundle {id} do not match it")));
+        }
+        let _marks = self.marks();
+        if_found(fs::remove_file(self.path(id))).map(drop)
     }
 
     /// Deletes what an earlier process left half received. Call it before receiving anything.
@@ -117,25 +153,31 @@ impl BundleStore {
     }
 
     /// Verifies an archive and opens it at its start. Returns `None` if it is missing or corrupt.
-    /// A corrupt archive is deleted.
+    /// A corrupt archive is no longer listed.
     ///
     /// # Errors
     ///
     /// If the file cannot be opened or deleted.
     pub fn open(&self, id: BundleId) -> io::Result<Option<File>> {
+        self.open_whole(id)?.map_or_else(|| self.open_split(id), |file| Ok(Some(file)))
+    }
+
+    fn open_split(&self, id: BundleId) -> io::Result<Option<File>> {
+        let Some(mut file) = self.0.split.join(id)? else { return Ok(None) };
+        let (is_intact, mut marks) = (is_intact(&mut file, id)?, self.marks());
+        if is_intact {
+            marks.damaged.remove(&id);
+            marks.lost.remove(&id);
+        } else if marks.damaged.insert(id) {
+            tracing::warn!(bundle = %id, "stored bundle is corrupt; it will be fetched again");
+        }
+        Ok(is_intact.then_some(file))
+    }
+
+    fn open_whole(&self, id: BundleId) -> io::Result<Option<File>> {
         let path = self.path(id);
-        let mut file = match File::open(&path) {
-            Ok(file) => file,
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-            Err(error) => return Err(error),
-        };
-        let mut hash = Context::new(&SHA256);
-        for_each_piece(&mut file, &mut |piece| {
-            hash.update(piece);
-            Ok(())
-        })?;
-        if hash.finish().as_ref() == id.0 {
-            file.rewind()?;
+        let Some(mut file) = if_found(File::open(&path))? else { return Ok(None) };
+        if is_intact(&mut file, id)? {
             return Ok(Some(file));
         }
         tracing::warn!(bundle = %id, "stored bundle is corrupt; it will be fetched again");
@@ -178,7 +220,7 @@ impl BundleStore {
     ///
     /// If the folder cannot be read or changed.
     pub fn collect(&self, listed: &BTreeSet<BundleId>, now: Instant) -> io::Result<usize> {
-        let unlisted = &self.list()? - listed;
+        let unlisted = &(&self.list_whole()? | &self.0.split.list()?) - listed;
         let mut marks = self.marks();
         marks.unlisted.retain(|id, _| unlisted.contains(id));
         marks.lost.retain(|id| listed.contains(id));
@@ -186,13 +228,29 @@ impl BundleStore {
         for id in unlisted {
             let since = *marks.unlisted.entry(id).or_insert(now);
             if now.saturating_duration_since(since) >= UNLISTED_KEPT {
-                fs::remove_file(self.path(id))?;
+                if_found(fs::remove_file(self.path(id)))?;
+                self.0.split.remove(id)?;
+                marks.damaged.remove(&id);
                 marks.unlisted.remove(&id);
                 deleted += 1;
             }
         }
+        drop(marks);
+        self.0.split.sweep()?;
         Ok(deleted)
     }
+}
+
+/// Checks the hash of an archive, and leaves the file at its start.
+fn is_intact(file: &mut File, id: BundleId) -> io::Result<bool> {
+    let mut hash = Context::new(&SHA256);
+    file.rewind()?;
+    for_each_piece(file, &mut |piece| {
+        hash.update(piece);
+        Ok(())
+    })?;
+    file.rewind()?;
+    Ok(hash.finish().as_ref() == id.0)
 }
 
 /// Reads a file to its end, and passes each piece to `sink`.
@@ -307,7 +365,7 @@ mod tests {
 
     fn put(store: &BundleStore, archive: &[u8]) -> BundleId {
         let mut incoming = store.receive(id_of(archive)).unwrap();
-        archive.chunks(2).for_each(|piece| incoming.append(piece).unwrap());
+        archive.chunks(archive.len().div_ceil(4)).for_each(|piece| incoming.append(piece).unwrap());
         incoming.commit().unwrap();
         id_of(archive)
     }
@@ -346,6 +404,85 @@ mod tests {
         fs::write(store.path(id), "archivE").unwrap();
         assert!(!store.claim(id).unwrap());
         assert_eq!(store.list().unwrap(), [].into());
+    }
+
+    /// Incompressible content of 1 MiB, with one block inserted at a place that `version` sets.
+    fn project(version: u8) -> Vec<u8> {
+        let mut bytes: Vec<u8> = (0..32_768_u32).flat_map(|n| id_of(&n.to_le_bytes()).0).collect();
+        let at = usize::from(version) * 100 * 512;
+        bytes.splice(at..at, [version; 512]);
+        bytes
+    }
+
+    fn put_split(store: &BundleStore, version: u8) -> BundleId {
+        let id = put(store, &project(version));
+        store.split(id).unwrap();
+        id
+    }
+
+    fn read(store: &BundleStore, id: BundleId) -> Option<Vec<u8>> {
+        let mut bytes = Vec::new();
+        store.open(id).unwrap()?.read_to_end(&mut bytes).unwrap();
+        Some(bytes)
+    }
+
+    fn split_files(store: &BundleStore) -> Vec<PathBuf> {
+        fs::read_dir(store.0.folder.join(SPLIT)).unwrap().map(|it| it.unwrap().path()).collect()
+    }
+
+    #[test]
+    fn split_archives_share_chunks_until_the_last_is_collected() {
+        let dir = tempfile::tempdir().unwrap();
+        let store = BundleStore::new(dir.path());
+        let ids: Vec<_> = (0..10).map(|version| put_split(&store, version)).collect();
+        let size =
+            || split_files(&store).iter().map(|it| it.metadata().unwrap().len()).sum::<u64>();
+        assert!(size() < 2 << 20, "{}", size());
+        assert_eq!(store.list_whole().unwrap(), [].into());
+        let reopened = BundleStore::new(dir.path());
+        assert_eq!(reopened.list().unwrap(), ids.iter().copied().collect());
+        (0..).zip(&ids).for_each(|(at, &id)| assert!(read(&reopened, id) == Some(project(at))));
+
+        let collect = |listed: BTreeSet<BundleId>| {
+            store.collect(&listed, Instant::now()).unwrap();
+            store.collect(&listed, Instant::now() + UNLISTED_KEPT).unwrap()
+        };
+        assert_eq!(collect([ids[4]].into()), 9);
+        assert!(size() < (1 << 20) + 4_096 && read(&store, ids[4]) == Some(project(4)));
+        assert_eq!((collect([].into()), size()), (1, 0));
+    }
+
+    #[test]
+    fn damaged_split_archive_is_never_served_and_a_new_copy_repairs_it() {
+        let dir = tempfile::tempdir().unwrap();
+        let store = BundleStore::new(dir.path());
+        let (archive, id) = (project(0), put_split(&store, 0));
+        for (at, path) in split_files(&store).iter().enumerate() {
+            let mut bytes = fs::read(path).unwrap();
+            bytes[0] ^= 1;
+            match at % 3 {
+                0 => fs::write(path, bytes).unwrap(),
+                1 => fs::write(path, "").unwrap(),
+                _ => fs::remove_file(path).unwrap(),
+            }
+            assert!(!store.claim(id).unwrap() && store.list().unwrap().is_empty(), "{path:?}");
+            store.split(put(&store, &archive)).unwrap();
+            assert!(read(&store, id).unwrap() == archive && store.list().unwrap().contains(&id));
+        }
+    }
+
+    #[test]
+    fn failed_split_keeps_the_archive_and_its_chunks_are_swept() {
+        let dir = tempfile::tempdir().unwrap();
+        let store = BundleStore::new(dir.path());
+        let id = put(&store, &project(0));
+        let obstacle = store.0.folder.join(format!("{SPLIT}/{id}.list"));
+        fs::create_dir_all(&obstacle).unwrap();
+        store.split(id).unwrap_err();
+        fs::remove_dir(obstacle).unwrap();
+        store.collect(&[id].into(), Instant::now()).unwrap();
+        assert!(split_files(&store).iter().all(|path| path.ends_with("partial")));
+        assert!(read(&store, id) == Some(project(0)));
     }
 
     #[test]

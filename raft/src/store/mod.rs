@@ -19,6 +19,7 @@
 //! This layer does not decide which entries are committed, and does not use the network.
 
 pub(crate) mod bundles;
+mod chunks;
 pub(crate) mod health;
 pub(crate) mod history;
 pub mod identity;

@@ -68,6 +68,7 @@ impl FileStores {
             () = self.bundles.synchronize() => {}
             () = self.retainer.run(self.copies.packs()) => {}
             () = self.copies.run(&self.retainer) => {}
+            () = self.bundles.compact() => {}
         }
     }
 }

@@ -4,10 +4,12 @@
 //!
 //! - [`upload`] makes an archive durable on a quorum of voters. Only then is it listed.
 //! - [`sync`] fetches the listed bundles that this node lacks, and deletes unlisted ones.
+//! - [`compact`] makes the archives of older versions share their unchanged parts.
 //! - [`Bundles::get`] verifies an archive each time, and replaces a corrupt one from a peer.
 //!
 //! The files are in the Raft crate's [`BundleStore`], because backups and promotions need them.
 
+mod compact;
 mod sync;
 mod upload;
 
