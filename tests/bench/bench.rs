@@ -26,6 +26,7 @@ mod report;
 mod schedules;
 mod security;
 mod servers;
+mod site;
 mod slow_disk;
 mod state_machine;
 mod transitions;
@@ -158,6 +159,8 @@ async fn measure(id: &str, scale: Scale) -> Result<Vec<Figure>> {
         "F2" => recovery::lost_worker(scale).await,
         "R1" => remote::jobs_in_flight(scale).await,
         "S3" => schedules::idle(scale).await,
+        "P1" => site::deploys(scale).await,
+        "P2" => site::tenfold(scale).await,
         "G1" => growth::growth(scale).await,
         "G2" => growth::restart_under_load(scale).await,
         "H1" => home::home_page(scale).await,
