@@ -215,6 +215,11 @@ pub trait Backend: Send + Sync + 'static {
         Ok(())
     }
 
+    /// Returns how many more workflows the node's cap allows, using the local state.
+    fn workflow_room(&self) -> u64 {
+        u64::MAX
+    }
+
     /// Returns the maximum size of an uploaded archive, in bytes.
     fn bundle_max_size(&self) -> u64 {
         bundle::SIZE_MAX_DEFAULT

@@ -27,7 +27,8 @@ const SIGNATURE: &str = "sha256=4e0c1698f03003b2d6a7f5fda3271ba990f4c9a431d9a8e5
 
 /// Routes that do not replay a response for an idempotency key: the request is rejected before the
 /// log, changes nothing, or returns a secret that is not stored.
-const NOT_KEPT: [&str; 5] = [
+const NOT_KEPT: [&str; 6] = [
+    "/v1/bulk/workflows/get",
     "/v1/worker-credentials",
     "/v1/workflows/one/triggers/main",
     "/v1/workflows/validate",

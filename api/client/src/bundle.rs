@@ -18,7 +18,7 @@ use crate::request::{Request, segment};
 use crate::upload::Upload;
 
 /// Extra time for a request that reads a bundle. The node may have to fetch and verify it first.
-const OPEN_TIMEOUT: Duration = Duration::from_secs(60);
+pub(crate) const OPEN_TIMEOUT: Duration = Duration::from_secs(60);
 
 impl Client {
     /// Uploads the archive at `archive`, unless the cluster already has the bundle. Returns whether

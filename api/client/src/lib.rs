@@ -36,6 +36,7 @@ mod cluster;
 mod compat;
 mod control;
 mod date;
+mod deploy;
 mod download;
 mod error;
 mod pool;

@@ -72,11 +72,15 @@ pub(crate) struct Request {
     long_poll: Duration,
     /// Whether it is safe to retry when the outcome of a try is unknown.
     is_repeatable: bool,
+    /// Whether the request may change something.
+    is_write: bool,
 }
 
 impl Request {
-    fn new(method: Method, path: String) -> Self {
+    /// Creates a request without an idempotency key.
+    pub(crate) fn new(method: Method, path: String) -> Self {
         Self {
+            is_write: method != Method::GET,
             method,
             path,
             query: Vec::new(),
@@ -91,6 +95,11 @@ impl Request {
     /// Creates a read request.
     pub(crate) fn get(path: impl Into<String>) -> Self {
         Self::new(Method::GET, path.into())
+    }
+
+    /// Creates a read request that takes its arguments in a body.
+    pub(crate) fn lookup(path: &str) -> Self {
+        Self { is_write: false, ..Self::new(Method::POST, path.to_owned()) }
     }
 
     /// Creates a write request with a fresh idempotency key, so that it can be retried.
@@ -340,7 +349,7 @@ impl Endpoints {
                 }
                 TryOutcome::Unheard(reason) => self.connection_error(in_doubt, reason),
                 TryOutcome::Lost(reason) => {
-                    in_doubt |= request.method != Method::GET;
+                    in_doubt |= request.is_write;
                     if in_doubt && !request.is_repeatable {
                         return Err(Error::Unknown { reason });
                     }

@@ -1,5 +1,7 @@
 //! Parsing of workflow files in request bodies.
 
+use std::sync::Arc;
+
 use quorate_model::workflow::Definition;
 use quorate_model::{BundleId, Name, Settings};
 use quorate_spec::project::{self, DeclaredFile, MISSING_BUNDLE, Origin, ProjectFiles};
@@ -10,6 +12,7 @@ use quorate_wire::view::{ValidationResult, forecast};
 
 use super::safeguard::script_error;
 use crate::server::bundle::OpenBundle;
+use crate::server::context::AppState;
 use crate::server::error::ApiError;
 use crate::server::request::WriteRequest;
 
@@ -68,36 +71,51 @@ impl Document {
         default_name: Option<String>,
         bundle: Option<BundleId>,
     ) -> Result<Read, ApiError> {
-        let app = &write.context.app;
-        let bundle = match bundle {
-            Some(id) => {
-                // The bundle may just have been uploaded through another node.
-                if app.with_state(|state| !state.bundles().contains_key(&id)) {
-                    app.backend.catch_up().await?;
-                }
-                write.context.caller.check_bundle(app, id, false).await?;
-                Some(app.bundles.open(&*app.backend, id).await?)
-            }
-            None => None,
-        };
-        let app = std::sync::Arc::clone(app);
-        let read = move || {
-            let files = bundle.as_ref().map(|bundle| (bundle.id, bundle as &dyn ProjectFiles));
-            let Parsed { name, definition, mut warnings } =
-                project::compile(&text, default_name.as_deref(), files)?;
-            if let Some(error) = script_error(&app, &definition) {
-                warnings.insert(0, error);
-                return Err(warnings);
-            }
-            warnings.extend(bundle.iter().flat_map(|bundle| unpacked_files(&text, bundle)));
-            let warnings = warnings.into_iter().map(ValidationIssue::from).collect();
-            Ok(Self { name, definition, warnings })
-        };
-        let read = tokio::task::spawn_blocking(read).await;
-        read.map_err(|error| {
-            ApiError::new(Code::Internal, format!("cannot parse the workflow file: {error}"))
-        })
+        let (app, bundle) = (Arc::clone(&write.context.app), open_bundle(write, bundle).await?);
+        blocking(move || Self::compile(&app, &text, default_name.as_deref(), bundle.as_ref())).await
     }
+
+    /// Compiles a workflow file with its project files. Blocks.
+    pub(super) fn compile(
+        app: &AppState,
+        text: &str,
+        default_name: Option<&str>,
+        bundle: Option<&OpenBundle>,
+    ) -> Read {
+        let files = bundle.map(|bundle| (bundle.id, bundle as &dyn ProjectFiles));
+        let Parsed { name, definition, mut warnings } =
+            project::compile(text, default_name, files)?;
+        if let Some(error) = script_error(app, &definition) {
+            warnings.insert(0, error);
+            return Err(warnings);
+        }
+        warnings.extend(bundle.iter().flat_map(|bundle| unpacked_files(text, bundle)));
+        let warnings = warnings.into_iter().map(ValidationIssue::from).collect();
+        Ok(Self { name, definition, warnings })
+    }
+}
+
+/// Opens the bundle that a request names, if the caller may read it.
+pub(super) async fn open_bundle(
+    write: &WriteRequest,
+    bundle: Option<BundleId>,
+) -> Result<Option<OpenBundle>, ApiError> {
+    let (app, Some(id)) = (&write.context.app, bundle) else { return Ok(None) };
+    // The bundle may just have been uploaded through another node.
+    if app.with_state(|state| !state.bundles().contains_key(&id)) {
+        app.backend.catch_up().await?;
+    }
+    write.context.caller.check_bundle(app, id, false).await?;
+    app.bundles.open(&*app.backend, id).await.map(Some)
+}
+
+/// Compiles or hashes workflows on a blocking thread.
+pub(super) async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, ApiError> {
+    tokio::task::spawn_blocking(work).await.map_err(|error| {
+        ApiError::new(Code::Internal, format!("cannot parse the workflow file: {error}"))
+    })
 }
 
 /// Warns about entries of `files` that the bundle lacks. Globs are not checked.

@@ -7,12 +7,14 @@ mod audit;
 mod backfill;
 mod bulk;
 mod bundle;
+mod bundle_patch;
 mod bypass;
 mod channel;
 mod cluster;
 mod date;
 mod decision;
 mod dependency;
+mod deploy;
 mod document;
 mod event;
 mod file;
@@ -285,6 +287,12 @@ routes! {
         /// To use the bundle, pass its ID as `bundle` with a workflow file. A bundle that is never
         /// used is deleted after one day.
         put_bundle: put AUTHOR [Shared] bundle::put(Archive) => 200 BundleView;
+    "/v1/bundles/{bundle}/patch":
+        /// Upload a bundle as the changes to another bundle
+        ///
+        /// The server packs the files as `quorate apply` does. The SHA-256 of that archive must be
+        /// the ID in the path.
+        patch_bundle: post AUTHOR [Filtered] bundle_patch::put(BundlePatch) => 200 BundleView;
     "/v1/bundles/{bundle}/archive":
         /// Download a bundle
         get_bundle_archive: get VIEWER [Bundle] bundle::archive => 200 Archive;
@@ -412,6 +420,19 @@ routes! {
         /// To act on a filter, send it with `dry_run`, and then send the IDs of the selected runs.
         /// Unfinished runs are skipped.
         delete_bulk_run: post AUTHOR [Filtered] bulk::delete(BulkRequest) => 200 BulkReport;
+    "/v1/bulk/workflows/get":
+        /// Get the digests of several workflows
+        ///
+        /// Workflows that do not exist are left out.
+        get_bulk_workflow: post VIEWER [Filtered] deploy::get(GetWorkflowsRequest)
+            => 200 Page<DeployedWorkflow>;
+    "/v1/bulk/workflows/put":
+        /// Store several workflows
+        ///
+        /// All workflows are validated and authorized first, and then each is stored atomically.
+        /// An idempotency key applies to each workflow separately, and a replayed result has no
+        /// warnings. Without a key, repeating a request that changed a workflow returns 412.
+        put_bulk_workflow: post AUTHOR [Filtered] deploy::put(PutWorkflowsRequest) => 200 Page<Put>;
     "/v1/schedules":
         /// List schedules
         list_schedules: get VIEWER [Filtered] schedule::list => 200 Page<ScheduleView>;

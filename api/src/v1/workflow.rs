@@ -151,7 +151,7 @@ async fn expected(
 }
 
 /// Checks that the workflow's channels and calendars exist.
-async fn check(app: &AppState, definition: &Definition) -> Result<(), ApiError> {
+pub(super) async fn check(app: &AppState, definition: &Definition) -> Result<(), ApiError> {
     let mut named = references::channels(definition);
     named.append(&mut references::calendars(definition));
     let mut missing = references::missing(app, &named).await?;

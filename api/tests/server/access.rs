@@ -202,6 +202,10 @@ async fn scoped_token_cannot_change_other_workflows() {
         (format!("{theirs}/cancel"), json!({})),
         ("/v1/runs".to_owned(), other),
         ("/v1/workflows/two/runs".to_owned(), json!({})),
+        (
+            "/v1/bulk/workflows/put".to_owned(),
+            json!({"workflows": [{"name": "two", "expected_version": 1, "keep_definition": true}]}),
+        ),
     ] {
         let refused = send(Method::POST, &path, &body).await.refused(403, "forbidden");
         assert!(refused["detail"].as_str().unwrap().contains("one*"), "{refused}");
@@ -296,8 +300,8 @@ fn site_as_ann() -> Site {
     Site { router, ..site }
 }
 
-/// The only write route that changes nothing.
-const READ_ONLY_POST: &str = "/v1/workflows/validate";
+/// The routes that take a body and change nothing.
+const READ_ONLY_POSTS: [&str; 2] = ["/v1/workflows/validate", "/v1/bulk/workflows/get"];
 
 /// Uses the sample requests for every route in `tests/api/requests`.
 #[tokio::test]
@@ -305,8 +309,9 @@ async fn every_write_has_an_audit_record() {
     let site = site_as_ann();
     site.bare.has_secret_key(KeyId(1));
     let (holder, mut play) = (site.bare.worker(), Play::default());
-    let writes =
-        ROUTES.iter().filter(|route| route.method != "get" && route.path != READ_ONLY_POST);
+    let writes = ROUTES
+        .iter()
+        .filter(|route| route.method != "get" && !READ_ONLY_POSTS.contains(&route.path));
     let mut unaudited: BTreeSet<_> = writes.map(|route| (route.method, route.path)).collect();
     for line in Play::lines() {
         let request = match play.step(line) {

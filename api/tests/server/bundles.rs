@@ -57,6 +57,56 @@ impl Site {
 }
 
 #[tokio::test]
+async fn patch_is_stored_only_if_it_gives_the_named_bundle() {
+    let site = Site::new();
+    let base = site.upload(&[("a", "1"), ("c", "3"), ("d", "4")]).await;
+    let (id, archive) = pack(&[("a", "1"), ("b", "2"), ("d", "4")]);
+    let patch = async |path: &str, content: &str| {
+        let body =
+            json!({"base": base, "files": [{"path": path, "content": content}], "removed": ["c"]});
+        site.post(&format!("/v1/bundles/{id}/patch"), &body).await
+    };
+    for (path, content) in [("b", "Mw=="), ("b", "?"), ("../b", "Mg=="), ("a/b", "Mg==")] {
+        let refused = patch(path, content).await;
+        assert!(refused.status.is_client_error(), "{}", refused.text);
+        site.assert_stores_nothing(id).await;
+    }
+    patch("b", "Mg==").await.is(200);
+    assert_eq!(site.get(&format!("/v1/bundles/{id}/archive")).await.text.as_bytes(), archive);
+}
+
+#[tokio::test]
+async fn one_invalid_change_stops_a_whole_bulk_request() {
+    let site = Site::new();
+    let bundle = site.deploy("true").await;
+    let valid = json!({"name": "new", "expected_version": 0, "source": "run: 'true'"});
+    let kept =
+        json!({"name": "etl", "expected_version": 1, "keep_definition": true, "bundle": bundle});
+    let put =
+        async |all: Value| site.post("/v1/bulk/workflows/put", &json!({"workflows": all})).await;
+    let applied = site.bare.applied();
+    for (field, value, status) in [
+        ("expected_version", json!(2), 412),
+        ("expected_index", json!(999), 412),
+        ("keep_definition", json!(false), 422),
+        ("source", json!(PROJECT), 422),
+        ("bundle", Value::Null, 422),
+        ("bundle", json!("9".repeat(64)), 404),
+        ("name", json!("new"), 422),
+        ("bundel", json!(bundle), 422),
+    ] {
+        let mut change = kept.clone();
+        change[field] = value;
+        let refused = put(json!([valid, change])).await;
+        assert_eq!(refused.status, status, "{field}: {}", refused.text);
+    }
+    assert!(put(json!(vec![&valid; 101])).await.text.contains("at most 100"));
+    put(json!([])).await.is(200);
+    assert_eq!(put(json!([kept])).await.is(200)["items"][0]["changed"], false);
+    assert_eq!(site.bare.applied(), applied);
+}
+
+#[tokio::test]
 async fn uploaded_bundle_is_listed_and_downloaded_as_attachments() {
     let site = Site::new();
     let files = [("a.html", "<script>1</script>"), ("bin/run.sh", "true\n"), ("数据/表 1.sql", "")];

@@ -345,6 +345,22 @@ async fn limited_author_cannot_refer_to_another_team() {
 }
 
 #[tokio::test]
+async fn bulk_deploys_and_patches_do_not_reach_another_team() {
+    let teams = Teams::new().await;
+    let (ours, theirs, name) = (&teams.ours.bundle, &teams.theirs.bundle, format!("{THEIRS}-etl"));
+    teams.post("/v1/bulk/workflows/get", json!({"names": [name]})).await.refused(403, "forbidden");
+    let patch = teams.post(&format!("/v1/bundles/{theirs}/patch"), json!({"base": theirs})).await;
+    patch.refused(404, "no-such-bundle");
+    let put = async |name: &str, bundle: &str| {
+        let change =
+            json!({"name": name, "expected_version": 1, "keep_definition": true, "bundle": bundle});
+        teams.post("/v1/bulk/workflows/put", json!({"workflows": [change]})).await
+    };
+    put(&name, ours).await.refused(403, "forbidden");
+    put("ours-etl", theirs).await.refused(404, "no-such-bundle");
+}
+
+#[tokio::test]
 async fn limited_author_can_attach_only_a_bundle_that_it_has() {
     let teams = Teams::new().await;
     let source = json!({"name": "ours-new", "files": ["zebra.txt"], "run": "cat zebra.txt"});

@@ -18,6 +18,7 @@ use quorate_import::Format;
 use super::document::{self, Document};
 use super::exit::{Exit, Failure};
 use super::ignore_rules::{GIT, IgnoreRules};
+use super::{parallel, transfer};
 use crate::render::stdio::{eprint_line, eprint_warning};
 
 /// How many skipped files or directories a message lists.
@@ -63,12 +64,14 @@ pub(crate) struct Found {
 /// Fails if a file cannot be read, or a directory has neither a workflow nor a project file.
 pub(crate) fn find(paths: &[String], recursion: Recursion) -> anyhow::Result<Found> {
     let (mut found, mut empty) = (Found::default(), None);
-    for path in paths {
-        let dir = Path::new(path);
-        if !dir.is_dir() {
-            found.add(document::read(path)?);
+    let read =
+        |path: &String| (!Path::new(path).is_dir()).then(|| document::read(path).map(parsed));
+    for (path, document) in paths.iter().zip(parallel::map(paths, read)) {
+        if let Some(document) = document {
+            found.add(document?);
             continue;
         }
+        let dir = Path::new(path);
         let real = dir.canonicalize().with_context(|| format!("could not read {path}"))?;
         if found.add_dir(dir, &real, &IgnoreRules::of(&real)?, recursion)? == 0 {
             empty = Some(path);
@@ -140,10 +143,14 @@ impl Found {
         let unreadable = |path: &Path| format!("could not read {}", path.display());
         self.seen.insert(real.to_owned());
         let mut count = 0;
-        for path in entries(dir).with_context(|| unreadable(dir))? {
+        let paths = entries(dir).with_context(|| unreadable(dir))?;
+        let documents =
+            parallel::map(&paths, |path| path.is_file().then(|| open(path).map(parsed)));
+        let documents = transfer::items("reading", paths.len()).wrap_iter(documents);
+        for (path, document) in paths.iter().cloned().zip(documents) {
             let name = path.file_name().unwrap_or_default();
-            if path.is_file() {
-                let document = open(&path).with_context(|| unreadable(&path))?;
+            if let Some(document) = document {
+                let document = document.with_context(|| unreadable(&path))?;
                 if self.kind_in_dir(&document) == FileKind::Unrelated {
                     let detect = || Some((path.clone(), Format::detect(&document.source)?));
                     self.foreign = self.foreign.take().or_else(detect);
@@ -319,6 +326,12 @@ fn first_unreadable(dir: &Path, real: &Path, rules: &IgnoreRules) -> Option<Path
         }
     }
     None
+}
+
+/// Parses a file on the current thread. The document keeps the result.
+fn parsed(document: Document) -> Document {
+    document.inspection();
+    document
 }
 
 fn open(path: &Path) -> io::Result<Document> {

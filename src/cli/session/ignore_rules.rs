@@ -4,7 +4,7 @@
 //! `.git/info/exclude` differ between machines, and would make one commit deploy different files.
 
 use std::path::Path;
-use std::rc::Rc;
+use std::sync::Arc;
 
 use anyhow::Context as _;
 use ignore::gitignore::{Gitignore, GitignoreBuilder};
@@ -27,7 +27,7 @@ pub(crate) fn project_dirs(dir: &Path) -> Vec<&Path> {
 
 /// The rules that apply in a directory, outermost first. All paths are absolute.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct IgnoreRules(Vec<Rc<IgnoreFile>>);
+pub(crate) struct IgnoreRules(Vec<Arc<IgnoreFile>>);
 
 #[derive(Debug)]
 struct IgnoreFile {
@@ -61,7 +61,7 @@ impl IgnoreRules {
             }
             let built =
                 builder.build().with_context(|| format!("could not use {}", path.display()))?;
-            rules.0.push(Rc::new(IgnoreFile { rules: built, is_own: path.ends_with(OWN) }));
+            rules.0.push(Arc::new(IgnoreFile { rules: built, is_own: path.ends_with(OWN) }));
         }
         Ok(rules)
     }

@@ -19,6 +19,7 @@ pub(crate) mod ignore_rules;
 pub(crate) mod last_run;
 pub(crate) mod live_list;
 pub mod options;
+pub(crate) mod parallel;
 pub mod params;
 pub(crate) mod params_file;
 pub mod project;

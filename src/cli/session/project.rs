@@ -1,9 +1,10 @@
 //! Compiles a workflow file together with the project files that it names.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use quorate_api::bundle::{self, SIZE_MAX_DEFAULT};
 use quorate_api::spec::project::{
@@ -42,8 +43,56 @@ const CREDENTIALS: [&str; 8] = [
 pub struct LocalWorkflow {
     /// The compiled workflow. Its bundle ID is a placeholder until the files are packed.
     pub parsed: Parsed,
-    /// The files to ship, if the workflow names any.
-    pub(crate) files: Option<Selection>,
+    /// The files to ship, if the workflow names any. Workflows with the same entries share them.
+    pub(crate) files: Option<Arc<Selection>>,
+    /// The warnings that a server would report too.
+    pub(crate) compiler_warnings: Vec<Diagnostic>,
+}
+
+/// The project files that earlier workflows selected, so that a shared folder is read only once.
+#[derive(Debug, Default)]
+pub(crate) struct FileCache {
+    scans: BTreeMap<Entry, Scan>,
+    selections: BTreeMap<BTreeSet<Entry>, Result<Arc<Selection>, String>>,
+}
+
+/// A path or glob that a workflow declares.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Entry {
+    dir: PathBuf,
+    pattern: String,
+    is_one_file: bool,
+}
+
+/// The files of one entry, and their problems.
+#[derive(Debug)]
+struct Scan {
+    files: Selection,
+    error: Option<String>,
+    /// The files that may hold credentials.
+    private: Vec<String>,
+    committed_but_ignored: BTreeSet<PathBuf>,
+}
+
+impl Scan {
+    fn of(entry: &Entry) -> Self {
+        let mut files = Selection::default();
+        let add = if entry.is_one_file { Selection::add_file } else { Selection::add };
+        let added = Selection::new(&entry.dir).and_then(|empty| {
+            files = empty;
+            add(&mut files, &entry.pattern)?;
+            Ok(files.files.keys().try_for_each(|path| bundle::check_path(path))?)
+        });
+        let private = files.files.iter().filter(|(path, file)| {
+            is_credential_name(path) || file.size <= KEY_BYTES_MAX && has_private_key(&file.source)
+        });
+        Self {
+            error: added.err().map(|error| format!("{error:#}")),
+            private: private.map(|(path, _)| path.clone()).collect(),
+            committed_but_ignored: files.committed_but_ignored(),
+            files,
+        }
+    }
 }
 
 /// Compiles a workflow and selects its files, without printing anything.
@@ -51,16 +100,19 @@ pub struct LocalWorkflow {
 /// # Errors
 ///
 /// Returns all diagnostics if the workflow is invalid or names a file that cannot be shipped.
-pub(crate) fn check(document: &Document) -> Result<LocalWorkflow, Vec<Diagnostic>> {
+pub(crate) fn check(
+    document: &Document,
+    cache: &mut FileCache,
+) -> Result<LocalWorkflow, Vec<Diagnostic>> {
     let (Inspection { declared, compiled, .. }, mut found) = (document.inspection(), Vec::new());
-    let files = select(document.dir(), declared, &mut found);
+    let files = select(document.dir(), declared, cache, &mut found);
     let hidden = document.inspection().hidden.iter();
     let hidden = hidden.filter(|file| document.dir().join(&file.pattern).exists());
     found.extend(hidden.map(uses::hidden_error));
     let is_complete = found.iter().all(|found| found.severity != Severity::Error);
     // The compiler reads only SQL files and templates. `select` has checked that the others exist.
     let is_read = declared.iter().any(|it| matches!(it.origin, Origin::Sql | Origin::Template));
-    let compiled = match files.as_ref().filter(|_| is_complete && is_read) {
+    let compiled = match files.as_deref().filter(|_| is_complete && is_read) {
         Some(files) => {
             let bundle = (project::MISSING_BUNDLE, files as &dyn ProjectFiles);
             let name = spec::name_of_file(&document.file);
@@ -77,13 +129,14 @@ pub(crate) fn check(document: &Document) -> Result<LocalWorkflow, Vec<Diagnostic
             return Err(in_order(errors));
         }
     };
+    let compiler_warnings = parsed.warnings.clone();
     found.append(&mut parsed.warnings);
     if !is_complete {
         return Err(in_order(found));
     }
-    found.extend(unshipped(document, files.as_ref()));
+    found.extend(unshipped(document, files.as_deref()));
     parsed.warnings = in_order(found);
-    Ok(LocalWorkflow { parsed, files })
+    Ok(LocalWorkflow { parsed, files, compiler_warnings })
 }
 
 /// Like [`check`], but prints the diagnostics to stderr.
@@ -92,7 +145,15 @@ pub(crate) fn check(document: &Document) -> Result<LocalWorkflow, Vec<Diagnostic
 ///
 /// Fails if the workflow is invalid or names a file that cannot be shipped.
 pub fn load(document: &Document) -> anyhow::Result<LocalWorkflow> {
-    let workflow = check(document).map_err(|found| document.reject(&found, "workflow"))?;
+    load_with(document, &mut FileCache::default())
+}
+
+/// Like [`load`], for one of several workflows.
+pub(crate) fn load_with(
+    document: &Document,
+    cache: &mut FileCache,
+) -> anyhow::Result<LocalWorkflow> {
+    let workflow = check(document, cache).map_err(|found| document.reject(&found, "workflow"))?;
     document.print_diagnostics(&workflow.parsed.warnings);
     Ok(workflow)
 }
@@ -102,29 +163,35 @@ fn in_order(mut found: Vec<Diagnostic>) -> Vec<Diagnostic> {
     found
 }
 
-fn select(dir: &Path, declared: &[DeclaredFile], found: &mut Vec<Diagnostic>) -> Option<Selection> {
-    let first = declared.first()?;
-    let error = |entry: &DeclaredFile, error: anyhow::Error| {
-        entry.diagnostic(Severity::Error, format!("{error:#}"))
-    };
-    let mut files = Selection::new(dir).map_err(|cause| found.push(error(first, cause))).ok()?;
-    for entry in declared {
-        let added = match entry.origin {
-            Origin::Files => files.add(&entry.pattern),
-            Origin::Template if matches!(dir.join(&entry.pattern).try_exists(), Ok(false)) => {
-                found.push(uses::missing_error(entry));
-                continue;
-            }
-            Origin::Sql | Origin::Requirements | Origin::Template => files.add_file(&entry.pattern),
-        };
-        found.extend(added.err().map(|cause| error(entry, cause)));
+fn select(
+    dir: &Path,
+    declared: &[DeclaredFile],
+    cache: &mut FileCache,
+    found: &mut Vec<Diagnostic>,
+) -> Option<Arc<Selection>> {
+    let (first, mut entries) = (declared.first()?, BTreeSet::new());
+    for file in declared {
+        let (origin, pattern) = (file.origin, file.pattern.clone());
+        if origin == Origin::Template && matches!(dir.join(&pattern).try_exists(), Ok(false)) {
+            found.push(uses::missing_error(file));
+            continue;
+        }
+        let entry = Entry { dir: dir.to_owned(), pattern, is_one_file: origin != Origin::Files };
+        let scan = cache.scans.entry(entry.clone()).or_insert_with_key(Scan::of);
+        found.extend(scan.error.iter().map(|error| file.diagnostic(Severity::Error, error)));
+        entries.insert(entry);
     }
-    let mut invalid = files.files.keys().filter_map(|path| bundle::check_path(path).err());
-    found.extend(invalid.next().map(|cause| error(first, cause.into())));
-    let private = files.files.iter().filter(|(path, file)| {
-        is_credential_name(path) || file.size <= KEY_BYTES_MAX && has_private_key(&file.source)
+    let scans: Vec<&Scan> = entries.iter().map(|entry| &cache.scans[entry]).collect();
+    let merged = cache.selections.entry(entries).or_insert_with(|| {
+        let mut files = Selection::default();
+        let mut valid = scans.iter().filter(|scan| scan.error.is_none());
+        valid.try_for_each(|scan| files.merge(&scan.files)).map_err(|error| error.to_string())?;
+        Ok(Arc::new(files))
     });
-    let private: Vec<&str> = private.map(|(path, _)| path.as_str()).collect();
+    let files =
+        merged.clone().map_err(|why| found.push(first.diagnostic(Severity::Error, why))).ok()?;
+    let private: BTreeSet<&String> = scans.iter().flat_map(|scan| &scan.private).collect();
+    let private: Vec<&str> = private.into_iter().map(String::as_str).collect();
     if !private.is_empty() {
         let more = if private.len() > FILES_SHOWN { " and more" } else { "" };
         let names = private[..private.len().min(FILES_SHOWN)].join("`, `");
@@ -135,7 +202,9 @@ fn select(dir: &Path, declared: &[DeclaredFile], found: &mut Vec<Diagnostic>) ->
         ));
     }
     let entry = declared.iter().find(|entry| entry.origin == Origin::Files).unwrap_or(first);
-    let ignored = files.committed_but_ignored();
+    let ignored = scans.iter().flat_map(|scan| &scan.committed_but_ignored);
+    let ignored = ignored.filter(|path| !files.files.contains_key(&*path.to_string_lossy()));
+    let ignored = ignored.cloned().collect();
     found.extend(left_out(entry, "committed files that .gitignore matches", &ignored).map(|it| {
         it.with_help("to ship a file, name it in `files`; otherwise list it in .quorateignore")
     }));

@@ -49,13 +49,6 @@ pub(crate) struct Selection {
     expanded: Vec<(PathBuf, Option<Pattern>)>,
 }
 
-/// Two selections are equal if they give the same bundle.
-impl PartialEq for Selection {
-    fn eq(&self, other: &Self) -> bool {
-        self.files == other.files
-    }
-}
-
 /// The state of the search for one entry.
 #[derive(Default)]
 struct Search {
@@ -134,6 +127,16 @@ impl Selection {
             (0, None) => bail!("`{pattern}` matches no files in {}", self.root.display()),
             (1.., _) => Ok(()),
         }
+    }
+
+    /// Adds the files of another selection in the same project.
+    ///
+    /// # Errors
+    ///
+    /// Fails if there are too many files.
+    pub(crate) fn merge(&mut self, other: &Self) -> anyhow::Result<()> {
+        self.unusable.extend(other.unusable.iter().cloned());
+        other.files.iter().try_for_each(|(path, file)| self.push(path, file.clone()))
     }
 
     /// Returns the files that git tracks and an entry matches, but a `.gitignore` removes.
@@ -232,8 +235,11 @@ impl Selection {
             bail!("the name of `{}` is not UTF-8; {IGNORE_IT}", path.display());
         };
         let is_executable = found.permissions().mode() & 0o100 != 0;
-        self.files
-            .insert(path.to_owned(), SelectedFile { source, size: found.len(), is_executable });
+        self.push(path, SelectedFile { source, size: found.len(), is_executable })
+    }
+
+    fn push(&mut self, path: &str, file: SelectedFile) -> anyhow::Result<()> {
+        self.files.insert(path.to_owned(), file);
         if self.files.len() > FILES_MAX {
             bail!(
                 "the project has more than {FILES_MAX} files, such as `{path}`; list those that \

@@ -275,6 +275,11 @@ impl Backend for NodeBackend {
         self.node.with_state(|state| self.caps.check(state, command))
     }
 
+    fn workflow_room(&self) -> u64 {
+        let stored = self.node.with_state(|state| state.workflows().len());
+        self.caps.workflows_max.saturating_sub(stored as u64)
+    }
+
     fn bundle_max_size(&self) -> u64 {
         self.bundles.size_max()
     }

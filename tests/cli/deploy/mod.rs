@@ -5,6 +5,7 @@ mod files;
 mod overwrite;
 mod parameters;
 mod saved;
+mod site;
 mod values;
 
 use std::fs;

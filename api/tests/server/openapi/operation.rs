@@ -246,7 +246,9 @@ fn failures(route: &Route) -> BTreeSet<u16> {
     }
     if route.method != "get" {
         all.extend([408, 409, 413, 415, 422]);
-        all.extend(is_versioned(route).then_some(412));
+        all.extend(
+            (is_versioned(route) || route.operation_id == "put_bulk_workflow").then_some(412),
+        );
         all.extend((route.path.ends_with("/test") || route.path == "/v1/sessions").then_some(502));
     }
     all

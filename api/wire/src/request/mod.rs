@@ -8,6 +8,7 @@
 mod account;
 mod admin;
 mod bulk;
+mod deploy;
 mod repair;
 mod run;
 mod run_list;
@@ -29,6 +30,10 @@ pub use admin::{
     SecretValue, TransferLeadershipRequest, UpdateWorkflowRequest,
 };
 pub use bulk::{BULK_RUNS_MAX, BulkCancelOptions, BulkRequest, BulkRetryOptions};
+pub use deploy::{
+    BULK_WORKFLOWS_MAX, BundlePatch, GetWorkflowsRequest, NextVersion, PatchFile,
+    PutWorkflowsRequest,
+};
 pub use repair::{RepairCell, RepairRequest};
 pub use run::{
     CancelOptions, InlineWorkflow, RetryOptions, RetryRunRequest, RetryScope, RetryVersion,

@@ -7,11 +7,11 @@ use std::time::Duration;
 use quorate_api::client::{self, Attribution, Client, InlineOptions, Start, WorkflowRef};
 use quorate_api::error::ValidationIssue;
 use quorate_api::spec::{self, Parsed};
-use quorate_api::view::{Preview, RunState, RunView, Started, WorkflowView};
+use quorate_api::view::{DeployedWorkflow, Preview, RunState, RunView, Started};
 use quorate_model::{Name, RunId, Settings, UNSAVED_VERSION};
 
 use super::logs;
-use crate::commands::workflows::{schedule, workflow};
+use crate::commands::workflows::{notices, workflow};
 use crate::render::display::{self, Display};
 use crate::render::output::{OutputArgs, print_id, print_list, print_one};
 use crate::render::rows::TaskRow;
@@ -101,7 +101,7 @@ pub(crate) async fn submit(global: &Global, args: SubmitArgs) -> anyhow::Result<
     let saved = file.as_ref().map(|file| &file.parsed).filter(|_| !args.no_save);
     let mut before = None;
     if let Some(parsed) = saved {
-        before = workflow::find(&client, &parsed.name).await?;
+        before = workflow::find(&client, &parsed.name).await?.as_ref().map(DeployedWorkflow::from);
         confirm_removals(global, &args, parsed, before.as_ref())?;
     }
     // A preview needs the bundle too, because the server compiles SQL files from it.
@@ -117,15 +117,14 @@ pub(crate) async fn submit(global: &Global, args: SubmitArgs) -> anyhow::Result<
     if args.follow_args.dry_run {
         let preview = client.preview_with(&start, options).await?;
         if let Some(parsed) = saved.filter(|_| is_new(preview.run.version)) {
-            schedule::report_next_times(&client, parsed, before.as_ref(), &calendars).await?;
+            notices::report(&client, &[(parsed, before.as_ref())], &calendars, true).await?;
         }
         return show_preview(&args.output, &preview);
     }
     let on_started = async |started: &Started| {
         if let Some(parsed) = saved.filter(|_| is_new(started.version)) {
             // The run has started, so a failure to print these notes must not fail the command.
-            schedule::report_next_times(&client, parsed, before.as_ref(), &calendars).await.ok();
-            schedule::report_pending_catch_up(&client, &parsed.name).await.ok();
+            notices::report(&client, &[(parsed, before.as_ref())], &calendars, false).await.ok();
         }
     };
     start_and_follow(
@@ -144,12 +143,12 @@ fn confirm_removals(
     global: &Global,
     args: &SubmitArgs,
     parsed: &Parsed,
-    before: Option<&WorkflowView>,
+    before: Option<&DeployedWorkflow>,
 ) -> anyhow::Result<()> {
-    let Some(before) = before.filter(|_| schedule::warn_about_removals(parsed, before)) else {
+    let Some(before) = before.filter(|_| notices::warn_about_removals(parsed, before)) else {
         return Ok(());
     };
-    let WorkflowView { name, version, .. } = before;
+    let DeployedWorkflow { name, version, .. } = before;
     eprint_line(format_args!(
         "hint: --no-save runs a file without storing it; `quorate restore {name} {version}` \
          undoes the change"
@@ -261,7 +260,10 @@ async fn start(
             );
             Failure::new(Exit::Error, text).hint(hint)
         })?;
-        (WorkflowRef::Stored { name, version: args.version }, LocalWorkflow { parsed, files: None })
+        (
+            WorkflowRef::Stored { name, version: args.version },
+            LocalWorkflow { parsed, files: None, compiler_warnings: Vec::new() },
+        )
     };
     let is_file = matches!(what, WorkflowRef::Inline { .. });
     let (definition, env) = (&workflow.parsed.definition, args.params.env()?);

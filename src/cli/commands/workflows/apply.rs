@@ -8,12 +8,13 @@ use std::io::Write as _;
 
 use quorate_api::client::Client;
 use quorate_api::page::{PAGE_LIMIT_MAX, Page};
-use quorate_api::view::{Put, WorkflowSummary, WorkflowView};
-use quorate_model::{BundleId, Name};
+use quorate_api::view::WorkflowSummary;
+use quorate_model::Name;
 
-use super::schedule::{report_next_times, report_pending_catch_up, warn_about_removals};
+use super::deploy::{self, Step};
+use super::notices;
 use super::settings::Declarations;
-use super::workflow::{delete_all, find, warn_about_dependents};
+use super::workflow::{delete_all, warn_about_dependents};
 use crate::render::output::{OutputArgs, print_list};
 use crate::render::stdio::{eprint_line, stdout};
 use crate::session::archive::{self, Upload};
@@ -22,7 +23,7 @@ use crate::session::discovery::{self, Recursion};
 use crate::session::document::Document;
 use crate::session::exit::{Exit, Failure};
 use crate::session::options::{Global, key_value};
-use crate::session::project::{self, LocalWorkflow};
+use crate::session::project::{self, FileCache, LocalWorkflow};
 
 /// Arguments of `quorate apply`.
 #[derive(Clone, Debug, clap::Args)]
@@ -67,7 +68,7 @@ fn label(text: &str) -> Result<(Name, String), String> {
 ///
 /// If a file is invalid, or the cluster rejects it.
 pub(crate) async fn apply(global: &Global, args: ApplyArgs) -> anyhow::Result<Exit> {
-    let found = discovery::find(&[args.files, args.paths].concat(), args.recursion)?;
+    let mut found = discovery::find(&[args.files, args.paths].concat(), args.recursion)?;
     if found.workflows.is_empty() && found.projects.is_empty() {
         let failure = Failure::new(Exit::Usage, "these files are task templates, not workflows");
         return Err(failure.hint("apply the workflows that use them; each stores a copy").into());
@@ -75,7 +76,8 @@ pub(crate) async fn apply(global: &Global, args: ApplyArgs) -> anyhow::Result<Ex
     if args.prune {
         found.check_complete()?;
     }
-    let (declared, workflows) = (Declarations::load(&found.projects)?, load_all(&found.workflows)?);
+    let declared = Declarations::load(&found.projects)?;
+    let workflows = load_all(std::mem::take(&mut found.workflows))?;
     let client = connect::client(global).await?;
     let mut pruned = Vec::new();
     if args.prune {
@@ -83,23 +85,22 @@ pub(crate) async fn apply(global: &Global, args: ApplyArgs) -> anyhow::Result<Ex
         found.check_undefined(&pruned)?;
     }
     let upload = if args.dry_run { Upload::Skip } else { Upload::AndReport };
-    let bundles = ship_all(&client, &workflows, upload).await?;
+    let stored = deploy::look_up(&client, &workflows).await?;
+    let before = |local: &LocalWorkflow| stored.get(&local.parsed.name);
+    let bases: Vec<_> =
+        workflows.iter().map(|it| (it, before(it).and_then(|it| it.bundle))).collect();
+    let bundles = archive::ship_all(&client, &bases, upload).await?;
     declared.apply(&client, args.dry_run).await?;
-    let (calendars, mut put) = (declared.calendars(), Vec::new());
-    for ((workflow, document), bundle) in workflows.iter().zip(&found.workflows).zip(bundles) {
-        let (parsed, source) = (&workflow.parsed, &document.source);
-        let before = find(&client, &parsed.name).await?;
-        put.push(if args.dry_run {
-            preview(before.as_ref(), parsed.name.clone(), source, bundle)
-        } else {
-            client.put_workflow_with_bundle(parsed.name.as_str(), source, bundle, None).await?
-        });
-        warn_about_removals(parsed, before.as_ref());
-        report_next_times(&client, parsed, before.as_ref(), &calendars).await?;
-        if !args.dry_run {
-            report_pending_catch_up(&client, &parsed.name).await?;
-        }
-    }
+    let steps = workflows.iter().zip(bundles);
+    let steps: Vec<_> =
+        steps.map(|(local, bundle)| Step { local, before: before(local), bundle }).collect();
+    let put = if args.dry_run {
+        steps.iter().map(Step::preview).collect()
+    } else {
+        deploy::store(&client, &steps).await?
+    };
+    let files: Vec<_> = steps.iter().map(|step| (&step.local.parsed, step.before)).collect();
+    notices::report(&client, &files, &declared.calendars(), args.dry_run).await?;
     if !put.is_empty() || args.output.is_machine_readable() {
         let (mut out, page) = (stdout(), Page::whole(put));
         print_list(&mut out, &args.output, &page.items, &page, now_ms())?;
@@ -120,12 +121,13 @@ pub(crate) async fn apply(global: &Global, args: ApplyArgs) -> anyhow::Result<Ex
 /// # Errors
 ///
 /// If a file is invalid, or two files define the same workflow.
-pub(crate) fn load_all(documents: &[Document]) -> anyhow::Result<Vec<LocalWorkflow>> {
+pub(crate) fn load_all(documents: Vec<Document>) -> anyhow::Result<Vec<LocalWorkflow>> {
     let (mut workflows, mut files) = (Vec::new(), BTreeMap::new());
+    let mut cache = FileCache::default();
     for document in documents {
-        let workflow = project::load(document)?;
+        let workflow = project::load_with(&document, &mut cache)?;
         let (name, file) = (&workflow.parsed.name, &document.file);
-        if let Some(other) = files.insert(name.clone(), file) {
+        if let Some(other) = files.insert(name.clone(), file.clone()) {
             let message = format!("{other} and {file} both define workflow {name}");
             let failure = Failure::new(Exit::Error, message);
             return Err(failure.hint("set a different `name` in each file").into());
@@ -133,39 +135,6 @@ pub(crate) fn load_all(documents: &[Document]) -> anyhow::Result<Vec<LocalWorkfl
         workflows.push(workflow);
     }
     Ok(workflows)
-}
-
-/// Returns the bundle of each workflow. Workflows with the same files share the work.
-async fn ship_all(
-    client: &Client,
-    workflows: &[LocalWorkflow],
-    upload: Upload,
-) -> anyhow::Result<Vec<Option<BundleId>>> {
-    let mut bundles: Vec<Option<BundleId>> = Vec::new();
-    for workflow in workflows {
-        let same = workflows.iter().zip(&bundles).find(|(other, _)| other.files == workflow.files);
-        let bundle = match same {
-            Some((_, bundle)) => *bundle,
-            None => archive::ship(client, workflow, upload).await?,
-        };
-        bundles.push(bundle);
-    }
-    Ok(bundles)
-}
-
-/// Predicts the result of storing a file.
-fn preview(
-    before: Option<&WorkflowView>,
-    name: Name,
-    source: &str,
-    bundle: Option<BundleId>,
-) -> Put {
-    let (version, changed) = match before {
-        Some(found) if found.source == source && found.bundle == bundle => (found.version, false),
-        Some(found) => (found.version.saturating_add(1), true),
-        None => (1, true),
-    };
-    Put { name, version, changed, warnings: Vec::new() }
 }
 
 /// Lists the stored workflows that match `selector` and are not among `workflows`.

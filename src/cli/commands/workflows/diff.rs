@@ -1,13 +1,16 @@
 //! `diff`: compares two workflows, or local files with the cluster.
 
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::io::{self, Write};
 use std::path::Path;
+use std::sync::Arc;
 
 use quorate_api::client::Client;
 use quorate_api::diff::{self, Change};
 use quorate_api::page::Page;
 use quorate_api::view::{BundleFileView, WorkflowView};
-use quorate_model::Name;
+use quorate_model::{BundleId, Name};
 use quorate_runtime::escape;
 use serde::Serialize;
 use serde_json::Value;
@@ -18,7 +21,7 @@ use super::settings::Declarations;
 use super::workflow;
 use crate::render::output::{BOLD, DIM, GREEN, PLAIN, RED, YELLOW, counted, print_json};
 use crate::render::stdio::stdout;
-use crate::session::archive::Archive;
+use crate::session::archive::{self, Archive};
 use crate::session::discovery::{self, Recursion};
 use crate::session::exit::{self, Exit, Failure};
 use crate::session::options::Global;
@@ -112,30 +115,51 @@ struct Item<'a> {
 /// A workflow and its project files.
 struct Side {
     view: WorkflowView,
-    files: Vec<BundleFileView>,
+    files: Arc<[BundleFileView]>,
+}
+
+/// The project files that were listed so far. Many workflows may share them.
+#[derive(Default)]
+struct Listings {
+    packed: BTreeMap<usize, BundleId>,
+    files: BTreeMap<BundleId, Arc<[BundleFileView]>>,
+}
+
+impl Listings {
+    fn local(&mut self, workflow: &LocalWorkflow) -> anyhow::Result<Side> {
+        let mut view = WorkflowView::draft(&workflow.parsed);
+        if let Some(files) = &workflow.files {
+            view.bundle = Some(match self.packed.entry(archive::identity(files)) {
+                Entry::Occupied(known) => *known.get(),
+                Entry::Vacant(new) => {
+                    let archive = Archive::pack(files)?;
+                    self.files.insert(archive.id(), archive.files()?.into());
+                    *new.insert(archive.id())
+                }
+            });
+        }
+        Ok(self.side(view))
+    }
+
+    async fn stored(&mut self, client: &Client, view: WorkflowView) -> anyhow::Result<Side> {
+        if let Some(id) = view.bundle.filter(|id| !self.files.contains_key(id)) {
+            self.files.insert(id, client.bundle_files(id).await?.into());
+        }
+        Ok(self.side(view))
+    }
+
+    fn side(&self, view: WorkflowView) -> Side {
+        let files = view.bundle.and_then(|id| self.files.get(&id)).cloned();
+        Side { view, files: files.unwrap_or_default() }
+    }
 }
 
 impl Side {
-    fn local(workflow: &LocalWorkflow) -> anyhow::Result<Self> {
-        let mut view = WorkflowView::draft(&workflow.parsed);
-        let archive = workflow.files.as_ref().map(Archive::pack).transpose()?;
-        view.bundle = archive.as_ref().map(Archive::id);
-        Ok(Self { view, files: archive.map_or_else(|| Ok(Vec::new()), |archive| archive.files())? })
-    }
-
-    async fn stored(client: &Client, view: WorkflowView) -> anyhow::Result<Self> {
-        let files = match view.bundle {
-            Some(id) => client.bundle_files(id).await?,
-            None => Vec::new(),
-        };
-        Ok(Self { view, files })
-    }
-
     /// Loads `FILE`, `NAME` or `NAME@VERSION`.
     async fn named(global: &Global, word: &str) -> anyhow::Result<Self> {
         if !document::is_file(word) {
             let view = workflow_arg::workflow(global, word).await?;
-            return Self::stored(&connect::client(global).await?, view).await;
+            return Listings::default().stored(&connect::client(global).await?, view).await;
         }
         if Path::new(word).is_dir() {
             let message =
@@ -144,7 +168,7 @@ impl Side {
                 .hint(format!("use `quorate diff {word}`"))
                 .into());
         }
-        Self::local(&project::load(&document::read(word)?)?)
+        Listings::default().local(&project::load(&document::read(word)?)?)
     }
 }
 
@@ -181,16 +205,17 @@ async fn between(global: &Global, old: &str, new: &str) -> anyhow::Result<Vec<Se
 /// Compares files with the cluster's settings and workflows of the same names.
 async fn with_cluster(global: &Global, args: &DiffArgs) -> anyhow::Result<Vec<Section>> {
     let found = discovery::find(std::slice::from_ref(&args.old), args.recursion)?;
-    let (declared, workflows) = (Declarations::load(&found.projects)?, load_all(&found.workflows)?);
+    let (declared, workflows) = (Declarations::load(&found.projects)?, load_all(found.workflows)?);
     let client = connect::client(global).await?;
     let changes = declared.changes(&client).await?;
     let mut sections = vec![Section { workflow: None, new_tasks: None, changes }];
+    let mut listings = Listings::default();
     for local in &workflows {
         let before = match workflow::find(&client, &local.parsed.name).await? {
-            Some(view) => Some(Side::stored(&client, view).await?),
+            Some(view) => Some(listings.stored(&client, view).await?),
             None => None,
         };
-        sections.push(Section::of(before.as_ref(), &Side::local(local)?)?);
+        sections.push(Section::of(before.as_ref(), &listings.local(local)?)?);
     }
     // Under the heading of another section, a new workflow would look like a part of it.
     sections.sort_by_key(|section| section.new_tasks.is_none());

@@ -2,11 +2,13 @@
 
 pub(crate) mod apply;
 pub(crate) mod calendar;
+mod deploy;
 pub(crate) mod diff;
 pub(crate) mod format;
 pub(crate) mod graph;
 pub(crate) mod import;
 pub(crate) mod init;
+pub(crate) mod notices;
 pub(crate) mod retention;
 pub(crate) mod schedule;
 pub(crate) mod schema;

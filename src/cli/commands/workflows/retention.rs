@@ -4,7 +4,7 @@ use std::io::{self, Write};
 
 use quorate_api::spec::Parsed;
 use quorate_api::view::{
-    NodeRetentionView, RetentionSpecView, RetentionView, WorkflowView, size_text,
+    DeployedWorkflow, NodeRetentionView, RetentionSpecView, RetentionView, size_text,
 };
 
 use crate::render::output::{OutputArgs, print_id};
@@ -83,7 +83,7 @@ fn describe(spec: Option<&RetentionSpecView>) -> String {
 }
 
 /// Warns if a file changes the `retention` of a stored workflow. Returns whether it does.
-pub(crate) fn warn_about_change(parsed: &Parsed, before: &WorkflowView) -> bool {
+pub(crate) fn warn_about_change(parsed: &Parsed, before: &DeployedWorkflow) -> bool {
     let after = RetentionSpecView::of(*parsed.definition.retention);
     if after == before.retention {
         return false;

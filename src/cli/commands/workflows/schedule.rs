@@ -1,21 +1,17 @@
 //! `schedule`: lists, previews and controls schedules.
 
-use std::collections::BTreeSet;
 use std::fmt::Display;
 use std::io::Write as _;
-use std::sync::Arc;
 
 use quorate_api::client::{Client, Error};
 use quorate_api::page::Page;
 use quorate_api::spec::{self, Diagnostic, Parsed, Severity};
 use quorate_api::time::Time;
 use quorate_api::view::{
-    BackfilledView, Backlog, ScheduleOutcomeView, ScheduleView, ScheduledTimeView, Secret,
-    WorkflowView, forecast, next_instants,
+    BackfilledView, Backlog, ScheduleOutcomeView, ScheduleView, ScheduledTimeView, next_instants,
 };
 use quorate_expression::Zone;
-use quorate_model::workflow::{Action, Dependency, EventSource};
-use quorate_model::{Name, PauseScope, ScheduleId, Settings, UnixMs};
+use quorate_model::{PauseScope, ScheduleId, Settings, UnixMs};
 use serde_json::json;
 
 use super::calendar;
@@ -206,7 +202,7 @@ pub(crate) async fn report_backlogs(client: &Client, workflow: &str) -> Result<(
 }
 
 /// Returns the command that undoes a pause of this scope.
-fn recovery_hint(id: &ScheduleId, paused: PauseScope) -> String {
+pub(super) fn recovery_hint(id: &ScheduleId, paused: PauseScope) -> String {
     match paused {
         PauseScope::Schedule => format!("quorate schedule resume {id}"),
         PauseScope::Run | PauseScope::Workflow | PauseScope::Parent => {
@@ -216,7 +212,7 @@ fn recovery_hint(id: &ScheduleId, paused: PauseScope) -> String {
 }
 
 /// Reports the catch-up of a paused schedule. `first` is a command that must run before it starts.
-fn print_backlog(view: &ScheduleView, first: Option<&str>) {
+pub(super) fn print_backlog(view: &ScheduleView, first: Option<&str>) {
     let (id, Some(backlog)) = (&view.id, view.backlog) else { return };
     let Backlog { starts, leaves_out: skips, more } = backlog;
     // The server stops counting when the backlog is very long.
@@ -340,121 +336,6 @@ fn pattern(cron: &str, args: &NextArgs) -> anyhow::Result<Parsed> {
         }
     }
     Ok(parsed)
-}
-
-/// After storing a version, reports the pending catch-up of its paused schedules.
-pub(crate) async fn report_pending_catch_up(client: &Client, workflow: &Name) -> Result<(), Error> {
-    for found in client.schedules(Some(workflow.as_str())).await? {
-        let Some(pause) = found.pause else { continue };
-        let view = client.schedule(&found.id).await?;
-        if view.backlog.is_some_and(|left| left.starts + left.leaves_out > 0) {
-            print_backlog(&view, Some(&recovery_hint(&found.id, pause.scope)));
-        }
-    }
-    Ok(())
-}
-
-/// Warns about the schedules and triggers that a file removes, and about a change of its
-/// `retention`. Returns whether it warned.
-pub(crate) fn warn_about_removals(parsed: &Parsed, before: Option<&WorkflowView>) -> bool {
-    let (Some(before), definition) = (before, &parsed.definition) else { return false };
-    let schedules = before.schedules.iter().map(|schedule| &schedule.name);
-    let schedules = schedules
-        .filter(|name| definition.schedules.iter().all(|kept| kept.name != **name))
-        .map(|name| ScheduleId { workflow: parsed.name.clone(), name: name.clone() })
-        .map(|id| format!("schedule {id}"));
-    let triggers = before.triggers.iter().map(|trigger| &trigger.name);
-    let triggers = triggers
-        .filter(|name| definition.triggers.iter().all(|kept| kept.name != **name))
-        .map(|name| format!("trigger {name} of {}", parsed.name));
-    let removed: Vec<String> = schedules.chain(triggers).collect();
-    for what in &removed {
-        eprint_warning(format_args!("this file removes {what}, which it does not define"));
-    }
-    super::retention::warn_about_change(parsed, before) || !removed.is_empty()
-}
-
-/// Reports on stderr when a file's schedules run next, and which of its references are missing.
-/// The `declared` calendars take precedence over the cluster's.
-pub(crate) async fn report_next_times(
-    client: &Client,
-    parsed: &Parsed,
-    before: Option<&WorkflowView>,
-    declared: &Settings,
-) -> Result<(), Error> {
-    warn_missing_secrets(client, parsed).await?;
-    warn_missing_tasks(client, parsed).await?;
-    if parsed.definition.schedules.is_empty() {
-        return Ok(());
-    }
-    let there = client.schedules(Some(parsed.name.as_str())).await?;
-    let paused = there.iter().filter(|found| found.pause.is_some());
-    let paused: BTreeSet<&ScheduleId> = paused.map(|found| &found.id).collect();
-    let is_held = before.is_some_and(|before| before.pause.is_some());
-    let goes_by_one = parsed.definition.schedules.iter().any(|message| message.calendar.is_some());
-    let mut calendars =
-        if goes_by_one { calendar::fetch_all(client).await? } else { Settings::default() };
-    let declared = declared.iter().map(|(name, calendar)| (name.clone(), calendar.clone()));
-    Arc::make_mut(&mut calendars).extend(declared);
-    for upcoming in forecast(&parsed.definition, &calendars, UnixMs(now_ms()), 1) {
-        let id = ScheduleId { workflow: parsed.name.clone(), name: upcoming.schedule };
-        if let Some(name) = upcoming.but_for {
-            eprint_warning(format_args!(
-                "{id} uses missing calendar {name}; run `quorate calendar set {name}`"
-            ));
-            continue;
-        }
-        match upcoming.next.first() {
-            Some(next) => {
-                let is_paused = is_held || paused.contains(&id);
-                let state = if is_paused { "is paused; it would next run" } else { "next runs" };
-                eprint_line(format_args!("{id} {state} at {}", local_time::show(next.at)));
-            }
-            None => eprint_warning(format_args!("{id} has no future scheduled times")),
-        }
-    }
-    Ok(())
-}
-
-/// Warns about webhook triggers whose signing secret is not set.
-async fn warn_missing_secrets(client: &Client, parsed: &Parsed) -> Result<(), Error> {
-    for message in &parsed.definition.triggers {
-        let EventSource::Webhook { secret } = &message.source else { continue };
-        match client.setting::<Secret>(secret.as_str()).await {
-            Ok(_) => {}
-            Err(Error::Problem(problem)) if problem.code == "no-such-setting" => {
-                eprint_warning(format_args!(
-                    "trigger {} rejects all requests until you run `quorate secret set \
-                 {secret}`",
-                    message.name
-                ))
-            }
-            Err(error) => return Err(error),
-        }
-    }
-    Ok(())
-}
-
-/// Warns about tasks that wait for a task that the other workflow does not have.
-async fn warn_missing_tasks(client: &Client, parsed: &Parsed) -> Result<(), Error> {
-    for task in &parsed.definition.tasks {
-        let Action::Wait(wait) = &task.action else { continue };
-        for Dependency { workflow, task: awaited, .. } in wait.dependencies() {
-            let Some(awaited) = awaited else { continue };
-            let found = match client.workflow(workflow.as_str()).await {
-                Ok(found) => found,
-                Err(Error::Problem(problem)) if problem.code == "no-such-workflow" => continue,
-                Err(error) => return Err(error),
-            };
-            if found.tasks.iter().all(|one| one.id != *awaited) {
-                eprint_warning(format_args!(
-                    "task {} waits for task {awaited} of {workflow}, which does not exist",
-                    task.id
-                ));
-            }
-        }
-    }
-    Ok(())
 }
 
 /// Explains the outcome of one scheduled time.

@@ -115,8 +115,9 @@ fn check_all(found: &Found) -> Vec<(&Document, Check)> {
         let read = document.check_text().and_then(|()| read_template(&document.source));
         checks.push((document, read.map(|template| Valid::Template(Box::new(template)))));
     }
+    let mut cache = project::FileCache::default();
     for document in &found.workflows {
-        let check = project::check(document).map(|mut workflow| {
+        let check = project::check(document, &mut cache).map(|mut workflow| {
             let too_large = workflow.size_warning(document);
             let Parsed { name, warnings, .. } = &mut workflow.parsed;
             warnings.extend(too_large);

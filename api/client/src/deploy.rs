@@ -1,0 +1,59 @@
+//! Deploys of many workflows.
+
+use quorate_model::{BundleId, Name};
+use quorate_wire::page::Page;
+use quorate_wire::request::{BundlePatch, GetWorkflowsRequest, NextVersion, PutWorkflowsRequest};
+use quorate_wire::view::{BundleView, DeployedWorkflow, Put};
+use reqwest::Method;
+
+use crate::Client;
+use crate::bundle::OPEN_TIMEOUT;
+use crate::error::Error;
+use crate::request::Request;
+
+impl Client {
+    /// Gets the digests of up to 100 workflows. Workflows that do not exist are left out.
+    ///
+    /// # Errors
+    ///
+    /// See [`Error`]; `no-such-route` from a server of an older release.
+    pub async fn deployed_workflows(
+        &self,
+        names: Vec<Name>,
+    ) -> Result<Vec<DeployedWorkflow>, Error> {
+        let request = Request::lookup("/v1/bulk/workflows/get");
+        let page: Page<_> = self.view(request.json(&GetWorkflowsRequest { names })).await?;
+        Ok(page.items)
+    }
+
+    /// Stores up to 100 workflows, and returns their results in the same order.
+    ///
+    /// # Errors
+    ///
+    /// See [`Error`]; `no-such-route` from a server of an older release. `version-mismatch` can also
+    /// mean that an earlier try succeeded and its response was lost.
+    pub async fn put_workflows(&self, workflows: Vec<NextVersion>) -> Result<Vec<Put>, Error> {
+        // The expected versions make a retry safe. An idempotency key would stay in the memory of
+        // every node for a day, once for each workflow.
+        let mut request = Request::new(Method::POST, "/v1/bulk/workflows/put".to_owned());
+        if workflows.iter().any(|next| next.bundle.is_some()) {
+            request = request.long_poll(OPEN_TIMEOUT);
+        }
+        let page: Page<_> = self.view(request.json(&PutWorkflowsRequest { workflows })).await?;
+        Ok(page.items)
+    }
+
+    /// Stores the bundle `id`, which the server builds from another bundle and a patch.
+    ///
+    /// # Errors
+    ///
+    /// See [`Error`]; `no-such-route` from a server of an older release.
+    pub async fn patch_bundle(
+        &self,
+        id: BundleId,
+        patch: &BundlePatch,
+    ) -> Result<BundleView, Error> {
+        let request = Request::write(Method::POST, format!("/v1/bundles/{id}/patch"));
+        self.view(request.json(patch).long_poll(OPEN_TIMEOUT)).await
+    }
+}

@@ -1,0 +1,98 @@
+//! The facts about a stored workflow that a client needs to plan a deploy.
+
+use quorate_model::format::Since;
+use quorate_model::workflow::Definition;
+use quorate_model::{BundleId, Name, VersionTag};
+use serde::{Deserialize, Serialize};
+use sha2::{Digest as _, Sha256};
+
+use super::retention::RetentionSpecView;
+use super::workflow::WorkflowView;
+
+/// The latest version of a workflow, with digests in place of its content.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct DeployedWorkflow {
+    /// Workflow name.
+    pub name: Name,
+    /// Version number.
+    pub version: u32,
+    /// Log index of the entry that created the version.
+    pub index: u64,
+    /// SHA-256 of the workflow file, in hexadecimal.
+    pub source_sha256: String,
+    /// Opaque digest of the compiled definition without its bundle. It differs between releases.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub definition_digest: Option<String>,
+    /// ID of the bundle that holds the project files.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub bundle: Option<BundleId>,
+    /// Names of the schedules.
+    pub schedules: Vec<Name>,
+    /// Names of the triggers.
+    pub triggers: Vec<Name>,
+    /// The workflow's own retention limits.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub retention: Option<RetentionSpecView>,
+    /// Whether the workflow is paused.
+    pub paused: bool,
+}
+
+impl DeployedWorkflow {
+    /// Builds the view from the stored state. Hashes the whole definition.
+    #[must_use]
+    pub fn of(name: Name, tag: VersionTag, paused: bool, definition: &Definition) -> Self {
+        Self {
+            name,
+            version: tag.version,
+            index: tag.index.map_or(0, |index| index.0),
+            source_sha256: sha256(&definition.source),
+            definition_digest: Some(digest(definition)),
+            bundle: definition.bundle.0,
+            schedules: definition.schedules.iter().map(|one| one.name.clone()).collect(),
+            triggers: definition.triggers.iter().map(|one| one.name.clone()).collect(),
+            retention: RetentionSpecView::of(definition.retention.0),
+            paused,
+        }
+    }
+
+    /// Whether the version was compiled from this text.
+    #[must_use]
+    pub fn has_source(&self, source: &str) -> bool {
+        self.source_sha256 == sha256(source)
+    }
+
+    /// Whether the version equals `definition` apart from the bundle. Always false for a server of
+    /// another release, which may compile the same file differently.
+    #[must_use]
+    pub fn has_definition(&self, definition: &Definition) -> bool {
+        self.definition_digest.as_ref().is_some_and(|stored| *stored == digest(definition))
+    }
+}
+
+impl From<&WorkflowView> for DeployedWorkflow {
+    fn from(view: &WorkflowView) -> Self {
+        Self {
+            name: view.name.clone(),
+            version: view.version,
+            index: view.index,
+            source_sha256: sha256(&view.source),
+            definition_digest: None,
+            bundle: view.bundle,
+            schedules: view.schedules.iter().map(|one| one.name.clone()).collect(),
+            triggers: view.triggers.iter().map(|one| one.name.clone()).collect(),
+            retention: view.retention.clone(),
+            paused: view.pause.is_some(),
+        }
+    }
+}
+
+fn sha256(text: &str) -> String {
+    hex::encode(Sha256::digest(text))
+}
+
+fn digest(definition: &Definition) -> String {
+    let id = Definition { bundle: Since(None), ..definition.clone() }.id();
+    sha256(&format!("{} {}", env!("CARGO_PKG_VERSION"), id.0))
+}

@@ -1,0 +1,160 @@
+//! Stores the workflows of `apply` in batches, and sends only the files that changed.
+
+use std::collections::BTreeMap;
+
+use quorate_api::client::{Client, Error};
+use quorate_api::error::{Code, ValidationIssue};
+use quorate_api::request::{BULK_WORKFLOWS_MAX, NextVersion};
+use quorate_api::view::{DeployedWorkflow, Put};
+use quorate_model::{BundleId, Name};
+
+use super::notices::warn_about_removals;
+use super::workflow::find;
+use crate::render::stdio::eprint_line;
+use crate::session::project::LocalWorkflow;
+use crate::session::{parallel, transfer};
+
+/// The most source text in a batch. Escaped as JSON, it still fits in a request.
+const BATCH_BYTES_MAX: usize = 1 << 20;
+
+/// How many progress lines are printed at most if stderr is not a terminal.
+const PROGRESS_LINES: usize = 10;
+
+/// A workflow to store.
+pub(super) struct Step<'a> {
+    pub(super) local: &'a LocalWorkflow,
+    pub(super) before: Option<&'a DeployedWorkflow>,
+    pub(super) bundle: Option<BundleId>,
+}
+
+impl Step<'_> {
+    fn source(&self) -> &str {
+        &self.local.parsed.definition.source
+    }
+
+    fn version_before(&self) -> u32 {
+        self.before.map_or(0, |before| before.version)
+    }
+
+    /// Predicts the result of storing the workflow.
+    pub(super) fn preview(&self) -> Put {
+        warn_about_removals(&self.local.parsed, self.before);
+        let changed =
+            !self.before.is_some_and(|it| it.bundle == self.bundle && it.has_source(self.source()));
+        let version = self.version_before().saturating_add(changed.into());
+        Put { name: self.local.parsed.name.clone(), version, changed, warnings: Vec::new() }
+    }
+
+    /// Compares compiled definitions, because the same file compiles differently after a change to
+    /// a SQL file or a template.
+    fn change(&self) -> NextVersion {
+        let keep_definition = self.before.is_some_and(|before| {
+            before.bundle.is_some() == self.bundle.is_some()
+                && before.has_definition(&self.local.parsed.definition)
+        });
+        NextVersion {
+            name: self.local.parsed.name.clone(),
+            expected_version: self.version_before(),
+            expected_index: self.before.map(|before| before.index),
+            source: (!keep_definition).then(|| self.source().to_owned()),
+            keep_definition,
+            bundle: self.bundle,
+        }
+    }
+}
+
+/// Returns the stored versions of those workflows that exist.
+pub(super) async fn look_up(
+    client: &Client,
+    workflows: &[LocalWorkflow],
+) -> Result<BTreeMap<Name, DeployedWorkflow>, Error> {
+    let (bar, mut stored) = (transfer::items("comparing", workflows.len()), Vec::new());
+    for batch in workflows.chunks(BULK_WORKFLOWS_MAX) {
+        let names = batch.iter().map(|local| local.parsed.name.clone()).collect();
+        match client.deployed_workflows(names).await {
+            Err(error) if error.code() == Some(Code::NoSuchRoute.text()) => {
+                for local in batch {
+                    let view = find(client, &local.parsed.name).await?;
+                    stored.extend(view.as_ref().map(DeployedWorkflow::from));
+                }
+            }
+            found => stored.extend(found?),
+        }
+        bar.inc(batch.len() as u64);
+    }
+    Ok(stored.into_iter().map(|found| (found.name.clone(), found)).collect())
+}
+
+/// Stores the workflows, and stops at the first batch that fails.
+pub(super) async fn store(client: &Client, steps: &[Step<'_>]) -> Result<Vec<Put>, Error> {
+    let (total, mut done) = (steps.len(), Vec::new());
+    let bar = transfer::items("applying", total);
+    let mut changes = parallel::map(steps, Step::change).peekable();
+    while let Some(first) = changes.next() {
+        let (start, mut bytes, mut batch) = (done.len(), size(&first), vec![first]);
+        while batch.len() < BULK_WORKFLOWS_MAX
+            && let Some(next) = changes.next_if(|next| bytes + size(next) <= BATCH_BYTES_MAX)
+        {
+            bytes += size(&next);
+            batch.push(next);
+        }
+        let steps = &steps[start..start + batch.len()];
+        bar.suspend(|| {
+            for step in steps {
+                warn_about_removals(&step.local.parsed, step.before);
+            }
+        });
+        if let Err(error) = store_batch(client, steps, batch, &mut done).await {
+            bar.finish_and_clear();
+            if !done.is_empty() {
+                eprint_line(format_args!(
+                    "note: the first {} of {total} workflows were applied; apply again to finish",
+                    done.len()
+                ));
+            }
+            return Err(error);
+        }
+        bar.set_position(done.len() as u64);
+        let is_due = done.len() * PROGRESS_LINES / total > start * PROGRESS_LINES / total;
+        if is_due && bar.is_hidden() && total > transfer::FEW_ITEMS {
+            eprint_line(format_args!("applied {} of {total} workflows", done.len()));
+        }
+    }
+    Ok(done)
+}
+
+fn size(change: &NextVersion) -> usize {
+    change.source.as_ref().map_or(0, String::len)
+}
+
+/// Stores one batch, and appends its results to `done`.
+async fn store_batch(
+    client: &Client,
+    steps: &[Step<'_>],
+    batch: Vec<NextVersion>,
+    done: &mut Vec<Put>,
+) -> Result<(), Error> {
+    // One request per workflow also works with an older server, with a file of the maximum size,
+    // and after another client or a try whose response was lost has stored a version.
+    let fallback = [Code::NoSuchRoute, Code::BodyTooLarge, Code::VersionMismatch];
+    match client.put_workflows(batch).await {
+        Ok(results) => done.extend(results.into_iter().zip(steps).map(|(mut put, step)| {
+            // The server has no warnings about a file that it did not compile.
+            if put.warnings.is_empty() {
+                let warnings = step.local.compiler_warnings.iter().cloned();
+                put.warnings = warnings.map(ValidationIssue::from).collect();
+            }
+            put
+        })),
+        Err(error) if fallback.iter().any(|code| error.code() == Some(code.text())) => {
+            for step in steps {
+                let (name, source) = (step.local.parsed.name.as_str(), step.source());
+                let put = client.put_workflow_with_bundle(name, source, step.bundle, None).await?;
+                let changed = put.changed || put.version != step.version_before();
+                done.push(Put { changed, ..put });
+            }
+        }
+        Err(error) => return Err(error),
+    }
+    Ok(())
+}

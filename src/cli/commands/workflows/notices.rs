@@ -1,0 +1,166 @@
+//! The notes and warnings that `apply` and `submit` print about the workflows that they store.
+
+use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use quorate_api::client::{Client, Error};
+use quorate_api::spec::Parsed;
+use quorate_api::view::{DeployedWorkflow, Secret, forecast};
+use quorate_model::workflow::{Action, Dependency, EventSource};
+use quorate_model::{Name, PauseScope, ScheduleId, Settings, UnixMs};
+
+use super::schedule::{print_backlog, recovery_hint};
+use super::{calendar, workflow};
+use crate::render::local_time;
+use crate::render::stdio::{eprint_line, eprint_warning};
+use crate::session::connect::now_ms;
+
+/// With more scheduled workflows than this, one listing of all schedules replaces their requests.
+const SINGLE_LOOKUPS_MAX: usize = 20;
+
+/// Warns about the schedules and triggers that a file removes, and about a change of its
+/// `retention`. Returns whether it warned.
+pub(crate) fn warn_about_removals(parsed: &Parsed, before: Option<&DeployedWorkflow>) -> bool {
+    let (Some(before), definition) = (before, &parsed.definition) else { return false };
+    let schedules = before
+        .schedules
+        .iter()
+        .filter(|name| definition.schedules.iter().all(|kept| kept.name != **name))
+        .map(|name| ScheduleId { workflow: parsed.name.clone(), name: name.clone() })
+        .map(|id| format!("schedule {id}"));
+    let triggers = before
+        .triggers
+        .iter()
+        .filter(|name| definition.triggers.iter().all(|kept| kept.name != **name))
+        .map(|name| format!("trigger {name} of {}", parsed.name));
+    let removed: Vec<String> = schedules.chain(triggers).collect();
+    for what in &removed {
+        eprint_warning(format_args!("this file removes {what}, which it does not define"));
+    }
+    super::retention::warn_about_change(parsed, before) || !removed.is_empty()
+}
+
+/// Reports when the schedules of some files run next, and which references are missing. Each file
+/// comes with the version that it replaces. The `declared` calendars take precedence over the
+/// cluster's. Unless this is a dry run, also reports the pending catch-up of paused schedules.
+pub(crate) async fn report(
+    client: &Client,
+    files: &[(&Parsed, Option<&DeployedWorkflow>)],
+    declared: &Settings,
+    is_dry_run: bool,
+) -> Result<(), Error> {
+    let all: Vec<&Parsed> = files.iter().map(|(parsed, _)| *parsed).collect();
+    warn_missing_secrets(client, &all).await?;
+    warn_missing_tasks(client, &all).await?;
+    let paused = paused_schedules(client, &all).await?;
+    let uses_calendar =
+        all.iter().flat_map(|it| &it.definition.schedules).any(|it| it.calendar.is_some());
+    let mut calendars =
+        if uses_calendar { calendar::fetch_all(client).await? } else { Settings::default() };
+    let declared = declared.iter().map(|(name, calendar)| (name.clone(), calendar.clone()));
+    Arc::make_mut(&mut calendars).extend(declared);
+    for (parsed, before) in files {
+        let is_held = before.is_some_and(|before| before.paused);
+        print_next_times(parsed, &calendars, |id| is_held || paused.contains_key(id));
+        for schedule in &parsed.definition.schedules {
+            let id = ScheduleId { workflow: parsed.name.clone(), name: schedule.name.clone() };
+            let Some(&scope) = paused.get(&id).filter(|_| !is_dry_run) else { continue };
+            let view = client.schedule(&id).await?;
+            if view.backlog.is_some_and(|left| left.starts + left.leaves_out > 0) {
+                print_backlog(&view, Some(&recovery_hint(&id, scope)));
+            }
+        }
+    }
+    Ok(())
+}
+
+async fn paused_schedules(
+    client: &Client,
+    files: &[&Parsed],
+) -> Result<BTreeMap<ScheduleId, PauseScope>, Error> {
+    let scheduled = files.iter().filter(|parsed| !parsed.definition.schedules.is_empty());
+    let mut filters: Vec<_> = scheduled.map(|parsed| Some(parsed.name.as_str())).collect();
+    if filters.len() > SINGLE_LOOKUPS_MAX {
+        filters = vec![None];
+    }
+    let mut paused = BTreeMap::new();
+    for filter in filters {
+        let found = client.schedules(filter).await?.into_iter();
+        paused.extend(found.filter_map(|found| Some((found.id, found.pause?.scope))));
+    }
+    Ok(paused)
+}
+
+fn print_next_times(
+    parsed: &Parsed,
+    calendars: &Settings,
+    is_paused: impl Fn(&ScheduleId) -> bool,
+) {
+    for upcoming in forecast(&parsed.definition, calendars, UnixMs(now_ms()), 1) {
+        let id = ScheduleId { workflow: parsed.name.clone(), name: upcoming.schedule };
+        match (upcoming.but_for, upcoming.next.first()) {
+            (Some(name), _) => eprint_warning(format_args!(
+                "{id} uses missing calendar {name}; run `quorate calendar set {name}`"
+            )),
+            (None, Some(next)) => {
+                let state =
+                    if is_paused(&id) { "is paused; it would next run" } else { "next runs" };
+                eprint_line(format_args!("{id} {state} at {}", local_time::show(next.at)));
+            }
+            (None, None) => eprint_warning(format_args!("{id} has no future scheduled times")),
+        }
+    }
+}
+
+/// Warns about webhook triggers whose signing secret is not set.
+async fn warn_missing_secrets(client: &Client, files: &[&Parsed]) -> Result<(), Error> {
+    let mut present = BTreeSet::new();
+    let triggers: Vec<_> = files.iter().flat_map(|parsed| &parsed.definition.triggers).collect();
+    for trigger in triggers {
+        let EventSource::Webhook { secret } = &trigger.source else { continue };
+        if present.contains(secret) {
+            continue;
+        }
+        match client.setting::<Secret>(secret.as_str()).await {
+            Ok(_) => present.extend([secret]),
+            Err(Error::Problem(problem)) if problem.code == "no-such-setting" => {
+                eprint_warning(format_args!(
+                    "trigger {} rejects all requests until you run `quorate secret set {secret}`",
+                    trigger.name
+                ));
+            }
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(())
+}
+
+/// Warns about tasks that wait for a task that the other workflow does not have.
+async fn warn_missing_tasks(client: &Client, files: &[&Parsed]) -> Result<(), Error> {
+    let local: BTreeMap<_, _> = files.iter().map(|it| (&it.name, &it.definition)).collect();
+    let mut stored: BTreeMap<&Name, Option<BTreeSet<Name>>> = BTreeMap::new();
+    let tasks: Vec<_> = files.iter().flat_map(|parsed| &parsed.definition.tasks).collect();
+    for task in tasks {
+        let Action::Wait(wait) = &task.action else { continue };
+        for Dependency { workflow, task: awaited, .. } in wait.dependencies() {
+            let Some(awaited) = awaited else { continue };
+            let is_missing = if let Some(definition) = local.get(workflow) {
+                definition.position(awaited.as_str()).is_none()
+            } else {
+                if let Entry::Vacant(entry) = stored.entry(workflow) {
+                    let view = workflow::find(client, workflow).await?;
+                    entry.insert(view.map(|it| it.tasks.into_iter().map(|it| it.id).collect()));
+                }
+                stored[workflow].as_ref().is_some_and(|ids| !ids.contains(awaited))
+            };
+            if is_missing {
+                eprint_warning(format_args!(
+                    "task {} waits for task {awaited} of {workflow}, which does not exist",
+                    task.id
+                ));
+            }
+        }
+    }
+    Ok(())
+}
