@@ -86,10 +86,10 @@ pub(crate) async fn apply(global: &Global, args: ApplyArgs) -> anyhow::Result<Ex
     }
     let upload = if args.dry_run { Upload::Skip } else { Upload::AndReport };
     let stored = deploy::look_up(&client, &workflows).await?;
-    let before = |local: &LocalWorkflow| stored.get(&local.parsed.name);
+    let before = |local: &LocalWorkflow| stored.versions.get(&local.parsed.name);
     let bases: Vec<_> =
         workflows.iter().map(|it| (it, before(it).and_then(|it| it.bundle))).collect();
-    let bundles = archive::ship_all(&client, &bases, upload).await?;
+    let bundles = archive::ship_all(&client, &bases, upload, stored.takes_changes).await?;
     declared.apply(&client, args.dry_run).await?;
     let steps = workflows.iter().zip(bundles);
     let steps: Vec<_> =
@@ -97,7 +97,7 @@ pub(crate) async fn apply(global: &Global, args: ApplyArgs) -> anyhow::Result<Ex
     let put = if args.dry_run {
         steps.iter().map(Step::preview).collect()
     } else {
-        deploy::store(&client, &steps).await?
+        deploy::store(&client, &steps, stored.takes_changes).await?
     };
     let files: Vec<_> = steps.iter().map(|step| (&step.local.parsed, step.before)).collect();
     notices::report(&client, &files, &declared.calendars(), args.dry_run).await?;

@@ -63,16 +63,24 @@ impl Step<'_> {
     }
 }
 
-/// Returns the stored versions of those workflows that exist.
-pub(super) async fn look_up(
-    client: &Client,
-    workflows: &[LocalWorkflow],
-) -> Result<BTreeMap<Name, DeployedWorkflow>, Error> {
+/// The cluster's side of a deploy.
+pub(super) struct Stored {
+    /// The latest versions of those workflows that exist.
+    pub(super) versions: BTreeMap<Name, DeployedWorkflow>,
+    /// Whether the server takes batches and patches. An older server may close the connection on a
+    /// large request to an unknown route, before the client can read the error.
+    pub(super) takes_changes: bool,
+}
+
+/// Looks up the workflows in the cluster.
+pub(super) async fn look_up(client: &Client, workflows: &[LocalWorkflow]) -> Result<Stored, Error> {
+    let mut takes_changes = true;
     let (bar, mut stored) = (transfer::items("comparing", workflows.len()), Vec::new());
     for batch in workflows.chunks(BULK_WORKFLOWS_MAX) {
         let names = batch.iter().map(|local| local.parsed.name.clone()).collect();
         match client.deployed_workflows(names).await {
             Err(error) if error.code() == Some(Code::NoSuchRoute.text()) => {
+                takes_changes = false;
                 for local in batch {
                     let view = find(client, &local.parsed.name).await?;
                     stored.extend(view.as_ref().map(DeployedWorkflow::from));
@@ -82,11 +90,16 @@ pub(super) async fn look_up(
         }
         bar.inc(batch.len() as u64);
     }
-    Ok(stored.into_iter().map(|found| (found.name.clone(), found)).collect())
+    let versions = stored.into_iter().map(|found| (found.name.clone(), found)).collect();
+    Ok(Stored { versions, takes_changes })
 }
 
 /// Stores the workflows, and stops at the first batch that fails.
-pub(super) async fn store(client: &Client, steps: &[Step<'_>]) -> Result<Vec<Put>, Error> {
+pub(super) async fn store(
+    client: &Client,
+    steps: &[Step<'_>],
+    in_batches: bool,
+) -> Result<Vec<Put>, Error> {
     let (total, mut done) = (steps.len(), Vec::new());
     let bar = transfer::items("applying", total);
     let mut changes = parallel::map(steps, Step::change).peekable();
@@ -104,7 +117,12 @@ pub(super) async fn store(client: &Client, steps: &[Step<'_>]) -> Result<Vec<Put
                 warn_about_removals(&step.local.parsed, step.before);
             }
         });
-        if let Err(error) = store_batch(client, steps, batch, &mut done).await {
+        let result = if in_batches {
+            store_batch(client, steps, batch, &mut done).await
+        } else {
+            store_each(client, steps, &mut done).await
+        };
+        if let Err(error) = result {
             bar.finish_and_clear();
             if !done.is_empty() {
                 eprint_line(format_args!(
@@ -147,14 +165,19 @@ async fn store_batch(
             put
         })),
         Err(error) if fallback.iter().any(|code| error.code() == Some(code.text())) => {
-            for step in steps {
-                let (name, source) = (step.local.parsed.name.as_str(), step.source());
-                let put = client.put_workflow_with_bundle(name, source, step.bundle, None).await?;
-                let changed = put.changed || put.version != step.version_before();
-                done.push(Put { changed, ..put });
-            }
+            store_each(client, steps, done).await?;
         }
         Err(error) => return Err(error),
+    }
+    Ok(())
+}
+
+async fn store_each(client: &Client, steps: &[Step<'_>], done: &mut Vec<Put>) -> Result<(), Error> {
+    for step in steps {
+        let (name, source) = (step.local.parsed.name.as_str(), step.source());
+        let put = client.put_workflow_with_bundle(name, source, step.bundle, None).await?;
+        let changed = put.changed || put.version != step.version_before();
+        done.push(Put { changed, ..put });
     }
     Ok(())
 }
