@@ -99,10 +99,14 @@ impl Document {
     }
 
     /// Returns the file as the compiler sees it without project files. It is parsed only once.
+    /// The mentioned paths are limited to those that exist.
     pub(crate) fn inspection(&self) -> &Inspection {
         self.inspection.get_or_init(|| {
             let name = spec::name_of_file(&self.file);
             let mut found = project::inspect(&self.source, name.as_deref());
+            // A large file has hundreds of candidates, and files are inspected in parallel.
+            found.mentioned.retain(|word| self.dir().join(&word.path).exists());
+            found.mentioned.shrink_to_fit();
             if let Err(defect) = self.check_text() {
                 (found.declared, found.compiled) = (Vec::new(), Err(defect));
             }

@@ -251,10 +251,7 @@ fn unshipped(document: &Document, files: Option<&Selection>) -> Vec<Diagnostic> 
         shipped.any(|file| Path::new(file).starts_with(path))
     };
     let mentioned = document.inspection().mentioned.iter();
-    mentioned
-        .filter(|found| document.dir().join(&found.path).exists() && !is_shipped(&found.path))
-        .map(MentionedPath::warning)
-        .collect()
+    mentioned.filter(|found| !is_shipped(&found.path)).map(MentionedPath::warning).collect()
 }
 
 impl LocalWorkflow {
