@@ -95,7 +95,7 @@ pub(crate) async fn tenfold(scale: Scale) -> Result<Vec<Figure>> {
     let large = measure(subject(), 10 * workflows, series, scale.rest / 2).await?.stages;
     let figure = |name: &str, at: usize, of: fn(Cost) -> f64, unit| {
         Figure::new("P2", 1, name, of(large[at]), unit)
-            .against("10 x a tenth of the workflows", Some(10.0 * of(small[at])))
+            .against("linear growth from a tenth", Some(10.0 * of(small[at])))
     };
     let times = STAGES.iter().enumerate().map(|(at, name)| figure(name, at, |it| it.seconds, "s"));
     let sizes = [

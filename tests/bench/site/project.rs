@@ -1,5 +1,5 @@
 //! The repository of a large site: workflows of 30 tasks with scripts of 1 KB, which all ship one
-//! folder of 300 files and 2.4 MB. The text is random, and compresses less than source code does.
+//! folder of 300 files and 2.4 MB. The words are random, so that no two files are alike.
 
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
