@@ -97,6 +97,7 @@
 mod account;
 mod alert;
 mod answer;
+mod attempt;
 mod credential;
 mod date;
 mod job;

@@ -8,20 +8,19 @@ use std::sync::Arc;
 
 use goldenscript::{ArgumentConsumer, Context};
 use quorate_model::command::{
-    AdvanceBackfill, AdvanceClock, AssignTask, BeginWait, BeginWorkerShutdown, CancelRun,
-    CancelWorkerShutdown, ChildWork, DecideTask, DeletePool, DeleteUser, DeleteWorkflow, FailTask,
-    ForgetWorker, MintNodeId, NoteTokenUse, PauseRun, PauseSchedule, PauseWorkflow, PreemptTask,
-    PutWorkflow, ReleaseTask, ReportTask, RequestApproval, ResumeRun, ResumeSchedule,
-    ResumeWorkflow, RevokeToken, SkipTask, StartChild, StartRun, TakeBranch, TakeOutputs,
-    WorkflowSource,
+    AdvanceBackfill, AdvanceClock, BeginWait, BeginWorkerShutdown, CancelRun, CancelWorkerShutdown,
+    ChildWork, DecideTask, DeletePool, DeleteUser, DeleteWorkflow, FailTask, ForgetWorker,
+    MintNodeId, NoteTokenUse, PauseRun, PauseSchedule, PauseWorkflow, PreemptTask, PutWorkflow,
+    ReleaseTask, RequestApproval, ResumeRun, ResumeSchedule, ResumeWorkflow, RevokeToken, SkipTask,
+    StartChild, StartRun, TakeBranch, TakeOutputs, WorkflowSource,
 };
 use quorate_model::format::Since;
 use quorate_model::plan::RerunScope;
 use quorate_model::workflow::{Concurrency, Definition, OnFailure, Param, ParamKind, Rules};
 use quorate_model::{
-    ArchivedRun, Attempt, Command, Dispatch, DurationMs, Effect, Epoch, FencingToken,
-    IdempotencyKey, Json, LogIndex, ManualAction, Name, Origin, Outcome as Ended, Progress,
-    Request, ReusedTask, ReusedTasks, RunId, UnixMs, Usage, VersionTag, WorkerId, plan,
+    ArchivedRun, Attempt, Command, DurationMs, Effect, IdempotencyKey, Json, LogIndex,
+    ManualAction, Name, Origin, Outcome as Ended, Progress, Request, ReusedTask, ReusedTasks,
+    RunId, UnixMs, VersionTag, WorkerId, plan,
 };
 use serde_json::json;
 
@@ -312,44 +311,6 @@ impl Script {
         Ok(StartChild { task, attempt, run, work })
     }
 
-    fn assign(&self, args: &mut Args<'_>) -> Outcome<AssignTask> {
-        let task = self.names.task(required(args, "task")?)?;
-        let worker: WorkerId = next(args, "worker")?;
-        let epoch = take(args, "epoch")?.unwrap_or_else(|| self.epoch(worker));
-        let grace =
-            quorate_model::format::Since(take(args, "grace")?.map(quorate_model::DurationMs));
-        Ok(AssignTask { task, worker, epoch, rendered: None, grace, after: Default::default() })
-    }
-
-    /// Builds a worker's report for the latest or the given attempt. Its fields default to those of
-    /// the attempt's dispatch.
-    pub(super) fn report(&self, args: &mut Args<'_>) -> Outcome<ReportTask> {
-        let task = self.names.task(required(args, "task")?)?;
-        let outcome = outcome(args)?;
-        let latest = self.replicas.state.task(task).map_or(Attempt(0), |t| t.attempts_begun);
-        let attempt = take(args, "attempt")?.unwrap_or(latest);
-        let nothing = Dispatch {
-            task,
-            attempt,
-            token: FencingToken(0),
-            worker: WorkerId(0),
-            epoch: Epoch(0),
-        };
-        let started = self.started.get(&(task, attempt)).copied().unwrap_or(nothing);
-        Ok(ReportTask {
-            task,
-            attempt,
-            token: take(args, "token")?.unwrap_or(started.token),
-            worker: take(args, "worker")?.unwrap_or(started.worker),
-            epoch: take(args, "epoch")?.unwrap_or(started.epoch),
-            outcome,
-            usage: Usage::default(),
-            is_job_over: Since(take(args, "over")?.unwrap_or(false)),
-            error: Default::default(),
-            files: Default::default(),
-        })
-    }
-
     fn preempt(&self, args: &mut Args<'_>) -> Outcome<PreemptTask> {
         let task = self.names.task(required(args, "task")?)?;
         let attempt = self.replicas.state.task(task).map_or(Attempt(0), |t| t.attempts_begun);
@@ -485,7 +446,7 @@ pub(super) fn params(args: &mut Args<'_>) -> Outcome<Json> {
     })
 }
 
-fn outcome(args: &mut Args<'_>) -> Outcome<Ended> {
+pub(super) fn outcome(args: &mut Args<'_>) -> Outcome<Ended> {
     Ok(match required(args, "outcome")? {
         "succeeded" => Ended::Succeeded { outputs: outputs(args)? },
         "exited" => Ended::Exited { code: take(args, "code")?.unwrap_or(1) },
