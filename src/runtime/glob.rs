@@ -20,7 +20,7 @@ pub use pattern::{Cursor, Directories, Hidden, Pattern};
 use quorate_api::artifact_list::has_wildcard;
 
 /// Maximum number of matches of [`find_files`], and of files that [`contents`] returns.
-const FILES_MAX: usize = 100_000;
+pub(crate) const FILES_MAX: usize = 100_000;
 
 /// Maximum number of directories that one search visits. Symlinks can form cycles.
 pub const DIRECTORIES_MAX: usize = 1_000_000;

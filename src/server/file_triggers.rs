@@ -1,4 +1,4 @@
-//! File triggers: start a run when a file arrives on this machine.
+//! File triggers: start a run when a file arrives on this machine or in a bucket.
 //!
 //! Each server polls independently and identifies a file by its path, size and modification time. A
 //! file therefore starts one run, even if several servers see it on a shared disk or one sees it
@@ -7,6 +7,10 @@
 //!
 //! A file blocked by a concurrency limit or by the cap on unfinished runs is retried. The trigger
 //! records the reason for that and for any other rejection.
+//!
+//! Only the leader polls a bucket, because all servers would see the same objects.
+
+mod objects;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::Metadata;
@@ -15,6 +19,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use futures_util::StreamExt as _;
+use futures_util::stream::FuturesUnordered;
 use quorate_api::spec::{Event, one_line, run_of_event};
 use quorate_model::command::RefuseEvent;
 use quorate_model::plan::ResolvedTrigger;
@@ -26,12 +32,14 @@ use quorate_model::{
 use quorate_raft::{Node, platform};
 use quorate_runtime::glob::{self, Directories};
 use serde_json::json;
+use tokio::sync::Semaphore;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, warn};
 use uuid::Uuid;
 
 use super::caps::Caps;
+pub(crate) use objects::Lister;
 
 /// How often to check which triggers are due.
 const POLL_EVERY: Duration = Duration::from_secs(1);
@@ -50,6 +58,42 @@ const DEADLINE: Duration = Duration::from_secs(5);
 const QUIET_MIN: DurationMs = DurationMs(5_000);
 const QUIET_MAX: DurationMs = DurationMs(30_000);
 
+/// The most polls of buckets at a time.
+const LISTINGS_MAX: usize = 16;
+
+/// A bucket may be unreachable for this long before its trigger reports an error.
+const OUTAGE_MAX: Duration = Duration::from_secs(300);
+
+/// A match of a trigger's pattern.
+struct Arrival {
+    file: PathBuf,
+    /// The id of the event.
+    name: String,
+    size: u64,
+    changed: UnixMs,
+    shape: Shape,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Shape {
+    File,
+    Folder,
+    /// An object is complete when it appears.
+    Object,
+    /// A folder in a bucket.
+    Prefix,
+}
+
+impl Arrival {
+    fn on_disk((file, metadata): (PathBuf, Metadata)) -> Self {
+        let (changed, size) = (change_time(&metadata), metadata.len());
+        let modified = metadata.modified().map_or(changed, unix_ms);
+        let name = format!("{} {size} {modified}", file.display());
+        let shape = if metadata.is_dir() { Shape::Folder } else { Shape::File };
+        Self { file, name, size, changed, shape }
+    }
+}
+
 /// The findings of a trigger's last poll.
 #[derive(Debug, Default)]
 struct LastPoll {
@@ -59,33 +103,63 @@ struct LastPoll {
     waiting: BTreeMap<String, UnixMs>,
     /// The read errors that are already in the server's log.
     unreadable: BTreeSet<String>,
+    /// Since when the bucket has been unreachable.
+    outage: Option<Instant>,
 }
 
 /// Polls for files until the node stops.
-pub(crate) async fn watch(node: Node, caps: Arc<Caps>, stop: CancellationToken) {
-    let mut polls: BTreeMap<TriggerName, (Instant, LastPoll)> = BTreeMap::new();
+pub(crate) async fn watch(node: Node, caps: Arc<Caps>, lister: Lister, stop: CancellationToken) {
+    let both = async {
+        // Separate loops, so that slow services do not delay the triggers on local files.
+        tokio::join!(poll_all(&node, &caps, None), poll_all(&node, &caps, Some(&lister)))
+    };
+    stop.run_until_cancelled(both).await;
+}
+
+/// Polls the triggers on buckets if there is a `lister`, and otherwise those on local files.
+async fn poll_all(node: &Node, caps: &Caps, lister: Option<&Lister>) {
+    // A trigger has `None` while its poll is running or queued.
+    let mut polls: BTreeMap<TriggerName, Option<(Instant, LastPoll)>> = BTreeMap::new();
+    let turns = &Semaphore::new(if lister.is_some() { LISTINGS_MAX } else { 1 });
+    let (mut running, mut tick) = (FuturesUnordered::new(), Instant::now() + POLL_EVERY);
     loop {
         tokio::select! {
-            () = stop.cancelled() => return,
-            () = tokio::time::sleep(POLL_EVERY) => {}
-        }
-        let (found, vars) = node.with_state(triggers);
-        polls.retain(|id, _| found.iter().any(|(known, ..)| known == id));
-        for (id, trigger, state) in found {
-            let now = Instant::now();
-            let (due, last) = polls.entry(id).or_insert_with(|| (now, LastPoll::default()));
-            if *due <= now {
-                *due = now + poll(&node, &caps, &trigger, &state, &vars, last).await;
+            Some((id, next)) = running.next() => {
+                polls.insert(id, Some(next));
+                continue;
             }
+            () = tokio::time::sleep_until(tick) => {}
+        }
+        let now = Instant::now();
+        tick = now + POLL_EVERY;
+        if lister.is_some() && !node.leadership().borrow().leads {
+            continue;
+        }
+        let (found, vars) = node.with_state(|state| triggers(state, lister.is_some()));
+        polls.retain(|id, idle| idle.is_none() || found.iter().any(|(known, ..)| known == id));
+        for (id, trigger, state) in found {
+            let idle = polls.entry(id.clone()).or_insert_with(|| Some((now, LastPoll::default())));
+            let Some((_, mut last)) = idle.take_if(|(due, _)| *due <= now) else { continue };
+            let vars = vars.clone();
+            running.push(async move {
+                let _turn = turns.acquire().await;
+                let delay = poll(node, caps, lister, &trigger, &state, &vars, &mut last).await;
+                (id, (now + delay, last))
+            });
         }
     }
 }
 
 /// Returns the file triggers with their state, and the variables.
-fn triggers(state: &State) -> (Vec<(TriggerName, ResolvedTrigger, TriggerState)>, Settings) {
+fn triggers(
+    state: &State,
+    on_buckets: bool,
+) -> (Vec<(TriggerName, ResolvedTrigger, TriggerState)>, Settings) {
     let found = state.file_triggers().filter_map(|id| {
+        let trigger = ResolvedTrigger::find(state, &id.0, &id.1)?;
+        trigger.definition().filter(|it| it.s3.is_some() == on_buckets)?;
         let known = state.workflows().get(&id.0)?.triggers.get(&id.1)?.clone();
-        Some((id.clone(), ResolvedTrigger::find(state, &id.0, &id.1)?, known))
+        Some((id.clone(), trigger, known))
     });
     (found.collect(), state.settings(SettingKind::Variable))
 }
@@ -94,6 +168,7 @@ fn triggers(state: &State) -> (Vec<(TriggerName, ResolvedTrigger, TriggerState)>
 async fn poll(
     node: &Node,
     caps: &Caps,
+    lister: Option<&Lister>,
     trigger: &ResolvedTrigger,
     known: &TriggerState,
     vars: &Settings,
@@ -106,7 +181,11 @@ async fn poll(
     };
     // Read the clock first, so that a slow search cannot make a file look older.
     let now = unix_ms(SystemTime::now());
-    let Some(files) = search(node, trigger, path, &mut last.unreadable).await else {
+    let files = match lister {
+        Some(lister) => search_bucket(node, lister, trigger, &path, &mut last.outage).await,
+        None => search(node, trigger, path, &mut last.unreadable).await,
+    };
+    let Some(files) = files else {
         return Duration::from_millis(every.0);
     };
     let quiet =
@@ -116,10 +195,7 @@ async fn poll(
     let oldest = since.max(UnixMs(now.0.saturating_sub(age_max.0)));
     let (handled, waiting) = (std::mem::take(&mut last.handled), std::mem::take(&mut last.waiting));
     let (mut late, mut blocked_keys) = (Vec::new(), BTreeSet::new());
-    for (file, metadata) in files {
-        let changed = change_time(&metadata);
-        let modified = metadata.modified().map_or(changed, unix_ms);
-        let name = format!("{} {} {}", file.display(), metadata.len(), modified);
+    for Arrival { file, name, size, changed, shape } in files {
         if changed < since {
             continue;
         }
@@ -128,14 +204,16 @@ async fn poll(
             continue;
         }
         let latest =
-            if metadata.is_dir() { changed.max(last_change_in(&file).await) } else { changed };
+            if shape == Shape::Folder { changed.max(last_change_in(&file).await) } else { changed };
         last.waiting.insert(name.clone(), latest);
         // A file server's clock may be behind ours. If a poll fits in the quiet period, then also
         // require that the last poll saw the same file.
-        if now.since(latest) < quiet || every <= quiet && waiting.get(&name) != Some(&latest) {
+        let is_recent =
+            now.since(latest) < quiet || every <= quiet && waiting.get(&name) != Some(&latest);
+        if is_recent && (shape != Shape::Object || unchanged_for.0 > 0) {
             continue;
         }
-        let about = json!({"path": file.to_string_lossy(), "size": metadata.len()});
+        let about = json!({"path": file.to_string_lossy(), "size": size});
         let is_handled = match trigger.accepts(&about) {
             Ok(false) => true,
             _ if changed < oldest => {
@@ -171,7 +249,7 @@ async fn search(
     trigger: &ResolvedTrigger,
     path: String,
     logged: &mut BTreeSet<String>,
-) -> Option<Vec<(PathBuf, Metadata)>> {
+) -> Option<Vec<Arrival>> {
     match platform::blocking(move || glob::find_files(&path, Directories::WithSlash)).await.ok()? {
         Ok(found) => {
             let (workflow, trigger) = (&trigger.workflow, &trigger.name);
@@ -179,13 +257,37 @@ async fn search(
                 warn!(%workflow, %trigger, %reason, "file trigger may miss files");
             }
             *logged = found.unreadable;
-            Some(found.files)
+            Some(found.files.into_iter().map(Arrival::on_disk).collect())
         }
         Err(reason) => {
             record_refusal(node, trigger, reason, false).await;
             None
         }
     }
+}
+
+/// Returns the matches of an `s3://` path, or `None` if the search fails.
+async fn search_bucket(
+    node: &Node,
+    lister: &Lister,
+    trigger: &ResolvedTrigger,
+    path: &str,
+    outage: &mut Option<Instant>,
+) -> Option<Vec<Arrival>> {
+    let (workflow, settings) = (&trigger.workflow, trigger.definition()?.s3.0.as_ref()?);
+    let since = outage.take().unwrap_or_else(Instant::now);
+    let failure = match lister.find(node, workflow, path, settings).await {
+        Ok(found) => return Some(found),
+        Err(failure) => failure,
+    };
+    *outage = Some(since);
+    let reason = format!("cannot list {path}: {}", failure.message());
+    if failure.is_transient() && since.elapsed() < OUTAGE_MAX {
+        warn!(%workflow, trigger = %trigger.name, %reason, "file trigger will try again");
+    } else {
+        record_refusal(node, trigger, reason, false).await;
+    }
+    None
 }
 
 /// Returns the time of the last change under a folder.

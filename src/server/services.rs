@@ -48,7 +48,9 @@ impl Services {
         tasks.spawn(Arc::new(self.acceptor).accept(self.listener, stop.clone()));
         tasks.spawn(self.samples.watch(node.clone(), Arc::clone(&sessions), stop.clone()));
         tasks.spawn(self.files.maintain(stop.clone()));
-        tasks.spawn(file_triggers::watch(node.clone(), Arc::clone(&caps), stop.clone()));
+        let (keyring, allowed) = (Arc::clone(&notifier.keyring), notifier.allowed.clone());
+        let lister = file_triggers::Lister { keyring, allowed };
+        tasks.spawn(file_triggers::watch(node.clone(), Arc::clone(&caps), lister, stop.clone()));
         let alerts = Arc::clone(&notifier);
         tasks.spawn(leader::run_with_caps(node.clone(), sessions, alerts, caps, stop.clone()));
         tasks.spawn(health_monitor::run(node, notifier, self.election_timeout, stop.clone()));

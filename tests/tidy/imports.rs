@@ -36,7 +36,7 @@ const LAYERS: &[(&str, &[&[&str]])] = &[
         &[
             &["escape", "log_filter", "text_file"],
             &["glob", "logging", "http", "protocol"],
-            &["output"],
+            &["bucket", "output"],
         ],
     ),
     (

@@ -45,7 +45,10 @@ const TEMPLATE: Exposure = Exposure { destinations: &[Destination::Variables("/w
 /// The kinds that the compiler produces without a [`Kind`].
 static BUILT_IN: [(&str, Exposure); 4] = [
     ("run", SCRIPT),
-    ("file", Exposure { scripts: &[], ..SCRIPT }),
+    (
+        "file",
+        Exposure { destinations: &[Destination::Value("/s3/endpoint")], scripts: &[], ..SCRIPT },
+    ),
     (SCRIPT_KIND, TEMPLATE),
     (HOOKS_KIND, TEMPLATE),
 ];

@@ -66,6 +66,7 @@ mod report;
 mod retention;
 mod retry;
 // For the server, which enforces what the analysis finds. Not a stable interface.
+mod s3;
 #[doc(hidden)]
 pub mod safeguard;
 mod schedule;

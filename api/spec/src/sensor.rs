@@ -1,5 +1,6 @@
 //! Sensors: wait conditions that a worker polls, such as a file, an HTTP response or table rows.
 
+use quorate_model::format::Since;
 use quorate_model::plan::RESPONSE;
 use quorate_model::workflow::validate::{PATTERN_BYTES_MAX, PERIOD_MIN};
 use quorate_model::workflow::{Action, OnLost, OnMasterLoss, Retry, TaskDefinition, Term};
@@ -9,6 +10,7 @@ use serde_json::{Value as Tree, json};
 use crate::diagnostic::Code;
 use crate::document::Value;
 use crate::kind::{Kind, sql_sensor};
+use crate::s3;
 use crate::section::{Item, Reader};
 use crate::table::{Schema, keys, shape};
 use crate::template::Role;
@@ -27,14 +29,27 @@ pub(crate) static ARRIVAL: Schema = Schema {
     pointer: "/$defs/arrival",
     rules: shape!({"required": ["path"]}),
     keys: keys! {
-        /// An absolute path, or a pattern with `*`, `?`, `**`, `[0-9]` and `{a,b}`.
+        /// An absolute path or `s3://BUCKET/KEY`, or a pattern with `*`, `?`, `**`, `[0-9]` and `{a,b}`.
         "path" | "pattern": {
-            "type": "string", "pattern": "^(/|\\$\\{\\{)",
+            "type": "string", "pattern": "^(/|s3://|\\$\\{\\{)",
             "examples": ["/data/in/${{ params.day }}.csv"],
         },
         /// How long the file must be unchanged before it counts. A sensor does not wait by
-        /// default. A trigger defaults to its `poll`, but to at least 5s and at most 30s.
+        /// default. A trigger defaults to its `poll`, but to at least 5s and at most 30s. It does
+        /// not wait for an object.
         "unchanged_for" | "min_age": {"$ref": "#/$defs/duration"},
+        /// URL of the service for an `s3://` path. Defaults to Amazon S3.
+        "endpoint" | "endpoint_url": {"type": "string", "examples": ["https://minio.example.com:9000"]},
+        /// Region of the bucket.
+        "region": {"type": "string", "default": "us-east-1"},
+        /// Access key ID. Required for an `s3://` path.
+        "access_key_id": {"type": "string", "examples": ["${{ secrets.LAKE_KEY_ID }}"]},
+        /// Secret access key, from a secret. Required for an `s3://` path.
+        "secret_access_key": {"type": "string", "examples": ["${{ secrets.LAKE_KEY }}"]},
+        /// Session token of temporary keys, from a secret.
+        "session_token": {"type": "string", "examples": ["${{ secrets.LAKE_TOKEN }}"]},
+        /// File on the worker with the CA certificates of `endpoint`. Only for a sensor.
+        "ca": {"type": "string", "examples": ["/etc/ssl/lake.pem"]},
     },
     later: &[],
     hints: &[],
@@ -50,6 +65,7 @@ pub(crate) fn as_sensor(task: TaskDefinition) -> TaskDefinition {
         disconnect_grace: Default::default(),
         timeout: Some(POLL_TIME_MAX),
         deadline: None,
+        lists_objects: Since(s3::lists_objects(&task.action)),
         ..task
     }
 }
@@ -120,44 +136,48 @@ fn one<'n>(
 }
 
 fn file<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>, index: usize) -> Tree {
-    let Some((item, unchanged_for)) = file_sensor_parts(reader, &item) else { return Tree::Null };
-    let path = reader.text(item);
-    if let Some(text) = path {
-        reader.template(item, text, Role::Env(index));
-        check_path(reader, item, text);
+    let Some(Arrival { path, unchanged_for, s3 }) = arrival(reader, item, Some(index)) else {
+        return Tree::Null;
+    };
+    let mut params = json!({"path": path, "unchanged_for_ms": unchanged_for.unwrap_or_default().0});
+    if let Some(settings) = s3 {
+        params[s3::PARAM] = settings;
     }
-    json!({"path": path, "unchanged_for_ms": unchanged_for.unwrap_or_default().0})
+    params
 }
 
-/// Reads the file of a trigger. No run exists yet, so the path cannot be a template.
+/// The `file` of a sensor or a trigger.
+pub(crate) struct Arrival<'n> {
+    pub(crate) path: &'n str,
+    pub(crate) unchanged_for: Option<DurationMs>,
+    pub(crate) s3: Option<Tree>,
+}
+
+/// Reads `/data/in/*.csv` or the mapping form. `task` is `None` for a trigger, whose path cannot be
+/// a template because no run exists yet.
 pub(crate) fn arrival<'n>(
     reader: &mut Reader<'n>,
     item: Item<'n, '_>,
-) -> Option<(String, DurationMs)> {
-    let (item, unchanged_for) = file_sensor_parts(reader, &item)?;
-    let path = reader.fixed(item)?;
-    check_path(reader, item, path);
-    // In a stored trigger, zero selects the default.
-    Some((path.to_owned(), unchanged_for.map_or(DurationMs(0), |time| time.max(DurationMs(1)))))
-}
-
-/// Reads `/data/in/*.csv` or the mapping form. Returns the path and how long the file must have
-/// been unchanged.
-fn file_sensor_parts<'n: 'p, 'p>(
-    reader: &mut Reader<'n>,
-    item: &'p Item<'n, 'p>,
-) -> Option<(Item<'n, 'p>, Option<DurationMs>)> {
-    if let Value::Scalar(_) = item.node.value {
-        return Some((*item, None));
+    task: Option<usize>,
+) -> Option<Arrival<'n>> {
+    let is_scalar = matches!(item.node.value, Value::Scalar(_));
+    let fields =
+        if is_scalar { None } else { Some(reader.fields(item.node, &item.path, &ARRIVAL)?) };
+    let (mut at, mut unchanged_for) = (item, None);
+    if let Some(fields) = &fields {
+        unchanged_for = fields.get("unchanged_for").and_then(|item| reader.duration(item));
+        if fields.get("path").is_none() && !fields.is_rejected {
+            let message = "`file` needs a `path`".to_owned();
+            reader.report.error(Code::MissingKey, fields.place, &item.path, message);
+        }
+        at = fields.get("path")?;
     }
-    let fields = reader.fields(item.node, &item.path, &ARRIVAL)?;
-    let unchanged_for = fields.get("unchanged_for").and_then(|item| reader.duration(item));
-    let path = fields.get("path");
-    if path.is_none() && !fields.is_rejected {
-        let message = "`file` needs a `path`".to_owned();
-        reader.report.error(Code::MissingKey, fields.place, &item.path, message);
+    let path = if task.is_some() { reader.text(at)? } else { reader.fixed(at)? };
+    if let Some(index) = task {
+        reader.template(at, path, Role::Env(index));
     }
-    Some((path?, unchanged_for))
+    check_path(reader, at, path);
+    Some(Arrival { path, unchanged_for, s3: s3::read(reader, (at, path), fields.as_ref(), task) })
 }
 
 /// Requires an absolute path, because the file exists before the task's working directory does.
@@ -167,7 +187,7 @@ fn check_path(reader: &mut Reader<'_>, item: Item<'_, '_>, text: &str) {
         reader.bad_value(item, Code::Limit, message);
         return;
     }
-    if !text.starts_with('/') && !text.starts_with("${{") {
+    if !text.starts_with('/') && !text.starts_with("${{") && !text.starts_with(s3::SCHEME) {
         let message = format!("{text:?} must be an absolute path, such as /data/in/*.csv");
         reader.bad_value(item, Code::BadValue, message);
     }

@@ -52,7 +52,7 @@ pub(crate) static TRIGGER: Schema = Schema {
         },
         /// The logical dates of the workflows in `all` that belong together.
         "logical_time": {"enum": ["same_day", "same_hour", "same"], "default": "same_day"},
-        /// File to watch for on a server's machine: an absolute path, or a pattern with `*`.
+        /// File to watch for on a server's machine or in a bucket: a path, or a pattern with `*`.
         "file" | "path": {
             "anyOf": [{"$ref": "#/$defs/arrival/properties/path"}, {"$ref": "#/$defs/arrival"}],
         },
@@ -114,7 +114,7 @@ fn one<'n>(
         let text = reader.fixed(item)?;
         name = reader.name(name::any(text), item.node.place, &item.path)?;
     }
-    let source = source(reader, item, &fields)?;
+    let (source, s3) = source(reader, item, &fields)?;
     let mut scope = EventScope { source: &source, reads_headers: false };
     let when = fields.get("when").and_then(|item| when(reader, item, &mut scope));
     let params = fields.get("params").map(|item| params(reader, item, declared, &mut scope));
@@ -135,7 +135,15 @@ fn one<'n>(
             && reader.has(edition::TRIGGER_IGNORES_OVERRIDES, item),
     );
     let params = Json::new(&params.into());
-    Some(TriggerDefinition { name, source, params, when, reads_headers, ignores_overrides })
+    Some(TriggerDefinition {
+        name,
+        source,
+        params,
+        when,
+        reads_headers,
+        ignores_overrides,
+        s3: Since(s3),
+    })
 }
 
 /// The event that a trigger's templates can read.
@@ -233,12 +241,13 @@ fn check_headers(expression: &str, scope: &mut EventScope<'_>) -> Option<(String
     })
 }
 
-/// Reads whichever of `webhook`, `workflow`, `all` and `file` is set.
+/// Reads whichever of `webhook`, `workflow`, `all` and `file` is set, and the S3 settings of a `file`.
 fn source<'n>(
     reader: &mut Reader<'n>,
     item: Item<'n, '_>,
     fields: &Fields<'n, '_>,
-) -> Option<EventSource> {
+) -> Option<(EventSource, Option<Json>)> {
+    let mut s3 = None;
     let declared = ["webhook", "workflow", "file", "all"].map(|key| fields.get(key));
     let source = match declared {
         [Some(item), None, None, None] => {
@@ -254,7 +263,12 @@ fn source<'n>(
         }
         [None, None, Some(item), None] => {
             let every = fields.get("poll").map_or(Some(POLL_DEFAULT), |item| reader.duration(item));
-            let (path, unchanged_for) = sensor::arrival(reader, item)?;
+            let file = sensor::arrival(reader, item, None)?;
+            s3 = file.s3.as_ref().map(Json::new);
+            // In a stored trigger, zero selects the default.
+            let unchanged_for =
+                file.unchanged_for.map_or(DurationMs(0), |time| time.max(DurationMs(1)));
+            let path = file.path.to_owned();
             EventSource::File { path, unchanged_for, every: every?.max(PERIOD_MIN) }
         }
         [None, None, None, Some(item)] => all(reader, item, fields)?,
@@ -280,7 +294,7 @@ fn source<'n>(
             reader.bad_value(item, Code::Conflict, message);
         }
     }
-    Some(source)
+    Some((source, s3))
 }
 
 /// Reads `all` and its `logical_time`.

@@ -20,7 +20,7 @@ use url::Url;
 
 use super::egress_policy::{self, Network};
 use super::failure::Failure;
-use super::proxy::{self, Proxy};
+use super::proxy::{self, Proxies, Proxy};
 use super::tls::{self, TlsOptions};
 
 /// How long to wait for DNS before leaving a name to the proxy. Many networks with a proxy do not
@@ -75,9 +75,26 @@ pub(super) async fn direct(allowed: &[Network], url: &Url) -> Result<TcpStream, 
     let (host, port) = host_and_port(url);
     let addresses = resolve_host(allowed, host, port).await?;
     let stream = TcpStream::connect(addresses.as_slice()).await;
-    stream.map_err(|error| {
+    // Otherwise the end of a request can wait for a delayed acknowledgement.
+    stream.inspect(|stream| drop(stream.set_nodelay(true))).map_err(|error| {
         Failure::transient(format!("could not connect to {}: {error}", origin(url)))
     })
+}
+
+/// Opens a stream that is ready for requests. Also returns the proxy that will read them, if any.
+pub(super) async fn establish(
+    allowed: &[Network],
+    trust: &TlsOptions,
+    proxies: &Proxies,
+    url: &Url,
+) -> Result<(Box<dyn Io>, Option<Proxy>), Failure> {
+    let proxy = proxies.select(url)?;
+    let stream = open(allowed, url, proxy.as_ref()).await?;
+    if url.scheme() != "https" {
+        return Ok((stream, proxy));
+    }
+    // The tunnel leads to the server, which must not see the proxy's credentials.
+    Ok((Box::new(secure(trust, url, stream).await?.0), None))
 }
 
 /// Opens a stream for a request to `url`. The caller adds TLS if the URL needs it.

@@ -152,13 +152,7 @@ impl RequestOptions<'_> {
         bytes_max: usize,
     ) -> Result<Response, Failure> {
         let url = &outgoing.url;
-        let mut proxy = proxies.select(url)?;
-        let mut stream = connection::open(self.allowed, url, proxy.as_ref()).await?;
-        if url.scheme() == "https" {
-            stream = Box::new(connection::secure(self.trust, url, stream).await?.0);
-            // The tunnel leads to the server, which must not see the proxy's credentials.
-            proxy = None;
-        }
+        let (stream, proxy) = connection::establish(self.allowed, self.trust, proxies, url).await?;
         let request = request(outgoing, proxy.as_ref());
         let request = request.map_err(|error| Failure::permanent(error.to_string()))?;
         let peer = proxy.as_ref().map_or(url, |proxy| &proxy.url);
@@ -267,7 +261,10 @@ fn redirect(outgoing: &mut HttpRequest, status: StatusCode, mut to: Url) -> Resu
 }
 
 /// Builds the message for the server, or for a proxy that forwards it.
-fn request(outgoing: &HttpRequest, proxy: Option<&Proxy>) -> http::Result<Request<Full<Bytes>>> {
+pub(super) fn request(
+    outgoing: &HttpRequest,
+    proxy: Option<&Proxy>,
+) -> http::Result<Request<Full<Bytes>>> {
     let HttpRequest { method, url, headers, body } = outgoing;
     let start = if proxy.is_some() { Position::BeforeScheme } else { Position::BeforePath };
     let mut request = Request::builder()
@@ -287,7 +284,11 @@ fn request(outgoing: &HttpRequest, proxy: Option<&Proxy>) -> http::Result<Reques
     Ok(request)
 }
 
-async fn read(mut body: Incoming, peer: &Url, bytes_max: usize) -> Result<Vec<u8>, Failure> {
+pub(super) async fn read(
+    mut body: Incoming,
+    peer: &Url,
+    bytes_max: usize,
+) -> Result<Vec<u8>, Failure> {
     let mut bytes = Vec::new();
     while let Some(frame) = body.frame().await {
         let frame = frame.map_err(|error| connection::broken(peer, &error))?;

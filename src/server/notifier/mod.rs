@@ -49,9 +49,9 @@ const SHOWN_CHARS_MAX: usize = 200;
 /// Delivers alerts on behalf of one node.
 #[derive(Debug, Default)]
 pub struct Notifier {
-    keyring: Arc<Keyring>,
+    pub(crate) keyring: Arc<Keyring>,
     /// Networks allowed in addition to the default egress policy.
-    allowed: Vec<Network>,
+    pub(crate) allowed: Vec<Network>,
     /// The directory of programs that `script` channels may run.
     scripts: Option<PathBuf>,
     cluster: String,

@@ -248,7 +248,7 @@ fn prepare_with(
         "spark" if job.is_some() => spark_driver(&params, told.are_in_params(), masks, &context)?,
         kind => host.kinds.prepare(kind, &params, &context)?,
     };
-    if matches!(kind.as_str(), "http" | SENSOR_KIND) {
+    if matches!(kind.as_str(), "http" | "file" | SENSOR_KIND) {
         env.put_worker_proxies();
     }
     let built_in = BuiltIn::of(&kind, job.as_deref());

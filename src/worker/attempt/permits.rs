@@ -48,7 +48,7 @@ impl BuiltIn {
     pub(super) fn of(kind: &Name, order: Option<&JobOrder>) -> Option<Self> {
         match (kind.as_str(), order.and_then(|order| order.tracking.as_ref())) {
             ("http", _) => Some(Self::Http),
-            (SENSOR_KIND, _) => Some(Self::Sensor),
+            (SENSOR_KIND | "file", _) => Some(Self::Sensor),
             (TRACKED_KIND, None) => Some(Self::UntrackedSql),
             (TRACKED_KIND, Some(it)) => Some(Self::Sql {
                 output_bytes_max: it.output_bytes_max,
@@ -117,7 +117,7 @@ impl Attempt {
         // A setup script may exit with the same code.
         is_invalid
             .then(|| error_in(&self.place.log()))?
-            .filter(|error| error.starts_with("sql: ") || error.starts_with("look: "))
+            .filter(|error| ["sql: ", "look: ", "file: "].iter().any(|it| error.starts_with(it)))
     }
 
     /// Corrects the cause of a built-in task's exit. Returns the session's last word, for

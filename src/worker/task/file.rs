@@ -5,13 +5,16 @@
 //! ```
 //! Succeeds if any file or directory matches. Outputs the `path` and `size` of the first match by
 //! name, and the `count` of matches. With `unchanged_for_ms`, no match may have been modified
-//! within that time, which indicates that the writer has finished.
+//! within that time, which indicates that the writer has finished. With `s3`, the path is an
+//! `s3://` pattern.
 
 use std::fs::Metadata;
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
+use quorate_runtime::bucket::search::{Access, Match};
 use quorate_runtime::glob::{self, Directories, Matches};
+use quorate_runtime::http::{Network, Proxies};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -27,10 +30,16 @@ struct Params {
     path: String,
     #[serde(default)]
     unchanged_for_ms: u64,
+    s3: Option<Access>,
+    /// The worker's egress policy, which replaces any value from the workflow.
+    #[serde(default)]
+    allowed: Vec<Network>,
 }
 
 /// The kind `file`.
-pub(super) struct File;
+pub(super) struct File {
+    pub(super) allowed: Vec<Network>,
+}
 
 impl TaskKind for File {
     fn name(&self) -> &'static str {
@@ -38,33 +47,64 @@ impl TaskKind for File {
     }
 
     fn prepare(&self, params: &Value, context: &Context<'_>) -> Result<Invocation, String> {
-        read(params)?;
-        Ok(Invocation::of_child(self.name(), params, context))
+        let mut spec = params.clone();
+        if let (Some(_), Some(fields)) = (read(params)?.s3, spec.as_object_mut()) {
+            fields.insert("allowed".to_owned(), json!(self.allowed));
+        }
+        Ok(Invocation::of_child(self.name(), &spec, context))
     }
 }
 
 fn read(params: &Value) -> Result<Params, String> {
     let read = Params::deserialize(params)
         .map_err(|error| format!("invalid parameters for a file task: {error}"))?;
-    if Path::new(&read.path).is_absolute() {
+    if read.s3.is_some() || Path::new(&read.path).is_absolute() {
         return Ok(read);
+    } else if read.path.starts_with("s3://") {
+        return Err("an s3:// path needs `access_key_id` and `secret_access_key`".to_owned());
     }
     Err(format!("path {:?} is not absolute; use a path such as /data/in/*.csv", read.path))
 }
 
 /// Checks for the file and returns the outputs.
-pub(super) fn execute(params: &Value) -> Result<Outputs, Failure> {
-    let Params { path, unchanged_for_ms } = read(params).map_err(Failure::permanent)?;
+pub(super) async fn execute(params: &Value) -> Result<Outputs, Failure> {
+    let Params { path, unchanged_for_ms, s3, allowed } =
+        read(params).map_err(Failure::permanent)?;
+    let quiet = Duration::from_millis(unchanged_for_ms);
+    match s3 {
+        Some(access) => check_bucket(&path, quiet, &access, allowed).await,
+        None => check_disk(&path, quiet),
+    }
+}
+
+async fn check_bucket(
+    path: &str,
+    quiet: Duration,
+    access: &Access,
+    allowed: Vec<Network>,
+) -> Result<Outputs, Failure> {
+    let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
+    let found = access.find(path, Directories::UnlessBare, allowed, Proxies::of_task()).await;
+    // A wrong key must not look like a late file until the sensor times out.
+    let found =
+        found.map_err(|it| if it.is_transient() { it } else { Failure::invalid(it.message()) })?;
+    let is_recent = |it: &Match| now.saturating_sub(Duration::from_millis(it.modified.0)) < quiet;
+    if let Some((url, _)) = found.iter().find(|(_, it)| is_recent(it)) {
+        return Err(Failure::transient(format!("{url} is still being written")));
+    }
+    outputs(path, found.first_key_value().map(|(url, it)| (url.as_str(), it.size)), found.len())
+}
+
+fn check_disk(path: &str, quiet: Duration) -> Result<Outputs, Failure> {
     let now = SystemTime::now();
     let Matches { files, unreadable } =
-        glob::find_files(&path, Directories::UnlessBare).map_err(Failure::permanent)?;
+        glob::find_files(path, Directories::UnlessBare).map_err(Failure::permanent)?;
     let (found, misnamed): (Vec<_>, Vec<_>) =
         files.into_iter().partition(|(file, _)| file.to_str().is_some());
     let warnings = misnamed.iter().map(|(file, _)| glob::not_utf8(file)).chain(unreadable);
     warnings
         .take(WARNINGS_MAX)
         .for_each(|warning| log_line(format_args!("quorate: warning: {warning}")));
-    let quiet = Duration::from_millis(unchanged_for_ms);
     let is_recent = |about: &Metadata| {
         // A modification time in the future counts as now: the writer's clock is ahead.
         about.modified().ok().and_then(|at| now.duration_since(at).ok()).unwrap_or_default() < quiet
@@ -74,14 +114,15 @@ pub(super) fn execute(params: &Value) -> Result<Outputs, Failure> {
             return Err(Failure::transient(format!("{} is still being written", file.display())));
         }
     }
-    let Some((first, about)) = found.first() else {
+    let first = found.first().and_then(|(file, about)| Some((file.to_str()?, about.len())));
+    outputs(path, first, found.len())
+}
+
+fn outputs(path: &str, first: Option<(&str, u64)>, count: usize) -> Result<Outputs, Failure> {
+    let Some((first, size)) = first else {
         return Err(Failure::transient(format!("no file matches {path}")));
     };
-    let identity = [
-        ("path", json!(first.to_string_lossy())),
-        ("size", json!(about.len())),
-        ("count", json!(found.len())),
-    ];
+    let identity = [("path", json!(first)), ("size", json!(size)), ("count", json!(count))];
     Ok(identity.map(|(name, value)| (name.to_owned(), value)).into_iter().collect())
 }
 
@@ -93,7 +134,8 @@ mod tests {
 
     fn inspect(path: &str, unchanged_for_ms: u64) -> Result<Value, String> {
         let params = json!({"path": path, "unchanged_for_ms": unchanged_for_ms});
-        execute(&params).map(Value::from).map_err(|failure| failure.message().to_owned())
+        let found = futures_util::FutureExt::now_or_never(execute(&params)).unwrap();
+        found.map(Value::from).map_err(|failure| failure.message().to_owned())
     }
 
     #[test]

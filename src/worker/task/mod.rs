@@ -104,7 +104,7 @@ impl Invocation {
 async fn execute(kind: &str, spec: Value, identity: &AttemptIdentity) -> Result<Outputs, Failure> {
     match kind {
         "http" => http::execute(spec, identity).await,
-        "file" => file::execute(&spec),
+        "file" => file::execute(&spec).await,
         "look" => sensor::execute(spec, identity).await,
         #[cfg(feature = "sql")]
         "sql" => sql::execute(spec, identity).await,
@@ -140,8 +140,8 @@ impl Kinds {
     fn single(path: &str, settings: Settings) -> Self {
         let kinds: Vec<Box<dyn TaskKind>> = vec![
             Box::new(shell::Shell::new(path)),
-            Box::new(http::Http::new(settings.http_allow)),
-            Box::new(file::File),
+            Box::new(http::Http::new(settings.http_allow.clone())),
+            Box::new(file::File { allowed: settings.http_allow }),
             #[cfg(feature = "sql")]
             Box::new(sql::Sql),
             Box::new(uses::Uses::new(path)),

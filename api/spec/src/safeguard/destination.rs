@@ -92,7 +92,9 @@ fn work_of(task: &TaskDefinition) -> Vec<(&str, Value)> {
         let Term::Look { kind, params } = term else { return None };
         Some((kind.as_str(), params.value()))
     });
-    sensors.filter(|(kind, _)| *kind != "file").collect()
+    sensors
+        .filter(|(kind, params)| *kind != "file" || params.get(crate::s3::PARAM).is_some())
+        .collect()
 }
 
 /// Traces the parameters that choose a destination. Returns the connections among them.

@@ -46,6 +46,9 @@ pub fn secrets_named_by(state: &State, definition: &Definition) -> BTreeSet<Stri
         }
     }
     for trigger in &definition.triggers {
+        if let Some(settings) = &*trigger.s3 {
+            collect(settings, &mut found);
+        }
         if let EventSource::Webhook { secret } = &trigger.source {
             found.insert(secret.to_string());
         }

@@ -25,6 +25,10 @@ pub struct TriggerDefinition {
     /// Whether a run that overrides variables leaves the trigger alone.
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     pub ignores_overrides: Since<3, bool>,
+    /// The endpoint and the keys for an `s3://` path, as a JSON object. Each value is plain text or
+    /// one reference to a secret.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub s3: Since<3, Option<Json>>,
 }
 
 impl TriggerDefinition {
@@ -39,6 +43,7 @@ impl TriggerDefinition {
             when: Since(None),
             reads_headers: Since(false),
             ignores_overrides: Since(false),
+            s3: Since(None),
         }
     }
 }
@@ -58,7 +63,7 @@ pub enum EventSource {
         /// The result that fires the trigger.
         wanted: ExpectedResult,
     },
-    /// A new file on a server's file system.
+    /// A new file on a server's file system, or in a bucket.
     File {
         /// An absolute path or glob pattern.
         path: String,

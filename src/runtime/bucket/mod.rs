@@ -1,0 +1,190 @@
+//! Object storage: the cluster's [`Bucket`], and the [`search`] behind `s3://` file patterns.
+//!
+//! Quorate starts no multipart uploads. An abandoned one is billed but is missing from listings,
+//! and another node cannot resume it. Large content is stored as numbered segments instead.
+
+mod address;
+mod credentials;
+pub mod search;
+mod transport;
+
+use std::collections::BTreeMap;
+use std::io::ErrorKind;
+use std::ops::Range;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures_util::stream::BoxStream;
+use futures_util::{StreamExt as _, TryStreamExt as _};
+use object_store::aws::AmazonS3Builder;
+use object_store::local::LocalFileSystem;
+use object_store::path::Path;
+use object_store::prefix::PrefixStore;
+use object_store::{Error, ObjectMeta, ObjectStore, ObjectStoreExt as _};
+
+use crate::http::failure::Failure;
+use crate::http::{EVERYWHERE, Proxies, Route, TlsOptions};
+pub use address::{Endpoint, StoreUrl};
+use transport::{Transport, explain};
+
+/// The size of every segment but the last. Stored data depends on this value.
+pub const SEGMENT_BYTES: u64 = 4 << 20;
+
+/// Returns the key of a segment.
+pub fn segment_key(folder: &str, number: u64) -> String {
+    format!("{folder}/{number:06}")
+}
+
+/// Returns the number and the range of each segment, in the order of writing. Segment 0 comes
+/// last, so its presence shows that the upload has finished.
+pub fn segments(size: u64) -> impl Iterator<Item = (u64, Range<u64>)> {
+    let numbers = (1..size.div_ceil(SEGMENT_BYTES)).chain([0]);
+    numbers.map(move |at| (at, at * SEGMENT_BYTES..size.min((at + 1) * SEGMENT_BYTES)))
+}
+
+/// The operator's settings for an `s3://` store.
+#[derive(Clone, Debug, Default)]
+pub struct S3Settings {
+    pub endpoint: Option<String>,
+    pub region: Option<String>,
+    pub credentials: Option<PathBuf>,
+    pub ca: Option<PathBuf>,
+}
+
+/// The objects under a [`StoreUrl`]. Keys are relative to that URL.
+#[derive(Clone, Debug)]
+pub struct Bucket {
+    url: StoreUrl,
+    objects: Arc<dyn ObjectStore>,
+}
+
+impl Bucket {
+    /// Checks the settings, and sends no request. A directory must exist.
+    pub fn open(url: StoreUrl, settings: &S3Settings) -> Result<Self, String> {
+        let objects: Arc<dyn ObjectStore> = match &url {
+            StoreUrl::Directory(path) => {
+                path.read_dir().map_err(|error| format!("cannot read {url}: {error}"))?;
+                let files = LocalFileSystem::new_with_prefix(path);
+                Arc::new(files.map_err(|error| error.to_string())?.with_fsync(true))
+            }
+            StoreUrl::S3 { bucket, prefix } => {
+                let prefix = Path::parse(prefix).map_err(|error| error.to_string())?;
+                let built = builder(settings)?.with_bucket_name(bucket).build();
+                Arc::new(PrefixStore::new(built.map_err(|error| error.to_string())?, prefix))
+            }
+        };
+        Ok(Self { url, objects })
+    }
+
+    pub fn url(&self) -> &StoreUrl {
+        &self.url
+    }
+
+    /// Writes an object atomically and durably.
+    pub async fn put(&self, key: &str, content: Bytes) -> Result<(), Failure> {
+        self.objects.put(&key.into(), content.into()).await.map(drop).map_err(explain)
+    }
+
+    /// Reads an object that is no larger than a segment.
+    pub async fn get(&self, key: &str) -> Result<Option<Bytes>, Failure> {
+        let Some(found) = existing(self.objects.get(&key.into()).await)? else { return Ok(None) };
+        if found.meta.size > SEGMENT_BYTES {
+            return Err(Failure::permanent(format!("{}/{key} is damaged: too large", self.url)));
+        }
+        existing(found.bytes().await)
+    }
+
+    /// Returns the size of an object.
+    pub async fn size(&self, key: &str) -> Result<Option<u64>, Failure> {
+        Ok(existing(self.objects.head(&key.into()).await)?.map(|found| found.size))
+    }
+
+    /// Reads a range of segmented content. The result ends early at a missing or short segment.
+    pub async fn read(&self, folder: &str, mut range: Range<u64>) -> Result<Bytes, Failure> {
+        let mut pieces = Vec::new();
+        while !range.is_empty() {
+            let key = segment_key(folder, range.start / SEGMENT_BYTES);
+            let start = range.start % SEGMENT_BYTES;
+            let length = (range.end - range.start).min(SEGMENT_BYTES - start);
+            let read = self.objects.get_range(&key.as_str().into(), start..start + length).await;
+            let piece = match existing(read) {
+                Ok(piece) => piece.unwrap_or_default(),
+                Err(failure) if failure.is_transient() => return Err(failure),
+                // Stores refuse a range that starts past the end.
+                Err(failure) => match self.size(&key).await {
+                    Ok(Some(size)) if size <= start => Bytes::new(),
+                    _ => return Err(failure),
+                },
+            };
+            range.start =
+                if piece.len() as u64 == length { range.start + length } else { range.end };
+            pieces.push(piece);
+        }
+        Ok(if pieces.len() == 1 { pieces.remove(0) } else { pieces.concat().into() })
+    }
+
+    /// Streams the key and the size of every object under a folder, in no particular order.
+    pub fn list(&self, folder: &str) -> BoxStream<'static, Result<(String, u64), Failure>> {
+        let entry = |found: ObjectMeta| (found.location.into(), found.size);
+        self.objects.list(Some(&folder.into())).map_ok(entry).map_err(explain).boxed()
+    }
+
+    /// Collects [`Self::list`].
+    pub async fn sizes(&self, folder: &str) -> Result<BTreeMap<String, u64>, Failure> {
+        self.list(folder).try_collect().await
+    }
+
+    /// Lists the names of the folders directly under a folder.
+    pub async fn folders(&self, folder: &str) -> Result<Vec<String>, Failure> {
+        let found =
+            self.objects.list_with_delimiter(Some(&folder.into())).await.map_err(explain)?;
+        Ok(found.common_prefixes.iter().filter_map(Path::filename).map(str::to_owned).collect())
+    }
+
+    /// Deletes everything under a folder.
+    pub async fn remove(&self, folder: &str) -> Result<(), Failure> {
+        if let StoreUrl::Directory(root) = &self.url {
+            // A listing would miss the temporary files that a crash leaves.
+            return match tokio::fs::remove_dir_all(root.join(folder)).await {
+                Err(error) if error.kind() != ErrorKind::NotFound => Err(explain(error)),
+                _ => Ok(()),
+            };
+        }
+        let keys = self.objects.list(Some(&folder.into())).map_ok(|found| found.location);
+        let mut deleted = self.objects.delete_stream(keys.boxed());
+        while let Some(result) = deleted.next().await {
+            existing(result)?;
+        }
+        Ok(())
+    }
+}
+
+fn builder(settings: &S3Settings) -> Result<AmazonS3Builder, String> {
+    let endpoint = Endpoint::new(settings.endpoint.as_deref(), settings.region.as_deref())?;
+    let keys = settings.credentials.clone().ok_or(
+        "an s3:// URL needs keys; pass --object-store-credentials with a file that sets \
+         aws_access_key_id and aws_secret_access_key (AWS_* variables and instance roles are not \
+         used)",
+    )?;
+    credentials::read(&keys)?;
+    let trust = TlsOptions::with_ca(settings.ca.as_ref().map(|ca| ca.display().to_string()));
+    if settings.ca.is_some() {
+        trust.config().map_err(|failure| failure.message().to_owned())?;
+    }
+    let route = Route { allowed: EVERYWHERE.into(), trust, proxies: Proxies::of_node() };
+    Ok(AmazonS3Builder::new()
+        .with_credentials(Arc::new(credentials::KeyFile(keys)))
+        .with_http_connector(Transport::new(&endpoint, route))
+        .with_endpoint(endpoint.base())
+        .with_region(&endpoint.region)
+        // Not every compatible service has it.
+        .with_disable_bulk_delete(true))
+}
+
+fn existing<T>(result: Result<T, Error>) -> Result<Option<T>, Failure> {
+    match result {
+        Err(Error::NotFound { .. }) => Ok(None),
+        result => result.map(Some).map_err(explain),
+    }
+}

@@ -1,0 +1,186 @@
+//! Finds the objects that match an `s3://` pattern, for file sensors and triggers.
+//!
+//! This module reads listings itself. `object_store` fails a whole listing for one key with `//`,
+//! and cannot tell the folder marker `in/done/` from the file `in/done`.
+
+use std::collections::BTreeMap;
+
+use jiff::Timestamp;
+use object_store::aws::{AwsAuthorizer, AwsCredential};
+use object_store::client::HttpRequestBody;
+use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
+use quorate_model::UnixMs;
+use serde::Deserialize;
+
+use super::transport::{Transport, explain};
+use super::{Endpoint, address, credentials};
+use crate::glob::{Directories, FILES_MAX, Hidden, Pattern};
+use crate::http::failure::Failure;
+use crate::http::{Network, Proxies, Route, TlsOptions};
+use crate::protocol::secret::Secret;
+
+/// The most requests of one search. Each lists up to 1,000 keys.
+const PAGES_MAX: usize = 1_000;
+
+/// The S3 settings of a sensor or a trigger.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Access {
+    endpoint: Option<String>,
+    region: Option<String>,
+    access_key_id: Secret,
+    secret_access_key: Secret,
+    session_token: Option<Secret>,
+    ca: Option<String>,
+}
+
+/// A matching object, or the sum of the objects in a matching folder.
+#[derive(Debug)]
+pub struct Match {
+    pub size: u64,
+    pub modified: UnixMs,
+    /// Tells apart versions that were written within one second. A folder has none.
+    pub etag: Option<String>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Page {
+    is_truncated: bool,
+    next_continuation_token: Option<String>,
+    encoding_type: Option<String>,
+    #[serde(default)]
+    contents: Vec<Object>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Object {
+    key: String,
+    size: u64,
+    last_modified: String,
+    #[serde(default)]
+    e_tag: String,
+}
+
+impl Access {
+    /// Returns the matches of `s3://BUCKET/PATTERN` by their URLs.
+    pub async fn find(
+        &self,
+        text: &str,
+        directories: Directories,
+        allowed: Vec<Network>,
+        proxies: Proxies,
+    ) -> Result<BTreeMap<String, Match>, Failure> {
+        let (bucket, relative) = address::split(text).map_err(Failure::permanent)?;
+        let pattern = Pattern::new(relative, directories).map_err(Failure::permanent)?;
+        let route = Route { allowed, trust: TlsOptions::with_ca(self.ca.clone()), proxies };
+        let lister = self.lister(bucket, relative, route).map_err(Failure::permanent)?;
+        let (mut found, mut position) = (BTreeMap::new(), String::new());
+        for _ in 0..PAGES_MAX {
+            let (page, mut excluded) = (Box::pin(lister.page(&position)).await?, None);
+            for object in &page.contents {
+                excluded = visit(&pattern, bucket, object, &mut found)?;
+            }
+            if found.len() > FILES_MAX {
+                return Err(Failure::permanent(format!(
+                    "more than {FILES_MAX} files match {text:?}"
+                )));
+            }
+            // Skipping the rest of a folder makes a large archive beside the matches cost one page.
+            let past = excluded.map(|folder| format!("{folder}{}", char::MAX));
+            let past = past.filter(|past| page.contents.last().is_some_and(|it| it.key < *past));
+            position = match (past, &page.next_continuation_token) {
+                _ if !page.is_truncated => return Ok(found),
+                (Some(past), _) => parameter("start-after", &past),
+                (None, Some(token)) => parameter("continuation-token", token),
+                (None, None) => return Err(Failure::permanent("the service lacks ListObjectsV2")),
+            };
+        }
+        Err(Failure::permanent(format!(
+            "{text:?} spans more than {PAGES_MAX} pages of keys; put a longer prefix before its \
+             first wildcard"
+        )))
+    }
+
+    fn lister(&self, bucket: &str, pattern: &str, route: Route) -> Result<Lister, String> {
+        let endpoint = Endpoint::new(self.endpoint.as_deref(), self.region.as_deref())?;
+        let (id, key) = (self.access_key_id.reveal(), self.secret_access_key.reveal());
+        let keys = credentials::checked(id, key, self.session_token.as_ref().map(Secret::reveal))?;
+        let prefix = pattern.split(['*', '?', '[', '{', '\\']).next().unwrap_or_default();
+        let prefix = parameter("prefix", prefix);
+        let url = format!("{}/{bucket}?list-type=2&encoding-type=url{prefix}", endpoint.base());
+        Ok(Lister {
+            transport: Transport::new(&endpoint, route),
+            region: endpoint.region,
+            keys,
+            url,
+        })
+    }
+}
+
+fn parameter(name: &str, value: &str) -> String {
+    format!("&{name}={}", utf8_percent_encode(value, NON_ALPHANUMERIC))
+}
+
+struct Lister {
+    transport: Transport,
+    region: String,
+    keys: AwsCredential,
+    url: String,
+}
+
+impl Lister {
+    async fn page(&self, position: &str) -> Result<Page, Failure> {
+        let request = hyper::Request::get(format!("{}{position}", self.url));
+        let mut request = request.body(HttpRequestBody::empty()).map_err(explain)?;
+        let signer = AwsAuthorizer::new(&self.keys, "s3", &self.region);
+        signer.try_authorize(&mut request, None).map_err(explain)?;
+        let body = self.transport.send(request).await?.into_body();
+        let mut page: Page = quick_xml::de::from_reader(&body[..]).map_err(|_| {
+            Failure::permanent(format!(
+                "{:?} sent no S3 listing; check the endpoint",
+                self.transport
+            ))
+        })?;
+        if page.encoding_type.as_deref() == Some("url") {
+            for Object { key, .. } in &mut page.contents {
+                *key = percent_decode_str(&key.replace('+', " ")).decode_utf8_lossy().into_owned();
+            }
+        }
+        Ok(page)
+    }
+}
+
+/// Adds an object to the matches that it belongs to. Returns the folder above it in which nothing
+/// can match, if there is one.
+fn visit<'o>(
+    pattern: &Pattern,
+    bucket: &str,
+    object: &'o Object,
+    found: &mut BTreeMap<String, Match>,
+) -> Result<Option<&'o str>, Failure> {
+    let (key, size) = (object.key.as_str(), object.size);
+    let modified = object.last_modified.parse::<Timestamp>().map_err(explain)?;
+    let modified = UnixMs(modified.as_millisecond().try_into().unwrap_or_default());
+    let (mut cursor, mut start, mut is_counted) = (pattern.start(), 0, false);
+    for (end, _) in key.match_indices('/') {
+        cursor = cursor.step(&key[start..end], Hidden::Skip);
+        start = end + 1;
+        if cursor.matches_directory() {
+            let folder = found.entry(format!("s3://{bucket}/{}", &key[..end]));
+            let folder = folder.or_insert(Match { size: 0, modified, etag: None });
+            folder.size = folder.size.saturating_add(size);
+            folder.modified = folder.modified.max(modified);
+            is_counted = true;
+        }
+        if !cursor.may_descend() {
+            return Ok((!is_counted).then(|| &key[..start]));
+        }
+    }
+    if start < key.len() && cursor.step(&key[start..], Hidden::Skip).matches_file() {
+        let etag = Some(object.e_tag.trim_matches('"').chars().take(64).collect());
+        found.insert(format!("s3://{bucket}/{key}"), Match { size, modified, etag });
+    }
+    Ok(None)
+}
