@@ -17,6 +17,7 @@ mod secret;
 mod serve;
 mod shutdown;
 mod snapshot;
+mod stored_backup;
 mod systemd;
 mod verify;
 

@@ -16,10 +16,12 @@ use quorate_cli::session::connect;
 use quorate_cli::session::exit::{Exit, Failure};
 use quorate_cli::session::options::{Global, user};
 use quorate_raft::{Backup, inspect, restore};
+use quorate_runtime::bucket::S3Settings;
 use quorate_server::keyring::add_key;
 use quorate_worker::isolation::make_private;
 use serde::Serialize;
 
+use super::stored_backup::StoreArgs;
 use crate::daemon::cluster_key;
 
 /// The suffix of a backup file that is still being downloaded.
@@ -53,8 +55,10 @@ pub(crate) struct SaveArgs {
 /// Arguments of `quorate snapshot inspect`.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct InspectArgs {
-    /// Backup file
+    /// Backup file, or the URL of an object store or of a backup in it
     file: PathBuf,
+    #[command(flatten)]
+    store: StoreArgs,
     #[command(flatten)]
     output: OutputArgs,
 }
@@ -62,7 +66,7 @@ pub(crate) struct InspectArgs {
 /// Arguments of `quorate snapshot restore`.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct RestoreArgs {
-    /// Backup file
+    /// Backup file, or the URL of an object store or of a backup in it
     file: PathBuf,
     /// Data directory for the first node of the new cluster
     #[arg(long, value_name = "DIR", default_value = "quorate-data")]
@@ -70,6 +74,8 @@ pub(crate) struct RestoreArgs {
     /// Pause all workflows, so that nothing starts until you resume them
     #[arg(long)]
     paused: bool,
+    #[command(flatten)]
+    store: StoreArgs,
     #[command(flatten)]
     output: OutputArgs,
 }
@@ -99,9 +105,10 @@ pub(crate) async fn snapshot(global: &Global, verb: SnapshotVerb) -> anyhow::Res
             eprint_line(format_args!("{}", sentence(&backup)));
             warn_if_incomplete(&backup);
         }
-        SnapshotVerb::Inspect(InspectArgs { file, output }) => {
-            let backup = inspect_file(&file).await?;
-            let view = View { file: &file, at: Time(backup.at), backup: &backup };
+        SnapshotVerb::Inspect(InspectArgs { file, store, output }) => {
+            let file = store.fetch(file, S3Settings::default()).await?;
+            let backup = inspect_file(file.path(), &file.name).await?;
+            let view = View { file: &file.name, at: Time(backup.at), backup: &backup };
             print(&mut out, &output, &view)?;
             warn_if_incomplete(&backup);
         }
@@ -119,7 +126,7 @@ async fn save(global: &Global, args: &SaveArgs) -> anyhow::Result<(PathBuf, Back
     let partial = PathBuf::from(partial);
     let taken = async {
         fetch(global, args.at, &partial).await?;
-        let backup = inspect_file(&partial).await?;
+        let backup = inspect_file(&partial, &partial).await?;
         let named = || format!("quorate-{}.snapshot", backup.index).into();
         let file = args.file.clone().unwrap_or_else(named);
         fs::rename(&partial, &file)
@@ -153,20 +160,21 @@ pub(crate) async fn fetch(global: &Global, at: Option<u64>, file: &Path) -> anyh
     copy.sync_all().with_context(failed)
 }
 
-async fn inspect_file(file: &Path) -> anyhow::Result<Backup> {
+async fn inspect_file(file: &Path, name: &Path) -> anyhow::Result<Backup> {
     let path = file.to_owned();
     let looked = tokio::task::spawn_blocking(move || inspect(&path)).await?;
     looked.map_err(|error| {
         let exit =
             if error.kind() == io::ErrorKind::NotFound { Exit::NotFound } else { Exit::Error };
-        Failure::new(exit, format!("{} is not a valid backup: {error}", file.display())).into()
+        Failure::new(exit, format!("{} is not a valid backup: {error}", name.display())).into()
     })
 }
 
 async fn restored(out: &mut dyn Write, args: RestoreArgs) -> anyhow::Result<()> {
-    let RestoreArgs { file, data: folder, paused, output } = args;
-    let backup = inspect_file(&file).await?;
-    let restored = restore(&file, &folder, paused.then(user)).await?;
+    let RestoreArgs { file, data: folder, paused, store, output } = args;
+    let file = store.fetch(file, S3Settings::default()).await?;
+    let backup = inspect_file(file.path(), &file.name).await?;
+    let restored = restore(file.path(), &folder, paused.then(user)).await?;
     make_private(&folder);
     let cluster = restored.cluster.to_string();
     let body = serde_json::json!({

@@ -3,29 +3,35 @@
 use std::sync::Arc;
 
 use quorate_server::backend::NodeBackend;
-use quorate_server::backups::BackupSchedule;
+use quorate_server::backups::{BackupSchedule, Remote};
 use tokio_util::sync::CancellationToken;
 
 use super::{Config, StartError};
 
-fn schedule(config: &Config) -> Option<BackupSchedule> {
-    let (dir, data_dir) = (config.backup_dir.clone()?, config.data.clone());
-    Some(BackupSchedule { dir, every: config.backup_every, keep: config.backup_keep, data_dir })
+/// The subdirectory of the data directory in which a backup is verified before its upload.
+const STAGING: &str = "backup-staging";
+
+fn schedule(config: &Config, remote: Option<Remote>) -> Option<BackupSchedule> {
+    let dir =
+        if remote.is_some() { config.data.join(STAGING) } else { config.backup_dir.clone()? };
+    let (every, keep) = (config.backup_every, config.backup_keep);
+    Some(BackupSchedule { dir, every, keep, data_dir: config.data.clone(), remote })
 }
 
 /// Creates the backup directory. It must exist before the worker starts, to be hidden from tasks.
 pub(super) fn prepare(config: &Config) -> Result<(), StartError> {
-    let Some(schedule) = schedule(config) else { return Ok(()) };
+    let Some(schedule) = schedule(config, None) else { return Ok(()) };
     schedule.prepare().map_err(|error| StartError::BackupDir(schedule.dir, error))
 }
 
-/// Returns the task that takes the backups.
+/// Returns the task that takes the backups for the store, or else those for the directory.
 pub(super) fn run(
     config: &Config,
+    remote: Option<Remote>,
     backend: Arc<NodeBackend>,
     stop: CancellationToken,
 ) -> impl Future<Output = ()> + use<> {
-    let (schedule, status) = (schedule(config), backend.backups.clone());
+    let (schedule, status) = (schedule(config, remote), backend.backups.clone());
     async move {
         if let Some(schedule) = schedule {
             schedule.run(backend, status, stop).await;

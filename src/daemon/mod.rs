@@ -13,6 +13,7 @@ pub(crate) mod config;
 mod drain;
 mod formation;
 mod memory;
+mod object_store;
 #[cfg(test)]
 mod tests;
 
@@ -135,6 +136,9 @@ pub(crate) enum StartError {
     /// The directory for scheduled backups is unusable.
     #[error("cannot write backups to {0}: {1}; make it writable, or change --backup-dir")]
     BackupDir(PathBuf, io::Error),
+    /// The object store or one of its settings is unusable.
+    #[error("cannot use --object-store: {0}")]
+    ObjectStore(String),
     /// The cluster key or the secret keys are unusable.
     #[error(transparent)]
     Keys(#[from] KeyError),
@@ -180,6 +184,8 @@ impl Server {
         let (is_loopback, is_known) = (address.ip().is_loopback(), identity.is_some());
         bootstrap_tokens::check_file(&config, is_loopback, !is_known).map_err(StartError::Token)?;
         backups::prepare(&config)?;
+        let bucket =
+            object_store::open(&config, is_known).await.map_err(StartError::ObjectStore)?;
         let stop = CancellationToken::new();
         let is_first = config.join.is_empty() && !is_known;
         let security = cluster_key::of_node(&config, is_loopback, is_first)?;
@@ -219,7 +225,8 @@ impl Server {
             RouterOptions { node_tls: access.node_tls(), sign_in, proxy: access.proxy.clone() };
         let app = quorate_api::router_with(api_backend, tokens.gate(), options);
         let https = access.https.as_ref().map(|https| https.server_config());
-        tasks.spawn(backups::run(&config, Arc::clone(&backend), stop.clone()));
+        tasks.spawn(backups::run(&config, None, Arc::clone(&backend), stop.clone()));
+        object_store::spawn(&config, bucket, (&backend, &files), &tasks, &stop);
         let acceptor = Acceptor::new(node.clone(), Arc::clone(&sessions), backend, app, https);
         #[rustfmt::skip]
         let services = Services {

@@ -32,6 +32,7 @@ pub mod leader;
 pub(crate) mod metrics;
 pub mod metrics_history;
 pub mod notifier;
+pub mod object_store;
 pub mod oidc;
 pub mod retention;
 pub(crate) mod run_metrics;

@@ -14,6 +14,7 @@ use super::backups::BackupReport;
 use super::caps::Caps;
 use super::copies::CopiesReport;
 use super::leader::Sessions;
+use super::object_store::UploadReport;
 use super::run_metrics::RunMetrics;
 
 /// Renders all metrics of a node in the OpenMetrics text format.
@@ -23,7 +24,7 @@ pub(crate) fn metrics(
     sessions: &Sessions,
     worker: Option<&dyn WorkerProbe>,
     run_metrics: &RunMetrics,
-    (caps, backups): (&Caps, BackupReport),
+    (caps, backups, uploads): (&Caps, BackupReport, UploadReport),
     failure_tolerance: Option<u64>,
     copies: CopiesReport,
 ) -> String {
@@ -40,6 +41,7 @@ pub(crate) fn metrics(
     readings.extend(read_copies(copies));
     readings.extend(read_caps(caps, node.with_state(|state| state.workflows().len())));
     readings.extend(read_backups(backups));
+    readings.extend(read_uploads(uploads));
     readings.extend(worker.into_iter().flat_map(|worker| read_worker(worker.read())));
     let workflows = node.with_state(|state| run_metrics.workflows.series(state));
     registry.register_collector(Box::new(workflows));
@@ -298,7 +300,7 @@ fn read_backups(report: BackupReport) -> [Reading; 4] {
         ),
         gauge(
             "backup_last_success_timestamp_seconds",
-            "Unix time of the newest backup in the backup directory; 0 if there is none",
+            "Unix time of the newest backup in the backup directory or the object store; 0 if there is none",
             number(report.newest_at),
         ),
         gauge(
@@ -307,6 +309,18 @@ fn read_backups(report: BackupReport) -> [Reading; 4] {
             f64::from(report.is_incomplete),
         ),
         counter("backup_failures", "Failed attempts to take a scheduled backup", report.failures),
+    ]
+}
+
+fn read_uploads(report: UploadReport) -> [Reading; 4] {
+    let pending = "Runs that may have files to upload; 0 unless this node is the leader";
+    let lag = report.oldest.map_or(0.0, |since| since.elapsed().as_secs_f64());
+    let uploaded = "Bytes of logs and artifacts that this node uploaded";
+    [
+        gauge("object_store_pending_runs", pending, number(report.pending_runs)),
+        gauge("object_store_lag_seconds", "Age of the oldest pending upload", lag),
+        counter("object_store_uploaded_bytes", uploaded, report.bytes),
+        counter("object_store_failures", "Failed uploads, listings and deletions", report.failures),
     ]
 }
 

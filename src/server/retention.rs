@@ -12,7 +12,9 @@ use quorate_api::view::NodeRetentionView;
 use quorate_model::command::SetRetention;
 use quorate_model::plan::{Dependents, RetentionLimits, RetentionPolicy};
 use quorate_model::workflow::{RetentionSettings, RetentionSpec};
-use quorate_model::{Command, DurationMs, FormatVersion, NESTING_MAX, Name, Run, RunId, UnixMs};
+use quorate_model::{
+    Command, DurationMs, FormatVersion, LogIndex, NESTING_MAX, Name, Run, RunId, UnixMs,
+};
 use quorate_raft::{HistoryError, HistoryQuery, Node, platform};
 use quorate_runtime::output::replicas::ReplicaStore;
 use quorate_runtime::output::retention::{
@@ -22,6 +24,7 @@ use tokio::sync::Semaphore;
 use tracing::{debug, info, warn};
 
 use super::leader;
+use super::object_store::UploadStatus;
 
 /// Timeout of a proposal or a linearizable read.
 const DEADLINE: Duration = Duration::from_secs(5);
@@ -47,11 +50,12 @@ pub struct Retainer {
     config: RetentionConfig,
     /// Lets one request for verdicts run at a time, however many workers ask.
     turn: Arc<Semaphore>,
+    pub(crate) uploads: UploadStatus,
 }
 
 impl Retainer {
     pub fn new(node: Node, config: RetentionConfig) -> Self {
-        Self { node, config, turn: Arc::new(Semaphore::new(1)) }
+        Self { node, config, turn: Arc::new(Semaphore::new(1)), uploads: UploadStatus::default() }
     }
 
     pub fn node(&self) -> &Node {
@@ -171,7 +175,7 @@ impl Retainer {
             verdicts.push(if in_use.contains(&run) {
                 Verdict::InUse
             } else {
-                limits.of_run(run)?.map_or(Verdict::Deleted, RunLimits::verdict)
+                limits.of_run(run)?.map_or(Verdict::Deleted, |it| it.verdict(run, &self.uploads))
             });
         }
         // A history with gaps proves no deletion. Only the size limit applies to such a run.
@@ -223,14 +227,19 @@ struct RunLimits {
     /// The time since the run ended, or `None` while it is live.
     age: Option<DurationMs>,
     limits: RetentionLimits,
+    changed: LogIndex,
 }
 
 impl RunLimits {
-    fn verdict(self) -> Verdict {
-        let Self { workflow, age, limits } = self;
+    fn verdict(self, run: RunId, uploads: &UploadStatus) -> Verdict {
+        let Self { workflow, age, limits, changed } = self;
         let RetentionLimits { log_age, artifact_age, workflow_bytes, .. } = limits;
         let quota = workflow_bytes.map(|bytes| (workflow, bytes));
         match age {
+            // No size limit may delete files before the object store has them.
+            Some(age) if age <= log_age.max(artifact_age) && uploads.awaits(run, changed) => {
+                Verdict::InUse
+            }
             Some(_) => Verdict::Finished(FileLimits { age, log_age, artifact_age, quota }),
             None => Verdict::InUse,
         }
@@ -285,7 +294,12 @@ impl Limits {
             run = parent;
         }
         let (workflow, age) = (run.workflow.clone(), run.ended_at().map(|at| self.now.since(at)));
-        Ok(Some(RunLimits { limits: self.load(&workflow)?, workflow, age }))
+        Ok(Some(RunLimits {
+            limits: self.load(&workflow)?,
+            workflow,
+            age,
+            changed: run.changed.index,
+        }))
     }
 
     fn find(&self, id: RunId) -> Result<Option<Arc<Run>>, HistoryError> {

@@ -15,6 +15,7 @@ mod http;
 mod load;
 mod logs;
 mod nomad;
+mod object_store;
 mod options;
 mod pages;
 mod paints;
@@ -155,6 +156,7 @@ async fn measure(id: &str, scale: Scale) -> Result<Vec<Figure>> {
         "W10" => logs::ranges(scale).await,
         "W11" => project::bundle_start(scale).await,
         "W12" => project::large_input(scale).await,
+        "W13" => object_store::large_artifact(scale).await,
         "F1" => works::failover(scale).await,
         "F2" => recovery::lost_worker(scale).await,
         "R1" => remote::jobs_in_flight(scale).await,

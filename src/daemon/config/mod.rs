@@ -172,9 +172,10 @@ impl Config {
             self.oidc.as_ref(),
             self.admin_token_file.as_ref(),
             self.backup_dir.as_ref(),
+            self.object_store_credentials.as_ref(),
         ];
         let given = self.hide.iter().chain([&self.data]);
-        given.chain(keys.into_iter().flatten()).cloned().collect()
+        given.chain(keys.into_iter().flatten()).cloned().chain(self.object_store_dir()).collect()
     }
 
     /// Returns whether clients need a token, and nodes and workers need the cluster key.

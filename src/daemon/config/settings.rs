@@ -191,6 +191,19 @@ settings! {
     /// On SIGTERM, take no new tasks and wait up to this long for running ones
     drain_timeout: Span, unset("do not wait"), example("5m"), scope(Scope::Worker);
 
+    /// Keep finished logs, artifacts and scheduled backups in `s3://BUCKET/PREFIX` or
+    /// `file:///DIRECTORY`; use the same on every node
+    object_store: String, value_name("URL"), example("s3://quorate/prod");
+    /// File with the keys for an s3:// URL
+    object_store_credentials: PathBuf, example("/etc/quorate/s3.keys");
+    /// URL of the S3 service
+    object_store_endpoint: String, value_name("URL"), unset("Amazon S3"),
+        example("https://minio.example.com:9000");
+    /// Region of the bucket
+    object_store_region: String, value_name("REGION"), unset("us-east-1"), example("eu-west-1");
+    /// CA certificates of the S3 service
+    object_store_ca: PathBuf, unset("the system's"), example("/etc/quorate/s3-ca.pem");
+
     /// Write scheduled backups to this directory
     backup_dir: PathBuf, value_name("DIR"), example("/var/backups/quorate");
     /// Time between scheduled backups

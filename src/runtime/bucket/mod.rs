@@ -44,7 +44,7 @@ pub fn segments(size: u64) -> impl Iterator<Item = (u64, Range<u64>)> {
 }
 
 /// The operator's settings for an `s3://` store.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct S3Settings {
     pub endpoint: Option<String>,
     pub region: Option<String>,

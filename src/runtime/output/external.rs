@@ -4,7 +4,7 @@ use std::fmt::Debug;
 
 use async_trait::async_trait;
 
-use super::manifest::PartId;
+use super::copies::Stored;
 use crate::protocol::project::FilePart;
 
 /// One more place for copies. Readers verify its bytes like those of any other copy.
@@ -19,12 +19,12 @@ pub trait ExternalStore: Debug + Send + Sync + 'static {
     /// With a length of 0, only the size is wanted.
     async fn read(
         &self,
-        id: PartId,
+        stored: &Stored,
         path: Option<&str>,
         offset: u64,
         length: u32,
     ) -> Result<Option<FilePart>, String>;
 
     /// Returns whether the store has all files of a part. Nodes then need no further copies.
-    async fn has(&self, id: PartId) -> Result<bool, String>;
+    async fn has(&self, stored: &Stored) -> Result<bool, String>;
 }

@@ -345,7 +345,7 @@ impl Backend for NodeBackend {
             &self.sessions,
             worker,
             &self.run_metrics,
-            (&self.caps, self.backups.read()),
+            (&self.caps, self.backups.read(), self.retainer.uploads.report()),
             tolerance,
             self.copies.report(),
         )

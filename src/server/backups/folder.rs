@@ -18,7 +18,7 @@ const LOCK: &str = ".quorate-backup.lock";
 const PARTIAL: &str = ".quorate-backup.partial";
 
 const TIME_FORMAT: &str = "%Y%m%dT%H%M%SZ";
-const COMPLETE: &str = ".snapshot";
+pub(super) const COMPLETE: &str = ".snapshot";
 const INCOMPLETE: &str = ".incomplete.snapshot";
 
 /// A file dated further ahead was written under a wrong clock. It is ignored, because it would
@@ -54,8 +54,12 @@ impl Folder {
     }
 
     pub(super) fn path_of(&self, stored: Stored) -> PathBuf {
+        self.path.join(self.name_of(stored))
+    }
+
+    pub(super) fn name_of(&self, stored: Stored) -> String {
         let suffix = if stored.is_complete { COMPLETE } else { INCOMPLETE };
-        self.path.join(format!("{}{}{suffix}", self.prefix, stored.at.strftime(TIME_FORMAT)))
+        format!("{}{}{suffix}", self.prefix, stored.at.strftime(TIME_FORMAT))
     }
 
     /// Takes the lock until the file is dropped. Returns `None` if another node is writing.
@@ -73,23 +77,21 @@ impl Folder {
         let mut found = Vec::new();
         for entry in fs::read_dir(&self.path)? {
             let entry = entry?;
-            let stored = entry.file_name().to_str().and_then(|name| self.parse(name));
-            found.extend(stored.filter(|&stored| {
-                stored.at.duration_since(now) <= CLOCK_SKEW_MAX
-                    && self.path_of(stored) == entry.path()
-                    && entry.file_type().is_ok_and(|kind| kind.is_file())
-            }));
+            let stored = entry.file_name().to_str().and_then(|name| self.recognize(name, now));
+            found.extend(stored.filter(|_| entry.file_type().is_ok_and(|kind| kind.is_file())));
         }
         found.sort_unstable_by(|one, other| other.cmp(one));
         Ok(found)
     }
 
-    fn parse(&self, name: &str) -> Option<Stored> {
+    /// Parses the name of one of this cluster's backups.
+    pub(super) fn recognize(&self, name: &str, now: Timestamp) -> Option<Stored> {
         let rest = name.strip_prefix(&self.prefix)?;
         let incomplete = rest.strip_suffix(INCOMPLETE);
         let time = incomplete.or_else(|| rest.strip_suffix(COMPLETE))?;
         let at = Offset::UTC.to_timestamp(DateTime::strptime(TIME_FORMAT, time).ok()?).ok()?;
-        Some(Stored { at, is_complete: incomplete.is_none() })
+        let stored = Stored { at, is_complete: incomplete.is_none() };
+        (at.duration_since(now) <= CLOCK_SKEW_MAX && self.name_of(stored) == name).then_some(stored)
     }
 
     /// Writes and verifies a backup, and only then gives it its name. The caller holds the lock.
@@ -122,21 +124,22 @@ impl Folder {
         write().inspect_err(|_| drop(fs::remove_file(&partial)))
     }
 
-    /// Keeps the newest `keep` complete backups. Incomplete ones never displace those: at most
-    /// `keep` of them stay, until `keep` complete ones are newer. The caller holds the lock.
+    /// Deletes the [`surplus`]. The caller holds the lock.
     pub(super) fn rotate(&self, keep: u32, now: Timestamp) -> io::Result<()> {
-        let (mut complete, mut incomplete) = (0, 0);
-        for stored in self.list(now)? {
-            if complete >= keep || (!stored.is_complete && incomplete >= keep) {
-                fs::remove_file(self.path_of(stored))?;
-            } else if stored.is_complete {
-                complete += 1;
-            } else {
-                incomplete += 1;
-            }
-        }
-        Ok(())
+        surplus(self.list(now)?, keep).try_for_each(|stored| fs::remove_file(self.path_of(stored)))
     }
+}
+
+/// Returns the backups beyond the newest `keep` complete ones. Incomplete ones never displace
+/// those: at most `keep` of them stay, until `keep` complete ones are newer.
+pub(super) fn surplus(newest_first: Vec<Stored>, keep: u32) -> impl Iterator<Item = Stored> {
+    let (mut complete, mut incomplete) = (0, 0);
+    newest_first.into_iter().filter(move |stored| {
+        let is_surplus = complete >= keep || (!stored.is_complete && incomplete >= keep);
+        complete += u32::from(stored.is_complete);
+        incomplete += u32::from(!stored.is_complete);
+        is_surplus
+    })
 }
 
 /// A backup must not make the node refuse new runs.

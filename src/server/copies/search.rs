@@ -152,14 +152,14 @@ impl Copies {
             ..range.clone()
         };
         if Manifest::named(range.path.as_deref()).is_none() {
-            return self.fetch_once(place, at(range.offset), ANSWER_MAX).await;
+            return self.fetch_once(place, stored, at(range.offset), ANSWER_MAX).await;
         }
         // A copy from an earlier release has no manifest, so its node reads all its files.
         let timeout = if stored.checksum.is_some() { ANSWER_MAX } else { PROJECT_ANSWER_MAX };
         let mut all = Vec::new();
         loop {
             let FilePart { bytes, size } =
-                self.fetch_once(place, at(all.len() as u64), timeout).await?;
+                self.fetch_once(place, stored, at(all.len() as u64), timeout).await?;
             all.extend_from_slice(&bytes);
             if bytes.is_empty() || all.len() as u64 >= size.min(range.length.into()) {
                 return Ok(FilePart { bytes: all.into(), size });
@@ -170,6 +170,7 @@ impl Copies {
     async fn fetch_once(
         &self,
         place: &Place,
+        stored: &Stored,
         range: FileRange,
         timeout: Duration,
     ) -> Result<FilePart, Miss> {
@@ -194,7 +195,7 @@ impl Copies {
             }
             Place::External => {
                 let store = self.external.get().ok_or(Miss::Absent)?;
-                let read = store.read(range.id, range.path.as_deref(), range.offset, range.length);
+                let read = store.read(stored, range.path.as_deref(), range.offset, range.length);
                 read.await.map_err(Miss::Unavailable)?.ok_or(Miss::Absent)
             }
         }

@@ -152,7 +152,7 @@ impl Survey<'_> {
     /// Repairs a part if that is allowed, and returns the problem that remains.
     async fn settle(&self, (stored, row): &Row) -> Option<Shortfall> {
         if let Some(store) = self.copies.external.get()
-            && store.has(stored.id).await == Ok(true)
+            && store.has(stored).await == Ok(true)
         {
             return None;
         }

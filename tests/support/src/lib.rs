@@ -17,6 +17,7 @@ pub mod gate;
 #[cfg(feature = "kubernetes")]
 pub mod kubernetes;
 pub mod machine;
+pub mod minio;
 pub mod ports;
 pub mod proxy;
 pub mod site;

@@ -1,0 +1,160 @@
+//! Restores from the store, and retention beside other clusters.
+
+use std::fs;
+
+use quorate_test_support::gate::Gate;
+use quorate_test_support::minio::files_under;
+use quorate_test_support::skip::skipped;
+
+use crate::harness::{Node, await_backup, await_uploads, contents, eventually, minio, store_flags};
+
+/// Its last task fails until the file `open` exists. `OUTSIDE` survives the cluster.
+const PIPELINE: &str = r#"
+tasks:
+  - id: make
+    retry: {limit: 1, delay: 100ms}
+    run: |
+      seq "$QUORATE_ATTEMPT" 9000
+      test "$QUORATE_ATTEMPT" = 2
+      mkdir out
+      head -c 9000001 /dev/urandom > out/large
+      head -c 70001 /dev/urandom > 'out/ä b#1%2F?'
+      : > out/empty
+      echo first > out/a
+      mkdir OUTSIDE/made/make
+      cp -r out OUTSIDE/made/make
+    artifacts: [out]
+  - id: each
+    for_each: [x, y]
+    env: {ITEM: "${{ item }}"}
+    run: echo "item $ITEM"
+  - id: use
+    needs: [make, each]
+    inputs: [make]
+    run: |
+      test -e OUTSIDE/open
+      mkdir OUTSIDE/used/make
+      cp -r out OUTSIDE/used/make
+"#;
+
+const SMALL: &str = "run: echo hello | tee file\nartifacts: [file]\n";
+
+fn grow(first: Node, flags: &str) -> [Node; 3] {
+    let key = first.path("data/cluster.key");
+    let key =
+        if key.exists() { format!(" --cluster-key {}", key.display()) } else { String::new() };
+    let flags = format!("{flags} --join {}{key}", first.address);
+    [first, Node::started(&flags), Node::started(&flags)]
+}
+
+/// Returns the sorted log lines of all runs, including child runs.
+fn all_logs(node: &Node) -> Vec<String> {
+    let mut lines = Vec::new();
+    for run in node.run("ls --children -q").exits(0).out.lines() {
+        let logs = node.run(&format!("logs {run} --timestamps")).exits(0).out;
+        lines.extend(logs.lines().map(|line| format!("{run} {line}")));
+    }
+    lines.sort();
+    lines
+}
+
+#[test]
+fn three_wiped_nodes_get_every_run_log_and_artifact_back() {
+    let _gate = Gate::one();
+    let Some(minio) = minio() else { return skipped() };
+    let flags = format!("{} --backup-every 2s --backup-keep 2", store_flags(&minio));
+    let nodes = grow(Node::started(&flags), &flags);
+    let outside = tempfile::tempdir().unwrap();
+    let [made, used] = ["made", "used"].map(|name| outside.path().join(name));
+    [&made, &used].into_iter().for_each(|folder| fs::create_dir(folder).unwrap());
+    let run =
+        nodes[0].submit("pipe", &PIPELINE.replace("OUTSIDE", outside.path().to_str().unwrap()));
+    assert_ne!(nodes[0].run(&format!("wait {run}")).code, Some(0));
+    let task = |at| format!("  - {{id: t{at}, run: echo {at} | tee file, artifacts: [file]}}\n");
+    let wide =
+        nodes[1].succeed("wide", &format!("tasks:\n{}", String::from_iter((0..340).map(task))));
+    let logs = all_logs(&nodes[0]);
+    assert!(logs.len() > 9_340 && logs.iter().any(|line| line.ends_with("item y")));
+    await_uploads(&nodes.each_ref());
+    await_backup(&nodes[0]);
+    let count = |text: &str| minio.keys().iter().filter(|key| key.contains(text)).count();
+    assert_eq!(count(&wide), 1_020);
+    eventually("old backups are deleted", || count(".snapshot/") == 2);
+    drop(nodes);
+
+    let mut first = Node::new();
+    first.restore(&format!("s3://lake/prod {}", minio.flags())).exits(0);
+    first.start(&flags);
+    let nodes = grow(first, &flags);
+    assert!(all_logs(&nodes[1]) == logs);
+    nodes[2].run(&format!("logs {run} make --attempt 1")).exits(0).prints("1\n2\n3\n");
+    assert!(nodes[2].artifacts(&run) == contents(&made));
+    let expected = (0..340).map(|at| (format!("t{at}/file"), format!("{at}\n").into_bytes()));
+    assert_eq!(nodes[0].artifacts(&wide), expected.collect());
+    fs::write(outside.path().join("open"), "").unwrap();
+    nodes[0].run(&format!("retry {run} --wait")).exits(0);
+    assert!(contents(&used) == contents(&made) && contents(&used).len() == 4);
+    eventually("the cluster is healthy", || nodes[0].run("cluster health").code == Some(0));
+
+    await_uploads(&nodes.each_ref());
+    assert_eq!(count(&wide), 2 * 1_020);
+    nodes[0].run(&format!("delete run/{wide}")).exits(0);
+    eventually("both pages of the new cluster's keys are deleted", || count(&wide) == 1_020);
+}
+
+#[test]
+fn restored_cluster_leaves_the_objects_of_its_running_origin_alone() {
+    let _gate = Gate::light();
+    let store = tempfile::tempdir().unwrap();
+    let url = format!("file://{}", store.path().display());
+    let flags = format!("--object-store {url}");
+    // These runs are older than the store.
+    let mut origin = Node::started("--dev");
+    let [kept, deleted] = ["kept", "deleted"].map(|name| origin.succeed(name, SMALL));
+    origin.start(&flags);
+    await_uploads(&[&origin]);
+    eventually("a backup exists", || origin.metric("backup_last_success_timestamp_seconds") > 0.0);
+    origin.succeed("newer", SMALL);
+    await_uploads(&[&origin]);
+    let folder = fs::read_dir(store.path()).unwrap().next().unwrap().unwrap().path();
+    let before = contents(&folder.join("runs"));
+    assert_eq!(before.len(), 9);
+
+    let mut clone = Node::new();
+    let own = store.path().join(clone.restore(&url).exits(0).word());
+    clone.start(&flags);
+    await_uploads(&[&clone]);
+    clone.run(&format!("delete run/{deleted}")).exits(0);
+    eventually("the clone deletes its copy", || files_under(&own.join("runs")).len() == 3);
+    assert_eq!(contents(&folder.join("runs")), before);
+
+    eventually("a backup exists", || clone.metric("backup_last_success_timestamp_seconds") > 0.0);
+    let refused = Node::new().restore(&url).exits(1).prints_stderr("several clusters");
+    let listed = refused.err.split_whitespace().last().unwrap();
+    clone.run(&format!("snapshot inspect {listed}")).exits(0).prints(listed);
+    Node::new().restore(&format!("file://{}", folder.display())).exits(0);
+
+    drop(origin);
+    fs::remove_dir_all(folder).unwrap();
+    assert_eq!(Vec::from_iter(clone.artifacts(&kept).into_values()), [b"hello\n"]);
+    let log = files_under(&own).into_iter().find(|file| file.contains("/logs/")).unwrap();
+    let text = fs::read_to_string(own.join(&log)).unwrap();
+    fs::write(own.join(log), text.replace("hello", "jello")).unwrap();
+    let read = clone.run(&format!("logs {kept}")).prints_stderr("object store is damaged");
+    assert!(!read.out.contains("jello"));
+}
+
+#[test]
+fn artifacts_expire_in_the_store_while_logs_stay() {
+    let _gate = Gate::light();
+    let Some(minio) = minio() else { return skipped() };
+    let mut node = Node::started(&store_flags(&minio));
+    let run = node.succeed("small", SMALL);
+    await_uploads(&[&node]);
+    let has = |text: &str| minio.keys().iter().any(|key| key.contains(text));
+    assert!(has("/artifacts/"));
+    node.start(&format!("{} --retention-artifact-age 1s", store_flags(&minio)));
+    eventually("the artifacts expire", || !has("/artifacts/"));
+    assert!(has(&format!("{run}/logs/")));
+    assert_eq!(node.metric("object_store_uploaded_bytes_total"), 0.0);
+}
