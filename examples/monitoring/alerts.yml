@@ -123,7 +123,7 @@ groups:
         for: 15m
         labels: {severity: critical}
         annotations:
-          summary: "the backup directory of {{ $labels.instance }} has no recent backup"
+          summary: "the backup directory or object store of {{ $labels.instance }} has no recent backup"
           action: "search that node's log for 'scheduled backup failed'"
       - alert: QuorateBackupFailing
         expr: increase(quorate_backup_failures_total[10m]) > 0
@@ -151,6 +151,12 @@ groups:
         annotations:
           summary: "{{ $value }} logs or artifacts have no intact copy"
           action: "quorate cluster health -o json lists the runs; rerun or delete them, and check the disks"
+      - alert: QuorateUploadsLate
+        expr: quorate_object_store_lag_seconds > 1800
+        labels: {severity: warning}
+        annotations:
+          summary: "logs and artifacts have waited 30 minutes for their upload on {{ $labels.instance }}"
+          action: "search that node's log for 'object store operation failed'; watch the disks meanwhile"
       - alert: QuorateRunLimit
         expr: |
           max(quorate_runs_open / quorate_runs_open_limit) > 0.9

@@ -49,7 +49,9 @@ fn wrong_key_or_bucket_stops_a_new_node_and_a_restore() {
 #[test]
 fn tasks_see_neither_the_keys_nor_the_directory() {
     let _gate = Gate::light();
-    let Some(minio) = minio().filter(|_| !lacks(Need::NEED)) else { return skipped() };
+    let Some(minio) = minio().filter(|_| !lacks(Need::MountNamespace(None))) else {
+        return skipped();
+    };
     let mut node = Node::started(&store_flags(&minio));
     let run =
         node.succeed("keys", &format!("run: env; cat {} || true", minio.key_file().display()));
