@@ -60,7 +60,7 @@ pub(super) async fn worker(
             return worker.stop(PATIENCE).await;
         }
         let is_drained = match drain_timeout {
-            Some(limit) => worker.drain(limit).await,
+            Some(limit) => worker.drain_and_copy(limit).await,
             None => false,
         };
         if hands_over_tasks(is_drained) {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use tokio::sync::oneshot;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::WorkerHandle;
 use crate::agent::AgentCommand;
@@ -44,5 +44,19 @@ impl WorkerHandle {
             tracing::info!(attempts, "some task logs have no copy on another node");
         }
         true
+    }
+
+    /// Like [`drain`](Self::drain), for a worker whose disk belongs to no node. While it has a
+    /// lease, it spends the rest of `limit` on copying its files.
+    pub async fn drain_and_copy(&self, limit: Duration) -> bool {
+        let (deadline, probe) = (Instant::now() + limit, self.probe());
+        let is_drained = self.drain(limit).await;
+        while self.probe.logs.uncopied.len() > 0
+            && probe.read().lease_left.is_some()
+            && Instant::now() < deadline
+        {
+            sleep(COPIES_RECHECK).await;
+        }
+        is_drained
     }
 }
