@@ -20,7 +20,7 @@ pub(crate) fn set_key(node: &Node, key: &str) {
 }
 
 /// A workflow that prints the outputs of its sensor.
-fn sensor(condition: &str) -> String {
+pub(crate) fn sensor(condition: &str) -> String {
     let outputs = ["path", "size", "count"].map(|it| format!("${{{{ tasks.see.outputs.{it} }}}}"));
     format!(
         "tasks:\n  - {{id: see, wait: {{{condition}, poll: 1s}}}}\n  \
@@ -111,7 +111,7 @@ fn trigger_starts_one_run_per_object_across_a_wrong_key_and_a_restart() {
     node.user.run_with_stdin("quorate secret set LAKE --workflow inbox", KEY).exits(0);
     let read = || fs::read_to_string(&ledger).unwrap();
     eventually("the first run starts", || read().contains("a.csv 1"));
-    node.run("wait @last").exits(0);
+    node.run(&format!("wait {}", node.run("ls -q").word())).exits(0);
 
     node.kill();
     minio.put("in/b.csv", "12");

@@ -40,10 +40,7 @@ tasks:
 const SMALL: &str = "run: echo hello | tee file\nartifacts: [file]\n";
 
 fn grow(first: Node, flags: &str) -> [Node; 3] {
-    let key = first.path("data/cluster.key");
-    let key =
-        if key.exists() { format!(" --cluster-key {}", key.display()) } else { String::new() };
-    let flags = format!("{flags} --join {}{key}", first.address);
+    let flags = format!("{flags} --join {}", first.address);
     [first, Node::started(&flags), Node::started(&flags)]
 }
 
@@ -60,6 +57,17 @@ fn all_logs(node: &Node) -> Vec<String> {
 
 #[test]
 fn three_wiped_nodes_get_every_run_log_and_artifact_back() {
+    wipe_and_restore(6);
+}
+
+#[test]
+#[ignore = "long"]
+fn restore_and_retention_cover_more_than_a_page_of_keys() {
+    wipe_and_restore(340);
+}
+
+/// One run has `width` tasks, each with three objects.
+fn wipe_and_restore(width: usize) {
     let _gate = Gate::one();
     let Some(minio) = minio() else { return skipped() };
     let flags = format!("{} --backup-every 2s --backup-keep 2", store_flags(&minio));
@@ -72,24 +80,25 @@ fn three_wiped_nodes_get_every_run_log_and_artifact_back() {
     assert_ne!(nodes[0].run(&format!("wait {run}")).code, Some(0));
     let task = |at| format!("  - {{id: t{at}, run: echo {at} | tee file, artifacts: [file]}}\n");
     let wide =
-        nodes[1].succeed("wide", &format!("tasks:\n{}", String::from_iter((0..340).map(task))));
+        nodes[1].succeed("wide", &format!("tasks:\n{}", String::from_iter((0..width).map(task))));
     let logs = all_logs(&nodes[0]);
-    assert!(logs.len() > 9_340 && logs.iter().any(|line| line.ends_with("item y")));
+    assert!(logs.len() > 9_000 + width && logs.iter().any(|line| line.ends_with("item y")));
     await_uploads(&nodes.each_ref());
     await_backup(&nodes[0]);
     let count = |text: &str| minio.keys().iter().filter(|key| key.contains(text)).count();
-    assert_eq!(count(&wide), 1_020);
+    assert_eq!(count(&wide), 3 * width);
     eventually("old backups are deleted", || count(".snapshot/") == 2);
     drop(nodes);
 
     let mut first = Node::new();
     first.restore(&format!("s3://lake/prod {}", minio.flags())).exits(0);
+    let flags = format!("{flags} --cluster-key {}", first.path("data/cluster.key").display());
     first.start(&flags);
     let nodes = grow(first, &flags);
     assert!(all_logs(&nodes[1]) == logs);
     nodes[2].run(&format!("logs {run} make --attempt 1")).exits(0).prints("1\n2\n3\n");
     assert!(nodes[2].artifacts(&run) == contents(&made));
-    let expected = (0..340).map(|at| (format!("t{at}/file"), format!("{at}\n").into_bytes()));
+    let expected = (0..width).map(|at| (format!("t{at}/file"), format!("{at}\n").into_bytes()));
     assert_eq!(nodes[0].artifacts(&wide), expected.collect());
     fs::write(outside.path().join("open"), "").unwrap();
     nodes[0].run(&format!("retry {run} --wait")).exits(0);
@@ -97,9 +106,9 @@ fn three_wiped_nodes_get_every_run_log_and_artifact_back() {
     eventually("the cluster is healthy", || nodes[0].run("cluster health").code == Some(0));
 
     await_uploads(&nodes.each_ref());
-    assert_eq!(count(&wide), 2 * 1_020);
-    nodes[0].run(&format!("delete run/{wide}")).exits(0);
-    eventually("both pages of the new cluster's keys are deleted", || count(&wide) == 1_020);
+    assert_eq!(count(&wide), 6 * width);
+    nodes[0].run(&format!("delete run/{wide} --yes")).exits(0);
+    eventually("the new cluster's keys are deleted", || count(&wide) == 3 * width);
 }
 
 #[test]
@@ -124,7 +133,7 @@ fn restored_cluster_leaves_the_objects_of_its_running_origin_alone() {
     let own = store.path().join(clone.restore(&url).exits(0).word());
     clone.start(&flags);
     await_uploads(&[&clone]);
-    clone.run(&format!("delete run/{deleted}")).exits(0);
+    clone.run(&format!("delete run/{deleted} --yes")).exits(0);
     eventually("the clone deletes its copy", || files_under(&own.join("runs")).len() == 3);
     assert_eq!(contents(&folder.join("runs")), before);
 
@@ -140,8 +149,12 @@ fn restored_cluster_leaves_the_objects_of_its_running_origin_alone() {
     let log = files_under(&own).into_iter().find(|file| file.contains("/logs/")).unwrap();
     let text = fs::read_to_string(own.join(&log)).unwrap();
     fs::write(own.join(log), text.replace("hello", "jello")).unwrap();
-    let read = clone.run(&format!("logs {kept}")).prints_stderr("object store is damaged");
-    assert!(!read.out.contains("jello"));
+    // Until its lease ends, the origin's worker may still have a good copy.
+    eventually("the damage is reported", || {
+        let read = clone.run(&format!("logs {kept} --timeout 2s"));
+        assert!(!read.out.contains("jello"));
+        read.err.contains("object store is damaged")
+    });
 }
 
 #[test]

@@ -7,7 +7,7 @@ use quorate_test_support::ports;
 use quorate_test_support::skip::{lacks, missing, skipped};
 
 use crate::harness::{Node, await_uploads, minio, store_flags};
-use crate::patterns::{file, set_key};
+use crate::patterns::{file, sensor, set_key};
 
 fn assert_refused(flags: &str, expected: &str) {
     let node = Node::new();
@@ -73,8 +73,7 @@ fn private_ca_is_trusted_only_where_it_is_set() {
     let node = Node::started(&format!("--dev {} --object-store-ca {ca}", store_flags(&minio)));
     set_key(&node, KEY);
     minio.put("ready", KEY_ID);
-    node.succeed("sensor", &format!("wait: {{file: {{{}, ca: {ca}}}}}", file(&minio, "ready")));
-    node.succeed("logged", "run: echo hello");
+    node.succeed("sensor", &sensor(&format!("file: {{{}, ca: {ca}}}", file(&minio, "ready"))));
     await_uploads(&[&node]);
     let untrusted = node.run(&format!("snapshot inspect s3://lake/prod {}", minio.flags()));
     untrusted.exits(1).prints_stderr("TLS handshake");

@@ -52,7 +52,9 @@ fn parse(text: &str) -> Result<AwsCredential, String> {
     for (name, value) in text.split(['\n', '\r']).filter_map(|line| line.split_once('=')) {
         let name = name.trim().trim_start_matches("export ").trim();
         let Some(at) = NAMES.iter().position(|it| it.eq_ignore_ascii_case(name)) else { continue };
-        let value = value.trim();
+        let value = [" #", " ;"].iter().fold(value.trim(), |value, comment| {
+            value.split_once(comment).map_or(value, |(before, _)| before.trim_end())
+        });
         let unquoted = |quote| value.strip_prefix(quote)?.strip_suffix(quote);
         if found[at].replace(unquoted('"').or_else(|| unquoted('\'')).unwrap_or(value)).is_some() {
             return Err(format!("{} is set twice; keep only one profile", NAMES[at]));

@@ -62,14 +62,16 @@ impl NodeBackend {
             (Some(chunk), _) | (None, Ok(chunk)) => return Ok(chunk),
             (None, Err(missing)) => self.lost(record.worker, missing),
         };
-        if self.node.cluster_version() < FormatVersion::V3 {
+        // Nodes of earlier releases fail the next search, so only its success counts then.
+        let is_mixed = self.node.cluster_version() < FormatVersion::V3;
+        if is_mixed && !self.copies.has_external() {
             return Err(missing);
         }
         // There may be a copy in the object store, or on a node that did not respond.
         let found = self.copies.chunk(record, read).await;
         // A lost attempt rarely has a copy, so its readers do not wait for that node.
         found.map_err(|error| match error {
-            ReadError::Unavailable(_) if record.outcome != Outcome::Lost => error,
+            ReadError::Unavailable(_) if record.outcome != Outcome::Lost && !is_mixed => error,
             ReadError::Unavailable(_) | ReadError::NotFound(_) => missing,
         })
     }

@@ -206,15 +206,20 @@ impl NodeBackend {
         offset: u64,
     ) -> Result<FilePart, ReadError> {
         let stored = stored.ok_or_else(not_saved)?;
-        if stored.checksum.is_none() {
-            let read = Box::pin(self.read_unverified(transfer, artifact, offset)).await;
-            if read.is_ok() || self.node.cluster_version() < FormatVersion::V3 {
-                return read;
-            }
+        let search = Box::pin(async {
+            let file = self.copies.open(stored, Some(&artifact.path)).await?;
+            let bytes = self.copies.read(stored, &file, offset, RANGE_BYTES_MAX).await?;
+            Ok::<_, ReadError>(FilePart { bytes, size: file.size })
+        });
+        if stored.checksum.is_some() {
+            return search.await;
         }
-        let file = self.copies.open(stored, Some(&artifact.path)).await?;
-        let bytes = self.copies.read(stored, &file, offset, RANGE_BYTES_MAX).await?;
-        Ok(FilePart { bytes, size: file.size })
+        match Box::pin(self.read_unverified(transfer, artifact, offset)).await {
+            Err(_) if self.node.cluster_version() >= FormatVersion::V3 => search.await,
+            // Nodes of earlier releases fail the search, so only its success counts.
+            Err(missing) if self.copies.has_external() => search.await.map_err(|_| missing),
+            read => read,
+        }
     }
 
     /// Reads with the requests that release 0.2.0 knows. Copies come first: they have checksums,
