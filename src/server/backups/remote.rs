@@ -74,7 +74,8 @@ impl Writer {
         let mut removed = Ok(());
         if wait.is_zero() {
             for stored in useless.drain(..) {
-                removed = removed.and(bucket.remove(&folder(stored)).await);
+                let result = bucket.remove(&folder(stored)).await;
+                removed = removed.and(result);
             }
             let Some((stored, file)) = self.stage().await? else { return Ok(RETRY_AFTER) };
             self.upload(bucket, &folder(stored), Arc::new(file)).await?;
