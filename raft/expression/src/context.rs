@@ -28,6 +28,41 @@ pub struct Context {
 pub trait Lookup: fmt::Debug + Send + Sync + 'static {
     /// Returns the value for a key, if there is one. The [`Context`] caches the answer.
     fn get(&self, key: &str) -> Option<Value>;
+
+    /// Like [`get`](Self::get). Override it to reuse a large value that is already converted.
+    fn get_shared(&self, key: &str) -> Option<SharedValue> {
+        self.get(key).as_ref().map(SharedValue::new)
+    }
+}
+
+/// An immutable value in the form that the engine reads. Cheap to clone.
+#[derive(Clone, Debug)]
+pub struct SharedValue(Item);
+
+impl SharedValue {
+    /// Converts a JSON value.
+    #[must_use]
+    pub fn new(value: &Value) -> Self {
+        Self(Item::from(Serde(value)))
+    }
+
+    /// Builds a map without copying its values.
+    #[must_use]
+    pub fn map(fields: BTreeMap<&str, Self>) -> Self {
+        Self(Item::from_pairs(fields.into_iter().map(|(key, value)| (key, value.0))))
+    }
+
+    /// Returns a field of a map, if it is a string.
+    #[must_use]
+    pub fn string(&self, key: &str) -> Option<String> {
+        self.0.get_attr(key).ok()?.as_str().map(str::to_owned)
+    }
+
+    /// Converts the value back to JSON.
+    #[must_use]
+    pub fn to_json(&self) -> Value {
+        serde_json::to_value(&self.0).unwrap_or_default()
+    }
 }
 
 /// The combined result of a task's finished upstream tasks, as tested by `success()` and
@@ -89,6 +124,11 @@ impl Context {
         self.insert(name, Item::from(Serde(value)));
     }
 
+    /// Sets a name to a value without copying it.
+    pub fn set_shared(&mut self, name: &'static str, value: SharedValue) {
+        self.insert(name, value.0);
+    }
+
     /// Sets a name to a lazily evaluated map.
     pub fn set_lookup(&mut self, name: &'static str, values: Arc<dyn Lookup>) {
         self.insert(name, Item::from_object(CachedLookup { values, cache: Mutex::default() }));
@@ -136,7 +176,7 @@ impl Object for CachedLookup {
         if let Some(cached) = cache().get(key) {
             return cached.clone();
         }
-        let value = self.values.get(key).map(|value| Item::from(Serde(value)));
+        let value = self.values.get_shared(key).map(|value| value.0);
         if value.is_some() || key.len() <= MISSING_KEY_BYTES_MAX {
             cache().insert(key.to_owned(), value.clone());
         }

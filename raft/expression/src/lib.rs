@@ -41,7 +41,7 @@ mod time;
 mod window;
 pub mod words;
 
-pub use context::{Context, Lookup, Outcome, RunFacts};
+pub use context::{Context, Lookup, Outcome, RunFacts, SharedValue};
 pub use cron::{ClockChange, Cron, CronError, Dialect, Repeated};
 pub use date_format::check_format;
 pub use days::{DaySet, DaysError, WorkingDays};

@@ -44,6 +44,8 @@ pub mod workflow {
 pub use compat::mutant;
 #[doc(hidden)]
 pub use compat::root::*;
+#[doc(hidden)]
+pub use types::work::measure as measure_work;
 
 pub use apply::command::Command;
 pub use apply::entry::{Applied, Entry, Request};

@@ -32,7 +32,10 @@ pub(super) async fn run(
         arrivals.borrow_and_update();
         let (available, outdated) = (sessions.with_queue_space(), sessions.outdated());
         let mut cap = ChildCap::new(&caps);
-        let draft = node.with_state(|state| draft(state, &available, &outdated, &mut cap));
+        let draft = node.with_state(|state| {
+            turn.trim(state);
+            draft(state, &available, &outdated, &mut cap).with_cache(&turn)
+        });
         let planned = evaluate(draft).await;
         let commands = waits::add_history(&node, planned).await;
         let commands = children::reuse_finished_tasks(&node, commands).await;

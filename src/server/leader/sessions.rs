@@ -23,6 +23,7 @@ use quorate_api::backend::{Chunk, ReadError, WorkerLiveness, WorkerOrigin};
 use quorate_api::view::Isolation;
 use quorate_model::command::{RegisterWorker, ReportTask};
 use quorate_model::format::Since;
+use quorate_model::plan::ParseCache;
 use quorate_model::{Answer, DurationMs, Epoch, FormatVersion, Rejection, Reply, State, WorkerId};
 use quorate_raft::{Node, platform};
 use quorate_runtime::protocol::link::Link;
@@ -61,7 +62,7 @@ pub struct Sessions {
     /// Incremented when a worker connects or its ability to start tasks changes.
     arrivals: watch::Sender<u64>,
     /// Held from the start of a plan until it is applied, so that no two plans use the same slot.
-    pub(super) planning: tokio::sync::Mutex<()>,
+    pub(super) planning: tokio::sync::Mutex<ParseCache>,
 }
 
 #[derive(Debug, Default)]

@@ -25,7 +25,7 @@ pub struct Bench {
 }
 
 impl Bench {
-    fn apply(&mut self, commands: Vec<Command>) -> Applied {
+    pub fn apply(&mut self, commands: Vec<Command>) -> Applied {
         self.index += 1;
         self.transitions += u32::try_from(commands.len()).expect("the count fits");
         let requests = commands.into_iter().map(Request::from).collect();
@@ -44,7 +44,7 @@ impl Bench {
         self.apply(vec![Command::StartRun(Box::new(start))]);
     }
 
-    fn register(&mut self) {
+    pub fn register(&mut self) {
         let (name, lease) = (notation::name("node"), DurationMs(10_000));
         let (last, labels, slots) = (None, [].into(), 10_000);
         let (containment, resources) = (Containment::Pidns, Resources::default());
@@ -97,7 +97,7 @@ impl Bench {
     }
 }
 
-fn report(effect: &Effect) -> Command {
+pub fn report(effect: &Effect) -> Command {
     let &(Effect::Start(dispatch) | Effect::Stop(dispatch, _)) = effect;
     let Dispatch { task, attempt, token, worker, epoch } = dispatch;
     let (outcome, usage) = (Outcome::Succeeded { outputs: None }, Usage::default());

@@ -58,7 +58,9 @@ fn replace_oldest(state: &mut State, output: &mut Output, by: RunId, limit: u32)
 /// Files a run in its group by status, and marks the group for [`fill`] after the command.
 pub(crate) fn reindex(state: &mut State, output: &mut Output, id: RunId) {
     let Some(run) = state.runs.get(&id) else { return };
-    output.changed_groups.extend(index_run(&mut state.groups.by_name, id, run));
+    let Some(group) = index_run(&mut state.groups.by_name, id, run) else { return };
+    state.index_queue(&group);
+    output.changed_groups.insert(group);
 }
 
 /// Applies the limit of a workflow's new version to its waiting runs, where it is above their own.

@@ -1,6 +1,6 @@
 //! The side effects and pending work that the commands of one entry accumulate.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::state::concurrency::GroupKey;
 use crate::types::audit::AuditRecord;
@@ -28,7 +28,15 @@ pub(crate) struct Output {
     /// Concurrency groups in which a queued run may now be able to start.
     pub(crate) changed_groups: BTreeSet<GroupKey>,
     /// Changed runs whose waiting tasks have not been notified yet.
-    pub(crate) changed_runs: BTreeSet<RunId>,
+    pub(crate) changed_runs: BTreeMap<RunId, RunChange>,
+}
+
+/// The part of a run that has changed.
+#[derive(Debug)]
+pub(crate) enum RunChange {
+    /// Only the tasks at these positions, which have ended.
+    Tasks(Vec<usize>),
+    Whole,
 }
 
 impl Output {

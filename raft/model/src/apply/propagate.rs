@@ -247,7 +247,7 @@ fn mark_ended(state: &mut State, output: &mut Output, task: TaskId, end: TaskEnd
         alert::task_timed_out(state, task);
     }
     output.events.push(Event::Task(task));
-    wait::mark_changed(state, output, task.run);
+    wait::mark_task_ended(state, output, task);
 }
 
 fn end_run_if_done(state: &mut State, output: &mut Output, id: RunId) {

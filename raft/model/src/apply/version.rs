@@ -26,7 +26,7 @@ pub(super) fn put(
     }
     state.unregister_triggers(name);
     let tag = add_version(state, output, name, id, definition);
-    wait::on_schedules_changed(state);
+    wait::on_workflow_changed(state, name);
     (tag, true)
 }
 

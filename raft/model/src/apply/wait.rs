@@ -17,9 +17,10 @@
 //! while only a time or a run is missing. Changes in the log take effect immediately, even while a
 //! sensor runs.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use crate::apply::output::Output;
+use crate::apply::output::{Output, RunChange};
 use crate::apply::propagate;
 use crate::format::FormatVersion;
 use crate::state::State;
@@ -64,11 +65,8 @@ pub(crate) fn begin(state: &mut State, output: &mut Output, task: TaskId, terms:
         }
         request_lookup(state, progress, wanted);
     }
-    for wanted in wait.dependencies() {
-        state.waiters.entry(wanted.workflow.clone()).or_default().insert(task);
-    }
-    state.due_lookups.0.extend(awaited.due_since().map(|_| task));
-    state.task_mut(task).awaited = Some(Box::new(awaited));
+    state.add_waiter(task, wait);
+    state.set_wait_state(task, Some(awaited));
     resume(state, output, task);
 }
 
@@ -96,17 +94,26 @@ fn request_lookup(state: &State, progress: &mut Progress, wanted: &Dependency) -
 
 /// Replaces the progress of a waiting task.
 pub(crate) fn set_terms(state: &mut State, task: TaskId, terms: Vec<Progress>) {
-    let Some(awaited) = &mut state.task_mut(task).awaited else { return };
-    awaited.terms = terms;
-    if awaited.due_since().is_some() {
-        state.due_lookups.0.insert(task);
-    } else {
-        state.due_lookups.0.remove(&task);
+    let Some(awaited) = wait_state(state, task) else { return };
+    let awaited = WaitState { terms, ..*awaited };
+    state.set_wait_state(task, Some(awaited));
+}
+
+/// Makes the leader recheck the waits that depend on a workflow's scheduled times. The workflows
+/// that it triggers can inherit those times.
+pub(crate) fn on_workflow_changed(state: &mut State, workflow: &Name) {
+    let (mut open, mut seen) = (vec![workflow], BTreeSet::from([workflow]));
+    while let Some(name) = open.pop().filter(|_| !state.waiters.is_empty()) {
+        let triggered = state.run_triggers.get(name).into_iter().flatten();
+        open.extend(triggered.map(|(target, _)| target).filter(|&target| seen.insert(target)));
+    }
+    let waiters = seen.into_iter().filter_map(|name| state.waiters.get(name));
+    for task in waiters.flatten().copied().collect::<Vec<_>>() {
+        update_terms(state, task, request_lookup);
     }
 }
 
-/// Makes the leader recheck the waits that depend on scheduled times, which may have changed.
-/// A workflow can inherit its times from another, so this covers the waits on every workflow.
+/// Makes the leader recheck all waits that depend on scheduled times.
 pub(crate) fn on_schedules_changed(state: &mut State) {
     for task in state.waiters.values().flatten().copied().collect::<Vec<_>>() {
         update_terms(state, task, request_lookup);
@@ -249,34 +256,54 @@ pub(crate) fn unregister(state: &mut State, task: TaskId) {
         return;
     }
     set_wake_timer(state, task, None);
-    state.task_mut(task).awaited = None;
-    state.due_lookups.0.remove(&task);
+    state.set_wait_state(task, None);
     let Some(definition) = definition_of(state, task) else { return };
-    for wanted in wait_of(&definition, task).into_iter().flat_map(Wait::dependencies) {
-        let Some(waiting) = state.waiters.get_mut(&wanted.workflow) else { continue };
-        waiting.remove(&task);
-        if waiting.is_empty() {
-            state.waiters.remove(&wanted.workflow);
-        }
+    if let Some(wait) = wait_of(&definition, task) {
+        state.remove_waiter(task, wait);
     }
+}
+
+fn has_waiters(state: &State, run: RunId) -> bool {
+    !state.waiters.is_empty()
+        && state.runs.get(&run).is_some_and(|found| state.waiters.contains_key(&found.workflow))
 }
 
 /// Marks a run as changed, if any task waits for its workflow.
 pub(crate) fn mark_changed(state: &State, output: &mut Output, run: RunId) {
-    if !state.waiters.is_empty()
-        && state.runs.get(&run).is_some_and(|found| state.waiters.contains_key(&found.workflow))
-    {
-        output.changed_runs.insert(run);
+    if has_waiters(state, run) {
+        output.changed_runs.insert(run, RunChange::Whole);
     }
+}
+
+/// Like [`mark_changed`], for the end of one task, which affects only the waits for that task.
+pub(crate) fn mark_task_ended(state: &State, output: &mut Output, task: TaskId) {
+    if state.cluster_version() < FormatVersion::V3 {
+        mark_changed(state, output, task.run);
+    } else if has_waiters(state, task.run)
+        && let RunChange::Tasks(ended) =
+            output.changed_runs.entry(task.run).or_insert_with(|| RunChange::Tasks(Vec::new()))
+    {
+        ended.push(task.position());
+    }
+}
+
+/// Returns the tasks whose wait a change can affect.
+fn affected_waiters(state: &State, run: &Run, change: &RunChange) -> BTreeSet<TaskId> {
+    let RunChange::Tasks(ended) = change else {
+        return state.waiters.get(&run.workflow).cloned().unwrap_or_default();
+    };
+    let specs = ended.iter().filter_map(|&at| state.definition(run.definition).tasks.get(at));
+    let keys = specs.map(|spec| (run.workflow.clone(), spec.id.clone()));
+    keys.filter_map(|key| state.wait_index.by_task.get(&key)).flatten().copied().collect()
 }
 
 /// Notifies waiting tasks of the runs that a command changed. Returns `false` if there were none.
 pub(crate) fn wake_waiters(state: &mut State, output: &mut Output) -> bool {
     let changed_runs = std::mem::take(&mut output.changed_runs);
-    for &id in &changed_runs {
+    for (&id, change) in &changed_runs {
         let Some(run) = state.runs.get(&id).map(Arc::clone) else { continue };
         let definition = Arc::clone(state.definition(run.definition));
-        for task in state.waiters.get(&run.workflow).cloned().unwrap_or_default() {
+        for task in affected_waiters(state, &run, change) {
             let record = |state: &State, progress: &mut Progress, wanted: &Dependency| {
                 observe(state, progress, wanted, (id, &run, &definition), state.applied())
             };

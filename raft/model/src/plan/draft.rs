@@ -4,18 +4,21 @@
 //! an excerpt of the state. If the state has changed in between, apply rejects the stale commands.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use quorate_expression::with_task_fuel;
 
 use super::decision::{self, DECISIONS_MAX};
 use super::expression::{Rendering, TaskScope, TemplateError, Unrendered};
 use super::forecast::Forecast;
+use super::parse_cache::ParseCache;
 use super::placement::{self, assignments};
 use super::preemption::preemptions;
 use super::{BYTES_PER_PASS, Budget, take_up_to};
 use crate::apply::command::{AssignTask, Command, FailTask};
 use crate::state::State;
 use crate::types::id::{Name, RunId, TaskId, WorkerId};
+use crate::types::run::Run;
 use crate::types::workflow::Action;
 
 /// A planning pass whose templates are not evaluated yet.
@@ -27,6 +30,7 @@ pub struct Draft {
     /// Assignments, each with the templates that it still needs.
     assigned: Vec<(Command, Option<Unrendered>)>,
     preempted: Vec<Command>,
+    cache: ParseCache,
 }
 
 impl Draft {
@@ -90,8 +94,16 @@ impl Draft {
             (command, unrendered)
         };
         let assigned = assigned.into_iter().map(with_templates).collect();
-        let excerpt = state.excerpt(&needed.runs, &needed.workflows);
-        Self { excerpt, deciding, assigned, preempted: Vec::new() }
+        let mut excerpt = state.excerpt(&needed.runs, &needed.workflows);
+        let decided: BTreeSet<RunId> = deciding.iter().map(|task| task.run).collect();
+        needed.runs.difference(&decided).for_each(|&run| drop_item_tasks(&mut excerpt, run));
+        Self { excerpt, deciding, assigned, preempted: Vec::new(), cache: ParseCache::default() }
+    }
+
+    /// Shares parsed parameters and outputs with other passes.
+    #[must_use]
+    pub fn with_cache(self, cache: &ParseCache) -> Self {
+        Self { cache: cache.clone(), ..self }
     }
 
     /// Whether [`evaluate`](Self::evaluate) may run a template, and so may take a while.
@@ -112,8 +124,8 @@ impl Draft {
         self,
         complete: impl Fn(&State, Command) -> (Command, T),
     ) -> Vec<(Command, T)> {
-        let Self { excerpt: state, deciding, assigned, preempted } = self;
-        let mut rendering = Rendering::default();
+        let Self { excerpt: state, deciding, assigned, preempted, cache } = self;
+        let mut rendering = Rendering::new(cache);
 
         let budget = Budget::new();
         let decided = deciding.into_iter().take_while(|_| budget.has_fuel()).map(|task| {
@@ -154,6 +166,15 @@ impl Draft {
         }
         planned
     }
+}
+
+/// Keeps only the items of a loop's run, because templates cannot read its tasks. While the excerpt
+/// shares a run, apply must copy all its tasks to change one.
+fn drop_item_tasks(excerpt: &mut State, id: RunId) {
+    let Some(run) = excerpt.runs.get_mut(&id).filter(|run| run.items().is_some()) else { return };
+    let empty =
+        Run::new(run.workflow.clone(), run.version, run.definition, Vec::new(), run.created);
+    *run = Arc::new(Run { parent: run.parent.clone(), vars: run.vars.clone(), ..empty });
 }
 
 fn failure(task: TaskId, error: &TemplateError) -> Command {

@@ -8,11 +8,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use quorate_expression::{
-    Context, ExpressionError, Lookup, Outcome, RENDERED_BYTES_MAX, RunFacts, ZONE_DEFAULT, Zone,
-    is_template, literal, with_task_fuel,
+    Context, ExpressionError, Lookup, Outcome, RENDERED_BYTES_MAX, RunFacts, SharedValue,
+    ZONE_DEFAULT, Zone, is_template, literal, with_task_fuel,
 };
 use serde_json::{Value, json};
 
+use super::parse_cache::ParseCache;
 use super::render_pass::{ParamPath, RenderPass};
 use super::variable::{Variables, run_overrides};
 use super::{take_up_to, wait};
@@ -40,8 +41,8 @@ pub struct TemplateError {
 
 /// Renders the tasks of one planning pass. Tasks of a run tend to be consecutive, so the latest
 /// run's context is cached.
-#[derive(Default)]
 pub(super) struct Rendering {
+    cache: ParseCache,
     latest: Option<(RunId, Renderer)>,
 }
 
@@ -81,6 +82,10 @@ impl Unrendered {
 }
 
 impl Rendering {
+    pub(super) fn new(cache: ParseCache) -> Self {
+        Self { cache, latest: None }
+    }
+
     /// Renders what the worker receives in place of the task's definition.
     pub(super) fn task(
         &mut self,
@@ -172,7 +177,8 @@ impl Rendering {
             None => {
                 let of_all = state.settings(SettingKind::Variable);
                 let variables = Variables::new(of_all, definition, &run_overrides(state, run));
-                let mut renderer = Renderer::new(definition, id, run, Some(variables))?;
+                let mut renderer =
+                    Renderer::new(definition, id, run, Some(variables), self.cache.clone())?;
                 if let RunStatus::Ending { end, .. } = run.status {
                     renderer.context.set_run_state(&end.to_string());
                 }
@@ -267,7 +273,8 @@ fn outputs_of<'a>(
     id: RunId,
     run: &Arc<Run>,
 ) -> impl Iterator<Item = (&'a Name, Result<String, TemplateError>)> + use<'a> {
-    let context = Renderer::new(definition, id, run, None).map(|renderer| renderer.context);
+    let context = Renderer::new(definition, id, run, None, ParseCache::default())
+        .map(|renderer| renderer.context);
     definition.outputs.iter().map(move |(name, text)| {
         let value =
             context.clone().and_then(|context| RenderPass::new(context).text(name.as_str(), text));
@@ -304,6 +311,7 @@ impl Renderer {
         id: RunId,
         run: &Arc<Run>,
         variables: Option<Variables>,
+        cache: ParseCache,
     ) -> Result<Self, TemplateError> {
         // The release that accepted this time zone may have known more zones than this one.
         let name = definition.timezone.as_deref().unwrap_or(ZONE_DEFAULT);
@@ -313,10 +321,17 @@ impl Renderer {
                 reason: format!("time zone {name:?} is unknown on this node"),
             },
         })?;
-        let tasks =
-            Tasks { definition: Arc::clone(definition), run: Arc::clone(run), zone: zone.clone() };
+        let params = cache.parse(id, &run.params);
+        let named = Arc::new(named_secrets(definition, &params));
+        let tasks = Tasks {
+            id,
+            cache,
+            definition: Arc::clone(definition),
+            run: Arc::clone(run),
+            zone: zone.clone(),
+        };
         let mut context = Context::default();
-        context.set("params", &run.params.value());
+        context.set_shared("params", params);
         context.set_run(&RunFacts {
             id: id.to_string(),
             trigger: run.trigger.to_string(),
@@ -334,18 +349,15 @@ impl Renderer {
         let env = Env { definition: Arc::clone(definition), context: context.clone() };
         context.set_lookup("env", Arc::new(env));
         context.set_lookup("tasks", Arc::new(tasks));
-        Ok(Self { context, named: Arc::new(named_secrets(definition, run)) })
+        Ok(Self { context, named })
     }
 }
 
 /// Maps the expression of each secret parameter, `params.NAME`, to the secret that it names.
-fn named_secrets(definition: &Definition, run: &Run) -> BTreeMap<String, String> {
-    let mut names = definition.params.iter().filter(|(_, param)| param.kind == ParamKind::Secret);
-    let Some(first) = names.next() else { return BTreeMap::new() };
-    let given = run.params.value();
-    let named = [first].into_iter().chain(names).filter_map(|(param, _)| {
-        Some((format!("params.{param}"), given.get(param.as_str())?.as_str()?.to_owned()))
-    });
+fn named_secrets(definition: &Definition, given: &SharedValue) -> BTreeMap<String, String> {
+    let names = definition.params.iter().filter(|(_, param)| param.kind == ParamKind::Secret);
+    let named = names
+        .filter_map(|(param, _)| Some((format!("params.{param}"), given.string(param.as_str())?)));
     named.collect()
 }
 
@@ -366,6 +378,8 @@ impl Lookup for Env {
 /// `tasks` in a template. Resolved lazily, because a DAG can have ten thousand tasks.
 #[derive(Debug)]
 struct Tasks {
+    id: RunId,
+    cache: ParseCache,
     definition: Arc<Definition>,
     run: Arc<Run>,
     zone: Zone,
@@ -373,15 +387,20 @@ struct Tasks {
 
 impl Lookup for Tasks {
     fn get(&self, id: &str) -> Option<Value> {
+        self.get_shared(id).as_ref().map(SharedValue::to_json)
+    }
+
+    fn get_shared(&self, id: &str) -> Option<SharedValue> {
         let task = self.run.tasks.get(self.definition.position(id)?)?;
-        let outputs = task.outputs.as_ref().map_or_else(|| json!({}), Json::value);
+        let outputs = task.outputs.as_ref().map(|outputs| self.cache.parse(self.id, outputs));
         let (assigned_at, exit_code) = last_attempt(task);
-        Some(json!({
-            "state": state_name(&task.status),
-            "outputs": outputs,
-            "exit_code": exit_code,
-            "started_at": assigned_at.map(|at| self.zone.date_time(at.0)),
-        }))
+        let started_at = assigned_at.map(|at| self.zone.date_time(at.0));
+        Some(SharedValue::map(BTreeMap::from([
+            ("state", SharedValue::new(&json!(state_name(&task.status)))),
+            ("outputs", outputs.unwrap_or_else(|| SharedValue::new(&json!({})))),
+            ("exit_code", SharedValue::new(&json!(exit_code))),
+            ("started_at", SharedValue::new(&json!(started_at))),
+        ])))
     }
 }
 

@@ -19,6 +19,7 @@ use crate::types::concurrency::QUEUED_RUNS_MAX;
 use crate::types::id::{Name, RunId};
 use crate::types::rejection::Rejection;
 use crate::types::run::{Run, RunStatus};
+use crate::types::work;
 use crate::types::workflow::{Concurrency, OnConflict};
 
 /// Identifies a group: the workflow and the evaluated concurrency key.
@@ -78,6 +79,7 @@ impl ConcurrencyGroups {
         &'a self,
         workflow: &'a Name,
     ) -> impl Iterator<Item = (&'a GroupKey, &'a ConcurrencyGroup)> {
+        work::count(1);
         let rest = self.by_name.range((workflow.clone(), String::new())..);
         rest.take_while(move |((name, _), _)| name == workflow)
     }

@@ -26,9 +26,8 @@ pub(crate) struct Handover {
 /// Returns the next handover. Repeating this ends: a run that gets a place has either never
 /// started, or waits for no run and therefore keeps the place.
 pub(crate) fn next_handover(state: &State) -> Option<Handover> {
-    let groups = state.waiters.keys().flat_map(|workflow| state.groups.of(workflow));
-    let mut with_queue = groups.filter(|(_, group)| group.in_order().next().is_some());
-    with_queue.find_map(|(name, group)| handover_in(state, name, group))
+    let mut queues = state.wait_index.queues.iter();
+    queues.find_map(|name| handover_in(state, name, state.groups.by_name.get(name)?))
 }
 
 fn handover_in(state: &State, name: &GroupKey, group: &ConcurrencyGroup) -> Option<Handover> {

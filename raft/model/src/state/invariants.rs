@@ -187,7 +187,7 @@ impl State {
         ensure(runs_of == self.runs_of, || {
             format!("the run index should be {runs_of:?}, not {:?}", self.runs_of)
         })?;
-        self.check_lookups()?;
+        self.check_wait_index()?;
         ensure(awaited == self.waiters, || {
             format!("the wait index should be {awaited:?}, not {:?}", self.waiters)
         })

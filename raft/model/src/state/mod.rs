@@ -33,6 +33,7 @@ pub(crate) mod trigger_rule;
 pub(crate) mod usage;
 pub(crate) mod versions;
 pub(crate) mod wait;
+pub(crate) mod wait_index;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{Hash, Hasher};
@@ -63,6 +64,7 @@ use crate::types::task::{LogStamp, Task, TaskStatus};
 use crate::types::timer::Timer;
 use crate::types::token::Token;
 use crate::types::trigger::TriggerName;
+use crate::types::work;
 use crate::types::worker::Worker;
 use crate::types::worker_credential::WorkerCredential;
 use crate::types::workflow::{
@@ -147,9 +149,8 @@ pub struct State {
     /// The orphaned attempts, by the earliest time of their take-over.
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     pub(crate) orphans: Since<2, BTreeSet<(UnixMs, TaskId)>>,
-    /// The waiting tasks that have a window for the leader to look up.
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
-    pub(crate) due_lookups: Since<3, BTreeSet<TaskId>>,
+    pub(crate) wait_index: Since<3, wait_index::WaitIndex>,
     /// The old versions of each workflow that has any. They hold nothing in `definitions`.
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     packed: Since<3, BTreeMap<Name, Arc<PackedVersions>>>,
@@ -354,6 +355,7 @@ impl State {
     ///
     /// If the run is not live, or has no such task.
     pub fn task(&self, id: TaskId) -> Result<&Task, Rejection> {
+        work::count(1);
         let run = self.runs.get(&id.run).ok_or(Rejection::NoSuchRun { run: id.run })?;
         run.tasks.get(id.position()).ok_or(Rejection::NoSuchTask { task: id })
     }
@@ -420,6 +422,7 @@ impl State {
     pub(crate) fn run_mut(&mut self, id: RunId) -> &mut Run {
         let changed = self.stamp();
         let run = self.runs.get_mut(&id).expect("the caller checked that the run is live");
+        work::count(if Arc::strong_count(run) > 1 { run.tasks.len() } else { 0 });
         let run = Arc::make_mut(run);
         run.changed = changed;
         run

@@ -79,7 +79,8 @@ impl State {
     }
 
     fn is_input(&self, task: TaskId) -> bool {
-        let run = self.runs.get(&task.run);
+        // No item takes inputs from another, so a loop needs no search.
+        let run = self.runs.get(&task.run).filter(|run| run.items().is_none());
         run.is_some_and(|run| self.definition(run.definition).is_input(task.index))
     }
 

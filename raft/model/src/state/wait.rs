@@ -46,22 +46,6 @@ fn explain_failure(dependency: &Dependency, run: RunId) -> Reason {
 }
 
 impl State {
-    /// Whether the leader has to look up the dates of a waiting task.
-    #[must_use]
-    pub fn has_due_lookups(&self) -> bool {
-        !self.due_lookups.is_empty()
-    }
-
-    /// The index of due lookups is complete.
-    pub(crate) fn check_lookups(&self) -> Result<(), String> {
-        let due_since = |task: TaskId| self.task(task).ok()?.awaited.as_ref()?.due_since();
-        let mut all = self.waiters.values().flatten().chain(self.due_lookups.iter());
-        match all.find(|task| due_since(**task).is_some() != self.due_lookups.contains(task)) {
-            Some(task) => Err(format!("the index of due lookups is wrong for {task}")),
-            None => Ok(()),
-        }
-    }
-
     /// Returns when a wait misses its deadline, from its start until it ends. The items of a
     /// `for_each` task have their own deadlines.
     pub(crate) fn wait_deadline_at(&self, id: TaskId) -> Option<UnixMs> {

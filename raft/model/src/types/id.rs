@@ -335,6 +335,7 @@ impl Json {
     /// Parses the document. Returns `null` if it is not valid JSON.
     #[must_use]
     pub fn value(&self) -> serde_json::Value {
+        super::work::count(self.0.len());
         serde_json::from_str(&self.0).unwrap_or_default()
     }
 }

@@ -49,6 +49,7 @@ pub(crate) mod token;
 pub(crate) mod trigger;
 pub(crate) mod version_tag;
 pub(crate) mod wait;
+pub(crate) mod work;
 pub(crate) mod worker;
 pub(crate) mod worker_credential;
 pub(crate) mod workflow;

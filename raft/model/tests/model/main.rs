@@ -3,6 +3,8 @@
 mod date_order;
 mod forecast;
 mod fuzz;
+#[cfg(debug_assertions)]
+mod growth;
 mod jobs;
 mod life_cycle;
 mod performance;

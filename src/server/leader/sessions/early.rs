@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use futures_util::future::join;
 use quorate_model::command::ReportTask;
-use quorate_model::plan::{Draft, Forecast};
+use quorate_model::plan::{Draft, Forecast, ParseCache};
 use quorate_model::{Command, Request};
 use quorate_raft::{Committed, ProposeError};
 
@@ -23,7 +23,10 @@ impl Sessions {
     ) -> Result<Vec<Committed>, ProposeError> {
         // A report never waits for another plan. The planner then makes its assignments.
         let turn = self.planning.try_lock().ok();
-        let assigned = if turn.is_some() { self.enabled_by(&report).await } else { Vec::new() };
+        let assigned = match &turn {
+            Some(cache) => self.enabled_by(&report, cache).await,
+            None => Vec::new(),
+        };
         let _turn = turn.filter(|_| !assigned.is_empty());
         let report = [Command::ReportTask(report).into()];
         let assigned: Vec<Request> = assigned.into_iter().map(Request::from).collect();
@@ -32,7 +35,7 @@ impl Sessions {
         join(reporting, self.node.propose_as(term, &assigned, DEADLINE)).await.0
     }
 
-    async fn enabled_by(&self, report: &ReportTask) -> Vec<Command> {
+    async fn enabled_by(&self, report: &ReportTask, cache: &ParseCache) -> Vec<Command> {
         // Listing the workers costs more than a forecast, and cannot happen under the state's lock.
         if self.node.with_state(|state| Forecast::of(state, report).is_none()) {
             return Vec::new();
@@ -42,7 +45,7 @@ impl Sessions {
             let can_run = planner::can_run(state, &outdated);
             Draft::after(&Forecast::of(state, report)?, &available, &can_run)
         });
-        let Some(draft) = draft else { return Vec::new() };
+        let Some(draft) = draft.map(|draft| draft.with_cache(cache)) else { return Vec::new() };
         let assigned = tokio::time::timeout(RENDER_MAX, planner::evaluate(draft)).await;
         self.add_grace(assigned.unwrap_or_default(), &outdated)
     }

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::apply::output::Output;
 use crate::format::{FormatVersion, Since, UPGRADE_HOLD};
 use crate::state::State;
+use crate::state::wait_index::WaitIndex;
 use crate::types::effect::Event;
 use crate::types::rejection::Rejection;
 use crate::types::reply::Reply;
@@ -32,6 +33,7 @@ impl UpgradeCluster {
             state.pack_backlog();
         }
         state.cluster_version = Since(state.cluster_version().max(to));
+        state.wait_index = Since(WaitIndex::of(state));
         if release_hold && state.is_upgrade_held() {
             let variables = state.settings.entry(SettingKind::Variable).or_default();
             Arc::make_mut(variables).remove(UPGRADE_HOLD);

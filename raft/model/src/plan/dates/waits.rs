@@ -100,9 +100,8 @@ impl Dates<'_> {
         let fresh = Dates::new(self.source);
         let (as_of, due) = self.read(|state| {
             let awaited = |task| Some((task, state.task(task).ok()?.awaited.as_deref()?));
-            let mut due: Vec<_> = state.due_lookups.iter().copied().filter_map(awaited).collect();
-            due.sort_by_cached_key(|(_, awaited)| awaited.due_since());
-            let due = due.into_iter().take(REFRESHES_MAX);
+            let due = state.wait_index.due.iter().take(REFRESHES_MAX);
+            let due = due.filter_map(|&(_, task)| awaited(task));
             let due =
                 due.filter_map(|(task, it)| Some((Waiter::of(state, task)?, it.terms.clone())));
             (state.applied(), due.collect::<Vec<_>>())

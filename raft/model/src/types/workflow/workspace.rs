@@ -58,6 +58,7 @@ impl Definition {
     /// Whether a task takes the artifacts of the task at `position` as an input.
     #[must_use]
     pub fn is_input(&self, position: u32) -> bool {
+        crate::types::work::count(self.tasks.len());
         self.tasks.iter().flat_map(TaskDefinition::inputs).any(|input| input.task == position)
     }
 }
