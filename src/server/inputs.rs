@@ -216,7 +216,11 @@ impl Search<'_> {
             // Another version of the workflow may have the task at another position.
             let earlier = self.load(origin.run)?;
             let mut tasks = (0..).zip(&earlier.definition.tasks);
-            let moved = tasks.find(|(_, other)| run.run.items().is_none() && other.id == spec.id);
+            let moved = if run.run.items().is_some() {
+                None
+            } else {
+                tasks.find(|(_, other)| other.id == spec.id)
+            };
             return self.visit(&earlier, moved.map_or(index, |(at, _)| at), folder);
         }
         if matches!(&spec.action, Action::Workflow(call) if !call.is_awaited) {

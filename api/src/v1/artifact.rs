@@ -1,10 +1,11 @@
 //! Artifacts: files that the tasks of a run produced.
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 
 use axum::http::HeaderValue;
 use futures_util::{StreamExt as _, future, stream};
-use quorate_model::{ArchivedRun, Attempt, DurationMs, Outcome, RunId, TaskId};
+use quorate_model::{ArchivedRun, Attempt, DurationMs, FormatVersion, Outcome, RunId, TaskId};
 use quorate_wire::error::Code;
 use quorate_wire::page::Page;
 use quorate_wire::view::ArtifactView;
@@ -24,12 +25,14 @@ const SIZES_MAX: usize = 32;
 
 pub(super) async fn list(Path(id): Path<RunId>, context: RequestContext) -> ApiResult {
     let Paging { query, limit, position } = context.paging(&[])?;
-    let from = position.and_then(|position| Some(u64::from_be_bytes(position.try_into().ok()?)));
-    let from = from.and_then(|from| usize::try_from(from).ok()).unwrap_or(0);
+    let Cursor { first, skipped } = position.and_then(|it| Cursor::decode(&it)).unwrap_or_default();
     let (index, run) =
         context.read(query, Topic::Run(id), || run::find_indexed(&context.app, id)).await?;
-    let count = if query.flag("count")? { usize::MAX } else { from.saturating_add(limit + 1) };
-    let all = resolve(&run, &context.app, declared(&run), count).await;
+    let (start, count) =
+        if query.flag("count")? { (0, usize::MAX) } else { (first, skipped + limit + 1) };
+    let all = resolve(&run, &context.app, declared(&run, start..usize::MAX), count).await;
+    let before = |task| all.partition_point(|file| file.position < task);
+    let from = before(first) + skipped;
     let to = all.len().min(from.saturating_add(limit));
     let views = all.get(from..to).unwrap_or_default().iter().map(|file| async {
         let size = match file.size {
@@ -40,7 +43,10 @@ pub(super) async fn list(Path(id): Path<RunId>, context: RequestContext) -> ApiR
     });
     let views = stream::iter(views.collect::<Vec<_>>()).buffered(SIZES_MAX);
     let items = views.filter_map(future::ready).collect().await;
-    let end = (to < all.len()).then(|| (to as u64).to_be_bytes());
+    // The next page may come from another node, and older releases always count from the start.
+    let can_resume = context.app.backend.cluster_version() >= FormatVersion::V3;
+    let next = all.get(to).map(|file| if can_resume { file.position } else { first });
+    let end = next.map(|first| Cursor { first, skipped: to - before(first) }.encode());
     let page = query.page::<ArtifactView>(items, end.as_ref().map(|end| &end[..]));
     let total = query.total(|| all.len())?;
     Ok(found(index, &Page { total, ..page }))
@@ -55,8 +61,9 @@ pub(super) async fn get(
     context.refresh(query).await?;
     let run = run::find(&context.app, id)?;
     let name = |file: &Artifact| run.definition.tasks[file.position].id.as_str();
-    let mut entries = declared(&run);
-    entries.retain(|entry| task.is_none_or(|task| name(entry) == task) && entry.may_cover(&path));
+    let named = task.map(|task| run.definition.position(task).map_or(0..0, |at| at..at + 1));
+    let mut entries = declared(&run, named.unwrap_or(0..usize::MAX));
+    entries.retain(|entry| entry.may_cover(&path));
     let mut files = resolve(&run, &context.app, entries, usize::MAX).await;
     // If the files of an entry are gone, the file may have been one of them. Say why they are.
     let gone = files.iter().find(|file| file.is_gone).cloned();
@@ -73,6 +80,27 @@ pub(super) async fn get(
                 format!("tasks {} each produced {path}; choose one with ?task=", tasks.join(", "));
             Err(ApiError::new(Code::AmbiguousFile, detail).of_run(id))
         }
+    }
+}
+
+/// The start of a page. It names a task, so that no page looks up the files of earlier tasks again.
+#[derive(Clone, Copy, Debug, Default)]
+struct Cursor {
+    /// The position of the task.
+    first: usize,
+    /// The number of files, from that task on, that earlier pages have listed.
+    skipped: usize,
+}
+
+impl Cursor {
+    fn encode(self) -> [u8; 8] {
+        (((self.first as u64) << 32) | self.skipped as u64).to_be_bytes()
+    }
+
+    fn decode(bytes: &[u8]) -> Option<Self> {
+        let number = |half: &[u8]| Some(u32::from_be_bytes(half.try_into().ok()?) as usize);
+        let (first, skipped) = bytes.split_at_checked(4)?;
+        Some(Self { first: number(first)?, skipped: number(skipped)? })
     }
 }
 
@@ -114,8 +142,9 @@ async fn resolve(
 
 /// Lists the artifacts that the workflow declares. A task that was manually marked as succeeded has
 /// none.
-fn declared(run: &ArchivedRun) -> Vec<Artifact> {
+fn declared(run: &ArchivedRun, positions: Range<usize>) -> Vec<Artifact> {
     let tasks = run.run.tasks.iter().zip(&run.definition.tasks).enumerate();
+    let tasks = tasks.skip(positions.start).take(positions.len());
     let ended = tasks.filter_map(|(position, (task, spec))| {
         let last = task.attempts.last()?;
         let is_certain = match last.outcome {

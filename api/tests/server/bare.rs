@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ops::Bound;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
@@ -31,6 +32,8 @@ pub(crate) struct Bare {
     inner: Mutex<Inner>,
     events: broadcast::Sender<(LogIndex, Event)>,
     written: Notify,
+    /// The number of reads of logs and artifacts.
+    pub(crate) file_reads: AtomicUsize,
     pub(crate) bundles: BundleStore,
 }
 
@@ -98,6 +101,7 @@ impl Bare {
             inner: Mutex::new(inner),
             events: broadcast::Sender::new(EVENTS),
             written: Notify::new(),
+            file_reads: AtomicUsize::new(0),
             bundles: BundleStore::new(),
         }
     }
@@ -335,6 +339,7 @@ impl Bare {
         if inner.unreachable {
             return Err(ReadError::Unavailable("the worker is out of reach".to_owned()));
         }
+        self.file_reads.fetch_add(1, Ordering::Relaxed);
         let key = (read.task, read.attempt, read.artifact.clone());
         let file = inner.files.get(&key);
         let file = file.ok_or_else(|| ReadError::NotFound("no such file".to_owned()))?;

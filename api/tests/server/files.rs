@@ -1,9 +1,11 @@
 //! Logs and artifacts.
 
+use std::sync::atomic::Ordering;
+
 use axum::body::Body;
 use axum::http::Method;
-use quorate_model::command::DecideTask;
-use quorate_model::{Command, ManualAction, Outcome, RunId, TaskId};
+use quorate_model::command::{DecideTask, UpgradeCluster};
+use quorate_model::{Command, FormatVersion, ManualAction, Outcome, RunId, TaskId};
 use serde_json::{Value, json};
 
 use crate::site::{CHAIN, Site};
@@ -162,6 +164,37 @@ async fn ambiguous_artifact_needs_a_task() {
     let path = format!("/v1/runs/{run}/artifacts/x/out.csv");
     site.get(&path).await.refused(409, "ambiguous-file");
     assert_eq!(site.get(&format!("{path}?task=b")).await.text, "b,2\n");
+}
+
+#[tokio::test]
+async fn page_of_artifacts_does_not_look_up_the_earlier_pages() {
+    let site = Site::new();
+    let task = |at| json!({"id": format!("t{at}"), "run": "x", "artifacts": ["a", "b", "c"]});
+    let tasks: Vec<_> = (0..100).map(task).collect();
+    let run = site.start(&json!({"name": "many", "tasks": tasks}).to_string()).await;
+    let (worker, mut expected) = (site.bare.worker(), Vec::new());
+    for at in 0..tasks.len() {
+        for path in ["a", "b", "c"] {
+            site.bare.write(TaskId::new(run, at), Some(path), "1", true);
+            expected.push(json!({"path": path, "task": format!("t{at}"), "attempt": 1, "size": 1}));
+        }
+        site.bare.succeed(worker, run, at, "{}");
+    }
+    let (old, new) = (FormatVersion::V2, FormatVersion::V3);
+    for (to, total) in [(old, None), (new, None), (new, Some(300))] {
+        site.bare.commit(Command::UpgradeCluster(UpgradeCluster { to, release_hold: false }));
+        let first = format!("/v1/runs/{run}/artifacts?limit=20&count={}", total.is_some());
+        let (mut next, mut listed) = (Some(first.clone()), Vec::new());
+        while let Some(path) = next {
+            let page = site.get(&path).await.is(200);
+            let reads = site.bare.file_reads.swap(0, Ordering::Relaxed);
+            assert!(to == old || total.is_some() || reads < 60, "a page took {reads} reads");
+            assert_eq!(page["total"].as_u64(), total);
+            listed.extend_from_slice(page["items"].as_array().unwrap());
+            next = page["next_page_token"].as_str().map(|it| format!("{first}&page_token={it}"));
+        }
+        assert_eq!(listed, expected);
+    }
 }
 
 #[tokio::test]

@@ -22,6 +22,7 @@
 mod audit_log;
 mod dates;
 mod index;
+mod recent;
 #[cfg(test)]
 pub(crate) mod tests;
 mod tiered;
@@ -88,9 +89,6 @@ pub struct History {
     /// Also the lock for adding or removing runs. A run spans several keys, and cleanup must not
     /// see a partial write.
     refill: Mutex<Option<BTreeSet<RunId>>>,
-    /// The most recently read run and its encoded form. Viewing a run reads it once per log, and
-    /// large runs are slow to decode.
-    latest: Mutex<Option<(Vec<u8>, ArchivedRun)>>,
 }
 
 impl History {
@@ -104,7 +102,6 @@ impl History {
             trees: RwLock::new(Some(Arc::new(trees))),
             staged: Mutex::default(),
             refill: Mutex::default(),
-            latest: Mutex::default(),
         })
     }
 
@@ -142,17 +139,13 @@ impl History {
             return Ok(staged);
         }
         let trees = self.trees()?;
-        let Some(value) = trees.runs.get(&run_key(run))? else { return Ok(None) };
-        let latest = || self.latest.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some((from, retired)) = &*latest()
-            && retired.id == run
-            && *from == value
-        {
+        let slot = trees.recent.slot(run);
+        if let Some(retired) = slot.get() {
             return Ok(Some(retired.clone()));
         }
+        let Some(value) = trees.runs.get(&run_key(run))? else { return Ok(None) };
         let retired = trees.retired(run, &value, &mut BTreeMap::new())?;
-        *latest() = retired.clone().map(|retired| (value, retired));
-        Ok(retired)
+        Ok(retired.map(|retired| slot.get_or_init(|| retired).clone()))
     }
 
     /// Finished runs, newest first.

@@ -55,6 +55,26 @@ fn definition_is_deleted_with_its_last_run_in_any_order() {
 }
 
 #[test]
+fn run_is_read_once_although_other_runs_are_read_in_between() {
+    let dir = tempfile::tempdir().unwrap();
+    let history = History::open(dir.path()).unwrap();
+    store_runs(&history, 9);
+    let read = |number| history.get(id(number)).unwrap().unwrap().run;
+    let (often, once) = (read(1), read(2));
+    // Another read from the store would fail.
+    history.trees().unwrap().runs.insert(&run_key(id(1)), Vec::new()).unwrap();
+    for other in 3..=9 {
+        read(other);
+        assert!(Arc::ptr_eq(&often, &read(1)));
+    }
+    assert_eq!(Arc::strong_count(&once), 1, "the cache is bounded");
+    history.prune(&[id(9)]).unwrap();
+    assert_eq!(history.get(id(9)).unwrap(), None);
+    history.trees().unwrap().clear().unwrap();
+    assert_eq!(history.get(id(1)).unwrap(), None);
+}
+
+#[test]
 fn summaries_include_runs_that_an_older_release_indexed() {
     let dir = tempfile::tempdir().unwrap();
     let history = History::open(dir.path()).unwrap();

@@ -14,6 +14,7 @@ use serde::de::DeserializeOwned;
 use uuid::Uuid;
 
 use super::index::{self, Position, run_key};
+use super::recent::RecentRuns;
 use super::{Record, audit_log, dates};
 use crate::codec;
 use crate::error::HistoryError;
@@ -23,6 +24,7 @@ use crate::platform::kv::{ALL, Store, Tree};
 pub(super) struct Trees {
     pub(super) store: Arc<dyn Store>,
     pub(super) runs: Box<dyn Tree>,
+    pub(super) recent: RecentRuns,
     pub(super) definitions: Box<dyn Tree>,
     pub(super) uses: Box<dyn Tree>,
     pub(super) by_end: Box<dyn Tree>,
@@ -54,6 +56,7 @@ impl Trees {
         let last_audit_number = audit_log::newest(&*deeds, None).next().transpose()?;
         Ok(Self {
             runs: store.tree("runs")?,
+            recent: RecentRuns::default(),
             definitions: store.tree("definitions")?,
             uses: store.tree("uses")?,
             by_end: store.tree("by_end")?,
@@ -99,12 +102,16 @@ impl Trees {
     fn insert_run(&self, id: RunId, run: &Run, value: Vec<u8>) -> Result<(), HistoryError> {
         let Some(position) = Position::of_run(id, run) else { return Ok(()) };
         self.uses.insert(&index::use_key(run.definition, id), Vec::new())?;
-        self.runs.insert(&run_key(id), value)?;
+        self.put_run(id, value)?;
         let summary = index::encode_summary(run);
         self.by_end.insert(&position.by_end(), summary.clone())?;
         self.by_workflow.insert(&position.by_workflow(run.workflow.as_str()), summary)?;
         self.runs_added.fetch_add(1, Ordering::Release);
         Ok(())
+    }
+
+    fn put_run(&self, id: RunId, value: Vec<u8>) -> Result<(), HistoryError> {
+        self.runs.insert(&run_key(id), value).inspect(|()| self.recent.forget(id))
     }
 
     /// Amends a stored run. Amendments never change indexed fields.
@@ -117,7 +124,7 @@ impl Trees {
         let Some(value) = self.runs.get(&run_key(id))? else { return Ok(()) };
         let mut run: Run = unpack(&value)?;
         run.amend(amendment, mark);
-        self.runs.insert(&run_key(id), pack(&run))
+        self.put_run(id, pack(&run))
     }
 
     /// Applies a late result to a stored run. The run's own result, which is indexed, stays.
@@ -131,7 +138,7 @@ impl Trees {
         if found.accept_late_report(report) {
             // The run goes last, because a replay changes nothing once the run has the result.
             dates::store(&*self.by_date, &found)?;
-            self.runs.insert(&run_key(id), pack(&*found.run))?;
+            self.put_run(id, pack(&*found.run))?;
         }
         Ok(())
     }
@@ -148,10 +155,9 @@ impl Trees {
                 self.definitions.remove_sized(&key, value.len())?;
             }
         }
-        unlisted
-            .runs
-            .iter()
-            .try_for_each(|&(id, bytes)| self.runs.remove_sized(&run_key(id), bytes))
+        unlisted.runs.iter().try_for_each(|&(id, bytes)| {
+            self.runs.remove_sized(&run_key(id), bytes).inspect(|()| self.recent.forget(id))
+        })
     }
 
     fn unlist(&self, id: RunId, unlisted: &mut Unlisted) -> Result<(), HistoryError> {
@@ -285,7 +291,11 @@ impl Trees {
     pub(super) fn clear(&self) -> Result<(), HistoryError> {
         let lists = [&self.by_end, &self.by_workflow, &self.by_date, &self.uses];
         let values = [&self.runs, &self.definitions, &self.deeds, &self.expired];
-        lists.into_iter().chain(values).try_for_each(|tree| tree.clear())
+        lists
+            .into_iter()
+            .chain(values)
+            .try_for_each(|tree| tree.clear())
+            .inspect(|()| self.recent.clear())
     }
 
     /// Decodes a run and loads its definition. `known` caches definitions across calls.
