@@ -27,6 +27,7 @@ mod report;
 mod schedules;
 mod security;
 mod servers;
+mod shapes;
 mod site;
 mod slow_disk;
 mod state_machine;
@@ -62,6 +63,7 @@ const FULL: Scale = Scale {
     waiting: 50_000,
     workers: 1_000,
     jobs: 200,
+    shape_percent: 100,
 };
 
 const SMOKE: Scale = Scale {
@@ -85,6 +87,7 @@ const SMOKE: Scale = Scale {
     waiting: 1_000,
     workers: 50,
     jobs: 10,
+    shape_percent: 2,
 };
 
 #[tokio::main]
@@ -114,6 +117,7 @@ async fn run(arguments: Vec<String>) -> Result<()> {
     if let Some(sizes) = options.sizes {
         scale.sizes = sizes.leak();
     }
+    scale.shape_percent = options.shape_percent.unwrap_or(scale.shape_percent);
     println!("{}", works::machine());
     if let Some(baseline) = compare::baseline() {
         println!("The baseline is {}.", baseline.display());
@@ -169,6 +173,7 @@ async fn measure(id: &str, scale: Scale) -> Result<Vec<Figure>> {
         "H2" => dates::dates(scale).await,
         "C1" => capacity::connected_workers(scale).await,
         "L1" => capacity::saturation(scale).await,
+        "X1" | "X2" | "X3" | "X4" | "X5" => shapes::measure(id, scale.shape_percent).await,
         "D1" => slow_disk::slow_disk(scale).await,
         "N1" => peer::against_nomad(scale).await,
         _ => {

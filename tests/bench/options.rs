@@ -12,6 +12,7 @@ const TASK_ROWS: [&str; 16] = [
 ];
 const SCHEDULE_ROWS: [&str; 3] = ["S1", "S2", "S3"];
 const SCALE_ROWS: [&str; 10] = ["H1", "H2", "P1", "P2", "C1", "D1", "L1", "N1", "G1", "G2"];
+const SHAPE_ROWS: [&str; 5] = ["X1", "X2", "X3", "X4", "X5"];
 
 /// The parsed arguments.
 #[derive(Debug, Default)]
@@ -22,6 +23,7 @@ pub(crate) struct Options {
     pub(crate) baseline: Option<PathBuf>,
     /// The numbers of finished runs at which G1 and G2 measure, in ascending order.
     pub(crate) sizes: Option<Vec<u64>>,
+    pub(crate) shape_percent: Option<usize>,
     /// The ids of the rows to run, in order.
     pub(crate) rows: Vec<&'static str>,
 }
@@ -41,6 +43,8 @@ impl Options {
                 "--tasks" => options.rows.extend(TASK_ROWS),
                 "--schedules" => options.rows.extend(SCHEDULE_ROWS),
                 "--scale" => options.rows.extend(SCALE_ROWS),
+                "--shapes" => options.rows.extend(SHAPE_ROWS),
+                "--shape-percent" => options.shape_percent = Some(percent(&value()?)?),
                 "--projects" => options.rows.extend(["W11", "W12"]),
                 "--remote" => options.rows.push("R1"),
                 "--security" => options.rows.push("security"),
@@ -57,7 +61,7 @@ impl Options {
 }
 
 fn all_rows() -> Vec<&'static str> {
-    [&TASK_ROWS[..], &SCHEDULE_ROWS, &SCALE_ROWS].concat()
+    [&TASK_ROWS[..], &SCHEDULE_ROWS, &SCALE_ROWS, &SHAPE_ROWS].concat()
 }
 
 fn rows(list: &str) -> Result<Vec<&'static str>> {
@@ -74,6 +78,11 @@ fn rows(list: &str) -> Result<Vec<&'static str>> {
 fn program(path: &str) -> Result<PathBuf> {
     let found = std::fs::canonicalize(path).ok().filter(|path| path.is_file());
     found.ok_or_else(|| format!("{path} is not a file; give the path of a quorate binary"))
+}
+
+fn percent(text: &str) -> Result<usize> {
+    let percent = text.parse().ok().filter(|percent| (1..=1_000).contains(percent));
+    percent.ok_or_else(|| format!("invalid --shape-percent {text:?}; give a number from 1 to 1000"))
 }
 
 fn sizes(list: &str) -> Result<Vec<u64>> {

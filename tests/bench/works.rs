@@ -82,6 +82,8 @@ pub(crate) struct Scale {
     pub(crate) workers: usize,
     /// Jobs in the comparison with Nomad.
     pub(crate) jobs: usize,
+    /// The size of X1 to X5, in percent of the default.
+    pub(crate) shape_percent: usize,
 }
 
 /// The clusters that a workload runs on.
