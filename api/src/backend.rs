@@ -14,7 +14,7 @@ use quorate_model::{
 };
 use quorate_wire::bundle;
 use quorate_wire::page::PAGE_LIMIT_MAX;
-use quorate_wire::view::{CopiesView, Isolation};
+use quorate_wire::view::{CopiesView, HistoryDamageView, Isolation};
 use serde::{Deserialize, Serialize};
 use tokio::sync::{broadcast, mpsc};
 
@@ -249,6 +249,22 @@ pub trait Backend: Send + Sync + 'static {
 
     /// Whether this node has the given encryption key.
     fn has_key(&self, key: KeyId) -> bool;
+
+    /// Lists the keys that this node would have after a restart, newest first. By default they are
+    /// unknown, and a rotation checks no other node.
+    fn key_ids(&self) -> Option<Vec<KeyId>> {
+        None
+    }
+
+    /// Describes the damage to this node's history. By default, there is none.
+    fn history_damage(&self) -> Option<HistoryDamageView> {
+        None
+    }
+
+    /// Declares the history complete without its lost records.
+    async fn accept_history_loss(&self) -> Result<(), StoreError> {
+        Ok(())
+    }
 
     /// Sends a test notification from this node to an existing channel.
     ///

@@ -136,8 +136,15 @@ groups:
         expr: quorate_backup_incomplete > 0
         labels: {severity: warning}
         annotations:
-          summary: "the newest backup of {{ $labels.instance }} lacks project files"
-          action: "quorate snapshot inspect FILE -o json lists the missing bundles; upload them again with quorate apply"
+          summary: "the newest backup of {{ $labels.instance }} lacks project files or history"
+          action: "quorate snapshot inspect FILE says what is missing; upload project files again with quorate apply"
+      - alert: QuorateHistoryIncomplete
+        expr: quorate_history_incomplete > 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "the history of {{ $labels.instance }} is damaged, so waits and triggers may be on hold"
+          action: "quorate cluster health says whether it is under repair or has lost records"
       - alert: QuorateTooFewCopies
         expr: max(quorate_files_under_replicated) > 0
         for: 15m

@@ -68,7 +68,7 @@ pub use node::tasks::divergence::{ConsistencyCheck, StateMismatch};
 pub use node::time_travel::{CommittedEntry, ENTRIES_MAX, LogReadError};
 pub use node::upgrade::{MemberRelease, Release};
 pub use node::{Node, ask_to_join, ask_to_join_secured};
-pub use offline::restore::{LocalData, RestoredCluster, local_data, recover, restore};
+pub use offline::restore::{LocalData, RestoredCluster, local_data, recover, restore, restore_as};
 pub use offline::verify::{VerifyReport, verify};
 pub use options::{Options, SNAPSHOT_AFTER_DEFAULT, Start, Timing};
 pub use platform::cluster_id::ClusterId;
@@ -79,5 +79,7 @@ pub use replica::state_machine::Effects;
 pub use replica::wall_clock::{CLOCK_JUMP_ACCEPTED_AFTER, ClockJump};
 pub use store::bundles::{BundleStore, IncomingBundle};
 pub use store::health::{SYNC_BOUNDS, StorageState, StorageStatus, SyncTimes};
-pub use store::history::{History, HistoryQuery, LIST_RUNS_MAX, SUMMARIES_MAX};
+pub use store::history::{
+    History, HistoryCondition, HistoryLoss, HistoryQuery, LIST_RUNS_MAX, SUMMARIES_MAX,
+};
 pub use store::snapshot::backup::{Backup, Unpacked, inspect, unpack};

@@ -15,9 +15,8 @@ use quorate_cli::render::stdio::{eprint_line, eprint_warning, stdout};
 use quorate_cli::session::connect;
 use quorate_cli::session::exit::{Exit, Failure};
 use quorate_cli::session::options::{Global, user};
-use quorate_raft::{Backup, inspect, restore};
+use quorate_raft::{Backup, inspect, restore_as};
 use quorate_runtime::bucket::S3Settings;
-use quorate_server::keyring::add_key;
 use quorate_worker::isolation::make_private;
 use serde::Serialize;
 
@@ -174,7 +173,7 @@ async fn restored(out: &mut dyn Write, args: RestoreArgs) -> anyhow::Result<()> 
     let RestoreArgs { file, data: folder, paused, store, output } = args;
     let file = store.fetch(file, S3Settings::default()).await?;
     let backup = inspect_file(file.path(), &file.name).await?;
-    let restored = restore(file.path(), &folder, paused.then(user)).await?;
+    let restored = restore_as(file.path(), &folder, user(), paused).await?;
     make_private(&folder);
     let cluster = restored.cluster.to_string();
     let body = serde_json::json!({
@@ -183,6 +182,11 @@ async fn restored(out: &mut dyn Write, args: RestoreArgs) -> anyhow::Result<()> 
     print_id(out, &output, "cluster", &cluster, &body)?;
     eprint_line(format_args!("{}", sentence(&backup)));
     warn_if_incomplete(&backup);
+    eprint_warning(format_args!(
+        "tokens, sessions, passwords and worker credentials are as of {}; any that were revoked or \
+         changed since then are valid again, so repeat those changes",
+        local_time::show(Time(backup.at))
+    ));
     if !paused {
         eprint_line(
             "runs that were active in the backup will resume; make sure the old cluster is stopped",
@@ -196,13 +200,22 @@ async fn restored(out: &mut dyn Write, args: RestoreArgs) -> anyhow::Result<()> 
     // Generate a new cluster key. Backups omit the old one, since many people may have access to
     // them.
     let key = cluster_key::file_in(&folder);
-    add_key(&key)?;
+    cluster_key::generate_provisional(&folder)?;
     eprint_line(format_args!("start the node: quorate server --data {}", folder.display()));
-    eprint_line(format_args!("to add nodes, start them with --cluster-key {}", key.display()));
+    eprint_line(format_args!(
+        "to add nodes, start them with your configured cluster key, or else with --cluster-key {}",
+        key.display()
+    ));
     Ok(())
 }
 
 fn warn_if_incomplete(backup: &Backup) {
+    if let Some(loss) = &backup.missing_history {
+        eprint_warning(format_args!(
+            "the backup is incomplete: it lacks {loss}; keep your older backups, and see `quorate \
+             cluster health`"
+        ));
+    }
     let Some(first) = backup.missing_bundles.first() else { return };
     eprint_warning(format_args!(
         "the backup is incomplete: it lacks {} of project files, such as {first}; tasks \

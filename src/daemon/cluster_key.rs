@@ -17,6 +17,9 @@ use super::config::Config;
 /// The file's name in a node's data directory.
 const FILE: &str = "cluster.key";
 
+/// Exists while the stored key comes from a restore and no node has started with it.
+const PROVISIONAL: &str = "cluster.key.provisional";
+
 /// The line between two keys. Release 0.1.0 takes a whole file as one key, whatever its lines, so a
 /// line break alone cannot separate keys.
 const SEPARATOR: &str = "--- next cluster key ---";
@@ -138,6 +141,20 @@ pub(crate) fn file_in(folder: &Path) -> PathBuf {
     folder.join(FILE)
 }
 
+/// Stores a new key for a restored node, unless the operator has put one there. A configured key
+/// replaces it at the first start.
+///
+/// # Errors
+///
+/// Fails if the key cannot be stored.
+pub(crate) fn generate_provisional(folder: &Path) -> Result<(), KeyError> {
+    if file_in(folder).exists() {
+        return Ok(());
+    }
+    write_keys(&folder.join(PROVISIONAL), "")?;
+    KeyFile::generate().write(&file_in(folder))
+}
+
 /// Returns a node's keys and TLS policy. The keys are the configured ones or the stored ones, and
 /// the first node of a cluster generates one. A lenient node has no key if none is configured and
 /// either authentication is off or it is a later node with no stored key.
@@ -158,11 +175,12 @@ pub(crate) fn of_node(
     let keys = match &config.cluster_key {
         Some(given) => {
             let keys = read(given)?;
-            if stored.exists() && !read(&stored)?.iter().any(|key| keys.contains(key)) {
+            let is_bound = stored.exists() && !config.data.join(PROVISIONAL).exists();
+            if is_bound && !read(&stored)?.iter().any(|key| keys.contains(key)) {
                 return Err(KeyError::Another { own: stored, given: given.clone() });
             }
             // An existing cluster may depend on an empty key, but a new node must not start to.
-            if !stored.exists() && keys == [ClusterKey::of("")] {
+            if !is_bound && keys == [ClusterKey::of("")] {
                 let reason = "it is empty; copy cluster.key from any node again".to_owned();
                 return Err(KeyError::Invalid { path: given.clone(), reason });
             }
@@ -209,6 +227,15 @@ fn undo_volume_group(folder: &Path, stored: &Path) {
 ///
 /// Fails if the keys cannot be stored.
 pub(crate) fn keep(config: &Config) -> Result<(), KeyError> {
+    store_configured(config)?;
+    let path = config.data.join(PROVISIONAL);
+    if path.exists() {
+        fs::remove_file(&path).map_err(|reason| KeyError::Write { path, reason })?;
+    }
+    Ok(())
+}
+
+fn store_configured(config: &Config) -> Result<(), KeyError> {
     let Some(given) = &config.cluster_key else { return Ok(()) };
     let stored = file_in(&config.data);
     make_folder(&config.data, &stored)?;

@@ -175,6 +175,11 @@ impl Keyring {
         }
     }
 
+    /// Lists the keys in the source now, newest first. An unreadable source has none.
+    pub(crate) fn configured(&self) -> Vec<KeyId> {
+        self.source.read().unwrap_or_default().iter().map(|key| key.id).collect()
+    }
+
     /// Returns whether this node has the given key.
     pub(crate) fn has(&self, id: KeyId) -> bool {
         self.key(id).is_ok()

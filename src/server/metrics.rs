@@ -151,6 +151,9 @@ fn read_copies(report: CopiesReport) -> [Reading; 5] {
 
 fn read(node: &Node, sessions: &Sessions) -> Vec<Reading> {
     let mut readings = read_log(node.status());
+    let is_incomplete = node.history().is_missing_runs().unwrap_or(false);
+    let help = "1 if this node is repairing its history, or has lost a part of it";
+    readings.push(gauge("history_incomplete", help, number(u64::from(is_incomplete))));
     readings.extend(read_work(node.with_state(count)));
     let left = sessions.lease_left().unwrap_or_default().as_secs_f64();
     let shortest = "Shortest remaining worker lease granted by this node; 0 if there is none";
@@ -305,7 +308,7 @@ fn read_backups(report: BackupReport) -> [Reading; 4] {
         ),
         gauge(
             "backup_incomplete",
-            "1 if the newest scheduled backup lacks project files",
+            "1 if the newest scheduled backup lacks project files or history",
             f64::from(report.is_incomplete),
         ),
         counter("backup_failures", "Failed attempts to take a scheduled backup", report.failures),

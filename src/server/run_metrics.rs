@@ -71,6 +71,12 @@ impl RunMetrics {
     }
 
     async fn count(self, node: Node, mut retired: Receiver<Arc<Vec<ArchivedRun>>>) {
+        while node.history().condition() == quorate_raft::HistoryCondition::Repairing {
+            if tokio::time::timeout(std::time::Duration::from_secs(1), node.stopped()).await.is_ok()
+            {
+                return;
+            }
+        }
         let (workflows, reader) = (self.workflows.clone(), node.clone());
         let _ = platform::blocking(move || workflows.restore(&reader)).await;
         loop {

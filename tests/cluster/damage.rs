@@ -39,7 +39,7 @@ fn make(cluster: &Cluster) -> Vec<Made> {
     runs.into()
 }
 
-fn files_under(folder: &Path) -> Vec<PathBuf> {
+pub(crate) fn files_under(folder: &Path) -> Vec<PathBuf> {
     let entries = fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path());
     let below = |path: PathBuf| if path.is_dir() { files_under(&path) } else { vec![path] };
     let mut files: Vec<PathBuf> = entries.flat_map(below).collect();
@@ -62,7 +62,7 @@ fn damage(home: &Path, seed: &mut Seed) -> Vec<usize> {
 }
 
 /// Returns `None` if the file is empty or gone.
-fn damage_file(path: &Path, seed: &mut Seed) -> Option<()> {
+pub(crate) fn damage_file(path: &Path, seed: &mut Seed) -> Option<()> {
     use std::os::unix::fs::FileExt as _;
     let file = fs::File::options().read(true).write(true).open(path).ok()?;
     let size = usize::try_from(file.metadata().ok()?.len()).ok().filter(|&size| size > 0)?;
@@ -77,7 +77,7 @@ fn damage_file(path: &Path, seed: &mut Seed) -> Option<()> {
 
 /// Waits for a whole scrub of a node, and then for the repairs. Returns the number of lost files.
 #[track_caller]
-fn await_healing(cluster: &Cluster, node: usize) -> u64 {
+pub(crate) fn await_healing(cluster: &Cluster, node: usize) -> u64 {
     let mut since = UNIX_EPOCH.elapsed().expect("the clock is set").as_secs_f64();
     for _ in 0..2 {
         since = until(SOON, "a scrub ends", || {

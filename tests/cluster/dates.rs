@@ -6,10 +6,10 @@ use serde_json::{Value, json};
 
 use crate::harness::{Cluster, LONG_LEASE, Options, Request, SOON, until};
 
-const DATE: &str = "2024-01-05T00:00:00Z";
+pub(crate) const DATE: &str = "2024-01-05T00:00:00Z";
 
 #[track_caller]
-fn put(cluster: &Cluster, name: &str, text: &str) {
+pub(crate) fn put(cluster: &Cluster, name: &str, text: &str) {
     let text = text.replace("FOLDER", &cluster.folder().display().to_string());
     let request = Request::new("PUT", format!("/v1/workflows/{name}")).yaml(text);
     let stored = cluster.client.request(&request);
@@ -17,14 +17,14 @@ fn put(cluster: &Cluster, name: &str, text: &str) {
 }
 
 #[track_caller]
-fn post(cluster: &Cluster, path: &str, body: &Value) -> String {
+pub(crate) fn post(cluster: &Cluster, path: &str, body: &Value) -> String {
     let key = uuid::Uuid::now_v7().to_string();
     let reply =
         cluster.client.request(&Request::post(path).json(body).header("Idempotency-Key", key));
     reply.json()["id"].as_str().unwrap_or_else(|| panic!("{}", reply.text())).to_owned()
 }
 
-fn start(cluster: &Cluster, name: &str, date: &str) -> String {
+pub(crate) fn start(cluster: &Cluster, name: &str, date: &str) -> String {
     post(cluster, &format!("/v1/workflows/{name}/runs"), &json!({"logical_time": date}))
 }
 
@@ -34,7 +34,7 @@ fn rerun(cluster: &Cluster, run: &str, task: &str) {
     assert_eq!(cluster.client.await_end(&rerun), "succeeded");
 }
 
-fn date(cluster: &Cluster, name: &str) -> Value {
+pub(crate) fn date(cluster: &Cluster, name: &str) -> Value {
     cluster.client.get(&format!("/v1/workflows/{name}/dates?from={DATE}&to={DATE}"))["items"][0]
         .take()
 }

@@ -27,14 +27,14 @@ const HEALS: Duration = Duration::from_secs(120);
 const FORMATIONS: usize = 20;
 
 /// A valid admin token, for tests that read the first token from a file.
-const TOKEN: &str = "7c1f09b2e65d48a3b0d7e4129f8c35a6";
+pub(crate) const TOKEN: &str = "7c1f09b2e65d48a3b0d7e4129f8c35a6";
 
 /// Three addresses that no other test uses.
-fn addresses() -> [SocketAddr; 3] {
+pub(crate) fn addresses() -> [SocketAddr; 3] {
     [(); 3].map(|()| TcpListener::bind((own_address(), 0)).unwrap().local_addr().unwrap())
 }
 
-fn write_private(dir: &Path, name: &str, text: &str) -> PathBuf {
+pub(crate) fn write_private(dir: &Path, name: &str, text: &str) -> PathBuf {
     let path = dir.join(name);
     fs::write(&path, text).unwrap();
     fs::set_permissions(&path, fs::Permissions::from_mode(0o600)).unwrap();
@@ -42,7 +42,7 @@ fn write_private(dir: &Path, name: &str, text: &str) -> PathBuf {
 }
 
 /// Writes the configuration file of all nodes, with a cluster key and the lines in `more`.
-fn write_config(dir: &Path, addresses: &[SocketAddr], more: &str) {
+pub(crate) fn write_config(dir: &Path, addresses: &[SocketAddr], more: &str) {
     let key = write_private(dir, "cluster.key", "the key of this test");
     let join: Vec<String> = addresses.iter().map(SocketAddr::to_string).collect();
     let text = format!("bootstrap_expect = 3\njoin = {join:?}\ncluster_key = {key:?}\n{more}\n");
@@ -50,7 +50,7 @@ fn write_config(dir: &Path, addresses: &[SocketAddr], more: &str) {
 }
 
 /// The nodes share a machine, so their data directories and addresses are in the environment.
-fn setup(dir: &Path, position: usize, listen: SocketAddr) -> Setup {
+pub(crate) fn setup(dir: &Path, position: usize, listen: SocketAddr) -> Setup {
     let name = format!("node{position}");
     let (folder, config) = (dir.join(&name), dir.join("quorate.toml").display().to_string());
     fs::create_dir_all(&folder).unwrap();
@@ -66,24 +66,24 @@ fn setup(dir: &Path, position: usize, listen: SocketAddr) -> Setup {
 }
 
 /// A cluster without nodes. It kills the nodes that a test adds, and shows their logs on failure.
-fn empty_cluster(gate: Gate) -> Cluster {
+pub(crate) fn empty_cluster(gate: Gate) -> Cluster {
     Cluster::start_in(gate, folder(), 0, &Options::default())
 }
 
 /// Starts a node, and returns the lines of its stdout.
-fn launch(cluster: &mut Cluster, setup: Setup) -> Receiver<String> {
+pub(crate) fn launch(cluster: &mut Cluster, setup: Setup) -> Receiver<String> {
     cluster.client.add_address(setup.listen);
     let (node, lines) = Process::launch(setup);
     cluster.nodes.push(node);
     lines
 }
 
-fn stop_and_wipe(node: &mut Process) {
+pub(crate) fn stop_and_wipe(node: &mut Process) {
     node.power_off();
     until(SOON, "the data directory is removed", || fs::remove_dir_all(&node.setup.home).ok());
 }
 
-fn relaunch(node: &mut Process) {
+pub(crate) fn relaunch(node: &mut Process) {
     node.kill();
     *node = Process::launch(node.setup.clone()).0;
 }
@@ -100,7 +100,7 @@ fn status(node: &Process, path: &str) -> Option<u16> {
 /// Waits until the members are exactly the three running nodes, all of them voters with a leader.
 /// Fails as soon as two nodes report different clusters. Returns the cluster id and the node ids.
 #[track_caller]
-fn await_one_cluster(cluster: &Cluster, token: &str) -> (Value, BTreeSet<u64>) {
+pub(crate) fn await_one_cluster(cluster: &Cluster, token: &str) -> (Value, BTreeSet<u64>) {
     let request = Request::get("/v1/cluster").header("authorization", format!("Bearer {token}"));
     until(HEALS, "the three nodes are the three voters", || {
         let view = |node: &Process| node.send(&request).ok().filter(Response::is_ok);

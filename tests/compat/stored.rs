@@ -240,7 +240,14 @@ fn backup_is_restored_and_served() {
         let mut sandbox = Sandbox::with(release, &[]);
         sandbox.run("snapshot restore backup.snapshot --data data");
         sandbox.start_server();
-        assert_serves(&sandbox, &answers_of_backup(release));
+        let mut answers = answers_of_backup(release);
+        // The recorded audit log follows the record of the restore.
+        let first = sandbox.get_once("/v1/audit?limit=1");
+        assert_eq!(first["items"][0]["verb"], "restore");
+        let next = first["next_page_token"].as_str().unwrap();
+        let audit = answers.as_object_mut().unwrap().remove("/v1/audit").unwrap();
+        answers[format!("/v1/audit?page_token={next}")] = audit;
+        assert_serves(&sandbox, &answers);
 
         sandbox.start_worker("--group gpu");
         finish_waiting_runs(&sandbox);

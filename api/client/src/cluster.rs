@@ -141,6 +141,17 @@ impl Client {
         self.endpoints.bytes(request.json(&Empty {}), self.deadline).await.map(drop)
     }
 
+    /// Continues without the history records that no node has.
+    ///
+    /// # Errors
+    ///
+    /// See [`Error`].
+    pub async fn accept_history_loss(&self) -> Result<(), Error> {
+        let request =
+            Request::write(Method::POST, "/v1/cluster/accept-loss").long_poll(MEMBERSHIP_PATIENCE);
+        self.endpoints.bytes(request.json(&Empty {}), self.deadline).await.map(drop)
+    }
+
     /// Removes a node permanently.
     ///
     /// # Errors

@@ -128,6 +128,16 @@ impl Client {
         self.view(Request::write(Method::POST, "/v1/cluster/secret-key")).await
     }
 
+    /// Like [`rotate_secret_key`](Self::rotate_secret_key), even if a member does not report its keys.
+    ///
+    /// # Errors
+    ///
+    /// See [`Error`].
+    pub async fn force_secret_key_rotation(&self) -> Result<SecretKeyView, Error> {
+        let request = Request::write(Method::POST, "/v1/cluster/secret-key");
+        self.view(request.query_if("force", Some("true"))).await
+    }
+
     async fn put<T: Content>(
         &self,
         name: &str,

@@ -230,7 +230,10 @@ impl From<ProposeError> for ApiError {
 
 impl From<StoreError> for ApiError {
     fn from(error: StoreError) -> Self {
-        Self::new(Code::HistoryUnreadable, error.to_string())
+        // The cause passes through the model as a string, so only its text identifies it.
+        let is_repairing = error.0.contains("is repairing its history");
+        let code = if is_repairing { Code::HistoryRepairing } else { Code::HistoryUnreadable };
+        Self::new(code, error.to_string())
     }
 }
 

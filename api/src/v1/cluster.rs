@@ -17,7 +17,7 @@ use quorate_wire::request::{AddMemberRequest, Empty, TransferLeadershipRequest};
 use quorate_wire::time::Span;
 use quorate_wire::view::{ClusterView, JoinedView, MemberView, MetricsSampleView, SecretKeyView};
 
-use crate::backend::{Join, Joined, ProposeError};
+use crate::backend::{Join, Joined, KeyError, ProposeError};
 use crate::server::body::invalid;
 use crate::server::error::ApiError;
 use crate::server::external_op::Outcome;
@@ -43,6 +43,9 @@ pub(super) async fn get(context: RequestContext) -> ApiResult {
         view.workers_live = state.workers().values().filter(|worker| worker.is_live()).count();
         view.state_hash = with_hash.then(|| format!("{:016x}", State::hash(state)));
     });
+    view.history_damage = context.app.backend.history_damage();
+    let key_ids = context.app.backend.key_ids();
+    view.secret_key_ids = key_ids.map(|ids| ids.iter().map(ToString::to_string).collect());
     view.bundle_max_size = Some(context.app.backend.bundle_max_size());
     view.secret_key = context
         .app
@@ -66,12 +69,61 @@ pub(super) async fn vitals(context: RequestContext) -> ApiResult {
 }
 
 pub(super) async fn rotate(write: WriteRequest) -> ApiResult {
-    let Empty {} = write.read()?;
+    let force = write.context.query(&["force"])?.flag("force")?;
+    let (Empty {}, Empty {}) = write.fields()?;
     write.context.app.backend.catch_up().await?;
     let rewrap = write.context.app.backend.rewrap()?;
     let id = rewrap.key.to_string();
-    let done = write.commit(Ok(Command::RewrapSecrets(rewrap))).await?;
+    let checked = check_members_have(&write.context, &id, force).await;
+    let done = write.commit(checked.map(|()| Command::RewrapSecrets(rewrap))).await?;
     Ok(done.on(Json(SecretKeyView { id, held: true })))
+}
+
+/// Any member may become the leader, which decrypts secrets for tasks.
+async fn check_members_have(
+    context: &RequestContext,
+    key: &str,
+    force: bool,
+) -> Result<(), ApiError> {
+    if context.app.backend.key_ids().is_none() {
+        return Ok(());
+    }
+    let cluster = context.app.backend.cluster();
+    let others: Vec<_> =
+        cluster.members.iter().filter(|member| member.id != cluster.node).collect();
+    let mut requests = Vec::new();
+    for member in &others {
+        requests.push(forward::status_of(&context.app, &context.headers, &member.address));
+    }
+    let views = futures_util::future::join_all(requests).await;
+    for (member, view) in others.into_iter().zip(views) {
+        let problem = match view
+            .filter(|view| view.node == member.id)
+            .and_then(|it| it.secret_key_ids)
+        {
+            Some(ids) if !ids.iter().any(|id| id == key) => {
+                format!("does not have key {key}; copy the key file to every node first")
+            }
+            None if !force => format!(
+                "did not confirm that it has key {key}; start or upgrade that node, or check its \
+                 key file yourself and pass --force"
+            ),
+            Some(_) | None => continue,
+        };
+        return Err(KeyError(format!("node {} at {} {problem}", member.id, member.address)).into());
+    }
+    Ok(())
+}
+
+pub(super) async fn accept_loss(write: WriteRequest) -> ApiResult {
+    let Empty {} = write.read()?;
+    let app = Arc::clone(&write.context.app);
+    let gist = AuditAction::new("accept-loss", "history", &app.backend.cluster().node);
+    let accept = async move {
+        app.backend.accept_history_loss().await?;
+        Ok(Ok(Reply::Done))
+    };
+    Ok(write.once(gist, Ok(()), accept).await?.on(StatusCode::NO_CONTENT))
 }
 
 pub(super) async fn members(context: RequestContext) -> ApiResult {

@@ -685,7 +685,13 @@ routes! {
         list_cluster_log: get ADMIN raft_log::log => 200 Page<EntryView>;
     "/v1/cluster/secret-key":
         /// Re-encrypt all secrets with the responding node's newest key
+        ///
+        /// Every member must have that key. With `force=true`, members that do not report their keys
+        /// are skipped.
         post_cluster_secret_key: post ADMIN cluster::rotate(Empty) => 200 SecretKeyView;
+    "/v1/cluster/accept-loss":
+        /// Continue without the history records that no node has
+        post_cluster_accept_loss: post ADMIN cluster::accept_loss(Empty) => 204;
     "/v1/tokens":
         /// List tokens
         list_tokens: get ADMIN token::list => 200 Page<TokenView>,

@@ -6,10 +6,12 @@ use axum::http::HeaderValue;
 use axum::http::header::{CONTENT_DISPOSITION, CONTENT_TYPE};
 use axum::response::IntoResponse;
 use futures_util::stream;
-use quorate_model::LogIndex;
+use quorate_model::command::RecordAudit;
+use quorate_model::{AuditAction, Command, LogIndex, Request};
 use quorate_wire::page::Page;
 use quorate_wire::view::EntryView;
 
+use crate::backend::ProposeError;
 use crate::server::request::RequestContext;
 use crate::server::response::ApiResult;
 
@@ -17,6 +19,18 @@ pub(super) async fn snapshot(context: RequestContext) -> ApiResult {
     let at: Option<u64> = context.query(&["at"])?.parsed("at")?;
     let permit = context.app.open_stream()?;
     let pieces = context.app.backend.backup(at.map(LogIndex)).await?;
+    let entry = at.map_or_else(|| "latest".to_owned(), |at| at.to_string());
+    let note =
+        Command::NoteDeed(RecordAudit { gist: AuditAction::new("download", "backup", &entry) });
+    let actor = &context.caller.asker;
+    match context.app.backend.propose(Request { asker: Some(actor.clone()), ..note.into() }).await {
+        Ok(_) => {}
+        // A cluster with full disks needs a backup most.
+        Err(ProposeError::DiskFull(_)) => {
+            tracing::warn!(?actor, "the disk is full, so the audit log omits this backup download");
+        }
+        Err(error) => return Err(error.into()),
+    }
     let pieces = stream::unfold((pieces, permit), |(mut pieces, permit)| async {
         Some((pieces.recv().await?, (pieces, permit)))
     });

@@ -251,9 +251,7 @@ async fn trigger_at(
     let (app, workflow) = (Arc::clone(app), workflow.clone());
     let read = move || Dates::new(&BackendDates(&*app.backend)).get(&workflow, at);
     let date = tokio::task::spawn_blocking(read).await.map_err(|error| error.to_string()).flatten();
-    let date = date.map_err(|error| {
-        ApiError::new(Code::Internal, format!("cannot read the run history: {error}"))
-    })?;
+    let date = date.map_err(crate::backend::StoreError)?;
     // Two schedules may fire at the same time, each with its own interval.
     let chosen = schedule.filter(|_| definition.schedules.len() > 1);
     let recorded = date.runs.iter().map(|run| run.since).find(|since| *since < at);

@@ -105,6 +105,7 @@ codes! {
     CommitUnknown = "commit-unknown" 504 true "Outcome of the write is unknown",
     NoSuchBundle = "no-such-bundle" 404 false "Bundle not found",
     BundleUnavailable = "bundle-unavailable" 503 true "Bundle cannot be stored or read now",
+    HistoryRepairing = "history-repairing" 503 true "Node is repairing its history",
     TooManyFailures = "too-many-failures" 429 true "Too many failed authentication attempts",
     NoSuchCredential = "no-such-credential" 404 false "Worker credential not found",
     CredentialExists = "credential-exists" 409 false "Worker credential already exists",

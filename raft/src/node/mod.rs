@@ -26,6 +26,7 @@ pub(crate) mod open;
 pub(crate) mod proposals;
 mod reads;
 mod rpc_server;
+mod scrub;
 pub(crate) mod status;
 pub(crate) mod tasks;
 pub(crate) mod time_travel;

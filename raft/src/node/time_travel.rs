@@ -18,6 +18,7 @@ use crate::error::ProposeError;
 use crate::node::{Inner, Node};
 use crate::platform;
 use crate::replica::state_machine::Replica;
+use crate::store::history::HistoryCondition;
 use crate::store::log_store::LogStore;
 use crate::store::snapshot::{SnapshotReader, backup};
 use crate::store::wal::record::Position;
@@ -50,7 +51,7 @@ pub enum LogReadError {
     Propose(#[from] ProposeError),
     /// This node is repairing its history, so its backup would be incomplete.
     #[error(
-        "this node lost finished runs and has not yet recovered them from the other nodes: take \
+        "this node is repairing its history: take \
          the backup from another node, or try again later; if a member is permanently down, \
          remove it, because recovery waits for it"
     )]
@@ -120,6 +121,16 @@ impl Node {
         Box::pin(async move {
             let until = Instant::now() + deadline;
             self.catch_up(deadline).await?;
+            // Damage that is found during the download could only abort it.
+            let node = self.clone();
+            let verify = platform::blocking(move || {
+                let began = std::time::Instant::now();
+                node.history().scrub(&mut |_| began.elapsed() < deadline / 2);
+            });
+            verify.await.map_err(io::Error::other)?;
+            if self.history().condition() == HistoryCondition::Repairing {
+                return Err(LogReadError::Refilling);
+            }
             let (replica, log) = (Arc::clone(&self.inner.replica), self.inner.log()?);
             let (meta, state) = replica.copy();
             let last = meta.last_log_id.map_or(LogIndex(0), |last| LogIndex(last.index));
@@ -129,11 +140,6 @@ impl Node {
             }
             if let Some(at) = at {
                 check(at, first(&log), last)?;
-            }
-            // A single node has no peer to repair from, so its history is as complete as it gets.
-            let has_gaps = replica.history.is_missing_runs().map_err(io::Error::other)?;
-            if has_gaps && !self.inner.peer_addresses().is_empty() {
-                return Err(LogReadError::Refilling);
             }
             let (store, listed) = (self.inner.bundles.clone(), state.bundles().clone());
             Ok(platform::blocking_series(CHUNKS_AHEAD, move |emit| {

@@ -13,8 +13,10 @@ use std::path::{Path, PathBuf};
 use futures_util::future::BoxFuture;
 use openraft::RaftLogReader;
 use openraft::storage::RaftLogStorage;
-use quorate_model::command::PauseWorkflow;
-use quorate_model::{Entry, LogIndex, Request, State, UnixMs};
+use quorate_model::command::{PauseWorkflow, RecordAudit};
+use quorate_model::{
+    Actor, AuditAction, AuditRecord, Command, Entry, LogIndex, Request, State, UnixMs,
+};
 
 use crate::error::OpenError;
 use crate::node::open::{FIRST_NODE_ID, blocking, identity_error, refused};
@@ -80,7 +82,21 @@ pub async fn restore(
     dir: &Path,
     paused_by: Option<String>,
 ) -> Result<RestoredCluster, OpenError> {
-    restore_boxed(backup, dir, paused_by).await
+    restore_boxed(backup, dir, paused_by, None).await
+}
+
+/// Like [`restore`], and records in the audit log that `user` restored the backup.
+///
+/// # Errors
+///
+/// As for [`restore`].
+pub async fn restore_as(
+    backup: &Path,
+    dir: &Path,
+    user: String,
+    paused: bool,
+) -> Result<RestoredCluster, OpenError> {
+    restore_boxed(backup, dir, paused.then(|| user.clone()), Some(user)).await
 }
 
 #[inline(never)]
@@ -88,6 +104,7 @@ fn restore_boxed<'a>(
     backup: &'a Path,
     dir: &'a Path,
     paused_by: Option<String>,
+    user: Option<String>,
 ) -> BoxFuture<'a, Result<RestoredCluster, OpenError>> {
     Box::pin(async move {
         if PARTS.iter().chain(&["history"]).any(|part| dir.join(part).exists()) {
@@ -108,12 +125,19 @@ fn restore_boxed<'a>(
             Ok((meta, state, reader))
         });
         let (meta, mut state, reader) = opened.await?;
-        let pauses = paused_by.map(|by| pauses(&state, &by)).unwrap_or_default();
-        let seed = SeedState::new(&meta, &mut state, pauses, String::new());
-        let meta = seed.meta();
+        let mut requests = paused_by.map(|by| pauses(&state, &by)).unwrap_or_default();
+        requests.extend(user.map(|who| {
+            let entry = meta.last_log_id.map_or(0, |id| id.index);
+            let gist = AuditAction::new("restore", "backup", &entry);
+            let asker = Some(Actor { who, from: String::new() });
+            Request { asker, ..Command::NoteDeed(RecordAudit { gist }).into() }
+        }));
+        let seed = SeedState::new(&meta, &mut state, requests, String::new());
+        let (meta, audited) = (seed.meta(), seed.audited.clone());
         let bundles = BundleStore::new(dir);
-        let write =
-            move |store: &SnapshotStore| store.write_with_history(&meta, &state, reader, &bundles);
+        let write = move |store: &SnapshotStore| {
+            store.write_with_history(&meta, &state, reader, &audited, &bundles)
+        };
         let cluster = seed.stage(dir, write).await?;
         move_into_place(dir)?;
         Ok(seed.successor(cluster))
@@ -217,7 +241,7 @@ async fn replay(log: &mut LogStore, replica: &Replica) -> io::Result<()> {
 fn pauses(state: &State, by: &str) -> Vec<Request> {
     let pause = |workflow| {
         let (by, reason) = (by.to_owned(), "restored from a backup".to_owned());
-        quorate_model::Command::PauseWorkflow(PauseWorkflow { workflow, by, reason }).into()
+        Command::PauseWorkflow(PauseWorkflow { workflow, by, reason }).into()
     };
     state.workflows().keys().cloned().map(pause).collect()
 }
@@ -229,6 +253,8 @@ struct SeedState {
     /// The log id of the initial state, above any index that the old cluster can have used.
     last: LogId,
     address: String,
+    /// The audit records of the initial requests.
+    audited: Vec<AuditRecord>,
 }
 
 impl SeedState {
@@ -242,9 +268,9 @@ impl SeedState {
         let (term, knows) = meta.last_log_id.map_or((0, 0), |id| (id.leader_id.term, id.index));
         let now = u64::try_from(platform::wall_clock().as_millis()).unwrap_or(u64::MAX);
         let index = first_unused_index(knows, state.now(), UnixMs(now));
-        state.apply(LogIndex(index), Entry { proposed_at: state.now(), requests });
+        let applied = state.apply(LogIndex(index), Entry { proposed_at: state.now(), requests });
         let last = LogId { leader_id: LeaderId { term, node_id: FIRST_NODE_ID }, index };
-        Self { knows: LogIndex(knows), last, address }
+        Self { knows: LogIndex(knows), last, address, audited: applied.deeds }
     }
 
     fn meta(&self) -> SnapshotMeta {

@@ -5,10 +5,12 @@ use std::fs::{File, OpenOptions};
 use std::io;
 use std::ops::Bound;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use rustix::fs::FallocateFlags;
 
+use super::damage::Damage;
 use crate::error::HistoryError;
 
 /// Size of sled's page cache. Sled counts encoded bytes, and needs about three times as much memory.
@@ -66,6 +68,18 @@ pub trait Store: Debug + Send + Sync {
     fn check(&self) -> Result<(), HistoryError> {
         Ok(())
     }
+
+    /// Returns the record of the data that reads have skipped.
+    fn damage(&self) -> Arc<Damage> {
+        Arc::default()
+    }
+
+    /// Reads every file to find [`damage`](Self::damage). Passes the size of each read to `pace`,
+    /// and stops when that returns `false`.
+    fn scrub(&self, _pace: &mut dyn FnMut(u64) -> bool) {}
+
+    /// Replaces damaged files in the background, unless [`damage`](Self::damage) is unrepaired.
+    fn rewrite_damaged(&self) {}
 }
 
 /// An ordered map of bytes.

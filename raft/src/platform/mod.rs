@@ -7,6 +7,7 @@
 //! This layer knows nothing about log entries or file formats. `store` decides what is written.
 
 pub(crate) mod cluster_id;
+pub(crate) mod damage;
 pub mod disk;
 pub(crate) mod disk_space;
 pub(crate) mod kv;

@@ -6,7 +6,7 @@
 use std::io;
 use std::panic::AssertUnwindSafe;
 use std::path::Path;
-use std::sync::atomic::{AtomicU8, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 use std::sync::{
     Arc, Mutex, MutexGuard, OnceLock, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard,
 };
@@ -59,6 +59,10 @@ type Snapshot = SnapshotOf<TypeConfig, SnapshotFile>;
 pub(crate) struct Replica {
     live: RwLock<Live>,
     pub(crate) history: History,
+    /// Held during a repair of the history.
+    pub(crate) repair_turn: tokio::sync::Mutex<()>,
+    /// Set when a scrub has found a damaged or missing snapshot.
+    pub(crate) needs_snapshot: AtomicBool,
     pub(crate) snapshots: SnapshotStore,
     pub(crate) storage: Storage,
     /// The newest snapshot.
@@ -146,6 +150,8 @@ impl Replica {
             founding_version: FormatVersion::V1,
             marker: FormatMarker::default(),
             live: RwLock::new(live),
+            repair_turn: tokio::sync::Mutex::default(),
+            needs_snapshot: AtomicBool::new(false),
             history,
             snapshots,
             storage,
@@ -391,7 +397,7 @@ impl Replica {
         self.live.write().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn current(&self) -> MutexGuard<'_, Option<(SnapshotMeta, SnapshotFile)>> {
+    pub(crate) fn current(&self) -> MutexGuard<'_, Option<(SnapshotMeta, SnapshotFile)>> {
         self.current.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

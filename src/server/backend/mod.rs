@@ -16,14 +16,14 @@ use quorate_api::backend::{
 };
 use quorate_api::bundle;
 use quorate_api::encoding::base64;
-use quorate_api::view::{ClusterView, CopiesView};
+use quorate_api::view::{ClusterView, CopiesView, HistoryDamageView};
 use quorate_model::command::RewrapSecrets;
 use quorate_model::{
     AlertKind, ArchivedRun, AuditRecord, BundleId, Command, DurationMs, Event, KeyId, LogIndex,
     Name, Notification, Request, RunId, RunSummary, Sealed, SettingKind, SettingValue, State,
     Subject, UnixMs, WorkerId,
 };
-use quorate_raft::{History, HistoryQuery, MemberRelease, Node, Release};
+use quorate_raft::{History, HistoryCondition, HistoryQuery, MemberRelease, Node, Release};
 use quorate_runtime::protocol::secret::Secret;
 use quorate_runtime::protocol::status::WorkerProbe;
 use ring::hmac;
@@ -45,6 +45,9 @@ use super::run_metrics::RunMetrics;
 /// Timeout of a write or a linearizable read. It is longer than an election and shorter than the
 /// client's timeout.
 const DEADLINE: Duration = Duration::from_secs(5);
+
+/// The most lost runs that a status lists.
+const LOST_RUNS_MAX: usize = 1_000;
 
 /// Timeout of a membership change.
 const MEMBERSHIP_DEADLINE: Duration = Duration::from_secs(20);
@@ -149,7 +152,7 @@ impl Backend for NodeBackend {
     }
 
     fn finished_run(&self, run: RunId) -> Result<Option<ArchivedRun>, StoreError> {
-        self.node.history().get(run).map_err(|error| StoreError(error.to_string()))
+        self.node.history().get(run).map_err(|error| StoreError(error.0))
     }
 
     fn finished_runs(&self, query: &FinishedQuery) -> Result<Vec<ArchivedRun>, StoreError> {
@@ -161,12 +164,12 @@ impl Backend for NodeBackend {
         query: &FinishedQuery,
     ) -> Result<Vec<ArchivedRun>, StoreError> {
         let runs = self.node.history().list_skipping_for_each(&history_query(query));
-        runs.map_err(|error| StoreError(error.to_string()))
+        runs.map_err(|error| StoreError(error.0))
     }
 
     fn finished_summaries(&self, query: &FinishedQuery) -> Result<Vec<RunSummary>, StoreError> {
         let summaries = self.node.history().summaries(&history_query(query));
-        summaries.map_err(|error| StoreError(error.to_string()))
+        summaries.map_err(|error| StoreError(error.0))
     }
 
     fn courses(&self, workflow: &Name, since: UnixMs) -> Result<Vec<RunSummary>, StoreError> {
@@ -321,6 +324,28 @@ impl Backend for NodeBackend {
         self.keyring.has(key)
     }
 
+    fn key_ids(&self) -> Option<Vec<KeyId>> {
+        Some(self.keyring.configured())
+    }
+
+    fn history_damage(&self) -> Option<HistoryDamageView> {
+        match self.node.history().condition() {
+            HistoryCondition::Complete => None,
+            HistoryCondition::Repairing => {
+                Some(HistoryDamageView { holds_decisions: true, ..HistoryDamageView::default() })
+            }
+            HistoryCondition::Lost(loss) => Some(HistoryDamageView {
+                loss: Some(loss.to_string()),
+                lost_runs: loss.runs.iter().copied().take(LOST_RUNS_MAX).collect(),
+                holds_decisions: loss.affects_dates,
+            }),
+        }
+    }
+
+    async fn accept_history_loss(&self) -> Result<(), StoreError> {
+        self.node.accept_history_loss().await.map_err(|error| StoreError(error.0))
+    }
+
     async fn try_channel(&self, name: &Name) -> Result<(), String> {
         let to = self.node.with_state(|state| Destination::find(state, name));
         let to = to.ok_or_else(|| "the channel no longer exists".to_owned())?;
@@ -382,7 +407,7 @@ pub(crate) fn finished_runs(
     history: &History,
     query: &FinishedQuery,
 ) -> Result<Vec<ArchivedRun>, StoreError> {
-    history.list(&history_query(query)).map_err(|error| StoreError(error.to_string()))
+    history.list(&history_query(query)).map_err(|error| StoreError(error.0))
 }
 
 fn history_query(query: &FinishedQuery) -> HistoryQuery {
@@ -400,7 +425,7 @@ pub(crate) fn run_summaries(
     workflow: &Name,
     since: UnixMs,
 ) -> Result<Vec<RunSummary>, StoreError> {
-    history.run_summaries(workflow.as_str(), since).map_err(|error| StoreError(error.to_string()))
+    history.run_summaries(workflow.as_str(), since).map_err(|error| StoreError(error.0))
 }
 
 /// Lists audit records from the history.
@@ -413,7 +438,7 @@ pub(crate) fn audit_records(
     before: Option<u64>,
     limit: usize,
 ) -> Result<Vec<AuditRecord>, StoreError> {
-    history.audit_records(before, limit).map_err(|error| StoreError(error.to_string()))
+    history.audit_records(before, limit).map_err(|error| StoreError(error.0))
 }
 
 fn storage(status: quorate_raft::StorageStatus) -> Storage {

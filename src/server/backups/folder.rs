@@ -116,7 +116,7 @@ impl Folder {
             }
             file.sync_all()?;
             let backup = inspect(&partial)?;
-            let stored = Stored { at, is_complete: backup.missing_bundles.is_empty() };
+            let stored = Stored { at, is_complete: backup.is_complete() };
             fs::rename(&partial, self.path_of(stored))?;
             File::open(&self.path)?.sync_all()?;
             Ok((stored, backup))

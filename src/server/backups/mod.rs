@@ -206,6 +206,8 @@ impl Writer {
         let (file, entry, bytes) = (path.display(), backup.index, backup.bytes);
         if stored.is_complete {
             info!(%file, entry, bytes, "wrote a scheduled backup");
+        } else if let Some(loss) = &backup.missing_history {
+            error!(%file, "the scheduled backup lacks {loss}; see `quorate cluster health`");
         } else {
             error!(
                 %file,

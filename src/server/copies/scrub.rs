@@ -136,7 +136,8 @@ fn scrub(
             (progress, saved) = (progress.save(file), Instant::now());
         }
     }
-    Progress::ended_now()
+    node.scrub(pace);
+    if pace(0) { Progress::ended_now() } else { progress }
 }
 
 #[cfg(test)]

@@ -57,11 +57,13 @@ pub(super) async fn reuse_finished_tasks(node: &Node, planned: Vec<Command>) -> 
     let node = node.clone();
     let skip_completed = move |(command, begun): (Command, Option<PartialRun>)| {
         let (Command::StartChild(mut start), Some(begun)) = (command.clone(), begun) else {
-            return command;
+            return Some(command);
         };
-        match find_run(&node, begun.run) {
+        match node.history().decide(|| find_run(&node, begun.run))? {
             Ok(Some(earlier)) => start.work = plan::reuse_results(start.work, begun, &earlier),
             Ok(None) => {}
+            // Its finished tasks run again only after an operator has accepted the loss.
+            Err(_) if node.history().is_missing_runs() == Ok(true) => return None,
             Err(error) => {
                 warn!(
                     %error,
@@ -69,10 +71,11 @@ pub(super) async fn reuse_finished_tasks(node: &Node, planned: Vec<Command>) -> 
                 )
             }
         }
-        Command::StartChild(start)
+        Some(Command::StartChild(start))
     };
-    let done =
-        platform::blocking(move || planned.into_iter().zip(earlier).map(skip_completed).collect());
+    let done = platform::blocking(move || {
+        planned.into_iter().zip(earlier).filter_map(skip_completed).collect()
+    });
     done.await.unwrap_or_default()
 }
 

@@ -32,6 +32,7 @@ pub(super) async fn run(node: Node, term: u64, stop: CancellationToken) {
             firing(state).filter_map(date).collect()
         });
         open.retain(|date| changed.as_ref().is_none_or(|changed| changed.contains(date)));
+        let was_readable = node.history().decide(|| ()).is_some();
         if !open.is_empty() {
             let reader = node.clone();
             let plan = move || open.into_iter().filter_map(|date| resolve(&reader, date)).collect();
@@ -46,6 +47,7 @@ pub(super) async fn run(node: Node, term: u64, stop: CancellationToken) {
             runs = archived.recv() => runs,
         };
         changed = match runs {
+            Ok(_) if !was_readable => None,
             Ok(runs) => Some(
                 runs.iter().map(|one| (one.run.workflow.clone(), one.run.logical_time)).collect(),
             ),

@@ -65,7 +65,7 @@ pub(crate) async fn run(retainer: &Retainer) {
 async fn prune(retainer: &Retainer, term: u64, search: &mut Search) -> bool {
     let node = retainer.node();
     // A new leader may not have applied the latest settings and versions yet.
-    if node.catch_up(DEADLINE).await.is_err() {
+    if node.catch_up(DEADLINE).await.is_err() || node.history().is_missing_runs() != Ok(false) {
         return false;
     }
     let (searcher, limits, mut moved) = (node.clone(), retainer.limits(), std::mem::take(search));

@@ -61,9 +61,13 @@ pub(super) async fn run(node: Node, caps: Arc<Caps>, term: u64, stop: Cancellati
             drop(schedules);
             let budget = Budget::new();
             let due = due.into_iter().take_while(|_| budget.has_fuel());
-            commands.extend(due.map(|due| triggers::fire(&planner, due, &vars)));
+            let history = planner.history();
+            commands.extend(
+                due.map_while(|due| history.decide(|| triggers::fire(&planner, due, &vars))),
+            );
             commands.extend(steps(&backfills, &|step| complete(&step.into(), &vars)));
-            commands.extend(advance_repairs(&planner, &backfills, &vars));
+            let repairs = history.decide(|| advance_repairs(&planner, &backfills, &vars));
+            commands.extend(repairs.unwrap_or_default());
             commands
         };
         let mut commands =

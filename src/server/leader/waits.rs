@@ -20,7 +20,12 @@ pub(super) async fn add_history(node: &Node, mut commands: Vec<Command>) -> Vec<
     let complete = move || {
         let source = NodeDates(&node);
         let dates = Dates::new(&source);
-        let report = |error: &String| warn!(%error, "could not look up dates for a waiting task");
+        let report = |error: &String| {
+            // The repair logs its own progress, and this runs for every entry.
+            if node.history().is_missing_runs() != Ok(true) {
+                warn!(%error, "could not look up dates for a waiting task");
+            }
+        };
         commands.retain_mut(|command| {
             let Command::BeginWait(begin) = command else { return true };
             dates.has_budget() && dates.complete_wait(begin).inspect_err(report).is_ok()

@@ -32,6 +32,9 @@ const FORWARDED: HeaderName = HeaderName::from_static("quorate-forwarded");
 /// Timeout for fetching member or worker liveness from the leader.
 const LEADER_TIMEOUT: Duration = Duration::from_millis(500);
 
+/// Timeout for fetching the status of a member.
+const MEMBER_TIMEOUT: Duration = Duration::from_secs(3);
+
 const WORKERS: &str = "/v1/workers";
 
 /// Maximum size of the leader's member or worker list, in bytes: enough for a page of 1,000 items.
@@ -44,7 +47,8 @@ const HOP_BY_HOP: [HeaderName; 6] = [
     header::ACCEPT_ENCODING, MARK_END,
 ];
 
-/// Middleware that forwards a read to the leader if it failed because this node's disk is full.
+/// Middleware that forwards a read to the leader if this node's disk is full or its history is
+/// under repair.
 pub(crate) async fn forward(
     State(app): State<Arc<AppState>>,
     request: Request,
@@ -54,8 +58,9 @@ pub(crate) async fn forward(
     let saved = may_forward.then(|| (request.uri().clone(), on_behalf_of(&request)));
     let response = next.run(request).await;
     let failure = response.extensions().get::<ApiError>();
-    let is_full = failure.is_some_and(|failure| failure.code == Code::DiskFull);
-    let Some((uri, headers)) = saved.filter(|_| is_full) else { return response };
+    let is_local =
+        failure.is_some_and(|it| matches!(it.code, Code::DiskFull | Code::HistoryRepairing));
+    let Some((uri, headers)) = saved.filter(|_| is_local) else { return response };
     match send_to_leader(&app, &uri, headers).await {
         Ok(answered) => answered.unwrap_or(response),
         Err(error) => {
@@ -150,6 +155,22 @@ pub(crate) async fn add_liveness(app: &AppState, headers: &HeaderMap, workers: &
             worker.copy_liveness(remote);
         }
     }
+}
+
+/// Fetches the status of the node at `address`. Returns `None` unless it responds in time.
+pub(crate) async fn status_of(
+    app: &AppState,
+    headers: &HeaderMap,
+    address: &str,
+) -> Option<ClusterView> {
+    let mut headers = without_proxy_headers(headers);
+    HOP_BY_HOP.iter().for_each(|name| drop(headers.remove(name)));
+    let fetch = async {
+        let answer =
+            app.nodes.get(address, &Uri::from_static("/v1/cluster"), headers).await.ok()?;
+        axum::body::to_bytes(Body::from_stream(answer.bytes_stream()), LIST_BYTES_MAX).await.ok()
+    };
+    serde_json::from_slice(&tokio::time::timeout(MEMBER_TIMEOUT, fetch).await.ok()??).ok()
 }
 
 /// Fetches JSON from the leader. Returns `None` unless another node leads and responds in time.

@@ -51,6 +51,12 @@ pub struct ClusterView {
     /// The key that encrypts secrets, if any secrets exist.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub secret_key: Option<SecretKeyView>,
+    /// The ids of the keys that this node would have after a restart, newest first.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub secret_key_ids: Option<Vec<String>>,
+    /// The damage to this node's history, if there is any.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub history_damage: Option<HistoryDamageView>,
     /// The maximum size of a bundle that this node accepts, in bytes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bundle_max_size: Option<u64>,
@@ -92,6 +98,8 @@ impl ClusterView {
             storage: cluster.storage,
             agreement: cluster.agreement,
             secret_key: None,
+            secret_key_ids: None,
+            history_damage: None,
             bundle_max_size: None,
             runs_live: 0,
             tasks_queued: 0,
@@ -99,6 +107,18 @@ impl ClusterView {
             state_hash: None,
         }
     }
+}
+
+/// Damage to a node's history of finished runs.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct HistoryDamageView {
+    /// A description of the records that no node has. Null while the repair is in progress.
+    pub loss: Option<String>,
+    /// Up to 1,000 of the runs that are known to be lost.
+    pub lost_runs: Vec<quorate_model::RunId>,
+    /// Whether decisions that depend on dates are postponed while this node leads.
+    pub holds_decisions: bool,
 }
 
 /// The key that encrypts secrets.

@@ -57,7 +57,9 @@ pub use bundle::{BundleFileView, BundleView};
 pub use change::ChangeView;
 pub use channel::{AlertView, Channel, ChannelTested, ChannelView};
 pub use child::{ChildView, ParentView};
-pub use cluster::{ClusterView, JoinedView, MemberView, SecretKeyView, VersionView};
+pub use cluster::{
+    ClusterView, HistoryDamageView, JoinedView, MemberView, SecretKeyView, VersionView,
+};
 pub use copies::CopiesView;
 pub use date::{DateRunView, DateTaskView, DateView, DayDatesView, StaleInputView};
 pub use dependency_map::{DependencyMapView, DependencyView, LatestRunView, MappedWorkflowView};

@@ -9,6 +9,7 @@
 //! large old ones neither for a restart nor as a fallback.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver;
@@ -107,7 +108,9 @@ impl Snapshots {
         let applied = replica.applied.borrow().0;
         let snapshot_bytes = replica.snapshot_bytes();
         let position = Position { applied, totals, at_snapshot, snapshot_bytes };
-        if self.is_due(position, Instant::now()) || replica.damage.get().is_some() {
+        let is_needed = replica.needs_snapshot.swap(false, Ordering::Relaxed);
+        self.wants_checkpoint &= !is_needed;
+        if is_needed || self.is_due(position, Instant::now()) || replica.damage.get().is_some() {
             // If the core is gone, the node stops anyway.
             let _ = inner.raft.trigger().snapshot().await;
         }

@@ -140,6 +140,10 @@ fn check_history(
     report: &mut VerifyReport,
 ) -> Result<(), crate::error::HistoryError> {
     history.check()?;
+    if history.is_missing_runs()? {
+        report.fault("the history is incomplete; start the node to repair it".to_owned());
+        return Ok(());
+    }
     // A crash may lose the prunes after this index. The next start repeats them.
     let durable = history.durable()?;
     let mut before = None;

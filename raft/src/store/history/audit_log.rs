@@ -35,6 +35,19 @@ pub(super) fn newest(
     tree.range(range).map(|item| item.and_then(|(_, value)| unpack(&value)))
 }
 
+/// Counts the records up to number `last` that should be retained but are absent.
+pub(super) fn count_missing(tree: &dyn Tree, last: u64) -> Result<u64, HistoryError> {
+    let mut missing = Vec::new();
+    for number in last.saturating_sub(DEEDS_KEPT_MAX) + 1..=last {
+        if !tree.contains(&key(number))? {
+            missing.push(number);
+        }
+    }
+    // Newer records may have displaced the oldest ones meanwhile.
+    let newest = newest(tree, None).next().transpose()?.map_or(0, |record| record.number);
+    Ok(missing.iter().filter(|&&number| number + DEEDS_KEPT_MAX > newest).count() as u64)
+}
+
 /// Converts a stored audit record for transfer to another node.
 pub(super) fn record(key: &[u8], value: Vec<u8>) -> Option<Record> {
     Some(Record::Deed { number: !u64::from_be_bytes(key.try_into().ok()?), value })

@@ -13,6 +13,7 @@ use quorate_model::{
     UnixMs,
 };
 
+use super::condition::Need;
 use super::index::{self, run_key};
 use super::trees::{Trees, pack, unpack};
 use super::{History, HistoryQuery};
@@ -41,6 +42,7 @@ impl History {
         range: Range<UnixMs>,
         dates_max: usize,
     ) -> Result<Vec<RunRecord>, HistoryError> {
+        let verify = self.begin_read(Need::Dates)?;
         // A run moves through these three places in this order, so no read can miss it.
         let is_wanted = |it: &&ArchivedRun| {
             it.run.workflow == *workflow && range.contains(&it.run.logical_time)
@@ -55,7 +57,7 @@ impl History {
             record
         }));
         found.extend(staged.iter().filter_map(|it| RunRecord::of(it.id, &it.run, &it.definition)));
-        Ok(found)
+        verify().map(|()| found)
     }
 
     /// Plans the pruning of runs, so that each workflow keeps about [`EXPIRED_RECORDS_MAX`]
@@ -69,6 +71,7 @@ impl History {
         runs: Vec<RunId>,
         exists: impl Fn(&Name) -> bool,
     ) -> Result<Expiry, HistoryError> {
+        let verify = self.begin_read(Need::Everything)?;
         let (trees, mut added) = (self.trees()?, BTreeMap::<Name, Vec<_>>::new());
         for &id in &runs {
             if let Some(run) = self.run(id)? {
@@ -93,7 +96,7 @@ impl History {
                 kept_from.insert(workflow, UnixMs(dropped.0.saturating_add(1)));
             }
         }
-        Ok(Expiry { runs, kept_from })
+        verify().map(|()| Expiry { runs, kept_from })
     }
 
     /// Keeps the records of runs that are about to be pruned.
@@ -103,6 +106,12 @@ impl History {
             let Some(value) = trees.runs.get(&run_key(id))? else { continue };
             if let Some(retired) = trees.retired(id, &value, &mut definitions)? {
                 store(&*trees.expired, &retired)?;
+                continue;
+            }
+            // The definition is in a damaged block.
+            let key = key(id, &unpack(&value)?);
+            if let Some(record) = trees.by_date.get(&key)? {
+                trees.expired.insert(&key, record)?;
             }
         }
         for (workflow, &from) in expiry.kept_from.iter().filter(|(_, from)| from.0 > 0) {
@@ -142,7 +151,7 @@ impl History {
         }
         for (run, key) in unmatched {
             let _guard = self.pruned();
-            if !trees.runs.contains(&run_key(run))? {
+            if !trees.runs.contains(&run_key(run))? && !self.damage.exists() {
                 trees.by_date.remove(&key)?;
             }
         }
@@ -180,7 +189,7 @@ pub(super) fn key(id: RunId, run: &Run) -> Vec<u8> {
     [run.workflow.as_str().as_bytes(), &[0], &at, &index, &run_key(id)].concat()
 }
 
-fn parse_key(key: &[u8]) -> Option<(UnixMs, RunId)> {
+pub(super) fn parse_key(key: &[u8]) -> Option<(UnixMs, RunId)> {
     let suffix = key.last_chunk::<SUFFIX_BYTES>()?;
     let at = UnixMs(!u64::from_be_bytes(*suffix.first_chunk()?));
     Some((at, index::parse_run_key(suffix.last_chunk::<16>()?)?))

@@ -322,6 +322,11 @@ fn end_byte(end: RunEnd) -> u8 {
     }
 }
 
+/// The run of a key in `by_end` or `by_workflow`.
+pub(super) fn listed_run(key: &[u8]) -> Option<RunId> {
+    key.last_chunk().map(run_at)
+}
+
 pub(super) fn run_key(id: RunId) -> [u8; 16] {
     *id.0.as_bytes()
 }

@@ -7,22 +7,26 @@
 //! ```text
 //! runs         run id                              → format, Run
 //! definitions  definition id                       → format, Definition
-//! uses         definition id, run id               → (a definition is deleted with its last use)
+//! uses         definition id, run id               → the run's checksum, if it changed in the history
 //! by_end       end, newest first, run id           → logical date, duration, flags
 //! by_workflow  name, 0, end, newest first, run id  → logical date, duration, flags
 //! by_date      name, 0, latest date first, run id  → the run's record for the state of its date
 //! expired      the same                            → the same, for a run that was pruned
 //! deeds        number, newest first                → format, audit record
 //! meta         "durable"                           → log index up to which the history is complete
-//!              "missing"                           → lost runs must be fetched from a peer
+//!              "missing"                           → the trees that have unrepaired damage
 //! ```
 //!
-//! Awaited child runs have their own end byte.
+//! Awaited child runs have their own end byte. A definition is deleted with its last use.
 
 mod audit_log;
+mod condition;
+#[cfg(test)]
+mod damage_tests;
 mod dates;
 mod index;
 mod recent;
+mod repair;
 #[cfg(test)]
 pub(crate) mod tests;
 mod tiered;
@@ -30,7 +34,7 @@ mod transfer;
 mod trees;
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::io;
 use std::panic::AssertUnwindSafe;
 use std::path::{Path, PathBuf};
@@ -46,10 +50,16 @@ use quorate_model::{
 
 use crate::error::HistoryError;
 use crate::platform;
+use crate::platform::damage::{Damage, Findings, TreeSet};
+use condition::Need;
 use index::{Position, run_key};
+use repair::Refill;
 use tiered::TieredStore;
 use trees::Trees;
 
+pub(crate) use condition::repairing;
+pub use condition::{HistoryCondition, HistoryLoss};
+pub(crate) use repair::Ending;
 pub(crate) use transfer::{Page, Record, RecordId};
 
 /// The most runs that [`History::list`] returns: the largest API page, plus one to detect a next
@@ -78,17 +88,22 @@ pub struct HistoryQuery {
 }
 
 /// The archive of finished runs that have left the live state.
+///
+/// A read fails if damage may have changed its result; see [`condition`](Self::condition).
 #[derive(Debug)]
 pub struct History {
     /// `None` once closed.
     trees: RwLock<Option<Arc<Trees>>>,
     /// Runs that have left the live state but are not stored yet. Keeps them readable in between.
     staged: Mutex<Vec<ArchivedRun>>,
-    /// During a repair from a peer, the runs pruned locally since it began.
+    /// The repair in progress.
     ///
     /// Also the lock for adding or removing runs. A run spans several keys, and cleanup must not
     /// see a partial write.
-    refill: Mutex<Option<BTreeSet<RunId>>>,
+    refill: Mutex<Option<Refill>>,
+    damage: Arc<Damage>,
+    /// The result of the last repair that could not restore everything, and the damage it covered.
+    loss: Mutex<Option<(Findings, Arc<HistoryLoss>)>>,
 }
 
 impl History {
@@ -99,18 +114,25 @@ impl History {
         let opened = std::panic::catch_unwind(AssertUnwindSafe(open));
         let trees = opened.unwrap_or_else(|_| Err(HistoryError("its files are corrupt".into())))?;
         Ok(Self {
+            damage: Arc::clone(&trees.damage),
+            loss: Mutex::default(),
             trees: RwLock::new(Some(Arc::new(trees))),
             staged: Mutex::default(),
             refill: Mutex::default(),
         })
     }
 
-    /// Opens the history in `dir`. If it is unreadable or incomplete up to `index`, moves it aside
-    /// and creates an empty one that is marked for repair.
+    /// Opens the history in `dir`, and marks it for repair unless it is complete up to `index`. A
+    /// damaged store of format 1 cannot take writes, so it is moved aside.
     pub(crate) fn open_or_set_aside(dir: &Path, index: LogIndex) -> Result<Self, HistoryError> {
         let problem = match Self::open(dir) {
             Ok(history) => match history.durable()? {
-                durable if durable >= index => return Ok(history),
+                durable if durable >= index => return history.with_damage_saved(),
+                durable if TieredStore::is_tiered(dir) => {
+                    tracing::error!(%durable, expected = %index, "the history has lost recent changes");
+                    history.damage.report(TreeSet::ALL);
+                    return history.with_damage_saved();
+                }
                 durable => format!("it is complete only up to {durable}, expected {index}"),
             },
             Err(error) => error.0,
@@ -124,8 +146,15 @@ impl History {
             );
         }
         let history = Self::open(dir)?;
-        history.trees()?.meta.insert(MISSING, Vec::new())?;
-        Ok(history)
+        history.damage.report(TreeSet::ALL);
+        history.with_damage_saved()
+    }
+
+    fn with_damage_saved(self) -> Result<Self, HistoryError> {
+        if self.damage.exists() {
+            self.checkpoint(LogIndex(0))?;
+        }
+        Ok(self)
     }
 
     /// Returns an archived run, or `None` if the run is still live, pruned or unknown.
@@ -138,6 +167,13 @@ impl History {
         if staged.is_some() {
             return Ok(staged);
         }
+        self.checked(Need::Run(run), || match self.stored(run)? {
+            None => self.checked(Need::Absence, || Ok(None)),
+            found => Ok(found),
+        })
+    }
+
+    fn stored(&self, run: RunId) -> Result<Option<ArchivedRun>, HistoryError> {
         let trees = self.trees()?;
         let slot = trees.recent.slot(run);
         if let Some(retired) = slot.get() {
@@ -154,7 +190,7 @@ impl History {
     ///
     /// If the history cannot be read.
     pub fn list(&self, query: &HistoryQuery) -> Result<Vec<ArchivedRun>, HistoryError> {
-        self.list_runs(query, false)
+        self.checked(Need::Remains, || self.list_runs(query, false))
     }
 
     /// Like [`list`](Self::list), but skips the child runs of `for_each` tasks without reading
@@ -167,7 +203,7 @@ impl History {
         &self,
         query: &HistoryQuery,
     ) -> Result<Vec<ArchivedRun>, HistoryError> {
-        self.list_runs(query, true)
+        self.checked(Need::Remains, || self.list_runs(query, true))
     }
 
     fn list_runs(
@@ -188,7 +224,11 @@ impl History {
         let wanted = index::newest(&trees, query)?.filter(|listed| {
             !(skip_for_each && listed.as_ref().is_ok_and(index::Listed::is_for_each))
         });
-        for listed in wanted.take(limit) {
+        for listed in wanted {
+            // A lost run is listed but not found, and must not shorten the page.
+            if found.len() >= limit {
+                break;
+            }
             let id = listed?.run();
             let Some(value) = trees.runs.get(&run_key(id))? else { continue };
             found.extend(trees.retired(id, &value, &mut definitions)?);
@@ -206,6 +246,7 @@ impl History {
     ///
     /// If the history cannot be read.
     pub fn summaries(&self, query: &HistoryQuery) -> Result<Vec<RunSummary>, HistoryError> {
+        let verify = self.begin_read(Need::Remains)?;
         let limit = query.limit.min(SUMMARIES_MAX);
         let mut found: Vec<RunSummary> = self
             .staged()
@@ -222,7 +263,7 @@ impl History {
         found.sort_by_key(|summary| Reverse((summary.created_at, summary.run)));
         found.dedup_by_key(|summary| summary.run);
         found.truncate(limit);
-        Ok(found)
+        verify().map(|()| found)
     }
 
     /// Summarizes a workflow's runs created at or after `since`, in no particular order. Excludes
@@ -244,7 +285,8 @@ impl History {
             .filter(|retired| index::matches(&query, retired) && retired.run.created.at >= since)
             .filter_map(|retired| RunSummary::of(retired.id, &retired.run))
             .collect();
-        let mut summaries = index::run_summaries(&*self.trees()?, workflow, since)?;
+        let mut summaries =
+            self.checked(Need::Remains, || index::run_summaries(&*self.trees()?, workflow, since))?;
         summaries.retain(|summary| staged.iter().all(|staged| staged.run != summary.run));
         summaries.extend(staged);
         Ok(summaries)
@@ -260,10 +302,13 @@ impl History {
         before: Option<u64>,
         limit: usize,
     ) -> Result<Vec<AuditRecord>, HistoryError> {
-        audit_log::newest(&*self.trees()?.deeds, before).take(limit).collect()
+        self.checked(Need::Remains, || {
+            audit_log::newest(&*self.trees()?.deeds, before).take(limit).collect()
+        })
     }
 
-    /// Lists every finished run. Loads a whole index, so prefer [`entries_of`](Self::entries_of).
+    /// Lists every finished run that this node has, even during a repair. Loads a whole index, so
+    /// prefer [`entries_of`](Self::entries_of).
     ///
     /// # Errors
     ///
@@ -278,7 +323,7 @@ impl History {
     ///
     /// If the history cannot be read.
     pub fn entries(&self) -> Result<Vec<HistoryEntry>, HistoryError> {
-        index::entries(&*self.trees()?)
+        self.checked(Need::Remains, || index::entries(&*self.trees()?))
     }
 
     /// Lists the workflows that have finished runs, with one index lookup for each.
@@ -287,7 +332,7 @@ impl History {
     ///
     /// If the history cannot be read.
     pub fn workflows(&self) -> Result<Vec<Name>, HistoryError> {
-        index::workflows(&*self.trees()?)
+        self.checked(Need::Remains, || index::workflows(&*self.trees()?))
     }
 
     /// Streams the [`entries`](Self::entries) of one workflow, newest first.
@@ -301,8 +346,13 @@ impl History {
     ) -> Result<impl Iterator<Item = Result<HistoryEntry, HistoryError>> + use<>, HistoryError>
     {
         let query = HistoryQuery { workflows: vec![workflow.to_string()], ..Default::default() };
+        let verify = self.begin_read(Need::Everything)?;
         let (listed, workflow) = (index::newest(&*self.trees()?, &query)?, workflow.clone());
-        Ok(listed.map(move |listed| Ok(listed?.entry(workflow.clone()))))
+        // The end is verified too, because the last block may have been skipped.
+        Ok(listed.map(Some).chain([None]).filter_map(move |listed| {
+            let listed = verify().and_then(|()| listed.transpose()).transpose()?;
+            Some(listed.map(|listed| listed.entry(workflow.clone())))
+        }))
     }
 
     /// Counts the runs that were added since the history was opened.
@@ -314,7 +364,8 @@ impl History {
         Ok(self.trees()?.runs_added.load(Ordering::Acquire))
     }
 
-    /// Like [`get`](Self::get), but faster because it does not read the run's definition.
+    /// Like [`get`](Self::get), but faster because it does not read the run's definition. Returns
+    /// `None` for a lost run too.
     ///
     /// # Errors
     ///
@@ -323,7 +374,7 @@ impl History {
         if let Some(staged) = self.staged().iter().find(|retired| retired.id == id) {
             return Ok(Some(Arc::clone(&staged.run)));
         }
-        let value = self.trees()?.runs.get(&run_key(id))?;
+        let value = self.checked(Need::Remains, || self.trees()?.runs.get(&run_key(id)))?;
         value.map(|value| trees::unpack(&value).map(Arc::new)).transpose()
     }
 
@@ -334,6 +385,7 @@ impl History {
     ///
     /// If the history cannot be read.
     pub fn with_descendants(&self, runs: &[RunId], max: usize) -> Result<Vec<RunId>, HistoryError> {
+        let verify = self.begin_read(Need::Everything)?;
         let (trees, mut all) = (self.trees()?, Vec::new());
         for &run in runs {
             if all.len() >= max {
@@ -341,7 +393,7 @@ impl History {
             }
             trees.gather(run, max, &mut all)?;
         }
-        Ok(all)
+        verify().map(|()| all)
     }
 
     /// Buffers runs that leave the live state. Must be fast, because the state lock is held.
@@ -357,7 +409,8 @@ impl History {
         if staged.is_empty() {
             return Ok(());
         }
-        let (trees, _guard) = (self.trees()?, self.pruned());
+        let (trees, mut refill) = (self.trees()?, self.pruned());
+        refill.iter_mut().for_each(|it| it.confirmed.extend(staged.iter().map(|run| run.id)));
         for retired in &staged {
             trees.store(retired)?;
         }
@@ -376,14 +429,14 @@ impl History {
         &self,
         amended: &[(RunId, Amendment, LogStamp)],
     ) -> Result<(), HistoryError> {
-        let trees = self.trees()?;
+        let (trees, _guard) = (self.trees()?, self.restart_repair());
         amended.iter().try_for_each(|(run, amendment, mark)| trees.amend(*run, amendment, *mark))
     }
 
     /// Applies the late result of an attempt to its archived run. An unknown run is ignored.
     pub(crate) fn accept_late_report(&self, report: &LateReport) -> Result<(), HistoryError> {
         self.store_staged()?;
-        let (trees, _guard) = (self.trees()?, self.pruned());
+        let (trees, _guard) = (self.trees()?, self.restart_repair());
         trees.accept_late_report(report)
     }
 
@@ -391,7 +444,7 @@ impl History {
     pub(crate) fn prune(&self, runs: &[RunId]) -> Result<(), HistoryError> {
         let trees = self.trees()?;
         let mut refill = self.pruned();
-        refill.iter_mut().for_each(|pruned| pruned.extend(runs));
+        refill.iter_mut().for_each(|refill| refill.pruned.extend(runs));
         trees.prune(runs)
     }
 
@@ -399,6 +452,9 @@ impl History {
     pub(crate) fn checkpoint(&self, index: LogIndex) -> Result<(), HistoryError> {
         let trees = self.trees()?;
         let upto = index.max(self.durable()?);
+        let guard = self.pruned();
+        trees.save_damage()?;
+        drop(guard);
         trees.meta.insert(DURABLE, upto.0.to_be_bytes().to_vec())?;
         trees.sync()
     }
@@ -412,6 +468,13 @@ impl History {
     /// Verifies the checksum of every segment. Blocks.
     pub(crate) fn check(&self) -> Result<(), HistoryError> {
         self.trees()?.store.check()
+    }
+
+    /// Reads every file to find damage, until `pace` returns `false`. Blocks.
+    pub(crate) fn scrub(&self, pace: &mut dyn FnMut(u64) -> bool) {
+        if let Ok(trees) = self.trees() {
+            trees.store.scrub(&mut |bytes| pace(bytes) && self.trees().is_ok());
+        }
     }
 
     /// Preallocates disk space for upcoming writes.
@@ -429,13 +492,13 @@ impl History {
         Ok(LogIndex(bytes.unwrap_or(0)))
     }
 
-    /// Whether runs were lost that another node may have.
+    /// Whether records may be missing, during a repair or after a loss that is not accepted yet.
     ///
     /// # Errors
     ///
     /// If the history cannot be read.
     pub fn is_missing_runs(&self) -> Result<bool, HistoryError> {
-        self.trees()?.meta.contains(MISSING)
+        self.trees().map(|_| self.damage.exists())
     }
 
     /// Closes the store. Every later call fails.
@@ -448,8 +511,15 @@ impl History {
         trees.clone().ok_or_else(|| HistoryError("the node has stopped".into()))
     }
 
-    fn pruned(&self) -> MutexGuard<'_, Option<BTreeSet<RunId>>> {
+    fn pruned(&self) -> MutexGuard<'_, Option<Refill>> {
         self.refill.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Locks for a change to a stored run. A page from a peer could undo it, so a repair restarts.
+    fn restart_repair(&self) -> MutexGuard<'_, Option<Refill>> {
+        let mut refill = self.pruned();
+        *refill = None;
+        refill
     }
 
     fn staged(&self) -> MutexGuard<'_, Vec<ArchivedRun>> {

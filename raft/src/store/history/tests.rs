@@ -1,3 +1,4 @@
+use std::collections::BTreeSet;
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -11,7 +12,7 @@ use crate::platform::kv::ALL;
 
 const INDEX: LogIndex = LogIndex(2);
 
-fn id(number: u128) -> RunId {
+pub(super) fn id(number: u128) -> RunId {
     RunId(Uuid::from_u128(number))
 }
 
@@ -31,7 +32,7 @@ pub(crate) fn store_runs(history: &History, count: u128) {
     }
 }
 
-fn wait_until(mut condition: impl FnMut() -> bool) {
+pub(super) fn wait_until(mut condition: impl FnMut() -> bool) {
     let deadline = Instant::now() + Duration::from_secs(120);
     while !condition() {
         assert!(Instant::now() < deadline, "timed out");
@@ -122,7 +123,7 @@ fn skipped_for_each_runs_do_not_count_towards_the_limit() {
 }
 
 #[test]
-fn history_with_a_missing_segment_is_moved_aside_for_repair() {
+fn history_with_a_missing_segment_is_marked_for_repair() {
     let dir = tempfile::tempdir().unwrap();
     let (folder, segments) = (dir.path().join("history"), dir.path().join("history/segments"));
     let history = History::open(&folder).unwrap();
@@ -138,11 +139,9 @@ fn history_with_a_missing_segment_is_moved_aside_for_repair() {
     for segment in std::fs::read_dir(&segments).unwrap() {
         std::fs::remove_file(segment.unwrap().path()).unwrap();
     }
-    // Sled's threads may hold its lock for a moment longer.
-    wait_until(|| History::open(&folder).unwrap_err().0.contains(".segment"));
     let history = History::open_or_set_aside(&folder, INDEX).unwrap();
     assert!(history.is_missing_runs().unwrap());
-    assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 2);
+    assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 1);
 }
 
 /// The runs that count for the dates of `w`, each with whether it has expired.

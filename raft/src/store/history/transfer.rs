@@ -5,13 +5,14 @@ use std::collections::BTreeSet;
 use std::io;
 
 use quorate_model::workflow::DefinitionId;
-use quorate_model::{LogIndex, Run, RunId, RunRecord};
+use quorate_model::{AuditRecord, LogIndex, Run, RunId, RunRecord};
 use serde::{Deserialize, Serialize};
 
 use super::index::{self, run_key};
-use super::{DURABLE, History, MISSING, audit_log, dates, trees};
+use super::{DURABLE, History, audit_log, dates, trees};
 use crate::codec;
 use crate::error::HistoryError;
+use crate::platform::damage::TreeSet;
 use crate::platform::kv::ALL;
 
 /// The largest record sent in a repair page. It must fit in one frame with the rest of the page.
@@ -37,6 +38,10 @@ pub(crate) enum RecordId {
 }
 
 impl Record {
+    pub(crate) fn audit(record: &AuditRecord) -> Self {
+        Self::Deed { number: record.number, value: trees::pack(record) }
+    }
+
     pub(crate) fn id(&self) -> RecordId {
         match self {
             Self::Run { id, .. } => RecordId::Run(*id),
@@ -78,7 +83,7 @@ impl Record {
         dates::Decoder::default().decode(value).map(Some)
     }
 
-    fn value(&self) -> &[u8] {
+    pub(super) fn value(&self) -> &[u8] {
         match self {
             Self::Run { value, .. }
             | Self::Definition { value, .. }
@@ -107,7 +112,7 @@ impl History {
         after: Option<RecordId>,
         bytes_max: usize,
     ) -> Result<Page, HistoryError> {
-        let (trees, had_gaps) = (self.trees()?, self.is_missing_runs()?);
+        let (trees, before) = (self.trees()?, self.damage.findings());
         let (first, rest) = match after {
             None => (0, ALL),
             Some(RecordId::Run(id)) => (0, index::after(run_key(id))),
@@ -137,8 +142,9 @@ impl History {
                 break;
             }
         }
-        // Check again: a snapshot installation may have started or finished in the meantime.
-        Ok(Page { records: page, has_gaps: had_gaps || self.is_missing_runs()? })
+        // The read may have skipped a block, or a snapshot may have been installed meanwhile.
+        let has_gaps = !before.trees.is_empty() || self.damage.findings() != before;
+        Ok(Page { records: page, has_gaps })
     }
 
     /// Replaces the history with the export of a node that had applied at least `index`. Skips runs
@@ -152,13 +158,17 @@ impl History {
         let (trees, mut refill) = (self.trees()?, self.pruned());
         *refill = None;
         // Until this finishes, neither a peer nor a restart may treat the history as complete.
-        trees.meta.insert(MISSING, Vec::new())?;
+        self.damage.report(TreeSet::ALL);
+        trees.save_damage()?;
         trees.meta.remove(DURABLE)?;
         trees.sync()?;
         self.staged().clear();
         trees.clear()?;
+        let replaced = self.damage.findings();
         self.import(records, live)?;
-        trees.meta.remove(MISSING)?;
+        trees.drop_undefined_runs()?;
+        trees.clear_damage(replaced)?;
+        drop(refill);
         self.checkpoint(index)
     }
 
@@ -173,8 +183,10 @@ impl History {
         let mut refill = self.pruned();
         // Abort any repair in progress: it covers less than is missing now.
         *refill = None;
-        self.trees()?.meta.insert(MISSING, Vec::new())?;
+        self.damage.report(TreeSet::ALL);
+        self.trees()?.save_damage()?;
         self.import(records, live)?;
+        drop(refill);
         self.checkpoint(index)
     }
 
@@ -187,45 +199,7 @@ impl History {
         while let Some(record) = records().map_err(|error| HistoryError(error.to_string()))? {
             trees.import(record, live)?;
         }
-        trees.drop_undefined_runs()
-    }
-
-    /// Starts a repair if runs are missing, and returns whether it did. The peer must have applied
-    /// at least as much as this node. All three repair methods block while a snapshot is being
-    /// installed.
-    pub(crate) fn begin_repair(&self) -> Result<bool, HistoryError> {
-        let mut refill = self.pruned();
-        *refill = self.is_missing_runs()?.then(BTreeSet::new);
-        Ok(refill.is_some())
-    }
-
-    /// Imports a peer's records, except runs that are `live` here or were pruned since the repair
-    /// began. Returns `false` if a snapshot has aborted the repair.
-    pub(crate) fn repair(
-        &self,
-        records: Vec<Record>,
-        live: &BTreeSet<RunId>,
-    ) -> Result<bool, HistoryError> {
-        let (trees, refill) = (self.trees()?, self.pruned());
-        let Some(pruned) = &*refill else { return Ok(false) };
-        for record in records {
-            let is_pruned = matches!(&record, Record::Run { id, .. } if pruned.contains(id));
-            if !is_pruned {
-                trees.import(record, live)?;
-            }
-        }
-        Ok(true)
-    }
-
-    /// Ends a repair and marks the history complete. Returns `false` if a snapshot has aborted it.
-    pub(crate) fn end_repair(&self) -> Result<bool, HistoryError> {
-        let (trees, mut refill) = (self.trees()?, self.pruned());
-        if refill.take().is_none() {
-            return Ok(false);
-        }
-        trees.drop_undefined_runs()?;
-        trees.meta.remove(MISSING)?;
-        Ok(true)
+        Ok(())
     }
 }
 
@@ -239,6 +213,7 @@ mod tests {
     use quorate_model::{ArchivedRun, Command, Entry, State, UnixMs};
     use tempfile::TempDir;
 
+    use super::super::Ending;
     use super::*;
 
     const RUN: RunId = RunId(uuid::Uuid::from_u128(1));
@@ -265,7 +240,7 @@ mod tests {
     fn refilling() -> (History, TempDir) {
         let dir = tempfile::tempdir().unwrap();
         let history = History::open_or_set_aside(&dir.path().join("history"), INDEX).unwrap();
-        assert!(history.begin_repair().unwrap());
+        assert!(history.begin_repair());
         (history, dir)
     }
 
@@ -296,7 +271,7 @@ mod tests {
         let (history, _dir) = refilling();
         thread::scope(|scope| {
             replace(&history, || {
-                scope.spawn(|| history.end_repair().unwrap());
+                scope.spawn(|| history.end_repair(Ending::Copied).unwrap_err());
                 thread::sleep(HEAD_START);
             });
         });
@@ -306,7 +281,7 @@ mod tests {
     #[test]
     fn partly_installed_snapshot_is_exported_as_incomplete() {
         let (history, _dir) = refilling();
-        history.end_repair().unwrap();
+        history.end_repair(Ending::Copied).unwrap();
         replace(&history, || assert!(history.page(None, usize::MAX).unwrap().has_gaps));
         assert!(!history.page(None, usize::MAX).unwrap().has_gaps);
     }
@@ -316,9 +291,9 @@ mod tests {
         let (history, _dir) = refilling();
         replace(&history, || ());
         history.prune(&[RUN]).unwrap();
-        assert!(!history.repair(records(), NONE).unwrap());
+        assert!(history.repair(records(), NONE, true).is_err());
         assert_eq!(history.get(RUN).unwrap(), None);
-        assert!(!history.begin_repair().unwrap(), "nothing is missing");
+        assert!(!history.begin_repair(), "nothing is missing");
     }
 
     #[test]

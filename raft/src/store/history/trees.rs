@@ -15,9 +15,10 @@ use uuid::Uuid;
 
 use super::index::{self, Position, run_key};
 use super::recent::RecentRuns;
-use super::{Record, audit_log, dates};
+use super::{MISSING, Record, audit_log, dates};
 use crate::codec;
 use crate::error::HistoryError;
+use crate::platform::damage::{Damage, Findings, TreeSet};
 use crate::platform::kv::{ALL, Store, Tree};
 
 #[derive(Debug)]
@@ -34,10 +35,21 @@ pub(super) struct Trees {
     pub(super) reconciled: Mutex<dates::Reconciled>,
     pub(super) deeds: Box<dyn Tree>,
     pub(super) meta: Box<dyn Tree>,
+    pub(super) damage: Arc<Damage>,
+    /// The damage, if it is only a mark that an earlier release left.
+    pub(super) inherited: Option<Findings>,
     /// The number of the newest audit record when the store was opened.
     last_audit_number: u64,
     /// The number of runs written since the store was opened.
     pub(super) runs_added: AtomicU64,
+}
+
+/// A run's entry in an index.
+pub(super) struct IndexEntry<'a> {
+    pub(super) name: &'static str,
+    pub(super) tree: &'a dyn Tree,
+    pub(super) key: Vec<u8>,
+    pub(super) value: Vec<u8>,
 }
 
 /// The runs of a prune whose index entries are deleted.
@@ -54,6 +66,12 @@ impl Trees {
     pub(super) fn open(store: Arc<dyn Store>) -> Result<Self, HistoryError> {
         let deeds = store.tree("deeds")?;
         let last_audit_number = audit_log::newest(&*deeds, None).next().transpose()?;
+        let (meta, damage, mut inherited) = (store.tree("meta")?, store.damage(), None);
+        if let Some(mark) = meta.get(MISSING)? {
+            let is_inherited = mark.is_empty() && !damage.exists();
+            damage.report(mark.try_into().map(u16::from_be_bytes).map_or(TreeSet::ALL, TreeSet));
+            inherited = is_inherited.then(|| damage.findings());
+        }
         Ok(Self {
             runs: store.tree("runs")?,
             recent: RecentRuns::default(),
@@ -65,7 +83,9 @@ impl Trees {
             expired: store.tree("expired")?,
             reconciled: Mutex::default(),
             deeds,
-            meta: store.tree("meta")?,
+            meta,
+            damage,
+            inherited,
             last_audit_number: last_audit_number.map_or(0, |record| record.number),
             runs_added: AtomicU64::new(0),
             store,
@@ -76,14 +96,16 @@ impl Trees {
     /// snapshot. The `by_workflow` key is written last, so its presence implies a complete write.
     pub(super) fn store(&self, retired: &ArchivedRun) -> Result<(), HistoryError> {
         let ArchivedRun { id, run, definition } = retired;
-        if let Some(position) = Position::of(retired)
-            && self.by_workflow.contains(&position.by_workflow(run.workflow.as_str()))?
-        {
-            return Ok(());
-        }
         let definition_key = run.definition.0.to_be_bytes();
         if !self.definitions.contains(&definition_key)? {
             self.definitions.insert(&definition_key, pack(&**definition))?;
+        }
+        if let Some(position) = Position::of(retired)
+            && self.by_workflow.contains(&position.by_workflow(run.workflow.as_str()))?
+            // The replay also restores a run from a damaged block.
+            && self.runs.contains(&run_key(*id))?
+        {
+            return Ok(());
         }
         dates::store(&*self.by_date, retired)?;
         self.insert_run(*id, run, pack(&**run))
@@ -91,7 +113,11 @@ impl Trees {
 
     /// Writes an audit record unless it is already stored.
     pub(super) fn store_audit_record(&self, record: &AuditRecord) -> Result<(), HistoryError> {
-        if record.number <= self.last_audit_number {
+        // An old backup may include records from after its state, whose numbers are used again.
+        if record.number <= self.last_audit_number
+            && let Some(stored) = self.deeds.get(&audit_log::key(record.number))?
+            && unpack::<AuditRecord>(&stored)?.mark == record.mark
+        {
             Ok(())
         } else {
             audit_log::store(&*self.deeds, record)
@@ -114,6 +140,45 @@ impl Trees {
         self.runs.insert(&run_key(id), value).inspect(|()| self.recent.forget(id))
     }
 
+    pub(super) fn indexes(&self) -> [(&'static str, &dyn Tree); 3] {
+        [("uses", &*self.uses), ("by_end", &*self.by_end), ("by_workflow", &*self.by_workflow)]
+    }
+
+    pub(super) fn index_entries(
+        &self,
+        id: RunId,
+        run: &Run,
+    ) -> impl Iterator<Item = IndexEntry<'_>> {
+        let entries = Position::of_run(id, run).map(|position| {
+            [
+                (index::use_key(run.definition, id), Vec::new()),
+                (position.by_end(), index::encode_summary(run)),
+                (position.by_workflow(run.workflow.as_str()), index::encode_summary(run)),
+            ]
+        });
+        let entries = self.indexes().into_iter().zip(entries.into_iter().flatten());
+        entries.map(|((name, tree), (key, value))| IndexEntry { name, tree, key, value })
+    }
+
+    /// Replaces a stored run. Its checksum goes to `uses`, because losing the new value would
+    /// uncover the old one, which looks valid.
+    pub(super) fn update(&self, id: RunId, run: &Run) -> Result<(), HistoryError> {
+        let value = pack(run);
+        self.uses.insert(&index::use_key(run.definition, id), checksum(&value))?;
+        self.put_run(id, value)
+    }
+
+    /// Whether `value` has the run's latest change. `None` if no change is recorded.
+    pub(super) fn is_latest(
+        &self,
+        id: RunId,
+        run: &Run,
+        value: &[u8],
+    ) -> Result<Option<bool>, HistoryError> {
+        let recorded = self.uses.get(&index::use_key(run.definition, id))?;
+        Ok(recorded.filter(|sum| !sum.is_empty()).map(|sum| sum == checksum(value)))
+    }
+
     /// Amends a stored run. Amendments never change indexed fields.
     pub(super) fn amend(
         &self,
@@ -124,7 +189,7 @@ impl Trees {
         let Some(value) = self.runs.get(&run_key(id))? else { return Ok(()) };
         let mut run: Run = unpack(&value)?;
         run.amend(amendment, mark);
-        self.put_run(id, pack(&run))
+        self.update(id, &run)
     }
 
     /// Applies a late result to a stored run. The run's own result, which is indexed, stays.
@@ -138,7 +203,7 @@ impl Trees {
         if found.accept_late_report(report) {
             // The run goes last, because a replay changes nothing once the run has the result.
             dates::store(&*self.by_date, &found)?;
-            self.put_run(id, pack(&*found.run))?;
+            self.update(id, &found.run)?;
         }
         Ok(())
     }
@@ -150,6 +215,7 @@ impl Trees {
         for (definition, last) in unlisted.definitions {
             let key = definition.0.to_be_bytes();
             if !self.is_used(definition, last)?
+                && !self.damage.exists()
                 && let Some(value) = self.definitions.get(&key)?
             {
                 self.definitions.remove_sized(&key, value.len())?;
@@ -188,7 +254,11 @@ impl Trees {
 
     /// Whether any run uses a definition. Looks after `pruned` first: ids mostly grow with time, so
     /// a scan from the start would pass the tombstones of all earlier prunes.
-    fn is_used(&self, definition: DefinitionId, pruned: RunId) -> Result<bool, HistoryError> {
+    pub(super) fn is_used(
+        &self,
+        definition: DefinitionId,
+        pruned: RunId,
+    ) -> Result<bool, HistoryError> {
         let key = |run| Bound::Included(index::use_key(definition, run));
         for (from, to) in [(pruned, RunId(Uuid::max())), (RunId(Uuid::nil()), pruned)] {
             if self.uses.range((key(from), key(to))).next().transpose()?.is_some() {
@@ -198,7 +268,7 @@ impl Trees {
         Ok(false)
     }
 
-    fn run(&self, id: RunId) -> Result<Option<Run>, HistoryError> {
+    pub(super) fn run(&self, id: RunId) -> Result<Option<Run>, HistoryError> {
         self.runs.get(&run_key(id))?.map(|value| unpack(&value)).transpose()
     }
 
@@ -233,7 +303,12 @@ impl Trees {
             Record::Run { id, value } if live.contains(&id) || value.is_empty() => Ok(()),
             Record::Run { id, value } => {
                 let run: Run = unpack(&value)?;
+                let is_replaced = self.runs.contains(&run_key(id))?;
                 self.insert_run(id, &run, value)?;
+                if is_replaced {
+                    self.update(id, &run)?;
+                    self.by_date.remove(&dates::key(id, &run))?;
+                }
                 self.distrust_dates();
                 Ok(())
             }
@@ -318,6 +393,10 @@ impl Trees {
         };
         Ok(Some(ArchivedRun { id, run: Arc::new(run), definition }))
     }
+}
+
+fn checksum(value: &[u8]) -> Vec<u8> {
+    crc32c::crc32c(value).to_le_bytes().to_vec()
 }
 
 /// Encodes a value after a format byte. The format is the oldest that can hold the value, so the

@@ -12,7 +12,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quorate_model::{BundleId, FormatVersion, State, UnixMs};
+use quorate_model::{AuditRecord, BundleId, FormatVersion, State, UnixMs};
 use serde::Serialize;
 
 use super::{
@@ -21,7 +21,7 @@ use super::{
 };
 use crate::codec;
 use crate::store::bundles::{self, BundleStore, IncomingBundle};
-use crate::store::history::{History, Record};
+use crate::store::history::{History, HistoryCondition, Record, repairing};
 use crate::types::SnapshotMeta;
 
 /// A summary of a backup's contents.
@@ -52,6 +52,16 @@ pub struct Backup {
     /// them. After a restore, tasks that need them fail.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub missing_bundles: Vec<BundleId>,
+    /// Describes the finished runs and audit records that the backup lacks, because no node had them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub missing_history: Option<String>,
+}
+
+impl Backup {
+    /// Whether the backup has all of its history and bundles.
+    pub fn is_complete(&self) -> bool {
+        self.missing_bundles.is_empty() && self.missing_history.is_none()
+    }
 }
 
 /// Reads and verifies a whole backup and summarizes it. Blocks.
@@ -88,6 +98,8 @@ pub fn inspect(file: &Path) -> io::Result<Backup> {
         state_hash: format!("{:016x}", state.hash()),
         bytes,
         missing_bundles: missing.into_iter().collect(),
+        missing_history: (head.history == HistoryCoverage::Remains)
+            .then(|| head.loss.0.unwrap_or_else(|| "some finished runs".to_owned())),
     })
 }
 
@@ -129,8 +141,14 @@ pub(crate) fn write(
     (store, ids): (&BundleStore, &[BundleId]),
     sink: &mut dyn FnMut(Bytes) -> io::Result<()>,
 ) -> io::Result<()> {
-    let carried = HistoryCoverage::of(history)?;
-    let (head, format) = (Head::new(meta, state, carried), state.cluster_version());
+    let condition = history.condition();
+    let (carried, loss) = match &condition {
+        HistoryCondition::Complete => (HistoryCoverage::Whole, None),
+        HistoryCondition::Repairing => return Err(io::Error::other(repairing())),
+        HistoryCondition::Lost(loss) => (HistoryCoverage::Remains, Some(loss.to_string())),
+    };
+    let (mut head, format) = (Head::new(meta, state, carried), state.cluster_version());
+    head.loss.0 = loss.filter(|_| format >= FormatVersion::V3);
     sink(head.file_header().into())?;
     let mut outgoing = Outgoing { sink, format, sections: 0 };
     outgoing.push(&Section::Head(head))?;
@@ -139,6 +157,9 @@ pub(crate) fn write(
     pieces.finish()?;
     let is_wanted = |record: &Record| is_archived_in(state, record);
     emit_history(history, carried, is_wanted, |section| outgoing.push(&section))?;
+    if history.condition() != condition {
+        return Err(io::Error::other(repairing()));
+    }
     ids.iter().try_for_each(|&id| emit_bundle(store, id, &mut outgoing))?;
     outgoing.push(&Section::End(outgoing.sections))
 }
@@ -194,6 +215,9 @@ impl Outgoing<'_> {
 /// Whether a record was already in the history as of `state`. The importer drops unused
 /// definitions.
 fn is_archived_in(state: &State, record: &Record) -> io::Result<bool> {
+    if let Record::Deed { number, .. } = record {
+        return Ok(*number <= state.audit_count());
+    }
     if let Some(expired) = record.expired().map_err(io::Error::other)? {
         let has_ended = expired.ended.is_some_and(|(_, mark)| mark.index <= state.applied());
         return Ok(has_ended && state.cluster_version() >= FormatVersion::V3);
@@ -211,22 +235,32 @@ impl SnapshotFile {
 }
 
 impl SnapshotStore {
-    /// Writes a snapshot of `state`, with the history of the backup that it was read from. The
-    /// backup's bundles go to `bundles`.
+    /// Writes a snapshot of `state`, with the history of the backup that it was read from and the
+    /// `audited` records. The backup's bundles go to `bundles`.
     pub(crate) fn write_with_history(
         &self,
         meta: &SnapshotMeta,
         state: &State,
         mut backup: SnapshotReader,
+        audited: &[AuditRecord],
         bundles: &BundleStore,
     ) -> io::Result<()> {
         let mut incoming = self.begin("restored")?;
-        incoming.push(&Section::Head(Head::new(meta, state, HistoryCoverage::Whole)))?;
+        // A restore must not hide a loss that no operator has accepted.
+        let coverage = if backup.head.loss.is_some() {
+            HistoryCoverage::Remains
+        } else {
+            HistoryCoverage::Whole
+        };
+        incoming.push(&Section::Head(Head::new(meta, state, coverage)))?;
         incoming.push_state(state)?;
         while matches!(backup.section, Section::History(_)) {
             incoming.push(&backup.section)?;
             backup.advance()?;
         }
+        let mut pieces = SectionWriter::new(Section::History, |section| incoming.push(&section));
+        audited.iter().try_for_each(|it| codec::encode_into(&Record::audit(it), &mut pieces))?;
+        pieces.finish()?;
         restore_bundles(&mut backup, bundles)?;
         backup.end()?;
         incoming.end().map(drop)

@@ -71,6 +71,9 @@ pub(crate) struct Head {
     /// The format of the state: its cluster version. The receiver writes it into the file header.
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     format: Since<2, FormatVersion>,
+    /// In a backup, a description of the history records that no node had.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    loss: Since<3, Option<String>>,
 }
 
 /// How much of the history a snapshot includes.
@@ -108,6 +111,7 @@ impl Head {
             nodes: membership.nodes().map(|(&id, node)| (id, node.clone())).collect(),
             history,
             format: Since(state.cluster_version()),
+            loss: Since(None),
         }
     }
 
@@ -423,7 +427,7 @@ fn emit_history(
         let page = history.page(last, SECTION_BYTES).map_err(io::Error::other)?;
         let Page { records, has_gaps } = page;
         if has_gaps && promised == HistoryCoverage::Whole {
-            return Err(io::Error::other("an installed snapshot replaced the history; try again"));
+            return Err(io::Error::other("the history was replaced or found damaged; try again"));
         }
         let Some(record) = records.last() else { return pieces.finish() };
         last = Some(record.id());

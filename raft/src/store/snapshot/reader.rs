@@ -98,6 +98,17 @@ impl SnapshotReader {
         }
     }
 
+    /// Verifies all checksums without decoding the state. Returns `false` as soon as `pace` does.
+    pub(crate) fn verify(mut self, pace: &mut dyn FnMut(u64) -> bool) -> io::Result<bool> {
+        while let Section::State(piece) | Section::History(piece) = &self.section {
+            if !pace(piece.len() as u64) {
+                return Ok(false);
+            }
+            self.advance()?;
+        }
+        self.end().map(|()| true)
+    }
+
     pub(super) fn advance(&mut self) -> io::Result<()> {
         self.section = read_section(&mut self.file, *self.head.format)?;
         self.used = 0;

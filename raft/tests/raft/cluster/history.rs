@@ -116,8 +116,9 @@ async fn lost_history_is_repaired_from_peer() {
 
 /// Flips bits throughout the files. Repair must work however the store reacts to that.
 #[tokio::test(flavor = "multi_thread")]
-async fn corrupt_history_is_moved_aside_and_repaired_from_peer() {
+async fn corrupt_history_is_repaired_from_peer() {
     assert_refilled(|history| {
+        damage(&history.join("journal"));
         let parts = ["recent", "segments"].map(|part| files(&history.join(part)));
         for file in parts.iter().flatten().filter(|file| file.is_file()) {
             let mut bytes = std::fs::read(file).unwrap();
@@ -128,8 +129,7 @@ async fn corrupt_history_is_moved_aside_and_repaired_from_peer() {
     .await;
 }
 
-/// Damages the history of one of two nodes. Asserts that its files are moved aside and that the
-/// node recovers its history.
+/// Damages the history of one of two nodes. Asserts that the node recovers its history.
 async fn assert_refilled(corrupt: impl FnOnce(&Path)) {
     let mut cluster = Cluster::found_with(snapshots_often).await;
     cluster.join(1).await;
@@ -145,8 +145,6 @@ async fn assert_refilled(corrupt: impl FnOnce(&Path)) {
     cluster.restart(1).await;
     let is_refilled = || (all(cluster.node(1)) == before).then_some(());
     wait_for("history", is_refilled).await;
-    let is_history = |file: &&std::path::PathBuf| file.to_string_lossy().contains("/history");
-    assert_eq!(files(&cluster.path(1)).iter().filter(is_history).count(), 2);
 }
 
 /// A peer that has lost runs itself must not count as a complete source.
@@ -196,8 +194,10 @@ async fn leader_with_lost_history_does_not_spread_the_loss() {
     cluster.restart(emptied).await;
     cluster.restart(behind).await;
     cluster.node(behind).catch_up(SOON).await.unwrap();
-    assert_eq!(all(cluster.node(behind)).len(), 3, "the follower keeps its runs");
-    wait_for("partial repair", || (all(cluster.node(emptied)).len() == 3).then_some(())).await;
+    let held = |number| cluster.node(number).history().finished().unwrap().len();
+    assert_eq!(held(behind), 3, "the follower keeps its runs");
+    wait_for("partial repair", || (held(emptied) == 3).then_some(())).await;
+    assert!(cluster.node(emptied).history().get(run_id(4)).is_err(), "no run is denied");
     let backup = cluster.node(emptied).backup(None, SOON).await;
     assert!(
         matches!(backup, Err(LogReadError::Refilling)),

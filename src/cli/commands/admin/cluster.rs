@@ -39,6 +39,8 @@ pub enum ClusterVerb {
     Remove(NodeArgs),
     /// Show the leader, or transfer leadership
     Leader(LeaderArgs),
+    /// Continue without the history records that no node has
+    AcceptLoss,
     /// Show, hold or finalize a rolling upgrade
     #[command(subcommand)]
     Upgrade(UpgradeVerb),
@@ -119,6 +121,7 @@ async fn run(global: &Global, verb: ClusterVerb) -> anyhow::Result<Exit> {
         }
         ClusterVerb::Health(args) => return health::health(global, &args).await,
         ClusterVerb::Upgrade(verb) => upgrade::run(&mut out, global, &client, verb).await?,
+        ClusterVerb::AcceptLoss => accept_loss(global, &client).await?,
         ClusterVerb::Debug => return health::debug(global).await,
         ClusterVerb::Promote(args) => {
             client.promote_member(args.node).await?;
@@ -243,6 +246,23 @@ fn disk(storage: &Storage) -> String {
         size(*bytes_free),
         size(*bytes_total)
     )
+}
+
+async fn accept_loss(global: &Global, client: &Client) -> anyhow::Result<()> {
+    let view = client.cluster().await?;
+    let Some(damage) = view.history_damage else {
+        eprint_line(format_args!("the history of node {} is complete", view.node));
+        return Ok(());
+    };
+    let Some(loss) = damage.loss else {
+        let message = format!("node {} is still repairing its history", view.node);
+        let hint = "the repair waits for every member; start or remove those that are down";
+        return Err(Failure::new(Exit::Error, message).hint(hint).into());
+    };
+    confirm(global, &format!("permanently continue without {loss}?"))?;
+    client.accept_history_loss().await?;
+    eprint_line(format_args!("accepted the loss of {loss}"));
+    Ok(())
 }
 
 /// Asks for confirmation before removing a node, unless `--yes` was passed.

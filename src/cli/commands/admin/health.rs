@@ -215,6 +215,15 @@ fn node_problem(view: &ClusterView, committed: u64) -> Option<String> {
         Some(format!("disk is {}", view.storage.state))
     } else if view.agreement.different_at.is_some() {
         Some("state has diverged from the other nodes".to_owned())
+    } else if let Some(damage) = &view.history_damage {
+        Some(damage.loss.as_ref().map_or_else(
+            || "repairing its history".to_owned(),
+            |loss| {
+                let held =
+                    if damage.holds_decisions { ", so waits and triggers are on hold" } else { "" };
+                format!("history has lost {loss}{held}; see `quorate cluster accept-loss`")
+            },
+        ))
     } else if behind > BEHIND_MAX {
         Some(format!("lagging by {behind} log entries"))
     } else {

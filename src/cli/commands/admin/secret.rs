@@ -1,5 +1,6 @@
 //! `secret`: manages secrets and their encryption keys.
 
+use std::collections::BTreeSet;
 use std::io::{self, Write as _};
 
 use anyhow::Context as _;
@@ -33,8 +34,14 @@ pub enum SecretVerb {
     /// Delete secrets
     Rm(RmArgs),
     /// Re-encrypt all secrets with the newest key of the contacted node
-    Rotate(OutputArgs),
-    /// Show which nodes have the current encryption key
+    Rotate {
+        /// Rotate even if a node does not report its keys, for example because it is down
+        #[arg(long)]
+        force: bool,
+        #[command(flatten)]
+        output: OutputArgs,
+    },
+    /// Show which nodes have the current and the new encryption key
     Keys(OutputArgs),
 }
 
@@ -95,10 +102,14 @@ pub fn secret(global: &Global, verb: SecretVerb) -> anyhow::Result<Exit> {
         SecretVerb::Rm(args) => {
             block_on(async { setting::rm::<Secret>(&connect::client(global).await?, &args).await })
         }
-        SecretVerb::Rotate(output) => block_on(async {
-            let SecretKeyView { id, held } =
-                connect::client(global).await?.rotate_secret_key().await?;
-            print_id(&mut stdout(), &output, "key", &id, &SecretKeyView { id: id.clone(), held })?;
+        SecretVerb::Rotate { force, output } => block_on(async {
+            let client = connect::client(global).await?;
+            let key = if force {
+                client.force_secret_key_rotation().await?
+            } else {
+                client.rotate_secret_key().await?
+            };
+            print_id(&mut stdout(), &output, "key", &key.id, &key)?;
             Ok(Exit::Done)
         }),
         SecretVerb::Keys(output) => block_on(keys(global, output)),
@@ -140,22 +151,38 @@ struct NodeKey {
     address: String,
     key: String,
     state: &'static str,
+    /// The keys that a rotation could switch to, but that this node does not have.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    missing_new_keys: Vec<String>,
 }
 
 /// Asks every node, because each knows only its own keys.
 async fn keys(global: &Global, output: OutputArgs) -> anyhow::Result<Exit> {
     let client = connect::client(global).await?;
-    let mut found = Vec::new();
+    let (mut found, mut lists) = (Vec::new(), Vec::new());
     for member in client.members().await? {
         let node = connect::member(global, &member.address).await?;
         let view = node.with_deadline(NODE_DEADLINE).cluster().await;
-        let (key, state) = match view.map(|view| view.secret_key) {
-            Ok(Some(SecretKeyView { id, held: true })) => (id, "held"),
-            Ok(Some(SecretKeyView { id, held: false })) => (id, "missing"),
+        let ids = view.as_ref().ok().and_then(|view| view.secret_key_ids.clone());
+        // A key that is only in memory is gone after a restart.
+        let is_listed = |id| ids.as_ref().is_none_or(|ids| ids.contains(id));
+        let (key, state) = match view.as_ref().map(|view| &view.secret_key) {
+            Ok(Some(SecretKeyView { id, held: true })) if is_listed(id) => (id.clone(), "held"),
+            Ok(Some(SecretKeyView { id, .. })) => (id.clone(), "missing"),
             Ok(None) => (String::new(), "no secrets"),
             Err(_) => (String::new(), "no answer"),
         };
-        found.push(NodeKey { node: member.id, address: member.address, key, state });
+        let (node, address) = (member.id, member.address);
+        found.push(NodeKey { node, address, key, state, missing_new_keys: Vec::new() });
+        lists.push(ids);
+    }
+    let usable = found.iter().zip(&lists).filter(|(node, _)| node.state != "missing");
+    let newest: BTreeSet<String> =
+        usable.filter_map(|(_, ids)| ids.as_ref()?.first().cloned()).collect();
+    for (node, ids) in found.iter_mut().zip(lists) {
+        let is_missing =
+            |id: &&String| **id != node.key && ids.as_ref().is_some_and(|ids| !ids.contains(id));
+        node.missing_new_keys = newest.iter().filter(is_missing).cloned().collect();
     }
     let mut out = stdout();
     print_list(&mut out, &output, &found, &found, now_ms())?;
@@ -163,6 +190,12 @@ async fn keys(global: &Global, output: OutputArgs) -> anyhow::Result<Exit> {
     if found.iter().any(|node| node.state == "missing") {
         let failure = Failure::new(Exit::Error, "some nodes do not have the encryption key");
         return Err(failure.hint("restart them with the other nodes' --secret-keys file").into());
+    }
+    if found.iter().any(|node| !node.missing_new_keys.is_empty()) {
+        let failure = Failure::new(Exit::Error, "some nodes do not have the new key");
+        return Err(failure
+            .hint("copy the key file to them before `quorate secret rotate`")
+            .into());
     }
     Ok(Exit::Done)
 }
@@ -184,7 +217,10 @@ impl Item for NodeKey {
             self.id().into(),
             self.address.clone().into(),
             self.key.clone().into(),
-            self.state.into(),
+            match &self.missing_new_keys[..] {
+                [] => self.state.into(),
+                keys => format!("{}, lacks new key {}", self.state, keys.join(", ")).into(),
+            },
         ]
     }
 }

@@ -173,7 +173,3 @@ pub(super) fn take_bytes<'a>(rest: &mut &'a [u8], count: usize) -> io::Result<&'
 pub(super) fn damaged(cause: impl std::fmt::Display) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, cause.to_string())
 }
-
-pub(super) fn is_damage(error: &io::Error) -> bool {
-    error.kind() == io::ErrorKind::InvalidData
-}

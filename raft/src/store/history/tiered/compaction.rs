@@ -44,6 +44,7 @@ impl Shared {
             let pause = if state.is_stalled { POLL_INTERVAL } else { MERGE_RETRY };
             let is_idle = |state: &mut State| {
                 !matches!(state.worker, Worker::Stopped)
+                    && !std::mem::take(&mut state.wants_rewrite)
                     && (state.is_stalled || !self.is_due(state))
             };
             let woken = self.changed.wait_timeout_while(state, pause, is_idle);
@@ -78,7 +79,7 @@ impl Shared {
         };
         let written = self.create_segment().and_then(|mut writer| {
             frozen.since(0).try_for_each(|(key, change)| writer.push(key, change))?;
-            writer.finish()
+            writer.finish(&self.damage)
         });
         let is_stalled = written.as_ref().is_err_and(is_full);
         if !std::mem::replace(&mut self.state().is_stalled, is_stalled) && is_stalled {
@@ -98,7 +99,8 @@ impl Shared {
         let (segments, is_all) = (&layers.segments, layers.plain.is_none());
         let Some(first) = (floor..segments.len()).find(|&first| {
             let bytes = merged_bytes(&segments[first..], is_all && first == 0);
-            bytes.is_some_and(|bytes| self.folder.has_room(bytes))
+            !self.awaits_repair(&segments[first..])
+                && bytes.is_some_and(|bytes| self.folder.has_room(bytes))
         }) else {
             return Ok(false);
         };
@@ -107,10 +109,19 @@ impl Shared {
         let cursors = inputs.iter().rev().map(|input| Cursor::new(input.blocks(&[], None), &[]));
         let merged =
             self.rewrite(cursors.collect::<io::Result<_>>()?, is_all && first == 0, end)?;
-        self.commit(0, |layers| drop(layers.segments.splice(first..end, merged)))?;
         let disk = self.disk()?;
+        if self.awaits_repair(&inputs) {
+            merged.iter().for_each(|merged| segment::delete(&*disk, merged.id.number));
+            return Ok(true);
+        }
+        self.commit(0, |layers| drop(layers.segments.splice(first..end, merged)))?;
         inputs.iter().for_each(|input| segment::delete(&*disk, input.id.number));
         Ok(true)
+    }
+
+    /// Whether merging these segments would erase the evidence of an unrepaired loss.
+    fn awaits_repair(&self, segments: &[Arc<Segment>]) -> bool {
+        self.damage.exists() && segments.iter().any(|segment| segment.fault().is_some())
     }
 
     /// Rewrites the plain store as the oldest segment, and deletes it.
@@ -162,7 +173,7 @@ impl Shared {
             }
             Ok(true)
         })?;
-        writer.finish()
+        writer.finish(&self.damage)
     }
 
     fn pause(&self, floor: usize) -> io::Result<()> {
@@ -192,7 +203,9 @@ impl Shared {
         change(&mut layers);
         journal.release(sealed);
         // Record a failure under the lock, so that no sync retries the fsync.
-        journal.commit(&layers.catalog()).inspect_err(|error| drop(self.fail(error)))?;
+        journal
+            .commit(&*self.folder, &layers.catalog())
+            .inspect_err(|error| drop(self.fail(error)))?;
         self.state().layers = Arc::new(layers);
         Ok(())
     }
@@ -204,6 +217,9 @@ fn merged_bytes(segments: &[Arc<Segment>], is_all: bool) -> Option<u64> {
     let sum = |size: fn(&Segment) -> u64| segments.iter().map(|it| size(it)).sum::<u64>();
     let (raw, stored) = (sum(|it| it.raw_bytes), sum(|it| it.id.length));
     let garbage = if is_all { sum(|it| it.garbage).min(raw) } else { 0 };
+    if segments.first()?.fault().is_some() {
+        return Some(stored);
+    }
     let oldest = segments.first()?.raw_bytes;
     // The half allows for buffers of slightly different sizes.
     let is_due =

@@ -2,7 +2,7 @@
 
 use std::fmt::Debug;
 use std::fs;
-use std::io;
+use std::io::{self, Write as _};
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use crate::platform::kv::{SledStore, Store};
 
 const RECENT: &str = "recent";
 const SEGMENTS: &str = "segments";
-const SUSPECT: &str = "suspect";
+const MIRROR: &str = "journal";
 
 /// The cache of the journal's sled, which is read only at startup.
 const RECENT_CACHE_BYTES: u64 = 512 << 10;
@@ -25,17 +25,19 @@ pub(super) trait Folder: Debug + Send + Sync {
     fn converted_bytes(&self) -> u64;
     /// Deletes whatever is left of the plain store.
     fn delete_plain(&self) -> io::Result<()>;
-    /// Opens the store of the journal. Starts with an empty one unless the folder is tiered.
+    /// Opens the store of the journal. Creates an empty one if there is none.
     fn recent(&self) -> io::Result<Arc<dyn Store>>;
+    fn delete_recent(&self) -> io::Result<()>;
     /// Whether [`segments`](Self::segments) was ever called.
     fn is_tiered(&self) -> bool;
     /// Opens the directory of the segments, creating it durably if needed.
     fn segments(&self) -> io::Result<Arc<dyn Disk>>;
     /// Whether writing `bytes` leaves the disk pressure as it is, and the disk is not full.
     fn has_room(&self, bytes: u64) -> bool;
-    /// Whether a read found damage, so that opening must verify every segment.
-    fn is_suspect(&self) -> bool;
-    fn set_suspect(&self, is_suspect: bool) -> io::Result<()>;
+    /// Reads the second copy of the journal.
+    fn mirror(&self) -> io::Result<Vec<u8>>;
+    /// Replaces the second copy of the journal, atomically and durably.
+    fn write_mirror(&self, bytes: &[u8]) -> io::Result<()>;
 }
 
 /// A real directory. The files of the plain store are directly in it.
@@ -58,15 +60,17 @@ impl Folder for HistoryFolder {
 
     fn recent(&self) -> io::Result<Arc<dyn Store>> {
         let dir = self.0.join(RECENT);
-        if !self.is_tiered() && dir.exists() {
-            fs::remove_dir_all(&dir)?;
-        }
         create_directory(&dir)?;
         Ok(Arc::new(SledStore::with_cache(&dir, RECENT_CACHE_BYTES).map_err(failed)?))
     }
 
+    fn delete_recent(&self) -> io::Result<()> {
+        let dir = self.0.join(RECENT);
+        if dir.exists() { fs::remove_dir_all(&dir) } else { Ok(()) }
+    }
+
     fn is_tiered(&self) -> bool {
-        self.0.join(SEGMENTS).exists()
+        self.0.join(SEGMENTS).exists() || self.0.join(MIRROR).exists()
     }
 
     fn segments(&self) -> io::Result<Arc<dyn Disk>> {
@@ -81,13 +85,17 @@ impl Folder for HistoryFolder {
         })
     }
 
-    fn is_suspect(&self) -> bool {
-        self.0.join(SUSPECT).exists()
+    fn mirror(&self) -> io::Result<Vec<u8>> {
+        fs::read(self.0.join(MIRROR))
     }
 
-    fn set_suspect(&self, is_suspect: bool) -> io::Result<()> {
-        let path = self.0.join(SUSPECT);
-        if is_suspect { fs::write(path, []) } else { fs::remove_file(path) }?;
+    fn write_mirror(&self, bytes: &[u8]) -> io::Result<()> {
+        let path = self.0.join(MIRROR);
+        let partial = path.with_extension("partial");
+        let mut file = fs::File::create(&partial)?;
+        let written = file.write_all(bytes).and_then(|()| file.sync_all());
+        written.inspect_err(|_| drop(fs::remove_file(&partial)))?;
+        fs::rename(partial, path)?;
         sync_directory(&self.0)
     }
 }

@@ -50,7 +50,7 @@ impl Layers {
             return Ok(change.value().map(read));
         }
         for segment in self.segments.iter().rev() {
-            if let Some(block) = segment.block_of(key, cache)?
+            if let Some(block) = segment.block_of(key, cache)
                 && let Some((found, change)) = block.entry(block.seek(key))
                 && found == key
             {

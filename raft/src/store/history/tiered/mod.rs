@@ -14,6 +14,9 @@
 //!
 //! A sync copies the new changes of both buffers to the journal. Each commit of the journal or of a
 //! segment covers all changes up to some point, so a crash preserves a prefix of them.
+//!
+//! Damage fails no read or write; see [`Damage`]. A damaged segment stays on disk until the caller
+//! has repaired the loss, so a restart cannot hide it.
 
 mod block;
 mod buffer;
@@ -28,20 +31,21 @@ mod tree;
 
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU64};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, Weak};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 use std::{fmt, io};
 
 use crate::error::HistoryError;
+use crate::platform::damage::{Damage, TreeSet};
 use crate::platform::disk::Disk;
 use crate::platform::kv::{Store, Tree};
-use block::{Block, Change, is_damage};
+use block::{Block, Change};
 use buffer::Buffer;
 use folder::{Folder, HistoryFolder};
-use journal::{BLOCK_WEIGHT, Journal};
+use journal::{BLOCK_WEIGHT, Catalog, Journal};
 use layers::{Layers, Plain};
-use segment::{Cache, Segment};
+use segment::{Cache, Segment, SegmentId};
 use tree::TieredTree;
 
 /// A tree's position here is the first byte of its keys. Part of the on-disk format: only append.
@@ -78,6 +82,7 @@ struct Shared {
     /// Wakes the background thread and waiting writers.
     changed: Condvar,
     cache: Cache,
+    damage: Arc<Damage>,
     next_number: AtomicU64,
     /// Set when the plain store could not be read to its end.
     is_unconvertible: AtomicBool,
@@ -101,7 +106,9 @@ struct State {
     worker: Worker,
     /// Set while the frozen buffer cannot be sealed because the disk is full.
     is_stalled: bool,
-    /// The first failed write, fsync or checksum. Every later write and sync returns it.
+    /// Wakes the background thread to rewrite damaged segments.
+    wants_rewrite: bool,
+    /// The first failed write or fsync. Every later write and sync returns it.
     failure: Option<String>,
 }
 
@@ -117,7 +124,19 @@ enum Worker {
     Stopped,
 }
 
+impl TreeSet {
+    /// Whether the set includes the tree with this name.
+    pub(super) fn has(self, name: &str) -> bool {
+        TREES.iter().position(|known| *known == name).is_none_or(|id| (self.0 >> id) & 1 == 1)
+    }
+}
+
 impl TieredStore {
+    /// Whether `dir` holds more than a plain store.
+    pub(super) fn is_tiered(dir: &Path) -> bool {
+        HistoryFolder(dir.to_owned()).is_tiered()
+    }
+
     /// Opens the store in `dir`, creating a plain one if there is none.
     pub(super) fn open(dir: &Path) -> Result<Self, HistoryError> {
         let opened = Self::open_in(Box::new(HistoryFolder(dir.to_owned())), SIZES);
@@ -127,22 +146,29 @@ impl TieredStore {
     fn open_in(folder: Box<dyn Folder>, sizes: Sizes) -> io::Result<Self> {
         let (mut state, mut layers) = (State::default(), Layers::default());
         let (mut durable, mut next_number) = (None, 0);
+        let damage = Arc::<Damage>::default();
         if folder.is_tiered() {
-            let (disk, mut journal) = (folder.segments()?, Journal::new(folder.recent()?)?);
-            let (catalog, active) = journal.recover()?;
+            let disk = folder.segments()?;
+            let mut orphans: Vec<u64> =
+                disk.list()?.iter().filter_map(|name| segment::parse_file_name(name)).collect();
+            orphans.sort_unstable();
+            let (journal, catalog, active) = Journal::recover(&*folder).unwrap_or_else(|error| {
+                tracing::error!(%error, "the history's journal is lost; keeping its segments");
+                damage.report(TreeSet::ALL);
+                if folder.converted_bytes() > 0 {
+                    layers.plain = folder.plain().and_then(Plain::open_closed).ok().map(Arc::new);
+                }
+                let segments = orphans.iter().copied().map(SegmentId::unlisted).collect();
+                (Journal::default(), Catalog { has_plain: false, segments }, Buffer::default())
+            });
             for &id in &catalog.segments {
-                layers.segments.push(Arc::new(Segment::open(&*disk, id)?));
-            }
-            if folder.is_suspect() {
-                layers.segments.iter().try_for_each(|segment| segment.check())?;
-                folder.set_suspect(false)?;
+                layers.segments.push(Arc::new(Segment::salvage(&*disk, id, &damage)));
             }
             if catalog.has_plain {
                 layers.plain = Some(Arc::new(Plain::open_closed(folder.plain()?)?));
             }
-            let mut orphans: Vec<u64> =
-                disk.list()?.iter().filter_map(|name| segment::parse_file_name(name)).collect();
-            next_number = orphans.iter().max().map_or(0, |last| last + 1);
+            let listed = catalog.segments.iter().map(|id| &id.number);
+            next_number = orphans.iter().chain(listed).max().map_or(0, |last| last + 1);
             orphans.retain(|&number| catalog.segments.iter().all(|id| id.number != number));
             (state.is_tiered, state.active) = (true, active);
             durable = Some(Durable { journal, disk, orphans });
@@ -157,6 +183,7 @@ impl TieredStore {
             state: Mutex::new(state),
             changed: Condvar::new(),
             cache: Cache::new(),
+            damage,
             next_number: AtomicU64::new(next_number),
             is_unconvertible: AtomicBool::new(false),
         })))
@@ -191,8 +218,11 @@ impl Store for TieredStore {
         let shared = &self.0;
         let mut durable = shared.durable();
         shared.state().check()?;
-        if let Some(Durable { disk, orphans, .. }) = &mut *durable {
-            orphans.drain(..).for_each(|number| segment::delete(&**disk, number));
+        if let Some(Durable { journal, disk, orphans }) = &mut *durable {
+            journal.restore_copies(&*shared.folder, &shared.layers().catalog());
+            if !shared.damage.exists() {
+                orphans.drain(..).for_each(|number| segment::delete(&**disk, number));
+            }
             if shared.layers().plain.is_none() {
                 shared.delete_plain(None);
             }
@@ -207,8 +237,45 @@ impl Store for TieredStore {
     }
 
     fn check(&self) -> Result<(), HistoryError> {
-        let checked = self.0.layers().segments.iter().try_for_each(|segment| segment.check());
-        checked.map_err(|error| self.0.read_failed(&error))
+        let layers = self.0.layers();
+        let fault = layers.segments.iter().find_map(|segment| {
+            segment.scrub(&mut |_| true);
+            segment.fault().cloned()
+        });
+        fault.map_or(Ok(()), |fault| Err(HistoryError(fault)))
+    }
+
+    fn damage(&self) -> Arc<Damage> {
+        Arc::clone(&self.0.damage)
+    }
+
+    fn scrub(&self, pace: &mut dyn FnMut(u64) -> bool) {
+        let shared = &self.0;
+        let mut durable = shared.durable();
+        let Some(Durable { journal, disk, .. }) = &mut *durable else { return };
+        if shared.state().check().is_err() {
+            return;
+        }
+        journal.restore_copies(&*shared.folder, &shared.layers().catalog());
+        let mut segments = Vec::new();
+        for segment in &shared.layers().segments {
+            segment.reopen(&**disk).unwrap_or_else(|error| segment.note_fault(&error));
+            // A slow scrub must not keep merged files on disk.
+            segments.push(Arc::downgrade(segment));
+        }
+        drop(durable);
+        if segments.iter().filter_map(Weak::upgrade).all(|segment| segment.scrub(pace)) {
+            self.rewrite_damaged();
+        }
+    }
+
+    fn rewrite_damaged(&self) {
+        let mut state = self.0.state();
+        if state.layers.segments.iter().any(|segment| segment.fault().is_some()) {
+            state.wants_rewrite = true;
+            // The next scrub tries again.
+            let _ = self.0.start(&mut state);
+        }
     }
 }
 
@@ -286,21 +353,22 @@ impl Shared {
         drop(state);
         let frozen = layers.frozen.as_deref().map(unsynced);
         for (blocks, sequence) in frozen.into_iter().chain([active]) {
-            journal.append(&blocks, sequence)?;
+            journal.append(&blocks, sequence);
         }
-        journal.commit(&layers.catalog())
+        journal.commit(&*self.folder, &layers.catalog())
     }
 
     /// Closes the plain store and creates the other layers. A crash before the directory of the
     /// segments exists leaves a plain store.
     fn begin_tiers(&self) -> io::Result<Durable> {
-        let journal = Journal::new(self.folder.recent()?)?;
+        let mut journal = Journal::default();
         self.state().is_tiered = true;
         let mut layers = Layers::clone(&self.layers());
         let empty = layers.plain.take_if(|plain| plain.all().next().is_none());
         layers.plain.iter().try_for_each(|plain| plain.close())?;
-        journal.commit(&layers.catalog())?;
+        journal.create(&*self.folder, &layers.catalog())?;
         let disk = self.folder.segments()?;
+        journal.restore_copies(&*self.folder, &layers.catalog());
         if empty.is_some() {
             Arc::make_mut(&mut self.state().layers).plain = None;
             self.delete_plain(empty);
@@ -334,16 +402,7 @@ impl Shared {
         if is_first {
             tracing::error!(cause, "the history of finished runs has failed");
         }
-        if is_damage(error)
-            && let Err(error) = self.folder.set_suspect(true)
-        {
-            tracing::warn!(%error, "could not mark the history for a check at the next start");
-        }
         HistoryError(cause)
-    }
-
-    fn read_failed(&self, error: &io::Error) -> HistoryError {
-        if is_damage(error) { self.fail(error) } else { HistoryError(error.to_string()) }
     }
 
     fn disk(&self) -> io::Result<Arc<dyn Disk>> {

@@ -7,14 +7,21 @@
 //! ```
 //!
 //! Only the index is held in memory: about 40 bytes for each block.
+//!
+//! Filters and the index can be derived from the blocks, so only a damaged block loses data. Reads
+//! skip such a block, and report the trees that it covered.
 
+mod salvage;
+
+use std::collections::BTreeSet;
 use std::io;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use super::block::{
     Block, Change, damaged, may_contain, put_number, take_bytes, take_number, take_size,
 };
+use crate::platform::damage::{Damage, TreeSet};
 use crate::platform::disk::{Disk, DiskFile};
 
 const MAGIC: &[u8] = b"QRTHIST1";
@@ -54,11 +61,18 @@ pub(super) struct Segment {
     pub(super) raw_bytes: u64,
     /// The sum of [`Change::garbage`].
     pub(super) garbage: u64,
-    file: Arc<dyn DiskFile>,
+    /// `None` if the file cannot be opened.
+    file: Option<Arc<dyn DiskFile>>,
     path: PathBuf,
     /// The encoded index, which holds the keys.
     index: Vec<u8>,
     places: Vec<Place>,
+    /// The first fault found in the file.
+    fault: OnceLock<String>,
+    /// Blocks that failed once. They are never read again, even from the cache, because a repair
+    /// fetches only the records that it cannot read.
+    lost: Mutex<BTreeSet<usize>>,
+    reports: Arc<Damage>,
 }
 
 /// The position of a block in the file, and of its last key in the index.
@@ -73,20 +87,19 @@ struct Place {
 
 impl Segment {
     /// Opens a segment and verifies its length and its index.
-    pub(super) fn open(disk: &dyn Disk, id: SegmentId) -> io::Result<Self> {
+    fn open(disk: &dyn Disk, id: SegmentId, reports: &Arc<Damage>) -> io::Result<Self> {
         let name = file_name(id.number);
         let path = disk.path(&name);
         let file = disk.open(&name).map_err(|error| {
             io::Error::new(error.kind(), format!("could not open {}: {error}", path.display()))
         })?;
-        let (index, places) = (Vec::new(), Vec::new());
-        let mut segment = Self { id, raw_bytes: 0, garbage: 0, file, path, index, places };
-        let length = segment.file.length()?;
+        let mut segment = Self::empty(id, Some(Arc::clone(&file)), path, reports);
+        let length = file.length()?;
         if length != id.length {
             return Err(segment.damage(&format!("it has {length} bytes, not {}", id.length)));
         }
         let mut magic = [0; MAGIC.len()];
-        segment.file.read_at(0, &mut magic)?;
+        file.read_at(0, &mut magic)?;
         if magic != MAGIC {
             return Err(segment.damage("it does not begin like a segment"));
         }
@@ -107,32 +120,87 @@ impl Segment {
         Ok(segment)
     }
 
-    /// The block that holds `key`, unless the segment certainly does not have the key.
-    pub(super) fn block_of(&self, key: &[u8], cache: &Cache) -> io::Result<Option<Arc<Block>>> {
-        let at = self.seek(key);
-        let Some(place) = self.places.get(at) else { return Ok(None) };
-        if let Some(block) = cache.get(self.id.number, at) {
-            return Ok(Some(block));
+    fn empty(
+        id: SegmentId,
+        file: Option<Arc<dyn DiskFile>>,
+        path: PathBuf,
+        reports: &Arc<Damage>,
+    ) -> Self {
+        Self {
+            id,
+            raw_bytes: 0,
+            garbage: 0,
+            file,
+            path,
+            index: Vec::new(),
+            places: Vec::new(),
+            fault: OnceLock::new(),
+            lost: Mutex::default(),
+            reports: Arc::clone(reports),
         }
-        let filter = self.frame(place.filter_at, place.filter_bytes)?;
-        may_contain(&filter, key).then(|| self.block(at, Some(cache))).transpose()
     }
 
-    /// Reads the blocks from the one that would hold `from`.
+    /// The block that holds `key`, unless it is lost or the segment certainly does not have the key.
+    pub(super) fn block_of(&self, key: &[u8], cache: &Cache) -> Option<Arc<Block>> {
+        let at = self.seek(key);
+        self.places.get(at)?;
+        let is_excluded = cache.get(self.id.number, at).is_none()
+            && self.filter(at).is_some_and(|filter| !may_contain(&filter, key));
+        if is_excluded { None } else { self.block(at, Some(cache)) }
+    }
+
+    /// Reads the intact blocks from the one that would hold `from`.
     pub(super) fn blocks<'a>(
         &'a self,
         from: &[u8],
         cache: Option<&'a Cache>,
     ) -> impl Iterator<Item = io::Result<Arc<Block>>> + use<'a> {
-        (self.seek(from)..self.places.len()).map(move |at| self.block(at, cache))
+        (self.seek(from)..self.places.len()).filter_map(move |at| self.block(at, cache)).map(Ok)
     }
 
-    /// Verifies every checksum.
-    pub(super) fn check(&self) -> io::Result<()> {
-        self.places.iter().try_for_each(|place| {
-            self.frame(place.filter_at, place.filter_bytes)?;
-            self.frame(place.filter_at + u64::from(place.filter_bytes), place.block_bytes).map(drop)
+    /// Verifies every checksum. Returns `false` as soon as `pace` does.
+    pub(super) fn scrub(&self, pace: &mut dyn FnMut(u64) -> bool) -> bool {
+        self.places.iter().enumerate().all(|(at, place)| {
+            self.filter(at);
+            if let Err(error) = self.compressed(at) {
+                self.lose(at, &error);
+            }
+            pace(u64::from(place.filter_bytes) + u64::from(place.block_bytes))
         })
+    }
+
+    /// Verifies that a restart could open the file. The open handle would hide a deletion.
+    pub(super) fn reopen(&self, disk: &dyn Disk) -> io::Result<()> {
+        Self::open(disk, self.id, &self.reports).map(drop)
+    }
+
+    /// The reason why the file must be rewritten, if any.
+    pub(super) fn fault(&self) -> Option<&String> {
+        self.fault.get()
+    }
+
+    pub(super) fn note_fault(&self, error: &io::Error) {
+        if self.fault.set(error.to_string()).is_ok() {
+            tracing::error!(%error, "a history file is damaged; its intact blocks stay in use");
+        }
+    }
+
+    fn lose(&self, at: usize, error: &io::Error) {
+        // Report under the lock, so that no other reader skips the block before that.
+        let mut lost = self.lost();
+        if lost.insert(at) {
+            self.note_fault(error);
+            self.reports.report(TreeSet::span(self.tree_before(at), self.tree_before(at + 1)));
+        }
+    }
+
+    fn lost(&self) -> MutexGuard<'_, BTreeSet<usize>> {
+        self.lost.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The tree of the last key before block `at`.
+    fn tree_before(&self, at: usize) -> u8 {
+        self.places[..at].last().map_or(0, |place| self.index[place.key_at as usize])
     }
 
     fn seek(&self, key: &[u8]) -> usize {
@@ -141,23 +209,34 @@ impl Segment {
         })
     }
 
-    fn block(&self, at: usize, cache: Option<&Cache>) -> io::Result<Arc<Block>> {
-        if let Some(block) = cache.and_then(|cache| cache.get(self.id.number, at)) {
-            return Ok(block);
-        }
+    fn filter(&self, at: usize) -> Option<Vec<u8>> {
+        let Place { filter_at, filter_bytes, .. } = self.places[at];
+        self.frame(filter_at, filter_bytes).inspect_err(|error| self.note_fault(error)).ok()
+    }
+
+    fn compressed(&self, at: usize) -> io::Result<Vec<u8>> {
         let Place { filter_at, filter_bytes, block_bytes, .. } = self.places[at];
-        let compressed = self.frame(filter_at + u64::from(filter_bytes), block_bytes)?;
-        let block = Arc::new(Block::decompress(&compressed)?);
+        self.frame(filter_at + u64::from(filter_bytes), block_bytes)
+    }
+
+    fn block(&self, at: usize, cache: Option<&Cache>) -> Option<Arc<Block>> {
+        if self.fault().is_some() && self.lost().contains(&at) {
+            return None;
+        }
+        if let Some(block) = cache.and_then(|cache| cache.get(self.id.number, at)) {
+            return Some(block);
+        }
+        let block = self.compressed(at).and_then(|compressed| Block::decompress(&compressed));
+        let block = Arc::new(block.inspect_err(|error| self.lose(at, error)).ok()?);
         if let Some(cache) = cache {
             cache.put(self.id.number, at, &block);
         }
-        Ok(block)
+        Some(block)
     }
 
     fn frame(&self, at: u64, length: u32) -> io::Result<Vec<u8>> {
         let mut bytes = vec![0; length as usize];
-        // A failed read counts as damage, or a merge would stop the node again after each start.
-        let read = self.file.read_at(at, &mut bytes);
+        let read = self.file.as_ref().ok_or(io::ErrorKind::NotFound)?.read_at(at, &mut bytes);
         read.map_err(|error| self.damage(&format!("reading at byte {at} failed: {error}")))?;
         let payload = bytes.len().saturating_sub(CHECKSUM_BYTES);
         if bytes[payload..] != checksum(self.id.number, at, &bytes[..payload]) {
@@ -230,7 +309,7 @@ impl SegmentWriter {
     }
 
     /// Makes the file durable and opens it. Returns `None` if it has no entries.
-    pub(super) fn finish(mut self) -> io::Result<Option<Arc<Segment>>> {
+    pub(super) fn finish(mut self, reports: &Arc<Damage>) -> io::Result<Option<Arc<Segment>>> {
         self.end_block()?;
         if self.index.is_empty() {
             return Ok(None);
@@ -245,7 +324,7 @@ impl SegmentWriter {
         self.sync()?;
         self.disk.sync_directory().map_err(io::Error::other)?;
         let id = SegmentId { number: self.number, index_at, length: self.written };
-        let segment = Segment::open(&*self.disk, id)?;
+        let segment = Segment::open(&*self.disk, id, reports)?;
         self.is_kept = true;
         Ok(Some(Arc::new(segment)))
     }
@@ -300,7 +379,9 @@ impl Drop for SegmentWriter {
 /// Deletes a segment that the catalog does not list. The next start retries after a failure.
 pub(super) fn delete(disk: &dyn Disk, number: u64) {
     let name = file_name(number);
-    if let Err(error) = disk.delete(&name) {
+    if let Err(error) = disk.delete(&name)
+        && error.kind() != io::ErrorKind::NotFound
+    {
         let file = disk.path(&name);
         tracing::warn!(file = %file.display(), %error, "could not delete an unused history file");
     }

@@ -40,7 +40,7 @@ impl TieredTree {
         }
         let layers = Arc::clone(&state.layers);
         drop(state);
-        layers.get(&key, &self.shared.cache, read).map_err(|error| self.shared.read_failed(&error))
+        layers.get(&key, &self.shared.cache, read).map_err(|error| HistoryError(error.to_string()))
     }
 }
 
@@ -134,7 +134,7 @@ impl Iterator for Scan {
             }
             let from = self.from.take().filter(|from| *from < self.to)?;
             if let Err(error) = self.read_batch(&from) {
-                return Some(Err(self.shared.read_failed(&error)));
+                return Some(Err(HistoryError(error.to_string())));
             }
         }
     }

@@ -1,3 +1,4 @@
+mod damage;
 mod world;
 
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -99,6 +100,7 @@ fn assert_recovers(world: &World, expected: &[Model]) {
     let store = world.open().unwrap();
     let found = contents(&store).unwrap();
     assert!(expected.contains(&found), "{found:?}");
+    assert!(!store.damage().exists());
     store.upgrade().unwrap();
     store.0.compact().unwrap();
     assert_eq!(contents(&store).unwrap(), found);
@@ -189,43 +191,6 @@ fn journal_stays_small_when_every_write_is_synced() {
 }
 
 #[test]
-fn damage_to_any_byte_of_a_segment_is_detected() {
-    let (world, store) = filled(20);
-    let (expected, image) = (contents(&store).unwrap(), world.disk.image());
-    let mut found_by_reads = 0;
-    for (name, at) in image.iter().flat_map(|(name, it)| (0..it.len()).map(move |at| (name, at))) {
-        let mut image = image.clone();
-        image.get_mut(name).unwrap()[at] ^= 0x10;
-        let world = world.restarted_with(image);
-        let Ok(store) = world.open() else { continue };
-        let runs = store.tree("runs").unwrap();
-        for ((_, key), value) in &expected {
-            assert!(runs.get(key).map_or(true, |found| found.as_ref() == Some(value)));
-        }
-        assert!(contents(&store).map_or(true, |found| found == expected));
-        assert!(store.check().unwrap_err().0.contains(name));
-        assert!(runs.insert(b"new", Vec::new()).is_err() && store.sync().is_err());
-        assert!(world.open().unwrap_err().to_string().contains("is damaged"));
-        found_by_reads += 1;
-    }
-    assert!(found_by_reads > 100);
-}
-
-#[test]
-fn merge_that_cannot_read_a_segment_has_the_next_start_verify_it() {
-    let (world, store) = filled(20);
-    let name = world.disk.image().into_keys().next().unwrap();
-    Disk::open(&world.disk, &name).unwrap().truncate(10).unwrap();
-    let runs = store.tree("runs").unwrap();
-    let error = (20..200_u32).try_for_each(|run| {
-        runs.insert(&run.to_be_bytes(), value(run)).unwrap();
-        store.0.compact()
-    });
-    assert!(store.0.fail(&error.unwrap_err()).0.contains("reading at byte"));
-    assert!(world.is_suspect());
-}
-
-#[test]
 fn store_opens_again_when_the_damage_was_transient() {
     let (world, store) = filled(20);
     let expected = contents(&store).unwrap();
@@ -233,27 +198,6 @@ fn store_opens_again_when_the_damage_was_transient() {
     assert!(store.check().is_err());
     world.disk.spoil();
     assert_recovers(&world, &[expected]);
-    assert!(!world.is_suspect());
-}
-
-#[test]
-fn missing_truncated_or_swapped_files_are_refused() {
-    let (world, _store) = filled(20);
-    let image = world.disk.image();
-    let (first, last) = (image.keys().next().unwrap(), image.values().next_back().unwrap());
-    for bytes in [None, Some(image[first][..40].to_vec()), Some(last.clone())] {
-        let mut image = image.clone();
-        image.remove(first);
-        image.extend(bytes.map(|bytes| (first.clone(), bytes)));
-        assert!(world.restarted_with(image).open().unwrap_err().to_string().contains(first));
-    }
-    let keys: Vec<_> = world.files().durable[1].keys().cloned().collect();
-    assert!(keys.len() > 1, "the journal has the catalog and changes");
-    for key in keys {
-        let world = world.restarted_with(image.clone());
-        world.files().now[1].remove(&key);
-        assert!(world.open().unwrap_err().to_string().contains("missing"));
-    }
 }
 
 #[test]
@@ -301,7 +245,7 @@ fn folder_is_plain_sled_until_the_upgrade_and_is_then_converted() {
     store.tree("runs").unwrap().remove(&0_u32.to_be_bytes()).unwrap();
     expected.remove(&("runs".to_owned(), 0_u32.to_be_bytes().to_vec())).unwrap();
     let deadline = Instant::now() + Duration::from_secs(120);
-    while std::fs::read_dir(dir.path()).unwrap().count() > 2 {
+    while std::fs::read_dir(dir.path()).unwrap().count() > 3 {
         assert_eq!(contents(&store).unwrap(), expected);
         assert!(Instant::now() < deadline, "the plain store was not deleted");
     }
@@ -355,12 +299,22 @@ fn stored_format_is_stable() {
         (("catalog".to_owned(), b"current".to_vec()), unhex(CATALOG)),
         (("changes".to_owned(), vec![0; 8]), unhex(CHANGES)),
     ]);
+    world.files().mirror.clear();
     let pinned = world.open().unwrap();
     for run in 0..10_u32 {
         let found = pinned.tree("runs").unwrap().get(&run.to_be_bytes());
         assert_eq!(found.unwrap(), Some(value(run)));
     }
     assert_eq!(contents(&pinned).unwrap(), contents(&store).unwrap());
+}
+
+#[test]
+fn format_of_the_mirror_is_stable() {
+    let mirror = filled(10).0.files().mirror.clone();
+    let expected = "02090100000100dc01fb011f\
+                    19000000f00a052400000000097468652076616c7565206f662072756e2039";
+    let checksum = crc32c::crc32c(&unhex(expected)).to_le_bytes();
+    assert_eq!(hex::encode(mirror), format!("{expected}{}", hex::encode(checksum)));
 }
 
 fn unhex(text: &str) -> Vec<u8> {

@@ -39,7 +39,7 @@ pub(super) struct Files {
     pub(super) now: [Model; 2],
     pub(super) durable: [Model; 2],
     is_tiered: bool,
-    is_suspect: bool,
+    pub(super) mirror: Vec<u8>,
     pub(super) lacks_room: bool,
     /// Denies the conversion its disk space, so that segments are merged above the plain store.
     keeps_plain: bool,
@@ -122,9 +122,6 @@ impl Folder for World {
     }
 
     fn recent(&self) -> io::Result<Arc<dyn Store>> {
-        if !self.is_tiered() {
-            self.change(|files| (files.now[RECENT], files.durable[RECENT]) = Default::default());
-        }
         Ok(Arc::new(Memory { world: self.clone(), store: RECENT, tree: String::new() }))
     }
 
@@ -143,12 +140,17 @@ impl Folder for World {
         !(files.lacks_room || (files.keeps_plain && bytes == self.converted_bytes()))
     }
 
-    fn is_suspect(&self) -> bool {
-        self.files().is_suspect
+    fn delete_recent(&self) -> io::Result<()> {
+        self.change(|files| (files.now[RECENT], files.durable[RECENT]) = Default::default());
+        Ok(())
     }
 
-    fn set_suspect(&self, is_suspect: bool) -> io::Result<()> {
-        self.change(|files| files.is_suspect = is_suspect);
+    fn mirror(&self) -> io::Result<Vec<u8>> {
+        Ok(self.files().mirror.clone())
+    }
+
+    fn write_mirror(&self, bytes: &[u8]) -> io::Result<()> {
+        self.change(|files| files.mirror = bytes.to_vec());
         Ok(())
     }
 }
