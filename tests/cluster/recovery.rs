@@ -1,7 +1,5 @@
 //! Runs the runbooks for a restore and for a rotation of the secret key as written.
 
-#![expect(clippy::unwrap_used, reason = "a panic fails the test")]
-
 use std::fs;
 
 use serde_json::json;

@@ -78,26 +78,27 @@ impl History {
         live: &BTreeSet<RunId>,
         is_complete: bool,
     ) -> Result<(), HistoryError> {
-        records.into_iter().try_for_each(|record| {
-            self.step(|trees, refill| {
-                let local = trees.value_of(&record)?;
-                let mut is_wanted = is_complete || local.is_none();
-                if let Record::Run { id, value } = &record {
-                    refill.confirmed.extend(is_complete.then_some(*id));
-                    if refill.pruned.contains(id) || value.is_empty() {
-                        return Ok(());
-                    }
-                    if !is_complete && local.as_ref() != Some(value) {
-                        let run: Run = unpack(value)?;
-                        is_wanted = refill.lists(trees, *id, &run)?
-                            && refill.findings.trees.has("runs")
-                            && trees.is_latest(*id, &run, value)?.unwrap_or(is_wanted);
-                    }
+        let import = |record: Record, trees: &Trees, refill: &mut Refill| {
+            let local = trees.value_of(&record)?;
+            let mut is_wanted = is_complete || local.is_none();
+            if let Record::Run { id, value } = &record {
+                refill.confirmed.extend(is_complete.then_some(*id));
+                if refill.pruned.contains(id) || value.is_empty() {
+                    return Ok(());
                 }
-                let is_new = local.as_deref() != Some(record.value());
-                if is_wanted && is_new { trees.import(record, live) } else { Ok(()) }
-            })
-        })
+                if !is_complete && local.as_ref() != Some(value) {
+                    let run: Run = unpack(value)?;
+                    is_wanted = refill.lists(trees, *id, &run)?
+                        && refill.findings.trees.has("runs")
+                        && trees.is_latest(*id, &run, value)?.unwrap_or(is_wanted);
+                }
+            }
+            let is_new = local.as_deref() != Some(record.value());
+            if is_wanted && is_new { trees.import(record, live) } else { Ok(()) }
+        };
+        records
+            .into_iter()
+            .try_for_each(|record| self.step(|trees, refill| import(record, trees, refill)))
     }
 
     /// Rebuilds the indexes, and marks the history as complete or records its loss.

@@ -14,7 +14,6 @@ use quorate_model::command::{
     ReleaseTask, RequestApproval, ResumeRun, ResumeSchedule, ResumeWorkflow, RevokeToken, SkipTask,
     StartChild, StartRun, TakeBranch, TakeOutputs, WorkflowSource,
 };
-use quorate_model::format::Since;
 use quorate_model::plan::RerunScope;
 use quorate_model::workflow::{Concurrency, Definition, OnFailure, Param, ParamKind, Rules};
 use quorate_model::{
