@@ -10,6 +10,7 @@ const RELEASE_EVERY: Duration = Duration::from_secs(5);
 
 /// Releases memory after the start, and then whenever entries have been applied.
 pub(super) async fn release_freed(node: Node) {
+    sys::limit_idle_heap();
     let mut applied = node.applied();
     loop {
         applied.mark_unchanged();

@@ -54,6 +54,20 @@ pub fn trim_heap() {
     }
 }
 
+/// Makes glibc return large blocks to the kernel when they are freed. On its own, it raises that
+/// threshold after each one, and then keeps up to 64 MiB per thread beyond the reach of
+/// [`trim_heap`]. Programs that this process starts do not inherit the setting.
+#[allow(unsafe_code, reason = "std has no mallopt")]
+pub fn limit_idle_heap() {
+    #[cfg(target_env = "gnu")]
+    if platform::simulated().is_none() {
+        for setting in [libc::M_MMAP_THRESHOLD, libc::M_TRIM_THRESHOLD] {
+            // SAFETY: the call takes no pointers, and glibc changes both values at run time too.
+            unsafe { libc::mallopt(setting, 1024 * 1024) };
+        }
+    }
+}
+
 /// Returns whether the kernel reports the wall clock as synchronized, for example by NTP.
 #[allow(unsafe_code, reason = "std has no adjtimex")]
 pub fn is_clock_synchronised() -> io::Result<bool> {
