@@ -4,7 +4,7 @@
 //! |---|---|---|
 //! | [`search`] | The reading node | Tries each place until one delivers the right bytes |
 //! | [`reader`] | The reading node | Verifies ranges against the committed checksums |
-//! | [`scrub`] | Every node | Reads its own files slowly, to find damage that nobody reads |
+//! | [`scrub`] | Every node | Verifies its own files at a limited rate |
 //! | [`census`] | The leader | Decides which runs to check, and keeps the count |
 //! | [`survey`] | The leader | Compares the records with the nodes' files, and orders repairs |
 //!

@@ -21,12 +21,12 @@ const SUCCESSORS_MAX: usize = 64;
 /// The most tasks of a run that is copied for its templates. A larger copy costs more than it saves.
 const COPIED_TASKS_MAX: usize = 1_000;
 
-/// What changes for placement if a reported success is accepted.
+/// The predicted effect of a reported success on placement.
 #[derive(Debug)]
 pub struct Forecast<'a> {
     pub(super) state: &'a State,
     pub(super) report: &'a ReportTask,
-    /// What the attempt gives back.
+    /// The slots and resources that the attempt releases.
     pub(super) freed: &'a Requirements,
     /// The successors that become ready.
     pub(super) ready: ReadyQueue,

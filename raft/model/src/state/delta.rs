@@ -79,7 +79,7 @@ pub(super) fn apply(mut text: Vec<u8>, mut delta: &[u8]) -> Option<Vec<u8>> {
     Some(text)
 }
 
-/// Finds the aligned blocks of a text by their hash.
+/// A hash index of the aligned blocks of a text.
 struct BlockIndex<'a> {
     text: &'a [u8],
     block: usize,

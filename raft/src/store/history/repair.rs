@@ -105,7 +105,7 @@ impl History {
     pub(crate) fn end_repair(&self, mut ending: Ending) -> Result<(), HistoryError> {
         let (findings, roster) = self.step(|_, refill| Ok((refill.findings, refill.roster())))?;
         let trees = self.trees()?;
-        // Earlier releases went on after a loss, and an upgrade must not suspend their workflows.
+        // Earlier releases ignore a loss, and an upgrade must not suspend their workflows.
         if matches!(ending, Ending::Exhausted { .. }) && trees.inherited == Some(findings) {
             tracing::error!("the history lost finished runs before the upgrade");
             ending = Ending::Accepted { keeps_dates: false };
@@ -198,7 +198,7 @@ impl History {
         Ok(is_usable)
     }
 
-    /// Finds the index entries without a run. Those of lost runs stay until the loss is accepted.
+    /// Finds index entries without a run. Entries of lost runs stay until the loss is accepted.
     fn check_indexes(
         &self,
         roster: Option<&str>,

@@ -53,7 +53,7 @@ pub(super) struct Journal {
     commits: u64,
     /// The numbers of the blocks to replay.
     valid: Range<u64>,
-    /// Those blocks, compressed.
+    /// The compressed blocks in `valid`.
     blocks: VecDeque<Vec<u8>>,
     /// The end of the blocks that are in sled.
     stored: u64,
