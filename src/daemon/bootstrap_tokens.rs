@@ -230,6 +230,7 @@ async fn try_store_first(digest: TokenDigest, node: &Node) -> Result<(), Propose
         workflows: Vec::new(),
         expires_at: None,
         readable: Since::default(),
+        namespaces: Since::default(),
     });
     // Every node uses this key, so a slow node cannot restore a token that was revoked since the
     // check above. The caller reads the outcome from the state.

@@ -106,7 +106,7 @@ pub(crate) fn read<'n>(
         description, labels, params, vars, environment, env, timezone, timeout, deadline,
         on_failure, concurrency, priority, schedules, alerts, triggers, tasks, outputs, source,
         bundle: Since(None), retention: Since(retention.unwrap_or_default()),
-        keeps_types: Since(reader.typed.is_used),
+        keeps_types: Since(reader.typed.is_used), namespace: Since::default(),
     };
     safeguard::check(reader, &fields, &definition);
     past::resolve(reader, name.as_ref()?, &drafts, &mut definition);

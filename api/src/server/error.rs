@@ -5,7 +5,7 @@
 
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use quorate_model::{AccountError, Name, Rejection, RunId};
+use quorate_model::{AccountError, Name, NamespaceError, Rejection, RunId};
 use quorate_wire::error::{Code, Problem, ValidationIssue};
 use quorate_wire::header::REPLAYED;
 
@@ -188,6 +188,7 @@ fn classify(rejection: &Rejection) -> (Code, Option<RunId>) {
         | Rejection::WorkerLive { .. }
         | Rejection::Job(_)
         | Rejection::TooManyBackfills => (Code::Conflict, None),
+        Rejection::Namespace(ref error) => (namespace_code(error), None),
         Rejection::Account(ref error) => (account_code(error), None),
         Rejection::MembershipRefused { .. } => (Code::Membership, None),
         Rejection::ChannelRefused { .. } => (Code::ChannelFailed, None),
@@ -195,6 +196,24 @@ fn classify(rejection: &Rejection) -> (Code, Option<RunId>) {
         Rejection::BadKey { .. } => (Code::BadKey, None),
         Rejection::NoSuchBackfill { .. } => (Code::NoSuchBackfill, None),
         Rejection::NoSuchSchedule { .. } => (Code::NoSuchSchedule, None),
+    }
+}
+
+fn namespace_code(error: &NamespaceError) -> Code {
+    match error {
+        NamespaceError::BadName(_) | NamespaceError::BadMember(_) | NamespaceError::Invalid(_) => {
+            Code::Validation
+        }
+        NamespaceError::NotGranted { .. } => Code::Forbidden,
+        NamespaceError::NotFound(_)
+        | NamespaceError::NoSuchMember(..)
+        | NamespaceError::NoSuchGrant(_)
+        | NamespaceError::Exists(_)
+        | NamespaceError::NotEmpty { .. }
+        | NamespaceError::Deleting(_)
+        | NamespaceError::TooMany { .. }
+        | NamespaceError::AlreadyShared { .. }
+        | NamespaceError::QuotaExceeded { .. } => Code::Conflict,
     }
 }
 

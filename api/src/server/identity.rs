@@ -64,6 +64,8 @@ macro_rules! plain_command {
             | Command::DeleteWorkflow(_)
             | Command::DropMessage(_)
             | Command::ResolveDate(_)
+            | Command::ChangeNamespace(_)
+            | Command::ShareSetting(_)
             | Command::EndDeed(_)
             | Command::EndLease(_)
             | Command::FailTask(_)

@@ -55,6 +55,7 @@ pub(super) async fn create(write: WriteRequest) -> ApiResult {
         workflows,
         expires_at,
         readable: Since(readable),
+        namespaces: Since::default(),
     };
     let done = write.commit(Ok(Command::CreateToken(create))).await?;
     if done.replayed {

@@ -38,7 +38,7 @@ pub(super) async fn create(write: WriteRequest) -> ApiResult {
     let write = write.without_body_hash()?;
     let CreateUserRequest { name, password, role, workflows, readable, groups } = write.read()?;
     let password = write.context.app.hasher.hash(password).await?;
-    let grant = Grant { role, workflows, readable, groups };
+    let grant = Grant { role, workflows, readable, groups, ..Grant::default() };
     let create = CreateUser { name: name.clone(), password, grant };
     let done = write.commit(Ok(Command::CreateUser(create))).await?;
     Ok(done.on((StatusCode::CREATED, Json(view(&write.context.app, name)?))))
@@ -46,7 +46,14 @@ pub(super) async fn create(write: WriteRequest) -> ApiResult {
 
 pub(super) async fn update(Path(name): Path<Name>, write: WriteRequest) -> ApiResult {
     let UpdateUserRequest { role, workflows, readable, groups } = write.read()?;
-    let update = UpdateUser { name: name.clone(), role, workflows, readable, groups };
+    let update = UpdateUser {
+        name: name.clone(),
+        role,
+        workflows,
+        readable,
+        groups,
+        removes_role: Default::default(),
+    };
     let done = write.commit(Ok(Command::UpdateUser(update))).await?;
     Ok(done.on(Json(view(&write.context.app, name)?)))
 }

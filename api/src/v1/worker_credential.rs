@@ -50,7 +50,12 @@ pub(super) async fn create(write: WriteRequest) -> ApiResult {
         return Err(invalid("labels", limit));
     }
     let (credential, keys) = WorkerKeys::mint();
-    let create = CreateWorkerCredential { name: name.clone(), verifier: keys.verifier(), labels };
+    let create = CreateWorkerCredential {
+        name: name.clone(),
+        verifier: keys.verifier(),
+        labels,
+        namespaces: Default::default(),
+    };
     let done = write.commit(Ok(Command::CreateWorkerCredential(create))).await?;
     if done.replayed {
         let detail = format!(

@@ -55,6 +55,7 @@ impl Site {
             workflows: pattern.map(|one| one.parse().unwrap()).into_iter().collect(),
             expires_at: None,
             readable: Default::default(),
+            namespaces: Default::default(),
         }));
         text
     }
@@ -180,6 +181,7 @@ async fn expired_token_is_rejected() {
         workflows: Vec::new(),
         expires_at: Some(UnixMs(1)),
         readable: Default::default(),
+        namespaces: Default::default(),
     }));
     let refused = site.with(&text, Method::GET, "/v1/runs", &Value::Null).await;
     assert!(refused.refused(401, "unauthorized")["detail"].to_string().contains("expired"));

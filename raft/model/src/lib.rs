@@ -90,8 +90,8 @@ pub use types::effect::{Dispatch, Effect, Event};
 pub use types::failure::FailedTask;
 pub use types::id::{
     Attempt, BackfillId, DurationMs, Epoch, FencingToken, Json, LogIndex, MessageId,
-    NAME_BYTES_MAX, NAME_CHARS_MAX, NAME_UTF8_BYTES_MAX, Name, NameError, RunId, TaskId, UnixMs,
-    WorkerId,
+    NAME_BYTES_MAX, NAME_CHARS_MAX, NAME_UTF8_BYTES_MAX, NAMESPACE_BYTES_MAX, Name, NameError,
+    RunId, TaskId, UnixMs, WorkerId,
 };
 pub use types::intervention::{
     Amendment, Attribution, INTERVENTIONS_KEPT_MAX, Intervention, InterventionKind, Pause,
@@ -102,6 +102,12 @@ pub use types::job::{
     JobRecord, Orphan, TAKE_OVERS_MAX, WORKER_KINDS_MAX, WorkerKinds, job_name, task_of_job,
 };
 pub use types::late_result::{LateReport, LateResult};
+pub use types::namespace::{Audience, Namespace};
+pub use types::namespace_error::NamespaceError;
+pub use types::namespace_record::{
+    Access, GRANTS_MAX, MEMBERS_MAX, Member, NAMESPACES_MAX, NamespaceGrant, NamespaceRecord,
+    QuotaKind, Quotas, WEIGHT_MAX,
+};
 pub use types::pool::Pool;
 pub use types::reason::{Reason, ReasonArgument, ReasonCode};
 pub use types::rejection::Rejection;

@@ -134,7 +134,8 @@ impl OidcConfig {
         }
         self.groups.iter().try_for_each(|(name, mapping)| {
             let Mapping { role, workflows, readable } = mapping.clone();
-            let grant = Grant { role, workflows, readable, groups: vec![name.clone()] };
+            let grant =
+                Grant { role, workflows, readable, groups: vec![name.clone()], ..Grant::default() };
             grant.check().map_err(|error| format!("groups.{name:?}: {error}"))
         })
     }
@@ -167,7 +168,7 @@ impl OidcConfig {
             groups.into_iter().filter(|one| is_valid_claim(one)).collect();
         groups.sort_by_key(|group| !self.groups.contains_key(group));
         groups.truncate(GROUPS_MAX);
-        Some(Grant { role, workflows, readable, groups })
+        Some(Grant { role, workflows, readable, groups, ..Grant::default() })
     }
 }
 

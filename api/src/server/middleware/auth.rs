@@ -179,7 +179,7 @@ impl Caller {
                 Ok(Self { asker, role, workflows, readable: readable.0, session: None })
             }
             Credential::Session(session) => {
-                let Grant { role, workflows, readable, groups: _ } = &session.grant;
+                let Grant { role, workflows, readable, .. } = &session.grant;
                 let (role, workflows, readable) = (*role, workflows.clone(), readable.clone());
                 let asker = Actor { who: session.identity.to_string(), from };
                 Ok(Self { asker, role, workflows, readable, session: Some(session) })

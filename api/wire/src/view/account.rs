@@ -33,7 +33,7 @@ pub struct UserView {
 impl UserView {
     /// Builds the view from the stored state.
     pub fn of(name: &Name, user: &User) -> Self {
-        let Grant { role, workflows, readable, groups } = user.grant.clone();
+        let Grant { role, workflows, readable, groups, .. } = user.grant.clone();
         let (signed_in_at, created_at) = (user.signed_in_at.map(Time), Time(user.created.at));
         Self { name: name.clone(), role, workflows, readable, groups, signed_in_at, created_at }
     }
@@ -69,7 +69,7 @@ pub struct SessionView {
 impl SessionView {
     /// Builds the view from the stored state.
     pub fn of(session: &LoginSession) -> Self {
-        let Grant { role, workflows, readable, groups } = session.grant.clone();
+        let Grant { role, workflows, readable, groups, .. } = session.grant.clone();
         Self {
             id: SessionId::of(session.digest).to_string(),
             who: session.identity.to_string(),

@@ -36,7 +36,7 @@ pub struct TokenView {
 impl TokenView {
     /// Builds the view from the stored state.
     pub fn of(name: &Name, token: &Token, now: UnixMs) -> Self {
-        let Token { digest: _, role, workflows, expires_at, created, used_at, readable } = token;
+        let Token { role, workflows, expires_at, created, used_at, readable, .. } = token;
         Self {
             name: name.clone(),
             role: *role,

@@ -166,6 +166,7 @@ impl WorkflowView {
             bundle,
             retention,
             keeps_types,
+            namespace: _,
         } = spec;
         let ((timeout, timeout_ms), (deadline, deadline_ms)) =
             (text_and_ms(*timeout), text_and_ms(*deadline));

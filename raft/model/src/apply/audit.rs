@@ -53,6 +53,8 @@ impl Command {
             Self::DeletePool(delete) => AuditAction::new("delete", "pool", &delete.name),
             Self::PutSetting(put) => AuditAction::new("set", &put.value.kind(), &put.name),
             Self::DeleteSetting(delete) => AuditAction::new("delete", &delete.kind, &delete.name),
+            Self::ShareSetting(share) => AuditAction::new("share", &share.kind, &share.name),
+            Self::ChangeNamespace(change) => change.audit_action(),
             Self::RewrapSecrets(rewrap) => AuditAction::new("rotate", "secret-key", &rewrap.key),
             Self::CreateToken(create) => AuditAction::new("create", "token", &create.name),
             Self::RevokeToken(revoke) => AuditAction::new("revoke", "token", &revoke.name),

@@ -30,6 +30,7 @@ pub(crate) mod entry;
 mod intervention;
 mod job;
 mod late_result;
+mod namespace;
 mod output;
 mod preemption;
 mod propagate;

@@ -65,7 +65,7 @@ impl State {
         }
         let is_stale = |session: &LoginSession| match &session.identity {
             Identity::Local(name) => users.get(name).is_none_or(|user| user.grant != session.grant),
-            Identity::Oidc(_) => false,
+            Identity::Oidc(_) | Identity::Ldap(_) => false,
         };
         match sessions.iter().find(|(_, session)| is_stale(session)) {
             Some((id, _)) => Err(format!("session {id} does not match its user")),

@@ -20,6 +20,7 @@ pub(crate) mod idempotency;
 mod invariants;
 pub(crate) mod job;
 pub(crate) mod live_runs;
+mod namespace;
 mod packed;
 pub(crate) mod preemption;
 pub(crate) mod project;
@@ -54,6 +55,8 @@ use crate::types::backfill::Backfill;
 use crate::types::bundle::{Bundle, BundleId};
 use crate::types::effect::{Dispatch, Effect};
 use crate::types::id::{BackfillId, Epoch, LogIndex, Name, RunId, TaskId, UnixMs, WorkerId};
+use crate::types::namespace::Namespace;
+use crate::types::namespace_record::NamespaceRecord;
 use crate::types::pool::Pool;
 use crate::types::rejection::Rejection;
 use crate::types::reply::Answer;
@@ -157,6 +160,9 @@ pub struct State {
     /// The workflows that may have whole old versions from before format 3.
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     pub(crate) packing_backlog: Since<3, Vec<Name>>,
+    /// The namespaces. `default` is absent until it is changed.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub(crate) namespaces: Since<3, BTreeMap<Namespace, NamespaceRecord>>,
 }
 
 /// A definition, shared by the versions and runs that use it.

@@ -5,6 +5,7 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize, Serializer};
 
+use crate::format::Since;
 use crate::types::id::{Name, UnixMs};
 use crate::types::task::LogStamp;
 use crate::types::token::{PATTERNS_MAX, Role, TokenDigest, WorkflowPattern};
@@ -35,9 +36,24 @@ pub struct Grant {
     pub readable: Vec<WorkflowPattern>,
     /// The groups that `approvers` can name.
     pub groups: Vec<String>,
+    /// Whether `role` is void, so that only memberships of namespaces give access.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub has_no_role: Since<3, bool>,
 }
 
 impl Grant {
+    /// Returns the grant of a person who has access only as a member of namespaces.
+    #[must_use]
+    pub fn without_role(groups: Vec<String>) -> Self {
+        Self { groups, has_no_role: Since(true), ..Self::default() }
+    }
+
+    /// Returns the role in the namespace `default`. An admin there is a cluster admin.
+    #[must_use]
+    pub fn default_role(&self) -> Option<Role> {
+        (!*self.has_no_role).then_some(self.role)
+    }
+
     /// Checks the limits on patterns and groups.
     ///
     /// # Errors
@@ -110,6 +126,9 @@ pub enum Identity {
     Local(Name),
     /// A user of the OpenID Connect provider.
     Oidc(String),
+    /// A user of the LDAP directory.
+    #[serde(serialize_with = "crate::format::since::<3, _, _>")]
+    Ldap(String),
 }
 
 /// The form that `approvers` and the audit trail use. A token name cannot contain a colon, so a
@@ -120,6 +139,7 @@ impl fmt::Display for Identity {
         match self {
             Self::Local(name) => write!(f, "user:{name}"),
             Self::Oidc(name) => write!(f, "oidc:{name}"),
+            Self::Ldap(name) => write!(f, "ldap:{name}"),
         }
     }
 }

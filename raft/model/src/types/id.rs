@@ -131,6 +131,18 @@ pub const NAME_BYTES_MAX: usize = NAME_CHARS_MAX;
 /// file name of 255 bytes.
 pub const NAME_UTF8_BYTES_MAX: usize = 240;
 
+/// Maximum size of a namespace's name in bytes. A full name is longer than its local name by this
+/// and the separator, so it may not fit in a file name.
+pub const NAMESPACE_BYTES_MAX: usize = 63;
+
+pub(crate) const NAMESPACE_SEPARATOR: &str = "::";
+
+/// Splits off the namespace, if the text starts with one.
+pub(crate) fn split_namespace(text: &str) -> (Option<&str>, &str) {
+    let parts = text.split_once(':').and_then(|(head, rest)| Some((head, rest.strip_prefix(':')?)));
+    parts.map_or((None, text), |(namespace, local)| (Some(namespace), local))
+}
+
 /// The name of a workflow, a task, a label, a parameter or an output: a letter, a digit or `_`,
 /// followed by letters, digits, `.`, `_` or `-`.
 ///
@@ -140,6 +152,9 @@ pub const NAME_UTF8_BYTES_MAX: usize = 240;
 ///
 /// Unicode tables differ between releases, so only parsing a string or JSON consults them. Apply
 /// never does, and binary decoding accepts any character outside ASCII.
+///
+/// An object outside the default [namespace](crate::Namespace) has a full name such as
+/// `sales::etl`, which needs format 3. Decoding and [`Name::parse_full`] accept one; `parse` does not.
 ///
 /// The [workflow file](crate::workflow::validate) has stricter rules for some names.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -151,7 +166,7 @@ pub struct Name(Box<str>);
 pub struct NameError(pub String);
 
 impl NameError {
-    fn new(text: &str) -> Self {
+    pub(crate) fn new(text: &str) -> Self {
         Self(text.chars().take(NAME_CHARS_MAX).collect())
     }
 
@@ -165,6 +180,8 @@ impl NameError {
 fn name_advice(text: &str) -> String {
     if !is_nfc(text) {
         "use precomposed characters (Unicode normalization form C)".to_owned()
+    } else if split_namespace(text).0.is_some_and(|head| head.len() > NAMESPACE_BYTES_MAX) {
+        format!("use at most {NAMESPACE_BYTES_MAX} bytes for the namespace")
     } else if text.len() > NAME_UTF8_BYTES_MAX {
         format!("use at most {NAME_UTF8_BYTES_MAX} bytes of UTF-8")
     } else {
@@ -176,6 +193,27 @@ fn name_advice(text: &str) -> String {
 }
 
 impl Name {
+    /// Parses a name that may start with a namespace, as in `sales::etl`.
+    ///
+    /// # Errors
+    ///
+    /// If either part is invalid.
+    pub fn parse_full(text: &str) -> Result<Self, NameError> {
+        Self::parse_full_with(text, Self::from_str)
+    }
+
+    pub(crate) fn parse_full_with(text: &str, parse: NameParser) -> Result<Self, NameError> {
+        let (Some(namespace), local) = split_namespace(text) else { return parse(text) };
+        let is_valid = namespace.len() <= NAMESPACE_BYTES_MAX
+            && [namespace, local].into_iter().all(|part| parse(part).is_ok());
+        if is_valid { Ok(Self(text.into())) } else { Err(NameError::new(text)) }
+    }
+
+    /// Wraps a text that was built from the parts of valid names.
+    pub(crate) fn from_valid(text: &str) -> Self {
+        Self(text.into())
+    }
+
     /// Returns the name as a string.
     #[must_use]
     pub fn as_str(&self) -> &str {
@@ -242,7 +280,9 @@ pub(crate) type NameParser = fn(&str) -> Result<Name, NameError>;
 
 /// Serializes a string that consists of names. Format 1 can read only ASCII names.
 pub(crate) fn serialize_names<S: Serializer>(text: &str, serializer: S) -> Result<S::Ok, S::Error> {
-    if text.is_ascii() {
+    if split_namespace(text).0.is_some() {
+        since::<3, _, _>(&text, serializer)
+    } else if text.is_ascii() {
         serializer.serialize_str(text)
     } else {
         since::<2, _, _>(&text, serializer)
@@ -268,7 +308,7 @@ impl Serialize for Name {
 
 impl<'de> Deserialize<'de> for Name {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserialize_names(deserializer, |text, parse| parse(text))
+        deserialize_names(deserializer, Self::parse_full_with)
     }
 }
 

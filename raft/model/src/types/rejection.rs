@@ -12,6 +12,7 @@ use crate::types::bundle::BundleId;
 use crate::types::child::NESTING_MAX;
 use crate::types::id::{Attempt, BackfillId, Epoch, MessageId, Name, RunId, TaskId, WorkerId};
 use crate::types::job::JobError;
+use crate::types::namespace_error::NamespaceError;
 use crate::types::schedule::ScheduleId;
 use crate::types::secret::KeyId;
 use crate::types::setting::SettingKind;
@@ -564,6 +565,16 @@ pub enum Rejection {
     #[error("{0}")]
     #[serde(serialize_with = "crate::format::since::<2, _, _>")]
     Job(JobError),
+    /// A command about a namespace is invalid, or crosses the boundary of one.
+    #[error("{0}")]
+    #[serde(serialize_with = "crate::format::since::<3, _, _>")]
+    Namespace(NamespaceError),
+}
+
+impl From<NamespaceError> for Rejection {
+    fn from(error: NamespaceError) -> Self {
+        Self::Namespace(error)
+    }
 }
 
 impl From<JobError> for Rejection {

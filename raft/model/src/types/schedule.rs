@@ -55,8 +55,9 @@ pub struct ScheduleId {
 
 impl ScheduleId {
     fn parse_with(text: &str, parse: NameParser) -> Result<Self, NameError> {
-        let (workflow, name) = text.split_once(':').unwrap_or((text, MAIN));
-        Ok(Self { workflow: parse(workflow)?, name: parse(name)? })
+        let parts = text.rsplit_once(':').filter(|(workflow, _)| !workflow.ends_with(':'));
+        let (workflow, name) = parts.unwrap_or((text, MAIN));
+        Ok(Self { workflow: Name::parse_full_with(workflow, parse)?, name: parse(name)? })
     }
 
     /// Returns the run id for a scheduled time and workflow version. The id is deterministic, so it

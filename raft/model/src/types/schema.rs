@@ -2,6 +2,8 @@
 
 use super::bundle::BundleId;
 use super::id::{BackfillId, Name, RunId, WorkerId};
+use super::namespace::Namespace;
+use super::namespace_record::Member;
 use super::schedule::ScheduleId;
 use super::token::WorkflowPattern;
 
@@ -35,10 +37,12 @@ macro_rules! scalar_schema {
 // pattern only excludes the ASCII characters that are not allowed.
 scalar_schema!(
     Name as String,
-    "pattern": r"^[^\x00-/:-@\x5b-\x5e`{-\x7f][^\x00-,/:-@\x5b-\x5e`{-\x7f]{0,127}$"
+    "pattern": r"^([^:]+::)?[^\x00-/:-@\x5b-\x5e`{-\x7f][^\x00-,/:-@\x5b-\x5e`{-\x7f]{0,127}$"
 );
 scalar_schema!(BackfillId as u64);
 scalar_schema!(BundleId as String, "pattern": "^[0-9a-f]{64}$");
+scalar_schema!(Member as String);
+scalar_schema!(Namespace as String);
 scalar_schema!(RunId as String, "format": "uuid");
 scalar_schema!(ScheduleId as String);
 scalar_schema!(WorkerId as u64);

@@ -1,4 +1,4 @@
-//! Settings: named values that all workflows share, managed outside workflow files.
+//! Settings: named values that the workflows of a namespace share, managed outside their files.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -10,12 +10,13 @@ use crate::format::Since;
 use crate::types::alert_outbox::{CHANNELS_MAX, Channel};
 use crate::types::calendar::Calendar;
 use crate::types::id::{Json, Name};
+use crate::types::namespace::{Audience, Namespace};
 use crate::types::secret::Sealed;
 use crate::types::task::LogStamp;
 use crate::types::token::WorkflowPattern;
 use crate::types::version_tag::VersionTag;
 
-/// Maximum number of settings of one kind. Every node and every snapshot holds all of them.
+/// Maximum number of settings of one kind per namespace. Every node and snapshot holds them all.
 pub const SETTINGS_MAX: usize = 10_000;
 
 /// Maximum size of a setting in bytes; the same as the limit on a task's environment.
@@ -149,6 +150,9 @@ pub struct Setting {
     /// The workflows that may use a secret. Empty means all, and other kinds are always empty.
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     pub workflows: Since<2, Vec<WorkflowPattern>>,
+    /// The other namespaces whose workflows may use the setting.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub shared_with: Since<3, Audience>,
 }
 
 impl Setting {
@@ -167,3 +171,29 @@ impl Setting {
 
 /// The settings of one kind, by name. Shared, so that the planner can read them without copying.
 pub type Settings = Arc<BTreeMap<Name, Setting>>;
+
+impl Namespace {
+    /// Finds the setting that a bare name means here: the namespace's own, or else one that is
+    /// shared with it. Returns its stored name too. A full name finds nothing.
+    #[must_use]
+    pub fn setting<'a>(&self, all: &'a Settings, local: &str) -> Option<(&'a Name, &'a Setting)> {
+        if local.contains(':') {
+            return None;
+        }
+        let is_match = |(name, setting): &(&Name, &Setting)| {
+            setting.shared_with.includes(self.as_str()) && name.local_str() == local
+        };
+        // At most one matches. It is usually in `default`, which saves the scan.
+        let shared = || all.get_key_value(local).into_iter().chain(all.iter()).find(is_match);
+        all.get_key_value(&*self.resolve_text(local)).or_else(shared)
+    }
+
+    /// Returns all that [`setting`](Self::setting) can find, by stored name.
+    pub fn settings<'a>(&self, all: &'a Settings) -> impl Iterator<Item = (&'a Name, &'a Setting)> {
+        all.iter().filter(move |(name, setting)| {
+            name.is_in(self)
+                || (setting.shared_with.includes(self.as_str())
+                    && !all.contains_key(&*self.resolve_text(name.local_str())))
+        })
+    }
+}

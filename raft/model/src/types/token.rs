@@ -1,5 +1,6 @@
 //! API tokens and roles. The log stores only the digests of tokens.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::str::FromStr;
 
@@ -7,11 +8,15 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use sha2::{Digest as _, Sha256};
 
 use crate::format::Since;
-use crate::types::id::{Name, NameError, NameParser, UnixMs, deserialize_names, serialize_names};
+use crate::types::id::{
+    NAMESPACE_SEPARATOR, Name, NameError, NameParser, UnixMs, deserialize_names, serialize_names,
+    split_namespace,
+};
+use crate::types::namespace::{DEFAULT_NAME, Namespace};
 use crate::types::task::LogStamp;
 
-/// Maximum number of unexpired tokens. Every node keeps them in memory and scans them on each
-/// request, which takes a few microseconds at this size.
+/// Maximum number of unexpired tokens per namespace. Every node keeps them in memory and scans them
+/// on each request, which takes a few microseconds at this size.
 pub const TOKENS_MAX: usize = 1_000;
 
 /// Maximum number of workflow patterns per token. To cover more workflows, use a name prefix.
@@ -80,32 +85,64 @@ impl TokenDigest {
     }
 }
 
-/// A workflow name, or a name prefix such as `sales-*`.
+/// A workflow name, or a name prefix such as `sales-*`. It matches in one namespace only:
+/// `default`, unless it names another, as in `sales::etl-*` or `sales::*`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct WorkflowPattern(Box<str>);
 
 impl WorkflowPattern {
     fn parse_with(text: &str, parse: NameParser) -> Result<Self, NameError> {
-        parse(text.strip_suffix('*').unwrap_or(text))?;
+        match split_namespace(text) {
+            (Some(namespace), "*") => parse(namespace)?,
+            _ => Name::parse_full_with(text.strip_suffix('*').unwrap_or(text), parse)?,
+        };
         Ok(Self(text.into()))
+    }
+
+    /// Returns the pattern that matches every workflow of a namespace.
+    #[must_use]
+    pub fn all(namespace: &Namespace) -> Self {
+        Self(format!("{namespace}{NAMESPACE_SEPARATOR}*").into())
+    }
+
+    /// Returns the stored form of a pattern that was written in `namespace`.
+    #[must_use]
+    pub fn within(&self, namespace: &Namespace) -> Self {
+        if self.local() == "*" {
+            self.clone()
+        } else {
+            Self(namespace.resolve_text(&self.0).into())
+        }
+    }
+
+    /// Returns the namespace in which the pattern matches.
+    #[must_use]
+    pub fn namespace_str(&self) -> &str {
+        split_namespace(&self.0).0.unwrap_or(DEFAULT_NAME)
+    }
+
+    fn local(&self) -> &str {
+        split_namespace(&self.0).1
+    }
+
+    fn matches_local(&self, text: &str) -> bool {
+        match self.local().strip_suffix('*') {
+            Some(beginning) => text.starts_with(beginning),
+            None => text == self.local(),
+        }
     }
 
     /// Whether the pattern matches `workflow`.
     #[must_use]
     pub fn covers(&self, workflow: &Name) -> bool {
-        match self.0.strip_suffix('*') {
-            Some(beginning) => workflow.as_str().starts_with(beginning),
-            None => *workflow.as_str() == *self.0,
-        }
+        self.namespace_str() == workflow.namespace_str() && self.matches_local(workflow.local_str())
     }
 
     /// Whether some workflow name matches both patterns.
     #[must_use]
     pub fn overlaps(&self, other: &Self) -> bool {
-        let includes = |wide: &Self, narrow: &Self| {
-            wide.0.strip_suffix('*').is_some_and(|beginning| narrow.0.starts_with(beginning))
-        };
-        self == other || includes(self, other) || includes(other, self)
+        self.namespace_str() == other.namespace_str()
+            && (self.matches_local(other.local()) || other.matches_local(self.local()))
     }
 }
 
@@ -166,9 +203,18 @@ pub struct Token {
     /// If not empty, the token may read only these workflows and those in `workflows`.
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     pub readable: Since<2, Vec<WorkflowPattern>>,
+    /// The namespaces in which the role holds. Empty means `default`, or the cluster for an admin.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub namespaces: Since<3, BTreeSet<Namespace>>,
 }
 
 impl Token {
+    /// Whether the token counts toward the limit of a namespace.
+    pub(crate) fn is_in(&self, namespace: &Namespace) -> bool {
+        self.namespaces.contains(namespace)
+            || (self.namespaces.is_empty() && namespace.is_default())
+    }
+
     /// Whether the token has expired.
     #[must_use]
     pub fn has_expired(&self, now: UnixMs) -> bool {

@@ -1,11 +1,13 @@
 //! Worker credentials, which admit a worker without the cluster key. The log stores only verifiers.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use crate::format::Since;
 use crate::types::id::Name;
+use crate::types::namespace::Namespace;
 use crate::types::task::LogStamp;
 
 /// Maximum number of worker credentials. Every node scans them for each new connection.
@@ -43,9 +45,18 @@ pub struct WorkerCredential {
     pub labels: BTreeMap<Name, String>,
     /// When the credential was created.
     pub created: LogStamp,
+    /// The namespaces for which its workers are reserved. Empty means that they serve all.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub namespaces: Since<3, BTreeSet<Namespace>>,
 }
 
 impl WorkerCredential {
+    /// Whether a worker with this credential may run the tasks of a namespace.
+    #[must_use]
+    pub fn serves(&self, namespace: &str) -> bool {
+        self.namespaces.is_empty() || self.namespaces.contains(namespace)
+    }
+
     /// Whether a worker with this credential may register with the label.
     #[must_use]
     pub fn allows_label(&self, key: &Name, value: &str) -> bool {

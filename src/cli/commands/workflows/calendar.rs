@@ -105,7 +105,13 @@ struct CalendarFile {
 pub(crate) fn setting(days: Calendar) -> Setting {
     let Calendar { include, exclude, shift } = days;
     let value = SettingValue::Calendar(quorate_model::Calendar { include, exclude, shift });
-    Setting { value, version: 1, changed: LogStamp::default(), workflows: Since::default() }
+    Setting {
+        value,
+        version: 1,
+        changed: LogStamp::default(),
+        workflows: Since::default(),
+        shared_with: Since::default(),
+    }
 }
 
 /// Fetches the cluster's calendars.

@@ -46,6 +46,14 @@ pub enum VerifiedLogin {
         /// The permissions that the user's groups map to.
         grant: Grant,
     },
+    /// The LDAP directory accepted the password.
+    Ldap {
+        /// The user's name in the directory.
+        #[serde(serialize_with = "crate::format::since::<3, _, _>")]
+        name: String,
+        /// The permissions that the user's groups map to.
+        grant: Grant,
+    },
 }
 
 impl VerifiedLogin {
@@ -55,6 +63,7 @@ impl VerifiedLogin {
         match self {
             Self::Password { name, .. } => Identity::Local(name.clone()),
             Self::Oidc { name, .. } => Identity::Oidc(name.clone()),
+            Self::Ldap { name, .. } => Identity::Ldap(name.clone()),
         }
     }
 }
@@ -74,10 +83,14 @@ impl CreateSession {
                 user.signed_in_at = Some(created.at);
                 user.grant.clone()
             }
-            VerifiedLogin::Oidc { name, .. } if !is_valid_claim(&name) => {
+            VerifiedLogin::Oidc { name, .. } | VerifiedLogin::Ldap { name, .. }
+                if !is_valid_claim(&name) =>
+            {
                 return Err(AccountError::BadName.into());
             }
-            VerifiedLogin::Oidc { grant, .. } => grant.check().map(|()| grant)?,
+            VerifiedLogin::Oidc { grant, .. } | VerifiedLogin::Ldap { grant, .. } => {
+                grant.check().map(|()| grant)?
+            }
         };
 
         accounts.sessions.retain(|_, session| !session.has_expired(created.at));

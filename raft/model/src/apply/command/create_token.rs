@@ -1,10 +1,13 @@
 //! Create a token.
 
+use std::collections::BTreeSet;
+
 use serde::{Deserialize, Serialize};
 
 use crate::format::Since;
 use crate::state::State;
 use crate::types::id::{Name, UnixMs};
+use crate::types::namespace::Namespace;
 use crate::types::rejection::Rejection;
 use crate::types::reply::Reply;
 use crate::types::token::{PATTERNS_MAX, Role, TOKENS_MAX, Token, TokenDigest, WorkflowPattern};
@@ -25,11 +28,15 @@ pub struct CreateToken {
     /// As in [`Token::readable`]; at most [`PATTERNS_MAX`]. Empty for an admin.
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     pub readable: Since<2, Vec<WorkflowPattern>>,
+    /// As in [`Token::namespaces`]. They must exist.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub namespaces: Since<3, BTreeSet<Namespace>>,
 }
 
 impl CreateToken {
     pub(super) fn apply(self, state: &mut State) -> Result<Reply, Rejection> {
-        let Self { name, digest, role, workflows, expires_at, readable } = self;
+        let Self { name, digest, role, workflows, expires_at, readable, namespaces } = self;
+        state.check_namespaces(&*namespaces)?;
         let patterns = workflows.len().max(readable.len());
         if patterns > PATTERNS_MAX || (role == Role::Admin && patterns > 0) {
             return Err(Rejection::BadScope { token: name });
@@ -39,12 +46,25 @@ impl CreateToken {
         if live().any(|(known, token)| *known == name || token.digest == digest) {
             return Err(Rejection::TokenExists { token: name });
         }
-        if live().count() >= TOKENS_MAX {
+        let is_full = |namespace: &Namespace| {
+            live().filter(|(_, token)| token.is_in(namespace)).count() >= TOKENS_MAX
+        };
+        if namespaces.iter().any(is_full) || (namespaces.is_empty() && is_full(&Namespace::DEFAULT))
+        {
             return Err(Rejection::TooManyTokens);
         }
 
         state.tokens.retain(|_, token| !token.has_expired(now));
-        let token = Token { digest, role, workflows, expires_at, created, used_at: None, readable };
+        let token = Token {
+            digest,
+            role,
+            workflows,
+            expires_at,
+            created,
+            used_at: None,
+            readable,
+            namespaces,
+        };
         state.tokens.insert(name, token);
         Ok(Reply::Done)
     }

@@ -1,11 +1,13 @@
 //! Create a worker credential.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
+use crate::format::Since;
 use crate::state::State;
 use crate::types::id::Name;
+use crate::types::namespace::Namespace;
 use crate::types::rejection::Rejection;
 use crate::types::reply::Reply;
 use crate::types::worker_credential::{
@@ -21,11 +23,15 @@ pub struct CreateWorkerCredential {
     pub verifier: CredentialVerifier,
     /// As in [`WorkerCredential::labels`].
     pub labels: BTreeMap<Name, String>,
+    /// As in [`WorkerCredential::namespaces`]. They must exist.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub namespaces: Since<3, BTreeSet<Namespace>>,
 }
 
 impl CreateWorkerCredential {
     pub(super) fn apply(self, state: &mut State) -> Result<Reply, Rejection> {
-        let Self { name, verifier, labels } = self;
+        let Self { name, verifier, labels, namespaces } = self;
+        state.check_namespaces(&*namespaces)?;
         let known = &state.worker_credentials;
         if known.contains_key(&name) || known.values().any(|one| one.verifier.id == verifier.id) {
             return Err(Rejection::WorkerCredentialExists { credential: name });
@@ -35,7 +41,7 @@ impl CreateWorkerCredential {
             return Err(Rejection::TooManyWorkerCredentials { credentials_max });
         }
 
-        let credential = WorkerCredential { verifier, labels, created: state.stamp() };
+        let credential = WorkerCredential { verifier, labels, created: state.stamp(), namespaces };
         state.worker_credentials.0.insert(name, credential);
         Ok(Reply::Done)
     }

@@ -12,6 +12,7 @@ mod begin_wait;
 mod begin_worker_shutdown;
 mod cancel_run;
 mod cancel_worker_shutdown;
+mod change_namespace;
 mod complete_external_op;
 mod create_session;
 mod create_token;
@@ -66,6 +67,7 @@ mod set_password;
 mod set_pool;
 mod set_retention;
 mod set_worker_kinds;
+mod share_setting;
 mod skip_task;
 mod start_backfill;
 mod start_child;
@@ -99,6 +101,7 @@ pub use begin_wait::BeginWait;
 pub use begin_worker_shutdown::BeginWorkerShutdown;
 pub use cancel_run::CancelRun;
 pub use cancel_worker_shutdown::CancelWorkerShutdown;
+pub use change_namespace::{ChangeNamespace, NamespaceChange, NamespaceUpdate};
 pub use complete_external_op::CompleteExternalOp;
 pub use create_session::{CreateSession, VerifiedLogin};
 pub use create_token::CreateToken;
@@ -153,6 +156,7 @@ pub use set_password::SetPassword;
 pub use set_pool::SetPool;
 pub use set_retention::SetRetention;
 pub use set_worker_kinds::SetWorkerKinds;
+pub use share_setting::ShareSetting;
 pub use skip_task::SkipTask;
 pub use start_backfill::{BackfillSegment, StartBackfill};
 pub use start_child::{ChildWork, StartChild};
@@ -346,6 +350,12 @@ pub enum Command {
     /// See [`SetBundle`].
     #[serde(serialize_with = "crate::format::since::<3, _, _>")]
     SetBundle(SetBundle),
+    /// See [`ChangeNamespace`].
+    #[serde(serialize_with = "crate::format::since::<3, _, _>")]
+    ChangeNamespace(ChangeNamespace),
+    /// See [`ShareSetting`].
+    #[serde(serialize_with = "crate::format::since::<3, _, _>")]
+    ShareSetting(ShareSetting),
 }
 
 /// Maximum size of a stored reason in bytes. Reasons are human-readable and stay in memory with
@@ -381,6 +391,8 @@ impl Command {
             self,
             Self::SetPool(_)
                 | Self::DeletePool(_)
+                | Self::ChangeNamespace(_)
+                | Self::ShareSetting(_)
                 | Self::PutSetting(_)
                 | Self::DeleteSetting(_)
                 | Self::RewrapSecrets(_)
@@ -440,6 +452,8 @@ impl Command {
             Self::TakeOutputs(c) => c.apply(state, output),
             Self::PutSetting(c) => c.apply(state),
             Self::DeleteSetting(c) => c.apply(state),
+            Self::ShareSetting(c) => c.apply(state),
+            Self::ChangeNamespace(c) => c.apply(state, output),
             Self::RewrapSecrets(c) => c.apply(state),
             Self::RaiseAlert(c) => c.apply(state),
             Self::RecordDelivery(c) => c.apply(state),

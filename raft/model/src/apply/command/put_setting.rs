@@ -31,6 +31,7 @@ pub struct PutSetting {
 impl PutSetting {
     pub(super) fn apply(self, state: &mut State) -> Result<Reply, Rejection> {
         let Self { name, value, expected, workflows } = self;
+        state.check_owner(&name)?;
         let (kind, bytes) = (value.kind(), value.bytes());
         if bytes > SETTING_BYTES_MAX {
             let (bytes, bytes_max) = (bytes as u64, SETTING_BYTES_MAX as u64);
@@ -41,7 +42,10 @@ impl PutSetting {
         if let Some((expected, current)) = VersionTag::mismatch(expected, found.map(Setting::tag)) {
             return Err(Rejection::SettingMismatch { kind, name, expected, current });
         }
-        if found.is_none() && settings.len() >= kind.count_max() {
+        if found.is_none()
+            && settings.len() >= kind.count_max()
+            && name.namespace().entries(&settings).count() >= kind.count_max()
+        {
             return Err(Rejection::TooManySettings { kind });
         }
         let workflows = workflows.0.filter(|_| kind == SettingKind::Secret).map(Since);
@@ -52,6 +56,7 @@ impl PutSetting {
             return Ok(Reply::SettingPut { tag: found.tag(), changed: false });
         }
         let current = found.map_or(0, |found| found.version);
+        let shared_with = found.map(|found| found.shared_with.clone()).unwrap_or_default();
         drop(settings);
         if let (SettingValue::Secret(sealed), Some(key)) = (&value, state.secret_key())
             && sealed.key != key
@@ -61,7 +66,7 @@ impl PutSetting {
 
         let (version, changed) = (current.saturating_add(1), state.stamp());
         let settings = Arc::make_mut(state.settings.entry(kind).or_default());
-        let setting = Setting { value, version, changed, workflows };
+        let setting = Setting { value, version, changed, workflows, shared_with };
         let tag = setting.tag();
         settings.insert(name.clone(), setting);
         if kind == SettingKind::Channel {

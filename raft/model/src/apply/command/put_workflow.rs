@@ -25,6 +25,7 @@ pub struct PutWorkflow {
 impl PutWorkflow {
     pub(super) fn apply(self, state: &mut State, output: &mut Output) -> Result<Reply, Rejection> {
         let Self { name, definition, expected } = self;
+        state.check_owner(&name)?;
         definition.validate().map_err(Rejection::BadDefinition)?;
         state.check_bundle(&definition)?;
         let found = state.workflows.get(&name).map(Workflow::tag);

@@ -25,6 +25,7 @@ pub struct SetPool {
 impl SetPool {
     pub(super) fn apply(self, state: &mut State) -> Result<Reply, Rejection> {
         let Self { name, slots, expected } = self;
+        state.check_owner(&name)?;
         if slots > POOL_SLOTS_MAX {
             return Err(Rejection::BadPool { slots });
         }

@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::format::Since;
 use crate::state::State;
 use crate::types::account::Grant;
 use crate::types::id::Name;
@@ -22,19 +23,24 @@ pub struct UpdateUser {
     pub readable: Option<Vec<WorkflowPattern>>,
     /// See [`Grant::groups`].
     pub groups: Option<Vec<String>>,
+    /// Whether to remove the role and its patterns first; see [`Grant::has_no_role`].
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub removes_role: Since<3, bool>,
 }
 
 impl UpdateUser {
     pub(super) fn apply(self, state: &mut State) -> Result<Reply, Rejection> {
-        let Self { name, role, workflows, readable, groups } = self;
+        let Self { name, role, workflows, readable, groups, removes_role } = self;
         let accounts = &mut state.accounts.0;
         let user = accounts.user_mut(&name)?;
         let before = user.grant.clone();
+        let before = if *removes_role { Grant::without_role(before.groups) } else { before };
         let grant = Grant {
             role: role.unwrap_or(before.role),
             workflows: workflows.unwrap_or(before.workflows),
             readable: readable.unwrap_or(before.readable),
             groups: groups.unwrap_or(before.groups),
+            has_no_role: Since(*before.has_no_role && role.is_none()),
         };
         grant.check()?;
         if grant != user.grant {

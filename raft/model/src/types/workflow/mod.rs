@@ -29,6 +29,7 @@ use crate::types::alert::AlertRule;
 use crate::types::bundle::BundleId;
 use crate::types::id::{DurationMs, Json, LogIndex, Name, UnixMs};
 use crate::types::intervention::Pause;
+use crate::types::namespace::Namespace;
 use crate::types::run::RunEnd;
 use crate::types::schedule::Schedule;
 use crate::types::trigger::TriggerState;
@@ -153,6 +154,9 @@ pub struct Definition {
     /// of a template's inputs.
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     pub keeps_types: Since<3, bool>,
+    /// The namespace of the workflow, in which the names of settings are looked up.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub namespace: Since<3, Namespace>,
 }
 
 /// The estimated JSON size of a task in bytes, used to size the buffer for hashing.

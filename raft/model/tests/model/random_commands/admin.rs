@@ -52,6 +52,7 @@ impl RandomCommands {
                     workflows,
                     expires_at,
                     readable: Since::default(),
+                    namespaces: Since::default(),
                 })
             }
         }

@@ -27,6 +27,7 @@ fn grant(args: &mut Args<'_>) -> Outcome<Grant> {
         workflows: take(args, "workflow")?.into_iter().collect(),
         readable: take(args, "read")?.into_iter().collect(),
         groups: take(args, "group")?.into_iter().collect(),
+        ..Grant::default()
     })
 }
 
@@ -43,6 +44,7 @@ pub(super) fn update(args: &mut Args<'_>) -> Outcome<UpdateUser> {
         workflows: take(args, "workflow")?.map(|pattern| vec![pattern]),
         readable: take(args, "read")?.map(|pattern| vec![pattern]),
         groups: take(args, "group")?.map(|group| vec![group]),
+        removes_role: Default::default(),
     })
 }
 
@@ -74,7 +76,7 @@ pub(super) fn sign_out(args: &mut Args<'_>) -> Outcome<RevokeSession> {
 pub(super) fn show(state: &State) -> String {
     let mut out = format!("{} users\n", state.users().len());
     for (SessionId(id), session) in state.login_sessions() {
-        let Grant { role, workflows, readable, groups } = &session.grant;
+        let Grant { role, workflows, readable, groups, .. } = &session.grant;
         let _ = write!(out, "session {id}: {} {role}", session.identity);
         out.extend(workflows.iter().map(|pattern| format!(" workflow={pattern}")));
         out.extend(readable.iter().map(|pattern| format!(" read={pattern}")));

@@ -5,9 +5,10 @@ use std::collections::BTreeMap;
 use quorate_model::command::{
     CreateWorkerCredential, RegisterWithCredential, RevokeWorkerCredential,
 };
+use quorate_model::format::Since;
 use quorate_model::{CredentialId, CredentialVerifier, Name, TokenDigest};
 
-use super::propose::{Args, next};
+use super::propose::{Args, next, take};
 use super::{Outcome, Script};
 
 /// Reads a credential's name, and derives its id from the secret, which defaults to the name.
@@ -24,7 +25,8 @@ pub(super) fn create(args: &mut Args<'_>) -> Outcome<CreateWorkerCredential> {
         labels.insert("group".parse()?, group.to_owned());
     }
     let verifier = CredentialVerifier { id, stored_key: [1; 32], server_key: [2; 32] };
-    Ok(CreateWorkerCredential { name, verifier, labels })
+    let namespaces = Since(take(args, "namespace")?.into_iter().collect());
+    Ok(CreateWorkerCredential { name, verifier, labels, namespaces })
 }
 
 pub(super) fn revoke(args: &mut Args<'_>) -> Outcome<RevokeWorkerCredential> {

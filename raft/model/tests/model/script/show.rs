@@ -340,6 +340,8 @@ pub(super) fn plan_line(command: &Command) -> String {
         | Command::RecordDelivery(_)
         | Command::DropMessage(_)
         | Command::ResolveDate(_)
+        | Command::ChangeNamespace(_)
+        | Command::ShareSetting(_)
         | Command::CreateUser(_)
         | Command::UpdateUser(_)
         | Command::SetPassword(_)

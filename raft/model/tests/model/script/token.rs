@@ -19,7 +19,16 @@ pub(super) fn create(args: &mut ArgumentConsumer<'_>) -> Outcome<CreateToken> {
     let mut workflows = patterns.map(str::parse).collect::<Result<Vec<_>, _>>()?;
     let count = take::<usize>(args, "patterns")?.unwrap_or_default();
     workflows.extend((0..count).filter_map(|number| format!("w{number}").parse().ok()));
-    Ok(CreateToken { name, digest, role, workflows, expires_at, readable: Since::default() })
+    let namespaces = Since(take(args, "namespace")?.into_iter().collect());
+    Ok(CreateToken {
+        name,
+        digest,
+        role,
+        workflows,
+        expires_at,
+        readable: Since::default(),
+        namespaces,
+    })
 }
 
 pub(super) fn note(args: &mut ArgumentConsumer<'_>) -> Outcome<RecordAudit> {
