@@ -13,8 +13,8 @@ use futures_util::future::join_all;
 use quorate_api::time::Span;
 use quorate_model::command::RaiseAlert;
 use quorate_model::{
-    AlertKind, Command, IdempotencyKey, Notification, Request, SettingKind, SettingValue, State,
-    Subject,
+    AlertKind, Command, IdempotencyKey, Namespace, Notification, Request, SettingKind,
+    SettingValue, State, Subject,
 };
 use quorate_raft::{CLOCK_JUMP_ACCEPTED_AFTER, ClockJump, Node, Status, StorageState};
 use tokio::task::{AbortHandle, JoinSet};
@@ -295,7 +295,12 @@ async fn commit_or_deliver(
     let mut pending = None;
     loop {
         if node.status().quorate {
-            let raise = RaiseAlert { kind, node: node_id, detail: notice.detail.clone() };
+            let raise = RaiseAlert {
+                kind,
+                node: node_id,
+                detail: notice.detail.clone(),
+                namespace: Default::default(),
+            };
             let command = Command::RaiseAlert(raise);
             let request = Request { key: key.clone(), asker: None, command };
             // The quorum is back, and the recovery alert will report the outage.
@@ -346,7 +351,8 @@ fn subscribed_channels(node: &Node, kind: AlertKind) -> Vec<Destination> {
             | SettingValue::Secret(_)
             | SettingValue::Calendar(_) => false,
         };
-        let subscribed = channels.iter().filter(|(_, found)| subscribes(&found.value));
+        let subscribed =
+            Namespace::DEFAULT.entries(&channels).filter(|(_, found)| subscribes(&found.value));
         subscribed.filter_map(|(name, _)| Destination::find(state, name)).collect()
     })
 }

@@ -205,6 +205,10 @@ impl Search<'_> {
         else {
             return Err(self.gone(&format!("run {} does not have the reused task", run.id)));
         };
+        // The artifacts of another namespace are private, even below a sub-workflow.
+        if run.definition.foreign_callee(spec).is_some() {
+            return Ok(());
+        }
         let is_nested = spec.for_each.is_some() || matches!(spec.action, Action::Workflow(_));
         let has_succeeded = task.end() == Some(TaskEnd::Succeeded);
         // A `for_each` task that failed still supplies the items that succeeded.

@@ -289,7 +289,7 @@ impl Limits {
     fn of_run(&mut self, id: RunId) -> Result<Option<RunLimits>, HistoryError> {
         let Some(mut run) = self.find(id)? else { return Ok(None) };
         for _ in 0..=2 * NESTING_MAX {
-            let Some(parent) = run.parent.as_ref().filter(|it| it.is_awaited) else { break };
+            let Some(parent) = run.owning_parent() else { break };
             let Some(parent) = self.find(parent.task.run)? else { break };
             run = parent;
         }

@@ -9,7 +9,7 @@ use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, NoLabelSet};
 use prometheus_client::metrics::MetricType;
 use quorate_model::plan::Dates;
-use quorate_model::{ArchivedRun, DurationMs, Name, RunEnd, State, UnixMs};
+use quorate_model::{ArchivedRun, DurationMs, LogIndex, Name, Run, RunEnd, State, UnixMs};
 use quorate_raft::{HistoryQuery, Node};
 
 use crate::dates::NodeDates;
@@ -26,6 +26,15 @@ struct Figures {
     failures: u64,
     /// The end and the duration of the last run that left its date complete.
     success: (UnixMs, DurationMs),
+    /// The entry that created the first run in these figures.
+    since: LogIndex,
+}
+
+impl Figures {
+    /// Whether the figures are not those of a deleted namespace with the same name.
+    fn is_current(&self, state: &State, workflow: &Name) -> bool {
+        state.namespace(workflow.namespace_str()).is_some_and(|it| it.created.index <= self.since)
+    }
 }
 
 /// The figures of every workflow. Clones share them.
@@ -35,6 +44,18 @@ pub(crate) struct WorkflowMetrics(Arc<Mutex<BTreeMap<Name, Figures>>>);
 impl WorkflowMetrics {
     fn lock(&self) -> MutexGuard<'_, BTreeMap<Name, Figures>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn update(&self, node: &Node, run: &Run, change: impl FnOnce(&mut Figures)) {
+        let empty = Figures { since: run.created.index, ..Figures::default() };
+        node.with_state(|state| {
+            let mut all = self.lock();
+            let figures = all.entry(run.workflow.clone()).or_insert(empty);
+            if !figures.is_current(state, &run.workflow) && empty.is_current(state, &run.workflow) {
+                *figures = empty;
+            }
+            change(figures);
+        });
     }
 
     /// Reads the last success of each workflow from the history. Blocks.
@@ -59,11 +80,11 @@ impl WorkflowMetrics {
         for found in runs.iter().filter(|found| is_counted(found)) {
             self.record_success(node, found);
             if found.run.ended_at() >= Some(begun) {
-                let mut all = self.lock();
-                let figures = all.entry(found.run.workflow.clone()).or_default();
-                figures.runs += 1;
-                figures.failures +=
-                    u64::from(matches!(found.run.end(), Some(RunEnd::Failed | RunEnd::TimedOut)));
+                let has_failed = matches!(found.run.end(), Some(RunEnd::Failed | RunEnd::TimedOut));
+                self.update(node, &found.run, |figures| {
+                    figures.runs += 1;
+                    figures.failures += u64::from(has_failed);
+                });
             }
         }
         node.with_state(|state| {
@@ -83,15 +104,15 @@ impl WorkflowMetrics {
             && (!run.leaves_out_tasks(definition)
                 || Dates::new(&NodeDates(node)).releases(found) == Ok(true));
         if let Some(at) = run.ended_at().filter(|_| is_success) {
-            let mut all = self.lock();
-            let figures = all.entry(run.workflow.clone()).or_default();
-            figures.success = figures.success.max((at, at.since(run.timed_from)));
+            self.update(node, run, |it| {
+                it.success = it.success.max((at, at.since(run.timed_from)))
+            });
         }
         is_success
     }
 
     /// Selects the series to export. Workflows that start by themselves come first, because nobody
-    /// watches their runs.
+    /// watches their runs. Namespaces take turns, so that none can use up the limit.
     pub(crate) fn series(&self, state: &State) -> Series {
         let all = self.lock();
         let names = [false, true].into_iter().flat_map(|is_manual| {
@@ -100,8 +121,19 @@ impl WorkflowMetrics {
                 is_manual == (one.schedules.is_empty() && one.triggers.is_empty())
             })
         });
-        let figures =
-            names.map(|(name, _)| (name.clone(), all.get(name).copied().unwrap_or_default()));
+        let (mut taken, mut turns) = (BTreeMap::<&str, usize>::new(), Vec::new());
+        for (name, _) in names {
+            let turn = taken.entry(name.namespace_str()).or_default();
+            turns.push((*turn, name));
+            *turn += 1;
+        }
+        turns.sort_unstable();
+        let figures = turns.into_iter().map(|(_, name)| {
+            (
+                name.clone(),
+                all.get(name).copied().filter(|it| it.is_current(state, name)).unwrap_or_default(),
+            )
+        });
         let omitted = state.workflows().len().saturating_sub(WORKFLOWS_MAX);
         Series { workflows: figures.take(WORKFLOWS_MAX).collect(), omitted }
     }

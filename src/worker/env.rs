@@ -100,7 +100,8 @@ impl BaseEnv {
         }
         let Dispatch { task, attempt, token, .. } = dispatch;
         let own = [
-            ("QUORATE_WORKFLOW", workflow.to_string()),
+            ("QUORATE_NAMESPACE", workflow.namespace_str().to_owned()),
+            ("QUORATE_WORKFLOW", workflow.local_str().to_owned()),
             ("QUORATE_RUN_ID", task.run.to_string()),
             ("QUORATE_TASK", id.to_string()),
             ("QUORATE_ATTEMPT", attempt.0.to_string()),

@@ -41,7 +41,9 @@ pub fn given_to_run(
     context.set_run(facts);
     context.set_lookup("vars", Arc::new(vars));
     // The version is left out: an inline workflow only gets its version from the log.
-    context.set("workflow", &json!({"name": workflow, "labels": definition.labels}));
+    let (name, namespace) = (workflow.local_str(), workflow.namespace_str());
+    let about = json!({"name": name, "namespace": namespace, "labels": definition.labels});
+    context.set("workflow", &about);
     let params = with_task_fuel(|| resolve_params(definition, given, context.clone()))?;
     let concurrency_key = concurrency_key(definition, &params, context).map_err(|error| {
         vec![Diagnostic::new(Severity::Error, Code::BadValue, error.to_string())]

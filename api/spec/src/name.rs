@@ -1,6 +1,6 @@
 //! Name validation and "did you mean" suggestions.
 
-use quorate_model::{NAME_BYTES_MAX, NAME_CHARS_MAX, Name, NameError};
+use quorate_model::{NAME_BYTES_MAX, NAME_CHARS_MAX, Name, NameError, Namespace};
 
 /// The closest known word, if it is close enough to be a typo.
 pub(crate) fn nearest<'w>(word: &str, known: impl IntoIterator<Item = &'w str>) -> Option<&'w str> {
@@ -28,6 +28,14 @@ pub(crate) fn workflow(text: &str) -> Result<Name, String> {
             )
         },
     )
+}
+
+/// The name of a workflow that a file refers to. It may have a namespace, as in `sales::etl`.
+pub(crate) fn used_workflow(text: &str) -> Result<Name, String> {
+    let Some((namespace, local)) = text.split_once("::") else { return workflow(text) };
+    namespace.parse::<Namespace>().map_err(|error| error.to_string())?;
+    workflow(local)?;
+    Name::parse_full(text).map_err(|error| error.to_string())
 }
 
 /// The id of a task. It cannot contain dots, which are separators in templates.
@@ -98,6 +106,9 @@ fn checked(
         // The model explains the rules that only non-ASCII names can break.
         Err(error) if !text.is_ascii() && error.advice() != NameError(String::new()).advice() => {
             error.advice()
+        }
+        Err(_) if Name::parse_full(text).is_ok() => {
+            "remove the namespace; only a call, a wait or a trigger can name one".to_owned()
         }
         Ok(_) | Err(_) => rule(),
     };

@@ -22,7 +22,7 @@ pub(crate) static CALL: Schema = Schema {
     },
     keys: keys! {
         /// Name of the workflow. It does not have to exist until the task starts.
-        "name": {"$ref": "#/$defs/workflow_name"},
+        "name": {"$ref": "#/$defs/used_workflow"},
         /// Version to run. Defaults to the latest version when the task starts.
         "version": {
             "anyOf": [{"enum": ["latest"]}, {"type": "integer", "minimum": 1}], "default": "latest",
@@ -119,7 +119,7 @@ pub(crate) fn call<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>, index: usize
 
 fn named<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> Option<Name> {
     let text = reader.fixed(item)?;
-    reader.name(name::workflow(text), item.node.place, &item.path)
+    reader.name(name::used_workflow(text), item.node.place, &item.path)
 }
 
 /// `latest`, or a number.

@@ -310,9 +310,11 @@ fn check_one(
         ("run", ["state"]) if runs_after_result(scope, template.role) => Ok(()),
         ("run", fields) => check_fields("run", fields, &RUN_FIELDS),
         ("workflow", fields) if matches!(template.role, Role::Default | Role::ConcurrencyKey) => {
-            check_fields("workflow", fields, &["name", "labels"])
+            check_fields("workflow", fields, &["name", "namespace", "labels"])
         }
-        ("workflow", fields) => check_fields("workflow", fields, &["name", "version", "labels"]),
+        ("workflow", fields) => {
+            check_fields("workflow", fields, &["name", "namespace", "version", "labels"])
+        }
         (root, _) if AIRFLOW_WORDS.contains(&root) => Ok(()),
         (root, _) if is_item_variable(scope, template.role, root) => Ok(()),
         ("secrets", _) => {

@@ -43,11 +43,11 @@ pub(crate) static TRIGGER: Schema = Schema {
             "examples": ["ORDERS_HOOK"],
         },
         /// Upstream workflow. Each of its runs that reaches `state` starts a run.
-        "workflow": {"$ref": "#/$defs/workflow_name"},
+        "workflow": {"$ref": "#/$defs/used_workflow"},
         "state": {"$ref": "#/$defs/term/properties/state"},
         /// Upstream workflows. One run starts for each date on which all of them have succeeded.
         "all": {
-            "type": "array", "items": {"$ref": "#/$defs/workflow_name"}, "minItems": 1,
+            "type": "array", "items": {"$ref": "#/$defs/used_workflow"}, "minItems": 1,
             "maxItems": 100, "examples": [["sales", "rates"]],
         },
         /// The logical dates of the workflows in `all` that belong together.
@@ -257,7 +257,7 @@ fn source<'n>(
         }
         [None, Some(item), None, None] => {
             let text = reader.fixed(item)?;
-            let workflow = reader.name(name::workflow(text), item.node.place, &item.path)?;
+            let workflow = reader.name(name::used_workflow(text), item.node.place, &item.path)?;
             let wanted = fields.get("state").map(|item| wait::state(reader, item));
             EventSource::Runs { workflow, wanted: wanted.unwrap_or_default() }
         }
@@ -313,7 +313,7 @@ fn all<'n>(
     for (at, node) in nodes.iter().enumerate() {
         let one = Item { node, key: None, path: Path::Index(&item.path, at) };
         let text = reader.fixed(one)?;
-        if !workflows.insert(reader.name(name::workflow(text), node.place, &one.path)?) {
+        if !workflows.insert(reader.name(name::used_workflow(text), node.place, &one.path)?) {
             reader.bad_value(one, Code::Conflict, format!("`all` names {text} twice; remove one"));
         }
     }

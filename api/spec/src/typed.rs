@@ -48,7 +48,7 @@ impl Typed {
                 return Some(if texts.contains(&kind) { ParamKind::String } else { kind });
             }
             (None, Some(("run", field))) => field != "data_interval",
-            (None, Some(("env" | "secrets", _) | ("workflow", "name"))) => true,
+            (None, Some(("env" | "secrets", _) | ("workflow", "name" | "namespace"))) => true,
             (None, _) => AIRFLOW_WORDS.contains(&path),
         };
         is_text.then_some(ParamKind::String)

@@ -81,7 +81,7 @@ pub(crate) static TERM: Schema = Schema {
         /// A time of day on the run's logical date, or a timestamp. Can be a template.
         "until": {"$ref": "#/$defs/moment"},
         /// Upstream workflow. The task waits until its runs reach `state`.
-        "workflow" | "external_dag_id": {"$ref": "#/$defs/workflow_name"},
+        "workflow" | "external_dag_id": {"$ref": "#/$defs/used_workflow"},
         /// Wait only for this task of the upstream workflow.
         "task" | "external_task_id": {
             "type": "string", "pattern": "^[A-Za-z0-9_ª-ￜ][A-Za-z0-9_ª-ￜ-]{0,127}$",
@@ -344,7 +344,7 @@ fn until<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>, index: usize) -> Optio
 /// Reads a dependency on the runs of another workflow, or on one of their tasks.
 fn runs<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>, fields: &Fields<'n, '_>) -> Option<Term> {
     let text = reader.fixed(item)?;
-    let workflow = reader.name(name::workflow(text), item.node.place, &item.path)?;
+    let workflow = reader.name(name::used_workflow(text), item.node.place, &item.path)?;
     let mut task: Option<Name> = None;
     if let Some(item) = fields.get("task") {
         let text = reader.fixed(item)?;

@@ -195,7 +195,7 @@ fn file_name<'n>(
         return reader.name(read, item.node.place, &item.path);
     }
     // An invalid default name is not a mistake in the file, so report `name` as missing.
-    let name = default_name.and_then(|name| name::workflow(name).ok());
+    let name = default_name.and_then(|name| Some(name::used_workflow(name).ok()?.local()));
     if name.is_none() {
         let message = "a workflow needs a `name`".to_owned();
         let help = "for example, add `name: daily-sales` at the top";

@@ -79,6 +79,7 @@ macro_rules! plain_command {
             | Command::PreemptTask(_)
             | Command::PruneHistory(_)
             | Command::ExpireRuns(_)
+            | Command::ForgetNamespace(_)
             | Command::RefreshWait(_)
             | Command::PutBundle(_)
             | Command::PutSetting(_)

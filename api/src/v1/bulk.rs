@@ -373,7 +373,7 @@ impl Batch {
             let detail = "created by an earlier request with this idempotency key";
             return Err(ApiError::new(Code::AlreadyRerun, detail));
         }
-        let parent = found.run.parent.as_ref().filter(|parent| parent.is_awaited);
+        let parent = found.run.owning_parent();
         if let Some(parent) = parent.map(|parent| parent.task.run)
             && self.runs.contains(&parent)
         {

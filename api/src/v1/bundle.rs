@@ -84,7 +84,14 @@ pub(super) async fn put(
     let Summary { bytes, files, .. } = store(&context.app, id, body).await?;
     // The path identifies the content, so the idempotency key need not cover the body.
     let write = WriteRequest::new(context, Bytes::new()).await?;
-    let done = write.commit(Ok(Command::PutBundle(PutBundle { id, bytes, files }))).await?;
+    let done = write
+        .commit(Ok(Command::PutBundle(PutBundle {
+            id,
+            bytes,
+            files,
+            uploader: Default::default(),
+        })))
+        .await?;
     let bundle = find(&*write.context.app.backend, id)?;
     Ok(done.on(Json(BundleView::of(id, &bundle))))
 }

@@ -137,8 +137,10 @@ pub(super) async fn put(Path(name): Path<Name>, write: WriteRequest) -> ApiResul
         }
     };
     let missing = write.context.app.with_state(|state| {
-        let missing = secrets_of(&options).into_iter().find(|name| state.secret(name).is_none());
-        missing.map(str::to_owned)
+        let owner = name.namespace();
+        let missing =
+            secrets_of(&options).into_iter().find(|it| state.channel_secret(&owner, it).is_none());
+        missing.map(|secret| owner.resolve_text(secret).into_owned())
     });
     if let Some(secret) = missing {
         let why =

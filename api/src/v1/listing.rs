@@ -275,7 +275,7 @@ impl Filter {
         let state = RunState::from(run);
         self.caller.may_read(&run.workflow)
             && (self.workflows.is_empty() || self.workflows.contains(&run.workflow))
-            && (self.children || !run.is_awaited())
+            && (self.children || !run.is_part_of_parent())
             && (self.states.is_empty() || self.states.contains(&state))
             && (self.triggers.is_empty() || self.triggers.contains(&run.trigger.to_string()))
             && self.times_match(run.created.at, run.logical_time)

@@ -58,7 +58,12 @@ fn upload_of(state: &State, source: &WorkflowSource) -> Option<Command> {
         | WorkflowSource::Unsaved { definition, .. } => definition.bundle.0,
     }?;
     let bundle = state.bundles().get(&id)?;
-    Some(Command::PutBundle(PutBundle { id, bytes: bundle.bytes, files: bundle.files }))
+    Some(Command::PutBundle(PutBundle {
+        id,
+        bytes: bundle.bytes,
+        files: bundle.files,
+        uploader: bundle.uploader,
+    }))
 }
 
 /// Embeds the definition in the source, because the scratch state has no workflows.

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use quorate_model::workflow::Definition;
-use quorate_model::{Name, SettingKind, State};
+use quorate_model::{Name, Namespace, SettingKind, State};
 use quorate_spec::{Code, Diagnostic, Severity};
 
 use crate::server::context::AppState;
@@ -21,20 +21,22 @@ pub(super) enum Reference<'a> {
 }
 
 impl Reference<'_> {
-    fn is_in(self, state: &State) -> bool {
+    fn is_in(self, state: &State, namespace: &Namespace) -> bool {
+        let sees = |kind, name: &Name| state.find_setting(kind, namespace, name.as_str()).is_some();
         match self {
-            Self::Channel(name) => state.settings(SettingKind::Channel).contains_key(name),
-            Self::Calendar(name) => state.settings(SettingKind::Calendar).contains_key(name),
+            Self::Channel(name) => sees(SettingKind::Channel, name),
+            Self::Calendar(name) => sees(SettingKind::Calendar, name),
             Self::Pool(name) => state.pools().contains_key(name),
         }
     }
 
-    fn is_missing(self) -> Diagnostic {
+    fn is_missing(self, namespace: &Namespace) -> Diagnostic {
         let (kind, name, options) = match self {
             Self::Channel(name) => ("channel", name, "KIND"),
             Self::Calendar(name) => ("calendar", name, "--include MON-FRI"),
             Self::Pool(name) => ("pool", name, "SLOTS"),
         };
+        let name = namespace.resolve(name);
         let help = format!("create it with `quorate {kind} set {name} {options}`");
         let message = format!("{kind} {name} not found; {help}");
         Diagnostic::new(Severity::Error, Code::UnknownName, message)
@@ -62,11 +64,12 @@ pub(super) fn pools(definition: &Definition) -> BTreeSet<Reference<'_>> {
 /// Returns a diagnostic for each missing resource.
 pub(super) async fn missing(
     app: &AppState,
+    namespace: &Namespace,
     named: &BTreeSet<Reference<'_>>,
 ) -> Result<Vec<Diagnostic>, ApiError> {
     let missing = |state: &State| {
-        let missing = named.iter().filter(|one| !one.is_in(state));
-        missing.map(|one| one.is_missing()).collect::<Vec<_>>()
+        let missing = named.iter().filter(|one| !one.is_in(state, namespace));
+        missing.map(|one| one.is_missing(namespace)).collect::<Vec<_>>()
     };
     if app.with_state(missing).is_empty() {
         return Ok(Vec::new());

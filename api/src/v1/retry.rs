@@ -225,7 +225,7 @@ fn plan_rerun(
 /// Returns a run's variables, including those inherited from its parent runs, because the rerun has
 /// no parent.
 fn vars_of(app: &AppState, past: &Run) -> BTreeMap<Name, Json> {
-    let parent = past.parent.as_ref().filter(|parent| parent.is_awaited);
+    let parent = past.owning_parent();
     let around = parent.and_then(|parent| run::find(app, parent.task.run).ok());
     let mut vars = around.map(|around| vars_of(app, &around.run)).unwrap_or_default();
     vars.extend(past.vars.clone());

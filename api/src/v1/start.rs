@@ -190,16 +190,11 @@ async fn plan_run(
         named.append(&mut references::channels(definition));
         named.append(&mut references::calendars(definition));
     }
-    let mut found = references::missing(app, &named).await?;
+    let mut found = references::missing(app, &definition.namespace, &named).await?;
     found.extend(references::ahead_of_workers(definition));
     let head_start = part(definition, body.from.as_deref(), body.until.as_deref())?;
     if let Some(run) = body.run_id {
-        // The state machine checks only live runs, so the history must be checked here.
-        app.backend.catch_up().await?;
-        if app.run(run)?.is_some() {
-            let detail = format!("run {run} already exists");
-            return Err(ApiError::new(Code::RunExists, detail).of_run(run));
-        }
+        check_run_id(app, run, source.name()).await?;
     }
     let mut all = definition.labels.clone();
     all.extend(labels);
@@ -242,7 +237,8 @@ async fn trigger_at(
     schedule: Option<&Name>,
     at: UnixMs,
 ) -> Result<Trigger, ApiError> {
-    let calendars = app.with_state(|state| state.settings(SettingKind::Calendar));
+    let calendars =
+        app.with_state(|state| state.calendars_for(&definition.namespace, &definition.schedules));
     if app.backend.cluster_version() < FormatVersion::V3
         || (definition.schedules.is_empty() && definition.triggers.is_empty())
     {
@@ -345,4 +341,19 @@ pub(super) async fn begin(
     let view = Started { id: run, workflow, version, warnings };
     let headers = [(header::LOCATION, location)];
     Ok(done.on((StatusCode::CREATED, headers, Body(&view))))
+}
+
+/// Checks a run ID that the caller chose.
+async fn check_run_id(app: &AppState, run: RunId, workflow: &Name) -> Result<(), ApiError> {
+    // The IDs of scheduled runs are predictable. Taking one would block another namespace's run.
+    if workflow.is_full() && run.0.get_version() == Some(uuid::Version::Custom) {
+        return Err(invalid("run_id", "UUID version 8 is reserved; use version 4 or 7"));
+    }
+    // The state machine checks only live runs, so the history must be checked here.
+    app.backend.catch_up().await?;
+    if app.run(run)?.is_some() {
+        let detail = format!("run {run} already exists");
+        return Err(ApiError::new(Code::RunExists, detail).of_run(run));
+    }
+    Ok(())
 }

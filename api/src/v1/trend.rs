@@ -38,7 +38,7 @@ pub(super) async fn get(Path(name): Path<Name>, context: RequestContext) -> ApiR
 fn live_summaries(state: &State, name: &Name, since: UnixMs) -> Option<(String, Vec<RunSummary>)> {
     let (_, latest) = state.workflows().get(name)?.latest();
     let timezone = state.definition(latest.definition).timezone.clone();
-    let runs = state.runs_of(name.as_str()).filter(|(_, run)| !run.is_awaited());
+    let runs = state.runs_of(name.as_str()).filter(|(_, run)| !run.is_part_of_parent());
     let courses = runs.filter_map(|(id, run)| RunSummary::of(id, run));
     let courses = courses.filter(|course| course.created_at >= since).collect();
     Some((timezone.unwrap_or_else(|| ZONE_DEFAULT.to_owned()), courses))

@@ -75,6 +75,10 @@ pub(super) async fn fire(
     };
     let checked = app.with_state(|state| check_secret(state, &name, secret.as_str()));
     checked.map_err(|detail| ApiError::new(Code::Forbidden, detail))?;
+    let secret = app.with_state(|state| {
+        let found = state.find_setting(SettingKind::Secret, &name.namespace(), secret.as_str());
+        found.map_or_else(|| name.namespace().resolve(&secret), |(stored, _)| stored.clone())
+    });
     let Signed { id, message, tags } = signed(&write)?;
     let mut is_signed = false;
     for tag in &tags {

@@ -8,7 +8,7 @@ use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::IntoResponse;
 use quorate_model::command::{DeleteWorkflow, PutWorkflow};
 use quorate_model::workflow::{Definition, Workflow};
-use quorate_model::{Command, LogIndex, Name, Reply, SettingKind, State, VersionTag, WorkflowUse};
+use quorate_model::{Command, LogIndex, Name, Reply, State, VersionTag, WorkflowUse};
 use quorate_spec::Parsed;
 use quorate_wire::encoding::ascii_url;
 use quorate_wire::error::{Code, ValidationIssue};
@@ -154,7 +154,7 @@ async fn expected(
 pub(super) async fn check(app: &AppState, definition: &Definition) -> Result<(), ApiError> {
     let mut named = references::channels(definition);
     named.append(&mut references::calendars(definition));
-    let mut missing = references::missing(app, &named).await?;
+    let mut missing = references::missing(app, &definition.namespace, &named).await?;
     missing.extend(super::safeguard::script_error(app, definition));
     if missing.is_empty() { Ok(()) } else { Err(refused(missing)) }
 }
@@ -223,7 +223,13 @@ pub(super) async fn validate(write: WriteRequest) -> ApiResult {
         }
         Ok(_) | Err(_) => None,
     };
-    let calendars = write.context.app.with_state(|state| state.settings(SettingKind::Calendar));
+    let calendars = read.as_ref().map(|Document { definition, .. }| {
+        write
+            .context
+            .app
+            .with_state(|it| it.calendars_for(&definition.namespace, &definition.schedules))
+    });
+    let calendars = calendars.unwrap_or_default();
     Ok(Json(ValidationResult { graph, ..validity(read, &calendars) }).into_response())
 }
 

@@ -38,7 +38,12 @@ impl Alarm {
         // The key keeps the next leader from repeating the alert.
         let newest = count.lost_runs.first().copied().unwrap_or_default();
         let key = format!("alert-copies-{}-{}-{newest}", count.under_replicated, count.lost);
-        let raise = RaiseAlert { kind: AlertKind::Copies, node: node.id(), detail };
+        let raise = RaiseAlert {
+            kind: AlertKind::Copies,
+            node: node.id(),
+            detail,
+            namespace: Default::default(),
+        };
         let key = Some(IdempotencyKey { key, request_hash: 0 });
         let request = Request { key, asker: None, command: Command::RaiseAlert(raise) };
         if node.propose(request, DEADLINE).await.is_ok() {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use quorate_model::plan::check_secret;
+use quorate_model::plan::find_secret;
 use quorate_model::{Json, Name, UnixMs};
 use quorate_raft::Node;
 use quorate_runtime::bucket::search::{Access, Match};
@@ -40,13 +40,7 @@ impl Lister {
             serde_json::from_str(settings.as_str()).map_err(|error| error.to_string())?;
         for value in settings.values_mut() {
             let Some(name) = quorate_expression::secrets(value).next() else { continue };
-            let name = name.parse::<Name>().map_err(|error| error.to_string())?;
-            let missing =
-                || format!("secret {name} not found; set it with `quorate secret set {name}`");
-            let sealed = node.with_state(|state| {
-                check_secret(state, workflow, name.as_str())?;
-                state.secret(name.as_str()).cloned().ok_or_else(missing)
-            })?;
+            let (name, sealed) = node.with_state(|state| find_secret(state, workflow, name))?;
             let secret = self.keyring.open(&name, &sealed).map_err(|error| error.to_string())?;
             secret.reveal().clone_into(value);
         }

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use quorate_api::time::Time;
 use quorate_model::command::RaiseAlert;
+use quorate_model::format::Since;
 use quorate_model::{
     AlertKind, Command, DurationMs, IdempotencyKey, Name, Request, SettingKind, Settings, UnixMs,
 };
@@ -71,7 +72,8 @@ fn expiry_alert(node: u64, channel: &Name, now: UnixMs, end: UnixMs) -> Request 
         "the certificate of channel {channel} expires at {}; alerts cannot be delivered after that",
         Time(end)
     );
-    let raise = RaiseAlert { kind: AlertKind::Certificate, node, detail };
+    let namespace = Since(channel.namespace());
+    let raise = RaiseAlert { kind: AlertKind::Certificate, node, detail, namespace };
     Request {
         key: Some(IdempotencyKey { key, request_hash: 0 }),
         asker: None,

@@ -13,7 +13,7 @@ use quorate_raft::{Node, platform};
 use serde_json::{Map, Value};
 use tracing::warn;
 
-use super::find_run;
+use super::{find_run, foreign_call};
 
 /// Completes a command for proposal. Invalid sub-workflow parameters fail the parent task instead.
 pub(super) fn complete(state: &State, command: Command) -> Command {
@@ -94,6 +94,10 @@ fn resolve_params(
     let mut given: Map<String, Value> = serde_json::from_str(params.as_str()).unwrap_or_default();
     spec::coerce_passed(definition, &mut given);
     let parent = state.runs().get(&start.task.run)?;
+    let is_foreign = !parent.workflow.is_in(&definition.namespace);
+    if is_foreign && let Err(reason) = foreign_call::check_params(state, definition, &given) {
+        return Some(Err(reason));
+    }
     let trigger = Trigger::Task { since: parent.data_since() };
     let facts = RunFacts {
         id: start.run.to_string(),
@@ -104,7 +108,7 @@ fn resolve_params(
     };
     let global_vars = state.settings(SettingKind::Variable);
     // Use the variables that the child's tasks will see.
-    let parent_vars = call.is_awaited.then(|| plan::run_overrides(state, parent));
+    let parent_vars = (call.is_awaited && !is_foreign).then(|| plan::run_overrides(state, parent));
     let vars = Variables::new(global_vars, definition, &parent_vars.unwrap_or_default());
     Some(spec::given_to_run(&call.workflow, definition, &given, &facts, vars).map_err(|found| {
         let errors: Vec<String> = found.into_iter().map(|found| found.message).collect();

@@ -10,8 +10,10 @@ mod child_cap;
 mod children;
 mod clock;
 mod drift;
+mod foreign_call;
 mod leases;
 mod planner;
+mod purge;
 mod resolutions;
 pub(super) mod retention;
 mod schedules;
@@ -124,6 +126,7 @@ fn begin(
         term,
         stop.clone(),
     )));
+    duties.spawn(platform::task(purge::run(node.clone(), term, stop.clone())));
     duties.spawn(platform::task(upgrade::run(node.clone(), term, stop.clone())));
     duties.spawn(platform::task(Arc::clone(sessions).dispatch_effects(effects, stop.clone())));
     duties.spawn(platform::task(Arc::clone(sessions).watch_leases(term, stop.clone())));

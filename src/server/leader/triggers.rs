@@ -3,7 +3,7 @@
 use quorate_api::spec::{Event, one_line, run_of_event};
 use quorate_model::command::{FireTrigger, StartRun};
 use quorate_model::format::Since;
-use quorate_model::plan::{CompletedDate, Dates, ResolvedTrigger, event_of_run};
+use quorate_model::plan::{CompletedDate, Dates, ResolvedTrigger, event_seen_from};
 use quorate_model::workflow::EventSource;
 use quorate_model::{ArchivedRun, CHAIN_MAX, Command, Name, RunId, Settings, Trigger};
 use quorate_raft::Node;
@@ -47,7 +47,8 @@ fn start_run(
         };
         (event_of_date(node, found, &date)?, date.logical_time, date.since)
     } else {
-        (event_of_run(&ended), ended.run.logical_time, ended.run.data_since())
+        let (_, about) = event_seen_from(&found.definition.namespace, &ended);
+        (about, ended.run.logical_time, ended.run.data_since())
     };
     if !found.accepts(&about).map_err(|error| error.to_string())? {
         return Ok(None);
@@ -81,10 +82,10 @@ fn event_of_date(
     date: &CompletedDate,
 ) -> Result<Value, String> {
     let mut runs = Map::new();
-    for (workflow, &id) in &date.runs {
+    for &id in date.runs.values() {
         let Some(run) = find_run(node, id).map_err(|error| error.to_string())? else { continue };
         let whole = crate::dates::released(node, found, run, find_run)?;
-        runs.extend(whole.map(|run| (workflow.to_string(), event_of_run(&run))));
+        runs.extend(whole.map(|run| event_seen_from(&found.definition.namespace, &run)));
     }
     Ok(json!({"logical_time": date.logical_time.0, "runs": runs}))
 }

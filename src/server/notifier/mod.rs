@@ -72,9 +72,8 @@ impl Destination {
     pub(crate) fn find(state: &State, name: &Name) -> Option<Self> {
         let channel = state.channel(name.as_str())?.clone();
         let named = secrets_of(&channel.options).into_iter();
-        let secrets =
-            named.filter_map(|name| Some((name.parse().ok()?, state.secret(name)?.clone())));
-        let secrets = secrets.collect();
+        let secrets = named.filter_map(|secret| state.channel_secret(&name.namespace(), secret));
+        let secrets = secrets.map(|(name, sealed)| (name.clone(), sealed.clone())).collect();
         Some(Self { name: name.clone(), channel, secrets })
     }
 
@@ -243,7 +242,8 @@ impl Notifier {
     }
 
     fn secret(&self, to: &Destination, name: &str) -> Result<Secret, String> {
-        let Some((name, sealed)) = to.secrets.get_key_value(name) else {
+        let Some((name, sealed)) = to.secrets.iter().find(|(it, _)| it.local_str() == name) else {
+            let name = to.name.namespace().resolve_text(name);
             return Err(format!(
                 "secret {name} not found; set it with `quorate secret set {name}`"
             ));

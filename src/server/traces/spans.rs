@@ -108,6 +108,9 @@ impl Scope<'_> {
     fn span(&self, id: SpanId, name: String, start: UnixMs, end: LogStamp) -> Span {
         let mut span = Span { trace: self.trace, id, name, start, end: end.at, ..Span::default() };
         span.text("quorate.workflow", &self.run.workflow);
+        if self.run.workflow.is_full() {
+            span.text("quorate.namespace", &self.run.workflow.namespace_str());
+        }
         span.text("quorate.run.id", &self.id);
         span.text("quorate.run.logical_date", &Time(self.run.logical_time));
         span

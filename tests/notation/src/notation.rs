@@ -86,8 +86,9 @@ pub fn script(text: &str) -> Action {
     Action::Work { kind: name("run"), params: Json::new(&json!({"script": text})) }
 }
 
+/// `sales^etl` is the full name `sales::etl`, because a colon separates the options of a task.
 pub fn name(text: &str) -> Name {
-    text.parse().expect("the name is valid")
+    Name::parse_full(&text.replace('^', "::")).expect("the name is valid")
 }
 
 /// Returns the sorted positions of the ids in `needs`. `@7` means position 7, whether or not it

@@ -49,10 +49,14 @@ fn environment<'a>(of: &'a Definition, task: &'a TaskDefinition, stored: &'a Set
     for (selected, own) in [(&of.environment, &of.env), (&task.environment, &task.env)] {
         let selected = selected.as_deref();
         if let Some(selector) = selected.filter(|text| is_template(text)) {
-            for (name, text) in stored.values().filter_map(|one| one.value.env()).flatten() {
+            for (name, text) in
+                of.namespace.settings(stored).filter_map(|it| it.1.value.env()).flatten()
+            {
                 env.entry(name).or_default().push(Candidate { text, selector: Some(selector) });
             }
-        } else if let Some(named) = selected.and_then(|name| stored.get(name)?.value.env()) {
+        } else if let Some(named) =
+            selected.and_then(|name| of.namespace.setting(stored, name)?.1.value.env())
+        {
             env.extend(named.iter().map(fixed));
         }
         env.extend(own.iter().map(fixed));

@@ -154,6 +154,8 @@ impl<'d> Tracer<'d> {
         for input in inputs {
             if let Some(name) = input.strip_prefix("params.") {
                 self.tree(task, &call.params.value()[name]);
+            } else if !call.workflow.is_in(&self.definition.namespace) {
+                // Only parameters reach another namespace.
             } else if input.starts_with("vars") && call.is_awaited {
                 self.input(task, input);
             } else if input == INHERITED_ENV {

@@ -61,12 +61,12 @@ fn values_of(
     name: Option<&String>,
 ) -> Vec<Value> {
     let is_meant = |other: &str| name.is_none_or(|name| name == other);
-    let meant = |(name, value): (&Name, &Json)| is_meant(name.as_str()).then(|| value.value());
+    let meant = |(name, value): (&Name, &Json)| is_meant(name.local_str()).then(|| value.value());
     match Root::find(root) {
         Some(Root::Vars) => {
-            let shared = variables.iter().filter_map(|(name, one)| {
+            let shared = definition.namespace.settings(variables).filter_map(|(name, one)| {
                 let SettingValue::Variable(value) = &one.value else { return None };
-                (!definition.vars.contains_key(name)).then_some((name, value))
+                (!definition.vars.contains_key(name.local_str())).then_some((name, value))
             });
             definition.vars.iter().chain(shared).filter_map(meant).collect()
         }

@@ -108,6 +108,8 @@ fn text(node: &Value) -> BoxedStrategy<Value> {
     let pattern = pattern.replace("(?!QUORATE_|LD_)", "");
     // The schema allows a whole range outside ASCII, but only its letters are valid in names.
     let pattern = pattern.replace("\u{aa}-\u{ffdc}", "é日");
+    // The schema counts the characters of a namespace, but its limit is in bytes.
+    let pattern = pattern.replace("{0,62}::", "{0,20}::");
     let pattern = pattern.trim_start_matches('^').trim_end_matches('$');
     let longest = usize::try_from(node["maxLength"].as_u64().unwrap_or(u64::MAX)).unwrap_or(0);
     let reserved = |text: &str| text.starts_with("QUORATE_") || text.starts_with("LD_");

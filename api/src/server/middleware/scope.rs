@@ -344,6 +344,12 @@ impl Caller {
         if self.is_read_limited() {
             self.check_references(definition)?;
         }
+        if app.with_state(|state| state.check_boundary(definition)).is_err() {
+            // The grant may just have been given through another node.
+            app.backend.catch_up().await?;
+            app.with_state(|state| state.check_boundary(definition))
+                .map_err(quorate_model::Rejection::from)?;
+        }
         let named = |state: &State| plan::secrets_named_by(state, definition);
         if app.with_state(named).is_empty() {
             return Ok(());

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_model::plan::{Dates, ResolvedTrigger, event_of_run, missing_outputs};
+use quorate_model::plan::{Dates, ResolvedTrigger, event_seen_from, missing_outputs};
 use quorate_model::workflow::{EventSource, ExpectedResult};
 use quorate_model::{BACKFILL_TIMES_MAX, Date, DateState, Name, RunId, SettingKind, UnixMs};
 use quorate_spec::{Event, run_of_event};
@@ -122,6 +122,10 @@ impl Upstream<'_> {
         (logical_time, since): (UnixMs, UnixMs),
     ) -> Result<Release, ApiError> {
         let spec = &workflow.definition.triggers[trigger];
+        let namespace = &workflow.definition.namespace;
+        if let Err(error) = self.app.with_state(|it| it.check_trigger_grants(namespace, spec)) {
+            return Ok(Release::Blocked(error.to_string()));
+        }
         let mut params = spec.params.value().as_object().cloned().unwrap_or_default();
         if params.is_empty() && spec.when.is_none() {
             return Ok(Release::Fired(params, since));
@@ -137,7 +141,7 @@ impl Upstream<'_> {
                     "its trigger reads run {run}, which has expired or lacks outputs; rerun that date"
                 )));
             };
-            events.insert(ended.run.workflow.to_string(), event_of_run(&ended));
+            events.extend([event_seen_from(namespace, &ended)]);
         }
         let found = ResolvedTrigger {
             workflow: workflow.name.clone(),

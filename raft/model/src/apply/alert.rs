@@ -15,6 +15,7 @@ use crate::types::alert::{
     ALERTS_KEPT_MAX, AlertFacts, AlertKind, AlertRule, Notification, Subject,
 };
 use crate::types::id::{Name, RunId, TaskId, UnixMs};
+use crate::types::namespace::Namespace;
 use crate::types::reason::Reason;
 use crate::types::run::{Run, RunEnd, RunStatus};
 use crate::types::schedule::ScheduleId;
@@ -22,9 +23,10 @@ use crate::types::setting::{SettingKind, SettingValue};
 
 impl State {
     /// Returns the channels to notify. Uses the workflow's `rules` if there are any, and otherwise
-    /// each channel's own subscriptions.
+    /// the subscriptions of the namespace's own channels.
     fn recipients(
         &self,
+        namespace: &Namespace,
         rules: Option<&[AlertRule]>,
         kind: AlertKind,
         about: &Subject,
@@ -39,7 +41,8 @@ impl State {
         if let Some(rules) = rules {
             let matching = rules.iter().filter(|rule| is_wanted(&rule.when));
             let named = matching.flat_map(|rule| &rule.to);
-            return named.filter(|name| channels.contains_key(*name)).cloned().collect();
+            let found = named.filter_map(|name| namespace.setting(channels, name.as_str()));
+            return found.map(|(name, _)| name.clone()).collect();
         }
         let is_subscribed = |value: &SettingValue| match value {
             SettingValue::Channel(channel) => is_wanted(&channel.when),
@@ -49,7 +52,8 @@ impl State {
             | SettingValue::Secret(_)
             | SettingValue::Calendar(_) => false,
         };
-        let subscribers = channels.iter().filter(|(_, channel)| is_subscribed(&channel.value));
+        let subscribers =
+            namespace.entries(channels).filter(|(_, channel)| is_subscribed(&channel.value));
         subscribers.map(|(name, _)| name.clone()).collect()
     }
 }
@@ -94,7 +98,7 @@ fn resolve_by_run(state: &mut State, id: RunId, end: RunEnd) {
     if state.outboxes.values().all(|outbox| outbox.open.is_empty()) {
         return;
     }
-    let Some(run) = state.runs.get(&id).filter(|run| !run.is_awaited()) else { return };
+    let Some(run) = state.runs.get(&id).filter(|run| !run.is_part_of_parent()) else { return };
     let (workflow, started) = (run.workflow.clone(), run.timed_from);
     let is_whole = !is_partial(state, run);
     state.resolve_problems(|notice| {
@@ -121,7 +125,7 @@ fn outermost(
     mut task: Option<Name>,
 ) -> Option<(RunId, &Run, Subject)> {
     let mut run = state.runs.get(&id)?;
-    while let Some(parent) = run.parent.as_ref().filter(|parent| parent.is_awaited) {
+    while let Some(parent) = run.owning_parent() {
         let Some(ancestor) = state.runs.get(&parent.task.run) else { break };
         (id, task, run) = (parent.task.run, Some(parent.name.clone()), ancestor);
     }
@@ -135,7 +139,7 @@ fn for_top_level_run(
     kind: AlertKind,
     detail: impl FnOnce(&State, &Run) -> Reason,
 ) {
-    if state.runs.get(&run).is_some_and(|found| !found.is_awaited()) {
+    if state.runs.get(&run).is_some_and(|found| !found.is_part_of_parent()) {
         for_run(state, run, None, kind, detail);
     }
 }
@@ -177,7 +181,8 @@ fn for_run(
 ) {
     let Some(inner) = state.runs.get(&id) else { return };
     let Some((id, run, about)) = outermost(state, id, task) else { return };
-    let to = state.recipients(state.definition(run.definition).alerts.as_deref(), kind, &about);
+    let definition = state.definition(run.definition);
+    let to = state.recipients(&definition.namespace, definition.alerts.as_deref(), kind, &about);
     if to.is_empty() {
         return;
     }
@@ -217,15 +222,28 @@ pub(crate) fn for_trigger(state: &mut State, workflow: &Name, trigger: Name, det
 fn for_workflow(state: &mut State, name: &Name, kind: AlertKind, about: Subject, detail: &Reason) {
     let Some(workflow) = state.workflows.get(name) else { return };
     let rules = state.definition(workflow.latest().1.definition).alerts.as_deref();
-    let to = state.recipients(rules, kind, &about);
+    let to = state.recipients(&name.namespace(), rules, kind, &about);
     if !to.is_empty() {
         state.notify(&to, kind, about, detail, None);
     }
 }
 
-/// Raises a cluster alert. A channel is not notified about itself.
+/// Raises a cluster alert in `default`, or an alert about a channel in its own namespace.
 pub(crate) fn for_cluster(state: &mut State, kind: AlertKind, about: Subject, detail: String) {
-    let mut to = state.recipients(None, kind, &about);
+    let owner =
+        if let Subject::Channel(name) = &about { name.namespace() } else { Namespace::DEFAULT };
+    for_namespace(state, &owner, kind, about, detail);
+}
+
+/// Raises an alert that is about no workflow. A channel is not notified about itself.
+pub(crate) fn for_namespace(
+    state: &mut State,
+    namespace: &Namespace,
+    kind: AlertKind,
+    about: Subject,
+    detail: String,
+) {
+    let mut to = state.recipients(namespace, None, kind, &about);
     if let Subject::Channel(name) = &about {
         to.remove(name);
     }

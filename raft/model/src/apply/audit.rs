@@ -79,6 +79,7 @@ impl Command {
             | Self::AdvanceClock(_)
             | Self::PruneHistory(_)
             | Self::ExpireRuns(_)
+            | Self::ForgetNamespace(_)
             | Self::RefreshWait(_)
             | Self::MintNodeId(_)
             | Self::WithdrawWorker(_)

@@ -51,8 +51,12 @@ pub(crate) fn end(state: &mut State, output: &mut Output, id: RunId, end: RunEnd
     let definition = state.definition(run.definition);
     let collected = (!is_sub_workflow && end == RunEnd::Succeeded).then(|| collect_outputs(run));
     let has_outputs = !definition.outputs.is_empty();
-    let (why, retires_at) = (summary(state, run, end), run.archives_at());
-    let cause = failure_cause(state, id, run).filter(|_| end == RunEnd::Failed);
+    let (mut why, retires_at) = (summary(state, run, end), run.archives_at());
+    let mut cause = failure_cause(state, id, run).filter(|_| end == RunEnd::Failed);
+    if *parent.is_foreign && end == RunEnd::Failed {
+        // The tasks of the run and their errors are private to its namespace.
+        (why, cause) = (Some(Reason::awaited_run_did_not_succeed(&id, &run.workflow)), None);
+    }
     let stamp = state.stamp();
     let found = state.task_mut(task);
     let mut forced = None;

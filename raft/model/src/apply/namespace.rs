@@ -4,12 +4,18 @@ use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::sync::Arc;
 
+use crate::apply::command::delete_run::{archive_now, archive_timer};
+use crate::apply::output::Output;
 use crate::state::State;
-use crate::types::id::Name;
+use crate::types::id::{Name, RunId};
 use crate::types::namespace::{Audience, Namespace};
 use crate::types::namespace_error::NamespaceError;
 
-pub(super) fn delete(state: &mut State, name: &Namespace) -> Result<(), NamespaceError> {
+pub(super) fn delete(
+    state: &mut State,
+    output: &mut Output,
+    name: &Namespace,
+) -> Result<(), NamespaceError> {
     if name.is_default() {
         return Err(NamespaceError::Invalid("the namespace default cannot be deleted".to_owned()));
     }
@@ -17,6 +23,11 @@ pub(super) fn delete(state: &mut State, name: &Namespace) -> Result<(), Namespac
         return Err(NamespaceError::NotEmpty { namespace: name.clone(), object });
     }
 
+    let finished = name.entries(&state.runs_of).flat_map(|(_, runs)| runs);
+    for run in finished.copied().collect::<Vec<_>>() {
+        archive_now(state, output, run);
+    }
+    state.deleted_namespaces.0.insert(name.clone());
     state.namespaces.0.remove(name);
     for record in state.namespaces.0.values_mut() {
         record.grants.retain(|grant| grant.to != *name);
@@ -29,6 +40,7 @@ pub(super) fn delete(state: &mut State, name: &Namespace) -> Result<(), Namespac
         }
     }
     state.backfills.retain(|_, backfill| !backfill.schedule.workflow.is_in(name));
+    super::wait::on_grants_changed(state, output, name);
     Ok(())
 }
 
@@ -38,6 +50,7 @@ fn remaining_object(state: &State, name: &Namespace) -> Option<String> {
         owner.entries(map).next().map(|(name, _)| format!("{kind} {}", name.local_str()))
     }
     let mut runs = name.entries(&state.runs_of).flat_map(|(_, runs)| runs);
+    let is_open = |run: &&RunId| archive_timer(state, **run).is_none();
     let mut backfills = state.backfills.iter().filter(|(_, it)| it.schedule.workflow.is_in(name));
     let mut reserved =
         state.worker_credentials.iter().filter(|(_, it)| it.namespaces.contains(name));
@@ -45,6 +58,6 @@ fn remaining_object(state: &State, name: &Namespace) -> Option<String> {
         .or_else(|| first(name, "pool", &state.pools))
         .or_else(|| state.settings.iter().find_map(|(kind, all)| first(name, kind, all)))
         .or_else(|| Some(format!("backfill {}", backfills.find(|(_, it)| !it.is_finished())?.0)))
-        .or_else(|| Some(format!("run {}", runs.next()?)))
+        .or_else(|| Some(format!("the unfinished run {}", runs.find(is_open)?)))
         .or_else(|| Some(format!("worker credential {}", reserved.next()?.0)))
 }

@@ -7,6 +7,7 @@
 use crate::state::State;
 use crate::state::blocker::BlockedReason;
 use crate::types::id::TaskId;
+use crate::types::namespace_error::NamespaceError;
 use crate::types::reason::{Reason, ReasonCode};
 use crate::types::rejection::Rejection;
 use crate::types::workflow::validate::{
@@ -51,6 +52,9 @@ pub(crate) fn of_rejection(rejection: &Rejection) -> Reason {
         Rejection::BadHeadStart { position } => Reason::task_not_reusable(u64::from(*position)),
         Rejection::BadDefinition(error) => Reason::invalid_workflow(&definition_error(error)),
         Rejection::NoSuchBundle { bundle } => Reason::bundle_not_found(bundle),
+        Rejection::Namespace(NamespaceError::NotGranted { namespace, workflow, .. }) => {
+            Reason::grant_missing(namespace, workflow)
+        }
         _ => Reason::run_rejected(),
     }
 }

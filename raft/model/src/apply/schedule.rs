@@ -24,15 +24,22 @@ impl State {
         let workflows = self.workflows.iter().filter(|(_, found)| !found.schedules.is_empty());
         let ids = workflows.flat_map(|(workflow, found)| {
             let spec = &self.definition(found.latest().1.definition).schedules;
-            let spec = spec.iter().filter(|one| one.calendar.as_ref() == Some(calendar));
+            let spec = spec
+                .iter()
+                .filter(|one| one.calendar.iter().any(|it| it.as_str() == calendar.local_str()));
             spec.map(|one| ScheduleId { workflow: workflow.clone(), name: one.name.clone() })
         });
         let (ids, now) = (ids.collect::<Vec<_>>(), self.now());
         let settings = self.settings(kind);
-        let found = calendar::calendar(&settings, calendar.as_str());
-        // A future time that shifts back into the past must still be processed.
-        let moves_back = found.is_some_and(|found| found.shift == Shift::Previous);
         for id in ids {
+            let meant = id.workflow.namespace().setting(&settings, calendar.local_str());
+            let is_own = |name: &Name| name.namespace_str() == id.workflow.namespace_str();
+            if !is_own(calendar) && meant.is_some_and(|(name, _)| name != calendar) {
+                continue;
+            }
+            let found = meant.and_then(|(name, _)| calendar::calendar(&settings, name.as_str()));
+            // A future time that shifts back into the past must still be processed.
+            let moves_back = found.is_some_and(|found| found.shift == Shift::Previous);
             self.change_schedule(&id, |schedule| {
                 if moves_back {
                     schedule.next = Next::Unknown;

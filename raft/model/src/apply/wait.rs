@@ -27,6 +27,7 @@ use crate::state::State;
 use crate::state::wait::ConditionState;
 use crate::types::effect::Event;
 use crate::types::id::{LogIndex, Name, RunId, TaskId, UnixMs};
+use crate::types::namespace::Namespace;
 use crate::types::reason::Reason;
 use crate::types::run::Run;
 use crate::types::task::{ForcedResult, Outcome, TaskEnd, TaskStatus};
@@ -342,6 +343,20 @@ fn update_terms(
 pub(crate) fn on_workflow_deleted(state: &mut State, output: &mut Output, workflow: &Name) {
     for task in state.waiters.get(workflow).cloned().unwrap_or_default() {
         reevaluate(state, output, task);
+    }
+}
+
+/// Fails the waits on the workflows of `owner` that have lost their grant.
+pub(crate) fn on_grants_changed(state: &mut State, output: &mut Output, owner: &Namespace) {
+    let waiters = owner.entries(&state.waiters).flat_map(|(_, tasks)| tasks);
+    for task in waiters.copied().collect::<Vec<_>>() {
+        if wait_state(state, task).is_some()
+            && let Err(error) = state.check_task_grants(task)
+        {
+            state.set_note(task, Some(&super::reason::of_rejection(&error.into())));
+            let failure = ForcedResult { end: TaskEnd::Failed, outputs: None };
+            propagate::force_result(state, output, task, failure);
+        }
     }
 }
 

@@ -67,10 +67,12 @@ fn workflow(
         return Err(failed("workflow", "the task does not name a workflow".to_owned()));
     };
     let Call { workflow, version, params, .. } = call;
+    state.check_task_grants(task).map_err(|error| failed("workflow", error.to_string()))?;
     let Some(found) = state.workflows().get(workflow) else {
         let reason = format!(
             "workflow {workflow} not found; create it first: quorate apply -f \
-             {workflow}.quorate.yaml"
+             {}.quorate.yaml",
+            workflow.local_str()
         );
         return Err(failed("workflow", reason));
     };
@@ -81,7 +83,10 @@ fn workflow(
             format!("workflow {workflow} has no version {version}; the latest is {latest}");
         return Err(failed("workflow", reason));
     };
-    if let Some(run) = state.runs().get(&task.run) {
+    // A caller from another namespace cannot set the environment, and so gains no secret.
+    if let Some(run) =
+        state.runs().get(&task.run).filter(|it| it.workflow.is_in(&definition.namespace))
+    {
         let checked = check_call(state, &run.workflow, workflow, &definition);
         checked.map_err(|reason| failed("workflow", reason))?;
     }

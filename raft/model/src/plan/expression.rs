@@ -102,6 +102,7 @@ impl Rendering {
         };
         let mut pass = self.pass(state, &scope)?;
         pass.keeps_types = *definition.keeps_types;
+        pass.namespace.clone_from(&definition.namespace);
         let env = pass.env(state, definition, task)?;
         let setup = Since((!pass.setups.is_empty()).then(|| pass.setups.join("\n")));
         // The worker evaluates the response templates.
@@ -341,7 +342,9 @@ impl Renderer {
         });
         let labels = &definition.labels;
         let version = run.version;
-        let workflow = json!({"name": run.workflow, "version": version, "labels": labels});
+        let (name, namespace) = (run.workflow.local_str(), run.workflow.namespace_str());
+        let workflow =
+            json!({"name": name, "namespace": namespace, "version": version, "labels": labels});
         context.set("workflow", &workflow);
         if let Some(variables) = variables {
             context.set_lookup("vars", Arc::new(variables));

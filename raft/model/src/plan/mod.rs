@@ -48,9 +48,9 @@ pub use rerun::{
 pub use retention::{Finished, PRUNE_MAX, Retention, prunable};
 pub use retention_policy::{RetentionLimits, RetentionPolicy};
 pub use schedule::{DueSchedule, Fire, TICK_DECISIONS_MAX, due_schedules, tick_decisions};
-pub use secret::{check_secret, secrets_named_by};
+pub use secret::{check_secret, find_secret, secrets_named_by, stored_secret};
 pub use ticks::Ticks;
-pub use trigger::{ResolvedTrigger, due_triggers, event_of_run};
+pub use trigger::{ResolvedTrigger, due_triggers, event_of_run, event_seen_from};
 pub use variable::{Variables, run_overrides};
 
 #[doc(hidden)]

@@ -317,7 +317,7 @@ impl Dependents {
 /// Returns the runs that lead from a run to those that must stay for the results that it reuses.
 fn reuse_edges(run: &Run) -> Vec<RunId> {
     // A reused child run is pruned with its parent, so the parent must stay too.
-    let parent = run.parent.as_ref().filter(|parent| parent.is_awaited);
+    let parent = run.owning_parent();
     // A retry also reuses results in its awaited child runs. Those that have not ended are live.
     let may_reuse = parent.is_some() || run.may_reuse_results();
     let children = run.tasks.iter().flat_map(|task| &task.children);

@@ -11,6 +11,7 @@ use serde_json::Value;
 
 use super::expression::TemplateError;
 use crate::state::State;
+use crate::types::namespace::Namespace;
 use crate::types::secret::{SecretPlace, SecretSlot};
 use crate::types::setting::SettingKind;
 use crate::types::workflow::{Definition, TaskDefinition};
@@ -24,6 +25,8 @@ pub(super) struct RenderPass {
     pub(super) context: Context,
     /// See [`Definition::keeps_types`].
     pub(super) keeps_types: bool,
+    /// The namespace in which secrets and environments are looked up.
+    pub(super) namespace: Namespace,
     /// The bytes counted against the limit so far.
     bytes: usize,
     /// Maps expressions that refer to a secret to the secret's name.
@@ -103,6 +106,7 @@ impl RenderPass {
         Self {
             context,
             keeps_types: false,
+            namespace: Namespace::DEFAULT,
             bytes: 0,
             named,
             secrets: Vec::new(),
@@ -126,8 +130,9 @@ impl RenderPass {
                 Piece::Text(text) => rendered.push_str(&self.text(place, text)?),
                 Piece::Secret(secret) => {
                     let at = u32::try_from(rendered.len()).unwrap_or(u32::MAX);
-                    let settings = state.settings(SettingKind::Secret);
-                    let (secret, _) = settings.get_key_value(secret).ok_or_else(|| {
+                    let found = state.find_setting(SettingKind::Secret, &self.namespace, secret);
+                    let (secret, _) = found.ok_or_else(|| {
+                        let secret = self.namespace.resolve_text(secret);
                         let reason =
                             format!("secret {secret} not found; run `quorate secret set {secret}`");
                         let reason = ExpressionError::Failed { reason };
@@ -170,11 +175,13 @@ impl RenderPass {
     ) -> Result<&'s BTreeMap<String, String>, TemplateError> {
         let place = "environment";
         let name = self.text(place, name)?;
-        let setup = state.environment_setup(&name).map(str::to_owned);
+        let found = state.find_setting(SettingKind::Environment, &self.namespace, &name);
+        let setup = found.and_then(|(_, it)| it.value.setup()).map(str::to_owned);
         if let Some(setup) = setup.filter(|setup| !self.setups.contains(setup)) {
             self.setups.push(setup);
         }
-        state.environment(&name).ok_or_else(|| {
+        found.and_then(|(_, it)| it.value.env()).ok_or_else(|| {
+            let name = self.namespace.resolve_text(&name);
             let reason = format!(
                 "environment {name:?} not found; create it with `quorate environment set \
                  {name} NAME=VALUE`"

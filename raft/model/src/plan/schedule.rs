@@ -13,7 +13,7 @@ use crate::types::id::{DurationMs, Name, RunId, UnixMs};
 use crate::types::schedule::{
     Next, ON_TIME_WITHIN, PausedInterval, PriorVersion, Schedule, ScheduleId, SkipReason, Upcoming,
 };
-use crate::types::setting::{SettingKind, Settings};
+use crate::types::setting::Settings;
 use crate::types::workflow::{CatchUp, CatchUpMode, Definition, ScheduleDefinition};
 
 /// The most schedules examined, and the most decisions proposed, per pass.
@@ -33,7 +33,7 @@ pub struct DueSchedule {
     pub version: u32,
     /// The definition of that version.
     pub definition: Arc<Definition>,
-    /// All calendars. The schedule may name one.
+    /// The calendars that the schedule may name; see [`State::calendars_for`].
     pub calendars: Settings,
     /// Earlier versions that still have undecided times, oldest first, each with the time it was
     /// superseded.
@@ -99,13 +99,17 @@ impl DueSchedule {
         let definition = |&PriorVersion { version, until }: &PriorVersion| {
             Some((state.version_definition(&id.workflow, version)?, until))
         };
-        let before = schedule.before.iter().filter_map(definition).collect();
+        let before: Vec<_> = schedule.before.iter().filter_map(definition).collect();
+        let definition = Arc::clone(state.definition(latest.definition));
+        let versions = before.iter().map(|(earlier, _)| earlier).chain([&definition]);
+        let calendars =
+            state.calendars_for(&definition.namespace, versions.flat_map(|it| &it.schedules));
         Some(Self {
             id: id.clone(),
             schedule,
             version,
-            definition: Arc::clone(state.definition(latest.definition)),
-            calendars: state.settings(SettingKind::Calendar),
+            definition,
+            calendars,
             before,
             interval_end: last_interval_end(state, id),
         })
@@ -170,6 +174,7 @@ impl DueSchedule {
     fn calendar_skip(&self, ticks: &Ticks<'_>, at: UnixMs) -> Option<SkipReason> {
         let calendar = self.definition()?.calendar.as_ref()?;
         if self.calendar(calendar).is_none() {
+            let calendar = self.definition.namespace.resolve(calendar);
             let reason = format!(
                 "calendar {calendar} not found; create it with `quorate calendar set {calendar}`"
             );

@@ -6,7 +6,8 @@ use serde_json::Value;
 
 use crate::state::State;
 use crate::types::id::{Json, Name};
-use crate::types::setting::SettingKind;
+use crate::types::secret::Sealed;
+use crate::types::setting::{Setting, SettingKind};
 use crate::types::workflow::{Action, Definition, EventSource, ParamKind, Term};
 
 /// Checks that a workflow may use a secret. A secret that does not exist passes.
@@ -15,8 +16,44 @@ use crate::types::workflow::{Action, Definition, EventSource, ParamKind, Term};
 ///
 /// A message for the user, if the secret is limited to other workflows.
 pub fn check_secret(state: &State, workflow: &Name, secret: &str) -> Result<(), String> {
-    let secrets = state.settings(SettingKind::Secret);
-    if secrets.get(secret).is_none_or(|found| found.is_available_to(workflow)) {
+    let found = state.find_setting(SettingKind::Secret, &workflow.namespace(), secret);
+    found.map_or(Ok(()), |(name, setting)| check_available(workflow, name, setting))
+}
+
+/// Returns the stored name and the value of the secret that a workflow calls `local`.
+///
+/// # Errors
+///
+/// A message for the user, if the workflow sees no such secret or may not use it.
+pub fn find_secret(state: &State, workflow: &Name, local: &str) -> Result<(Name, Sealed), String> {
+    let namespace = workflow.namespace();
+    let (name, _) =
+        state.find_setting(SettingKind::Secret, &namespace, local).ok_or_else(|| {
+            let name = namespace.resolve_text(local);
+            format!("secret {name} not found; set it with `quorate secret set {name}`")
+        })?;
+    Ok((name.clone(), stored_secret(state, workflow, name)?))
+}
+
+/// Returns the value of a secret that was found for a workflow earlier.
+///
+/// # Errors
+///
+/// A message for the user, if the secret is gone or the workflow may not use it.
+pub fn stored_secret(state: &State, workflow: &Name, name: &Name) -> Result<Sealed, String> {
+    if let Some(setting) = state.settings(SettingKind::Secret).get(name) {
+        check_available(workflow, name, setting)?;
+    }
+    let gone = || format!("secret {name} was deleted; set it with `quorate secret set {name}`");
+    state.secret(name.as_str()).cloned().ok_or_else(gone)
+}
+
+fn check_available(workflow: &Name, secret: &Name, setting: &Setting) -> Result<(), String> {
+    let namespace = workflow.namespace_str();
+    if secret.namespace_str() != namespace && !setting.shared_with.includes(namespace) {
+        return Err(format!("secret {secret} is no longer shared with namespace {namespace}"));
+    }
+    if setting.is_available_to(workflow) {
         return Ok(());
     }
     Err(format!(
@@ -30,7 +67,9 @@ pub fn check_secret(state: &State, workflow: &Name, secret: &str) -> Result<(), 
 #[must_use]
 pub fn secrets_named_by(state: &State, definition: &Definition) -> BTreeSet<String> {
     let mut found = BTreeSet::new();
-    let selected = environments(definition).filter_map(|name| state.environment(name));
+    let selected = environments(definition).filter_map(|name| {
+        state.find_setting(SettingKind::Environment, &definition.namespace, name)?.1.value.env()
+    });
     let own = definition.tasks.iter().map(|task| &task.env).chain([&definition.env]);
     for text in own.chain(selected).flat_map(|env| env.values()) {
         found.extend(quorate_expression::secrets(text).map(str::to_owned));
@@ -90,8 +129,9 @@ pub(super) fn check_call(
     definition: &Definition,
 ) -> Result<(), String> {
     let secrets = state.settings(SettingKind::Secret);
-    let gained = secrets
-        .iter()
+    let gained = definition
+        .namespace
+        .settings(&secrets)
         .filter(|(_, secret)| !secret.is_available_to(caller) && secret.is_available_to(called));
     let gained: Vec<&Name> = gained.map(|(name, _)| name).collect();
     let Some(first) = gained.first() else { return Ok(()) };
@@ -99,7 +139,7 @@ pub(super) fn check_call(
     let may_use_any = definition.params.values().any(|param| param.kind == ParamKind::Secret)
         || environments(definition).any(quorate_expression::is_template)
         || definition.tasks.iter().any(|task| matches!(task.action, Action::Workflow(_)));
-    let used = gained.iter().find(|name| named.contains(name.as_str()));
+    let used = gained.iter().find(|name| named.contains(name.local_str()));
     let Some(secret) = used.or_else(|| may_use_any.then_some(first)) else { return Ok(()) };
     Err(format!(
         "workflow {caller} may not call {called}, which can use the limited secret {secret}; add \

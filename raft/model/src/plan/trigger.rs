@@ -9,6 +9,7 @@ use super::expression::{TemplateError, render_outputs};
 use super::render_pass::RenderPass;
 use crate::state::State;
 use crate::types::id::{Json, Name, RunId};
+use crate::types::namespace::Namespace;
 use crate::types::run::{ArchivedRun, Run};
 use crate::types::workflow::{Definition, TriggerDefinition};
 
@@ -80,6 +81,15 @@ impl ResolvedTrigger {
 pub fn due_triggers(state: &State) -> Vec<(RunId, (Name, Name), Option<ResolvedTrigger>)> {
     let due = state.due_triggers.iter().take(TRIGGERS_MAX);
     due.map(|(run, id)| (*run, id.clone(), ResolvedTrigger::find(state, &id.0, &id.1))).collect()
+}
+
+/// Like [`event_of_run`], with the workflow named as a file in `namespace` names it. Returns that
+/// name too, which is the run's key in `event.runs`.
+#[must_use]
+pub fn event_seen_from(namespace: &Namespace, ended: &ArchivedRun) -> (String, Value) {
+    let (name, mut event) = (namespace.relative(&ended.run.workflow), event_of_run(ended));
+    event["workflow"] = name.as_str().into();
+    (name.into(), event)
 }
 
 /// The `event` value that describes a finished run to the triggers it fires.

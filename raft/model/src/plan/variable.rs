@@ -7,32 +7,34 @@ use serde_json::Value;
 
 use crate::state::State;
 use crate::types::id::{Json, Name};
+use crate::types::namespace::Namespace;
 use crate::types::run::Run;
 use crate::types::setting::{SettingValue, Settings};
 use crate::types::workflow::Definition;
 
 /// The variables visible to a run. Run variables override workflow variables, which override
-/// cluster-wide variables.
+/// the variables of the namespace.
 #[derive(Clone, Debug)]
 pub struct Variables {
     own: BTreeMap<Name, Json>,
     of_all: Settings,
+    namespace: Namespace,
 }
 
 impl Variables {
-    /// Combines the cluster-wide variables `of_all`, the workflow's, and those `given` to the run.
+    /// Combines the stored variables `of_all`, the workflow's, and those `given` to the run.
     #[must_use]
     pub fn new(of_all: Settings, definition: &Definition, given: &BTreeMap<Name, Json>) -> Self {
         let mut own = definition.vars.clone();
         own.extend(given.clone());
-        Self { own, of_all }
+        Self { own, of_all, namespace: definition.namespace.0.clone() }
     }
 }
 
 /// The variables given to a run, including those inherited from a parent run that waits for it.
 #[must_use]
 pub fn run_overrides(state: &State, run: &Run) -> BTreeMap<Name, Json> {
-    let parent = run.parent.as_ref().filter(|parent| parent.is_awaited);
+    let parent = run.owning_parent();
     let parent_run = parent.and_then(|parent| state.runs().get(&parent.task.run));
     let mut given =
         parent_run.map(|parent_run| run_overrides(state, parent_run)).unwrap_or_default();
@@ -45,7 +47,7 @@ impl Lookup for Variables {
         if let Some(value) = self.own.get(name) {
             return Some(value.value());
         }
-        match &self.of_all.get(name)?.value {
+        match &self.namespace.setting(&self.of_all, name)?.1.value {
             SettingValue::Variable(value) => Some(value.value()),
             SettingValue::Environment(_)
             | SettingValue::EnvironmentWithSetup { .. }

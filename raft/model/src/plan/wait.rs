@@ -52,10 +52,12 @@ fn progress(
             Ok(Progress::Time(UnixMs(at)))
         }
         Term::Runs(Dependency { workflow, window, .. }) => {
+            state.check_task_grants(task).map_err(|error| failed(error.to_string()))?;
             if !state.workflows().contains_key(workflow) {
                 return Err(failed(format!(
                     "workflow {workflow} not found; create it first: quorate apply -f \
-                     {workflow}.quorate.yaml"
+                     {}.quorate.yaml",
+                    workflow.local_str()
                 )));
             }
             let (since, timezone) = (scope.run.data_since(), scope.definition.timezone.as_deref());

@@ -43,6 +43,7 @@ impl State {
         self.check_outboxes()?;
         self.check_tokens()?;
         self.check_accounts()?;
+        self.check_ownership()?;
         self.check_runs_of()?;
         self.runs.check()?;
         self.check_triggers()?;
@@ -224,7 +225,8 @@ impl State {
     /// Each digest belongs to one token.
     fn check_tokens(&self) -> Result<(), String> {
         let digests: BTreeSet<_> = self.tokens.values().map(|token| token.digest).collect();
-        let are_unique = digests.len() == self.tokens.len() && digests.len() <= TOKENS_MAX;
+        let are_unique = digests.len() == self.tokens.len()
+            && digests.len() <= TOKENS_MAX * self.namespaces().count();
         ensure(are_unique, || {
             format!("{} tokens have {} digests", self.tokens.len(), digests.len())
         })

@@ -69,7 +69,7 @@ struct Class {
 
 impl Class {
     fn of(run: &Run, is_asking: bool) -> Self {
-        Self { phase: RunPhase::of(run), is_awaited: run.is_awaited(), is_asking }
+        Self { phase: RunPhase::of(run), is_awaited: run.is_part_of_parent(), is_asking }
     }
 
     fn is_in(self, selection: &RunSelection) -> bool {

@@ -163,6 +163,9 @@ pub struct State {
     /// The namespaces. `default` is absent until it is changed.
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     pub(crate) namespaces: Since<3, BTreeMap<Namespace, NamespaceRecord>>,
+    /// The deleted namespaces whose runs the leader has yet to prune. Their names are taken.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub(crate) deleted_namespaces: Since<3, BTreeSet<Namespace>>,
 }
 
 /// A definition, shared by the versions and runs that use it.
@@ -352,6 +355,12 @@ impl State {
         let used = used.chain(workflows.iter().flat_map(|name| self.whole_versions(name)));
         excerpt.definitions.extend(used.map(|id| (id, self.stored(id).clone())));
         excerpt.settings.clone_from(&self.settings);
+        // Only grants matter here, and most namespaces give none.
+        let owners =
+            workflows.iter().filter_map(|it| self.namespaces.get_key_value(it.namespace_str()));
+        for (name, record) in owners.filter(|(_, record)| !record.grants.is_empty()) {
+            excerpt.namespaces.0.entry(name.clone()).or_insert_with(|| record.clone());
+        }
         excerpt
     }
 

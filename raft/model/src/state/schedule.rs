@@ -1,10 +1,13 @@
 //! Queries about schedules and the calendars that they use.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use crate::state::State;
 use crate::types::id::{Name, UnixMs};
+use crate::types::namespace::Namespace;
 use crate::types::schedule::{PriorVersion, Schedule, ScheduleId};
+use crate::types::setting::{SettingKind, Settings};
 use crate::types::workflow::ScheduleDefinition;
 
 impl State {
@@ -26,22 +29,50 @@ impl State {
         self.due_schedules.iter()
     }
 
-    /// Returns a workflow whose latest version has a schedule that uses `calendar`, if any.
-    pub(crate) fn workflow_using_calendar(&self, calendar: &Name) -> Option<&Name> {
-        let names = |schedule: &ScheduleDefinition| schedule.calendar.as_ref() == Some(calendar);
-        let found = self.workflows.iter().find(|(_, workflow)| {
-            self.definition(workflow.latest().1.definition).schedules.iter().any(names)
+    /// Returns the calendars in a map in which these schedules of a namespace find theirs by its bare
+    /// name. The map may hold others too.
+    #[must_use]
+    pub fn calendars_for<'a>(
+        &self,
+        namespace: &Namespace,
+        schedules: impl IntoIterator<Item = &'a ScheduleDefinition>,
+    ) -> Settings {
+        let all = self.settings(SettingKind::Calendar);
+        let names: BTreeSet<_> =
+            schedules.into_iter().filter_map(|it| it.calendar.as_ref()).collect();
+        let find = |name: &Name| namespace.setting(&all, name.as_str());
+        if names.iter().all(|name| find(name).is_some_and(|(stored, _)| stored == *name)) {
+            return all;
+        }
+        Arc::new(
+            names.into_iter().filter_map(|it| Some((it.clone(), find(it)?.1.clone()))).collect(),
+        )
+    }
+
+    /// Returns a workflow whose latest version has a schedule with a matching calendar, if any.
+    pub(crate) fn workflow_using_calendar(
+        &self,
+        matches: impl Fn(&Name, &Name) -> bool,
+    ) -> Option<&Name> {
+        let found = self.workflows.iter().find(|(name, workflow)| {
+            let schedules = self.definition(workflow.latest().1.definition).schedules.iter();
+            schedules.filter_map(|it| it.calendar.as_ref()).any(|calendar| matches(name, calendar))
         });
         found.map(|(name, _)| name)
     }
 
-    /// Returns a schedule with unprocessed times from an earlier version that uses `calendar`.
-    pub(crate) fn schedule_needing_calendar(&self, calendar: &Name) -> Option<ScheduleId> {
+    /// Returns a schedule with unprocessed times from an earlier version with a matching calendar.
+    pub(crate) fn schedule_needing_calendar(
+        &self,
+        matches: impl Fn(&Name, &Name) -> bool,
+    ) -> Option<ScheduleId> {
         let used_calendar = |workflow: &Name, name: &Name, before: &PriorVersion| {
             let version = self.version_outlines(workflow).find(|it| it.number == before.version);
             version.is_some_and(|version| {
                 let mut spec = version.schedules.iter();
-                spec.any(|spec| spec.name == *name && spec.calendar.as_ref() == Some(calendar))
+                spec.any(|spec| {
+                    spec.name == *name && spec.calendar.iter().any(|it| matches(workflow, it))
+                })
             })
         };
         self.workflows.iter().find_map(|(id, workflow)| {

@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 
 use crate::format::{FormatVersion, UPGRADE_HOLD};
 use crate::state::State;
-use crate::types::alert::AlertRule;
 use crate::types::alert_outbox::Channel;
 use crate::types::id::Name;
+use crate::types::namespace::Namespace;
+use crate::types::rejection::Rejection;
 use crate::types::secret::{KeyId, Sealed};
 use crate::types::setting::{SettingKind, SettingValue, Settings};
 use crate::types::token::{Token, TokenDigest};
@@ -37,14 +38,58 @@ impl State {
         self.settings(SettingKind::Variable).contains_key(UPGRADE_HOLD)
     }
 
-    /// Returns a workflow whose latest version sends alerts to `channel`, if any.
-    pub(crate) fn workflow_using_channel(&self, channel: &Name) -> Option<&Name> {
-        let names = |rule: &AlertRule| rule.to.contains(channel);
-        let found = self.workflows.iter().find(|(_, workflow)| {
+    /// Whether a workflow's bare name for a setting means the one that is stored as `stored`.
+    fn is_meant(
+        &self,
+        kind: SettingKind,
+        (workflow, written): (&Name, &Name),
+        stored: &Name,
+    ) -> bool {
+        let found = || self.find_setting(kind, &workflow.namespace(), written.as_str());
+        written.as_str() == stored.local_str() && found().is_some_and(|(name, _)| name == stored)
+    }
+
+    /// Checks that none of the workflows that `lose` a channel or a calendar needs it.
+    pub(crate) fn check_unused(
+        &self,
+        kind: SettingKind,
+        name: &Name,
+        lose: impl Fn(&Name) -> bool,
+    ) -> Result<(), Rejection> {
+        let is_lost = |workflow: &Name, written: &Name| {
+            self.is_meant(kind, (workflow, written), name) && lose(workflow)
+        };
+        let in_use = |workflow: &Name| {
+            Err(Rejection::SettingInUse { kind, name: name.clone(), workflow: workflow.clone() })
+        };
+        if kind == SettingKind::Channel {
+            self.workflow_using_channel(is_lost).map_or(Ok(()), in_use)?;
+        } else if kind == SettingKind::Calendar {
+            self.workflow_using_calendar(is_lost).map_or(Ok(()), in_use)?;
+            if let Some(schedule) = self.schedule_needing_calendar(is_lost) {
+                return Err(Rejection::CalendarNeeded { calendar: name.clone(), schedule });
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns a workflow whose latest version sends alerts to a matching channel, if any.
+    fn workflow_using_channel(&self, matches: impl Fn(&Name, &Name) -> bool) -> Option<&Name> {
+        let found = self.workflows.iter().find(|(name, workflow)| {
             let alerts = &self.definition(workflow.latest().1.definition).alerts;
-            alerts.iter().flatten().any(names)
+            alerts.iter().flatten().flat_map(|rule| &rule.to).any(|to| matches(name, to))
         });
         found.map(|(name, _)| name)
+    }
+
+    /// Looks up a secret for a channel of `namespace`, with its stored name. A shared secret that is
+    /// limited to workflows is not found, because the channel could send it anywhere.
+    #[must_use]
+    pub fn channel_secret(&self, namespace: &Namespace, local: &str) -> Option<(&Name, &Sealed)> {
+        let found = self.find_setting(SettingKind::Secret, namespace, local);
+        let (name, _) =
+            found.filter(|(name, it)| name.is_in(namespace) || it.workflows.is_empty())?;
+        Some((name, self.secret(name.as_str())?))
     }
 
     /// Looks up a secret by name.

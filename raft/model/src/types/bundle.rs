@@ -8,9 +8,10 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::types::id::UnixMs;
+use crate::format::Since;
+use crate::types::id::{LogIndex, UnixMs};
 
-/// Maximum number of bundles in a cluster. Every node and every snapshot lists all of them.
+/// Maximum number of bundles per namespace. Every node and every snapshot lists all of them.
 pub const BUNDLES_MAX: usize = 100_000;
 
 /// Identifies a bundle by its content: the SHA-256 of its archive. Written as 64 hex digits.
@@ -33,6 +34,9 @@ pub struct Bundle {
     pub created_at: UnixMs,
     /// When a definition last started or stopped using the bundle; `None` if none ever used it.
     pub last_used: Option<UnixMs>,
+    /// Identifies the namespace of the first upload by the entry that created the namespace.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub uploader: Since<3, LogIndex>,
 }
 
 impl Bundle {

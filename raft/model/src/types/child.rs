@@ -62,6 +62,9 @@ pub struct Parent {
     /// Identifies the variables that the parent run overrides. An awaited run inherits them.
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     pub vars_hash: Since<3, Option<u64>>,
+    /// Whether the task belongs to another namespace than the child run.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub is_foreign: Since<3, bool>,
 }
 
 /// The items of a `for_each` task. Each is one task of the child run.
@@ -90,6 +93,19 @@ impl Run {
     pub fn output_bytes_max(&self) -> usize {
         let share = self.items().map(|items| HELD_BYTES_MAX / items.values.len().max(1));
         share.map_or(OUTPUT_BYTES_MAX, |share| share.min(OUTPUT_BYTES_MAX))
+    }
+
+    /// Returns the parent whose variables, alert rules and retention apply to this run: one that
+    /// waits for it, in the same namespace.
+    #[must_use]
+    pub fn owning_parent(&self) -> Option<&Parent> {
+        self.parent.as_deref().filter(|parent| parent.is_awaited && !*parent.is_foreign)
+    }
+
+    /// Whether the run is listed and deleted with its [parent](Self::owning_parent).
+    #[must_use]
+    pub fn is_part_of_parent(&self) -> bool {
+        self.owning_parent().is_some()
     }
 
     /// Whether a parent task waits for this run.

@@ -152,8 +152,7 @@ impl Definition {
 impl Run {
     /// Identifies the overridden variables, including inherited ones. `None` if there are none.
     pub(crate) fn vars_hash(&self) -> Option<u64> {
-        hash_vars(&self.vars)
-            .or_else(|| *self.parent.as_ref().filter(|it| it.is_awaited)?.vars_hash)
+        hash_vars(&self.vars).or_else(|| *self.owning_parent()?.vars_hash)
     }
 
     /// Whether the run excludes a task, so that its success does not show that its date is complete.

@@ -51,7 +51,9 @@ impl Namespace {
         Name::from_valid(&self.resolve_text(name.as_str()))
     }
 
-    pub(crate) fn resolve_text<'a>(&self, text: &'a str) -> Cow<'a, str> {
+    /// Like [`resolve`](Self::resolve), for a text that may not be a valid name.
+    #[must_use]
+    pub fn resolve_text<'a>(&self, text: &'a str) -> Cow<'a, str> {
         match split_namespace(text) {
             (Some(DEFAULT_NAME), local) => local.into(),
             (None, _) if !self.is_default() => format!("{self}{NAMESPACE_SEPARATOR}{text}").into(),

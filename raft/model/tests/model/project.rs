@@ -48,7 +48,12 @@ fn format_1_refuses_every_addition() {
     assert_eq!(FormatVersion::required_by(&plain), FormatVersion::V1);
     assert_needs_format_2(&Definition { bundle: Since(Some(bundle_id(1))), ..plain.clone() });
     assert_needs_format_2(&notation::workflow("a:workdir=x").unwrap());
-    assert_needs_format_2(&Command::PutBundle(PutBundle { id: bundle_id(1), bytes: 1, files: 1 }));
+    assert_needs_format_2(&Command::PutBundle(PutBundle {
+        id: bundle_id(1),
+        bytes: 1,
+        files: 1,
+        uploader: Default::default(),
+    }));
     let unsaved = WorkflowSource::Unsaved { name: name("w"), definition: plain };
     assert_needs_format_2(&StartRun::new(RunId::default(), unsaved));
     let value = SettingValue::environment([].into(), Some("true".to_owned()));

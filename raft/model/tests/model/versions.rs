@@ -32,7 +32,10 @@ fn state_at(format: FormatVersion) -> State {
     let mut state = State::default();
     apply(&mut state, upgrade(format));
     for id in (0..BUNDLES).map(bundle_id) {
-        apply(&mut state, Command::PutBundle(PutBundle { id, bytes: 1, files: 1 }));
+        apply(
+            &mut state,
+            Command::PutBundle(PutBundle { id, bytes: 1, files: 1, uploader: Default::default() }),
+        );
     }
     state
 }

@@ -8,9 +8,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Bound, Range};
 use std::sync::{Arc, MutexGuard, PoisonError};
 
+use quorate_model::plan::PRUNE_MAX;
 use quorate_model::{
-    ArchivedRun, DATE_RUNS_MAX, EXPIRED_RECORDS_MAX, Expiry, Name, Outline, Run, RunId, RunRecord,
-    UnixMs,
+    ArchivedRun, DATE_RUNS_MAX, EXPIRED_RECORDS_MAX, Expiry, Name, Namespace, Outline, Run, RunId,
+    RunRecord, UnixMs, WorkflowPattern,
 };
 
 use super::condition::Need;
@@ -97,6 +98,30 @@ impl History {
             }
         }
         verify().map(|()| Expiry { runs, kept_from })
+    }
+
+    /// Plans the next batch that removes the runs and records of a deleted namespace, or returns
+    /// `None` if none is left. Blocks.
+    ///
+    /// # Errors
+    ///
+    /// If the history cannot be read.
+    pub fn plan_purge(&self, namespace: &Namespace) -> Result<Option<Expiry>, HistoryError> {
+        let verify = self.begin_read(Need::Everything)?;
+        let is_own = |it: &&ArchivedRun| it.run.workflow.is_in(namespace);
+        let mut runs: Vec<_> = self.staged().iter().filter(is_own).map(|it| it.id).collect();
+        let (trees, workflows) = (self.trees()?, vec![WorkflowPattern::all(namespace).into()]);
+        let query = HistoryQuery { workflows, children: true, ..HistoryQuery::default() };
+        for listed in index::newest(&trees, &query)?.take(PRUNE_MAX) {
+            runs.push(listed?.run());
+        }
+        let mut expiry = self.plan_expiry(runs, |_| false)?;
+        if let Some(pair) = trees.expired.range(index::after(format!("{namespace}::"))).next() {
+            let workflow = pair?.0.split(|&byte| byte == 0).next().and_then(index::parse_name);
+            let workflow = workflow.filter(|it| it.is_in(namespace));
+            expiry.kept_from.extend(workflow.map(|it| (it, ALL_DATES.end)));
+        }
+        verify().map(|()| Some(expiry).filter(|it| !it.kept_from.is_empty()))
     }
 
     /// Keeps the records of runs that are about to be pruned.

@@ -38,7 +38,7 @@ pub(super) struct Position {
 impl Position {
     /// Returns `None` for an unfinished run, which is never archived.
     pub(super) fn of_run(id: RunId, run: &Run) -> Option<Self> {
-        let of_child = if run.is_awaited() { OF_CHILD } else { 0 };
+        let of_child = if run.is_part_of_parent() { OF_CHILD } else { 0 };
         Some(Self { place: place(run.created.at, id), end: end_byte(run.end()?) | of_child })
     }
 
@@ -128,28 +128,40 @@ pub(super) fn newest(
 pub(super) fn matches(query: &HistoryQuery, retired: &ArchivedRun) -> bool {
     let HistoryQuery { before, workflows, ends, children, limit: _ } = query;
     let run = &retired.run;
-    let named = |name: &String| match name.strip_suffix('*') {
-        Some(start) => run.workflow.as_str().starts_with(start),
-        None => name == run.workflow.as_str(),
-    };
+    let named = |pattern: &String| covers(pattern, run.workflow.as_str());
     (workflows.is_empty() || workflows.iter().any(named))
-        && (*children || !run.is_awaited())
+        && (*children || !run.is_part_of_parent())
         && (ends.is_empty() || run.end().is_some_and(|end| ends.contains(&end)))
         && before.is_none_or(|(at, id)| (run.created.at, retired.id) < (at, id))
+}
+
+/// The prefix of a pattern for the namespace whose stored names are bare.
+const IN_DEFAULT: &str = "default::";
+
+/// Like `WorkflowPattern::covers`, except that `*` matches in all namespaces.
+fn covers(pattern: &str, name: &str) -> bool {
+    let stored = pattern.strip_prefix(IN_DEFAULT).unwrap_or(pattern);
+    let Some(start) = stored.strip_suffix('*') else { return stored == name };
+    pattern == "*" || name.strip_prefix(start).is_some_and(|rest| !rest.contains(':'))
+}
+
+pub(super) fn parse_name(bytes: &[u8]) -> Option<Name> {
+    Name::parse_full(std::str::from_utf8(bytes).ok()?).ok()
 }
 
 /// The workflows that have runs.
 pub(super) fn workflows(trees: &Trees) -> Result<Vec<Name>, HistoryError> {
     let names = workflow_names(trees, &["*".to_owned()])?;
-    Ok(names.iter().filter_map(|name| std::str::from_utf8(name).ok()?.parse().ok()).collect())
+    Ok(names.iter().filter_map(|name| parse_name(name)).collect())
 }
 
 /// Expands each pattern such as `sales-*` to the matching names in the index, with one seek per name.
 fn workflow_names(trees: &Trees, wanted: &[String]) -> Result<BTreeSet<Vec<u8>>, HistoryError> {
     let mut names = BTreeSet::new();
-    for one in wanted {
+    for pattern in wanted {
+        let one = pattern.strip_prefix(IN_DEFAULT).unwrap_or(pattern);
         let Some(start) = one.strip_suffix('*').map(str::as_bytes) else {
-            names.insert(one.clone().into_bytes());
+            names.insert(one.as_bytes().to_vec());
             continue;
         };
         let mut from = start.to_vec();
@@ -162,7 +174,9 @@ fn workflow_names(trees: &Trees, wanted: &[String]) -> Result<BTreeSet<Vec<u8>>,
                 break;
             }
             from = [name, &[1]].concat();
-            names.insert(name.to_vec());
+            if covers(pattern, &String::from_utf8_lossy(name)) {
+                names.insert(name.to_vec());
+            }
         }
     }
     Ok(names)
@@ -289,7 +303,7 @@ fn finished_at(key: &[u8]) -> Option<Finished> {
         return None;
     }
     let name = head.get(..head.len().checked_sub(1)?)?;
-    let workflow = std::str::from_utf8(name).ok()?.parse().ok()?;
+    let workflow = parse_name(name)?;
     Some(Finished { run: run_at(place), workflow, created_at: created_at(place) })
 }
 

@@ -236,7 +236,7 @@ impl Trees {
         // bounded batches.
         for child in run.tasks.iter().flat_map(|task| &task.children) {
             if !unlisted.ids.contains(&child.run)
-                && self.run(child.run)?.is_some_and(|found| found.is_awaited())
+                && self.run(child.run)?.is_some_and(|found| found.is_part_of_parent())
             {
                 self.unlist(child.run, unlisted)?;
             }
@@ -284,7 +284,7 @@ impl Trees {
             if all.len() >= max {
                 return Ok(());
             }
-            if self.run(child.run)?.is_some_and(|found| found.is_awaited()) {
+            if self.run(child.run)?.is_some_and(|found| found.is_part_of_parent()) {
                 self.gather(child.run, max, all)?;
             }
         }

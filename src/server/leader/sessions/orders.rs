@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use quorate_model::format::Since;
-use quorate_model::plan::check_secret;
+use quorate_model::plan::stored_secret;
 use quorate_model::workflow::{Action, OnMasterLoss};
 use quorate_model::{
     Effect, Epoch, FormatVersion, JobEnd, JobPhase, Name, RunningAttempt, Sealed, SecretSlot,
@@ -84,6 +84,11 @@ impl Sessions {
             task.job.0.take_if(|job| job.tracking.0.take().is_some_and(|it| it.state.is_none()));
         }
         fit_grace(&mut task, format, epoch);
+        if format < FormatVersion::V3 && sealed.keys().chain([&task.workflow]).any(Name::is_full) {
+            let reason = "the worker is too old for namespaces; upgrade it to 0.3.0 or later";
+            let task = StartTask { secrets: Err(reason.to_owned()), ..refused(task) };
+            return ToWorker::Start(Box::new(task));
+        }
         if format < FormatVersion::V2 && needs_format_2(&task) {
             return ToWorker::Start(Box::new(refused(task)));
         }
@@ -162,8 +167,9 @@ fn start_task(state: &State, cluster: ClusterId, effect: &Effect) -> Option<Seal
     };
     let slots = flight.rendered.as_ref().map(|rendered| rendered.secrets.clone());
     let slots = slots.unwrap_or_default();
-    let secret =
-        |slot: &SecretSlot| (slot.secret.clone(), sealed_for(state, &run.workflow, &slot.secret));
+    let secret = |slot: &SecretSlot| {
+        (slot.secret.clone(), stored_secret(state, &run.workflow, &slot.secret))
+    };
     let sealed = slots.iter().map(secret).collect();
     let setup = flight.rendered.as_ref().and_then(|rendered| rendered.setup.0.clone());
     let project = project(state, dispatch.task, setup);
@@ -212,13 +218,6 @@ fn job_order(
         stop: flight.stop,
         tracking: Since(tracking),
     })
-}
-
-/// Returns a secret, unless it is limited to other workflows or was deleted since the assignment.
-fn sealed_for(state: &State, workflow: &Name, name: &Name) -> Result<Sealed, String> {
-    check_secret(state, workflow, name.as_str())?;
-    let gone = || format!("secret {name} was deleted; set it with `quorate secret set {name}`");
-    state.secret(name.as_str()).cloned().ok_or_else(gone)
 }
 
 /// Returns what the worker must prepare for a task, or `None` if there is nothing.

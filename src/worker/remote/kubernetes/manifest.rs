@@ -70,6 +70,7 @@ impl Params {
         let annotations = json!({
             STATE_ANNOTATION: CREATED,
             "quorate/workflow": variable("QUORATE_WORKFLOW"),
+            "quorate/namespace": variable("QUORATE_NAMESPACE"),
             "quorate/run": variable("QUORATE_RUN_ID"),
             "quorate/task": variable("QUORATE_TASK"),
         });

@@ -33,6 +33,7 @@ impl BeginWait {
         if !fits(spec, &terms) {
             return Err(Rejection::NoSuchBranch { task });
         }
+        state.check_task_grants(task)?;
         for wanted in spec.dependencies() {
             let workflow = wanted.workflow.clone();
             match state.workflows.get(&workflow) {

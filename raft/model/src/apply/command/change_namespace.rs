@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::apply::namespace;
 use crate::apply::output::Output;
+use crate::apply::{namespace, wait};
 use crate::state::State;
 use crate::types::audit::AuditAction;
 use crate::types::effect::Event;
@@ -95,7 +95,7 @@ impl ChangeNamespace {
                 update.apply(&mut record)?;
             }
             NamespaceChange::Delete => {
-                namespace::delete(state, &name)?;
+                namespace::delete(state, output, &name)?;
                 return Ok(Reply::Done);
             }
             NamespaceChange::SetMember(member, role) => {
@@ -120,7 +120,8 @@ impl ChangeNamespace {
             }
         }
 
-        state.namespaces.0.insert(name, record);
+        state.namespaces.0.insert(name.clone(), record);
+        wait::on_grants_changed(state, output, &name);
         output.events.push(Event::Workflows);
         Ok(Reply::Done)
     }
@@ -144,6 +145,9 @@ impl ChangeNamespace {
 fn new_record(state: &State, name: &Namespace) -> Result<NamespaceRecord, NamespaceError> {
     if state.namespace(name.as_str()).is_some() {
         return Err(NamespaceError::Exists(name.clone()));
+    }
+    if state.deleted_namespaces.contains(name) {
+        return Err(NamespaceError::Deleting(name.clone()));
     }
     // A full name in such a namespace would look like a person or a group.
     if MEMBER_KINDS.contains(&name.as_str()) {

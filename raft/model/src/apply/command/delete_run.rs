@@ -34,19 +34,19 @@ impl DeleteRun {
 }
 
 /// Returns the timer that moves a live run to the history, if it is set.
-fn archive_timer(state: &State, run: RunId) -> Option<(UnixMs, Timer)> {
+pub(crate) fn archive_timer(state: &State, run: RunId) -> Option<(UnixMs, Timer)> {
     let at = state.runs.get(&run)?.archives_at()?;
     Some((at, Timer::Retire(run))).filter(|timer| state.timers.contains(timer))
 }
 
 /// Moves a run and its child runs to the history now, because deletion looks for them there.
-fn archive_now(state: &mut State, output: &mut Output, id: RunId) {
+pub(crate) fn archive_now(state: &mut State, output: &mut Output, id: RunId) {
     let Some((at, timer)) = archive_timer(state, id) else { return };
     let tasks = state.runs.get(&id).map_or(&[][..], |run| &run.tasks);
     let children: Vec<RunId> =
         tasks.iter().flat_map(|task| &task.children).map(|child| child.run).collect();
     for child in children {
-        if state.runs.get(&child).is_some_and(|run| run.is_awaited()) {
+        if state.runs.get(&child).is_some_and(|run| run.is_part_of_parent()) {
             archive_now(state, output, child);
         }
     }

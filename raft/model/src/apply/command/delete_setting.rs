@@ -32,19 +32,7 @@ impl DeleteSetting {
         if let Some((expected, current)) = VersionTag::mismatch(expected, found) {
             return Err(Rejection::SettingMismatch { kind, name, expected, current });
         }
-        let user = match kind {
-            SettingKind::Channel => state.workflow_using_channel(&name),
-            SettingKind::Calendar => state.workflow_using_calendar(&name),
-            SettingKind::Variable | SettingKind::Environment | SettingKind::Secret => None,
-        };
-        if let Some(workflow) = user.cloned() {
-            return Err(Rejection::SettingInUse { kind, name, workflow });
-        }
-        if kind == SettingKind::Calendar
-            && let Some(schedule) = state.schedule_needing_calendar(&name)
-        {
-            return Err(Rejection::CalendarNeeded { calendar: name, schedule });
-        }
+        state.check_unused(kind, &name, |_| true)?;
 
         Arc::make_mut(state.settings.entry(kind).or_default()).remove(&name);
         if kind == SettingKind::Channel {

@@ -36,6 +36,14 @@ impl FireTrigger {
             return Err(Rejection::NotTriggered { workflow, run: of });
         }
 
+        let (from, specs) = (workflow.namespace(), state.triggers(&workflow));
+        if let Some(spec) = specs.iter().find(|spec| spec.name == trigger)
+            && let Err(error) = state.check_trigger_grants(&from, spec)
+        {
+            let reason = reason::of_rejection(&error.into());
+            refuse_event::record(state, output, (workflow, trigger), &reason, false);
+            return Ok(Reply::Done);
+        }
         if *is_filtered {
             return Ok(Reply::Done);
         }

@@ -21,7 +21,7 @@ mod create_worker_credential;
 mod decide_task;
 mod delete_bundles;
 mod delete_pool;
-mod delete_run;
+pub(super) mod delete_run;
 mod delete_setting;
 mod delete_user;
 mod delete_workflow;
@@ -30,6 +30,7 @@ mod end_lease;
 mod expire_runs;
 mod fail_task;
 mod fire_trigger;
+mod forget_namespace;
 mod forget_worker;
 mod mint_node_id;
 mod note_token_use;
@@ -119,6 +120,7 @@ pub use end_lease::EndLease;
 pub use expire_runs::ExpireRuns;
 pub use fail_task::FailTask;
 pub use fire_trigger::FireTrigger;
+pub use forget_namespace::ForgetNamespace;
 pub use forget_worker::ForgetWorker;
 pub use mint_node_id::MintNodeId;
 pub use note_token_use::NoteTokenUse;
@@ -353,6 +355,9 @@ pub enum Command {
     /// See [`ChangeNamespace`].
     #[serde(serialize_with = "crate::format::since::<3, _, _>")]
     ChangeNamespace(ChangeNamespace),
+    /// See [`ForgetNamespace`].
+    #[serde(serialize_with = "crate::format::since::<3, _, _>")]
+    ForgetNamespace(ForgetNamespace),
     /// See [`ShareSetting`].
     #[serde(serialize_with = "crate::format::since::<3, _, _>")]
     ShareSetting(ShareSetting),
@@ -467,6 +472,7 @@ impl Command {
             Self::FireTrigger(c) => c.apply(state, output),
             Self::AmendRun(c) => c.apply(state, output),
             Self::DeleteRun(c) => c.apply(state, output),
+            Self::ForgetNamespace(c) => c.apply(state),
             Self::ForgetWorker(c) => c.apply(state, output),
             Self::RefuseEvent(c) => c.apply(state, output),
             Self::ReturnWorker(c) => c.apply(state, output),

@@ -2,8 +2,10 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::format::Since;
 use crate::state::State;
 use crate::types::bundle::{BUNDLES_MAX, Bundle, BundleId};
+use crate::types::id::LogIndex;
 use crate::types::rejection::Rejection;
 use crate::types::reply::Reply;
 
@@ -18,16 +20,25 @@ pub struct PutBundle {
     pub bytes: u64,
     /// The number of files in the archive.
     pub files: u64,
+    /// The entry that created the uploader's namespace, or zero for `default`. A new bundle counts
+    /// toward the limit of that namespace.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub uploader: Since<3, LogIndex>,
 }
 
 impl PutBundle {
     pub(super) fn apply(self, state: &mut State) -> Result<Reply, Rejection> {
-        let Self { id, bytes, files } = self;
+        let Self { id, bytes, files, uploader } = self;
         let created_at = state.now();
         if let Some(found) = state.bundles.0.get_mut(&id) {
             found.created_at = created_at;
-        } else if state.bundles.len() < BUNDLES_MAX {
-            state.bundles.0.insert(id, Bundle { bytes, files, created_at, last_used: None });
+        } else if state.bundles.len() < BUNDLES_MAX
+            || state.bundles.values().filter(|it| it.uploader == uploader).count() < BUNDLES_MAX
+        {
+            state
+                .bundles
+                .0
+                .insert(id, Bundle { bytes, files, created_at, last_used: None, uploader });
         } else {
             return Err(Rejection::TooManyBundles { bundles_max: BUNDLES_MAX as u64 });
         }

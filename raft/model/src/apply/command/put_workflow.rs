@@ -24,10 +24,12 @@ pub struct PutWorkflow {
 
 impl PutWorkflow {
     pub(super) fn apply(self, state: &mut State, output: &mut Output) -> Result<Reply, Rejection> {
-        let Self { name, definition, expected } = self;
+        let Self { name, mut definition, expected } = self;
         state.check_owner(&name)?;
+        definition.place_in(&name.namespace());
         definition.validate().map_err(Rejection::BadDefinition)?;
         state.check_bundle(&definition)?;
+        state.check_boundary(&definition)?;
         let found = state.workflows.get(&name).map(Workflow::tag);
         if let Some((expected, current)) = VersionTag::mismatch(expected, found) {
             return Err(Rejection::VersionMismatch { workflow: name, expected, current });

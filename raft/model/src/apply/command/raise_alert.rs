@@ -3,8 +3,10 @@
 use serde::{Deserialize, Serialize};
 
 use crate::apply::alert;
+use crate::format::Since;
 use crate::state::State;
 use crate::types::alert::{AlertKind, Subject};
+use crate::types::namespace::Namespace;
 use crate::types::rejection::Rejection;
 use crate::types::reply::Reply;
 
@@ -19,11 +21,14 @@ pub struct RaiseAlert {
     pub node: u64,
     /// Human-readable details.
     pub detail: String,
+    /// The namespace whose channels are notified.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub namespace: Since<3, Namespace>,
 }
 
 impl RaiseAlert {
     pub(super) fn apply(self, state: &mut State) -> Result<Reply, Rejection> {
-        let Self { kind, node, detail } = self;
+        let Self { kind, node, detail, namespace } = self;
         let is_known = match kind {
             AlertKind::NodeLost => !state.lost_nodes.insert(node),
             AlertKind::NodeBack => !state.lost_nodes.remove(&node),
@@ -38,7 +43,7 @@ impl RaiseAlert {
         if is_known {
             return Ok(Reply::Done);
         }
-        alert::for_cluster(state, kind, Subject::Node(node), detail);
+        alert::for_namespace(state, &namespace, kind, Subject::Node(node), detail);
         Ok(Reply::Done)
     }
 }

@@ -50,6 +50,7 @@ impl ShareSetting {
         {
             return Err(NamespaceError::AlreadyShared { kind, other: other.clone() }.into());
         }
-        Ok(())
+        let owner = name.namespace();
+        state.check_unused(kind, name, |it| !it.is_in(&owner) && !with.includes(it.namespace_str()))
     }
 }

@@ -105,8 +105,10 @@ impl StartBackfill {
             let dependents = (segments.len() - 1) as u64;
             return Err(Rejection::BadBackfill { instants: count as u64, parallel, dependents });
         }
-        let surplus = (state.backfills.len() + segments.len()).saturating_sub(BACKFILLS_MAX);
-        let finished = state.backfills.iter().filter(|(_, found)| found.is_finished());
+        let owner = segments[0].schedule.workflow.namespace();
+        let own = || state.backfills.iter().filter(|(_, it)| it.schedule.workflow.is_in(&owner));
+        let surplus = (own().count() + segments.len()).saturating_sub(BACKFILLS_MAX);
+        let finished = own().filter(|(_, found)| found.is_finished());
         let oldest: Vec<BackfillId> = finished.map(|(&id, _)| id).take(surplus).collect();
         if oldest.len() < surplus {
             return Err(Rejection::TooManyBackfills);

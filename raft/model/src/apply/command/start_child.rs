@@ -89,7 +89,7 @@ impl StartChild {
         #[rustfmt::skip]
         let parent = Parent {
             task, name: spec.id.clone(), attempt, depth, is_awaited: true, timeout: None,
-            deadline: None, items: None,
+            deadline: None, items: None, is_foreign: Since(false),
             vars_hash: Since(parent_run.vars_hash().filter(|_| has_dates)),
         };
         let (new, parent, made) = match (work, &spec.action) {
@@ -103,10 +103,15 @@ impl StartChild {
                 ChildWork::Workflow { version, params, concurrency_key, env, head_start },
                 Action::Workflow(call),
             ) if spec.for_each.is_none() => {
-                let (timeout, deadline) = (spec.timeout, spec.deadline);
-                let parent = Parent { is_awaited: call.is_awaited, timeout, deadline, ..parent };
-                let (new, made) =
-                    sub_workflow_run(state, spec, call, (version, head_start), params, &env)?;
+                let parent = calling_parent(state, parent_run, (spec, call), parent)?;
+                let (new, made) = sub_workflow_run(
+                    state,
+                    (spec, call),
+                    &parent,
+                    (version, head_start),
+                    params,
+                    &env,
+                )?;
                 let is_within = is_in_group(state, task.run, &new.workflow, &concurrency_key);
                 let counts = !(parent.is_awaited && is_within);
                 let is_preemptible = inherits_preemptible(state, task.run);
@@ -121,7 +126,7 @@ impl StartChild {
         };
         let trigger = Trigger::Task { since: parent_run.data_since() };
         let (logical_time, version) = (parent_run.logical_time, new.version);
-        let priority = parent_run.priority;
+        let priority = inherited_priority(parent_run, &made);
         let mut new = Run { priority, trigger, logical_time, ..new };
 
         state.dequeue(task);
@@ -142,6 +147,25 @@ impl StartChild {
         child::begin(state, output, run, new, parent);
         Ok(Reply::RunStarted { run, version })
     }
+}
+
+/// Completes the link to a task that calls a workflow, if the task may call it.
+fn calling_parent(
+    state: &State,
+    parent_run: &Run,
+    (spec, call): (&TaskDefinition, &Call),
+    parent: Parent,
+) -> Result<Parent, Rejection> {
+    state.check_task_grants(parent.task)?;
+    let is_foreign = Since(call.workflow.namespace_str() != parent_run.workflow.namespace_str());
+    let (timeout, deadline) = (spec.timeout, spec.deadline);
+    Ok(Parent { is_awaited: call.is_awaited, timeout, deadline, is_foreign, ..parent })
+}
+
+/// A caller from another namespace cannot raise a run above the owner's other work.
+fn inherited_priority(parent_run: &Run, child: &Definition) -> i32 {
+    let is_own = parent_run.workflow.is_in(&child.namespace);
+    if is_own { parent_run.priority } else { parent_run.priority.min(child.priority.max(0)) }
 }
 
 /// Checks that the new run will eventually start. `parent_run` is the parent that would wait for
@@ -192,8 +216,8 @@ fn items_run(
 /// variables that the task passes down.
 fn sub_workflow_run(
     state: &State,
-    spec: &TaskDefinition,
-    call: &Call,
+    (spec, call): (&TaskDefinition, &Call),
+    parent: &Parent,
     (version, head_start): (u32, ReusedTasks),
     params: Json,
     env: &BTreeMap<String, String>,
@@ -213,7 +237,8 @@ fn sub_workflow_run(
     let (labels, pause) = (definition.labels.clone(), found.pause.clone());
     let first = head_start.first;
     let tasks = head_start.tasks(&definition, state.stamp())?;
-    let made = definition.called_by(spec, env).map_err(Rejection::BadDefinition)?;
+    let made = if *parent.is_foreign { Ok(None) } else { definition.called_by(spec, env) };
+    let made = made.map_err(Rejection::BadDefinition)?;
     let id = made.as_ref().map_or(pinned.definition, Definition::id);
     let new = Run::new(workflow, version, id, tasks, state.stamp());
     Ok((Run { params, labels, pause, first, ..new }, made.map_or(definition, Arc::new)))

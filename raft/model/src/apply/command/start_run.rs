@@ -198,7 +198,12 @@ impl StartRun {
     }
 
     // Schedules, backfills and triggers store the message of any rejection returned here.
-    pub(super) fn apply(self, state: &mut State, output: &mut Output) -> Result<Reply, Rejection> {
+    pub(super) fn apply(
+        mut self,
+        state: &mut State,
+        output: &mut Output,
+    ) -> Result<Reply, Rejection> {
+        place(state, &mut self.source)?;
         let stored = stored_definition(state, &self.source);
         // The order of the rejections is part of the format, so these two are returned later.
         let found = look_up(state, &self.source, stored.as_deref());
@@ -249,6 +254,23 @@ impl StartRun {
         propagate::create_run(state, output, run, new);
         Ok(Reply::RunStarted { run, version })
     }
+}
+
+/// Puts a definition that the command includes into the namespace of its workflow.
+fn place(state: &State, source: &mut WorkflowSource) -> Result<(), Rejection> {
+    let (name, definition, is_new) = match source {
+        WorkflowSource::Stored { .. } => return Ok(()),
+        WorkflowSource::Executed { name, definition, .. } => (name, definition, false),
+        WorkflowSource::Inline { name, definition }
+        | WorkflowSource::Unsaved { name, definition } => (name, definition, true),
+    };
+    state.check_owner(name)?;
+    definition.place_in(&name.namespace());
+    // A rerun may keep the results of the tasks that needed a grant.
+    if is_new {
+        state.check_boundary(definition)?;
+    }
+    Ok(())
 }
 
 /// Truncates the free text in a trigger to the stored limit.

@@ -11,7 +11,7 @@ use crate::plan::ticks::Ticks;
 use crate::state::State;
 use crate::types::calendar::calendar;
 use crate::types::id::{Name, UnixMs};
-use crate::types::setting::{SettingKind, Settings};
+use crate::types::setting::Settings;
 use crate::types::workflow::{Definition, EventSource, ExpectedResult, ScheduleDefinition};
 
 /// The longest chain of triggers through which a workflow inherits scheduled times.
@@ -52,8 +52,9 @@ impl Timetable {
         let mut all: Vec<_> = scheduled.map(|it| (it.version.created_at, it.schedules)).collect();
         all.reverse();
         all.dedup_by_key(|(_, schedules)| *schedules);
+        let calendars = state.calendars_for(&owner.namespace(), all.iter().flat_map(|it| it.1));
         let versions = all.into_iter().map(|(at, schedules)| (at, schedules.to_vec())).collect();
-        Some(Self { versions, calendars: state.settings(SettingKind::Calendar) })
+        Some(Self { versions, calendars })
     }
 
     /// Returns up to `limit` times, newest first. `intervals` reads the data intervals of the dates

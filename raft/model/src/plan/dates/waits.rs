@@ -7,6 +7,7 @@ use crate::state::State;
 use crate::types::date::{Date, DateState};
 use crate::types::date_record::hash_vars;
 use crate::types::id::{Name, TaskId, UnixMs};
+use crate::types::namespace_record::Access;
 use crate::types::task::TaskEnd;
 use crate::types::wait::{DependencyWindow, Lookup, ObservedRun, Progress};
 use crate::types::workflow::{Definition, Dependency, ExpectedResult, Term};
@@ -144,6 +145,11 @@ impl Dates<'_> {
         let (since, zone) = (start.trigger.since(at), definition.timezone.as_deref());
         let terms = wait.terms().map(|term| {
             let Term::Runs(wanted) = term else { return Ok(None) };
+            if self.read(|it| {
+                it.check_grant(&definition.namespace, Access::Wait, &wanted.workflow).is_err()
+            }) {
+                return Ok(Some(wanted));
+            }
             for range in window_ranges(&wanted.window, at, since, zone) {
                 let (from, to, lookup) = (range.start, range.end, Since::default());
                 let mut window = DependencyWindow { from, to, latest: None, lookup };

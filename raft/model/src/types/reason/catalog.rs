@@ -92,6 +92,8 @@ reasons! {
         frozen Note "it has waited as long as it may";
     awaited_workflow_deleted(workflow: Word) => "the workflow {workflow} was deleted",
         frozen Note "the workflow {workflow} was deleted";
+    grant_missing(namespace: Word, workflow: Word) =>
+        "namespace {namespace} no longer has a grant for workflow {workflow}; ask its owner";
     awaited_run_did_not_succeed(run: Word, workflow: Word) =>
         "run {run} of {workflow} did not succeed",
         frozen Note "run {run} of {workflow} did not succeed";

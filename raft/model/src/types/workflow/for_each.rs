@@ -46,6 +46,7 @@ impl Definition {
             on_failure: if each.fail_fast { OnFailure::Stop } else { OnFailure::Continue },
             tasks: (0..count).map(one).collect(),
             bundle: self.bundle,
+            namespace: self.namespace.clone(),
             ..Self::default()
         }
     }

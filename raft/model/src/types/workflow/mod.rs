@@ -8,6 +8,7 @@ mod concurrency;
 mod for_each;
 mod graph;
 mod limits;
+mod references;
 mod requirements;
 mod retention;
 mod retry;
@@ -154,7 +155,8 @@ pub struct Definition {
     /// of a template's inputs.
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     pub keeps_types: Since<3, bool>,
-    /// The namespace of the workflow, in which the names of settings are looked up.
+    /// The namespace of the workflow, in which the names of settings are looked up. Set it with
+    /// [`place_in`](Self::place_in).
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     pub namespace: Since<3, Namespace>,
 }

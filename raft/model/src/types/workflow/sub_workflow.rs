@@ -37,7 +37,8 @@ impl Definition {
         let mut called = self.clone();
         for task in &mut called.tasks {
             add(&mut task.demand.labels, labels);
-            if let Action::Workflow(_) = task.action {
+            if matches!(&task.action, Action::Workflow(call) if call.workflow.is_in(&self.namespace))
+            {
                 add(&mut task.env, env);
             }
         }

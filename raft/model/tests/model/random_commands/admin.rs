@@ -17,7 +17,12 @@ impl RandomCommands {
     pub(super) fn alert_command(&mut self, state: &State) -> Command {
         if self.rng.percent(20) {
             let (kind, detail) = (*self.rng.pick(&AlertKind::ALL), "\u{e4}".repeat(400));
-            return Command::RaiseAlert(RaiseAlert { kind, node: self.rng.below(3), detail });
+            return Command::RaiseAlert(RaiseAlert {
+                kind,
+                node: self.rng.below(3),
+                detail,
+                namespace: Default::default(),
+            });
         }
         let in_flight = state.outgoing().next().map(|(name, message)| (name.clone(), message.id));
         let (channel, message) = in_flight.unwrap_or_else(|| (self.workflow(), MessageId(2)));

@@ -46,7 +46,12 @@ pub(super) fn channel(args: &mut Args<'_>) -> Outcome<Channel> {
 
 pub(super) fn raise(args: &mut Args<'_>) -> Outcome<RaiseAlert> {
     let (kind, node) = (kind(required(args, "kind")?)?, next(args, "node")?);
-    Ok(RaiseAlert { kind, node, detail: args.next_pos().unwrap_or_default().to_owned() })
+    Ok(RaiseAlert {
+        kind,
+        node,
+        detail: args.next_pos().unwrap_or_default().to_owned(),
+        namespace: Default::default(),
+    })
 }
 
 /// Records the delivery of the message in flight, unless the line names another.

@@ -110,6 +110,7 @@ mod retention;
 mod schedule;
 mod setting;
 mod show;
+mod tenancy;
 mod token;
 mod worker;
 
@@ -176,6 +177,7 @@ impl goldenscript::Runner for Script {
             "pools" => self.show_pools(),
             "mailboxes" => self.show_mailboxes(),
             "accounts" => account::show(&self.replicas.state),
+            "namespaces" => tenancy::show(&self.replicas.state)?,
             "tokens" => token::show(&self.replicas.state),
             "why" => self.show_obstacle(args.next_pos())?,
             "happened" => self.show_due_triggers(),

@@ -42,7 +42,12 @@ pub(super) fn inline(name: Name, line: &str, args: &mut Args<'_>) -> Outcome<Wor
 /// Parses `upload NUMBER [bytes=N]`.
 pub(super) fn upload(args: &mut Args<'_>) -> Outcome<PutBundle> {
     let id = bundle_id(next(args, "bundle")?);
-    Ok(PutBundle { id, bytes: take(args, "bytes")?.unwrap_or(1_024), files: 1 })
+    Ok(PutBundle {
+        id,
+        bytes: take(args, "bytes")?.unwrap_or(1_024),
+        files: 1,
+        uploader: Default::default(),
+    })
 }
 
 /// Parses `set_bundle WORKFLOW VERSION NUMBER`.
@@ -53,7 +58,14 @@ pub(super) fn set_bundle(args: &mut Args<'_>) -> Outcome<SetBundle> {
 
 /// Parses `uploads COUNT`. `repeat` would parse a line for each, which is too slow at the limit.
 pub(super) fn uploads(args: &mut Args<'_>) -> Outcome<Vec<Request>> {
-    let upload = |at| Command::PutBundle(PutBundle { id: bundle_id(at), bytes: 1, files: 1 });
+    let upload = |at| {
+        Command::PutBundle(PutBundle {
+            id: bundle_id(at),
+            bytes: 1,
+            files: 1,
+            uploader: Default::default(),
+        })
+    };
     Ok((1..=next::<u32>(args, "count")?).map(upload).map(Request::from).collect())
 }
 

@@ -9,10 +9,10 @@ use std::sync::Arc;
 use goldenscript::{ArgumentConsumer, Context};
 use quorate_model::command::{
     AdvanceBackfill, AdvanceClock, BeginWait, BeginWorkerShutdown, CancelRun, CancelWorkerShutdown,
-    ChildWork, DecideTask, DeletePool, DeleteUser, DeleteWorkflow, FailTask, ForgetWorker,
-    MintNodeId, NoteTokenUse, PauseRun, PauseSchedule, PauseWorkflow, PreemptTask, PutWorkflow,
-    ReleaseTask, RequestApproval, ResumeRun, ResumeSchedule, ResumeWorkflow, RevokeToken, SkipTask,
-    StartChild, StartRun, TakeBranch, TakeOutputs, WorkflowSource,
+    ChildWork, DecideTask, DeletePool, DeleteUser, DeleteWorkflow, FailTask, ForgetNamespace,
+    ForgetWorker, MintNodeId, NoteTokenUse, PauseRun, PauseSchedule, PauseWorkflow, PreemptTask,
+    PutWorkflow, ReleaseTask, RequestApproval, ResumeRun, ResumeSchedule, ResumeWorkflow,
+    RevokeToken, SkipTask, StartChild, StartRun, TakeBranch, TakeOutputs, WorkflowSource,
 };
 use quorate_model::plan::RerunScope;
 use quorate_model::workflow::{Concurrency, Definition, OnFailure, Param, ParamKind, Rules};
@@ -90,7 +90,7 @@ impl Script {
         Ok(match verb {
             "put" => Command::PutWorkflow(put(args)?),
             "delete" => {
-                let (name, expected) = (next(args, "name")?, expected(args)?);
+                let (name, expected) = (super::tenancy::stored(args)?, expected(args)?);
                 Command::DeleteWorkflow(DeleteWorkflow { name, expected })
             }
             "start" => Command::StartRun(Box::new(self.start(args)?)),
@@ -187,6 +187,9 @@ impl Script {
             }
             "set" => Command::PutSetting(setting::set(args)?),
             "unset" => Command::DeleteSetting(setting::unset(args)?),
+            "ns" => Command::ChangeNamespace(super::tenancy::change(args)?),
+            "purged" => Command::ForgetNamespace(ForgetNamespace { name: next(args, "name")? }),
+            "share" => Command::ShareSetting(super::tenancy::share(args)?),
             "raise" => Command::RaiseAlert(alert::raise(args)?),
             "deliver" => Command::RecordDelivery(alert::deliver(&self.replicas.state, args)?),
             "resolve" => Command::ResolveDate(alert::resolve(args)?),
@@ -213,7 +216,7 @@ impl Script {
 
     fn start(&mut self, args: &mut Args<'_>) -> Outcome<StartRun> {
         let run = names::run(required(args, "run")?)?;
-        let name: Name = next(args, "workflow")?;
+        let name = super::tenancy::stored(args)?;
         let state = &self.replicas.state;
         let source = match args.next_pos() {
             Some(line) => project::inline(name, line, args)?,
@@ -389,7 +392,7 @@ fn intervene(verb: &str, args: &mut Args<'_>) -> Outcome<Command> {
 }
 
 fn put(args: &mut Args<'_>) -> Outcome<PutWorkflow> {
-    let name = next(args, "name")?;
+    let name = super::tenancy::stored(args)?;
     let mut definition = notation::workflow(required(args, "tasks")?)?;
     definition.timeout = take(args, "timeout")?.map(DurationMs);
     definition.deadline = take(args, "deadline")?.map(DurationMs);

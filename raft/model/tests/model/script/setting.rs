@@ -11,7 +11,7 @@ use super::propose::{Args, expected, labels, next, required, take};
 use super::{Outcome, alert};
 
 /// Parses the kind of a setting.
-fn kind(args: &mut Args<'_>) -> Outcome<SettingKind> {
+pub(super) fn kind(args: &mut Args<'_>) -> Outcome<SettingKind> {
     Ok(match required(args, "kind")? {
         "variable" => SettingKind::Variable,
         "environment" => SettingKind::Environment,
@@ -25,13 +25,13 @@ fn kind(args: &mut Args<'_>) -> Outcome<SettingKind> {
 /// Deletes a variable, an environment or a secret.
 pub(super) fn unset(args: &mut Args<'_>) -> Outcome<DeleteSetting> {
     let kind = kind(args)?;
-    Ok(DeleteSetting { kind, name: next(args, "name")?, expected: expected(args)? })
+    Ok(DeleteSetting { kind, name: super::tenancy::stored(args)?, expected: expected(args)? })
 }
 
 /// Sets a variable, an environment or a secret.
 pub(super) fn set(args: &mut Args<'_>) -> Outcome<PutSetting> {
     let kind = kind(args)?;
-    let name = next(args, "name")?;
+    let name = super::tenancy::stored(args)?;
     let expected = expected(args)?;
     let bytes = take::<usize>(args, "bytes")?;
     let value = match kind {

@@ -306,6 +306,7 @@ pub(super) fn plan_line(command: &Command) -> String {
         | Command::AdvanceClock(_)
         | Command::PruneHistory(_)
         | Command::ExpireRuns(_)
+        | Command::ForgetNamespace(_)
         | Command::RefreshWait(_)
         | Command::MintNodeId(_)
         | Command::UpgradeCluster(_)

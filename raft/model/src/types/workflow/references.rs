@@ -1,0 +1,69 @@
+//! The references of a definition to workflows and pools.
+//!
+//! A stored definition holds their stored names, so no reader has to resolve them. The names of
+//! settings stay bare, because templates can compute them and sharing can change their meaning.
+
+use super::{Action, Definition, EventSource, Node, TaskDefinition, Term, Wait};
+use crate::types::id::Name;
+use crate::types::namespace::Namespace;
+use crate::types::namespace_record::Access;
+
+impl Definition {
+    /// Makes this the definition of a workflow in `namespace`. Repeating it changes nothing.
+    pub fn place_in(&mut self, namespace: &Namespace) {
+        let before = std::mem::replace(&mut self.namespace.0, namespace.clone());
+        self.visit_references(|name| {
+            if !before.is_default() {
+                *name = before.relative(name);
+            }
+            if name.is_full() || !namespace.is_default() {
+                *name = namespace.resolve(name);
+            }
+        });
+    }
+
+    fn visit_references(&mut self, visit: impl Fn(&mut Name)) {
+        let visit_wait = |wait: &mut Wait| {
+            for node in &mut wait.condition {
+                if let Node::Term(Term::Runs(dependency)) = node {
+                    visit(&mut dependency.workflow);
+                }
+            }
+        };
+        for task in &mut self.tasks {
+            match &mut task.action {
+                Action::Workflow(call) => visit(&mut call.workflow),
+                Action::Wait(wait) => visit_wait(wait),
+                Action::Work { .. } | Action::Noop | Action::Switch(_) | Action::Approval(_) => {}
+            }
+            task.past.0.iter_mut().for_each(|wait| visit_wait(wait));
+            task.demand.pool.iter_mut().for_each(|pool| visit(&mut pool.name));
+        }
+        for trigger in &mut self.triggers {
+            match &mut trigger.source {
+                EventSource::Runs { workflow, .. } => visit(workflow),
+                EventSource::AllRuns { workflows, .. } => workflows.iter_mut().for_each(&visit),
+                EventSource::Webhook { .. } | EventSource::File { .. } => {}
+            }
+        }
+    }
+
+    /// Returns the workflow that one of the tasks calls, if it belongs to another namespace.
+    #[must_use]
+    pub fn foreign_callee<'a>(&self, task: &'a TaskDefinition) -> Option<&'a Name> {
+        task.callee().filter(|workflow| !workflow.is_in(&self.namespace))
+    }
+}
+
+impl TaskDefinition {
+    fn callee(&self) -> Option<&Name> {
+        if let Action::Workflow(call) = &self.action { Some(&call.workflow) } else { None }
+    }
+
+    /// Returns the workflows that the task calls or waits for.
+    pub(crate) fn used_workflows(&self) -> impl Iterator<Item = (Access, &Name)> {
+        let awaited = self.wait().into_iter().flat_map(Wait::dependencies);
+        let called = self.callee().map(|workflow| (Access::Call, workflow));
+        awaited.map(|dependency| (Access::Wait, &dependency.workflow)).chain(called)
+    }
+}

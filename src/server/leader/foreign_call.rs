@@ -1,0 +1,73 @@
+//! Limits the parameters of a call from another namespace. Like an operator, the caller must not
+//! avoid an approval or redirect a secret. It must not select one of the owner's secrets either.
+
+use std::sync::Arc;
+
+use quorate_api::spec::safeguard::{ALLOW_OVERRIDES, Analysis, Gates, Surroundings, allowed};
+use quorate_model::workflow::{Approval, Call, Definition, ParamKind};
+use quorate_model::{Name, SettingKind, Settings, State};
+use serde_json::{Map, Value};
+
+/// A caller without any role in the namespace of the called workflow.
+struct Outsider<'a>(&'a State);
+
+impl Surroundings for Outsider<'_> {
+    fn callee(&self, call: &Call) -> Option<Arc<Definition>> {
+        let latest = self.0.workflows().get(&call.workflow)?.latest().0;
+        self.0.version_definition(&call.workflow, call.version.unwrap_or(latest))
+    }
+
+    fn environments(&self) -> Settings {
+        self.0.settings(SettingKind::Environment)
+    }
+
+    fn variables(&self) -> Settings {
+        self.0.settings(SettingKind::Variable)
+    }
+
+    fn may_answer(&self, _: &Approval) -> bool {
+        false
+    }
+
+    fn may_edit(&self, _: &Name) -> bool {
+        false
+    }
+}
+
+/// Refuses a given parameter that the owner of the `called` workflow has not released.
+pub(super) fn check_params(
+    state: &State,
+    called: &Definition,
+    given: &Map<String, Value>,
+) -> Result<(), String> {
+    if given.is_empty() {
+        return Ok(());
+    }
+    let outsider = Outsider(state);
+    let analysis = Analysis::new(&outsider);
+    let conditions = analysis.conditions(called, &Gates::new(called, analysis.gates(called), true));
+    let destinations = analysis.destinations(called, false);
+    for (name, value) in given {
+        let (input, param) = (format!("params.{name}"), called.params.get(name.as_str()));
+        let is_default =
+            param.and_then(|it| it.default.as_ref()).is_some_and(|it| it.value() == *value);
+        let is_secret =
+            param.is_some_and(|it| it.kind == ParamKind::Secret && it.rules.choices.is_empty());
+        let effect = if is_default {
+            continue;
+        } else if is_secret && !allowed(called).contains(&input) {
+            "which secret is used"
+        } else if destinations.iter().any(|it| it.input == input) {
+            "where a secret is sent"
+        } else if conditions.iter().any(|it| it.input == input) {
+            "whether an approval is required"
+        } else {
+            continue;
+        };
+        return Err(format!(
+            "another namespace may not set {input}, which decides {effect}; the workflow's author \
+             can allow it with `{ALLOW_OVERRIDES}: [{input}]`"
+        ));
+    }
+    Ok(())
+}
