@@ -420,4 +420,5 @@ fn calendar_example_excludes_days(user: &User) {
 }
 
 /// HMAC-SHA256 of the body above with the secret above.
-const SIGNATURE: &str = "4e0c1698f03003b2d6a7f5fda3271ba990f4c9a431d9a8e5b904992e21ee1578";
+pub(crate) const SIGNATURE: &str =
+    "4e0c1698f03003b2d6a7f5fda3271ba990f4c9a431d9a8e5b904992e21ee1578";

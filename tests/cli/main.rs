@@ -6,6 +6,7 @@ mod access;
 mod alerts;
 mod artifacts;
 mod backup;
+mod boundaries;
 mod bulk;
 mod caps;
 mod control;

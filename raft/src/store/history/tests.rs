@@ -56,6 +56,38 @@ fn definition_is_deleted_with_its_last_run_in_any_order() {
 }
 
 #[test]
+fn patterns_and_purges_stay_in_their_namespace() {
+    let dir = tempfile::tempdir().unwrap();
+    let history = History::open(dir.path()).unwrap();
+    store_runs(&history, 1);
+    let names = ["w::a", "w::b", "w::c", "wx::a"].map(|it| Name::parse_full(it).unwrap());
+    for (number, name) in (2..).zip(&names) {
+        let mut run = ArchivedRun { id: id(number), ..history.get(id(1)).unwrap().unwrap() };
+        Arc::make_mut(&mut run.run).workflow = name.clone();
+        history.stage(&[run]);
+    }
+    let count = |pattern: &str| {
+        let query =
+            HistoryQuery { workflows: vec![pattern.into()], limit: 9, ..Default::default() };
+        history.list(&query).unwrap().len()
+    };
+    for _ in ["staged", "stored"] {
+        assert_eq!(["*", "w*", "default::*", "w::*", "w::a*"].map(count), [5, 1, 1, 3, 1]);
+        history.store_staged().unwrap();
+    }
+    assert_eq!(history.workflows().unwrap()[1..], names);
+
+    let dates = |name: &Name| history.date_records(name, UnixMs(0)..UnixMs(9), 9).unwrap().len();
+    let mut next = Some(history.plan_expiry(vec![id(3), id(4), id(5)], |_| true).unwrap());
+    while let Some(expiry) = next {
+        history.expire(&expiry).unwrap();
+        history.prune(&expiry.runs).unwrap();
+        next = history.plan_purge(&"w".parse().unwrap()).unwrap();
+    }
+    assert_eq!((count("*"), names.each_ref().map(dates)), (1, [0, 0, 0, 1]));
+}
+
+#[test]
 fn run_is_read_once_although_other_runs_are_read_in_between() {
     let dir = tempfile::tempdir().unwrap();
     let history = History::open(dir.path()).unwrap();
