@@ -45,11 +45,11 @@ use quorate_server::metrics_history::MetricsHistory;
 use quorate_server::notifier::Notifier;
 use quorate_server::oidc;
 use quorate_server::retention::Retainer;
-use quorate_server::services::Services;
+use quorate_server::services::{HiddenPaths, Services};
 use quorate_server::tls::HttpsError;
 use quorate_server::traces::{self, Tracer};
 use quorate_worker::discovery::{self, SeedServers};
-use quorate_worker::isolation::make_private;
+use quorate_worker::isolation::{Boundaries, make_private};
 use quorate_worker::{Worker, WorkerHandle, WorkerOptions, capacity};
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
@@ -232,6 +232,7 @@ impl Server {
         let services = Services {
             node: node.clone(), election_timeout: config.election_timeout,
             listener, acceptor, sessions: Arc::clone(&sessions), notifier, caps, files, samples,
+            hidden: hidden_paths(&config)?,
         };
         services.spawn(&tasks, &stop);
         tasks.spawn(access.maintain(&config, stop.clone()));
@@ -280,6 +281,13 @@ impl Server {
         self.stop.cancel();
         self.tasks.wait().await;
     }
+}
+
+/// Returns the paths that a task on this node could not see, whether or not it has a worker.
+fn hidden_paths(config: &Config) -> Result<HiddenPaths, StartError> {
+    let all = Boundaries::new(&config.isolation_policy(config.protected_paths()), &config.data);
+    let all = all.map_err(|error| StartError::Copies(config.data.clone(), error))?;
+    Ok(Arc::new(move |namespace| all.hidden_from(namespace)))
 }
 
 /// Returns the task that reloads the node's cluster keys.

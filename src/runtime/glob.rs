@@ -7,6 +7,7 @@
 //! escaping.
 
 mod braces;
+mod excluded;
 mod name;
 mod pattern;
 
@@ -16,6 +17,7 @@ use std::fs::{self, FileType, Metadata};
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
+pub use excluded::Excluded;
 pub use pattern::{Cursor, Directories, Hidden, Pattern};
 use quorate_api::artifact_list::has_wildcard;
 
@@ -40,7 +42,19 @@ pub struct Matches {
 ///
 /// A human-readable reason if the search exceeds a limit.
 pub fn find_files(text: &str, directories: Directories) -> Result<Matches, String> {
+    find_visible(text, directories, &Excluded::default())
+}
+
+/// Like [`find_files`], for a process that searches on behalf of a workflow and is not isolated.
+pub fn find_visible(
+    text: &str,
+    directories: Directories,
+    excluded: &Excluded,
+) -> Result<Matches, String> {
     let (mut found, mut visited) = (Matches::default(), 0);
+    if excluded.blocks(Path::new(text)) {
+        return Ok(found);
+    }
     if !has_wildcard(text)
         && let Ok(metadata) = fs::metadata(text)
     {
@@ -65,6 +79,9 @@ pub fn find_files(text: &str, directories: Directories) -> Result<Matches, Strin
                 continue;
             }
             let Some(target) = found.check(Path::new(&path), fs::metadata(&path)) else { continue };
+            if excluded.has(&target) || kind.is_symlink() && excluded.holds_target(path.as_ref()) {
+                continue;
+            }
             let is_directory = target.is_dir();
             if target.is_file() && next.matches_file() || is_directory && next.matches_directory() {
                 found.files.push((PathBuf::from(&path), target));
@@ -116,12 +133,14 @@ impl Matches {
 
 /// Returns the metadata of everything under a directory, up to [`FILES_MAX`] entries. The times of
 /// the directory itself do not change while a file in it grows.
-pub fn contents(directory: &Path) -> Vec<Metadata> {
+pub fn contents(directory: &Path, excluded: &Excluded) -> Vec<Metadata> {
     let (mut found, mut pending) = (Vec::new(), vec![directory.to_owned()]);
     while let Some(directory) = pending.pop() {
         let entries = fs::read_dir(directory).into_iter().flatten().flatten();
         for entry in entries.take(FILES_MAX - found.len()) {
-            let Ok(metadata) = entry.metadata() else { continue };
+            let Some(metadata) = entry.metadata().ok().filter(|it| !excluded.has(it)) else {
+                continue;
+            };
             pending.extend(metadata.is_dir().then(|| entry.path()));
             found.push(metadata);
         }

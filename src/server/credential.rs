@@ -6,7 +6,9 @@
 use std::time::Duration;
 
 use quorate_api::worker_credential::verify;
-use quorate_model::{CredentialId, CredentialVerifier, Name, State, WorkerId};
+use quorate_model::{
+    CredentialId, CredentialVerifier, Effect, Epoch, Name, RunId, State, WorkerId,
+};
 use quorate_raft::Node;
 use quorate_raft::codec::{FrameError, Unverified};
 use quorate_runtime::output::replicas::FileConnection;
@@ -41,6 +43,21 @@ impl Principal {
         let found = state.workers().get(&worker);
         self.is_valid(state)
             && found.is_some_and(|found| found.credential.as_ref() == Some(&self.name))
+    }
+
+    /// Whether the credential may have the files and secrets of a live run. Placement ensures this,
+    /// but a replacement credential may be reserved for fewer namespaces.
+    pub(super) fn serves(&self, state: &State, run: RunId) -> bool {
+        let found = state.worker_credentials().get(&self.name).zip(state.runs().get(&run));
+        found.is_some_and(|(credential, run)| credential.serves(run.workflow.namespace_str()))
+    }
+
+    /// Whether the worker may keep a registration, and the attempts that started under it.
+    pub(super) fn may_resume(&self, state: &State, worker: WorkerId, epoch: Epoch) -> bool {
+        let may_keep = |(Effect::Start(one) | Effect::Stop(one, _)): Effect| {
+            one.epoch != epoch || self.serves(state, one.task.run)
+        };
+        self.may_run(state, worker) && state.outstanding_of(worker).into_iter().all(may_keep)
     }
 
     /// Whether the credential owns the worker and allows all its labels. A replacement credential

@@ -26,11 +26,11 @@ use quorate_model::command::RefuseEvent;
 use quorate_model::plan::ResolvedTrigger;
 use quorate_model::workflow::EventSource;
 use quorate_model::{
-    Command, DurationMs, Rejection, Request, RunId, SettingKind, Settings, State, TriggerName,
-    TriggerState, UnixMs,
+    Command, DurationMs, Namespace, Rejection, Request, RunId, SettingKind, Settings, State,
+    TriggerName, TriggerState, UnixMs,
 };
 use quorate_raft::{Node, platform};
-use quorate_runtime::glob::{self, Directories};
+use quorate_runtime::glob::{self, Directories, Excluded};
 use serde_json::json;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
@@ -63,6 +63,16 @@ const LISTINGS_MAX: usize = 16;
 
 /// A bucket may be unreachable for this long before its trigger reports an error.
 const OUTAGE_MAX: Duration = Duration::from_secs(300);
+
+/// Returns the paths that this machine hides from the tasks of a namespace. Blocks.
+pub type HiddenPaths = Arc<dyn Fn(&Namespace) -> std::io::Result<Vec<PathBuf>> + Send + Sync>;
+
+/// The place that a loop polls.
+#[derive(Clone, Copy)]
+enum Source<'a> {
+    Disk(&'a HiddenPaths),
+    Bucket(&'a Lister),
+}
 
 /// A match of a trigger's pattern.
 struct Arrival {
@@ -105,22 +115,34 @@ struct LastPoll {
     unreadable: BTreeSet<String>,
     /// Since when the bucket has been unreachable.
     outage: Option<Instant>,
+    /// The paths that the search left out.
+    excluded: Excluded,
 }
 
 /// Polls for files until the node stops.
-pub(crate) async fn watch(node: Node, caps: Arc<Caps>, lister: Lister, stop: CancellationToken) {
+pub(crate) async fn watch(
+    node: Node,
+    caps: Arc<Caps>,
+    lister: Lister,
+    hidden: HiddenPaths,
+    stop: CancellationToken,
+) {
     let both = async {
         // Separate loops, so that slow services do not delay the triggers on local files.
-        tokio::join!(poll_all(&node, &caps, None), poll_all(&node, &caps, Some(&lister)))
+        tokio::join!(
+            poll_all(&node, &caps, Source::Disk(&hidden)),
+            poll_all(&node, &caps, Source::Bucket(&lister))
+        )
     };
     stop.run_until_cancelled(both).await;
 }
 
-/// Polls the triggers on buckets if there is a `lister`, and otherwise those on local files.
-async fn poll_all(node: &Node, caps: &Caps, lister: Option<&Lister>) {
+/// Polls the triggers of one source.
+async fn poll_all(node: &Node, caps: &Caps, source: Source<'_>) {
+    let is_bucket = matches!(source, Source::Bucket(_));
     // A trigger has `None` while its poll is running or queued.
     let mut polls: BTreeMap<TriggerName, Option<(Instant, LastPoll)>> = BTreeMap::new();
-    let turns = &Semaphore::new(if lister.is_some() { LISTINGS_MAX } else { 1 });
+    let turns = &Semaphore::new(if is_bucket { LISTINGS_MAX } else { 1 });
     let (mut running, mut tick) = (FuturesUnordered::new(), Instant::now() + POLL_EVERY);
     loop {
         tokio::select! {
@@ -132,10 +154,10 @@ async fn poll_all(node: &Node, caps: &Caps, lister: Option<&Lister>) {
         }
         let now = Instant::now();
         tick = now + POLL_EVERY;
-        if lister.is_some() && !node.leadership().borrow().leads {
+        if is_bucket && !node.leadership().borrow().leads {
             continue;
         }
-        let (found, vars) = node.with_state(|state| triggers(state, lister.is_some()));
+        let (found, vars) = node.with_state(|state| triggers(state, is_bucket));
         polls.retain(|id, idle| idle.is_none() || found.iter().any(|(known, ..)| known == id));
         for (id, trigger, state) in found {
             let idle = polls.entry(id.clone()).or_insert_with(|| Some((now, LastPoll::default())));
@@ -143,7 +165,7 @@ async fn poll_all(node: &Node, caps: &Caps, lister: Option<&Lister>) {
             let vars = vars.clone();
             running.push(async move {
                 let _turn = turns.acquire().await;
-                let delay = poll(node, caps, lister, &trigger, &state, &vars, &mut last).await;
+                let delay = poll(node, caps, source, &trigger, &state, &vars, &mut last).await;
                 (id, (now + delay, last))
             });
         }
@@ -168,7 +190,7 @@ fn triggers(
 async fn poll(
     node: &Node,
     caps: &Caps,
-    lister: Option<&Lister>,
+    source: Source<'_>,
     trigger: &ResolvedTrigger,
     known: &TriggerState,
     vars: &Settings,
@@ -181,9 +203,9 @@ async fn poll(
     };
     // Read the clock first, so that a slow search cannot make a file look older.
     let now = unix_ms(SystemTime::now());
-    let files = match lister {
-        Some(lister) => search_bucket(node, lister, trigger, &path, &mut last.outage).await,
-        None => search(node, trigger, path, &mut last.unreadable).await,
+    let files = match source {
+        Source::Bucket(to) => search_bucket(node, to, trigger, &path, &mut last.outage).await,
+        Source::Disk(hidden) => search(node, hidden, trigger, path, last).await,
     };
     let Some(files) = files else {
         return Duration::from_millis(every.0);
@@ -203,8 +225,7 @@ async fn poll(
             last.handled.insert(name);
             continue;
         }
-        let latest =
-            if shape == Shape::Folder { changed.max(last_change_in(&file).await) } else { changed };
+        let latest = changed.max(last_change_in(&file, shape, &last.excluded).await);
         last.waiting.insert(name.clone(), latest);
         // A file server's clock may be behind ours. If a poll fits in the quiet period, then also
         // require that the last poll saw the same file.
@@ -242,21 +263,33 @@ async fn poll(
     Duration::from_millis(every.0)
 }
 
-/// Returns the matches of `path`, or `None` if the search fails. Logs the read errors that are not
-/// in `logged`.
+/// Returns the matches of `path`, or `None` if the search fails. Logs the read errors that are new
+/// since the `last` poll.
 async fn search(
     node: &Node,
+    hidden: &HiddenPaths,
     trigger: &ResolvedTrigger,
     path: String,
-    logged: &mut BTreeSet<String>,
+    last: &mut LastPoll,
 ) -> Option<Vec<Arrival>> {
-    match platform::blocking(move || glob::find_files(&path, Directories::WithSlash)).await.ok()? {
-        Ok(found) => {
+    let (hidden, namespace) = (Arc::clone(hidden), trigger.workflow.namespace());
+    let find = move || {
+        let paths = hidden(&namespace).map_err(|error| format!("cannot watch {path}: {error}"))?;
+        let excluded = Excluded::new(&paths);
+        if excluded.blocks(Path::new(&path)) {
+            return Err(format!(
+                "cannot watch {path}: the server hides this path from tasks; use another folder"
+            ));
+        }
+        Ok((glob::find_visible(&path, Directories::WithSlash, &excluded)?, excluded))
+    };
+    match platform::blocking(find).await.ok()? {
+        Ok((found, excluded)) => {
             let (workflow, trigger) = (&trigger.workflow, &trigger.name);
-            for reason in found.unreadable.difference(logged) {
+            for reason in found.unreadable.difference(&last.unreadable) {
                 warn!(%workflow, %trigger, %reason, "file trigger may miss files");
             }
-            *logged = found.unreadable;
+            (last.unreadable, last.excluded) = (found.unreadable, excluded);
             Some(found.files.into_iter().map(Arrival::on_disk).collect())
         }
         Err(reason) => {
@@ -290,10 +323,15 @@ async fn search_bucket(
     None
 }
 
-/// Returns the time of the last change under a folder.
-async fn last_change_in(folder: &Path) -> UnixMs {
-    let folder = folder.to_owned();
-    let latest = move || glob::contents(&folder).iter().map(change_time).fold(UnixMs(0), Ord::max);
+/// Returns the time of the last change under a folder, or zero for any other shape.
+async fn last_change_in(folder: &Path, shape: Shape, excluded: &Excluded) -> UnixMs {
+    if shape != Shape::Folder {
+        return UnixMs(0);
+    }
+    let (folder, excluded) = (folder.to_owned(), excluded.clone());
+    let latest = move || {
+        glob::contents(&folder, &excluded).iter().map(change_time).fold(UnixMs(0), Ord::max)
+    };
     platform::blocking(latest).await.unwrap_or(UnixMs(u64::MAX))
 }
 

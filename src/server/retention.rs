@@ -234,7 +234,7 @@ impl RunLimits {
     fn verdict(self, run: RunId, uploads: &UploadStatus) -> Verdict {
         let Self { workflow, age, limits, changed } = self;
         let RetentionLimits { log_age, artifact_age, workflow_bytes, .. } = limits;
-        let quota = workflow_bytes.map(|bytes| (workflow, bytes));
+        let quota = Some((workflow, workflow_bytes.unwrap_or(u64::MAX)));
         match age {
             // No size limit may delete files before the object store has them.
             Some(age) if age <= log_age.max(artifact_age) && uploads.awaits(run, changed) => {

@@ -11,6 +11,7 @@ use tokio_util::task::TaskTracker;
 use crate::acceptor::Acceptor;
 use crate::backend::FileStores;
 use crate::caps::Caps;
+pub use crate::file_triggers::HiddenPaths;
 use crate::leader::{self, Sessions};
 use crate::metrics_history::MetricsHistory;
 use crate::notifier::Notifier;
@@ -36,6 +37,8 @@ pub struct Services {
     pub samples: MetricsHistory,
     /// The longest wait before a follower starts an election.
     pub election_timeout: Duration,
+    /// The paths that file triggers must not see.
+    pub hidden: HiddenPaths,
 }
 
 impl Services {
@@ -50,7 +53,13 @@ impl Services {
         tasks.spawn(self.files.maintain(stop.clone()));
         let (keyring, allowed) = (Arc::clone(&notifier.keyring), notifier.allowed.clone());
         let lister = file_triggers::Lister { keyring, allowed };
-        tasks.spawn(file_triggers::watch(node.clone(), Arc::clone(&caps), lister, stop.clone()));
+        tasks.spawn(file_triggers::watch(
+            node.clone(),
+            Arc::clone(&caps),
+            lister,
+            self.hidden,
+            stop.clone(),
+        ));
         let alerts = Arc::clone(&notifier);
         tasks.spawn(leader::run_with_caps(node.clone(), sessions, alerts, caps, stop.clone()));
         tasks.spawn(health_monitor::run(node, notifier, self.election_timeout, stop.clone()));

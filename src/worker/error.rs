@@ -16,8 +16,11 @@ pub enum StartError {
     #[error("cannot use worker directory {0}")]
     Directory(PathBuf, #[source] io::Error),
     /// Tasks cannot run as a user that the settings allow.
-    #[error("cannot run tasks as user {0:?}: {1}; correct or remove --task-user")]
+    #[error("cannot run tasks as user {0:?}: {1}; correct --task-user or --namespace-user")]
     User(String, String),
+    /// A flag, its value, and the reason why the value is unusable.
+    #[error("cannot use {0} {1:?}: {2}")]
+    Setting(&'static str, String, String),
 }
 
 /// Why an attempt could not be started.

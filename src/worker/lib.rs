@@ -185,7 +185,6 @@ impl WorkerOptions {
                 path: host.env.path().to_owned(),
                 dir: self.dir.clone(),
                 http_allow: self.kinds.http_allow.clone(),
-                protected: host.isolator.protected(),
             })
         })
     }
@@ -195,7 +194,8 @@ impl WorkerOptions {
         let Self { dir, servers, node, .. } = self;
         let (attempts, env) = (dir.join(ATTEMPTS), BaseEnv::of_this_process().with(&self.task_env));
         let isolator = Arc::new(Isolator::new(&self.isolation, dir)?);
-        let stager = Stager::new(dir, attempts.clone(), Arc::clone(servers), isolator.protected());
+        let boundaries = Arc::clone(&isolator.boundaries);
+        let stager = Stager::new(dir, attempts.clone(), Arc::clone(servers), boundaries);
         Ok(Host {
             workspaces: Arc::new(Workspaces::new(dir.clone())),
             kinds: task::Kinds::new(env.path(), self.kinds.clone()),
@@ -203,7 +203,6 @@ impl WorkerOptions {
             stager: Arc::new(stager),
             launcher: Launcher {
                 task_command: self.task_command.clone(),
-                venvs: dir.join(workspace::VENVS),
                 path: env.path().to_owned(),
             },
             copier: Arc::new(DurableCopier { servers: Arc::clone(servers), node: *node }),

@@ -9,6 +9,7 @@ mod docker_engine;
 mod harness;
 mod kubernetes;
 mod matrix;
+mod namespaces;
 mod spark;
 mod ssh;
 mod templates;

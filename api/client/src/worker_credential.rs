@@ -1,6 +1,6 @@
 //! Worker credentials.
 
-use quorate_wire::request::CreateWorkerCredentialRequest;
+use quorate_wire::request::{CreateWorkerCredentialRequest, WorkerReservation};
 use quorate_wire::view::{NewWorkerCredential, WorkerCredentialView};
 use reqwest::Method;
 
@@ -29,7 +29,20 @@ impl Client {
         &self,
         options: &CreateWorkerCredentialRequest,
     ) -> Result<NewWorkerCredential, Error> {
-        self.view(Request::write(Method::POST, PATH).json(options)).await
+        self.create_reserved_worker_credential(options, &WorkerReservation::default()).await
+    }
+
+    /// Creates a worker credential whose workers serve only some namespaces.
+    ///
+    /// # Errors
+    ///
+    /// See [`Error`].
+    pub async fn create_reserved_worker_credential(
+        &self,
+        options: &CreateWorkerCredentialRequest,
+        reservation: &WorkerReservation,
+    ) -> Result<NewWorkerCredential, Error> {
+        self.view(Request::write(Method::POST, PATH).fields(options, reservation)).await
     }
 
     /// Revokes a worker credential.

@@ -337,7 +337,8 @@ impl Referenced {
                 }
                 Event::Worker(id) => {
                     let worker = state.workers().get(&id);
-                    self.workers.extend(worker.map(|worker| (id, WorkerView::brief(id, worker))));
+                    let view = worker.map(|it| WorkerView::brief(id, it).with_reservation(state));
+                    self.workers.extend(view.map(|view| (id, view)));
                 }
                 Event::Schedules | Event::Settings => {}
             }

@@ -602,7 +602,8 @@ routes! {
         ///
         /// Its value is returned only in this response.
         create_worker_credential: post ADMIN
-            worker_credential::create(CreateWorkerCredentialRequest) => 201 NewWorkerCredential;
+            worker_credential::create(CreateWorkerCredentialRequest, WorkerReservation)
+            => 201 NewWorkerCredential;
     "/v1/worker-credentials/{name}":
         /// Revoke a worker credential
         ///

@@ -26,7 +26,7 @@ pub(super) async fn list(context: RequestContext) -> ApiResult {
     let mut page = context.app.with_state(|state| {
         let mut rest = state.workers().range((after, Bound::Unbounded));
         let items = rest.by_ref().take(limit).map(|(&id, worker)| WorkerView::brief(id, worker));
-        let items: Vec<_> = items.collect();
+        let items: Vec<_> = items.map(|view| view.with_reservation(state)).collect();
         let last = items.last().filter(|_| rest.next().is_some());
         let end = last.map(|last| last.id.0.to_be_bytes());
         let total = query.total(|| state.workers().len())?;
@@ -82,7 +82,7 @@ fn view(state: &State, caller: &Caller, id: WorkerId) -> Result<WorkerView, ApiE
     let worker = state.workers().get(&id);
     let worker = worker
         .ok_or_else(|| ApiError::new(Code::NoSuchWorker, format!("worker {id} not found")))?;
-    let mut view = WorkerView::full(id, worker);
+    let mut view = WorkerView::full(id, worker).with_reservation(state);
     view.runs.retain(|&run| caller.may_read_run(state, run));
     Ok(view)
 }

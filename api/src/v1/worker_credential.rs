@@ -5,10 +5,11 @@ use std::ops::Bound;
 use axum::Json;
 use axum::http::StatusCode;
 use quorate_model::command::{CreateWorkerCredential, RevokeWorkerCredential};
+use quorate_model::format::Since;
 use quorate_model::{Command, Name};
 use quorate_wire::error::Code;
 use quorate_wire::page::Page;
-use quorate_wire::request::CreateWorkerCredentialRequest;
+use quorate_wire::request::{CreateWorkerCredentialRequest, WorkerReservation};
 use quorate_wire::view::{NewWorkerCredential, WorkerCredentialView};
 use quorate_wire::worker_credential::WorkerKeys;
 
@@ -44,18 +45,16 @@ pub(super) async fn list(context: RequestContext) -> ApiResult {
 }
 
 pub(super) async fn create(write: WriteRequest) -> ApiResult {
-    let CreateWorkerCredentialRequest { name, labels } = write.read()?;
+    write.context.query(&[])?;
+    let (CreateWorkerCredentialRequest { name, labels }, WorkerReservation { namespaces }) =
+        write.fields()?;
     if labels.len() > LABELS_MAX || labels.values().any(|value| value.len() > LABEL_BYTES_MAX) {
         let limit = format!("must be at most {LABELS_MAX} labels of {LABEL_BYTES_MAX} bytes each");
         return Err(invalid("labels", limit));
     }
     let (credential, keys) = WorkerKeys::mint();
-    let create = CreateWorkerCredential {
-        name: name.clone(),
-        verifier: keys.verifier(),
-        labels,
-        namespaces: Default::default(),
-    };
+    let (verifier, namespaces) = (keys.verifier(), Since(namespaces.into_iter().collect()));
+    let create = CreateWorkerCredential { name: name.clone(), verifier, labels, namespaces };
     let done = write.commit(Ok(Command::CreateWorkerCredential(create))).await?;
     if done.replayed {
         let detail = format!(

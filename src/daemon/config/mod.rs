@@ -23,7 +23,7 @@ use quorate_runtime::logging::LogFormat;
 use quorate_runtime::protocol::secret::Secret;
 use quorate_runtime::text_file;
 use quorate_server::keyring::KeySource;
-use quorate_worker::isolation::Policy;
+use quorate_worker::isolation::{EVERY_NAMESPACE, Policy};
 use quorate_worker::{WorkerOptions, remote};
 
 pub(crate) use check::check_drain_timeout;
@@ -154,13 +154,25 @@ impl Config {
     /// Applies the settings to an embedded or standalone worker, whose tasks cannot see `hidden`.
     pub(crate) fn configure_worker(&self, options: &mut WorkerOptions, hidden: Vec<PathBuf>) {
         options.keeper.containment = self.containment;
-        options.isolation = Policy::new(Some(self.isolation), hidden, self.task_users.clone());
-        options.isolation.ignores_users = self.is_local_run;
+        options.isolation = self.isolation_policy(hidden);
         options.kinds.http_allow.clone_from(&self.http_allow);
         options.remote = self.remote();
         options.task_env.clone_from(&self.task_env);
         options.log_bytes_max = self.task_log_max_size;
         options.are_limits_optional = self.is_local_run;
+    }
+
+    /// Returns the isolation of tasks that must not see `hidden`.
+    pub(crate) fn isolation_policy(&self, hidden: Vec<PathBuf>) -> Policy {
+        let everyone = self.is_local_run.then(|| EVERY_NAMESPACE.to_owned());
+        Policy {
+            ignores_users: self.is_local_run,
+            trusted: self.trusted_namespaces.iter().cloned().chain(everyone).collect(),
+            namespace_users: self.namespace_users.clone(),
+            exposed: self.expose.clone(),
+            kubeconfig: self.kubeconfig.clone(),
+            ..Policy::new(Some(self.isolation), hidden, self.task_users.clone())
+        }
     }
 
     /// Returns everything that tasks must not read or write. Every key file belongs here.

@@ -117,6 +117,13 @@ settings! {
     hide: Vec<PathBuf> = "", value_name("PATH"), keep_commas(), scope(Scope::WorkerFlag);
     /// Users that tasks may name in `user`; the worker must run as root
     task_users: Vec<String> = "", flag("task-user"), scope(Scope::WorkerFlag);
+    /// Namespaces that may use this worker's home and credentials, as `default` does; * for all
+    trusted_namespaces: Vec<String> = "", flag("trust-namespace"), scope(Scope::WorkerFlag);
+    /// Run the tasks of a namespace as this user; the worker must run as root
+    namespace_users: BTreeMap<String, String> = "", flag("namespace-user"),
+        value_name("NAME=USER"), scope(Scope::WorkerFlag);
+    /// Paths in the worker's home that every namespace may read, such as a Python installation
+    expose: Vec<PathBuf> = "", value_name("PATH"), keep_commas(), scope(Scope::WorkerFlag);
     /// Allow `http` tasks to reach addresses blocked by default, such as 127.0.0.1 or 127.0.0.0/8
     http_allow: Vec<Network> = "", scope(Scope::WorkerFlag);
 

@@ -3,8 +3,9 @@
 use quorate_api::backend::{Chunk, Read, ReadError, ReadFrom};
 use quorate_api::bundle::Writer;
 use quorate_api::client::{Client, InlineOptions, Start, WorkflowRef};
-use quorate_api::request::CreateWorkerCredentialRequest;
+use quorate_api::request::{CreateWorkerCredentialRequest, WorkerReservation};
 use quorate_api::worker_credential::WorkerKeys;
+use quorate_model::command::{ChangeNamespace, Command, NamespaceChange, NamespaceUpdate};
 use quorate_model::{Attempt, BundleId, Dispatch, DurationMs, FormatVersion, Registration};
 use quorate_raft::ClusterId;
 use quorate_raft::codec::{self, Accepted, Credentials, Endpoint, FrameError, Service};
@@ -401,5 +402,41 @@ async fn open_connection_reads_files_only_while_an_attempt_needs_them() {
         let Some(taker) = takers.pop() else { break };
         right.report(taker).await;
     }
+    site.server.shutdown(ShutdownMode::Return).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn reserved_credential_gets_nothing_of_a_task_that_its_worker_had_before() {
+    let site = Site::start().await;
+    let (mut left, mut right) = (site.worker("left").await, site.worker("right").await);
+    let lasting = "inputs: [make], on_master_loss: continue, env: {WORD: private}";
+    let id = site.run_of(&WORKFLOW.replace("inputs: [make]", lasting)).await;
+    let make = left.started().await;
+    left.store(&site.copy(make, "a.csv", true)).await.unwrap();
+    left.report(make).await;
+    let take = right.started().await;
+
+    let change = NamespaceChange::Create(NamespaceUpdate::default());
+    let create = ChangeNamespace { name: "sales".parse().unwrap(), change };
+    let only = WorkerReservation { namespaces: vec![create.name.clone()] };
+    site.server.node.propose(Command::ChangeNamespace(create).into(), TIMEOUT).await.unwrap();
+    site.client.revoke_worker_credential("right").await.unwrap();
+    let request =
+        CreateWorkerCredentialRequest { name: "right".parse().unwrap(), labels: [].into() };
+    let made = site.client.create_reserved_worker_credential(&request, &only).await.unwrap();
+    right.keys = WorkerKeys::parse(&made.credential).unwrap();
+
+    let artifact = ProjectRequest::Artifact { artifact: artifact_of(make), offset: 0 };
+    assert_denied(&right.read::<FilePart>(artifact).await);
+    assert_denied(&right.read::<FilePart>(ProjectRequest::Bundle { id, offset: 0 }).await);
+    assert_denied(&right.read::<Vec<InputFile>>(ProjectRequest::Inputs(take)).await);
+    let Registration { worker, epoch } = right.registration;
+    let mut session = open(&right.address, &right.keys, FromWorker::Resume { worker, epoch }).await;
+    assert!(matches!(next(&mut session).await, Some(ToWorker::Refused { .. })));
+    let again = register_request("again", Some(right.registration));
+    let mut session = open(&right.address, &right.keys, again).await;
+    assert!(matches!(next(&mut session).await, Some(ToWorker::Registered { .. })));
+    let Some(ToWorker::Start(start)) = next(&mut session).await else { panic!("no order") };
+    assert!(start.secrets.is_err() && start.env.is_empty() && start.project.is_none());
     site.server.shutdown(ShutdownMode::Return).await;
 }

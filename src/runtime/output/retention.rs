@@ -5,6 +5,7 @@
 //! removed without an answer.
 
 mod selection;
+mod shares;
 #[cfg(test)]
 mod tests;
 
@@ -18,7 +19,7 @@ use std::time::{Duration, Instant, SystemTime};
 use async_trait::async_trait;
 use quorate_model::plan::RetentionPolicy;
 use quorate_model::workflow::RetentionSpec;
-use quorate_model::{DurationMs, Name, RunId};
+use quorate_model::{DurationMs, FormatVersion, Name, RunId};
 use quorate_raft::{DiskUsage, platform};
 use serde::{Deserialize, Serialize};
 
@@ -51,6 +52,20 @@ pub struct Verdicts {
     pub interval: DurationMs,
 }
 
+impl Verdicts {
+    /// Removes what a peer with this format cannot decode. A run of `default` has the limits of
+    /// its parent, which may be in another namespace.
+    #[must_use]
+    pub fn fit_for(mut self, format: FormatVersion) -> Self {
+        for verdict in self.runs.iter_mut().filter(|_| format < FormatVersion::V3) {
+            if let Verdict::Finished(limits) = verdict {
+                limits.quota.take_if(|(workflow, _)| workflow.is_full());
+            }
+        }
+        self
+    }
+}
+
 /// The cluster's answer about the files of one run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Verdict {
@@ -71,7 +86,8 @@ pub struct FileLimits {
     pub log_age: DurationMs,
     /// The maximum age of artifacts.
     pub artifact_age: DurationMs,
-    /// The run's workflow and the maximum size of its files in one store, if it sets one.
+    /// The run's workflow and the maximum size of its files in one store, which is `u64::MAX` if it
+    /// sets none. `None` if the workflow is unknown.
     pub quota: Option<(Name, u64)>,
 }
 

@@ -32,6 +32,9 @@ pub struct Project {
     pub user: Option<String>,
     /// The resource limits to enforce.
     pub limits: Limits,
+    /// The log index at which the task's namespace was created. Zero for `default`.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub namespace_index: Since<3, u64>,
 }
 
 /// Identifies an artifact of a finished attempt.

@@ -165,7 +165,8 @@ impl NodeBackend {
                 writer.send(&self.copies.packs().record_empty(run, attempts).await).await?;
             }
             FileRequest::Retention(runs) => {
-                writer.send(&self.retainer.verdicts(runs).await).await?;
+                let verdicts = self.retainer.verdicts(runs).await;
+                writer.send(&verdicts.map(|all| all.fit_for(transfer.format))).await?;
             }
             FileRequest::Copies(request) => Box::pin(self.copies.serve(request, writer)).await?,
             FileRequest::Project(request) => {

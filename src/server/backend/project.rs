@@ -43,7 +43,7 @@ pub(super) struct Transfer {
     incoming_bundle: Option<IncomingBundle>,
     last_run: LastRun,
     /// The format of the connection.
-    format: FormatVersion,
+    pub(super) format: FormatVersion,
 }
 
 impl Transfer {

@@ -192,6 +192,7 @@ impl Access {
             let running = state.task(dispatch.task).ok().and_then(|one| one.running_attempt());
             let running = running.filter(|running| running.token == dispatch.token);
             running.is_some_and(|running| self.principal.may_run(state, running.worker))
+                && self.principal.serves(state, dispatch.task.run)
         })
     }
 
@@ -212,7 +213,9 @@ impl Access {
     fn running<'a>(&'a self, state: &'a State) -> impl Iterator<Item = Dispatch> + 'a {
         let own = state.workers().keys().filter(move |&&id| self.principal.may_run(state, id));
         let effects = own.flat_map(move |&id| state.outstanding_of(id));
-        effects.map(|(Effect::Start(dispatch) | Effect::Stop(dispatch, _))| dispatch)
+        effects
+            .map(|(Effect::Start(dispatch) | Effect::Stop(dispatch, _))| dispatch)
+            .filter(move |dispatch| self.principal.serves(state, dispatch.task.run))
     }
 
     /// Whether a running attempt of the credential takes inputs from `producer`.

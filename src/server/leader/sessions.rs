@@ -363,7 +363,8 @@ impl Sessions {
             let credential = principal.map(|principal| &principal.name);
             let found = found.filter(|found| found.credential.as_ref() == credential);
             // Registering again also checks the labels, and names one that is not allowed.
-            let found = found.filter(|_| principal.is_none_or(|one| one.may_run(state, worker)));
+            let found =
+                found.filter(|_| principal.is_none_or(|one| one.may_resume(state, worker, epoch)));
             found.filter(|found| found.is_live() && found.epoch == epoch).map(|found| found.lease)
         });
         held.map(|lease| Admitted { worker, epoch, lease }).ok_or_else(|| ToWorker::Refused {

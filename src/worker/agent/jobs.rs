@@ -74,6 +74,7 @@ impl Jobs {
             requests: Arc::clone(&requests),
             lease_handle: Arc::clone(&setup.lease_handle),
             orders: order_sender,
+            boundaries: Arc::clone(&setup.host.isolator.boundaries),
             turns: Arc::new(Semaphore::new(setup.slots.max(TURNS_MIN))),
             has_inherited_programs: watch::Sender::new(false),
             env,

@@ -43,7 +43,7 @@ pub(crate) fn take_over(
     let replication = Replication::of(&extension, host);
     let saved = host.results.get(memo.dispatch.task, memo.dispatch.token);
     let saved = saved.map(|report| (report.outcome, report.usage));
-    let protected = host.isolator.protected();
+    let protected = host.isolator.boundaries.closed_to_artifacts(&extension.namespace);
     let attempt = adopt((memo, extension), of, pipes, &host.workspaces, &host.logs, protected)?;
     Ok(Attempt { replication, saved, ..attempt })
 }

@@ -60,8 +60,8 @@ pub(super) fn limit_reached(reached: LimitReached, limits: Limits) -> String {
 
 /// The directory in which a script started.
 pub(super) enum Directory {
-    /// It has the project files. The script saw it at `seen_as`.
-    Project { path: PathBuf, seen_as: PathBuf },
+    /// It has the project files, and lies in `work`. The script saw it at `seen_as`.
+    Project { work: PathBuf, path: PathBuf, seen_as: PathBuf },
     /// It is on a machine that gets no project files.
     Remote,
     /// It has files of its own.
@@ -73,7 +73,11 @@ impl Directory {
     pub(super) fn of(work: &Path, seen_as: &Path, workdir: Option<&str>) -> Self {
         match workdir.unwrap_or_default() {
             folder if folder.starts_with('/') => Self::Other,
-            folder => Self::Project { path: work.join(folder), seen_as: seen_as.join(folder) },
+            folder => Self::Project {
+                work: work.to_owned(),
+                path: work.join(folder),
+                seen_as: seen_as.join(folder),
+            },
         }
     }
 }
@@ -118,10 +122,11 @@ fn missing_file(text: &str, code: i32, directory: &Directory) -> Option<String> 
     }
     let (name, is_command) = (Path::new(missing_path(text)?), code == 127);
     match directory {
-        Directory::Project { path, seen_as } => {
+        Directory::Project { work, path, seen_as } => {
             let name = Some(name.strip_prefix(seen_as).unwrap_or(name));
             let name = name.filter(|name| name.is_relative())?.to_str()?;
-            if path.join(name).exists() {
+            // A hint must not tell whether a file outside the workspace exists.
+            if path.join(name).canonicalize().is_ok_and(|found| found.starts_with(work)) {
                 return (is_command && name.contains('/')).then(|| no_interpreter(name));
             }
             Some(format!(

@@ -12,7 +12,7 @@ use quorate_runtime::protocol::project::Project;
 
 use crate::error::Refusal;
 use crate::task::{find_program, python};
-use crate::workspace::{Workspace, venvs_of};
+use crate::workspace::Workspace;
 
 /// Fails the attempt if the setup script exits, even with code 0, since the task has not run.
 const EXIT_TRAP: &str = "trap 'code=$?; echo \"quorate: the setup script of the environment ended \
@@ -23,8 +23,6 @@ const EXIT_TRAP: &str = "trap 'code=$?; echo \"quorate: the setup script of the 
 pub(crate) struct Launcher {
     /// The command that runs `quorate task`.
     pub(crate) task_command: Vec<String>,
-    /// The directory of the virtual environments.
-    pub(crate) venvs: PathBuf,
     /// The `PATH` in which to find the shell.
     pub(crate) path: String,
 }
@@ -46,11 +44,11 @@ impl Launcher {
         project: &Project,
         workspace: &Workspace,
         directory: &Path,
+        venvs: PathBuf,
     ) -> Result<Vec<String>, Refusal> {
         let root = workspace.work();
         if let Some(requirements) = project.requirements.clone() {
-            let (venvs, root, bundle) =
-                (venvs_of(&self.venvs, project), root.clone(), project.bundle);
+            let (root, bundle) = (root.clone(), project.bundle);
             let spec = python::Spec { venvs, root, requirements, bundle, argv };
             let file = workspace.python_spec();
             workspace

@@ -21,7 +21,7 @@ use std::time::Duration;
 use quorate_model::command::ReportTask;
 use quorate_model::format::Since;
 use quorate_model::workflow::{Limits, OnMasterLoss, SENSOR_KIND};
-use quorate_model::{AttemptFiles, Dispatch, Outcome, Usage};
+use quorate_model::{AttemptFiles, Dispatch, Namespace, Outcome, Usage};
 use quorate_raft::platform;
 use quorate_runtime::protocol::mask::Masks;
 use quorate_runtime::protocol::messages::StartTask;
@@ -34,7 +34,7 @@ use tokio_util::sync::CancellationToken;
 use super::artifacts::{self, Origin};
 use super::env::BaseEnv;
 use super::error::Refusal;
-use super::isolation::{Isolator, Protected};
+use super::isolation::{Isolated, Isolator, Protected};
 use super::keeper::{
     self, Abilities, Cause, Exit, Hidden, Key, LimitRequest, Spawn, Status, TaskSettings,
     Termination,
@@ -84,6 +84,20 @@ pub(crate) struct Host {
 }
 
 impl Host {
+    /// Returns an attempt's settings for a keeper with these abilities, and the directory of its
+    /// virtual environments.
+    fn settings(
+        &self,
+        isolated: Isolated,
+        limits: Limits,
+        abilities: Option<Abilities>,
+    ) -> Result<(Option<TaskSettings>, PathBuf), String> {
+        let Isolated { confinement: isolation, view, venvs } = isolated;
+        let all =
+            TaskSettings { isolation, limits: self.limit(limits, abilities)?, view: Since(view) };
+        Ok((Some(all).filter(|it| *it != TaskSettings::default()), venvs))
+    }
+
     /// Returns the limits for a keeper with these abilities.
     fn limit(&self, limits: Limits, abilities: Option<Abilities>) -> Result<LimitRequest, String> {
         if limits.is_empty() {
@@ -145,6 +159,8 @@ struct MemoExtension {
     hidden: Vec<Hidden>,
     #[serde(skip_serializing_if = "Option::is_none")]
     built_in: Option<BuiltIn>,
+    #[serde(skip_serializing_if = "Namespace::is_default")]
+    namespace: Namespace,
 }
 
 /// The attempt data that the keeper stores so that a later agent can adopt the attempt.
@@ -237,10 +253,10 @@ fn prepare_with(
     told.fill(&mut params, &mut env)?;
     let workspace =
         staged.map_or_else(|| WorkspaceGuard::take(&host.workspaces, on_master_loss), Ok)?;
-    let isolation = host.isolator.confine(abilities, workspace.get(), &mut project, &mut env)?;
-    let limits = host.limit(project.limits, abilities)?;
-    let settings =
-        Some(TaskSettings { isolation, limits }).filter(|it| *it != TaskSettings::default());
+    let namespace = workflow.namespace();
+    let own = host.isolator.confine(abilities, &namespace, workspace.get(), &mut project, &mut env);
+    let (settings, venvs) = host.settings(own?, project.limits, abilities)?;
+    let protected = host.isolator.boundaries.closed_to_artifacts(&namespace);
     let mut env = host.env.complete(&dispatch, &workflow, &id, env)?;
     let is_path_pending = launch::changes_path(&project);
     let context = Context { workspace: workspace.get(), path: env.path(), is_path_pending };
@@ -260,11 +276,11 @@ fn prepare_with(
         env.put_project_dir(&directory);
     }
     directory.extend(&project.workdir);
-    let argv = host.launcher.wrap(invocation.argv, &project, workspace.get(), &directory)?;
+    let argv = host.launcher.wrap(invocation.argv, &project, workspace.get(), &directory, venvs)?;
     let (stdout, stdout_writer) = pipe()?;
     let (stderr, stderr_writer) = pipe()?;
     let copies_artifacts = project.workdir.is_some() && !artifacts.is_empty();
-    let hidden = if copies_artifacts { host.isolator.protected().locate()? } else { Vec::new() };
+    let hidden = if copies_artifacts { protected.locate()? } else { Vec::new() };
     let workspace = workspace.keep();
     env.put_output(&workspace.output());
     env.put_inputs(invocation.inputs.unwrap_or_default());
@@ -273,8 +289,10 @@ fn prepare_with(
     let replicate_artifacts = project.replicate_artifacts && !artifacts.is_empty();
     let (workdir, limits) = (project.workdir, project.limits);
     let log_bytes_max = Some(host.logs.log_bytes_max);
-    let extension =
-        MemoExtension { workdir, replicate_artifacts, limits, log_bytes_max, hidden, built_in };
+    #[rustfmt::skip]
+    let extension = MemoExtension {
+        workdir, replicate_artifacts, limits, log_bytes_max, hidden, built_in, namespace,
+    };
     let printed = invocation.printed;
     let memo = Memo { dispatch, artifacts, printed, workspace: workspace.number(), secrets };
     let noted = keeper::Memo(memo.encode(&extension));
@@ -288,8 +306,7 @@ fn prepare_with(
     #[rustfmt::skip]
     let attempt = Attempt {
         dispatch, on_master_loss, artifacts, printed, place, workspace, capture, masks, workdir,
-        replication, protected: host.isolator.protected(), limits: extension.limits, saved: None,
-        built_in,
+        replication, protected, limits: extension.limits, saved: None, built_in,
     };
     Ok(Prepared { spawn, pipes: [stdout_writer, stderr_writer], attempt })
 }

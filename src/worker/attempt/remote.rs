@@ -16,8 +16,7 @@ use super::{Attempt, Host, broken, hint};
 use crate::artifacts;
 use crate::attempt::launch;
 use crate::error::Refusal;
-use crate::isolation::Protected;
-use crate::keeper::{self, Abilities, Key, Spawn, TaskSettings};
+use crate::keeper::{self, Abilities, Key, Spawn};
 use crate::project::{Plan, Stager};
 use crate::remote::{CONTAINER_WORK, End, JobContext};
 use crate::replicator::DurableCopier;
@@ -35,13 +34,12 @@ pub(crate) struct Files {
     plan: Option<Plan>,
     stager: Arc<Stager>,
     copier: Arc<DurableCopier>,
-    protected: Arc<Protected>,
 }
 
 impl Files {
     pub(crate) fn new(plan: Option<Plan>, host: &Host) -> Self {
         let (stager, copier) = (Arc::clone(&host.stager), Arc::clone(&host.copier));
-        Self { plan, stager, copier, protected: host.isolator.protected() }
+        Self { plan, stager, copier }
     }
 
     /// Creates the workspace, unless an earlier attempt of the job has done so.
@@ -103,7 +101,7 @@ impl Files {
             workdir: project.workdir.clone(),
             limits: project.limits,
             built_in: None,
-            protected: self.protected,
+            protected: context.services.boundaries.closed_to_artifacts(&context.namespace()),
             replication: None,
             saved: None,
         };
@@ -186,10 +184,10 @@ pub(crate) fn prepare_program(
 ) -> Result<Spawn, Refusal> {
     let (dispatch, workspace) = (context.dispatch(), context.workspace());
     let (mut project, mut env) = (context.project().clone(), context.given_env.clone());
-    let isolation = host.isolator.confine(abilities, workspace, &mut project, &mut env)?;
-    let limits = host.limit(project.limits, abilities)?;
-    let settings =
-        Some(TaskSettings { isolation, limits }).filter(|it| *it != TaskSettings::default());
+    let namespace = context.namespace();
+    let isolated =
+        host.isolator.confine(abilities, &namespace, workspace, &mut project, &mut env)?;
+    let (settings, venvs) = host.settings(isolated, project.limits, abilities)?;
     let mut env = host.env.complete(&dispatch, context.workflow(), context.task(), env)?;
     env.put_own(own)?;
     if project.bundle.is_some() {
@@ -201,7 +199,7 @@ pub(crate) fn prepare_program(
         *program = find_program(program, env.path())?;
     }
     let directory = context.directory();
-    let argv = host.launcher.wrap(argv, &project, workspace, &directory)?;
+    let argv = host.launcher.wrap(argv, &project, workspace, &directory, venvs)?;
     let directory = directory.to_string_lossy().into_owned();
     Ok(Spawn {
         grace: Since(None),

@@ -1,5 +1,7 @@
 //! Decides how each task is isolated from the node. The [`keeper`](super::keeper) enforces it.
 
+mod boundaries;
+mod guests;
 mod protected;
 
 use std::collections::BTreeMap;
@@ -10,13 +12,16 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use quorate_api::view::Isolation;
+use quorate_model::Namespace;
 use quorate_runtime::protocol::project::Project;
 
-use super::keeper::{Abilities, Confinement};
+use super::keeper::{Abilities, Confinement, View};
 use super::sys::{self, Account};
 use crate::error::{Refusal, StartError};
 use crate::workspace::{VENVS, Workspace, venvs_of};
 
+pub use boundaries::{Boundaries, EVERY_NAMESPACE};
+use guests::Guests;
 pub(crate) use protected::{CheckedPath, Protected};
 
 /// The subdirectory of the worker directory that serves as `HOME` if the real one is hidden.
@@ -33,12 +38,29 @@ pub struct Policy {
     pub users: Vec<String>,
     /// Whether every task runs as the worker's user, whatever its `user`. A local run sets this.
     pub ignores_users: bool,
+    /// The namespaces that may use the worker's home and credentials, as `default` does.
+    pub trusted: Vec<String>,
+    /// The user that runs the tasks of each namespace, if it is not the worker's.
+    pub namespace_users: BTreeMap<String, String>,
+    /// The paths in the worker's home that every namespace may read.
+    pub exposed: Vec<PathBuf>,
+    /// The worker's kubeconfig, if a setting names it.
+    pub kubeconfig: Option<PathBuf>,
 }
 
 impl Policy {
     /// Creates a policy. Without a mode, it asks for the strongest.
     pub fn new(wanted: Option<Isolation>, hidden: Vec<PathBuf>, users: Vec<String>) -> Self {
-        Self { wanted: wanted.unwrap_or(Isolation::Namespace), hidden, users, ignores_users: false }
+        Self {
+            wanted: wanted.unwrap_or(Isolation::Namespace),
+            hidden,
+            users,
+            ignores_users: false,
+            trusted: Vec::new(),
+            namespace_users: BTreeMap::new(),
+            exposed: Vec::new(),
+            kubeconfig: None,
+        }
     }
 }
 
@@ -48,14 +70,25 @@ impl Default for Policy {
     }
 }
 
+/// How one attempt is isolated.
+pub(super) struct Isolated {
+    pub(super) confinement: Option<Confinement>,
+    pub(super) view: View,
+    /// The directory of its virtual environments.
+    pub(super) venvs: PathBuf,
+}
+
 /// Applies a [`Policy`] to the attempts of a worker.
 #[derive(Debug)]
 pub(crate) struct Isolator {
     /// The canonical worker directory.
     dir: PathBuf,
     wanted: Isolation,
-    protected: Arc<Protected>,
-    /// The allowed users. `None` if `user` is ignored.
+    pub(crate) boundaries: Arc<Boundaries>,
+    guests: Guests,
+    /// The users that a task outside a guest namespace may name.
+    task_users: Vec<String>,
+    /// The accounts of those users and of namespaces. `None` if `user` is ignored.
     users: Option<BTreeMap<String, Account>>,
     /// This executable, if it lies in the data directory.
     program: Option<PathBuf>,
@@ -74,13 +107,8 @@ impl Isolator {
     /// If an allowed user does not exist, or this worker cannot switch users.
     pub(super) fn new(policy: &Policy, dir: &Path) -> Result<Self, StartError> {
         let failed = |error| StartError::Directory(dir.to_owned(), error);
-        let protected = match policy.wanted {
-            Isolation::None => Protected::default(),
-            Isolation::Namespace | Isolation::Landlock => {
-                Protected::new([policy.hidden.as_slice(), &[dir.to_owned()]].concat())
-                    .map_err(failed)?
-            }
-        };
+        let boundaries = Arc::new(Boundaries::new(policy, dir).map_err(failed)?);
+        let protected = boundaries.protected(&Namespace::default());
         for path in &policy.hidden {
             let problem = match fs::metadata(path) {
                 Ok(found) if protected::can_hide(&found) => continue,
@@ -108,14 +136,11 @@ impl Isolator {
             program,
             is_home_hidden,
             is_landlock_harmful: hidden().any(is_landlock_harmful),
-            protected: Arc::new(protected),
+            guests: Guests::new(policy, dir, &boundaries)?,
+            task_users: policy.users.clone(),
+            boundaries,
             in_force: Mutex::default(),
         })
-    }
-
-    /// The paths that the worker must not read or write on behalf of a task.
-    pub(crate) fn protected(&self) -> Arc<Protected> {
-        Arc::clone(&self.protected)
     }
 
     /// Returns the mode of new tasks, if it is known yet.
@@ -148,8 +173,7 @@ impl Isolator {
     }
 
     fn warn_of_paths_in_etc(&self, can_mount: bool) {
-        for hidden in self.protected.locate().unwrap_or_default() {
-            let path = hidden.path();
+        for path in self.boundaries.hidden_from(&Namespace::default()).unwrap_or_default() {
             if path.starts_with("/etc") && !(can_mount && path.is_dir()) {
                 tracing::warn!(
                     path = %path.display(),
@@ -166,7 +190,7 @@ impl Isolator {
     }
 
     /// Returns how to isolate an attempt under a keeper with these abilities, and adds defaults to
-    /// its `env`. Clears `project.user` if the attempt runs as the worker's user.
+    /// its `env`. Sets `project.user` to the attempt's user, or `None` for the worker's own.
     ///
     /// # Errors
     ///
@@ -174,44 +198,67 @@ impl Isolator {
     pub(super) fn confine(
         &self,
         abilities: Option<Abilities>,
+        namespace: &Namespace,
         workspace: &Workspace,
         project: &mut Project,
         env: &mut BTreeMap<String, String>,
-    ) -> Result<Option<Confinement>, Refusal> {
+    ) -> Result<Isolated, Refusal> {
         let mode = self.mode(abilities);
-        let user = self.account(project.user.as_deref(), mode)?;
+        if mode == Isolation::None && self.wanted != Isolation::None {
+            self.boundaries.require_trust(namespace, "a worker that cannot isolate its tasks")?;
+        }
+        project.user = project.user.take().or_else(|| self.boundaries.user(namespace).cloned());
+        let user = self.account(namespace, project.user.as_ref(), mode)?;
         project.user.take_if(|_| user.is_none());
-        if mode == Isolation::None {
-            return Ok(None);
-        }
-        let mut shared = Vec::new();
-        let mut default = |name: &str, value: &str| {
-            env.entry(name.to_owned()).or_insert_with(|| value.to_owned());
-        };
-        if let Some((name, user)) = project.user.as_deref().zip(user) {
-            for (variable, value) in [("USER", name), ("LOGNAME", name), ("HOME", &user.home)] {
-                default(variable, value);
+        if let Some(name) = &project.user {
+            for variable in ["USER", "LOGNAME"] {
+                env.entry(variable.to_owned()).or_insert_with(|| name.clone());
             }
-        } else if self.is_home_hidden {
-            default("HOME", &self.dir.join(HOME).to_string_lossy());
-            shared.push(self.dir.join(HOME));
         }
-        if project.requirements.is_some() {
-            shared.push(venvs_of(&self.dir.join(VENVS), project));
+        let (mut shared, mut view) = (Vec::new(), View::default());
+        let mut venvs = venvs_of(&self.dir.join(VENVS), project);
+        if self.boundaries.is_guest(namespace) {
+            let (folder, mounts) = self.guests.admit(namespace, project, user, env)?;
+            (venvs, shared, view) = (folder.join(VENVS), vec![folder], mounts);
+        } else if mode != Isolation::None {
+            let stand_in = (self.is_home_hidden && user.is_none()).then(|| self.dir.join(HOME));
+            if let Some(home) = user.map(|user| Path::new(&user.home)).or(stand_in.as_deref()) {
+                env.entry("HOME".to_owned()).or_insert_with(|| home.display().to_string());
+            }
+            shared.extend(stand_in);
+            shared.extend(project.requirements.as_ref().map(|_| venvs.clone()));
+            for folder in &shared {
+                fs::create_dir_all(folder)?;
+                user.iter().try_for_each(|user| chown(folder, Some(user.uid), Some(user.gid)))?;
+            }
         }
-        for folder in &shared {
-            fs::create_dir_all(folder)?;
-            user.iter().try_for_each(|user| chown(folder, Some(user.uid), Some(user.gid)))?;
+        if mode == Isolation::None {
+            return Ok(Isolated { confinement: None, view: View::default(), venvs });
         }
-        let (hidden, workspace) = (self.protected.locate()?, workspace.directory().to_owned());
+        let hidden = self.boundaries.protected(namespace).locate()?;
+        let workspace = workspace.directory().to_owned();
         let (program, user) = (self.program.clone(), user.cloned());
-        Ok(Some(Confinement { mode, hidden, workspace, shared, program, user }))
+        let confinement = Some(Confinement { mode, hidden, workspace, shared, program, user });
+        Ok(Isolated { confinement, view, venvs })
     }
 
     /// Returns the account for a task's `user`, or `None` for the worker's own.
-    fn account(&self, name: Option<&str>, mode: Isolation) -> Result<Option<&Account>, String> {
+    fn account(
+        &self,
+        namespace: &Namespace,
+        name: Option<&String>,
+        mode: Isolation,
+    ) -> Result<Option<&Account>, String> {
         let Some((name, users)) = name.zip(self.users.as_ref()) else { return Ok(None) };
-        let Some(account) = users.get(name) else {
+        let is_own = self.boundaries.user(namespace) == Some(name);
+        if !is_own && self.boundaries.is_guest(namespace) {
+            return Err(format!(
+                "namespace {namespace} may not run tasks as user {name:?}; remove `user`, or \
+                 start the worker with --namespace-user {namespace}={name}"
+            ));
+        }
+        let Some(account) = users.get(name).filter(|_| is_own || self.task_users.contains(name))
+        else {
             return Err(format!(
                 "this worker does not allow user {name:?}; start it with --task-user {name}, or \
                  select another worker with `runs_on`"
@@ -271,7 +318,7 @@ fn find_users(policy: &Policy) -> Result<BTreeMap<String, Account>, StartError> 
         }
         Ok((name.clone(), account))
     };
-    policy.users.iter().map(find).collect()
+    policy.users.iter().chain(policy.namespace_users.values()).map(find).collect()
 }
 
 /// Takes all access to a data directory away from other users, or warns if that is not possible.

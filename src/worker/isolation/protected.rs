@@ -136,6 +136,12 @@ impl Protected {
         let found = fs::metadata(path)?;
         self.refuse(FileId::of(&found))?;
         self.open_folder(if found.is_dir() { path } else { split(path)?.0 })?;
+        self.check_contents(path)
+    }
+
+    /// Fails if a path is one of the protected paths, or contains one.
+    pub(super) fn check_contents(&self, path: &Path) -> io::Result<()> {
+        let found = fs::metadata(path)?;
         let hidden = self.locate()?;
         let all = hidden.iter().map(Hidden::path).chain(self.paths.iter().map(PathBuf::as_path));
         // Comparing files and not names also finds a second mount of the same directory.
@@ -160,7 +166,12 @@ impl Protected {
         if rustix::fs::fstatfs(&folder)?.f_type == rustix::fs::PROC_SUPER_MAGIC {
             return Err(denied());
         }
-        let (mut above, mut below) = (folder.try_clone()?, None);
+        // A link such as `/proc/PID/cwd` leads into the mounts of a task, where the directories
+        // above are covers. The walk therefore starts from the same name in this process.
+        let (mut above, mut below) = (open_path(&fs::read_link(path_of(&folder))?)?, None);
+        if FileId::of(&above.metadata()?) != FileId::of(&folder.metadata()?) {
+            return Err(denied());
+        }
         loop {
             let id = FileId::of(&above.metadata()?);
             self.refuse(id)?;

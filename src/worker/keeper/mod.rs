@@ -66,8 +66,8 @@ use peer::{AgentConnection, Disconnected};
 use sandboxes::{SandboxEvent, Sandboxes};
 
 pub use collectors::Collect;
-pub use isolation::{Abilities, Confinement};
-pub(super) use isolation::{FileId, Hidden};
+pub use isolation::{Abilities, Confinement, View};
+pub(super) use isolation::{FileId, Hidden, SYSTEM_TEMPORARY};
 pub use keepers::LASTING;
 pub(crate) use keepers::{Keepers, Received};
 pub use limits::LimitRequest;

@@ -42,11 +42,12 @@ pub(super) enum ToSandbox {
     /// and then its stdin, if it has one.
     Start {
         program: Invocation,
-        settings: Box<TaskSettings>,
         /// The cgroups that enforce its limits.
         cgroups: Vec<Membership>,
         /// How long the task's other processes may outlive its main process.
         leftover_grace: DurationMs,
+        /// These come last, because their encoding varies in length.
+        settings: Box<TaskSettings>,
     },
     /// Send SIGTERM to every process of the task.
     Stop,
@@ -299,7 +300,7 @@ fn start(
     join_cgroups(&mut command)?;
     if let Some(confinement) = &settings.isolation {
         isolator
-            .confine(confinement, &mut command, [&stdout, &stderr])
+            .confine(confinement, &settings.view, &mut command, [&stdout, &stderr])
             .map_err(|error| with_context("cannot isolate it", error))?;
     } else {
         isolator.keep_ssh_working()?;

@@ -257,21 +257,29 @@ impl Sandboxes {
         Ok(())
     }
 
-    /// Picks an idle sandbox for a task, and closes those that are isolated differently. One that
-    /// has the task's workspace mounted already saves work.
+    /// Picks an idle sandbox for a task. One that has the task's folders mounted already saves
+    /// work. If none fits and the pool is full, closes one to make room.
     fn idle_for(&mut self, next: Option<&Confinement>) -> Option<u32> {
-        let mut found = None;
+        let (mut best, mut unfit) = (None, Vec::new());
         for (&pid, sandbox) in &mut self.sandboxes {
             if sandbox.socket.is_none() || sandbox.task.is_some() {
                 continue;
             }
             match sandbox.latest.as_ref().map(|latest| latest.isolation.as_ref()) {
                 Some(latest) if latest == next => return Some(pid),
-                Some(latest) if !Confinement::can_follow(latest, next) => sandbox.socket = None,
-                Some(_) | None => found = found.or(Some(pid)),
+                Some(latest) if !Confinement::can_follow(latest, next) => unfit.push(sandbox),
+                latest => {
+                    let both = latest.flatten().zip(next);
+                    let kept =
+                        both.map(|(a, b)| (a.workspace == b.workspace, a.shared == b.shared));
+                    best = best.max(Some((kept, pid)));
+                }
             }
         }
-        found
+        if best.is_none() && unfit.len() >= IDLE_MAX {
+            unfit[0].socket = None;
+        }
+        best.map(|(_, pid)| pid)
     }
 
     fn insert(&mut self, opened: Opened) -> u32 {

@@ -12,7 +12,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::super::local_format;
-use super::isolation::{Abilities, Confinement};
+use super::isolation::{Abilities, Confinement, View};
 use super::limits::LimitRequest;
 use crate::sys::BootNs;
 
@@ -103,6 +103,9 @@ pub struct TaskSettings {
     pub isolation: Option<Confinement>,
     /// Its resource limits.
     pub limits: LimitRequest,
+    /// Exceptions from `isolation`. An older keeper ignores them, and so hides more.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub view: Since<3, View>,
 }
 
 /// Opaque data for the next agent. It contains secrets, so `Debug` prints only its length.

@@ -14,12 +14,12 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use quorate_model::{BundleId, Dispatch};
+use quorate_model::{BundleId, Dispatch, Namespace};
 use quorate_raft::platform;
 use quorate_runtime::protocol::messages::StartTask;
 use tokio_util::sync::CancellationToken;
 
-use super::isolation::Protected;
+use super::isolation::{Boundaries, Protected};
 use crate::servers::Servers;
 use bundles::BundleCache;
 use source::Source;
@@ -37,6 +37,8 @@ pub(crate) struct Plan {
     bundle: Option<BundleId>,
     workdir: Option<String>,
     has_inputs: bool,
+    has_artifacts: bool,
+    namespace: Namespace,
 }
 
 impl Plan {
@@ -49,7 +51,14 @@ impl Plan {
         let bundle = project.bundle.filter(|_| reads_files);
         let (workdir, has_inputs) = (project.workdir.clone(), project.has_inputs);
         let is_needed = bundle.is_some() || workdir.is_some() || has_inputs;
-        is_needed.then_some(Self { dispatch: start.dispatch, bundle, workdir, has_inputs })
+        is_needed.then(|| Self {
+            dispatch: start.dispatch,
+            bundle,
+            workdir,
+            has_inputs,
+            has_artifacts: !start.artifacts.is_empty(),
+            namespace: start.workflow.namespace(),
+        })
     }
 }
 
@@ -60,7 +69,7 @@ pub(crate) struct Stager {
     /// The directory with this worker's own artifacts.
     attempts: PathBuf,
     /// The paths to which no input may be written.
-    protected: Arc<Protected>,
+    boundaries: Arc<Boundaries>,
 }
 
 impl Stager {
@@ -69,9 +78,9 @@ impl Stager {
         dir: &Path,
         attempts: PathBuf,
         servers: Arc<dyn Servers>,
-        protected: Arc<Protected>,
+        boundaries: Arc<Boundaries>,
     ) -> Self {
-        Self { servers, bundles: BundleCache::new(dir.join(BUNDLES)), attempts, protected }
+        Self { servers, bundles: BundleCache::new(dir.join(BUNDLES)), attempts, boundaries }
     }
 
     /// Fills the empty directory `root`. Nothing writes to it any more once this returns.
@@ -85,13 +94,22 @@ impl Stager {
         root: PathBuf,
         cancel: CancellationToken,
     ) -> Result<(), String> {
-        let Plan { dispatch, bundle, workdir, has_inputs } = plan;
+        let Plan { dispatch, bundle, workdir, has_inputs, has_artifacts, namespace } = plan;
         let mut source = Source::new(Arc::clone(&self.servers), cancel);
         if let Some(id) = bundle {
             self.bundles.copy_to(id, &root, &mut source).await?;
         }
         let is_shared = workdir.as_ref().is_some_and(|workdir| workdir.starts_with('/'));
-        let protected = Arc::clone(&self.protected);
+        if is_shared
+            && (has_inputs || has_artifacts)
+            && !self.boundaries.may_copy_outside(&namespace)
+        {
+            return Err(format!(
+                "namespace {namespace} has its own user, so a task with `artifacts` or `inputs` \
+                 cannot have an absolute `workdir`; remove it, and copy the files in the script"
+            ));
+        }
+        let protected = self.boundaries.protected(&namespace);
         let directory = match workdir {
             Some(workdir) => {
                 blocking(move || Ok(working_directory(&root, &workdir, &protected))).await
@@ -100,8 +118,9 @@ impl Stager {
         };
         let directory = directory.map_err(|error| error.to_string())??;
         if has_inputs {
-            let protected = is_shared.then_some(&self.protected);
-            inputs::fetch(dispatch, &directory, protected, &self.attempts, &mut source).await?;
+            let protected = is_shared.then(|| self.boundaries.protected(&namespace));
+            inputs::fetch(dispatch, &directory, protected.as_ref(), &self.attempts, &mut source)
+                .await?;
         }
         Ok(())
     }

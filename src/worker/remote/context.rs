@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
 use quorate_model::workflow::OnMasterLoss;
-use quorate_model::{Dispatch, DurationMs, JobPhase, Name};
+use quorate_model::{Dispatch, DurationMs, JobPhase, Name, Namespace};
 use quorate_runtime::protocol::job::JobOrder;
 use quorate_runtime::protocol::mask::Masks;
 use quorate_runtime::protocol::messages::StartTask;
@@ -22,6 +22,7 @@ use super::script::Reports;
 use super::status::Shown;
 use super::{Handle, ProgramOrder, Requests, Submissions};
 use crate::env::BaseEnv;
+use crate::isolation::Boundaries;
 use crate::lease_handle::LeaseHandle;
 use crate::logs::{Capture, Logs};
 use crate::workspace::{AttemptDir, Printed, Workspace, Workspaces};
@@ -32,6 +33,8 @@ pub(crate) struct Services {
     pub(crate) attempts: PathBuf,
     /// The directories in which attempts run.
     pub(crate) workspaces: Arc<Workspaces>,
+    /// The paths and credentials that each namespace must not use.
+    pub(crate) boundaries: Arc<Boundaries>,
     /// The task logs.
     pub(crate) logs: Arc<Logs>,
     /// Carries requests to the leader.
@@ -200,6 +203,16 @@ impl JobContext {
     /// The name of the workflow.
     pub(crate) fn workflow(&self) -> &Name {
         &self.workflow
+    }
+
+    /// The namespace of the workflow.
+    pub(crate) fn namespace(&self) -> Namespace {
+        self.workflow.namespace()
+    }
+
+    /// See [`Boundaries::require_trust`].
+    pub(crate) fn require_trust(&self, what: &str) -> Result<(), String> {
+        self.services.boundaries.require_trust(&self.namespace(), what)
     }
 
     /// The id of the task in the workflow.

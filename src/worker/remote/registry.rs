@@ -39,8 +39,8 @@ mod tests {
     #[test]
     fn every_kind_of_remote_job_has_one_engine() {
         let dir = tempfile::tempdir().unwrap();
-        let (settings, path, http_allow, protected) = Default::default();
-        let site = Site { settings, path, dir: dir.path().to_owned(), http_allow, protected };
+        let (settings, path, http_allow) = Default::default();
+        let site = Site { settings, path, dir: dir.path().to_owned(), http_allow };
         let mut kinds: Vec<_> = built_in(&site).iter().map(|engine| engine.kind()).collect();
         kinds.retain(|kind| *kind != "sql");
         kinds.sort_unstable();

@@ -1,13 +1,10 @@
 //! The operator's settings for remote jobs.
 
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_api::spec::job_kinds;
 use quorate_runtime::http::Network;
-
-use crate::isolation::Protected;
 
 /// The default number of concurrent jobs that only wait for an engine.
 const REMOTE_SLOTS_DEFAULT: u32 = 1_000;
@@ -87,6 +84,4 @@ pub(crate) struct Site {
     pub(crate) dir: PathBuf,
     /// Networks that HTTP requests may reach in addition to the default ones.
     pub(crate) http_allow: Vec<Network>,
-    /// The paths that the worker must not read, write or mount on behalf of a task.
-    pub(crate) protected: Arc<Protected>,
 }

@@ -198,6 +198,22 @@ impl Account {
     }
 }
 
+/// Returns the home of this process's user in the user database. This may block.
+#[allow(unsafe_code, reason = "std has no user database")]
+pub(crate) fn own_home() -> Option<PathBuf> {
+    let (mut buffer, mut found) = (vec![0; ENTRY_BYTES_MAX], ptr::null_mut());
+    // SAFETY: all zeros is a valid `passwd`.
+    let mut entry: libc::passwd = unsafe { std::mem::zeroed() };
+    let (uid, space, size) = (rustix::process::geteuid(), buffer.as_mut_ptr(), buffer.len());
+    // SAFETY: every pointer is valid, and the size is that of `buffer`.
+    unsafe { libc::getpwuid_r(uid.as_raw(), &raw mut entry, space, size, &raw mut found) };
+    if found.is_null() || entry.pw_dir.is_null() {
+        return None;
+    }
+    // SAFETY: `pw_dir` points to a C string in `buffer`.
+    unsafe { CStr::from_ptr(entry.pw_dir) }.to_str().ok().map(PathBuf::from)
+}
+
 /// Makes a command start in `directory`, which must not be named through a link such as
 /// `/proc/self/fd/N`. Before its `exec`, the child could follow those to any hidden directory.
 #[allow(unsafe_code, reason = "std has no safe hook before exec")]

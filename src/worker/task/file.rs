@@ -13,7 +13,7 @@ use std::path::Path;
 use std::time::{Duration, SystemTime};
 
 use quorate_runtime::bucket::search::{Access, Match};
-use quorate_runtime::glob::{self, Directories, Matches};
+use quorate_runtime::glob::{self, Directories, Excluded, Matches};
 use quorate_runtime::http::{Network, Proxies};
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -110,7 +110,9 @@ fn check_disk(path: &str, quiet: Duration) -> Result<Outputs, Failure> {
         about.modified().ok().and_then(|at| now.duration_since(at).ok()).unwrap_or_default() < quiet
     };
     for (file, about) in found.iter().filter(|_| !quiet.is_zero()) {
-        if is_recent(about) || about.is_dir() && glob::contents(file).iter().any(is_recent) {
+        if is_recent(about)
+            || about.is_dir() && glob::contents(file, &Excluded::default()).iter().any(is_recent)
+        {
             return Err(Failure::transient(format!("{} is still being written", file.display())));
         }
     }

@@ -6,7 +6,7 @@
 //! ├── setup       the setup script, if any
 //! ├── python      the spec of the virtual environment, if any
 //! ├── script      the script, unless it is passed on the command line
-//! ├── checkpoint  the state of the log capture; later attempts overwrite it
+//! ├── checkpoint  the state of the log capture; emptied after each attempt
 //! └── output      the task's outputs
 //! ```
 //! Most attempts leave no files, and then reuse needs no directory changes.
@@ -63,11 +63,13 @@ struct Inner {
 pub(crate) struct Workspace {
     number: u32,
     directory: PathBuf,
-    /// The mode of the working directory when it was created.
-    mode: u32,
-    /// Its owner at that time. A task with `user` gets the whole workspace.
-    owner: u32,
+    /// The state of the directory and of `work` when they were created, if it is known.
+    original: Option<[Marks; 2]>,
 }
+
+/// The mode, the owner and the size of the extended attribute names of a directory. The mode
+/// includes the file type, and a task with `user` becomes the owner.
+type Marks = (u32, u32, usize);
 
 impl Workspaces {
     /// Creates the pool in a worker directory, which need not exist yet. Existing contents are not
@@ -100,7 +102,7 @@ impl Workspaces {
             let is_free = |number: &u32| !inner.taken.contains(number) && !shelved.contains(number);
             let number = (0..=u32::MAX).find(is_free).expect("there are fewer than 2^32 attempts");
             let directory = self.place(number, on_master_loss);
-            let mut workspace = Workspace { number, directory, mode: 0, owner: 0 };
+            let mut workspace = Workspace { number, directory, original: None };
             let is_made = workspace.make()?;
             inner.taken.insert(number);
             drop(inner);
@@ -116,14 +118,14 @@ impl Workspaces {
     pub(crate) fn inherit(&self, number: u32, on_master_loss: OnMasterLoss) -> Workspace {
         self.lock().taken.insert(number);
         let directory = self.place(number, on_master_loss);
-        // The original mode is unknown. Mode 0 forces the workspace to be recreated after use.
-        Workspace { number, directory, mode: 0, owner: 0 }
+        // The unknown original state forces the workspace to be recreated after use.
+        Workspace { number, directory, original: None }
     }
 
     /// Returns the workspace of a remote job, without creating it.
     pub(crate) fn of_job(&self, name: &str) -> Workspace {
         let directory = self.directory.join(keeper::WORKSPACES).join(format!("{JOB_PREFIX}{name}"));
-        Workspace { number: u32::MAX, directory, mode: 0, owner: 0 }
+        Workspace { number: u32::MAX, directory, original: None }
     }
 
     /// Returns the names of the remote jobs that have a workspace.
@@ -242,9 +244,25 @@ impl Workspace {
             made => made?,
         }
         fs::create_dir(self.work())?;
-        let work = fs::symlink_metadata(self.work())?;
-        (self.mode, self.owner) = (work.mode(), work.uid());
+        self.original = Some(self.marks()?);
         Ok(true)
+    }
+
+    fn marks(&self) -> io::Result<[Marks; 2]> {
+        let of = |path: &Path| {
+            let attributes = rustix::fs::llistxattr(path, &mut [0_u8; 0]).unwrap_or(0);
+            fs::symlink_metadata(path).map(|found| (found.mode(), found.uid(), attributes))
+        };
+        Ok([of(&self.directory)?, of(&self.work())?])
+    }
+
+    /// Empties the checkpoint, which holds output of the task. Returns whether it may stay.
+    fn clear_checkpoint(&self) -> bool {
+        let path = self.checkpoint();
+        let truncate = || open_plain(fs::File::options().write(true).truncate(true), &path).is_ok();
+        // Through a hard link, the task could read the output of later attempts.
+        fs::symlink_metadata(&path)
+            .is_ok_and(|it| it.is_file() && it.nlink() == 1 && (it.len() == 0 || truncate()))
     }
 
     /// Removes the workspace and creates it again.
@@ -264,14 +282,11 @@ impl Workspace {
         let work = self.work();
         let entries =
             |directory: &Path| fs::read_dir(directory).map_or(usize::MAX, Iterator::count);
-        let has_checkpoint = fs::symlink_metadata(self.checkpoint()).is_ok_and(|it| it.is_file());
-        // The mode includes the file type, so this also detects a symlink.
-        fs::symlink_metadata(&work)
-            .is_ok_and(|work| work.mode() == self.mode && work.uid() == self.owner)
+        self.marks().is_ok_and(|marks| Some(marks) == self.original)
             && is_gone(&self.output())
             && is_gone(&self.script())
             && entries(&work) == 0
-            && entries(&self.directory) == 1 + usize::from(has_checkpoint)
+            && entries(&self.directory) == 1 + usize::from(self.clear_checkpoint())
     }
 }
 

@@ -44,7 +44,7 @@ use serde::de::Error as _;
 pub use task::{
     AbandonJobRequest, ApprovalInputs, ApprovalResponse, TaskActionRequest, TaskOutputs,
 };
-pub use worker_credential::CreateWorkerCredentialRequest;
+pub use worker_credential::{CreateWorkerCredentialRequest, WorkerReservation};
 
 /// Maximum wait time of a blocking query, as in Nomad.
 pub const WAIT_MAX: Duration = Duration::from_secs(300);

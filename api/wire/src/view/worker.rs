@@ -5,7 +5,8 @@ use std::str::FromStr;
 
 use quorate_model::workflow::{Resources, SlotKind};
 use quorate_model::{
-    Containment, Drain, LeaseEnd, Name, Quarantine, RunId, Worker, WorkerId, WorkerStatus,
+    Containment, Drain, LeaseEnd, Name, Namespace, Quarantine, RunId, State, Worker, WorkerId,
+    WorkerStatus,
 };
 use serde::{Deserialize, Serialize};
 
@@ -23,6 +24,9 @@ pub struct WorkerView {
     pub name: Name,
     /// Matched against the `runs_on` of tasks.
     pub labels: BTreeMap<Name, String>,
+    /// The only namespaces whose tasks the worker gets. Absent means all namespaces.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub namespaces: Vec<Namespace>,
     /// Whether the worker holds a lease.
     pub state: WorkerState,
     /// Whether the worker may receive new tasks while it is live.
@@ -168,6 +172,7 @@ impl WorkerView {
             id,
             name: worker.name.clone(),
             labels: worker.labels.clone(),
+            namespaces: Vec::new(),
             state,
             eligible: worker.is_eligible(),
             ineligible: ineligible(worker),
@@ -219,6 +224,15 @@ impl WorkerView {
 }
 
 impl WorkerView {
+    /// Adds the namespaces for which the worker's credential reserves it.
+    #[must_use]
+    pub fn with_reservation(mut self, state: &State) -> Self {
+        let name = state.workers().get(&self.id).and_then(|worker| worker.credential.as_ref());
+        let credential = name.and_then(|name| state.worker_credentials().get(name));
+        self.namespaces = credential.iter().flat_map(|it| it.namespaces.iter().cloned()).collect();
+        self
+    }
+
     /// Adds the liveness details that only the leader knows.
     pub fn add_liveness(&mut self, known: WorkerLiveness) {
         self.lease_left_ms = u64::try_from(known.lease_left.as_millis()).ok();

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use quorate_model::{Name, State, WorkerCredential, WorkerId};
+use quorate_model::{Name, Namespace, State, WorkerCredential, WorkerId};
 use serde::{Deserialize, Serialize};
 
 use crate::time::Time;
@@ -17,6 +17,9 @@ pub struct WorkerCredentialView {
     /// The only labels that its workers may have. Absent means that any label is allowed.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub labels: BTreeMap<Name, String>,
+    /// The only namespaces whose tasks its workers get. Absent means all namespaces.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub namespaces: Vec<Namespace>,
     /// IDs of the live workers that registered with the credential.
     pub workers: Vec<WorkerId>,
     /// When the credential was created.
@@ -33,6 +36,7 @@ impl WorkerCredentialView {
         Self {
             name: name.clone(),
             labels: credential.labels.clone(),
+            namespaces: credential.namespaces.iter().cloned().collect(),
             workers: own.map(|(&id, _)| id).collect(),
             created_at: Time(credential.created.at),
             index: credential.created.index.0,

@@ -4,9 +4,9 @@ use std::io::Write as _;
 
 use quorate_api::client::Client;
 use quorate_api::page::Page;
-use quorate_api::request::CreateWorkerCredentialRequest;
+use quorate_api::request::{CreateWorkerCredentialRequest, WorkerReservation};
 use quorate_api::view::WorkerCredentialView;
-use quorate_model::Name;
+use quorate_model::{Name, Namespace};
 
 use crate::render::output::{Cell, Item, OutputArgs, print_done, print_id, print_list};
 use crate::render::rows::age;
@@ -35,6 +35,9 @@ pub struct CreateArgs {
     /// Allow its workers to have this label, and no unlisted one (repeatable) [default: any label]
     #[arg(long = "label", value_name = "KEY=VALUE", value_parser = label)]
     labels: Vec<(Name, String)>,
+    /// Reserve its workers for these namespaces [default: all namespaces share them]
+    #[arg(long, value_name = "NAME", value_delimiter = ',')]
+    namespace: Vec<String>,
     #[command(flatten)]
     output: OutputArgs,
 }
@@ -63,14 +66,17 @@ fn label(text: &str) -> Result<(Name, String), String> {
 pub(super) async fn run(client: &Client, verb: CredentialVerb) -> anyhow::Result<()> {
     let mut out = stdout();
     match verb {
-        CredentialVerb::Create(CreateArgs { name, labels, output }) => {
+        CredentialVerb::Create(CreateArgs { name, labels, namespace, output }) => {
             let mut request = CreateWorkerCredentialRequest { name, labels: [].into() };
             for (key, value) in labels {
                 if request.labels.insert(key.clone(), value).is_some() {
                     anyhow::bail!("label {key} is given twice; a credential allows one value");
                 }
             }
-            let made = client.create_worker_credential(&request).await?;
+            let namespaces = namespace.iter().map(|name| name.parse::<Namespace>());
+            let reservation =
+                WorkerReservation { namespaces: namespaces.collect::<Result<_, _>>()? };
+            let made = client.create_reserved_worker_credential(&request, &reservation).await?;
             print_id(&mut out, &output, KIND, &made.credential, &made)?;
         }
         CredentialVerb::Ls(output) => {
@@ -91,7 +97,8 @@ pub(super) async fn run(client: &Client, verb: CredentialVerb) -> anyhow::Result
 
 impl Item for WorkerCredentialView {
     const KIND: &'static str = KIND;
-    const HEADINGS: &'static [&'static str] = &["CREDENTIAL", "LABELS", "WORKERS", "CREATED"];
+    const HEADINGS: &'static [&'static str] =
+        &["CREDENTIAL", "LABELS", "WORKERS", "CREATED", "NAMESPACES"];
     const WIDE: usize = 0;
 
     fn id(&self) -> String {
@@ -101,11 +108,13 @@ impl Item for WorkerCredentialView {
     fn cells(&self, now_ms: u64) -> Vec<Cell> {
         let labels = self.labels.iter().map(|(key, value)| format!("{key}={value}"));
         let labels = labels.collect::<Vec<_>>().join(",");
+        let namespaces = Vec::from_iter(self.namespaces.iter().map(Namespace::as_str)).join(",");
         vec![
             self.id().into(),
             if labels.is_empty() { "any".into() } else { labels.into() },
             self.workers.len().to_string().into(),
             age(self.created_at, now_ms),
+            if namespaces.is_empty() { "all".into() } else { namespaces.into() },
         ]
     }
 }

@@ -282,6 +282,12 @@ fn print_worker(out: &mut dyn Write, view: &WorkerView, now_ms: u64) -> io::Resu
     if let Some(found) = view.quarantine {
         field("Quarantined", ago(found.at))?;
     }
+    if !view.namespaces.is_empty() {
+        field(
+            "Namespaces",
+            Vec::from_iter(view.namespaces.iter().map(|it| it.as_str())).join(", "),
+        )?;
+    }
     field("Containment", view.containment.text().to_owned())?;
     if let Some(isolation) = view.isolation {
         field("Isolation", isolation.text().to_owned())?;

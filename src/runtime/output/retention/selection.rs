@@ -1,13 +1,13 @@
 //! Selects the run directories to remove, from their sizes and the cluster's verdicts.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 
 use quorate_model::{Name, RunId};
 use quorate_raft::DiskUsage;
 
-use super::{FileLimits, Part, Verdict};
+use super::{FileLimits, Part, Verdict, shares};
 
 /// When less than two tenths of the disk is free, run files are limited to one tenth. This acts
 /// before a node stops accepting new work, at one tenth free.
@@ -81,17 +81,35 @@ pub(super) fn select(
     }
     // Newest first, so that the oldest runs are the ones beyond a size limit.
     finished.sort_unstable_by_key(|(age, run, _)| (*age, std::cmp::Reverse(run.id)));
-    let mut usage = Usage::default();
+    let (mut usage, mut kept) = (Usage::default(), Vec::new());
     for (age, run, limits) in finished {
         let removal = match expired(age, &limits) {
             Some(Removal::Expired(part)) if part.is_some() && part == run.removed => None,
             removal => removal,
         };
         // A run that loses a part now is counted at the next sweep, with its smaller size.
-        let removal = removal.or_else(|| usage.add(run.bytes, limits.quota, bytes_max));
-        due.extend(removal.map(|removal| (run, removal)));
+        match removal.or_else(|| usage.add(run.bytes, limits.quota.clone(), bytes_max)) {
+            Some(removal) => due.push((run, removal)),
+            None => kept.push((run, limits.quota.map(|(workflow, _)| workflow))),
+        }
     }
+    evict(&mut kept, |run| run.bytes, bytes_max, &mut due);
+    evict(&mut kept, |_| 1, RUNS_MAX as u64, &mut due);
     due
+}
+
+/// Moves runs from `kept`, which is sorted newest first, to `due` until their sizes fit `limit`.
+fn evict(
+    kept: &mut Vec<(Measured, Option<Name>)>,
+    size: fn(&Measured) -> u64,
+    limit: u64,
+    due: &mut Vec<(Measured, Removal)>,
+) {
+    let sizes = kept.iter().map(|(run, workflow)| (workflow.as_ref(), size(run)));
+    let excess = BTreeSet::from_iter(shares::excess(sizes, limit));
+    let mut positions = 0..;
+    let evicted = kept.extract_if(.., |_| positions.next().is_some_and(|at| excess.contains(&at)));
+    due.extend(evicted.map(|(run, _)| (run, Removal::StoreFull)));
 }
 
 fn expired(age: Duration, limits: &FileLimits) -> Option<Removal> {
@@ -107,8 +125,6 @@ fn expired(age: Duration, limits: &FileLimits) -> Option<Removal> {
 /// The total of the runs that were counted so far.
 #[derive(Default)]
 struct Usage {
-    runs: usize,
-    bytes: u64,
     by_workflow: BTreeMap<Name, u64>,
 }
 
@@ -128,8 +144,6 @@ impl Usage {
                 return Some(Removal::WorkflowFull);
             }
         }
-        self.runs += 1;
-        self.bytes += bytes;
-        (self.bytes > bytes_max || self.runs > RUNS_MAX).then_some(Removal::StoreFull)
+        None
     }
 }

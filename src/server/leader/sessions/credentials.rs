@@ -1,7 +1,8 @@
 //! Confines a worker that connected with a worker credential to the workers of that credential.
 
 use quorate_model::command::{RegisterWithCredential, RegisterWorker};
-use quorate_model::{Command, IdempotencyKey, Request, WorkerId};
+use quorate_model::{Command, IdempotencyKey, Json, Request, WorkerId};
+use quorate_runtime::protocol::messages::ToWorker;
 use sha2::{Digest as _, Sha256};
 
 use super::{DEADLINE, Sessions};
@@ -31,6 +32,23 @@ impl Sessions {
     /// Whether a connection may act as `worker`. The cluster key may act as any worker.
     pub(super) fn may_act_as(&self, principal: Option<&Principal>, worker: WorkerId) -> bool {
         principal.is_none_or(|one| self.node.with_state(|state| one.owns(state, worker)))
+    }
+
+    /// Empties a start order that the credential must not read. The worker still gets the order, so
+    /// that it reports an attempt that it no longer has.
+    pub(super) fn withhold_if_foreign(
+        &self,
+        principal: Option<&Principal>,
+        mut order: ToWorker,
+    ) -> ToWorker {
+        if let (Some(principal), ToWorker::Start(task)) = (principal, &mut order)
+            && !self.node.with_state(|state| principal.serves(state, task.dispatch.task.run))
+        {
+            task.secrets = Err("the worker is now reserved for other namespaces".to_owned());
+            (task.params, task.project.0) = (Json::new(&serde_json::Value::Null), None);
+            task.env.clear();
+        }
+        order
     }
 
     /// Whether a connection may report for `worker`. Returns `None` if there is no final answer, so

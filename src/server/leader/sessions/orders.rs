@@ -67,6 +67,7 @@ impl Sessions {
             (start_task(state, cluster, effect), stop_order(state, effect, session.format))
         });
         let start = start.map(|start| self.unseal(start, session.format, session.epoch));
+        let start = start.map(|start| self.withhold_if_foreign(session.principal.as_ref(), start));
         if start.into_iter().chain(stop).any(|order| session.outgoing.try_send(order).is_err()) {
             warn!(
                 worker = %dispatch.worker,
@@ -223,8 +224,11 @@ fn job_order(
 /// Returns what the worker must prepare for a task, or `None` if there is nothing.
 fn project(state: &State, task: TaskId, setup: Option<String>) -> Option<Project> {
     let TaskProject { bundle, workspace, .. } = state.task_project(task).ok()?;
+    let workflow = Some(&state.runs().get(&task.run)?.workflow).filter(|name| name.is_full());
+    let namespace = workflow.and_then(|name| state.namespace(name.namespace_str()));
     let project = Project {
         bundle,
+        namespace_index: Since(namespace.map_or(0, |found| found.created.index.0)),
         workdir: workspace.and_then(|workspace| workspace.workdir.clone()),
         requirements: workspace.and_then(|workspace| workspace.requirements.clone()),
         path: workspace.map(|workspace| workspace.path.clone()).unwrap_or_default(),

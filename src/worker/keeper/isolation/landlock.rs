@@ -12,7 +12,7 @@ use std::path::Path;
 
 use rustix::fs::{Mode, OFlags};
 
-use super::{Confinement, FileId, Hidden};
+use super::{Confinement, FileId, Hidden, View};
 use crate::sys::{Ruleset, open_path};
 
 // Access rights, from `linux/landlock.h`.
@@ -48,7 +48,7 @@ pub(super) fn separate_processes() -> io::Result<Ruleset> {
 
 /// Returns rules that allow everything but the hidden paths. Listing a directory stays allowed
 /// everywhere, because it could not be denied there without denying it for the ancestors.
-pub(super) fn hide(confinement: &Confinement) -> io::Result<Ruleset> {
+pub(super) fn hide(confinement: &Confinement, view: &View) -> io::Result<Ruleset> {
     let truncate = if Ruleset::version() >= TRUNCATE_SINCE { TRUNCATE } else { 0 };
     let handled = EXECUTE | WRITE_FILE | READ_FILE | CHANGE_ENTRIES | REFER | truncate;
     let rules = Ruleset::new(handled)?;
@@ -74,7 +74,7 @@ pub(super) fn hide(confinement: &Confinement) -> io::Result<Ruleset> {
             allow(&file, found.is_dir(), handled)?;
         }
     }
-    for (path, is_writable) in confinement.visible() {
+    for (path, is_writable) in confinement.visible(view) {
         let access = if is_writable { handled } else { EXECUTE | READ_FILE };
         allow(&open_path(path)?, path.is_dir(), access)?;
     }

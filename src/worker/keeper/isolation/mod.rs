@@ -33,6 +33,9 @@ use ssh_config::SshConfig;
 /// The directory whose files, such as `hosts` and `passwd`, are replaced while tasks run.
 const SYSTEM_SETTINGS: &str = "/etc";
 
+/// The temporary directory of programs that ignore `TMPDIR`.
+pub(crate) const SYSTEM_TEMPORARY: &str = "/tmp";
+
 /// How many ancestors of a process are examined. A longer chain counts as a task's.
 const ANCESTORS_MAX: usize = 256;
 
@@ -74,6 +77,17 @@ pub struct Confinement {
     pub(crate) user: Option<Account>,
 }
 
+/// The additions to a [`Confinement`] that let a task work without the worker's home and `/tmp`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct View {
+    /// Paths in hidden directories that the task may read.
+    pub(crate) readable: Vec<PathBuf>,
+    /// The directory to mount at [`SYSTEM_TEMPORARY`].
+    pub(crate) temporary: Option<PathBuf>,
+    /// A symbolic link to create in a hidden directory, and its target.
+    pub(crate) link: Option<(PathBuf, PathBuf)>,
+}
+
 /// A protected file or directory.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Hidden {
@@ -106,9 +120,9 @@ impl Confinement {
     }
 
     /// Returns the exceptions from `hidden`, each with whether the task may write it.
-    fn visible(&self) -> impl Iterator<Item = (&Path, bool)> {
+    fn visible<'a>(&'a self, view: &'a View) -> impl Iterator<Item = (&'a Path, bool)> {
         let writable = [&self.workspace].into_iter().chain(&self.shared);
-        let program = self.program.iter().map(|path| (path.as_path(), false));
+        let program = self.program.iter().chain(&view.readable).map(|path| (path.as_path(), false));
         writable.map(|path| (path.as_path(), true)).chain(program)
     }
 }
@@ -155,6 +169,7 @@ impl Isolator {
     pub(super) fn confine(
         &mut self,
         confinement: &Confinement,
+        view: &View,
         command: &mut Command,
         pipes: [&OwnedFd; 2],
     ) -> io::Result<()> {
@@ -164,7 +179,7 @@ impl Isolator {
                     Some(mounts) => mounts,
                     None => self.enter().and_then(|()| Mounts::hide(confinement))?,
                 };
-                self.mounts.insert(mounts).show(confinement)?;
+                self.mounts.insert(mounts).show(confinement, view)?;
                 self.keep_ssh_working()?;
                 if self.sees_other_tasks() {
                     landlock::separate_processes()?.apply_to(command, true);
@@ -173,7 +188,7 @@ impl Isolator {
             Isolation::Landlock => {
                 let rest = self.cover_system_settings(confinement);
                 self.keep_ssh_working()?;
-                landlock::hide(&rest)?.apply_to(command, false);
+                landlock::hide(&rest, view)?.apply_to(command, false);
             }
             Isolation::None => self.keep_ssh_working()?,
         }

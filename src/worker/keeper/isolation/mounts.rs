@@ -5,22 +5,22 @@
 //! data                         an empty, read-only tmpfs
 //! └── worker/workspaces/3      the real directory, at its usual path
 //! ```
-//! The covers are mounted once per sandbox. A start changes a mount only if its workspace differs
-//! from the previous task's.
+//! The covers are mounted once per sandbox. A start changes a mount only if its workspace or
+//! its namespace differs from the previous task's.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File, Permissions};
 use std::io;
-use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, symlink};
 use std::path::{Path, PathBuf};
 
-use rustix::fs::{Access, access};
+use rustix::fs::{Access, Mode, OFlags, access};
 use rustix::mount::{
     MountFlags, MountPropagationFlags, UnmountFlags, mount, mount_bind, mount_bind_recursive,
     mount_change, mount_remount, unmount,
 };
 
-use super::{Confinement, FileId, Hidden};
+use super::{Confinement, FileId, Hidden, SYSTEM_TEMPORARY, View};
 use crate::sys::{open_path, path_of, user_and_group};
 
 /// The flags of a read-only mount. In a user namespace, a remount may add such flags but must keep
@@ -30,16 +30,22 @@ const READ_ONLY: MountFlags =
 
 /// The mounts of one sandbox.
 pub(super) struct Mounts {
-    /// The hidden directory that holds the workspaces.
-    root: PathBuf,
-    /// That directory under its cover.
+    covers: Vec<Cover>,
+    /// The real files and directories that are mounted inside the covers.
+    shown: BTreeMap<PathBuf, FileId>,
+    /// The [`View::link`] of the latest task.
+    link: Option<(PathBuf, PathBuf)>,
+    /// The hidden files. While they are open, no new file can take over their ids.
+    _files: Vec<File>,
+}
+
+/// A hidden directory.
+struct Cover {
+    path: PathBuf,
+    /// The directory under its cover.
     real: File,
     /// A writable view of the cover, for creating mount points.
-    cover: File,
-    /// The real files and directories that are mounted inside the cover.
-    shown: BTreeMap<PathBuf, FileId>,
-    /// The other hidden files. While they are open, no new file can take over their ids.
-    _others: Vec<File>,
+    writable: File,
 }
 
 /// Keeps later mounts inside this namespace. Mounts of the machine still appear here.
@@ -69,41 +75,72 @@ impl Mounts {
         let root = root.ok_or_else(|| io::Error::other("the worker directory was moved"))?;
         let real = open_unmoved(root)?;
         pin_ancestors(&confinement.hidden, &real)?;
-        let cover = cover_directory(&real, root.path())?;
-        let mut others = Vec::new();
+        let (mut covers, mut files) = (vec![Cover::new(real, root.path())?], Vec::new());
         for hidden in confinement.hidden.iter().filter(|hidden| *hidden != root) {
             let other = open_unmoved(hidden)?;
             if other.metadata()?.is_dir() {
-                cover_directory(&other, hidden.path())?;
+                covers.push(Cover::new(other, hidden.path())?);
             } else {
                 mount_bind(c"/dev/null", path_of(&other))?;
                 mount_remount(hidden.path(), READ_ONLY | MountFlags::NOEXEC, c"")?;
+                files.push(other);
             }
-            others.push(other);
         }
-        let root = root.path().to_owned();
-        Ok(Self { root, real, cover, shown: BTreeMap::new(), _others: others })
+        Ok(Self { covers, shown: BTreeMap::new(), link: None, _files: files })
     }
 
     /// Makes the task's own paths visible, and hides those of the previous task.
-    pub(super) fn show(&mut self, confinement: &Confinement) -> io::Result<()> {
-        let is_stale =
-            |path: &PathBuf, _: &mut FileId| confinement.visible().all(|(own, _)| own != path);
-        for (path, _) in self.shown.extract_if(.., is_stale) {
+    pub(super) fn show(&mut self, confinement: &Confinement, view: &View) -> io::Result<()> {
+        let mut wanted: BTreeMap<&Path, (&Path, bool)> = confinement
+            .visible(view)
+            .map(|(path, is_writable)| (path, (path, is_writable)))
+            .collect();
+        // No mount point may lie in a directory that tasks can change.
+        let system = Path::new(SYSTEM_TEMPORARY);
+        if let Some(own) = &view.temporary
+            && self.covers.iter().any(|cover| cover.path == system)
+            && !wanted.keys().any(|path| path.starts_with(system))
+        {
+            wanted.insert(system, (own, true));
+        }
+        for (path, _) in self.shown.extract_if(.., |path, _| !wanted.contains_key(path.as_path())) {
             unmount(&path, UnmountFlags::DETACH | UnmountFlags::NOFOLLOW)?;
         }
-        confinement.visible().try_for_each(|(path, is_writable)| self.show_one(path, is_writable))
+        if let Some((path, _)) = self.link.take_if(|link| Some(&*link) != view.link.as_ref()) {
+            let (cover, relative) = cover_of(&self.covers, &path)?;
+            fs::remove_file(path_of(&cover.writable).join(relative))?;
+        }
+        for (path, (source, is_writable)) in wanted {
+            self.show_one(path, source, is_writable)?;
+        }
+        if self.link.is_none() {
+            // This fails if the place is not hidden, or holds a readable path.
+            self.link = view.link.clone().filter(|(path, to)| self.create_link(path, to).is_ok());
+        }
+        Ok(())
     }
 
-    fn show_one(&mut self, path: &Path, is_writable: bool) -> io::Result<()> {
-        let relative = path.strip_prefix(&self.root).map_err(io::Error::other)?;
-        let real = open_path(&path_of(&self.real).join(relative))?;
+    fn create_link(&self, path: &Path, target: &Path) -> io::Result<()> {
+        let (cover, relative) = cover_of(&self.covers, path)?;
+        cover.create_mount_point(relative.parent().unwrap_or(relative), true)?;
+        symlink(target, path_of(&cover.writable).join(relative))
+    }
+
+    fn show_one(&mut self, path: &Path, source: &Path, is_writable: bool) -> io::Result<()> {
+        let (cover, relative) = cover_of(&self.covers, source)?;
+        // A task can replace its temporary directory with a link.
+        let kind = if is_writable { OFlags::DIRECTORY } else { OFlags::empty() };
+        let links = if source == path { OFlags::empty() } else { OFlags::NOFOLLOW };
+        let flags = OFlags::PATH | OFlags::CLOEXEC | kind | links;
+        let real = rustix::fs::open(path_of(&cover.real).join(relative), flags, Mode::empty());
+        let real = File::from(real?);
         let metadata = real.metadata()?;
         // The agent replaces a workspace that is not empty.
         match self.shown.insert(path.to_owned(), FileId::of(&metadata)) {
             Some(id) if id == FileId::of(&metadata) => return Ok(()),
             Some(_) => unmount(path, UnmountFlags::DETACH | UnmountFlags::NOFOLLOW)?,
-            None => self.create_mount_point(relative, metadata.is_dir())?,
+            None if source == path => cover.create_mount_point(relative, metadata.is_dir())?,
+            None => {}
         }
         mount_bind_recursive(path_of(&real), path)?;
         if !is_writable {
@@ -111,9 +148,21 @@ impl Mounts {
         }
         Ok(())
     }
+}
+
+/// Returns the cover that hides a path, and the rest of the path.
+fn cover_of<'a>(covers: &'a [Cover], path: &'a Path) -> io::Result<(&'a Cover, &'a Path)> {
+    let found = covers.iter().find_map(|cover| Some((cover, path.strip_prefix(&cover.path).ok()?)));
+    found.ok_or_else(|| io::Error::other(format!("a directory above {path:?} was moved")))
+}
+
+impl Cover {
+    fn new(real: File, path: &Path) -> io::Result<Self> {
+        Ok(Self { writable: cover_directory(&real, path)?, real, path: path.to_owned() })
+    }
 
     fn create_mount_point(&self, relative: &Path, is_dir: bool) -> io::Result<()> {
-        let mut path = path_of(&self.cover);
+        let mut path = path_of(&self.writable);
         let mut parts = relative.iter().peekable();
         while let Some(part) = parts.next() {
             path.push(part);

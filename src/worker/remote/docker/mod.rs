@@ -185,8 +185,9 @@ impl Container {
     }
 
     fn host_mounts(&self) -> Result<Vec<Mount>, String> {
-        let Site { settings, protected, .. } = &*self.site;
-        let mount = |text: &String| access::mount(text, &settings.container_mounts, protected);
+        let protected = self.context.services.boundaries.protected(&self.context.namespace());
+        let mount =
+            |text: &String| access::mount(text, &self.site.settings.container_mounts, &protected);
         self.params.mounts.iter().map(mount).collect()
     }
 
@@ -200,6 +201,9 @@ impl Container {
         }
         if self.params.privileged && !self.site.settings.container_privileged {
             return Err(access::needs_privileges("privileged containers"));
+        }
+        if self.params.privileged {
+            self.context.require_trust("privileged containers")?;
         }
         ssh::check_names(self.context.env())?;
         access::check_image(&self.params.image)?;

@@ -76,6 +76,8 @@ impl Job for KubernetesJob {
     }
 
     async fn prepare(&mut self) -> Result<(), Fault> {
+        let trusted = self.target.context.require_trust("the worker's Kubernetes credentials");
+        trusted.map_err(Fault::Refused)?;
         let prepared = self.check_access().await;
         self.prepared = Some(prepared.map_err(|error| fault(&error, Fault::Unreachable))?);
         Ok(())

@@ -1,5 +1,5 @@
-//! The cache key of a virtual environment: a hash of everything in the project that decides which
-//! packages it gets. A key that changes too often costs a build, but one that changes too rarely
+//! The cache key of a virtual environment: a hash of everything that decides which packages it
+//! gets. A key that changes too often costs a build, but one that changes too rarely
 //! runs the wrong code, so anything that may be a local package counts as one.
 
 use std::collections::BTreeSet;
@@ -9,7 +9,7 @@ use std::path::Path;
 
 use sha2::{Digest as _, Sha256};
 
-use super::Spec;
+use super::{Spec, source};
 
 /// Maximum size of a requirements file. Files with hashes for every wheel stay far below it.
 const FILE_BYTES_MAX: u64 = 16 << 20;
@@ -18,7 +18,7 @@ const FILE_BYTES_MAX: u64 = 16 << 20;
 const FILES_MAX: usize = 100;
 
 /// The endings of package files.
-const ARCHIVES: [&str; 6] = [".whl", ".zip", ".tar", ".gz", ".tgz", ".bz2"];
+pub(super) const ARCHIVES: [&str; 6] = [".whl", ".zip", ".tar", ".gz", ".tgz", ".bz2"];
 
 /// The references found in a requirements file.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -40,6 +40,9 @@ pub(super) fn of(spec: &Spec, interpreter: &str) -> io::Result<String> {
     add(interpreter.as_bytes());
     // An environment holds its own path, so it does not survive a move of the worker directory.
     add(spec.venvs.as_os_str().as_encoded_bytes());
+    let env = std::env::vars_os()
+        .filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()));
+    source::describe(spec, &env.collect(), &mut add);
     let (mut pending, mut seen) = (vec![spec.root.join(&spec.requirements)], BTreeSet::new());
     while let Some(file) = pending.pop() {
         let name = file.strip_prefix(&spec.root).unwrap_or(&file).display().to_string();
@@ -57,8 +60,11 @@ pub(super) fn of(spec: &Spec, interpreter: &str) -> io::Result<String> {
         // `pip freeze` in PowerShell writes UTF-16.
         let text = String::from_utf8_lossy(&bytes).replace(['\0', '\u{feff}', '\u{fffd}'], "");
         for (variable, _) in text.split("${").skip(1).filter_map(|rest| rest.split_once('}')) {
-            add(std::env::var(variable).unwrap_or_default().as_bytes());
+            let value = std::env::var(variable).unwrap_or_default();
+            add(value.as_bytes());
+            source::describe_packages(&value, &spec.root, &mut add);
         }
+        source::describe_packages(&text, &spec.root, &mut add);
         let References { files, has_local_package, editable } = references(&text);
         if let Some(package) = editable {
             return Err(io::Error::other(format!(
@@ -76,7 +82,7 @@ pub(super) fn of(spec: &Spec, interpreter: &str) -> io::Result<String> {
     Ok(hex::encode(&hasher.finalize()[..12]))
 }
 
-fn read(file: &Path) -> io::Result<Vec<u8>> {
+pub(super) fn read(file: &Path) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     File::open(file)?.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes)?;
     if bytes.len() as u64 > FILE_BYTES_MAX {

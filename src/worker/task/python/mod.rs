@@ -11,6 +11,7 @@
 //! task installs or removes packages, `ready` no longer matches, and later tasks get a new build.
 
 mod key;
+mod source;
 
 use std::ffi::OsStr;
 use std::fs::{self, File};
