@@ -181,12 +181,12 @@ fn webhook_uses_the_secret_and_the_events_of_its_namespace() {
 }
 
 const SERVICE: &str = "
-params: {n: 0, host: own.example, key: {type: secret, default: PIN}}
+params: {n: 0, file: f, host: own.example, key: {type: secret, default: PIN}}
 vars: {zone: own}
 tasks:
   - id: private
     env: {KEY: '${{ params.key }}', API_URL: 'https://${{ params.host }}/'}
-    run: NOTE ${{ params.n }} ${{ vars.zone }} $KEY $EXTRA; touch f
+    run: NOTE ${{ params.n }} ${{ vars.zone }} $KEY $EXTRA; touch ${{ params.file }}
     artifacts: [f]
 outputs: {twice: '${{ params.n * 2 }}'}";
 
@@ -205,7 +205,11 @@ fn call_across_namespaces_exchanges_only_params_and_outputs() {
         apply(&user, "dev::calls", &text)
     };
     calls("n: 2", "inputs: [c]").exits(1).prints_stderr("cannot take the artifacts");
-    for (params, why) in [("key: OTHER", "which secret"), ("host: other.example", "is sent")] {
+    for (params, why) in [
+        ("key: OTHER", "which secret"),
+        ("host: other.example", "is sent"),
+        ("file: a;b", "text of a script"),
+    ] {
         calls(params, "").exits(0);
         submit(&user, "dev::calls").exits(3).prints_stderr(why);
     }

@@ -1,5 +1,5 @@
 //! Limits the parameters of a call from another namespace. Like an operator, the caller must not
-//! avoid an approval or redirect a secret. It must not select one of the owner's secrets either.
+//! avoid an approval or redirect a secret. It must not select a secret or inject commands either.
 
 use std::sync::Arc;
 
@@ -47,27 +47,41 @@ pub(super) fn check_params(
     let analysis = Analysis::new(&outsider);
     let conditions = analysis.conditions(called, &Gates::new(called, analysis.gates(called), true));
     let destinations = analysis.destinations(called, false);
+    let (allowed, pastes) = (allowed(called), analysis.script_injection(called).is_some());
     for (name, value) in given {
         let (input, param) = (format!("params.{name}"), called.params.get(name.as_str()));
         let is_default =
             param.and_then(|it| it.default.as_ref()).is_some_and(|it| it.value() == *value);
         let is_secret =
             param.is_some_and(|it| it.kind == ParamKind::Secret && it.rules.choices.is_empty());
-        let effect = if is_default {
+        let effect = if is_default || allowed.contains(&input) {
             continue;
-        } else if is_secret && !allowed(called).contains(&input) {
+        } else if is_secret {
             "which secret is used"
         } else if destinations.iter().any(|it| it.input == input) {
             "where a secret is sent"
         } else if conditions.iter().any(|it| it.input == input) {
             "whether an approval is required"
+        } else if pastes && !is_inert(value) {
+            "the text of a script"
         } else {
             continue;
         };
         return Err(format!(
-            "another namespace may not set {input}, which decides {effect}; the workflow's author \
-             can allow it with `{ALLOW_OVERRIDES}: [{input}]`"
+            "another namespace may not set {input}, which can decide {effect}; the workflow's \
+             author can allow it with `{ALLOW_OVERRIDES}: [{input}]`"
         ));
     }
     Ok(())
+}
+
+/// Whether a value stays one word, without any syntax, if it is pasted into a script.
+fn is_inert(value: &Value) -> bool {
+    let is_word = |text: &str| text.chars().all(|c| c.is_alphanumeric() || "._-:+/".contains(c));
+    match value {
+        Value::String(text) => is_word(text),
+        Value::Array(items) => items.iter().all(is_inert),
+        Value::Object(fields) => fields.iter().all(|(key, value)| is_word(key) && is_inert(value)),
+        Value::Null | Value::Bool(_) | Value::Number(_) => true,
+    }
 }

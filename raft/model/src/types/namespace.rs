@@ -224,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn full_name_has_one_namespace_and_needs_format_3() {
+    fn full_name_has_one_namespace_and_needs_a_new_format() {
         let long = format!("{}::a", "n".repeat(NAMESPACE_BYTES_MAX + 1));
         for bad in ["::a", "a::", "a::b::c", "a:::b", "a:b", "..::a", &long] {
             assert!(Name::parse_full(bad).is_err(), "{bad}");
