@@ -7,6 +7,7 @@
 
 mod capacity;
 mod compare;
+mod copy;
 mod dates;
 mod fleet;
 mod growth;
@@ -161,6 +162,7 @@ async fn measure(id: &str, scale: Scale) -> Result<Vec<Figure>> {
         "W11" => project::bundle_start(scale).await,
         "W12" => project::large_input(scale).await,
         "W13" => object_store::large_artifact(scale).await,
+        "W14" => copy::between_databases(scale).await,
         "F1" => works::failover(scale).await,
         "F2" => recovery::lost_worker(scale).await,
         "R1" => remote::jobs_in_flight(scale).await,

@@ -5,10 +5,10 @@ use std::path::PathBuf;
 use crate::load::WORKFLOWS;
 use crate::works::Result;
 
-/// The last four leave gibibytes for the kernel to write back or discard.
-const TASK_ROWS: [&str; 16] = [
+/// The last five leave gibibytes for the kernel to write back or discard.
+const TASK_ROWS: [&str; 17] = [
     "W7", "model", "W8", "W6", "W5", "W1", "W3", "W4", "T1", "F1", "F2", "R1", "W11", "W12", "W13",
-    "W10",
+    "W14", "W10",
 ];
 const SCHEDULE_ROWS: [&str; 3] = ["S1", "S2", "S3"];
 const SCALE_ROWS: [&str; 10] = ["H1", "H2", "P1", "P2", "C1", "D1", "L1", "N1", "G1", "G2"];

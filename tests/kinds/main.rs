@@ -3,6 +3,8 @@
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+#[cfg(feature = "sql")]
+mod copy;
 mod database;
 mod fence;
 mod http;

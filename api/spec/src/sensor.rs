@@ -65,7 +65,7 @@ pub(crate) fn as_sensor(task: TaskDefinition) -> TaskDefinition {
         disconnect_grace: Default::default(),
         timeout: Some(POLL_TIME_MAX),
         deadline: None,
-        lists_objects: Since(s3::lists_objects(&task.action)),
+        has_new_action: Since(s3::lists_objects(&task.action)),
         ..task
     }
 }

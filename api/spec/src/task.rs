@@ -14,7 +14,7 @@ use serde_json::json;
 use crate::branch::{self, Targets};
 use crate::diagnostic::Code;
 use crate::document::{Key, Node, Place, Value};
-use crate::kind::{KINDS, Kind};
+use crate::kind::{KINDS, Kind, copy};
 use crate::report::Path;
 use crate::section::{Fields, Item, Reader};
 use crate::table::Tag;
@@ -36,7 +36,9 @@ static OPTIONAL_KEYS: LazyLock<Vec<&str>> = LazyLock::new(|| TASK.tagged(Tag::Op
 /// The kinds that accept `outputs`, for messages.
 static WITH_RESPONSE: LazyLock<String> = LazyLock::new(|| {
     let kinds = KINDS.iter().filter(|kind| kind.response().is_some());
-    kinds.map(|kind| format!("`{}`", kind.key.name)).collect::<Vec<_>>().join(" or ")
+    let mut names: Vec<_> = kinds.map(|kind| format!("`{}`", kind.key.name)).collect();
+    let last = names.pop().unwrap_or_default();
+    format!("{} or {last}", names.join(", "))
 });
 
 /// The workflow's defaults for its tasks.
@@ -275,7 +277,8 @@ fn worker_settings<'n>(
             Some(item) => reader.timeout(item),
             None => defaults.dispatch_timeout,
         },
-        artifacts: artifacts.unwrap_or_default(),
+        artifacts: copy::with_export(&task.action, artifacts.unwrap_or_default()),
+        has_new_action: Since(copy::is_copy(&task.action)),
         ..task
     }
 }

@@ -110,7 +110,7 @@ pub(crate) static TASK: Schema = Schema {
             "anyOf": [{"$ref": "#/$defs/items"}, {"$ref": "#/$defs/for_each"}],
             "examples": [["eu", "us"], "${{ params.regions }}"],
         },
-        /// Outputs of an `http` or `sql` task, as templates over `response`.
+        /// Outputs of an `http`, `sql` or `copy` task, as templates over `response`.
         "outputs" [Work, FreeForm]: {
             "type": "object", "maxProperties": 256, "propertyNames": {"$ref": "#/$defs/name"},
             "additionalProperties": {"$ref": "#/$defs/scalar"},

@@ -146,7 +146,9 @@ impl Usages {
                 let (mut own, mut each) = (Names::default(), None);
                 for (key, node) in fields.iter() {
                     let is_condition = key.text == "condition" || TASK.is_key(&key.text, "when");
-                    let binds = self.binds_types && key.text == "sql" && text_of(node).is_none();
+                    let binds = self.binds_types
+                        && matches!(&*key.text, "sql" | "copy")
+                        && text_of(node).is_none();
                     match text_of(node).filter(|text| is_condition && !text.contains("${{")) {
                         Some(condition) => own.expression(condition, Usage::ANY),
                         None if TASK.is_key(&key.text, "for_each") => each = Some(node),

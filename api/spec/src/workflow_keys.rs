@@ -154,6 +154,7 @@ pub(crate) static FILE: Schema = Schema {
         ("on", "use `schedule` or `triggers` to start runs automatically"),
         ("needs", "put `needs` on a task"),
         ("http", "put `http` on a task under `tasks`"),
+        ("copy", "put `copy` on a task under `tasks`"),
         ("sql", "put `sql` on a task under `tasks`"),
         ("uses", "put `uses` on a task under `tasks`"),
         ("kind", "a template cannot run by itself; name it in a task's `uses`"),

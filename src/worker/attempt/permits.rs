@@ -8,7 +8,7 @@ use quorate_model::command::{JobChange, UpdateJob};
 use quorate_model::workflow::SENSOR_KIND;
 use quorate_model::{Checkpoint, Dispatch, Doubt, Name, OUTPUT_BYTES_MAX, Outcome};
 use quorate_raft::platform;
-use quorate_runtime::protocol::job::{JobOrder, JobVerdict, TRACKED_KIND};
+use quorate_runtime::protocol::job::{COPY_KIND, JobOrder, JobVerdict, TRACKED_KIND};
 use quorate_runtime::protocol::mask::Masks;
 use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
@@ -49,8 +49,8 @@ impl BuiltIn {
         match (kind.as_str(), order.and_then(|order| order.tracking.as_ref())) {
             ("http", _) => Some(Self::Http),
             (SENSOR_KIND | "file", _) => Some(Self::Sensor),
-            (TRACKED_KIND, None) => Some(Self::UntrackedSql),
-            (TRACKED_KIND, Some(it)) => Some(Self::Sql {
+            (TRACKED_KIND | COPY_KIND, None) => Some(Self::UntrackedSql),
+            (TRACKED_KIND | COPY_KIND, Some(it)) => Some(Self::Sql {
                 output_bytes_max: it.output_bytes_max,
                 is_detached: it.is_detached,
             }),

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use quorate_model::WorkerKinds;
+use quorate_runtime::protocol::job::{COPY_KIND, TRACKED_KIND};
 
 use super::{Engine, Settings, Site};
 
@@ -13,7 +14,8 @@ pub(crate) fn built_in(site: &Site) -> Vec<Arc<dyn Engine>> {
         Arc::new(super::hooks::Hooks::new(site)),
         Arc::new(super::kubernetes::Kubernetes::new(site)),
         Arc::new(super::spark::Spark::new(site)),
-        Arc::new(super::sql::Sql),
+        Arc::new(super::sql::Sql(TRACKED_KIND)),
+        Arc::new(super::sql::Sql(COPY_KIND)),
         Arc::new(super::ssh::Ssh::new(site)),
     ]
 }
@@ -42,7 +44,7 @@ mod tests {
         let (settings, path, http_allow) = Default::default();
         let site = Site { settings, path, dir: dir.path().to_owned(), http_allow };
         let mut kinds: Vec<_> = built_in(&site).iter().map(|engine| engine.kind()).collect();
-        kinds.retain(|kind| *kind != "sql");
+        kinds.retain(|kind| ![TRACKED_KIND, COPY_KIND].contains(kind));
         kinds.sort_unstable();
         assert_eq!(kinds, quorate_api::spec::job_kinds());
     }

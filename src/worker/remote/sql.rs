@@ -1,4 +1,4 @@
-//! Takes over the database session of a `sql` task that did not confirm its end.
+//! Takes over the database session of a `sql` or `copy` task that did not confirm its end.
 //!
 //! The task itself is a local process, so this engine submits nothing. It runs the task's program
 //! with the last checkpoint. The program ends the session and reports whether it committed.
@@ -9,7 +9,6 @@ use std::time::Duration;
 use async_trait::async_trait;
 use quorate_model::Doubt;
 use quorate_model::command::JobChange;
-use quorate_runtime::protocol::job::TRACKED_KIND;
 use serde_json::json;
 
 use super::{End, Engine, Fault, Found, Handle, Job, JobContext, Program, Traits};
@@ -19,12 +18,12 @@ use crate::task::task_command;
 /// How long one try to end a session may take.
 const CANCEL_TIME_MAX: Duration = Duration::from_secs(120);
 
-/// See the [module](self).
-pub(super) struct Sql;
+/// See the [module](self). It has the name of its task kind.
+pub(super) struct Sql(pub(super) &'static str);
 
 impl Engine for Sql {
     fn kind(&self) -> &'static str {
-        TRACKED_KIND
+        self.0
     }
 
     fn detect(&self) -> Result<(), String> {
@@ -36,11 +35,12 @@ impl Engine for Sql {
             return Err("it was built without support for sql tasks".to_owned());
         }
         let state = context.checkpoint().ok_or("the task has no checkpoint")?.to_owned();
-        Ok(Box::new(Session { context, state }))
+        Ok(Box::new(Session { kind: self.0, context, state }))
     }
 }
 
 struct Session {
+    kind: &'static str,
     context: Arc<JobContext>,
     state: String,
 }
@@ -80,7 +80,7 @@ impl Session {
         self.context.stop_programs().await;
         let mut spec = self.context.params().clone();
         spec[TAKE_OVER] = json!(TakeOver { state: self.state.clone(), is_stopping });
-        let argv = task_command().into_iter().chain([TRACKED_KIND, "-"].map(str::to_owned));
+        let argv = task_command().into_iter().chain([self.kind, "-"].map(str::to_owned));
         let mut program =
             Program::new(argv).stdin(spec.to_string()).capture_stdout(MESSAGE_BYTES_MAX);
         if is_stopping {
@@ -89,7 +89,7 @@ impl Session {
         let ran = self.context.run(program).await?;
         serde_json::from_slice(&ran.stdout).map_err(|_| {
             let problem = ran.stderr.lines().last().unwrap_or("the database did not answer");
-            let problem = problem.trim_start_matches("quorate: sql: ");
+            let problem = problem.trim_start_matches(&format!("quorate: {}: ", self.kind));
             format!("cannot tell yet whether the transaction was committed: {problem}")
         })
     }

@@ -20,6 +20,7 @@ use std::sync::LazyLock;
 
 use quorate_api::spec::job_kinds;
 use quorate_runtime::http::Network;
+use quorate_runtime::protocol::job::TRACKED_KINDS;
 use serde_json::Value;
 
 use crate::workspace::{Printed, Workspace};
@@ -108,12 +109,11 @@ async fn execute(kind: &str, spec: Value, identity: &AttemptIdentity) -> Result<
         "look" => sensor::execute(spec, identity).await,
         #[cfg(feature = "sql")]
         "sql" => sql::execute(spec, identity).await,
+        #[cfg(feature = "sql")]
+        "copy" => Box::pin(sql::copy::execute(spec, identity)).await,
         other => Err(Failure::permanent(format!("{other:?} is not a built-in task kind"))),
     }
 }
-
-/// Optional task kinds. Each is enabled by the Cargo feature of the same name.
-const FEATURES: [&str; 1] = ["sql"];
 
 /// Worker settings for the task kinds.
 #[derive(Clone, Debug, Default)]
@@ -144,6 +144,8 @@ impl Kinds {
             Box::new(file::File { allowed: settings.http_allow }),
             #[cfg(feature = "sql")]
             Box::new(sql::Sql),
+            #[cfg(feature = "sql")]
+            Box::new(sql::copy::CopyRows),
             Box::new(uses::Uses::new(path)),
         ];
         Self { kinds }
@@ -166,10 +168,10 @@ impl Kinds {
     fn find(&self, kind: &str) -> Result<&dyn TaskKind, String> {
         let found = self.kinds.iter().find(|known| known.name() == kind);
         found.map(Box::as_ref).ok_or_else(|| {
-            if FEATURES.contains(&kind) {
+            if TRACKED_KINDS.contains(&kind) {
                 return format!(
                     "this worker was built without support for {kind} tasks; rebuild it \
-                     with `cargo build --release --features {kind}`"
+                     with `cargo build --release --features sql`"
                 );
             }
             if job_kinds().contains(&kind) {

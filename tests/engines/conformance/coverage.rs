@@ -17,7 +17,9 @@ fn every_task_kind_is_in_the_suite() {
     let mut kinds: Vec<_> = actions.map(|it| it["required"][0].as_str().unwrap()).collect();
     assert!(kinds.contains(&"run"), "{kinds:?}");
     // A `noop` task takes no value.
-    kinds.retain(|&kind| kind != "noop" && (kind != "sql" || cfg!(feature = "sql")));
+    kinds.retain(|&kind| {
+        kind != "noop" && (!matches!(kind, "sql" | "copy") || cfg!(feature = "sql"))
+    });
     let mut list = Command::new(std::env::current_exe().unwrap());
     let tests = list.args(["--list", "conformance::"]).output().unwrap().stdout;
     let tests = String::from_utf8(tests).unwrap();

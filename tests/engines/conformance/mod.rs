@@ -1,6 +1,8 @@
 //! Sends the same values, file names and scripts through every task kind and template, and
 //! compares what the receiving program got.
 
+#[cfg(feature = "sql")]
+mod copy;
 mod coverage;
 mod delivery;
 mod file_names;

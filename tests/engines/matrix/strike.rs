@@ -221,7 +221,7 @@ impl Strike {
             Fault::EngineRestarted => {
                 self.backends.values_mut().for_each(|backend| backend.stop());
                 self.set_relays(Flow::Down);
-                let is_hit = |cell: Cell| cell.engine_ends_work() && cell.variant.kind() != "sql";
+                let is_hit = |cell: Cell| cell.engine_ends_work() && !cell.variant.has_database();
                 self.gate(("the engine ends the work", HASTE), is_hit, |this, trial| {
                     !trial.is_among(&this.processes)
                 });

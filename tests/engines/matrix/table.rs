@@ -55,6 +55,8 @@ const VARIANTS: &[(&str, System, Fate)] = &[
     ("sql-postgres-once", System::Postgres, Fate::Settled),
     ("sql-mariadb", System::MariaDb, Fate::Settled),
     ("sql-mariadb-once", System::MariaDb, Fate::Settled),
+    ("copy-postgres", System::Postgres, Fate::Settled),
+    ("copy-mariadb-once", System::MariaDb, Fate::Settled),
     ("docker-podman", System::Podman, Fate::Pinned),
     ("docker-engine", System::Docker, Fate::Pinned),
     ("kubernetes-job", System::Kubernetes, Fate::Adopted),
@@ -81,7 +83,11 @@ impl Variant {
 
     /// Whether the work takes effect only if the leader permits its `COMMIT`.
     pub(super) fn asks_before_commit(self) -> bool {
-        self.kind() == "sql" && !self.name.ends_with("-once")
+        self.kind() == "copy" || self.kind() == "sql" && !self.name.ends_with("-once")
+    }
+
+    pub(super) fn has_database(self) -> bool {
+        matches!(self.system, System::Postgres | System::MariaDb)
     }
 }
 
@@ -218,7 +224,7 @@ impl Cell {
             (Fault::Restarted, _)
                 if self.is_cancelled
                     && self.phase == Phase::Finishing
-                    && self.variant.kind() != "sql" =>
+                    && !self.variant.has_database() =>
             {
                 Some("the agent passes the cancel on before it exits, so no gate holds the work")
             }

@@ -3,6 +3,7 @@
 //! Each parser produces the JSON parameters that the worker receives. The worker's code documents
 //! how they are used.
 
+pub(super) mod copy;
 mod docker;
 mod http;
 mod kubernetes;
@@ -38,8 +39,15 @@ use crate::uses::call::HOOKS_KIND;
 
 /// The task kinds besides scripts and templates, in canonical order. To add a kind, add a module
 /// that declares it, and list it here.
-pub(super) static KINDS: &[&Kind] =
-    &[&http::KIND, &sql::KIND, &docker::KIND, &kubernetes::KIND, &spark::KIND, &ssh::KIND];
+pub(super) static KINDS: &[&Kind] = &[
+    &http::KIND,
+    &sql::KIND,
+    &copy::KIND,
+    &docker::KIND,
+    &kubernetes::KIND,
+    &spark::KIND,
+    &ssh::KIND,
+];
 
 /// Reads the settings of the task at an index. Returns the parameters for the worker.
 type Read = for<'n> fn(&mut Reader<'n>, Item<'n, '_>, usize, &mut Response) -> Map<String, Json>;

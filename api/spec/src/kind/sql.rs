@@ -28,7 +28,7 @@ pub(super) const USE_BIND: &str =
     "use a bind parameter such as `:day`, and add `params: {day: ...}` next to";
 
 /// Bind parameters that the worker provides, so they need no entry in `params`.
-const BUILT_IN: [&str; 2] = ["quorate_fencing_token", "quorate_idempotency_key"];
+pub(super) const BUILT_IN: [&str; 2] = ["quorate_fencing_token", "quorate_idempotency_key"];
 
 pub(super) static KIND: Kind = Kind {
     key: key! {
@@ -171,7 +171,7 @@ fn statements<'n>(
         let help = "set it to the SQL statements to run, or use `file: load.sql`";
         let item = reader.need(fields, "query", help)?;
         let readings = query(reader, item, setting).unwrap_or_default();
-        check_names(reader, (item, None), &readings, values);
+        check_names(reader, (item, None), &readings, values, "query");
         return Some(readings);
     };
     if fields.get("query").is_some() {
@@ -182,12 +182,16 @@ fn statements<'n>(
     }
     let file = sql_file::load(reader, item)?;
     let readings = file.statements(reader, item, setting)?;
-    check_names(reader, (item, Some(&file)), &readings, values);
+    check_names(reader, (item, Some(&file)), &readings, values, "file");
     Some(readings)
 }
 
 /// Reads the name of a variable that holds a URL, or a URL without a password.
-fn connection<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>, index: usize) -> Option<&'n str> {
+pub(super) fn connection<'n>(
+    reader: &mut Reader<'n>,
+    item: Item<'n, '_>,
+    index: usize,
+) -> Option<&'n str> {
     let text = template(reader, item, index)?;
     let authority = text.split_once("://").and_then(|(_, rest)| rest.split('/').next());
     let user = authority.and_then(|authority| authority.rsplit_once('@')).map(|(user, _)| user);
@@ -203,7 +207,11 @@ fn connection<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>, index: usize) -> 
 }
 
 /// Reads the bind parameters.
-fn values<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>, index: usize) -> Map<String, Json> {
+pub(super) fn values<'n>(
+    reader: &mut Reader<'n>,
+    item: Item<'n, '_>,
+    index: usize,
+) -> Map<String, Json> {
     let mut values = Map::new();
     for (key, node) in reader.entries(item, "a mapping of names to values").unwrap_or_default() {
         let path = Path::Key(&item.path, &key.text);
@@ -216,7 +224,7 @@ fn values<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>, index: usize) -> Map<
 }
 
 /// Reads the statements. A string is split at semicolons; a list has one statement per item.
-fn query<'n>(
+pub(super) fn query<'n>(
     reader: &mut Reader<'n>,
     item: Item<'n, '_>,
     setting: Setting<'_>,
@@ -261,19 +269,19 @@ fn query<'n>(
     None
 }
 
-/// Reports bind parameters without a value, and unused values.
-fn check_names(
+/// Reports bind parameters without a value, and unused values. `params` belongs next to `key`.
+pub(super) fn check_names(
     reader: &mut Reader<'_>,
     (query, file): (Item<'_, '_>, Option<&sql_file::SqlFile>),
     readings: &Readings,
     values: Option<&(Item<'_, '_>, Map<String, Json>)>,
+    key: &str,
 ) {
     let known = |name: &str| values.is_some_and(|(_, values)| values.contains_key(name));
     let is_missing = |name: &&str| !known(name) && !BUILT_IN.contains(name);
     // A value is missing only if it is missing in every dialect.
     let statements = readings.each().min_by_key(|found| names(found).filter(is_missing).count());
     let statements = statements.unwrap_or_default();
-    let key = if file.is_some() { "file" } else { "query" };
     let mut bound = BTreeSet::new();
     for unknown in names(statements).filter(is_missing) {
         if !bound.insert(unknown) || reader.report.is_full() {

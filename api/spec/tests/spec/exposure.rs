@@ -64,3 +64,12 @@ fn template_that_supplies_a_whole_container_is_protected() {
         assert_eq!(protected_variables(&definition), ["vars.a"], "{containers}");
     }
 }
+
+#[test]
+fn both_connections_of_a_copy_are_protected() {
+    let definition = with_secret(
+        "copy: {from: {connection: '${{ vars.a }}', query: select 1}, \
+         to: {connection: '${{ vars.b }}', table: '${{ vars.free }}'}}",
+    );
+    assert_eq!(protected_variables(&definition), ["vars.a", "vars.b"]);
+}

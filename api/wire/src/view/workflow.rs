@@ -410,7 +410,7 @@ impl TaskDefinitionView {
             disconnect_grace,
             past,
             has_strict_script: _,
-            lists_objects: _,
+            has_new_action: _,
         } = task;
         let (timeout, timeout_ms) = text_and_ms(*timeout);
         let name = |&need: &u32| workflow.tasks.get(need as usize).map(|need| need.id.clone());

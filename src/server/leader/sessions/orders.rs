@@ -11,7 +11,7 @@ use quorate_model::{
     State, Task, TaskId, TaskProject, job_name,
 };
 use quorate_raft::{ClusterId, Effects};
-use quorate_runtime::protocol::job::{JobOrder, TRACKED_KIND, Tracking};
+use quorate_runtime::protocol::job::{JobOrder, TRACKED_KINDS, Tracking};
 use quorate_runtime::protocol::messages::{StartTask, ToWorker};
 use quorate_runtime::protocol::project::Project;
 use quorate_runtime::protocol::secret::Secrets;
@@ -204,7 +204,7 @@ fn job_order(
     let (run, job) = (state.runs().get(&task.run)?, flight.job.as_deref());
     let spec = state.definition(run.definition).tasks.get(task.position())?;
     let is_tracked = state.cluster_version() >= FormatVersion::V3
-        && matches!(&spec.action, Action::Work { kind, .. } if kind.as_str() == TRACKED_KIND);
+        && matches!(&spec.action, Action::Work { kind, .. } if TRACKED_KINDS.contains(&kind.as_str()));
     let tracking = is_tracked.then(|| Tracking {
         state: job.and_then(|job| job.checkpoint.as_ref()).map(|last| last.state.clone()),
         output_bytes_max: run.output_bytes_max() as u64,

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use quorate_api::spec::sql::{Dialect, Scanner};
 use quorate_model::workflow::SENSOR_KIND;
 use quorate_model::{COLLECTED_BYTES_MAX, FormatVersion, Json, State, TaskId};
-use quorate_runtime::protocol::job::TRACKED_KIND;
+use quorate_runtime::protocol::job::{TRACKED_KIND, TRACKED_KINDS};
 use quorate_runtime::protocol::messages::StartTask;
 use quorate_runtime::protocol::sql::{FACTS, Facts};
 use serde::Deserialize as _;
@@ -26,11 +26,12 @@ pub(super) fn facts(state: &State, task: TaskId) -> Option<Facts> {
 
 /// Adds the facts for a worker that knows them. Fails if an older worker would misread a list.
 pub(super) fn fit(task: &mut StartTask, facts: Facts, format: FormatVersion) -> Result<(), String> {
-    if ![TRACKED_KIND, SENSOR_KIND].contains(&task.kind.as_str()) {
+    let is_tracked = TRACKED_KINDS.contains(&task.kind.as_str());
+    if !is_tracked && task.kind.as_str() != SENSOR_KIND {
         return Ok(());
     }
     let mut params = task.params.value();
-    let queries: Vec<&mut Value> = if task.kind.as_str() == TRACKED_KIND {
+    let queries: Vec<&mut Value> = if is_tracked {
         vec![&mut params]
     } else {
         let checks = params.get_mut("looks").and_then(Value::as_array_mut).into_iter().flatten();

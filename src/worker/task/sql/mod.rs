@@ -22,6 +22,7 @@
 //! take-over waits for it and reads the recorded result: see [`once`].
 
 mod connection;
+pub(super) mod copy;
 mod mysql;
 mod notice;
 mod once;
@@ -61,7 +62,7 @@ const LIST_VALUES_MAX: usize = 300_000;
 /// Maximum number of list values in work that is handed over. The server's cost is quadratic.
 const HANDED_OVER_VALUES_MAX: usize = 1_000;
 
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Params {
     connection: String,
@@ -81,6 +82,17 @@ struct Params {
     take_over: Option<TakeOver>,
     #[serde(default)]
     facts: Facts,
+    /// The rows to load, instead of statements.
+    #[serde(skip)]
+    copy: Option<Box<copy::Job>>,
+}
+
+impl Params {
+    /// Adds the bind parameters that identify the attempt.
+    fn identify(&mut self, identity: &AttemptIdentity) {
+        self.params.insert("quorate_fencing_token".to_owned(), json!(identity.token));
+        self.params.insert("quorate_idempotency_key".to_owned(), json!(identity.key));
+    }
 }
 
 /// SQL that the compiler could not split without knowing the dialect.
@@ -214,21 +226,33 @@ impl TaskKind for Sql {
 pub(super) async fn execute(spec: Value, identity: &AttemptIdentity) -> Result<Outputs, Failure> {
     let mut params =
         Params::deserialize(&spec).map_err(|error| Failure::permanent(error.to_string()))?;
-    params.params.insert("quorate_fencing_token".to_owned(), json!(identity.token));
-    params.params.insert("quorate_idempotency_key".to_owned(), json!(identity.key));
+    params.identify(identity);
     let target = connection::resolve(&params.connection, |name| std::env::var(name).ok())?;
     if target.has_own_ca && own_ca::has_system_cas() {
-        return own_ca::run(&spec, identity).await;
+        return own_ca::run("sql", &spec, identity).await;
     }
-    let attempt = settle::Attempt { target: &target, params: &params, identity };
+    conclude(run_on(&target, &params, identity).await, &params)
+}
+
+/// Runs an attempt with the driver for its database.
+async fn run_on(
+    target: &connection::Target,
+    params: &Params,
+    identity: &AttemptIdentity,
+) -> Result<Outputs, Failure> {
+    let attempt = settle::Attempt { target, params, identity };
     notice::listen();
-    let done = match target.dialect {
+    match target.dialect {
         Dialect::Postgres => Box::pin(attempt.run::<postgres::Postgres>()).await,
         Dialect::MySql | Dialect::MySqlWithoutEscapes => {
             Box::pin(attempt.run::<mysql::MySql>()).await
         }
         Dialect::Sqlite => Box::pin(attempt.run::<sqlite::Sqlite>()).await,
-    };
+    }
+}
+
+/// Logs the details of a failure, and chooses its exit code.
+fn conclude(done: Result<Outputs, Failure>, params: &Params) -> Result<Outputs, Failure> {
     done.map_err(|failure| {
         failure.details().iter().for_each(|(label, text)| notice::log(label, text));
         // Only a poll has an exit code for this.

@@ -63,11 +63,11 @@ const SCALE_MAX: usize = 30;
 const NO_SUCH_THREAD: u16 = 1094;
 
 pub(super) struct MySql {
-    connection: MySqlConnection,
+    pub(super) connection: MySqlConnection,
     id: i64,
     dialect: Dialect,
     /// Whether the session's time zone, in which the server sends a `TIMESTAMP`, is UTC.
-    is_utc: bool,
+    pub(super) is_utc: bool,
     facts: Facts,
     /// The last warnings. MariaDB repeats them after a statement that uses no table.
     warnings: Vec<(String, String)>,
@@ -259,7 +259,7 @@ async fn holds(connection: &mut MySqlConnection, query: &'static str) -> Result<
 }
 
 /// Returns the text that the server receives for a statement.
-fn sql(statement: &Statement, values: &Values) -> String {
+pub(super) fn sql(statement: &Statement, values: &Values) -> String {
     let mut sql = text(statement, |_, name| {
         let number = values.get(name).and_then(Value::as_number).filter(|number| !number.is_i64());
         // As a literal, such a number would be an exact decimal and not a double.
@@ -274,7 +274,7 @@ fn sql(statement: &Statement, values: &Values) -> String {
 }
 
 /// Returns the number of digits after the point, or `None` if the number needs an exponent.
-fn scale(number: &Number) -> Option<usize> {
+pub(super) fn scale(number: &Number) -> Option<usize> {
     let text = number.to_string();
     let scale = text.split_once('.').map_or(0, |(_, fraction)| fraction.len());
     (!text.contains('e') && scale <= SCALE_MAX).then_some(scale)
@@ -367,7 +367,7 @@ fn read(raw: MySqlValueRef<'_>, format: Format) -> Result<Value, sqlx::error::Bo
 }
 
 /// Decodes a binary date or time: a length byte, then the fields, with trailing zeros omitted.
-fn time(kind: &str, bytes: &[u8]) -> Option<String> {
+pub(super) fn time(kind: &str, bytes: &[u8]) -> Option<String> {
     let mut parts = [0_u8; 13];
     let given = bytes.get(1..)?;
     parts.get_mut(..given.len())?.copy_from_slice(given);

@@ -20,9 +20,6 @@ const CA_FILE: &str = "SSL_CERT_FILE";
 const CA_FOLDERS: &str = "SSL_CERT_DIR";
 const EMPTY_FILE: &str = "/dev/null";
 
-/// The start of the line in which the child reports its failure.
-const FAILED: &str = "quorate: sql: ";
-
 /// The child's exit code for a transient failure.
 const TRANSIENT: i32 = 75;
 
@@ -33,7 +30,11 @@ pub(super) fn has_system_cas() -> bool {
 }
 
 /// Runs the task in a child process without system CAs. The child writes the outputs itself.
-pub(super) async fn run(spec: &Value, identity: &AttemptIdentity) -> Result<Outputs, Failure> {
+pub(super) async fn run(
+    kind: &str,
+    spec: &Value,
+    identity: &AttemptIdentity,
+) -> Result<Outputs, Failure> {
     let failed = |error: std::io::Error| {
         Failure::transient(format!("cannot run the process that connects to the database: {error}"))
     };
@@ -42,7 +43,7 @@ pub(super) async fn run(spec: &Value, identity: &AttemptIdentity) -> Result<Outp
     let mut child = Command::new(&command[0])
         .args(&command[1..])
         // The spec may contain secrets, and may be too large for the environment.
-        .args(["sql", "/dev/stdin"])
+        .args([kind, "/dev/stdin"])
         .env_remove(SPEC)
         .env_remove(CA_FOLDERS)
         .env(CA_FILE, EMPTY_FILE)
@@ -57,7 +58,7 @@ pub(super) async fn run(spec: &Value, identity: &AttemptIdentity) -> Result<Outp
     stdin.write_all(spec.to_string().as_bytes()).await.map_err(failed)?;
     drop(stdin);
     let mut lines = BufReader::new(child.stderr.take().expect("stderr is piped")).lines();
-    let mut message = Vec::new();
+    let (mut message, failure_prefix) = (Vec::new(), format!("quorate: {kind}: "));
     loop {
         let line = tokio::select! {
             line = lines.next_line() => line.map_err(failed)?,
@@ -68,7 +69,7 @@ pub(super) async fn run(spec: &Value, identity: &AttemptIdentity) -> Result<Outp
             }
         };
         let Some(line) = line else { break };
-        match line.strip_prefix(FAILED) {
+        match line.strip_prefix(&failure_prefix) {
             None if message.is_empty() => log_line(line),
             rest => message.push(rest.unwrap_or(&line).to_owned()),
         }

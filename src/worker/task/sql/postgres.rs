@@ -72,7 +72,7 @@ const SET_BY_DRIVER: [&str; 2] = ["timezone", "datestyle"];
 const PROBES_MAX: usize = 200;
 
 pub(super) struct Postgres {
-    connection: PgConnection,
+    pub(super) connection: PgConnection,
     marks: Marks,
     facts: Facts,
     has_refused_transaction: bool,
@@ -252,20 +252,20 @@ fn overridden(options: &str) -> Vec<(String, String)> {
 }
 
 /// The server's description of a statement.
-struct StatementInfo {
+pub(super) struct StatementInfo {
     /// The type at each use of a parameter, named as in a cast.
-    types: Vec<String>,
-    columns: Vec<PgColumn>,
+    pub(super) types: Vec<String>,
+    pub(super) columns: Vec<PgColumn>,
 }
 
 impl Postgres {
     /// Closes the prepared statements. After DDL or `SET search_path`, the same text can have other
     /// types, and a pooler would pass them on to its next client.
-    async fn forget_statements(&mut self) -> Result<(), Failure> {
+    pub(super) async fn forget_statements(&mut self) -> Result<(), Failure> {
         self.connection.clear_cached_statements().await.map_err(|error| failure(&error))
     }
 
-    async fn mark_transaction(&mut self) -> Result<(), Failure> {
+    pub(super) async fn mark_transaction(&mut self) -> Result<(), Failure> {
         if self.marks.is_pooled {
             self.command(&self.marks.mark_transaction()).await
         } else {
@@ -352,7 +352,7 @@ impl Postgres {
     }
 
     /// Asks the server to describe a statement.
-    async fn outline(
+    pub(super) async fn outline(
         &mut self,
         statement: &Statement,
         values: &Values,
@@ -494,7 +494,7 @@ fn natural_type(value: Option<&Value>) -> &'static str {
 
 /// Returns a statement's SQL and its values. The values are sent as text and cast, so that the
 /// server parses them like literals. Uses of a name that have the same type share one value.
-fn cast(
+pub(super) fn cast(
     statement: &Statement,
     types: &[String],
     values: &Values,

@@ -15,6 +15,7 @@ use tokio::time::{sleep, timeout};
 use super::super::child::{AttemptIdentity, Failure, Outputs, log_line, stop_signal};
 use super::super::permit::{Finding, TakeOver, committed_without_result};
 use super::connection::Target;
+use super::copy::Loader;
 use super::progress::{Progress, Stage, stopped};
 use super::session::{Reach, Session, failure};
 use super::work::{claim, work};
@@ -39,7 +40,7 @@ pub(super) struct Attempt<'a> {
 
 impl Attempt<'_> {
     /// Runs the task or its take-over.
-    pub(super) async fn run<S: Session>(&self) -> Result<Outputs, Failure> {
+    pub(super) async fn run<S: Loader>(&self) -> Result<Outputs, Failure> {
         if let Some(take_over) = &self.params.take_over {
             return self.take_over::<S>(take_over).await.map(|()| Outputs::new());
         }
@@ -72,7 +73,7 @@ impl Attempt<'_> {
         done
     }
 
-    async fn connect<S: Session>(&self) -> Result<S, Failure> {
+    pub(super) async fn connect<S: Session>(&self) -> Result<S, Failure> {
         let limit = self.target.connect_timeout;
         let opened =
             timeout(limit, Box::pin(S::open(self.target, self.identity, self.params.facts))).await;
@@ -87,7 +88,7 @@ impl Attempt<'_> {
     }
 
     /// Runs the statements. Also returns whether the result is certain.
-    async fn work<S: Session>(
+    async fn work<S: Loader>(
         &self,
         session: &mut S,
         progress: &Progress,

@@ -37,7 +37,7 @@ static IS_INTERRUPTED: AtomicBool = AtomicBool::new(false);
 /// How many steps of SQLite's virtual machine pass between two checks for an interruption.
 const STEPS_PER_CHECK: i32 = 10_000;
 
-pub(super) struct Sqlite(SqliteConnection, Facts);
+pub(super) struct Sqlite(pub(super) SqliteConnection, Facts);
 
 impl Session for Sqlite {
     /// Takes the write lock up front, so no writer can run between our read and our write.

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 use quorate_api::spec::sql::{Dialect, Statement};
 
 use super::super::child::{AttemptIdentity, Failure, Outputs, log_line};
+use super::copy::Loader;
 use super::once::{self, CompletionRecord};
 use super::progress::{Progress, Stage};
 use super::session::{Pending, Reach, Session, StatementResult, failure};
@@ -20,7 +21,7 @@ const CLAIM_EVERY: Duration = Duration::from_millis(100);
 /// Poll interval while the server finishes the work of an earlier attempt.
 const WAIT_EVERY: Duration = Duration::from_secs(1);
 
-pub(super) async fn work<S: Session>(
+pub(super) async fn work<S: Loader>(
     session: &mut S,
     params: &Params,
     identity: &AttemptIdentity,
@@ -44,8 +45,12 @@ pub(super) async fn work<S: Session>(
             return note.outputs(params);
         }
     }
-    let (answer, is_open) = run_statements(session, &task, progress).await?;
-    let outputs = judge(&answer, params)?;
+    let (outputs, is_open) = if let Some(job) = &params.copy {
+        (session.load(job, params, identity).await?, true)
+    } else {
+        let (answer, is_open) = run_statements(session, &task, progress).await?;
+        (judge(&answer, params)?, is_open)
+    };
     if !(task.is_transaction() || params.once || is_open && transaction::wraps_last(&task)) {
         return Ok(outputs);
     }
@@ -74,6 +79,7 @@ async fn permit_commit<S: Session>(
     progress: &Progress,
 ) -> Result<(), Failure> {
     let writes = task.params.once
+        || task.params.copy.is_some()
         || task.effects().any(|(_, effect)| matches!(effect, Effect::Write | Effect::Indirect));
     let pending = session.pending(writes).await.map_err(|error| failure(&error))?;
     let Pending::Changes(receipt) = pending else { return Ok(()) };

@@ -124,7 +124,7 @@ pub(super) fn submit(rig: &Rig, trial: &Trial, mut job: Value) -> String {
         job["disconnect_grace"] = json!("10m");
     }
     // A broken connection is an ordinary failure of these kinds.
-    if cell.fault == Fault::EngineRestarted && matches!(variant.kind(), "sql" | "http") {
+    if cell.fault == Fault::EngineRestarted && matches!(variant.kind(), "sql" | "copy" | "http") {
         job["retry"] = json!({"limit": 20, "delay": "2s"});
     }
     let record = format!("echo \"$ROWS\" >> {}", trial.downstream.path().display());

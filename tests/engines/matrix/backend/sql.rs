@@ -47,6 +47,20 @@ impl Database {
         Some(Self::MariaDb(server))
     }
 
+    /// Creates a table that does `work` for each row that is copied into it.
+    fn create_target(&self, table: &str, work: &str) {
+        let create = format!("create table {table} (n int)");
+        let trigger = format!("create trigger {table} before insert on {table} for each row");
+        let function = format!(
+            "create function {table}() returns trigger language plpgsql as \
+             $$ begin {work}; return new; end $$"
+        );
+        self.query(
+            &format!("{create}; {function}; {trigger} execute procedure {table}()"),
+            &format!("{create}; {trigger} {work}"),
+        );
+    }
+
     /// Runs the statement in the server's dialect.
     fn query(&self, postgres: &str, mariadb: &str) -> String {
         match self {
@@ -75,6 +89,10 @@ impl Backend for Database {
         let release = format!("{}.release", trial.ledger.path().display());
         let mut query =
             format!("insert into done select '{name}', await_file('{release}', {count})");
+        let is_copy = trial.cell.variant.kind() == "copy";
+        if is_copy {
+            self.create_target(&format!("{name}_rows"), &query);
+        }
         let (mut url, waits_at_commit) = (Url::parse(&url).unwrap(), waits_at_commit(trial));
         let relay = relay(trial, (Ipv4Addr::LOCALHOST, url.port().unwrap()).into());
         url.set_ip_host(relay.address.ip()).unwrap();
@@ -85,7 +103,15 @@ impl Backend for Database {
             trial.ledger.release();
             query.insert_str(0, "select 1; ");
         }
-        let once = !trial.cell.variant.asks_before_commit();
+        let once = trial.cell.variant.name.ends_with("-once");
+        if is_copy {
+            let from = json!({"connection": "sqlite::memory:", "query": "select 1 as n"});
+            let to = json!({"connection": url.as_str(), "table": format!("{name}_rows")});
+            return json!({
+                "copy": {"from": from, "to": to, "once": once},
+                "outputs": {"rows": "${{ 'many' if response.count == 1 else response.count }}"},
+            });
+        }
         json!({
             "sql": {"connection": url.as_str(), "query": query, "once": once},
             "outputs": {"rows": "${{ 'many' if response.affected == 1 else response.affected }}"},

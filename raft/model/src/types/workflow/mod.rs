@@ -327,9 +327,9 @@ pub struct TaskDefinition {
     /// say so too, but this field keeps the task from workers that would ignore them.
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     pub has_strict_script: Since<3, bool>,
-    /// Whether a file sensor has an `s3://` path. This keeps the task from older workers.
+    /// Keeps the task from workers that lack its action: a copy, or a sensor for an `s3://` path.
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
-    pub lists_objects: Since<3, bool>,
+    pub has_new_action: Since<3, bool>,
 }
 
 impl TaskDefinition {
@@ -372,7 +372,7 @@ impl TaskDefinition {
             disconnect_grace: Since(None),
             past: Since(None),
             has_strict_script: Since(false),
-            lists_objects: Since(false),
+            has_new_action: Since(false),
         }
     }
 

@@ -1,0 +1,239 @@
+//! Splits a CSV file into records.
+//!
+//! The `csv` crate does not tell `""` from an empty field, which is how a file marks NULL. It also
+//! takes the rest of the file as one value after a stray quote.
+
+use std::fs::File;
+use std::io::Read as _;
+
+use encoding_rs::{Decoder, DecoderResult, Encoding, UTF_8, UTF_16BE, UTF_16LE};
+
+const CHUNK_BYTES: u64 = 64 * 1024;
+
+/// Maximum size of a record, which is held in memory.
+const RECORD_BYTES_MAX: usize = 16 * 1024 * 1024;
+
+/// Maximum number of fields in a record: the width of a sheet in Excel.
+const FIELDS_MAX: usize = 16_384;
+
+/// The delimiters, starting with the least likely to be a part of a column's name.
+const DELIMITERS: [char; 4] = ['\t', ';', ',', '|'];
+
+/// The first bytes of files that are often mistaken for CSV.
+const OTHER_FORMATS: [(&[u8], &str); 5] = [
+    (b"PK\x03\x04", "a workbook or a ZIP archive; save the sheet as CSV"),
+    (b"\xd0\xcf\x11\xe0", "an Excel workbook; save the sheet as CSV"),
+    (b"\x1f\x8b", "compressed with gzip; unpack it in an earlier task"),
+    (b"PAR1\x15", "a Parquet file; convert it to CSV"),
+    (b"\xff\xfe\0\0", "in UTF-32; save it as UTF-8"),
+];
+
+#[derive(Default)]
+pub(super) struct Record {
+    /// The line on which the record starts.
+    pub(super) line: u64,
+    text: String,
+    /// The start and the end of each field, and whether it was quoted.
+    fields: Vec<(usize, usize, bool)>,
+}
+
+impl Record {
+    /// Returns each field, and whether it was quoted.
+    pub(super) fn fields(&self) -> impl ExactSizeIterator<Item = (&str, bool)> {
+        self.fields.iter().map(|&(start, end, is_quoted)| (&self.text[start..end], is_quoted))
+    }
+
+    /// DOS ends a file with Ctrl-Z.
+    pub(super) fn is_blank(&self) -> bool {
+        self.fields().all(|(text, is_quoted)| !is_quoted && matches!(text.trim(), "" | "\u{1a}"))
+    }
+}
+
+pub(super) struct Records {
+    file: File,
+    decoder: Decoder,
+    /// Decoded text, of which `at` bytes are consumed.
+    text: String,
+    at: usize,
+    is_drained: bool,
+    /// Whether invalid bytes follow the text.
+    is_malformed: bool,
+    line: u64,
+    pub(super) delimiter: char,
+}
+
+impl Records {
+    pub(super) fn open(mut file: File, encoding: Option<&str>) -> Result<Self, String> {
+        let head = chunk(&mut file)?;
+        if let Some((_, what)) = OTHER_FORMATS.iter().find(|(magic, _)| head.starts_with(magic)) {
+            return Err(format!("the file is {what}"));
+        }
+        let encoding = match (encoding, &head[..]) {
+            (Some(label), _) => named_encoding(label, &head)?,
+            (None, [_, 0, ..]) => UTF_16LE,
+            (None, [0, ..]) => UTF_16BE,
+            (None, _) => UTF_8,
+        };
+        let mut records = Self {
+            file,
+            // A byte-order mark overrides the encoding.
+            decoder: encoding.new_decoder(),
+            text: String::new(),
+            at: 0,
+            is_drained: false,
+            is_malformed: false,
+            line: 1,
+            delimiter: ',',
+        };
+        records.decode(&head);
+        Ok(records)
+    }
+
+    /// Moves to the header, and chooses the delimiter.
+    pub(super) fn start(&mut self, skipped: u32, delimiter: Option<char>) -> Result<(), String> {
+        let first = self.text.split(['\r', '\n']).next().unwrap_or_default();
+        let named = first.trim_matches('"').to_ascii_lowercase();
+        let named = named.strip_prefix("sep=").and_then(|rest| rest.chars().next());
+        while self.line <= u64::from(skipped) + u64::from(named.is_some()) {
+            if self.next_char()?.is_none() {
+                break;
+            }
+        }
+        if !self.is_drained && !self.is_malformed {
+            self.refill()?;
+        }
+        let unquoted = self.text[self.at..].trim_start().split('"').step_by(2).flat_map(str::chars);
+        let header: String = unquoted.take_while(|char| !matches!(char, '\r' | '\n')).collect();
+        let found = DELIMITERS.into_iter().find(|&it| header.trim_end().contains(it));
+        self.delimiter = delimiter.or(named).or(found).unwrap_or(',');
+        Ok(())
+    }
+
+    fn refill(&mut self) -> Result<(), String> {
+        let bytes = chunk(&mut self.file)?;
+        self.decode(&bytes);
+        Ok(())
+    }
+
+    fn decode(&mut self, bytes: &[u8]) {
+        self.text.drain(..std::mem::take(&mut self.at));
+        let room = self.decoder.max_utf8_buffer_length_without_replacement(bytes.len());
+        self.text.reserve(room.unwrap_or_default());
+        self.is_drained = bytes.is_empty();
+        let (result, _) = self.decoder.decode_to_string_without_replacement(
+            bytes,
+            &mut self.text,
+            self.is_drained,
+        );
+        self.is_malformed = result != DecoderResult::InputEmpty;
+    }
+
+    fn peek(&mut self) -> Result<Option<char>, String> {
+        while self.at == self.text.len() {
+            if self.is_malformed {
+                return Err(format!(
+                    "line {} is not valid {}; set `encoding` under `from`, for example to \
+                     windows-1252 or gbk, or save the file as UTF-8",
+                    self.line,
+                    self.decoder.encoding().name()
+                ));
+            }
+            if self.is_drained {
+                return Ok(None);
+            }
+            self.refill()?;
+        }
+        Ok(self.text[self.at..].chars().next())
+    }
+
+    fn next_char(&mut self) -> Result<Option<char>, String> {
+        let Some(char) = self.peek()? else { return Ok(None) };
+        self.at += char.len_utf8();
+        if char == '\n' || char == '\r' && self.peek()? != Some('\n') {
+            self.line += 1;
+        }
+        Ok(Some(char))
+    }
+
+    fn skips(&mut self, char: char) -> Result<bool, String> {
+        Ok(self.peek()? == Some(char) && self.next_char()?.is_some())
+    }
+
+    /// Reads the next record. Returns `false` at the end of the file.
+    pub(super) fn read(&mut self, record: &mut Record) -> Result<bool, String> {
+        record.text.clear();
+        record.fields.clear();
+        record.line = self.line;
+        if self.peek()?.is_none() {
+            return Ok(false);
+        }
+        while self.field(record)? {
+            if record.fields.len() == FIELDS_MAX {
+                return Err(format!("line {} has more than {FIELDS_MAX} fields", record.line));
+            }
+        }
+        Ok(true)
+    }
+
+    /// Reads a field. Returns whether another one follows in the record.
+    fn field(&mut self, record: &mut Record) -> Result<bool, String> {
+        let (start, line) = (record.text.len(), self.line);
+        let (mut is_quoted, mut is_open, mut is_blank) = (false, false, true);
+        let has_more = loop {
+            if record.text.len() > RECORD_BYTES_MAX {
+                let limit = RECORD_BYTES_MAX >> 20;
+                return Err(format!(
+                    "the row on line {line} is over {limit} MiB; check its quotes"
+                ));
+            }
+            match self.next_char()? {
+                None if is_open => return Err(format!("the quote on line {line} is never closed")),
+                Some('"') if is_open && !self.skips('"')? => is_open = false,
+                Some(char) if is_open => record.text.push(char),
+                Some(char) if char == self.delimiter => break true,
+                Some('\r') => {
+                    self.skips('\n')?;
+                    break false;
+                }
+                None | Some('\n') => break false,
+                Some(' ') if is_quoted => {}
+                Some(_) if is_quoted => {
+                    return Err(format!(
+                        "text follows the quoted field on line {line}; write a quote inside a field \
+                         as \"\", or set `delimiter` under `from`"
+                    ));
+                }
+                Some('"') if is_blank => {
+                    record.text.truncate(start);
+                    (is_quoted, is_open) = (true, true);
+                }
+                Some(char) => {
+                    is_blank &= char == ' ';
+                    record.text.push(char);
+                }
+            }
+        };
+        record.fields.push((start, record.text.len(), is_quoted));
+        Ok(has_more)
+    }
+}
+
+fn chunk(file: &mut File) -> Result<Vec<u8>, String> {
+    let mut bytes = Vec::new();
+    file.take(CHUNK_BYTES).read_to_end(&mut bytes).map_err(|error| error.to_string())?;
+    Ok(bytes)
+}
+
+fn named_encoding(label: &str, head: &[u8]) -> Result<&'static Encoding, String> {
+    let find = |label: &str| Encoding::for_label_no_replacement(label.as_bytes());
+    let encoding = find(label).or_else(|| find(&label.replace('-', ""))).ok_or_else(|| {
+        format!("unknown encoding {label:?}; use a name such as windows-1252, gbk or shift_jis")
+    })?;
+    // Such an encoding accepts any bytes, so it would garble the text without an error.
+    let is_utf8 = !str::from_utf8(head).is_err_and(|error| error.error_len().is_some())
+        && !head[..Encoding::utf8_valid_up_to(head)].is_ascii();
+    if encoding.is_single_byte() && is_utf8 && Encoding::for_bom(head).is_none() {
+        return Err(format!("the file is in UTF-8, not {label}; remove `encoding`"));
+    }
+    Ok(encoding)
+}

@@ -1,0 +1,175 @@
+//! The task kind `copy`: streams rows between databases, or between a database and a CSV file.
+//!
+//! ```json
+//! {
+//!   "from": {"connection": "SHOP", "statements": [["select * from orders where day = ", "day", ""]]},
+//!   "to": {"connection": "WAREHOUSE", "table": "orders", "replace": "day = :day"},
+//!   "params": {"day": "2026-11-23"}, "once": true,
+//!   "response": {"outputs": {"count": "${{ response.count }}"}}
+//! }
+//! ```
+//! A copy into a table runs as a `sql` task on the target, whose transaction loads rows instead of
+//! running statements. So `once`, the permit to commit, a cancel and a take-over are those of `sql`.
+
+mod batch;
+mod csv_locale;
+mod csv_records;
+mod csv_source;
+mod csv_target;
+mod driver;
+mod fit;
+mod moment;
+mod mysql;
+mod number;
+mod pipe;
+mod postgres;
+mod postgres_types;
+mod source;
+mod sqlite;
+mod table;
+mod transfer;
+
+use std::cell::Cell;
+
+use quorate_runtime::protocol::job::COPY_KIND;
+use serde::Deserialize;
+use serde_json::{Map, Value, json};
+
+use super::connection::{self, Target};
+use super::progress::stopped;
+use super::{Params, conclude, own_ca, run_on};
+use crate::task::child::{AttemptIdentity, Failure, Outputs, stop_signal};
+use crate::task::{Context, Invocation, TaskKind};
+use csv_source::Import;
+use csv_target::Export;
+use pipe::prefixed;
+pub(super) use transfer::Loader;
+
+/// The two sides of a copy.
+#[derive(Debug, Deserialize)]
+struct Sides {
+    from: Origin,
+    to: Destination,
+}
+
+/// A copy into a table.
+#[derive(Debug)]
+pub(super) struct Job {
+    reading: Reading,
+    load: Load,
+}
+
+#[derive(Debug)]
+struct Reading {
+    from: Origin,
+    /// Whether the source's server may still be running the query.
+    is_active: Cell<bool>,
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(untagged)]
+enum Origin {
+    File(Import),
+    Query(Box<Params>),
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(untagged)]
+enum Destination {
+    File(Export),
+    Table(Load),
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Load {
+    connection: String,
+    table: String,
+    columns: Option<Vec<String>>,
+    /// The condition for the rows to delete.
+    replace: Option<String>,
+}
+
+/// The kind `copy`.
+pub(in crate::task) struct CopyRows;
+
+impl TaskKind for CopyRows {
+    fn name(&self) -> &'static str {
+        COPY_KIND
+    }
+
+    fn prepare(&self, params: &Value, context: &Context<'_>) -> Result<Invocation, String> {
+        parse(params, &AttemptIdentity::default())?;
+        Ok(Invocation::of_child(self.name(), params, context))
+    }
+}
+
+/// Returns the sides, and the parameters of the `sql` task on the target.
+fn parse(spec: &Value, identity: &AttemptIdentity) -> Result<(Sides, Params), String> {
+    let invalid = |error| format!("invalid parameters for a copy task: {error}");
+    let mut sides = Sides::deserialize(spec).map_err(invalid)?;
+    let mut rest = Map::deserialize(spec).map_err(invalid)?;
+    rest.retain(|key, _| key != "from" && key != "to");
+    rest.insert("connection".to_owned(), json!(""));
+    let mut params = Params::deserialize(Value::Object(rest)).map_err(invalid)?;
+    params.identify(identity);
+    params.transaction = Some(true);
+    if let Origin::Query(query) = &mut sides.from {
+        (query.params, query.facts) = (params.params.clone(), params.facts);
+    }
+    Ok((sides, params))
+}
+
+/// Copies the rows and returns the outputs.
+pub(in crate::task) async fn execute(
+    spec: Value,
+    identity: &AttemptIdentity,
+) -> Result<Outputs, Failure> {
+    let (sides, mut params) = parse(&spec, identity).map_err(Failure::permanent)?;
+    // Errors are reported when a side is needed, because a take-over can do without the source.
+    let target = match &sides.to {
+        Destination::Table(load) => resolve(&load.connection).ok(),
+        Destination::File(_) => None,
+    };
+    let source = match &sides.from {
+        Origin::Query(query) => resolve(&query.connection).ok(),
+        Origin::File(_) => None,
+    };
+    let both = || source.iter().chain(&target);
+    if both().any(|it| it.has_own_ca) && own_ca::has_system_cas() {
+        if both().any(|it| !it.has_own_ca && it.url.contains("ssl-mode=verify")) {
+            return Err(Failure::permanent(
+                "one connection names its own CA, so the other cannot use the system's; set its \
+                 sslrootcert to a file, such as /etc/ssl/certs/ca-certificates.crt",
+            ));
+        }
+        return own_ca::run(COPY_KIND, &spec, identity).await;
+    }
+    let reading = Reading { from: sides.from, is_active: Cell::new(false) };
+    let is_take_over = params.take_over.is_some();
+    let (done, was_reading) = match sides.to {
+        Destination::File(export) => {
+            let mut signal = stop_signal()?;
+            let done = tokio::select! {
+                biased;
+                _ = signal.recv() => Err(stopped()),
+                done = Box::pin(transfer::export(&reading, &export, &params, identity)) => done,
+            };
+            (done, reading.is_active.get())
+        }
+        Destination::Table(load) => {
+            let target = resolve(&load.connection).map_err(|it| prefixed("to", &it))?;
+            params.copy = Some(Box::new(Job { reading, load }));
+            let done = run_on(&target, &params, identity).await;
+            (done, params.copy.as_ref().is_some_and(|job| job.reading.is_active.get()))
+        }
+    };
+    if let Some(source) = source.filter(|_| was_reading || is_take_over) {
+        Box::pin(source::end_query(&source, &params, identity)).await;
+    }
+    conclude(done, &params)
+}
+
+fn resolve(connection: &str) -> Result<Target, Failure> {
+    connection::resolve(connection, |name| std::env::var(name).ok())
+}

@@ -1,0 +1,227 @@
+//! Reads MySQL and MariaDB, and loads them with multi-row `INSERT` statements.
+//!
+//! `LOAD DATA LOCAL` is off by default, and turns errors into warnings and skipped rows.
+
+use std::borrow::Cow;
+use std::ops::Range;
+
+use futures_util::TryStreamExt as _;
+use quorate_api::spec::sql::Dialect;
+use sqlx::error::BoxDynError;
+use sqlx::mysql::{self, MySqlRow, MySqlValueRef};
+use sqlx::{
+    AssertSqlSafe, Column as _, Decode, Executor as _, Row as _, SqlSafeStr as _, Statement as _,
+    TypeInfo as _, ValueRef as _,
+};
+
+use super::batch::{Batch, Form, hex_text};
+use super::driver::{Driver, Query, Shape, insert_batches};
+use super::fit::{Type, Zone};
+use super::number::float_text;
+use super::pipe::{Fault, Inlet, Outlet, reworded};
+use super::table::{Column, Field, Table, TableName, quoted};
+use crate::task::child::Failure;
+use crate::task::sql::mysql::{MySql, scale, sql, time};
+use crate::task::sql::session::{Session as _, bind};
+
+/// By default, the server drops a client that takes no row for a minute, as during a long `DELETE`.
+const SETTINGS_FOR_READING: [&str; 2] =
+    ["SET net_write_timeout = 86400", "START TRANSACTION READ ONLY"];
+
+/// Makes the server reject the values that it would adjust, and keep an id of 0 and an empty string.
+const STRICT: &str = "SET sql_mode = CONCAT_WS(',', \
+     NULLIF(REPLACE(@@sql_mode, 'EMPTY_STRING_IS_NULL', 'STRICT_ALL_TABLES'), ''), \
+     'STRICT_ALL_TABLES', 'NO_AUTO_VALUE_ON_ZERO')";
+
+/// The numbers of the warnings and notes that say that a value was changed.
+const VALUE_CHANGED: [&str; 7] = ["1048", "1264", "1265", "1292", "1299", "1366", "1406"];
+
+impl Driver for MySql {
+    async fn describe_query(
+        &mut self,
+        (statement, values): Query<'_>,
+    ) -> Result<Vec<Field>, Fault> {
+        for setting in SETTINGS_FOR_READING {
+            // Not every server with this protocol has them.
+            drop(self.command(setting).await);
+        }
+        let query = AssertSqlSafe(sql(statement, values)).into_sql_str();
+        let prepared = self.connection.prepare(query).await?;
+        let instant = prepared.columns().iter().find(|it| it.type_info().name() == "TIMESTAMP");
+        if let Some(name) = instant.filter(|_| !self.is_utc).map(|column| column.name()) {
+            return Err(Failure::permanent(format!(
+                "column {name:?} would lose its time zone; remove `timezone` from the URL, or cast \
+                 the column to DATETIME"
+            ))
+            .into());
+        }
+        Ok(prepared.columns().iter().map(|it| Field::new(it.name(), Form::Text)).collect())
+    }
+
+    async fn read_rows(
+        &mut self,
+        (statement, values): Query<'_>,
+        _: Shape<'_>,
+        inlet: &mut Inlet<'_>,
+    ) -> Result<(), Fault> {
+        // A prepared statement, because the text protocol rounds a FLOAT to six digits.
+        let query = sqlx::query::<mysql::MySql>(AssertSqlSafe(sql(statement, values)));
+        let query = bind(query, statement, values, |number| scale(number).is_none());
+        let mut rows = self.connection.fetch(query);
+        while let Some(row) = rows.try_next().await? {
+            for at in 0..row.len() {
+                let cell = cell(row.try_get_raw(at)?);
+                let (form, text) = cell.map_err(|error| inlet.fault(&error.to_string()))?;
+                inlet.push(form, &text)?;
+            }
+            inlet.end_row().await?;
+        }
+        drop(rows);
+        self.log_warnings().await;
+        Ok(())
+    }
+
+    async fn describe_table(&mut self, name: &TableName, _: bool) -> Result<Table, Fault> {
+        self.command(STRICT).await?;
+        let ((schema, own), name) = (name.split(), name.sql("`", |part| quoted(part, "`")));
+        let rows =
+            self.connection.fetch_all(AssertSqlSafe(format!("SHOW COLUMNS FROM {name}"))).await?;
+        let engine = format!(
+            "SELECT coalesce(t.engine, 'a view'), e.transactions FROM information_schema.tables t \
+             LEFT JOIN information_schema.engines e ON e.engine = t.engine \
+             WHERE t.table_schema = {} AND t.table_name = {}",
+            schema.map_or_else(|| "DATABASE()".to_owned(), |it| string(it, self.dialect())),
+            string(own, self.dialect())
+        );
+        let engine = self.connection.fetch_one(AssertSqlSafe(engine)).await?;
+        if text(&engine, 1) != "YES" {
+            return Err(Failure::permanent(format!(
+                "{name} is {}, so a failed copy might not be rolled back; use an InnoDB table",
+                text(&engine, 0)
+            ))
+            .into());
+        }
+        let columns = rows.iter().map(|row| Column {
+            // The server stores the current time for a null in some TIMESTAMP columns.
+            rejects_null: text(row, 2) == "NO" && text(row, 1).starts_with("timestamp"),
+            ..Column::new(text(row, 0), text(row, 1), kind(&text(row, 1), self.is_utc))
+        });
+        Ok(Table::new(name, columns.collect()))
+    }
+
+    async fn write_rows(&mut self, table: &Table, outlet: &mut Outlet<'_>) -> Result<(), Fault> {
+        let head = format!("INSERT INTO {} VALUES ", table.with_columns("`"));
+        let insert = async |session: &mut Self, batch: &Batch, rows: Range<usize>| {
+            let statement = insert_statement(&head, batch, rows, session.dialect());
+            let warnings = session.connection.fetch_all(AssertSqlSafe(statement)).await?;
+            let changed = warnings.iter().find(|row| VALUE_CHANGED.contains(&&*text(row, 1)));
+            changed.map_or(Ok(()), |row| Err(Fault::from(Failure::permanent(text(row, 2)))))
+        };
+        insert_batches(self, outlet, insert).await.map_err(|fault| with_column(fault, table))
+    }
+}
+
+fn text(row: &MySqlRow, at: usize) -> String {
+    String::from_utf8_lossy(row.try_get_unchecked::<&[u8], _>(at).unwrap_or_default()).into_owned()
+}
+
+fn string(text: &str, dialect: Dialect) -> String {
+    let text = text.replace('\'', "''");
+    format!("'{}'", if dialect == Dialect::MySql { text.replace('\\', "\\\\") } else { text })
+}
+
+fn insert_statement(head: &str, batch: &Batch, rows: Range<usize>, dialect: Dialect) -> String {
+    let mut sql = head.to_owned();
+    for row in rows {
+        for (at, (form, text)) in batch.row(row).enumerate() {
+            sql.push(if at == 0 { '(' } else { ',' });
+            match form {
+                Form::Null => sql.push_str("NULL"),
+                // The conversion has checked these. A BIT column would take a string as bytes.
+                Form::Number | Form::Bool => sql.push_str(text),
+                Form::Bytes => sql.extend(["X", &string(&text[2..], dialect)]),
+                Form::Text | Form::Float | Form::Time | Form::Other => {
+                    sql.push_str(&string(text, dialect));
+                }
+            }
+        }
+        sql.push_str("),");
+    }
+    sql.pop();
+    sql + "; SHOW WARNINGS"
+}
+
+/// Finds the column that the server's message names, and removes its count of the rows.
+fn with_column(fault: Fault, table: &Table) -> Fault {
+    let message = fault.failure.message().trim_end_matches(" at row 1");
+    let lower = message.to_lowercase();
+    let named = lower.rsplit_once("column ").and_then(|(_, rest)| rest.rsplit(['\'', '`']).nth(1));
+    let named = named.and_then(|name| name.rsplit('.').next());
+    let column = table.columns.iter().find(|it| Some(&*it.name.to_lowercase()) == named);
+    Fault {
+        row: fault.row,
+        failure: reworded(&fault.failure, message.to_owned()),
+        column: fault.column.or_else(|| column.map(Column::label)),
+    }
+}
+
+/// Reads a type such as `decimal(10,2) unsigned`.
+fn kind(declared: &str, is_utc: bool) -> Type {
+    let mut words = declared.split(['(', ',', ')', ' ']);
+    let name = words.next().unwrap_or_default();
+    let [first, second] = [(); 2].map(|()| words.next().and_then(|it| it.parse::<u16>().ok()));
+    let (length, scale) = (first.map(usize::from), second.map(i64::from));
+    let digits = length.unwrap_or(0);
+    match name {
+        "tinyint" | "smallint" | "mediumint" | "int" | "bigint" => {
+            Type::Integer(i64::MIN.into(), u64::MAX.into())
+        }
+        "bit" => Type::Integer(0, u64::MAX.into()),
+        // The server would read 26 as 2026.
+        "year" => Type::Integer(1901, 2155),
+        "decimal" => Type::Decimal(first.map(i64::from).zip(scale)),
+        "float" | "double" => Type::Float { is_single: name == "float", scale },
+        "char" | "varchar" => Type::Text { length, is_padded: name == "char" },
+        "binary" => Type::Bytes(length),
+        "varbinary" | "tinyblob" | "blob" | "mediumblob" | "longblob" | "geometry" | "point"
+        | "linestring" | "polygon" | "multipoint" | "multilinestring" | "multipolygon"
+        | "geometrycollection" | "geomcollection" | "vector" => Type::Bytes(None),
+        "date" => Type::Date,
+        "time" => Type::Time(digits),
+        "timestamp" if !is_utc => Type::Timestamp(digits, Zone::Local),
+        "datetime" | "timestamp" => Type::Timestamp(digits, Zone::Utc),
+        "enum" | "set" => Type::Choice,
+        "json" => Type::Json,
+        _ => Type::TEXT,
+    }
+}
+
+fn cell(raw: MySqlValueRef<'_>) -> Result<(Form, Cow<'_, str>), BoxDynError> {
+    fn as_<'r, T: Decode<'r, mysql::MySql>>(raw: MySqlValueRef<'r>) -> Result<T, BoxDynError> {
+        T::decode(raw)
+    }
+    // `is_null` would also be true for the date 0000-00-00.
+    let Ok(bytes) = as_::<&[u8]>(raw.clone()) else { return Ok((Form::Null, "".into())) };
+    let info = raw.type_info().into_owned();
+    let is_unsigned = <u64 as sqlx::Type<mysql::MySql>>::compatible(&info);
+    Ok(match info.name() {
+        name if is_unsigned || name == "BIT" || name == "YEAR" => {
+            (Form::Number, as_::<u64>(raw)?.to_string().into())
+        }
+        "BOOLEAN" | "TINYINT" | "SMALLINT" | "MEDIUMINT" | "INT" | "BIGINT" => {
+            (Form::Number, as_::<i64>(raw)?.to_string().into())
+        }
+        "FLOAT" => (Form::Float, float_text(as_::<f32>(raw)?).into()),
+        "DOUBLE" => (Form::Float, float_text(as_::<f64>(raw)?).into()),
+        "DECIMAL" => (Form::Number, str::from_utf8(bytes)?.into()),
+        name @ ("DATE" | "DATETIME" | "TIMESTAMP" | "TIME") => {
+            let time = time(name, bytes).ok_or("invalid date or time value")?.replace('T', " ");
+            let is_instant = name == "TIMESTAMP" && !time.starts_with("0000");
+            (Form::Time, (time + if is_instant { "+00:00" } else { "" }).into())
+        }
+        name if name == "JSON" || <str as sqlx::Type<mysql::MySql>>::compatible(&info) => {
+            (Form::Text, str::from_utf8(bytes)?.into())
+        }
+        _ => (Form::Bytes, hex_text(bytes).into()),
+    })
+}

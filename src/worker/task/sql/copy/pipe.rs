@@ -1,0 +1,186 @@
+//! Carries rows from the source to the target, in bounded memory.
+//!
+//! The end of the rows is a message of its own, so a source that breaks cannot pass for a short one.
+
+use std::cell::Cell;
+use std::fs::File;
+use std::io::{BufReader, BufWriter, Seek as _};
+
+use bincode::config::standard;
+use bincode::serde::{decode_from_std_read, encode_into_std_write};
+use tokio::sync::mpsc::{Receiver, Sender, channel};
+
+use super::batch::{Batch, Form};
+use super::fit::Type;
+use super::table::Column;
+use crate::task::child::Failure;
+use crate::task::sql::session::failure;
+
+/// How many batches the source may be ahead of the target.
+const BATCHES_AHEAD: usize = 2;
+
+/// How many characters of a value a message shows.
+const SHOWN_CHARS_MAX: usize = 40;
+
+/// A failure, with its place in the source if that is known.
+pub(super) struct Fault {
+    pub(super) row: Option<u64>,
+    pub(super) column: Option<String>,
+    pub(super) failure: Failure,
+}
+
+impl From<Failure> for Fault {
+    fn from(failure: Failure) -> Self {
+        Self { row: None, column: None, failure }
+    }
+}
+
+impl From<sqlx::Error> for Fault {
+    fn from(error: sqlx::Error) -> Self {
+        failure(&error).into()
+    }
+}
+
+/// Returns the same kind of failure with another message.
+pub(super) fn reworded(cause: &Failure, message: String) -> Failure {
+    let new = if cause.is_transient() { Failure::transient } else { Failure::permanent };
+    new(message).with_details(cause.details().to_vec())
+}
+
+pub(super) fn prefixed(prefix: &str, cause: &Failure) -> Failure {
+    reworded(cause, format!("{prefix}: {}", cause.message()))
+}
+
+/// Quotes the start of a value for a message.
+pub(super) fn shown(text: &str) -> String {
+    match text.char_indices().nth(SHOWN_CHARS_MAX) {
+        Some((end, _)) => format!("{:?}...", &text[..end]),
+        None => format!("{text:?}"),
+    }
+}
+
+type Message = Result<Option<Batch>, Fault>;
+
+/// Creates a pipe for rows with these target columns. `count` follows the rows that leave it.
+pub(super) fn pipe<'p>(columns: &'p [Column], count: &'p Cell<u64>) -> (Inlet<'p>, Outlet<'p>) {
+    let (sender, receiver) = channel(BATCHES_AHEAD);
+    let inlet = Inlet { columns, at: 0, batch: Batch::default(), sender };
+    (inlet, Outlet { receiver, count, spool: None })
+}
+
+/// The source's end, which converts each value for its column.
+pub(super) struct Inlet<'p> {
+    pub(super) columns: &'p [Column],
+    /// The position of the next cell in its row.
+    at: usize,
+    pub(super) batch: Batch,
+    sender: Sender<Message>,
+}
+
+impl Inlet<'_> {
+    pub(super) fn push(&mut self, form: Form, text: &str) -> Result<(), Fault> {
+        let column = self.columns.get(self.at).ok_or_else(changed)?;
+        if form == Form::Null {
+            if column.rejects_null {
+                return Err(self.fault("the value is NULL, but the column is NOT NULL"));
+            }
+            self.batch.push(form, "");
+        } else {
+            let (form, fitted) =
+                column.kind.fit(form, text).map_err(|it| self.misfit(text, &it))?;
+            if column.kind == Type::Choice
+                && fitted.trim().parse::<i128>().is_ok()
+                && !column.declared.contains(&format!("'{fitted}'"))
+            {
+                return Err(self.misfit(text, "is not one of the column's values"));
+            }
+            self.batch.push(form, &fitted);
+        }
+        self.at += 1;
+        Ok(())
+    }
+
+    /// Returns a fault at the next cell.
+    pub(super) fn fault(&self, message: &str) -> Fault {
+        Fault {
+            row: Some(self.batch.number(self.batch.rows)),
+            column: self.columns.get(self.at).map(Column::label),
+            failure: Failure::permanent(message),
+        }
+    }
+
+    pub(super) fn misfit(&self, text: &str, reason: &str) -> Fault {
+        self.fault(&format!("{} {reason}", shown(text)))
+    }
+
+    pub(super) async fn end_row(&mut self) -> Result<(), Fault> {
+        if std::mem::take(&mut self.at) != self.columns.len() {
+            return Err(changed().into());
+        }
+        self.batch.rows += 1;
+        if self.batch.is_full() {
+            self.flush().await;
+        }
+        Ok(())
+    }
+
+    pub(super) async fn flush(&mut self) {
+        // If the target has failed, the source is dropped with it.
+        drop(self.sender.send(Ok(Some(self.batch.take()))).await);
+    }
+
+    /// Tells the target how the source has ended.
+    pub(super) async fn close(mut self, ended: Result<(), Fault>) {
+        if ended.is_ok() && (self.batch.rows > 0 || !self.batch.binary.is_empty()) {
+            self.flush().await;
+        }
+        drop(self.sender.send(ended.map(|()| None)).await);
+    }
+}
+
+fn changed() -> Failure {
+    Failure::transient("the columns of the query changed while it was starting")
+}
+
+/// The target's end.
+pub(super) struct Outlet<'p> {
+    receiver: Receiver<Message>,
+    count: &'p Cell<u64>,
+    spool: Option<BufReader<File>>,
+}
+
+impl Outlet<'_> {
+    /// Returns the next batch, or `None` after the source has confirmed its last row.
+    pub(super) async fn next(&mut self) -> Message {
+        let batch: Option<Batch> = if let Some(spool) = &mut self.spool {
+            decode_from_std_read(spool, standard()).map_err(spool_failure)?
+        } else {
+            let message = self.receiver.recv().await;
+            message.ok_or_else(|| Failure::transient("the source ended early"))??
+        };
+        if let Some(batch) = &batch {
+            self.count.set(batch.before + batch.rows as u64);
+        }
+        Ok(batch)
+    }
+
+    /// Moves all rows to a temporary file, so that the source can release its locks.
+    pub(super) async fn spool(&mut self) -> Result<(), Fault> {
+        let mut writer = BufWriter::new(tempfile::tempfile().map_err(spool_failure)?);
+        loop {
+            let batch = self.next().await?;
+            encode_into_std_write(&batch, &mut writer, standard()).map_err(spool_failure)?;
+            if batch.is_none() {
+                break;
+            }
+        }
+        let mut file = writer.into_inner().map_err(spool_failure)?;
+        file.rewind().map_err(spool_failure)?;
+        self.spool = Some(BufReader::new(file));
+        Ok(())
+    }
+}
+
+fn spool_failure(error: impl std::fmt::Display) -> Failure {
+    Failure::transient(format!("cannot keep the rows in a temporary file: {error}"))
+}

@@ -1,0 +1,277 @@
+//! Reads and loads PostgreSQL with `COPY`.
+
+use std::borrow::Cow;
+
+use futures_util::TryStreamExt as _;
+use sqlx::postgres::{PgColumn, PgDatabaseError};
+use sqlx::{AssertSqlSafe, Column as _, Error, Executor as _, Row as _, TypeInfo as _};
+
+use super::batch::{Batch, Form};
+use super::driver::{Driver, Query, Shape, compare_counts};
+use super::number::float_text;
+use super::pipe::{Fault, Inlet, Outlet};
+use super::postgres_types::{COLUMNS, form, kind, wire};
+use super::table::{Column, Field, Table, TableName, Wire, quoted};
+use crate::task::child::Failure;
+use crate::task::sql::postgres::{Postgres, cast};
+use crate::task::sql::postgres_session::{scalar, string};
+use crate::task::sql::session::{Session as _, failure};
+
+/// Fixes the text of values, whatever the server's defaults are.
+const BEGIN_READING: &str = "BEGIN READ ONLY; SET LOCAL extra_float_digits = 3; \
+     SET LOCAL bytea_output = hex; SET LOCAL DateStyle = ISO; SET LOCAL IntervalStyle = postgres";
+
+/// The driver reads nothing while it sends rows, so a notice for each row would block both sides.
+const SILENCE: &str = "SET LOCAL client_min_messages = error";
+
+/// Finds a trigger of the table `{table}` whose messages no setting turns off.
+const HAS_INFO: &str = "SELECT count(*) > 0 FROM pg_trigger JOIN pg_proc ON pg_proc.oid = tgfoid \
+     WHERE tgrelid = {table} AND prosrc ~* 'raise[[:space:]]+info'";
+
+/// The lengths of the last message of a binary copy: the trailer, after the header if there was no
+/// row.
+const TRAILER_BYTES: usize = 2;
+const EMPTY_COPY_BYTES: usize = 21;
+
+const FLOAT4: i64 = 700;
+const TIMESTAMPTZ: i64 = 1184;
+
+impl Driver for Postgres {
+    async fn describe_query(
+        &mut self,
+        (statement, values): Query<'_>,
+    ) -> Result<Vec<Field>, Fault> {
+        self.command(BEGIN_READING).await?;
+        self.mark_transaction().await?;
+        let mut fields = Vec::new();
+        // The transaction keeps the locks that this takes, so the types cannot change.
+        for column in self.outline(statement, values, true).await?.columns {
+            let (info, modifier) = (column.type_info(), self.modifier(&column).await?);
+            let wire = info.oid().map(|oid| Wire { oid: oid.0.into(), modifier });
+            fields.push(Field { wire, ..Field::new(column.name(), form(info.name())) });
+        }
+        Ok(fields)
+    }
+
+    async fn read_rows(
+        &mut self,
+        (statement, values): Query<'_>,
+        shape: Shape<'_>,
+        inlet: &mut Inlet<'_>,
+    ) -> Result<(), Fault> {
+        // `COPY` takes no parameters.
+        let types = self.outline(statement, values, true).await?.types;
+        let (_, texts) = cast(statement, &types, values, |_| String::new());
+        if texts.iter().flatten().any(|text| text.contains('\0')) {
+            return Err(Failure::permanent("a parameter contains the character NUL").into());
+        }
+        let (query, _) = cast(statement, &types, values, |at| literal(texts[at - 1].as_deref()));
+        self.forget_statements().await?;
+        let copy = format!("COPY ({query}\n) TO STDOUT{}", options(shape.is_binary));
+        // The server sends each row as one message.
+        let mut rows = self.connection.copy_out_raw(&copy).await?;
+        let mut is_first = true;
+        while let Some(row) = rows.try_next().await? {
+            if shape.is_binary {
+                let last =
+                    if std::mem::take(&mut is_first) { EMPTY_COPY_BYTES } else { TRAILER_BYTES };
+                inlet.batch.rows += usize::from(row.len() != last);
+                inlet.batch.binary.extend_from_slice(&row);
+                if inlet.batch.is_full() {
+                    inlet.flush().await;
+                }
+            } else {
+                push_row(&row, shape.fields, inlet)?;
+                inlet.end_row().await?;
+            }
+        }
+        drop(rows);
+        // A pooler would discard a server process that is left in a transaction.
+        Ok(self.command("ROLLBACK").await?)
+    }
+
+    async fn describe_table(&mut self, name: &TableName, _: bool) -> Result<Table, Fault> {
+        let name = name.sql("\"", |part| quoted(&part.to_ascii_lowercase(), "\""));
+        self.mark_transaction().await?;
+        let rows = self.connection.fetch_all(AssertSqlSafe(about(COLUMNS, &name))).await?;
+        let has_info: bool = scalar(&mut self.connection, &about(HAS_INFO, &name)).await?;
+        let mut columns = Vec::new();
+        for row in rows {
+            let (base, modifier): (&str, i64) = (row.try_get(2)?, row.try_get(4)?);
+            columns.push(Column {
+                // A binary copy cannot be split into several statements.
+                wire: wire(base, row.try_get(3)?, modifier).filter(|_| !has_info),
+                ..Column::new(row.try_get(0)?, row.try_get(1)?, kind(base, modifier))
+            });
+        }
+        Ok(Table::new(name, columns))
+    }
+
+    /// Uses one statement where it can, so that a foreign key may refer to a later row.
+    async fn write_rows(&mut self, table: &Table, outlet: &mut Outlet<'_>) -> Result<(), Fault> {
+        let has_info: bool = scalar(&mut self.connection, &about(HAS_INFO, &table.name)).await?;
+        self.command(SILENCE).await?;
+        let sql =
+            format!("COPY {} FROM STDIN{}", table.with_columns("\""), options(table.is_binary));
+        let (mut sent, mut taken, mut text) = (0, 0, Vec::new());
+        let mut next = outlet.next().await?;
+        while let Some(before) = next.as_ref().map(|batch| batch.before) {
+            let mut copy = self.connection.copy_in_raw(&sql).await?;
+            let mut broken = None;
+            while let Some(batch) = next.take() {
+                sent += batch.rows as u64;
+                let bytes = if table.is_binary {
+                    Ok(&batch.binary)
+                } else {
+                    encode(&batch, table, &mut text)
+                };
+                let following = match bytes {
+                    Ok(bytes) => {
+                        copy.send(bytes.as_slice()).await?;
+                        outlet.next().await
+                    }
+                    Err(fault) => Err(fault),
+                };
+                next = following.map_err(|fault| broken = Some(fault)).unwrap_or_default();
+                if has_info {
+                    break;
+                }
+            }
+            // After a failure too, because the driver's abort can leave the session out of step.
+            // The caller then never commits.
+            let finished = copy.finish().await;
+            if let Some(fault) = broken {
+                return Err(fault);
+            }
+            taken += finished.map_err(|error| locate(&error, table, before))?;
+        }
+        compare_counts(sent, taken);
+        Ok(())
+    }
+}
+
+impl Postgres {
+    /// Returns the length or precision of a column that comes straight from a table.
+    async fn modifier(&mut self, column: &PgColumn) -> Result<i64, Error> {
+        let origin = column.relation_id().zip(column.relation_attribute_no());
+        let Some((table, number)) = origin else { return Ok(-1) };
+        let query = format!(
+            "SELECT coalesce(max(atttypmod), -1)::bigint FROM pg_attribute \
+             WHERE attrelid = {} AND attnum = {number}",
+            table.0
+        );
+        scalar(&mut self.connection, &query).await
+    }
+}
+
+fn about(query: &str, table: &str) -> String {
+    query.replace("{table}", &format!("{}::regclass", string(table)))
+}
+
+fn options(is_binary: bool) -> &'static str {
+    if is_binary { " (FORMAT binary)" } else { "" }
+}
+
+/// Returns a constant, which the planner can use to skip partitions.
+fn literal(text: Option<&str>) -> String {
+    let escape = |text: &str| format!("E'{}'", text.replace('\\', "\\\\").replace('\'', "''"));
+    text.map_or_else(|| "NULL".to_owned(), escape)
+}
+
+fn push_row(row: &[u8], fields: &[Field], inlet: &mut Inlet<'_>) -> Result<(), Fault> {
+    let row = str::from_utf8(row).map_err(|_| inlet.fault("the row is not valid UTF-8"))?;
+    for (cell, field) in row.strip_suffix('\n').unwrap_or(row).split('\t').zip(fields) {
+        if cell == "\\N" {
+            inlet.push(Form::Null, "")?;
+            continue;
+        }
+        let has_short_offset = || matches!(cell.as_bytes(), [.., b'+' | b'-', _, _]);
+        let text: Cow<'_, str> = match (field.form, field.wire.map(|wire| wire.oid)) {
+            (Form::Bool, _) => if cell == "t" { "true" } else { "false" }.into(),
+            // Before version 12, the server prints 0.1 as 0.100000000000000006.
+            (_, Some(FLOAT4)) => {
+                cell.parse::<f32>().map_or(Cow::Borrowed(cell), |it| float_text(it).into())
+            }
+            (Form::Float, _) => {
+                cell.parse::<f64>().map_or(Cow::Borrowed(cell), |it| float_text(it).into())
+            }
+            // SQLite and many other readers need the minutes.
+            (_, Some(TIMESTAMPTZ)) if has_short_offset() => format!("{cell}:00").into(),
+            _ => unescape(cell),
+        };
+        inlet.push(field.form, &text)?;
+    }
+    Ok(())
+}
+
+fn unescape(cell: &str) -> Cow<'_, str> {
+    if !cell.contains('\\') {
+        return cell.into();
+    }
+    let (mut text, mut chars) = (String::with_capacity(cell.len()), cell.chars());
+    while let Some(char) = chars.next() {
+        text.push(match (char == '\\').then(|| chars.next()).flatten() {
+            None => char,
+            Some('b') => '\u{8}',
+            Some('f') => '\u{c}',
+            Some('n') => '\n',
+            Some('r') => '\r',
+            Some('t') => '\t',
+            Some('v') => '\u{b}',
+            Some(other) => other,
+        });
+    }
+    text.into()
+}
+
+/// Writes a batch in the text format of `COPY`.
+fn encode<'b>(batch: &Batch, table: &Table, bytes: &'b mut Vec<u8>) -> Result<&'b Vec<u8>, Fault> {
+    bytes.clear();
+    for row in 0..batch.rows {
+        for ((form, text), column) in batch.row(row).zip(&table.columns) {
+            if form == Form::Null {
+                bytes.extend_from_slice(b"\\N");
+            }
+            escape(text, bytes).ok_or_else(|| Fault {
+                row: Some(batch.number(row)),
+                column: Some(column.label()),
+                failure: Failure::permanent("PostgreSQL cannot store the character NUL in text"),
+            })?;
+            bytes.push(b'\t');
+        }
+        bytes.pop();
+        bytes.push(b'\n');
+    }
+    Ok(bytes)
+}
+
+fn escape(text: &str, bytes: &mut Vec<u8>) -> Option<()> {
+    for byte in text.bytes() {
+        match byte {
+            0 => return None,
+            b'\\' => bytes.extend_from_slice(b"\\\\"),
+            b'\n' => bytes.extend_from_slice(b"\\n"),
+            b'\r' => bytes.extend_from_slice(b"\\r"),
+            b'\t' => bytes.extend_from_slice(b"\\t"),
+            byte => bytes.push(byte),
+        }
+    }
+    Some(())
+}
+
+/// Reads the place of an error from a context such as `COPY t, line 7, column c: "x"`, whose words
+/// depend on the server's language.
+fn locate(error: &Error, table: &Table, before: u64) -> Fault {
+    let found = error.as_database_error().and_then(|it| it.try_downcast_ref::<PgDatabaseError>());
+    let mut context = found.and_then(PgDatabaseError::r#where).unwrap_or_default().lines();
+    let context = context.find(|line| line.starts_with("COPY ")).unwrap_or_default();
+    let mut parts = context.split(": ").next().unwrap_or_default().splitn(3, ", ").skip(1);
+    let line = parts.next().and_then(|it| it.split(' ').find_map(|word| word.parse::<u64>().ok()));
+    let named = parts.next().and_then(|it| Some(it.split_once(' ')?.1)).or_else(|| found?.column());
+    let column = table.columns.iter().find(|column| Some(column.name.as_str()) == named);
+    Fault {
+        row: line.map(|line| before + line),
+        column: column.map(Column::label),
+        failure: failure(error),
+    }
+}

@@ -1,0 +1,73 @@
+//! The types of PostgreSQL's columns.
+
+use super::batch::Form;
+use super::fit::{Type, Zone};
+use super::table::Wire;
+
+/// Types with a lower id have the same id on every server.
+const FIXED_OID_LIMIT: i64 = 10_000;
+
+/// The modifier of a type with a variable length includes the size of its header.
+const HEADER_BYTES: i64 = 4;
+
+/// Lists the columns of the table `{table}`. A domain is resolved to its base type.
+pub(super) const COLUMNS: &str = "WITH RECURSIVE found (number, name, declared, type, modifier) AS (\
+     SELECT attnum, attname::text, format_type(atttypid, atttypmod), atttypid, atttypmod \
+     FROM pg_attribute WHERE attrelid = {table} AND attnum > 0 AND NOT attisdropped \
+     UNION ALL SELECT number, name, declared, typbasetype, greatest(modifier, typtypmod) \
+     FROM found JOIN pg_type ON pg_type.oid = type WHERE typtype = 'd') \
+     SELECT name, declared, typname::text, type::bigint, modifier::bigint \
+     FROM found JOIN pg_type ON pg_type.oid = type WHERE typtype <> 'd' ORDER BY number";
+
+/// Returns the wire type of a target column, unless its bytes depend on the catalog or the locale.
+pub(super) fn wire(name: &str, oid: i64, modifier: i64) -> Option<Wire> {
+    let element = name.trim_start_matches('_');
+    let is_local = element.starts_with("reg") || ["money", "aclitem"].contains(&element);
+    (oid < FIXED_OID_LIMIT && !is_local).then_some(Wire { oid, modifier })
+}
+
+/// Returns the form of a source's values, given the driver's name for their type.
+pub(super) fn form(name: &str) -> Form {
+    match name {
+        "BOOL" => Form::Bool,
+        "INT2" | "INT4" | "INT8" | "OID" | "NUMERIC" => Form::Number,
+        "FLOAT4" | "FLOAT8" => Form::Float,
+        "BYTEA" => Form::Bytes,
+        "DATE" | "TIME" | "TIMESTAMP" | "TIMESTAMPTZ" => Form::Time,
+        "BIT" | "VARBIT" | "MONEY" => Form::Other,
+        _ => Form::Text,
+    }
+}
+
+/// Returns the type of a target column, given its name in the catalog.
+pub(super) fn kind(name: &str, modifier: i64) -> Type {
+    let packed = (modifier >= HEADER_BYTES).then_some(modifier - HEADER_BYTES);
+    // The scale is a signed number of 11 bits.
+    let decimal = packed.map(|it| (it >> 16, ((it & 0x7ff) ^ 0x400) - 0x400));
+    let digits = usize::try_from(modifier & 0xffff).map_or(6, |digits| digits.min(6));
+    match name {
+        "bool" => Type::Bool,
+        "int2" => Type::signed(16),
+        "int4" => Type::signed(32),
+        "int8" => Type::signed(64),
+        "numeric" => Type::Decimal(decimal),
+        "float4" => Type::Float { is_single: true, scale: None },
+        "float8" => Type::DOUBLE,
+        "varchar" | "bpchar" => {
+            let length = packed.and_then(|length| usize::try_from(length).ok());
+            Type::Text { length, is_padded: name == "bpchar" }
+        }
+        "name" => Type::ShortText(63),
+        "char" => Type::ShortText(1),
+        "bytea" => Type::Bytes(None),
+        "date" => Type::Date,
+        "time" => Type::Time(digits),
+        "timestamp" => Type::Timestamp(digits, Zone::Utc),
+        "timestamptz" => Type::Timestamp(digits, Zone::Kept),
+        "timetz" | "interval" | "_time" | "_timestamp" | "_timestamptz" => Type::Rounding(digits),
+        "money" => Type::Rounding(2),
+        "_numeric" => decimal
+            .map_or(Type::TEXT, |(_, scale)| Type::Rounding(scale.try_into().unwrap_or_default())),
+        _ => Type::TEXT,
+    }
+}

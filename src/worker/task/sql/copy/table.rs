@@ -1,0 +1,196 @@
+//! The target table: its name, its columns, and which column each field of the source goes to.
+
+use super::batch::Form;
+use super::fit::Type;
+use super::pipe::shown;
+use crate::task::child::Failure;
+
+/// A column of the source.
+pub(super) struct Field {
+    pub(super) name: String,
+    pub(super) form: Form,
+    pub(super) wire: Option<Wire>,
+}
+
+impl Field {
+    pub(super) fn new(name: &str, form: Form) -> Self {
+        Self { name: name.to_owned(), form, wire: None }
+    }
+}
+
+/// A PostgreSQL type whose binary form means the same on every server.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) struct Wire {
+    pub(super) oid: i64,
+    /// The length or precision, or -1 for no limit.
+    pub(super) modifier: i64,
+}
+
+/// A column of the target.
+#[derive(Clone)]
+pub(super) struct Column {
+    pub(super) name: String,
+    /// The type in the database's words.
+    pub(super) declared: String,
+    pub(super) kind: Type,
+    /// Set where the server might replace a null, or reject it without naming the column.
+    pub(super) rejects_null: bool,
+    pub(super) wire: Option<Wire>,
+}
+
+impl Column {
+    pub(super) fn new(name: String, declared: String, kind: Type) -> Self {
+        Self { name, declared, kind, rejects_null: false, wire: None }
+    }
+
+    pub(super) fn label(&self) -> String {
+        match self.declared.as_str() {
+            "" => format!("{:?}", self.name),
+            declared => format!("{:?} ({declared:.80})", self.name),
+        }
+    }
+}
+
+/// A table, with all its columns or with those that a copy fills.
+pub(super) struct Table {
+    /// The name for use in SQL.
+    pub(super) name: String,
+    pub(super) columns: Vec<Column>,
+    /// Whether rows pass in PostgreSQL's binary format, because every value is sure to fit.
+    pub(super) is_binary: bool,
+}
+
+impl Table {
+    pub(super) fn new(name: String, columns: Vec<Column>) -> Self {
+        Self { name, columns, is_binary: false }
+    }
+
+    /// Keeps the column of each field, in the order of the fields.
+    pub(super) fn select(
+        self,
+        fields: &[Field],
+        listed: Option<&[String]>,
+    ) -> Result<Self, String> {
+        let names: Vec<&String> = match listed {
+            Some(listed) if listed.len() != fields.len() => {
+                let (listed, found) = (listed.len(), fields.len());
+                return Err(format!(
+                    "`columns` lists {listed}, but the source has {found} columns"
+                ));
+            }
+            Some(listed) => listed.iter().collect(),
+            None => fields.iter().map(|field| &field.name).collect(),
+        };
+        let mut columns: Vec<Column> = Vec::new();
+        for name in names {
+            let column = self.find(name)?;
+            if columns.iter().any(|earlier| earlier.name == column.name) {
+                return Err(format!(
+                    "the source has two columns for {:?}; rename one",
+                    column.name
+                ));
+            }
+            columns.push(column.clone());
+        }
+        let is_binary = fields.iter().zip(&columns).all(|(field, column)| {
+            let pair = field.wire.zip(column.wire);
+            pair.is_some_and(|(from, to)| from == to || from.oid == to.oid && to.modifier < 0)
+        });
+        Ok(Self { name: self.name, columns, is_binary })
+    }
+
+    fn find(&self, name: &str) -> Result<&Column, String> {
+        if let Some(exact) = self.columns.iter().find(|column| column.name == name) {
+            return Ok(exact);
+        }
+        let plain = |name: &str| name.to_lowercase().replace([' ', '\u{a0}', '\n', '-'], "_");
+        let wanted = plain(name);
+        let similar: Vec<_> = self.columns.iter().filter(|it| plain(&it.name) == wanted).collect();
+        if let [one] = similar[..] {
+            return Ok(one);
+        }
+        let known: Vec<_> = self.columns.iter().map(|column| column.name.as_str()).collect();
+        Err(format!(
+            "table {} has no column {}; its columns are {:.300}. Rename the column in the source, \
+             or set `columns` under `to`",
+            self.name,
+            shown(name),
+            known.join(", ")
+        ))
+    }
+
+    /// Returns the name, followed by the columns in parentheses.
+    pub(super) fn with_columns(&self, quote: &str) -> String {
+        let names: Vec<_> = self.columns.iter().map(|column| quoted(&column.name, quote)).collect();
+        format!("{} ({})", self.name, names.join(", "))
+    }
+}
+
+pub(super) fn quoted(name: &str, quote: &str) -> String {
+    format!("{quote}{}{quote}", name.replace(quote, &quote.repeat(2)))
+}
+
+/// The parts of a name such as `sales."Orders"`, each with whether it was quoted. The name can come
+/// from a template, so it never reaches the database as written.
+pub(super) struct TableName(pub(super) Vec<(String, bool)>);
+
+impl TableName {
+    pub(super) fn parse(text: &str) -> Result<Self, Failure> {
+        let (mut parts, mut rest) = (Vec::new(), text.trim());
+        while let Some((part, after)) = first_part(rest).filter(|_| parts.len() < 3) {
+            parts.push(part);
+            if after.is_empty() {
+                return Ok(Self(parts));
+            }
+            rest = after.strip_prefix('.').unwrap_or_default();
+        }
+        Err(Failure::permanent(format!(
+            "{} is not a table name; write orders, sales.orders or \"Order Lines\"",
+            shown(text)
+        )))
+    }
+
+    /// Writes the name as SQL. `bare` writes a part that had no quotes.
+    pub(super) fn sql(&self, quote: &str, bare: impl Fn(&str) -> String) -> String {
+        let parts = self.0.iter();
+        let parts =
+            parts.map(|(it, is_quoted)| if *is_quoted { quoted(it, quote) } else { bare(it) });
+        parts.collect::<Vec<_>>().join(".")
+    }
+
+    /// Returns the schema, if there is one, and the table's own name.
+    pub(super) fn split(&self) -> (Option<&str>, &str) {
+        let mut parts = self.0.iter().rev().map(|(part, _)| part.as_str());
+        let own = parts.next().unwrap_or_default();
+        (parts.next(), own)
+    }
+}
+
+fn first_part(text: &str) -> Option<((String, bool), &str)> {
+    let mut quotes = [('"', '"'), ('`', '`'), ('[', ']')].into_iter();
+    let (part, rest, is_quoted) = match quotes.find(|(open, _)| text.starts_with(*open)) {
+        Some((_, close)) => text[1..].split_once(close).map(|(part, rest)| (part, rest, true))?,
+        None => {
+            let end = text.find(|char: char| !char.is_alphanumeric() && !"_$".contains(char));
+            let (part, rest) = text.split_at(end.unwrap_or(text.len()));
+            (part, rest, !part.starts_with(|char: char| char.is_alphabetic() || char == '_'))
+        }
+    };
+    // Some databases read a backslash in a quoted name as an escape.
+    (!part.is_empty() && !part.contains(['\0', '\\'])).then(|| ((part.to_owned(), is_quoted), rest))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_table_name_cannot_carry_sql() {
+        let sql = |text| TableName::parse(text).map(|name| name.sql("\"", str::to_owned)).ok();
+        assert_eq!(sql("s.[a.b]").as_deref(), Some("s.\"a.b\""));
+        assert_eq!(sql("`a\"; b`").as_deref(), Some("\"a\"\"; b\""));
+        for text in ["", "a.", "a b", "a; drop table b", "\"a", "a.b.c.d", "a--"] {
+            assert_eq!(sql(text), None, "{text}");
+        }
+    }
+}

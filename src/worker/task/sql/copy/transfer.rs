@@ -1,0 +1,167 @@
+//! Runs the two sides of a copy together, and reports the counts.
+
+use std::cell::Cell;
+use std::convert::Infallible;
+use std::time::{Duration, Instant};
+
+use quorate_api::spec::sql::Dialect;
+use quorate_expression::{Context, evaluate_condition, with_values};
+use quorate_model::plan::RESPONSE;
+use serde_json::json;
+
+use super::csv_target::Export;
+use super::driver::Driver;
+use super::fit::Type;
+use super::pipe::{Fault, Outlet, pipe};
+use super::source::Source;
+use super::table::{Column, Table, TableName};
+use super::{Job, Origin, Reading};
+use crate::task::child::{AttemptIdentity, Failure, Outputs, evaluate, log_line};
+use crate::task::sql::session::Session;
+use crate::task::sql::{Params, Query, Task};
+
+/// The interval between progress lines grows with the time spent, between these bounds.
+const REPORT_MIN: Duration = Duration::from_secs(5);
+const REPORT_MAX: Duration = Duration::from_secs(60);
+
+/// A session that can be the target of a copy.
+pub(in crate::task::sql) trait Loader: Session {
+    /// Begins a transaction, loads the rows and returns the outputs. The caller commits.
+    async fn load(
+        &mut self,
+        job: &Job,
+        params: &Params,
+        identity: &AttemptIdentity,
+    ) -> Result<Outputs, Failure>;
+}
+
+impl<S: Driver> Loader for S {
+    async fn load(
+        &mut self,
+        job: &Job,
+        params: &Params,
+        identity: &AttemptIdentity,
+    ) -> Result<Outputs, Failure> {
+        let loaded = Box::pin(load(self, job, params, identity)).await;
+        let (count, deleted) = loaded.map_err(|fault| job.reading.explain(fault))?;
+        judge(count, deleted, params)
+    }
+}
+
+/// Returns the numbers of copied and deleted rows.
+async fn load<S: Driver>(
+    session: &mut S,
+    Job { reading, load }: &Job,
+    params: &Params,
+    identity: &AttemptIdentity,
+) -> Result<(u64, u64), Fault> {
+    let (name, listed) = (TableName::parse(&load.table)?, load.columns.as_deref());
+    let from_csv = matches!(reading.from, Origin::File(_));
+    let source = reading.open(listed, identity).await?;
+    session.command(S::BEGIN).await?;
+    let table = session.describe_table(&name, from_csv).await?;
+    let table = table.select(&source.fields, listed).map_err(|problem| {
+        let help = ". If the header is not the first line, set `skip_lines` or `header: false`";
+        Failure::permanent(problem + if from_csv { help } else { "" })
+    })?;
+    // In one SQLite file, a reader and a large transaction would wait for each other.
+    let needs_spool = source.is_sqlite && session.dialect() == Dialect::Sqlite;
+    transfer(source, &table, async |outlet: &mut Outlet<'_>| {
+        if needs_spool {
+            outlet.spool().await?;
+        }
+        let deleted = match &load.replace {
+            Some(condition) => delete(session, &table, condition, params).await?,
+            None => 0,
+        };
+        session.write_rows(&table, outlet).await?;
+        Ok(deleted)
+    })
+    .await
+}
+
+async fn delete<S: Session>(
+    session: &mut S,
+    table: &Table,
+    condition: &str,
+    params: &Params,
+) -> Result<u64, Failure> {
+    let params = Params {
+        query: Some(Query::Script(format!("DELETE FROM {} WHERE {condition}", table.name))),
+        params: params.params.clone(),
+        facts: params.facts,
+        ..Params::default()
+    };
+    let task = Task::new(&params, session.dialect())?;
+    let [statement] = &task.statements[..] else {
+        return Err(Failure::permanent("`replace` must be one condition, without a semicolon"));
+    };
+    let answer = session.run(statement, &task.values, true).await;
+    let deleted = answer.map_err(|cause| super::prefixed("replace", &cause))?.affected;
+    log_line(format_args!("replacing {deleted} rows of {}", table.name));
+    Ok(deleted)
+}
+
+/// Copies the rows of a query to a file.
+pub(super) async fn export(
+    reading: &Reading,
+    export: &Export,
+    params: &Params,
+    identity: &AttemptIdentity,
+) -> Result<Outputs, Failure> {
+    let source = reading.open(None, identity).await.map_err(|fault| reading.explain(fault))?;
+    let columns =
+        source.fields.iter().map(|it| Column::new(it.name.clone(), String::new(), Type::Any));
+    let table = Table::new(export.csv.clone(), columns.collect());
+    let write = async |outlet: &mut Outlet<'_>| export.write(&table.columns, outlet).await;
+    let (count, file) = transfer(source, &table, write).await.map_err(|it| reading.explain(it))?;
+    let outputs = judge(count, 0, params)?;
+    export.publish(file).map(|()| outputs)
+}
+
+/// Reads the source while `write` takes its rows. Returns their number, and the writer's result.
+async fn transfer<T>(
+    source: Source<'_>,
+    table: &Table,
+    write: impl AsyncFnOnce(&mut Outlet<'_>) -> Result<T, Fault>,
+) -> Result<(u64, T), Fault> {
+    let (began, count) = (Instant::now(), Cell::new(0));
+    let (inlet, mut outlet) = pipe(&table.columns, &count);
+    let read = async {
+        source.drain(table.is_binary, inlet).await;
+        std::future::pending::<Infallible>().await
+    };
+    let written = tokio::select! {
+        written = Box::pin(write(&mut outlet)) => written?,
+        never = read => match never {},
+        never = report(began, &count) => match never {},
+    };
+    let ms = began.elapsed().as_millis();
+    log_line(format_args!("sent {} rows to {} in {ms} ms", count.get(), table.name));
+    Ok((count.get(), written))
+}
+
+async fn report(began: Instant, count: &Cell<u64>) -> Infallible {
+    loop {
+        tokio::time::sleep((began.elapsed() / 4).clamp(REPORT_MIN, REPORT_MAX)).await;
+        let (rows, seconds) = (count.get(), began.elapsed().as_secs().max(1));
+        log_line(format_args!("{rows} rows after {seconds} s, {} per second", rows / seconds));
+    }
+}
+
+/// Checks `expect` and returns the outputs.
+fn judge(count: u64, deleted: u64, params: &Params) -> Result<Outputs, Failure> {
+    let mut known = Context::default();
+    known.set(RESPONSE, &json!({"count": count, "deleted": deleted}));
+    if let Some(condition) = &params.response.condition {
+        let holds = evaluate_condition(condition, &known)
+            .map_err(|error| Failure::permanent(format!("{condition}: {error}")))?;
+        if !holds {
+            let condition = with_values(condition, RESPONSE, &known);
+            return Err(Failure::permanent(format!(
+                "the copy does not meet the condition: {condition}"
+            )));
+        }
+    }
+    params.response.outputs.as_ref().map_or_else(|| Ok(Outputs::new()), |it| evaluate(it, &known))
+}
