@@ -1,7 +1,7 @@
 //! Users and sign-in sessions.
 
 use quorate_wire::request::{
-    CreateSessionRequest, CreateUserRequest, SetPasswordRequest, UpdateUserRequest,
+    CreateSessionRequest, CreateUserRequest, DefaultAccess, SetPasswordRequest, UpdateUserRequest,
 };
 use quorate_wire::view::{NewSession, SessionView, SignInMethods, UserView};
 use reqwest::Method;
@@ -37,6 +37,29 @@ impl Client {
     pub async fn update_user(&self, name: &str, to: &UpdateUserRequest) -> Result<UserView, Error> {
         let path = format!("/v1/users/{}", segment(name));
         self.view(Request::write(Method::PATCH, path).json(to)).await
+    }
+
+    /// Creates a local user who has roles only as a member of namespaces. `user.role` is ignored.
+    ///
+    /// # Errors
+    ///
+    /// See [`Error`].
+    pub async fn create_user_without_role(
+        &self,
+        user: &CreateUserRequest,
+    ) -> Result<UserView, Error> {
+        let access = DefaultAccess { no_role: true };
+        self.view(Request::write(Method::POST, "/v1/users").fields(user, &access)).await
+    }
+
+    /// Removes a user's role in the namespace `default`, which ends the user's sessions.
+    ///
+    /// # Errors
+    ///
+    /// See [`Error`].
+    pub async fn remove_user_role(&self, name: &str) -> Result<UserView, Error> {
+        let path = format!("/v1/users/{}", segment(name));
+        self.view(Request::write(Method::PATCH, path).json(&DefaultAccess { no_role: true })).await
     }
 
     /// Changes a user's password, which ends the user's sessions.

@@ -39,6 +39,7 @@ mod date;
 mod deploy;
 mod download;
 mod error;
+mod namespace;
 mod pool;
 mod repair;
 mod request;
@@ -120,7 +121,7 @@ impl Client {
         bearer.set_sensitive(true);
         let endpoints =
             Endpoints::new(self.addresses().to_vec(), Some(bearer), self.trust().clone())?;
-        Ok(Self { endpoints, ..self })
+        Ok(Self { endpoints: endpoints.selecting(self.endpoints.selection.clone()), ..self })
     }
 
     /// Verifies HTTPS servers against `trust` instead of the system's CAs.
@@ -130,7 +131,8 @@ impl Client {
     /// If the HTTP client cannot be created.
     pub fn with_trust(self, trust: Trust) -> Result<Self, Error> {
         let bearer = self.endpoints.bearer.clone();
-        Ok(Self { endpoints: Endpoints::new(self.addresses().to_vec(), bearer, trust)?, ..self })
+        let endpoints = Endpoints::new(self.addresses().to_vec(), bearer, trust)?;
+        Ok(Self { endpoints: endpoints.selecting(self.endpoints.selection.clone()), ..self })
     }
 
     /// Returns the CAs that verify HTTPS servers.

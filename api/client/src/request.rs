@@ -9,9 +9,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::{Stream, TryStreamExt as _};
+use quorate_model::Namespace;
 pub(crate) use quorate_wire::encoding::percent_encode as segment;
 use quorate_wire::error::Problem;
-use quorate_wire::header::IDEMPOTENCY_KEY;
+use quorate_wire::header::{IDEMPOTENCY_KEY, NAMESPACE};
 use reqwest::header::{
     AUTHORIZATION, CONTENT_LENGTH, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue,
 };
@@ -47,7 +48,7 @@ const RESPONSE_BYTES_MAX: usize = 256 * 1024 * 1024;
 const UPLOAD_ROUNDS: usize = 2;
 
 /// The server addresses and the HTTP client. Shared by the clones of a client.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Endpoints {
     http: reqwest::Client,
     pub(crate) addresses: Vec<String>,
@@ -55,7 +56,15 @@ pub(crate) struct Endpoints {
     pub(crate) bearer: Option<HeaderValue>,
     pub(crate) trust: Trust,
     /// Index of the address that last responded successfully.
-    preferred: AtomicUsize,
+    preferred: Arc<AtomicUsize>,
+    pub(crate) selection: Selection,
+}
+
+/// The namespace that every request selects.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Selection {
+    pub(crate) namespace: Namespace,
+    pub(crate) lists_all: bool,
 }
 
 /// A request.
@@ -244,8 +253,13 @@ impl Endpoints {
                 address: addresses.join(","),
                 reason: error.to_string(),
             })?;
-        let preferred = AtomicUsize::new(0);
-        Ok(Arc::new(Self { http, addresses, urls, bearer, trust, preferred }))
+        let (preferred, selection) = Default::default();
+        Ok(Arc::new(Self { http, addresses, urls, bearer, trust, preferred, selection }))
+    }
+
+    /// Returns a copy with another selection, which shares the connections.
+    pub(crate) fn selecting(&self, selection: Selection) -> Arc<Self> {
+        Arc::new(Self { selection, ..self.clone() })
     }
 
     pub(crate) fn is_encrypted(&self) -> bool {
@@ -405,6 +419,14 @@ impl Endpoints {
     async fn try_once(&self, ask: &Request, at: usize, take: ReadMode) -> TryOutcome {
         let url = with_path(&self.urls[at], &ask.path);
         let mut request = self.http.request(ask.method.clone(), url).query(&ask.query);
+        // An older node ignores the header and refuses the parameter, so a request for another
+        // namespace never acts on `default`.
+        let Selection { namespace, lists_all } = &self.selection;
+        if namespace.is_default() {
+            request = request.header(NAMESPACE, if *lists_all { "*" } else { namespace.as_str() });
+        } else if ask.query.iter().all(|(name, _)| name != "namespace") {
+            request = request.query(&[("namespace", namespace.as_str())]);
+        }
         for (name, value) in &ask.headers {
             request = request.header(name, value);
         }

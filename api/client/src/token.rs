@@ -1,6 +1,8 @@
 //! API tokens and the audit trail.
 
-use quorate_model::WorkflowPattern;
+use std::collections::BTreeSet;
+
+use quorate_model::{Namespace, WorkflowPattern};
 use quorate_wire::page::Page;
 use quorate_wire::request::{CreateTokenRequest, ReadScope};
 use quorate_wire::time::Time;
@@ -59,6 +61,21 @@ impl Client {
         readable: &[WorkflowPattern],
     ) -> Result<NewToken, Error> {
         let scope = ReadScope { readable: readable.to_vec() };
+        self.view(Request::write(Method::POST, "/v1/tokens").fields(options, &scope)).await
+    }
+
+    /// Creates a token that has its role in several namespaces. Only a cluster admin can.
+    ///
+    /// # Errors
+    ///
+    /// See [`Error`].
+    pub async fn create_token_in(
+        &self,
+        options: &CreateTokenRequest,
+        readable: &[WorkflowPattern],
+        namespaces: &BTreeSet<Namespace>,
+    ) -> Result<NewToken, Error> {
+        let scope = serde_json::json!({"readable": readable, "namespaces": namespaces});
         self.view(Request::write(Method::POST, "/v1/tokens").fields(options, &scope)).await
     }
 

@@ -56,6 +56,10 @@ fn split(
     })?;
     refuse_unknown(&fields, &[first, second].concat())?;
     fields.retain(|_, value| !value.is_null());
+    for field in ["labels", "vars"] {
+        let mut keys = fields.get(field).and_then(Value::as_object).into_iter().flat_map(Map::keys);
+        keys.try_for_each(|key| check_plain(field, key))?;
+    }
     let (first, second) = fields.into_iter().partition(|(name, _)| first.contains(&name.as_str()));
     Ok([first, second])
 }
@@ -74,6 +78,15 @@ fn refuse_unknown(fields: &Map<String, Value>, known: &[&str]) -> Result<(), Api
             Err(ApiError::new(Code::UnknownField, detail).with_errors(faults))
         }
     }
+}
+
+/// Refuses a namespace in a name or pattern that cannot have one. Decoding alone accepts it.
+pub(crate) fn check_plain(field: &str, name: &impl Display) -> Result<(), ApiError> {
+    let name = name.to_string();
+    if name.contains("::") {
+        return Err(invalid(field, format!("write {name:?} without a namespace")));
+    }
+    Ok(())
 }
 
 /// Builds the error for an invalid field.

@@ -71,7 +71,12 @@ impl WriteRequest {
             Err(failure) => return self.replay_or(failure).await,
         };
         caller.attribute(&mut command);
-        caller.check_scope(&self.context.app, &command).await?;
+        match caller.check_scope(&self.context.app, &command).await {
+            Err(failure) if failure.code == Code::NoSuchRun => {
+                return self.replay_or(failure).await;
+            }
+            checked => checked?,
+        }
         if backend.check_caps(&command).is_err() {
             // This node may not have applied the entry that made room yet.
             backend.catch_up().await?;

@@ -205,11 +205,10 @@ fn namespace_code(error: &NamespaceError) -> Code {
             Code::Validation
         }
         NamespaceError::NotGranted { .. } => Code::Forbidden,
-        NamespaceError::NotFound(_)
-        | NamespaceError::NoSuchMember(..)
-        | NamespaceError::NoSuchGrant(_)
-        | NamespaceError::Exists(_)
-        | NamespaceError::NotEmpty { .. }
+        NamespaceError::NotFound(_) => Code::NoSuchNamespace,
+        NamespaceError::NoSuchMember(..) | NamespaceError::NoSuchGrant(_) => Code::NoSuchPermission,
+        NamespaceError::Exists(_) => Code::NamespaceExists,
+        NamespaceError::NotEmpty { .. }
         | NamespaceError::Deleting(_)
         | NamespaceError::TooMany { .. }
         | NamespaceError::AlreadyShared { .. }

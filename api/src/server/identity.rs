@@ -22,11 +22,13 @@ impl Caller {
     /// Whether `approvers` names the caller or one of its groups. A token has no groups, and is in
     /// `group:NAME` if its name starts with `NAME-`.
     pub(crate) fn is_listed(&self, approvers: &[String]) -> bool {
-        let who = &self.asker.who;
+        // A token of a namespace is listed without that namespace.
+        let local = self.asker.who.split_once("::").filter(|_| self.session.is_none());
+        let who = local.map_or(self.asker.who.as_str(), |(_, local)| local);
         approvers.iter().any(|one| match (one.strip_prefix("group:"), &self.session) {
             (Some(group), Some(session)) => session.grant.groups.iter().any(|own| own == group),
             (Some(group), None) => who.strip_prefix(group).is_some_and(|it| it.starts_with('-')),
-            (None, _) => one == who,
+            (None, _) => one == who || *one == self.asker.who,
         })
     }
 
@@ -34,7 +36,8 @@ impl Caller {
     /// keeps its free text, unless that text looks like a verified identity.
     pub(crate) fn attribute(&self, command: &mut Command) {
         let Some(by) = by_of(command) else { return };
-        let looks_verified = ["user:", "oidc:"].iter().any(|kind| by.trim().starts_with(kind));
+        let looks_verified =
+            ["user:", "oidc:", "ldap:"].iter().any(|kind| by.trim().starts_with(kind));
         if self.session.is_some() || (looks_verified && !self.asker.who.is_empty()) {
             by.clone_from(&self.asker.who);
         }

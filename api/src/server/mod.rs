@@ -4,7 +4,8 @@
 //! request ─► proxy ─► finalize ─► forward ─► auth ─► extractors ─► handler ─► commit ─► Backend
 //! ```
 //!
-//! - A write reaches the log only after the caller's role and workflow scope are checked.
+//! - A write reaches the log only after the caller's role and workflow scope are checked in the
+//!   namespace that it changes.
 //! - A read reflects every acknowledged write, unless the request asks for a stale read.
 //! - Unknown query parameters and body fields are rejected.
 //! - Handlers return errors as values. Only the outermost middleware renders them.
@@ -32,4 +33,6 @@ pub(crate) mod password;
 pub(crate) mod refusals;
 pub(crate) mod request;
 pub(crate) mod response;
+pub(crate) mod roles;
+pub(crate) mod selection;
 pub(crate) mod sign_in;

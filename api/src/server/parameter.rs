@@ -10,6 +10,12 @@ pub type Parameter = (&'static str, &'static str, &'static str);
 /// All query parameters.
 pub const PARAMETERS: &[Parameter] = &[
     ("limit", "1..=1000", "Maximum number of items per page, from 1 to 1,000. Default: 50."),
+    (
+        "namespace",
+        "String",
+        "Namespace that bare names refer to and that lists show. `*` lists every readable \
+         namespace. Default: the `Quorate-Namespace` header, or `default`.",
+    ),
     ("page_token", "String", "The `next_page_token` of the previous page."),
     (
         "stale",

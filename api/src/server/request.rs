@@ -20,13 +20,15 @@ use quorate_wire::page::{self, PAGE_LIMIT_DEFAULT, PAGE_LIMIT_MAX, Page};
 use quorate_wire::request::Empty;
 use quorate_wire::time::{Span, Time};
 use serde::de::DeserializeOwned;
-use xxhash_rust::xxh3::xxh3_64;
+use xxhash_rust::xxh3::{xxh3_64, xxh3_128};
 
 use super::body;
 use super::context::AppState;
 use super::error::ApiError;
 use super::inflight::InflightGuard;
 use super::middleware::auth::Caller;
+use super::roles::creation_of;
+use super::selection::{self, Resolve};
 use crate::suggest::nearest;
 
 /// Maximum body size in bytes. A workflow with 10,000 tasks takes about 2 MB.
@@ -41,17 +43,24 @@ pub const BODY_TIME_MAX: Duration = Duration::from_secs(34);
 /// Parameters that control paging and freshness. They are not filters.
 const NON_FILTERS: [&str; 6] = ["limit", "page_token", "count", "stale", "index", "wait"];
 
-/// Extractor for path parameters.
+/// Starts an idempotency key outside `default`. No header can contain it.
+const SCOPED: &str = "\n";
+
+/// Extractor for path parameters. On an API route, a name arrives as the stored name.
 #[derive(Clone, Debug)]
 pub(crate) struct Path<T>(pub(crate) T);
 
-impl<S: Send + Sync, T: DeserializeOwned + Send> FromRequestParts<S> for Path<T> {
+impl<S: Send + Sync, T: DeserializeOwned + Resolve + Send> FromRequestParts<S> for Path<T> {
     type Rejection = ApiError;
 
     async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, ApiError> {
-        let path = extract::Path::from_request_parts(parts, state).await;
-        path.map(|extract::Path(names)| Self(names))
-            .map_err(|error| ApiError::new(Code::BadPath, error.body_text()))
+        let path = extract::Path::<T>::from_request_parts(parts, state).await;
+        let extract::Path(names) =
+            path.map_err(|error| ApiError::new(Code::BadPath, error.body_text()))?;
+        Ok(Self(match parts.extensions.get::<Caller>() {
+            Some(caller) => names.resolved(caller.namespace()),
+            None => names,
+        }))
     }
 }
 
@@ -82,7 +91,8 @@ impl FromRequestParts<Arc<AppState>> for RequestContext {
 impl RequestContext {
     /// Returns the query, or an error if it has a parameter that is not in `known`.
     pub(crate) fn query(&self, known: &[&str]) -> Result<Query<'_>, ApiError> {
-        match self.pairs.iter().find(|(name, _)| !known.contains(&name.as_str())) {
+        let is_known = |name: &str| name == selection::PARAMETER || known.contains(&name);
+        match self.pairs.iter().find(|(name, _)| !is_known(name)) {
             Some((name, _)) => {
                 let detail = format!("unknown query parameter {name:?}{}", nearest(name, known));
                 Err(ApiError::new(Code::UnknownParameter, detail))
@@ -133,8 +143,29 @@ impl RequestContext {
         let mut hashed = hashed.into_bytes();
         hashed.push(0);
         hashed.extend_from_slice(body);
-        Ok(Some(IdempotencyKey { key: key.to_owned(), request_hash: xxh3_64(&hashed) }))
+        Ok(Some(IdempotencyKey { key: self.scoped(key), request_hash: xxh3_64(&hashed) }))
     }
+
+    /// Gives each namespace its own idempotency keys. A caller who may not write to the selected
+    /// namespace gets private keys, so that it can neither replay nor block those of the members.
+    fn scoped(&self, key: &str) -> String {
+        let namespace = self.caller.namespace();
+        let owner = if self.caller.check_role(namespace.as_str()).is_err() {
+            self.caller.asker.who.clone()
+        } else if namespace.is_default() {
+            return key.to_owned();
+        } else {
+            // A new namespace with the same name does not inherit the keys.
+            self.app.with_state(|state| creation_of(state, namespace)).to_string()
+        };
+        format!("{SCOPED}{namespace}/{:032x}", xxh3_128(format!("{owner}\n{key}").as_bytes()))
+    }
+}
+
+/// Returns the idempotency key for one `part` of a bulk request, in the namespace of `key`.
+pub(crate) fn bulk_key(key: &str, part: &str) -> String {
+    let scope = if key.starts_with(SCOPED) { SCOPED } else { "" };
+    format!("{scope}bulk/{:032x}", xxh3_128(format!("{part}{key}").as_bytes()))
 }
 
 pub(crate) fn bad_header(name: &HeaderName, why: impl Display) -> ApiError {

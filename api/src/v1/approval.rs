@@ -3,7 +3,7 @@
 use quorate_expression::Context;
 use quorate_model::command::DecideTask;
 use quorate_model::workflow::{Action, Approval, Definition, ParamKind};
-use quorate_model::{Command, Json, ManualAction, Role, RunId};
+use quorate_model::{Command, Json, ManualAction, Name, RunId};
 use quorate_spec::Diagnostic;
 use quorate_wire::error::Code;
 use quorate_wire::request::{ApprovalInputs, ApprovalResponse};
@@ -45,7 +45,7 @@ async fn answer(
             let detail = format!("task {name} of run {id} is not an approval task");
             return Err(ApiError::new(Code::Conflict, detail).of_run(id));
         };
-        check_approver(&approval, &write.context.caller)?;
+        check_approver(&approval, &write.context.caller, &run::find(app, id)?.run.workflow)?;
         // The author trusts the approvers that the file names, but not every operator.
         if approval.approvers.is_empty() && inputs.as_ref().is_some_and(|all| !all.is_empty()) {
             Safeguard::of(&write.context).check_outputs(task)?;
@@ -58,11 +58,15 @@ async fn answer(
     Ok(done.on(axum::Json(Accepted { id })))
 }
 
-/// Rejects a caller who is not an approver. Admins may always respond, since they could create any
-/// token. When authentication is off, every caller is an admin.
-pub(super) fn check_approver(approval: &Approval, caller: &Caller) -> Result<(), ApiError> {
+/// Rejects a caller who is not an approver. Admins of the workflow's namespace may always respond,
+/// since they could create any token. When authentication is off, every caller is an admin.
+pub(super) fn check_approver(
+    approval: &Approval,
+    caller: &Caller,
+    workflow: &Name,
+) -> Result<(), ApiError> {
     let (who, approvers) = (&caller.asker.who, &approval.approvers);
-    if approvers.is_empty() || caller.role == Role::Admin || caller.is_listed(approvers) {
+    if approvers.is_empty() || caller.is_admin_of(workflow) || caller.is_listed(approvers) {
         return Ok(());
     }
     let detail = format!(

@@ -1,8 +1,9 @@
 //! The audit trail of user actions.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use quorate_model::{AuditRecord, LogIndex, Name};
+use quorate_model::{AuditRecord, LogIndex, Name, Namespace, Role};
 use quorate_wire::error::Code;
 use quorate_wire::page::Page;
 use quorate_wire::time::Time;
@@ -14,6 +15,8 @@ use crate::server::feed::Topic;
 use crate::server::long_poll::READ_PARAMETERS;
 use crate::server::request::{Query, RequestContext};
 use crate::server::response::{ApiResult, found};
+use crate::server::roles::owner_of;
+use crate::server::selection::Selection;
 
 /// Audit records per read.
 const READ_AT_ONCE: usize = 500;
@@ -27,7 +30,7 @@ pub(super) async fn list(context: RequestContext) -> ApiResult {
         "who", "verb", "subject", "workflow", "after", "before", "limit", "page_token", "count",
         READ_PARAMETERS[0], READ_PARAMETERS[1], READ_PARAMETERS[2],
     ])?;
-    let (filter, limit) = (Filter::of(query)?, query.limit()?);
+    let (filter, limit) = (Filter::of(&context, query)?, query.limit()?);
     let position = query.page_position()?.and_then(|bytes| bytes.try_into().ok());
     let before = position.map(u64::from_be_bytes);
     let app = Arc::clone(&context.app);
@@ -50,6 +53,8 @@ pub(super) async fn list(context: RequestContext) -> ApiResult {
 /// A record must match every filter. Within one filter, any value matches.
 #[derive(Clone, Debug)]
 struct Filter {
+    /// The visible namespaces, each with its first visible entry. `None` means all records.
+    namespaces: Option<BTreeMap<Namespace, LogIndex>>,
     who: Vec<String>,
     verbs: Vec<String>,
     /// `run/ID`, or a kind: `run`.
@@ -60,13 +65,29 @@ struct Filter {
 }
 
 impl Filter {
-    fn of(query: Query<'_>) -> Result<Self, ApiError> {
+    fn of(
+        RequestContext { app, caller, .. }: &RequestContext,
+        query: Query<'_>,
+    ) -> Result<Self, ApiError> {
+        let workflows: Vec<_> =
+            query.all("workflow").map(|text| caller.resolve_text(text)).collect();
+        let is_wide = caller.selection == Selection::All || !workflows.is_empty();
+        let is_visible = |name: &str| {
+            caller.role_in(name) == Some(Role::Admin) && (is_wide || caller.selects(name))
+        };
+        // Earlier records belong to a deleted namespace with the same name.
+        let namespaces: BTreeMap<_, _> = app.with_state(|state| {
+            let visible = state.namespaces().filter(|(name, _)| is_visible(name.as_str()));
+
+            visible.map(|(name, record)| (name.clone(), record.created.index)).collect()
+        });
         let all = |name| query.all(name).map(str::to_owned).collect();
         Ok(Self {
             who: all("who"),
             verbs: all("verb"),
             subjects: all("subject"),
-            workflows: all("workflow"),
+            workflows,
+            namespaces: (!(is_wide && caller.is_cluster_admin())).then_some(namespaces),
             after: query.time("after")?,
             before: query.time("before")?,
         })
@@ -76,8 +97,14 @@ impl Filter {
         let AuditRecord { asker, gist, mark, .. } = record;
         let kind = gist.subject.split('/').next().unwrap_or_default();
         let workflow = gist.workflow.as_ref().map(Name::as_str);
-        let is_match = |subject: &String| *subject == gist.subject || subject == kind;
-        (self.who.is_empty() || self.who.contains(&asker.who))
+        let owner = owner_of(gist);
+        let local = || gist.subject.replacen(&format!("/{owner}::"), "/", 1);
+        let is_match =
+            |subject: &String| *subject == gist.subject || subject == kind || *subject == local();
+        self.namespaces
+            .as_ref()
+            .is_none_or(|all| all.get(&owner).is_some_and(|first| mark.index >= *first))
+            && (self.who.is_empty() || self.who.contains(&asker.who))
             && (self.verbs.is_empty() || self.verbs.contains(&gist.verb))
             && (self.subjects.is_empty() || self.subjects.iter().any(is_match))
             && (self.workflows.is_empty()

@@ -47,7 +47,7 @@ pub(super) async fn list(context: RequestContext) -> ApiResult {
     let (mut rest, all): (Vec<(BackfillId, Arc<Backfill>)>, usize) =
         context.app.with_state(|state| {
             let all = state.backfills().iter().rev();
-            let all = all.filter(|(_, found)| context.caller.may_read(&found.schedule.workflow));
+            let all = all.filter(|(_, found)| context.caller.lists(&found.schedule.workflow));
             let rest = all.clone().filter(|(id, _)| **id < before).take(limit + 1);
             (rest.map(|(&id, found)| (id, Arc::clone(found))).collect(), all.count())
         });
@@ -74,7 +74,8 @@ fn find(app: &AppState, id: BackfillId) -> Result<Arc<Backfill>, ApiError> {
 pub(super) async fn create(write: WriteRequest) -> ApiResult {
     let query = write.context.query(&["dry_run"])?;
     let is_dry = query.flag("dry_run")?;
-    let (body, times): (CreateBackfillRequest, _) = write.fields()?;
+    let (mut body, times): (CreateBackfillRequest, _) = write.fields()?;
+    body.schedule = body.schedule.map(|id| write.context.caller.namespace().resolve_schedule(&id));
     write.context.caller.check_backfill_request(&write.context.app, &body).await?;
     write.context.app.backend.catch_up().await?;
     let planned = plan(&write.context, body, &times);
@@ -268,8 +269,8 @@ fn merge_params(
     Ok(params)
 }
 
-/// Lists the scheduled times of other workflows that wait for those of `first`, directly or
-/// indirectly.
+/// Lists the scheduled times of other workflows in the namespace that wait for those of `first`,
+/// directly or indirectly.
 fn dependents(
     guard: Safeguard<'_>,
     first: &BackfillSegment,
@@ -279,7 +280,8 @@ fn dependents(
     let times: BTreeSet<UnixMs> = first.instants.iter().map(|time| time.at).collect();
     let mut backfilled = BTreeMap::from([(of.clone(), times)]);
     let found: Vec<DueSchedule> = guard.app.with_state(|state| {
-        let names = dependent_workflows(state, of).into_iter();
+        let names =
+            dependent_workflows(state, of).into_iter().filter(|name| name.is_in(&of.namespace()));
         let ids = names.flat_map(|workflow| {
             let schedules = state.workflows().get(&workflow).map(|found| found.schedules.keys());
             let id = |name: &Name| ScheduleId { workflow: workflow.clone(), name: name.clone() };

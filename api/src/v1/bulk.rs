@@ -26,7 +26,7 @@ use quorate_wire::request::{
 };
 use quorate_wire::view::{BulkItem, BulkOutcome, BulkReport, RunState};
 use serde_json::json;
-use xxhash_rust::xxh3::{xxh3_64, xxh3_128};
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::latest::newer_than;
 use super::listing::{self, FILTER_PARAMETERS, Filter};
@@ -37,7 +37,7 @@ use crate::server::body::invalid;
 use crate::server::context::AppState;
 use crate::server::error::{ApiError, mark_replayed};
 use crate::server::refusals;
-use crate::server::request::{Query, RequestContext, WriteRequest, bad_query};
+use crate::server::request::{Query, RequestContext, WriteRequest, bad_query, bulk_key};
 use crate::server::response::ApiResult;
 
 /// The errors which mean that the action does not apply to a run.
@@ -224,8 +224,8 @@ fn find_reruns(app: &AppState, runs: &[Arc<Run>]) -> Result<BTreeMap<RunId, RunI
 struct Batch {
     /// The request, without a body or an idempotency key.
     write: WriteRequest,
-    /// The hashes of the caller's idempotency key and of the action.
-    key: Option<(u128, u64)>,
+    /// The start of each run's idempotency key, and the hash of the action.
+    key: Option<(String, u64)>,
     action: Action,
     runs: BTreeSet<RunId>,
     /// The newest run of the family or the date of each run that is skipped as already rerun.
@@ -250,14 +250,14 @@ impl Batch {
         let mut context = context.clone();
         context.headers.remove(IDEMPOTENCY_KEY);
         let write = WriteRequest::new(context, Bytes::new()).await?;
-        let key = key.map(|key| (xxh3_128(key.key.as_bytes()), action.request_hash()));
+        let key = key.map(|key| (bulk_key(&key.key, ""), action.request_hash()));
         Ok(Self { write, key, action, runs: found().map(|found| found.id).collect(), reruns })
     }
 
     /// Returns the idempotency key of one run's command.
     fn key_of(&self, run: RunId) -> Option<IdempotencyKey> {
-        let (key, request_hash) = self.key?;
-        Some(IdempotencyKey { key: format!("bulk/{key:032x}/{run}"), request_hash })
+        let (key, request_hash) = self.key.clone()?;
+        Some(IdempotencyKey { key: format!("{key}/{run}"), request_hash })
     }
 
     /// Previews or performs the action for one run after the other, so that reruns queue in order.

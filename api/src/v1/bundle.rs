@@ -12,6 +12,7 @@ use axum::response::IntoResponse;
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
 use quorate_model::command::{DeleteBundles, PutBundle};
+use quorate_model::format::Since;
 use quorate_model::{BundleId, Command, FormatVersion, State, UnixMs};
 use quorate_wire::bundle::{BundleFile, MEDIA_TYPE, Summary};
 use quorate_wire::encoding::percent_encode;
@@ -29,6 +30,7 @@ use crate::server::context::AppState;
 use crate::server::error::ApiError;
 use crate::server::request::{Path, RequestContext, WriteRequest, read_body_with_timeout};
 use crate::server::response::{ApiResult, found};
+use crate::server::roles::creation_of;
 
 /// An upload fails if no data arrives for this long. Its total time is not limited.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -46,9 +48,8 @@ pub(super) async fn list(context: RequestContext) -> ApiResult {
     let after = after.map_or(Bound::Unbounded, Bound::Excluded);
     context.refresh(query).await?;
     let (index, page) = context.app.with_state(|state| {
-        let caller = &context.caller;
-        let readable = caller.is_read_limited().then(|| caller.readable_bundles(state));
-        let is_readable = |id: &BundleId| readable.as_ref().is_none_or(|ids| ids.contains(id));
+        let readable = context.caller.listed_bundles(state);
+        let is_readable = |id: &BundleId| readable.contains(id);
         let mut rest =
             state.bundles().range((after, Bound::Unbounded)).filter(|(id, _)| is_readable(id));
         let items = rest.by_ref().take(limit).map(|(&id, bundle)| BundleView::of(id, bundle));
@@ -84,14 +85,10 @@ pub(super) async fn put(
     let Summary { bytes, files, .. } = store(&context.app, id, body).await?;
     // The path identifies the content, so the idempotency key need not cover the body.
     let write = WriteRequest::new(context, Bytes::new()).await?;
-    let done = write
-        .commit(Ok(Command::PutBundle(PutBundle {
-            id,
-            bytes,
-            files,
-            uploader: Default::default(),
-        })))
-        .await?;
+    let owner = write.context.caller.home();
+    let uploader = Since(write.context.app.with_state(|state| creation_of(state, owner)));
+    let done =
+        write.commit(Ok(Command::PutBundle(PutBundle { id, bytes, files, uploader }))).await?;
     let bundle = find(&*write.context.app.backend, id)?;
     Ok(done.on(Json(BundleView::of(id, &bundle))))
 }

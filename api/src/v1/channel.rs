@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use axum::Json;
 use quorate_model::{
-    AlertKind, AuditAction, Channel, DurationMs, Name, Rejection, Reply, Setting, SettingKind,
-    SettingValue, State,
+    AlertKind, Audience, AuditAction, Channel, DurationMs, Name, Rejection, Reply, Setting,
+    SettingKind, SettingValue, State,
 };
 use quorate_wire::error::Code;
 use quorate_wire::page::Page;
@@ -39,15 +39,16 @@ pub(super) async fn list(context: RequestContext) -> ApiResult {
     let index = context.refresh_list(query, Topic::All).await?;
     let page = context.app.with_state(|state| {
         let channels = state.settings(SettingKind::Channel);
-        let mut rest = channels.range::<str, _>((after, Bound::Unbounded));
+        let is_listed = |(name, _): &(&Name, &Setting)| context.caller.lists_object(name);
+        let mut rest = channels.range::<str, _>((after, Bound::Unbounded)).filter(is_listed);
         let view = |(name, channel): (&Name, &Setting)| {
             ChannelView::of(name, channel, state.outboxes().get(name))
-                .map(|view| for_caller(&context, view))
+                .map(|view| for_caller(state, &context, view))
         };
         let items: Vec<_> = rest.by_ref().take(limit).filter_map(view).collect();
         let last = items.last().filter(|_| rest.next().is_some());
         let end = last.map(|last| last.channel.name.to_string());
-        let total = query.total(|| channels.len())?;
+        let total = query.total(|| channels.iter().filter(is_listed).count())?;
         let page = query.page(items, end.as_deref().map(str::as_bytes));
         Ok::<_, ApiError>(Page { total, ..page })
     })?;
@@ -57,8 +58,10 @@ pub(super) async fn list(context: RequestContext) -> ApiResult {
 pub(super) async fn get(Path(name): Path<Name>, context: RequestContext) -> ApiResult {
     let fetch = || {
         let changed = context.app.feed.changed(Topic::All);
-        let view = context.app.with_state(|state| view(state, &name));
-        view.map(|view| (changed, for_caller(&context, view))).ok_or_else(|| no_such(&name))
+        let view = context
+            .app
+            .with_state(|state| view(state, &name).map(|view| for_caller(state, &context, view)));
+        view.map(|view| (changed, view)).ok_or_else(|| no_such(&name))
     };
     let (index, view) = context.read(context.query(&READ_PARAMETERS)?, Topic::All, fetch).await?;
     Ok(found(index, &view))
@@ -69,9 +72,15 @@ fn view(state: &State, name: &Name) -> Option<ChannelView> {
     ChannelView::of(name, channels.get(name)?, state.outboxes().get(name))
 }
 
-/// Hides delivery errors from a read-limited caller, because they can quote another team's alert.
-fn for_caller(context: &RequestContext, view: ChannelView) -> ChannelView {
-    if !context.caller.is_read_limited() {
+/// Hides delivery errors that could quote an alert of a workflow which the caller may not read.
+fn for_caller(state: &State, context: &RequestContext, view: ChannelView) -> ChannelView {
+    let (caller, name) = (&context.caller, &view.channel.name);
+    let is_shared = state
+        .settings(SettingKind::Channel)
+        .get(name)
+        .is_some_and(|it| *it.shared_with != Audience::default());
+    if caller.is_cluster_admin() || !(is_shared || caller.is_read_limited_in(name.namespace_str()))
+    {
         return view;
     }
     let hide = |text: Option<String>| text.map(|_| "delivery failed; ask an admin".to_owned());
@@ -121,6 +130,10 @@ fn unmasked(
 pub(super) async fn put(Path(name): Path<Name>, write: WriteRequest) -> ApiResult {
     let PutChannelRequest { kind, options, when, every } = write.read()?;
     let kind = Kind::named(&kind).map_err(|reason| invalid("kind", reason))?;
+    // Such a channel runs a program on the servers.
+    if kind.name == "script" && name.is_full() {
+        write.context.caller.check_cluster_admin("set a script channel outside default")?;
+    }
     write.context.app.backend.catch_up().await?;
     let stored = write.context.app.with_state(|state| state.channel(name.as_str()).cloned());
     let options = unmasked(options, kind.name, stored.as_ref())?;

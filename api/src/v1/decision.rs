@@ -72,7 +72,8 @@ async fn decide<T: DeserializeOwned + Into<TaskOutputs>>(
         if let Action::Approval(approval) = &spec.action
             && verdict != ManualAction::Retry
         {
-            approval::check_approver(approval, &write.context.caller)?;
+            let found = run::find(app, id)?;
+            approval::check_approver(approval, &write.context.caller, &found.run.workflow)?;
         }
         Safeguard::of(&write.context).check_action(task, verdict, has_outputs)?;
         Ok(task)

@@ -67,7 +67,8 @@ impl Selection {
             return Err(bad_query("depth", format!("must be between 1 and {DEPTH_MAX}")));
         }
         let piece = query.one("q")?.map(str::trim).filter(|piece| !piece.is_empty());
-        match (query.parsed::<Name>("workflow")?, piece) {
+        let workflow = query.one("workflow")?.map(|text| caller.parse_name("workflow", text));
+        match (workflow.transpose()?, piece) {
             (Some(_), Some(_)) => Err(bad_query("q", "cannot be combined with workflow")),
             (Some(name), None) => caller.check_readable(&name).map(|()| Self::Around(name, depth)),
             (None, Some(piece)) => Ok(Self::Matching(piece.to_lowercase(), depth)),
@@ -177,7 +178,10 @@ fn targets(definition: &Definition) -> BTreeSet<(WorkflowUse, &Name)> {
     targets
 }
 
-fn readable_workflows(app: &AppState, caller: &Caller) -> BTreeMap<Name, Stored> {
+fn readable_workflows(
+    app: &AppState,
+    is_readable: impl Fn(&Name) -> bool,
+) -> BTreeMap<Name, Stored> {
     let (mut stored, mut from) = (BTreeMap::new(), Bound::<Name>::Unbounded);
     loop {
         let scan = |state: &State| {
@@ -191,21 +195,23 @@ fn readable_workflows(app: &AppState, caller: &Caller) -> BTreeMap<Name, Stored>
         let batch = app.with_state(scan);
         let Some((last, _)) = batch.last() else { return stored };
         from = Bound::Excluded(last.clone());
-        stored.extend(batch.into_iter().filter(|(name, _)| caller.may_read(name)));
+        stored.extend(batch.into_iter().filter(|(name, _)| is_readable(name)));
     }
 }
 
 /// Returns the selected workflows, most relevant first.
 fn select<'a>(
+    caller: &Caller,
     stored: &'a BTreeMap<Name, Stored>,
     adjacency: &Adjacency<'a>,
     selection: &'a Selection,
 ) -> Result<Vec<&'a Name>, ApiError> {
     let mut reached = Reached::default();
+    let names = adjacency.0.keys().copied().filter(|name| caller.lists_object(name));
     match selection {
         // One connected group at a time, so that the size limit cuts only the last group.
         Selection::All => {
-            adjacency.0.keys().for_each(|&name| adjacency.reach(&mut reached, [name], usize::MAX));
+            names.for_each(|name| adjacency.reach(&mut reached, [name], usize::MAX));
         }
         Selection::Around(name, depth) => {
             if !stored.contains_key(name) && adjacency.at(name).is_empty() {
@@ -214,7 +220,6 @@ fn select<'a>(
             adjacency.reach(&mut reached, [name], *depth);
         }
         Selection::Matching(piece, depth) => {
-            let names = adjacency.0.keys().copied();
             let seeds = names.filter(|name| name.as_str().to_lowercase().contains(piece.as_str()));
             adjacency.reach(&mut reached, seeds, *depth);
         }
@@ -227,9 +232,12 @@ fn view(
     caller: &Caller,
     selection: &Selection,
 ) -> Result<DependencyMapView, ApiError> {
-    let stored = readable_workflows(app, caller);
+    let is_named = |name: &Name| matches!(selection, Selection::Around(center, _) if name.is_in(&center.namespace()));
+    let stored = readable_workflows(app, |name| {
+        caller.may_learn_of(name) || (is_named(name) && caller.may_read(name))
+    });
     let adjacency = Adjacency::of(&stored);
-    let mut names = select(&stored, &adjacency, selection)?;
+    let mut names = select(caller, &stored, &adjacency, selection)?;
     let (total_workflows, total_dependencies) = (names.len(), adjacency.among(&names).len());
     names.truncate(WORKFLOWS_MAX);
     let mut shown = adjacency.among(&names);
@@ -241,7 +249,7 @@ fn view(
         let omitted = adjacency.at(name).iter().filter(|one| shown.binary_search(one).is_err());
         Ok(MappedWorkflowView {
             name: name.clone(),
-            exists: caller.may_read(name).then_some(found.is_some()),
+            exists: (found.is_some() || caller.may_learn_of(name)).then_some(found.is_some()),
             paused: found.is_some_and(|found| found.is_paused),
             latest_run: if found.is_some() { latest_run(app, name)? } else { None },
             omitted: omitted.count(),

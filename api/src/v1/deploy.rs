@@ -19,7 +19,6 @@ use quorate_wire::request::{
     BULK_WORKFLOWS_MAX, GetWorkflowsRequest, NextVersion, PutWorkflowsRequest,
 };
 use quorate_wire::view::{DeployedWorkflow, Put};
-use xxhash_rust::xxh3::xxh3_128;
 
 use super::document::{Document, blocking, open_bundle, refused};
 use super::workflow;
@@ -28,7 +27,7 @@ use crate::server::bundle::OpenBundle;
 use crate::server::commit::Applied;
 use crate::server::context::AppState;
 use crate::server::error::{ApiError, mark_replayed};
-use crate::server::request::WriteRequest;
+use crate::server::request::{WriteRequest, bulk_key};
 use crate::server::response::{ApiResult, found};
 
 /// How many threads compile the files of one request.
@@ -65,6 +64,7 @@ struct Checked {
 
 pub(super) async fn get(write: WriteRequest) -> ApiResult {
     let GetWorkflowsRequest { names } = write.read()?;
+    let names: Vec<Name> = names.iter().map(|name| write.context.caller.resolve(name)).collect();
     check_names(&write, "names", &names)?;
     let app = &write.context.app;
     let index = app.backend.catch_up().await?;
@@ -79,6 +79,9 @@ pub(super) async fn get(write: WriteRequest) -> ApiResult {
 
 pub(super) async fn put(write: WriteRequest) -> ApiResult {
     let PutWorkflowsRequest { mut workflows } = write.read()?;
+    for next in &mut workflows {
+        next.name = write.context.caller.resolve(&next.name);
+    }
     let names: Vec<Name> = workflows.iter().map(|next| next.name.clone()).collect();
     check_names(&write, "workflows", &names)?;
     let (app, mut results) = (&write.context.app, BTreeMap::new());
@@ -103,8 +106,7 @@ pub(super) async fn put(write: WriteRequest) -> ApiResult {
 /// Returns the idempotency key of one workflow's command, if the request has a key.
 fn key_of(write: &WriteRequest, name: &Name) -> Option<IdempotencyKey> {
     let IdempotencyKey { key, request_hash } = write.key.as_ref()?;
-    let hash = xxh3_128(format!("{name}/{key}").as_bytes());
-    Some(IdempotencyKey { key: format!("bulk/{hash:032x}"), request_hash: *request_hash })
+    Some(IdempotencyKey { key: bulk_key(key, &format!("{name}/")), request_hash: *request_hash })
 }
 
 /// Checks all workflows, and then commits those that changed.
@@ -138,7 +140,10 @@ fn check_names(write: &WriteRequest, field: &str, names: &[Name]) -> Result<(), 
     if let Some(name) = names.iter().find(|name| !seen.insert(*name)) {
         return Err(invalid(field, format!("{name} appears twice; list each workflow once")));
     }
-    names.iter().try_for_each(|name| write.context.caller.check_readable(name))
+    names.iter().try_for_each(|name| {
+        write.context.caller.check_role(name.namespace_str())?;
+        write.context.caller.check_readable(name)
+    })
 }
 
 /// Names the workflow that an error is about.
@@ -174,7 +179,8 @@ fn compile(
     }
     let document = match (&change.source, change.keep_definition, &latest) {
         (Some(source), false, _) => {
-            let read = Document::compile(app, source, Some(name.as_str()), bundle);
+            let read =
+                Document::compile(app, source, (&name.namespace(), Some(name.local_str())), bundle);
             read.map_err(refused)?.with_files()?
         }
         (None, true, Some(latest)) => {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use quorate_model::workflow::Definition;
-use quorate_model::{BundleId, Name, Settings};
+use quorate_model::{BundleId, Name, Namespace, Settings};
 use quorate_spec::project::{self, DeclaredFile, MISSING_BUNDLE, Origin, ProjectFiles};
 use quorate_spec::{Diagnostic, Parsed, Severity};
 use quorate_wire::error::{Code, ValidationIssue};
@@ -71,20 +71,34 @@ impl Document {
         default_name: Option<String>,
         bundle: Option<BundleId>,
     ) -> Result<Read, ApiError> {
+        let caller = &write.context.caller;
+        let (namespace, default_name) = match default_name.as_deref().map(Name::parse_full) {
+            Some(Ok(name)) => {
+                (caller.resolve(&name).namespace(), Some(name.local_str().to_owned()))
+            }
+            Some(Err(_)) | None => (caller.namespace().clone(), default_name),
+        };
+        // Even the errors about a file depend on the settings of its namespace.
+        caller.check_role(namespace.as_str())?;
         let (app, bundle) = (Arc::clone(&write.context.app), open_bundle(write, bundle).await?);
-        blocking(move || Self::compile(&app, &text, default_name.as_deref(), bundle.as_ref())).await
+        blocking(move || {
+            Self::compile(&app, &text, (&namespace, default_name.as_deref()), bundle.as_ref())
+        })
+        .await
     }
 
     /// Compiles a workflow file with its project files. Blocks.
     pub(super) fn compile(
         app: &AppState,
         text: &str,
-        default_name: Option<&str>,
+        (namespace, default_name): (&Namespace, Option<&str>),
         bundle: Option<&OpenBundle>,
     ) -> Read {
         let files = bundle.map(|bundle| (bundle.id, bundle as &dyn ProjectFiles));
-        let Parsed { name, definition, mut warnings } =
+        let Parsed { name, mut definition, mut warnings } =
             project::compile(text, default_name, files)?;
+        let name = namespace.resolve(&name.local());
+        definition.place_in(namespace);
         if let Some(error) = script_error(app, &definition) {
             warnings.insert(0, error);
             return Err(warnings);

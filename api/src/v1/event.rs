@@ -44,7 +44,9 @@ const LAST_EVENT_ID: HeaderName = HeaderName::from_static("last-event-id");
 
 pub(super) async fn stream(context: RequestContext) -> ApiResult {
     let query = context.query(&["topics", "index"])?;
-    let topics = Topics::of(query)?;
+    let topics = Topics::of(&context.caller, query)?;
+    let caller =
+        if topics.is_everything() { context.caller.clone() } else { context.caller.everywhere() };
     let is_ndjson = context.accepts("application/x-ndjson");
     let permit = context.app.open_stream()?;
     let app = Arc::clone(&context.app);
@@ -55,7 +57,7 @@ pub(super) async fn stream(context: RequestContext) -> ApiResult {
     let cursor = app.feed.after(known);
     let streaming = EventStream {
         app,
-        caller: context.caller.clone(),
+        caller,
         topics,
         is_ndjson,
         cursor,
@@ -103,7 +105,7 @@ struct Topics {
 }
 
 impl Topics {
-    fn of(query: Query<'_>) -> Result<Self, ApiError> {
+    fn of(caller: &Caller, query: Query<'_>) -> Result<Self, ApiError> {
         let mut topics = Self::default();
         for topic in query.all("topics").flat_map(|topics| topics.split(',')).map(str::trim) {
             let bad = |why: &dyn std::fmt::Display| bad_query("topics", why);
@@ -112,7 +114,7 @@ impl Topics {
                     topics.runs.insert(id.parse().map_err(|error| bad(&error))?);
                 }
                 Some(("workflow", name)) => {
-                    topics.workflows.insert(name.parse().map_err(|error| bad(&error))?);
+                    topics.workflows.insert(caller.parse_name("topics", name)?);
                 }
                 None if topic == "cluster" => topics.cluster = true,
                 None if topic.is_empty() => {}
@@ -271,9 +273,7 @@ impl EventStream {
         let run = |id| {
             let live = found.runs.get(&id).cloned();
             let run = live.or_else(|| self.app.backend.finished_run(id).ok().flatten());
-            run.filter(|run| {
-                self.topics.matches_run(run) && self.caller.may_read(&run.run.workflow)
-            })
+            run.filter(|run| self.topics.matches_run(run) && self.caller.lists(&run.run.workflow))
         };
         match event {
             Event::Run(id) => {
@@ -292,7 +292,7 @@ impl EventStream {
                 let all = if all.is_empty() { vec![None] } else { all };
                 let all =
                     all.into_iter().filter(|name| self.topics.matches_workflow(name.as_ref()));
-                let all = all.filter(|name| name.iter().all(|name| self.caller.may_read(name)));
+                let all = all.filter(|name| name.iter().all(|name| self.caller.lists(name)));
                 all.map(|name| ChangeView::Workflow { index, name }).collect()
             }
             Event::Worker(id) => {

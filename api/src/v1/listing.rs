@@ -25,6 +25,7 @@ use crate::server::long_poll::READ_PARAMETERS;
 use crate::server::middleware::auth::Caller;
 use crate::server::request::{Path, Query, RequestContext, bad_query};
 use crate::server::response::{ApiResult, found};
+use crate::server::selection::Selection;
 
 /// Finished runs per read when the history cannot apply all filters itself.
 const FINISHED_READ: usize = 500;
@@ -127,7 +128,10 @@ pub(super) async fn by_id(context: &RequestContext, piece: &str, limit: usize) -
     let (app, caller) = (&context.app, context.caller.clone());
     if let Ok(id) = Uuid::try_parse(piece) {
         let found = app.run(RunId(id)).ok().flatten();
-        return found.filter(|found| caller.may_read(&found.run.workflow)).into_iter().collect();
+        return found
+            .filter(|found| caller.may_learn_of(&found.run.workflow))
+            .into_iter()
+            .collect();
     }
     let Ok(piece) = digits(piece) else { return Vec::new() };
     let filter = Filter { caller, id: Some(piece), children: true, ..Filter::default() };
@@ -217,7 +221,8 @@ impl Filter {
         query: Query<'_>,
         workflow: Option<Name>,
     ) -> Result<Self, ApiError> {
-        let mut workflows: Vec<Name> = query.each("workflow")?;
+        let workflows = query.all("workflow").map(|text| caller.parse_name("workflow", text));
+        let mut workflows = workflows.collect::<Result<Vec<_>, _>>()?;
         workflows.extend(workflow);
         workflows.iter().try_for_each(|name| caller.check_readable(name))?;
         let triggers: Vec<String> = query.all("trigger").map(str::to_owned).collect();
@@ -231,8 +236,13 @@ impl Filter {
         // A lookup by ID or parent, or for pending approvals, must also find child runs.
         let named = id.is_some() || parent.is_some();
         let children = named || asking || query.flag("children")?;
+        let retry_of: Option<RunId> = query.parsed("retry_of")?;
+        let is_lookup = named || retry_of.is_some() || !workflows.is_empty();
+        if !is_lookup && caller.selection != Selection::All {
+            caller.check_role(caller.namespace().as_str())?;
+        }
         Ok(Self {
-            caller: caller.clone(),
+            caller: if is_lookup { caller.everywhere() } else { caller.clone() },
             workflows,
             states: query.each("state")?,
             triggers,
@@ -243,7 +253,7 @@ impl Filter {
             logical_before: query.time("logical_before")?,
             id,
             asking,
-            retry_of: query.parsed("retry_of")?,
+            retry_of,
             parent,
             children,
         })
@@ -273,7 +283,7 @@ impl Filter {
 
     fn matches(&self, id: RunId, run: &Run) -> bool {
         let state = RunState::from(run);
-        self.caller.may_read(&run.workflow)
+        self.caller.lists(&run.workflow)
             && (self.workflows.is_empty() || self.workflows.contains(&run.workflow))
             && (self.children || !run.is_part_of_parent())
             && (self.states.is_empty() || self.states.contains(&state))
@@ -305,9 +315,11 @@ impl Filter {
 
     /// Returns the names or patterns to read from the history. The scan must not touch runs that
     /// the caller may not read, because a page token holds the ID of the last run scanned.
-    fn history_workflows(&self) -> Vec<String> {
-        if self.workflows.is_empty() && self.caller.is_read_limited() {
-            return self.caller.read_patterns().map(ToString::to_string).collect();
+    fn history_workflows(&self, app: &AppState) -> Vec<String> {
+        if self.workflows.is_empty()
+            && let Some(patterns) = app.with_state(|state| self.caller.listed_patterns(state))
+        {
+            return patterns.iter().map(ToString::to_string).collect();
         }
         self.workflows.iter().map(ToString::to_string).collect()
     }
@@ -550,7 +562,7 @@ impl Listing<'_> {
     fn finished_query(self, before: Option<SortKey>) -> FinishedQuery {
         FinishedQuery {
             before: before.map(|SortKey(at, id)| (at, id)),
-            workflows: self.filter.history_workflows(),
+            workflows: self.filter.history_workflows(self.app),
             children: self.filter.children,
             ends: self.filter.states.iter().filter_map(|state| state.end()).collect(),
             limit: if self.filter.is_known_to_history() { self.limit + 1 } else { FINISHED_READ },

@@ -56,10 +56,10 @@ impl LiveQuery<'_> {
     }
 
     fn selection(self, state: &State) -> RunSelection {
-        let is_readable = |name: &&Name| self.caller.may_read(name);
+        let is_readable = |name: &&Name| self.caller.lists(name);
         let workflows = if self.workflows.is_empty() {
             let readable = || state.live_workflows().filter(is_readable).cloned().collect();
-            self.caller.is_read_limited().then(readable)
+            (!self.caller.lists_everything(state)).then(readable)
         } else {
             Some(self.workflows.iter().filter(is_readable).cloned().collect())
         };

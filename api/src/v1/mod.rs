@@ -24,6 +24,7 @@ mod listing;
 mod live;
 mod log;
 mod log_search;
+mod namespace;
 mod pause;
 mod pool;
 mod precondition;
@@ -43,6 +44,7 @@ mod schema;
 mod search;
 mod session;
 mod setting;
+mod share;
 mod start;
 mod task;
 mod token;
@@ -67,6 +69,7 @@ use quorate_wire::view::{Calendar, Channel, EnvironmentDefinition, Secret, Varia
 use crate::server::context::AppState;
 use crate::server::error::ApiError;
 use crate::server::handler::AnyHandler;
+use crate::server::middleware::admission::{Rule, is_namespaced};
 use crate::server::middleware::auth::guard;
 use crate::server::middleware::scope::ReadCheck;
 pub(crate) use schema::OPENAPI;
@@ -102,6 +105,14 @@ pub struct Route {
     pub body: &'static [&'static str],
     /// Success responses: a status, and the name of a JSON type or of another format.
     pub answers: &'static [(u16, &'static str)],
+}
+
+impl Route {
+    /// Whether the selected namespace affects the route.
+    #[must_use]
+    pub fn is_namespaced(&self) -> bool {
+        is_namespaced(self.path)
+    }
 }
 
 macro_rules! read_check {
@@ -148,7 +159,7 @@ macro_rules! routes {
             Router::new()
                 $(.route($path, MethodRouter::new()$(
                     .merge(guard(
-                        app, $role, read_check!($($check)?),
+                        app, Rule { path: $path, role: $role, check: read_check!($($check)?) },
                         $method(AnyHandler::new($($handler)::+ $(::<$of>)?)),
                     ))
                 )+))+
@@ -693,13 +704,54 @@ routes! {
     "/v1/cluster/accept-loss":
         /// Continue without the history records that no node has
         post_cluster_accept_loss: post ADMIN cluster::accept_loss(Empty) => 204;
+    "/v1/namespaces":
+        /// List the namespaces in which the caller has a role
+        list_namespaces: get VIEWER [Shared] namespace::list => 200 Page<NamespaceView>,
+        /// Create a namespace
+        ///
+        /// Only a cluster admin can create one.
+        create_namespace: post ADMIN
+            namespace::create(CreateNamespaceRequest, UpdateNamespaceRequest) => 201 NamespaceView;
+    "/v1/namespaces/{namespace}":
+        /// Get a namespace with its members and grants
+        get_namespace: get VIEWER [Shared] namespace::get => 200 NamespaceView,
+        /// Update a namespace
+        ///
+        /// Only a cluster admin can change its weight and quotas.
+        patch_namespace: patch ADMIN namespace::update(UpdateNamespaceRequest) => 200 NamespaceView,
+        /// Delete an empty namespace, with its tokens and finished runs
+        ///
+        /// Only a cluster admin can delete one.
+        delete_namespace: delete ADMIN namespace::delete => 204;
+    "/v1/namespaces/{namespace}/members/{who}":
+        /// Set the role of a user or group
+        ///
+        /// A member is written `user:NAME`, `oidc:NAME`, `ldap:NAME` or `group:NAME`.
+        put_namespace_member: put ADMIN namespace::set_member(MemberRole) => 204,
+        /// Remove a user or group from a namespace
+        delete_namespace_member: delete ADMIN namespace::remove_member => 204;
+    "/v1/namespaces/{namespace}/grants":
+        /// Let another namespace wait for or call workflows
+        create_namespace_grant: post ADMIN namespace::grant(GrantRequest) => 204;
+    "/v1/namespaces/{namespace}/grants/revoke":
+        /// Revoke a grant
+        revoke_namespace_grant: post ADMIN namespace::revoke(GrantRequest) => 204;
+    "/v1/shares":
+        /// List the settings that are shared by or with a namespace
+        list_shares: get VIEWER [Shared] share::list => 200 Page<ShareView>;
+    "/v1/shares/{kind}/{name}":
+        /// Replace the namespaces that may use a setting
+        ///
+        /// The kind is a singular, such as `secret`. Only a cluster admin can share a setting.
+        put_share: put ADMIN share::put(ShareRequest) => 204;
     "/v1/tokens":
         /// List tokens
         list_tokens: get ADMIN token::list => 200 Page<TokenView>,
         /// Create a token
         ///
         /// Its value is returned only in this response.
-        create_token: post ADMIN token::create(CreateTokenRequest, ReadScope) => 201 NewToken;
+        create_token: post ADMIN token::create(CreateTokenRequest, ReadScope, TokenNamespaces)
+            => 201 NewToken;
     "/v1/tokens/{name}":
         /// Revoke a token
         delete_token: delete ADMIN token::revoke => 204;
@@ -707,12 +759,12 @@ routes! {
         /// List local users
         list_users: get ADMIN user::list => 200 Page<UserView>,
         /// Create a local user
-        create_user: post ADMIN user::create(CreateUserRequest) => 201 UserView;
+        create_user: post ADMIN user::create(CreateUserRequest, DefaultAccess) => 201 UserView;
     "/v1/users/{name}":
         /// Change the permissions of a user
         ///
         /// A change ends the user's sessions.
-        patch_user: patch ADMIN user::update(UpdateUserRequest) => 200 UserView,
+        patch_user: patch ADMIN user::update(UpdateUserRequest, DefaultAccess) => 200 UserView,
         /// Delete a user and the user's sessions
         delete_user: delete ADMIN user::delete => 204;
     "/v1/users/{name}/password":

@@ -1,4 +1,4 @@
-//! Pools: slots that tasks of all workflows share.
+//! Pools: slots that the tasks of a namespace share.
 
 use std::ops::Bound;
 
@@ -27,12 +27,13 @@ pub(super) async fn list(context: RequestContext) -> ApiResult {
     // Slot usage changes with every task, so watch every topic.
     let index = context.refresh_list(query, Topic::All).await?;
     let page = context.app.with_state(|state| {
-        let mut rest = state.pools().range::<str, _>((after, Bound::Unbounded));
+        let is_listed = |(name, _): &(&Name, &Pool)| context.caller.lists_object(name);
+        let mut rest = state.pools().range::<str, _>((after, Bound::Unbounded)).filter(is_listed);
         let items = rest.by_ref().take(limit).map(|(name, pool)| PoolView::brief(name, pool));
         let items: Vec<_> = items.collect();
         let last = items.last().filter(|_| rest.next().is_some());
         let end = last.map(|last| last.name.to_string());
-        let total = query.total(|| state.pools().len())?;
+        let total = query.total(|| state.pools().iter().filter(is_listed).count())?;
         let page = query.page(items, end.as_deref().map(str::as_bytes));
         Ok::<_, ApiError>(Page { total, ..page })
     })?;

@@ -47,5 +47,22 @@ pub(super) async fn metrics(context: RequestContext) -> ApiResult {
     let media = "application/openmetrics-text; version=1.0.0; charset=utf-8";
     let headers = [(header::CONTENT_TYPE, HeaderValue::from_static(media))];
     let text = context.app.refusals.metrics() + &context.app.backend.metrics();
-    Ok((headers, text).into_response())
+    let may_read =
+        |line: &&str| namespaces_in(line).all(|name| context.caller.role_in(name).is_some());
+    Ok((headers, text.split_inclusive('\n').filter(may_read).collect::<String>()).into_response())
+}
+
+/// Returns the namespaces that the labels of a sample name, directly or through an object.
+fn namespaces_in(line: &str) -> impl Iterator<Item = &str> {
+    let labels = line.split(['{', ',', '}']).filter_map(|label| label.split_once('='));
+    labels.filter_map(|(label, value)| {
+        let value = value.trim_matches('"');
+        match label {
+            "namespace" => Some(value),
+            "workflow" | "schedule" | "pool" | "channel" => {
+                Some(value.split_once("::").map_or("default", |(owner, _)| owner))
+            }
+            _ => None,
+        }
+    })
 }

@@ -20,7 +20,7 @@ pub(super) async fn list(context: RequestContext) -> ApiResult {
     let index = context.refresh_list(query, Topic::All).await?;
     let page = context.app.with_state(|state| {
         let view = |place: &QueueKey| QueuedView::of(state, place.task);
-        let is_readable = |place: &&QueueKey| context.caller.may_read_run(state, place.task.run);
+        let is_readable = |place: &&QueueKey| context.caller.lists_run(state, place.task.run);
         // The tasks of a line have equal requirements, so all of them are stuck or none is.
         let is_stuck =
             |line: &&BTreeSet<QueueKey>| line.first().and_then(view).is_some_and(|task| task.stuck);
@@ -42,11 +42,12 @@ pub(super) async fn list(context: RequestContext) -> ApiResult {
         let end =
             last.map(|last| serde_json::to_vec(last).expect("a queue key contains only numbers"));
         let items = places.into_iter().filter_map(view).collect();
-        let total = query.total(|| match (only_stuck, context.caller.is_read_limited()) {
-            (true, _) => stuck().count(),
-            (false, true) => state.ready_lines().flatten().filter(is_readable).count(),
-            (false, false) => state.ready_count(),
-        })?;
+        let total =
+            query.total(|| match (only_stuck, !context.caller.lists_everything(state)) {
+                (true, _) => stuck().count(),
+                (false, true) => state.ready_lines().flatten().filter(is_readable).count(),
+                (false, false) => state.ready_count(),
+            })?;
         Ok::<_, ApiError>(Page { total, ..query.page(items, end.as_deref()) })
     })?;
     Ok(found(index, &page))

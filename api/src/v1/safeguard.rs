@@ -13,8 +13,7 @@ use quorate_model::command::{StartRun, WorkflowSource};
 use quorate_model::plan::Variables;
 use quorate_model::workflow::{Action, Approval, Call, Definition};
 use quorate_model::{
-    ArchivedRun, Json, ManualAction, Name, Role, SettingKind, Settings, Task, TaskEnd, TaskId,
-    Trigger,
+    ArchivedRun, Json, ManualAction, Name, SettingKind, Settings, Task, TaskEnd, TaskId, Trigger,
 };
 use quorate_spec::safeguard::{
     ALLOW_OVERRIDES, Analysis, Sensitive, Surroundings, allowed, pasted_value, tasks_read_by,
@@ -57,13 +56,12 @@ impl Surroundings for Safeguard<'_> {
     }
 
     fn may_answer(&self, approval: &Approval) -> bool {
-        approval::check_approver(approval, self.caller).is_ok()
+        let approvers = &approval.approvers;
+        approvers.is_empty() || self.caller.is_cluster_admin() || self.caller.is_listed(approvers)
     }
 
     fn may_edit(&self, workflow: &Name) -> bool {
-        let Caller { role, workflows, .. } = self.caller;
-        let is_covered = workflows.is_empty() || workflows.iter().any(|one| one.covers(workflow));
-        *role >= Role::Author && is_covered && self.caller.may_read(workflow)
+        self.caller.may_edit(workflow)
     }
 }
 
@@ -87,7 +85,7 @@ impl<'a> Safeguard<'a> {
         definition: &Definition,
         earlier: Option<&ArchivedRun>,
     ) -> Result<(), ApiError> {
-        if self.caller.role == Role::Admin {
+        if self.caller.is_admin_of(start.source.name()) {
             return Ok(());
         }
         let (analysis, overrides) =
@@ -114,10 +112,11 @@ impl<'a> Safeguard<'a> {
         verdict: ManualAction,
         has_outputs: bool,
     ) -> Result<(), ApiError> {
-        if self.caller.role == Role::Admin {
+        let found = run::find(self.app, task.run)?;
+        if self.caller.is_admin_of(&found.run.workflow) {
             return Ok(());
         }
-        self.check_action_in(run::find(self.app, task.run)?, task, verdict, has_outputs)
+        self.check_action_in(found, task, verdict, has_outputs)
     }
 
     /// Checks the tasks that a rerun counts as succeeded, like the same actions in an active run.
@@ -127,7 +126,7 @@ impl<'a> Safeguard<'a> {
         earlier: &ArchivedRun,
         start: &StartRun,
     ) -> Result<(), ApiError> {
-        if marks.is_empty() || self.caller.role == Role::Admin {
+        if marks.is_empty() || self.caller.is_admin_of(&earlier.run.workflow) {
             return Ok(());
         }
         // An approval that the rerun asks for again has not been given yet.
@@ -138,7 +137,7 @@ impl<'a> Safeguard<'a> {
         tasks.filter(|(at, _)| !kept.contains(at)).for_each(|(_, task)| *task = Task::waiting());
         for (&index, outputs) in marks {
             if let Action::Approval(approval) = &earlier.definition.tasks[index as usize].action {
-                approval::check_approver(approval, self.caller)?;
+                approval::check_approver(approval, self.caller, &earlier.run.workflow)?;
             }
             let (task, verdict) = (TaskId { run: earlier.id, index }, ManualAction::Succeeded);
             self.check_action_in(assumed.clone(), task, verdict, outputs.is_some())?;

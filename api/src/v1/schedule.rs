@@ -40,9 +40,15 @@ pub(super) async fn list(context: RequestContext) -> ApiResult {
         Some("next") => true,
         Some(_) => return Err(bad_query("order_by", "must be name or next")),
     };
-    let only: BTreeSet<&str> = query.all("workflow").collect();
+    let caller = &context.caller;
+    let only: BTreeSet<String> =
+        query.all("workflow").map(|text| caller.resolve_text(text)).collect();
     let is_asked_for = |name: &Name| {
-        context.caller.may_read(name) && (only.is_empty() || only.contains(name.as_str()))
+        if only.is_empty() {
+            caller.lists(name)
+        } else {
+            only.contains(name.as_str()) && caller.may_read(name)
+        }
     };
     let after = position.and_then(|position| decode_position(&position));
     let index = context.refresh_list(query, Topic::Schedules).await?;

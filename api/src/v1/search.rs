@@ -13,7 +13,7 @@ use crate::server::request::{RequestContext, bad_query};
 use crate::server::response::{ApiResult, found};
 
 /// Each kind of setting, with its search kind and API path.
-const SETTINGS: [(SettingKind, SearchKind, &str); 5] = [
+pub(super) const SETTINGS: [(SettingKind, SearchKind, &str); 5] = [
     (SettingKind::Variable, SearchKind::Variable, "variables"),
     (SettingKind::Environment, SearchKind::Environment, "environments"),
     (SettingKind::Secret, SearchKind::Secret, "secrets"),
@@ -49,7 +49,8 @@ pub(super) async fn find(context: RequestContext) -> ApiResult {
 
 /// Ranks a match: 0 for exact, 1 for a prefix, 2 for any other substring.
 fn distance(name: &str, wanted: &str) -> u8 {
-    let name = name.to_lowercase();
+    let local = name.split_once("::").filter(|_| !wanted.contains("::"));
+    let name = local.map_or(name, |(_, local)| local).to_lowercase();
     if name == wanted { 0 } else { 2 - u8::from(name.starts_with(wanted)) }
 }
 
@@ -69,7 +70,7 @@ fn hit(kind: SearchKind, id: &impl ToString, about: String, folder: &str) -> Hit
 fn named(state: &State, caller: &Caller, wanted: &str) -> Vec<HitView> {
     let suits = |text: &str| text.to_lowercase().contains(wanted);
     let mut hits = Vec::new();
-    for (name, workflow) in state.workflows().iter().filter(|(name, _)| caller.may_read(name)) {
+    for (name, workflow) in state.workflows().iter().filter(|(name, _)| caller.lists(name)) {
         let about = &state.definition(workflow.latest().1.definition).description;
         if suits(name.as_str()) || suits(about) {
             hits.push(hit(SearchKind::Workflow, name, about.clone(), "workflows"));
@@ -86,11 +87,13 @@ fn named(state: &State, caller: &Caller, wanted: &str) -> Vec<HitView> {
             hits.push(hit(SearchKind::Worker, &id, worker.name.to_string(), "workers"));
         }
     }
-    let pools = state.pools().keys().filter(|name| suits(name.as_str()));
+    let pools =
+        state.pools().keys().filter(|name| caller.lists_object(name) && suits(name.as_str()));
     hits.extend(pools.map(|name| hit(SearchKind::Pool, name, String::new(), "pools")));
     for (kind, find, folder) in SETTINGS {
         let settings = state.settings(kind);
-        let visible = settings.iter().filter(|(_, found)| caller.may_see_setting(&found.workflows));
+        let visible =
+            settings.iter().filter(|(name, found)| caller.may_see_setting(name, &found.workflows));
         let names = visible.map(|(name, _)| name).filter(|name| suits(name.as_str()));
         hits.extend(names.map(|name| hit(find, name, String::new(), folder)));
     }

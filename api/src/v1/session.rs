@@ -7,7 +7,7 @@ use axum::http::StatusCode;
 use axum::response::IntoResponse;
 use quorate_model::command::{CreateSession, RevokeSession, VerifiedLogin};
 use quorate_model::{
-    AccountError, Command, LoginSession, Name, Rejection, Role, Salt, SessionId, TokenDigest,
+    AccountError, Command, LoginSession, Name, Rejection, Salt, SessionId, TokenDigest,
 };
 use quorate_wire::error::Code;
 use quorate_wire::page::Page;
@@ -102,7 +102,7 @@ pub(super) async fn verify_password(
 }
 
 fn may_manage(caller: &Caller, session: &LoginSession) -> bool {
-    caller.role == Role::Admin || caller.is(&session.identity)
+    caller.is_cluster_admin() || caller.is(&session.identity)
 }
 
 pub(super) async fn list(context: RequestContext) -> ApiResult {

@@ -1,4 +1,4 @@
-//! Cluster-wide settings: variables, environments, secrets and calendars.
+//! Settings: variables, environments, secrets and calendars.
 
 use std::ops::Bound;
 use std::str;
@@ -41,8 +41,9 @@ pub(super) async fn list<T: Content>(context: RequestContext) -> ApiResult {
     };
     let index = context.refresh_list(query, Topic::Settings).await?;
     let settings = context.app.with_state(|state| state.settings(T::KIND));
-    let is_visible =
-        |(_, setting): &(&Name, &Setting)| context.caller.may_see_setting(&setting.workflows);
+    let is_visible = |(name, setting): &(&Name, &Setting)| {
+        context.caller.may_see_setting(name, &setting.workflows)
+    };
     let mut rest = settings.range::<str, _>((after, Bound::Unbounded)).filter(is_visible);
     let items = rest.by_ref().take(limit);
     let items: Vec<SettingView<T>> =
@@ -58,7 +59,7 @@ pub(super) async fn get<T: Content>(Path(name): Path<Name>, context: RequestCont
     let fetch = || {
         let settings = context.app.with_state(|state| state.settings(T::KIND));
         let view = settings.get(&name).and_then(|setting| SettingView::<T>::of(&name, setting));
-        let view = view.filter(|view| context.caller.may_see_setting(&view.workflows));
+        let view = view.filter(|view| context.caller.may_see_setting(&name, &view.workflows));
         view.map(|view| (LogIndex(view.index), view)).ok_or_else(|| no_such::<T>(&name))
     };
     let (index, view) =
@@ -72,7 +73,7 @@ pub(super) async fn get<T: Content>(Path(name): Path<Name>, context: RequestCont
 }
 
 pub(super) async fn put_variable(Path(name): Path<Name>, write: WriteRequest) -> ApiResult {
-    check_identifier(name.as_str()).map_err(|reason| ApiError::new(Code::Validation, reason))?;
+    check_identifier(name.local_str()).map_err(|reason| ApiError::new(Code::Validation, reason))?;
     let Variable { value } = write.read()?;
     put(&write, name, Ok(SettingValue::Variable(Json::new(&value)))).await
 }
@@ -91,7 +92,7 @@ pub(super) async fn put_environment(Path(name): Path<Name>, write: WriteRequest)
 }
 
 pub(super) async fn put_secret(Path(name): Path<Name>, write: WriteRequest) -> ApiResult {
-    check_variable(name.as_str()).map_err(|reason| ApiError::new(Code::Validation, reason))?;
+    check_variable(name.local_str()).map_err(|reason| ApiError::new(Code::Validation, reason))?;
     let write = write.without_body_hash()?;
     write.context.query(&[])?;
     let (SecretValue { value }, SecretScope { workflows }) = write.fields()?;
@@ -107,6 +108,8 @@ pub(super) async fn put_secret(Path(name): Path<Name>, write: WriteRequest) -> A
         return Err(invalid("value", why));
     }
     write.context.app.backend.catch_up().await?;
+    let within = |pattern: &WorkflowPattern| pattern.within(&name.namespace());
+    let workflows = workflows.map(|patterns| patterns.iter().map(within).collect());
     let sealed = write.context.app.backend.seal(&name, &value);
     put_limited(&write, name, sealed.map(SettingValue::Secret).map_err(ApiError::from), workflows)
         .await

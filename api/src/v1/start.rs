@@ -32,6 +32,7 @@ use crate::server::context::AppState;
 use crate::server::error::{ApiError, no_such_workflow};
 use crate::server::request::{Format, Path, RequestContext, WriteRequest};
 use crate::server::response::ApiResult;
+use crate::server::roles::is_divided;
 use crate::suggest::nearest;
 
 /// Maximum labels per run.
@@ -194,7 +195,7 @@ async fn plan_run(
     found.extend(references::ahead_of_workers(definition));
     let head_start = part(definition, body.from.as_deref(), body.until.as_deref())?;
     if let Some(run) = body.run_id {
-        check_run_id(app, run, source.name()).await?;
+        check_run_id(app, run).await?;
     }
     let mut all = definition.labels.clone();
     all.extend(labels);
@@ -344,9 +345,9 @@ pub(super) async fn begin(
 }
 
 /// Checks a run ID that the caller chose.
-async fn check_run_id(app: &AppState, run: RunId, workflow: &Name) -> Result<(), ApiError> {
+async fn check_run_id(app: &AppState, run: RunId) -> Result<(), ApiError> {
     // The IDs of scheduled runs are predictable. Taking one would block another namespace's run.
-    if workflow.is_full() && run.0.get_version() == Some(uuid::Version::Custom) {
+    if run.0.get_version() == Some(uuid::Version::Custom) && app.with_state(is_divided) {
         return Err(invalid("run_id", "UUID version 8 is reserved; use version 4 or 7"));
     }
     // The state machine checks only live runs, so the history must be checked here.

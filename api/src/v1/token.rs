@@ -1,5 +1,6 @@
 //! API tokens and the caller's identity.
 
+use std::collections::BTreeSet;
 use std::ops::Bound;
 
 use axum::Json;
@@ -7,15 +8,18 @@ use axum::http::StatusCode;
 use axum::response::IntoResponse;
 use quorate_model::command::{CreateToken, RevokeToken};
 use quorate_model::format::Since;
-use quorate_model::{Command, DurationMs, Name, SessionId, Token, TokenDigest, UnixMs};
+use quorate_model::{
+    Command, DurationMs, Name, Namespace, Role, SessionId, Token, TokenDigest, UnixMs,
+    WorkflowPattern,
+};
 use quorate_wire::error::Code;
 use quorate_wire::page::Page;
-use quorate_wire::request::{CreateTokenRequest, ReadScope};
+use quorate_wire::request::{CreateTokenRequest, ReadScope, TokenNamespaces};
 use quorate_wire::time::{Span, SpanError, Time, now};
 use quorate_wire::token::mint;
 use quorate_wire::view::{CallerView, NewToken, TokenView};
 
-use crate::server::body::invalid;
+use crate::server::body::{check_plain, invalid, read_three};
 use crate::server::error::ApiError;
 use crate::server::feed::Topic;
 use crate::server::middleware::auth::Caller;
@@ -28,12 +32,15 @@ pub(super) async fn list(context: RequestContext) -> ApiResult {
     let after = after.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
     let index = context.refresh_list(query, Topic::Settings).await?;
     let page = context.app.with_state(|state| {
-        let mut rest = state.tokens().range::<str, _>((after, Bound::Unbounded));
+        let caller = &context.caller;
+        let is_listed =
+            |(name, _): &(&Name, &Token)| caller.lists_object(name) && caller.is_admin_of(name);
+        let mut rest = state.tokens().range::<str, _>((after, Bound::Unbounded)).filter(is_listed);
         let view = |(name, token): (&Name, &Token)| TokenView::of(name, token, now());
         let items: Vec<_> = rest.by_ref().take(limit).map(view).collect();
         let last = items.last().filter(|_| rest.next().is_some());
         let end = last.map(|last| last.name.to_string());
-        let total = query.total(|| state.tokens().len())?;
+        let total = query.total(|| state.tokens().iter().filter(is_listed).count())?;
         let page = query.page(items, end.as_deref().map(str::as_bytes));
         Ok::<_, ApiError>(Page { total, ..page })
     })?;
@@ -42,8 +49,11 @@ pub(super) async fn list(context: RequestContext) -> ApiResult {
 
 pub(super) async fn create(write: WriteRequest) -> ApiResult {
     write.context.query(&[])?;
-    let (CreateTokenRequest { name, role, workflows, expires_in }, ReadScope { readable }) =
-        write.fields()?;
+    let (CreateTokenRequest { name, role, workflows, expires_in }, ReadScope { readable }, scope) =
+        read_three(write.text()?.as_bytes())?;
+    check_patterns(&workflows, &readable)?;
+    let name = write.context.caller.resolve(&name);
+    let namespaces = Since(namespaces(&write.context.caller, &name, role, scope)?);
     let lifetime = expires_in.map(|text| lifetime(&text)).transpose()?;
     let expires_at: Option<UnixMs> = lifetime.map(|lifetime| now().after(lifetime));
     let text = mint();
@@ -55,7 +65,7 @@ pub(super) async fn create(write: WriteRequest) -> ApiResult {
         workflows,
         expires_at,
         readable: Since(readable),
-        namespaces: Since::default(),
+        namespaces,
     };
     let done = write.commit(Ok(Command::CreateToken(create))).await?;
     if done.replayed {
@@ -67,6 +77,39 @@ pub(super) async fn create(write: WriteRequest) -> ApiResult {
     }
     let view = NewToken { name, role, token: text, expires_at: expires_at.map(Time) };
     Ok(done.on((StatusCode::CREATED, Json(view))))
+}
+
+/// The patterns of a token or user apply wherever its own role does, so they name no namespace.
+pub(super) fn check_patterns(
+    workflows: &[WorkflowPattern],
+    readable: &[WorkflowPattern],
+) -> Result<(), ApiError> {
+    workflows.iter().try_for_each(|pattern| check_plain("workflows", pattern))?;
+    readable.iter().try_for_each(|pattern| check_plain("readable", pattern))
+}
+
+/// Returns the namespaces of a new token. A token that a namespace owns works only there.
+fn namespaces(
+    caller: &Caller,
+    name: &Name,
+    role: Role,
+    TokenNamespaces { namespaces }: TokenNamespaces,
+) -> Result<BTreeSet<Namespace>, ApiError> {
+    let owner = name.namespace();
+    caller.check_role(owner.as_str())?;
+    if owner.is_default() {
+        if role == Role::Admin && namespaces.contains(&owner) {
+            let why =
+                "an admin of default is a cluster admin; use a lower role or leave out default";
+            return Err(invalid("namespaces", why));
+        }
+        return Ok(namespaces);
+    }
+    if namespaces.iter().any(|other| *other != owner) {
+        let why = format!("a token of {owner} works only there; create this token in default");
+        return Err(invalid("namespaces", why));
+    }
+    Ok([owner].into())
 }
 
 fn lifetime(text: &str) -> Result<DurationMs, ApiError> {
@@ -85,9 +128,11 @@ pub(super) async fn revoke(Path(name): Path<Name>, write: WriteRequest) -> ApiRe
 
 pub(super) async fn me(context: RequestContext) -> ApiResult {
     context.query(&[])?;
-    let Caller { asker, role, workflows, readable, session } = context.caller;
+    let Caller { asker, roles: mut namespaces, workflows, readable, session, .. } = context.caller;
+    let role = namespaces.remove(&Namespace::DEFAULT);
+    let (name, role, no_role) = (asker.who, role.unwrap_or_default(), role.is_none());
     let groups = session.as_ref().map(|session| session.grant.groups.clone()).unwrap_or_default();
     let session = session.map(|session| SessionId::of(session.digest).to_string());
-    Ok(Json(CallerView { name: asker.who, role, workflows, readable, groups, session })
-        .into_response())
+    let view = CallerView { name, role, no_role, namespaces, workflows, readable, groups, session };
+    Ok(Json(view).into_response())
 }

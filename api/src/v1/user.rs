@@ -5,13 +5,17 @@ use std::ops::Bound;
 use axum::Json;
 use axum::http::StatusCode;
 use quorate_model::command::{CreateUser, DeleteUser, SetPassword, UpdateUser};
-use quorate_model::{AccountError, Command, Grant, Identity, Name, Rejection, Role};
+use quorate_model::format::Since;
+use quorate_model::{AccountError, Command, Grant, Identity, Name, Rejection};
 use quorate_wire::page::Page;
-use quorate_wire::request::{CreateUserRequest, SetPasswordRequest, UpdateUserRequest};
+use quorate_wire::request::{
+    CreateUserRequest, DefaultAccess, SetPasswordRequest, UpdateUserRequest,
+};
 use quorate_wire::view::UserView;
 
 use super::session::verify_password;
-use crate::server::body::invalid;
+use super::token::check_patterns;
+use crate::server::body::{check_plain, invalid};
 use crate::server::context::AppState;
 use crate::server::error::ApiError;
 use crate::server::feed::Topic;
@@ -36,24 +40,38 @@ pub(super) async fn list(context: RequestContext) -> ApiResult {
 
 pub(super) async fn create(write: WriteRequest) -> ApiResult {
     let write = write.without_body_hash()?;
-    let CreateUserRequest { name, password, role, workflows, readable, groups } = write.read()?;
+    write.context.query(&[])?;
+    let (request, DefaultAccess { no_role }) = write.fields()?;
+    let CreateUserRequest { name, password, role, workflows, readable, groups } = request;
+    check_plain("name", &name)?;
+    check_patterns(&workflows, &readable)?;
+    if no_role && !(workflows.is_empty() && readable.is_empty()) {
+        return Err(invalid(
+            "no_role",
+            "cannot be combined with patterns, which limit a role in default",
+        ));
+    }
     let password = write.context.app.hasher.hash(password).await?;
-    let grant = Grant { role, workflows, readable, groups, ..Grant::default() };
+    let grant = if no_role {
+        Grant::without_role(groups)
+    } else {
+        Grant { role, workflows, readable, groups, ..Grant::default() }
+    };
     let create = CreateUser { name: name.clone(), password, grant };
     let done = write.commit(Ok(Command::CreateUser(create))).await?;
     Ok(done.on((StatusCode::CREATED, Json(view(&write.context.app, name)?))))
 }
 
 pub(super) async fn update(Path(name): Path<Name>, write: WriteRequest) -> ApiResult {
-    let UpdateUserRequest { role, workflows, readable, groups } = write.read()?;
-    let update = UpdateUser {
-        name: name.clone(),
-        role,
-        workflows,
-        readable,
-        groups,
-        removes_role: Default::default(),
-    };
+    write.context.query(&[])?;
+    let (request, DefaultAccess { no_role }) = write.fields()?;
+    let UpdateUserRequest { role, workflows, readable, groups } = request;
+    check_patterns(
+        workflows.as_deref().unwrap_or_default(),
+        readable.as_deref().unwrap_or_default(),
+    )?;
+    let (role, removes_role) = (role.filter(|_| !no_role), Since(no_role));
+    let update = UpdateUser { name: name.clone(), role, workflows, readable, groups, removes_role };
     let done = write.commit(Ok(Command::UpdateUser(update))).await?;
     Ok(done.on(Json(view(&write.context.app, name)?)))
 }
@@ -73,7 +91,7 @@ pub(super) async fn set_password(Path(name): Path<Name>, write: WriteRequest) ->
         let current = current_password.ok_or_else(required)?;
         let salt = verify_password(&write.context, name.as_str(), current).await?;
         Some(salt.ok_or_else(|| invalid("current_password", "wrong password"))?)
-    } else if caller.role == Role::Admin {
+    } else if caller.is_cluster_admin() {
         None
     } else {
         // Only admins may learn which users exist.

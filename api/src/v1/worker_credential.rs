@@ -13,7 +13,7 @@ use quorate_wire::request::{CreateWorkerCredentialRequest, WorkerReservation};
 use quorate_wire::view::{NewWorkerCredential, WorkerCredentialView};
 use quorate_wire::worker_credential::WorkerKeys;
 
-use crate::server::body::invalid;
+use crate::server::body::{check_plain, invalid};
 use crate::server::error::ApiError;
 use crate::server::feed::Topic;
 use crate::server::request::{Paging, Path, RequestContext, WriteRequest};
@@ -52,6 +52,7 @@ pub(super) async fn create(write: WriteRequest) -> ApiResult {
         let limit = format!("must be at most {LABELS_MAX} labels of {LABEL_BYTES_MAX} bytes each");
         return Err(invalid("labels", limit));
     }
+    check_plain("name", &name)?;
     let (credential, keys) = WorkerKeys::mint();
     let (verifier, namespaces) = (keys.verifier(), Since(namespaces.into_iter().collect()));
     let create = CreateWorkerCredential { name: name.clone(), verifier, labels, namespaces };

@@ -53,7 +53,7 @@ impl<'a> Filter<'a> {
     fn matches(&self, state: &State, name: &Name, workflow: &Workflow) -> bool {
         let spec = state.definition(workflow.latest().1.definition);
         let has = |text: &str| text.to_lowercase().contains(&self.piece);
-        self.caller.may_read(name)
+        self.caller.lists(name)
             && (has(name.as_str()) || has(&spec.description))
             && labels_match(&spec.labels, &self.labels)
     }
@@ -206,7 +206,7 @@ pub(super) async fn dependents(Path(name): Path<Name>, context: RequestContext) 
 /// Returns the dependents of a workflow that the caller may read.
 fn readable_users(context: &RequestContext, name: &Name) -> Vec<(Name, WorkflowUse)> {
     let mut users = context.app.with_state(|state| state.users_of(name));
-    users.retain(|(user, _)| context.caller.may_read(user));
+    users.retain(|(user, _)| context.caller.may_learn_of(user));
     users
 }
 

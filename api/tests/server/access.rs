@@ -17,7 +17,10 @@ use serde_json::{Value, json};
 use crate::site::{Answer, ONE, SOON, Site};
 
 /// Values for path parameters that match no existing object.
-const PLACEHOLDERS: [(&str, &str); 11] = [
+const PLACEHOLDERS: [(&str, &str); 14] = [
+    ("{namespace}", "default"),
+    ("{who}", "group:none"),
+    ("{kind}", "variable"),
     ("{session}", "9999999999999999"),
     ("{bundle}", "9999999999999999999999999999999999999999999999999999999999999999"),
     ("{run}", "019ab000-0000-7000-8000-000000000001"),

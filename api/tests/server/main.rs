@@ -28,6 +28,7 @@ mod listing;
 mod lists;
 mod live;
 mod names;
+mod namespaces;
 mod nested;
 mod openapi;
 mod origins;

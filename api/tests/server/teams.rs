@@ -158,6 +158,7 @@ impl Teams {
             ("{worker}", &self.worker),
             ("{instant}", "2024-01-01T00:00:00Z"),
             ("{attempt}", "1"),
+            ("{namespace}", "default"),
             ("{version}", "1"),
             ("/wait", "/wait?timeout=0s"),
             ("/search", "/search?q=etl"),

@@ -115,6 +115,9 @@ codes! {
     ProviderFailed = "provider-failed" 502 false "The identity provider cannot be used",
     LimitReached = "limit-reached" 409 false "Too many unfinished runs or workflows",
     AlreadyRerun = "already-rerun" 409 false "Run already has a rerun",
+    NoSuchNamespace = "no-such-namespace" 404 false "Namespace not found",
+    NoSuchPermission = "no-such-permission" 404 false "Namespace member or grant not found",
+    NamespaceExists = "namespace-exists" 409 false "Namespace already exists",
 }
 
 impl Code {

@@ -39,3 +39,6 @@ pub const MARK_END: HeaderName = HeaderName::from_static("quorate-mark-end");
 
 /// The last byte of a complete stream; see [`MARK_END`]. It is the ASCII "end of transmission".
 pub const END_MARK: &[u8] = b"\x04";
+
+/// Selects a namespace, like `?namespace=`, which takes precedence. The value is percent-encoded.
+pub const NAMESPACE: HeaderName = HeaderName::from_static("quorate-namespace");

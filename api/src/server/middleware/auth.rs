@@ -1,8 +1,8 @@
 //! Authentication, and the role check.
 //!
 //! A caller presents an API token or the token of a sign-in session. Every route in `v1` has a
-//! minimum role, which a guard checks before the handler runs. A caller may also be restricted to
-//! some workflows; see `scope`.
+//! minimum role, which a guard checks before the handler runs. See `admission` for the namespace
+//! in which it applies, and `scope` for callers who are restricted to some workflows.
 
 use std::io;
 use std::net::SocketAddr;
@@ -17,19 +17,20 @@ use axum::routing::MethodRouter;
 use futures_util::StreamExt as _;
 use quorate_model::command::NoteTokenUse;
 use quorate_model::{
-    Actor, Command, DurationMs, Grant, LoginSession, Name, Role, Token, TokenDigest,
-    WorkflowPattern,
+    Actor, Command, DurationMs, LoginSession, Name, Role, Token, TokenDigest, WorkflowPattern,
 };
 use quorate_wire::error::Code;
 use quorate_wire::time::now;
 use quorate_wire::token;
 
+use super::admission::{Rule, admit};
 use super::csrf::cookie;
-use super::scope::{self, ReadCheck};
 use super::throttle;
 use crate::server::auth_mode::AuthMode;
 use crate::server::context::AppState;
 use crate::server::error::ApiError;
+use crate::server::roles::{self, Roles};
+use crate::server::selection::Selection;
 
 /// Caller name for the node's own token. It is not a valid name for a cluster token.
 const NODE_CALLER: &str = "@node";
@@ -44,7 +45,10 @@ const LAST_USED_RESOLUTION: DurationMs = DurationMs(3_600_000);
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Caller {
     pub(crate) asker: Actor,
-    pub(crate) role: Role,
+    pub(crate) roles: Roles,
+    /// The route's minimum role. `None` on a public route, which authorizes the request itself.
+    pub(crate) required: Option<Role>,
+    pub(crate) selection: Selection,
     /// Workflows that the caller may change. Empty means all that it may read.
     pub(crate) workflows: Vec<WorkflowPattern>,
     /// If not empty, the caller may read only these workflows and those in `workflows`.
@@ -67,6 +71,13 @@ impl Credential {
         state.token(digest).map(|(name, token)| Self::Token(name.clone(), token.clone()))
     }
 
+    fn roles(&self, state: &quorate_model::State) -> Roles {
+        match self {
+            Self::Token(_, token) => roles::of_token(token),
+            Self::Session(session) => roles::of_session(state, session),
+        }
+    }
+
     fn has_expired(&self) -> bool {
         match self {
             Self::Token(_, token) => token.has_expired(now()),
@@ -75,38 +86,33 @@ impl Credential {
     }
 }
 
-/// A guard's state: the shared state, the route's minimum role (`None` for a public route), and
-/// its check of read limits.
-type GuardState = (Arc<AppState>, Option<Role>, ReadCheck);
+type GuardState = (Arc<AppState>, Rule);
 
 /// Wraps a handler in a role check.
 pub(crate) fn guard(
     app: &Arc<AppState>,
-    role: Option<Role>,
-    check: ReadCheck,
+    rule: Rule,
     handler: MethodRouter<Arc<AppState>>,
 ) -> MethodRouter<Arc<AppState>> {
-    let state: GuardState = (Arc::clone(app), role, check);
+    let state: GuardState = (Arc::clone(app), rule);
     handler.route_layer(middleware::from_fn_with_state(state, authorize))
 }
 
 async fn authorize(
-    State((app, role, check)): State<GuardState>,
+    State((app, rule)): State<GuardState>,
     request: Request,
     next: Next,
 ) -> Result<Response, ApiError> {
     // Copy these before awaiting: the body is not `Sync`, so the request cannot stay borrowed.
     let (text, from) = (bearer_token(&request), address(&request));
-    let digest = text.as_deref().filter(|_| role.is_some()).map(TokenDigest::of);
-    let caller = match role {
+    let digest = text.as_deref().filter(|_| rule.role.is_some()).map(TokenDigest::of);
+    let caller = match rule.role {
         Some(_) => Caller::of(&app, text, from).await?,
         None => Caller { asker: Actor { who: String::new(), from }, ..Caller::default() },
     };
     let (asker, (mut parts, body)) = (caller.asker.clone(), request.into_parts());
-    let admitted = match caller.with(role.unwrap_or_default()) {
-        Ok(caller) => scope::admit(&app, &caller, check, &mut parts).await.map(|()| caller),
-        Err(failure) => Err(failure),
-    };
+    let admitted = admit(&app, caller, rule, &mut parts).await;
+    let roles = admitted.as_ref().map(|caller| caller.roles.clone()).unwrap_or_default();
     let mut response = match admitted {
         Ok(caller) => {
             parts.extensions.insert(caller);
@@ -118,21 +124,24 @@ async fn authorize(
     response.extensions_mut().insert(asker);
     Ok(match (app.auth_mode, digest) {
         (AuthMode::Tokens(own), Some(digest)) if digest != own => {
-            response.map(|body| while_valid(app, digest, body))
+            response.map(|body| while_valid(app, digest, roles, body))
         }
         (AuthMode::Tokens(_) | AuthMode::Open | AuthMode::Loopback, _) => response,
     })
 }
 
-/// Aborts a streamed body once its token has expired or was revoked. Otherwise a client could
-/// follow events and logs for as long as it keeps the connection open.
-fn while_valid(app: Arc<AppState>, digest: TokenDigest, body: Body) -> Body {
+/// Aborts a streamed body once its token has expired, was revoked or has lost a namespace.
+/// Otherwise a client could follow events and logs for as long as it keeps the connection open.
+fn while_valid(app: Arc<AppState>, digest: TokenDigest, roles: Roles, body: Body) -> Body {
     if body.size_hint().exact().is_some() {
         return body;
     }
     Body::from_stream(body.into_data_stream().map(move |chunk| {
-        let found = app.with_state(|state| Credential::find(state, digest));
-        if found.is_none_or(|credential| credential.has_expired()) {
+        let current = app.with_state(|state| {
+            let found = Credential::find(state, digest).filter(|found| !found.has_expired());
+            found.map(|found| found.roles(state))
+        });
+        if !current.is_some_and(|current| roles.keys().all(|name| current.contains_key(name))) {
             return Err(io::Error::other("the token has expired or was revoked"));
         }
         chunk.map_err(io::Error::other)
@@ -144,7 +153,7 @@ impl Caller {
     async fn of(app: &Arc<AppState>, text: Option<String>, from: String) -> Result<Self, ApiError> {
         let AuthMode::Tokens(own) = app.auth_mode else {
             let asker = Actor { who: String::new(), from };
-            return Ok(Self { asker, role: Role::Admin, ..Self::default() });
+            return Ok(Self { asker, roles: roles::of_cluster_admin(), ..Self::default() });
         };
         let text = text.ok_or_else(|| {
             let detail = "authentication required; pass a token with --token, QUORATE_TOKEN or the \
@@ -154,7 +163,7 @@ impl Caller {
         let digest = TokenDigest::of(&text);
         if digest == own {
             let asker = Actor { who: NODE_CALLER.to_owned(), from };
-            return Ok(Self { asker, role: Role::Admin, ..Self::default() });
+            return Ok(Self { asker, roles: roles::of_cluster_admin(), ..Self::default() });
         }
         let reject = |detail: String| {
             app.throttle.reject(&from, digest, ApiError::new(Code::Unauthorized, detail))
@@ -165,6 +174,7 @@ impl Caller {
         }
         let found = find(app, &from, digest).await?;
         let has_expired = found.has_expired();
+        let known = Self { roles: app.with_state(|state| found.roles(state)), ..Self::default() };
         match found {
             Credential::Token(name, _) if has_expired => {
                 Err(reject(format!("token {name} has expired; ask an admin to create a new one")))
@@ -174,27 +184,17 @@ impl Caller {
             }
             Credential::Token(name, token) => {
                 record_use(app, &name, &token);
-                let Token { role, workflows, readable, .. } = token;
+                let Token { workflows, readable, .. } = token;
                 let asker = Actor { who: name.to_string(), from };
-                Ok(Self { asker, role, workflows, readable: readable.0, session: None })
+                Ok(Self { asker, workflows, readable: readable.0, ..known })
             }
             Credential::Session(session) => {
-                let Grant { role, workflows, readable, .. } = &session.grant;
-                let (role, workflows, readable) = (*role, workflows.clone(), readable.clone());
+                let (workflows, readable) =
+                    (session.grant.workflows.clone(), session.grant.readable.clone());
                 let asker = Actor { who: session.identity.to_string(), from };
-                Ok(Self { asker, role, workflows, readable, session: Some(session) })
+                Ok(Self { asker, workflows, readable, session: Some(session), ..known })
             }
         }
-    }
-
-    fn with(self, role: Role) -> Result<Self, ApiError> {
-        if self.role >= role {
-            return Ok(self);
-        }
-        let (who, given) = (self.describe(), self.role);
-        let detail =
-            format!("this request requires the {role} role, but {who} has the {given} role");
-        Err(ApiError::new(Code::Forbidden, detail))
     }
 }
 

@@ -5,16 +5,13 @@
 //! declares none refuses a caller whose reading is limited.
 
 use std::collections::BTreeSet;
-use std::str::FromStr;
 
-use axum::extract::{FromRequestParts as _, Query};
-use axum::http::request::Parts;
 use quorate_model::command::{BackfillSegment, WorkflowSource};
 use quorate_model::format::UPGRADE_HOLD;
 use quorate_model::workflow::{Action, Definition, Wait};
 use quorate_model::{
-    AuditAction, BackfillId, BundleId, Command, Name, Role, RunId, ScheduleId, SettingKind, State,
-    WorkflowPattern, plan,
+    AuditAction, BackfillId, BundleId, Command, Name, Namespace, Role, RunId, SettingKind, State,
+    WorkerId, WorkflowPattern, plan,
 };
 use quorate_wire::error::{Code, ValidationIssue};
 use quorate_wire::request::CreateBackfillRequest;
@@ -24,7 +21,8 @@ use crate::server::bundle::no_such_bundle;
 use crate::server::context::AppState;
 use crate::server::error::ApiError;
 use crate::server::identity::plain_command;
-use crate::server::request::Path;
+use crate::server::roles::{is_divided, owner_of};
+use crate::server::selection::Selection;
 
 /// How many of the latest audit records are searched for the caller's upload of a bundle.
 const UPLOAD_RECORDS_MAX: usize = 2_000;
@@ -53,60 +51,9 @@ pub enum ReadCheck {
     Bundle,
 }
 
-/// Applies a route's check to a request.
-pub(crate) async fn admit(
-    app: &AppState,
-    caller: &Caller,
-    check: ReadCheck,
-    parts: &mut Parts,
-) -> Result<(), ApiError> {
-    if !caller.is_read_limited() {
-        return Ok(());
-    }
-    match check {
-        ReadCheck::Refused => Err(caller.read_refusal("cluster-wide data")),
-        ReadCheck::Shared | ReadCheck::Filtered => Ok(()),
-        ReadCheck::Workflow => caller.check_readable(&parameter(parts, "name").await?),
-        ReadCheck::Schedule => {
-            caller.check_readable(&parameter::<ScheduleId>(parts, "schedule").await?.workflow)
-        }
-        ReadCheck::Run => {
-            let id: RunId = parameter(parts, "run").await?;
-            let is_readable =
-                || Ok(app.run(id)?.is_some_and(|it| caller.may_read(&it.run.workflow)));
-            let is_found = confirm(app, is_stale(parts), is_readable).await?;
-            is_found.then_some(()).ok_or_else(|| ApiError::no_such_run(id))
-        }
-        ReadCheck::Backfill => {
-            let id = BackfillId(parameter(parts, "backfill").await?);
-            caller.check_backfill(app, id, is_stale(parts)).await
-        }
-        ReadCheck::Bundle => {
-            caller.check_bundle(app, parameter(parts, "bundle").await?, is_stale(parts)).await
-        }
-    }
-}
-
-/// Parses a path parameter.
-async fn parameter<T>(parts: &mut Parts, name: &str) -> Result<T, ApiError>
-where
-    T: FromStr<Err: std::fmt::Display>,
-{
-    let Path(all) = Path::<Vec<(String, String)>>::from_request_parts(parts, &()).await?;
-    let missing = || ApiError::new(Code::Internal, format!("the route has no parameter {name}"));
-    let (_, text) = all.iter().find(|(key, _)| key == name).ok_or_else(missing)?;
-    text.parse().map_err(|error| ApiError::new(Code::BadPath, format!("invalid {name}: {error}")))
-}
-
-fn is_stale(parts: &Parts) -> bool {
-    let pairs = Query::<Vec<(String, String)>>::try_from_uri(&parts.uri);
-    let is_set = |(name, value): &(String, String)| name == "stale" && value != "false";
-    parts.method.is_safe() && pairs.is_ok_and(|Query(pairs)| pairs.iter().any(is_set))
-}
-
 /// Tests for a readable object. On a miss, catches up and tests again, because this node may not
 /// have applied the object yet.
-async fn confirm(
+pub(super) async fn confirm(
     app: &AppState,
     is_stale: bool,
     is_readable: impl Fn() -> Result<bool, ApiError>,
@@ -127,8 +74,38 @@ impl Caller {
         !self.readable.is_empty()
     }
 
+    /// A token's patterns apply in each of its namespaces, and a person's only in `default`.
+    fn has_patterns_in(&self, namespace: &str) -> bool {
+        self.session.is_none() || namespace == Namespace::DEFAULT.as_str()
+    }
+
+    pub(crate) fn is_read_limited_in(&self, namespace: &str) -> bool {
+        self.is_read_limited() && self.has_patterns_in(namespace)
+    }
+
+    /// Whether lists show every workflow in the state, so that they need no filter.
+    pub(crate) fn lists_everything(&self, state: &State) -> bool {
+        if is_divided(state) {
+            return self.is_cluster_admin() && self.selection == Selection::All;
+        }
+        !self.is_read_limited() && self.selects(Namespace::DEFAULT.as_str())
+    }
+
+    /// Returns the patterns that match the listed workflows, or `None` if all are listed.
+    pub(crate) fn listed_patterns(&self, state: &State) -> Option<Vec<WorkflowPattern>> {
+        let names = state.namespaces().map(|(name, _)| name);
+        let patterns = names.filter(|name| self.selects(name.as_str())).flat_map(|name| {
+            if self.is_read_limited_in(name.as_str()) {
+                self.read_patterns().map(|pattern| pattern.within(name)).collect()
+            } else {
+                vec![WorkflowPattern::all(name)]
+            }
+        });
+        (!self.lists_everything(state)).then(|| patterns.collect())
+    }
+
     /// The patterns of a read-limited caller. A caller can always read what it may change.
-    pub(crate) fn read_patterns(&self) -> impl Iterator<Item = &WorkflowPattern> {
+    fn read_patterns(&self) -> impl Iterator<Item = &WorkflowPattern> {
         self.readable.iter().chain(&self.workflows)
     }
 
@@ -139,26 +116,46 @@ impl Caller {
 
     /// Whether the caller may read a workflow, with its runs and schedules.
     pub(crate) fn may_read(&self, workflow: &Name) -> bool {
-        !self.is_read_limited() || self.read_patterns().any(|one| one.covers(workflow))
+        let namespace = workflow.namespace_str();
+        self.role_in(namespace).is_some()
+            && (!self.is_read_limited_in(namespace) || covers(self.read_patterns(), workflow))
+    }
+
+    /// Whether the caller may store a new version of a workflow.
+    pub(crate) fn may_edit(&self, workflow: &Name) -> bool {
+        let (namespace, patterns) = (workflow.namespace_str(), self.write_patterns());
+        self.role_in(namespace) >= Some(Role::Author)
+            && (patterns.is_empty()
+                || !self.has_patterns_in(namespace)
+                || covers(patterns, workflow))
     }
 
     /// Whether the caller may read a live run.
     pub(crate) fn may_read_run(&self, state: &State, id: RunId) -> bool {
-        !self.is_read_limited()
-            || state.runs().get(&id).is_some_and(|run| self.may_read(&run.workflow))
+        state.runs().get(&id).is_some_and(|run| self.may_read(&run.workflow))
+    }
+
+    /// Whether lists show a live run.
+    pub(crate) fn lists_run(&self, state: &State, id: RunId) -> bool {
+        state.runs().get(&id).is_some_and(|run| self.lists(&run.workflow))
     }
 
     /// Whether the caller may see a setting that is limited to `workflows`.
-    pub(crate) fn may_see_setting(&self, workflows: &[WorkflowPattern]) -> bool {
-        !self.is_read_limited()
-            || workflows.is_empty()
-            || self.read_patterns().any(|own| workflows.iter().any(|other| own.overlaps(other)))
+    pub(crate) fn may_see_setting(&self, name: &Name, workflows: &[WorkflowPattern]) -> bool {
+        let mut own = self.read_patterns().map(|pattern| pattern.within(&name.namespace()));
+        self.lists_object(name)
+            && (!self.is_read_limited_in(name.namespace_str())
+                || workflows.is_empty()
+                || own.any(|own| workflows.iter().any(|other| own.overlaps(other))))
     }
 
     /// Refuses a workflow that the caller may not read, whether or not it exists.
     pub(crate) fn check_readable(&self, workflow: &Name) -> Result<(), ApiError> {
         if self.may_read(workflow) {
             return Ok(());
+        }
+        if self.role_in(workflow.namespace_str()).is_none() {
+            self.check_role(workflow.namespace_str())?;
         }
         Err(self.read_refusal(&format!("workflow {workflow}")))
     }
@@ -190,43 +187,64 @@ impl Caller {
         if let Some(earlier) = request.failed_of {
             self.check_backfill(app, earlier, false).await?;
         }
-        request.schedule.iter().try_for_each(|id| self.check_readable(&id.workflow))
+        request.schedule.iter().try_for_each(|id| {
+            self.check_role(id.workflow.namespace_str())?;
+            self.check_readable(&id.workflow)
+        })
     }
 
     /// Refuses, without naming it, a dependent workflow that the caller may not read.
     pub(crate) fn check_dependents(&self, app: &AppState, of: &Name) -> Result<(), ApiError> {
         let dependents = || app.with_state(|state| plan::dependent_workflows(state, of));
-        if self.is_read_limited() && !dependents().iter().all(|name| self.may_read(name)) {
+        let is_hidden = |name: &Name| name.is_in(&of.namespace()) && !self.may_read(name);
+        if self.is_read_limited() && dependents().iter().any(is_hidden) {
             return Err(self.read_refusal(&format!("all dependents of {of}")));
         }
         Ok(())
     }
 
     /// Reports a backfill that the caller may not read as not found.
-    async fn check_backfill(
+    pub(super) async fn check_backfill(
         &self,
         app: &AppState,
         id: BackfillId,
         is_stale: bool,
     ) -> Result<(), ApiError> {
-        let is_readable = |state: &State| {
-            state.backfills().get(&id).is_some_and(|found| self.may_read(&found.schedule.workflow))
+        let readable = |state: &State| {
+            let workflow = &state.backfills().get(&id)?.schedule.workflow;
+            self.may_read(workflow).then(|| workflow.namespace())
         };
-        if !self.is_read_limited()
-            || confirm(app, is_stale, || Ok(app.with_state(is_readable))).await?
-        {
+        if self.is_cluster_admin() {
             return Ok(());
+        }
+        if confirm(app, is_stale, || Ok(app.with_state(readable).is_some())).await?
+            && let Some(namespace) = app.with_state(readable)
+        {
+            return self.check_role(namespace.as_str());
         }
         Err(ApiError::new(Code::NoSuchBackfill, format!("backfill {id} not found")))
     }
 
-    /// Returns the bundles that the readable workflow versions and live runs use.
-    pub(crate) fn readable_bundles(&self, state: &State) -> BTreeSet<BundleId> {
-        let workflows = state.workflows().iter().filter(|(name, _)| self.may_read(name));
-        let versions = workflows.flat_map(|(name, _)| state.version_outlines(name));
-        let runs = state.runs().values().filter(|run| self.may_read(&run.workflow));
-        let of_runs = runs.map(|run| state.definition(run.definition).bundle.0);
-        versions.map(|one| one.bundle).chain(of_runs).flatten().collect()
+    /// Returns the bundles that listed workflows use, and the unused ones that were uploaded to a
+    /// listed namespace.
+    pub(crate) fn listed_bundles(&self, state: &State) -> BTreeSet<BundleId> {
+        let whole = state.namespaces().filter(|(name, _)| {
+            self.selects(name.as_str()) && !self.is_read_limited_in(name.as_str())
+        });
+        let uploaders: BTreeSet<_> = whole.map(|(_, record)| record.created.index).collect();
+        let uploaded = state.bundles().iter().filter(|(_, it)| uploaders.contains(&it.uploader.0));
+        let uploaded: BTreeSet<BundleId> = uploaded.map(|(&id, _)| id).collect();
+        if self.lists_everything(state) && uploaded.len() == state.bundles().len() {
+            return uploaded;
+        }
+        let used = |is_listed: bool| -> BTreeSet<BundleId> {
+            let names = state.workflows().keys().filter(|name| self.lists(name) == is_listed);
+            let versions = names.flat_map(|name| state.version_outlines(name));
+            let runs = state.runs().values().filter(|run| self.lists(&run.workflow) == is_listed);
+            let of_runs = runs.map(|run| state.definition(run.definition).bundle.0);
+            versions.map(|one| one.bundle).chain(of_runs).flatten().collect()
+        };
+        uploaded.difference(&used(false)).copied().chain(used(true)).collect()
     }
 
     /// Reports a bundle that the caller may not read as not found. Knowing the ID is not enough,
@@ -238,10 +256,11 @@ impl Caller {
         is_stale: bool,
     ) -> Result<(), ApiError> {
         let is_readable = || {
-            let is_used = app.with_state(|state| self.readable_bundles(state).contains(&id));
+            let is_used =
+                app.with_state(|state| self.everywhere().listed_bundles(state).contains(&id));
             Ok(is_used || self.has_uploaded(app, id)?)
         };
-        if !self.is_read_limited() || confirm(app, is_stale, is_readable).await? {
+        if self.is_cluster_admin() || confirm(app, is_stale, is_readable).await? {
             return Ok(());
         }
         Err(no_such_bundle(id))
@@ -263,7 +282,7 @@ impl Caller {
         app: &AppState,
         command: &Command,
     ) -> Result<(), ApiError> {
-        if let Some(name) = admin_variable(command).filter(|_| self.role < Role::Admin) {
+        if let Some(name) = admin_variable(command).filter(|_| !self.is_cluster_admin()) {
             let detail = format!("only an admin may change the variable {name}");
             return Err(ApiError::new(Code::Forbidden, detail));
         }
@@ -304,19 +323,34 @@ impl Caller {
         let is_bundle = matches!(command, Command::PutBundle(_));
         // The handlers limit these to the caller's own account.
         let is_own = matches!(command, Command::SetPassword(_) | Command::RevokeSession(_));
-        if patterns.is_empty() || is_bundle || is_own {
+        if self.required.is_none() || self.is_cluster_admin() || is_bundle || is_own {
             return Ok(());
         }
-        // The target run may not have been applied on this node yet.
-        app.backend.catch_up().await?;
-        let all = affected_objects(app, command)?;
-        let covers = |name: &Name| patterns.iter().any(|one| one.covers(name));
-        let forbidden = all.iter().find(|gist| !gist.workflow.as_ref().is_some_and(covers));
-        if forbidden.is_none() && !all.is_empty() {
-            return Ok(());
+        let mut all = affected_objects(app, command)?;
+        if all.iter().any(|gist| gist.workflow.is_none() && is_found_by_id(gist)) {
+            // The target may not have been applied on this node yet.
+            app.backend.catch_up().await?;
+            all = affected_objects(app, command)?;
         }
-        let subject = forbidden.map(|gist| gist.subject.as_str()).unwrap_or_default();
-        Err(self.refusal("change", patterns, subject))
+        if all.is_empty() {
+            return self.check_cluster_admin("make this change");
+        }
+        for gist in &all {
+            if let Some(run) =
+                run_of(gist).filter(|_| gist.workflow.is_none() && patterns.is_empty())
+            {
+                return Err(ApiError::no_such_run(run));
+            }
+            let is_covered =
+                patterns.is_empty() || gist.workflow.iter().any(|name| covers(patterns, name));
+            for owner in app.with_state(|state| owners(state, gist)) {
+                self.check_role(owner.as_str())?;
+                if !is_covered && self.has_patterns_in(owner.as_str()) {
+                    return Err(self.refusal("change", patterns, &gist.subject));
+                }
+            }
+        }
+        Ok(())
     }
 
     /// Checks the definition of a run, if the caller supplied it.
@@ -341,8 +375,8 @@ impl Caller {
         name: &Name,
         definition: &Definition,
     ) -> Result<(), ApiError> {
-        if self.is_read_limited() {
-            self.check_references(definition)?;
+        if self.is_read_limited_in(name.namespace_str()) {
+            self.check_references(&name.namespace(), definition)?;
         }
         if app.with_state(|state| state.check_boundary(definition)).is_err() {
             // The grant may just have been given through another node.
@@ -365,22 +399,52 @@ impl Caller {
         })
     }
 
-    /// A wait or a trigger reads the other workflow. A call also starts a run of it.
-    fn check_references(&self, definition: &Definition) -> Result<(), ApiError> {
+    /// A wait or a trigger reads the other workflow. A call also starts a run of it. Between
+    /// namespaces, only grants decide.
+    fn check_references(&self, own: &Namespace, definition: &Definition) -> Result<(), ApiError> {
         let patterns = self.write_patterns();
+        let check =
+            |other: &Name| if other.is_in(own) { self.check_readable(other) } else { Ok(()) };
         for task in &definition.tasks {
             if let Action::Workflow(call) = &task.action
-                && !patterns.iter().any(|one| one.covers(&call.workflow))
+                && call.workflow.is_in(own)
+                && !covers(patterns, &call.workflow)
             {
                 return Err(self.refusal("call", patterns, &format!("workflow {}", call.workflow)));
             }
             for dependency in task.action.wait().into_iter().flat_map(Wait::dependencies) {
-                self.check_readable(&dependency.workflow)?;
+                check(&dependency.workflow)?;
             }
         }
         let mut upstreams = definition.triggers.iter().flat_map(|one| one.source.upstreams());
-        upstreams.try_for_each(|workflow| self.check_readable(workflow))
+        upstreams.try_for_each(check)
     }
+}
+
+/// Matches a caller's patterns, which have no namespace.
+fn covers<'a>(patterns: impl IntoIterator<Item = &'a WorkflowPattern>, workflow: &Name) -> bool {
+    let local = workflow.local();
+    patterns.into_iter().any(|pattern| pattern.covers(&local))
+}
+
+/// Whether only the state knows the owner of an action's object.
+fn is_found_by_id(gist: &AuditAction) -> bool {
+    matches!(gist.subject.split('/').next(), Some("run" | "task" | "backfill" | "worker"))
+}
+
+fn run_of(gist: &AuditAction) -> Option<RunId> {
+    let mut words = gist.subject.split('/');
+    let is_of_run = matches!(words.next(), Some("run" | "task"));
+    words.next().filter(|_| is_of_run)?.parse().ok()
+}
+
+/// Returns the namespaces that an action changes. A reserved worker may belong to several.
+fn owners(state: &State, gist: &AuditAction) -> BTreeSet<Namespace> {
+    let reserved = gist.subject.strip_prefix("worker/").and_then(|id| {
+        let worker = state.workers().get(&id.parse::<WorkerId>().ok()?)?;
+        Some(state.worker_credentials().get(worker.credential.as_ref()?)?.namespaces.0.clone())
+    });
+    reserved.filter(|all| !all.is_empty()).unwrap_or_else(|| [owner_of(gist)].into())
 }
 
 /// Returns the variable that a command changes, if only admins may change it. Removing the upgrade
@@ -402,10 +466,7 @@ fn affected_objects(app: &AppState, command: &Command) -> Result<Vec<AuditAction
     let mut gist = app.with_state(|state| command.audit_action(state));
     if let Some(gist) = gist.as_mut().filter(|gist| gist.workflow.is_none()) {
         // The state does not know the workflow of a run that has moved to the history.
-        let mut words = gist.subject.split('/');
-        let is_of_run = matches!(words.next(), Some("run" | "task"));
-        let run = words.next().filter(|_| is_of_run).and_then(|id| id.parse().ok());
-        let found = run.map(|run| app.run(run)).transpose()?.flatten();
+        let found = run_of(gist).map(|run| app.run(run)).transpose()?.flatten();
         gist.workflow = found.map(|found| found.run.workflow.clone());
     }
     let start = if let Command::StartBackfill(start) = command { Some(start) } else { None };

@@ -6,7 +6,7 @@ use quorate_model::command::{StartRun, WorkflowSource};
 use quorate_model::plan::{Dates, kept_results};
 use quorate_model::{
     ArchivedRun, BackfillId, BackfillTime, Date, DateState, Json, KeptTasks, MAIN, Name,
-    RepairDate, RepairMode, Role, RunId, RunValues, Trigger,
+    RepairDate, RepairMode, RunId, RunValues, Trigger,
 };
 use quorate_spec::safeguard::Analysis;
 use quorate_wire::error::Code;
@@ -294,7 +294,7 @@ impl<'a> Planner<'a> {
         earlier: Option<&ArchivedRun>,
     ) -> Result<KeptTasks, ApiError> {
         let guard = &self.guard;
-        let is_admin = guard.caller.role == Role::Admin;
+        let is_admin = guard.caller.is_admin_of(start.source.name());
         let gates = if is_admin { Vec::new() } else { Analysis::new(guard).gates(definition) };
         let gates: Vec<usize> = gates.into_iter().map(|gate| gate as usize).collect();
         // Overrides that were accepted for another version may have another effect in this one.

@@ -110,7 +110,9 @@ impl Scope {
         request: &RepairRequest,
     ) -> Result<Self, ApiError> {
         let all: Vec<_> = app.with_state(|state| {
-            let names = state.workflows().keys();
+            // Another namespace repairs its own dates.
+            let owner = name.namespace();
+            let names = owner.entries(state.workflows()).map(|(name, _)| name);
             names.filter_map(|name| Some((name.clone(), latest::find(state, name)?))).collect()
         });
         let workflows = all.into_iter().map(|(name, (version, definition))| {

@@ -23,6 +23,9 @@ describes the error and the fix, and `retryable` is true if the same request may
 * **Idempotency.** Writes accept an `Idempotency-Key` header. Repeating a request with the same \
 key returns the original result. Keys are kept for one day, up to the latest million. The value \
 of a new token is returned only once, so repeating that request returns 409.
+* **Namespaces.** A request selects a namespace with `namespace`, and otherwise means `default`. \
+A full name such as `sales::etl` and an ID work with any selection. Responses have full names, \
+except for objects of `default`. A route's role is required in the namespace of its object.
 * **Consistency.** Reads reflect every acknowledged write, unless you pass `stale=true`.
 * **Watching.** Use `index` and `wait` to block until a change, or stream `/v1/events`.";
 
@@ -32,7 +35,9 @@ fn path_type(name: &str) -> &'static str {
         "attempt" => "AttemptSelector",
         "backfill" | "member" | "worker" => "u64",
         "bundle" => "BundleId",
-        "instant" | "path" | "schedule" | "session" | "task" => "String",
+        "instant" | "kind" | "namespace" | "path" | "schedule" | "session" | "task" | "who" => {
+            "String"
+        }
         "name" | "trigger" => "Name",
         "run" => "RunId",
         "version" => "u32",
@@ -114,6 +119,9 @@ impl Writer {
         }
         for known in self.query(route).await {
             parameters.push(self.parameter(path, &known));
+        }
+        if route.is_namespaced() {
+            parameters.push(self.parameter(path, "namespace"));
         }
         parameters.extend(headers(route));
         let paragraphs = details.split(|line| line.is_empty()).filter(|lines| !lines.is_empty());

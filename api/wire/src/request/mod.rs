@@ -9,6 +9,7 @@ mod account;
 mod admin;
 mod bulk;
 mod deploy;
+mod namespace;
 mod repair;
 mod run;
 mod run_list;
@@ -33,6 +34,10 @@ pub use bulk::{BULK_RUNS_MAX, BulkCancelOptions, BulkRequest, BulkRetryOptions};
 pub use deploy::{
     BULK_WORKFLOWS_MAX, BundlePatch, GetWorkflowsRequest, NextVersion, PatchFile,
     PutWorkflowsRequest,
+};
+pub use namespace::{
+    CreateNamespaceRequest, DefaultAccess, GrantRequest, MemberRole, ShareRequest, TokenNamespaces,
+    UpdateNamespaceRequest,
 };
 pub use repair::{RepairCell, RepairRequest};
 pub use run::{

@@ -14,6 +14,9 @@ pub struct UserView {
     pub name: Name,
     /// Role of the user.
     pub role: Role,
+    /// Whether the user has no role in the namespace `default`. If so, `role` has no meaning.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub no_role: bool,
     /// Workflows that the user may change. Absent means all.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub workflows: Vec<WorkflowPattern>,
@@ -35,7 +38,16 @@ impl UserView {
     pub fn of(name: &Name, user: &User) -> Self {
         let Grant { role, workflows, readable, groups, .. } = user.grant.clone();
         let (signed_in_at, created_at) = (user.signed_in_at.map(Time), Time(user.created.at));
-        Self { name: name.clone(), role, workflows, readable, groups, signed_in_at, created_at }
+        Self {
+            name: name.clone(),
+            role,
+            no_role: *user.grant.has_no_role,
+            workflows,
+            readable,
+            groups,
+            signed_in_at,
+            created_at,
+        }
     }
 }
 
@@ -49,6 +61,9 @@ pub struct SessionView {
     pub who: String,
     /// Role of the user.
     pub role: Role,
+    /// Whether the user has no role in the namespace `default`. If so, `role` has no meaning.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub no_role: bool,
     /// Workflows that the user may change. Absent means all.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub workflows: Vec<WorkflowPattern>,
@@ -74,6 +89,7 @@ impl SessionView {
             id: SessionId::of(session.digest).to_string(),
             who: session.identity.to_string(),
             role,
+            no_role: *session.grant.has_no_role,
             workflows,
             readable,
             groups,

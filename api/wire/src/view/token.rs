@@ -1,6 +1,8 @@
 //! Wire types for tokens and callers.
 
-use quorate_model::{Name, Role, Token, UnixMs, WorkflowPattern};
+use std::collections::{BTreeMap, BTreeSet};
+
+use quorate_model::{Name, Namespace, Role, Token, UnixMs, WorkflowPattern};
 use serde::{Deserialize, Serialize};
 
 use crate::time::Time;
@@ -13,6 +15,9 @@ pub struct TokenView {
     pub name: Name,
     /// Role that the token grants.
     pub role: Role,
+    /// Namespaces in which the token has its role. Absent means `default`, or all for an admin.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub namespaces: BTreeSet<Namespace>,
     /// Workflows that the token may change. Absent means all that it may read.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub workflows: Vec<WorkflowPattern>,
@@ -40,6 +45,7 @@ impl TokenView {
         Self {
             name: name.clone(),
             role: *role,
+            namespaces: token.namespaces.0.clone(),
             workflows: workflows.clone(),
             readable: readable.0.clone(),
             expires_at: expires_at.map(Time),
@@ -72,8 +78,15 @@ pub struct NewToken {
 pub struct CallerView {
     /// Name of the caller's token, or `user:NAME` or `oidc:NAME`. Empty if authentication is off.
     pub name: String,
-    /// Role of the caller.
+    /// Role of the caller in the namespace `default`. An admin there is an admin everywhere.
     pub role: Role,
+    /// Whether the caller has no role in the namespace `default`. If so, `role` has no meaning.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub no_role: bool,
+    /// Roles of the caller in other namespaces. Absent for a cluster admin.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    #[cfg_attr(feature = "schema", schemars(with = "BTreeMap<String, Role>"))]
+    pub namespaces: BTreeMap<Namespace, Role>,
     /// Workflows that the caller may change. Absent means all that it may read.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub workflows: Vec<WorkflowPattern>,
@@ -86,4 +99,28 @@ pub struct CallerView {
     /// ID of the caller's session. Absent for an API token.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub session: Option<String>,
+}
+
+impl CallerView {
+    /// Whether the caller manages the cluster and every namespace.
+    pub fn is_cluster_admin(&self) -> bool {
+        !self.no_role && self.role == Role::Admin
+    }
+
+    /// Returns the caller's role in a namespace.
+    pub fn role_in(&self, namespace: &str) -> Option<Role> {
+        if self.is_cluster_admin() || namespace == Namespace::DEFAULT.as_str() {
+            return (!self.no_role).then_some(self.role);
+        }
+        self.namespaces.get(namespace).copied()
+    }
+
+    /// Whether the caller may read a workflow. A user's patterns apply only in `default`.
+    pub fn may_read(&self, workflow: &Name) -> bool {
+        let is_unlimited =
+            self.readable.is_empty() || (self.session.is_some() && workflow.is_full());
+        let (local, mut patterns) = (workflow.local(), self.readable.iter().chain(&self.workflows));
+        self.role_in(workflow.namespace_str()).is_some()
+            && (is_unlimited || patterns.any(|one| one.covers(&local)))
+    }
 }

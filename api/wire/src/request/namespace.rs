@@ -1,0 +1,78 @@
+//! Request bodies for namespaces, their members and grants, and shared settings.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use quorate_model::{Access, Namespace, QuotaKind, Role, WorkflowPattern};
+use serde::{Deserialize, Serialize};
+
+/// A request to create a namespace.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct CreateNamespaceRequest {
+    /// Unique name of the namespace.
+    pub name: Namespace,
+}
+
+/// The properties of a namespace. An absent field keeps its value.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct UpdateNamespaceRequest {
+    /// The purpose or owner of the namespace.
+    pub description: Option<String>,
+    /// Share of the free slots, relative to other namespaces. A new namespace has 1.
+    pub weight: Option<u32>,
+    /// Limits on `slots`, `live_runs`, `backfills` and `stored_bytes`. Null removes a limit.
+    #[serde(default)]
+    #[cfg_attr(feature = "schema", schemars(with = "BTreeMap<String, Option<u64>>"))]
+    pub quotas: BTreeMap<QuotaKind, Option<u64>>,
+}
+
+/// The role of a user or group in a namespace.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct MemberRole {
+    /// Role of the member.
+    pub role: Role,
+}
+
+/// A permission for the workflows of another namespace.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct GrantRequest {
+    /// The namespace that gets the permission.
+    pub to: Namespace,
+    /// The permitted use.
+    pub access: Access,
+    /// A workflow of the owner, or a pattern such as `sales-*`. Default: all of its workflows.
+    pub workflows: Option<WorkflowPattern>,
+}
+
+/// The namespaces that may use a setting. An empty request stops sharing it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct ShareRequest {
+    /// Share with every namespace, including future ones.
+    pub all: bool,
+    /// Share with these namespaces.
+    pub namespaces: BTreeSet<Namespace>,
+}
+
+/// The namespaces of a token that works in more than one.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct TokenNamespaces {
+    /// Namespaces in which the token has its role. Default: the selected namespace. Only a cluster
+    /// admin can set this field.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub namespaces: BTreeSet<Namespace>,
+}
+
+/// A user's access to the namespace `default`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct DefaultAccess {
+    /// Ignore `role`, and give the user roles only as a member of namespaces.
+    #[serde(default)]
+    pub no_role: bool,
+}

@@ -1,0 +1,76 @@
+//! Wire types for namespaces and shared settings.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use quorate_model::{
+    Audience, Member, Name, Namespace, NamespaceGrant, NamespaceRecord, Quotas, Role, SettingKind,
+    State,
+};
+use serde::{Deserialize, Serialize};
+
+/// A namespace, which owns workflows, runs and settings.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct NamespaceView {
+    /// Unique name of the namespace.
+    pub name: Namespace,
+    /// The purpose or owner of the namespace.
+    pub description: String,
+    /// Share of the free slots, relative to other namespaces.
+    pub weight: u32,
+    /// Limits on the use of the cluster.
+    pub quotas: Quotas,
+    /// Role of the caller in the namespace.
+    pub role: Role,
+    /// Number of stored workflows.
+    pub workflows: usize,
+    /// Whether the schedules of the namespace start runs.
+    pub schedules: bool,
+    /// Role of each member: `user:NAME`, `oidc:NAME`, `ldap:NAME` or `group:NAME`.
+    #[cfg_attr(feature = "schema", schemars(with = "BTreeMap<String, Role>"))]
+    pub members: BTreeMap<Member, Role>,
+    /// Permissions that the namespace has given to others.
+    pub grants: Vec<NamespaceGrant>,
+}
+
+impl NamespaceView {
+    /// Builds the view for a caller with `role`.
+    pub fn of(state: &State, name: &Namespace, record: &NamespaceRecord, role: Role) -> Self {
+        Self {
+            name: name.clone(),
+            description: record.description.clone(),
+            weight: record.weight,
+            quotas: record.quotas,
+            role,
+            workflows: name.entries(state.workflows()).count(),
+            schedules: record.schedules_off.is_none(),
+            members: record.members.clone(),
+            grants: record.grants.iter().cloned().collect(),
+        }
+    }
+}
+
+/// A setting that other namespaces may use.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct ShareView {
+    /// Kind of the setting, such as `secret`.
+    pub kind: String,
+    /// Full name of the setting. Workflows refer to it without its namespace.
+    pub name: Name,
+    /// Whether every namespace may use the setting.
+    pub all: bool,
+    /// Namespaces that may use the setting. Only members of its owner see all of them.
+    pub namespaces: BTreeSet<Namespace>,
+}
+
+impl ShareView {
+    /// Builds the view from the stored state.
+    pub fn of(kind: SettingKind, name: &Name, audience: &Audience) -> Self {
+        let (all, namespaces) = match audience {
+            Audience::All => (true, BTreeSet::new()),
+            Audience::Only(namespaces) => (false, namespaces.clone()),
+        };
+        Self { kind: kind.to_string(), name: name.clone(), all, namespaces }
+    }
+}
