@@ -1,8 +1,8 @@
 //! The list of client commands, and their dispatch.
 
 use crate::commands::admin::{
-    api, audit, channel, cluster, config, login, pool, raft_log, session as login_session, setting,
-    token, user,
+    api, audit, channel, cluster, config, connection, login, pool, raft_log,
+    session as login_session, setting, token, user,
 };
 use crate::commands::runs::{
     amend, approval, artifacts, backfill, bulk, control, dates, decision, describe, events, get,
@@ -124,6 +124,9 @@ pub enum ClientVerb {
     Session(login_session::SessionVerb),
     /// List audit records
     Audit(audit::AuditArgs),
+    /// Manage connections to databases and services
+    #[command(subcommand)]
+    Connection(connection::ConnectionVerb),
     /// Manage notification channels (email, chat, webhook)
     #[command(subcommand)]
     Channel(channel::ChannelVerb),
@@ -205,6 +208,7 @@ impl ClientVerb {
             Self::Logout(args) => block_on(login_session::logout(global, args)),
             Self::Whoami(args) => block_on(login_session::whoami(global, args)),
             Self::Audit(args) => block_on(audit::audit(global, args)),
+            Self::Connection(verb) => connection::connection(global, verb),
             Self::Channel(verb) => block_on(channel::channel(global, verb)),
             Self::Peers(args) => cluster::cluster(global, cluster::ClusterVerb::Members(args)),
             Self::Top(args) => block_on(top::top(global, args)),

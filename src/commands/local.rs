@@ -68,8 +68,9 @@ pub(crate) struct RunArgs {
 pub(crate) async fn run(args: RunArgs) -> anyhow::Result<Exit> {
     let document = document::read(&args.file)?;
     let workflow = project::load(&document)?;
-    let (parsed, declared) = (&workflow.parsed, Declarations::for_local_run(document.dir())?);
+    let (parsed, mut declared) = (&workflow.parsed, Declarations::for_local_run(document.dir())?);
     let env = args.params.env()?;
+    declared.override_connections(&parsed.definition, &env);
     let params = args.params.read(&args.more_params, &parsed.definition)?;
     let (source, name) = (document.source, parsed.name.to_string());
     let logical_time = args.params.logical_time.clone();
@@ -131,6 +132,7 @@ async fn set_secrets(
         let given = given.get(name.as_str()).cloned();
         given.or_else(|| Some(param.default.as_ref()?.value()))?.as_str().map(str::to_owned)
     }));
+    names.extend(declared.connection_secrets());
     for name in names {
         if let Some(value) = env.get(&name).cloned().or_else(|| std::env::var(&name).ok()) {
             client.put_secret(&name, &value, None).await?;

@@ -50,6 +50,15 @@ pub(crate) fn secret(global: &Global, verb: SecretVerb) -> anyhow::Result<Exit> 
 pub(crate) fn redact(error: clap::Error, words: &[OsString]) -> clap::Error {
     let quotes_nothing =
         [ErrorKind::MissingRequiredArgument, ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand];
+    let has_login = |word: &str| word.contains(':') && word.contains(['@', '=']);
+    if error.use_stderr()
+        && words.iter().any(|word| word == "connection")
+        && error.context().any(|(_, quoted)| has_login(&quoted.to_string()))
+    {
+        let message = "unexpected URL (not shown, as it may contain a password)\nhint: use \
+                       `quorate connection set NAME URL`\n";
+        return clap::Error::raw(error.kind(), message);
+    }
     if !error.use_stderr() || quotes_nothing.contains(&error.kind()) || !may_hold_value(words) {
         return error;
     }

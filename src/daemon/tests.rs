@@ -277,6 +277,7 @@ async fn decision_too_large_for_the_log_fails_its_task() {
         env,
         secrets: Vec::new(),
         setup: Default::default(),
+        connections: Default::default(),
     });
     let task = TaskId { run, index: 0 };
     let assign = Command::AssignTask(AssignTask {

@@ -349,7 +349,8 @@ fn subscribed_channels(node: &Node, kind: AlertKind) -> Vec<Destination> {
             | SettingValue::Environment(_)
             | SettingValue::EnvironmentWithSetup { .. }
             | SettingValue::Secret(_)
-            | SettingValue::Calendar(_) => false,
+            | SettingValue::Calendar(_)
+            | SettingValue::Connection(_) => false,
         };
         let subscribed =
             Namespace::DEFAULT.entries(&channels).filter(|(_, found)| subscribes(&found.value));

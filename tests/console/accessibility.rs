@@ -42,6 +42,7 @@ const PAGES: &[&str] = &[
     "/pools",
     "/pools/reports",
     "/channels",
+    "/connections",
     "/workers",
     "/workers/2",
     "/settings",

@@ -90,6 +90,7 @@ const PAGES: [&str; 24] = [
     "/pools",
     "/pools/reports",
     "/channels",
+    "/connections",
     "/workers",
     "/workers/2",
     "/settings",

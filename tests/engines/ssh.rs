@@ -340,3 +340,31 @@ fn script_ends_when_the_heartbeats_stop() {
     host.rig.until("the host stops the script", || stopped.exists().then_some(()));
     ledger.assert_silent();
 }
+
+#[test]
+fn named_connection_supplies_the_host_and_the_key() {
+    let Some(host) = Host::start() else { return skipped() };
+    let (rig, known) = (&host.rig, fs::read_to_string(host.file("known")).unwrap());
+    let set = |key: &str| {
+        let mut command = rig.user.command(&format!(
+            "quorate connection set edge ssh://{} --password-stdin --option config=none \
+             --option IdentityFile=/dev/null --option",
+            host.server.address
+        ));
+        command.arg(format!("known_hosts={known}")).stdin(fs::File::open(host.file(key)).unwrap());
+        assert!(command.output().unwrap().status.success());
+    };
+    set("host");
+    rig.user.run("quorate connection test edge").exits(1).prints_stderr("Permission denied");
+    set("user");
+    rig.quorate("connection test edge").prints_stderr("passed the test on worker w");
+    rig.user
+        .run_with_stdin("quorate connection set db mysql://db/x --password-stdin", TOKEN)
+        .exits(0);
+    let run = rig.submit(
+        r#"tasks: [{id: a, connections: db,
+            ssh: {connection: edge, run: 'printf %s "$DB_PASSWORD" > ~/got'}}]"#,
+    );
+    assert_eq!(rig.finished(&run)["state"], "succeeded");
+    assert_eq!(fs::read_to_string(host.file("got")).unwrap(), TOKEN);
+}

@@ -122,3 +122,19 @@ fn trigger_starts_one_run_per_object_across_a_wrong_key_and_a_restart() {
     assert_eq!(read(), "s3://lake/in/a.csv 1\ns3://lake/in/b.csv 2\ns3://lake/in/a.csv 3\n");
     assert_eq!(node.run("ls -q").out.lines().count(), 3);
 }
+
+#[test]
+fn sensor_takes_its_bucket_and_keys_from_a_connection() {
+    let _gate = Gate::light();
+    let Some(minio) = minio() else { return skipped() };
+    let node = Node::started("--dev");
+    let set =
+        format!("connection set lake s3://{KEY_ID}@lake/in --option endpoint={}", minio.endpoint);
+    node.run(&set.replace('@', ":not-the-key@")).exits(0);
+    node.run("connection test lake").exits(1).prints_stderr("check the secret access key");
+    node.user.run_with_stdin(&format!("quorate {set} --password-stdin"), KEY).exits(0);
+    node.run("connection test lake").exits(0);
+    minio.put("in/a.csv", "123");
+    let run = node.succeed("see", &sensor("file: {connection: lake, path: '/*.csv'}"));
+    node.run(&format!("logs {run} say")).prints("s3://lake/in/a.csv|3|1\n");
+}

@@ -34,6 +34,7 @@ mod bundle;
 mod channel;
 mod cluster;
 mod compat;
+mod connection;
 mod control;
 mod date;
 mod deploy;

@@ -35,6 +35,9 @@ mod arguments;
 mod branch;
 mod concurrency;
 mod condition;
+// For the server, which stores and expands connections. Not a stable interface.
+#[doc(hidden)]
+pub mod connection;
 mod cron_hash;
 mod default;
 mod diagnostic;

@@ -14,7 +14,7 @@ pub(crate) const SCHEME: &str = "s3://";
 /// The parameter of a file check that holds these settings.
 pub(crate) const PARAM: &str = "s3";
 
-const KEYS: [&str; 6] =
+pub(crate) const KEYS: [&str; 6] =
     ["endpoint", "region", "access_key_id", "secret_access_key", "session_token", "ca"];
 
 /// Reads the settings, or returns `None` for a local path. `task` is `None` for a trigger.

@@ -7,6 +7,7 @@ use quorate_model::workflow::{Action, OnLost, OnMasterLoss, Retry, TaskDefinitio
 use quorate_model::{DurationMs, Json};
 use serde_json::{Value as Tree, json};
 
+use crate::connection::keys::{check_relative, instead_of};
 use crate::diagnostic::Code;
 use crate::document::Value;
 use crate::kind::{Kind, sql_sensor};
@@ -38,6 +39,8 @@ pub(crate) static ARRIVAL: Schema = Schema {
         /// default. A trigger defaults to its `poll`, but to at least 5s and at most 30s. It does
         /// not wait for an object.
         "unchanged_for" | "min_age": {"$ref": "#/$defs/duration"},
+        /// Named `s3://` connection, to whose URL `path` is appended. Only for a sensor.
+        "connection": {"$ref": "#/$defs/connection"},
         /// URL of the service for an `s3://` path. Defaults to Amazon S3.
         "endpoint" | "endpoint_url": {"type": "string", "examples": ["https://minio.example.com:9000"]},
         /// Region of the bucket.
@@ -136,10 +139,14 @@ fn one<'n>(
 }
 
 fn file<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>, index: usize) -> Tree {
-    let Some(Arrival { path, unchanged_for, s3 }) = arrival(reader, item, Some(index)) else {
+    let Some(Arrival { path, unchanged_for, s3, connection }) = arrival(reader, item, Some(index))
+    else {
         return Tree::Null;
     };
     let mut params = json!({"path": path, "unchanged_for_ms": unchanged_for.unwrap_or_default().0});
+    if let Some(name) = connection {
+        params["connection"] = name.into();
+    }
     if let Some(settings) = s3 {
         params[s3::PARAM] = settings;
     }
@@ -151,6 +158,7 @@ pub(crate) struct Arrival<'n> {
     pub(crate) path: &'n str,
     pub(crate) unchanged_for: Option<DurationMs>,
     pub(crate) s3: Option<Tree>,
+    connection: Option<&'n str>,
 }
 
 /// Reads `/data/in/*.csv` or the mapping form. `task` is `None` for a trigger, whose path cannot be
@@ -177,7 +185,17 @@ pub(crate) fn arrival<'n>(
         reader.template(at, path, Role::Env(index));
     }
     check_path(reader, at, path);
-    Some(Arrival { path, unchanged_for, s3: s3::read(reader, (at, path), fields.as_ref(), task) })
+    if let Some((fields, item)) = fields.as_ref().and_then(|it| Some((it, it.get("connection")?))) {
+        if task.is_none() {
+            let message = "only a sensor takes a `connection`; set the keys here".to_owned();
+            reader.bad_value(item, Code::Conflict, message);
+        }
+        check_relative(reader, at, path);
+        let connection = task.and_then(|index| instead_of(reader, fields, &s3::KEYS, index));
+        return Some(Arrival { path, unchanged_for, s3: None, connection });
+    }
+    let s3 = s3::read(reader, (at, path), fields.as_ref(), task);
+    Some(Arrival { path, unchanged_for, s3, connection: None })
 }
 
 /// Requires an absolute path, because the file exists before the task's working directory does.

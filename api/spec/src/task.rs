@@ -254,6 +254,7 @@ fn worker_settings<'n>(
     );
     TaskDefinition {
         workspace,
+        connections: Since(crate::connection::keys::of_task(reader, fields, &task.action, index)),
         // At the top of the file, `environment` applies to the workflow.
         environment: fields
             .get("environment")

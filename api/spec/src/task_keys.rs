@@ -146,6 +146,22 @@ pub(crate) static TASK: Schema = Schema {
         "environment" [Hook, Work]: {"$ref": "#/$defs/environment"},
         /// Secrets, created with `quorate secret set`, to add to the task's environment.
         "secrets" [Hook, Work]: {"$ref": "#/$defs/secrets"},
+        /// Named connection for a template or script, in the variables `QUORATE_CONNECTION_URL`,
+        /// `_HOST`, `_PORT`, `_DATABASE`, `_USER` and `_PASSWORD`.
+        "connection" [Hook, Single, Work]: {"$ref": "#/$defs/connection"},
+        /// Named connections to pass as variables: `warehouse` sets `WAREHOUSE_URL` and so on. In a
+        /// mapping, each key is the prefix.
+        "connections" [Hook, Single, Work, FreeForm]: {
+            "anyOf": [
+                {"$ref": "#/$defs/name"},
+                {"type": "array", "items": {"$ref": "#/$defs/name"}, "maxItems": 16},
+                {
+                    "type": "object", "propertyNames": {"$ref": "#/$defs/secret"},
+                    "additionalProperties": {"$ref": "#/$defs/connection"}, "maxProperties": 16,
+                },
+            ],
+            "examples": [["warehouse"], {"DB": "warehouse"}],
+        },
         /// Additional environment variables. On a `workflow` task they apply to the sub-workflow's
         /// tasks, unless the sub-workflow or its tasks override them.
         "env" [Hook, Worker, FreeForm]: {"$ref": "#/$defs/env"},

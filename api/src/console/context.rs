@@ -56,6 +56,7 @@ const PLACES: [&[NavItem]; 2] = [
     &[
         place("/workers", "Workers", "workers", 'k'),
         place("/pools", "Queue and pools", "pools", 'p'),
+        place("/connections", "Connections", "connections", 'o'),
         place("/settings", "Settings", "settings", 'v'),
         place("/channels", "Alerts", "channels", 'l'),
         place("/cluster", "Cluster", "cluster", 'c'),

@@ -41,8 +41,8 @@ use crate::server::middleware::compression;
 use api::Api;
 use fragment::FragmentCache;
 use pages::{
-    approval, audit, backfill, channel, cluster, dependency, docs, editor, files, home, log,
-    log_search, pool, run, runs, schedule, setting, start, task, token, trend, user, version,
+    approval, audit, backfill, channel, cluster, connection, dependency, docs, editor, files, home,
+    log, log_search, pool, run, runs, schedule, setting, start, task, token, trend, user, version,
     worker, workflow,
 };
 use widgets::picture::LayoutCache;
@@ -122,6 +122,10 @@ routes! {
     "/pools" => get pool::list, post pool::set;
     "/pools/{name}" => get pool::page;
     "/pools/{name}/delete" => post pool::delete;
+    "/connections" => get connection::list, post connection::create;
+    "/connections/{name}" => get connection::page, post connection::update;
+    "/connections/{name}/test" => post connection::test;
+    "/connections/{name}/delete" => post connection::delete;
     "/channels" => get channel::page;
     "/channels/{name}/{act}" => post actions::send;
     "/workers" => get worker::list;

@@ -198,6 +198,7 @@ pub const PARAMETERS: &[Parameter] = &[
     ("skip_upstream", "bool", "Do not search upstream dates for changes that make a date stale."),
     ("at", "u64", "Back up the state as of this log index."),
     ("hash", "bool", "Include a hash of the state. Computing it briefly blocks the node."),
+    ("/v1/connections/{name}?force", "bool", "Delete the connection even if a workflow uses it."),
     ("force", "bool", "Continue even if a member does not report its keys."),
     ("dry_run", "bool", "Return the scheduled times without starting the backfill."),
     ("/v1/dependencies?workflow", "Name", "Return only the neighbourhood of this workflow."),

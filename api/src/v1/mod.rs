@@ -11,6 +11,7 @@ mod bundle_patch;
 mod bypass;
 mod channel;
 mod cluster;
+mod connection;
 mod date;
 mod decision;
 mod dependency;
@@ -543,6 +544,24 @@ routes! {
             => 201 Put | 200 Put,
         /// Delete an environment permanently
         delete_environment: delete AUTHOR setting::delete::<EnvironmentDefinition> => 204;
+    "/v1/connections":
+        /// List connections
+        list_connections: get VIEWER [Filtered] connection::list => 200 Page<ConnectionView>;
+    "/v1/connections/{name}":
+        /// Get a connection and the workflows that use it
+        get_connection: get VIEWER [Filtered] connection::get => 200 ConnectionView,
+        /// Create or replace a connection
+        ///
+        /// The receiving node takes the credentials out of the URL and encrypts them.
+        put_connection: put AUTHOR connection::put(Connection, ConnectionAccess)
+            => 201 Put | 200 Put,
+        /// Delete a connection permanently
+        ///
+        /// A connection that a workflow uses needs `force=true`.
+        delete_connection: delete AUTHOR connection::delete => 204;
+    "/v1/connections/{name}/test":
+        /// Start a run that tests a connection on a worker
+        test_connection: post AUTHOR connection::test(TestConnectionRequest) => 201 Started;
     "/v1/secrets":
         /// List secrets
         list_secrets: get VIEWER [Filtered] setting::list::<Secret>

@@ -55,6 +55,13 @@ impl Surroundings for Safeguard<'_> {
         self.app.with_state(|state| state.settings(SettingKind::Variable))
     }
 
+    fn has_connection(&self, definition: &Definition, name: &str) -> bool {
+        let (kind, namespace) = (SettingKind::Connection, &definition.namespace);
+        let all = self.app.with_state(|state| state.settings(kind));
+        namespace.setting(&all, name).is_some()
+            || (quorate_expression::is_template(name) && namespace.settings(&all).next().is_some())
+    }
+
     fn may_answer(&self, approval: &Approval) -> bool {
         let approvers = &approval.approvers;
         approvers.is_empty() || self.caller.is_cluster_admin() || self.caller.is_listed(approvers)

@@ -13,12 +13,13 @@ use crate::server::request::{RequestContext, bad_query};
 use crate::server::response::{ApiResult, found};
 
 /// Each kind of setting, with its search kind and API path.
-pub(super) const SETTINGS: [(SettingKind, SearchKind, &str); 5] = [
+pub(super) const SETTINGS: [(SettingKind, SearchKind, &str); 6] = [
     (SettingKind::Variable, SearchKind::Variable, "variables"),
     (SettingKind::Environment, SearchKind::Environment, "environments"),
     (SettingKind::Secret, SearchKind::Secret, "secrets"),
     (SettingKind::Calendar, SearchKind::Calendar, "calendars"),
     (SettingKind::Channel, SearchKind::Channel, "channels"),
+    (SettingKind::Connection, SearchKind::Connection, "connections"),
 ];
 
 pub(super) async fn find(context: RequestContext) -> ApiResult {

@@ -108,8 +108,6 @@ pub(super) async fn put_secret(Path(name): Path<Name>, write: WriteRequest) -> A
         return Err(invalid("value", why));
     }
     write.context.app.backend.catch_up().await?;
-    let within = |pattern: &WorkflowPattern| pattern.within(&name.namespace());
-    let workflows = workflows.map(|patterns| patterns.iter().map(within).collect());
     let sealed = write.context.app.backend.seal(&name, &value);
     put_limited(&write, name, sealed.map(SettingValue::Secret).map_err(ApiError::from), workflows)
         .await
@@ -134,13 +132,15 @@ pub(super) async fn put(
     put_limited(write, name, value, None).await
 }
 
-async fn put_limited(
+pub(super) async fn put_limited(
     write: &WriteRequest,
     name: Name,
     value: Result<SettingValue, ApiError>,
     workflows: Option<Vec<WorkflowPattern>>,
 ) -> ApiResult {
     write.context.query(&[])?;
+    let within = |pattern: &WorkflowPattern| pattern.within(&name.namespace());
+    let workflows = workflows.map(|patterns| patterns.iter().map(within).collect());
     let kind = value.as_ref().map_or(SettingKind::Secret, SettingValue::kind);
     let expected = match Precondition::of(&write.context)? {
         Precondition::None => Ok(None),

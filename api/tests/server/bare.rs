@@ -566,7 +566,7 @@ impl Backend for Bare {
         let settings = self.inner().state.settings(SettingKind::Secret);
         let wrapped =
             settings.iter().map(|(name, found)| (name.clone(), (found.changed.index, vec![2])));
-        Ok(RewrapSecrets { key, wrapped: wrapped.collect() })
+        Ok(RewrapSecrets { key, wrapped: wrapped.collect(), connections: Default::default() })
     }
 
     fn has_key(&self, key: KeyId) -> bool {

@@ -26,7 +26,7 @@ tasks:
 const VOID: [&str; 5] = ["meta", "link", "input", "img", "br"];
 
 impl Site {
-    async fn submit_form(&self, path: &str, text: &str) -> Answer {
+    pub(crate) async fn submit_form(&self, path: &str, text: &str) -> Answer {
         self.send(Method::POST, path, &[FORM], text.to_owned()).await
     }
 
@@ -96,7 +96,7 @@ async fn every_page_is_well_formed_with_and_without_data() {
     #[rustfmt::skip]
     let empty = [
         "/", "/runs", "/workflows", "/approvals", "/workers", "/pools", "/cluster", "/new",
-        "/backfills", "/settings", "/channels", "/tokens", "/audit",
+        "/backfills", "/settings", "/channels", "/connections", "/tokens", "/audit",
     ];
     for path in empty {
         site.page(path).await;

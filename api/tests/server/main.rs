@@ -11,6 +11,7 @@ mod bundle_store;
 mod bundles;
 mod channels;
 mod client;
+mod connections;
 mod console;
 mod control;
 mod crowd;

@@ -84,6 +84,9 @@ pub use types::checkpoint::{CHECKPOINT_BYTES_MAX, Checkpoint, Doubt};
 pub use types::checksum::{AttemptFiles, Checksum};
 pub use types::child::{COLLECTED_BYTES_MAX, Child, Items, NESTING_MAX, Parent};
 pub use types::concurrency::{ConcurrencyTicket, Preemption, QUEUED_RUNS_MAX};
+pub use types::connection::{
+    AttemptConnections, Connection, ConnectionUse, Endpoint, PinnedConnection,
+};
 pub use types::date::{Date, DateState, DateTask, Staleness};
 pub use types::date_record::{DATE_RUNS_MAX, EXPIRED_RECORDS_MAX, Expiry, Outline, RunRecord};
 pub use types::effect::{Dispatch, Effect, Event};

@@ -44,7 +44,7 @@ pub(crate) const GROUPS: [(&str, &[&str]); 9] = [
     ("Task commands", &["approve", "reject", "skip", "kill", "mark-success", "decide", "abandon"]),
     (
         "Shared resource commands",
-        &["variable", "environment", "secret", "pool", "calendar", "channel"],
+        &["variable", "environment", "secret", "connection", "pool", "calendar", "channel"],
     ),
     (
         "Access commands",
@@ -85,6 +85,7 @@ const ALIASES: [(&str, &str); 17] = [
     ("pool", "pools"),
     ("calendar", "calendars"),
     ("channel", "channels"),
+    ("connection", "connections"),
     ("token", "tokens"),
     ("user", "users"),
     ("session", "sessions"),

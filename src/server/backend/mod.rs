@@ -20,8 +20,8 @@ use quorate_api::view::{ClusterView, CopiesView, HistoryDamageView};
 use quorate_model::command::RewrapSecrets;
 use quorate_model::{
     AlertKind, ArchivedRun, AuditRecord, BundleId, Command, DurationMs, Event, KeyId, LogIndex,
-    Name, Notification, Request, RunId, RunSummary, Sealed, SettingKind, SettingValue, State,
-    Subject, UnixMs, WorkerId,
+    Name, Notification, Request, RunId, RunSummary, Sealed, SettingKind, State, Subject, UnixMs,
+    WorkerId,
 };
 use quorate_raft::{History, HistoryCondition, HistoryQuery, MemberRelease, Node, Release};
 use quorate_runtime::protocol::secret::Secret;
@@ -307,17 +307,18 @@ impl Backend for NodeBackend {
 
     fn rewrap(&self) -> Result<RewrapSecrets, KeyError> {
         let key = self.keyring.newest().map_err(|error| key_error(&error))?;
-        let mut wrapped = BTreeMap::new();
-        for (name, setting) in
-            self.node.with_state(|state| state.settings(SettingKind::Secret)).iter()
-        {
-            if let SettingValue::Secret(sealed) = &setting.value {
+        let rewrap = |kind| -> Result<BTreeMap<_, _>, KeyError> {
+            let mut wrapped = BTreeMap::new();
+            for (name, setting) in self.node.with_state(|state| state.settings(kind)).iter() {
+                let Some(sealed) = setting.value.sealed() else { continue };
                 let data_key =
                     self.keyring.rewrap(key, name, sealed).map_err(|error| key_error(&error))?;
                 wrapped.insert(name.clone(), (setting.changed.index, data_key));
             }
-        }
-        Ok(RewrapSecrets { key, wrapped })
+            Ok(wrapped)
+        };
+        let connections = quorate_model::format::Since(rewrap(SettingKind::Connection)?);
+        Ok(RewrapSecrets { key, wrapped: rewrap(SettingKind::Secret)?, connections })
     }
 
     fn has_key(&self, key: KeyId) -> bool {

@@ -4,6 +4,7 @@
 //! is committed, sends it start and stop orders, and proposes its reports. It renews a lease only
 //! after a quorum has confirmed that it is still the leader (R2).
 
+mod connections;
 mod credentials;
 mod early;
 mod expiry;

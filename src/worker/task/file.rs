@@ -31,6 +31,9 @@ struct Params {
     #[serde(default)]
     unchanged_for_ms: u64,
     s3: Option<Access>,
+    /// Whether listing the bucket is enough, as in the test of a connection.
+    #[serde(default)]
+    may_be_missing: bool,
     /// The worker's egress policy, which replaces any value from the workflow.
     #[serde(default)]
     allowed: Vec<Network>,
@@ -68,10 +71,15 @@ fn read(params: &Value) -> Result<Params, String> {
 
 /// Checks for the file and returns the outputs.
 pub(super) async fn execute(params: &Value) -> Result<Outputs, Failure> {
-    let Params { path, unchanged_for_ms, s3, allowed } =
+    let Params { path, unchanged_for_ms, s3, may_be_missing, allowed } =
         read(params).map_err(Failure::permanent)?;
     let quiet = Duration::from_millis(unchanged_for_ms);
     match s3 {
+        Some(access) if may_be_missing => {
+            let found =
+                access.find(&path, Directories::UnlessBare, allowed, Proxies::of_task()).await;
+            found.map(|_| Outputs::new())
+        }
         Some(access) => check_bucket(&path, quiet, &access, allowed).await,
         None => check_disk(&path, quiet),
     }

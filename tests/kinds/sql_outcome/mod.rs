@@ -1,5 +1,6 @@
 //! The state of a `sql` task is true to the rows in its database, whatever fails.
 
+mod connection;
 mod copy;
 mod relay;
 mod rig;

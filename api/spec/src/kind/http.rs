@@ -7,9 +7,9 @@ use super::{Kind, Palette, Response, Runs, template, templates, tree};
 use crate::diagnostic::Code;
 use crate::document::Value;
 use crate::exposure::{Destination, Exposure, Sent};
-use crate::name;
-use crate::section::{Item, Reader};
+use crate::section::{Fields, Item, Reader};
 use crate::table::{Schema, key, keys, shape};
+use crate::{connection, name};
 
 /// Maximum number of redirects. More than this indicates a loop.
 const REDIRECTS_MAX: u32 = 20;
@@ -48,7 +48,7 @@ static HTTP: Schema = Schema {
     rules: shape! {
         /// An HTTP request.
         {
-            "required": ["url"],
+            "oneOf": [{"required": ["url"]}, {"required": ["connection"]}],
             "$defs": {
                 "texts": {
                     "type": "object", "propertyNames": {"$ref": "#/$defs/name"},
@@ -58,6 +58,8 @@ static HTTP: Schema = Schema {
         }
     },
     keys: keys! {
+        /// Named connection that supplies the base URL and the credentials.
+        "connection": {"$ref": "#/$defs/connection"},
         /// HTTP method.
         "method": {
             "enum": [
@@ -68,6 +70,8 @@ static HTTP: Schema = Schema {
         },
         /// URL of the request.
         "url" | "uri": {"type": "string", "pattern": "^(https?://|\\$\\{\\{)"},
+        /// Path to append to the URL of `connection`.
+        "path": {"type": "string", "pattern": "^(/|\\$\\{\\{)", "examples": ["/orders"]},
         /// Query parameters to add to the URL.
         "query" | "params" [FreeForm]: {"$ref": "#/$defs/texts"},
         /// Request headers.
@@ -182,8 +186,22 @@ fn read<'n>(
     };
     let get = |key| fields.get(key);
     put("method", get("method").and_then(|item| method(reader, item)));
-    let url = reader.need(&fields, "url", "for example: `url: https://example.com`");
-    put("url", url.and_then(|item| address(reader, item, index)).map(Json::from));
+    put(
+        "connection",
+        get("connection")
+            .and_then(|item| connection::keys::name(reader, item, index))
+            .map(Json::from),
+    );
+    if get("connection").is_some() {
+        put("path", path(reader, &fields, index).map(Json::from));
+    } else {
+        let url = reader.need(&fields, "url", "for example: `url: https://example.com`");
+        put("url", url.and_then(|item| address(reader, item, index)).map(Json::from));
+        if let Some(item) = get("path") {
+            let message = "`path` needs a `connection`; add the path to `url`".to_owned();
+            reader.bad_value(item, Code::Conflict, message);
+        }
+    }
     put("query", get("query").map(|item| templates(reader, item, index).into()));
     put("headers", get("headers").map(|item| headers(reader, item, index)));
     let bodies = ["body", "json", "form"].map(|key| get(key).map(|item| (key, item)));
@@ -199,6 +217,18 @@ fn read<'n>(
     }
     put("job", get("job").and_then(|item| job(reader, item, index, response)));
     params
+}
+
+/// Reads the path of a request that has a connection.
+fn path<'n>(reader: &mut Reader<'n>, fields: &Fields<'n, '_>, index: usize) -> Option<&'n str> {
+    if let Some(item) = fields.get("url") {
+        let message = "the URL comes from the connection; use `path: /...` to extend it".to_owned();
+        reader.bad_value(item, Code::Conflict, message);
+    }
+    let item = fields.get("path")?;
+    let text = template(reader, item, index)?;
+    connection::keys::check_relative(reader, item, text);
+    Some(text)
 }
 
 /// Reads a URL, which must be a template or use HTTP or HTTPS.

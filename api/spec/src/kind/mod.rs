@@ -26,6 +26,7 @@ use quorate_model::workflow::{Action, Definition, JobKind, SlotKind, TaskDefinit
 use serde_json::{Map, Value as Json, json};
 
 pub(crate) use self::docker::has_strict_script;
+pub(crate) use self::ssh::is_openssh_option;
 use crate::diagnostic::Code;
 use crate::document::Value;
 use crate::exposure::Exposure;

@@ -60,10 +60,10 @@ static SQL: Schema = Schema {
         "$defs": {"statement": {"type": "string", "pattern": "[^ \\t\\r\\n]"}},
     }),
     keys: keys! {
-        /// Name of the `env` or `secrets` entry that holds the database URL, or the URL itself if
-        /// it has no password.
+        /// Name of a connection, or of an `env` or `secrets` entry that holds the database URL. A URL
+        /// without a password also works.
         "connection" | "datasource" | "database" | "url": {
-            "type": "string", "pattern": "^[A-Za-z][ -~]{0,200}$",
+            "type": "string", "pattern": "^([A-Za-z][ -~]{0,200}|[A-Za-z0-9._ª-ￜ-]{1,128})$",
             "not": {"pattern": "://[^/]*:[^/]*@"},
             "examples": ["WAREHOUSE", "sqlite:/srv/sales.db"],
         },
@@ -109,7 +109,7 @@ fn read<'n>(
 ) -> Map<String, Json> {
     let mut params = Map::new();
     let Some(fields) = reader.fields(item.node, &item.path, &SQL) else { return params };
-    let help = "set it to the name of an `env` or `secrets` entry that holds the database URL";
+    let help = "set it to the name of a connection, or of a variable that holds the database URL";
     let mut dialect = None;
     if let Some(item) = reader.need(&fields, "connection", help) {
         let connection = connection(reader, item, index);

@@ -8,6 +8,7 @@ use serde_json::{Map, Value as Json, json};
 
 use super::docker::argument;
 use super::{Kind, Palette, Response, Runs, template};
+use crate::connection::keys::instead_of;
 use crate::diagnostic::Code;
 use crate::exposure::{Destination, Exposure, Sent};
 use crate::report::Path;
@@ -65,8 +66,12 @@ pub(super) static KIND: Kind = Kind {
 static SSH: Schema = Schema {
     what: "`ssh`",
     pointer: "/$defs/ssh",
-    rules: shape!({"required": ["host", "run"]}),
+    rules: shape!({
+        "required": ["run"], "oneOf": [{"required": ["host"]}, {"required": ["connection"]}],
+    }),
     keys: keys! {
+        /// Named connection that supplies the host, the user and the key.
+        "connection": {"$ref": "#/$defs/connection"},
         /// Host name, address, or alias from the SSH configuration.
         "host": {"type": "string", "examples": ["etl.example.com"]},
         /// Port of the SSH server.
@@ -123,7 +128,9 @@ fn read<'n>(
         params.extend(value.map(|value| (key.to_owned(), value)));
     };
     let get = |key| fields.get(key);
-    let host = reader.need(&fields, "host", "for example: `host: etl.example.com`");
+    put("connection", instead_of(reader, &fields, &["host", "port"], index).map(Json::from));
+    let help = "for example: `host: etl.example.com`";
+    let host = if get("connection").is_some() { None } else { reader.need(&fields, "host", help) };
     for (key, item) in [("host", host), ("user", get("user")), ("config", get("config"))] {
         put(key, item.and_then(|item| argument(reader, item, Role::Shell(index))).map(Json::from));
     }
@@ -135,6 +142,13 @@ fn read<'n>(
     put("options", get("options").map(|item| options(reader, item, index)));
     put("disconnect_seconds", get("disconnect_timeout").and_then(|item| seconds(reader, item)));
     params
+}
+
+/// Whether a connection may pass an option of this name to OpenSSH.
+pub(crate) fn is_openssh_option(name: &str) -> bool {
+    name.starts_with(|first: char| first.is_ascii_uppercase())
+        && name.bytes().all(|byte| byte.is_ascii_alphanumeric())
+        && !RESERVED.iter().any(|reserved| reserved.eq_ignore_ascii_case(name))
 }
 
 fn port<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> Option<Json> {

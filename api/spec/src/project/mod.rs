@@ -5,6 +5,7 @@
 //! reads no files itself: it gets their contents through [`ProjectFiles`].
 
 mod classify;
+pub(crate) mod connection;
 mod mention;
 pub(crate) mod settings;
 

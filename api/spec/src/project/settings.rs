@@ -70,6 +70,13 @@ pub(crate) static PROJECT: Schema = Schema {
             "type": "object", "maxProperties": 10000,
             "additionalProperties": {"$ref": "#/$defs/environment"},
         },
+        /// Connections by name. A string sets `url`.
+        "connections": {
+            "type": "object", "maxProperties": 10000,
+            "additionalProperties": {
+                "anyOf": [{"type": "string"}, {"$ref": "#/$defs/named_connection"}],
+            },
+        },
         /// Notification channels by name.
         "channels": {"type": "object", "additionalProperties": {"$ref": "#/$defs/channel"}},
     },
@@ -169,6 +176,8 @@ pub struct Project {
     pub variables: BTreeMap<Name, serde_json::Value>,
     /// Named environments.
     pub environments: BTreeMap<Name, Environment>,
+    /// Named connections, without credentials.
+    pub connections: BTreeMap<Name, quorate_model::Connection>,
     /// Notification channels.
     pub channels: BTreeMap<Name, Channel>,
     /// Warnings and notes, in source order.
@@ -234,6 +243,13 @@ pub(crate) fn read<'n>(reader: &mut Reader<'n>, root: &'n Node<'n>) -> Option<Pr
             SETTINGS_MAX,
             name::any,
             environment,
+        ),
+        connections: named(
+            reader,
+            fields.get("connections"),
+            SETTINGS_MAX,
+            name::any,
+            super::connection::read,
         ),
         channels: named(reader, fields.get("channels"), CHANNELS_MAX, name::any, channel),
         warnings: Vec::new(),

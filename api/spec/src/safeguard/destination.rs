@@ -4,11 +4,12 @@ use std::collections::BTreeMap;
 
 use quorate_expression::{is_template, secrets, words};
 use quorate_model::Settings;
+use quorate_model::plan::{CONNECTION, connection_names};
 use quorate_model::workflow::{Action, Definition, ParamKind, TaskDefinition, Term};
 use serde_json::Value;
 
 use super::inputs::{Tracer, is_web_url, origin};
-use super::{INHERITED_ENV, WHOLE_ENV};
+use super::{INHERITED_ENV, Surroundings, WHOLE_ENV};
 use crate::exposure::{Destination, Exposure, Sent, strings_at};
 
 /// The endings of environment variables that tell a program where to connect.
@@ -97,7 +98,10 @@ fn work_of(task: &TaskDefinition) -> Vec<(&str, Value)> {
         Some((kind.as_str(), params.value()))
     });
     sensors
-        .filter(|(kind, params)| *kind != "file" || params.get(crate::s3::PARAM).is_some())
+        .filter(|(kind, params)| {
+            *kind != "file"
+                || [crate::s3::PARAM, CONNECTION].iter().any(|key| params.get(key).is_some())
+        })
         .collect()
 }
 
@@ -113,7 +117,11 @@ fn trace_params<'v>(
         match *destination {
             Destination::Value(path) => texts.extend(strings_at(params, path)),
             Destination::Url(path) => {
-                texts.extend(strings_at(params, path).into_iter().map(origin))
+                // A path cannot change the host of a connection.
+                let is_path = |url: &str| url.starts_with('/') && params.get(CONNECTION).is_some();
+                texts.extend(
+                    strings_at(params, path).into_iter().filter(|url| !is_path(url)).map(origin),
+                );
             }
             Destination::Connection(path) => connections.extend(strings_at(params, path)),
             Destination::Variables(path) => {
@@ -130,14 +138,42 @@ fn trace_params<'v>(
     connections
 }
 
-/// Traces the destinations of a task that has a secret.
+/// Traces the choice of named connections. Returns whether the task may have one.
+fn trace_connections(
+    tracer: &mut Tracer<'_>,
+    definition: &Definition,
+    (at, task): (u32, &TaskDefinition),
+    env: &Env<'_>,
+    around: &dyn Surroundings,
+) -> bool {
+    let mut is_found = false;
+    for name in connection_names(task) {
+        let overrides = env.get(name.as_str()).map_or(&[][..], Vec::as_slice);
+        let is_variable = overrides.iter().any(|one| one.selector.is_none());
+        if task.connections.is_none() && (is_variable || !around.has_connection(definition, &name))
+        {
+            continue;
+        }
+        is_found = true;
+        tracer.template(at, &name);
+        tracer.input(at, &format!("{INHERITED_ENV}.{name}"));
+        for text in overrides.iter().flat_map(|one| one.selector.into_iter().chain([one.text])) {
+            tracer.template(at, text);
+        }
+    }
+    is_found
+}
+
+/// Traces the destinations of a task that has a secret or a named connection.
 pub(super) fn trace(
     tracer: &mut Tracer<'_>,
     definition: &Definition,
     (at, task): (u32, &TaskDefinition),
     stored: &Settings,
+    around: &dyn Surroundings,
 ) {
     let env = environment(definition, task, stored);
+    let has_connection = trace_connections(tracer, definition, (at, task), &env, around);
     for (kind, params) in work_of(task) {
         let exposure = Exposure::of(kind);
         let is_read = |name: &str| match exposure.env {
@@ -148,7 +184,8 @@ pub(super) fn trace(
         let values = values.flat_map(|(name, all)| all.iter().map(move |one| (*name, *one)));
         let with_secret: Vec<_> =
             values.clone().filter(|(_, one)| has_secret(definition, one.text)).collect();
-        let is_in_params = holds_secret(definition, &params);
+        let has_own_secret = holds_secret(definition, &params) || !with_secret.is_empty();
+        let is_in_params = has_connection || holds_secret(definition, &params);
         if !is_in_params && with_secret.is_empty() {
             continue;
         }
@@ -157,7 +194,8 @@ pub(super) fn trace(
         let connections = trace_params(tracer, at, destinations, &params);
         tracer.input(at, INHERITED_ENV);
         // A template can name any variable.
-        let names_any = connections.iter().any(|text| is_template(text) && !text.contains("://"));
+        let names_any = has_own_secret
+            && connections.iter().any(|text| is_template(text) && !text.contains("://"));
         if names_any {
             tracer.input(at, WHOLE_ENV);
         } else {

@@ -49,6 +49,10 @@ pub trait Surroundings {
     fn environments(&self) -> Settings;
     /// Returns the cluster's variables.
     fn variables(&self) -> Settings;
+    /// Whether a workflow sees a connection of this name, or any connection if it is a template.
+    fn has_connection(&self, _definition: &Definition, _name: &str) -> bool {
+        false
+    }
     /// Whether the caller may respond to an approval.
     fn may_answer(&self, approval: &Approval) -> bool;
     /// Whether the caller may edit a workflow, and therefore decides where its secrets go.
@@ -204,7 +208,7 @@ impl<'a> Analysis<'a> {
             if let Action::Workflow(call) = &task.action {
                 tracer.call(at, call, &self.ask(Question::Destinations, call, depth));
             } else if !is_editable {
-                destination::trace(&mut tracer, definition, (at, task), &stored);
+                destination::trace(&mut tracer, definition, (at, task), &stored, self.around);
             }
         }
         tracer.finish()
@@ -335,7 +339,7 @@ fn warn(reader: &mut Reader<'_>, definition: &Definition, templates: &[Template<
     }
     let analysis = Analysis::new(&Offline);
     let mut found = Vec::new();
-    if definition.source.contains("secret") {
+    if definition.source.contains("secret") || definition.source.contains("connection") {
         let uses = analysis.destinations(definition, false).into_iter();
         found.extend(uses.map(|one| (one.input, "where a secret is sent")));
     }

@@ -47,6 +47,7 @@ pub(super) static PROJECT: &[&Schema] = &[
     &settings::CALENDAR,
     &settings::ENVIRONMENT,
     &settings::CHANNEL,
+    &crate::project::connection::CONNECTION,
 ];
 
 pub(super) static TEMPLATE: &[&Schema] = &[&uses::file::TEMPLATE, &uses::file::HOOKS];

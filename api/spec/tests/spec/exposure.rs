@@ -23,6 +23,10 @@ impl Surroundings for Operator {
         Settings::default()
     }
 
+    fn has_connection(&self, _: &Definition, name: &str) -> bool {
+        name != "missing"
+    }
+
     fn may_answer(&self, _: &Approval) -> bool {
         false
     }
@@ -72,4 +76,26 @@ fn both_connections_of_a_copy_are_protected() {
          to: {connection: '${{ vars.b }}', table: '${{ vars.free }}'}}",
     );
     assert_eq!(protected_variables(&definition), ["vars.a", "vars.b"]);
+}
+
+#[test]
+fn named_connection_is_protected_like_a_secret() {
+    for (task, expected) in [
+        ("http: {connection: '<a>', path: '/<b>', job: {poll: '/<b>', done: 'true'}}", "vars.a"),
+        ("http: {connection: api}, env: {https_proxy: '<a>', DAY: '<b>'}", "vars.a"),
+        ("http: {connection: api}, env: {api: '<a>'}", "vars.a"),
+        ("ssh: {connection: edge, run: a, options: {ProxyJump: '<a>'}}", "vars.a"),
+        ("sql: {connection: '<a>', query: select 1}, env: {DAY: '<b>'}", "vars.a"),
+        ("sql: {connection: dw, query: select 1}, env: {PGHOST: '<a>'}", "vars.a"),
+        ("sql: {connection: missing, query: select 1}, env: {PGHOST: '<a>'}", ""),
+        ("sql: {connection: dw, query: select 1}, env: {dw: '<a>'}", ""),
+        ("sql: {connection: 'sqlite:<a>', query: select 1}", ""),
+        ("run: a, connections: {DB: '<a>'}, env: {DAY: '<b>'}", "vars.a"),
+        ("run: a, connections: dw, env: {DW_HOST: '<a>'}", "vars.a"),
+        ("wait: {any: [{file: /a}, {file: {connection: '<a>', path: '/<b>'}}]}", "vars.a"),
+    ] {
+        let task = task.replace('<', "${{ vars.").replace('>', " }}");
+        let parsed = quorate_spec::parse(&format!("tasks: [{{id: a, {task}}}]"), Some("w"));
+        assert_eq!(protected_variables(&parsed.unwrap().definition).concat(), expected, "{task}");
+    }
 }

@@ -8,6 +8,7 @@ pub(crate) mod backfill;
 pub(crate) mod bulk;
 pub(crate) mod channel;
 pub(crate) mod cluster;
+pub(crate) mod connection;
 pub(crate) mod dependency;
 pub(crate) mod docs;
 pub(crate) mod editor;

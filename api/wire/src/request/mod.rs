@@ -8,6 +8,7 @@
 mod account;
 mod admin;
 mod bulk;
+mod connection;
 mod deploy;
 mod namespace;
 mod repair;
@@ -31,6 +32,7 @@ pub use admin::{
     SecretValue, TransferLeadershipRequest, UpdateWorkflowRequest,
 };
 pub use bulk::{BULK_RUNS_MAX, BulkCancelOptions, BulkRequest, BulkRetryOptions};
+pub use connection::{ConnectionAccess, TestConnectionRequest};
 pub use deploy::{
     BULK_WORKFLOWS_MAX, BundlePatch, GetWorkflowsRequest, NextVersion, PatchFile,
     PutWorkflowsRequest,

@@ -14,6 +14,7 @@ mod change;
 mod channel;
 mod child;
 mod cluster;
+mod connection;
 mod copies;
 mod date;
 mod dependency_map;
@@ -61,6 +62,7 @@ pub use child::{ChildView, ParentView};
 pub use cluster::{
     ClusterView, HistoryDamageView, JoinedView, MemberView, SecretKeyView, VersionView,
 };
+pub use connection::{Connection, ConnectionView};
 pub use copies::CopiesView;
 pub use date::{DateRunView, DateTaskView, DateView, DayDatesView, StaleInputView};
 pub use dependency_map::{DependencyMapView, DependencyView, LatestRunView, MappedWorkflowView};

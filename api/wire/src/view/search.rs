@@ -29,6 +29,8 @@ pub enum SearchKind {
     Calendar,
     /// A notification channel.
     Channel,
+    /// A connection.
+    Connection,
 }
 
 /// A search result.

@@ -19,7 +19,7 @@ pub struct SettingView<T> {
     /// The setting's content.
     #[serde(flatten)]
     pub content: T,
-    /// Workflows that may use the setting. Absent means all. Only a secret can be limited.
+    /// Workflows that may use a secret or a connection. Absent means all.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub workflows: Vec<WorkflowPattern>,
     /// Version, starting at 1 and incremented by every change.
@@ -60,7 +60,8 @@ impl Content for Variable {
             | SettingValue::EnvironmentWithSetup { .. }
             | SettingValue::Secret(_)
             | SettingValue::Channel(_)
-            | SettingValue::Calendar(_) => None,
+            | SettingValue::Calendar(_)
+            | SettingValue::Connection(_) => None,
         }
     }
 }
@@ -121,7 +122,8 @@ impl Content for Secret {
             | SettingValue::Environment(_)
             | SettingValue::EnvironmentWithSetup { .. }
             | SettingValue::Channel(_)
-            | SettingValue::Calendar(_) => None,
+            | SettingValue::Calendar(_)
+            | SettingValue::Connection(_) => None,
         }
     }
 }
@@ -153,7 +155,8 @@ impl Content for Calendar {
             | SettingValue::Environment(_)
             | SettingValue::EnvironmentWithSetup { .. }
             | SettingValue::Secret(_)
-            | SettingValue::Channel(_) => None,
+            | SettingValue::Channel(_)
+            | SettingValue::Connection(_) => None,
         }
     }
 }

@@ -329,6 +329,9 @@ pub struct TaskDefinitionView {
     pub environment: Option<String>,
     /// Environment variables, applied in addition to the workflow's.
     pub env: BTreeMap<String, String>,
+    /// Connections that the task gets as environment variables, by prefix.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub connections: BTreeMap<String, String>,
     /// Delay between becoming ready and starting, in milliseconds.
     #[serde(default)]
     pub delay_ms: u64,
@@ -411,6 +414,7 @@ impl TaskDefinitionView {
             past,
             has_strict_script: _,
             has_new_action: _,
+            connections,
         } = task;
         let (timeout, timeout_ms) = text_and_ms(*timeout);
         let name = |&need: &u32| workflow.tasks.get(need as usize).map(|need| need.id.clone());
@@ -429,6 +433,7 @@ impl TaskDefinitionView {
             trigger_rule: *trigger_rule,
             environment: environment.clone(),
             env: env.clone(),
+            connections: connections.as_ref().map(|it| it.variables.clone()).unwrap_or_default(),
             delay_ms: delay.0,
             retry: retry.clone().into(),
             on_lost: *on_lost,

@@ -50,7 +50,8 @@ impl State {
             | SettingValue::Environment(_)
             | SettingValue::EnvironmentWithSetup { .. }
             | SettingValue::Secret(_)
-            | SettingValue::Calendar(_) => false,
+            | SettingValue::Calendar(_)
+            | SettingValue::Connection(_) => false,
         };
         let subscribers =
             namespace.entries(channels).filter(|(_, channel)| is_subscribed(&channel.value));

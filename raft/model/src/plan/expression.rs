@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 use super::parse_cache::ParseCache;
 use super::render_pass::{ParamPath, RenderPass};
 use super::variable::{Variables, run_overrides};
-use super::{take_up_to, wait};
+use super::{connection, take_up_to, wait};
 use crate::format::Since;
 use crate::state::State;
 use crate::types::id::{Json, Name, RunId, TaskId, UnixMs};
@@ -63,7 +63,7 @@ pub(super) enum Unrendered {
 impl Unrendered {
     /// Returns `None` if the worker can use the definition as it is. Evaluates no template.
     pub(super) fn of(state: &State, id: TaskId) -> Option<Self> {
-        let TaskScope { definition, task, item, .. } = TaskScope::of(state, id)?;
+        let TaskScope { run, definition, task, item, .. } = TaskScope::of(state, id)?;
         match &task.action {
             Action::Work { params, .. } => {
                 let mut texts = definition.env.values().chain(task.env.values());
@@ -72,7 +72,8 @@ impl Unrendered {
                     || definition.environment.is_some()
                     || task.environment.is_some()
                     || texts.any(|text| is_template(text))
-                    || may_have_template(params.as_str());
+                    || may_have_template(params.as_str())
+                    || connection::is_used(state, &run.workflow, task);
                 is_needed.then_some(Self::Work)
             }
             Action::Wait(condition) => wait::sensor_params(state, id, condition).map(Self::Looks),
@@ -111,7 +112,9 @@ impl Rendering {
         if let (Some(params), Some(response)) = (params.as_object_mut(), response) {
             params.insert(RESPONSE.to_owned(), response);
         }
-        Ok(Some(Rendered { params: Json::new(&params), env, secrets: pass.secrets, setup }))
+        let connections = Since(connection::pin(state, &scope, &mut pass, (kind, &params), &env)?);
+        let (params, secrets) = (Json::new(&params), pass.secrets);
+        Ok(Some(Rendered { params, env, secrets, setup, connections }))
     }
 
     /// Renders a string in the context of a task.

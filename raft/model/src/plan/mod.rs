@@ -6,6 +6,7 @@ mod backfill;
 mod bundle;
 mod carry_over;
 mod child;
+mod connection;
 mod dates;
 mod decision;
 mod draft;
@@ -32,6 +33,10 @@ pub use all_of::CompletedDate;
 pub use backfill::{DueBackfill, Step, dependent_workflows, due_backfills, steps};
 pub use bundle::unused_bundles;
 pub use carry_over::carry_over;
+pub use connection::{
+    CONNECTION, ConnectionPlace, Service, connection_names, connection_places,
+    connection_places_of, connections_named_by, may_use_connection, with_current_credentials,
+};
 pub use dates::{DateSource, Dates, MemoryDates, PREVIOUS, window_ranges};
 pub use decision::{DECISIONS_MAX, decisions};
 pub use draft::Draft;

@@ -153,7 +153,8 @@ fn is_wait(state: &State, task: TaskId) -> bool {
 pub(super) fn bytes(rendered: &Rendered) -> u64 {
     let env = rendered.env.iter().map(|(name, value)| name.len() + value.len());
     let setup = rendered.setup.as_deref().map_or(0, str::len);
-    (rendered.params.as_str().len() + env.sum::<usize>() + setup) as u64
+    let connections = rendered.connections.as_ref().map_or(0, |all| all.bytes());
+    (rendered.params.as_str().len() + env.sum::<usize>() + setup + connections) as u64
 }
 
 /// Whether a task leaves capacity for a second like it. Always true on a worker too small for two.

@@ -128,6 +128,7 @@ pub(super) fn check_call(
     called: &Name,
     definition: &Definition,
 ) -> Result<(), String> {
+    super::connection::check_call(state, caller, called, definition)?;
     let secrets = state.settings(SettingKind::Secret);
     let gained = definition
         .namespace

@@ -53,7 +53,8 @@ impl Lookup for Variables {
             | SettingValue::EnvironmentWithSetup { .. }
             | SettingValue::Secret(_)
             | SettingValue::Channel(_)
-            | SettingValue::Calendar(_) => None,
+            | SettingValue::Calendar(_)
+            | SettingValue::Connection(_) => None,
         }
     }
 }

@@ -12,7 +12,6 @@ use crate::types::id::{Attempt, LogIndex, Name, RunId, TaskId, UnixMs};
 use crate::types::job::SlotKind;
 use crate::types::run::{Run, RunStatus};
 use crate::types::schedule::ScheduleId;
-use crate::types::setting::SettingKind;
 use crate::types::task::{
     AttemptRecord, ManualAction, Outcome, RunningAttempt, Task, TaskEnd, TaskStatus, UpstreamCounts,
 };
@@ -196,9 +195,8 @@ impl State {
 
     /// One key decrypts every secret.
     fn check_secrets(&self) -> Result<(), String> {
-        let (secrets, key) = (self.settings(SettingKind::Secret), self.secret_key());
-        let differs = |name: &&Name| self.secret(name.as_str()).map(|sealed| sealed.key) != key;
-        match secrets.keys().find(differs) {
+        let key = self.secret_key();
+        match self.sealed_settings().find(|(_, it)| Some(it.key) != key).map(|(name, _)| name) {
             Some(name) => Err(format!("secret {name} uses a different key from the other secrets")),
             None => Ok(()),
         }

@@ -22,7 +22,8 @@ impl State {
             | SettingValue::Environment(_)
             | SettingValue::EnvironmentWithSetup { .. }
             | SettingValue::Secret(_)
-            | SettingValue::Calendar(_) => None,
+            | SettingValue::Calendar(_)
+            | SettingValue::Connection(_) => None,
         }
     }
 
@@ -101,15 +102,22 @@ impl State {
             | SettingValue::Environment(_)
             | SettingValue::EnvironmentWithSetup { .. }
             | SettingValue::Channel(_)
-            | SettingValue::Calendar(_) => None,
+            | SettingValue::Calendar(_)
+            | SettingValue::Connection(_) => None,
         }
     }
 
     /// Returns the key that all secrets use, or `None` if there are no secrets.
     #[must_use]
     pub fn secret_key(&self) -> Option<KeyId> {
-        let (name, _) = self.settings.get(&SettingKind::Secret)?.first_key_value()?;
-        self.secret(name.as_str()).map(|sealed| sealed.key)
+        self.sealed_settings().next().map(|(_, sealed)| sealed.key)
+    }
+
+    /// The secrets, and the credentials of the connections.
+    pub(crate) fn sealed_settings(&self) -> impl Iterator<Item = (&Name, &Sealed)> {
+        let kinds = [SettingKind::Secret, SettingKind::Connection].into_iter();
+        let all = kinds.filter_map(|kind| self.settings.get(&kind)).flat_map(|all| all.iter());
+        all.filter_map(|(name, setting)| Some((name, setting.value.sealed()?)))
     }
 
     /// All settings of a kind.

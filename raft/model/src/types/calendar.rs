@@ -48,6 +48,7 @@ pub fn calendar<'s>(calendars: &'s Settings, name: &str) -> Option<&'s Calendar>
         | SettingValue::Environment(_)
         | SettingValue::EnvironmentWithSetup { .. }
         | SettingValue::Secret(_)
-        | SettingValue::Channel(_) => None,
+        | SettingValue::Channel(_)
+        | SettingValue::Connection(_) => None,
     }
 }

@@ -22,6 +22,7 @@ pub(crate) mod checkpoint;
 pub(crate) mod checksum;
 pub(crate) mod child;
 pub(crate) mod concurrency;
+pub(crate) mod connection;
 pub(crate) mod date;
 pub(crate) mod date_record;
 pub(crate) mod effect;

@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::format::Since;
 use crate::types::alert_outbox::{CHANNELS_MAX, Channel};
 use crate::types::calendar::Calendar;
+use crate::types::connection::Connection;
 use crate::types::id::{Json, Name};
 use crate::types::namespace::{Audience, Namespace};
 use crate::types::secret::Sealed;
@@ -35,6 +36,8 @@ pub enum SettingKind {
     Channel,
     /// See [`SettingValue::Calendar`].
     Calendar,
+    /// See [`SettingValue::Connection`].
+    Connection,
 }
 
 impl SettingKind {
@@ -42,7 +45,11 @@ impl SettingKind {
     #[must_use]
     pub fn count_max(self) -> usize {
         match self {
-            Self::Variable | Self::Environment | Self::Secret | Self::Calendar => SETTINGS_MAX,
+            Self::Variable
+            | Self::Environment
+            | Self::Secret
+            | Self::Calendar
+            | Self::Connection => SETTINGS_MAX,
             Self::Channel => CHANNELS_MAX,
         }
     }
@@ -57,6 +64,7 @@ impl fmt::Display for SettingKind {
             Self::Secret => "secret",
             Self::Channel => "channel",
             Self::Calendar => "calendar",
+            Self::Connection => "connection",
         })
     }
 }
@@ -82,6 +90,9 @@ pub enum SettingValue {
         #[serde(serialize_with = "crate::format::since::<2, _, _>")]
         setup: String,
     },
+    /// A named database or service.
+    #[serde(serialize_with = "crate::format::since::<3, _, _>")]
+    Connection(Box<Connection>),
 }
 
 impl SettingValue {
@@ -99,7 +110,11 @@ impl SettingValue {
     pub fn env(&self) -> Option<&BTreeMap<String, String>> {
         match self {
             Self::Environment(env) | Self::EnvironmentWithSetup { env, .. } => Some(env),
-            Self::Variable(_) | Self::Secret(_) | Self::Channel(_) | Self::Calendar(_) => None,
+            Self::Variable(_)
+            | Self::Secret(_)
+            | Self::Channel(_)
+            | Self::Calendar(_)
+            | Self::Connection(_) => None,
         }
     }
 
@@ -108,6 +123,31 @@ impl SettingValue {
     pub fn setup(&self) -> Option<&str> {
         let Self::EnvironmentWithSetup { setup, .. } = self else { return None };
         Some(setup)
+    }
+
+    /// Returns the connection, if this is one.
+    #[must_use]
+    pub fn connection(&self) -> Option<&Connection> {
+        let Self::Connection(connection) = self else { return None };
+        Some(connection)
+    }
+
+    /// Returns the encrypted part of a secret or a connection.
+    #[must_use]
+    pub fn sealed(&self) -> Option<&Sealed> {
+        if let Self::Secret(sealed) = self {
+            Some(sealed)
+        } else {
+            self.connection()?.sealed.as_ref()
+        }
+    }
+
+    pub(crate) fn sealed_mut(&mut self) -> Option<&mut Sealed> {
+        if let Self::Secret(sealed) = self {
+            return Some(sealed);
+        }
+        let Self::Connection(connection) = self else { return None };
+        connection.sealed.as_mut()
     }
 
     /// Returns the kind of setting.
@@ -119,6 +159,7 @@ impl SettingValue {
             Self::Secret(_) => SettingKind::Secret,
             Self::Channel(_) => SettingKind::Channel,
             Self::Calendar(_) => SettingKind::Calendar,
+            Self::Connection(_) => SettingKind::Connection,
         }
     }
 
@@ -128,6 +169,7 @@ impl SettingValue {
             Self::Variable(value) => value.as_str().len(),
             Self::Secret(sealed) => sealed.body.len(),
             Self::Calendar(calendar) => calendar.bytes(),
+            Self::Connection(connection) => connection.bytes(),
             Self::Environment(env)
             | Self::EnvironmentWithSetup { env, .. }
             | Self::Channel(Channel { options: env, .. }) => {
@@ -147,7 +189,7 @@ pub struct Setting {
     pub version: u32,
     /// When the setting was last changed.
     pub changed: LogStamp,
-    /// The workflows that may use a secret. Empty means all, and other kinds are always empty.
+    /// The workflows that may use a secret or a connection. Empty means all.
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     pub workflows: Since<2, Vec<WorkflowPattern>>,
     /// The other namespaces whose workflows may use the setting.

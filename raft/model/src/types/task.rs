@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::format::Since;
 use crate::types::checksum::AttemptFiles;
 use crate::types::child::Child;
+use crate::types::connection::AttemptConnections;
 use crate::types::id::{
     Attempt, DurationMs, Epoch, FencingToken, Json, LogIndex, UnixMs, WorkerId,
 };
@@ -414,6 +415,9 @@ pub struct Rendered {
     /// The setup scripts of the selected environments: the workflow's, then the task's.
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     pub setup: Since<2, Option<String>>,
+    /// The named connections, which the leader expands in the start order.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub connections: Since<3, Option<Box<AttemptConnections>>>,
 }
 
 /// The reason for stopping a running attempt.

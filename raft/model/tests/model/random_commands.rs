@@ -477,7 +477,11 @@ impl RandomCommands {
             let wrapped =
                 secrets.iter().map(|(name, found)| (name.clone(), (found.changed.index, vec![])));
             let wrapped = wrapped.skip(usize::from(self.rng.percent(30))).collect();
-            return Command::RewrapSecrets(RewrapSecrets { key, wrapped });
+            return Command::RewrapSecrets(RewrapSecrets {
+                key,
+                wrapped,
+                connections: Since::default(),
+            });
         }
         if self.rng.percent(40) {
             return Command::DeleteSetting(DeleteSetting { kind, name, expected });
@@ -486,6 +490,7 @@ impl RandomCommands {
             SettingKind::Variable => SettingValue::Variable(Json::new(&json!(self.small()))),
             SettingKind::Environment => SettingValue::Environment([].into()),
             SettingKind::Calendar => SettingValue::Calendar(Calendar::default()),
+            SettingKind::Connection => SettingValue::Connection(Box::default()),
             SettingKind::Secret => {
                 SettingValue::Secret(Sealed { key, wrapped: Vec::new(), body: Vec::new() })
             }

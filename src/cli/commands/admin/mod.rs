@@ -5,6 +5,7 @@ pub(crate) mod audit;
 pub(crate) mod channel;
 pub mod cluster;
 pub(crate) mod config;
+pub(crate) mod connection;
 pub(crate) mod health;
 pub(crate) mod login;
 mod login_oidc;

@@ -89,6 +89,7 @@ async fn show(client: &Client, kind: Kind, name: &str, output: &OutputArgs) -> a
         Kind::Schedules => print(output, &client.schedule(&name.parse()?).await?),
         Kind::Backfills => print(output, &client.get_backfill(name.parse()?).await?),
         Kind::Pools => print(output, &client.pool(name).await?),
+        Kind::Connections => print(output, &client.connection(name).await?),
         Kind::Channels => print(output, &client.channel(name).await?),
         Kind::Variables => print(output, &client.setting::<Variable>(name).await?),
         Kind::Environments => print(output, &client.setting::<EnvironmentDefinition>(name).await?),

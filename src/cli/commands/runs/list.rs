@@ -139,6 +139,9 @@ pub(crate) enum Kind {
     /// Secrets, without their values
     #[value(alias = "secret")]
     Secrets,
+    /// Connections, without their credentials
+    #[value(alias = "connection")]
+    Connections,
     /// Calendars for schedules
     #[value(alias = "calendar")]
     Calendars,
@@ -193,6 +196,7 @@ pub(crate) async fn ls(global: &Global, args: LsArgs) -> anyhow::Result<Exit> {
         Kind::Tokens => whole(client, &args, async || client.tokens().await).await,
         Kind::Pools => whole(client, &args, async || client.pools().await).await,
         Kind::Channels => whole(client, &args, async || client.channels().await).await,
+        Kind::Connections => whole(client, &args, async || client.connections().await).await,
         Kind::Nodes => whole(client, &args, async || client.members().await).await,
         Kind::Variables => settings::<Variable>(client, &args).await,
         Kind::Environments => settings::<EnvironmentDefinition>(client, &args).await,

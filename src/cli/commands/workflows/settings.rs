@@ -10,11 +10,13 @@ use anyhow::Context as _;
 use quorate_api::channel::Kind;
 use quorate_api::client::{Client, Error};
 use quorate_api::diff::Change;
+use quorate_api::request::ConnectionAccess;
 use quorate_api::spec::project::{self, PROJECT_FILE, Project};
 use quorate_api::spec::{Code, Diagnostic, Severity, parse_duration};
 use quorate_api::time::Span;
-use quorate_api::view::{Calendar, Channel, EnvironmentDefinition, Variable};
-use quorate_model::{AlertKind, DurationMs, Name, Settings};
+use quorate_api::view::{Calendar, Channel, Connection, EnvironmentDefinition, Variable};
+use quorate_model::workflow::Definition;
+use quorate_model::{AlertKind, DurationMs, Name, Settings, plan};
 use serde::Serialize;
 use serde_json::Value;
 
@@ -34,6 +36,7 @@ enum Setting {
     Calendar(Calendar),
     Variable(Value),
     Environment(EnvironmentDefinition),
+    Connection(Connection),
     Channel {
         kind: String,
         options: BTreeMap<String, String>,
@@ -49,6 +52,7 @@ impl Setting {
             Self::Calendar(_) => "calendar",
             Self::Variable(_) => "variable",
             Self::Environment(_) => "environment",
+            Self::Connection(_) => "connection",
             Self::Channel { .. } => "channel",
         }
     }
@@ -76,6 +80,9 @@ impl Setting {
             Self::Environment(_) => {
                 client.setting(name).await.map(|found| Self::Environment(found.content))
             }
+            Self::Connection(_) => {
+                client.setting(name).await.map(|found| Self::Connection(found.content))
+            }
             Self::Channel { .. } => client.channel(name).await.map(|found| {
                 let found = found.channel.content;
                 let every = Span(DurationMs(found.every_ms)).to_string();
@@ -99,6 +106,10 @@ impl Setting {
             Self::Environment(environment) => {
                 client.put_environment_definition(name, environment, None).await.map(|_| true)
             }
+            Self::Connection(connection) => client
+                .put_connection(name, connection, &ConnectionAccess::default())
+                .await
+                .map(|_| true),
             Self::Channel { kind, options, when, every } => {
                 let put = client.put_channel(name, kind, options, Some(when), Some(every)).await;
                 put.map(|put| put.changed)
@@ -189,6 +200,37 @@ impl Declarations {
         if is_valid { Ok((count, found)) } else { Err(found) }
     }
 
+    /// Keeps the connections that a local run needs. A variable in `env` overrides the connection of
+    /// the same name, as the variable of a task does.
+    pub fn override_connections(
+        &mut self,
+        definition: &Definition,
+        env: &BTreeMap<String, String>,
+    ) {
+        let is_connection = |found: &Declaration| matches!(found.setting, Setting::Connection(_));
+        let named = plan::connections_named_by(definition, &Settings::default());
+        let is_needed = |name: &str| {
+            !env.contains_key(name)
+                && named.iter().any(|it| it == name || quorate_expression::is_template(it))
+        };
+        self.0.retain(|found| !is_connection(found) || is_needed(found.name.as_str()));
+        // A `sql` task reads the variable itself.
+        let tasks = definition.tasks.iter().filter(|task| task.connections.is_some());
+        self.0.extend(tasks.flat_map(plan::connection_names).filter_map(|name| {
+            let connection = Connection { url: env.get(&name)?.clone(), ..Connection::default() };
+            let (name, setting) = (name.parse().ok()?, Setting::Connection(connection));
+            Some(Declaration { name, setting, file: String::new() })
+        }));
+    }
+
+    /// Returns the secrets that the declared connections name.
+    pub fn connection_secrets(&self) -> impl Iterator<Item = String> {
+        self.0.iter().filter_map(|Declaration { setting, .. }| {
+            let Setting::Connection(connection) = setting else { return None };
+            connection.secret.clone()
+        })
+    }
+
     /// Returns the declared calendars.
     pub(crate) fn calendars(&self) -> Settings {
         let calendars = self.0.iter().filter_map(|Declaration { name, setting, .. }| {
@@ -267,7 +309,9 @@ impl Declarations {
 }
 
 fn settings_of(project: Project) -> Vec<(Name, Setting)> {
-    let Project { pools, calendars, variables, environments, channels, .. } = project;
+    let Project { pools, calendars, variables, environments, connections, channels, .. } = project;
+    let connections =
+        connections.iter().map(|(name, found)| (name.clone(), Setting::Connection(found.into())));
     let pools = pools.into_iter().map(|(name, slots)| (name, Setting::Pool(slots)));
     let calendars = calendars.into_iter().map(|(name, days)| {
         let quorate_model::Calendar { include, exclude, shift } = days;
@@ -284,7 +328,13 @@ fn settings_of(project: Project) -> Vec<(Name, Setting)> {
         let every = Span(every).to_string();
         (name, Setting::Channel { kind: found.kind, options: found.options, when, every })
     });
-    pools.chain(calendars).chain(variables).chain(environments).chain(channels).collect()
+    pools
+        .chain(calendars)
+        .chain(variables)
+        .chain(environments)
+        .chain(connections)
+        .chain(channels)
+        .collect()
 }
 
 /// Lists the fields that differ. Unlike in a workflow, an empty value differs from a missing one.

@@ -7,8 +7,8 @@ use quorate_model::format::Since;
 use quorate_model::plan::stored_secret;
 use quorate_model::workflow::{Action, OnMasterLoss};
 use quorate_model::{
-    Effect, Epoch, FormatVersion, JobEnd, JobPhase, Name, RunningAttempt, Sealed, SecretSlot,
-    State, Task, TaskId, TaskProject, job_name,
+    AttemptConnections, Effect, Epoch, FormatVersion, JobEnd, JobPhase, Name, RunningAttempt,
+    Sealed, SecretSlot, State, Task, TaskId, TaskProject, job_name, plan,
 };
 use quorate_raft::{ClusterId, Effects};
 use quorate_runtime::protocol::job::{JobOrder, TRACKED_KINDS, Tracking};
@@ -21,7 +21,7 @@ use tokio::sync::broadcast::error::RecvError;
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
-use super::{Sessions, sql};
+use super::{Sessions, connections, sql};
 use crate::traces;
 
 impl Sessions {
@@ -79,7 +79,7 @@ impl Sessions {
 
     /// Completes a start order for a worker that supports `format` and holds `epoch`.
     fn unseal(&self, start: SealedStart, format: FormatVersion, epoch: Epoch) -> ToWorker {
-        let SealedStart { mut task, slots, sealed, facts } = start;
+        let SealedStart { mut task, connections, slots, sealed, facts } = start;
         if format < FormatVersion::V3 {
             // An older worker runs the task without checkpoints, and hands a take-over back.
             task.job.0.take_if(|job| job.tracking.0.take().is_some_and(|it| it.state.is_none()));
@@ -95,6 +95,9 @@ impl Sessions {
         }
         task.secrets =
             sql::fit(&mut task, facts, format).and_then(|()| self.open_secrets(slots, sealed));
+        if let Some(connections) = &connections {
+            connections::expand(&mut task, connections, &self.keyring, format);
+        }
         if self.tracer.is_some() {
             traces::propagate(&self.node, &mut task);
         }
@@ -126,6 +129,7 @@ struct SealedStart {
     /// An error for a secret that the task cannot have.
     sealed: BTreeMap<Name, Result<Sealed, String>>,
     facts: Facts,
+    connections: Option<AttemptConnections>,
 }
 
 /// Builds the message for a stop effect. The stop of an orphan waits for the take-over.
@@ -191,7 +195,9 @@ fn start_task(state: &State, cluster: ClusterId, effect: &Effect) -> Option<Seal
         job: Since(job.map(Box::new)),
         grace: flight.grace,
     };
-    Some(SealedStart { task, slots, sealed, facts: sql::facts(state, dispatch.task)? })
+    let pinned = flight.rendered.as_ref().and_then(|rendered| rendered.connections.as_deref());
+    let connections = pinned.map(|all| plan::with_current_credentials(state, &run.workflow, all));
+    Some(SealedStart { task, connections, slots, sealed, facts: sql::facts(state, dispatch.task)? })
 }
 
 /// Describes an attempt's job. A local task that commits checkpoints gets its job with the first.

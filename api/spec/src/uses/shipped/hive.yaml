@@ -14,6 +14,15 @@ run: |
   # In an ASCII locale, Java replaces all other characters of an argument.
   [[ $(locale charmap 2> /dev/null) != ANSI* ]] || export LANG=C.UTF-8
   PATH=${HIVE_HOME:+$HIVE_HOME/bin:}$PATH
+  if [[ -n ${QUORATE_CONNECTION_URL-} ]]; then
+    if [[ $QUORATE_CONNECTION_URL != jdbc:* || -n $INPUT_URL$INPUT_USER$INPUT_PASSWORD ]]; then
+      echo "the connection must have a jdbc: URL, and it replaces the inputs" \
+        "url, user and password" >&2
+      exit 2
+    fi
+    INPUT_URL=$QUORATE_CONNECTION_URL INPUT_USER=$QUORATE_CONNECTION_USER
+    INPUT_PASSWORD=$QUORATE_CONNECTION_PASSWORD
+  fi
   for entry in "${input_vars[@]}" "${input_conf[@]}"; do
     if [[ $entry == *\" ]]; then
       echo "some versions of beeline would misread the value of ${entry%%=*} and drop its final" \

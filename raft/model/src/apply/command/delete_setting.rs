@@ -15,11 +15,20 @@ use crate::types::version_tag::VersionTag;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeleteSetting {
     /// The kind of setting.
+    #[serde(serialize_with = "gated")]
     pub kind: SettingKind,
     /// Must exist.
     pub name: Name,
     /// The expected version, or `None` to skip the check.
     pub expected: Option<VersionTag>,
+}
+
+/// A variant without content cannot mark the format that added it, so the field does.
+fn gated<S: serde::Serializer>(kind: &SettingKind, serializer: S) -> Result<S::Ok, S::Error> {
+    if *kind == SettingKind::Connection {
+        return crate::format::since::<3, _, _>(kind, serializer);
+    }
+    kind.serialize(serializer)
 }
 
 impl DeleteSetting {

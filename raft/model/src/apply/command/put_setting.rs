@@ -48,7 +48,8 @@ impl PutSetting {
         {
             return Err(Rejection::TooManySettings { kind });
         }
-        let workflows = workflows.0.filter(|_| kind == SettingKind::Secret).map(Since);
+        let is_limitable = matches!(kind, SettingKind::Secret | SettingKind::Connection);
+        let workflows = workflows.0.filter(|_| is_limitable).map(Since);
         let workflows = workflows.or_else(|| Some(found?.workflows.clone())).unwrap_or_default();
         if let Some(found) =
             found.filter(|found| found.value == value && found.workflows == workflows)
@@ -58,7 +59,7 @@ impl PutSetting {
         let current = found.map_or(0, |found| found.version);
         let shared_with = found.map(|found| found.shared_with.clone()).unwrap_or_default();
         drop(settings);
-        if let (SettingValue::Secret(sealed), Some(key)) = (&value, state.secret_key())
+        if let (Some(sealed), Some(key)) = (value.sealed(), state.secret_key())
             && sealed.key != key
         {
             return Err(Rejection::OtherKey { key, other: sealed.key });

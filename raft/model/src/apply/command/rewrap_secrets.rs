@@ -5,12 +5,13 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use crate::format::Since;
 use crate::state::State;
 use crate::types::id::{LogIndex, Name};
 use crate::types::rejection::Rejection;
 use crate::types::reply::Reply;
 use crate::types::secret::KeyId;
-use crate::types::setting::{SettingKind, SettingValue};
+use crate::types::setting::SettingKind;
 
 /// Wraps the data keys of all secrets with a new cluster key. The encrypted values are unchanged.
 ///
@@ -21,24 +22,34 @@ pub struct RewrapSecrets {
     pub key: KeyId,
     /// For every secret: the log index of its last change, and its rewrapped data key.
     pub wrapped: BTreeMap<Name, (LogIndex, Vec<u8>)>,
+    /// The same for every connection that stores credentials.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub connections: Since<3, BTreeMap<Name, (LogIndex, Vec<u8>)>>,
 }
 
 impl RewrapSecrets {
     pub(super) fn apply(self, state: &mut State) -> Result<Reply, Rejection> {
-        let Self { key, mut wrapped } = self;
-        let secrets = state.settings(SettingKind::Secret);
-        let set = secrets.iter().map(|(name, secret)| (name, secret.changed.index));
-        if !set.eq(wrapped.iter().map(|(name, (index, _))| (name, *index))) {
-            return Err(Rejection::SecretsChanged);
+        let Self { key, wrapped, connections } = self;
+        let kinds = [(SettingKind::Secret, wrapped), (SettingKind::Connection, connections.0)];
+        for (kind, wrapped) in &kinds {
+            let settings = state.settings(*kind);
+            let set = settings.iter().filter(|(_, setting)| setting.value.sealed().is_some());
+            let set = set.map(|(name, setting)| (name, setting.changed.index));
+            if !set.eq(wrapped.iter().map(|(name, (index, _))| (name, *index))) {
+                return Err(Rejection::SecretsChanged);
+            }
         }
-        drop(secrets);
 
-        let secrets = Arc::make_mut(state.settings.entry(SettingKind::Secret).or_default());
-        for (name, secret) in secrets {
-            if let SettingValue::Secret(sealed) = &mut secret.value
-                && let Some((_, own)) = wrapped.remove(name)
+        // Earlier releases store this entry even if it is empty.
+        state.settings.entry(SettingKind::Secret).or_default();
+        for (kind, mut wrapped) in kinds {
+            for (name, setting) in state.settings.get_mut(&kind).into_iter().flat_map(Arc::make_mut)
             {
-                (sealed.key, sealed.wrapped) = (key, own);
+                if let Some((sealed, (_, own))) =
+                    setting.value.sealed_mut().zip(wrapped.remove(name))
+                {
+                    (sealed.key, sealed.wrapped) = (key, own);
+                }
             }
         }
         Ok(Reply::Done)

@@ -28,6 +28,7 @@ use sha2::{Digest, Sha256};
 use crate::format::{FormatVersion, Since};
 use crate::types::alert::AlertRule;
 use crate::types::bundle::BundleId;
+use crate::types::connection::ConnectionUse;
 use crate::types::id::{DurationMs, Json, LogIndex, Name, UnixMs};
 use crate::types::intervention::Pause;
 use crate::types::namespace::Namespace;
@@ -330,6 +331,9 @@ pub struct TaskDefinition {
     /// Keeps the task from workers that lack its action: a copy, or a sensor for an `s3://` path.
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     pub has_new_action: Since<3, bool>,
+    /// Set if the task needs named connections.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub connections: Since<3, Option<Box<ConnectionUse>>>,
 }
 
 impl TaskDefinition {
@@ -373,6 +377,7 @@ impl TaskDefinition {
             past: Since(None),
             has_strict_script: Since(false),
             has_new_action: Since(false),
+            connections: Since(None),
         }
     }
 

@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 
 use quorate_model::command::{DeleteSetting, PutSetting, RewrapSecrets};
 use quorate_model::format::Since;
-use quorate_model::{Calendar, Json, KeyId, Name, Sealed, SettingKind, SettingValue, State};
+use quorate_model::{
+    Calendar, Connection, Json, KeyId, Name, Sealed, SettingKind, SettingValue, State,
+};
 use serde_json::json;
 
 use super::propose::{Args, expected, labels, next, required, take};
@@ -18,6 +20,7 @@ pub(super) fn kind(args: &mut Args<'_>) -> Outcome<SettingKind> {
         "secret" => SettingKind::Secret,
         "channel" => SettingKind::Channel,
         "calendar" => SettingKind::Calendar,
+        "connection" => SettingKind::Connection,
         other => return Err(format!("no kind {other}").into()),
     })
 }
@@ -62,6 +65,11 @@ pub(super) fn set(args: &mut Args<'_>) -> Outcome<PutSetting> {
             let body = vec![0; bytes.unwrap_or(4)];
             SettingValue::Secret(Sealed { key, wrapped: Vec::new(), body })
         }
+        SettingKind::Connection => {
+            let seal = |key| Sealed { key: KeyId(key), wrapped: Vec::new(), body: Vec::new() };
+            let sealed = take(args, "key")?.map(seal);
+            SettingValue::Connection(Box::new(Connection { sealed, ..Connection::default() }))
+        }
         SettingKind::Channel => SettingValue::Channel(alert::channel(args)?),
     };
     Ok(PutSetting { name, value, expected, workflows: Since(None) })
@@ -70,10 +78,13 @@ pub(super) fn set(args: &mut Args<'_>) -> Outcome<PutSetting> {
 /// Rewraps all secrets under a new key, optionally leaving one out.
 pub(super) fn rewrap(state: &State, args: &mut Args<'_>) -> Outcome<RewrapSecrets> {
     let (key, except) = (KeyId(next(args, "key")?), args.next_pos());
-    let settings = state.settings(SettingKind::Secret);
-    let wrapped = settings.iter().filter(|(name, _)| Some(name.as_str()) != except);
-    let wrapped = wrapped.map(|(name, secret)| (name.clone(), (secret.changed.index, vec![1])));
-    Ok(RewrapSecrets { key, wrapped: wrapped.collect() })
+    let [wrapped, connections] = [SettingKind::Secret, SettingKind::Connection].map(|kind| {
+        let settings = state.settings(kind);
+        let sealed = settings.iter().filter(|(_, setting)| setting.value.sealed().is_some());
+        let wrapped = sealed.filter(|(name, _)| Some(name.as_str()) != except);
+        wrapped.map(|(name, secret)| (name.clone(), (secret.changed.index, vec![1]))).collect()
+    });
+    Ok(RewrapSecrets { key, wrapped, connections: Since(connections) })
 }
 
 /// Variables of a workflow or a run: a JSON object.
