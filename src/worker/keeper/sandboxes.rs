@@ -260,14 +260,16 @@ impl Sandboxes {
     /// Picks an idle sandbox for a task. One that has the task's folders mounted already saves
     /// work. If none fits and the pool is full, closes one to make room.
     fn idle_for(&mut self, next: Option<&Confinement>) -> Option<u32> {
-        let (mut best, mut unfit) = (None, Vec::new());
+        let (mut best, mut unfit, is_full) = (None, None, self.sandboxes.len() >= IDLE_MAX);
         for (&pid, sandbox) in &mut self.sandboxes {
             if sandbox.socket.is_none() || sandbox.task.is_some() {
                 continue;
             }
             match sandbox.latest.as_ref().map(|latest| latest.isolation.as_ref()) {
                 Some(latest) if latest == next => return Some(pid),
-                Some(latest) if !Confinement::can_follow(latest, next) => unfit.push(sandbox),
+                Some(latest) if !Confinement::can_follow(latest, next) => {
+                    unfit = unfit.or(Some(sandbox))
+                }
                 latest => {
                     let both = latest.flatten().zip(next);
                     let kept =
@@ -276,8 +278,8 @@ impl Sandboxes {
                 }
             }
         }
-        if best.is_none() && unfit.len() >= IDLE_MAX {
-            unfit[0].socket = None;
+        if let Some(unfit) = unfit.filter(|_| is_full && best.is_none()) {
+            unfit.socket = None;
         }
         best.map(|(_, pid)| pid)
     }

@@ -1,6 +1,7 @@
 //! The home, the temporary folder and the Unix user of a namespace.
 
 use std::fs;
+use std::os::unix::fs::chown;
 use std::os::unix::process::CommandExt as _;
 use std::process::Stdio;
 
@@ -14,6 +15,23 @@ use crate::harness::Rig;
 use crate::user::Running;
 
 const NOBODY: u32 = 65_534;
+
+/// Starts a worker from an executable in its home. The build directory may be in `/tmp`.
+fn worker_in_home(rig: &Rig, owner: Option<u32>, flags: &[&str]) -> Running {
+    let mut install = rig.user.program("sh");
+    install.args(["-c", "ln \"$0\" quorate || cp \"$0\" quorate"]).arg(binary());
+    assert!(install.current_dir(rig.home()).output().unwrap().status.success());
+    let mut command = rig.user.program(rig.home().join("quorate"));
+    command.args(["worker", "--slots", "1"]).args(flags).current_dir(rig.home());
+    if let Some(id) = owner {
+        command.uid(id).gid(id);
+        chown(rig.home(), owner, owner).and(chown(rig.user.temporary(), owner, owner)).unwrap();
+    }
+    Running {
+        child: command.stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap(),
+        streams: None,
+    }
+}
 
 fn assert_folders_are_separate(rig: &Rig) {
     let outside = tempfile::tempdir_in("/tmp").unwrap();
@@ -39,7 +57,7 @@ fn each_namespace_keeps_its_own_home_and_temporary_folder() {
         return skipped();
     }
     let rig = teams();
-    let _worker = rig.worker("w", &["--slots", "1"], &[]);
+    let _worker = worker_in_home(&rig, None, &["--data", "../w"]);
     assert_folders_are_separate(&rig);
     // `ssh` finds its files through the user database.
     for name in ["a", "b"] {
@@ -59,14 +77,7 @@ fn ordinary_user_separates_namespaces_with_everything_in_its_home() {
         return skipped();
     }
     let rig = teams();
-    let setup = "chown nobody . $TMPDIR; ln \"$0\" quorate || cp \"$0\" quorate";
-    let mut prepare = rig.user.program("sh");
-    prepare.args(["-ec", setup]).arg(binary()).current_dir(rig.home());
-    assert!(prepare.output().unwrap().status.success());
-    let mut command = rig.user.program(rig.home().join("quorate"));
-    command.args(["worker", "--data", "w"]).current_dir(rig.home()).uid(NOBODY).gid(NOBODY);
-    let child = command.stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
-    let _worker = Running { child, streams: None };
+    let _worker = worker_in_home(&rig, Some(NOBODY), &["--data", "w"]);
     assert_folders_are_separate(&rig);
     rig.attempt("a", &json!({"wait": {"file": rig.shared(), "timeout": "1m"}})).exits(0);
 }
@@ -107,8 +118,8 @@ fn namespace_has_only_the_rights_of_its_user() {
         return skipped();
     }
     let rig = teams();
-    let flags = ["--namespace-user", "a=nobody", "--task-user", "daemon,root"];
-    let _worker = rig.worker("w", &flags, &[]);
+    let flags = ["--namespace-user", "a=nobody", "--task-user", "daemon,root", "--data", "../w"];
+    let _worker = worker_in_home(&rig, None, &flags);
     assert_eq!(rig.script("a", "touch ~/x /tmp/x x; echo $USER $(id -un)"), "nobody nobody");
     for (name, user) in [("a", "root"), ("a", "daemon"), ("b", "nobody"), ("default", "nobody")] {
         rig.attempt(name, &json!({"run": "true", "user": user})).exits(3).prints("-user ");

@@ -20,6 +20,27 @@ fn workspace_holds_nothing_of_an_earlier_attempt() {
     }
 }
 
+#[test]
+fn inputs_do_not_reach_a_running_attempt_through_proc() {
+    if lacks(Need::MountNamespace(None)) {
+        return skipped();
+    }
+    let rig = server(&[]);
+    let _worker = rig.worker("w", &["--slots", "2", "--containment", "pgroup"], &[]);
+    let (ledger, pid) = (rig.ledger("other"), rig.ledger("pid"));
+    let script = format!("echo $$ > {:?}; {}; test ! -e planted", pid.path(), ledger.script());
+    let other = rig.submit(&json!({"run": script}).to_string());
+    rig.until("the other attempt runs", || (ledger.starts() == 1).then_some(()));
+    let workdir = format!("/proc/{}/cwd", pid.text().trim());
+    let tasks = json!([
+        {"run": "touch planted", "artifacts": ["planted"]},
+        {"id": "u", "needs": "t", "inputs": ["t"], "workdir": workdir, "run": "true"},
+    ]);
+    rig.attempt("default", &tasks).exits(3);
+    ledger.release();
+    assert_eq!(rig.finished(&other)["state"], "succeeded");
+}
+
 /// Writes a wheel of the package `team` into the folder in the first argument.
 const WHEEL: &str = r"
 import os, sys, zipfile
@@ -59,7 +80,7 @@ fn file_trigger_skips_hidden_paths() {
     let _worker = rig.worker("w", &[], &[]);
     let (site, ledger) = (rig.user.home.path(), rig.ledger("seen"));
     let trigger = json!({
-        "name": "in", "file": site.join("*/*.new"), "poll": "1s", "unchanged_for": "1s",
+        "name": "in", "file": {"path": site.join("*/*.new"), "unchanged_for": "1s"}, "poll": "1s",
         "params": {"path": "${{ event.path }}"},
     });
     let workflow = json!({
