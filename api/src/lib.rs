@@ -51,7 +51,7 @@ pub use server::parameter::{PARAMETERS, Parameter};
 pub use server::request::{BODY_BYTES_MAX, BODY_TIME_MAX};
 pub use server::response::HEADER_BYTES_MAX;
 pub use server::sign_in::{
-    IdentityProvider, ProviderError, SESSION_LIFETIME_DEFAULT, SignInOptions,
+    Directory, IdentityProvider, ProviderError, SESSION_LIFETIME_DEFAULT, SignInOptions,
 };
 pub use v1::{ROUTES, Route};
 
@@ -88,9 +88,20 @@ pub fn router_with(
     auth_mode: AuthMode,
     options: RouterOptions,
 ) -> Router {
+    router_with_directory(backend, auth_mode, options, None)
+}
+
+/// Like [`router_with`], with a directory for the names that are not those of local users.
+pub fn router_with_directory(
+    backend: Arc<dyn Backend>,
+    auth_mode: AuthMode,
+    options: RouterOptions,
+    directory: Option<Arc<dyn Directory>>,
+) -> Router {
     let requires_https = options.node_tls.as_ref().is_some_and(|tls| tls.is_required);
     let proxy = (Arc::new(options.proxy), requires_https);
-    let app = Arc::new(AppState::new(backend, auth_mode, options.node_tls, options.sign_in));
+    let app =
+        Arc::new(AppState::new(backend, auth_mode, options.node_tls, options.sign_in, directory));
     let finalize = middleware::from_fn_with_state(Arc::clone(&app), response::finalize);
     let forward = middleware::from_fn_with_state(Arc::clone(&app), forward::forward);
     let api = v1::routes(&app).layer(forward).layer(finalize).with_state(Arc::clone(&app));

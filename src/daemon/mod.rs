@@ -26,7 +26,7 @@ use std::time::Duration;
 use futures_util::future;
 use quorate_api::backend::Backend;
 use quorate_api::client::Fingerprint;
-use quorate_api::{IdentityProvider, RouterOptions, SignInOptions};
+use quorate_api::{Directory, IdentityProvider, RouterOptions, SignInOptions};
 use quorate_raft::codec::{self, Endpoint, Security, Service};
 use quorate_raft::store::identity::Identity;
 use quorate_raft::{ClusterId, DiskUsage, Node, Options, Start, Timing};
@@ -40,6 +40,7 @@ use quorate_server::bundles::Bundles;
 use quorate_server::caps::Caps;
 use quorate_server::copies::{Copies, ScrubConfig};
 use quorate_server::keyring::{KeyError, Keyring};
+use quorate_server::ldap::LdapDirectory;
 use quorate_server::leader::Sessions;
 use quorate_server::metrics_history::MetricsHistory;
 use quorate_server::notifier::Notifier;
@@ -81,6 +82,9 @@ pub(crate) enum StartError {
     /// The settings of the OpenID Connect provider are unreadable or invalid.
     #[error("cannot use the OIDC settings in {0}: {1}")]
     Oidc(PathBuf, String),
+    /// The settings of the directory are unreadable or invalid.
+    #[error("cannot use the LDAP settings in {0}: {1}")]
+    Ldap(PathBuf, String),
     /// The address is in use or does not belong to this machine.
     #[error("could not listen on {address}; choose another address with --listen")]
     Listen {
@@ -179,7 +183,7 @@ impl Server {
         let identity = existing_identity(&config).await?;
         let keyring = Arc::new(Keyring::new(config.key_source())?);
         let tracer = Tracer::of(config.otlp_endpoint.as_deref()).map_err(StartError::Traces)?;
-        let sign_in = sign_in_options(&config)?;
+        let (sign_in, ldap) = (sign_in_options(&config)?, directory(&config)?);
         let (listener, address) = listen(&config).await?;
         let (is_loopback, is_known) = (address.ip().is_loopback(), identity.is_some());
         bootstrap_tokens::check_file(&config, is_loopback, !is_known).map_err(StartError::Token)?;
@@ -223,7 +227,7 @@ impl Server {
         let mut tokens = tokens.map_err(StartError::Token)?;
         let options =
             RouterOptions { node_tls: access.node_tls(), sign_in, proxy: access.proxy.clone() };
-        let app = quorate_api::router_with(api_backend, tokens.gate(), options);
+        let app = quorate_api::router_with_directory(api_backend, tokens.gate(), options, ldap);
         let https = access.https.as_ref().map(|https| https.server_config());
         tasks.spawn(backups::run(&config, None, Arc::clone(&backend), stop.clone()));
         object_store::spawn(&config, bucket, (&backend, &files), &tasks, &stop);
@@ -311,6 +315,12 @@ fn sign_in_options(config: &Config) -> Result<SignInOptions, StartError> {
         provider = Some(Arc::new(loaded.map_err(|why| StartError::Oidc(file.clone(), why))?));
     }
     Ok(SignInOptions { session_lifetime: config.session_lifetime, provider })
+}
+
+fn directory(config: &Config) -> Result<Option<Arc<dyn Directory>>, StartError> {
+    let Some(file) = &config.ldap else { return Ok(None) };
+    let loaded = LdapDirectory::load(file).map_err(|why| StartError::Ldap(file.clone(), why))?;
+    Ok(Some(Arc::new(loaded)))
 }
 
 /// Opens the node's stores of bundles, and of replicas of logs and artifacts.

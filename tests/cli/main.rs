@@ -26,6 +26,7 @@ mod interface;
 mod isolated_tools;
 mod isolation;
 mod late_results;
+mod ldap;
 mod limits;
 mod monitoring;
 mod names;

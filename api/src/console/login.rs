@@ -28,7 +28,7 @@ struct LoginPage<'a> {
     back: &'a str,
     /// Why the last attempt failed. Empty if there was none.
     fault: &'a str,
-    /// Whether the cluster has local users.
+    /// Whether the cluster has local users or a directory.
     has_users: bool,
     /// The link that starts a sign-in through the provider.
     oidc_url: Option<String>,
@@ -36,7 +36,7 @@ struct LoginPage<'a> {
 
 /// Renders the sign-in form.
 pub(crate) fn show_form(console: &Console, back: &str, fault: &str) -> PageResult {
-    let has_users = console.app.with_state(|state| !state.users().is_empty());
+    let has_users = console.app.accepts_passwords();
     let oidc_url = console.app.sign_in.oidc_url();
     let oidc_url = oidc_url.map(|url| format!("{url}?back={}", percent_encode(back)));
     let page = LoginPage { back, fault, has_users, oidc_url };

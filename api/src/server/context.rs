@@ -15,7 +15,7 @@ use super::inflight::Inflight;
 use super::middleware::throttle::Throttle;
 use super::password::Hasher;
 use super::refusals::Refusals;
-use super::sign_in::SignInOptions;
+use super::sign_in::{Directory, SignInOptions};
 use crate::backend::{Backend, read_state};
 
 /// Maximum open log and event streams per node. Each costs a connection and a few buffers.
@@ -35,6 +35,7 @@ pub(crate) struct AppState {
     /// The authentication mode.
     pub(crate) auth_mode: AuthMode,
     pub(crate) sign_in: SignInOptions,
+    pub(crate) directory: Option<Arc<dyn Directory>>,
     pub(crate) hasher: Hasher,
     /// Allows one proposal at a time to record a token's last use.
     pub(crate) token_use: Arc<Semaphore>,
@@ -75,6 +76,7 @@ impl AppState {
         auth_mode: AuthMode,
         node_tls: Option<NodeTls>,
         sign_in: SignInOptions,
+        directory: Option<Arc<dyn Directory>>,
     ) -> Self {
         let feed = Feed::follow(&backend);
         let (streams, waits) = (Semaphore::new(STREAMS_MAX), Semaphore::new(WAITS_MAX));
@@ -86,6 +88,7 @@ impl AppState {
             feed,
             auth_mode,
             sign_in,
+            directory,
             hasher: Hasher::default(),
             token_use,
             throttle: Throttle::default(),
@@ -97,6 +100,11 @@ impl AppState {
             streams,
             waits,
         }
+    }
+
+    /// Whether anybody can sign in with a password.
+    pub(crate) fn accepts_passwords(&self) -> bool {
+        self.directory.is_some() || self.with_state(|state| !state.users().is_empty())
     }
 
     /// Runs a closure on the locally applied state. This blocks apply, so keep the closure short.

@@ -1,5 +1,6 @@
-//! The settings for sign-in, and the interface to an OpenID Connect provider.
+//! The settings for sign-in, and the interfaces to an OpenID Connect provider and a directory.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -66,6 +67,41 @@ pub trait IdentityProvider: fmt::Debug + Send + Sync {
     ///
     /// See [`ProviderError`].
     async fn redeem(&self, code: &str, verifier: &str) -> Result<(String, Grant), ProviderError>;
+
+    /// Like [`Self::redeem`], but also admits the `members` of the namespaces, such as
+    /// `group:sales`.
+    ///
+    /// # Errors
+    ///
+    /// See [`ProviderError`].
+    async fn redeem_with_members(
+        &self,
+        code: &str,
+        verifier: &str,
+        _members: &BTreeSet<String>,
+    ) -> Result<(String, Grant), ProviderError> {
+        self.redeem(code, verifier).await
+    }
+}
+
+/// A directory that checks passwords, such as an LDAP server.
+#[async_trait]
+pub trait Directory: fmt::Debug + Send + Sync {
+    /// Returns the user's name as the directory spells it, and the user's permissions. Returns
+    /// `None` for a wrong name or password. `members` are those of all namespaces.
+    ///
+    /// Names that differ in more than case must not find the same user, because each would have
+    /// its own limit on failed sign-ins.
+    ///
+    /// # Errors
+    ///
+    /// See [`ProviderError`].
+    async fn verify(
+        &self,
+        user: &str,
+        password: &str,
+        members: &BTreeSet<String>,
+    ) -> Result<Option<(String, Grant)>, ProviderError>;
 }
 
 /// A failed sign-in through a provider.

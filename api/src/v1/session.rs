@@ -1,5 +1,6 @@
 //! Sign-in sessions.
 
+use std::collections::BTreeSet;
 use std::ops::Bound;
 
 use axum::Json;
@@ -7,7 +8,7 @@ use axum::http::StatusCode;
 use axum::response::IntoResponse;
 use quorate_model::command::{CreateSession, RevokeSession, VerifiedLogin};
 use quorate_model::{
-    AccountError, Command, LoginSession, Name, Rejection, Salt, SessionId, TokenDigest,
+    AccountError, Command, LoginSession, Name, Rejection, Salt, SessionId, State, TokenDigest,
 };
 use quorate_wire::error::Code;
 use quorate_wire::page::Page;
@@ -27,7 +28,7 @@ const CODE_BYTES_MAX: usize = 8 * 1_024;
 
 pub(super) async fn methods(context: RequestContext) -> ApiResult {
     context.query(&[])?;
-    let password = context.app.with_state(|state| !state.users().is_empty());
+    let password = context.app.accepts_passwords();
     Ok(Json(SignInMethods { password, oidc_url: context.app.sign_in.oidc_url() }).into_response())
 }
 
@@ -54,10 +55,8 @@ async fn authenticate(
     let CreateSessionRequest { user, password, code, code_verifier } = request;
     match (user, password, code, code_verifier) {
         (Some(user), Some(password), None, None) => {
-            let salt = verify_password(context, &user, password).await?;
-            let verified = user.parse::<Name>().ok().zip(salt);
             let wrong = || ApiError::new(Code::Unauthorized, "wrong user name or password");
-            verified.map(|(name, salt)| VerifiedLogin::Password { name, salt }).ok_or_else(wrong)
+            with_password(context, &user, password).await?.ok_or_else(wrong)
         }
         (None, None, Some(Password(code)), Some(Password(verifier)))
             if code.len() + verifier.len() <= CODE_BYTES_MAX =>
@@ -67,7 +66,8 @@ async fn authenticate(
             let attempt = app.throttle.begin_sign_in(from, &format!("code:{code}"))?;
             // The provider accepts a code only once, so first make sure that there is a leader.
             app.backend.catch_up().await?;
-            let (name, grant) = provider.redeem(&code, &verifier).await?;
+            let members = app.with_state(members);
+            let (name, grant) = provider.redeem_with_members(&code, &verifier, &members).await?;
             attempt.succeeded();
             Ok(VerifiedLogin::Oidc { name, grant })
         }
@@ -78,6 +78,34 @@ async fn authenticate(
             Err(ApiError::new(Code::Validation, detail))
         }
     }
+}
+
+/// Lists the members of all namespaces.
+fn members(state: &State) -> BTreeSet<String> {
+    state.namespaces().flat_map(|(_, one)| one.members.keys()).map(ToString::to_string).collect()
+}
+
+/// A local user comes first, so that such a password never goes to the directory.
+async fn with_password(
+    context: &RequestContext,
+    user: &str,
+    password: Password,
+) -> Result<Option<VerifiedLogin>, ApiError> {
+    let app = &context.app;
+    let is_local = || app.with_state(|state| state.users().contains_key(user));
+    if let Some(directory) = app.directory.as_ref().filter(|_| !is_local()) {
+        let key = format!("ldap:{}", user.to_lowercase());
+        let attempt = app.throttle.begin_sign_in(&context.caller.asker.from, &key)?;
+        app.backend.catch_up().await?;
+        if !is_local() {
+            let found = directory.verify(user, &password.0, &app.with_state(members)).await?;
+            let Some((name, grant)) = found else { return Ok(None) };
+            attempt.succeeded();
+            return Ok(Some(VerifiedLogin::Ldap { name, grant }));
+        }
+    }
+    let salt = verify_password(context, user, password).await?;
+    Ok(user.parse().ok().zip(salt).map(|(name, salt)| VerifiedLogin::Password { name, salt }))
 }
 
 /// Returns the salt of the user's password if `password` is right. An unknown user takes the same

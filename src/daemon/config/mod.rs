@@ -182,6 +182,7 @@ impl Config {
             self.secret_keys.as_ref(),
             self.tls_key.as_ref(),
             self.oidc.as_ref(),
+            self.ldap.as_ref(),
             self.admin_token_file.as_ref(),
             self.backup_dir.as_ref(),
             self.object_store_credentials.as_ref(),

@@ -185,6 +185,8 @@ settings! {
     bundle_max_size: Size = "256Mi";
     /// Settings of an OpenID Connect provider, for single sign-on; use the same on every node
     oidc: PathBuf, example("/etc/quorate/oidc.toml");
+    /// Settings of an LDAP or Active Directory server, for sign-in; use the same on every node
+    ldap: PathBuf, example("/etc/quorate/ldap.toml");
     /// How long a user stays signed in
     session_lifetime: Span = "12h";
     /// Form a cluster of this many voters from nodes that share one --join list and cluster key

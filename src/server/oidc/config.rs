@@ -1,16 +1,16 @@
-//! The file of `quorate server --oidc`, and the mapping from groups to permissions.
+//! The file of `quorate server --oidc`.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use quorate_api::request::Password;
-use quorate_model::{GROUPS_MAX, Grant, Role, WorkflowPattern, is_valid_claim};
 use quorate_runtime::http::address;
 use quorate_runtime::text_file;
 use serde::Deserialize;
-use url::{Host, Url};
+use url::Url;
 
+use crate::group_mapping::GroupMapping;
 use crate::keyring::read_keys;
+use crate::provider_file;
 
 /// The settings for an OpenID Connect provider.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
@@ -36,7 +36,7 @@ pub(super) struct OidcConfig {
     pub(super) groups_claim: ClaimNames,
     /// The permissions of each group.
     #[serde(default)]
-    pub(super) groups: BTreeMap<String, Mapping>,
+    pub(super) groups: GroupMapping,
 }
 
 fn email() -> String {
@@ -67,49 +67,15 @@ impl ClaimNames {
     }
 }
 
-/// The permissions of a group's members.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct Mapping {
-    role: Role,
-    #[serde(default)]
-    workflows: Vec<WorkflowPattern>,
-    #[serde(default)]
-    readable: Vec<WorkflowPattern>,
-}
-
-impl Mapping {
-    /// The workflows that members may change. Empty means all.
-    fn writable(&self) -> Vec<WorkflowPattern> {
-        if self.workflows.is_empty() { self.readable.clone() } else { self.workflows.clone() }
-    }
-
-    /// The workflows that members may read, which include those they may change. Empty means all.
-    fn visible(&self) -> Vec<WorkflowPattern> {
-        if self.readable.is_empty() {
-            Vec::new()
-        } else {
-            [&self.readable[..], &self.workflows].concat()
-        }
-    }
-}
-
 impl OidcConfig {
     /// Reads and checks the file. If it has a secret, it must be as private as a key file.
     pub(super) fn read(file: &Path) -> Result<Self, String> {
-        let config = Self::parse(&text_file::read(file).map_err(|error| error.to_string())?)?;
+        let config: Self =
+            provider_file::parse(&text_file::read(file).map_err(|error| error.to_string())?)?;
         if config.client_secret.is_some() {
             read_keys(file).map_err(|error| error.to_string())?;
         }
         config.check().map(|()| config)
-    }
-
-    /// An error gives only the number of the line, because the line may hold the secret.
-    fn parse(text: &str) -> Result<Self, String> {
-        toml::from_str(text).map_err(|error: toml::de::Error| {
-            let before = error.span().and_then(|span| text.get(..span.start)).unwrap_or_default();
-            format!("line {}: {}", before.matches('\n').count() + 1, error.message())
-        })
     }
 
     /// Checks the settings without contacting the provider. An error starts with the invalid key.
@@ -127,17 +93,7 @@ impl OidcConfig {
         if !(1..=GROUP_CLAIMS_MAX).contains(&self.groups_claim.names().len()) {
             return Err(format!("groups_claim must name 1 to {GROUP_CLAIMS_MAX} claims"));
         }
-        if self.groups.is_empty() {
-            return Err("groups is empty, so nobody could sign in; add a line such as \
-                        groups.admins = { role = \"admin\" }"
-                .to_owned());
-        }
-        self.groups.iter().try_for_each(|(name, mapping)| {
-            let Mapping { role, workflows, readable } = mapping.clone();
-            let grant =
-                Grant { role, workflows, readable, groups: vec![name.clone()], ..Grant::default() };
-            grant.check().map_err(|error| format!("groups.{name:?}: {error}"))
-        })
+        self.groups.check()
     }
 
     /// Returns the URL at which browsers reach the console, without a trailing slash.
@@ -153,52 +109,19 @@ impl OidcConfig {
         };
         Ok(url.as_str().trim_end_matches('/').to_owned())
     }
-
-    /// Returns the permissions of a member of `groups`, or `None` if no group is mapped.
-    ///
-    /// The highest role wins, and only groups with that role add workflows to change. Otherwise a
-    /// team's author who may view everything would become an author of everything.
-    pub(super) fn grant(&self, groups: BTreeSet<String>) -> Option<Grant> {
-        let mapped: Vec<&Mapping> = groups.iter().filter_map(|one| self.groups.get(one)).collect();
-        let role = mapped.iter().map(|mapping| mapping.role).max()?;
-        let strongest = mapped.iter().filter(|mapping| mapping.role == role);
-        let workflows = union(strongest.map(|mapping| mapping.writable()));
-        let readable = union(mapped.iter().map(|mapping| mapping.visible()));
-        let mut groups: Vec<String> =
-            groups.into_iter().filter(|one| is_valid_claim(one)).collect();
-        groups.sort_by_key(|group| !self.groups.contains_key(group));
-        groups.truncate(GROUPS_MAX);
-        Some(Grant { role, workflows, readable, groups, ..Grant::default() })
-    }
-}
-
-/// Joins lists of patterns. An empty list stands for all workflows.
-fn union(lists: impl Iterator<Item = Vec<WorkflowPattern>>) -> Vec<WorkflowPattern> {
-    let mut all = BTreeSet::new();
-    for list in lists {
-        if list.is_empty() {
-            return Vec::new();
-        }
-        all.extend(list);
-    }
-    all.into_iter().collect()
 }
 
 /// Parses a URL that carries credentials. Only loopback may be unencrypted.
 pub(super) fn secure_url(text: &str) -> Result<Url, String> {
-    let is_secure = |url: &Url| match url.host() {
-        _ if url.scheme() == "https" => true,
-        Some(Host::Domain(name)) => name == "localhost",
-        Some(Host::Ipv4(ip)) => ip.is_loopback(),
-        Some(Host::Ipv6(ip)) => ip.is_loopback(),
-        None => false,
-    };
+    let is_secure = |url: &Url| url.scheme() == "https" || provider_file::is_loopback(url);
     let url = address(text).ok().filter(is_secure);
     url.ok_or_else(|| "must be an https:// URL without a password, or http:// on loopback".into())
 }
 
 #[cfg(test)]
 mod tests {
+    use quorate_model::{GROUPS_MAX, Grant, WorkflowPattern};
+
     use super::*;
 
     const CONFIG: &str = r#"
@@ -214,7 +137,8 @@ mod tests {
 
     fn grant(groups: &[&str]) -> Option<Grant> {
         let config: OidcConfig = toml::from_str(CONFIG).unwrap();
-        config.grant(groups.iter().map(|&group| group.to_owned()).collect())
+        let groups = groups.iter().map(|&group| group.to_owned()).collect();
+        config.groups.grant("oidc:a", groups, &["group:team".to_owned()].into())
     }
 
     #[test]
@@ -241,9 +165,18 @@ mod tests {
     }
 
     #[test]
+    fn group_of_a_namespace_is_kept_and_gives_no_role_in_default() {
+        let many: Vec<String> = (0..2 * GROUPS_MAX).map(|at| format!("a{at}")).collect();
+        let groups: Vec<&str> = many.iter().map(String::as_str).chain(["team"]).collect();
+        let grant = grant(&groups).unwrap();
+        assert_eq!((grant.groups[0].as_str(), grant.default_role()), ("team", None));
+    }
+
+    #[test]
     fn syntax_error_does_not_quote_the_secret() {
         for value in ["hunter77", "77", "'hunter77"] {
-            let error = OidcConfig::parse(&format!("\nclient_secret = {value}")).unwrap_err();
+            let error = provider_file::parse::<OidcConfig>(&format!("\nclient_secret = {value}"))
+                .unwrap_err();
             assert!(error.starts_with("line 2: ") && !error.contains("77"), "{error}");
         }
     }

@@ -9,10 +9,7 @@ use serde_json::Value;
 use super::config::OidcConfig;
 use super::id_token::Claims;
 use super::unavailable;
-
-/// How many names an error lists, and how many characters of each.
-const NAMES_SHOWN: usize = 30;
-const NAME_CHARS_SHOWN: usize = 100;
+use crate::group_mapping::listed;
 
 /// Whether the user info endpoint has nothing to add to these claims.
 pub(super) fn is_complete(config: &OidcConfig, claims: &Claims) -> bool {
@@ -24,6 +21,7 @@ pub(super) fn is_complete(config: &OidcConfig, claims: &Claims) -> bool {
 pub(super) fn identify(
     config: &OidcConfig,
     claims: &Claims,
+    members: &BTreeSet<String>,
 ) -> Result<(String, Grant), ProviderError> {
     let (username_claim, sources) = (&config.username_claim, config.groups_claim.names());
     let Some(name) = claim(claims, username_claim).and_then(Value::as_str) else {
@@ -39,7 +37,8 @@ pub(super) fn identify(
         return Err(ProviderError::Denied(reason));
     }
     let groups = sources.iter().flat_map(|source| groups(claims, source));
-    let grant = config.grant(groups.map(str::to_owned).collect()).ok_or_else(|| {
+    let groups = groups.map(str::to_owned).collect();
+    let grant = config.groups.grant(&format!("oidc:{name}"), groups, members).ok_or_else(|| {
         let received: Vec<String> = sources.iter().map(|it| describe(claims, it)).collect();
         ProviderError::Denied(format!(
             "{name:?} is in no group that has access to this cluster: {}; ask an admin to check \
@@ -72,18 +71,6 @@ fn describe(claims: &Claims, source: &str) -> String {
     }
 }
 
-fn listed<'a>(names: impl ExactSizeIterator<Item = &'a str>) -> String {
-    let count = names.len();
-    let quoted =
-        |name: &str| format!("{:?}", name.chars().take(NAME_CHARS_SHOWN).collect::<String>());
-    let shown = names.take(NAMES_SHOWN).map(quoted).collect::<Vec<_>>().join(", ");
-    match count {
-        0 => "no names".to_owned(),
-        1..=NAMES_SHOWN => shown,
-        _ => format!("{shown} and {} more", count - NAMES_SHOWN),
-    }
-}
-
 /// Finds a claim by its full name, which may contain dots, or else by a path such as `a.b`.
 fn claim<'a>(claims: &'a Claims, name: &str) -> Option<&'a Value> {
     claims.get(name).or_else(|| {
@@ -102,7 +89,7 @@ mod tests {
         let base = "issuer = 'https://i'\nclient_id = 'c'\nconsole_url = 'https://q'\n\
                     groups.ops = { role = 'operator' }";
         let config = toml::from_str(&format!("{base}\n{settings}")).unwrap();
-        identify(&config, claims.as_object().unwrap()).map(|(name, _)| name)
+        identify(&config, claims.as_object().unwrap(), &BTreeSet::new()).map(|(name, _)| name)
     }
 
     #[test]
@@ -161,7 +148,7 @@ mod tests {
         let role = |heading: &str, claims: &Value| {
             let block = page.split_once(heading).unwrap().1.split("```").nth(1).unwrap();
             let config = toml::from_str(block.strip_prefix("toml").unwrap()).unwrap();
-            let found = identify(&config, claims.as_object().unwrap());
+            let found = identify(&config, claims.as_object().unwrap(), &BTreeSet::new());
             found.map_or_else(|_| "none".to_owned(), |(_, grant)| grant.role.to_string())
         };
         for (heading, claims, expected) in [

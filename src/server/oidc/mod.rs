@@ -7,6 +7,7 @@ mod config;
 mod id_token;
 mod identity;
 
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -251,12 +252,21 @@ impl IdentityProvider for Provider {
     }
 
     async fn redeem(&self, code: &str, verifier: &str) -> Result<(String, Grant), ProviderError> {
+        self.redeem_with_members(code, verifier, &BTreeSet::new()).await
+    }
+
+    async fn redeem_with_members(
+        &self,
+        code: &str,
+        verifier: &str,
+        members: &BTreeSet<String>,
+    ) -> Result<(String, Grant), ProviderError> {
         let busy = |_| unavailable("too many sign-ins are in progress; try again in a moment");
         let _turn = self.exchanges.try_acquire().map_err(busy)?;
         let metadata = self.metadata().await?;
         let tokens = self.exchange(&metadata, code, verifier).await?;
         let nonce = pkce::nonce(&pkce::challenge(verifier));
-        identify(&self.config, &self.claims(&metadata, tokens, &nonce).await?)
+        identify(&self.config, &self.claims(&metadata, tokens, &nonce).await?, members)
     }
 }
 

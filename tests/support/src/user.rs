@@ -232,10 +232,15 @@ impl Server {
 impl Server {
     /// Starts a server that requires tokens, and returns its admin token.
     pub fn strict(user: &mut User) -> (Self, String) {
+        Self::strict_with_flags(user, &[])
+    }
+
+    pub fn strict_with_flags(user: &mut User, flags: &[&str]) -> (Self, String) {
         let printed = user.home.path().join("strict.out");
         let mut command = Command::new(binary());
         command.args(["server", "--listen", "127.0.0.1:0", "--no-worker", "--data"]);
         command.arg(user.home.path().join("strict")).stdin(Stdio::null()).stderr(Stdio::null());
+        command.args(flags);
         isolate(&mut command, user.home.path());
         let child = command.stdout(fs::File::create(&printed).unwrap()).spawn().unwrap();
         let (url, token) = until("the server listens", || {

@@ -24,7 +24,7 @@ pub struct LoginArgs {
     /// Server URLs [default: those saved in the context]
     #[arg(value_name = "URL", value_delimiter = ',')]
     nodes: Vec<String>,
-    /// Log in as a local user, with a password
+    /// Log in as a local or LDAP user, with a password
     #[arg(long, value_name = "NAME", conflicts_with = "oidc")]
     user: Option<String>,
     /// Log in with a browser, through the cluster's OpenID Connect provider
