@@ -54,7 +54,10 @@ pub(crate) static TRIGGER: Schema = Schema {
         "logical_time": {"enum": ["same_day", "same_hour", "same"], "default": "same_day"},
         /// File to watch for on a server's machine or in a bucket: a path, or a pattern with `*`.
         "file" | "path": {
-            "anyOf": [{"$ref": "#/$defs/arrival/properties/path"}, {"$ref": "#/$defs/arrival"}],
+            "anyOf": [
+                {"type": "string", "pattern": "^(/|\\$\\{\\{)", "examples": ["/data/in/*.csv"]},
+                {"$ref": "#/$defs/arrival"},
+            ],
         },
         /// How often to check for the file.
         "poll" | "interval": {"$ref": "#/$defs/timeout", "default": "30s"},

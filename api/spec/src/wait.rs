@@ -103,7 +103,10 @@ pub(crate) static TERM: Schema = Schema {
         /// File that a worker polls for: an absolute path, or a pattern with `*`. `runs_on` selects
         /// the worker. Outputs `path`, `size` and `count`.
         "file" | "path": {
-            "anyOf": [{"$ref": "#/$defs/arrival/properties/path"}, {"$ref": "#/$defs/arrival"}],
+            "anyOf": [
+                {"type": "string", "pattern": "^(/|\\$\\{\\{)", "examples": ["/data/in/*.csv"]},
+                {"$ref": "#/$defs/arrival"},
+            ],
         },
         /// HTTP request to repeat until the response meets `expect`. By default, any status from
         /// 200 to 299 does.

@@ -34,6 +34,8 @@ fn value(root: &Value, node: &Value) -> BoxedStrategy<Value> {
             "#/$defs/folder" => select(vec![json!("."), json!("bin/"), json!("/opt/a")]).boxed(),
             // The schema cannot express which parameters and tasks exist.
             "#/$defs/override" => Just(json!("vars.api")).boxed(),
+            // The schema does not express which keys go with which kind of path.
+            "#/$defs/arrival" => arrivals(),
             // Terms are recursive, so use a fixed value.
             "#/$defs/terms" => Just(json!(["10m", {"any": [{"workflow": "a"}, "06:00"]}])).boxed(),
             path => value(root, resolve(root, path)),
@@ -128,6 +130,15 @@ fn text(node: &Value) -> BoxedStrategy<Value> {
 /// Fixed conditions, because the schema cannot express their syntax.
 fn conditions() -> BoxedStrategy<Value> {
     select(vec![json!("true"), json!("1 < 2"), json!("${{ run.id == \"x\" }}")]).boxed()
+}
+
+fn arrivals() -> BoxedStrategy<Value> {
+    let object = json!({
+        "path": "s3://lake/*.csv", "endpoint": "https://s3.example", "region": "eu",
+        "access_key_id": "id", "secret_access_key": "${{ secrets.KEY }}",
+    });
+    let file = durations().prop_map(|span| json!({"path": "/in/*", "unchanged_for": span}));
+    prop_oneof![Just(object), file].boxed()
 }
 
 fn durations() -> BoxedStrategy<Value> {
