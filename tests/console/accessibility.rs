@@ -40,6 +40,7 @@ const PAGES: &[&str] = &[
     "/backfills",
     "/approvals",
     "/pools",
+    "/namespaces",
     "/pools/reports",
     "/channels",
     "/connections",

@@ -13,6 +13,7 @@ mod document;
 mod editor_text;
 mod graph;
 mod lists;
+mod namespaces;
 mod nginx;
 mod proxy;
 mod repair;

@@ -8,8 +8,10 @@ use axum::extract::ConnectInfo;
 use axum::http::request::Parts;
 use axum::http::{HeaderName, HeaderValue, Method, Request, header};
 use axum::response::{IntoResponse, Response};
-use quorate_wire::encoding::ascii_url;
+use quorate_model::Namespace;
+use quorate_wire::encoding::{ascii_url, percent_encode};
 use quorate_wire::error::{Code, Problem};
+use quorate_wire::header::NAMESPACE;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use tower::ServiceExt;
@@ -26,6 +28,7 @@ pub(crate) struct Api {
     token: Option<HeaderValue>,
     /// The address of the user's browser.
     from: Option<ConnectInfo<SocketAddr>>,
+    namespace: Namespace,
 }
 
 /// An error from the API or the console, shown instead of the page.
@@ -34,7 +37,7 @@ pub(crate) struct PageError(pub(crate) Box<Problem>);
 
 impl Api {
     pub(crate) fn new(router: Router) -> Self {
-        Self { router, token: None, from: None }
+        Self { router, token: None, from: None, namespace: Namespace::DEFAULT }
     }
 
     /// Returns a client with the token and address of a request's sender.
@@ -42,6 +45,11 @@ impl Api {
         let token = cookie(&parts.headers, auth::COOKIE);
         let from = parts.extensions.get().copied();
         Self { from, ..self.clone() }.with_token(token.as_deref())
+    }
+
+    /// Selects the namespace of lists and of bare names.
+    pub(crate) fn within(self, namespace: Namespace) -> Self {
+        Self { namespace, ..self }
     }
 
     /// Replaces the token.
@@ -105,6 +113,7 @@ impl Api {
         for (name, value) in headers {
             request = request.header(name, *value);
         }
+        request = request.header(NAMESPACE, percent_encode(self.namespace.as_str()));
         if let Some(token) = &self.token {
             request = request.header(header::AUTHORIZATION, token);
         }

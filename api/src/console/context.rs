@@ -4,7 +4,7 @@ use axum::extract::FromRequestParts;
 use axum::http::header;
 use axum::http::request::Parts;
 use axum::response::Response;
-use quorate_model::{Name, Role, UnixMs};
+use quorate_model::{Name, Namespace, Role, UnixMs};
 use quorate_wire::page::Page;
 use quorate_wire::time::{Time, now};
 use quorate_wire::view::{CallerView, ClusterView, MemberView};
@@ -14,6 +14,7 @@ use super::Console;
 use super::api::PageError;
 use super::clock::Clock;
 use super::form::{Form, back_to};
+use super::selection;
 use crate::server::middleware::csrf::cookie;
 
 /// A navigation entry.
@@ -59,6 +60,7 @@ const PLACES: [&[NavItem]; 2] = [
         place("/connections", "Connections", "connections", 'o'),
         place("/settings", "Settings", "settings", 'v'),
         place("/channels", "Alerts", "channels", 'l'),
+        place("/namespaces", "Namespaces", "namespaces", 'n'),
         place("/cluster", "Cluster", "cluster", 'c'),
         place("/docs", "API docs", "api", 'd'),
         admin_place("/users", "Users", "users", 'e'),
@@ -77,6 +79,10 @@ pub(crate) struct PageContext {
     pub(crate) console: Console,
     /// The user's identity and permissions.
     pub(crate) me: CallerView,
+    /// The namespace of the page.
+    pub(crate) namespace: Namespace,
+    /// The user's role in that namespace.
+    pub(crate) role: Role,
     /// This node's view of the cluster.
     pub(crate) cluster: ClusterView,
     /// The current time on this node, with the user's time settings.
@@ -95,6 +101,7 @@ impl FromRequestParts<Console> for PageContext {
     type Rejection = PageError;
 
     async fn from_request_parts(parts: &mut Parts, console: &Console) -> Result<Self, PageError> {
+        selection::requested(parts)?;
         Self::of(console, parts).await
     }
 }
@@ -110,9 +117,12 @@ impl PageContext {
         let clock = Clock::of(Time(now()), headers, tz);
         let api = console.api.on_behalf_of(parts);
         let me: CallerView = api.get("/v1/auth/me", &[]).await?;
+        let namespace = selection::select(&console.app, parts, &me);
         Ok(Self {
             cluster: api.get("/v1/cluster", &[]).await?,
-            console: Console { api, ..console.clone() },
+            console: Console { api: api.within(namespace.clone()), ..console.clone() },
+            role: me.role_in(namespace.as_str()).unwrap_or_default(),
+            namespace,
             now: clock,
             theme: ["light", "dark"].into_iter().find(|known| theme.as_deref() == Some(known)),
             by: cookie(headers, "by")
@@ -179,6 +189,22 @@ impl PageContext {
         &PLACES
     }
 
+    /// Whether the user may open a place. Users belong to the cluster, not to a namespace.
+    pub(crate) fn may_open(&self, place: &NavItem) -> bool {
+        self.role >= place.role && (place.path != "/users" || self.me.is_cluster_admin())
+    }
+
+    /// Returns the namespaces in which the user has a role.
+    pub(crate) fn namespaces(&self) -> impl Iterator<Item = &str> {
+        let default = (!self.me.no_role).then_some("default");
+        default.into_iter().chain(self.me.namespaces.keys().map(Namespace::as_str))
+    }
+
+    /// Returns the list that the switcher opens in another namespace.
+    pub(crate) fn section(&self) -> &'static str {
+        PLACES.into_iter().flatten().find(|place| self.is_at(place)).map_or("/", |place| place.path)
+    }
+
     pub(crate) fn is_at(&self, place: &NavItem) -> bool {
         let below = self.path.strip_prefix(place.path);
         below.is_some_and(|rest| rest.is_empty() || (place.path != "/" && rest.starts_with('/')))
@@ -191,13 +217,12 @@ impl PageContext {
 
     /// Whether the user's read limit covers a workflow.
     pub(crate) fn may_read(&self, workflow: &Name) -> bool {
-        let CallerView { readable, workflows, .. } = &self.me;
-        readable.is_empty() || readable.iter().chain(workflows).any(|one| one.covers(workflow))
+        self.me.may_read(workflow)
     }
 
     /// Returns the `disabled` attribute for buttons if the user cannot make changes now.
     pub(crate) fn lock(&self) -> &'static str {
-        if self.can_change() && self.me.role > Role::Viewer { "" } else { "disabled" }
+        if self.can_change() && self.role > Role::Viewer { "" } else { "disabled" }
     }
 
     /// Returns the other members, for failover.

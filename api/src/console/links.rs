@@ -12,20 +12,29 @@ use axum::response::Response;
 const URL_ATTRIBUTES: [&str; 5] = ["href=", "src=", "action=", "formaction=", "data-follow="];
 
 /// Makes the redirect and the links of the response to a request for `path` relative.
-pub(crate) async fn make_relative(path: &str, mut response: Response) -> Response {
+pub(crate) async fn make_relative(path: &str, response: Response) -> Response {
     let root = way_to_root(path);
+    change(response, |link| format!("{root}{link}"), |page| rewrite(page, &root)).await
+}
+
+/// Changes a response's redirect from the root, given without its slash, and its page.
+pub(crate) async fn change(
+    mut response: Response,
+    redirect: impl FnOnce(&str) -> String,
+    html: impl FnOnce(&str) -> String,
+) -> Response {
     if let Some(location) = response.headers_mut().get_mut(header::LOCATION)
         && let Some(rest) = location.to_str().ok().and_then(below_root)
-        && let Ok(relative) = HeaderValue::try_from(format!("{root}{rest}"))
+        && let Ok(changed) = HeaderValue::try_from(redirect(rest))
     {
-        *location = relative;
+        *location = changed;
     }
     if !is_html(&response) || response.body().size_hint().exact().is_none() {
         return response;
     }
     let (parts, body) = response.into_parts();
     let page = to_bytes(body, usize::MAX).await.expect("the body is already in memory");
-    let page = rewrite(&String::from_utf8_lossy(&page), &root);
+    let page = html(&String::from_utf8_lossy(&page));
     Response::from_parts(parts, Body::from(page))
 }
 
@@ -47,8 +56,12 @@ fn below_root(link: &str) -> Option<&str> {
     link.strip_prefix('/').filter(|rest| !rest.starts_with('/'))
 }
 
-/// Rewrites URL attributes only. Users' text is escaped, so it cannot start a tag or end a value.
 fn rewrite(page: &str, root: &str) -> String {
+    map_links(page, |link| format!("{root}{link}"))
+}
+
+/// Rewrites URL attributes only. Users' text is escaped, so it cannot start a tag or end a value.
+pub(crate) fn map_links(page: &str, map: impl Fn(&str) -> String) -> String {
     let mut output = String::with_capacity(page.len() + page.len() / 8);
     let mut rest = page;
     while let Some(start) = rest.find('<') {
@@ -60,8 +73,12 @@ fn rewrite(page: &str, root: &str) -> String {
             output.push_str(names);
             let name = names.trim_end_matches('"').rsplit([' ', '\n']).next().unwrap_or_default();
             let value = pieces.next().unwrap_or_default();
-            match below_root(value).filter(|_| URL_ATTRIBUTES.contains(&name)) {
-                Some(link) => output.extend([root, link]),
+            match value
+                .strip_suffix('"')
+                .and_then(below_root)
+                .filter(|_| URL_ATTRIBUTES.contains(&name))
+            {
+                Some(link) => output.extend([map(link).as_str(), "\""]),
                 None => output.push_str(value),
             }
         }

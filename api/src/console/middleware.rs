@@ -14,6 +14,7 @@ use super::api::PageError;
 use super::context::PageContext;
 use super::fragment::DRAWN;
 use super::render::{PageResult, render};
+use super::selection::{self, Selected};
 use super::{Console, links, login, widgets};
 use crate::server::error::ApiError;
 use crate::server::middleware::csrf::check_origin;
@@ -72,7 +73,8 @@ pub(crate) async fn finalize(
     next: Next,
 ) -> Response {
     let checked = check_origin(console.app.auth_mode, &request);
-    let (parts, body) = request.into_parts();
+    let (mut parts, body) = request.into_parts();
+    parts.extensions.insert(Selected::default());
     let request = Request::from_parts(parts.clone(), body);
     let mut response = match checked {
         Ok(()) => next.run(request).await,
@@ -152,6 +154,7 @@ async fn finish(console: &Console, parts: &Parts, mut response: Response) -> Res
             response = console.fragments.omit_unchanged(known, response).await;
         }
     }
+    response = selection::keep_in_links(parts, response).await;
     if may_be_proxied(parts) {
         response = links::make_relative(parts.uri.path(), response).await;
     }

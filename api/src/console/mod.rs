@@ -26,6 +26,7 @@ mod oidc;
 mod pages;
 mod render;
 mod run_filter;
+mod selection;
 mod widgets;
 mod worker_names;
 
@@ -142,6 +143,8 @@ routes! {
     "/users/{name}/delete" => post user::delete;
     "/account" => get user::account, post user::set_password;
     "/account/revoke" => post user::revoke;
+    "/namespaces" => get pages::namespace::page;
+    "/namespaces/{act}" => post pages::namespace::change;
     "/audit" => get audit::page;
     "/cluster" => get cluster::page;
     "/cluster/{act}" => post actions::send;

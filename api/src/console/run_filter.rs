@@ -79,7 +79,7 @@ fn workflow_text(context: &PageContext) -> &str {
 
 /// Returns the stored workflow whose name is the filter text.
 async fn named_workflow(context: &PageContext) -> Result<Option<WorkflowView>, PageError> {
-    let Ok(name) = workflow_text(context).parse::<Name>() else { return Ok(None) };
+    let Ok(name) = Name::parse_full(workflow_text(context)) else { return Ok(None) };
     match context.get(&format!("/v1/workflows/{name}"), &[]).await {
         Ok(workflow) => Ok(Some(workflow)),
         Err(PageError(problem)) if [403, 404].contains(&problem.status) => Ok(None),
@@ -96,7 +96,8 @@ async fn workflows(context: &PageContext) -> Result<Vec<String>, PageError> {
     let query = [("q", piece), ("limit", "1000")];
     let found: Page<WorkflowSummary> = context.get("/v1/workflows", &query).await?;
     let mut names: Vec<_> = found.items.iter().map(|workflow| workflow.name.to_string()).collect();
-    if names.iter().any(|name| name == piece) {
+    let stored = Name::parse_full(piece).map(|name| context.namespace.resolve(&name));
+    if found.items.iter().any(|workflow| stored.as_ref() == Ok(&workflow.name)) {
         return Ok(vec![piece.to_owned()]);
     }
     if found.next_page_token.is_some() {
@@ -106,7 +107,7 @@ async fn workflows(context: &PageContext) -> Result<Vec<String>, PageError> {
     }
     names.retain(|name| name.to_lowercase().contains(&piece.to_lowercase()));
     // Runs outlive their workflow. An invalid name that matches nothing gets the API's error.
-    if names.is_empty() || piece.parse().is_ok_and(|name| context.may_read(&name)) {
+    if names.is_empty() || stored.is_ok_and(|name| context.may_read(&name)) {
         names.push(piece.to_owned());
     }
     Ok(names)

@@ -1,7 +1,7 @@
 // @ts-check
 // Keyboard shortcuts. `data-go` marks the target of `g` plus a letter, and `data-key` marks an
 // element that its letter clicks or focuses.
-import { prefixed } from './stream.js'
+import { prefixed, scoped } from './stream.js'
 
 /** @type {HTMLDialogElement | undefined} */
 let open
@@ -32,11 +32,11 @@ function press(wanted) {
 }
 
 /** Maps an API path to its console page. @param {string} path */
-const page = path => prefixed(path.replace('/v1', '').replace(/^\/(variables|environments|secrets|calendars)\/.*/, '/settings').replace(/^(\/channels)\/.*/, '$1'))
+const page = path => scoped(prefixed(path.replace('/v1', '').replace(/^\/(variables|environments|secrets|calendars)\/.*/, '/settings').replace(/^(\/channels)\/.*/, '$1')))
 
 /** @param {string} path */
 const ask = async path => {
-  const answer = await fetch(prefixed(path))
+  const answer = await fetch(scoped(prefixed(path)))
   if (!answer.ok) throw answer
   return (await answer.json()).items ?? []
 }

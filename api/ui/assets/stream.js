@@ -2,6 +2,10 @@
 /** Adds the path prefix of a reverse proxy. @param {string} path */
 export const prefixed = path => new URL('..', import.meta.url).pathname + path.slice(1)
 
+/** Adds a namespace to a URL, by default that of the page. @param {string} url */
+export const scoped = (url, namespace = document.body.dataset.namespace) =>
+  namespace ? `${url}${url.includes('?') ? '&' : '?'}namespace=${encodeURIComponent(namespace)}` : url
+
 /** Behind some proxies, only a final mark shows that a stream is complete. */
 const MARK = 'quorate-mark-end'
 

@@ -1,6 +1,6 @@
 // The editor page. It replaces the textarea with the YAML pane and the canvas, and connects both to
 // the document, to live validation and to saving.
-import { prefixed } from '../stream.js'
+import { prefixed, scoped } from '../stream.js'
 import { mountCanvas } from './canvas.js'
 import { completionSource } from './complete.js'
 import { WorkflowDocument } from './document.js'
@@ -55,7 +55,7 @@ function replaceText(insert) {
 
 async function validate() {
   const text = doc.text()
-  const result = await request(prefixed('/check'), { method: 'POST', body: saver.body({ picture: 'no' }) })
+  const result = await request(scoped(prefixed('/check')), { method: 'POST', body: saver.body({ picture: 'no' }) })
     .then(async response => response.ok ? { html: await response.text() } : { failure: `The server answered with status ${response.status}.` })
     .catch(error => ({ failure: error.message }))
   // Ignore an outdated response.

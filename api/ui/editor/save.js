@@ -1,6 +1,6 @@
 // Saving: review the diff, resolve a concurrent change, and submit. The page stays open until the
 // server has accepted the file, so a failure loses neither the text nor the undo history.
-import { prefixed } from '../stream.js'
+import { prefixed, scoped } from '../stream.js'
 import { diffRows, merge } from './compare.js'
 
 const ROWS_MAX = 2_000
@@ -81,7 +81,7 @@ export class Saver {
   async #fetchLatest() {
     const missing = { version: 0, source: '' }
     if (!this.fields.get('name')) return missing
-    const response = await request(prefixed(`/v1/workflows/${encodeURIComponent(this.fields.get('name'))}`), { cache: 'no-store' })
+    const response = await request(scoped(prefixed(`/v1/workflows/${encodeURIComponent(this.fields.get('name'))}`)), { cache: 'no-store' })
     if (response.status === 404) return missing
     const body = await response.json().catch(() => ({}))
     if (!response.ok) throw new Error(`Cannot read the stored workflow: ${body.detail ?? `status ${response.status}`}.`)
@@ -132,7 +132,7 @@ export class Saver {
 
   async #save() {
     const { version, index = '' } = this.#latest
-    const response = await request(location.pathname, { method: 'POST', body: this.body({ act: 'save', version, index }) })
+    const response = await request(scoped(location.pathname), { method: 'POST', body: this.body({ act: 'save', version, index }) })
     if (response.redirected && response.ok) {
       this.#isSaved = true
       return location.assign(response.url)

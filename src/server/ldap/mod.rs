@@ -56,7 +56,7 @@ impl LdapDirectory {
     pub fn load(file: &Path) -> Result<Self, String> {
         let config = LdapConfig::read(file)?;
         let trust = TlsOptions::with_ca(config.ca_cert.clone());
-        trust.config().map_err(|error| format!("ca_cert: {error}"))?;
+        trust.config().map_err(|error| format!("ca_cert: {}", error.message()))?;
         Ok(Self {
             config,
             trust,
@@ -90,7 +90,7 @@ impl LdapDirectory {
         password: &str,
     ) -> Result<Option<Person>, String> {
         // Read for each sign-in, so that a new CA needs no restart.
-        let tls = self.trust.config().map_err(|error| format!("ca_cert: {error}"))?;
+        let tls = self.trust.config().map_err(|error| format!("ca_cert: {}", error.message()))?;
         let settings = LdapConnSettings::new()
             .set_conn_timeout(CONNECT_TIME_MAX)
             .set_starttls(self.config.starttls)

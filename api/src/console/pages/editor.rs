@@ -99,7 +99,7 @@ impl Findings {
         let api = &context.console.api;
         let validity: ValidationResult = api.send_file(Method::POST, &path, &[], source).await?;
         let parsed = if validity.valid && wants_picture {
-            quorate_spec::parse(source, name.map(Name::as_str))
+            quorate_spec::parse(source, name.map(Name::local_str))
         } else {
             Err(Vec::new())
         };
@@ -136,7 +136,7 @@ async fn render_editor(
 /// `POST /check`: renders the validation panel next to the editor. The page's scripts draw the
 /// graph themselves, and send `picture=no`.
 pub(crate) async fn check(context: PageContext, form: Form) -> PageResult {
-    let name = form.one("name").parse().ok();
+    let name = Name::parse_full(form.one("name")).ok();
     let wants_picture = form.one("picture") != "no";
     render(&Findings::of(&context, name.as_ref(), &Edit::of(&form), wants_picture).await?)
 }

@@ -16,6 +16,7 @@ pub(crate) mod files;
 pub(crate) mod home;
 pub(crate) mod log;
 pub(crate) mod log_search;
+pub(crate) mod namespace;
 pub(crate) mod pool;
 pub(crate) mod repair;
 pub(crate) mod run;

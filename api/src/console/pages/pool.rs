@@ -2,7 +2,7 @@
 
 use askama::Template;
 use axum::http::Method;
-use quorate_model::{Name, NameError};
+use quorate_model::Name;
 use quorate_wire::error::Code;
 use quorate_wire::page::Page;
 use quorate_wire::view::{PoolAccepted, PoolView, QueuedView, RunView};
@@ -57,7 +57,7 @@ pub(crate) async fn page(Path(name): Path<Name>, context: PageContext) -> PageRe
 
 /// `POST /pools`: creates a pool or changes its number of slots.
 pub(crate) async fn set(context: PageContext, form: Form) -> PageResult {
-    let name: Result<Name, NameError> = form.one("name").parse();
+    let name = Name::parse_full(form.one("name"));
     let name = name.map_err(|error| ApiError::new(Code::Validation, error.to_string()))?;
     // An invalid number is passed on, so that the API reports the error.
     let slots = form.one("slots");

@@ -59,7 +59,7 @@ async fn show(context: &PageContext, name: &Name, mut problem: Option<Box<Proble
     let workflow = context.get(&format!("/v1/workflows/{name}"), &[]).await?;
     let has_selection = !context.param("from").is_empty() || !context.param("cell").is_empty();
     let mut plan = None;
-    if has_selection && context.me.role > Role::Viewer {
+    if has_selection && context.role > Role::Viewer {
         let mut body = selection(context);
         body["dry_run"] = true.into();
         match context.console.api.send(Method::POST, &route(name), &[], &body).await {

@@ -2,7 +2,7 @@
 
 use askama::Template;
 use axum::http::Method;
-use quorate_model::{Name, NameError};
+use quorate_model::Name;
 use quorate_wire::error::Code;
 use quorate_wire::page::Page;
 use quorate_wire::time::Time;
@@ -81,7 +81,7 @@ fn path(kind: &str, form: &Form) -> Result<String, ApiError> {
     let known = KINDS.iter().find(|known| known.0 == kind);
     let known = known
         .ok_or_else(|| ApiError::new(Code::NoSuchRoute, format!("unknown setting kind {kind}")))?;
-    let name: Result<Name, NameError> = form.one("name").parse();
+    let name = Name::parse_full(form.one("name"));
     let name = name.map_err(|error| ApiError::new(Code::Validation, error.to_string()))?;
     Ok(format!("/v1/{}/{name}", known.0))
 }

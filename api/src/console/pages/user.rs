@@ -79,6 +79,9 @@ fn grant(form: &Form) -> Value {
     let list = |name| -> Vec<&str> {
         form.one(name).split(',').map(str::trim).filter(|item| !item.is_empty()).collect()
     };
+    if form.one("role").is_empty() {
+        return json!({"no_role": true, "groups": list("groups")});
+    }
     json!({
         "role": form.one("role"),
         "workflows": list("workflows"),
