@@ -17,7 +17,7 @@ use crate::server::context::AppState;
 use crate::server::error::ApiError;
 
 /// The lists whose items have their stored name in the path.
-const NAMED: [&str; 5] = ["workflows", "schedules", "pools", "channels", "tokens"];
+const NAMED: [&str; 6] = ["connections", "workflows", "schedules", "pools", "channels", "tokens"];
 
 /// The request extension through which the middleware learns the namespace of the page.
 #[derive(Clone, Debug, Default)]
