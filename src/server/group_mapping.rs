@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_model::{GROUPS_MAX, Grant, Role, WorkflowPattern, is_valid_claim};
+use quorate_model::{GROUPS_MAX, Grant, Namespace, Role, WorkflowPattern, is_valid_claim};
 use serde::Deserialize;
 
 /// How many names an error lists, and how many characters of each.
@@ -50,6 +50,9 @@ impl GroupMapping {
         }
         self.0.iter().try_for_each(|(name, mapping)| {
             let Mapping { role, workflows, readable } = mapping.clone();
+            if workflows.iter().chain(&readable).any(|pattern| pattern.to_string().contains("::")) {
+                return Err(format!("groups.{name:?}: patterns apply only in default; make the group a member of the namespace instead"));
+            }
             let grant =
                 Grant { role, workflows, readable, groups: vec![name.clone()], ..Grant::default() };
             grant.check().map_err(|error| format!("groups.{name:?}: {error}"))
@@ -78,8 +81,14 @@ impl GroupMapping {
             return has_access.then(|| Grant::without_role(groups));
         };
         let strongest = mapped.iter().filter(|mapping| mapping.role == role);
+        let has_call_limit =
+            role == Role::Author && strongest.clone().all(|mapping| !mapping.readable.is_empty());
         let workflows = union(strongest.map(|mapping| mapping.writable()));
-        let readable = union(mapped.iter().map(|mapping| mapping.visible()));
+        let mut readable = union(mapped.iter().map(|mapping| mapping.visible()));
+        // A read limit also limits the calls of an author, so a weaker group must not remove it.
+        if has_call_limit && readable.is_empty() {
+            readable.push(WorkflowPattern::all(&Namespace::DEFAULT));
+        }
         Some(Grant { role, workflows, readable, groups, ..Grant::default() })
     }
 }

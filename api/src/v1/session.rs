@@ -8,14 +8,15 @@ use axum::http::StatusCode;
 use axum::response::IntoResponse;
 use quorate_model::command::{CreateSession, RevokeSession, VerifiedLogin};
 use quorate_model::{
-    AccountError, Command, LoginSession, Name, Rejection, Salt, SessionId, State, TokenDigest,
+    AccountError, Command, FormatVersion, LoginSession, Name, Rejection, Salt, SessionId, State,
+    TokenDigest,
 };
 use quorate_wire::error::Code;
 use quorate_wire::page::Page;
 use quorate_wire::request::{CreateSessionRequest, Password};
 use quorate_wire::time::{Span, Time, now};
 use quorate_wire::token::mint;
-use quorate_wire::view::{NewSession, SessionView, SignInMethods};
+use quorate_wire::view::{NewSession, SessionView, SignInMethods, read_limit};
 
 use crate::server::error::ApiError;
 use crate::server::feed::Topic;
@@ -67,7 +68,11 @@ async fn authenticate(
             // The provider accepts a code only once, so first make sure that there is a leader.
             app.backend.catch_up().await?;
             let members = app.with_state(members);
-            let (name, grant) = provider.redeem_with_members(&code, &verifier, &members).await?;
+            let (name, mut grant) =
+                provider.redeem_with_members(&code, &verifier, &members).await?;
+            if app.with_state(State::cluster_version) < FormatVersion::V3 {
+                grant.readable = read_limit(&grant);
+            }
             attempt.succeeded();
             Ok(VerifiedLogin::Oidc { name, grant })
         }

@@ -578,7 +578,9 @@ impl Backend for Bare {
     }
 
     fn metrics(&self) -> String {
-        "# EOF\n".to_owned()
+        let sample = |name| format!("quorate_workflow_failures_total{{workflow=\"{name}\"}} 0\n");
+        let names: Vec<Name> = self.inner().state.workflows().keys().cloned().collect();
+        names.into_iter().map(sample).collect::<String>() + "# EOF\n"
     }
 
     fn vitals(&self) -> Vec<MetricsSample> {

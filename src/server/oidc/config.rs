@@ -150,7 +150,7 @@ mod tests {
             format!("{role} [{}] [{}]", workflows.join(" "), readable.join(" "))
         };
         assert_eq!(shown(&["sales", "other"]), "author [sales-*] [sales-*]");
-        assert_eq!(shown(&["sales", "staff", "oncall"]), "author [sales-*] []");
+        assert_eq!(shown(&["sales", "staff", "oncall"]), "author [sales-*] [default::*]");
         assert_eq!(shown(&["sales", "hr"]), "author [hr-pay sales-*] [hr-* hr-pay sales-*]");
         assert_eq!(shown(&["sales", "root"]), "admin [] []");
         assert_eq!((grant(&["other"]), grant(&[])), (None, None));

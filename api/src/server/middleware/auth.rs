@@ -22,6 +22,7 @@ use quorate_model::{
 use quorate_wire::error::Code;
 use quorate_wire::time::now;
 use quorate_wire::token;
+use quorate_wire::view::read_limit;
 
 use super::admission::{Rule, admit};
 use super::csrf::cookie;
@@ -190,7 +191,7 @@ impl Caller {
             }
             Credential::Session(session) => {
                 let (workflows, readable) =
-                    (session.grant.workflows.clone(), session.grant.readable.clone());
+                    (session.grant.workflows.clone(), read_limit(&session.grant));
                 let asker = Actor { who: session.identity.to_string(), from };
                 Ok(Self { asker, workflows, readable, session: Some(session), ..known })
             }

@@ -375,7 +375,8 @@ impl Caller {
         name: &Name,
         definition: &Definition,
     ) -> Result<(), ApiError> {
-        if self.is_read_limited_in(name.namespace_str()) {
+        let readable = self.session.as_ref().map_or(&self.readable, |it| &it.grant.readable);
+        if !readable.is_empty() && self.has_patterns_in(name.namespace_str()) {
             self.check_references(&name.namespace(), definition)?;
         }
         if app.with_state(|state| state.check_boundary(definition)).is_err() {

@@ -51,6 +51,7 @@ async fn plant_settings(cluster: &Cluster) {
         ("secrets", json!({"value": MARKER})),
         ("environments", json!({"env": {"A": MARKER}})),
         ("calendars", json!({})),
+        ("connections", json!({"url": "sqlite:///zebra.db"})),
         ("channels", json!({"kind": "log"})),
     ] {
         for name in ["etl", "etl_zebra"] {
@@ -203,6 +204,9 @@ async fn no_filter_or_count_reveals_a_marker() {
         format!("/v1/search?q={}", &run[run.len() - 8..]),
         "/v1/runs?workflow=sales::etl".to_owned(),
         "/v1/runs?asking=true".to_owned(),
+        "/metrics".to_owned(),
+        "/v1/namespaces".to_owned(),
+        format!("/v1/workers/{}", planted.worker),
         "/v1/runs?order_by=duration&state=failed".to_owned(),
         "/v1/schedules?order_by=next".to_owned(),
         "/v1/queue?stuck=true".to_owned(),

@@ -2,8 +2,9 @@
 
 use axum::body::to_bytes;
 use axum::http::Method;
-use quorate_model::command::ForgetNamespace;
-use quorate_model::{Command, Grant, Role};
+use quorate_api::backend::Backend as _;
+use quorate_model::command::{ForgetNamespace, RegisterWithCredential, RegisterWorker};
+use quorate_model::{Command, Containment, DurationMs, Grant, Resources, Role};
 use serde_json::json;
 
 use super::Cluster;
@@ -138,4 +139,65 @@ async fn new_namespace_inherits_nothing_from_a_deleted_one() {
     let heir = cluster.member("heirs", &[("sales", Role::Admin)]).await;
     let subjects = cluster.column(&heir, "/v1/audit?namespace=sales", "subject").await;
     assert_eq!(subjects.len(), 2, "{subjects:?}");
+}
+
+#[tokio::test]
+async fn viewer_role_adds_no_way_to_start_a_run() {
+    let cluster = Cluster::new().await;
+    cluster.member("staff", &[("sales", Role::Viewer)]).await;
+    // The group mapping gives this to an author of `own-*` who is also a viewer of everything.
+    let [workflows, readable] = ["own-*", "default::*"].map(|text| vec![text.parse().unwrap()]);
+    let grant = Grant {
+        role: Role::Author,
+        workflows,
+        readable,
+        groups: vec!["staff".into()],
+        ..Grant::default()
+    };
+    let ann = cluster.site.oidc_session("ann", grant);
+    for (name, status) in [("pay", 403), ("sales::pay", 403), ("own-pay", 201)] {
+        cluster.ok(OWN, &format!("PUT /v1/workflows/{name}"), json!({"run": "env"})).await;
+        cluster.get(&ann, &format!("/v1/workflows/{name}")).await.is(200);
+        cluster.ask(&ann, &format!("POST /v1/workflows/{name}/runs"), json!({})).await.is(status);
+        let call = json!({"name": "own-call", "tasks": [{"id": "a", "workflow": name}]});
+        cluster.ask(&ann, "POST /v1/runs", json!({"workflow": call})).await.is(status);
+    }
+    assert_eq!(cluster.site.bare.live_runs(), 2);
+    for path in ["/v1/auth/me", "/v1/sessions", "/metrics"] {
+        let answer = cluster.get(&ann, path).await;
+        assert!(answer.status == 200 && !answer.text.contains("::"), "{path}: {}", answer.text);
+    }
+}
+
+#[tokio::test]
+async fn reserved_worker_is_drained_only_by_its_namespace() {
+    let cluster = Cluster::new().await;
+    let (bare, mut id) = (&cluster.site.bare, None);
+    cluster
+        .ok(OWN, "POST /v1/worker-credentials", json!({"name": "edge", "namespaces": ["sales"]}))
+        .await;
+    bare.with_state(&mut |state| {
+        id = state.worker_credentials().get("edge").map(|it| it.verifier.id)
+    });
+    let register = RegisterWorker {
+        last: None,
+        name: "w".parse().unwrap(),
+        labels: Default::default(),
+        slots: 1,
+        resources: Resources { cpu_millis: 1_000, memory_bytes: 1 << 30 },
+        containment: Containment::Pidns,
+        lease: DurationMs(10_000),
+        kinds: Default::default(),
+    };
+    let (credential, id) = ("edge".parse().unwrap(), id.unwrap());
+    bare.commit(Command::RegisterWithCredential(RegisterWithCredential {
+        credential,
+        id,
+        register,
+    }));
+    let drain = format!("POST /v1/workers/{}/drain", bare.applied());
+    for (_, token) in cluster.outsiders().await {
+        cluster.ask(&token, &drain, json!({})).await.is(403);
+    }
+    cluster.ok(&cluster.owner, &drain, json!({})).await;
 }

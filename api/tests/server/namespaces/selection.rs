@@ -105,3 +105,38 @@ async fn client_keeps_a_unicode_selection() {
     assert!(client.tokens().await.unwrap().is_empty());
     assert_eq!(client.with_all_namespaces().tokens().await.unwrap().len(), 1);
 }
+
+#[tokio::test]
+async fn dependent_in_another_namespace_stays_out_of_backfills_and_old_responses() {
+    let cluster = Cluster::new().await;
+    let author = cluster.site.token("ann", Role::Author, None);
+    cluster
+        .ok(OWN, "POST /v1/namespaces/default/grants", json!({"to": "sales", "access": "wait"}))
+        .await;
+    cluster.ok(OWN, "PUT /v1/workflows/up", json!({"schedule": "0 0 * * *", "run": "env"})).await;
+    let waits = json!({"schedule": "0 0 * * *", "tasks": [{"id": "a", "wait": {"workflow": "default::up"}}]});
+    for name in ["down", "sales::down"] {
+        cluster.ok(OWN, &format!("PUT /v1/workflows/{name}"), waits.clone()).await;
+    }
+    let day = "2024-01-01";
+    for (request, body) in [
+        ("GET /v1/workflows/up/dependents", json!({})),
+        ("GET /v1/dependencies", json!({})),
+        (
+            "POST /v1/backfills?dry_run=true",
+            json!({"schedule": "up", "from": day, "to": day, "dependents": true}),
+        ),
+        (
+            "POST /v1/workflows/up/repairs",
+            json!({"from": day, "to": day, "downstream": true, "dry_run": true}),
+        ),
+    ] {
+        for token in [OWN, author.as_str()] {
+            let text = cluster.ok(token, request, body.clone()).await.to_string();
+            assert!(text.contains("down") && !text.contains("sales"), "{request}: {text}");
+        }
+    }
+    let stated = "/v1/workflows/up/dependents?namespace=default";
+    assert_eq!(cluster.column(OWN, stated, "workflow").await, ["down", "sales::down"]);
+    assert_eq!(cluster.column(&author, stated, "workflow").await, ["down"]);
+}

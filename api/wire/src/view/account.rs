@@ -1,6 +1,6 @@
 //! Wire types for users and sessions.
 
-use quorate_model::{Grant, LoginSession, Name, Role, SessionId, User, WorkflowPattern};
+use quorate_model::{Grant, LoginSession, Name, Namespace, Role, SessionId, User, WorkflowPattern};
 use serde::{Deserialize, Serialize};
 
 use crate::request::Password;
@@ -84,7 +84,8 @@ pub struct SessionView {
 impl SessionView {
     /// Builds the view from the stored state.
     pub fn of(session: &LoginSession) -> Self {
-        let Grant { role, workflows, readable, groups, .. } = session.grant.clone();
+        let Grant { role, workflows, groups, .. } = session.grant.clone();
+        let readable = read_limit(&session.grant);
         Self {
             id: SessionId::of(session.digest).to_string(),
             who: session.identity.to_string(),
@@ -98,6 +99,14 @@ impl SessionView {
             expires_at: Time(session.expires_at),
         }
     }
+}
+
+/// Returns the patterns that limit a person's reading. A group mapping may give the pattern for all
+/// of `default`, which limits only calls, and which older releases cannot decode.
+#[doc(hidden)]
+pub fn read_limit(grant: &Grant) -> Vec<WorkflowPattern> {
+    let reads_all = grant.readable.contains(&WorkflowPattern::all(&Namespace::DEFAULT));
+    if reads_all { Vec::new() } else { grant.readable.clone() }
 }
 
 /// A new session, with its token.

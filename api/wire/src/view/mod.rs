@@ -50,7 +50,7 @@ mod workflow;
 mod workflow_summary;
 mod workspace;
 
-pub use account::{NewSession, SessionView, SignInMethods, UserView};
+pub use account::{NewSession, SessionView, SignInMethods, UserView, read_limit};
 pub use attempt::{AttemptState, AttemptView, LimitKind, StopCause, UsageView};
 pub use audit::AuditRecordView;
 pub use backfill::{BackfillAccepted, BackfillView, BackfilledView};
