@@ -27,6 +27,7 @@ const NOBODY: u32 = 65_534;
 pub(crate) struct Postgres {
     pub(crate) home: tempfile::TempDir,
     programs: PathBuf,
+    command: fn(&Path) -> Command,
     /// The port, which also names the Unix socket.
     pub(crate) port: u16,
     server: Child,
@@ -62,6 +63,21 @@ pub(crate) fn command(program: &Path) -> Command {
         command.uid(NOBODY).gid(NOBODY);
     }
     command.current_dir("/").env_remove("PGOPTIONS").stdin(Stdio::null());
+    command
+}
+
+/// Like [`command`], for a program in a folder that only the current user may be able to read.
+#[cfg(feature = "sql")]
+fn reading_command(program: &Path) -> Command {
+    if !is_root() {
+        return command(program);
+    }
+    let mut command = Command::new("setpriv");
+    command
+        .args([format!("--reuid={NOBODY}"), format!("--regid={NOBODY}")])
+        .args(["--clear-groups", "--securebits=+no_setuid_fixup"])
+        .args(["--inh-caps=+dac_read_search", "--ambient-caps=+dac_read_search"]);
+    command.arg(program).current_dir("/").env_remove("PGOPTIONS").stdin(Stdio::null());
     command
 }
 
@@ -111,10 +127,41 @@ impl Postgres {
 
     fn start_at(port: u16, settings: &[&str]) -> Option<Self> {
         let Some(programs) = programs() else { return missing("PostgreSQL") };
+        Some(Self::start_from(programs, command, port, settings))
+    }
+
+    /// Starts the PostgreSQL 10 that is installed in `QUORATE_TEST_POSTGRES_10`, with TLS.
+    #[cfg(feature = "sql")]
+    #[allow(dead_code, reason = "not every test binary that includes this file needs it")]
+    pub(crate) fn start_version_10() -> Option<Self> {
+        let Some(prefix) = std::env::var_os("QUORATE_TEST_POSTGRES_10") else {
+            return missing("PostgreSQL 10 (set QUORATE_TEST_POSTGRES_10 to its prefix)");
+        };
+        let settings = ["listen_addresses=127.0.0.1", "ssl=on"];
+        Some(Self::start_from(
+            Path::new(&prefix).join("bin"),
+            reading_command,
+            free_port(),
+            &settings,
+        ))
+    }
+
+    fn start_from(
+        programs: PathBuf,
+        command: fn(&Path) -> Command,
+        port: u16,
+        settings: &[&str],
+    ) -> Self {
         let home = server_home();
         let cluster = home.path().join("data");
         let initdb = command(&programs.join("initdb"))
-            .args(["--auth=trust", "--username=quorate", "--no-sync", "--pgdata"])
+            .args([
+                "--auth=trust",
+                "--username=quorate",
+                "--no-sync",
+                "--encoding=UTF8",
+                "--pgdata",
+            ])
             .arg(&cluster)
             .output()
             .unwrap();
@@ -131,13 +178,13 @@ impl Postgres {
             .stderr(Stdio::null())
             .spawn()
             .unwrap();
-        let postgres = Self { home, programs, port, server };
+        let postgres = Self { home, programs, command, port, server };
         let deadline = Instant::now() + TIMEOUT;
         while !postgres.sql("", "SELECT 1").status.success() {
             assert!(Instant::now() < deadline, "PostgreSQL does not answer");
             thread::sleep(POLL);
         }
-        Some(postgres)
+        postgres
     }
 
     /// Restarts the server. The mode `immediate` is a crash.
@@ -157,11 +204,11 @@ impl Postgres {
     }
 
     fn run(&self, program: &str, args: &[&str]) -> Output {
-        command(&self.programs.join(program)).args(args).output().unwrap()
+        (self.command)(&self.programs.join(program)).args(args).output().unwrap()
     }
 
     fn psql(&self, options: &str) -> Command {
-        let mut psql = command(&self.programs.join("psql"));
+        let mut psql = (self.command)(&self.programs.join("psql"));
         psql.args(["-XAtq", "-v", "ON_ERROR_STOP=1", "-U", "quorate", "-d", "postgres", "-h"])
             .arg(self.home.path())
             .args(["-p", &self.port.to_string()])

@@ -18,6 +18,8 @@ mod sql;
 #[cfg(feature = "sql")]
 mod sql_client;
 #[cfg(feature = "sql")]
+mod sql_jdbc;
+#[cfg(feature = "sql")]
 mod sql_outcome;
 #[cfg(feature = "sql")]
 mod sql_values;

@@ -72,7 +72,7 @@ impl Tasks {
 
 /// `expect` and `once` hold, or the task is rejected, whatever the task does with the transaction.
 /// Leaves a table `t` with three rows.
-fn assert_guards_hold(tasks: &Tasks) {
+pub(crate) fn assert_guards_hold(tasks: &Tasks) {
     tasks.query("create table t (n int); begin; insert into t values (1), (2); commit");
     let few = "response.affected < 2";
     for query in ["delete from t", "begin; delete from t; commit", "commit; delete from t"] {
@@ -97,7 +97,7 @@ fn assert_guards_hold(tasks: &Tasks) {
     assert_eq!(tasks.count(), 3);
 }
 
-fn assert_returning_is_counted(tasks: &Tasks) {
+pub(crate) fn assert_returning_is_counted(tasks: &Tasks) {
     for query in ["delete from t returning n", "insert into t select n from t returning n"] {
         let guarded = json!({"query": query, "expect": "response.affected < 3"});
         tasks.run(&guarded).exits(1).prints_stderr("3 affected");
@@ -169,7 +169,7 @@ fn postgresql_matches_psql() {
     assert_only_the_named_ca_is_trusted(&url, encrypted);
 }
 
-fn assert_postgresql_values_are_exact(tasks: &Tasks) {
+pub(crate) fn assert_postgresql_values_are_exact(tasks: &Tasks) {
     let long = "12345678901234567890.123456789";
     let params = json!({"x": "007", "n": 2, "long": long, "list": format!("[1.10, {long}]")});
     for (query, expected) in [

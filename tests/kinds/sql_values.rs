@@ -4,7 +4,8 @@ use quorate_test_support::skip::skipped;
 use serde_json::{Value, json};
 
 use crate::database::{MySql, Postgres};
-use crate::sql_client::Tasks;
+use crate::sql_client::{Tasks, assert_guards_hold, assert_postgresql_values_are_exact};
+use crate::sql_outcome::Pooler;
 use crate::user::{Ran, User};
 
 /// The ids are powers of two, so their sum identifies a set of rows.
@@ -86,12 +87,37 @@ fn assert_sensors_judge_the_value(url: &str) {
     run(2, &all.into()).prints(&expected).prints("syntax").prints("`rows` is left out");
 }
 
-fn assert_values_work(url: &str) -> Tasks {
+pub(crate) fn assert_strings_stay_text(tasks: &Tasks) {
+    let params = json!({
+        "a": "'); drop table s; --", "b": "\\' or 1 = 1 -- \\", "c": "é😀\n\t\"?\" :a %_\\N",
+        "d": "${system:user.name}", "e": "", "f": "007",
+    });
+    let query = "select :a as a, :b as b, :c as c, :d as d, :e as e, :f as f";
+    assert_eq!(tasks.outputs(&json!({"query": query, "params": params})), params);
+}
+
+/// On a server without transactions, only a task that needs a rollback is refused.
+pub(crate) fn assert_rollback_is_not_promised(tasks: &Tasks) {
+    let query = "insert into plain values (1)";
+    let script = json!({"query": format!("create table plain (n int); {query}")});
+    tasks.run(&script).exits(0).prints_stderr("the server has no transactions");
+    let expect = json!("response.count == 0");
+    for (key, value) in [("once", &json!(true)), ("transaction", &json!(true)), ("expect", &expect)]
+    {
+        let ran = tasks.run(&json!({"query": query, key: value})).exits(1);
+        ran.prints_stderr(&format!("no transactions, so `{key}"));
+    }
+    tasks.run(&json!({"query": query, "expect": expect, "transaction": false})).exits(0);
+    tasks.run(&json!({"query": "select n from plain", "expect": "response.count == 2"})).exits(0);
+}
+
+pub(crate) fn assert_values_work(url: &str) -> Tasks {
     let tasks = Tasks::on(url);
     tasks.query(&format!(
         "create table s (id int primary key, region varchar(9), day date); {FILL}"
     ));
     assert_lists_expand(&tasks);
+    assert_strings_stay_text(&tasks);
     assert_sensors_judge_the_value(url);
     let twice = tasks.query("select 111 as n, 222 as n, 333 as n_1");
     assert_eq!(twice, json!({"n_2": 111, "n": 222, "n_1": 333}));
@@ -214,6 +240,43 @@ fn postgresql_expands_lists_keeps_types_and_logs_notices() {
         run(edition, &json!([{"id": "a", "sql": sql}])).exits(0);
         assert_eq!(server.query("select region from s where id = 1"), expected);
     }
+}
+
+fn assert_postgresql_values_work(url: &str) {
+    let tasks = assert_values_work(url);
+    assert_guards_hold(&tasks);
+    assert_postgresql_values_are_exact(&tasks);
+}
+
+#[test]
+fn postgresql_10_keeps_values() {
+    let Some(server) = Postgres::start_version_10() else { return skipped() };
+    assert_postgresql_values_work(&server.tcp_url("localhost"));
+}
+
+#[test]
+#[ignore = "long"]
+fn pgbouncer_keeps_values_in_both_modes() {
+    for mode in ["transaction", "session"] {
+        let Some(server) = Postgres::start_with_tls() else { return skipped() };
+        let Some(pooler) = Pooler::start(&server, mode) else { return skipped() };
+        assert_postgresql_values_work(&format!(
+            "postgres://quorate@127.0.0.1:{}/postgres",
+            pooler.port
+        ));
+    }
+}
+
+#[test]
+fn mariadb_keeps_values_without_prepared_statements() {
+    let Some(server) = MySql::start_mariadb() else { return skipped() };
+    server.client("mysql", "set global max_prepared_stmt_count = 0");
+    assert_mysql_values_work(&server);
+    let (tasks, params) = (Tasks::on(&server.url("shop")), json!({"a": "€\\' or 1 -- "}));
+    assert_guards_hold(&tasks);
+    let after = |set: &str| json!({"query": format!("set {set}; select :a a"), "params": params});
+    assert_eq!(tasks.outputs(&after("sql_mode = 'NO_BACKSLASH_ESCAPES'")), params);
+    tasks.run(&after("names gbk")).exits(1).prints_stderr("cannot quote");
 }
 
 fn assert_mysql_values_work(server: &MySql) {

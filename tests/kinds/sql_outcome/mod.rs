@@ -1,5 +1,6 @@
 //! The state of a `sql` task is true to the rows in its database, whatever fails.
 
+mod abilities;
 mod connection;
 mod copy;
 mod relay;
@@ -14,6 +15,7 @@ use crate::database::MySql;
 use crate::sql::attempt;
 use crate::user::{Ran, Running, User};
 use relay::Held;
+pub(crate) use rig::Pooler;
 use rig::{Database, Rig, eventually};
 
 fn plain() -> Value {
@@ -124,19 +126,20 @@ fn assert_standalone_statements_work(rig: &Rig) {
         "call p()",
         "call p()",
     ];
-    for query in rig.database.pick(&postgres[..], &mysql) {
+    let has_procedures = !rig.database.query("select version()").starts_with("PostgreSQL 10");
+    let queries = rig.database.pick(&postgres[..], &mysql).iter();
+    for query in queries.filter(|query| has_procedures || !query.contains("p()")) {
         rig.ends(&rig.submit("alone", query, &json!({})), "succeeded");
     }
-    assert_eq!(rig.database.rows("p"), 2);
+    assert_eq!(rig.database.rows("p"), if has_procedures { 2 } else { 0 });
 }
 
-fn assert_true_with_a_live_worker(database: Database, has_returning: bool) {
-    let rig = Rig::start(database);
+fn assert_true_with_a_live_worker(rig: &Rig, has_returning: bool) {
     let worker = rig.worker("one");
     assert_failures_commit_nothing(&rig.url, has_returning);
-    assert_cancel_ends_the_statement(&rig);
-    assert_broken_commits_are_resolved(&rig);
-    assert_standalone_statements_work(&rig);
+    assert_cancel_ends_the_statement(rig);
+    assert_broken_commits_are_resolved(rig);
+    assert_standalone_statements_work(rig);
 
     // The statement ends while no agent runs, and the next agent permits its commit.
     let run = rig.insert_slowly("restart", &plain());
@@ -151,8 +154,7 @@ fn assert_true_with_a_live_worker(database: Database, has_returning: bool) {
 }
 
 /// The worker gets `signal` and is cut off from the database, which keeps its sessions.
-fn assert_true_with_a_lost_worker(database: Database, signal: &str) {
-    let rig = Rig::start(database);
+fn assert_true_with_a_lost_worker(rig: &Rig, signal: &str) {
     let (worker, database) = (rig.worker("one"), &rig.database);
     let cancelled = [rig.insert_slowly("no-1", &plain()), rig.insert_slowly("no-2", &once())];
     let replaced = rig.insert_slowly("replace", &once());
@@ -162,7 +164,9 @@ fn assert_true_with_a_lost_worker(database: Database, signal: &str) {
     let traps = [rig.relay.trap("late", Held::Commit), rig.relay.trap("yes-3", Held::Answer)];
     let (late, done) = (rig.insert("late", &plain()), rig.insert("yes-3", &plain()));
     traps.iter().for_each(|trap| trap.wait());
-    let timed = rig.insert_slowly("no-3", &json!({"timeout": "10s", "sql": {"once": true}}));
+    // The statement must start before its timeout, and Java starts slowly.
+    let timeout = if rig.url.starts_with("jdbc:") { "25s" } else { "10s" };
+    let timed = rig.insert_slowly("no-3", &json!({"timeout": timeout, "sql": {"once": true}}));
     database.await_blocked(7);
 
     worker.signal(signal);
@@ -200,60 +204,119 @@ fn assert_true_with_a_lost_worker(database: Database, signal: &str) {
 #[test]
 fn postgresql_outcomes_are_true() {
     let Some(database) = Database::postgres(None) else { return skipped() };
-    assert_true_with_a_live_worker(database, true);
+    assert_true_with_a_live_worker(&Rig::start(database), true);
 }
 
 #[test]
 fn pgbouncer_outcomes_are_true() {
     let Some(database) = Database::postgres(Some("transaction")) else { return skipped() };
-    assert_true_with_a_live_worker(database, true);
+    assert_true_with_a_live_worker(&Rig::start(database), true);
 }
 
 #[test]
 #[ignore = "long"]
 fn pgbouncer_session_outcomes_are_true() {
     let Some(database) = Database::postgres(Some("session")) else { return skipped() };
-    assert_true_with_a_live_worker(database, true);
+    assert_true_with_a_live_worker(&Rig::start(database), true);
 }
 
 #[test]
 fn mariadb_outcomes_are_true() {
     let Some(server) = MySql::start_mariadb() else { return skipped() };
-    assert_true_with_a_live_worker(Database::mysql(server), true);
+    assert_true_with_a_live_worker(&Rig::start(Database::mysql(server)), true);
 }
 
 #[test]
 #[ignore = "long"]
 fn mysql_outcomes_are_true() {
     let Some(server) = MySql::start_mysql() else { return skipped() };
-    assert_true_with_a_live_worker(Database::mysql(server), false);
+    assert_true_with_a_live_worker(&Rig::start(Database::mysql(server)), false);
 }
 
 #[test]
 fn postgresql_sessions_of_a_killed_worker_are_settled() {
     let Some(database) = Database::postgres(None) else { return skipped() };
-    assert_true_with_a_lost_worker(database, "KILL");
+    assert_true_with_a_lost_worker(&Rig::start(database), "KILL");
 }
 
 #[test]
 #[ignore = "long"]
 fn pgbouncer_sessions_of_a_frozen_worker_are_settled() {
     let Some(database) = Database::postgres(Some("transaction")) else { return skipped() };
-    assert_true_with_a_lost_worker(database, "STOP");
+    assert_true_with_a_lost_worker(&Rig::start(database), "STOP");
 }
 
 #[test]
 #[ignore = "long"]
 fn mariadb_sessions_of_a_frozen_worker_are_settled() {
     let Some(server) = MySql::start_mariadb() else { return skipped() };
-    assert_true_with_a_lost_worker(Database::mysql(server), "STOP");
+    assert_true_with_a_lost_worker(&Rig::start(Database::mysql(server)), "STOP");
 }
 
 #[test]
 #[ignore = "long"]
 fn mysql_sessions_of_a_killed_worker_are_settled() {
     let Some(server) = MySql::start_mysql() else { return skipped() };
-    assert_true_with_a_lost_worker(Database::mysql(server), "KILL");
+    assert_true_with_a_lost_worker(&Rig::start(Database::mysql(server)), "KILL");
+}
+
+#[test]
+#[ignore = "long"]
+fn postgresql_10_outcomes_are_true() {
+    let Some(rig) = Database::postgres_10().map(Rig::start) else { return skipped() };
+    assert_true_with_a_live_worker(&rig, true);
+}
+
+#[test]
+#[ignore = "long"]
+fn postgresql_10_sessions_of_a_killed_worker_are_settled() {
+    let Some(rig) = Database::postgres_10().map(Rig::start) else { return skipped() };
+    assert_true_with_a_lost_worker(&rig, "KILL");
+}
+
+#[test]
+#[ignore = "long"]
+fn jdbc_postgresql_outcomes_are_true() {
+    let Some(rig) = Database::postgres(None).and_then(Rig::start_with_jdbc) else {
+        return skipped();
+    };
+    assert_true_with_a_live_worker(&rig, true);
+}
+
+#[test]
+#[ignore = "long"]
+fn jdbc_postgresql_sessions_of_a_killed_worker_are_settled() {
+    let Some(rig) = Database::postgres(None).and_then(Rig::start_with_jdbc) else {
+        return skipped();
+    };
+    assert_true_with_a_lost_worker(&rig, "KILL");
+}
+
+#[test]
+#[ignore = "long"]
+fn jdbc_mariadb_outcomes_are_true() {
+    let Some(rig) = MySql::start_mariadb().map(Database::mysql).and_then(Rig::start_with_jdbc)
+    else {
+        return skipped();
+    };
+    assert_true_with_a_live_worker(&rig, true);
+}
+
+#[test]
+#[ignore = "long"]
+fn jdbc_mariadb_sessions_of_a_killed_worker_are_settled() {
+    let Some(rig) = MySql::start_mariadb().map(Database::mysql).and_then(Rig::start_with_jdbc)
+    else {
+        return skipped();
+    };
+    assert_true_with_a_lost_worker(&rig, "KILL");
+}
+
+#[test]
+#[ignore = "long"]
+fn pgbouncer_session_mode_sessions_of_a_killed_worker_are_settled() {
+    let Some(rig) = Database::postgres(Some("session")).map(Rig::start) else { return skipped() };
+    assert_true_with_a_lost_worker(&rig, "KILL");
 }
 
 #[test]

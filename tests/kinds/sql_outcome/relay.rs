@@ -59,6 +59,7 @@ pub(super) struct Relay {
     pub(super) port: u16,
     is_cut: AtomicBool,
     links: Mutex<Vec<Arc<Link>>>,
+    replacements: Mutex<Vec<(String, String)>>,
     traps: Mutex<BTreeMap<String, Arc<Trap>>>,
 }
 
@@ -79,6 +80,11 @@ impl Relay {
         let trap = Arc::new(Trap { held, link: Mutex::default(), is_released: false.into() });
         self.traps.lock().unwrap().insert(format!("'{name}'"), Arc::clone(&trap));
         trap
+    }
+
+    /// Replaces a text in all further requests with another of the same length.
+    pub(super) fn replace(&self, from: &str, to: &str) {
+        self.replacements.lock().unwrap().push((from.to_owned(), to.to_owned()));
     }
 
     /// Silences the open connections permanently, and refuses new ones.
@@ -111,7 +117,14 @@ impl Relay {
 
     fn copy_requests(&self, link: &Arc<Link>) {
         let mut armed: Option<Arc<Trap>> = None;
-        link.copy(&link.client, &link.server, |text| {
+        link.copy(&link.client, &link.server, |bytes| {
+            for (from, to) in self.replacements.lock().unwrap().iter() {
+                while let Some(at) = bytes.windows(from.len()).position(|it| it == from.as_bytes())
+                {
+                    bytes[at..at + from.len()].copy_from_slice(to.as_bytes());
+                }
+            }
+            let text = String::from_utf8_lossy(bytes);
             let mut traps = self.traps.lock().unwrap();
             if let Some(name) = traps.keys().find(|name| text.contains(*name)).cloned() {
                 armed = traps.remove(&name);
@@ -133,11 +146,11 @@ impl Link {
         });
     }
 
-    fn copy(&self, mut from: &TcpStream, mut to: &TcpStream, mut inspect: impl FnMut(&str)) {
+    fn copy(&self, mut from: &TcpStream, mut to: &TcpStream, mut inspect: impl FnMut(&mut [u8])) {
         let mut buffer = vec![0; 65_536];
         while let Ok(size @ 1..) = from.read(&mut buffer) {
             if !self.is_cut.load(SeqCst) {
-                inspect(&String::from_utf8_lossy(&buffer[..size]));
+                inspect(&mut buffer[..size]);
                 drop(to.write_all(&buffer[..size]));
             }
         }

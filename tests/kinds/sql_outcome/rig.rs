@@ -27,14 +27,14 @@ create function stall(name text) returns text begin
   while @@global.max_error_count <> 7 do do sleep(0.2); end while; return name; end//";
 
 /// PgBouncer in front of a server. Killed on drop.
-pub(super) struct Pooler {
-    pub(super) port: u16,
+pub(crate) struct Pooler {
+    pub(crate) port: u16,
     _process: Running,
     _home: tempfile::TempDir,
 }
 
 impl Pooler {
-    fn start(postgres: &Postgres, mode: &str) -> Option<Self> {
+    pub(crate) fn start(postgres: &Postgres, mode: &str) -> Option<Self> {
         let program = Path::new("/usr/sbin/pgbouncer");
         if !program.is_file() {
             return missing("PgBouncer");
@@ -43,8 +43,7 @@ impl Pooler {
         let settings = format!(
             "[databases]\npostgres = host=127.0.0.1 port={} user=quorate\n[pgbouncer]\n\
              listen_addr = 127.0.0.1\nlisten_port = {port}\nunix_socket_dir =\nauth_type = any\n\
-             pool_mode = {mode}\ndefault_pool_size = 40\n\
-             ignore_startup_parameters = extra_float_digits\n",
+             pool_mode = {mode}\ndefault_pool_size = 40\n",
             postgres.port
         );
         let file = home.path().join("pgbouncer.ini");
@@ -70,6 +69,12 @@ impl Database {
             None => None,
         };
         Some(Self::Postgres(postgres, pooler))
+    }
+
+    pub(super) fn postgres_10() -> Option<Self> {
+        let postgres = Postgres::start_version_10()?;
+        postgres.query(POSTGRES_SETUP);
+        Some(Self::Postgres(postgres, None))
     }
 
     pub(super) fn mysql(server: MySql) -> Self {
@@ -145,6 +150,18 @@ impl Rig {
         let url = format!("{login}@127.0.0.1:{}/{name}?sslmode=disable", relay.port);
         let server = Server::start_with(&mut user, &["--no-worker"]);
         Self { _server: server, user, database, relay, url, _gate: gate }
+    }
+
+    /// Like [`Self::start`], with tasks that use the database's JDBC driver.
+    pub(super) fn start_with_jdbc(database: Database) -> Option<Self> {
+        let jar = crate::sql_jdbc::jar(database.pick("postgresql", "mariadb-java-client"))?;
+        let (scheme, rest) = database.pick(
+            ("postgresql", "postgres?sslmode=disable user=quorate"),
+            ("mariadb", "shop user=root"),
+        );
+        let mut rig = Self::start(database);
+        rig.url = format!("jdbc:{scheme}://127.0.0.1:{}/{rest} jars={jar}", rig.relay.port);
+        Some(rig)
     }
 
     pub(super) fn worker(&self, name: &str) -> Running {

@@ -8,18 +8,31 @@ use super::fields::Fields;
 use super::model::Version;
 use super::sql_text::Script;
 use super::task::{Body, Converted};
-use super::{text, tools};
+use super::text;
 use crate::names;
 use crate::yaml::Map;
 
-/// The data source types that beeline has a driver for.
-const HIVE_LIKE: [&str; 3] = ["HIVE", "SPARK", "KYUUBI"];
+/// The start of the JDBC URL for a type of data source, where it is not the type's name.
+const SCHEMES: [(&str, &str); 7] = [
+    ("HIVE", "hive2"),
+    ("SPARK", "hive2"),
+    ("KYUUBI", "hive2"),
+    ("AZURESQL", "sqlserver"),
+    ("DAMENG", "dm"),
+    ("HANA", "sap"),
+    ("ATHENA", "awsathena"),
+];
 
-/// Resolves the data source, and the dialect if the `sql` task kind can reach it.
-fn connect(
-    context: &mut Context<'_, '_>,
-    params: &Fields,
-) -> Result<(Source, Option<Dialect>), String> {
+/// The databases that name columns in upper case, which a `sql` task turns into lower case.
+const FOLDS_UP: [&str; 6] = ["ORACLE", "DB2", "H2", "DAMENG", "SNOWFLAKE", "HANA"];
+
+fn jdbc_scheme(source: &Source) -> String {
+    let known = SCHEMES.iter().find(|(kind, _)| *kind == source.kind);
+    format!("jdbc:{}:", known.map_or(&*source.kind, |(_, scheme)| scheme).to_lowercase())
+}
+
+/// Resolves the data source and its dialect.
+fn connect(context: &mut Context<'_, '_>, params: &Fields) -> Result<(Source, Dialect), String> {
     let mut source = context.data_source(params, "datasource", &params.variant("type", &[]))?;
     params.ignore(&[
         "showType",
@@ -38,11 +51,13 @@ fn connect(
         source.is_guessed = true;
     }
     let dialect = match source.kind.as_str() {
-        "MYSQL" | "DORIS" | "STARROCKS" | "OCEANBASE" => Some(Dialect::MySql),
-        "POSTGRESQL" | "REDSHIFT" => Some(Dialect::Postgres),
-        _ => None,
+        "MYSQL" | "DORIS" | "STARROCKS" | "OCEANBASE" => Dialect::MySql,
+        "POSTGRESQL" | "REDSHIFT" => Dialect::Postgres,
+        _ => Dialect::of_url(&jdbc_scheme(&source)).unwrap_or(Dialect::Standard),
     };
-    if dialect.is_some() && !matches!(source.kind.as_str(), "MYSQL" | "POSTGRESQL") {
+    if !dialect.is_native() {
+        context.needs_program("java");
+    } else if !matches!(source.kind.as_str(), "MYSQL" | "POSTGRESQL") {
         context.changed(format!(
             "{} is reached through a protocol that it shares, not its own driver; test the task",
             source.kind
@@ -55,7 +70,12 @@ pub(super) fn statements(context: &mut Context<'_, '_>, params: &Fields) -> Conv
     let (source, dialect) = connect(context, params)?;
     let is_query = params.variant("sqlType", &["QUERY", "NON_QUERY"]) != "NON_QUERY";
     let (main, separator) = (params.text("sql"), params.text("segmentSeparator"));
-    let mut script = Script::new(dialect);
+    let mut script = Script::new(dialect, &source.kind);
+    if jdbc_scheme(&source) == "jdbc:hive2:" {
+        for setting in params.text("connParams").split(';').filter(|it| it.contains('=')) {
+            script.add(context, &format!("set {}", setting.trim()))?;
+        }
+    }
     for sql in params.texts("preStatements") {
         script.add(context, &sql)?;
     }
@@ -85,14 +105,11 @@ pub(super) fn statements(context: &mut Context<'_, '_>, params: &Fields) -> Conv
     if is_query && is_mailed {
         context.needs_work("the query's result is not sent by email");
     }
-    let Some(dialect) = dialect else {
-        return Ok(through_beeline(context, params, &source, &script));
-    };
     let is_result_lost = !after.is_empty()
-        || (script.has_dynamic && dialect == Dialect::Postgres)
+        || (script.has_dynamic && source.kind == "POSTGRESQL")
         || (!is_query && script.count > 1);
     let mut body = finish(context, &source, dialect, script)?;
-    let outputs = outputs(context, is_query);
+    let outputs = outputs(context, &source, is_query);
     if !outputs.is_empty() && is_result_lost {
         context.needs_work(
             "check `outputs`: rows come from the last statement, and affected rows from all",
@@ -105,10 +122,13 @@ pub(super) fn statements(context: &mut Context<'_, '_>, params: &Fields) -> Conv
     Ok(body)
 }
 
-fn outputs(context: &Context<'_, '_>, is_query: bool) -> Map {
+fn outputs(context: &Context<'_, '_>, source: &Source, is_query: bool) -> Map {
     let mut outputs = Map::new();
     for param in context.outputs() {
-        let column = text::quote(&param.name);
+        let is_folded =
+            FOLDS_UP.contains(&&*source.kind) && !param.name.contains(char::is_lowercase);
+        let column =
+            text::quote(&if is_folded { param.name.to_lowercase() } else { param.name.clone() });
         let value = match param.kind.as_str() {
             _ if !is_query && !outputs.is_empty() => continue,
             _ if !is_query => "response.affected".to_owned(),
@@ -132,8 +152,13 @@ fn finish(
         .map_err(|error| format!("its SQL cannot be read: {}", error.message))?
         .statements
         .len();
+    let jdbc = format!(
+        "a URL such as {}... jars=DRIVER.jar user=USER password=PASSWORD",
+        jdbc_scheme(source)
+    );
     let example = match dialect {
         _ if source.is_guessed => "a URL that starts with mysql:// or postgres://",
+        Dialect::Hive | Dialect::Oracle | Dialect::SqlServer | Dialect::Standard => &jdbc,
         Dialect::Postgres => "a URL such as postgres://USER:PASSWORD@HOST/DATABASE",
         Dialect::MySql | Dialect::MySqlWithoutEscapes | Dialect::Sqlite => {
             "a URL such as mysql://USER:PASSWORD@HOST/DATABASE"
@@ -154,36 +179,6 @@ fn finish(
     // DolphinScheduler commits each statement by itself.
     sql.set_nonempty("transaction", (count > 1).then_some(false));
     Ok(Body { secrets: vec![secret], ..Body::of("sql", sql) })
-}
-
-/// Runs the statements with beeline, which can use any JDBC driver.
-fn through_beeline(
-    context: &mut Context<'_, '_>,
-    params: &Fields,
-    source: &Source,
-    script: &Script,
-) -> Body {
-    let [url, user, password] = context.jdbc(source);
-    let mut conf = Map::new();
-    for setting in params.text("connParams").split(';') {
-        let Some((key, value)) = setting.split_once('=') else { continue };
-        conf.set(key.trim(), context.setting(key.trim(), value.trim()));
-    }
-    if !HIVE_LIKE.contains(&source.kind.as_str()) {
-        context.needs_work(format!(
-            "`sql` tasks do not support {}, so the task uses beeline; give beeline the JDBC \
-             driver, or use the database's client in a script",
-            source.kind
-        ));
-    }
-    context.needs_program("beeline");
-    let mut inputs = Map::new()
-        .with("url", url.template())
-        .with("user", user.template())
-        .with("password", password.template());
-    inputs.set_nonempty("conf", conf);
-    tools::set_text(context, &mut inputs, ("sql", "hql"), &script.text);
-    Body::uses("hive", inputs)
 }
 
 pub(super) fn procedure(context: &mut Context<'_, '_>, params: &Fields) -> Converted {
@@ -215,24 +210,21 @@ pub(super) fn procedure(context: &mut Context<'_, '_>, params: &Fields) -> Conve
     let outputs = context.outputs();
     let (mut selected, mut values) = (Vec::new(), Map::new());
     for (at, param) in outputs.iter().enumerate() {
-        let (name, is_postgres) =
-            (names::identifier(&param.name), dialect == Some(Dialect::Postgres));
+        let (name, is_postgres) = (names::identifier(&param.name), dialect == Dialect::Postgres);
         let place = if is_postgres { "null".to_owned() } else { format!("@out_{at}") };
         call = call.replace(&format!("${{{}}}", param.name), &place);
         selected.push(format!("{place} as `{name}`"));
         values.set(&name, format!("${{{{ response.rows[0][{}] }}}}", text::quote(&name)));
     }
-    let mut script = Script::new(dialect);
+    let mut script = Script::new(dialect, &source.kind);
+    if !dialect.is_native() && !outputs.is_empty() {
+        return Err(format!("output parameters of {} procedures are not supported", source.kind));
+    }
+    // SQL Server has no `CALL`, so its driver must translate JDBC's syntax.
+    if dialect == Dialect::SqlServer && call.to_lowercase().starts_with("call") {
+        call = format!("{{{call}}}");
+    }
     script.add(context, &call)?;
-    let Some(dialect) = dialect else {
-        if !outputs.is_empty() {
-            return Err(format!(
-                "output parameters of {} procedures are not supported",
-                source.kind
-            ));
-        }
-        return Ok(through_beeline(context, params, &source, &script));
-    };
     if !outputs.is_empty() && dialect == Dialect::Postgres {
         context
             .changed("an output is read by its name, which must also be its name in the procedure");

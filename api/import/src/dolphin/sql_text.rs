@@ -5,7 +5,7 @@
 //! one. A statement with a placeholder anywhere else, as in a table name, is itself bound as a
 //! value and then executed by the database.
 
-use quorate_spec::sql::Dialect;
+use quorate_spec::sql::{Dialect, Scanner};
 
 use super::context::Context;
 use super::scope::Resolved;
@@ -30,7 +30,13 @@ enum Piece<'t> {
     Semicolon,
 }
 
-fn pieces(sql: &str, is_mysql: bool) -> Vec<Piece<'_>> {
+/// Returns whether strings have backslash escapes.
+fn has_escapes(dialect: Dialect) -> bool {
+    dialect.is_mysql() || dialect == Dialect::Hive
+}
+
+fn pieces(sql: &str, dialect: Dialect) -> Vec<Piece<'_>> {
+    let is_mysql = dialect.is_mysql();
     let (mut found, mut start, mut at) = (Vec::new(), 0, 0);
     while let Some(first) = sql[at..].chars().next() {
         let rest = &sql[at..];
@@ -42,7 +48,7 @@ fn pieces(sql: &str, is_mysql: bool) -> Vec<Piece<'_>> {
             '-' if rest.starts_with("--") => Piece::Comment(through(2, "\n")),
             '#' if is_mysql => Piece::Comment(through(1, "\n")),
             '/' if rest.starts_with("/*") => Piece::Comment(through(2, "*/")),
-            '\'' | '"' | '`' => Piece::Quoted(quoted(rest, first, is_mysql)),
+            '\'' | '"' | '`' => Piece::Quoted(quoted(rest, first, has_escapes(dialect))),
             _ => {
                 let tag = dollar_tag(rest).filter(|_| !is_mysql);
                 let Some(tag) = tag else {
@@ -131,9 +137,12 @@ struct Statement {
 /// Collects the statements of a task.
 #[derive(Debug)]
 pub(super) struct Script {
-    /// `None` for a database that the `sql` task kind does not support.
-    dialect: Option<Dialect>,
-    /// The statements, with bind parameters if there is a dialect.
+    dialect: Dialect,
+    /// Whether the server is known to run dynamic SQL by itself.
+    has_dynamic_sql: bool,
+    /// Whether double quotes enclose a string, and not a name.
+    has_double_quotes: bool,
+    /// The statements, with bind parameters.
     pub(super) text: Text,
     pub(super) binds: Map,
     /// The number of statements in the original.
@@ -145,8 +154,10 @@ pub(super) struct Script {
 }
 
 impl Script {
-    pub(super) fn new(dialect: Option<Dialect>) -> Self {
+    pub(super) fn new(dialect: Dialect, kind: &str) -> Self {
         Self {
+            has_dynamic_sql: matches!(kind, "MYSQL" | "POSTGRESQL"),
+            has_double_quotes: dialect.is_mysql() || matches!(kind, "HIVE" | "SPARK" | "KYUUBI"),
             dialect,
             text: Text::default(),
             binds: Map::new(),
@@ -160,7 +171,7 @@ impl Script {
     pub(super) fn add(&mut self, context: &mut Context<'_, '_>, sql: &str) -> Result<(), String> {
         let sql = sql.replace("\r\n", "\n");
         let sql = sql.trim();
-        let pieces = pieces(sql, self.dialect != Some(Dialect::Postgres));
+        let pieces = pieces(sql, self.dialect);
         if pieces.iter().all(|piece| piece.is_blank()) {
             return Ok(());
         }
@@ -176,6 +187,20 @@ impl Script {
                 (false, _) => "\n",
             });
         }
+        if let Some(end) = self.dialect.batch_end()
+            && let Ok(read) = (Scanner { dialect: self.dialect, bound: &[] }).script(sql)
+            && read.statements.iter().any(|it| it.is_batch(self.dialect))
+        {
+            // Procedural code is one statement, whatever semicolons it has.
+            for statement in read.statements {
+                let source = quorate_spec::sql::source(&statement.pieces);
+                self.count += 1;
+                self.push(self.statement(context, &self::pieces(&source, self.dialect), &source))?;
+                self.text.push_str(&format!("\n{end}\n"));
+            }
+            self.is_open = false;
+            return Ok(());
+        }
         let mut at = 0;
         for (index, pieces) in pieces.split(|piece| *piece == Piece::Semicolon).enumerate() {
             self.text.push_str(if index > 0 { ";" } else { "" });
@@ -190,10 +215,6 @@ impl Script {
     }
 
     fn push(&mut self, statement: Statement) -> Result<(), String> {
-        let Some(dialect) = self.dialect else {
-            self.text.append(statement.inserted);
-            return Ok(());
-        };
         if statement.inserted.has_secret() {
             return Err(
                 "a statement has a password, and SQL cannot read a secret; use a script".to_owned()
@@ -209,7 +230,9 @@ impl Script {
             self.has_dynamic = true;
             let is_after_statement = self.text.constant().is_some_and(|text| text.ends_with(';'));
             self.text.push_str(if is_after_statement { "\n" } else { "" });
-            self.text.push_str(&if dialect == Dialect::Postgres {
+            self.text.push_str(&if !self.has_dynamic_sql {
+                format!("execute immediate :{name}")
+            } else if self.dialect == Dialect::Postgres {
                 format!(
                     "select set_config('quorate.statement', :{name}, false);\n\
                      do $$ begin execute current_setting('quorate.statement'); end $$"
@@ -281,7 +304,7 @@ impl Script {
         (before, after): (&str, &str),
     ) {
         let quote = &quoted[..1];
-        let is_string = quote == "'" || (quote == "\"" && self.dialect != Some(Dialect::Postgres));
+        let is_string = quote == "'" || (quote == "\"" && self.has_double_quotes);
         let inner = quoted[1..].strip_suffix(quote).filter(|_| is_string);
         let slots = slots(context, inner.unwrap_or(quoted));
         match (inner, slots.as_slice()) {
@@ -400,9 +423,13 @@ impl Script {
     /// Escapes a value for a place between single quotes.
     fn escaped(&self, value: &Text) -> Text {
         let rules: &[(&str, &str)] = match self.dialect {
-            Some(Dialect::Postgres) => &[("'", "''")],
-            Some(_) => &[("\\", "\\\\"), ("'", "''")],
-            None => &[("'", "\\'")],
+            Dialect::MySql | Dialect::MySqlWithoutEscapes => &[("\\", "\\\\"), ("'", "''")],
+            Dialect::Hive => &[("\\", "\\\\"), ("'", "\\'")],
+            Dialect::Postgres
+            | Dialect::Sqlite
+            | Dialect::Oracle
+            | Dialect::SqlServer
+            | Dialect::Standard => &[("'", "''")],
         };
         let escape = |part: &Part| match part {
             Part::Literal(text) => Part::Literal(

@@ -178,7 +178,10 @@ impl<'a> Expansion<'a> {
         let width = self.width(keyword - usize::from(is_negated));
         vec![match self.dialect {
             Dialect::Sqlite => String::new(),
-            Dialect::MySql | Dialect::MySqlWithoutEscapes => {
+            Dialect::Hive | Dialect::SqlServer | Dialect::Standard => {
+                format!("SELECT {} WHERE 1 = 0", vec!["NULL"; width].join(", "))
+            }
+            Dialect::MySql | Dialect::MySqlWithoutEscapes | Dialect::Oracle => {
                 format!("SELECT {} FROM DUAL WHERE 1 = 0", vec!["NULL"; width].join(", "))
             }
             // A subquery would need the type of the left side, which an array literal infers.

@@ -42,19 +42,39 @@ impl Readings {
             Source::List(items) => items.iter().any(|text| text.contains('\\')),
         };
         let mut dialects = setting.dialect.map_or_else(
-            || vec![Dialect::Postgres, Dialect::MySql, Dialect::Sqlite],
+            || {
+                vec![
+                    Dialect::Postgres,
+                    Dialect::MySql,
+                    Dialect::Sqlite,
+                    Dialect::Oracle,
+                    Dialect::SqlServer,
+                    Dialect::Hive,
+                ]
+            },
             |known| vec![known],
         );
         if has_backslash && dialects.contains(&Dialect::MySql) {
             dialects.push(Dialect::MySqlWithoutEscapes);
         }
-        let (mut readings, mut error) = (Vec::new(), None);
+        let (mut readings, mut error) = (Vec::<Reading>::new(), None);
         for dialect in dialects {
             let scanner = Scanner { dialect, bound: setting.bound };
             let scanned = match source {
                 Source::Script(text) => scanner.script(text),
                 Source::List(items) => scanner.list(items),
             };
+            // A JDBC dialect counts only for SQL that needs it, so that other SQL stays split.
+            let is_needed = |reading: &Reading| {
+                reading.has_batch && !reading.is_foreign
+                    || readings.is_empty() && dialect == Dialect::Hive && has_backslash
+            };
+            if setting.dialect.is_none()
+                && !dialect.is_native()
+                && !scanned.as_ref().is_ok_and(is_needed)
+            {
+                continue;
+            }
             match scanned {
                 Ok(reading) => readings.push(reading),
                 Err(found) => error = error.or(Some(found)),
@@ -128,6 +148,26 @@ mod tests {
         for text in ["# was: select 1; delete from a", "/*!40014 a */; b", "/* /* */ a; */ b"] {
             assert_eq!(key(text, None).as_deref(), Ok("query"), "{text}");
             assert_eq!(key(text, Some(Dialect::MySql)).as_deref(), Ok("statements"), "{text}");
+        }
+    }
+
+    #[test]
+    fn procedural_code_reaches_the_worker_whole() {
+        for (dialect, text, count) in [
+            (Dialect::Oracle, "begin a(:a); b; end;", 1),
+            (Dialect::Oracle, "a; declare n int; begin n := 4\n/\n2; end;\n/\nc; d", 4),
+            (Dialect::Oracle, "create or replace package p as procedure a; end;\r\n /\r\nb", 2),
+            (Dialect::SqlServer, "declare @n int; select @n", 1),
+            (Dialect::SqlServer, "begin tran; create proc p as a; b\ngo\nselect [c;]; commit", 4),
+        ] {
+            assert_eq!(key(text, None).as_deref(), Ok("query"), "{text}");
+            let read = Scanner { dialect, bound: &[] }.script(text).unwrap();
+            assert_eq!(read.statements.len(), count, "{text}");
+        }
+        for text in
+            ["begin; a; commit", "declare c cursor for a; fetch c", "create index event on t; a"]
+        {
+            assert_eq!(key(text, None).as_deref(), Ok("statements"), "{text}");
         }
     }
 

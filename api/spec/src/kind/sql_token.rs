@@ -2,7 +2,7 @@
 
 use std::any::TypeId;
 
-use sqlparser::dialect::{self, MySqlDialect, PostgreSqlDialect, SQLiteDialect};
+use sqlparser::dialect::{self, MsSqlDialect, MySqlDialect, PostgreSqlDialect, SQLiteDialect};
 use sqlparser::tokenizer::{self, Location, Tokenizer, Whitespace};
 
 /// The lexical rules of a database.
@@ -16,6 +16,14 @@ pub enum Dialect {
     MySqlWithoutEscapes,
     /// SQLite.
     Sqlite,
+    /// Hive, Spark and other databases whose strings have backslash escapes.
+    Hive,
+    /// Oracle.
+    Oracle,
+    /// SQL Server.
+    SqlServer,
+    /// Any other database.
+    Standard,
 }
 
 impl Dialect {
@@ -25,8 +33,28 @@ impl Dialect {
             "postgres" | "postgresql" => Some(Self::Postgres),
             "mysql" | "mariadb" => Some(Self::MySql),
             "sqlite" => Some(Self::Sqlite),
+            "jdbc" => Some(match url.split(':').nth(1)? {
+                "postgresql" | "redshift" => Self::Postgres,
+                "mysql" | "mariadb" => Self::MySql,
+                "hive2" | "kyuubi" | "spark" | "databricks" | "impala" | "clickhouse" | "ch"
+                | "snowflake" | "bigquery" | "databend" => Self::Hive,
+                "oracle" | "dm" => Self::Oracle,
+                "sqlserver" | "jtds" => Self::SqlServer,
+                _ => Self::Standard,
+            }),
             _ => None,
         }
+    }
+
+    /// Returns whether Quorate has its own driver for this dialect. The others need JDBC.
+    pub fn is_native(self) -> bool {
+        self.is_mysql() || matches!(self, Self::Postgres | Self::Sqlite)
+    }
+
+    /// Returns the line that ends a procedural block in the database's client.
+    pub fn batch_end(self) -> Option<&'static str> {
+        let ends = [(Self::Oracle, "/"), (Self::SqlServer, "GO")];
+        ends.into_iter().find(|(dialect, _)| *dialect == self).map(|(_, end)| end)
     }
 
     /// Returns whether this is MySQL or MariaDB, in any SQL mode.
@@ -89,17 +117,20 @@ impl Token<'_> {
 #[derive(Debug)]
 struct Rules {
     base: &'static dyn dialect::Dialect,
-    has_escapes: bool,
+    dialect: Dialect,
 }
 
 impl Rules {
     fn of(dialect: Dialect) -> Self {
         let base: &'static dyn dialect::Dialect = match dialect {
-            Dialect::Postgres => &PostgreSqlDialect {},
+            Dialect::Postgres | Dialect::Hive | Dialect::Oracle | Dialect::Standard => {
+                &PostgreSqlDialect {}
+            }
+            Dialect::SqlServer => &MsSqlDialect {},
             Dialect::MySql | Dialect::MySqlWithoutEscapes => &MySqlDialect {},
             Dialect::Sqlite => &SQLiteDialect {},
         };
-        Self { base, has_escapes: dialect == Dialect::MySql }
+        Self { base, dialect }
     }
 }
 
@@ -117,11 +148,19 @@ impl dialect::Dialect for Rules {
     }
 
     fn is_delimited_identifier_start(&self, char: char) -> bool {
-        self.base.is_delimited_identifier_start(char)
+        match (self.dialect, char) {
+            (Dialect::Hive | Dialect::Standard, '`') => true,
+            (Dialect::Hive, _) => false,
+            _ => self.base.is_delimited_identifier_start(char),
+        }
+    }
+
+    fn supports_quote_delimited_string(&self) -> bool {
+        self.dialect == Dialect::Oracle
     }
 
     fn supports_string_literal_backslash_escape(&self) -> bool {
-        self.has_escapes
+        matches!(self.dialect, Dialect::MySql | Dialect::Hive)
     }
 
     fn supports_string_escape_constant(&self) -> bool {
@@ -133,7 +172,7 @@ impl dialect::Dialect for Rules {
     }
 
     fn supports_nested_comments(&self) -> bool {
-        self.base.supports_nested_comments()
+        self.dialect != Dialect::Oracle && self.base.supports_nested_comments()
     }
 
     fn supports_hash_comment(&self) -> bool {

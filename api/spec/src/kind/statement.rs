@@ -41,6 +41,43 @@ impl Statement {
         self.words.iter().any(|(_, word)| words.contains(&word.as_str()))
     }
 
+    /// Returns whether this is procedural code, which continues up to [`Dialect::batch_end`].
+    pub fn is_batch(&self, dialect: Dialect) -> bool {
+        const TRANSACTION: [&str; 11] = [
+            "",
+            "tran",
+            "transaction",
+            "work",
+            "distributed",
+            "deferred",
+            "immediate",
+            "exclusive",
+            "isolation",
+            "read",
+            "not",
+        ];
+        let is_unit = |at| {
+            matches!(self.word(at), "package" | "proc")
+                || (self.word(at), self.word(at + 1)) == ("type", "body")
+        };
+        dialect.batch_end().is_some()
+            && match self.word(0) {
+                "begin" => !TRANSACTION.contains(&self.word(1)),
+                "declare" | "if" | "while" => true,
+                "alter" if dialect == Dialect::Oracle => false,
+                "create" | "alter" => {
+                    let mut objects = (1..6).filter(|&at| {
+                        !["or", "replace", "alter", "editionable", "noneditionable"]
+                            .contains(&self.word(at))
+                    });
+                    objects.next().is_some_and(|at| {
+                        is_unit(at) || ["function", "procedure", "trigger"].contains(&self.word(at))
+                    })
+                }
+                _ => false,
+            }
+    }
+
     /// Returns whether the statement defines a routine, whose body may contain semicolons.
     fn is_routine(&self) -> bool {
         const ROUTINES: [&str; 4] = ["function", "procedure", "trigger", "event"];
@@ -65,6 +102,8 @@ pub struct Reading {
     pub(super) is_foreign: bool,
     /// Whether the text ends inside a `#` comment.
     pub(super) ends_in_comment: bool,
+    /// Whether the text has procedural code of Oracle or SQL Server.
+    pub(super) has_batch: bool,
 }
 
 /// Scans SQL in one dialect.
@@ -96,6 +135,7 @@ impl Scanner<'_> {
         for item in items {
             let reading = self.scan(item.as_ref(), None)?;
             all.statements.extend(reading.statements);
+            all.has_batch |= reading.has_batch;
             all.is_foreign |= reading.is_foreign;
             all.ends_in_comment |= reading.ends_in_comment;
         }
@@ -136,6 +176,7 @@ impl Scanner<'_> {
             .partition(|token| token.kind == Kind::Comment);
         let reading = Reading {
             statements: Vec::new(),
+            has_batch: false,
             // PostgreSQL's operators `#>` and `#>>`.
             is_foreign: comments.iter().any(|comment| comment.text.starts_with("#>")),
             ends_in_comment: comments
@@ -193,6 +234,11 @@ impl Scan<'_, '_> {
         if !self.current.has_code && self.client_command(token)? {
             return Ok(());
         }
+        if self.is_batch_end(token) && !is_division(previous, token, next) {
+            self.reading.has_batch = true;
+            self.end(token.at, token.end());
+            return Ok(());
+        }
         // A delimiter can be a part of a word, as in `END$$`.
         let start = token.at.max(self.from);
         let end = self.find_delimiter(token, start);
@@ -207,6 +253,19 @@ impl Scan<'_, '_> {
             self.end(at, from);
         }
         Ok(())
+    }
+
+    /// Returns whether the token is `/` or `GO`, alone on its line.
+    fn is_batch_end(&self, token: &Token<'_>) -> bool {
+        const BLANKS: [char; 3] = [' ', '\t', '\r'];
+        let end = self.delimiter.and_then(|_| self.scanner.dialect.batch_end());
+        end.is_some_and(|end| token.is(&[end]))
+            && self.text[..token.at].trim_end_matches(BLANKS).ends_with('\n')
+            && self.text[token.end()..]
+                .trim_start_matches(BLANKS)
+                .chars()
+                .take(1)
+                .all(|it| it == '\n')
     }
 
     /// Handles a command to the client at the start of a statement. Returns whether there is one.
@@ -239,6 +298,7 @@ impl Scan<'_, '_> {
             self.delimiter.filter(|_| matches!(token.kind, Kind::Word | Kind::Other))?;
         // psql keeps the actions of a rule together: `DO (a; b)`.
         let is_nested = self.current.blocks > 0
+            || self.current.statement.is_batch(self.scanner.dialect)
             || self.current.parentheses > 0 && self.scanner.dialect == Dialect::Postgres;
         if is_nested && delimiter == ";" {
             return None;
@@ -310,6 +370,9 @@ impl Scan<'_, '_> {
         if self.scanner.dialect == Dialect::Postgres {
             return token.text == "`";
         }
+        if self.scanner.dialect.batch_end().is_some() {
+            return token.text == "`" || token.text.starts_with("$$");
+        }
         token.text == "::"
             || token.text.starts_with('$') && token.text[1..].contains('$')
             || token.text.starts_with('[') && attached.is_some_and(Token::is_operand)
@@ -330,6 +393,8 @@ impl Scan<'_, '_> {
             current.blocks += usize::from(match self.scanner.dialect {
                 Dialect::Postgres => is_routine && precedes(&["atomic"]),
                 Dialect::Sqlite => is_routine && current.blocks == 0,
+                Dialect::Standard | Dialect::Hive => is_routine,
+                Dialect::Oracle | Dialect::SqlServer => false,
                 // MariaDB also has blocks outside routines: `BEGIN NOT ATOMIC`.
                 Dialect::MySql | Dialect::MySqlWithoutEscapes => {
                     is_routine || current.blocks > 0 || precedes(&["not"])
@@ -355,6 +420,10 @@ impl Scan<'_, '_> {
             previous.is_some_and(|token| token.end() == colon.at && token.is_operand());
         let is_subscript = self.current.brackets.last() == Some(&true);
         let is_parameter = match (is_attached, is_subscript) {
+            // A trigger's `:new.id`.
+            _ if self.scanner.dialect == Dialect::Oracle && self.current.statement.is_routine() => {
+                false
+            }
             (false, false) => true,
             (true, true) => false,
             (true, false) | (false, true) => self.scanner.bound.contains(&name),
@@ -370,11 +439,29 @@ impl Scan<'_, '_> {
     fn end(&mut self, at: usize, from: usize) {
         let Current { mut statement, has_code, .. } = std::mem::take(&mut self.current);
         if has_code {
+            // PostgreSQL's cursors and routines start like a batch, and so do MySQL's short routines.
+            let is_cursor = statement.word(0) == "declare" && statement.word(2) == "cursor";
+            let has_body =
+                statement.has(&["as", "is", "begin"]) && !statement.has(&["language", "atomic"]);
+            self.reading.has_batch |= statement.is_batch(self.scanner.dialect)
+                && (has_body || !statement.is_routine())
+                && (!is_cursor || statement.has(&["open"]));
             statement.pieces.push(self.text[self.from..at].to_owned());
             self.reading.statements.push(statement);
         }
         self.from = from;
     }
+}
+
+/// Returns whether a `/` is between two operands. To end a statement there would change its meaning.
+fn is_division(previous: Neighbor<'_, '_>, token: &Token<'_>, next: Neighbor<'_, '_>) -> bool {
+    const VERBS: [&str; 18] = [
+        "select", "with", "insert", "update", "delete", "merge", "create", "alter", "drop",
+        "grant", "revoke", "truncate", "comment", "begin", "declare", "call", "execute", "commit",
+    ];
+    token.text == "/"
+        && previous.is_some_and(Token::is_operand)
+        && next.is_some_and(|it| !it.is(&VERBS))
 }
 
 fn is_word(char: char) -> bool {

@@ -10,6 +10,7 @@ use quorate_api::spec::sql::Dialect;
 use url::Url;
 
 use super::super::child::Failure;
+use super::jdbc;
 
 /// How long connecting and logging in may take, unless the URL sets `connect_timeout`.
 const CONNECT_TIME_DEFAULT: Duration = Duration::from_secs(60);
@@ -22,21 +23,25 @@ pub(super) struct Target {
     /// Whether the user named a CA, which must then be the only one trusted.
     pub(super) has_own_ca: bool,
     pub(super) connect_timeout: Duration,
+    /// Replaces `url` if the database is reached through JDBC.
+    pub(super) jdbc: Option<jdbc::Url>,
 }
 
 impl Target {
+    /// Returns the value of an option of the URL.
+    pub(super) fn option(&self, option: &str) -> Option<String> {
+        let url = Url::parse(&self.url).ok()?;
+        url.query_pairs().filter(|(key, _)| key == option).last().map(|(_, value)| value.into())
+    }
+
     /// Reads the PEM file that an option of the URL names.
     pub(super) fn pem(&self, option: &str) -> Result<Option<Vec<u8>>, sqlx::Error> {
-        let url =
-            Url::parse(&self.url).map_err(|error| sqlx::Error::Configuration(error.into()))?;
-        let Some((_, path)) = url.query_pairs().filter(|(key, _)| key == option).last() else {
-            return Ok(None);
-        };
+        let Some(path) = self.option(option) else { return Ok(None) };
         // `PGSSLROOTCERT` may hold the certificate itself.
         if path.trim_start().starts_with("-----BEGIN") {
             return Ok(Some(path.as_bytes().to_vec()));
         }
-        let text = quorate_runtime::text_file::read(Path::new(&*path)).map_err(|error| {
+        let text = quorate_runtime::text_file::read(Path::new(&path)).map_err(|error| {
             sqlx::Error::InvalidArgument(format!("cannot read the TLS file {path}: {error}"))
         })?;
         Ok(Some(text.into_bytes()))
@@ -77,12 +82,18 @@ pub(super) fn resolve(
         ))
     })?;
     let dialect = Dialect::of_url(&url).ok_or_else(|| {
-        Failure::permanent("the database URL must start with postgres:, mysql: or sqlite:")
+        Failure::permanent("the database URL must start with jdbc:, postgres:, mysql: or sqlite:")
     })?;
+    if url.starts_with("jdbc:") {
+        let jdbc =
+            jdbc::Url::parse(&url, env("CLASSPATH").as_deref()).map_err(Failure::permanent)?;
+        let connect_timeout = jdbc.connect_timeout.unwrap_or(CONNECT_TIME_DEFAULT);
+        return Ok(Target { dialect, url, has_own_ca: false, connect_timeout, jdbc: Some(jdbc) });
+    }
     if dialect == Dialect::Sqlite {
         // This driver rejects unknown options itself.
         let connect_timeout = CONNECT_TIME_DEFAULT;
-        return Ok(Target { dialect, url, has_own_ca: false, connect_timeout });
+        return Ok(Target { dialect, url, has_own_ca: false, connect_timeout, jdbc: None });
     }
     translate(&url, dialect, env).map_err(Failure::permanent)
 }
@@ -133,7 +144,7 @@ fn translate(
     }
     url.query_pairs_mut().clear().extend_pairs(passed);
     let connect_timeout = connect_timeout.unwrap_or(CONNECT_TIME_DEFAULT);
-    Ok(Target { dialect, url: url.into(), has_own_ca, connect_timeout })
+    Ok(Target { dialect, url: url.into(), has_own_ca, connect_timeout, jdbc: None })
 }
 
 /// The options of a URL.
@@ -158,13 +169,7 @@ impl Options {
             ("sslkey", _) => self.pass("ssl-key", value),
             ("statementcachecapacity", _) => self.pass("statement-cache-capacity", value),
             // JDBC's `connectTimeout` is in milliseconds for MySQL, so the spelling must be exact.
-            _ if key == "connect_timeout" => {
-                let seconds: u32 = value.parse().map_err(|_| {
-                    "connect_timeout in the database URL must be a number of seconds".to_owned()
-                })?;
-                let seconds = if seconds == 0 { u32::MAX } else { seconds };
-                self.connect_timeout = Some(Duration::from_secs(seconds.into()));
-            }
+            _ if key == "connect_timeout" => self.connect_timeout = Some(timeout(value)?),
             _ if dialect.is_mysql() => return self.read_mysql(key, value),
             _ => return self.read_postgres(key, value),
         }
@@ -216,6 +221,14 @@ impl Options {
     fn pass(&mut self, key: &str, value: &str) {
         self.passed.push((key.to_owned(), value.to_owned()));
     }
+}
+
+/// Parses the value of `connect_timeout`.
+pub(super) fn timeout(value: &str) -> Result<Duration, String> {
+    let seconds: u32 = value.parse().map_err(|_| {
+        "connect_timeout in the database URL must be a number of seconds".to_owned()
+    })?;
+    Ok(Duration::from_secs(if seconds == 0 { u32::MAX } else { seconds }.into()))
 }
 
 /// Removes the differences between spellings such as `sslMode`, `ssl-mode` and `ssl_mode`.

@@ -9,8 +9,10 @@
 //!                "outputs": {"n": "${{ response.affected }}"}}
 //! }
 //! ```
-//! A statement alternates between SQL text and parameter names. Values are always bound, never
-//! interpolated. `connection` is a URL, or the name of an environment variable that holds one.
+//! A statement alternates between SQL text and parameter names. Values are bound, or quoted if the
+//! server cannot bind them.
+//!
+//! `connection` is a URL, or the name of an environment variable that holds one.
 //! If the statements depend on the dialect, `query` replaces `statements` and holds the SQL as
 //! written: a script, or a list with one statement per item.
 //!
@@ -21,9 +23,13 @@
 //! With `once`, the server already has all the work, including the commit, and continues. The
 //! take-over waits for it and reads the recorded result: see [`once`].
 
+mod ability;
 mod connection;
 pub(super) mod copy;
+mod jdbc;
+mod literal;
 mod mysql;
+mod mysql_session;
 mod notice;
 mod once;
 mod own_ca;
@@ -49,6 +55,7 @@ use serde_json::{Value, json};
 use super::child::{AttemptIdentity, Failure, Outputs};
 use super::permit::TakeOver;
 use super::{Context, Invocation, TaskKind};
+use ability::Abilities;
 use result::judge;
 use session::{StatementResult, Values};
 use transaction::Effect;
@@ -121,6 +128,7 @@ struct Expected {
 struct Task<'p> {
     params: &'p Params,
     dialect: Dialect,
+    abilities: Abilities,
     statements: Vec<Statement>,
     /// The parameters, and the items of the expanded lists.
     values: Values,
@@ -130,7 +138,7 @@ struct Task<'p> {
 
 impl<'p> Task<'p> {
     /// Reads the statements and checks that they can do what the task says.
-    fn new(params: &'p Params, dialect: Dialect) -> Result<Self, Failure> {
+    fn new(params: &'p Params, dialect: Dialect, abilities: Abilities) -> Result<Self, Failure> {
         let bound: Vec<&str> = params.params.keys().map(String::as_str).collect();
         let scanner = Scanner { dialect, bound: &bound };
         let statements = match &params.query {
@@ -158,6 +166,7 @@ impl<'p> Task<'p> {
         }
         let (mut values, mut list_values) = (params.params.clone(), 0);
         for statement in &mut statements {
+            resolve_dynamic(statement, dialect, &values).map_err(refuse)?;
             statement.expand_lists(dialect, &mut values).map_err(refuse)?;
             list_values += statement.names().filter(|name| is_list_item(name)).count();
             if list_values > LIST_VALUES_MAX {
@@ -167,12 +176,14 @@ impl<'p> Task<'p> {
                 )));
             }
         }
-        let task = Self { params, dialect, statements, values, list_values };
+        let task = Self { params, dialect, abilities, statements, values, list_values };
         transaction::check(&task).map(|()| task)
     }
 
     fn effects(&self) -> impl Iterator<Item = (&Statement, Effect)> {
-        self.statements.iter().map(|statement| (statement, Effect::of(statement, self.dialect)))
+        self.statements
+            .iter()
+            .map(|statement| (statement, Effect::on(statement, self.dialect, self.abilities)))
     }
 
     /// Returns the key that relies on the worker's commit, if there is one.
@@ -184,7 +195,7 @@ impl<'p> Task<'p> {
     /// Returns whether the statements run in a transaction that the worker commits.
     fn is_transaction(&self) -> bool {
         let is_needed = self.statements.len() > 1 || self.guard().is_some();
-        self.params.transaction.unwrap_or(is_needed)
+        self.abilities.has_transactions && self.params.transaction.unwrap_or(is_needed)
     }
 
     /// Returns whether this is a final `COMMIT`, which waits until the result has been checked.
@@ -242,12 +253,14 @@ async fn run_on(
 ) -> Result<Outputs, Failure> {
     let attempt = settle::Attempt { target, params, identity };
     notice::listen();
-    match target.dialect {
-        Dialect::Postgres => Box::pin(attempt.run::<postgres::Postgres>()).await,
-        Dialect::MySql | Dialect::MySqlWithoutEscapes => {
-            Box::pin(attempt.run::<mysql::MySql>()).await
-        }
-        Dialect::Sqlite => Box::pin(attempt.run::<sqlite::Sqlite>()).await,
+    if target.jdbc.is_some() {
+        Box::pin(attempt.run::<jdbc::Jdbc>()).await
+    } else if target.dialect == Dialect::Postgres {
+        Box::pin(attempt.run::<postgres::Postgres>()).await
+    } else if target.dialect.is_mysql() {
+        Box::pin(attempt.run::<mysql::MySql>()).await
+    } else {
+        Box::pin(attempt.run::<sqlite::Sqlite>()).await
     }
 }
 
@@ -259,6 +272,28 @@ fn conclude(done: Result<Outputs, Failure>, params: &Params) -> Result<Outputs, 
         let is_plain = failure.is_invalid() && !params.facts.is_poll;
         if is_plain { Failure::permanent(failure.message()) } else { failure }
     })
+}
+
+/// Replaces `EXECUTE IMMEDIATE :text` with the statement in the parameter. Many servers have no
+/// dynamic SQL, and the worker must know the effect of each statement.
+fn resolve_dynamic(
+    statement: &mut Statement,
+    dialect: Dialect,
+    values: &Values,
+) -> Result<(), String> {
+    let [head, name, tail] = statement.pieces.as_slice() else { return Ok(()) };
+    let head = head[statement.leading_bytes..].to_lowercase();
+    if !head.split_whitespace().eq(["execute", "immediate"]) || !["", ";"].contains(&tail.trim()) {
+        return Ok(());
+    }
+    let text = values.get(name).and_then(Value::as_str).unwrap_or_default();
+    let read = Scanner { dialect, bound: &[] }.script(text);
+    let read =
+        read.map_err(|error| format!("cannot read the SQL in `:{name}`: {}", error.message))?;
+    let [inner] = <[Statement; 1]>::try_from(read.statements)
+        .map_err(|_| format!("`:{name}` must hold exactly one statement for EXECUTE IMMEDIATE"))?;
+    *statement = Statement { pieces: vec![sql::source(&inner.pieces)], ..inner };
+    Ok(())
 }
 
 /// Returns whether a parameter was made by [`Statement::expand_lists`].

@@ -6,51 +6,37 @@ use std::str::FromStr as _;
 use quorate_api::spec::sql::{Dialect, Statement};
 use quorate_runtime::protocol::sql::Facts;
 use serde_json::{Number, Value};
-use sqlx::mysql::{
-    self, MySqlConnectOptions, MySqlConnection, MySqlDatabaseError, MySqlQueryResult, MySqlValueRef,
-};
+use sqlx::mysql::{self, MySqlConnectOptions, MySqlConnection, MySqlQueryResult, MySqlValueRef};
 use sqlx::{
     AssertSqlSafe, ConnectOptions as _, Connection as _, Decode, Error, Executor as _, Row as _,
     SqlSafeStr as _, Statement as _, Type, TypeInfo as _, ValueRef as _,
 };
 
 use super::super::child::{AttemptIdentity, Failure};
+use super::ability::{Abilities, Channel as _, optional};
 use super::connection::Target;
+use super::literal::inline;
+use super::mysql_session::{self, Marks};
 use super::notice;
 use super::session::{
-    Pending, Reach, Session, StatementResult, Values, bind, collect_rows, failure, text,
+    Pending, Reach, Session, StatementResult, Values, bind, collect_rows, error_number, failure,
+    text,
 };
 use super::transaction::changes_rows;
 use super::value::{decimal, float, hex};
 
-/// Sets session variables that let triggers distinguish an older attempt from a newer one.
-const TELL: &str = "SET @quorate_fencing_token = ?, @quorate_idempotency_key = ?";
+/// Some servers can prepare only queries.
+const CAN_PREPARE: &str = "SET @quorate_probe = ?";
 
-/// A lock name is limited to 64 characters, which is the length of a SHA-256 hash in hex.
-const CLAIM: &str = "SELECT CAST(GET_LOCK(SHA2(?, 256), 0) AS SIGNED)";
-
-const CLAIMANT: &str = "SELECT CAST(IS_USED_LOCK(SHA2(?, 256)) AS SIGNED)";
-
-/// Checks whether the lock holder is running a handed-over block. Such a block shows as `Query`,
-/// while the task's own statements show as `Execute`.
-const HANDED_OVER: &str = "SELECT COUNT(*) FROM information_schema.processlist \
-     WHERE id = IS_USED_LOCK(SHA2(?, 256)) AND command = 'Query'";
+/// Shows how the server reads a backslash. In a character set such as GBK, the character before it
+/// would swallow it.
+const BACKSLASH: &str = r"SELECT HEX('€\\n')";
 
 /// MySQL supports compound statements only in stored programs.
 const HAS_BLOCKS: &str = "SELECT CAST(VERSION() LIKE '%MariaDB%' AS SIGNED)";
 
-const HAS_ESCAPES: &str = "SELECT CAST(@@sql_mode NOT LIKE '%NO_BACKSLASH_ESCAPES%' AS SIGNED)";
-
-const ID: &str = "SELECT CAST(CONNECTION_ID() AS SIGNED)";
-
-/// Has a row if the session has changed rows, which a query can do through a function.
-const WRITES: &str = "SHOW SESSION STATUS WHERE Value <> '0' AND (Variable_name LIKE 'Com_insert%' \
-     OR Variable_name LIKE 'Com_update%' OR Variable_name LIKE 'Com_delete%' \
-     OR Variable_name LIKE 'Com_replace%')";
-
-const IS_UTC: &str = "SELECT CAST(@@time_zone IN ('+00:00', 'UTC') AS SIGNED)";
-
-const ONCE_TABLE: &str = "SELECT CONCAT('`', REPLACE(DATABASE(), '`', '``'), '`.quorate_once')";
+pub(super) const ONCE_TABLE: &str =
+    "SELECT CONCAT('`', REPLACE(DATABASE(), '`', '``'), '`.quorate_once')";
 
 /// Error numbers for a statement that cannot be prepared, such as `CREATE PROCEDURE`, and for one
 /// that is empty because it is a comment for a later version.
@@ -59,13 +45,13 @@ const NOT_PREPARED: [u16; 2] = [1295, 1065];
 /// The maximum number of digits after the point in a `DECIMAL`.
 const SCALE_MAX: usize = 30;
 
-/// Error number for killing a session that has already ended.
-const NO_SUCH_THREAD: u16 = 1094;
-
 pub(super) struct MySql {
     pub(super) connection: MySqlConnection,
-    id: i64,
-    dialect: Dialect,
+    marks: Marks,
+    /// Whether the server has prepared statements. Otherwise values are sent as literals.
+    pub(super) can_prepare: bool,
+    /// Whether work can be handed over to the server.
+    has_blocks: bool,
     /// Whether the session's time zone, in which the server sends a `TIMESTAMP`, is UTC.
     pub(super) is_utc: bool,
     facts: Facts,
@@ -80,9 +66,6 @@ impl Session for MySql {
     /// it keeps the locks of `LOCK TABLES`.
     const BEGIN: &'static str = "SET autocommit = 0";
 
-    /// The server's defaults may ignore the case of a task id, or lack some of its characters.
-    const TABLE_OPTIONS: &'static str = " CHARACTER SET utf8mb4 COLLATE utf8mb4_bin";
-
     async fn open(
         target: &Target,
         identity: &AttemptIdentity,
@@ -91,6 +74,8 @@ impl Session for MySql {
         // Keep the server's SQL mode, in which `||` may not mean concatenation.
         let mut options = MySqlConnectOptions::from_str(&target.url)?
             .pipes_as_concat(false)
+            .timezone(None)
+            .set_names(false)
             .no_engine_substitution(false)
             .disable_statement_logging();
         if let Some(pem) = target.pem("ssl-ca")? {
@@ -100,56 +85,62 @@ impl Session for MySql {
             options = options.ssl_client_cert_from_pem(cert).ssl_client_key_from_pem(key);
         }
         let mut connection = options.connect().await?;
-        // The server may be configured otherwise, which would discard the work of a task.
-        connection.execute("SET autocommit = 1").await?;
-        let token: Option<i64> = identity.token.parse().ok();
-        sqlx::query(TELL).bind(token).bind(&identity.key).execute(&mut connection).await?;
-        let has_escapes = holds(&mut connection, HAS_ESCAPES).await?;
-        let dialect = if has_escapes { Dialect::MySql } else { Dialect::MySqlWithoutEscapes };
-        let is_utc = holds(&mut connection, IS_UTC).await?;
-        let id = sqlx::query_scalar(ID).fetch_one(&mut connection).await?;
-        Ok(Self { connection, id, dialect, is_utc, facts, warnings: Vec::new(), handed_over: 0 })
+        configure(&mut connection, target).await?;
+        let marks = Marks::new(&mut connection, identity).await?;
+        // The error for an unknown command has the code of a broken connection.
+        let can_prepare = marks.abilities.has_transactions
+            && match sqlx::query(CAN_PREPARE).bind(1).execute(&mut connection).await {
+                Err(Error::Database(_)) => false,
+                done => done.map(|_| true)?,
+            };
+        let has_blocks = optional(connection.holds(HAS_BLOCKS).await)? == Some(true);
+        let (is_utc, warnings) = (is_utc(&mut connection).await?, Vec::new());
+        let has_blocks = has_blocks && can_prepare;
+        Ok(Self {
+            connection,
+            marks,
+            can_prepare,
+            has_blocks,
+            is_utc,
+            facts,
+            warnings,
+            handed_over: 0,
+        })
     }
 
-    async fn claims(&mut self, key: &str) -> Result<bool, Error> {
-        let claimed = sqlx::query_scalar::<_, Option<i64>>(CLAIM).bind(key);
-        claimed.fetch_one(&mut self.connection).await.map(|claimed| claimed == Some(1))
+    fn abilities(&self) -> Abilities {
+        self.marks.abilities
     }
 
-    async fn end_claimant(&mut self, key: &str, reach: Reach) -> Result<(), Error> {
-        let claimant = sqlx::query_scalar::<_, Option<i64>>(CLAIMANT).bind(key);
-        let Some(thread) = claimant.fetch_one(&mut self.connection).await? else { return Ok(()) };
-        let what = if reach == Reach::Statement { "QUERY" } else { "CONNECTION" };
-        let killed = sqlx::raw_sql(AssertSqlSafe(format!("KILL {what} {thread}")))
-            .execute(&mut self.connection);
-        match killed.await {
-            Err(error) if number(&error) == Some(NO_SUCH_THREAD) => Ok(()),
-            killed => killed.map(drop),
+    async fn claims(&mut self, _key: &str) -> Result<bool, Error> {
+        Ok(self.marks.claims(&mut self.connection).await? && self.tagged().await?.is_empty())
+    }
+
+    async fn end_claimant(&mut self, _key: &str, reach: Reach) -> Result<(), Error> {
+        for id in self.tagged().await? {
+            mysql_session::kill(&mut self.connection, id, reach).await?;
         }
+        self.marks.end(&mut self.connection, reach).await
     }
 
-    async fn is_handed_over(&mut self, key: &str) -> Result<bool, Error> {
-        let at_work =
-            sqlx::query_scalar::<_, i64>(HANDED_OVER).bind(key).fetch_one(&mut self.connection);
-        at_work.await.map(|sessions| sessions > 0)
+    async fn is_handed_over(&mut self, _key: &str) -> Result<bool, Error> {
+        Ok(self.has_blocks && self.marks.is_handed_over(&mut self.connection).await?)
     }
 
     fn dialect(&self) -> Dialect {
-        self.dialect
+        self.marks.dialect
     }
 
     async fn once_table(&mut self) -> Result<String, Error> {
-        sqlx::query_scalar(ONCE_TABLE).fetch_one(&mut self.connection).await
+        self.connection.ask(ONCE_TABLE).await?.ok_or(Error::RowNotFound)
     }
 
     fn name(&self) -> String {
-        format!("connection {}", self.id)
+        self.marks.name()
     }
 
     async fn pending(&mut self, writes: bool) -> Result<Pending, Error> {
-        let is_clean =
-            !writes && self.connection.fetch_all(WRITES).await.is_ok_and(|it| it.is_empty());
-        Ok(if is_clean { Pending::Nothing } else { Pending::Changes(None) })
+        Ok(mysql_session::pending(&mut self.connection, writes).await)
     }
 
     async fn command(&mut self, sql: &str) -> Result<(), Failure> {
@@ -167,7 +158,7 @@ impl Session for MySql {
         values: &Values,
         table: &str,
     ) -> Result<Option<String>, Failure> {
-        if !holds(&mut self.connection, HAS_BLOCKS).await.map_err(|error| failure(&error))? {
+        if !self.has_blocks {
             return Ok(None);
         }
         for (at, statement) in statements.iter().enumerate() {
@@ -196,15 +187,8 @@ impl Session for MySql {
         values: &Values,
         _in_transaction: bool,
     ) -> Result<StatementResult, Failure> {
-        // A prepared statement keeps using the database that was selected when it was prepared.
-        self.connection.clear_cached_statements().await.map_err(|error| failure(&error))?;
-        let sql = sql(statement, values);
-        let is_text = match self.connection.prepare(AssertSqlSafe(sql.clone()).into_sql_str()).await
-        {
-            Ok(_) => false,
-            Err(error) if number(&error).is_some_and(|found| NOT_PREPARED.contains(&found)) => true,
-            Err(error) => return Err(failure(&error)),
-        };
+        let (sql, is_text) =
+            self.prepare(statement, values).await.map_err(|error| failure(&error))?;
         let format = Format { is_text, is_utc: self.is_utc };
         let found = if is_text {
             self.connection.fetch_many(AssertSqlSafe(sql))
@@ -222,8 +206,7 @@ impl Session for MySql {
             answer.affected = answer.affected.max(answer.count() as u64);
         }
         if statement.word(0) == "set" && statement.has(&["time_zone", "@@time_zone"]) {
-            self.is_utc =
-                holds(&mut self.connection, IS_UTC).await.map_err(|error| failure(&error))?;
+            self.is_utc = is_utc(&mut self.connection).await.map_err(|error| failure(&error))?;
         }
         Ok(answer)
     }
@@ -254,19 +237,88 @@ impl Session for MySql {
     }
 }
 
-async fn holds(connection: &mut MySqlConnection, query: &'static str) -> Result<bool, Error> {
-    sqlx::query_scalar::<_, i64>(query).fetch_one(connection).await.map(|found| found != 0)
+impl MySql {
+    /// Returns the SQL to execute, and whether it is complete text that must not be prepared.
+    pub(super) async fn prepare(
+        &mut self,
+        statement: &Statement,
+        values: &Values,
+    ) -> Result<(String, bool), Error> {
+        let tag = self.marks.tag().unwrap_or_default();
+        if self.can_prepare {
+            // A prepared statement keeps using the database that was selected when it was prepared.
+            self.connection.clear_cached_statements().await?;
+            let sql = tag.clone() + &sql(statement, values);
+            match self.connection.prepare(AssertSqlSafe(sql.clone()).into_sql_str()).await {
+                Ok(_) => return Ok((sql, false)),
+                Err(error) if error_number(&error).is_some_and(|it| NOT_PREPARED.contains(&it)) => {
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        let [escaped, plain] = [Dialect::MySql, Dialect::MySqlWithoutEscapes]
+            .map(|it| tag.clone() + &uncommented(statement, inline(statement, values, it)));
+        if escaped == plain {
+            return Ok((plain, true));
+        }
+        // An earlier statement may have changed the SQL mode or the character set.
+        match self.connection.ask(BACKSLASH).await?.map(|hex| hex.to_uppercase()).as_deref() {
+            Some("E282AC5C6E") => Ok((escaped, true)),
+            Some("E282AC5C5C6E") => Ok((plain, true)),
+            _ => Err(Error::InvalidArgument(
+                "cannot quote a parameter that contains a backslash; keep the session's character \
+                 set at UTF-8"
+                    .to_owned(),
+            )),
+        }
+    }
+
+    /// Returns the sessions that run a statement of this task, on a server without locks.
+    async fn tagged(&mut self) -> Result<Vec<u64>, Error> {
+        let Some(tag) = self.marks.tag() else { return Ok(Vec::new()) };
+        let rows = optional(self.connection.fetch_all("SHOW FULL PROCESSLIST").await)?;
+        let ids = rows.iter().flatten().filter_map(|row| {
+            let text = |name: &str| row.try_get_unchecked::<&str, _>(name).ok();
+            // Some servers keep showing the last statement of an idle session.
+            let is_ours = text("Info")?.starts_with(&tag) && text("Command")? != "Sleep";
+            text("Id").filter(|_| is_ours)?.parse().ok()
+        });
+        Ok(ids.collect())
+    }
+}
+
+/// Sets the character set and the time zone. The server may refuse only the defaults.
+async fn configure(connection: &mut MySqlConnection, target: &Target) -> Result<(), Error> {
+    let quoted = |text: String| format!("'{}'", text.replace('\\', r"\\").replace('\'', "''"));
+    let [charset, collation, zone] =
+        ["charset", "collation", "timezone"].map(|name| target.option(name).map(quoted));
+    let collate = collation.as_ref().map(|name| format!(" COLLATE {name}")).unwrap_or_default();
+    let names = format!("SET NAMES {}{collate}", charset.as_deref().unwrap_or("'utf8mb4'"));
+    let time = format!("SET time_zone = {}", zone.as_deref().unwrap_or("'+00:00'"));
+    for (set, is_asked) in [(names, charset.or(collation).is_some()), (time, zone.is_some())] {
+        let done = connection.ask(&set).await;
+        if is_asked { done.map(drop) } else { optional(done).map(drop) }?;
+    }
+    Ok(())
+}
+
+async fn is_utc(connection: &mut MySqlConnection) -> Result<bool, Error> {
+    Ok(matches!(connection.probe("SELECT @@time_zone").await?.as_deref(), Some("+00:00" | "UTC")))
 }
 
 /// Returns the text that the server receives for a statement.
 pub(super) fn sql(statement: &Statement, values: &Values) -> String {
-    let mut sql = text(statement, |_, name| {
+    let sql = text(statement, |_, name| {
         let number = values.get(name).and_then(Value::as_number).filter(|number| !number.is_i64());
         // As a literal, such a number would be an exact decimal and not a double.
         let scale = number.and_then(scale);
         scale.map_or_else(|| "?".to_owned(), |scale| format!(" CAST(? AS DECIMAL(65, {scale}))"))
     });
-    // The client removes a leading `--comment`, which the server accepts only with a space.
+    uncommented(statement, sql)
+}
+
+/// The client removes a leading `--comment`, which the server accepts only with a space.
+fn uncommented(statement: &Statement, mut sql: String) -> String {
     if sql[..statement.leading_bytes].contains("--") {
         sql.drain(..statement.leading_bytes);
     }
@@ -309,12 +361,6 @@ fn block(statements: &[Statement], values: &Values, table: &str) -> String {
          (@quorate_idempotency_key, @quorate_fencing_token, quorate_affected); COMMIT; END",
     );
     block
-}
-
-/// Returns the server's error number.
-fn number(error: &Error) -> Option<u16> {
-    let error = error.as_database_error()?.try_downcast_ref::<MySqlDatabaseError>()?;
-    Some(error.number())
 }
 
 /// How the server encodes the values of a result.

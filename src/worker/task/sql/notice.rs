@@ -18,6 +18,9 @@ pub(super) fn log(label: &str, text: &str) {
 
 /// Returns the labelled parts of an error other than its message.
 pub(super) fn details(error: &dyn DatabaseError) -> Vec<(&'static str, String)> {
+    if let Some(error) = error.try_downcast_ref::<super::jdbc::Exception>() {
+        return error.details();
+    }
     let code = error.code().unwrap_or_default();
     if let Some(error) = error.try_downcast_ref::<MySqlDatabaseError>() {
         return vec![("error code", format!("{} (SQLSTATE {code})", error.number()))];

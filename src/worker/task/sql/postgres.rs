@@ -14,9 +14,10 @@ use sqlx::{
 };
 
 use super::super::child::{AttemptIdentity, Failure};
+use super::ability::{Abilities, Channel as _};
 use super::connection::Target;
 use super::is_list_item;
-use super::postgres_session::{self, Marks, has_code, scalar, string};
+use super::postgres_session::{self, Marks, has_code, string};
 use super::postgres_value::{WireFormat, form, literal, read};
 use super::session::{
     Pending, Reach, Receipt, Session, StatementResult, Values, collect_rows, failure, text,
@@ -25,7 +26,7 @@ use super::transaction::{Effect, changes_rows};
 
 /// The error codes for a statement that a transaction cannot contain, and for a routine that commits
 /// inside one.
-const NOT_IN_TRANSACTION: [&str; 2] = ["25001", "2D000"];
+pub(super) const NOT_IN_TRANSACTION: [&str; 2] = ["25001", "2D000"];
 
 /// Stores the input for [`WORK`], and turns off the check that the client is still connected.
 const GIVE: &str = "SELECT set_config('quorate.work', $1, true), \
@@ -61,15 +62,11 @@ END $quorate$; COMMIT";
 /// `character(1)`.
 const TYPE: &str = "SELECT format_type($1::bigint::oid, -1)";
 
-/// Returns the qualified name of the table of completion records.
-const ONCE_TABLE: &str = "SELECT relnamespace::regnamespace::text || '.quorate_once' FROM pg_class \
-     WHERE oid = 'quorate_once'::regclass";
-
 /// The driver sets these when it connects, which overrides the URL's `options`.
 const SET_BY_DRIVER: [&str; 2] = ["timezone", "datestyle"];
 
 /// How many times a statement is prepared to find the types of its parameters.
-const PROBES_MAX: usize = 200;
+pub(super) const PROBES_MAX: usize = 200;
 
 pub(super) struct Postgres {
     pub(super) connection: PgConnection,
@@ -87,6 +84,8 @@ impl Session for Postgres {
         facts: Facts,
     ) -> Result<Self, Error> {
         let mut options = PgConnectOptions::from_str(&target.url)?.disable_statement_logging();
+        // PgBouncer rejects this setting at login.
+        options = options.extra_float_digits(None);
         if options.get_application_name().is_none() {
             options = options.application_name(&format!("quorate {}", identity.key));
         }
@@ -103,27 +102,30 @@ impl Session for Postgres {
         }
         let application = options.get_application_name().unwrap_or_default();
         let marks = Marks::new(&mut connection, identity, application).await?;
+        if !marks.is_pooled && !target.url.contains("extra_float_digits") {
+            connection.accepts("SET extra_float_digits = 2").await?;
+        }
         Ok(Self { connection, marks, facts, has_refused_transaction: false })
     }
 
+    fn abilities(&self) -> Abilities {
+        self.marks.abilities()
+    }
+
     async fn claims(&mut self, _key: &str) -> Result<bool, Error> {
-        scalar(&mut self.connection, &self.marks.claim()).await
+        self.marks.claims(&mut self.connection).await
     }
 
     async fn end_claimant(&mut self, _key: &str, reach: Reach) -> Result<(), Error> {
-        self.connection.execute(AssertSqlSafe(self.marks.end(reach))).await.map(drop)
+        self.marks.end(&mut self.connection, reach).await
     }
 
     async fn is_handed_over(&mut self, _key: &str) -> Result<bool, Error> {
-        scalar(&mut self.connection, &self.marks.is_handed_over()).await
+        self.marks.is_handed_over(&mut self.connection).await
     }
 
     fn name(&self) -> String {
-        if self.marks.is_pooled {
-            "pooled session".to_owned()
-        } else {
-            format!("backend {}", self.marks.process)
-        }
+        self.marks.name()
     }
 
     async fn ping(&mut self) -> Result<(), Error> {
@@ -157,7 +159,7 @@ impl Session for Postgres {
     }
 
     async fn once_table(&mut self) -> Result<String, Error> {
-        scalar(&mut self.connection, ONCE_TABLE).await
+        postgres_session::once_table(&mut self.connection).await
     }
 
     async fn prepare_hand_over(
@@ -207,8 +209,7 @@ impl Session for Postgres {
         if needs_own {
             self.command(Self::BEGIN).await?;
         }
-        // A query before these statements would fix the transaction's snapshot too early.
-        let is_early = ["set", "reset", "begin", "start", "lock"].contains(&statement.word(0));
+        let is_early = is_early(statement);
         if !is_early {
             self.mark_transaction().await?;
         }
@@ -219,11 +220,11 @@ impl Session for Postgres {
         if is_outside {
             self.command("ROLLBACK").await?;
             if matches!(effect, Effect::Write | Effect::Indirect) {
-                self.command(&self.marks.variables(false)).await?;
+                let told = self.connection.accepts(&self.marks.variables(false)).await;
+                told.map_err(|error| failure(&error))?;
             }
         }
-        let is_tagged = self.marks.is_pooled && (is_early || is_outside);
-        let tag = if is_tagged { self.marks.tag() } else { String::new() };
+        let tag = self.marks.tag_unless(!is_early && !is_outside);
         let answer = self.fetch(statement, values, outline, tag).await?;
         self.forget_statements().await?;
         if needs_own && is_plain {
@@ -237,6 +238,16 @@ impl Session for Postgres {
     async fn close(self) -> Result<(), Error> {
         self.connection.close().await
     }
+}
+
+/// Returns whether a query before this statement would fix the transaction's snapshot too early.
+pub(super) fn is_early(statement: &Statement) -> bool {
+    ["set", "reset", "begin", "start", "lock"].contains(&statement.word(0))
+}
+
+/// Returns the number of the parameter in an error, which names it as `$2` in every language.
+pub(super) fn named_parameter(message: &str) -> Option<usize> {
+    message.rsplit_once('$')?.1.split(|char: char| !char.is_ascii_digit()).next()?.parse().ok()
 }
 
 /// Returns the settings in `options`, such as `-c timezone=CET`, that the driver overrides.
@@ -267,10 +278,9 @@ impl Postgres {
 
     pub(super) async fn mark_transaction(&mut self) -> Result<(), Failure> {
         if self.marks.is_pooled {
-            self.command(&self.marks.mark_transaction()).await
-        } else {
-            Ok(())
+            self.forget_statements().await?;
         }
+        self.marks.mark_transaction(&mut self.connection).await.map_err(|error| failure(&error))
     }
 
     /// Executes a statement that the server has described, with `tag` in front of it.
@@ -312,7 +322,7 @@ impl Postgres {
         statement: &Statement,
         values: &Values,
         mut probe: Probe<'_>,
-        has_savepoint: bool,
+        in_transaction: bool,
     ) -> Result<(PgStatement, Vec<usize>), Error> {
         // The last statement that the server accepted, with its untyped uses.
         let (mut probes, mut accepted) = (0, None);
@@ -334,10 +344,10 @@ impl Postgres {
                         Some(_) => !failure(&error).is_transient(),
                         None => probes < PROBES_MAX && probe.adapt(&error, &numbers),
                     };
-                    if !can_go_on {
+                    if !can_go_on || in_transaction && !self.marks.has_savepoints {
                         return Err(error);
                     }
-                    if has_savepoint {
+                    if in_transaction {
                         self.connection.execute("ROLLBACK TO quorate_probe").await?;
                     }
                 }
@@ -360,7 +370,7 @@ impl Postgres {
     ) -> Result<StatementInfo, Error> {
         let mut probe = Probe { names: statement.names().collect(), ..Probe::default() };
         // A probe that fails would abort the transaction.
-        let has_savepoint = in_transaction && !probe.names.is_empty();
+        let has_savepoint = in_transaction && !probe.names.is_empty() && self.marks.has_savepoints;
         if has_savepoint {
             self.connection.execute("SAVEPOINT quorate_probe").await?;
         }
@@ -372,7 +382,7 @@ impl Postgres {
                 .map(|(at, _)| at)
                 .collect();
         }
-        let (prepared, numbers) = self.search(statement, values, probe, has_savepoint).await?;
+        let (prepared, numbers) = self.search(statement, values, probe, in_transaction).await?;
         if has_savepoint {
             self.connection.execute("RELEASE quorate_probe").await?;
         }
@@ -387,6 +397,11 @@ impl Postgres {
             let oid = found.oid().map_or(0, |oid| i64::from(oid.0));
             let name = match known.get(&oid) {
                 Some(name) => name.clone(),
+                // Such a server only imitates PostgreSQL, and may lack its catalog.
+                None if !self.marks.has_savepoints => match found.name() {
+                    "CHAR" => "text".to_owned(),
+                    name => name.to_lowercase(),
+                },
                 None => sqlx::query_scalar(TYPE).bind(oid).fetch_one(&mut self.connection).await?,
             };
             types.push(name.clone());
@@ -453,10 +468,7 @@ impl Probe<'_> {
         if code != NEVER_TYPED && code != TYPED_LATER {
             return false;
         }
-        // The message names the parameter as `$2` in every language.
-        let after = error.message().rsplit_once('$').map_or("", |(_, after)| after);
-        let named = after.split(|char: char| !char.is_ascii_digit()).next();
-        let named = named.and_then(|digits| digits.parse().ok());
+        let named = named_parameter(error.message());
         let uses = (0..numbers.len()).filter(|&at| Some(numbers[at]) == named);
         let before = self.untyped.len();
         self.untyped.extend(uses.take(if code == TYPED_LATER { 1 } else { usize::MAX }));

@@ -14,7 +14,9 @@ use sqlx::query::Query;
 use sqlx::{Column, ColumnIndex, Database, Either, Encode, Error, Row as _, Type};
 
 use super::super::child::{AttemptIdentity, Failure, log_line};
+use super::ability::Abilities;
 use super::connection::Target;
+use super::jdbc::Exception;
 use super::notice;
 
 /// Approximate size limit for the rows of one statement, which are held in memory. A larger result
@@ -69,16 +71,26 @@ pub(super) struct Receipt {
     pub(super) incarnation: Option<String>,
 }
 
+/// Cancels the running statement of a session.
+pub(super) type Canceller = Box<dyn Fn()>;
+
 /// A session with a database.
 pub(super) trait Session: Sized {
     /// Begins a transaction.
     const BEGIN: &'static str;
 
-    /// The options for creating the table of completion records.
-    const TABLE_OPTIONS: &'static str = "";
-
     /// Connects and identifies the attempt to the server.
     async fn open(target: &Target, told: &AttemptIdentity, facts: Facts) -> Result<Self, Error>;
+
+    /// Returns the features that the server showed when the session was opened.
+    fn abilities(&self) -> Abilities {
+        Abilities::ALL
+    }
+
+    /// Returns a way to cancel a statement without a second session, if the driver has one.
+    fn canceller(&self) -> Option<Canceller> {
+        None
+    }
 
     /// Tries to take the task's lock for the rest of this session. Returns `false` if another
     /// session holds it.
@@ -113,7 +125,9 @@ pub(super) trait Session: Sized {
     }
 
     /// Returns whether the session that holds the task's lock is running handed-over work.
-    async fn is_handed_over(&mut self, key: &str) -> Result<bool, Error>;
+    async fn is_handed_over(&mut self, _key: &str) -> Result<bool, Error> {
+        Ok(false)
+    }
 
     /// Returns the rules by which the server reads SQL.
     fn dialect(&self) -> Dialect;
@@ -129,10 +143,12 @@ pub(super) trait Session: Sized {
     /// statement must be preparable before the earlier ones have run.
     async fn prepare_hand_over(
         &mut self,
-        statements: &[Statement],
-        values: &Values,
-        table: &str,
-    ) -> Result<Option<String>, Failure>;
+        _statements: &[Statement],
+        _values: &Values,
+        _table: &str,
+    ) -> Result<Option<String>, Failure> {
+        Ok(None)
+    }
 
     /// Runs a statement with its values bound.
     async fn run(
@@ -202,33 +218,58 @@ pub(super) async fn collect_rows<D: Database>(
 where
     usize: ColumnIndex<D::Row>,
 {
-    let (mut answer, mut bytes) = (StatementResult::default(), 0);
+    let mut rows = Rows::new(facts);
     while let Some(found) = found.try_next().await.map_err(|error| failure(&error))? {
         let row = match found {
             Either::Left(done) => {
-                answer.affected += affected(&done);
-                continue;
-            }
-            Either::Right(_) if bytes > ROWS_BYTES_MAX => {
-                answer.dropped += 1;
+                rows.result.affected += affected(&done);
                 continue;
             }
             Either::Right(row) => row,
         };
-        let mut fields = Map::new();
-        for column in row.columns() {
-            let name = column.name();
-            let raw = row.try_get_raw(column.ordinal()).map_err(|error| failure(&error))?;
-            let read = value(raw).map_err(|reason| {
+        let names: Vec<&str> = row.columns().iter().map(Column::name).collect();
+        let cells = names.iter().enumerate().map(|(at, name)| {
+            let raw = row.try_get_raw(at).map_err(|error| failure(&error))?;
+            value(raw).map_err(|reason| {
                 Failure::permanent(format!("cannot read column {name:?}: {reason}"))
-            })?;
+            })
+        });
+        rows.add(&names, cells)?;
+    }
+    Ok(rows.result)
+}
+
+/// Collects rows up to the size limit.
+pub(super) struct Rows {
+    pub(super) result: StatementResult,
+    bytes: usize,
+    facts: Facts,
+}
+
+impl Rows {
+    pub(super) fn new(facts: Facts) -> Self {
+        Self { result: StatementResult::default(), bytes: 0, facts }
+    }
+
+    pub(super) fn add(
+        &mut self,
+        names: &[&str],
+        cells: impl Iterator<Item = Result<Value, Failure>>,
+    ) -> Result<(), Failure> {
+        if self.bytes > ROWS_BYTES_MAX {
+            self.result.dropped += 1;
+            return Ok(());
+        }
+        let mut fields = Map::new();
+        for (&name, read) in names.iter().zip(cells) {
+            let read = read?;
             let is_tree = read.is_array() || read.is_object();
-            bytes +=
+            self.bytes +=
                 if is_tree { read.to_string().len() } else { read.as_str().map_or(8, str::len) };
-            bytes += name.len();
+            self.bytes += name.len();
             if let Some(earlier) = fields.insert(name.to_owned(), read) {
-                let alias = alias(row.columns(), &fields, name);
-                if answer.rows.is_empty() {
+                let alias = alias(names, &fields, name);
+                if self.result.rows.is_empty() {
                     log_line(format_args!(
                         "warning: several columns are named {name:?}, so an earlier one is \
                          renamed to {alias:?}; add aliases"
@@ -237,20 +278,19 @@ where
                 fields.insert(alias, earlier);
             }
         }
-        answer.rows.push(fields);
-        if bytes > ROWS_BYTES_MAX && !facts.is_poll {
+        self.result.rows.push(fields);
+        if self.bytes > ROWS_BYTES_MAX && !self.facts.is_poll {
             return Err(too_many_rows());
         }
+        Ok(())
     }
-    Ok(answer)
 }
 
 /// Returns the first name of the form `name_1` that no other column has.
-fn alias(columns: &[impl Column], fields: &Map<String, Value>, name: &str) -> String {
+fn alias(columns: &[&str], fields: &Map<String, Value>, name: &str) -> String {
     let mut aliases = (1..=columns.len()).map(|number| format!("{name}_{number}"));
-    let is_free = |alias: &String| {
-        !fields.contains_key(alias) && columns.iter().all(|column| column.name() != alias)
-    };
+    let is_free =
+        |alias: &String| !fields.contains_key(alias) && !columns.contains(&alias.as_str());
     aliases.find(is_free).expect("there are more aliases than other columns")
 }
 
@@ -269,7 +309,7 @@ pub(super) fn failure(error: &Error) -> Failure {
         let message = error.to_string();
         return if may_pass { Failure::transient(message) } else { Failure::permanent(message) };
     };
-    let number = found.try_downcast_ref::<MySqlDatabaseError>().map(MySqlDatabaseError::number);
+    let number = error_number(error);
     let (code, message) = (found.code().unwrap_or_default(), found.message());
     let failure = if is_transient(&code, number) {
         Failure::transient(message)
@@ -282,12 +322,21 @@ pub(super) fn failure(error: &Error) -> Failure {
     failure.with_details(notice::details(found))
 }
 
+/// Returns the vendor's number for an error.
+pub(super) fn error_number(error: &Error) -> Option<u16> {
+    let error = error.as_database_error()?;
+    let native = error.try_downcast_ref::<MySqlDatabaseError>().map(MySqlDatabaseError::number);
+    native.or_else(|| error.try_downcast_ref::<Exception>()?.number.try_into().ok())
+}
+
 fn is_syntax_error(code: &str, number: Option<u16>, message: &str) -> bool {
     // SQLite has one code for most errors, and does not translate its messages.
     let in_sqlite = message.ends_with(": syntax error")
         || message.starts_with("unrecognized token")
         || message == "incomplete input";
-    code == "42601" || matches!(number, Some(1064 | 1149)) || code == "1" && in_sqlite
+    matches!(code, "42601" | "42001" | "42X01")
+        || matches!(number, Some(1064 | 1149))
+        || code == "1" && in_sqlite
 }
 
 /// Returns whether a database error is transient: a broken connection, too many connections, a lock

@@ -17,7 +17,7 @@ use super::super::permit::{Finding, TakeOver, committed_without_result};
 use super::connection::Target;
 use super::copy::Loader;
 use super::progress::{Progress, Stage, stopped};
-use super::session::{Reach, Session, failure};
+use super::session::{Canceller, Reach, Session, failure};
 use super::work::{claim, work};
 use super::{Params, once};
 use crate::lease::WARNING_MAX;
@@ -50,9 +50,10 @@ impl Attempt<'_> {
             _ = signal.recv() => return Err(stopped()),
         };
         let progress = Progress::new(session.name(), self.params.once);
+        let canceller = session.canceller();
         let (done, is_certain) = tokio::select! {
             biased;
-            () = self.interrupt::<S>(&mut signal, &progress) => (Err(stopped()), false),
+            () = self.interrupt::<S>(&mut signal, &progress, canceller) => (Err(stopped()), false),
             ended = Box::pin(self.work(&mut session, &progress)) => ended,
         };
         let done = match done {
@@ -127,9 +128,17 @@ impl Attempt<'_> {
 
     /// Returns when a stopped task should give up its connection. Only the answer on that
     /// connection tells whether a statement committed, so it gets some time to arrive.
-    async fn interrupt<S: Session>(&self, signal: &mut Signal, progress: &Progress) {
+    async fn interrupt<S: Session>(
+        &self,
+        signal: &mut Signal,
+        progress: &Progress,
+        canceller: Option<Canceller>,
+    ) {
         Self::await_stop(signal, progress).await;
         let cancel = async {
+            if let Some(cancel) = canceller {
+                return cancel_repeatedly(&cancel, progress).await;
+            }
             let mut other = None;
             if progress.stage() == Stage::Autocommit {
                 other = self.connect::<S>().await.ok();
@@ -202,7 +211,7 @@ impl Attempt<'_> {
     ) -> Result<Finding, Failure> {
         let has_evidence = matches!(stage, Stage::Once | Stage::Commit { receipt: Some(_), .. });
         if self.target.dialect == Dialect::Sqlite && !has_evidence {
-            return Ok(presumed(stage));
+            return Ok(presumed(stage, true));
         }
         let mut session = match self.connect::<S>().await {
             Ok(session) => session,
@@ -212,13 +221,14 @@ impl Attempt<'_> {
                     "cannot confirm that the session has ended: {}",
                     problem.message()
                 ));
-                return Ok(presumed(stage));
+                return Ok(presumed(stage, self.target.dialect.is_native()));
             }
         };
         claim(&mut session, self.identity, !is_stopping).await?;
         let finding = self.read_evidence(&mut session, stage).await?;
+        let has_ended = session.abilities().has_locks;
         drop(session.close().await);
-        Ok(finding.unwrap_or_else(|| presumed(stage)))
+        Ok(finding.unwrap_or_else(|| presumed(stage, has_ended)))
     }
 
     async fn read_evidence<S: Session>(
@@ -239,7 +249,12 @@ impl Attempt<'_> {
             // The write lock waits for a commit that this process still has in progress.
             session.command(S::BEGIN).await?;
         }
-        let record = once::find(session, &table, &self.params.params).await?;
+        let record = if session.abilities().has_locks {
+            once::find(session, &table, &self.params.params).await?
+        } else {
+            log_line("waiting until the task's previous database session can no longer commit");
+            once::await_record(session, &table, &self.params.params).await?
+        };
         Ok(record.map(|record| match record.outputs(self.params) {
             Ok(outputs) => Finding::Committed(outputs),
             Err(problem) => Finding::Unknown(committed_without_result(problem.message())),
@@ -247,10 +262,26 @@ impl Attempt<'_> {
     }
 }
 
-/// Returns the finding for a session that left no record of a commit.
-fn presumed(stage: &Stage) -> Finding {
+/// Cancels every statement except a commit. A request that arrives before its statement is lost.
+async fn cancel_repeatedly(cancel: &Canceller, progress: &Progress) {
+    loop {
+        if matches!(progress.stage(), Stage::Open | Stage::Autocommit) {
+            cancel();
+        }
+        sleep(PAUSE).await;
+    }
+}
+
+/// Returns the finding for a session that left no record of a commit. `can_end` says that a later
+/// attempt would not run at the same time as that session.
+fn presumed(stage: &Stage, can_end: bool) -> Finding {
     let (reason, may_repeat) = match stage {
         Stage::Open | Stage::Once => return Finding::RolledBack,
+        Stage::Autocommit if !can_end => (
+            "the outcome is unknown: the session was lost, and its statement may still be running; \
+             check the database before you retry",
+            false,
+        ),
         Stage::Autocommit => (
             "the outcome is unknown: the session was lost while statements could commit by \
              themselves; check the database",

@@ -64,25 +64,12 @@ impl Session for Sqlite {
         Ok(())
     }
 
-    async fn is_handed_over(&mut self, _key: &str) -> Result<bool, Error> {
-        Ok(false)
-    }
-
     fn dialect(&self) -> Dialect {
         Dialect::Sqlite
     }
 
     async fn once_table(&mut self) -> Result<String, Error> {
         Ok("main.quorate_once".to_owned())
-    }
-
-    async fn prepare_hand_over(
-        &mut self,
-        _: &[Statement],
-        _: &Values,
-        _: &str,
-    ) -> Result<Option<String>, Failure> {
-        Ok(None)
     }
 
     fn name(&self) -> String {

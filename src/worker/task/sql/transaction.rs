@@ -7,6 +7,7 @@
 use quorate_api::spec::sql::{Dialect, Statement};
 
 use super::super::child::Failure;
+use super::ability::Abilities;
 use super::{Task, shown};
 
 /// The effect of a statement on the transaction.
@@ -57,15 +58,32 @@ const COMMITS_IN_MYSQL: [&str; 19] = [
 const CHANGES_ROWS: [&str; 5] = ["insert", "update", "delete", "merge", "replace"];
 
 impl Effect {
+    /// Returns the effect on a particular server.
+    pub(super) fn on(statement: &Statement, dialect: Dialect, abilities: Abilities) -> Self {
+        if (statement.word(0), statement.word(1)) == ("alter", "session") {
+            return Self::Setting;
+        }
+        let commits = abilities.commits_at.contains(&statement.word(0));
+        if commits { Self::ImplicitCommit } else { Self::of(statement, dialect) }
+    }
+
     pub(super) fn of(statement: &Statement, dialect: Dialect) -> Self {
         let is_mysql = dialect.is_mysql();
         match (verb(statement), statement.word(1)) {
+            ("create" | "alter", _) if statement.is_batch(dialect) => Self::Write,
+            _ if statement.is_batch(dialect) => Self::Indirect,
+            ("exec", _) => Self::Indirect,
+            ("add", "jar" | "file") => Self::Setting,
             ("begin", "not") | ("call" | "execute", _) => Self::Indirect,
             ("set", "statement") if is_mysql => Self::Indirect,
             ("begin", _) | ("start", "transaction") => Self::Begin,
             ("commit" | "end" | "xa", _) | ("prepare", "transaction") => Self::Commit,
             ("set", _) if statement.has(&["autocommit", "@@autocommit"]) => Self::Commit,
             ("rollback", _) if statement.has(&["to"]) => Self::Context,
+            // SQL Server names a savepoint without `TO`.
+            ("rollback", _) if dialect == Dialect::SqlServer && statement.words.len() > 2 => {
+                Self::Context
+            }
             ("rollback" | "abort", _) => Self::Rollback,
             ("savepoint" | "release" | "use", _) => Self::Context,
             ("create" | "drop", _) if is_mysql && is_temporary(statement) => Self::Setting,
@@ -94,7 +112,9 @@ impl Effect {
             ("select", "set_config" | "pg_catalog") if statement.has(&["set_config"]) => {
                 Self::Context
             }
-            ("select" | "values" | "table" | "show" | "explain" | "describe", _) => Self::Read,
+            ("select" | "values" | "table" | "show" | "explain" | "describe" | "desc", _) => {
+                Self::Read
+            }
             _ => Self::Write,
         }
     }
@@ -135,6 +155,12 @@ pub(super) fn changes_rows(statement: &Statement) -> bool {
     CHANGES_ROWS.contains(&verb(statement))
 }
 
+/// Returns whether a statement only reads or sets up its session, as far as its text shows.
+pub(super) fn is_query(statement: &Statement, effect: Effect) -> bool {
+    matches!(effect, Effect::Read | Effect::Setting | Effect::Context)
+        && !statement.has(&["into", "insert", "update", "delete"])
+}
+
 /// Returns whether a query changes rows in its `WITH` clause. No server reports how many.
 fn hides_changes(statement: &Statement) -> bool {
     // `UPDATE` also occurs in `FOR UPDATE` and `FOR NO KEY UPDATE`.
@@ -164,6 +190,9 @@ pub(super) fn wraps_last(task: &Task<'_>) -> bool {
     let Some((statement, effect)) = task.effects().last().filter(|_| !task.is_transaction()) else {
         return false;
     };
+    if !task.abilities.has_transactions {
+        return false;
+    }
     if task.params.transaction == Some(false) {
         let controls = |effect| matches!(effect, Effect::Begin | Effect::Commit | Effect::Context);
         // Here a failed `expect` must undo nothing.
@@ -172,6 +201,8 @@ pub(super) fn wraps_last(task: &Task<'_>) -> bool {
             && !task.effects().any(|(_, effect)| controls(effect));
     }
     match (effect, task.dialect) {
+        // It is not known which other statements a transaction can contain.
+        (Effect::Write, dialect) if !dialect.is_native() => changes_rows(statement),
         // `ANALYZE` would keep the locks of all its tables.
         (Effect::Write, _) => {
             !["pragma", "attach", "detach", "analyze"].contains(&statement.word(0))
@@ -186,10 +217,11 @@ pub(super) fn wraps_last(task: &Task<'_>) -> bool {
 /// Returns whether the statement at a position can make changes permanent.
 pub(super) fn commits_by_itself(task: &Task<'_>, at: usize, is_open: bool) -> bool {
     let (statement, is_mysql) = (&task.statements[at], task.dialect.is_mysql());
-    match Effect::of(statement, task.dialect) {
+    match Effect::on(statement, task.dialect, task.abilities) {
+        effect if !task.abilities.has_transactions => !is_query(statement, effect),
         Effect::Commit | Effect::ImplicitCommit => true,
         Effect::Begin => is_mysql && at > 0,
-        Effect::Indirect => is_mysql || !is_open,
+        Effect::Indirect => is_mysql || !is_open || !task.dialect.is_native(),
         // A query may call a function that writes.
         Effect::Read => !is_open && task.dialect != Dialect::Sqlite,
         Effect::Write | Effect::Standalone => !is_open && statement.word(0) != "pragma",
@@ -216,7 +248,11 @@ pub(super) fn check(task: &Task<'_>) -> Result<(), Failure> {
             return reject(statement, reason);
         }
     }
-    let problem = if !task.is_transaction() {
+    let problem = if !task.abilities.has_transactions {
+        irreversible(task)
+    } else if let Some(problem) = unmanaged(task) {
+        Some(problem)
+    } else if !task.is_transaction() {
         uncommitted(task).map(|statement| {
             (statement, "starts a transaction that is never committed; add COMMIT".to_owned())
         })
@@ -226,6 +262,38 @@ pub(super) fn check(task: &Task<'_>) -> Result<(), Failure> {
         late_pragma(task)
     };
     problem.map_or(Ok(()), |(statement, reason)| reject(statement, &reason))
+}
+
+/// Finds a statement for which the task needs a rollback, on a server that has none.
+fn irreversible<'t>(task: &'t Task<'_>) -> Option<(&'t Statement, String)> {
+    let change = task.effects().find(|(statement, effect)| !is_query(statement, *effect));
+    let (statement, key, fix) = match task.params.transaction {
+        _ if task.params.once => {
+            (task.statements.first()?, "once", "remove it, and make the statements safe to repeat")
+        }
+        Some(false) => return None,
+        Some(true) => (change?.0, "transaction: true", "remove it"),
+        None => (change?.0, task.guard()?, "set `transaction: false` to check without a rollback"),
+    };
+    let cause = "cannot be rolled back, because the server has no transactions";
+    Some((statement, format!("{cause}, so `{key}` could not hold; {fix}")))
+}
+
+/// Finds a statement that would bypass a transaction which the JDBC driver controls.
+fn unmanaged<'t>(task: &'t Task<'_>) -> Option<(&'t Statement, String)> {
+    task.effects().filter(|_| !task.dialect.is_native()).find_map(|(statement, effect)| {
+        let reason = if effect == Effect::Begin && statement.has(&["isolation", "read"]) {
+            "has options that JDBC cannot apply; use SET TRANSACTION".to_owned()
+        } else if effect == Effect::Commit && !is_plain_commit(statement) {
+            "bypasses the JDBC driver; use BEGIN and COMMIT, or `transaction: false`".to_owned()
+        } else if effect == Effect::Indirect && statement.has(&["commit"]) && task.is_transaction()
+        {
+            format!("commits, so `{}` could not hold; remove the COMMIT", task.guard()?)
+        } else {
+            return None;
+        };
+        Some((statement, reason))
+    })
 }
 
 /// Finds a `BEGIN` whose changes the end of the session would discard.
@@ -271,7 +339,7 @@ fn early_commit<'t>(task: &'t Task<'_>, guard: &str) -> Option<(&'t Statement, S
         }
         if effect == Effect::ImplicitCommit && statement.word(0) == "truncate" && guard == "expect"
         {
-            let reason = "cannot be rolled back on MySQL if `expect` fails; use DELETE";
+            let reason = "cannot be rolled back on this server if `expect` fails; use DELETE";
             return Some((statement, reason.to_owned()));
         }
     }
@@ -319,7 +387,7 @@ mod tests {
             _ => {}
         }
         let params = Params::deserialize(spec).unwrap();
-        let failure = Task::new(&params, dialect).err()?;
+        let failure = Task::new(&params, dialect, Abilities::ALL).err()?;
         Some(failure.message().split('`').nth(1).unwrap().to_owned())
     }
 

@@ -27,7 +27,11 @@ pub(super) async fn work<S: Loader>(
     identity: &AttemptIdentity,
     progress: &Progress,
 ) -> Result<Outputs, Failure> {
-    let task = Task::new(params, session.dialect())?;
+    let task = Task::new(params, session.dialect(), session.abilities())?;
+    if !task.abilities.has_transactions && task.statements.len() > 1 && params.transaction.is_none()
+    {
+        log_line("note: the server has no transactions, so each statement takes effect by itself");
+    }
     if task.dialect != Dialect::Sqlite {
         let is_busy = params.once
             && session.is_handed_over(&identity.key).await.map_err(|error| failure(&error))?;
@@ -41,7 +45,9 @@ pub(super) async fn work<S: Loader>(
             return note.outputs(params);
         }
         progress.assume(Stage::Open);
-        if let Some(note) = hand_over(session, &task, table, progress).await? {
+        if !task.abilities.has_locks {
+            once::verify(session, table, &params.params).await?;
+        } else if let Some(note) = hand_over(session, &task, table, progress).await? {
             return note.outputs(params);
         }
     }

@@ -32,6 +32,12 @@ pub(super) trait Driver: Session {
     async fn write_rows(&mut self, table: &Table, outlet: &mut Outlet<'_>) -> Result<(), Fault>;
 }
 
+/// A session that answers the copy's own queries, natively or through JDBC.
+pub(super) trait Catalog: Session {
+    /// Returns the rows of a query as text. A null is empty.
+    async fn list(&mut self, sql: &str) -> Result<Vec<Vec<String>>, Fault>;
+}
+
 /// The form in which a source sends its rows.
 #[derive(Clone, Copy)]
 pub(super) struct Shape<'s> {

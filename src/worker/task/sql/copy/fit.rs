@@ -215,7 +215,9 @@ impl Type {
             (None, _) | (_, Zone::Utc) => "",
             (_, Zone::Kept) => "+00:00",
             (_, Zone::Local) => {
-                return Err("has an offset; remove `timezone` from the target's URL".to_owned());
+                return Err(
+                    "has an offset; set the time zone to UTC in the target's URL".to_owned()
+                );
             }
         };
         within(digits, (moment.text().ok_or("is out of range")? + suffix).into())

@@ -18,6 +18,7 @@ mod csv_source;
 mod csv_target;
 mod driver;
 mod fit;
+mod jdbc;
 mod moment;
 mod mysql;
 mod number;

@@ -15,7 +15,7 @@ use sqlx::{
 };
 
 use super::batch::{Batch, Form, hex_text};
-use super::driver::{Driver, Query, Shape, insert_batches};
+use super::driver::{Catalog, Driver, Query, Shape, insert_batches};
 use super::fit::{Type, Zone};
 use super::number::float_text;
 use super::pipe::{Fault, Inlet, Outlet, reworded};
@@ -33,6 +33,8 @@ const STRICT: &str = "SET sql_mode = CONCAT_WS(',', \
      NULLIF(REPLACE(@@sql_mode, 'EMPTY_STRING_IS_NULL', 'STRICT_ALL_TABLES'), ''), \
      'STRICT_ALL_TABLES', 'NO_AUTO_VALUE_ON_ZERO')";
 
+const ZONE: &str = "SELECT IF(@@time_zone = 'SYSTEM', @@system_time_zone, @@time_zone)";
+
 /// The numbers of the warnings and notes that say that a value was changed.
 const VALUE_CHANGED: [&str; 7] = ["1048", "1264", "1265", "1292", "1299", "1366", "1406"];
 
@@ -41,19 +43,15 @@ impl Driver for MySql {
         &mut self,
         (statement, values): Query<'_>,
     ) -> Result<Vec<Field>, Fault> {
-        for setting in SETTINGS_FOR_READING {
-            // Not every server with this protocol has them.
-            drop(self.command(setting).await);
+        if !self.can_prepare {
+            let message = "the server has no prepared statements; connect to it through JDBC";
+            return Err(Failure::permanent(message).into());
         }
+        let is_utc = begin_reading(self).await;
         let query = AssertSqlSafe(sql(statement, values)).into_sql_str();
         let prepared = self.connection.prepare(query).await?;
-        let instant = prepared.columns().iter().find(|it| it.type_info().name() == "TIMESTAMP");
-        if let Some(name) = instant.filter(|_| !self.is_utc).map(|column| column.name()) {
-            return Err(Failure::permanent(format!(
-                "column {name:?} would lose its time zone; remove `timezone` from the URL, or cast \
-                 the column to DATETIME"
-            ))
-            .into());
+        for column in prepared.columns() {
+            check_zone(column.name(), column.type_info().name(), is_utc)?;
         }
         Ok(prepared.columns().iter().map(|it| Field::new(it.name(), Form::Text)).collect())
     }
@@ -82,43 +80,98 @@ impl Driver for MySql {
     }
 
     async fn describe_table(&mut self, name: &TableName, _: bool) -> Result<Table, Fault> {
-        self.command(STRICT).await?;
-        let ((schema, own), name) = (name.split(), name.sql("`", |part| quoted(part, "`")));
-        let rows =
-            self.connection.fetch_all(AssertSqlSafe(format!("SHOW COLUMNS FROM {name}"))).await?;
-        let engine = format!(
-            "SELECT coalesce(t.engine, 'a view'), e.transactions FROM information_schema.tables t \
-             LEFT JOIN information_schema.engines e ON e.engine = t.engine \
-             WHERE t.table_schema = {} AND t.table_name = {}",
-            schema.map_or_else(|| "DATABASE()".to_owned(), |it| string(it, self.dialect())),
-            string(own, self.dialect())
-        );
-        let engine = self.connection.fetch_one(AssertSqlSafe(engine)).await?;
-        if text(&engine, 1) != "YES" {
-            return Err(Failure::permanent(format!(
-                "{name} is {}, so a failed copy might not be rolled back; use an InnoDB table",
-                text(&engine, 0)
-            ))
-            .into());
-        }
-        let columns = rows.iter().map(|row| Column {
-            // The server stores the current time for a null in some TIMESTAMP columns.
-            rejects_null: text(row, 2) == "NO" && text(row, 1).starts_with("timestamp"),
-            ..Column::new(text(row, 0), text(row, 1), kind(&text(row, 1), self.is_utc))
-        });
-        Ok(Table::new(name, columns.collect()))
+        describe_table(self, name).await
     }
 
     async fn write_rows(&mut self, table: &Table, outlet: &mut Outlet<'_>) -> Result<(), Fault> {
-        let head = format!("INSERT INTO {} VALUES ", table.with_columns("`"));
-        let insert = async |session: &mut Self, batch: &Batch, rows: Range<usize>| {
-            let statement = insert_statement(&head, batch, rows, session.dialect());
-            let warnings = session.connection.fetch_all(AssertSqlSafe(statement)).await?;
-            let changed = warnings.iter().find(|row| VALUE_CHANGED.contains(&&*text(row, 1)));
-            changed.map_or(Ok(()), |row| Err(Fault::from(Failure::permanent(text(row, 2)))))
-        };
-        insert_batches(self, outlet, insert).await.map_err(|fault| with_column(fault, table))
+        write_rows(self, table, outlet).await
     }
+}
+
+impl Catalog for MySql {
+    async fn list(&mut self, sql: &str) -> Result<Vec<Vec<String>>, Fault> {
+        let rows = self.connection.fetch_all(AssertSqlSafe(sql)).await?;
+        Ok(rows.iter().map(|row| (0..row.len()).map(|at| text(row, at)).collect()).collect())
+    }
+}
+
+/// Sets a session up for reading. Returns whether its time zone is UTC.
+pub(super) async fn begin_reading(session: &mut impl Catalog) -> bool {
+    for setting in SETTINGS_FOR_READING {
+        // Not every server with this protocol has them.
+        drop(session.command(setting).await);
+    }
+    is_utc(session).await
+}
+
+async fn is_utc(session: &mut impl Catalog) -> bool {
+    let zone = session.list(ZONE).await.unwrap_or_default().concat().concat();
+    ["+00:00", "UTC"].contains(&zone.as_str())
+}
+
+/// Refuses a column whose instants the server would send as local times.
+pub(super) fn check_zone(name: &str, kind: &str, is_utc: bool) -> Result<(), Failure> {
+    if is_utc || kind != "TIMESTAMP" {
+        return Ok(());
+    }
+    Err(Failure::permanent(format!(
+        "column {name:?} would lose its time zone; set the session's time zone to UTC in the URL, \
+         or cast the column to DATETIME"
+    )))
+}
+
+pub(super) async fn describe_table(
+    session: &mut impl Catalog,
+    name: &TableName,
+) -> Result<Table, Fault> {
+    session.command(STRICT).await?;
+    let ((schema, own), name) = (name.split(), name.sql("`", |part| quoted(part, "`")));
+    let rows = session.list(&format!("SHOW COLUMNS FROM {name}")).await?;
+    let can_roll_back = format!(
+        "SELECT 1 FROM information_schema.tables t JOIN information_schema.engines e \
+         ON e.engine = t.engine WHERE e.transactions = 'YES' \
+         AND t.table_schema = {} AND t.table_name = {}",
+        schema.map_or_else(|| "DATABASE()".to_owned(), |it| string(it, session.dialect())),
+        string(own, session.dialect())
+    );
+    if session.list(&can_roll_back).await?.is_empty() {
+        return Err(Failure::permanent(format!(
+            "{name} is a view or has no transactions, so a failed copy could leave rows behind; \
+             use an InnoDB table"
+        ))
+        .into());
+    }
+    let is_utc = is_utc(session).await;
+    let columns = rows.iter().filter_map(|row| {
+        let [name, declared, is_nullable, ..] = &row[..] else { return None };
+        Some(Column {
+            // The server stores the current time for a null in some TIMESTAMP columns.
+            rejects_null: is_nullable == "NO" && declared.starts_with("timestamp"),
+            ..Column::new(name.clone(), declared.clone(), kind(declared, is_utc))
+        })
+    });
+    Ok(Table::new(name, columns.collect()))
+}
+
+pub(super) async fn write_rows<S: Catalog>(
+    session: &mut S,
+    table: &Table,
+    outlet: &mut Outlet<'_>,
+) -> Result<(), Fault> {
+    let head = format!("INSERT INTO {} VALUES ", table.with_columns("`"));
+    let insert = async |session: &mut S, batch: &Batch, rows: Range<usize>| {
+        let statement = insert_statement(&head, batch, rows, session.dialect());
+        session.command(&statement).await?;
+        for warning in session.list("SHOW WARNINGS").await? {
+            if let [_, number, message] = &warning[..]
+                && VALUE_CHANGED.contains(&number.as_str())
+            {
+                return Err(Fault::from(Failure::permanent(message.as_str())));
+            }
+        }
+        Ok(())
+    };
+    insert_batches(session, outlet, insert).await.map_err(|fault| with_column(fault, table))
 }
 
 fn text(row: &MySqlRow, at: usize) -> String {
@@ -148,7 +201,7 @@ fn insert_statement(head: &str, batch: &Batch, rows: Range<usize>, dialect: Dial
         sql.push_str("),");
     }
     sql.pop();
-    sql + "; SHOW WARNINGS"
+    sql
 }
 
 /// Finds the column that the server's message names, and removes its count of the rows.

@@ -3,22 +3,23 @@
 use std::borrow::Cow;
 
 use futures_util::TryStreamExt as _;
-use sqlx::postgres::{PgColumn, PgDatabaseError};
+use sqlx::postgres::{PgColumn, PgDatabaseError, PgRow};
 use sqlx::{AssertSqlSafe, Column as _, Error, Executor as _, Row as _, TypeInfo as _};
 
 use super::batch::{Batch, Form};
-use super::driver::{Driver, Query, Shape, compare_counts};
+use super::driver::{Catalog, Driver, Query, Shape, compare_counts};
 use super::number::float_text;
 use super::pipe::{Fault, Inlet, Outlet};
 use super::postgres_types::{COLUMNS, form, kind, wire};
 use super::table::{Column, Field, Table, TableName, Wire, quoted};
 use crate::task::child::Failure;
+use crate::task::sql::ability::Channel as _;
 use crate::task::sql::postgres::{Postgres, cast};
-use crate::task::sql::postgres_session::{scalar, string};
+use crate::task::sql::postgres_session::string;
 use crate::task::sql::session::{Session as _, failure};
 
 /// Fixes the text of values, whatever the server's defaults are.
-const BEGIN_READING: &str = "BEGIN READ ONLY; SET LOCAL extra_float_digits = 3; \
+pub(super) const BEGIN_READING: &str = "BEGIN READ ONLY; SET LOCAL extra_float_digits = 3; \
      SET LOCAL bytea_output = hex; SET LOCAL DateStyle = ISO; SET LOCAL IntervalStyle = postgres";
 
 /// The driver reads nothing while it sends rows, so a notice for each row would block both sides.
@@ -91,25 +92,16 @@ impl Driver for Postgres {
     }
 
     async fn describe_table(&mut self, name: &TableName, _: bool) -> Result<Table, Fault> {
-        let name = name.sql("\"", |part| quoted(&part.to_ascii_lowercase(), "\""));
         self.mark_transaction().await?;
-        let rows = self.connection.fetch_all(AssertSqlSafe(about(COLUMNS, &name))).await?;
-        let has_info: bool = scalar(&mut self.connection, &about(HAS_INFO, &name)).await?;
-        let mut columns = Vec::new();
-        for row in rows {
-            let (base, modifier): (&str, i64) = (row.try_get(2)?, row.try_get(4)?);
-            columns.push(Column {
-                // A binary copy cannot be split into several statements.
-                wire: wire(base, row.try_get(3)?, modifier).filter(|_| !has_info),
-                ..Column::new(row.try_get(0)?, row.try_get(1)?, kind(base, modifier))
-            });
-        }
-        Ok(Table::new(name, columns))
+        let table = describe_table(self, name).await?;
+        // A binary copy cannot be split into several statements.
+        let has_info = self.connection.holds(&about(HAS_INFO, &table.name)).await?;
+        Ok(if has_info { table.without_binary() } else { table })
     }
 
     /// Uses one statement where it can, so that a foreign key may refer to a later row.
     async fn write_rows(&mut self, table: &Table, outlet: &mut Outlet<'_>) -> Result<(), Fault> {
-        let has_info: bool = scalar(&mut self.connection, &about(HAS_INFO, &table.name)).await?;
+        let has_info = self.connection.holds(&about(HAS_INFO, &table.name)).await?;
         self.command(SILENCE).await?;
         let sql =
             format!("COPY {} FROM STDIN{}", table.with_columns("\""), options(table.is_binary));
@@ -150,17 +142,41 @@ impl Driver for Postgres {
     }
 }
 
+impl Catalog for Postgres {
+    async fn list(&mut self, sql: &str) -> Result<Vec<Vec<String>>, Fault> {
+        let rows = self.connection.fetch_all(AssertSqlSafe(sql)).await?;
+        let text =
+            |row: &PgRow, at: usize| row.try_get_unchecked::<String, _>(at).unwrap_or_default();
+        Ok(rows.iter().map(|row| (0..row.len()).map(|at| text(row, at)).collect()).collect())
+    }
+}
+
+pub(super) async fn describe_table(
+    session: &mut impl Catalog,
+    name: &TableName,
+) -> Result<Table, Fault> {
+    let name = name.sql("\"", |part| quoted(&part.to_ascii_lowercase(), "\""));
+    let rows = session.list(&about(COLUMNS, &name)).await?;
+    let columns = rows.into_iter().filter_map(|row| {
+        let [name, declared, base, oid, modifier] = <[String; 5]>::try_from(row).ok()?;
+        let modifier: i64 = modifier.parse().ok()?;
+        let wire = wire(&base, oid.parse().ok()?, modifier);
+        Some(Column { wire, ..Column::new(name, declared, kind(&base, modifier)) })
+    });
+    Ok(Table::new(name, columns.collect()))
+}
+
 impl Postgres {
     /// Returns the length or precision of a column that comes straight from a table.
     async fn modifier(&mut self, column: &PgColumn) -> Result<i64, Error> {
         let origin = column.relation_id().zip(column.relation_attribute_no());
         let Some((table, number)) = origin else { return Ok(-1) };
         let query = format!(
-            "SELECT coalesce(max(atttypmod), -1)::bigint FROM pg_attribute \
+            "SELECT atttypmod FROM pg_attribute \
              WHERE attrelid = {} AND attnum = {number}",
             table.0
         );
-        scalar(&mut self.connection, &query).await
+        Ok(self.connection.ask(&query).await?.and_then(|it| it.parse().ok()).unwrap_or(-1))
     }
 }
 

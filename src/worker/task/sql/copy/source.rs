@@ -13,6 +13,7 @@ use super::table::Field;
 use super::{Origin, Reading, resolve};
 use crate::task::child::{AttemptIdentity, Failure};
 use crate::task::sql::connection::Target;
+use crate::task::sql::jdbc::Jdbc;
 use crate::task::sql::mysql::MySql;
 use crate::task::sql::postgres::Postgres;
 use crate::task::sql::session::{Reach, Session};
@@ -94,7 +95,9 @@ impl Reading {
     ) -> Result<Source<'s>, Fault> {
         let target = &resolve(&params.connection)?;
         let attempt = Attempt { target, params, identity };
-        if target.dialect == Dialect::Postgres {
+        if target.jdbc.is_some() {
+            Box::pin(self.describe::<Jdbc>(&attempt, params)).await
+        } else if target.dialect == Dialect::Postgres {
             Box::pin(self.describe::<Postgres>(&attempt, params)).await
         } else if target.dialect.is_mysql() {
             Box::pin(self.describe::<MySql>(&attempt, params)).await
@@ -109,7 +112,7 @@ impl Reading {
         params: &'s Params,
     ) -> Result<Source<'s>, Fault> {
         let mut session = attempt.connect::<S>().await?;
-        let task = Task::new(params, session.dialect())?;
+        let task = Task::new(params, session.dialect(), session.abilities())?;
         if !task.effects().map(|(_, effect)| effect).eq([Effect::Read]) {
             return Err(Failure::permanent("`query` must be one SELECT statement").into());
         }
@@ -164,7 +167,10 @@ pub(super) async fn end_query(target: &Target, params: &Params, identity: &Attem
     }
     let attempt = Attempt { target, params, identity: &of_source(identity) };
     // The query changes nothing, so the task's result does not depend on this.
-    if target.dialect == Dialect::Postgres {
+    if target.jdbc.is_some() {
+        // This also gives the dropped runner the time to cancel its statement.
+        let _ = timeout(END_TIME_MAX, Box::pin(end::<Jdbc>(&attempt))).await;
+    } else if target.dialect == Dialect::Postgres {
         let _ = timeout(END_TIME_MAX, Box::pin(end::<Postgres>(&attempt))).await;
     } else if target.dialect.is_mysql() {
         let _ = timeout(END_TIME_MAX, Box::pin(end::<MySql>(&attempt))).await;

@@ -9,12 +9,14 @@ use crate::task::child::Failure;
 pub(super) struct Field {
     pub(super) name: String,
     pub(super) form: Form,
+    /// Whether times are in UTC although the driver gives them no offset.
+    pub(super) is_utc: bool,
     pub(super) wire: Option<Wire>,
 }
 
 impl Field {
     pub(super) fn new(name: &str, form: Form) -> Self {
-        Self { name: name.to_owned(), form, wire: None }
+        Self { name: name.to_owned(), form, is_utc: false, wire: None }
     }
 }
 
@@ -63,6 +65,12 @@ pub(super) struct Table {
 impl Table {
     pub(super) fn new(name: String, columns: Vec<Column>) -> Self {
         Self { name, columns, is_binary: false }
+    }
+
+    /// Makes the table take rows only as cells.
+    pub(super) fn without_binary(mut self) -> Self {
+        self.columns.iter_mut().for_each(|column| column.wire = None);
+        self
     }
 
     /// Keeps the column of each field, in the order of the fields.

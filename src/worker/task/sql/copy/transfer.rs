@@ -92,7 +92,7 @@ async fn delete<S: Session>(
         facts: params.facts,
         ..Params::default()
     };
-    let task = Task::new(&params, session.dialect())?;
+    let task = Task::new(&params, session.dialect(), session.abilities())?;
     let [statement] = &task.statements[..] else {
         return Err(Failure::permanent("`replace` must be one condition, without a semicolon"));
     };
