@@ -29,7 +29,12 @@ fn spreadsheet_files_give_the_same_row() {
     let tabs = plain.replace(',', "\t");
     let utf16 = |text: &str| text.encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<_>>();
     let latin = plain.chars().map(|char| u8::try_from(char).unwrap()).collect();
-    let files: [(Vec<u8>, Value); 10] = [
+    let files: [(Vec<u8>, Value); 12] = [
+        (plain.replace(',', ", ").into(), json!({})),
+        (
+            format!(",Note,{}", plain.replace('\n', "\n0,x,")).into(),
+            json!({"skip_columns": ["", "Note"]}),
+        ),
         (format!("\u{feff}{plain}\n").replace('\n', "\r\n").into(), json!({})),
         (plain.replace('\n', "\r").into(), json!({})),
         (utf16(&format!("\u{feff}{tabs}")), json!({})),
@@ -80,7 +85,7 @@ fn a_doubtful_file_names_the_cause_and_changes_nothing() {
         (b"full_name\nZo\xeb\n", json!({}), "line 2 is not valid UTF-8; set `encoding`"),
         ("full_name\nZoë\n".as_bytes(), json!({"encoding": "latin1"}), "is in UTF-8"),
         (b"id;amount\n1;1.234", json!({}), "set `decimal"),
-        (b"Report\nid\n1", json!({}), "set `skip_lines`"),
+        (b"Report\nid\n1", json!({}), "or `skip_lines`"),
     ];
     for (bytes, options, cause) in files {
         load(&user, &shop, bytes, options).exits(1).prints_stderr(cause);

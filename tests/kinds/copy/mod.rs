@@ -119,7 +119,7 @@ fn a_workflow_passes_rows_through_an_artifact_and_can_run_again() {
         ran.prints(&format!("import={}", json!({"count": 3, "deleted": deleted})));
         assert_eq!(shop.query("select sum(n) as n from order_eu")["n"], 36);
     }
-    user.run(&format!("{run} -p suffix=eu;--")).exits(1).prints("is not a table name");
+    user.run(&format!("{run} -p suffix=eu;--")).exits(3).prints("is not a table name");
 }
 
 #[test]

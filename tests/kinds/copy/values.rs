@@ -5,6 +5,8 @@ use serde_json::{Value, json};
 
 use super::{Database, NUMBERS, attempt, copy, read};
 use crate::database::{MySql, Postgres};
+use crate::gate::Gate;
+use crate::sql_jdbc::{jar, thrift_server};
 use crate::user::User;
 
 /// The names of the types for bytes and for a time without a zone, and a literal for three bytes.
@@ -141,7 +143,7 @@ fn assert_all_or_nothing(user: &User, database: &Database, broken: &str) {
 
 fn postgres(server: &Postgres) -> Database {
     server.query("create database shop encoding 'UTF8' template template0");
-    let database = Database::at(&server.url().replace("/postgres?", "/shop?"));
+    let database = Database::at(&format!("{}&port={}&dbname=shop", server.url(), server.port));
     fill(&database, POSTGRES);
     database
 }
@@ -172,7 +174,19 @@ fn sqlite_takes_all_rows_unchanged_or_none() {
 #[test]
 fn postgresql_takes_all_rows_unchanged_or_none() {
     let Some(server) = Postgres::start() else { return skipped() };
-    let (user, database) = (User::new(), postgres(&server));
+    assert_on_postgres(&server);
+}
+
+#[test]
+#[ignore = "long"]
+fn postgresql_10_takes_all_rows_unchanged_or_none() {
+    let Some(server) = Postgres::start_version_10() else { return skipped() };
+    assert_on_postgres(&server);
+}
+
+fn assert_on_postgres(server: &Postgres) {
+    let (user, database) = (User::new(), postgres(server));
+    assert_values_arrive(&user, &[&database]);
     database.query("create domain price as numeric(5,2)");
     assert_misfits_fail(&user, &database, &[EVERYWHERE, ON_SERVERS, ON_POSTGRES]);
     assert_all_or_nothing(&user, &database, "n + 0 / (n - 9999)");
@@ -246,4 +260,86 @@ fn mysql_takes_all_rows_unchanged_or_none() {
         return skipped();
     };
     assert_on_mysql(&server, &other, &[("json", "[0.12345678901234567891]", "would be rounded")]);
+}
+
+#[test]
+fn a_named_ca_applies_to_either_side() {
+    let Some(server) = Postgres::start_with_tls() else { return skipped() };
+    let (user, trusted) = (User::new(), Database::at(&server.url_with_tls("localhost")));
+    let other = Database::at(&trusted.url.replace("ca.pem", "client.pem"));
+    server.query("create table t (n int)");
+    copy(&user, &trusted.source("select 1 as n"), &trusted.target("t")).exits(0);
+    for (from, to) in [(&other, &trusted), (&trusted, &other)] {
+        copy(&user, &from.source("select 2 as n"), &to.target("t")).prints_stderr("certificate");
+    }
+    assert_eq!(server.query("select n from t"), "1");
+}
+
+/// Each task starts a JVM, so this takes a sample of the cases.
+fn assert_through_jdbc(database: &Database, broken: &str) {
+    let (_gate, user) = (Gate::heavy(), User::new());
+    let other = sqlite(&user);
+    for (from, to) in [(database, &other), (&other, database)] {
+        copy(&user, &from.source("select * from given"), &to.target("got")).exits(0);
+        let rows = |table| to.query(&format!("select * from {table} order by id"));
+        assert_eq!(rows("got"), rows("given"), "{}", to.url);
+    }
+    assert_misfits_fail(&user, database, &[&[0, 2, 9].map(|at| ON_SERVERS[at])]);
+    database.query("create table kept (n int primary key)");
+    let task = json!({"from": other.source("select * from numbers"), "to": database.target("kept"), "once": true});
+    attempt(&user, &task).exits(0);
+    attempt(&user, &task).exits(0).prints_stderr("already committed");
+    let twice = other.source("select iif(n = 9000, 1, n) as n from numbers x order by x.n");
+    copy(&user, &twice, &database.target("kept")).exits(1).prints_stderr("row 9000");
+    let broken = database.source(&format!("select {broken} as n from numbers"));
+    copy(&user, &broken, &other.target("numbers")).exits(1).prints_stderr("cannot read the source");
+    assert_eq!([database.count("kept"), other.count("numbers")], [10_000, 10_000]);
+}
+
+#[test]
+#[ignore = "long"]
+fn jdbc_postgresql_takes_all_rows_unchanged_or_none() {
+    let Some((jar, server)) = jar("postgresql").zip(Postgres::start_with_tls()) else {
+        return skipped();
+    };
+    let url = format!("jdbc:postgresql://127.0.0.1:{}/shop jars={jar} user=quorate", server.port);
+    assert_through_jdbc(&Database { url, ..postgres(&server) }, "n + 0 / (n - 9999)");
+}
+
+#[test]
+#[ignore = "long"]
+fn jdbc_mariadb_takes_all_rows_unchanged_or_none() {
+    let Some((jar, server)) = jar("mariadb-java-client").zip(MySql::start_mariadb()) else {
+        return skipped();
+    };
+    let url = format!("jdbc:mariadb://127.0.0.1:{}/shop jars={jar} user=root", server.port);
+    let broken = "coalesce((select d from digits where n = 9999), n)";
+    assert_through_jdbc(&Database { url, ..mysql(&server) }, broken);
+}
+
+#[test]
+#[ignore = "long"]
+fn jdbc_h2_takes_all_rows_unchanged_or_none() {
+    let Some(jar) = jar("h2") else { return skipped() };
+    let folder = tempfile::tempdir().unwrap();
+    let options = "NON_KEYWORDS=DAY;DATABASE_TO_LOWER=TRUE";
+    let database =
+        Database::at(&format!("jdbc:h2:{}/a;{options} jars={jar}", folder.path().display()));
+    fill(&database, MYSQL);
+    assert_through_jdbc(&database, "n + 1 / (n - 9999)");
+}
+
+#[test]
+#[ignore = "long"]
+fn jdbc_spark_is_a_source_and_is_refused_as_a_target() {
+    let (_gate, user) = (Gate::heavy(), User::new());
+    let Some((_server, url)) = thrift_server(&user) else { return skipped() };
+    let (spark, other) = (Database::at(&url), sqlite(&user));
+    let query = "select id, 'é' t, 1.25 d, true b, timestamp '2026-01-02 03:04:05.25' seen, \
+         x'00ff' raw from range(5000)";
+    copy(&user, &spark.source(query), &other.target("got")).exits(0);
+    let same = "(t, d, b, seen, raw) = ('é', 1.25, 1, '2026-01-02 03:04:05.25', x'00ff')";
+    assert_eq!(other.count(&format!("got where {same}")), 5_000);
+    let ran = copy(&user, &other.source("select 1 as n"), &spark.target("t"));
+    ran.exits(1).prints_stderr("has no transactions");
 }

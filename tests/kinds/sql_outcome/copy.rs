@@ -111,3 +111,12 @@ fn mariadb_copies_of_a_killed_worker_are_settled() {
     let Some(server) = MySql::start_mariadb() else { return skipped() };
     assert_true_with_a_lost_worker(&Rig::start(Database::mysql(server)));
 }
+
+#[test]
+#[ignore = "long"]
+fn jdbc_copies_have_true_outcomes() {
+    let Some(rig) = Database::postgres(None).and_then(Rig::start_with_jdbc) else {
+        return skipped();
+    };
+    assert_true_with_a_live_worker(&rig);
+}

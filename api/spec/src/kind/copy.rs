@@ -110,6 +110,8 @@ static FROM: Schema = Schema {
         "date_order": {"enum": ["dmy", "mdy"]},
         /// Number of lines to skip at the start of the file, such as a title.
         "skip_lines": {"type": "integer", "minimum": 0, "maximum": 1000, "default": 0},
+        /// Names in the header of the columns to leave out.
+        "skip_columns": {"type": "array", "items": {"type": "string"}},
     },
     later: &[],
     hints: &[
@@ -285,11 +287,18 @@ fn side<'n>(
             "decimal" => json!(reader.one_of(item, &[("point", "."), ("comma", ",")], "mark")),
             "date_order" => json!(reader.one_of(item, &[("dmy", "dmy"), ("mdy", "mdy")], "order")),
             "skip_lines" => json!(reader.whole(item, SKIPPED_LINES_MAX)),
+            "columns" | "skip_columns" => json!(names(reader, item)),
             _ => continue,
         };
         side.insert(key.to_owned(), value);
     }
     side
+}
+
+fn names<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> Vec<&'n str> {
+    let mut names = Vec::new();
+    reader.one_or_more(item, "a list of columns", |reader, it| names.extend(reader.fixed(it)));
+    names
 }
 
 fn null_text<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> Option<&'n str> {
@@ -345,11 +354,6 @@ fn table<'n: 'p, 'p>(
 ) -> Option<Sql<'n, 'p>> {
     if let Some(item) = reader.need(fields, "table", "set it to the name of an existing table") {
         target.insert("table".to_owned(), json!(template(reader, item, index)));
-    }
-    if let Some(item) = fields.get("columns") {
-        let mut names = Vec::new();
-        reader.one_or_more(item, "a list of columns", |reader, it| names.extend(reader.fixed(it)));
-        target.insert("columns".to_owned(), json!(names));
     }
     let item = fields.get("replace")?;
     let text = reader.text(item)?;

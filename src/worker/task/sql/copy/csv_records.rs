@@ -60,6 +60,8 @@ pub(super) struct Records {
     is_malformed: bool,
     line: u64,
     pub(super) delimiter: char,
+    /// Whether a space belongs to the delimiter, as in `id, name`.
+    pub(super) is_spaced: bool,
 }
 
 impl Records {
@@ -84,6 +86,7 @@ impl Records {
             is_malformed: false,
             line: 1,
             delimiter: ',',
+            is_spaced: false,
         };
         records.decode(&head);
         Ok(records)
@@ -168,6 +171,9 @@ impl Records {
             return Ok(false);
         }
         while self.field(record)? {
+            if self.is_spaced {
+                self.skips(' ')?;
+            }
             if record.fields.len() == FIELDS_MAX {
                 return Err(format!("line {} has more than {FIELDS_MAX} fields", record.line));
             }

@@ -32,6 +32,8 @@ pub(super) struct Import {
     date_order: Option<DateOrder>,
     #[serde(default)]
     skip_lines: u32,
+    #[serde(default)]
+    skip_columns: Vec<String>,
 }
 
 pub(super) struct CsvSource<'i> {
@@ -42,6 +44,14 @@ pub(super) struct CsvSource<'i> {
 }
 
 impl Import {
+    fn takes(&self, name: &str) -> bool {
+        !name.is_empty() && !self.skips(name)
+    }
+
+    fn skips(&self, name: &str) -> bool {
+        self.skip_columns.iter().any(|skipped| skipped == name)
+    }
+
     fn file(&self) -> Result<File, String> {
         let path = Path::new(&self.csv);
         if path.components().any(|part| part == Component::ParentDir) {
@@ -69,9 +79,15 @@ impl Import {
             while records.read(&mut record)? && record.is_blank() {}
             names = record.fields().map(|(name, _)| name.trim().to_owned()).collect();
             names.truncate(names.iter().rposition(|name| !name.is_empty()).map_or(0, |at| at + 1));
+            let mut later = record.fields().take(names.len()).skip(1);
+            records.is_spaced = names.len() > 1
+                && later.all(|(name, is_quoted)| !is_quoted && name.starts_with(' '));
             if names.is_empty() {
                 return Err("the file is empty; it needs at least a header".to_owned());
             }
+        }
+        if !names.is_empty() && !names.iter().any(|name| self.takes(name)) {
+            return Err("`skip_columns` leaves no column".to_owned());
         }
         Ok(CsvSource { import: self, records, names })
     }
@@ -88,7 +104,7 @@ impl Import {
 
 impl CsvSource<'_> {
     pub(super) fn fields(&self) -> Vec<Field> {
-        let names = self.names.iter().filter(|name| !name.is_empty());
+        let names = self.names.iter().filter(|name| self.import.takes(name));
         names.map(|name| Field::new(name, Form::Text)).collect()
     }
 
@@ -112,7 +128,7 @@ impl CsvSource<'_> {
                 continue;
             }
             self.check_shape(&record).map_err(Failure::permanent)?;
-            let named = record.fields().zip(&self.names).filter(|(_, name)| !name.is_empty());
+            let named = record.fields().zip(&self.names).filter(|(_, name)| import.takes(name));
             for ((((text, is_quoted), _), column), locale) in named.zip(columns).zip(&mut locales) {
                 if !is_quoted && text == import.null_text {
                     inlet.push(Form::Null, "")?;
@@ -139,7 +155,9 @@ impl CsvSource<'_> {
             ));
         }
         for (at, (text, _)) in record.fields().enumerate() {
-            if self.names.get(at).is_none_or(String::is_empty) && !text.trim().is_empty() {
+            let is_stray =
+                self.names.get(at).is_none_or(|it| it.is_empty() && !self.import.skips(it));
+            if is_stray && !text.trim().is_empty() {
                 return Err(format!(
                     "line {line} has {} in field {}, which has no column name; name the column, \
                      quote values that contain {:?}, or set `delimiter` under `from`",

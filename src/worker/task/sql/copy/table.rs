@@ -3,7 +3,7 @@
 use super::batch::Form;
 use super::fit::Type;
 use super::pipe::shown;
-use crate::task::child::Failure;
+use crate::task::child::{Failure, log_line};
 
 /// A column of the source.
 pub(super) struct Field {
@@ -99,6 +99,14 @@ impl Table {
                 ));
             }
             columns.push(column.clone());
+        }
+        if columns.is_empty() {
+            return Err("there are no columns to copy; list some in `columns`".to_owned());
+        }
+        let names = self.columns.iter().map(|column| column.name.as_str());
+        let rest: Vec<_> = names.filter(|&name| columns.iter().all(|it| it.name != name)).collect();
+        if !rest.is_empty() {
+            log_line(format_args!("note: these columns get their defaults: {}", rest.join(", ")));
         }
         let is_binary = fields.iter().zip(&columns).all(|(field, column)| {
             let pair = field.wire.zip(column.wire);

@@ -61,7 +61,7 @@ async fn load<S: Driver>(
     session.command(S::BEGIN).await?;
     let table = session.describe_table(&name, from_csv).await?;
     let table = table.select(&source.fields, listed).map_err(|problem| {
-        let help = ". If the header is not the first line, set `skip_lines` or `header: false`";
+        let help = ". To leave out a column or a title, set `skip_columns` or `skip_lines`";
         Failure::permanent(problem + if from_csv { help } else { "" })
     })?;
     // In one SQLite file, a reader and a large transaction would wait for each other.
