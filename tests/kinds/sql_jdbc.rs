@@ -154,7 +154,7 @@ fn h2_guards_hold_through_the_drivers_transactions() {
 }
 
 /// Starts Spark's Thrift server, which runs one Spark task at a time. Also returns its URL.
-fn thrift_server(user: &User) -> Option<(Running, String)> {
+pub(crate) fn thrift_server(user: &User) -> Option<(Running, String)> {
     let Some(home) = std::env::var_os("QUORATE_TEST_SPARK_HOME").map(PathBuf::from) else {
         return missing("Spark (set QUORATE_TEST_SPARK_HOME)");
     };

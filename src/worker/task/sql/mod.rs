@@ -139,6 +139,12 @@ struct Task<'p> {
 impl<'p> Task<'p> {
     /// Reads the statements and checks that they can do what the task says.
     fn new(params: &'p Params, dialect: Dialect, abilities: Abilities) -> Result<Self, Failure> {
+        if params.copy.is_some() && !abilities.has_transactions {
+            return Err(Failure::permanent(
+                "the target has no transactions, so a failed copy would leave rows behind; copy to \
+                 a CSV file, and load it with the server's own tool",
+            ));
+        }
         let bound: Vec<&str> = params.params.keys().map(String::as_str).collect();
         let scanner = Scanner { dialect, bound: &bound };
         let statements = match &params.query {

@@ -53,7 +53,7 @@ pub(super) struct MySql {
     /// Whether work can be handed over to the server.
     has_blocks: bool,
     /// Whether the session's time zone, in which the server sends a `TIMESTAMP`, is UTC.
-    pub(super) is_utc: bool,
+    is_utc: bool,
     facts: Facts,
     /// The last warnings. MariaDB repeats them after a statement that uses no table.
     warnings: Vec<(String, String)>,
