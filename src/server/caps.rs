@@ -14,6 +14,10 @@ use tracing::warn;
 /// The shortest time between two warnings in the log.
 const WARN_EVERY: Duration = Duration::from_secs(60);
 
+/// With this many runs queued for its quota, a namespace accepts no more from clients. It could
+/// otherwise use up `max_live_runs` for everybody.
+const OVER_QUOTA_MAX: usize = 1_000;
+
 /// The caps of a node.
 #[derive(Debug)]
 pub struct Caps {
@@ -81,6 +85,9 @@ impl Caps {
         if adds_runs && self.room(state) == 0 {
             return Err(self.run_refusal());
         }
+        if adds_runs && let Command::StartRun(start) = command {
+            check_queue(state, start.source.name().namespace_str())?;
+        }
         saved.map_or(Ok(()), |name| self.check_workflow(state, name))
     }
 
@@ -95,6 +102,16 @@ impl Caps {
             self.workflows_max
         ))
     }
+}
+
+fn check_queue(state: &State, namespace: &str) -> Result<(), String> {
+    if state.runs_over_quota(namespace) < OVER_QUOTA_MAX {
+        return Ok(());
+    }
+    Err(format!(
+        "namespace {namespace} has reached its quota of live runs, and {OVER_QUOTA_MAX} more are \
+         queued; wait for runs to finish, cancel some, or ask an admin to raise the quota"
+    ))
 }
 
 /// Whether the run's event has already started a run. Apply then reports that, and starts nothing.

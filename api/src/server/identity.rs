@@ -103,6 +103,7 @@ macro_rules! plain_command {
             | Command::SetPool(_)
             | Command::SetRetention(_)
             | Command::SetWorkerKinds(_)
+            | Command::SetWorkerOutdated(_)
             | Command::AdjustLease(_)
             | Command::SkipTask(_)
             | Command::StartChild(_)

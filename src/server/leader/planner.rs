@@ -4,6 +4,7 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use quorate_model::command::SetWorkerOutdated;
 use quorate_model::plan::Draft;
 use quorate_model::{Command, FormatVersion, Request, RunId, State, WorkerId};
 use quorate_raft::{Node, platform};
@@ -32,11 +33,13 @@ pub(super) async fn run(
         arrivals.borrow_and_update();
         let (available, outdated) = (sessions.with_queue_space(), sessions.outdated());
         let mut cap = ChildCap::new(&caps);
-        let draft = node.with_state(|state| {
+        let (draft, releases) = node.with_state(|state| {
             turn.trim(state);
-            draft(state, &available, &outdated, &mut cap).with_cache(&turn)
+            let draft = draft(state, &available, &outdated, &mut cap).with_cache(&turn);
+            (draft, changed_releases(state, &available, &outdated))
         });
-        let planned = evaluate(draft).await;
+        let mut planned = evaluate(draft).await;
+        planned.extend(releases);
         let commands = waits::add_history(&node, planned).await;
         let commands = children::reuse_finished_tasks(&node, commands).await;
         if commands.is_empty() {
@@ -66,6 +69,23 @@ fn draft(
 ) -> Draft {
     let mut deciding = state.deciding().filter(|&task| cap.admits(state, task));
     Draft::deciding_only(state, available, &can_run(state, outdated), &mut deciding)
+}
+
+/// Records which workers predate namespaces, so that apply and every node's `why` know it too.
+fn changed_releases(
+    state: &State,
+    available: &BTreeSet<WorkerId>,
+    outdated: &BTreeMap<WorkerId, FormatVersion>,
+) -> Vec<Command> {
+    if state.namespaces().nth(1).is_none() {
+        return Vec::new();
+    }
+    let changed = state.workers().iter().filter_map(|(&worker, found)| {
+        let is_outdated = outdated.get(&worker).is_some_and(|&format| format < FormatVersion::V3);
+        (is_outdated != *found.is_outdated && found.is_live() && available.contains(&worker))
+            .then_some(SetWorkerOutdated { worker, epoch: found.epoch, is_outdated })
+    });
+    changed.map(Command::SetWorkerOutdated).collect()
 }
 
 /// An `outdated` worker gets no workflow that uses a field of a newer format.

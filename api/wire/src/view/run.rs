@@ -383,6 +383,13 @@ impl RunView {
     /// Adds the runs that block a queued run, and the delivery status of alerts.
     pub fn within(self, found: &ArchivedRun, state: &State) -> Self {
         let alerts = found.run.alerts.iter().map(|alert| AlertView::of(alert, state)).collect();
+        if found.run.waits_for_quota() {
+            let record = state.namespace(found.run.workflow.namespace_str());
+            let limit = record.and_then(|record| record.quotas.live_runs);
+            let waits_for = self.waits_for.as_ref().zip(limit);
+            let waits_for = waits_for.map(|(quota, limit)| format!("{quota} (limit {limit})"));
+            return Self { alerts, waits_for, ..self };
+        }
         Self { alerts, ..self.with_blockers(state.queue_blockers(found.id)) }
     }
 
@@ -411,7 +418,10 @@ impl RunView {
 }
 
 /// Describes what a queued run waits for, without looking at other runs.
-fn queued_reason(run: &Run, definition: &Definition) -> String {
+pub(super) fn queued_reason(run: &Run, definition: &Definition) -> String {
+    if run.waits_for_quota() {
+        return format!("the live runs quota of namespace {}", run.workflow.namespace_str());
+    }
     let limit = definition.concurrency.as_ref().map_or(1, |spec| spec.limit);
     let limit = run.turn.as_ref().and_then(|turn| *turn.raised_limit).unwrap_or(limit);
     format!("a free slot (workflow {} has a concurrency limit of {limit})", run.workflow)

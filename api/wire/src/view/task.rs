@@ -505,6 +505,9 @@ fn waits_for(
     let plain = |text: &str| Some(vec![MessagePart::text(text)]);
     let timed = |text: &str, time| Some(vec![MessagePart::text(text), time]);
     match &task.status {
+        TaskStatus::Waiting(_) if run.waits_for_quota() => {
+            plain(&super::run::queued_reason(run, definition))
+        }
         TaskStatus::Waiting(_) if run.status == RunStatus::Queued => plain("its run to start"),
         TaskStatus::Waiting(_) if spec.hook.is_some() => plain("the run to finish"),
         TaskStatus::Waiting(_) if run.items().is_some() => plain("a free slot under max_parallel"),

@@ -105,6 +105,7 @@ impl Command {
             | Self::DeleteBundles(_)
             | Self::SetRetention(_)
             | Self::SetWorkerKinds(_)
+            | Self::SetWorkerOutdated(_)
             | Self::AdjustLease(_)
             | Self::UpdateJob(_)
             | Self::TakeOverJob(_)

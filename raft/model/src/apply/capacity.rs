@@ -39,6 +39,15 @@ pub(crate) fn check_match(
     if holder.has_kind(demand) { Ok(()) } else { Err(JobError::KindMissing(task, worker).into()) }
 }
 
+/// Checks that a worker may get the tasks of this task's namespace.
+pub(crate) fn check_scope(
+    state: &State,
+    task: TaskId,
+    (worker, holder): (WorkerId, &Worker),
+) -> Result<(), Rejection> {
+    if state.serves(holder, task.run) { Ok(()) } else { Err(Rejection::Ineligible { worker }) }
+}
+
 impl State {
     /// Reserves the worker resources and pool slots that a task needs.
     pub(crate) fn reserve_capacity(&mut self, worker: WorkerId, task: TaskId) {
@@ -46,19 +55,28 @@ impl State {
         if let Some(PoolShare { name, slots }) = share {
             self.pools.entry(name).and_modify(|pool| pool.take(task, slots));
         }
-        self.reserve_worker(worker, task);
+        let owner = self.share_position(task.run);
+        if let Some(owner) = self.shares.0.get_mut(owner) {
+            owner.running = owner.running.saturating_add(1);
+        }
+        self.reserve_slot(worker, task, owner);
     }
 
     /// Reserves a slot and resources on a worker, unless the task already has them.
     pub(crate) fn reserve_worker(&mut self, worker: WorkerId, task: TaskId) {
+        self.reserve_slot(worker, task, self.share_position(task.run));
+    }
+
+    fn reserve_slot(&mut self, worker: WorkerId, task: TaskId, owner: usize) {
         let Ok(spec) = self.task_definition(task) else { return };
-        let (resources, is_remote) =
-            (spec.demand.resources, spec.demand.slot() == SlotKind::Remote);
+        let (resources, slot) = (spec.demand.resources, spec.demand.slot());
+        let is_remote = slot == SlotKind::Remote;
         if let Some(holder) = self.workers.get_mut(&worker)
             && holder.running.insert(task)
         {
             holder.taken = holder.taken.plus(resources);
             holder.remote_running.0 = holder.remote_running.saturating_add(u32::from(is_remote));
+            self.shares.0.start(owner, worker, slot, resources);
         }
         self.update_preemptible(task);
     }
@@ -69,19 +87,30 @@ impl State {
         if let Some(PoolShare { name, .. }) = share {
             self.pools.entry(name).and_modify(|pool| pool.release(task));
         }
-        self.release_worker(worker, task);
+        let owner = self.share_position(task.run);
+        if let Some(owner) = self.shares.0.get_mut(owner) {
+            owner.running = owner.running.saturating_sub(1);
+        }
+        self.release_slot(worker, task, owner);
     }
 
     /// Releases a task's slot and resources on a worker, if it still has them.
     pub(crate) fn release_worker(&mut self, worker: WorkerId, task: TaskId) {
+        self.release_slot(worker, task, self.share_position(task.run));
+    }
+
+    fn release_slot(&mut self, worker: WorkerId, task: TaskId, owner: usize) {
         let Ok(spec) = self.task_definition(task) else { return };
-        let (resources, is_remote) =
-            (spec.demand.resources, spec.demand.slot() == SlotKind::Remote);
+        let (resources, slot) = (spec.demand.resources, spec.demand.slot());
+        let is_remote = slot == SlotKind::Remote;
         if let Some(holder) = self.workers.get_mut(&worker)
             && holder.running.remove(&task)
         {
             holder.taken = holder.taken.minus(resources);
             holder.remote_running.0 = holder.remote_running.saturating_sub(u32::from(is_remote));
+            if let Some(owner) = self.shares.0.get_mut(owner) {
+                owner.release(worker, slot, resources);
+            }
             // Once its last attempt that outlived the lease ends, the worker can be forgotten.
             if let (Some(at), epoch) = (holder.removed_at(), holder.epoch) {
                 self.set_timer(at, Timer::ForgetWorker(worker, epoch));

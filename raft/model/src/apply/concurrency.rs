@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use crate::apply::output::Output;
-use crate::apply::{alert, preemption, propagate, wait};
+use crate::apply::{alert, preemption, propagate, quota, wait};
 use crate::format::{FormatVersion, Since};
 use crate::state::State;
 use crate::state::concurrency::{
@@ -16,19 +16,22 @@ use crate::state::handover::{Handover, next_handover};
 use crate::types::effect::Event;
 use crate::types::id::{Name, RunId};
 use crate::types::run::{Run, RunStatus, RunStop};
-use crate::types::workflow::{Concurrency, OnConflict};
+use crate::types::workflow::OnConflict;
 
 /// Starts or queues a new run.
 pub(crate) fn enter(state: &mut State, output: &mut Output, id: RunId) {
-    let Some(&Concurrency { limit, on_conflict, .. }) = concurrency_of(state, id) else {
-        activate(state, output, id);
-        return;
-    };
-    if on_conflict == OnConflict::Replace {
+    let spec = concurrency_of(state, id).map(|spec| (spec.limit, spec.on_conflict));
+    if let Some((limit, OnConflict::Replace)) = spec {
         replace_oldest(state, output, id, limit);
     }
-    output.events.push(Event::Run(id));
-    reindex(state, output, id);
+    if quota::applies(state, id) {
+        quota::set_waiting(state, output, id, true);
+    } else if spec.is_none() {
+        activate(state, output, id);
+    } else {
+        output.events.push(Event::Run(id));
+        reindex(state, output, id);
+    }
 }
 
 /// Stops the oldest runs of a group so that the new run fits within the limit. Runs that are
@@ -59,6 +62,7 @@ fn replace_oldest(state: &mut State, output: &mut Output, by: RunId, limit: u32)
 pub(crate) fn reindex(state: &mut State, output: &mut Output, id: RunId) {
     let Some(run) = state.runs.get(&id) else { return };
     let Some(group) = index_run(&mut state.groups.by_name, id, run) else { return };
+    state.shares.0.index_run(id, run);
     state.index_queue(&group);
     output.changed_groups.insert(group);
 }
@@ -109,7 +113,7 @@ pub(crate) fn hand_over(state: &mut State, output: &mut Output) {
 /// nothing changes.
 pub(crate) fn settle(state: &mut State, output: &mut Output) {
     fill(state, output);
-    while wait::wake_waiters(state, output) {
+    while wait::wake_waiters(state, output) || quota::admit_next(state, output) {
         fill(state, output);
     }
 }
@@ -119,7 +123,13 @@ pub(crate) fn settle(state: &mut State, output: &mut Output) {
 fn fill(state: &mut State, output: &mut Output) {
     while let Some(name) = output.changed_groups.pop_first() {
         while let Some(run) = next_to_start(state, &name) {
-            activate(state, output, run);
+            // The quota may have filled up while the run waited for its concurrency limit.
+            let is_limited = quota::applies(state, run) && output.beyond_quota != Some(run);
+            if is_limited && !state.share_of(run).has_room_for_run() {
+                quota::set_waiting(state, output, run, true);
+            } else {
+                activate(state, output, run);
+            }
         }
         while let Some(run) = preemption_victim(state, &name) {
             preemption::preempt_run(state, output, run);

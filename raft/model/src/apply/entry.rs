@@ -5,8 +5,8 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use crate::apply::command::Command;
-use crate::apply::concurrency;
 use crate::apply::output::Output;
+use crate::apply::{concurrency, quota};
 use crate::state::State;
 use crate::state::idempotency::IdempotencyKey;
 use crate::types::audit::{Actor, AuditRecord};
@@ -93,12 +93,13 @@ impl State {
             entry.requests.into_iter().map(|request| self.answer(request, &mut output)).collect();
         if !output.events.is_empty() {
             concurrency::hand_over(self, &mut output);
+            quota::prevent_deadlocks(self, &mut output);
         }
         self.runs.update_index();
         #[rustfmt::skip]
         let Output {
             effects, mut events, retired, pruned, expired, amended, late_reports, deeds,
-            schedules_advanced, changed_groups: _, changed_runs: _,
+            schedules_advanced, changed_groups: _, changed_runs: _, beyond_quota: _,
         } = output;
         events.extend(schedules_advanced.then_some(Event::Schedules));
         Applied { answers, effects, events, retired, pruned, expired, amended, late_reports, deeds }

@@ -34,6 +34,7 @@ mod namespace;
 mod output;
 mod preemption;
 mod propagate;
+mod quota;
 mod reason;
 mod reopen;
 mod schedule;

@@ -29,6 +29,8 @@ pub(crate) struct Output {
     pub(crate) changed_groups: BTreeSet<GroupKey>,
     /// Changed runs whose waiting tasks have not been notified yet.
     pub(crate) changed_runs: BTreeMap<RunId, RunChange>,
+    /// The run that may start although its namespace has reached its quota of live runs.
+    pub(crate) beyond_quota: Option<RunId>,
 }
 
 /// The part of a run that has changed.

@@ -142,7 +142,13 @@ pub(crate) fn of_dispatch_timeout(blocker: &BlockedReason) -> Reason {
         }
         BlockedReason::NoKind { job, .. } => Reason::dispatch_no_worker_for_kind(&job.kind),
         BlockedReason::Job(_) => Reason::dispatch_job_pending(),
-        BlockedReason::Spared => Reason::dispatch_capacity_reserved(),
+        BlockedReason::SlotQuota { namespace, slots, .. } => {
+            Reason::dispatch_slot_quota(namespace, *slots)
+        }
+        BlockedReason::NotServed { namespace } | BlockedReason::Outdated { namespace } => {
+            Reason::dispatch_no_worker_for_namespace(namespace)
+        }
+        BlockedReason::Spared | BlockedReason::Reserved => Reason::dispatch_capacity_reserved(),
         BlockedReason::Full { labels, resources } => {
             match (*resources == Resources::default(), labels.is_empty()) {
                 (true, true) => Reason::dispatch_no_slot(),

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use quorate_expression::with_task_fuel;
 
+use super::candidate::Cluster;
 use super::decision::{self, DECISIONS_MAX};
 use super::expression::{Rendering, TaskScope, TemplateError, Unrendered};
 use super::forecast::Forecast;
@@ -61,8 +62,9 @@ impl Draft {
         deciding: &mut dyn Iterator<Item = TaskId>,
     ) -> Self {
         let deciding: Vec<TaskId> = deciding.take(DECISIONS_MAX).collect();
-        let assigned = assignments(state, connected, can_run, None);
-        let preempted = preemptions(state, connected, &assigned);
+        let cluster = Cluster { state, connected, can_run };
+        let assigned = assignments(cluster, None);
+        let preempted = preemptions(cluster, &assigned);
         Self { preempted, ..Self::with_excerpt(state, deciding, assigned) }
     }
 
@@ -73,7 +75,8 @@ impl Draft {
         connected: &BTreeSet<WorkerId>,
         can_run: &dyn Fn(WorkerId, RunId) -> bool,
     ) -> Option<Self> {
-        let assigned = assignments(forecast.state, connected, can_run, Some(forecast));
+        let cluster = Cluster { state: forecast.state, connected, can_run };
+        let assigned = assignments(cluster, Some(forecast));
         // Only an assignment can depend on a report.
         let Command::AssignTask(_) = assigned.first()? else { return None };
         let mut draft = Self::with_excerpt(forecast.state, Vec::new(), assigned);

@@ -6,7 +6,7 @@
 use crate::apply::command::ReportTask;
 use crate::format::FormatVersion;
 use crate::state::State;
-use crate::state::ready_queue::{QueueKey, ReadyQueue};
+use crate::state::ready_queue::{QueueKey, ReadyQueue, has_mixed_sizes};
 use crate::state::trigger_rule::{self, Readiness};
 use crate::types::id::{LogIndex, TaskId};
 use crate::types::task::{AttemptRecord, Outcome, TaskEnd, TaskStatus, UpstreamResult};
@@ -49,7 +49,7 @@ impl<'a> Forecast<'a> {
         if !is_plain
             || state.cluster_version() < FormatVersion::V3
             || successors.len() > SUCCESSORS_MAX
-            || state.ready.lines().nth(LINES_MAX).is_some()
+            || state.has_more_lines_than(LINES_MAX)
         {
             return None;
         }
@@ -69,8 +69,10 @@ impl<'a> Forecast<'a> {
                 Readiness::Ready | Readiness::Never(_) => return None,
             }
         }
-        let has_work = ready.lines().chain(state.ready.lines()).next().is_some();
-        has_work.then_some(Self { state, report, freed: &spec.demand, ready })
+        let lines = || ready.lines().chain(state.all_lines());
+        // Reservations for large tasks are left to the planner.
+        let is_simple = lines().next().is_some() && !has_mixed_sizes(lines());
+        is_simple.then_some(Self { state, report, freed: &spec.demand, ready })
     }
 
     /// Shows the success to the templates that read `excerpt`. Returns `false` if that is too costly.

@@ -2,10 +2,12 @@
 
 use std::fmt;
 
+use crate::format::FormatVersion;
 use crate::state::State;
 use crate::state::job::JobBlocker;
 use crate::types::id::{Name, TaskId, WorkerId};
 use crate::types::job::JobKind;
+use crate::types::namespace::Namespace;
 use crate::types::worker::Worker;
 use crate::types::workflow::{Requirements, Resources};
 
@@ -82,6 +84,27 @@ pub enum BlockedReason {
     },
     /// The task's remote job does not progress.
     Job(JobBlocker),
+    /// The task's namespace has reached its quota of slots.
+    SlotQuota {
+        /// The namespace.
+        namespace: Namespace,
+        /// The number of slots in use.
+        taken: u64,
+        /// The quota.
+        slots: u64,
+    },
+    /// The credentials of all matching workers exclude the task's namespace.
+    NotServed {
+        /// The namespace.
+        namespace: Namespace,
+    },
+    /// All matching workers run a release without namespaces.
+    Outdated {
+        /// The namespace.
+        namespace: Namespace,
+    },
+    /// There is free capacity, but a larger or earlier task is waiting for it.
+    Reserved,
 }
 
 impl BlockedReason {
@@ -110,11 +133,15 @@ impl BlockedReason {
             | Self::TooLarge { .. }
             | Self::Away { .. }
             | Self::NoKind { .. }
+            | Self::NotServed { .. }
+            | Self::Outdated { .. }
             | Self::Barred => true,
+            Self::SlotQuota { slots, .. } => *slots == 0,
             Self::InGrace { .. }
             | Self::PoolTaken { .. }
             | Self::NoWorker
             | Self::Spared
+            | Self::Reserved
             | Self::Full { .. } => false,
             Self::Job(blocker) => blocker.needs_operator(),
         }
@@ -140,12 +167,55 @@ impl State {
         }
         let demand = &self.task_definition(task).ok()?.demand;
         let is_preemptible = self.runs().get(&task.run).is_some_and(|run| run.is_preemptible());
-        Some(self.blocked_reason_for(demand, is_preemptible))
+        let share = self.share_of(task.run);
+        let reason = self.blocked_reason_for(demand, &share.namespace, is_preemptible);
+        let quota = share.quotas.slots.filter(|slots| share.running >= *slots);
+        Some(if let Some(slots) = quota.filter(|_| !reason.needs_operator()) {
+            let (namespace, taken) = (share.namespace.clone(), share.running);
+            BlockedReason::SlotQuota { namespace, taken, slots }
+        } else if matches!(reason, BlockedReason::Full { .. }) && self.yields(task, demand) {
+            BlockedReason::Reserved
+        } else {
+            reason
+        })
+    }
+
+    /// Whether a task has room to start, but a task without room may be reserving it.
+    fn yields(&self, task: TaskId, demand: &Requirements) -> bool {
+        // Dispatch timeouts store the reason, so it cannot change in a released format.
+        if self.cluster_version() < FormatVersion::V3 || !self.has_free_worker(task, demand) {
+            return false;
+        }
+        let (share, own) = (self.share_of(task.run), self.queue_key(task).map(|(key, _)| key));
+        let is_larger = |size: Resources| !size.fit_in(demand.resources);
+        (demand.resources != Resources::default() && self.ready_sizes().any(is_larger))
+            || self.queue_of(share).lines().any(|(other, line)| {
+                (share.quotas.slots.is_some() || other.has_same_pool(demand))
+                    && other != demand
+                    && line.first() < own.as_ref()
+            })
+    }
+
+    /// Whether a suitable worker has room for a task now.
+    pub(super) fn has_free_worker(&self, task: TaskId, demand: &Requirements) -> bool {
+        self.workers.values().any(|worker| {
+            worker.slots_free_of(demand.slot()) > 0
+                && worker.matches(demand)
+                && demand.resources.fit_in(worker.resources_free())
+                && self.serves(worker, task.run)
+        })
+    }
+
+    /// Whether the pool of a task, if it has one, exists and has enough free slots.
+    pub(crate) fn pool_has_room(&self, demand: &Requirements) -> bool {
+        let share = demand.pool.as_ref();
+        share.is_none_or(|it| self.pools.get(&it.name).is_some_and(|pool| pool.has_room_for(it)))
     }
 
     pub(super) fn blocked_reason_for(
         &self,
         demand: &Requirements,
+        namespace: &Namespace,
         is_preemptible: bool,
     ) -> BlockedReason {
         let Requirements { labels, resources, .. } = demand;
@@ -155,6 +225,8 @@ impl State {
         let live = || self.workers().values().filter(|worker| worker.is_live());
         let suited = || live().filter(|worker| worker.matches(demand));
         let large_enough = |worker: &&Worker| resources.fit_in(worker.resources);
+        let serves = |worker: &&Worker| self.scope_of(worker).includes(namespace);
+        let serving = || suited().filter(large_enough).filter(serves);
         if live().next().is_none() {
             BlockedReason::NoWorker
         } else if !live().any(|worker| worker.has_labels(labels)) {
@@ -163,9 +235,16 @@ impl State {
             BlockedReason::NoKind { job: job.clone(), labels: demand.format_labels() }
         } else if !suited().any(|worker| large_enough(&worker)) {
             BlockedReason::TooLarge { wanted: *resources }
-        } else if !suited().filter(large_enough).any(Worker::is_eligible) {
+        } else if serving().next().is_none() {
+            let mut scopes = suited().filter(large_enough).map(|worker| self.scope_of(worker));
+            if scopes.any(|scope| scope.credential_allows(namespace)) {
+                BlockedReason::Outdated { namespace: namespace.clone() }
+            } else {
+                BlockedReason::NotServed { namespace: namespace.clone() }
+            }
+        } else if !serving().any(Worker::is_eligible) {
             BlockedReason::Barred
-        } else if is_preemptible && suited().any(|worker| is_last_slot(worker, demand)) {
+        } else if is_preemptible && serving().any(|worker| is_last_slot(worker, demand)) {
             BlockedReason::Spared
         } else {
             BlockedReason::full(demand)
@@ -241,6 +320,20 @@ impl fmt::Display for BlockedReason {
                 write!(f, "a worker{with} that can run {kind} tasks; no live worker can")
             }
             Self::Job(blocker) => blocker.fmt(f),
+            Self::SlotQuota { namespace, taken, slots } => {
+                write!(f, "the slots quota of namespace {namespace} ({taken} of {slots} in use)")
+            }
+            Self::NotServed { namespace } => write!(
+                f,
+                "a worker for namespace {namespace}; all matching workers are reserved for other \
+                 namespaces, or their credential is revoked"
+            ),
+            Self::Outdated { namespace } => write!(
+                f,
+                "a worker for namespace {namespace}; the matching workers are older than 0.3.0 \
+                 and run only tasks of `default`. Upgrade a worker"
+            ),
+            Self::Reserved => f.write_str("capacity that is reserved for a larger or earlier task"),
             Self::Spared => {
                 f.write_str("free capacity; the remainder is reserved for higher-priority runs")
             }

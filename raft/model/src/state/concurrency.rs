@@ -53,7 +53,7 @@ pub(crate) struct ConcurrencyGroup {
     preempted: BTreeMap<RunKey, RunId>,
     /// Runs that are waiting to start.
     queued: BTreeMap<RunKey, RunId>,
-    /// Runs that were paused while queued. Other runs overtake them.
+    /// Runs that were paused while queued, or wait for a quota. Other runs overtake them.
     #[serde(rename = "parked")]
     pub(super) paused: BTreeMap<RunKey, RunId>,
 }
@@ -216,7 +216,7 @@ pub(crate) fn index_run(
     }
     let runs = match run.status {
         RunStatus::Ended { .. } => return Some(name),
-        RunStatus::Queued if run.pause.is_some() => &mut group.paused,
+        RunStatus::Queued if run.pause.is_some() || run.waits_for_quota() => &mut group.paused,
         RunStatus::Queued => &mut group.queued,
         _ if run.is_queued() => &mut group.preempted,
         RunStatus::Running | RunStatus::Stopping(_) | RunStatus::Ending { .. } => &mut group.active,

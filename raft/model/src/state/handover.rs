@@ -30,18 +30,22 @@ pub(crate) fn next_handover(state: &State) -> Option<Handover> {
     queues.find_map(|name| handover_in(state, name, state.groups.by_name.get(name)?))
 }
 
+/// Whether a started run has no task that runs or is about to.
+pub(super) fn is_idle(state: &State, id: RunId) -> bool {
+    state.runs.get(&id).is_some_and(|run| run.status == RunStatus::Running)
+        && !has_running_work(state, id)
+        && state.ready_tasks(id).is_empty()
+}
+
 fn handover_in(state: &State, name: &GroupKey, group: &ConcurrencyGroup) -> Option<Handover> {
-    let is_idle = |id: &RunId| {
-        state.runs.get(id).is_some_and(|run| run.status == RunStatus::Running)
-            && !has_running_work(state, *id)
-            && state.ready_tasks(*id).is_empty()
-    };
-    let idle: Vec<RunId> = group.active.values().copied().filter(is_idle).collect();
+    let idle: Vec<RunId> =
+        group.active.values().copied().filter(|&id| is_idle(state, id)).collect();
     let active = group.active.len();
     let can_use_place = |id: RunId| {
         let Some(run) = state.runs.get(&id) else { return false };
         run.is_queued()
             && run.pause.is_none()
+            && !run.waits_for_quota()
             && group_key(run).as_ref() == Some(name)
             && !state.is_within_preempted(id)
             && (active <= limit_of(state, id) || idle.len() == active)
@@ -70,7 +74,7 @@ pub(crate) fn is_date_awaited(state: &State, (workflow, key): (&Name, &str), at:
 }
 
 /// Searches the `open` runs and all runs that hold them up.
-fn find_blocker(
+pub(super) fn find_blocker(
     state: &State,
     mut open: Vec<RunId>,
     seen: &mut BTreeSet<RunId>,
@@ -106,7 +110,7 @@ fn awaited_runs(state: &State, id: RunId) -> Vec<RunId> {
 }
 
 /// Returns the logical dates that a run or its descendants still wait for.
-fn open_windows(state: &State, id: RunId) -> Vec<(&Name, Range<UnixMs>)> {
+pub(super) fn open_windows(state: &State, id: RunId) -> Vec<(&Name, Range<UnixMs>)> {
     let Some(run) = state.runs.get(&id) else { return Vec::new() };
     let mut found = Vec::new();
     for (task, spec) in run.tasks.iter().zip(&state.definition(run.definition).tasks) {

@@ -34,6 +34,7 @@ impl State {
         self.check_workers()?;
         self.check_jobs()?;
         self.check_pools()?;
+        self.check_shares()?;
         self.check_timers()?;
         check_groups(self)?;
         self.check_schedules()?;
@@ -90,7 +91,7 @@ impl State {
     /// The queues hold only the ready and deciding tasks of active runs, and tasks whose child run
     /// has outputs to evaluate.
     fn check_queue(&self) -> Result<(), String> {
-        let ready = self.ready.sorted().into_iter().map(|place| (place.since, place.task));
+        let ready = self.ready_keys().into_iter().map(|place| (place.since, place.task));
         let deciding = self.deciding.iter().copied().collect();
         let queues: [(Vec<(LogIndex, TaskId)>, TaskStatus); 2] =
             [(ready.collect(), TaskStatus::Ready), (deciding, TaskStatus::Deciding)];
@@ -375,7 +376,8 @@ impl State {
             TaskStatus::Waiting(counts) => !stopping && self.is_undecided(id, run, *counts),
             TaskStatus::Ready => {
                 let queued = self.queue_key(id).is_some_and(|(place, spec)| {
-                    self.ready.contains(&spec.tasks[id.position()].demand, place)
+                    let queue = self.queue_of(self.share_of(id.run));
+                    queue.contains(&spec.tasks[id.position()].demand, place)
                 });
                 !stopping
                     && queued == run.can_start_tasks()

@@ -132,18 +132,17 @@ impl State {
         let blocker = if job.is_pinned {
             let holder = self.workers.get(&running.worker)?;
             let (worker, name, is_live) = (running.worker, holder.name.clone(), holder.is_live());
-            let is_usable = holder.accepts_pinned_jobs() && holder.matches(demand);
+            let is_usable = holder.accepts_pinned_jobs()
+                && holder.matches(demand)
+                && self.serves(holder, task.run);
             (!is_usable).then_some(JobBlocker::Pinned { worker, name, is_live })
         } else {
-            let has_room = self.workers.values().any(|worker| {
-                worker.matches(demand)
-                    && worker.slots_free_of(demand.slot()) > 0
-                    && demand.resources.fit_in(worker.resources_free())
-            });
             // The task still holds its pool slots.
             let demand = Requirements { pool: None, ..demand.clone() };
-            (!has_room)
-                .then(|| JobBlocker::NoSuccessor(Box::new(self.blocked_reason_for(&demand, false))))
+            let reason =
+                || self.blocked_reason_for(&demand, &self.share_of(task.run).namespace, false);
+            (!self.has_free_worker(task, &demand))
+                .then(|| JobBlocker::NoSuccessor(Box::new(reason())))
         };
         Some(blocker.unwrap_or(JobBlocker::TakeOver { status }))
     }

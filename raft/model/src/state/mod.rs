@@ -11,6 +11,7 @@
 pub(crate) mod account;
 pub(crate) mod blocker;
 pub(crate) mod concurrency;
+pub(crate) mod contest;
 mod date;
 pub(crate) mod deadlock;
 mod delta;
@@ -24,11 +25,13 @@ mod namespace;
 mod packed;
 pub(crate) mod preemption;
 pub(crate) mod project;
+pub(crate) mod quota;
 pub(crate) mod ready_queue;
 mod returned;
 pub(crate) mod run;
 pub(crate) mod schedule;
 pub(crate) mod setting;
+pub(crate) mod share;
 pub(crate) mod trigger;
 pub(crate) mod trigger_rule;
 pub(crate) mod usage;
@@ -112,7 +115,7 @@ pub struct State {
     #[serde(rename = "lanes")]
     pub(crate) groups: ConcurrencyGroups,
     pub(crate) pools: BTreeMap<Name, Pool>,
-    /// Ready tasks of active runs.
+    /// Ready tasks of the active runs in `default`.
     pub(crate) ready: ReadyQueue,
     /// Tasks that wait for the leader to evaluate something, such as a condition or the outputs of
     /// a child run. The longest waiting task is first.
@@ -154,6 +157,8 @@ pub struct State {
     pub(crate) orphans: Since<2, BTreeSet<(UnixMs, TaskId)>>,
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     pub(crate) wait_index: Since<3, wait_index::WaitIndex>,
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub(crate) shares: Since<3, share::Shares>,
     /// The old versions of each workflow that has any. They hold nothing in `definitions`.
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     packed: Since<3, BTreeMap<Name, Arc<PackedVersions>>>,
@@ -318,7 +323,7 @@ impl State {
     /// Returns the number of tasks that wait for a worker.
     #[must_use]
     pub fn ready_count(&self) -> usize {
-        self.ready.len()
+        self.queues().map(ReadyQueue::len).sum()
     }
 
     /// Returns the live runs of a workflow, including finished ones.

@@ -1,4 +1,4 @@
-//! The ready queue: tasks that wait for a worker.
+//! The ready queue: tasks that wait for a worker. Each namespace has its own queue.
 //!
 //! Tasks with equal requirements share a line, sorted by priority. If no worker fits the first task
 //! of a line, none fits the rest. The cost of a plan therefore depends only on the number of lines
@@ -16,7 +16,7 @@ use crate::state::State;
 use crate::types::id::{DurationMs, LogIndex, TaskId, UnixMs};
 use crate::types::task::{Outcome, TaskStatus};
 use crate::types::timer::Timer;
-use crate::types::workflow::{Definition, Requirements};
+use crate::types::workflow::{Definition, Requirements, Resources, is_preemptible};
 
 /// The sort key of a task in the ready queue; lower is dispatched first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -33,9 +33,14 @@ impl QueueKey {
     pub(crate) fn new(of_run: i32, of_task: i32, since: LogIndex, task: TaskId) -> Self {
         Self { urgency: (Reverse(of_run), Reverse(of_task)), since, task }
     }
+
+    /// Whether the task's run is preemptible.
+    pub(crate) fn is_preemptible(self) -> bool {
+        is_preemptible(self.urgency.0.0)
+    }
 }
 
-/// The ready tasks of active runs.
+/// The ready tasks of one namespace's active runs.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct ReadyQueue {
     /// No line is empty.
@@ -72,12 +77,22 @@ impl ReadyQueue {
         self.lines.iter()
     }
 
-    /// Returns all tasks in dispatch order. Sorts the whole queue.
-    pub(crate) fn sorted(&self) -> Vec<QueueKey> {
-        let mut all: Vec<QueueKey> = self.lines.values().flatten().copied().collect();
-        all.sort_unstable();
-        all
+    pub(crate) fn is_empty(&self) -> bool {
+        self.lines.is_empty()
     }
+}
+
+type Line<'s> = (&'s Requirements, &'s BTreeSet<QueueKey>);
+
+/// Returns the resources of the lines that request any.
+fn sizes<'s>(lines: impl Iterator<Item = Line<'s>>) -> impl Iterator<Item = Resources> {
+    lines.map(|(demand, _)| demand.resources).filter(|size| *size != Resources::default())
+}
+
+/// Whether two lines request different amounts of resources.
+pub(crate) fn has_mixed_sizes<'s>(lines: impl Iterator<Item = Line<'s>>) -> bool {
+    let mut rest = sizes(lines);
+    rest.next().is_some_and(|first| rest.any(|other| other != first))
 }
 
 /// Returns the longest-waiting task of each priority in a line.
@@ -89,6 +104,19 @@ fn first_of_each_priority(line: &BTreeSet<QueueKey>) -> impl Iterator<Item = &Qu
 }
 
 impl State {
+    /// Returns the lines of all namespaces.
+    pub(crate) fn all_lines(&self) -> impl Iterator<Item = Line<'_>> {
+        self.queues().filter(|queue| !queue.is_empty()).flat_map(ReadyQueue::lines)
+    }
+
+    pub(crate) fn has_more_lines_than(&self, limit: usize) -> bool {
+        self.queues().try_fold(limit, |left, queue| left.checked_sub(queue.lines.len())).is_none()
+    }
+
+    pub(crate) fn ready_sizes(&self) -> impl Iterator<Item = Resources> {
+        sizes(self.all_lines())
+    }
+
     /// Returns the ready tasks by priority, then longest waiting first. Sorts the whole queue.
     pub fn ready(&self) -> impl Iterator<Item = TaskId> + '_ {
         self.ready_keys().into_iter().map(|place| place.task)
@@ -97,7 +125,9 @@ impl State {
     /// Like [`ready`](Self::ready), but returns the sort keys.
     #[must_use]
     pub fn ready_keys(&self) -> Vec<QueueKey> {
-        self.ready.sorted()
+        let mut all: Vec<QueueKey> = self.ready_lines().flatten().copied().collect();
+        all.sort_unstable();
+        all
     }
 
     /// Returns the first task of each line, in dispatch order. If no worker fits one of them, none
@@ -105,14 +135,15 @@ impl State {
     #[must_use]
     pub fn ready_heads(&self) -> Vec<QueueKey> {
         let mut fronts: Vec<QueueKey> =
-            self.ready.lines().filter_map(|(_, line)| line.first().copied()).collect();
+            self.all_lines().filter_map(|(_, line)| line.first().copied()).collect();
         fronts.sort_unstable();
         fronts
     }
 
-    /// Returns the lines, each in dispatch order. The tasks of a line have equal requirements.
+    /// Returns the lines, each in dispatch order. The tasks of a line have equal requirements
+    /// and the same namespace.
     pub fn ready_lines(&self) -> impl Iterator<Item = &BTreeSet<QueueKey>> {
-        self.ready.lines().map(|(_, line)| line)
+        self.all_lines().map(|(_, line)| line)
     }
 
     /// Returns when the longest-waiting ready task became ready. The cost depends only on the
@@ -131,7 +162,7 @@ impl State {
             self.deciding.insert((place.since, task));
             return;
         }
-        self.ready.insert(&spec.tasks[task.position()].demand, place);
+        self.queue_mut(task.run).insert(&spec.tasks[task.position()].demand, place);
         if let Some(at) = self.dispatch_timeout(task).map(|timeout| self.now().after(timeout)) {
             self.set_timer(at, Timer::Offer(task));
             self.task_mut(task).offered_until = Some(at);
@@ -149,7 +180,7 @@ impl State {
     pub(crate) fn dequeue(&mut self, task: TaskId) {
         let Some((place, spec)) = self.queue_key(task) else { return };
         self.deciding.remove(&(place.since, task));
-        self.ready.remove(&spec.tasks[task.position()].demand, place);
+        self.queue_mut(task.run).remove(&spec.tasks[task.position()].demand, place);
         if self.task(task).is_ok_and(|found| found.offered_until.is_some())
             && let Some(at) = self.task_mut(task).offered_until.take()
         {

@@ -42,7 +42,7 @@ impl State {
 
     /// Returns when the first task of a line may next go to a worker that it avoids now.
     pub(super) fn next_avoidance_end(&self) -> Option<UnixMs> {
-        let lines = self.ready.lines().filter(|(demand, _)| demand.job.is_some());
+        let lines = self.all_lines().filter(|(demand, _)| demand.job.is_some());
         let heads = lines.filter_map(|(_, line)| line.first());
         heads.flat_map(|head| self.avoidances(head.task, self.now())).map(|(_, end)| end).min()
     }
@@ -52,6 +52,7 @@ impl State {
         self.workers.get(&worker).zip(self.task_definition(task).ok()).is_some_and(|(it, spec)| {
             it.is_live()
                 && it.is_eligible()
+                && self.serves(it, task.run)
                 && it.matches(&spec.demand)
                 && spec.demand.resources.fit_in(it.resources)
         })

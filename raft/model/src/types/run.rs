@@ -386,6 +386,12 @@ impl Run {
         self.status == RunStatus::Queued || self.preemption().is_some_and(|found| found.is_quiet)
     }
 
+    /// Whether the run is queued for its namespace's quota of live runs.
+    #[must_use]
+    pub fn waits_for_quota(&self) -> bool {
+        self.status == RunStatus::Queued && self.turn.as_ref().is_some_and(|turn| *turn.over_quota)
+    }
+
     /// Returns when the run times out. The timeout is suspended while the run is held.
     pub(crate) fn timeout_at(&self, timeout: Option<DurationMs>) -> Option<UnixMs> {
         let is_timed = self.status == RunStatus::Running && !self.is_held();

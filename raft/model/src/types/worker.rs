@@ -68,6 +68,10 @@ pub struct Worker {
     /// new registration.
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     pub extension: Since<3, Option<LogIndex>>,
+    /// Whether the worker's release predates namespaces, so that it runs only tasks of `default`.
+    /// Recorded only in a cluster that has another namespace.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub is_outdated: Since<3, bool>,
 }
 
 /// A user's request to assign no more tasks to a worker.

@@ -15,6 +15,7 @@ mod reasons;
 mod replicas;
 mod rng;
 mod script;
+mod shares;
 mod simulation;
 mod testscripts;
 mod versions;

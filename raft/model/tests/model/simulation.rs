@@ -2,7 +2,8 @@
 //! are often stale, repeated, reordered or invalid. Every failure prints its seed. `QUORATE_SEED`
 //! selects one seed, and `QUORATE_SEEDS` sets their number.
 
-use quorate_model::UnixMs;
+use quorate_model::command::{ChangeNamespace, NamespaceChange, NamespaceUpdate};
+use quorate_model::{Command, Namespace, QuotaKind, UnixMs};
 
 use crate::random_commands::RandomCommands;
 use crate::replicas::Replicas;
@@ -40,6 +41,24 @@ fn forecasts_agree_with_the_planner_under_faults() {
         let mut world = World::new(seed);
         world.upgrade();
         (0..STEPS).for_each(|_| world.step());
+        world.heal();
+        world.seen()
+    });
+}
+
+#[test]
+fn every_run_ends_under_changing_quotas_and_faults() {
+    with_seeds(WORLDS / 2, &["Nested"], |seed| {
+        let (mut world, mut rng) = (World::new(seed), Rng::new(!seed));
+        world.upgrade();
+        for _ in 0..3 {
+            (0..STEPS / 3).for_each(|_| world.step());
+            let quotas = [QuotaKind::Slots, QuotaKind::LiveRuns]
+                .map(|kind| (kind, *rng.pick(&[None, Some(1), Some(2)])));
+            let update = NamespaceUpdate { quotas: quotas.into(), ..NamespaceUpdate::default() };
+            let (name, change) = (Namespace::DEFAULT, NamespaceChange::Update(update));
+            world.commit_command(Command::ChangeNamespace(ChangeNamespace { name, change }));
+        }
         world.heal();
         world.seen()
     });

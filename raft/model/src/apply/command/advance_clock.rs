@@ -71,6 +71,7 @@ fn fire(state: &mut State, output: &mut Output, timer: Timer) {
         Timer::Retire(run) => state.archive_run(output, run),
         Timer::ForgetWorker(worker, _) => {
             state.workers.remove(&worker);
+            state.shares.0.forget_worker(worker);
             state.resolve_worker(worker);
             output.events.push(Event::Worker(worker));
         }

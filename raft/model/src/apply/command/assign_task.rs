@@ -2,13 +2,17 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::apply::capacity::check_worker;
+use crate::apply::capacity::{check_scope, check_worker};
 use crate::apply::output::Output;
 use crate::format::Since;
 use crate::state::State;
+use crate::state::contest::{Contender, Contest};
+use crate::state::ready_queue::has_mixed_sizes;
 use crate::types::effect::{Dispatch, Effect, Event};
 use crate::types::id::{Attempt, DurationMs, Epoch, FencingToken, TaskId, WorkerId};
 use crate::types::job::Job;
+use crate::types::namespace_error::NamespaceError;
+use crate::types::namespace_record::QuotaKind;
 use crate::types::rejection::Rejection;
 use crate::types::reply::Reply;
 use crate::types::task::{Outcome, Rendered, RunningAttempt, TaskEnd, TaskStatus};
@@ -25,6 +29,7 @@ pub struct AssignTask {
     /// Must be ready.
     pub task: TaskId,
     /// Must hold a lease, be eligible, have a free slot and meet the task's requirements.
+    /// Must serve the task's namespace.
     pub worker: WorkerId,
     /// The worker's current registration.
     pub epoch: Epoch,
@@ -62,6 +67,8 @@ impl AssignTask {
         check_worker(task, &spec.demand, (worker, holder))?;
         let grace = Since(spec.grace(*grace, holder.lease));
         check_pool(state, task, &spec.demand)?;
+        check_scope(state, task, (worker, holder))?;
+        check_quota(state, task)?;
         if let Some(assumed) = *after
             && (!has_succeeded(state, assumed)
                 || overtakes(state, task, &spec.demand, (worker, holder)))
@@ -102,7 +109,8 @@ fn has_succeeded(state: &State, (task, token): (TaskId, FencingToken)) -> bool {
     })
 }
 
-/// Whether a task that is ahead in the ready queue could use this worker, or waits for this pool.
+/// Whether another task may have a better claim: one that is ahead in the same namespace and could
+/// use this worker, pool or quota, a larger one, or one whose namespace would win the slot.
 fn overtakes(
     state: &State,
     task: TaskId,
@@ -110,12 +118,41 @@ fn overtakes(
     worker: (WorkerId, &Worker),
 ) -> bool {
     let Some((own, _)) = state.queue_key(task) else { return true };
-    state.ready.lines().any(|(other, line)| {
-        let Some(head) = line.first().filter(|&&head| head < own) else { return false };
-        let pools = demand.pool.as_ref().zip(other.pool.as_ref());
-        pools.is_some_and(|(own, other)| own.name == other.name)
-            || (check_worker(head.task, other, worker).is_ok()
-                && check_pool(state, head.task, other).is_ok())
+    let share = state.share_of(task.run);
+    let fits = |other: &Requirements| {
+        check_worker(task, other, worker).is_ok() && state.pool_has_room(other)
+    };
+    let mut ahead = state.queue_of(share).lines().filter(|(_, line)| line.first() < Some(&own));
+    let has_quota = share.quotas.slots.is_some();
+    if ahead.any(|(other, _)| has_quota || other.has_same_pool(demand) || fits(other))
+        || has_mixed_sizes(state.all_lines())
+    {
+        return true;
+    }
+    if state.all_shares().len() == 1 {
+        return false;
+    }
+    let (scope, slot) = (state.scope_of(worker.1), demand.slot());
+    let waiting = state.all_shares().iter().filter(|it| {
+        !state.queue_of(it).is_empty()
+            && scope.includes(&it.namespace)
+            && it.quota_left(it.running) > 0
+    });
+    let all: Vec<_> = waiting.map(Contender::new).collect();
+    let wants = |at: usize| {
+        let lines = state.queue_of(all[at].share).lines();
+        let fitting = lines.filter(|(other, _)| other.slot() == slot && fits(other));
+        fitting.min_by_key(|(_, line)| line.first()).map(|(other, _)| other)
+    };
+    let winner = Contest::new(state, &all, (worker.0, slot)).winner(state, &all, &wants);
+    winner.is_none_or(|at| all[at].share.namespace != share.namespace)
+}
+
+fn check_quota(state: &State, task: TaskId) -> Result<(), NamespaceError> {
+    let share = state.share_of(task.run);
+    share.quotas.slots.filter(|limit| share.running >= *limit).map_or(Ok(()), |limit| {
+        let namespace = share.namespace.clone();
+        Err(NamespaceError::QuotaExceeded { namespace, quota: QuotaKind::Slots, limit })
     })
 }
 

@@ -38,6 +38,7 @@ impl ForgetWorker {
             }
         }
         attempt::lose_all(state, output, worker);
+        state.shares.0.forget_worker(worker);
         let gone = state.workers.remove(&worker);
         if let Some((at, epoch)) = gone.and_then(|gone| Some((gone.removed_at()?, gone.epoch))) {
             state.unset_timer(at, Timer::ForgetWorker(worker, epoch));

@@ -68,6 +68,7 @@ mod set_password;
 mod set_pool;
 mod set_retention;
 mod set_worker_kinds;
+mod set_worker_outdated;
 mod share_setting;
 mod skip_task;
 mod start_backfill;
@@ -158,6 +159,7 @@ pub use set_password::SetPassword;
 pub use set_pool::SetPool;
 pub use set_retention::SetRetention;
 pub use set_worker_kinds::SetWorkerKinds;
+pub use set_worker_outdated::SetWorkerOutdated;
 pub use share_setting::ShareSetting;
 pub use skip_task::SkipTask;
 pub use start_backfill::{BackfillSegment, StartBackfill};
@@ -361,6 +363,9 @@ pub enum Command {
     /// See [`ShareSetting`].
     #[serde(serialize_with = "crate::format::since::<3, _, _>")]
     ShareSetting(ShareSetting),
+    /// See [`SetWorkerOutdated`].
+    #[serde(serialize_with = "crate::format::since::<3, _, _>")]
+    SetWorkerOutdated(SetWorkerOutdated),
 }
 
 /// Maximum size of a stored reason in bytes. Reasons are human-readable and stay in memory with
@@ -376,7 +381,11 @@ fn truncate_reason(mut reason: String) -> String {
 impl Command {
     pub(crate) fn apply(self, state: &mut State, output: &mut Output) -> Result<Reply, Rejection> {
         let is_setting = self.is_setting();
+        let changes_shares = matches!(self, Self::ChangeNamespace(_));
         let reply = self.dispatch(state, output)?;
+        if changes_shares {
+            state.shares.0 = std::mem::take(&mut state.shares.0).rebuilt(state);
+        }
         if is_setting {
             output.events.push(Event::Settings);
         }
@@ -494,6 +503,7 @@ impl Command {
             Self::CreateSession(c) => c.apply(state),
             Self::RevokeSession(c) => c.apply(state),
             Self::SetRetention(c) => c.apply(state),
+            Self::SetWorkerOutdated(c) => c.apply(state, output),
             Self::SetWorkerKinds(c) => c.apply(state, output),
             Self::UpdateJob(c) => c.apply(state, output),
             Self::TakeOverJob(c) => c.apply(state, output),

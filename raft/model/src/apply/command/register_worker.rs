@@ -90,6 +90,7 @@ impl RegisterWorker {
             name, labels, slots, resources, taken, containment, lease, epoch, registered, status,
             running, drain, leaving: None, quarantine, changed: registered,
             credential: Since(None), kinds: Since(kinds.0.bounded()), remote_running, extension,
+            is_outdated: Since(false),
         };
         state.workers.insert(worker, new);
         output.events.push(Event::Worker(worker));

@@ -106,6 +106,7 @@ impl StartBackfill {
             return Err(Rejection::BadBackfill { instants: count as u64, parallel, dependents });
         }
         let owner = segments[0].schedule.workflow.namespace();
+        state.check_backfill_quota(owner.clone())?;
         let own = || state.backfills.iter().filter(|(_, it)| it.schedule.workflow.is_in(&owner));
         let surplus = (own().count() + segments.len()).saturating_sub(BACKFILLS_MAX);
         let finished = own().filter(|(_, found)| found.is_finished());

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::apply::capacity::{check_match, check_worker};
+use crate::apply::capacity::{check_match, check_scope, check_worker};
 use crate::apply::output::Output;
 use crate::format::Since;
 use crate::state::State;
@@ -95,6 +95,7 @@ impl TakeOverJob {
         }
         let demand = &state.task_definition(task)?.demand;
         let holder = state.live_worker(worker, epoch)?;
+        check_scope(state, task, (worker, holder))?;
         if !job.is_pinned {
             check_worker(task, demand, (worker, holder))?;
         } else if worker != running.worker {

@@ -166,6 +166,10 @@ reasons! {
         "not started in time: it waited for a worker that can run {kind} tasks; there is none",
         frozen Note "not begun in time: it waited for a worker that can run {kind} tasks; there is \
                      none";
+    dispatch_no_worker_for_namespace(namespace: Word) =>
+        "not started in time: no matching worker may run tasks of namespace {namespace}";
+    dispatch_slot_quota(namespace: Word, slots: Number) =>
+        "not started in time: namespace {namespace} had reached its slots quota of {slots}";
     dispatch_job_pending() => "not started in time: it waited for its job",
         frozen Note "not begun in time: it waited for its job";
     dispatch_capacity_reserved() =>

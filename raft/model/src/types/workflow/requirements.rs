@@ -77,6 +77,10 @@ impl Requirements {
         self.job.as_ref().map_or(SlotKind::Local, |job| job.slot)
     }
 
+    pub(crate) fn has_same_pool(&self, other: &Self) -> bool {
+        self.pool.as_ref().zip(other.pool.as_ref()).is_some_and(|(a, b)| a.name == b.name)
+    }
+
     /// Formats the labels, such as `disk=ssd, zone=eu`.
     #[must_use]
     pub fn format_labels(&self) -> String {

@@ -31,7 +31,7 @@
 //!     [because=TEXT]                       the text of a broken outcome
 //! decide TASK retry|succeeded|failed|skipped|killed [BY] [COMMENT] [outputs=JSON] [only_held=true]
 //! drain WORKER [REASON] · eligible WORKER · withdraw WORKER [epoch=N] · return WORKER
-//! clock WORKER sound|unsound [ppm=N] [epoch=N]
+//! clock WORKER sound|unsound [ppm=N] [epoch=N] · outdated WORKER [epoch=N]
 //! set variable NAME JSON [expect=VERSION]
 //! set environment NAME [VARIABLE=VALUE]... [setup=SCRIPT] [expect=VERSION]
 //! set secret NAME [key=N] [bytes=N]

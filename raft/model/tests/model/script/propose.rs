@@ -135,6 +135,7 @@ impl Script {
             }
             "report" => Command::ReportTask(self.report(args)?),
             "kinds" => Command::SetWorkerKinds(self.set_kinds(args)?),
+            "outdated" => Command::SetWorkerOutdated(self.outdated(args)?),
             "job" => Command::UpdateJob(self.update_job(args)?),
             "take_over" => Command::TakeOverJob(self.take_over(args)?),
             "abandon" => Command::AbandonJob(self.abandon(args)?),

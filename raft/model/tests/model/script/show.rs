@@ -315,6 +315,7 @@ pub(super) fn plan_line(command: &Command) -> String {
         | Command::DeleteBundles(_)
         | Command::SetRetention(_)
         | Command::SetWorkerKinds(_)
+        | Command::SetWorkerOutdated(_)
         | Command::AdjustLease(_)
         | Command::UpdateJob(_)
         | Command::AbandonJob(_)

@@ -1,6 +1,8 @@
 //! The verbs for worker registration, clock drift and leases.
 
-use quorate_model::command::{AdjustLease, EndLease, RecordClockDrift, RegisterWorker};
+use quorate_model::command::{
+    AdjustLease, EndLease, RecordClockDrift, RegisterWorker, SetWorkerOutdated,
+};
 use quorate_model::format::Since;
 use quorate_model::workflow::Resources;
 use quorate_model::{Containment, DurationMs, Epoch, LeaseEnd, LogIndex, Registration, WorkerId};
@@ -33,6 +35,12 @@ impl Script {
 
     pub(super) fn epoch(&self, worker: WorkerId) -> Epoch {
         self.replicas.state.workers().get(&worker).map_or(Epoch(0), |found| found.epoch)
+    }
+
+    pub(super) fn outdated(&self, args: &mut Args<'_>) -> Outcome<SetWorkerOutdated> {
+        let worker: WorkerId = next(args, "worker")?;
+        let epoch = take(args, "epoch")?.unwrap_or_else(|| self.epoch(worker));
+        Ok(SetWorkerOutdated { worker, epoch, is_outdated: true })
     }
 
     pub(super) fn judge(&self, args: &mut Args<'_>) -> Outcome<RecordClockDrift> {

@@ -98,7 +98,11 @@ impl World {
     /// Raises the cluster to the latest version.
     pub(crate) fn upgrade(&mut self) {
         let upgrade = UpgradeCluster { to: FormatVersion::LATEST, release_hold: false };
-        self.commit_entry(&[Proposal::Command(Command::UpgradeCluster(upgrade).into())]);
+        self.commit_command(Command::UpgradeCluster(upgrade));
+    }
+
+    pub(crate) fn commit_command(&mut self, command: Command) {
+        self.commit_entry(&[Proposal::Command(command.into())]);
     }
 
     /// Performs one random action.
