@@ -8,8 +8,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use quorate_api::backend::ReadError;
 use quorate_api::view::NodeRetentionView;
 use quorate_model::command::SetRetention;
+use quorate_model::format::Since;
 use quorate_model::plan::{Dependents, RetentionLimits, RetentionPolicy};
 use quorate_model::workflow::{RetentionSettings, RetentionSpec};
 use quorate_model::{
@@ -23,6 +25,7 @@ use quorate_runtime::output::retention::{
 use tokio::sync::Semaphore;
 use tracing::{debug, info, warn};
 
+use super::copies::EVICTED;
 use super::leader;
 use super::object_store::UploadStatus;
 
@@ -161,6 +164,19 @@ impl Retainer {
         })
     }
 
+    /// Adds the namespace's quota, if it has one, to the error about a run's evicted files.
+    pub(super) async fn name_quota(&self, run: RunId, mut error: ReadError) -> ReadError {
+        let mut limits = self.limits();
+        if let ReadError::NotFound(text) = &mut error
+            && text.starts_with(EVICTED)
+            && let Ok(Ok(Some(found))) = platform::blocking(move || limits.of_run(run)).await
+            && let Some(bytes) = found.namespace_bytes
+        {
+            *text = format!("{text}, and their namespace has a quota of {bytes} stored bytes");
+        }
+        error
+    }
+
     /// Blocks.
     fn judge(&self, runs: &[RunId]) -> Result<Verdicts, HistoryError> {
         let (mut limits, history) = (self.limits(), self.node.history());
@@ -181,7 +197,13 @@ impl Retainer {
         // A history with gaps proves no deletion. Only the size limit applies to such a run.
         if had_gaps || history.is_missing_runs()? {
             let (log_age, artifact_age) = (DurationMs(u64::MAX), DurationMs(u64::MAX));
-            let unknown = FileLimits { age: None, log_age, artifact_age, quota: None };
+            let unknown = FileLimits {
+                age: None,
+                log_age,
+                artifact_age,
+                quota: None,
+                namespace_bytes: Since(None),
+            };
             for verdict in verdicts.iter_mut().filter(|it| **it == Verdict::Deleted) {
                 *verdict = Verdict::Finished(unknown.clone());
             }
@@ -227,12 +249,15 @@ struct RunLimits {
     /// The time since the run ended, or `None` while it is live.
     age: Option<DurationMs>,
     limits: RetentionLimits,
+    /// The stored bytes quota of the workflow's namespace.
+    namespace_bytes: Option<u64>,
     changed: LogIndex,
 }
 
 impl RunLimits {
     fn verdict(self, run: RunId, uploads: &UploadStatus) -> Verdict {
-        let Self { workflow, age, limits, changed } = self;
+        let Self { workflow, age, limits, namespace_bytes, changed } = self;
+        let namespace_bytes = Since(namespace_bytes);
         let RetentionLimits { log_age, artifact_age, workflow_bytes, .. } = limits;
         let quota = Some((workflow, workflow_bytes.unwrap_or(u64::MAX)));
         match age {
@@ -240,7 +265,9 @@ impl RunLimits {
             Some(age) if age <= log_age.max(artifact_age) && uploads.awaits(run, changed) => {
                 Verdict::InUse
             }
-            Some(_) => Verdict::Finished(FileLimits { age, log_age, artifact_age, quota }),
+            Some(_) => {
+                Verdict::Finished(FileLimits { age, log_age, artifact_age, quota, namespace_bytes })
+            }
             None => Verdict::InUse,
         }
     }
@@ -296,6 +323,9 @@ impl Limits {
         let (workflow, age) = (run.workflow.clone(), run.ended_at().map(|at| self.now.since(at)));
         Ok(Some(RunLimits {
             limits: self.load(&workflow)?,
+            namespace_bytes: self
+                .node
+                .with_state(|it| it.namespace(workflow.namespace_str())?.quotas.stored_bytes),
             workflow,
             age,
             changed: run.changed.index,

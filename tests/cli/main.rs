@@ -18,6 +18,7 @@ mod dolphin;
 mod dropped_files;
 mod encryption;
 mod examples;
+mod fair_shares;
 mod files;
 mod hostile;
 mod https;

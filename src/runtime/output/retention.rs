@@ -17,6 +17,7 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant, SystemTime};
 
 use async_trait::async_trait;
+use quorate_model::format::Since;
 use quorate_model::plan::RetentionPolicy;
 use quorate_model::workflow::RetentionSpec;
 use quorate_model::{DurationMs, FormatVersion, Name, RunId};
@@ -60,6 +61,7 @@ impl Verdicts {
         for verdict in self.runs.iter_mut().filter(|_| format < FormatVersion::V3) {
             if let Verdict::Finished(limits) = verdict {
                 limits.quota.take_if(|(workflow, _)| workflow.is_full());
+                limits.namespace_bytes = Since(None);
             }
         }
         self
@@ -89,6 +91,9 @@ pub struct FileLimits {
     /// The run's workflow and the maximum size of its files in one store, which is `u64::MAX` if it
     /// sets none. `None` if the workflow is unknown.
     pub quota: Option<(Name, u64)>,
+    /// The maximum size of the files of that workflow's namespace in one store.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub namespace_bytes: Since<3, Option<u64>>,
 }
 
 /// The source of verdicts.
@@ -116,7 +121,13 @@ impl FixedLimits {
     /// Returns the verdict on a run of which nothing is known.
     pub fn verdict(self) -> Verdict {
         let (log_age, artifact_age) = (self.age_max, self.age_max);
-        Verdict::Finished(FileLimits { age: None, log_age, artifact_age, quota: None })
+        Verdict::Finished(FileLimits {
+            age: None,
+            log_age,
+            artifact_age,
+            quota: None,
+            namespace_bytes: Since(None),
+        })
     }
 }
 

@@ -41,6 +41,7 @@ impl NodeBackend {
         };
         let Err(missing) = found else { return found };
         let expiry = self.retainer.expiry(read.task.run, Part::of(read.artifact.as_deref())).await;
+        let missing = self.retainer.name_quota(read.task.run, missing).await;
         Err(expiry.map_or(missing, ReadError::NotFound))
     }
 

@@ -202,6 +202,9 @@ impl Copies {
     }
 }
 
+/// The start of the error about files that retention has removed.
+pub(crate) const EVICTED: &str = "the cluster no longer has";
+
 /// Whether the worker that ran an attempt of `task` is not expected back. A worker that has
 /// delivered a result after its lease ended is about to register again.
 pub(crate) fn is_gone(state: &State, worker: WorkerId, task: TaskId) -> bool {
@@ -245,7 +248,7 @@ fn explain(
         format!("the copy on {places} is damaged{from}, and there is no other copy")
     } else if misses.iter().any(|(_, miss)| *miss == Miss::Removed) {
         return ReadError::NotFound(format!(
-            "the cluster no longer has the {kind} of this run; they expire by age and by total \
+            "{EVICTED} the {kind} of this run; they expire by age and by total \
              size, as `quorate retention` shows"
         ));
     } else if is_gone {

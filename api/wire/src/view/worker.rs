@@ -27,6 +27,9 @@ pub struct WorkerView {
     /// The only namespaces whose tasks the worker gets. Absent means all namespaces.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub namespaces: Vec<Namespace>,
+    /// Whether the worker's release predates namespaces, so that it gets only tasks of `default`.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub outdated: bool,
     /// Whether the worker holds a lease.
     pub state: WorkerState,
     /// Whether the worker may receive new tasks while it is live.
@@ -173,6 +176,7 @@ impl WorkerView {
             name: worker.name.clone(),
             labels: worker.labels.clone(),
             namespaces: Vec::new(),
+            outdated: *worker.is_outdated,
             state,
             eligible: worker.is_eligible(),
             ineligible: ineligible(worker),

@@ -10,6 +10,7 @@ use quorate_api::view::{
     ClusterView, JobState, RunState, RunView, TaskState, TaskView, Transition, TransitionView,
     WorkerState, WorkerView,
 };
+use quorate_model::Namespace;
 use quorate_model::workflow::{OnLost, OnMasterLoss};
 use quorate_runtime::escape;
 use serde::Serialize;
@@ -209,7 +210,9 @@ impl RunContext {
             let names = WorkerNames::new(&self.workers);
             let live = self.workers.iter().filter(|worker| worker.state == WorkerState::Live);
             let rows = live.map(|worker| {
-                let refusal = refusal(task, worker).unwrap_or_else(|| "available".to_owned());
+                let excluded = exclusion(&self.run.workflow.namespace(), worker).map(str::to_owned);
+                let refusal = excluded.or_else(|| refusal(task, worker));
+                let refusal = refusal.unwrap_or_else(|| "available".to_owned());
                 vec![names.of(worker.id).into(), refusal.into()]
             });
             if rows.clone().next().is_none() {
@@ -367,6 +370,14 @@ fn rank(state: TaskState) -> u8 {
         TaskState::Waiting | TaskState::UpstreamFailed => 2,
         TaskState::Cancelled | TaskState::Skipped | TaskState::Running | TaskState::Succeeded => 3,
     }
+}
+
+/// Explains why a worker gets no task of a namespace, if that is so.
+fn exclusion(namespace: &Namespace, worker: &WorkerView) -> Option<&'static str> {
+    if !worker.namespaces.is_empty() && !worker.namespaces.contains(namespace) {
+        return Some("reserved for other namespaces");
+    }
+    (worker.outdated && !namespace.is_default()).then_some("too old for namespaces")
 }
 
 /// Explains why a worker cannot take a task. Returns `None` if it can.

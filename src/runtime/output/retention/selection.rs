@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 
-use quorate_model::{Name, RunId};
+use quorate_model::{Name, Namespace, RunId};
 use quorate_raft::DiskUsage;
 
 use super::{FileLimits, Part, Verdict, shares};
@@ -34,6 +34,7 @@ pub(super) enum Removal {
     /// One part is too old, or both are.
     Expired(Option<Part>),
     WorkflowFull,
+    NamespaceFull,
     StoreFull,
 }
 
@@ -50,6 +51,7 @@ impl Removal {
             Self::Expired(Some(Part::Logs)) => "logs reached their age limit",
             Self::Expired(Some(Part::Artifacts)) => "artifacts reached their age limit",
             Self::WorkflowFull => "the workflow reached its size limit",
+            Self::NamespaceFull => "the namespace reached its quota of stored bytes",
             Self::StoreFull => "the folder reached its size limit or its limit on runs",
         }
     }
@@ -82,17 +84,33 @@ pub(super) fn select(
     // Newest first, so that the oldest runs are the ones beyond a size limit.
     finished.sort_unstable_by_key(|(age, run, _)| (*age, std::cmp::Reverse(run.id)));
     let (mut usage, mut kept) = (Usage::default(), Vec::new());
+    let mut quotas: BTreeMap<Namespace, (u64, Vec<usize>)> = BTreeMap::new();
     for (age, run, limits) in finished {
         let removal = match expired(age, &limits) {
             Some(Removal::Expired(part)) if part.is_some() && part == run.removed => None,
             removal => removal,
         };
+        let is_too_large = limits.namespace_bytes.is_some_and(|limit| run.bytes > limit);
+        let removal = removal.or_else(|| is_too_large.then_some(Removal::NamespaceFull));
         // A run that loses a part now is counted at the next sweep, with its smaller size.
         match removal.or_else(|| usage.add(run.bytes, limits.quota.clone(), bytes_max)) {
             Some(removal) => due.push((run, removal)),
-            None => kept.push((run, limits.quota.map(|(workflow, _)| workflow))),
+            None => {
+                let workflow = limits.quota.map(|(workflow, _)| workflow);
+                if let Some((workflow, limit)) = workflow.as_ref().zip(*limits.namespace_bytes) {
+                    let quota = quotas.entry(workflow.namespace());
+                    quota.or_insert_with(|| (limit, Vec::new())).1.push(kept.len());
+                }
+                kept.push((run, workflow));
+            }
         }
     }
+    let mut excess = BTreeSet::new();
+    for (limit, positions) in quotas.values() {
+        let sizes = positions.iter().map(|&at| (kept[at].1.as_ref(), kept[at].0.bytes));
+        excess.extend(shares::excess(sizes, *limit).into_iter().map(|at| positions[at]));
+    }
+    due.extend(extract(&mut kept, &excess).map(|run| (run, Removal::NamespaceFull)));
     evict(&mut kept, |run| run.bytes, bytes_max, &mut due);
     evict(&mut kept, |_| 1, RUNS_MAX as u64, &mut due);
     due
@@ -107,9 +125,18 @@ fn evict(
 ) {
     let sizes = kept.iter().map(|(run, workflow)| (workflow.as_ref(), size(run)));
     let excess = BTreeSet::from_iter(shares::excess(sizes, limit));
+    due.extend(extract(kept, &excess).map(|run| (run, Removal::StoreFull)));
+}
+
+/// Removes the runs at the `excess` positions.
+fn extract(
+    kept: &mut Vec<(Measured, Option<Name>)>,
+    excess: &BTreeSet<usize>,
+) -> impl Iterator<Item = Measured> {
     let mut positions = 0..;
-    let evicted = kept.extract_if(.., |_| positions.next().is_some_and(|at| excess.contains(&at)));
-    due.extend(evicted.map(|(run, _)| (run, Removal::StoreFull)));
+    let evicted =
+        kept.extract_if(.., move |_| positions.next().is_some_and(|at| excess.contains(&at)));
+    evicted.map(|(run, _)| run)
 }
 
 fn expired(age: Duration, limits: &FileLimits) -> Option<Removal> {

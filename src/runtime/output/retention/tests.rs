@@ -59,7 +59,13 @@ fn run(number: u128) -> RunId {
 /// Limits that keep a run that ended some hours ago.
 fn ended(hours: u64) -> FileLimits {
     let (age, forever) = (Some(DurationMs(hours * HOUR_MS)), DurationMs(u64::MAX));
-    FileLimits { age, log_age: forever, artifact_age: forever, quota: None }
+    FileLimits {
+        age,
+        log_age: forever,
+        artifact_age: forever,
+        quota: None,
+        namespace_bytes: Default::default(),
+    }
 }
 
 /// Creates runs 1, 2 and 3 with 100 bytes each, last modified 3, 2 and 1 hours ago.
@@ -114,6 +120,20 @@ async fn run_that_is_too_large_displaces_no_older_run() {
         let verdict =
             |hours| Verdict::Finished(FileLimits { quota: quota.clone(), ..ended(hours) });
         assert_eq!(left(&runs, &scripted([3, 2, 1].map(verdict), bytes_max)).await, [1, 2]);
+    }
+}
+
+#[tokio::test]
+async fn namespace_over_its_quota_loses_only_its_own_files() {
+    for (limit, expected) in [(200, 3), (150, 2), (50, 1)] {
+        let verdict = |(hours, workflow, limit)| {
+            let quota = Some((quorate_model::Name::parse_full(workflow).unwrap(), u64::MAX));
+            let namespace_bytes = quorate_model::format::Since(Some(limit));
+            Verdict::Finished(FileLimits { quota, namespace_bytes, ..ended(hours) })
+        };
+        let verdicts = [(3, "b::x", 100), (2, "a::x", limit), (1, "a::y", limit)].map(verdict);
+        let kept = left(&fixture(None), &scripted(verdicts, u64::MAX)).await;
+        assert_eq!((kept[0], kept.len()), (1, expected));
     }
 }
 
