@@ -15,6 +15,7 @@ mod home;
 mod http;
 mod load;
 mod logs;
+mod namespaces;
 mod nomad;
 mod object_store;
 mod options;
@@ -173,6 +174,7 @@ async fn measure(id: &str, scale: Scale) -> Result<Vec<Figure>> {
         "G2" => growth::restart_under_load(scale).await,
         "H1" => home::home_page(scale).await,
         "H2" => dates::dates(scale).await,
+        "Q1" => namespaces::behind_backlog(scale).await,
         "C1" => capacity::connected_workers(scale).await,
         "L1" => capacity::saturation(scale).await,
         "X1" | "X2" | "X3" | "X4" | "X5" => shapes::measure(id, scale.shape_percent).await,
@@ -194,6 +196,7 @@ async fn measure_on(id: &str, setup: Setup<'_>) -> Result<Vec<Figure>> {
         "W5" => Ok(vec![works::first_start(setup).await?]),
         "W6" => works::idle(setup).await,
         "T1" => works::transitions(setup).await,
+        "Q2" => namespaces::transitions(setup.nodes, setup.scale).await,
         "S1" => schedules::fires(setup.nodes, setup.scale).await,
         "S2" => schedules::due_at_once(setup.nodes, setup.scale).await,
         _ => Err("there is no such row".to_owned()),

@@ -7,10 +7,10 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use quorate::internal::protocol::{FromWorker, ToWorker, from_connection};
+use quorate::internal::protocol::{FromWorker, Link, ToWorker, from_connection};
 use quorate_model::command::ReportTask;
 use quorate_model::workflow::Resources;
-use quorate_model::{Containment, Outcome, Usage};
+use quorate_model::{Containment, Dispatch, Outcome, Usage};
 use quorate_raft::codec::{self, Credentials, Service};
 use quorate_raft::machine;
 
@@ -25,39 +25,76 @@ pub(crate) async fn per_second(
     slots: u32,
     tasks: u64,
 ) -> Result<f64, String> {
-    let connection = codec::connect(leader, own, Service::Worker, TIMEOUT)
-        .await
-        .map_err(|error| error.to_string())?;
-    let mut link = from_connection::<ToWorker, FromWorker, _>(connection);
-    let name = "bench".parse().map_err(|_| "invalid worker name")?;
-    let (last, labels) = (None, BTreeMap::new());
-    let containment = Containment::Pgroup;
-    let resources = Resources::default();
-    let key = format!("bench {:016x}", machine::random());
-    let register = FromWorker::Register {
-        key,
-        last,
-        name,
-        labels,
-        slots,
-        resources,
-        containment,
-        kinds: Default::default(),
-    };
-    link.outgoing.send(register).await.map_err(|error| error.to_string())?;
-    let (mut recorded, mut sequence, mut begun) = (0, 0, None);
-    while recorded < tasks {
-        let next = tokio::time::timeout(TIMEOUT, link.incoming.recv()).await;
+    let mut worker = FakeWorker::register(leader, own, slots).await?;
+    let mut begun = None;
+    while worker.recorded < tasks {
+        if let Some(dispatch) = worker.receive().await? {
+            begun.get_or_insert_with(Instant::now);
+            worker.report(dispatch).await?;
+        }
+    }
+    let begun = begun.ok_or("nothing was started")?;
+    Ok(crate::report::ratio(2 * tasks, begun.elapsed()))
+}
+
+/// A session with the leader. It does not renew its lease.
+pub(crate) struct FakeWorker {
+    link: Link<ToWorker, FromWorker>,
+    sequence: u64,
+    /// The number of committed reports.
+    recorded: u64,
+}
+
+impl FakeWorker {
+    pub(crate) async fn register(
+        leader: &str,
+        own: Credentials,
+        slots: u32,
+    ) -> Result<Self, String> {
+        let connection = codec::connect(leader, own, Service::Worker, TIMEOUT)
+            .await
+            .map_err(|error| error.to_string())?;
+        let link = from_connection::<ToWorker, FromWorker, _>(connection);
+        let name = "bench".parse().map_err(|_| "invalid worker name")?;
+        let (last, labels) = (None, BTreeMap::new());
+        let containment = Containment::Pgroup;
+        let resources = Resources::default();
+        let key = format!("bench {:016x}", machine::random());
+        let register = FromWorker::Register {
+            key,
+            last,
+            name,
+            labels,
+            slots,
+            resources,
+            containment,
+            kinds: Default::default(),
+        };
+        link.outgoing.send(register).await.map_err(|error| error.to_string())?;
+        Ok(Self { link, sequence: 0, recorded: 0 })
+    }
+
+    pub(crate) async fn report(&mut self, dispatch: Dispatch) -> Result<(), String> {
+        self.sequence += 1;
+        let report = FromWorker::Report { sequence: self.sequence, report: done(dispatch) };
+        self.link.outgoing.send(report).await.map_err(|error| error.to_string())
+    }
+
+    pub(crate) async fn next_start(&mut self) -> Result<Dispatch, String> {
+        loop {
+            if let Some(dispatch) = self.receive().await? {
+                return Ok(dispatch);
+            }
+        }
+    }
+
+    /// Handles one message, and returns the attempt if it is a start.
+    async fn receive(&mut self) -> Result<Option<Dispatch>, String> {
+        let next = tokio::time::timeout(TIMEOUT, self.link.incoming.recv()).await;
         let message = next.map_err(|_| "the leader went silent")?;
         match message.ok_or("the leader hung up")? {
-            ToWorker::Start(start) => {
-                begun.get_or_insert_with(Instant::now);
-                sequence += 1;
-                let report = done(start.dispatch);
-                let report = FromWorker::Report { sequence, report };
-                link.outgoing.send(report).await.map_err(|error| error.to_string())?;
-            }
-            ToWorker::Recorded { .. } => recorded += 1,
+            ToWorker::Start(start) => return Ok(Some(start.dispatch)),
+            ToWorker::Recorded { .. } => self.recorded += 1,
             ToWorker::Registered { .. }
             | ToWorker::Renewed { .. }
             | ToWorker::Read { .. }
@@ -70,13 +107,12 @@ pub(crate) async fn per_second(
             | ToWorker::Known { .. }
             | ToWorker::Stop { .. }) => return Err(format!("unexpected: {other:?}")),
         }
+        Ok(None)
     }
-    let begun = begun.ok_or("nothing was started")?;
-    Ok(crate::report::ratio(2 * tasks, begun.elapsed()))
 }
 
 /// A report that the attempt succeeded.
-pub(crate) fn done(dispatch: quorate_model::Dispatch) -> ReportTask {
+pub(crate) fn done(dispatch: Dispatch) -> ReportTask {
     ReportTask {
         task: dispatch.task,
         attempt: dispatch.attempt,

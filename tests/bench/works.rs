@@ -30,7 +30,7 @@ const READING_MS_MAX: f64 = 300.0;
 const FAILOVER_MS_MAX: f64 = 3_000.0;
 
 /// The transitions in flight in T1.
-const IN_FLIGHT: u32 = 512;
+pub(crate) const IN_FLIGHT: u32 = 512;
 
 /// The targets on three nodes: W3 and W4 relative to bare starts, and T1 relative to etcd.
 const FAN_OUT_GOAL: Goal = Goal::TimesYardstick(1.25);

@@ -60,8 +60,8 @@ fn why_names_the_quotas_and_no_scheduled_time_is_lost() {
         ["p", "q"].map(|name| submit(&user, name, "run: 'true'", " --namespace a"));
     user.run(&format!("quorate why {first}")).prints("slots quota of namespace a (0 of 0 in use)");
     user.run(&format!("quorate why {second}")).prints("live runs quota of namespace a");
-    let body = "schedule: {every: 1s}\nconcurrency: {limit: 5, on_conflict: queue}\n\
-                run: date +%s -d $QUORATE_LOGICAL_TIME >> $D/ledger";
+    let body = "schedule: {every: 1s}\n\
+                run: date +%s -d ${{ run.logical_time }} >> $D/ledger";
     user.run(&format!("quorate apply {} --namespace a", workflow(&user, "tick", body))).exits(0);
     until("three scheduled runs are queued", || {
         let shown = user.run("quorate namespace show a -o json").exits(0).out;

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_model::{
-    Audience, Member, Name, Namespace, NamespaceGrant, NamespaceRecord, Quotas, Role, SettingKind,
-    State,
+    Audience, Member, Name, Namespace, NamespaceGrant, NamespaceRecord, NamespaceUsage, Quotas,
+    Role, SettingKind, State,
 };
 use serde::{Deserialize, Serialize};
 
@@ -20,6 +20,8 @@ pub struct NamespaceView {
     pub weight: u32,
     /// Limits on the use of the cluster.
     pub quotas: Quotas,
+    /// Current use of the cluster.
+    pub usage: NamespaceUsage,
     /// Role of the caller in the namespace.
     pub role: Role,
     /// Number of stored workflows.
@@ -41,6 +43,7 @@ impl NamespaceView {
             description: record.description.clone(),
             weight: record.weight,
             quotas: record.quotas,
+            usage: state.namespace_usage(name),
             role,
             workflows: name.entries(state.workflows()).count(),
             schedules: record.schedules_off.is_none(),
