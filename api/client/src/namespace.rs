@@ -2,7 +2,8 @@
 
 use quorate_model::{Member, Namespace, Role, SettingKind};
 use quorate_wire::request::{
-    CreateNamespaceRequest, GrantRequest, MemberRole, ShareRequest, UpdateNamespaceRequest,
+    CreateNamespaceRequest, GrantRequest, MemberRole, ScheduleSwitch, ShareRequest,
+    UpdateNamespaceRequest,
 };
 use quorate_wire::view::{NamespaceView, ShareView};
 use reqwest::Method;
@@ -85,6 +86,17 @@ impl Client {
         to: &UpdateNamespaceRequest,
     ) -> Result<NamespaceView, Error> {
         self.view(Request::write(Method::PATCH, path(name)).json(to)).await
+    }
+
+    /// Turns the schedules and file triggers of a namespace on or off.
+    ///
+    /// # Errors
+    ///
+    /// See [`Error`].
+    pub async fn switch_schedules(&self, name: &Namespace, enabled: bool) -> Result<(), Error> {
+        let request = Request::write(Method::PUT, path(name) + "/schedules");
+        let request = request.json(&ScheduleSwitch { enabled });
+        self.endpoints.bytes(request, self.deadline).await.map(drop)
     }
 
     /// Deletes an empty namespace, with its tokens and finished runs.

@@ -742,6 +742,9 @@ routes! {
         ///
         /// Only a cluster admin can delete one.
         delete_namespace: delete ADMIN namespace::delete => 204;
+    "/v1/namespaces/{namespace}/schedules":
+        /// Turn the schedules and file triggers of a namespace on or off
+        put_namespace_schedules: put OPERATOR namespace::switch(ScheduleSwitch) => 204;
     "/v1/namespaces/{namespace}/members/{who}":
         /// Set the role of a user or group
         ///

@@ -13,7 +13,7 @@ use quorate_model::{
 use quorate_wire::error::Code;
 use quorate_wire::page::Page;
 use quorate_wire::request::{
-    CreateNamespaceRequest, GrantRequest, MemberRole, UpdateNamespaceRequest,
+    CreateNamespaceRequest, GrantRequest, MemberRole, ScheduleSwitch, UpdateNamespaceRequest,
 };
 use quorate_wire::view::NamespaceView;
 use tokio::time::{Instant, sleep};
@@ -109,6 +109,12 @@ pub(super) async fn update(Path(name): Path<Namespace>, write: WriteRequest) -> 
     }
     let done = commit(&write, &name, NamespaceChange::Update(update)).await?;
     Ok(done.on(Json(find(&write.context, &name)?)))
+}
+
+pub(super) async fn switch(Path(name): Path<Namespace>, write: WriteRequest) -> ApiResult {
+    let ScheduleSwitch { enabled } = write.read()?;
+    let done = commit(&write, &name, NamespaceChange::SwitchSchedules(enabled)).await?;
+    Ok(done.on(StatusCode::NO_CONTENT))
 }
 
 pub(super) async fn delete(Path(name): Path<Namespace>, mut context: RequestContext) -> ApiResult {

@@ -38,8 +38,8 @@ pub use deploy::{
     PutWorkflowsRequest,
 };
 pub use namespace::{
-    CreateNamespaceRequest, DefaultAccess, GrantRequest, MemberRole, ShareRequest, TokenNamespaces,
-    UpdateNamespaceRequest,
+    CreateNamespaceRequest, DefaultAccess, GrantRequest, MemberRole, ScheduleSwitch, ShareRequest,
+    TokenNamespaces, UpdateNamespaceRequest,
 };
 pub use repair::{RepairCell, RepairRequest};
 pub use run::{

@@ -76,3 +76,11 @@ pub struct DefaultAccess {
     #[serde(default)]
     pub no_role: bool,
 }
+
+/// The state of a namespace's schedules and file triggers.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct ScheduleSwitch {
+    /// Whether they start runs.
+    pub enabled: bool,
+}

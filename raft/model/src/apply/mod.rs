@@ -38,6 +38,7 @@ mod quota;
 mod reason;
 mod reopen;
 mod schedule;
+mod schedule_switch;
 mod trigger;
 mod version;
 mod wait;

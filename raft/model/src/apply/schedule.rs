@@ -52,14 +52,17 @@ impl State {
 
     /// Changes a schedule and updates its paused state and its entry in the due index.
     pub(crate) fn change_schedule(&mut self, id: &ScheduleId, change: impl FnOnce(&mut Schedule)) {
-        let now = self.now();
+        let (now, off) = (self.now(), self.schedules_off(&id.workflow).cloned());
         let Some(workflow) = self.workflows.get_mut(&id.workflow) else { return };
         let Some(found) = workflow.schedules.get_mut(&id.name) else { return };
         let found = Arc::make_mut(found);
         if let Some(due) = found.due() {
             self.due_schedules.remove(&(due, id.clone()));
         }
+        // The namespace's pause must not keep the schedule from getting one of its own.
+        found.pause.take_if(|pause| pause.reason() == Reason::schedules_off());
         change(found);
+        found.pause = found.pause.take().or(off);
         let is_paused = found.pause.is_some() || workflow.pause.is_some();
         if is_paused {
             found.rests_since.get_or_insert(now);

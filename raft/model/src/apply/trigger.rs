@@ -101,8 +101,16 @@ impl State {
                 EventSource::Webhook { .. } | EventSource::File { .. } => false,
             })
         };
-        let due: Vec<_> =
-            listeners.iter().filter(matches_result).map(|id| (run, id.clone())).collect();
+        let is_on = |(workflow, _): &&TriggerName| {
+            workflow.namespace_str() == found.workflow.namespace_str()
+                || self.schedules_off(workflow).is_none()
+        };
+        let due: Vec<_> = listeners
+            .iter()
+            .filter(is_on)
+            .filter(matches_result)
+            .map(|id| (run, id.clone()))
+            .collect();
         self.due_triggers.extend(due);
     }
 }

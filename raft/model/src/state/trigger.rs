@@ -2,6 +2,7 @@
 
 use crate::state::State;
 use crate::types::id::Name;
+use crate::types::intervention::Pause;
 use crate::types::trigger::TriggerName;
 use crate::types::workflow::{EventSource, TriggerDefinition};
 
@@ -19,9 +20,14 @@ impl State {
         latest.map(|id| self.definition(id).triggers.clone()).unwrap_or_default()
     }
 
-    /// Returns the file triggers.
+    /// Returns the pause of a workflow's namespace, if its schedules are off.
+    pub(crate) fn schedules_off(&self, workflow: &Name) -> Option<&Pause> {
+        self.namespaces.get(workflow.namespace_str())?.schedules_off.as_ref()
+    }
+
+    /// Returns the file triggers, except in namespaces whose schedules are off.
     pub fn file_triggers(&self) -> impl Iterator<Item = &TriggerName> {
-        self.file_triggers.iter()
+        self.file_triggers.iter().filter(|(workflow, _)| self.schedules_off(workflow).is_none())
     }
 
     /// Checks that the trigger indexes match the latest workflow versions.

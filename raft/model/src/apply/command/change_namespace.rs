@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::apply::output::Output;
+use crate::apply::schedule_switch;
 use crate::apply::{namespace, wait};
 use crate::state::State;
 use crate::types::audit::AuditAction;
@@ -47,6 +48,8 @@ pub enum NamespaceChange {
     Grant(NamespaceGrant),
     /// Removes a grant.
     Revoke(NamespaceGrant),
+    /// Turns the schedules and file triggers on (`true`) or off.
+    SwitchSchedules(bool),
 }
 
 /// New values for a [`NamespaceRecord`]. Absent parts stay as they are.
@@ -91,6 +94,12 @@ impl ChangeNamespace {
             (_, None) => return Err(NamespaceError::NotFound(name).into()),
         };
         match change {
+            NamespaceChange::SwitchSchedules(on) if on == record.schedules_off.is_none() => {}
+            NamespaceChange::SwitchSchedules(on) => {
+                record.schedules_off = (!on).then(|| schedule_switch::pause(state));
+                state.namespaces.0.insert(name.clone(), record.clone());
+                schedule_switch::on_switched(state, &name);
+            }
             NamespaceChange::Create(update) | NamespaceChange::Update(update) => {
                 update.apply(&mut record)?;
             }
@@ -137,6 +146,8 @@ impl ChangeNamespace {
             NamespaceChange::RemoveMember(member) => ("remove-member", format!("/{member}")),
             NamespaceChange::Grant(grant) => ("grant", of_grant(grant)),
             NamespaceChange::Revoke(grant) => ("revoke", of_grant(grant)),
+            NamespaceChange::SwitchSchedules(true) => ("resume", String::new()),
+            NamespaceChange::SwitchSchedules(false) => ("pause", String::new()),
         };
         AuditAction::new(verb, "namespace", &format!("{}{detail}", self.name))
     }

@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::apply::output::Output;
+use crate::apply::schedule_switch;
 use crate::state::State;
 use crate::types::effect::Event;
 use crate::types::rejection::Rejection;
@@ -23,6 +24,7 @@ impl ResumeSchedule {
         if state.schedule(&schedule).is_none() {
             return Err(Rejection::NoSuchSchedule { schedule });
         }
+        schedule_switch::check_on(state, &schedule.workflow)?;
 
         state.change_schedule(&schedule, |found| found.pause = None);
         output.events.push(Event::Workflows);

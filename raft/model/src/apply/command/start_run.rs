@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::truncate_reason;
 use crate::apply::output::Output;
 use crate::apply::propagate;
+use crate::apply::schedule_switch;
 use crate::apply::version::put;
 use crate::format::{FormatVersion, Since};
 use crate::state::State;
@@ -189,6 +190,9 @@ impl StartRun {
             (self.source.name().clone(), trigger.clone(), event.clone());
         if state.trigger(&workflow, &trigger).is_some_and(|found| found.has_started_run(&event)) {
             return Err(Rejection::EventRepeated { workflow, trigger });
+        }
+        if state.file_triggers.contains(&(workflow.clone(), trigger.clone())) {
+            schedule_switch::check_on(state, &workflow)?;
         }
         let reply = self.apply(state, output)?;
         if let Some(found) = state.trigger(&workflow, &trigger) {

@@ -248,6 +248,7 @@ reasons! {
     // Why a schedule skipped a time.
     paused_by_file() => "the workflow file has `paused: true`",
         frozen Pause "the workflow file has `paused: true`";
+    schedules_off() => "schedules are off in this namespace";
     time_missed() => "the cluster had no leader, and catchup is none";
     time_paused() => "the schedule was paused, and catchup is none";
     time_beyond_catch_up() => "it is outside the catch-up window or limit";
