@@ -18,6 +18,7 @@ import time
 from pathlib import Path
 
 from cluster import SNAPSHOT_AFTER, Binary, Cluster, Failure, Process, Server, expect, require
+from namespaces import Team
 from versions import OldVersions
 from workload import Workload
 
@@ -54,6 +55,7 @@ class Scenario:
         cluster.add_server("server-3", old)
         self.worker = cluster.add_worker("worker", old)
         self.load = Workload(cluster, old, new)
+        self.team = Team(cluster, new, self.load.workers)
 
     def step(self, title: str) -> None:
         print(f"{self.old.version} {time.monotonic() - self.started:4.0f}s  {title}", flush=True)
@@ -74,6 +76,7 @@ class Scenario:
         self.restart(first, new)
         self.lead_mixed_cluster(second)
         self.lead_mixed_cluster(first)
+        self.team.check_refused()
 
         for binary in self.between:
             self.step(f"run {binary.version} on server-2, so that each server has another release")
@@ -111,6 +114,9 @@ class Scenario:
         self.check_rollback_refused(third)
         self.check_join_refused()
 
+        self.step("use a namespace beside the old worker and the old CLIs")
+        self.use_namespace()
+
         self.step("upgrade the worker")
         self.restart(self.worker, new)
         self.check_versions(held=False, is_final=True)
@@ -123,6 +129,7 @@ class Scenario:
         self.rotate_key()
 
         self.step("check the runs, the ledger, the schedule, the logs and the replicas")
+        self.team.finish()
         summary = self.load.finish()
         self.check_replicas()
 
@@ -130,6 +137,15 @@ class Scenario:
             self.step("upgrade a node with many workflow versions")
             OldVersions(cluster.root / "versions", old).run(new)
         return summary
+
+    def use_namespace(self) -> None:
+        self.team.start()
+        for binary in (self.old, *self.between):
+            self.check_cli(binary, self.cluster.servers[0])
+            self.team.check_old_cli(binary)
+        self.restart(self.cluster.servers[0], self.new)
+        self.load.check_progress(self.worker)
+        self.team.check_running()
 
     def restart(self, process: Process, binary: Binary) -> None:
         process.stop()
