@@ -1,7 +1,7 @@
 //! The list of client commands, and their dispatch.
 
 use crate::commands::admin::{
-    api, audit, channel, cluster, config, connection, login, pool, raft_log,
+    api, audit, channel, cluster, config, connection, login, namespace, pool, raft_log,
     session as login_session, setting, token, user,
 };
 use crate::commands::runs::{
@@ -113,6 +113,9 @@ pub enum ClientVerb {
     /// Manage named sets of environment variables and setup scripts
     #[command(subcommand)]
     Environment(setting::EnvironmentVerb),
+    /// Manage namespaces, their members and their quotas
+    #[command(subcommand)]
+    Namespace(namespace::NamespaceVerb),
     /// Create, list and revoke API tokens
     #[command(subcommand)]
     Token(token::TokenVerb),
@@ -168,7 +171,7 @@ impl ClientVerb {
             Self::Graph(args) => block_on(graph::graph(global, args)),
             Self::Schema => schema::schema(),
             Self::Template(args) => template::template(&args),
-            Self::Validate(args) => validate::validate(&args),
+            Self::Validate(args) => validate::validate(global, &args),
             Self::Submit(args) => block_on(submit::submit(global, args)),
             Self::Apply(args) => block_on(apply::apply(global, args)),
             Self::Restore(args) => block_on(workflow::restore(global, args)),
@@ -202,6 +205,7 @@ impl ClientVerb {
             Self::Pool(verb) => block_on(pool::pool(global, verb)),
             Self::Variable(verb) => block_on(setting::variable(global, verb)),
             Self::Environment(verb) => block_on(setting::environment(global, verb)),
+            Self::Namespace(verb) => block_on(namespace::namespace(global, verb)),
             Self::Token(verb) => block_on(token::token(global, verb)),
             Self::User(verb) => block_on(user::user(global, verb)),
             Self::Session(verb) => block_on(login_session::session(global, verb)),

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use quorate_api::AuthMode;
 use quorate_cli::commands::admin::raft_log;
 use quorate_cli::session::exit::{Exit, Failure};
+use quorate_cli::session::namespace;
 use quorate_cli::session::options::Global;
 use quorate_cli::session::scratch::Scratch;
 use quorate_raft::unpack;
@@ -58,6 +59,9 @@ pub(crate) fn at(global: &Global, args: AtArgs) -> anyhow::Result<Exit> {
         tokio::spawn(async move { axum::serve(listener, router).await });
         anyhow::Ok(address)
     })?;
+    if inner.namespace.is_empty() {
+        inner.namespace.extend(namespace::written(global)?.map(|(text, _)| text));
+    }
     inner.address = vec![format!("http://{address}")];
     dispatch(&inner, verb)
 }

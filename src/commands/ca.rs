@@ -42,7 +42,7 @@ pub(crate) async fn ca(global: &Global, args: &CaArgs) -> anyhow::Result<Exit> {
         Some(file) => {
             cluster_key::read(file)?.iter().map(|key| Authority::of(key).certificate).collect()
         }
-        None => fetch(&connect::client(global).await?).await?,
+        None => fetch(&connect::cluster_client(global).await?).await?,
     };
     let mut out = stdout();
     if args.fingerprint {

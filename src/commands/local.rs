@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use anyhow::Context as _;
 use futures_util::StreamExt as _;
 use quorate_api::client::{Attribution, Client, InlineOptions, Start, WorkflowRef};
+use quorate_api::request::UpdateNamespaceRequest;
 use quorate_api::view::{ArtifactView, RunView, Started};
 use quorate_cli::commands::runs::describe::plain;
 use quorate_cli::commands::runs::logs;
@@ -17,9 +18,10 @@ use quorate_cli::render::output::{OutputArgs, print_list, print_one};
 use quorate_cli::render::stdio::{eprint_line, eprint_warning, stdout};
 use quorate_cli::session::archive::{self, Upload};
 use quorate_cli::session::connect::now_ms;
+use quorate_cli::session::destination::{Destination, TargetArgs};
 use quorate_cli::session::exit::{Exit, ExitCodeOf};
 use quorate_cli::session::follow::Follow;
-use quorate_cli::session::options::{key_value, user};
+use quorate_cli::session::options::{Global, key_value, user};
 use quorate_cli::session::params::ParamArgs;
 use quorate_cli::session::scratch::Scratch;
 use quorate_cli::session::signals::Interrupts;
@@ -34,6 +36,8 @@ use serde_json::{Map, Value};
 use crate::daemon::config::{Config, Overrides, Size};
 use crate::daemon::{Server, ShutdownMode};
 
+const LISTEN: &str = "127.0.0.1:0";
+
 /// How many log lines to show for a failed task.
 const LOG_LINES_SHOWN: u64 = 10;
 
@@ -47,6 +51,8 @@ pub(crate) struct RunArgs {
     file: String,
     #[command(flatten)]
     params: ParamArgs,
+    #[command(flatten)]
+    target: TargetArgs,
     /// Additional parameters, the same as -p
     #[arg(last = true, value_name = "NAME=VALUE", value_parser = key_value)]
     more_params: Vec<(String, String)>,
@@ -65,10 +71,14 @@ pub(crate) struct RunArgs {
 /// # Errors
 ///
 /// Fails if the workflow is invalid or the node does not start.
-pub(crate) async fn run(args: RunArgs) -> anyhow::Result<Exit> {
+pub(crate) async fn run(global: &Global, args: RunArgs) -> anyhow::Result<Exit> {
     let document = document::read(&args.file)?;
     let workflow = project::load(&document)?;
-    let (parsed, mut declared) = (&workflow.parsed, Declarations::for_local_run(document.dir())?);
+    // With an address, no context is read. Its namespace would be that of another cluster.
+    let global = Global { address: vec![LISTEN.to_owned()], ..global.clone() };
+    let to = Destination::of_dir(&global, &args.target, document.dir())?;
+    let (parsed, mut declared) =
+        (&workflow.parsed, Declarations::for_local_run(document.dir(), &to)?);
     let env = args.params.env()?;
     declared.override_connections(&parsed.definition, &env);
     let params = args.params.read(&args.more_params, &parsed.definition)?;
@@ -85,6 +95,10 @@ pub(crate) async fn run(args: RunArgs) -> anyhow::Result<Exit> {
     let server = Server::start(config(scratch.path(), &env)?).await?;
     let client = Client::new([server.url()])?;
     let outcome = async {
+        if !to.namespace.is_default() {
+            client.create_namespace(&to.namespace, &UpdateNamespaceRequest::default()).await?;
+        }
+        let client = client.with_namespace(to.namespace.clone());
         make_pools(&client, &parsed.definition).await?;
         make_channels(&client, &parsed.definition).await?;
         set_secrets(&client, &parsed.definition, &start.params, &declared, &env).await?;
@@ -147,9 +161,11 @@ fn config(dir: &Path, env: &BTreeMap<String, String>) -> anyhow::Result<Config> 
     let settings = Overrides {
         isolation: isolation.map_err(|error| anyhow::anyhow!("QUORATE_ISOLATION: {error}"))?,
         bundle_max_size: size_max.map_err(|error| anyhow::anyhow!("{SIZE_VARIABLE}: {error}"))?,
+        // The tasks are the user's own, whatever their namespace.
+        trusted_namespaces: Some(vec!["*".to_owned()]),
         dev: Some(true),
         data: Some(dir.to_owned()),
-        listen: Some("127.0.0.1:0".to_owned()),
+        listen: Some(LISTEN.to_owned()),
         name: Some("local".to_owned()),
         // A task whose engine is missing fails with a reason, instead of waiting for a worker.
         kinds: Some(quorate_api::spec::job_kinds().into_iter().map(str::to_owned).collect()),

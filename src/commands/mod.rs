@@ -30,6 +30,7 @@ use quorate_cli::ClientVerb;
 use quorate_cli::commands::admin::worker;
 use quorate_cli::session::executor::block_on;
 use quorate_cli::session::exit::{self, Exit};
+use quorate_cli::session::namespace;
 use quorate_cli::session::options::Global;
 
 use help::{about, complete, demo, usage};
@@ -96,6 +97,12 @@ enum Verb {
     Help(about::HelpArgs),
 }
 
+impl Verb {
+    fn is_daemon(&self) -> bool {
+        matches!(self, Self::Server(_)) || matches!(self, Self::Worker(args) if args.verb.is_none())
+    }
+}
+
 /// Parses the command line and runs the command.
 pub fn main() -> ExitCode {
     complete::answer();
@@ -105,9 +112,7 @@ pub fn main() -> ExitCode {
         // It exits with the task's code, not with one of the CLI's codes.
         return serve::task(args);
     }
-    let is_daemon = matches!(verb, Verb::Server(_))
-        || matches!(&verb, Verb::Worker(args) if args.verb.is_none());
-    if is_daemon && pid_one::is_this_process() {
+    if verb.is_daemon() && pid_one::is_this_process() {
         return pid_one::supervise().unwrap_or_else(|error| exit::report(&error).into());
     }
     let exit = dispatch(&global, verb).unwrap_or_else(|error| exit::report(&error));
@@ -135,6 +140,12 @@ fn without_hidden(mut error: clap::Error) -> clap::Error {
 }
 
 fn dispatch(global: &Global, verb: Verb) -> anyhow::Result<Exit> {
+    if verb.is_daemon() {
+        let hint = "reserve a worker with `quorate worker credential create NAME --namespace NAME`";
+        namespace::refuse_flag(global, hint)?;
+    } else if matches!(verb, Verb::Snapshot(_) | Verb::Recover(_)) {
+        namespace::refuse_flag(global, "omit it; the command covers all namespaces")?;
+    }
     match verb {
         Verb::Client(verb) => verb.run(global),
         // Runs without tokio, to keep it single-threaded and small.
@@ -151,7 +162,7 @@ fn dispatch(global: &Global, verb: Verb) -> anyhow::Result<Exit> {
             None => block_on(serve::worker(global, args)),
         },
         Verb::Demo(args) => block_on(demo::demo(args)),
-        Verb::Run(args) => block_on(local::run(args)),
+        Verb::Run(args) => block_on(local::run(global, args)),
         Verb::Secret(verb) => secret::secret(global, verb),
         Verb::Cluster(verb) => cluster::cluster(global, verb),
         Verb::At(args) => at::at(global, args),

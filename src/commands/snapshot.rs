@@ -146,7 +146,7 @@ async fn save(global: &Global, args: &SaveArgs) -> anyhow::Result<(PathBuf, Back
 ///
 /// Fails if the download fails or the file cannot be written.
 pub(crate) async fn fetch(global: &Global, at: Option<u64>, file: &Path) -> anyhow::Result<()> {
-    let client = connect::client(global).await?;
+    let client = connect::cluster_client(global).await?;
     let failed = || format!("could not write {}", file.display());
     let mut pieces = Box::pin(client.backup(at).await?);
     // An existing file would keep its mode, and others may have it open.

@@ -195,7 +195,7 @@ fn copy(from: &Path, to: &Path) -> io::Result<u64> {
 
 /// Returns the URLs of all cluster members.
 async fn members(global: &Global) -> anyhow::Result<Vec<String>> {
-    let members = connect::client(global).await?.members().await?;
+    let members = connect::cluster_client(global).await?.members().await?;
     let mut urls = Vec::new();
     for member in members {
         urls.push(connect::url(&connect::member(global, &member.address).await?));

@@ -31,6 +31,7 @@ mod ldap;
 mod limits;
 mod monitoring;
 mod names;
+mod namespaces;
 mod old_kernel;
 mod on_call;
 mod operating;

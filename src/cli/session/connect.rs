@@ -6,14 +6,14 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use axum::http::Method;
 use quorate_api::client::{self, Client, TlsFailure};
-use quorate_model::RunId;
+use quorate_model::{Namespace, RunId};
 use quorate_runtime::logging;
 
 use super::context::{Cluster, Contexts};
 use super::exit::{Exit, Failure, HTTPS_REQUIRED};
 use super::options::Global;
 use super::trust::Ca;
-use super::{last_run, text_file};
+use super::{last_run, namespace, text_file};
 
 /// The default server address.
 pub(crate) const ADDRESS_DEFAULT: &str = "http://127.0.0.1:8780";
@@ -34,16 +34,27 @@ const CONNECT_MAX: Duration = Duration::from_secs(3);
 /// How long a member has to say whether it requires HTTPS.
 const ASK_MAX: Duration = Duration::from_secs(1);
 
-/// Returns a client for the selected cluster.
+/// Returns a client for the selected cluster and namespace.
+///
+/// # Errors
+///
+/// As [`cluster_client`], or if the namespace is invalid or the cluster does not have it.
+pub async fn client(global: &Global) -> anyhow::Result<Client> {
+    let client = namespace::select(global, cluster_client(global).await?)?;
+    namespace::enter(&client).await?;
+    Ok(client)
+}
+
+/// Returns a client for commands that concern the whole cluster, whatever namespace is selected.
 ///
 /// # Errors
 ///
 /// If an address is invalid, or no server is listening. Later calls retry, but a missing server
 /// is reported immediately.
-pub async fn client(global: &Global) -> anyhow::Result<Client> {
+pub async fn cluster_client(global: &Global) -> anyhow::Result<Client> {
     let client =
         client_for(global, addresses(global)?)?.with_deadline(global.timeout.unwrap_or(CALL_MAX));
-    let client = client.with_stale(global.stale);
+    let client = client.with_stale(global.stale).with_namespace(Namespace::DEFAULT);
     let mut reason = String::new();
     for address in client.addresses() {
         match probe(address).await {

@@ -39,6 +39,8 @@ pub struct Cluster {
     pub ca_cert: Option<String>,
     /// The fingerprints of the cluster's CA, as for `--ca-fingerprint`.
     pub ca_fingerprint: Option<String>,
+    /// The namespace to work in.
+    pub namespace: Option<String>,
 }
 
 /// The cached output of the credential command. It runs only once, because it may prompt the user.
@@ -154,13 +156,15 @@ impl Contexts {
         let quoted = |text: &String| serde_json::Value::from(text.as_str()).to_string();
         let context = self.context.iter().map(|name| format!("context = {}\n", quoted(name)));
         let clusters = self.contexts.iter().map(|(name, cluster)| {
-            let Cluster { address, token, credential_command, ca_cert, ca_fingerprint } = cluster;
+            let Cluster { address, token, credential_command, ca_cert, ca_fingerprint, namespace } =
+                cluster;
             let address: Vec<String> = address.iter().map(quoted).collect();
             let optional = [
                 ("token", token),
                 ("credential_command", credential_command),
                 ("ca_cert", ca_cert),
                 ("ca_fingerprint", ca_fingerprint),
+                ("namespace", namespace),
             ];
             let line = |(key, value): (&str, &Option<String>)| {
                 Some(format!("{key} = {}\n", quoted(value.as_ref()?)))
@@ -184,6 +188,7 @@ mod tests {
             credential_command: Some("pass show 'a \"b\"'".to_owned()),
             ca_cert: Some("/etc/a b/ca.pem".to_owned()),
             ca_fingerprint: Some("sha256:00".to_owned()),
+            namespace: Some("销售".to_owned()),
         };
         let names = ["prod", "a \"b\" \\ c.d", "größer"];
         let contexts = names.map(|name| (name.to_owned(), cluster("http://n:1"))).into();

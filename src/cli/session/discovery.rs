@@ -255,8 +255,8 @@ impl Found {
         }
         let mut workflow = String::new();
         let mut is_wanted = |name: &str| {
-            name.clone_into(&mut workflow);
-            names.iter().any(|doomed| doomed == name)
+            let found = names.iter().find(|doomed| doomed.rsplit("::").next() == Some(name));
+            found.map(|doomed| workflow.clone_from(doomed)).is_some()
         };
         let file = self.unrelated.iter().chain(&self.excluded).find_map(|path| {
             if path.is_dir() {

@@ -17,7 +17,7 @@ use crate::render::stdio::eprint_text;
 const STDIN: &str = "-";
 
 /// File extensions of workflow files.
-const ENDINGS: [&str; 3] = ["yaml", "yml", "json"];
+pub(super) const ENDINGS: [&str; 3] = ["yaml", "yml", "json"];
 
 /// How much of a file is read. The largest workflow takes twice its size in UTF-16.
 const READ_BYTES_MAX: usize = 2 * DOCUMENT_BYTES_MAX + 2;
@@ -64,6 +64,11 @@ pub fn read(file: &str) -> anyhow::Result<Document> {
     }
     let read = File::open(file).and_then(|opened| Document::read(file, opened));
     read.with_context(|| format!("could not read {file}"))
+}
+
+/// Opens a file whose path may not be UTF-8.
+pub(super) fn open(path: &Path) -> anyhow::Result<File> {
+    File::open(path).with_context(|| format!("could not read {}", path.display()))
 }
 
 impl Document {

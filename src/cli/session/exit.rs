@@ -159,7 +159,8 @@ fn render(error: &anyhow::Error) -> String {
         Some(failure) => failure.hint.clone(),
         None => from_client.and_then(hint),
     };
-    let hint = hint.filter(|hint| !text.contains(hint)).map(|hint| format!("hint: {hint}"));
+    let hint = hint.filter(|hint| !text.contains(hint)).map(super::namespace::in_hint);
+    let hint = hint.map(|hint| format!("hint: {hint}"));
     // A server's message may quote any user. Local errors, such as a parser's, may have several lines.
     let is_remote = error.chain().any(|cause| cause.is::<client::Error>());
     let shown = std::iter::once(text).chain(details).chain(hint).map(|part| {
@@ -245,6 +246,7 @@ fn hint(error: &client::Error) -> Option<String> {
                  this on a node: `quorate --token @DATA/admin.token token create NAME --role \
                  operator`"
             }
+            "no-such-namespace" => "list your namespaces with `quorate namespace ls`",
             "no-such-token" => "list tokens with `quorate token ls`",
             "no-such-user" => "an admin can list users with `quorate user ls`",
             "no-such-session" => "list sessions with `quorate session ls`",

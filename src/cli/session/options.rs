@@ -18,6 +18,9 @@ pub struct Global {
     /// Context to use, as saved by `quorate login` or `quorate config set` [env: QUORATE_CONTEXT]
     #[arg(long, global = true, value_name = "NAME", conflicts_with = "address")]
     pub context: Option<String>,
+    /// Namespace to work in, or '*' to list all [env: QUORATE_NAMESPACE]
+    #[arg(long, global = true, value_name = "NAME", value_delimiter = ',')]
+    pub namespace: Vec<String>,
     /// Read from the contacted node's own state, which may be out of date
     #[arg(long, global = true)]
     pub stale: bool,

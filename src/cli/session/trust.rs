@@ -101,6 +101,11 @@ pub(crate) fn pin(
     let is_plain = nodes.iter().all(|node| node.starts_with("http://"));
     let mut asked = Global { address: nodes.clone(), context: None, ..global.clone() };
     let mut cluster = Cluster::at(nodes);
+    // A new token must not move the user's commands to `default`.
+    cluster.namespace = match super::namespace::flag(global)? {
+        Some(namespace) => (!namespace.is_default()).then(|| namespace.to_string()),
+        None => before.namespace.clone(),
+    };
     match Ca::selected(global, if is_same { before } else { &cluster })? {
         Some(Ca::File(file)) if !is_plain => {
             // The context is used from other directories.

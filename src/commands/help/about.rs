@@ -49,7 +49,7 @@ pub(crate) async fn version(global: &Global, args: VersionArgs) -> anyhow::Resul
     let (client, mut out) = (env!("CARGO_PKG_VERSION"), stdout());
     let commit = Some(COMMIT).filter(|commit| !commit.is_empty());
     let server = match args.server {
-        true => Some(connect::client(global).await?.version().await?),
+        true => Some(connect::cluster_client(global).await?.version().await?),
         false => None,
     };
     if args.output.is_human_readable() {

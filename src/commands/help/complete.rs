@@ -8,10 +8,10 @@ use anyhow::Context as _;
 use clap_complete::env::Shells;
 use clap_complete::{ArgValueCompleter, CompleteEnv, CompletionCandidate, PathCompleter};
 use quorate_api::client::{Client, Error, RunQuery};
-use quorate_cli::session::connect;
 use quorate_cli::session::context::Contexts;
 use quorate_cli::session::exit::Exit;
 use quorate_cli::session::options::Global;
+use quorate_cli::session::{connect, namespace};
 use tokio::runtime::Builder;
 
 use super::usage;
@@ -67,6 +67,7 @@ fn with_names(command: clap::Command) -> clap::Command {
             "what" => ArgValueCompleter::new(things),
             "workflow" if is_graph => ArgValueCompleter::new(drawn),
             "workflow" | "workflows" => ArgValueCompleter::new(workflows_and_files),
+            "namespace" | "owner" => ArgValueCompleter::new(namespaces),
             "worker" => ArgValueCompleter::new(workers),
             "schedule" => ArgValueCompleter::new(schedules),
             "cluster" | "context" => ArgValueCompleter::new(clusters),
@@ -121,6 +122,15 @@ fn workers(typed: &OsStr) -> Vec<CompletionCandidate> {
     offer(typed, "", query_cluster(worker_names))
 }
 
+fn namespaces(typed: &OsStr) -> Vec<CompletionCandidate> {
+    offer(typed, "", query_cluster(namespace_names))
+}
+
+async fn namespace_names(client: Client) -> Result<Names, Error> {
+    let all = client.namespaces().await?.into_iter();
+    Ok(all.map(|one| (one.name.to_string(), one.description)).collect())
+}
+
 fn schedules(typed: &OsStr) -> Vec<CompletionCandidate> {
     offer(typed, "", query_cluster(timetable))
 }
@@ -156,7 +166,11 @@ async fn tasks_of_run(client: Client) -> Result<Names, Error> {
 
 async fn names(client: Client) -> Result<Names, Error> {
     let page = client.workflows(None, quorate_api::page::PAGE_LIMIT_MAX).await?;
-    Ok(page.items.into_iter().map(|one| (one.name.to_string(), one.description)).collect())
+    Ok(page
+        .items
+        .into_iter()
+        .map(|one| (client.namespace().relative(&one.name).to_string(), one.description))
+        .collect())
 }
 
 async fn worker_names(client: Client) -> Result<Names, Error> {
@@ -175,7 +189,8 @@ fn query_cluster<F: Future<Output = Result<Names, Error>>>(question: fn(Client) 
         let token = std::env::var("QUORATE_TOKEN").ok().filter(|token| !token.is_empty());
         let global = Global { token, ..Global::default() };
         let client = connect::client_for(&global, connect::addresses(&global).ok()?).ok()?;
-        let client = client.with_deadline(PATIENCE).with_stale(true);
+        let client =
+            namespace::select(&global, client).ok()?.with_deadline(PATIENCE).with_stale(true);
         Builder::new_current_thread().enable_all().build().ok()?.block_on(question(client)).ok()
     };
     answer().unwrap_or_default()

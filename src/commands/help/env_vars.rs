@@ -5,9 +5,10 @@ use quorate_cli::render::manual::push_wrapped;
 use crate::daemon::config::{SETTINGS, Setting};
 
 /// Variables that the CLI reads.
-pub(crate) const CLIENT: [(&str, &str); 11] = [
+pub(crate) const CLIENT: [(&str, &str); 12] = [
     ("QUORATE_ADDR", "Server addresses, separated by commas. Same as `--address`."),
     ("QUORATE_CONTEXT", "Context to use. Same as `--context`."),
+    ("QUORATE_NAMESPACE", "Namespace to work in, unless `--namespace` or `--target` is given."),
     ("QUORATE_TOKEN", "API token. Same as `--token`."),
     ("QUORATE_CA_CERT", "File with the CA certificate for HTTPS. Same as `--ca-cert`."),
     ("QUORATE_CA_FINGERPRINT", "Fingerprint of the cluster's CA. Same as `--ca-fingerprint`."),

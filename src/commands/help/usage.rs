@@ -48,7 +48,7 @@ pub(crate) const GROUPS: [(&str, &[&str]); 9] = [
     ),
     (
         "Access commands",
-        &["login", "logout", "whoami", "config", "user", "session", "token", "audit"],
+        &["login", "logout", "whoami", "config", "namespace", "user", "session", "token", "audit"],
     ),
     (
         "Cluster commands",
@@ -71,7 +71,7 @@ pub(crate) const TOPICS: [(&str, &str); 6] = [
 ];
 
 /// Hidden aliases for the spellings that other tools use. They apply at every level.
-const ALIASES: [(&str, &str); 17] = [
+const ALIASES: [(&str, &str); 19] = [
     ("ls", "list"),
     ("rm", "delete"),
     ("rm", "remove"),
@@ -86,6 +86,7 @@ const ALIASES: [(&str, &str); 17] = [
     ("calendar", "calendars"),
     ("channel", "channels"),
     ("connection", "connections"),
+    ("namespace", "namespaces"),
     ("token", "tokens"),
     ("user", "users"),
     ("session", "sessions"),

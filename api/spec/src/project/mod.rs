@@ -8,6 +8,7 @@ mod classify;
 pub(crate) mod connection;
 mod mention;
 pub(crate) mod settings;
+pub(crate) mod target;
 
 use std::{fmt, io};
 
@@ -20,6 +21,7 @@ pub use classify::{FileKind, classify};
 pub(crate) use mention::Mention;
 pub use mention::{MentionedPath, mentioned_paths};
 pub use settings::{Channel, Environment, PROJECT_FILE, Project, read_project};
+pub use target::Target;
 
 use crate::diagnostic::{Code, Diagnostic, Severity, Span};
 use crate::document::Node;

@@ -6,9 +6,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use quorate_expression::DaySet;
 use quorate_model::workflow::POOL_SLOTS_MAX;
 use quorate_model::{
-    AlertKind, CHANNELS_MAX, Calendar, DurationMs, Name, SETTING_BYTES_MAX, SETTINGS_MAX, Shift,
+    AlertKind, CHANNELS_MAX, Calendar, DurationMs, Name, Namespace, SETTING_BYTES_MAX,
+    SETTINGS_MAX, Shift,
 };
 
+use super::target::{self, Target};
 use crate::diagnostic::{Code, Diagnostic, Severity, Span};
 use crate::document::{Node, Value};
 use crate::report::Path;
@@ -48,6 +50,13 @@ pub(crate) static PROJECT: Schema = Schema {
         }
     },
     keys: keys! {
+        /// The namespace of the project's workflows and settings, if no target is selected.
+        "namespace": {"type": "string", "examples": ["sales"]},
+        /// Deployments by name, such as dev and prod. `--target NAME` selects one.
+        "targets": {
+            "type": "object", "maxProperties": 100,
+            "additionalProperties": {"$ref": "#/$defs/target"},
+        },
         /// Pools by name. A number sets `slots`.
         "pools": {
             "type": "object", "maxProperties": 10000,
@@ -168,6 +177,10 @@ pub(crate) static CHANNEL: Schema = Schema {
 /// A valid project file.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Project {
+    /// The namespace to use if no target is selected.
+    pub namespace: Option<Namespace>,
+    /// The deployments, by name.
+    pub targets: BTreeMap<Name, Target>,
     /// The number of slots of each pool.
     pub pools: BTreeMap<Name, u32>,
     /// Calendars for schedules.
@@ -234,6 +247,8 @@ pub(crate) fn read<'n>(reader: &mut Reader<'n>, root: &'n Node<'n>) -> Option<Pr
     let path = Path::Root;
     let fields = reader.fields(root, &path, &PROJECT)?;
     Some(Project {
+        namespace: target::namespace(reader, &fields),
+        targets: fields.get("targets").map(|it| target::targets(reader, it)).unwrap_or_default(),
         pools: named(reader, fields.get("pools"), SETTINGS_MAX, name::any, pool),
         calendars: named(reader, fields.get("calendars"), SETTINGS_MAX, name::any, calendar),
         variables: named(reader, fields.get("variables"), SETTINGS_MAX, name::param, variable),
@@ -261,7 +276,7 @@ fn is_null(node: &Node<'_>) -> bool {
 }
 
 /// Reads a mapping of names to settings of one kind.
-fn named<'n, T>(
+pub(super) fn named<'n, T>(
     reader: &mut Reader<'n>,
     item: Option<Item<'n, '_>>,
     max: usize,
@@ -324,7 +339,10 @@ fn days<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> Vec<String> {
     days
 }
 
-fn variable<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> Option<serde_json::Value> {
+pub(super) fn variable<'n>(
+    reader: &mut Reader<'n>,
+    item: Item<'n, '_>,
+) -> Option<serde_json::Value> {
     let (label, place) = (item.path.label(), item.key.map_or(item.node.place, |key| key.place));
     if is_null(item.node) {
         let message = format!("variable `{label}` has no value");

@@ -43,6 +43,7 @@ static WORKFLOW: &[&Schema] = &[
 
 pub(super) static PROJECT: &[&Schema] = &[
     &settings::PROJECT,
+    &crate::project::target::TARGET,
     &settings::POOL,
     &settings::CALENDAR,
     &settings::ENVIRONMENT,

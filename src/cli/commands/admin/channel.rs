@@ -14,6 +14,7 @@ use crate::render::rows::age;
 use crate::render::stdio::{eprint_line, stdout};
 use crate::session::connect::{self, now_ms};
 use crate::session::exit::Exit;
+use crate::session::namespace;
 use crate::session::options::{Global, key_value};
 
 /// Subcommands of `quorate channel`.
@@ -90,6 +91,7 @@ pub(crate) async fn channel(global: &Global, verb: ChannelVerb) -> anyhow::Resul
             let options = options.into_iter().collect();
             let set = client.put_channel(&name, &kind, &options, when.as_ref(), every.as_deref());
             print_id(&mut out, &output, "channel", &name, &set.await?)?;
+            let name = namespace::qualified(&client, &name);
             eprint_line(format_args!("to test it, run: quorate channel test {name}"));
         }
         ChannelVerb::Get(GetArgs { name, output }) => {

@@ -100,7 +100,7 @@ pub fn cluster(global: &Global, verb: ClusterVerb) -> anyhow::Result<Exit> {
 }
 
 async fn run(global: &Global, verb: ClusterVerb) -> anyhow::Result<Exit> {
-    let client = connect::client(global).await?;
+    let client = connect::cluster_client(global).await?;
     let mut out = stdout();
     match verb {
         ClusterVerb::Status(args) => {

@@ -19,7 +19,7 @@ pub enum ConfigVerb {
     /// List contexts
     #[command(visible_alias = "ls", aliases = ["list", "get-contexts"])]
     Contexts(OutputArgs),
-    /// Create or replace a context; also saves --token, --ca-cert and --ca-fingerprint
+    /// Create or replace a context; also saves --token, --namespace and the CA flags
     Set(SetArgs),
     /// Set the current context
     #[command(alias = "use-context")]
@@ -101,6 +101,7 @@ fn rows(contexts: &Contexts) -> Vec<Row> {
         name: name.clone(),
         in_use: contexts.context.as_ref() == Some(name),
         address: cluster.address.clone(),
+        namespace: cluster.namespace.clone(),
     };
     contexts.contexts.iter().map(row).collect()
 }
@@ -111,11 +112,13 @@ struct Row {
     name: String,
     in_use: bool,
     address: Vec<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    namespace: Option<String>,
 }
 
 impl Item for Row {
     const KIND: &'static str = "context";
-    const HEADINGS: &'static [&'static str] = &["CONTEXT", "CURRENT", "ADDRESSES"];
+    const HEADINGS: &'static [&'static str] = &["CONTEXT", "CURRENT", "ADDRESSES", "NAMESPACE"];
     const WIDE: usize = 0;
 
     fn id(&self) -> String {
@@ -124,6 +127,11 @@ impl Item for Row {
 
     fn cells(&self, _: u64) -> Vec<Cell> {
         let in_use = if self.in_use { "yes" } else { "" };
-        vec![self.id().into(), in_use.into(), self.address.join(",").into()]
+        vec![
+            self.id().into(),
+            in_use.into(),
+            self.address.join(",").into(),
+            Cell::maybe(self.namespace.as_ref()),
+        ]
     }
 }

@@ -74,7 +74,7 @@ struct Health {
 ///
 /// Fails if any member is unhealthy or the cluster is unreachable.
 pub(crate) async fn health(global: &Global, args: &HealthArgs) -> anyhow::Result<Exit> {
-    let (client, output) = (connect::client(global).await?, &args.output);
+    let (client, output) = (connect::cluster_client(global).await?, &args.output);
     let (mut found, copies) = match args.wait {
         Some(Span(limit)) => wait(global, &client, Duration::from_millis(limit.0)).await?,
         None => {
@@ -237,7 +237,7 @@ fn node_problem(view: &ClusterView, committed: u64) -> Option<String> {
 ///
 /// Fails if the cluster is unreachable.
 pub(crate) async fn debug(global: &Global) -> anyhow::Result<Exit> {
-    let members = connect::client(global).await?.members().await?;
+    let members = connect::cluster_client(global).await?.members().await?;
     let mut nodes = Vec::new();
     for member in members {
         let client = node(global, &member).await?;

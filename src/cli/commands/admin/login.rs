@@ -2,6 +2,7 @@
 
 use quorate_api::client::{Client, Error};
 use quorate_api::request::{CreateSessionRequest, Password};
+use quorate_api::view::CallerView;
 
 use super::{login_oidc, secret};
 use crate::render::stdio::eprint_line;
@@ -64,7 +65,7 @@ pub(crate) async fn login(global: &Global, args: LoginArgs) -> anyhow::Result<Ex
     }
     let (asked, cluster) = trust::pin(global, &before, nodes)?;
     // Probe before prompting: the cluster may be unreachable or may not require a token.
-    let client = connect::client(&asked).await?;
+    let client = connect::cluster_client(&asked).await?;
     let token = match client.me().await {
         Ok(_) => {
             eprint_line(format_args!("{name} does not require a token"));
@@ -80,8 +81,8 @@ pub(crate) async fn login(global: &Global, args: LoginArgs) -> anyhow::Result<Ex
                 (None, false) => prompt_token(&client, &name).await?,
             });
             let asked = Global { token: token.clone(), ..asked };
-            let me = connect::client(&asked).await?.me().await?;
-            eprint_line(format_args!("logged in to {name} as {} with role {}", me.name, me.role));
+            let me = connect::cluster_client(&asked).await?.me().await?;
+            report_role(&name, &me, cluster.namespace.as_deref());
             token
         }
         Err(error) => return Err(error.into()),
@@ -95,6 +96,19 @@ pub(crate) async fn login(global: &Global, args: LoginArgs) -> anyhow::Result<Ex
         ));
     }
     Ok(Exit::Done)
+}
+
+fn report_role(context: &str, me: &CallerView, namespace: Option<&str>) {
+    let start = format!("logged in to {context} as {}", me.name);
+    let within = namespace.map(|name| format!(" in namespace {name}")).unwrap_or_default();
+    let namespace = namespace.unwrap_or("default");
+    match me.role_in(namespace) {
+        Some(role) => eprint_line(format_args!("{start} with role {role}{within}")),
+        None => eprint_line(format_args!(
+            "{start} without a role in namespace {namespace}; find yours with `quorate namespace \
+             ls`, and select it with `quorate namespace use NAME`"
+        )),
+    }
 }
 
 /// Starts a session of a local user, and returns its token.

@@ -9,6 +9,7 @@ pub(crate) mod connection;
 pub(crate) mod health;
 pub(crate) mod login;
 mod login_oidc;
+pub(crate) mod namespace;
 pub(crate) mod pool;
 pub mod raft_log;
 pub mod secret;

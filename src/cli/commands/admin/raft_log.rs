@@ -49,7 +49,7 @@ pub fn entry(text: &str) -> Result<u64, String> {
 ///
 /// Fails if the node no longer retains the entries or stdout cannot be written.
 pub(crate) async fn log(global: &Global, args: LogArgs) -> anyhow::Result<Exit> {
-    let client = connect::client(global).await?;
+    let client = connect::cluster_client(global).await?;
     let LogArgs { mut from, limit, follow, mut output } = args;
     loop {
         let page = client.entries(from, limit).await?;

@@ -63,6 +63,8 @@ pub struct SetArgs {
 
 /// Rejects an invalid name without quoting it or sending it to the server: it may be the value.
 fn check_name(name: &str) -> Result<(), Failure> {
+    let full = quorate_model::Name::parse_full(name);
+    let name = full.as_ref().map_or(name, |full| full.local_str());
     let is_variable = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_')
         && !name.starts_with(|first: char| first.is_ascii_digit());
     if is_variable && name.parse::<quorate_model::Name>().is_ok() {
@@ -84,6 +86,8 @@ pub fn secret(global: &Global, verb: SecretVerb) -> anyhow::Result<Exit> {
             check_name(&args.name)?;
             // Prompt before connecting, so that no timeout runs while the user types.
             let (name, command) = (&args.name, format!("secret set {}", args.name));
+            let flags = global.namespace.iter().map(|one| format!(" --namespace {one}"));
+            let command = command + &flags.collect::<String>();
             let value = prompt_secret(&format!("value for {name}"), &command)?;
             block_on(async {
                 let client = connect::client(global).await?;
@@ -103,7 +107,7 @@ pub fn secret(global: &Global, verb: SecretVerb) -> anyhow::Result<Exit> {
             block_on(async { setting::rm::<Secret>(&connect::client(global).await?, &args).await })
         }
         SecretVerb::Rotate { force, output } => block_on(async {
-            let client = connect::client(global).await?;
+            let client = connect::cluster_client(global).await?;
             let key = if force {
                 client.force_secret_key_rotation().await?
             } else {
@@ -158,7 +162,7 @@ struct NodeKey {
 
 /// Asks every node, because each knows only its own keys.
 async fn keys(global: &Global, output: OutputArgs) -> anyhow::Result<Exit> {
-    let client = connect::client(global).await?;
+    let client = connect::cluster_client(global).await?;
     let (mut found, mut lists) = (Vec::new(), Vec::new());
     for member in client.members().await? {
         let node = connect::member(global, &member.address).await?;

@@ -6,7 +6,7 @@ use quorate_api::client::{Client, Error};
 use quorate_api::page::Page;
 use quorate_api::view::{CallerView, SessionView};
 
-use super::user::{groups_cell, scope_cells};
+use super::user::{groups_cell, role_cell, scope_cells};
 use crate::render::local_time;
 use crate::render::output::{Cell, Item, OutputArgs, print_done, print_list, print_one};
 use crate::render::rows::age;
@@ -53,7 +53,7 @@ pub struct LogoutArgs {
 ///
 /// Fails if a session does not exist or belongs to another user.
 pub(crate) async fn session(global: &Global, verb: SessionVerb) -> anyhow::Result<Exit> {
-    let client = connect::client(global).await?;
+    let client = connect::cluster_client(global).await?;
     let mut out = stdout();
     match verb {
         SessionVerb::Ls(output) => {
@@ -94,7 +94,7 @@ async fn sessions_of(client: &Client, who: &str) -> anyhow::Result<Vec<String>> 
 ///
 /// Fails if the cluster is unreachable or rejects the token.
 pub(crate) async fn whoami(global: &Global, output: OutputArgs) -> anyhow::Result<Exit> {
-    let me = connect::client(global).await?.me().await?;
+    let me = connect::cluster_client(global).await?.me().await?;
     let mut out = stdout();
     print_one(&mut out, &output, &me, now_ms())?;
     out.flush()?;
@@ -120,7 +120,7 @@ pub(crate) async fn logout(global: &Global, args: LogoutArgs) -> anyhow::Result<
         eprint_line(format_args!("context {name} has no saved token"));
         return Ok(Exit::Done);
     }
-    let client = connect::client(&asked).await?;
+    let client = connect::cluster_client(&asked).await?;
     match client.me().await {
         Ok(CallerView { session: Some(id), .. }) => client.revoke_session(&id).await?,
         Ok(CallerView { name, .. }) if name.is_empty() => {}
@@ -149,7 +149,7 @@ impl Item for SessionView {
         vec![
             self.id().into(),
             self.who.clone().into(),
-            self.role.text().into(),
+            role_cell((!self.no_role).then_some(self.role)),
             self.from.clone().into(),
             age(self.created_at, now_ms),
             local_time::show(self.expires_at).into(),
@@ -160,7 +160,7 @@ impl Item for SessionView {
 impl Item for CallerView {
     const KIND: &'static str = "caller";
     const HEADINGS: &'static [&'static str] =
-        &["WHO", "ROLE", "WORKFLOWS", "READS", "GROUPS", "SESSION"];
+        &["WHO", "ROLE", "WORKFLOWS", "READS", "GROUPS", "SESSION", "NAMESPACES"];
     const WIDE: usize = 0;
 
     fn id(&self) -> String {
@@ -169,13 +169,15 @@ impl Item for CallerView {
 
     fn cells(&self, _now_ms: u64) -> Vec<Cell> {
         let [writes, reads] = scope_cells(&self.workflows, &self.readable);
+        let roles = self.namespaces.iter().map(|(name, role)| format!("{name}={role}"));
         vec![
             if self.name.is_empty() { "anonymous".into() } else { self.id().into() },
-            self.role.text().into(),
+            role_cell((!self.no_role).then_some(self.role)),
             writes,
             reads,
             groups_cell(&self.groups),
             Cell::maybe(self.session.as_ref()),
+            groups_cell(&roles.collect::<Vec<_>>()),
         ]
     }
 }

@@ -13,6 +13,7 @@ use crate::render::rows::age;
 use crate::render::stdio::stdout;
 use crate::session::connect::{self, now_ms};
 use crate::session::exit::Exit;
+use crate::session::namespace;
 use crate::session::options::Global;
 
 /// Subcommands of `quorate token`.
@@ -34,7 +35,9 @@ pub enum TokenVerb {
                         viewer    read everything except tokens and the audit trail\n  \
                         operator  start, stop and manage runs; drain workers; resize pools\n  \
                         author    edit workflows, variables and secrets (can run any code)\n  \
-                        admin     manage tokens and the cluster")]
+                        admin     manage tokens and the cluster\n\n\
+                        The role applies only in the selected namespace. A cluster admin can select \
+                        several, as in --namespace a,b.")]
 pub struct CreateArgs {
     /// Token name, shown in lists and in the audit trail
     name: Name,
@@ -75,7 +78,14 @@ pub(crate) async fn token(global: &Global, verb: TokenVerb) -> anyhow::Result<Ex
     match verb {
         TokenVerb::Create(CreateArgs { name, role, workflows, readable, expires, output }) => {
             let request = CreateTokenRequest { name, role, workflows, expires_in: expires };
-            let made = client.await?.create_limited_token(&request, &readable).await?;
+            let made = match &namespace::listed(global)?[..] {
+                [] | [_] => client.await?.create_limited_token(&request, &readable).await?,
+                several => {
+                    let client = connect::cluster_client(global).await?;
+                    let namespaces = several.iter().cloned().collect();
+                    client.create_token_in(&request, &readable, &namespaces).await?
+                }
+            };
             print_id(&mut out, &output, "token", &made.token, &made)?;
         }
         TokenVerb::Ls(output) => {
@@ -104,7 +114,7 @@ pub(super) fn patterns(list: &[WorkflowPattern]) -> Cell {
 impl Item for TokenView {
     const KIND: &'static str = "token";
     const HEADINGS: &'static [&'static str] =
-        &["TOKEN", "ROLE", "WORKFLOWS", "USED", "CREATED", "EXPIRES", "READS"];
+        &["TOKEN", "ROLE", "WORKFLOWS", "USED", "CREATED", "EXPIRES", "READS", "NAMESPACES"];
     const WIDE: usize = 0;
 
     fn id(&self) -> String {
@@ -117,6 +127,7 @@ impl Item for TokenView {
         if !readable.is_empty() {
             readable.extend(workflows.iter().filter(|one| !self.readable.contains(one)).cloned());
         }
+        let namespaces: Vec<_> = self.namespaces.iter().map(ToString::to_string).collect();
         let expires_at = self.expires_at.map(local_time::show);
         let expires = if self.expired { Cell::from("expired") } else { Cell::maybe(expires_at) };
         vec![
@@ -127,6 +138,7 @@ impl Item for TokenView {
             age(self.created_at, now_ms),
             expires,
             patterns(&readable),
+            super::user::groups_cell(&namespaces),
         ]
     }
 }

@@ -6,7 +6,7 @@ use quorate_api::client::Client;
 use quorate_api::page::Page;
 use quorate_api::request::{CreateUserRequest, Password, SetPasswordRequest, UpdateUserRequest};
 use quorate_api::view::UserView;
-use quorate_model::{Name, Role, WorkflowPattern};
+use quorate_model::{Name, Namespace, Role, WorkflowPattern};
 
 use super::secret::prompt_secret;
 use crate::render::output::{Cell, Item, OutputArgs, print_done, print_list};
@@ -14,6 +14,7 @@ use crate::render::rows::age;
 use crate::render::stdio::{eprint_line, stdout};
 use crate::session::connect::{self, now_ms};
 use crate::session::exit::{Exit, Failure};
+use crate::session::namespace;
 use crate::session::options::Global;
 
 /// Subcommands of `quorate user`.
@@ -50,9 +51,9 @@ pub(crate) struct ScopeArgs {
 pub struct CreateArgs {
     /// User name, shown as user:NAME in the audit trail
     name: Name,
-    /// Role: viewer, operator, author or admin
-    #[arg(long)]
-    role: Role,
+    /// Role in the selected namespace: viewer, operator, author, admin or none
+    #[arg(long, value_parser = role_or_none)]
+    role: RoleOrNone,
     #[command(flatten)]
     scope: ScopeArgs,
     #[command(flatten)]
@@ -65,9 +66,9 @@ pub struct CreateArgs {
 pub struct SetArgs {
     /// User name
     name: String,
-    /// Role: viewer, operator, author or admin
-    #[arg(long)]
-    role: Option<Role>,
+    /// Role in the default namespace: viewer, operator, author, admin or none
+    #[arg(long, value_parser = role_or_none)]
+    role: Option<RoleOrNone>,
     #[command(flatten)]
     scope: ScopeArgs,
     /// Remove the current restrictions to workflows
@@ -110,15 +111,13 @@ pub struct RmArgs {
 /// Fails if the user does not exist or already exists, the password is too short, or the caller
 /// lacks permission.
 pub(crate) async fn user(global: &Global, verb: UserVerb) -> anyhow::Result<Exit> {
-    let client = connect::client(global).await?;
+    let client = connect::cluster_client(global).await?;
     let mut out = stdout();
     match verb {
-        UserVerb::Create(CreateArgs { name, role, scope, output }) => {
-            let password =
-                new_password(name.as_str(), &format!("user create {name} --role {role}"))?;
-            let ScopeArgs { workflows, readable, groups } = scope;
-            let request = CreateUserRequest { name, password, role, workflows, readable, groups };
-            print_done(&mut out, &output, "user", &client.create_user(&request).await?.name)?;
+        UserVerb::Create(args) => {
+            let (name, output) = (args.name.clone(), args.output.clone());
+            create(global, &client, args).await?;
+            print_done(&mut out, &output, "user", &name)?;
         }
         UserVerb::Ls(output) => {
             let page = Page::whole(client.users().await?);
@@ -126,13 +125,14 @@ pub(crate) async fn user(global: &Global, verb: UserVerb) -> anyhow::Result<Exit
         }
         UserVerb::Set(args) => {
             let (name, output) = (args.name.clone(), args.output.clone());
-            client.update_user(&name, &changes(args)?).await?;
+            set(global, &client, args).await?;
             print_done(&mut out, &output, "user", &name)?;
         }
         UserVerb::Passwd(PasswdArgs { name, output }) => {
             print_done(&mut out, &output, "user", &passwd(&client, name).await?)?;
         }
         UserVerb::Rm(RmArgs { names, output }) => {
+            namespace::refuse_flag(global, "remove a member with `quorate namespace member rm`")?;
             for name in names {
                 client.delete_user(&name).await?;
                 print_done(&mut out, &output, "user", &name)?;
@@ -143,17 +143,86 @@ pub(crate) async fn user(global: &Global, verb: UserVerb) -> anyhow::Result<Exit
     Ok(Exit::Done)
 }
 
+/// The value of `--role`.
+#[derive(Clone, Copy, Debug)]
+struct RoleOrNone(Option<Role>);
+
+fn role_or_none(text: &str) -> Result<RoleOrNone, <Role as std::str::FromStr>::Err> {
+    (text != "none").then(|| text.parse()).transpose().map(RoleOrNone)
+}
+
+pub(super) fn role_cell(role: Option<Role>) -> Cell {
+    role.map_or("none", Role::text).into()
+}
+
+/// Creates a user who has the role in the selected namespaces, and no role elsewhere.
+async fn create(global: &Global, client: &Client, args: CreateArgs) -> anyhow::Result<()> {
+    let CreateArgs { name, role: RoleOrNone(role), scope, .. } = args;
+    let ScopeArgs { workflows, readable, groups } = scope;
+    let (default, teams): (Vec<_>, Vec<_>) =
+        namespace::listed(global)?.into_iter().partition(Namespace::is_default);
+    let has_patterns = !workflows.is_empty() || !readable.is_empty();
+    if has_patterns && !teams.is_empty() {
+        let message = "--workflow and --read limit a user only in the default namespace";
+        return Err(Failure::new(Exit::Usage, message).hint("omit them").into());
+    }
+    for team in &teams {
+        namespace::enter(&client.clone().with_namespace(team.clone())).await?;
+    }
+    let mut command = format!("user create {name} --role {}", role.map_or("none", Role::text));
+    command.extend(global.namespace.iter().map(|one| format!(" --namespace {one}")));
+    let password = new_password(name.as_str(), &command)?;
+    let own = role.filter(|_| teams.is_empty() || !default.is_empty());
+    let request = CreateUserRequest {
+        name,
+        password,
+        role: own.unwrap_or(Role::Viewer),
+        workflows,
+        readable,
+        groups,
+    };
+    let user = match own {
+        Some(_) => client.create_user(&request).await?,
+        None => client.create_user_without_role(&request).await?,
+    };
+    let Some(role) = role else { return Ok(()) };
+    for team in &teams {
+        client.set_namespace_member(team, &format!("user:{}", user.name).parse()?, role).await?;
+    }
+    Ok(())
+}
+
+async fn set(global: &Global, client: &Client, args: SetArgs) -> anyhow::Result<()> {
+    let (name, role) = (args.name.clone(), args.role);
+    if let Some(team) = namespace::listed(global)?.iter().find(|one| !one.is_default()) {
+        let message = format!("`user set` changes the whole account, but {team} is selected");
+        let hint = format!(
+            "use `quorate namespace member set {team} user:{name} --role ROLE`, or pass \
+             --namespace default"
+        );
+        return Err(Failure::new(Exit::Usage, message).hint(hint).into());
+    }
+    let request = changes(args)?;
+    if matches!(role, Some(RoleOrNone(None))) {
+        client.remove_user_role(&name).await?;
+    }
+    if request != UpdateUserRequest::default() {
+        client.update_user(&name, &request).await?;
+    }
+    Ok(())
+}
+
 fn changes(args: SetArgs) -> Result<UpdateUserRequest, Failure> {
     fn given<T>(list: Vec<T>, is_cleared: bool) -> Option<Vec<T>> {
         (is_cleared || !list.is_empty()).then_some(list)
     }
     let request = UpdateUserRequest {
-        role: args.role,
+        role: args.role.and_then(|role| role.0),
         workflows: given(args.scope.workflows, args.all_workflows),
         readable: given(args.scope.readable, args.all_workflows),
         groups: given(args.scope.groups, args.no_groups),
     };
-    if request == UpdateUserRequest::default() {
+    if request == UpdateUserRequest::default() && args.role.is_none() {
         let failure = Failure::new(Exit::Usage, "nothing to change");
         return Err(failure.hint("pass --role, --workflow, --read or --group"));
     }
@@ -227,7 +296,7 @@ impl Item for UserView {
         let [writes, reads] = scope_cells(&self.workflows, &self.readable);
         vec![
             self.id().into(),
-            self.role.text().into(),
+            role_cell((!self.no_role).then_some(self.role)),
             writes,
             reads,
             groups_cell(&self.groups),

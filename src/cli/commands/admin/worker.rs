@@ -71,7 +71,7 @@ pub fn worker(global: &Global, verb: WorkerVerb) -> anyhow::Result<Exit> {
 }
 
 async fn run(global: &Global, verb: WorkerVerb) -> anyhow::Result<Exit> {
-    let client = connect::client(global).await?;
+    let client = connect::cluster_client(global).await?;
     let (by, names) = (user(), WorkerNames::fetch(&client).await);
     let mut out = stdout();
     match verb {

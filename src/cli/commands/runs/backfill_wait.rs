@@ -10,6 +10,7 @@ use quorate_runtime::escape;
 use crate::render::local_time;
 use crate::render::stdio::eprint_line;
 use crate::session::exit::{Exit, Failure};
+use crate::session::namespace;
 use crate::session::options::Global;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -24,6 +25,7 @@ pub(super) async fn wait(global: &Global, client: &Client, id: BackfillId) -> an
 }
 
 async fn follow_all(client: &Client, first: BackfillId) -> anyhow::Result<Exit> {
+    let client = &namespace::owner(client, &client.get_backfill(first).await?.schedule.workflow);
     // A cluster before format 3 links backfills only while they wait.
     let listed = client.backfills().await?.items;
     let (mut exit, mut next) = (Exit::Done, Some(first));

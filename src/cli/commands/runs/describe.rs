@@ -8,7 +8,7 @@ use quorate_api::view::{
     AlertView, ArtifactView, BundleFileView, InterventionView, JobState, ParamView, ParentView,
     RetryOfView, RunView, TaskView, WorkerView, WorkflowView,
 };
-use quorate_model::{AlertRule, BackfillId, BundleId, Name, UNSAVED_VERSION};
+use quorate_model::{AlertRule, BackfillId, BundleId, Name, ScheduleId, UNSAVED_VERSION};
 use serde_json::Value;
 
 use super::submit;
@@ -24,6 +24,7 @@ use crate::render::worker_names::WorkerNames;
 use crate::render::{duration, local_time};
 use crate::session::connect::{self, now_ms};
 use crate::session::exit::{Exit, Failure};
+use crate::session::namespace;
 use crate::session::options::Global;
 
 /// How many project files of a workflow are listed by default.
@@ -65,6 +66,7 @@ pub(crate) async fn describe(global: &Global, mut args: DescribeArgs) -> anyhow:
         (Err(error), _) => return Err(error),
     };
     let run = client.run(id).await?;
+    let client = namespace::owner(&client, &run.workflow);
     let mut out = stdout();
     if !args.output.is_human_readable() {
         print_one(&mut out, &args.output, &run, now_ms())?;
@@ -109,7 +111,9 @@ fn is_no_run(error: &anyhow::Error) -> bool {
 /// Suggests the right command for a resource that `describe` does not support.
 fn elsewhere(what: &str) -> Option<String> {
     if let Some(name) = what.strip_prefix("schedule/") {
-        let workflow = name.split(':').next().unwrap_or(name);
+        let workflow = name
+            .parse::<ScheduleId>()
+            .map_or_else(|_| name.to_owned(), |id| id.workflow.to_string());
         return Some(format!(
             "use `quorate schedule ls {workflow}` or `quorate schedule history {name}`"
         ));

@@ -121,6 +121,9 @@ pub(crate) enum Kind {
     /// Backfills, newest first
     #[value(alias = "backfill")]
     Backfills,
+    /// Namespaces in which you have a role
+    #[value(alias = "namespace")]
+    Namespaces,
     /// API tokens
     #[value(alias = "token")]
     Tokens,
@@ -193,6 +196,7 @@ pub(crate) async fn ls(global: &Global, args: LsArgs) -> anyhow::Result<Exit> {
         Kind::Queue => show(client, &args, async || client.queue(limit).await).await,
         Kind::Schedules => whole(client, &args, async || client.schedules(None).await).await,
         Kind::Backfills => show(client, &args, async || client.backfills().await).await,
+        Kind::Namespaces => whole(client, &args, async || client.namespaces().await).await,
         Kind::Tokens => whole(client, &args, async || client.tokens().await).await,
         Kind::Pools => whole(client, &args, async || client.pools().await).await,
         Kind::Channels => whole(client, &args, async || client.channels().await).await,

@@ -20,7 +20,7 @@ const RUNS_DEFAULT: u32 = 50;
 #[group(conflicts_with_all = ["run", "follow", "tail", "since", "prefix", "attempt", "previous"])]
 pub(super) struct SearchArgs {
     /// Search the logs of this workflow's newest runs
-    #[arg(short = 'W', long, value_name = "NAME", requires = "grep")]
+    #[arg(short = 'W', long, value_name = "NAME", requires = "grep", value_parser = Name::parse_full)]
     pub(super) workflow: Option<Name>,
     /// Literal text to search for
     #[arg(long, value_name = "TEXT", requires = "workflow", allow_hyphen_values = true)]

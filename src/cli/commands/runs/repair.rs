@@ -20,6 +20,7 @@ use crate::session::options::Global;
 #[derive(Clone, Debug, clap::Args)]
 pub struct RepairArgs {
     /// Workflow to repair
+    #[arg(value_parser = Name::parse_full)]
     workflow: Name,
     /// Start of the range in the workflow's time zone, such as 2026-11-01 or 2026-11-01T09:30
     #[arg(long, value_name = "TIME")]

@@ -1,6 +1,7 @@
 //! `submit` and `wait`: start a run and follow it until it finishes.
 
 use std::io::Write as _;
+use std::path::Path;
 use std::str::FromStr;
 use std::time::Duration;
 
@@ -11,7 +12,7 @@ use quorate_api::view::{DeployedWorkflow, Preview, RunState, RunView, Started};
 use quorate_model::{Name, RunId, Settings, UNSAVED_VERSION};
 
 use super::logs;
-use crate::commands::workflows::{notices, workflow};
+use crate::commands::workflows::{notices, target, workflow};
 use crate::render::display::{self, Display};
 use crate::render::output::{OutputArgs, print_id, print_list, print_one};
 use crate::render::rows::TaskRow;
@@ -20,6 +21,7 @@ use crate::render::worker_names::WorkerNames;
 use crate::session::archive::{self, Upload};
 use crate::session::confirm::{confirm, has_terminal};
 use crate::session::connect::{self, now_ms};
+use crate::session::destination::{self, Destination, TargetArgs};
 use crate::session::exit::{Exit, ExitCodeOf, Failure};
 use crate::session::follow::Follow;
 use crate::session::options::{Global, key_value, user};
@@ -49,6 +51,8 @@ pub struct SubmitArgs {
     /// Run the file without storing it as a new version of its workflow
     #[arg(long)]
     no_save: bool,
+    #[command(flatten)]
+    target: TargetArgs,
     /// Add a label to the run (repeatable)
     #[arg(short, long = "label", value_name = "KEY=VALUE", value_parser = key_value)]
     labels: Vec<(String, String)>,
@@ -96,7 +100,7 @@ pub(crate) struct FollowArgs {
 ///
 /// If the run cannot be started or, with `--wait`, followed.
 pub(crate) async fn submit(global: &Global, args: SubmitArgs) -> anyhow::Result<Exit> {
-    let client = connect::client(global).await?;
+    let client = connect_for(global, &args).await?;
     let (start, file) = start(&client, &args).await?;
     let saved = file.as_ref().map(|file| &file.parsed).filter(|_| !args.no_save);
     let mut before = None;
@@ -136,6 +140,23 @@ pub(crate) async fn submit(global: &Global, args: SubmitArgs) -> anyhow::Result<
         &args.output,
     )
     .await
+}
+
+/// Connects in the namespace of the file's project, or of the target.
+async fn connect_for(global: &Global, args: &SubmitArgs) -> anyhow::Result<Client> {
+    let is_file = document::is_file(&args.workflow);
+    if !is_file && args.target.target.is_none() {
+        return connect::client(global).await;
+    }
+    if !is_file && args.workflow.contains("::") {
+        let failure = Failure::new(Exit::Usage, "--target cannot be combined with a full name");
+        return Err(failure.hint("omit the namespace from the workflow's name").into());
+    }
+    let dir = Path::new(&args.workflow).parent().filter(|dir| dir.is_dir());
+    let to = Destination::of_dir(global, &args.target, dir.unwrap_or_else(|| Path::new(".")))?;
+    let client = to.client(global).await?;
+    target::check_applied(&client, &to).await?;
+    Ok(client)
 }
 
 /// Warns if storing the file would remove a schedule or a trigger, and asks on a terminal.
@@ -244,8 +265,9 @@ async fn start(
 ) -> anyhow::Result<(Start, Option<LocalWorkflow>)> {
     let (what, workflow) = if document::is_file(&args.workflow) {
         let document = document::read(&args.workflow)?;
-        let workflow = project::load(&document)?;
+        let mut workflow = project::load(&document)?;
         let (source, name) = (document.source, workflow.parsed.name.to_string());
+        destination::place(&mut workflow.parsed, client.namespace());
         (WorkflowRef::Inline { source, name }, workflow)
     } else {
         let name = args.workflow.clone();
@@ -253,7 +275,7 @@ async fn start(
             Some(version) => client.workflow_version(&name, version).await?,
             None => client.workflow(&name).await?,
         };
-        let parsed = spec::parse(&stored.source, Some(&name)).map_err(|_| {
+        let parsed = spec::parse(&stored.source, Some(stored.name.local_str())).map_err(|_| {
             let text = format!("this client cannot parse the stored workflow {name}");
             let hint = format!(
                 "upgrade the client, or check the source with `quorate get workflow/{name} -o yaml`"

@@ -24,6 +24,9 @@ pub(super) async fn resolve<'a>(client: &Client, word: &'a str) -> anyhow::Resul
     if let Some(name) = word.strip_prefix("workflow/") {
         return Ok(Target::Workflow(name));
     }
+    if word.contains("::") && !word.contains('/') {
+        return Ok(Target::Workflow(word));
+    }
     if connect::is_run(word) || word.parse::<Name>().is_err() {
         return connect::find_run(client, word).await.map(Target::Run);
     }

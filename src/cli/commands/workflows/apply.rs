@@ -9,16 +9,18 @@ use std::io::Write as _;
 use quorate_api::client::Client;
 use quorate_api::page::{PAGE_LIMIT_MAX, Page};
 use quorate_api::view::WorkflowSummary;
-use quorate_model::Name;
+use quorate_model::{Name, Namespace};
 
 use super::deploy::{self, Step};
 use super::notices;
 use super::settings::Declarations;
+use super::target::Switch;
 use super::workflow::{delete_all, warn_about_dependents};
 use crate::render::output::{OutputArgs, print_list};
 use crate::render::stdio::{eprint_line, stdout};
 use crate::session::archive::{self, Upload};
-use crate::session::connect::{self, now_ms};
+use crate::session::connect::now_ms;
+use crate::session::destination::{self, Destination, TargetArgs};
 use crate::session::discovery::{self, Recursion};
 use crate::session::document::Document;
 use crate::session::exit::{Exit, Failure};
@@ -36,7 +38,9 @@ pub struct ApplyArgs {
     files: Vec<String>,
     #[command(flatten)]
     recursion: Recursion,
-    /// Delete every stored workflow that these files do not define
+    #[command(flatten)]
+    target: TargetArgs,
+    /// Delete every workflow in the namespace that these files do not define
     #[arg(long)]
     prune: bool,
     /// With --prune, delete only workflows that have all of these labels
@@ -76,13 +80,20 @@ pub(crate) async fn apply(global: &Global, args: ApplyArgs) -> anyhow::Result<Ex
     if args.prune {
         found.check_complete()?;
     }
-    let declared = Declarations::load(&found.projects)?;
-    let workflows = load_all(std::mem::take(&mut found.workflows))?;
-    let client = connect::client(global).await?;
+    let to = Destination::of_files(global, &args.target, &found.projects, &found.workflows)?;
+    let declared = Declarations::load_for(&found.projects, &to)?;
+    let workflows = load_all(std::mem::take(&mut found.workflows), &to.namespace)?;
+    let client = to.client(global).await?;
     let mut pruned = Vec::new();
     if args.prune {
         pruned = undefined(&client, &workflows, &args.selector).await?;
         found.check_undefined(&pruned)?;
+    }
+    let switch = Switch::needed(&client, &to).await?;
+    if let Some(switch) = switch.filter(|_| !args.dry_run) {
+        let mut others = undefined(&client, &workflows, &[]).await?;
+        others.retain(|name| !pruned.contains(name));
+        switch.confirm(global, &client, &others)?;
     }
     let upload = if args.dry_run { Upload::Skip } else { Upload::AndReport };
     let stored = deploy::look_up(&client, &workflows).await?;
@@ -90,6 +101,10 @@ pub(crate) async fn apply(global: &Global, args: ApplyArgs) -> anyhow::Result<Ex
     let bases: Vec<_> =
         workflows.iter().map(|it| (it, before(it).and_then(|it| it.bundle))).collect();
     let bundles = archive::ship_all(&client, &bases, upload, stored.takes_changes).await?;
+    // Schedules go off first and on last, so that none fires in a deploy that is half done.
+    if let Some(switch) = switch.filter(|switch| !switch.turns_on) {
+        switch.apply(&client, args.dry_run).await?;
+    }
     declared.apply(&client, args.dry_run).await?;
     let steps = workflows.iter().zip(bundles);
     let steps: Vec<_> =
@@ -100,7 +115,10 @@ pub(crate) async fn apply(global: &Global, args: ApplyArgs) -> anyhow::Result<Ex
         deploy::store(&client, &steps, stored.takes_changes).await?
     };
     let files: Vec<_> = steps.iter().map(|step| (&step.local.parsed, step.before)).collect();
-    notices::report(&client, &files, &declared.calendars(), args.dry_run).await?;
+    // A switch that is still to come would make the notes about schedules wrong.
+    if switch.is_none() {
+        notices::report(&client, &files, &declared.calendars(), args.dry_run).await?;
+    }
     if !put.is_empty() || args.output.is_machine_readable() {
         let (mut out, page) = (stdout(), Page::whole(put));
         print_list(&mut out, &args.output, &page.items, &page, now_ms())?;
@@ -113,6 +131,14 @@ pub(crate) async fn apply(global: &Global, args: ApplyArgs) -> anyhow::Result<Ex
         // Stdout holds the applied workflows, so report deletions only on stderr.
         delete_all(global, &client, &pruned, &OutputArgs::default()).await?;
     }
+    if let Some(switch) = switch {
+        if switch.turns_on {
+            switch.apply(&client, args.dry_run).await?;
+        }
+        if !args.dry_run {
+            notices::report(&client, &files, &declared.calendars(), false).await?;
+        }
+    }
     Ok(Exit::Done)
 }
 
@@ -121,11 +147,15 @@ pub(crate) async fn apply(global: &Global, args: ApplyArgs) -> anyhow::Result<Ex
 /// # Errors
 ///
 /// If a file is invalid, or two files define the same workflow.
-pub(crate) fn load_all(documents: Vec<Document>) -> anyhow::Result<Vec<LocalWorkflow>> {
+pub(crate) fn load_all(
+    documents: Vec<Document>,
+    namespace: &Namespace,
+) -> anyhow::Result<Vec<LocalWorkflow>> {
     let (mut workflows, mut files) = (Vec::new(), BTreeMap::new());
     let mut cache = FileCache::default();
     for document in documents {
-        let workflow = project::load_with(&document, &mut cache)?;
+        let mut workflow = project::load_with(&document, &mut cache)?;
+        destination::place(&mut workflow.parsed, namespace);
         let (name, file) = (&workflow.parsed.name, &document.file);
         if let Some(other) = files.insert(name.clone(), file.clone()) {
             let message = format!("{other} and {file} both define workflow {name}");
@@ -145,7 +175,8 @@ async fn undefined(
 ) -> anyhow::Result<Vec<String>> {
     let kept: BTreeSet<&Name> = workflows.iter().map(|workflow| &workflow.parsed.name).collect();
     let is_undefined = |found: &WorkflowSummary| {
-        !kept.contains(&found.name)
+        found.name.is_in(client.namespace())
+            && !kept.contains(&found.name)
             && selector.iter().all(|(key, value)| found.labels.get(key) == Some(value))
     };
     let (mut names, mut token) = (Vec::new(), None);

@@ -121,7 +121,7 @@ pub(crate) fn setting(days: Calendar) -> Setting {
 /// Fails if the cluster is unreachable.
 pub(crate) async fn fetch_all(client: &Client) -> Result<Settings, Error> {
     let all = client.settings::<Calendar>().await?.into_iter();
-    Ok(Arc::new(all.map(|found| (found.name, setting(found.content))).collect()))
+    Ok(Arc::new(all.map(|found| (found.name.local(), setting(found.content))).collect()))
 }
 
 /// Loads the calendars that a workflow's schedules use. Files take precedence over the cluster.
@@ -130,7 +130,7 @@ pub(crate) async fn fetch_all(client: &Client) -> Result<Settings, Error> {
 ///
 /// Fails if a calendar is not found, or if it is in no file and no server is reachable.
 pub(crate) async fn named(
-    global: &Global,
+    connect: impl Future<Output = anyhow::Result<Client>>,
     definition: &Definition,
     files: &[String],
 ) -> anyhow::Result<Settings> {
@@ -141,7 +141,7 @@ pub(crate) async fn named(
             .with_context(|| format!("{file} is not a valid calendar"))?;
         let words = days.include.iter().chain(&days.exclude);
         DaySet::read(words.map(String::as_str)).with_context(|| format!("in {file}"))?;
-        known.insert(name, setting(days));
+        known.insert(name.local(), setting(days));
     }
     let named = || definition.schedules.iter().filter_map(|message| message.calendar.as_ref());
     let Some(name) = named().find(|name| !known.contains_key(*name)) else {
@@ -150,7 +150,7 @@ pub(crate) async fn named(
     let asked = || {
         format!("calendar {name} is not in any --calendar FILE and must be fetched from a server")
     };
-    let client = connect::client(global).await.with_context(asked)?;
+    let client = connect.await.with_context(asked)?;
     let mut all = fetch_all(&client).await?;
     Arc::make_mut(&mut all).extend(known);
     match named().find(|name| !all.contains_key(*name)) {

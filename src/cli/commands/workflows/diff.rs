@@ -10,7 +10,7 @@ use quorate_api::client::Client;
 use quorate_api::diff::{self, Change};
 use quorate_api::page::Page;
 use quorate_api::view::{BundleFileView, WorkflowView};
-use quorate_model::{BundleId, Name};
+use quorate_model::{BundleId, Name, Namespace};
 use quorate_runtime::escape;
 use serde::Serialize;
 use serde_json::Value;
@@ -18,10 +18,12 @@ use similar::{ChangeTag, TextDiff};
 
 use super::apply::load_all;
 use super::settings::Declarations;
+use super::target::Switch;
 use super::workflow;
 use crate::render::output::{BOLD, DIM, GREEN, PLAIN, RED, YELLOW, counted, print_json};
 use crate::render::stdio::stdout;
 use crate::session::archive::{self, Archive};
+use crate::session::destination::{self, Destination, TargetArgs};
 use crate::session::discovery::{self, Recursion};
 use crate::session::exit::{self, Exit, Failure};
 use crate::session::options::Global;
@@ -46,6 +48,8 @@ pub struct DiffArgs {
     new: Option<String>,
     #[command(flatten)]
     recursion: Recursion,
+    #[command(flatten)]
+    target: TargetArgs,
     /// Output format
     #[arg(short = 'o', long = "output", value_name = "FORMAT", value_enum, default_value_t)]
     format: DiffFormat,
@@ -67,7 +71,7 @@ enum DiffFormat {
 /// Fails if stdout cannot be written.
 pub(crate) async fn diff(global: &Global, args: DiffArgs) -> anyhow::Result<Exit> {
     let sections = match &args.new {
-        Some(new) => between(global, &args.old, new).await,
+        Some(new) => between(global, &args.target, &args.old, new).await,
         None => with_cluster(global, &args).await,
     };
     let mut sections = match sections {
@@ -156,7 +160,7 @@ impl Listings {
 
 impl Side {
     /// Loads `FILE`, `NAME` or `NAME@VERSION`.
-    async fn named(global: &Global, word: &str) -> anyhow::Result<Self> {
+    async fn named(global: &Global, word: &str, namespace: &Namespace) -> anyhow::Result<Self> {
         if !document::is_file(word) {
             let view = workflow_arg::workflow(global, word).await?;
             return Listings::default().stored(&connect::client(global).await?, view).await;
@@ -168,7 +172,9 @@ impl Side {
                 .hint(format!("use `quorate diff {word}`"))
                 .into());
         }
-        Listings::default().local(&project::load(&document::read(word)?)?)
+        let mut workflow = project::load(&document::read(word)?)?;
+        destination::place(&mut workflow.parsed, namespace);
+        Listings::default().local(&workflow)
     }
 }
 
@@ -197,17 +203,37 @@ impl Section {
     }
 }
 
-async fn between(global: &Global, old: &str, new: &str) -> anyhow::Result<Vec<Section>> {
-    let (before, after) = (Side::named(global, old).await?, Side::named(global, new).await?);
+async fn between(
+    global: &Global,
+    target: &TargetArgs,
+    old: &str,
+    new: &str,
+) -> anyhow::Result<Vec<Section>> {
+    let (files, names): (Vec<_>, Vec<_>) =
+        [old, new].into_iter().partition(|it| document::is_file(it));
+    let (mut global, mut namespace) = (global.clone(), Namespace::DEFAULT);
+    // A file is compiled for the namespace of the stored workflow that it is compared with.
+    if let ([_], Some((own, _))) = (&files[..], names.first().and_then(|it| it.split_once("::"))) {
+        namespace = own.parse()?;
+    } else if files.len() == 1 || target.target.is_some() {
+        let dir = files.first().and_then(|file| Path::new(file).parent()).filter(|it| it.is_dir());
+        let to = Destination::of_dir(&global, target, dir.unwrap_or_else(|| Path::new(".")))?;
+        (global, namespace) = (to.options(&global), to.namespace);
+    }
+    let before = Side::named(&global, old, &namespace).await?;
+    let after = Side::named(&global, new, &namespace).await?;
     Ok(vec![Section::of(Some(&before), &after)?])
 }
 
 /// Compares files with the cluster's settings and workflows of the same names.
 async fn with_cluster(global: &Global, args: &DiffArgs) -> anyhow::Result<Vec<Section>> {
     let found = discovery::find(std::slice::from_ref(&args.old), args.recursion)?;
-    let (declared, workflows) = (Declarations::load(&found.projects)?, load_all(found.workflows)?);
-    let client = connect::client(global).await?;
-    let changes = declared.changes(&client).await?;
+    let to = Destination::of_files(global, &args.target, &found.projects, &found.workflows)?;
+    let declared = Declarations::load_for(&found.projects, &to)?;
+    let workflows = load_all(found.workflows, &to.namespace)?;
+    let client = to.client(global).await?;
+    let mut changes = declared.changes(&client).await?;
+    changes.extend(Switch::needed(&client, &to).await?.map(Switch::change));
     let mut sections = vec![Section { workflow: None, new_tasks: None, changes }];
     let mut listings = Listings::default();
     for local in &workflows {

@@ -13,6 +13,7 @@ pub(crate) mod retention;
 pub(crate) mod schedule;
 pub(crate) mod schema;
 pub mod settings;
+pub(crate) mod target;
 pub(crate) mod template;
 pub(crate) mod validate;
 pub(crate) mod workflow;

@@ -11,7 +11,7 @@ use quorate_model::workflow::{Action, Dependency, EventSource};
 use quorate_model::{Name, PauseScope, ScheduleId, Settings, UnixMs};
 
 use super::schedule::{print_backlog, recovery_hint};
-use super::{calendar, workflow};
+use super::{calendar, target, workflow};
 use crate::render::local_time;
 use crate::render::stdio::{eprint_line, eprint_warning};
 use crate::session::connect::now_ms;
@@ -53,6 +53,13 @@ pub(crate) async fn report(
     let all: Vec<&Parsed> = files.iter().map(|(parsed, _)| *parsed).collect();
     warn_missing_secrets(client, &all).await?;
     warn_missing_tasks(client, &all).await?;
+    let has_starts =
+        |it: &&Parsed| it.definition.schedules.len() + it.definition.triggers.len() > 0;
+    if all.iter().any(has_starts) && !target::has_schedules_on(client).await? {
+        let namespace = client.namespace();
+        eprint_line(format_args!("schedules and file triggers are off in namespace {namespace}"));
+        return Ok(());
+    }
     let paused = paused_schedules(client, &all).await?;
     let uses_calendar =
         all.iter().flat_map(|it| &it.definition.schedules).any(|it| it.calendar.is_some());
@@ -60,9 +67,10 @@ pub(crate) async fn report(
         if uses_calendar { calendar::fetch_all(client).await? } else { Settings::default() };
     let declared = declared.iter().map(|(name, calendar)| (name.clone(), calendar.clone()));
     Arc::make_mut(&mut calendars).extend(declared);
+    let shared = if uses_calendar { shared_with(client, "calendar").await? } else { Vec::new() };
     for (parsed, before) in files {
         let is_held = before.is_some_and(|before| before.paused);
-        print_next_times(parsed, &calendars, |id| is_held || paused.contains_key(id));
+        print_next_times(parsed, &calendars, &shared, |id| is_held || paused.contains_key(id));
         for schedule in &parsed.definition.schedules {
             let id = ScheduleId { workflow: parsed.name.clone(), name: schedule.name.clone() };
             let Some(&scope) = paused.get(&id).filter(|_| !is_dry_run) else { continue };
@@ -73,6 +81,15 @@ pub(crate) async fn report(
         }
     }
     Ok(())
+}
+
+/// Lists the settings of a kind that other namespaces share with the client's.
+async fn shared_with(client: &Client, kind: &str) -> Result<Vec<Name>, Error> {
+    let shares = match client.shares().await {
+        Err(error) if error.status() == Some(404) => return Ok(Vec::new()),
+        shares => shares?.into_iter().filter(|share| share.kind == kind),
+    };
+    Ok(shares.map(|share| share.name).filter(|name| !name.is_in(client.namespace())).collect())
 }
 
 async fn paused_schedules(
@@ -95,13 +112,18 @@ async fn paused_schedules(
 fn print_next_times(
     parsed: &Parsed,
     calendars: &Settings,
+    shared: &[Name],
     is_paused: impl Fn(&ScheduleId) -> bool,
 ) {
     for upcoming in forecast(&parsed.definition, calendars, UnixMs(now_ms()), 1) {
         let id = ScheduleId { workflow: parsed.name.clone(), name: upcoming.schedule };
         match (upcoming.but_for, upcoming.next.first()) {
+            (Some(name), _) if shared.iter().any(|one| one.local() == name) => eprint_line(
+                format_args!("{id} uses shared calendar {name}; see `quorate schedule next {id}`"),
+            ),
             (Some(name), _) => eprint_warning(format_args!(
-                "{id} uses missing calendar {name}; run `quorate calendar set {name}`"
+                "{id} uses missing calendar {name}; run `quorate calendar set {}`",
+                parsed.name.namespace().resolve(&name)
             )),
             (None, Some(next)) => {
                 let state =
@@ -125,9 +147,14 @@ async fn warn_missing_secrets(client: &Client, files: &[&Parsed]) -> Result<(), 
         match client.setting::<Secret>(secret.as_str()).await {
             Ok(_) => present.extend([secret]),
             Err(Error::Problem(problem)) if problem.code == "no-such-setting" => {
+                let shared = shared_with(client, "secret").await?;
+                if shared.iter().any(|name| name.local() == *secret) {
+                    continue;
+                }
                 eprint_warning(format_args!(
-                    "trigger {} rejects all requests until you run `quorate secret set {secret}`",
-                    trigger.name
+                    "trigger {} rejects all requests until you run `quorate secret set {}`",
+                    trigger.name,
+                    client.namespace().resolve(secret)
                 ));
             }
             Err(error) => return Err(error),
@@ -144,7 +171,11 @@ async fn warn_missing_tasks(client: &Client, files: &[&Parsed]) -> Result<(), Er
     for task in tasks {
         let Action::Wait(wait) = &task.action else { continue };
         for Dependency { workflow, task: awaited, .. } in wait.dependencies() {
-            let Some(awaited) = awaited else { continue };
+            // A grant to wait for another namespace's workflow gives no right to read it.
+            let Some(awaited) = awaited.as_ref().filter(|_| workflow.is_in(client.namespace()))
+            else {
+                continue;
+            };
             let is_missing = if let Some(definition) = local.get(workflow) {
                 definition.position(awaited.as_str()).is_none()
             } else {

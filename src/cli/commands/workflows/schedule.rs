@@ -22,9 +22,10 @@ use crate::render::output::{
 };
 use crate::render::stdio::{eprint_line, eprint_warning, stdout};
 use crate::session::connect::{self, now_ms};
+use crate::session::destination::{Destination, TargetArgs};
 use crate::session::exit::{Exit, Failure};
 use crate::session::options::Global;
-use crate::session::{document, last_run};
+use crate::session::{document, last_run, namespace};
 
 /// Subcommands of `quorate schedule`.
 #[derive(Clone, Debug, clap::Subcommand)]
@@ -85,6 +86,8 @@ pub struct NextArgs {
     #[arg(long, value_name = "N", default_value_t = 10, value_parser = clap::value_parser!(u16).range(1..=1000))]
     count: u16,
     #[command(flatten)]
+    target: TargetArgs,
+    #[command(flatten)]
     output: OutputArgs,
 }
 
@@ -135,6 +138,7 @@ pub(crate) async fn schedule(global: &Global, verb: ScheduleVerb) -> anyhow::Res
         ScheduleVerb::Pause(PauseArgs { schedule, why, output }) => {
             let client = connect::client(global).await?;
             let schedule = client.schedule(&schedule).await?.id;
+            let client = namespace::owner(&client, &schedule.workflow);
             let accepted = client.pause_schedule(&schedule, &why.words()).await?;
             answer(&output, "schedule", &schedule, &accepted)
         }
@@ -180,6 +184,7 @@ async fn resume(global: &Global, args: ResumeArgs) -> anyhow::Result<Exit> {
     let view = client.schedule(&schedule).await?;
     // The server resolves a workflow name to its only schedule.
     let schedule = view.id.clone();
+    let client = namespace::owner(&client, &schedule.workflow);
     let is_held = client.workflow(schedule.workflow.as_str()).await?.pause.is_some();
     let first = is_held.then(|| format!("quorate resume workflow/{}", schedule.workflow));
     print_backlog(&view, first.as_deref());
@@ -193,7 +198,7 @@ async fn resume(global: &Global, args: ResumeArgs) -> anyhow::Result<Exit> {
 /// Reports the catch-up runs that resuming a workflow starts.
 pub(crate) async fn report_backlogs(client: &Client, workflow: &str) -> Result<(), Error> {
     for found in client.schedules(Some(workflow)).await? {
-        let view = client.schedule(&found.id).await?;
+        let view = namespace::owner(client, &found.workflow).schedule(&found.id).await?;
         let own = view.pause.as_ref().filter(|pause| pause.scope == PauseScope::Schedule);
         let first = own.map(|_| format!("quorate schedule resume {}", view.id));
         print_backlog(&view, first.as_deref());
@@ -234,12 +239,15 @@ async fn next(global: &Global, args: NextArgs) -> anyhow::Result<Exit> {
     let times = match (&args.cron, &args.schedule) {
         (Some(cron), _) => upcoming(&pattern(cron, &args)?, &Settings::default(), &args)?,
         (None, Some(file)) if document::is_file(file) => {
-            let parsed = document::read(file)?.parse()?;
+            let document = document::read(file)?;
+            let parsed = document.parse()?;
             if parsed.definition.schedules.is_empty() {
                 let failure = Failure::new(Exit::NotFound, format!("{file} has no schedule"));
                 return Err(failure.hint("add one, such as `schedule: \"0 2 * * *\"`").into());
             }
-            let calendars = calendar::named(global, &parsed.definition, &args.calendar).await?;
+            let to = || Destination::of_dir(global, &args.target, document.dir());
+            let client = async { to()?.client(global).await };
+            let calendars = calendar::named(client, &parsed.definition, &args.calendar).await?;
             upcoming(&parsed, &calendars, &args)?
         }
         (None, Some(name)) if !args.calendar.is_empty() => {
@@ -248,11 +256,20 @@ async fn next(global: &Global, args: NextArgs) -> anyhow::Result<Exit> {
         }
         (None, name) => {
             let id: ScheduleId = name.as_deref().unwrap_or_default().parse()?;
-            let client = connect::client(global).await?;
+            let client = match args.target.target {
+                Some(_) => {
+                    Destination::of_dir(global, &args.target, ".".as_ref())?.client(global).await?
+                }
+                None => connect::client(global).await?,
+            };
             let view = client.schedule(&id).await?;
-            let id = view.id;
+            let (client, id) = (namespace::owner(&client, &view.workflow), view.id);
             if let Some(pause) = view.pause {
-                let resume = recovery_hint(&id, pause.scope);
+                let resume = if super::target::has_schedules_on(&client).await? {
+                    recovery_hint(&id, pause.scope)
+                } else {
+                    format!("quorate namespace set {} --schedules on", client.namespace())
+                };
                 eprint_warning(format_args!("{id} is paused; resume it with `{resume}`"));
             }
             let from = from(&args, Some(&view.timezone))?.map(Time);
@@ -323,7 +340,7 @@ fn pattern(cron: &str, args: &NextArgs) -> anyhow::Result<Parsed> {
         schedule["dst"] = args.dst.clone().into();
     }
     let document = json!({"schedule": schedule, "run": "true"}).to_string();
-    let name = args.workflow.as_deref().unwrap_or("pattern");
+    let name = args.workflow.as_deref().and_then(|it| it.rsplit("::").next()).unwrap_or("pattern");
     let parsed = spec::parse(&document, Some(name)).map_err(|found| {
         let first = found.into_iter().find(|found| found.severity == Severity::Error);
         let Diagnostic { message, help, .. } = first.expect("a rejected file has an error");

@@ -22,6 +22,7 @@ use serde_json::Value;
 
 use super::calendar;
 use crate::render::stdio::eprint_line;
+use crate::session::destination::Destination;
 use crate::session::document::{self, Document};
 use crate::session::ignore_rules::project_dirs;
 
@@ -147,18 +148,50 @@ impl Declarations {
         Ok(declared)
     }
 
+    /// Like [`Self::load`], with the overrides of a target. A target brings the settings of its
+    /// project file, even if `documents` lack that file.
+    pub(crate) fn load_for(documents: &[Document], to: &Destination) -> anyhow::Result<Self> {
+        let mut documents = documents.to_vec();
+        let own = to.root.as_ref().filter(|_| to.target.is_some()).map(|root| &root.document);
+        let own = own.filter(|own| documents.iter().all(|other| other.source != own.source));
+        documents.extend(own.cloned());
+        let (mut declared, Self(own)) = (Self::load(&documents)?, Self::of_target(to));
+        let replaced: BTreeSet<_> =
+            own.iter().map(|it| (it.setting.kind(), it.name.clone())).collect();
+        declared.0.retain(|it| !replaced.contains(&(it.setting.kind(), it.name.clone())));
+        declared.0.extend(own);
+        Ok(declared)
+    }
+
+    /// Returns the variables and connections of a target, including those of its project file.
+    pub(crate) fn of_target(to: &Destination) -> Self {
+        let (Some((_, target)), Some(root)) = (&to.target, &to.root) else {
+            return Self::default();
+        };
+        let Project { mut variables, mut connections, .. } = root.project.clone();
+        variables.extend(target.variables.clone());
+        connections.extend(target.connections.clone());
+        let settings = settings_of(Project { variables, connections, ..Project::default() });
+        let file = &root.document.file;
+        let declare = |(name, setting)| Declaration { name, setting, file: file.clone() };
+        Self(settings.into_iter().map(declare).collect())
+    }
+
     /// Reads the nearest project file in `dir` or, inside a git repository, above it. Channels are
     /// left out, because a local run notifies no one.
     ///
     /// # Errors
     ///
     /// If that file is invalid.
-    pub fn for_local_run(dir: &Path) -> anyhow::Result<Self> {
+    pub fn for_local_run(dir: &Path, to: &Destination) -> anyhow::Result<Self> {
         let dir = dir.canonicalize().unwrap_or_else(|_| dir.to_owned());
         let mut paths = project_dirs(&dir).into_iter().map(|dir| dir.join(PROJECT_FILE));
-        let Some(path) = paths.find(|path| path.is_file()) else { return Ok(Self::default()) };
-        eprint_line(format_args!("using the settings in {}", path.display()));
-        let mut declared = Self::load(&[document::read(&path.to_string_lossy())?])?;
+        let nearest = paths.find(|path| path.is_file()).map(|path| {
+            eprint_line(format_args!("using the settings in {}", path.display()));
+            document::read(&path.to_string_lossy())
+        });
+        let nearest = nearest.transpose()?.or_else(|| Some(to.root.as_ref()?.document.clone()));
+        let mut declared = Self::load_for(nearest.as_slice(), to)?;
         declared.0.retain(|found| !matches!(found.setting, Setting::Channel { .. }));
         Ok(declared)
     }

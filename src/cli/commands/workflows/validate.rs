@@ -1,14 +1,15 @@
 //! `validate`: checks workflow files and prints diagnostics.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write};
 
 use quorate_api::page::Page;
+use quorate_api::spec::project::read_project;
 use quorate_api::spec::uses::{Template, read_template};
 use quorate_api::spec::{Code, Diagnostic, Parsed, Severity, render_ansi};
 use quorate_api::view::{Forecast, forecast};
 use quorate_model::workflow::Definition;
-use quorate_model::{Settings, UnixMs};
+use quorate_model::{Namespace, Settings, UnixMs};
 use serde::Serialize;
 
 use super::settings::Declarations;
@@ -16,9 +17,11 @@ use crate::render::output::{BOLD, GREEN, PLAIN, RED, counted, print_json, size};
 use crate::render::sarif;
 use crate::render::stdio::{eprint_line, stdout};
 use crate::session::connect::now_ms;
+use crate::session::destination::{Destination, TargetArgs};
 use crate::session::discovery::{self, Found, Recursion};
 use crate::session::document::Document;
 use crate::session::exit::Exit;
+use crate::session::options::Global;
 use crate::session::project::{self, LocalWorkflow};
 
 /// How many upcoming times to show per schedule: enough to see what its pattern means.
@@ -32,6 +35,8 @@ pub struct ValidateArgs {
     files: Vec<String>,
     #[command(flatten)]
     recursion: Recursion,
+    #[command(flatten)]
+    target: TargetArgs,
     /// Treat warnings as errors
     #[arg(long)]
     strict: bool,
@@ -58,7 +63,7 @@ enum ReportFormat {
 /// # Errors
 ///
 /// Fails if a file cannot be read or stdout cannot be written.
-pub(crate) fn validate(args: &ValidateArgs) -> anyhow::Result<Exit> {
+pub(crate) fn validate(global: &Global, args: &ValidateArgs) -> anyhow::Result<Exit> {
     let found = discovery::find(&args.files, args.recursion)?;
     let mut checks = check_all(&found);
     if args.strict {
@@ -82,6 +87,9 @@ pub(crate) fn validate(args: &ValidateArgs) -> anyhow::Result<Exit> {
     out.flush()?;
     let refused = checks.iter().filter(|(_, check)| check.is_err()).count();
     if refused == 0 {
+        if args.target.target.is_some() {
+            Destination::of_files(global, &args.target, &found.projects, &found.workflows)?;
+        }
         let is_incomplete = args.strict && !found.subdirectories.is_empty();
         return Ok(if is_incomplete { Exit::Error } else { Exit::Done });
     }
@@ -103,9 +111,13 @@ type Check = Result<Valid, Vec<Diagnostic>>;
 
 fn check_all(found: &Found) -> Vec<(&Document, Check)> {
     let (mut checks, mut declared, mut files) =
-        (Vec::new(), Declarations::default(), BTreeMap::new());
+        (Vec::new(), BTreeMap::<_, Declarations>::new(), BTreeMap::new());
+    let homes: BTreeMap<_, _> =
+        found.projects.iter().filter_map(|it| Some((it.dir(), namespaces_of(it)?))).collect();
+    // Projects in different namespaces may use the same names.
+    let home = |document: &Document| document.dir().ancestors().find_map(|dir| homes.get(dir));
     for document in &found.projects {
-        let added = declared.add(document);
+        let added = declared.entry(home(document)).or_default().add(document);
         checks.push((
             document,
             added.map(|(settings, warnings)| Valid::Project { settings, warnings }),
@@ -121,7 +133,7 @@ fn check_all(found: &Found) -> Vec<(&Document, Check)> {
             let too_large = workflow.size_warning(document);
             let Parsed { name, warnings, .. } = &mut workflow.parsed;
             warnings.extend(too_large);
-            if let Some(other) = files.insert(name.clone(), &document.file) {
+            if let Some(other) = files.insert((home(document), name.clone()), &document.file) {
                 let message = format!("{other} also defines workflow `{name}`");
                 let warning = Diagnostic::new(Severity::Warning, Code::Conflict, message);
                 warnings.push(warning.with_help("`apply` needs a different `name` in each file"));
@@ -131,6 +143,14 @@ fn check_all(found: &Found) -> Vec<(&Document, Check)> {
         checks.push((document, check));
     }
     checks
+}
+
+/// Returns the namespaces that a project file names, if it is valid and names any.
+fn namespaces_of(document: &Document) -> Option<BTreeSet<Namespace>> {
+    let project = read_project(&document.source).ok()?;
+    let of_targets = project.targets.into_values().filter_map(|target| target.namespace);
+    let all: BTreeSet<_> = of_targets.chain(project.namespace).collect();
+    (!all.is_empty()).then_some(all)
 }
 
 fn reject_warnings(check: &mut Check) {

@@ -13,6 +13,7 @@ use crate::render::stdio::{eprint_line, eprint_warning, stdout};
 use crate::session::confirm::confirm;
 use crate::session::connect::{self, now_ms};
 use crate::session::exit::{Exit, Failure};
+use crate::session::namespace;
 use crate::session::options::Global;
 
 /// Returns the stored workflow, if it exists.
@@ -50,6 +51,8 @@ pub(crate) async fn delete_all(
     names: &[String],
     output: &OutputArgs,
 ) -> anyhow::Result<()> {
+    let full = |name: &String| namespace::qualified(client, name.trim_start_matches("workflow/"));
+    let names: &[String] = &names.iter().map(full).collect::<Vec<_>>();
     warn_about_dependents(client, names).await?;
     confirm(
         global,
@@ -57,7 +60,6 @@ pub(crate) async fn delete_all(
     )?;
     let mut out = stdout();
     for name in names {
-        let name = name.trim_start_matches("workflow/");
         client.delete_workflow(name, None).await?;
         eprint_line(format_args!("deleted workflow {name}; its runs are kept"));
         print_done(&mut out, output, "workflow", &name)?;
