@@ -124,7 +124,9 @@ fn parse(words: impl IntoIterator<Item = impl Into<OsString>>) -> Result<Cli, cl
     let words: Vec<OsString> = words.into_iter().map(Into::into).collect();
     let matches = usage::command().try_get_matches_from(&words);
     let matches = matches.map_err(|error| secret::redact(without_hidden(error), &words))?;
-    Cli::from_arg_matches(&matches)
+    let mut cli = Cli::from_arg_matches(&matches)?;
+    cli.global.is_listing = namespace::is_listing(&matches);
+    Ok(cli)
 }
 
 /// Removes internal commands from the suggestions of an error.

@@ -85,10 +85,18 @@ pub fn refuse_flag(global: &Global, hint: &str) -> Result<(), Failure> {
     Err(Failure::new(Exit::Usage, "--namespace does not limit this command").hint(hint))
 }
 
+/// Whether a command line only lists. Any other command would take `*` for `default`.
+pub fn is_listing(matches: &clap::ArgMatches) -> bool {
+    matches.subcommand().is_some_and(|(verb, rest)| {
+        ["ls", "get", "top", "events", "audit"].contains(&verb)
+            || rest.subcommand_name() == Some("ls")
+    })
+}
+
 /// Makes a client work in the selected namespace.
 pub fn select(global: &Global, client: Client) -> anyhow::Result<Client> {
     Ok(match written(global)? {
-        Some((text, _)) if text == ALL => client.with_all_namespaces(),
+        Some((text, _)) if text == ALL && global.is_listing => client.with_all_namespaces(),
         Some((text, by)) => client.with_namespace(parse(&text, &by)?),
         None => client.with_namespace(Namespace::DEFAULT),
     })

@@ -21,6 +21,9 @@ pub struct Global {
     /// Namespace to work in, or '*' to list all [env: QUORATE_NAMESPACE]
     #[arg(long, global = true, value_name = "NAME", value_delimiter = ',')]
     pub namespace: Vec<String>,
+    /// Whether the command accepts `*` as its namespace.
+    #[arg(skip)]
+    pub is_listing: bool,
     /// Read from the contacted node's own state, which may be out of date
     #[arg(long, global = true)]
     pub stale: bool,

@@ -59,6 +59,7 @@ fn team_uses_only_what_is_shared_or_granted() {
     site.admin("calendar set days --include MON-FRI").exits(0);
     site.admin("namespace share calendar days --all").exits(0);
     site.write("pay.yaml", "schedule: {cron: 0 0 29 2 *, calendar: days}\nrun: RECORD pay");
+    team("schedule next pay.yaml").exits(8).prints_stderr("calendar days is shared");
     let applied = team("apply pay.yaml").exits(0);
     site.with_token(&token, hinted(&applied.err)).exits(0).prints("-02-29");
     site.admin("apply pay.yaml").exits(0);

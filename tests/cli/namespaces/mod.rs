@@ -24,6 +24,7 @@ impl Site {
         let shared = tempfile::tempdir_in("/var/tmp").unwrap();
         let mut site = Self { server: None, user: User::new(), shared, admin_token: String::new() };
         fs::create_dir(site.path("")).unwrap();
+        site.run(&[], "secret new-key ../keys").exits(0);
         site.start("first");
         for name in namespaces {
             site.admin(&format!("namespace create {name}")).exits(0);
@@ -36,7 +37,8 @@ impl Site {
         let folder = self.user.home.path().join(folder);
         let printed = folder.with_extension("out");
         let mut command = self.user.command("quorate server --listen 127.0.0.1:0 --slots 8 --data");
-        command.arg(&folder).stdin(Stdio::null()).stderr(Stdio::null());
+        command.arg(&folder).arg("--secret-keys").arg(folder.with_file_name("keys"));
+        command.stdin(Stdio::null()).stderr(Stdio::null());
         let child = command.stdout(fs::File::create(&printed).unwrap()).spawn().unwrap();
         self.server = Some(Server { child, url: String::new() });
         self.user.address = until("the server listens", || {

@@ -13,7 +13,8 @@ targets:
   personal: {schedules: false}
 ";
 
-const LOAD: &str = "run: RECORD load ${{ vars.region }} ${{ vars.schema }}";
+const LOAD: &str =
+    "run: RECORD load ${{ vars.region | shell_quote }} ${{ vars.schema | shell_quote }}";
 
 #[test]
 fn contradicting_choices_deploy_nothing() {
@@ -67,6 +68,7 @@ fn each_target_has_its_own_variables_and_prunes_only_its_namespace() {
     for namespace in ["default", "dev", "prod"] {
         site.admin(&format!("apply old.yaml --namespace {namespace}")).exits(0);
     }
+    site.admin("delete old --yes --namespace *").exits(2);
     let token = site.token("author", "dev,prod");
     let ci = |words: &str| site.with_token(&token, words);
     site.write(PROJECT, TARGETS);

@@ -19,11 +19,11 @@ const ORDERS: &str = "edition: 2
 schedule: {cron: 0 2 * * *, calendar: days, paused: true}
 files: [rows.txt]
 environment: tools
-alerts: {when: failure, to: ops}
+alerts: [{when: failure, to: ops}]
 tasks:
   - id: extract
     pool: db
-    run: cp rows.txt out.txt; echo extracted; RECORD extract ${{ ds }} ${{ vars.region }} $UNIT
+    run: cp rows.txt out.txt; echo extracted; RECORD extract ${{ ds }} ${{ vars.region | shell_quote }} $UNIT
     artifacts: [out.txt]
   - id: load
     needs: extract
@@ -47,7 +47,7 @@ tasks:
 ";
 
 const SHOP: &str = "params: {id: none}
-run: echo counted; test ${{ params.id }} = a -o -e SHARED/open && RECORD shop ${{ params.id }}
+run: echo counted; test ${{ params.id | shell_quote }} = a -o -e SHARED/open && RECORD shop ${{ params.id | shell_quote }}
 ";
 
 const RANGE: &str = "--from 2026-03-01 --to 2026-03-02";

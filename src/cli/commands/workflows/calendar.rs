@@ -156,6 +156,12 @@ pub(crate) async fn named(
     match named().find(|name| !all.contains_key(*name)) {
         None => Ok(all),
         Some(name) => {
+            let shared = super::notices::shared_with(&client, "calendar").await?;
+            if shared.iter().any(|one| one.local() == *name) {
+                let message = format!("calendar {name} is shared, and only its owner can read it");
+                let hint = "apply the file, and then run `quorate schedule next WORKFLOW`";
+                return Err(Failure::new(Exit::Denied, message).hint(hint).into());
+            }
             let failure = Failure::new(Exit::NotFound, format!("calendar {name} not found"));
             Err(failure.hint(format!("create it with `quorate calendar set {name}`")).into())
         }

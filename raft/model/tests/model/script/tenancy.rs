@@ -18,7 +18,7 @@ fn grant(args: &mut Args<'_>) -> Outcome<NamespaceGrant> {
     Ok(NamespaceGrant { to, access, workflows: next(args, "pattern")? })
 }
 
-/// `ns NAME create|update [weight=N]`, `ns NAME delete`, `ns NAME member WHO [ROLE]`, or
+/// `ns NAME create|update [weight=N]`, `ns NAME delete|on|off`, `ns NAME member WHO [ROLE]`, or
 /// `ns NAME grant|revoke TO ACCESS PATTERN`
 pub(super) fn change(args: &mut Args<'_>) -> Outcome<ChangeNamespace> {
     let name = next(args, "namespace")?;
@@ -26,6 +26,7 @@ pub(super) fn change(args: &mut Args<'_>) -> Outcome<ChangeNamespace> {
     let change = match required(args, "change")? {
         "create" => NamespaceChange::Create(update),
         "update" => NamespaceChange::Update(update),
+        word @ ("on" | "off") => NamespaceChange::SwitchSchedules(word == "on"),
         "delete" => NamespaceChange::Delete,
         "member" => match (next(args, "member")?, args.next_pos()) {
             (member, Some(role)) => NamespaceChange::SetMember(member, role.parse()?),
