@@ -56,6 +56,8 @@ export const TASK_KEYS = [
   "user",
   "environment",
   "secrets",
+  "connection",
+  "connections",
   "env",
   "delay",
   "retry",
@@ -80,6 +82,8 @@ export const SINGLE_TASK_KEYS = [
   "depends_on_past",
   "run",
   "shell",
+  "connection",
+  "connections",
   "retry",
   "on_lost",
   "on_master_loss",
@@ -105,6 +109,7 @@ export const CONDITIONS = [
 /** Keys of values in which the user chooses the names. */
 export const FREE_FORM = [
   "body",
+  "connections",
   "env",
   "for_each",
   "form",
