@@ -89,6 +89,14 @@ pub fn separate(
     Ok((endpoint, credentials))
 }
 
+/// Whether a URL in a workflow has a credential outside of its templates.
+pub(crate) fn has_literal_credential(text: &str) -> bool {
+    let pieces =
+        text.split("${{").map(|piece| piece.split_once("}}").map_or(piece, |(_, rest)| rest));
+    let endpoint = Endpoint { url: pieces.collect(), ..Endpoint::default() };
+    separate(endpoint, None).is_ok_and(|(_, credentials)| !credentials.is_empty())
+}
+
 fn check_text(what: &str, text: &str) -> Result<(), String> {
     if text.is_empty() || text.len() > TEXT_BYTES_MAX {
         Err(format!("{what} must be 1 to {TEXT_BYTES_MAX} bytes long"))

@@ -58,6 +58,19 @@ fn uncertain_password_is_refused_without_being_repeated() {
     }
 }
 
+#[test]
+fn workflow_cannot_hold_the_password_of_a_jdbc_url() {
+    for (url, is_valid) in [
+        ("jdbc:sqlserver://${{ vars.host }};password=abc", false),
+        ("jdbc:oracle:thin:etl/abc@db", false),
+        ("jdbc:hive2://db password=abc", false),
+        ("jdbc:hive2://db:1 user=a@b password=${{ secrets.PW }}", true),
+    ] {
+        let file = format!("tasks: [{{id: a, sql: {{connection: '{url}', query: select 1}}}}]");
+        assert_eq!(crate::parse(&file, Some("w")).is_ok(), is_valid, "{url}");
+    }
+}
+
 proptest! {
     #[test]
     fn raw_password_never_reaches_the_visible_part(middle in "[ -~é]{0,8}") {

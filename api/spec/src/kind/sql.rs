@@ -195,11 +195,16 @@ pub(super) fn connection<'n>(
     let text = template(reader, item, index)?;
     let authority = text.split_once("://").and_then(|(_, rest)| rest.split('/').next());
     let user = authority.and_then(|authority| authority.rsplit_once('@')).map(|(user, _)| user);
-    if user.is_some_and(|user| user.contains(':')) {
+    let has_password = if text.starts_with("jdbc:") {
+        crate::connection::has_literal_credential(text)
+    } else {
+        user.is_some_and(|user| user.contains(':'))
+    };
+    if has_password {
         let message =
             "the URL contains a password that anyone who can view the workflow could read"
                 .to_owned();
-        let help = "store the URL in a secret, list it in `secrets`, and use `connection: NAME`";
+        let help = "store it with `quorate connection set NAME URL`, and use `connection: NAME`";
         let place = item.node.place;
         reader.report.error_with_help(Code::BadValue, place, &item.path, message, help);
     }

@@ -77,8 +77,8 @@ pub(super) fn resolve(
     let url = if connection.contains(':') { Some(connection.to_owned()) } else { env(connection) };
     let url = url.ok_or_else(|| {
         Failure::permanent(format!(
-            "environment variable {connection} is not set; set it to the database URL in the \
-             task's `env`"
+            "environment variable {connection} is not set, and the task has no connection of that \
+             name; create one with `quorate connection set`, or put the URL in the task's `env`"
         ))
     })?;
     let dialect = Dialect::of_url(&url).ok_or_else(|| {
