@@ -4,7 +4,8 @@ use axum::body::to_bytes;
 use axum::http::Method;
 use quorate_api::backend::Backend as _;
 use quorate_model::command::{ForgetNamespace, RegisterWithCredential, RegisterWorker};
-use quorate_model::{Command, Containment, DurationMs, Grant, Resources, Role};
+use quorate_model::workflow::Resources;
+use quorate_model::{Command, Containment, DurationMs, Grant, Role};
 use serde_json::json;
 
 use super::Cluster;
