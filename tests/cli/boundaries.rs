@@ -186,7 +186,7 @@ vars: {zone: own}
 tasks:
   - id: private
     env: {KEY: '${{ params.key }}', API_URL: 'https://${{ params.host }}/'}
-    run: NOTE ${{ params.n }} ${{ vars.zone }} $KEY $EXTRA; touch ${{ params.file }}
+    run: NOTE ${{ params.n }} ${{ vars.zone }} $KEY ${EXTRA-}; touch ${{ params.file }}
     artifacts: [f]
 outputs: {twice: '${{ params.n * 2 }}'}";
 

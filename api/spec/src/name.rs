@@ -2,6 +2,8 @@
 
 use quorate_model::{NAME_BYTES_MAX, NAME_CHARS_MAX, Name, NameError, Namespace};
 
+const NO_NAMESPACE: &str = "remove the namespace; only a call, a wait or a trigger can name one";
+
 /// The closest known word, if it is close enough to be a typo.
 pub(crate) fn nearest<'w>(word: &str, known: impl IntoIterator<Item = &'w str>) -> Option<&'w str> {
     let length = word.chars().count();
@@ -66,7 +68,10 @@ pub fn param(text: &str) -> Result<Name, String> {
 
 /// The name of a label or an output.
 pub(crate) fn any(text: &str) -> Result<Name, String> {
-    text.parse().map_err(|error: NameError| error.to_string())
+    text.parse().map_err(|error: NameError| match Name::parse_full(text) {
+        Ok(_) => format!("invalid name {text:?}: {NO_NAMESPACE}"),
+        Err(_) => error.to_string(),
+    })
 }
 
 /// Checks the name of an environment variable that a task sets.
@@ -107,9 +112,7 @@ fn checked(
         Err(error) if !text.is_ascii() && error.advice() != NameError(String::new()).advice() => {
             error.advice()
         }
-        Err(_) if Name::parse_full(text).is_ok() => {
-            "remove the namespace; only a call, a wait or a trigger can name one".to_owned()
-        }
+        Err(_) if Name::parse_full(text).is_ok() => NO_NAMESPACE.to_owned(),
         Ok(_) | Err(_) => rule(),
     };
     Err(format!("{text:?} is not a valid {what}; {advice}"))
