@@ -200,7 +200,8 @@ fn call_across_namespaces_exchanges_only_params_and_outputs() {
     let calls = |params: &str, more: &str| {
         let text = format!(
             "tasks:\n- {{id: c, workflow: {{name: '销售::service', params: {{{params}}}}}}}\n\
-             - {{id: a, needs: c, run: 'NOTE ${{{{ tasks.c.outputs.twice }}}}; touch g', {more}}}"
+             - {{id: a, needs: c, run: 'NOTE ${{{{ tasks.c.outputs.twice }}}}; \
+             echo own log | tee g', {more}}}"
         );
         apply(&user, "dev::calls", &text)
     };
@@ -221,6 +222,11 @@ fn call_across_namespaces_exchanges_only_params_and_outputs() {
     expect(&user, &["dev 4", "dev got c/a/g", "销售 2 own own-pin"]);
     run_all(&user, &["delete run/@last --yes"]);
     user.run("quorate ls --namespace 销售").exits(0).prints("service");
+
+    submit(&user, "dev::calls").exits(0);
+    run_all(&user, &["delete workflow/销售::service --yes", "secret rm 销售::PIN --yes"]);
+    run_all(&user, &["namespace rm 销售 --yes"]);
+    user.run("quorate logs @last").exits(0).prints("own log").prints_stderr("ask the owner");
 }
 
 #[test]

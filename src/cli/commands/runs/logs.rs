@@ -276,7 +276,7 @@ impl Logs {
         let mut runs = vec![(run, String::new(), of.clone())];
         while let Some((run, way, of)) = runs.pop() {
             self.is_nested |= !of.state.is_final();
-            for task in self.client.tasks(run).await? {
+            for task in self.child_tasks(run, &of).await? {
                 // The name of a per-item task already includes its parent's name.
                 let way =
                     if task.item.is_some() { way.clone() } else { format!("{way}{}/", of.id) };
@@ -288,6 +288,23 @@ impl Logs {
             }
         }
         Ok(opened)
+    }
+
+    /// Lists the tasks of a child run. A run that cannot be found must not hide the other logs.
+    async fn child_tasks(&mut self, run: RunId, of: &TaskView) -> Result<Vec<TaskView>, Error> {
+        match self.client.tasks(run).await {
+            Err(error) if error.status() == Some(404) && of.kind == "workflow" => {
+                if self.seen.insert((run, String::new(), 0)) {
+                    eprint_line(format_args!(
+                        "note: task {} started run {run}, which was deleted or which you may not \
+                         read; ask the owner of its workflow",
+                        of.id
+                    ));
+                }
+                Ok(Vec::new())
+            }
+            tasks => tasks,
+        }
     }
 
     fn is_wanted(&self, attempt: u32) -> bool {
