@@ -314,7 +314,7 @@ impl MySql {
         let path =
             |flag: &str, name: &str| format!("--{flag}={}", home.path().join(name).display());
         let installed = command(install)
-            .args(["--no-defaults", install_flag, &path("datadir", "data")])
+            .args(["--no-defaults", install_flag, &path("datadir", "data"), &path("tmpdir", "")])
             .args(flags)
             .output()
             .unwrap();
@@ -323,7 +323,8 @@ impl MySql {
         let port = free_port();
         let server = command(server)
             .args(["--no-defaults", "--bind-address=127.0.0.1", &format!("--port={port}")])
-            .args([path("datadir", "data"), path("socket", "socket")])
+            // A server that starts deletes the temporary tables of others in a shared folder.
+            .args([path("datadir", "data"), path("tmpdir", ""), path("socket", "socket")])
             .args([path("ssl-cert", "server.crt"), path("ssl-key", "server.key")])
             .args(flags)
             .stdout(Stdio::null())

@@ -78,7 +78,7 @@ fn mariadb_works_without_locks_savepoints_or_transactions() {
 }
 
 #[test]
-fn cancel_finds_its_session_where_every_other_lock_holder_is_reported_as_1() {
+fn cancel_finds_its_session_where_every_other_lock_holder_is_reported_as_one() {
     let Some(server) = MySql::start_mariadb() else { return skipped() };
     let rig = Rig::start(Database::mysql(server));
     rig.database.query(

@@ -167,7 +167,7 @@ impl Runner {
         let mut stdin = child.stdin.take().expect("stdin is piped");
         let replies = BufReader::new(child.stdout.take().expect("stdout is piped"));
         let (requests, mut queue) = unbounded_channel();
-        tokio::spawn(async move {
+        quorate_raft::platform::spawn(async move {
             while let Some(Request(line)) = queue.recv().await {
                 // The reader of the replies notices that the runner has ended.
                 drop(stdin.write_all((line + "\\\n").as_bytes()).await);
