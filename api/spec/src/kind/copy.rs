@@ -101,7 +101,7 @@ static FROM: Schema = Schema {
         /// Whether the first row names the columns. Without it, set `columns` under `to`.
         "header": {"type": "boolean", "default": true},
         /// The unquoted text that means NULL. By default, an empty field does.
-        "null_text": {"type": "string", "pattern": "^[^\",;|\\t\\r\\n$\\x00]{0,32}$", "examples": ["NULL"]},
+        "null_text": {"type": "string", "pattern": "^[ #()./<>?A-Za-z0-9\\\\_ª-ￜ-]{0,32}$", "examples": ["NULL"]},
         /// The encoding of a file that is neither UTF-8 nor UTF-16.
         "encoding": {"type": "string", "examples": ["windows-1252", "gbk"]},
         /// The decimal mark. Needed for numbers such as 1,234.

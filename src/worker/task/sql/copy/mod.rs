@@ -65,6 +65,8 @@ struct Reading {
     from: Origin,
     /// Whether the source's server may still be running the query.
     is_active: Cell<bool>,
+    /// The number of rows that the target has taken.
+    count: Cell<u64>,
 }
 
 #[derive(Debug, Deserialize)]
@@ -146,7 +148,7 @@ pub(in crate::task) async fn execute(
         }
         return own_ca::run(COPY_KIND, &spec, identity).await;
     }
-    let reading = Reading { from: sides.from, is_active: Cell::new(false) };
+    let reading = Reading { from: sides.from, is_active: Cell::new(false), count: Cell::new(0) };
     let is_take_over = params.take_over.is_some();
     let (done, was_reading) = match sides.to {
         Destination::File(export) => {
@@ -155,6 +157,7 @@ pub(in crate::task) async fn execute(
                 biased;
                 _ = signal.recv() => Err(stopped()),
                 done = Box::pin(transfer::export(&reading, &export, &params, identity)) => done,
+                never = transfer::report(&reading) => match never {},
             };
             (done, reading.is_active.get())
         }

@@ -31,7 +31,7 @@ pub(super) struct Source<'s> {
     pub(super) fields: Vec<Field>,
     pub(super) is_sqlite: bool,
     rows: Box<dyn Rows + 's>,
-    reading: &'s Reading,
+    pub(super) reading: &'s Reading,
 }
 
 type Sent<'a> = LocalBoxFuture<'a, Result<(), Fault>>;

@@ -1,6 +1,5 @@
 //! Runs the two sides of a copy together, and reports the counts.
 
-use std::cell::Cell;
 use std::convert::Infallible;
 use std::time::{Duration, Instant};
 
@@ -42,7 +41,10 @@ impl<S: Driver> Loader for S {
         params: &Params,
         identity: &AttemptIdentity,
     ) -> Result<Outputs, Failure> {
-        let loaded = Box::pin(load(self, job, params, identity)).await;
+        let loaded = tokio::select! {
+            loaded = Box::pin(load(self, job, params, identity)) => loaded,
+            never = report(&job.reading) => match never {},
+        };
         let (count, deleted) = loaded.map_err(|fault| job.reading.explain(fault))?;
         judge(count, deleted, params)
     }
@@ -125,8 +127,8 @@ async fn transfer<T>(
     table: &Table,
     write: impl AsyncFnOnce(&mut Outlet<'_>) -> Result<T, Fault>,
 ) -> Result<(u64, T), Fault> {
-    let (began, count) = (Instant::now(), Cell::new(0));
-    let (inlet, mut outlet) = pipe(&table.columns, &count);
+    let (began, count) = (Instant::now(), &source.reading.count);
+    let (inlet, mut outlet) = pipe(&table.columns, count);
     let read = async {
         source.drain(table.is_binary, inlet).await;
         std::future::pending::<Infallible>().await
@@ -134,14 +136,15 @@ async fn transfer<T>(
     let written = tokio::select! {
         written = Box::pin(write(&mut outlet)) => written?,
         never = read => match never {},
-        never = report(began, &count) => match never {},
     };
     let ms = began.elapsed().as_millis();
     log_line(format_args!("sent {} rows to {} in {ms} ms", count.get(), table.name));
     Ok((count.get(), written))
 }
 
-async fn report(began: Instant, count: &Cell<u64>) -> Infallible {
+/// Logs the progress, also while the source has not answered yet.
+pub(super) async fn report(Reading { count, .. }: &Reading) -> Infallible {
+    let began = Instant::now();
     loop {
         tokio::time::sleep((began.elapsed() / 4).clamp(REPORT_MIN, REPORT_MAX)).await;
         let (rows, seconds) = (count.get(), began.elapsed().as_secs().max(1));
