@@ -90,6 +90,14 @@ impl Guests {
             }
             env.entry(variable.to_owned()).or_insert_with(|| path.to_string_lossy().into_owned());
         }
+        // Java ignores both variables, and `spark-submit` writes to both folders.
+        env.entry("SPARK_SUBMIT_OPTS".to_owned()).or_insert_with(|| {
+            format!(
+                "-Duser.home=\"{}\" -Djava.io.tmpdir=\"{}\"",
+                home.display(),
+                temporary.display()
+            )
+        });
         if let Some(path) = &self.path {
             env.entry("PATH".to_owned()).or_insert_with(|| path.clone());
         }

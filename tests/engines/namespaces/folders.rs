@@ -64,9 +64,8 @@ fn each_namespace_keeps_its_own_home_and_temporary_folder() {
         let script = "mkdir ~/.ssh; eval test ~$(id -un)/.ssh -ef ~/.ssh";
         rig.script(name, script);
     }
-    rig.until("the namespace is deleted", || {
-        (rig.quorate("namespace delete b --yes").code == Some(0)).then_some(())
-    });
+    rig.quorate("delete workflow/probe --yes --namespace b").exits(0);
+    rig.quorate("namespace delete b --yes").exits(0);
     rig.quorate("namespace create b").exits(0);
     assert_eq!(rig.script("b", "ls -A ~"), "");
 }

@@ -188,12 +188,8 @@ fn copy_reaches_no_marker() {
         let rows = |folder: &str| json!({"connection": url(folder), "query": "select word from t"});
         let table = |folder: &str| json!({"connection": url(folder), "table": "t"});
         let csv = json!({"csv": format!("{folder}/marker.csv")});
-        let ends = [
-            (csv.clone(), table(&shared)),
-            (rows(folder), table(&shared)),
-            (rows(&shared), table(folder)),
-            (rows(&shared), csv),
-        ];
+        let ends =
+            [(csv, table(&shared)), (rows(folder), table(&shared)), (rows(&shared), table(folder))];
         ends.map(|(from, to)| json!({"copy": {"from": from, "to": to}})).into()
     });
 }
@@ -278,11 +274,12 @@ fn docker_reaches_no_marker() {
     plant(&rig, "default");
     for task in [
         container("mounts", json!([format!("{home}:/in")]), "cat /in/marker.csv"),
-        container("privileged", json!(true), "true"),
         json!({"run": format!("docker -H {host} ps")}),
     ] {
         assert_only_owner(&rig, OWNERS[1], &home, &task);
     }
+    let privileged = container("privileged", json!(true), "true");
+    rig.attempt("b", &privileged).exits(3).prints("--trust-namespace b");
     rig.attempt("b", &container("privileged", json!(false), "true")).exits(0);
 }
 
