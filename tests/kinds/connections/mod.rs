@@ -27,8 +27,12 @@ struct Rig {
 
 impl Rig {
     fn start() -> Self {
+        Self::start_with(&[])
+    }
+
+    fn start_with(flags: &[&str]) -> Self {
         let (gate, mut user) = (Gate::light(), User::new());
-        Self { _server: Server::start(&mut user), user, _gate: gate }
+        Self { _server: Server::start_with(&mut user, flags), user, _gate: gate }
     }
 
     fn try_to(&self, words: &str) -> Ran {
@@ -241,7 +245,8 @@ fn limited_connection_or_secret_reaches_no_other_workflow() {
 
 #[test]
 fn shared_connection_uses_the_secret_of_its_own_namespace() {
-    let (rig, site) = (Rig::start(), Site::start(|_| ok("")));
+    // The script writes outside of its workspace.
+    let (rig, site) = (Rig::start_with(&["--trust-namespace", "guest"]), Site::start(|_| ok("")));
     for name in ["owner", "guest"] {
         rig.quorate(&format!("namespace create {name}"));
         rig.with_stdin(&format!("secret set PW --namespace {name}"), &format!("of-{name}"));

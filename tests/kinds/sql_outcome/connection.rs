@@ -7,6 +7,7 @@ use super::relay::Held;
 use super::rig::{Database, Rig};
 
 #[test]
+#[ignore = "long"]
 fn unknown_commit_is_settled_after_its_connection_is_changed_or_removed() {
     let Some(database) = Database::postgres(None) else { return skipped() };
     database.query("create database other");

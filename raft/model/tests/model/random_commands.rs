@@ -477,11 +477,8 @@ impl RandomCommands {
             let wrapped =
                 secrets.iter().map(|(name, found)| (name.clone(), (found.changed.index, vec![])));
             let wrapped = wrapped.skip(usize::from(self.rng.percent(30))).collect();
-            return Command::RewrapSecrets(RewrapSecrets {
-                key,
-                wrapped,
-                connections: Since::default(),
-            });
+            let connections = Since::default();
+            return Command::RewrapSecrets(RewrapSecrets { key, wrapped, connections });
         }
         if self.rng.percent(40) {
             return Command::DeleteSetting(DeleteSetting { kind, name, expected });
