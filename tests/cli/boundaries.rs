@@ -223,6 +223,15 @@ fn call_across_namespaces_exchanges_only_params_and_outputs() {
     run_all(&user, &["delete run/@last --yes"]);
     user.run("quorate ls --namespace 销售").exits(0).prints("service");
 
+    // An older CLI selects no namespace, and cannot decode a full name.
+    run_all(&user, &["namespace grant 销售 call --to default"]);
+    apply(&user, "default::old", "tasks: [{id: c, workflow: '销售::service'}]").exits(0);
+    let parent = submit(&user, "old -o name").exits(0).word();
+    let children =
+        |query: &str| user.run(&format!("quorate api /v1/runs?parent={parent}{query}")).exits(0);
+    children("&namespace=default").prints("service");
+    assert!(!children("").out.contains("service"));
+
     submit(&user, "dev::calls").exits(0);
     run_all(&user, &["delete workflow/销售::service --yes", "secret rm 销售::PIN --yes"]);
     run_all(&user, &["namespace rm 销售 --yes"]);

@@ -210,6 +210,8 @@ pub(super) struct Filter {
     retry_of: Option<RunId>,
     /// Only runs started by tasks of this run.
     parent: Option<RunId>,
+    /// Whether the request selects no namespace, so that its client may not know full names.
+    is_unstated: bool,
     /// Include child runs that a task of another run waits for.
     children: bool,
 }
@@ -255,6 +257,7 @@ impl Filter {
             asking,
             retry_of,
             parent,
+            is_unstated: caller.selection == Selection::Unstated,
             children,
         })
     }
@@ -418,11 +421,12 @@ impl Listing<'_> {
             tasks.map(|child| SortKey(child.begun.at, child.run)).collect();
         places.retain(|&place| before.is_none_or(|before| place < before));
         places.sort_unstable_by(|one, other| other.cmp(one));
+        let knows_full_names = !self.filter.is_unstated || around.run.workflow.is_full();
         let mut page = Vec::new();
         for SortKey(_, id) in places {
             // A child that the parent did not wait for may have been deleted already.
             let found = self.app.run(id)?.filter(|found| self.filter.matches(id, &found.run));
-            page.extend(found);
+            page.extend(found.filter(|found| knows_full_names || !found.run.workflow.is_full()));
             if page.len() > self.limit {
                 page.truncate(self.limit);
                 let end = page.last().map(SortKey::of);
