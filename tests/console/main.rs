@@ -72,7 +72,7 @@ const SEED_COMMANDS: [&str; 10] = [
 ];
 
 /// The pages that do not belong to a run.
-const PAGES: [&str; 24] = [
+const PAGES: [&str; 25] = [
     "/",
     "/runs",
     "/workflows",
