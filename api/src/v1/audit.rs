@@ -55,6 +55,8 @@ pub(super) async fn list(context: RequestContext) -> ApiResult {
 struct Filter {
     /// The visible namespaces, each with its first visible entry. `None` means all records.
     namespaces: Option<BTreeMap<Namespace, LogIndex>>,
+    /// Whether to add the changes to all namespaces themselves, as part of the cluster's records.
+    with_cluster: bool,
     who: Vec<String>,
     verbs: Vec<String>,
     /// `run/ID`, or a kind: `run`.
@@ -88,6 +90,7 @@ impl Filter {
             subjects: all("subject"),
             workflows,
             namespaces: (!(is_wide && caller.is_cluster_admin())).then_some(namespaces),
+            with_cluster: is_visible(Namespace::DEFAULT.as_str()),
             after: query.time("after")?,
             before: query.time("before")?,
         })
@@ -101,9 +104,11 @@ impl Filter {
         let local = || gist.subject.replacen(&format!("/{owner}::"), "/", 1);
         let is_match =
             |subject: &String| *subject == gist.subject || subject == kind || *subject == local();
-        self.namespaces
+        let is_owned = self
+            .namespaces
             .as_ref()
-            .is_none_or(|all| all.get(&owner).is_some_and(|first| mark.index >= *first))
+            .is_none_or(|all| all.get(&owner).is_some_and(|first| mark.index >= *first));
+        (is_owned || (self.with_cluster && kind == "namespace"))
             && (self.who.is_empty() || self.who.contains(&asker.who))
             && (self.verbs.is_empty() || self.verbs.contains(&gist.verb))
             && (self.subjects.is_empty() || self.subjects.iter().any(is_match))

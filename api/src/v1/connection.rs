@@ -129,6 +129,7 @@ pub(super) async fn get(Path(name): Path<Name>, context: RequestContext) -> ApiR
 
 pub(super) async fn put(Path(name): Path<Name>, write: WriteRequest) -> ApiResult {
     let write = write.without_body_hash()?;
+    write.context.query(&[])?;
     let (given, ConnectionAccess { password, workflows }) = write.fields()?;
     let Connection { url, user, secret, jars, driver, options } = given;
     if workflows.as_ref().is_some_and(|patterns| patterns.len() > PATTERNS_MAX) {

@@ -2,9 +2,11 @@
 
 use axum::Json;
 use axum::response::IntoResponse as _;
-use quorate_model::command::{PutBundle, StartRun, WorkflowSource};
+use quorate_model::command::{
+    ChangeNamespace, NamespaceChange, NamespaceUpdate, PutBundle, StartRun, WorkflowSource,
+};
 use quorate_model::workflow::Definition;
-use quorate_model::{Command, Entry, LogIndex, State};
+use quorate_model::{Command, Entry, LogIndex, Namespace, State};
 use quorate_wire::error::ValidationIssue;
 use quorate_wire::time::now;
 use quorate_wire::view::{Preview, RunView, TaskView};
@@ -23,6 +25,7 @@ pub(super) fn preview(
     let run = start.run;
     let source = app.with_state(|state| self_contained(state, start.source));
     let upload = app.with_state(|state| upload_of(state, &source));
+    let namespaces = app.with_state(|state| namespaces_for(state, &source.name().namespace()));
     let start = StartRun { source, ..start };
     if let WorkflowSource::Executed { definition, .. }
     | WorkflowSource::Unsaved { definition, .. } = &start.source
@@ -36,7 +39,7 @@ pub(super) fn preview(
         }));
     }
     let command = Command::StartRun(Box::new(start));
-    let requests = upload.into_iter().chain([command]).map(Into::into).collect();
+    let requests = namespaces.into_iter().chain(upload).chain([command]).map(Into::into).collect();
     let mut state = State::default();
     let entry = Entry { proposed_at: now(), requests };
     let applied = state.apply(LogIndex(1), entry);
@@ -46,6 +49,23 @@ pub(super) fn preview(
     let found = live_run(&state, run).ok_or_else(|| ApiError::no_such_run(run))?;
     let tasks = (0..found.run.tasks.len()).filter_map(|at| TaskView::of(&found, at)).collect();
     Ok(Json(Preview { run: RunView::full(&found), tasks, warnings }).into_response())
+}
+
+/// Returns the commands that give the scratch state a namespace and the grants that it holds.
+fn namespaces_for(state: &State, own: &Namespace) -> Vec<Command> {
+    let change = |name: &Namespace, change| {
+        Command::ChangeNamespace(ChangeNamespace { name: name.clone(), change })
+    };
+    let (mut commands, mut grants) = (Vec::new(), Vec::new());
+    for (name, record) in state.namespaces() {
+        let mut held = record.grants.iter().filter(|grant| grant.to == *own).peekable();
+        if !name.is_default() && (name == own || held.peek().is_some()) {
+            commands.push(change(name, NamespaceChange::Create(NamespaceUpdate::default())));
+        }
+        grants.extend(held.map(|grant| change(name, NamespaceChange::Grant(grant.clone()))));
+    }
+    commands.extend(grants);
+    commands
 }
 
 /// Returns the command that lists the definition's bundle in the scratch state, if the cluster has

@@ -74,6 +74,10 @@ impl Team {
         };
         let secret = json!({"value": "hunter2", "workflows": [format!("{name}-*")]});
         send(site, OWN, Method::PUT, &format!("/v1/secrets/{name}_etl"), &secret).await.is(201);
+        let connection = json!({"url": "sqlite::memory:", "workflows": [format!("{name}-*")]});
+        send(site, OWN, Method::PUT, &format!("/v1/connections/{name}_etl"), &connection)
+            .await
+            .is(201);
         let old = json!({"name": format!("{name}-etl-old"), "run": "true"});
         let archived = post("/v1/runs?save=false", json!({"workflow": old})).await;
         site.bare.succeed(holder, archived.parse().unwrap(), 0, "{}");
@@ -144,7 +148,7 @@ impl Teams {
         let workflow = format!("{}-etl", team.name);
         let name = match template.trim_start_matches("/v1").split('/').nth(1) {
             Some("workflows") => workflow.clone(),
-            Some("secrets") => format!("{}_etl", team.name),
+            Some("secrets" | "connections") => format!("{}_etl", team.name),
             _ => "db".to_owned(),
         };
         let values = [

@@ -301,6 +301,8 @@ async fn no_console_form_changes_another_namespace() {
         "name=sales::etl&schedule=sales::etl&run={}&value=1&slots=1&role=admin&from=2024-01-01&to=2024-01-01",
         planted.run
     );
+    // An action refuses unknown fields.
+    let fields = |path: &str| if path.ends_with("/pause") { "reason=a" } else { form.as_str() };
     let forms = CONSOLE_ROUTES.iter().filter(|(method, _)| *method == "post").map(|route| route.1);
     let forms: Vec<_> = forms
         .filter(|page| *page != "/sign-out")
@@ -309,14 +311,14 @@ async fn no_console_form_changes_another_namespace() {
     for path in &forms {
         for (who, token) in planted.strongest() {
             for selection in SELECTIONS {
-                let answer = planted.browse(token, path, selection, Some(&form)).await;
+                let answer = planted.browse(token, path, selection, Some(fields(path))).await;
                 assert!(!planted.reveals(&form, &answer), "{who}: {path}: {}", answer.text);
             }
         }
     }
     planted.cluster.assert_outsiders_changed_nothing().await;
     for path in &forms {
-        planted.browse(&planted.cluster.owner, path, "namespace=sales", Some(&form)).await;
+        planted.browse(&planted.cluster.owner, path, "namespace=sales", Some(fields(path))).await;
     }
     let changed = planted
         .cluster

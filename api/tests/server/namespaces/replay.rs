@@ -10,7 +10,6 @@ use quorate_test_exchange::{Ask, Play, Step, route};
 use super::{Cluster, SELECTIONS, is_refused, with_query};
 use crate::access::OWN;
 use crate::site::Answer;
-use crate::triggers::SIGNED_HUB;
 
 /// The resources of the cluster itself. The test treats every other as part of a namespace.
 const OF_CLUSTER: [&str; 10] = [
@@ -28,6 +27,9 @@ const OF_CLUSTER: [&str; 10] = [
 
 /// The operations on a namespace that its own admin may not perform.
 const FOR_CLUSTER_ADMINS: [&str; 2] = ["delete_namespace", "put_share"];
+
+/// The fake backend signs with the reversed name of the secret, here `sales::HOOK`.
+const SIGNATURE: &str = "sha256=4b4f4f483a3a73656c6173";
 
 fn is_owned(route: &Route) -> bool {
     route.path != "/v1/namespaces"
@@ -55,7 +57,7 @@ impl Cluster {
         let bearer = format!("Bearer {token}");
         let mut headers =
             vec![("authorization", bearer.as_str()), ("content-type", "application/json")];
-        headers.extend(ask.is_signed.then_some(("x-hub-signature-256", SIGNED_HUB)));
+        headers.extend(ask.is_signed.then_some(("x-hub-signature-256", SIGNATURE)));
         let (method, body) = (ask.method.parse().unwrap(), ask.body.clone().unwrap_or_default());
         if ask.target != "/v1/events" {
             return self.site.send(method, target, &headers, body).await;

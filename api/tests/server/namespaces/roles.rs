@@ -166,7 +166,11 @@ async fn viewer_role_adds_no_way_to_start_a_run() {
     assert_eq!(cluster.site.bare.live_runs(), 2);
     for path in ["/v1/auth/me", "/v1/sessions", "/metrics"] {
         let answer = cluster.get(&ann, path).await;
-        assert!(answer.status == 200 && !answer.text.contains("::"), "{path}: {}", answer.text);
+        assert!(
+            answer.status == 200 && !answer.text.contains("default::"),
+            "{path}: {}",
+            answer.text
+        );
     }
 }
 

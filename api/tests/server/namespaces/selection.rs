@@ -136,6 +136,8 @@ async fn dependent_in_another_namespace_stays_out_of_backfills_and_old_responses
             assert!(text.contains("down") && !text.contains("sales"), "{request}: {text}");
         }
     }
+    let preview = json!({"workflow": waits, "dry_run": true});
+    cluster.ok(&cluster.owner, "POST /v1/runs?namespace=sales&save=false", preview).await;
     let stated = "/v1/workflows/up/dependents?namespace=default";
     assert_eq!(cluster.column(OWN, stated, "workflow").await, ["down", "sales::down"]);
     assert_eq!(cluster.column(&author, stated, "workflow").await, ["down"]);
