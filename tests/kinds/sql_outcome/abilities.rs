@@ -20,7 +20,10 @@ fn remove_locks(rig: &Rig) {
 /// A cancel ends the statement of its own task, and no other. Returns a run that is still blocked.
 fn assert_cancel_spares_others(rig: &Rig) -> String {
     let kept = rig.insert_slowly("kept", &plain());
-    let run = rig.insert_slowly("cancelled", &plain());
+    // Inside a stored function, MariaDB would list the function's statement instead of the task's.
+    let query =
+        format!("insert into paid values ({}(600))", rig.database.pick("pg_sleep", "sleep"));
+    let run = rig.submit("cancelled", &query, &plain());
     rig.database.await_blocked(2);
     rig.quorate(&format!("cancel {run}"));
     rig.ends(&run, "cancelled");
@@ -38,6 +41,7 @@ fn assert_true_without_locks(database: Database) {
     rig.ends(&kept, "succeeded");
 
     // Nothing can end the old session, so the task must wait for the commit that arrives late.
+    rig.relay.replace("pg_stat_activity", "no_stat_activity");
     let trap = rig.relay.trap("late", Held::Commit);
     let run = rig.insert("late", &once());
     trap.disconnect();
