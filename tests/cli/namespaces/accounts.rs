@@ -70,7 +70,7 @@ fn team_uses_only_what_is_shared_or_granted() {
     site.write("caller.yaml", "tasks: [{id: call, workflow: 'default::pay'}]");
     team("submit caller.yaml").exits(8).prints_stderr("quorate namespace grant");
     site.admin("namespace grant default call --to sales --workflow pay").exits(0);
-    team("submit caller.yaml --wait").exits(0);
+    team("submit caller.yaml --watch").exits(0);
     for verb in ["describe", "logs", "why"] {
         team(&format!("{verb} @last")).exits(0);
     }
