@@ -6,6 +6,7 @@ The arguments are the binaries of that release, of each later release, and of th
 the load and checks it.
 """
 
+import contextlib
 import json
 import os
 import re
@@ -17,7 +18,17 @@ import tempfile
 import time
 from pathlib import Path
 
-from cluster import SNAPSHOT_AFTER, Binary, Cluster, Failure, Process, Server, expect, require
+from cluster import (
+    SNAPSHOT_AFTER,
+    Binary,
+    Cluster,
+    Failure,
+    NotYet,
+    Process,
+    Server,
+    expect,
+    require,
+)
 from namespaces import Team
 from versions import OldVersions
 from workload import Workload
@@ -129,8 +140,8 @@ class Scenario:
         self.rotate_key()
 
         self.step("check the runs, the ledger, the schedule, the logs and the replicas")
-        self.team.finish()
         summary = self.load.finish()
+        self.team.finish()
         self.check_replicas()
 
         if old.has_projects:
@@ -139,13 +150,15 @@ class Scenario:
         return summary
 
     def use_namespace(self) -> None:
-        self.team.start()
+        self.team.start(self.worker)
+        with contextlib.suppress(NotYet):
+            self.team.run_on(self.cluster.servers[0])
         for binary in (self.old, *self.between):
             self.check_cli(binary, self.cluster.servers[0])
             self.team.check_old_cli(binary)
         self.restart(self.cluster.servers[0], self.new)
         self.load.check_progress(self.worker)
-        self.team.check_running()
+        self.team.check_old_worker()
 
     def restart(self, process: Process, binary: Binary) -> None:
         process.stop()

@@ -3,11 +3,15 @@
 import json
 import shlex
 import tempfile
+from functools import partial
 from pathlib import Path
 
-from cluster import Binary, Cluster, Process, expect, require
+from cluster import Binary, Cluster, NotYet, Process, expect, require
 
 NAME = "销售"
+
+# A worker that joins after the upgrade.
+FRESH = "fresh-worker"
 
 # These show data of the whole cluster, which then has names that an old CLI cannot decode.
 OLD_COMMANDS = [
@@ -15,39 +19,42 @@ OLD_COMMANDS = [
     *(f"{noun} ls" for noun in ("schedule", "backfill", "pool", "variable", "secret", "channel")),
     "audit",
     "log -n 1000",
-    "describe worker/server-1",
+    f"describe worker/{FRESH}",
     "cluster status",
 ]
 
 
 class Team:
-    """A namespace whose workflow has the name of one in `default`, and one task per worker."""
+    """A namespace whose workflows have the names of those in `default`."""
 
     def __init__(self, cluster: Cluster, new: Binary, workers: list[Process]) -> None:
         self.cluster = cluster
         self.new = new
         self.workers = workers
-        self.run = ""
+        self.long_run = ""
+        self.queued_run = ""
+        self.token = ""
+        self.succeeded: list[str] = []
         # The tasks of a namespace cannot see /tmp.
         self.folder = tempfile.TemporaryDirectory(prefix="quorate-team-", dir="/var/tmp")
         self.ledger = Path(self.folder.name) / "ledger"
         self.ledger.touch()
         self.project = cluster.root / "team"
         self.project.mkdir()
+        # Each task also records whether it can see the ledger of `default`.
         script = (
             f"cd {shlex.quote(self.folder.name)}\n"
-            'echo "start $QUORATE_TASK $QUORATE_NAMESPACE ${{ vars.stage }}" >> ledger\n'
-            "until [ -e release ]; do sleep 0.5; done\n"
-            'echo "end $QUORATE_TASK" >> ledger'
+            f"test -e {shlex.quote(str(cluster.root / 'ledger'))} && seen=exposed || seen=hidden\n"
+            'echo "$QUORATE_RUN_ID $QUORATE_NAMESPACE $STAGE $seen" >> ledger\n'
         )
-        tasks = [
-            {"id": one.name, "run": script, "pool": "db", "runs_on": {"name": one.name}}
-            for one in workers
-        ]
-        workflow = {"schedule": {"every": "1s"}, "tasks": tasks}
+        common = {"schedule": {"every": "1s"}, "env": {"STAGE": "${{ vars.stage }}"}, "pool": "db"}
+        wait = "until [ -e release ]; do sleep 0.5; done"
+        workflows = {f"on-{one.name}": (one.name, script) for one in workers}
+        for name, (worker, run) in {**workflows, "short": (FRESH, script + wait)}.items():
+            workflow = {**common, "runs_on": {"name": worker}, "run": run}
+            (self.project / f"{name}.json").write_text(json.dumps(workflow))
         target = {"namespace": NAME, "schedules": False, "variables": {"stage": "dev"}}
         settings = {"pools": {"db": len(workers)}, "targets": {"dev": target}}
-        (self.project / "short.json").write_text(json.dumps(workflow))
         (self.project / "quorate.project.yaml").write_text(json.dumps(settings))
         self.apply = ["apply", str(self.project), "--target", "dev", "--prune", "--yes"]
 
@@ -68,40 +75,50 @@ class Team:
                 require(done.returncode not in (0, 2), f"{args} on {server}: {done}")
         require(self.cluster.get("/v1/workflows/short")["version"] == 1, "`short` has changed")
 
-    def start(self) -> None:
+    def cli(self, *args: str) -> str:
+        return self.cluster.cli(self.new, *args, "--namespace", NAME, "--token", self.token).strip()
+
+    def start(self, old_worker: Process) -> None:
         """Deploys with a team token, and starts a run that lasts until `finish`."""
         cluster = self.cluster
+        cluster.add_worker(FRESH, self.new)
         cluster.cli(self.new, "namespace", "create", NAME)
         create = ["token", "create", "team", "--role", "author", "--namespace", NAME]
-        token = ["--token", cluster.cli(self.new, *create).strip()]
-        cluster.wait("the token to work", lambda: cluster.cli(self.new, "whoami", *token))
-        cluster.cli(self.new, *self.apply, *token)
-        self.run = cluster.cli(self.new, "submit", f"{NAME}::short", "-q", *token).strip()
-        self.check_running()
-
-    def starts(self) -> list[str]:
-        return [f"start {one.name} {NAME} dev" for one in self.workers if one.binary == self.new]
+        self.token = cluster.cli(self.new, *create).strip()
+        cluster.wait("the token to work", lambda: self.cli("whoami"))
+        self.cli(*self.apply)
+        self.queued_run = self.cli("submit", f"on-{old_worker.name}", "-q")
+        self.long_run = self.cli("submit", "short", "-q")
+        cluster.wait("the team's task to start", lambda: expect(self.lines(), "it has not"))
 
     def lines(self) -> list[str]:
         return sorted(self.ledger.read_text(encoding="utf-8").splitlines())
-
-    def check_running(self) -> None:
-        """Checks that each new worker has started its task once, and no old worker has."""
-        self.cluster.wait(
-            "the tasks of the namespace to run",
-            lambda: expect(self.lines() == sorted(self.starts()), f"the ledger is {self.lines()}"),
-        )
 
     def check_old_cli(self, binary: Binary) -> None:
         for command in OLD_COMMANDS:
             self.cluster.cli(binary, *command.split())
 
+    def check_old_worker(self) -> None:
+        (task,) = json.loads(self.cli("ls", "tasks", self.queued_run, "-o", "json"))["items"]
+        require(task["state"] == "queued", f"the task for the old worker is {task}")
+        self.cli("cancel", self.queued_run)
+
+    def run_on(self, worker: Process) -> None:
+        """Runs a task. A worker may refuse it only while its old keeper cannot isolate it."""
+        run = self.cli("submit", f"on-{worker.name}", "-q")
+        if self.cluster.try_cli(self.new, "wait", run).returncode != 0:
+            reason = self.cli("why", run)
+            require("keeper of an older release" in reason, f"a task on {worker} failed: {reason}")
+            raise NotYet(reason)
+        self.succeeded.append(run)
+
     def finish(self) -> None:
-        self.check_running()
+        """Runs a task on each upgraded worker, which must be idle by now, and checks the ledger."""
+        for worker in self.workers:
+            self.cluster.wait(f"a task of the team on {worker}", partial(self.run_on, worker))
         (self.ledger.parent / "release").touch()
-        self.cluster.cli(self.new, "wait", self.run)
-        expected = sorted(self.starts() + [f"end {one.name}" for one in self.workers])
-        require(self.lines() == expected, f"the ledger of the namespace is {self.lines()}")
-        runs = self.cluster.cli(self.new, "ls", "-q", "--namespace", NAME).split()
-        require(runs == [self.run], f"a schedule that is off has started runs: {runs}")
+        self.cli("wait", self.long_run)
+        expected = sorted(f"{run} {NAME} dev hidden" for run in [self.long_run, *self.succeeded])
+        require(self.lines() == expected, f"the team's ledger is {self.lines()}, not {expected}")
+        require(not self.cli("ls", "--trigger", "schedule", "-q"), "a schedule has fired")
         self.folder.cleanup()

@@ -205,7 +205,13 @@ impl Isolator {
     ) -> Result<Isolated, Refusal> {
         let mode = self.mode(abilities);
         if mode == Isolation::None && self.wanted != Isolation::None {
-            self.boundaries.require_trust(namespace, "a worker that cannot isolate its tasks")?;
+            let what = match abilities {
+                Some(_) => "a worker that cannot isolate its tasks",
+                None => {
+                    "this worker until it is drained and replaces the keeper of an older release"
+                }
+            };
+            self.boundaries.require_trust(namespace, what)?;
         }
         project.user = project.user.take().or_else(|| self.boundaries.user(namespace).cloned());
         let user = self.account(namespace, project.user.as_ref(), mode)?;
