@@ -226,7 +226,7 @@ fn call_across_namespaces_exchanges_only_params_and_outputs() {
     // An older CLI selects no namespace, and cannot decode a full name.
     run_all(&user, &["namespace grant 销售 call --to default"]);
     apply(&user, "default::old", "tasks: [{id: c, workflow: '销售::service'}]").exits(0);
-    let parent = submit(&user, "old -o name").exits(0).word();
+    let parent = submit(&user, "old").exits(0).word();
     let children =
         |query: &str| user.run(&format!("quorate api /v1/runs?parent={parent}{query}")).exits(0);
     children("&namespace=default").prints("service");
