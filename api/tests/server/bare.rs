@@ -13,7 +13,9 @@ use quorate_api::backend::{
     ReadFrom, StoreError, WorkerLiveness,
 };
 use quorate_api::bundle::Summary;
-use quorate_model::command::{AdvanceClock, AssignTask, RegisterWorker, ReportTask, RewrapSecrets};
+use quorate_model::command::{
+    AdvanceClock, AssignTask, ForgetNamespace, RegisterWorker, ReportTask, RewrapSecrets,
+};
 use quorate_model::workflow::Resources;
 use quorate_model::{
     ArchivedRun, Attempt, AuditRecord, BundleId, Command, Containment, DurationMs, Entry, Epoch,
@@ -173,10 +175,15 @@ impl Bare {
         }
         inner.deeds.extend(applied.deeds);
         inner.state.check().unwrap();
+        let deleted = inner.state.deleted_namespaces().first().cloned();
         drop(inner);
         for event in applied.events {
             // There may be no receivers.
             let _ = self.events.send((index, event));
+        }
+        // The leader frees the name of a deleted namespace.
+        if let Some(name) = deleted {
+            self.commit(Command::ForgetNamespace(ForgetNamespace { name }));
         }
         let response = applied.answers.into_iter().next().unwrap();
         Committed { index, answer: response }

@@ -436,6 +436,7 @@ async fn workflow_that_names_a_limited_secret_is_refused() {
 #[tokio::test]
 async fn call_cannot_borrow_a_limited_secret() {
     let teams = Teams::new().await;
+    send(&teams.site, OWN, Method::DELETE, "/v1/connections/zebra_etl", &Value::Null).await.is(204);
     for (called, body, is_refused) in [
         ("zebra-a", "run: env, secrets: [zebra_etl]", true),
         ("zebra-b", "tasks: [{id: a, workflow: {name: zebra-a}}]", true),

@@ -3,7 +3,7 @@
 use axum::body::to_bytes;
 use axum::http::Method;
 use quorate_api::backend::Backend as _;
-use quorate_model::command::{ForgetNamespace, RegisterWithCredential, RegisterWorker};
+use quorate_model::command::{RegisterWithCredential, RegisterWorker};
 use quorate_model::workflow::Resources;
 use quorate_model::{Command, Containment, DurationMs, Grant, Role};
 use serde_json::json;
@@ -132,8 +132,7 @@ async fn new_namespace_inherits_nothing_from_a_deleted_one() {
     let cluster = Cluster::new().await;
     let token = cluster.token(json!({"name": "sales::ci", "role": "admin"})).await;
     cluster.ok(OWN, "DELETE /v1/namespaces/sales", json!({})).await;
-    let purged = ForgetNamespace { name: "sales".parse().unwrap() };
-    cluster.site.bare.commit(Command::ForgetNamespace(purged));
+
     cluster.ok(OWN, "POST /v1/namespaces", json!({"name": "sales"})).await;
     cluster.get(&token, "/v1/namespaces/sales").await.is(401);
     cluster.get(&cluster.owner, "/v1/namespaces/sales").await.is(403);

@@ -10,6 +10,7 @@ use super::setting::{Content, SettingView};
 /// The settings of a connection.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "schema", schemars(rename = "ConnectionDefinition"))]
 pub struct Connection {
     /// URL of the database or service. In a response it has no user and no password, and `***`
     /// replaces any other credential.
