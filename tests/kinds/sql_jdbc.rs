@@ -207,9 +207,9 @@ fn spark_works_through_the_hive_driver() {
     let tasks = Tasks::on(&url);
     assert_strings_stay_text(&tasks);
     let query = r#"-- it's a setting
-        set var = 7; create table p (id int, day string) using parquet partitioned by (day);
+        set seven = 7; create table p (id int, day string) using parquet partitioned by (day);
         insert overwrite table p partition (day = :day) values (1), (2), (4);
-        select sum(id) n, max(day) day, ${var} v, 'a\';' s, "b;" q, 1-:minus m, :rate + 0.2 r,
+        select sum(id) n, max(day) day, ${seven} v, 'a\';' s, "b;" q, 1-:minus m, :rate + 0.2 r,
           :yes yes, :nil nil, date '2026-11-23' d, timestamp '2026-11-23 10:00:00.25' t, x'0aff' b,
           array(1, 2) list, 12345678901234567890.5 long, float(0.1) f
         from p where id in (:ids) and id not in (:none) limit :count"#;
