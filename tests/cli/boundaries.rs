@@ -57,6 +57,14 @@ fn until_printed(user: &User, line: &str, text: &str) {
     until(&format!("{line} prints {text}"), || user.run(line).out.contains(text).then_some(()));
 }
 
+/// Sends a request without the CLI, which always selects a namespace.
+fn request(server: &Server, target: &str, headers: &str, body: &str) -> String {
+    let mut stream = TcpStream::connect(server.url.trim_start_matches("http://")).unwrap();
+    let head = format!("{target} HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n{headers}");
+    write!(stream, "{head}content-length: {}\r\n\r\n{body}", body.len()).unwrap();
+    std::io::read_to_string(stream).unwrap()
+}
+
 fn waits_for(workflow: &str, timeout: &str) -> String {
     format!(
         "tasks: [{{id: w, wait: {{workflow: '{workflow}', timeout: {timeout}}}}}, \
@@ -159,14 +167,13 @@ fn webhook_uses_the_secret_and_the_events_of_its_namespace() {
     let _gate = Gate::one();
     let (user, server) = start();
     let send = |workflow: &str| {
-        let mut stream = TcpStream::connect(server.url.trim_start_matches("http://")).unwrap();
-        let request = format!(
-            "POST /v1/workflows/{workflow}/triggers/main HTTP/1.1\r\nhost: localhost\r\n\
-             connection: close\r\nx-hub-signature-256: sha256={SIGNATURE}\r\n\
-             content-length: 9\r\n\r\n{{\"id\": 7}}"
-        );
-        stream.write_all(request.as_bytes()).unwrap();
-        std::io::read_to_string(stream).unwrap()
+        let signature = format!("x-hub-signature-256: sha256={SIGNATURE}\r\n");
+        request(
+            &server,
+            &format!("POST /v1/workflows/{workflow}/triggers/main"),
+            &signature,
+            r#"{"id": 7}"#,
+        )
     };
     user.run_with_stdin("quorate secret set HOOK", "correct horse").exits(0);
     for name in ["default::w", "dev::w"] {
@@ -193,7 +200,7 @@ outputs: {twice: '${{ params.n * 2 }}'}";
 #[test]
 fn call_across_namespaces_exchanges_only_params_and_outputs() {
     let _gate = Gate::one();
-    let (user, _server) = start();
+    let (user, server) = start();
     user.run_with_stdin("quorate secret set 销售::PIN", "own-pin").exits(0);
     apply(&user, "销售::service", SERVICE).exits(0);
     run_all(&user, &["namespace grant 销售 call --to dev --workflow service"]);
@@ -228,9 +235,9 @@ fn call_across_namespaces_exchanges_only_params_and_outputs() {
     apply(&user, "default::old", "tasks: [{id: c, workflow: '销售::service'}]").exits(0);
     let parent = submit(&user, "old").exits(0).word();
     let children =
-        |query: &str| user.run(&format!("quorate api /v1/runs?parent={parent}{query}")).exits(0);
-    children("&namespace=default").prints("service");
-    assert!(!children("").out.contains("service"));
+        |headers| request(&server, &format!("GET /v1/runs?parent={parent}"), headers, "");
+    assert!(children("quorate-namespace: default\r\n").contains("service"));
+    assert!(children("").contains(r#""items":[]"#));
 
     submit(&user, "dev::calls").exits(0);
     run_all(&user, &["delete workflow/销售::service --yes", "secret rm 销售::PIN --yes"]);
