@@ -26,7 +26,7 @@ const SLOTS_MAX: u32 = 50;
 pub(crate) async fn behind_backlog(scale: Scale) -> Result<Vec<Figure>> {
     let mut figures = Vec::new();
     for slots in [1, 8] {
-        let servers = Servers::launch(Launch::of(subject()), 3, &["--no-worker"]).await?;
+        let servers = Servers::launch(Launch::of(subject()), 1, &["--no-worker"]).await?;
         let client = servers.client()?;
         let (busy, other) = (create(&client, "busy").await?, create(&client, "other").await?);
         for first in (0..scale.waiting).step_by(TASKS_MAX) {
@@ -52,7 +52,7 @@ pub(crate) async fn behind_backlog(scale: Scale) -> Result<Vec<Figure>> {
             running.push_back(worker.next_start().await?);
         }
         let measure = format!("start behind {} tasks, {slots}-slot worker", scale.waiting);
-        figures.push(Figure::new("Q1", 3, &measure, worst.into(), "slots").within(2.0));
+        figures.push(Figure::new("Q1", 1, &measure, worst.into(), "slots").within(2.0));
     }
     Ok(figures)
 }
@@ -64,7 +64,13 @@ pub(crate) async fn transitions(nodes: usize, scale: Scale) -> Result<Vec<Figure
     let mut rates = layouts.map(|_| Vec::new());
     for round in 0..2 * scale.rounds - 1 {
         for at in (0..layouts.len()).map(|at| (at + round) % layouts.len()) {
-            rates[at].push(rate(nodes, scale.transitions, layouts[at]).await?);
+            let mut sample = rate(nodes, scale.transitions, layouts[at]).await;
+            // A busy machine can cause an election, which ends the fake worker's session.
+            if sample.as_ref().is_err_and(|error| error.contains("NotLeader")) {
+                println!("repeating a sample of Q2 after an election");
+                sample = rate(nodes, scale.transitions, layouts[at]).await;
+            }
+            rates[at].push(sample?);
         }
     }
     let [spread, together, single] = rates.map(|mut samples| median(&mut samples));

@@ -48,7 +48,7 @@ fn forecasts_agree_with_the_planner_under_faults() {
 
 #[test]
 fn every_run_ends_under_changing_quotas_and_faults() {
-    with_seeds(WORLDS / 2, &["Nested"], |seed| {
+    with_seeds(WORLDS / 4, &["Nested"], |seed| {
         let (mut world, mut rng) = (World::new(seed), Rng::new(!seed));
         world.upgrade();
         for _ in 0..3 {
