@@ -186,7 +186,8 @@ fn assert_spark_outcomes_are_true(user: &User, url: &str, tasks: &Tasks) {
     };
     let cancelled = start("cancelled");
     cancelled.signal("TERM");
-    assert!(!cancelled.ends().err.contains("outcome is unknown"));
+    let log = cancelled.ends().err;
+    assert!(!log.contains("outcome is unknown"), "{log}");
     // This query needs the core that the insert had.
     assert_eq!(tasks.query("select count(*) n from cancelled")["n"], 0);
     let mut killed = start("killed");

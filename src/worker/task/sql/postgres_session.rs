@@ -23,8 +23,9 @@ const WATCH: &str = "SELECT set_config(name, value, false) FROM pg_settings JOIN
      AS wanted (name, value) USING (name)";
 
 /// Crash recovery resets the statistics, and each server of a cluster has its own. A clean restart
-/// keeps them.
-const INCARNATION: &str = "SELECT extract(epoch FROM stats_reset)::text FROM pg_stat_archiver";
+/// keeps them. The text must not depend on the session's settings.
+const INCARNATION: &str =
+    "SELECT to_char(stats_reset AT TIME ZONE 'UTC', 'J SSSS.US') FROM pg_stat_archiver";
 
 /// The error code for a transaction id that the server has not reached.
 const IN_THE_FUTURE: &str = "22023";

@@ -25,6 +25,9 @@ use crate::lease::WARNING_MAX;
 /// How long a stopped task waits for the answer to a statement that may commit.
 const ANSWER_WAIT_MAX: Duration = Duration::from_secs(5);
 
+/// The same for other servers, which may be slow to cancel. Hive's driver first finishes a 5 s poll.
+const SLOW_ANSWER_WAIT_MAX: Duration = Duration::from_secs(60);
+
 /// How long a task tries to reach the database again before it leaves that to a take-over.
 const RECONNECT_TIME_MAX: Duration = Duration::from_secs(30);
 
@@ -151,7 +154,9 @@ impl Attempt<'_> {
                 sleep(PAUSE).await;
             }
         };
-        let _ = timeout(ANSWER_WAIT_MAX, cancel).await;
+        let is_quick = self.target.dialect.is_native();
+        let _ =
+            timeout(if is_quick { ANSWER_WAIT_MAX } else { SLOW_ANSWER_WAIT_MAX }, cancel).await;
     }
 
     /// Determines the result of a task that has given up or lost its connection.

@@ -24,7 +24,7 @@ final class Runner {
     private static final int CHARS_PER_REPLY = 256 * 1024;
     private static final int WARNINGS_MAX = 10_000;
     private static final int CAUSES_MAX = 20;
-    private static final int CLOSE_SECONDS_MAX = 4;
+    private static final int CLOSE_SECONDS_MAX = 30;
     private static final Pattern MOMENT =
         Pattern.compile("(\\d{4}-\\d\\d-\\d\\d)(?:[ T]([\\d:.]+) ?(Z|[+-][\\d:]+)?)?");
     private static final Pattern TEMPORAL = Pattern.compile(MOMENT + "|\\d\\d:[\\d:.]+");
@@ -44,6 +44,7 @@ final class Runner {
     private boolean hasManyResults;
     private int fetchSize = ROWS_PER_FETCH;
     private volatile Statement statement;
+    private Thread canceller = new Thread();
     private ResultSet cursor;
     private Kind[] kinds;
     /** The position in a batch that caused an error, if it is known. */
@@ -73,10 +74,12 @@ final class Runner {
         } catch (IOException | Error error) {
             out.println(error);
         }
-        runner.cancel();
         worker.execute(() -> runner.reply("close", null));
         worker.shutdown();
-        worker.awaitTermination(CLOSE_SECONDS_MAX, TimeUnit.SECONDS);
+        for (int second = 0; second < CLOSE_SECONDS_MAX && !worker.isTerminated(); second++) {
+            runner.cancel();
+            worker.awaitTermination(1, TimeUnit.SECONDS);
+        }
         // A driver's shutdown hook could commit.
         Runtime.getRuntime().halt(0);
     }
@@ -103,8 +106,9 @@ final class Runner {
 
     private void cancel() {
         Statement running = statement;
-        if (running != null) {
-            new Thread(() -> optional(() -> { running.cancel(); return 0; }, 0)).start();
+        if (running != null && !canceller.isAlive()) {
+            canceller = new Thread(() -> optional(() -> { running.cancel(); return 0; }, 0));
+            canceller.start();
         }
     }
 
