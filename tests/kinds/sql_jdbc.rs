@@ -125,8 +125,9 @@ fn mariadb_values_and_guards_hold() {
         "mysql",
         "create database shop; grant all on *.* to ann@localhost identified by 'p w%'",
     );
-    let login = "user=ann password=p%20w%25";
-    let url = format!("jdbc:mariadb://127.0.0.1:{}/shop jars={jar} {login}", server.port);
+    let url = format!("jdbc:mariadb://127.0.0.1:{}/shop jars={jar} user=root", server.port);
+    let ann = Tasks::on(&format!("{url} user=ann password=p%20w%25"));
+    assert_eq!(ann.query("select current_user() u")["u"], "ann@localhost");
     let (_gate, tasks) = (Gate::heavy(), assert_values_work(&url));
     assert_guards_hold(&tasks);
 }
