@@ -44,6 +44,7 @@ const PAGES: &[&str] = &[
     "/pools/reports",
     "/channels",
     "/connections",
+    "/connections/scratch",
     "/workers",
     "/workers/2",
     "/settings",

@@ -65,6 +65,7 @@ const SEED_COMMANDS: [&str; 10] = [
     "apply -f examples/schedule.quorate.yaml",
     "pause workflow/daily-sales",
     "pool set reports 2",
+    "connection set scratch sqlite::memory:",
     "channel set ops log",
     "variable set region eu",
     "calendar set work --include MON-FRI",
