@@ -19,8 +19,8 @@ use quorate_model::command::{
 use quorate_model::workflow::Resources;
 use quorate_model::{
     ArchivedRun, Attempt, AuditRecord, BundleId, Command, Containment, DurationMs, Entry, Epoch,
-    Event, FencingToken, Json, KeyId, LogIndex, MessageId, Name, Outcome, Reply, Request, RunId,
-    RunRecord, RunSummary, Sealed, SettingKind, State, TaskId, UnixMs, Usage, WorkerId, plan,
+    Event, FencingToken, Json, KeyId, LogIndex, Name, Outcome, Reply, Request, RunId, RunRecord,
+    RunSummary, Sealed, SettingKind, State, TaskId, UnixMs, Usage, WorkerId, plan,
 };
 use tokio::sync::{Notify, broadcast, mpsc};
 
@@ -235,13 +235,6 @@ impl Bare {
 
     pub(crate) fn applied(&self) -> u64 {
         self.inner().index
-    }
-
-    /// Returns the ID of the first outgoing notification.
-    pub(crate) fn going(&self) -> MessageId {
-        let inner = self.inner();
-        let mut going = inner.state.outgoing().map(|(_, message)| message.id);
-        going.next().unwrap()
     }
 
     /// Adds copies of an archived run to the history, with the IDs 1 to `count`.

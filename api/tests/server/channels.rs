@@ -2,8 +2,9 @@
 
 use axum::body::Body;
 use axum::http::Method;
+use quorate_api::backend::Backend as _;
 use quorate_model::command::{DropMessage, RecordDelivery};
-use quorate_model::{Command, DurationMs, KeyId};
+use quorate_model::{Command, DurationMs, KeyId, MessageId};
 use serde_json::json;
 
 use crate::settings::put;
@@ -97,7 +98,7 @@ async fn run_shows_its_alerts_and_their_delivery() {
     assert!(site.get(&format!("/runs/{run}")).await.text.contains("</a> (pending)"));
 
     site.bare.pass(DurationMs(1_000));
-    let message = site.bare.going();
+    let message = outgoing(&site);
     let record = |failure: Option<&str>| {
         let (channel, failure) = ("ops".parse().unwrap(), failure.map(str::to_owned));
         Command::RecordDelivery(RecordDelivery { channel, message, failure })
@@ -119,7 +120,7 @@ async fn dropped_message_shows_on_its_channel_and_its_run() {
     let run = site.send(Method::POST, "/v1/runs", &yaml, ALERTS).await.is(201)["id"].take();
     let run = run.as_str().unwrap();
     site.bare.pass(DurationMs(1_000));
-    let (channel, message) = ("ops".parse().unwrap(), site.bare.going());
+    let (channel, message) = ("ops".parse().unwrap(), outgoing(&site));
     site.bare.commit(Command::DropMessage(DropMessage {
         channel,
         message,
@@ -132,4 +133,11 @@ async fn dropped_message_shows_on_its_channel_and_its_run() {
     assert!(site.get("/channels").await.text.contains("1 dropped"));
     assert_eq!(site.get(&format!("/v1/runs/{run}")).await.is(200)["alerts"][0]["dropped"], true);
     assert!(site.get(&format!("/runs/{run}")).await.text.contains("</a> (dropped)"));
+}
+
+/// Returns the first message that waits for delivery.
+fn outgoing(site: &Site) -> MessageId {
+    let mut first = None;
+    site.bare.with_state(&mut |state| first = state.outgoing().next().map(|(_, it)| it.id));
+    first.unwrap()
 }
