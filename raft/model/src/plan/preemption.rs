@@ -16,7 +16,7 @@ use crate::state::State;
 use crate::state::contest::Contender;
 use crate::types::id::{Attempt, FencingToken, Name, TaskId, WorkerId};
 use crate::types::job::SlotKind;
-use crate::types::task::{RunningAttempt, StopReason, Task};
+use crate::types::task::{Outcome, RunningAttempt, StopReason, Task};
 use crate::types::worker::Worker;
 use crate::types::workflow::{PoolShare, Requirements, Resources};
 
@@ -25,6 +25,10 @@ const PREEMPTIONS_MAX: usize = 100;
 
 /// The most tasks per pass to find capacity for.
 const TRIES_MAX: usize = 1_000;
+
+/// How often a task may be preempted while the same other task waits. Freed capacity can change
+/// the reservations so that the waiting task still cannot start, and that must not repeat for ever.
+const REPEATS_MAX: usize = 3;
 
 /// Whether a preemption is in progress. No preemptible task starts until it completes, because it
 /// would take the freed capacity. Attempts that may not stop for a long time do not count.
@@ -78,6 +82,14 @@ pub(super) fn preemptions(cluster: Cluster<'_>, planned: &[Command]) -> Vec<Comm
     }
     let stop = |Victim { task, attempt, .. }| Command::PreemptTask(PreemptTask { task, attempt });
     stopped.into_iter().map(stop).collect()
+}
+
+/// Whether a victim is below [`REPEATS_MAX`] since `waiting` became ready.
+fn may_stop_again(state: &State, victim: TaskId, waiting: &Candidate<'_>) -> bool {
+    let attempts = state.task(victim).map_or(&[][..], |found| &found.attempts).iter().rev();
+    let since = waiting.key.map(|key| key.since);
+    let recent = attempts.take_while(|past| Some(past.ended.index) > since);
+    recent.filter(|past| past.outcome == Outcome::Preempted).count() < REPEATS_MAX
 }
 
 /// The task that a command removes from the ready queue.
@@ -315,7 +327,9 @@ impl<'s> CapacityPlan<'s> {
             let helps = victim.worker == worker
                 || more.shares > 0
                 || (more.quota > 0 && space.quota < need.quota);
-            if helps && (victim.owner == owner || self.is_surplus(victim, &stopped, owner, demand))
+            if helps
+                && may_stop_again(state, victim.task, task)
+                && (victim.owner == owner || self.is_surplus(victim, &stopped, owner, demand))
             {
                 space = space.plus(more);
                 stopped.push(*victim);

@@ -45,7 +45,9 @@ impl Reservation<'_> {
         other: &Candidate<'_>,
         (id, worker): (WorkerId, &Worker),
     ) -> Option<Resources> {
-        if self.size.fit_in(other.demand.resources) || other.key.is_none() {
+        // A backfill of any size yields, or it would take the room that urgent tasks must leave.
+        let is_as_large = self.size.fit_in(other.demand.resources) && !other.is_preemptible();
+        if is_as_large || other.key.is_none() {
             return None;
         }
         if self.key.is_none() || self.share.namespace == other.share.namespace {

@@ -76,6 +76,19 @@ fn task_that_waits_for_a_busy_worker_keeps_its_place_in_its_pool_and_quota() {
 }
 
 #[test]
+fn preempted_backfill_does_not_restart_in_capacity_that_is_reserved() {
+    let mut cluster = Cluster::new(&[]);
+    cluster.register(worker(2, 4));
+    cluster.start("jobs-9", &many(2, ":job=k"), 0);
+    cluster.start("old-99", "x:cpu=4000", BACKFILL);
+    cluster.plan();
+    cluster.start("large", "x:job=k:cpu=3000", 1);
+    cluster.start("small", "x:cpu=2000", 0);
+    cluster.pass(10);
+    assert_eq!(["old", "large", "small"].map(|of| cluster.started(of)), [1, 1, 1]);
+}
+
+#[test]
 fn no_backfill_is_preempted_for_capacity_that_is_reserved() {
     let mut cluster = Cluster::new(&[]);
     cluster.register(worker(8, 4));
