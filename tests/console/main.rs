@@ -58,7 +58,7 @@ tasks:
 ";
 
 /// Commands that create the data shown on [`PAGES`].
-const SEED_COMMANDS: [&str; 10] = [
+const SEED_COMMANDS: [&str; 11] = [
     "submit examples/etl.quorate.yaml --wait",
     "submit examples/stop.quorate.yaml",
     "submit examples/approval.quorate.yaml",
