@@ -72,9 +72,7 @@ impl Effect {
         match (verb(statement), statement.word(1)) {
             ("create" | "alter", _) if statement.is_batch(dialect) => Self::Write,
             _ if statement.is_batch(dialect) => Self::Indirect,
-            ("exec", _) => Self::Indirect,
-            ("add", "jar" | "file") => Self::Setting,
-            ("begin", "not") | ("call" | "execute", _) => Self::Indirect,
+            ("begin", "not") | ("call" | "exec" | "execute", _) => Self::Indirect,
             ("set", "statement") if is_mysql => Self::Indirect,
             ("begin", _) | ("start", "transaction") => Self::Begin,
             ("commit" | "end" | "xa", _) | ("prepare", "transaction") => Self::Commit,
@@ -87,7 +85,9 @@ impl Effect {
             ("rollback" | "abort", _) => Self::Rollback,
             ("savepoint" | "release" | "use", _) => Self::Context,
             ("create" | "drop", _) if is_mysql && is_temporary(statement) => Self::Setting,
-            ("prepare" | "deallocate", _) | ("drop", "prepare") => Self::Setting,
+            ("prepare" | "deallocate", _) | ("drop", "prepare") | ("add", "jar" | "file") => {
+                Self::Setting
+            }
             ("analyze", "table" | "tables" | "local" | "no_write_to_binlog")
             | ("set", "password")
             | ("load", "index")

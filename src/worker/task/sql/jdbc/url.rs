@@ -71,7 +71,8 @@ impl Url {
             "user" => _ = self.user.get_or_insert_with(|| decode(value)),
             "password" => _ = self.password.get_or_insert_with(|| decode(value)),
             "connect_timeout" => {
-                self.connect_timeout.get_or_insert(super::super::connection::timeout(value)?);
+                let limit = super::super::connection::timeout(value)?;
+                self.connect_timeout.get_or_insert(limit);
             }
             _ => return Err(unknown_option()),
         }
