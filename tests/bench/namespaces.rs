@@ -12,6 +12,7 @@ use crate::compare::subject;
 use crate::report::{Figure, Goal, median};
 use crate::servers::{Launch, Servers};
 use crate::transitions::{FakeWorker, per_second};
+use crate::usage::CpuTimer;
 use crate::works::{IN_FLIGHT, Result, Scale, text};
 
 const NAMESPACES: u64 = 200;
@@ -62,6 +63,7 @@ pub(crate) async fn behind_backlog(scale: Scale) -> Result<Vec<Figure>> {
 pub(crate) async fn transitions(nodes: usize, scale: Scale) -> Result<Vec<Figure>> {
     let layouts = [(NAMESPACES, true), (NAMESPACES, false), (1, false)];
     let mut rates = layouts.map(|_| Vec::new());
+    let mut costs = layouts.map(|_| Vec::new());
     for round in 0..2 * scale.rounds - 1 {
         for at in (0..layouts.len()).map(|at| (at + round) % layouts.len()) {
             let mut sample = rate(nodes, scale.transitions, layouts[at]).await;
@@ -70,16 +72,25 @@ pub(crate) async fn transitions(nodes: usize, scale: Scale) -> Result<Vec<Figure
                 println!("repeating a sample of Q2 after an election");
                 sample = rate(nodes, scale.transitions, layouts[at]).await;
             }
-            rates[at].push(sample?);
+            let (measured, cost) = sample?;
+            rates[at].push(measured);
+            costs[at].push(cost);
         }
     }
     let [spread, together, single] = rates.map(|mut samples| median(&mut samples));
     let figure = Figure::new("Q2", nodes, &format!("T1 in {NAMESPACES} namespaces"), spread, "1/s");
     let alike = figure.clone().against("the same runs in one", Some(together));
-    Ok(vec![alike.aiming(Goal::AtLeastTimesYardstick(0.9)), figure.against("T1", Some(single))])
+    let [spread, together, _] = costs.map(|mut samples| median(&mut samples));
+    let cpu = Figure::new("Q2", nodes, "CPU time of the servers", spread, "ms");
+    Ok(vec![
+        alike.aiming(Goal::AtLeastTimesYardstick(0.9)),
+        figure.against("T1", Some(single)),
+        cpu.against("the same runs in one", Some(together)),
+    ])
 }
 
-async fn rate(nodes: usize, tasks: u64, (runs, is_spread): (u64, bool)) -> Result<f64> {
+/// Returns the transitions per second, and the servers' CPU time in milliseconds.
+async fn rate(nodes: usize, tasks: u64, (runs, is_spread): (u64, bool)) -> Result<(f64, f64)> {
     let servers = Servers::launch(Launch::of(subject()), nodes, &["--no-worker"]).await?;
     let (client, each) = (servers.client()?, tasks / runs);
     for at in 0..runs {
@@ -88,7 +99,9 @@ async fn rate(nodes: usize, tasks: u64, (runs, is_spread): (u64, bool)) -> Resul
         start(&own, at * each, each, 0).await?;
     }
     let (leader, own) = session(&servers).await?;
-    per_second(&leader, own, IN_FLIGHT, each * runs).await
+    let timers: Vec<_> = servers.pids().into_iter().map(CpuTimer::start).collect::<Result<_>>()?;
+    let rate = per_second(&leader, own, IN_FLIGHT, each * runs).await?;
+    Ok((rate, timers.iter().map(CpuTimer::seconds).sum::<Result<f64>>()? * 1_000.0))
 }
 
 /// Creates a namespace, and returns a client that selects it.
