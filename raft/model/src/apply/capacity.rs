@@ -49,13 +49,13 @@ pub(crate) fn check_scope(
 }
 
 impl State {
-    /// Reserves the worker resources and pool slots that a task needs.
-    pub(crate) fn reserve_capacity(&mut self, worker: WorkerId, task: TaskId) {
+    /// Reserves the worker resources and pool slots that a task needs. `owner` is the position of
+    /// its share.
+    pub(crate) fn reserve_capacity(&mut self, worker: WorkerId, task: TaskId, owner: usize) {
         let share = self.task_definition(task).ok().and_then(|spec| spec.demand.pool.clone());
         if let Some(PoolShare { name, slots }) = share {
             self.pools.entry(name).and_modify(|pool| pool.take(task, slots));
         }
-        let owner = self.share_position(task.run);
         if let Some(owner) = self.shares.0.get_mut(owner) {
             owner.running = owner.running.saturating_add(1);
         }

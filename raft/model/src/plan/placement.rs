@@ -105,7 +105,8 @@ impl<'s> Pass<'s> {
             }
         }
         let reporter = forecast.map(|it| state.share_position(it.report.task.run));
-        let (mut contenders, mut queues) = (Vec::new(), Vec::new());
+        let count = state.all_shares().len();
+        let (mut contenders, mut queues) = (Vec::with_capacity(count), Vec::with_capacity(count));
         for (at, share) in state.all_shares().iter().enumerate() {
             let (queue, orphans) = (state.queue_of(share), orphans.remove(&at));
             let forecast = forecast.filter(|_| reporter == Some(at));
@@ -270,7 +271,7 @@ fn take_over_pinned(cluster: Cluster<'_>, task: TaskId, worker: WorkerId) -> Opt
     let suits = holder.accepts_pinned_jobs()
         && cluster.connected.contains(&worker)
         && cluster.suits(&orphan, (worker, holder), cluster.state.scope_of(holder));
-    suits.then(|| Command::TakeOverJob(TakeOverJob { task, worker, epoch: holder.epoch() }))
+    suits.then_some(Command::TakeOverJob(TakeOverJob { task, worker, epoch: holder.epoch }))
 }
 
 fn is_wait(state: &State, task: TaskId) -> bool {

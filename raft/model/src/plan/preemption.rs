@@ -251,7 +251,9 @@ impl<'s> CapacityPlan<'s> {
             } else if self.reserved.keeps_place(self.cluster, task) {
                 self.keep_slot.insert(owner);
                 match pool.filter(|it| self.pools.get(&it.name) < Some(&it.slots)) {
-                    Some(short) => drop(self.pools.remove(&short.name)),
+                    Some(short) => {
+                        self.pools.remove(&short.name);
+                    }
                     None => self.take_pool(task.demand),
                 }
             }

@@ -162,7 +162,8 @@ impl State {
             self.deciding.insert((place.since, task));
             return;
         }
-        self.queue_mut(task.run).insert(&spec.tasks[task.position()].demand, place);
+        let owner = self.share_position(task.run);
+        self.queue_mut(owner).insert(&spec.tasks[task.position()].demand, place);
         if let Some(at) = self.dispatch_timeout(task).map(|timeout| self.now().after(timeout)) {
             self.set_timer(at, Timer::Offer(task));
             self.task_mut(task).offered_until = Some(at);
@@ -178,9 +179,14 @@ impl State {
 
     /// Removes a task from the ready queue or the decision queue.
     pub(crate) fn dequeue(&mut self, task: TaskId) {
+        self.dequeue_from(self.share_position(task.run), task);
+    }
+
+    /// Like [`dequeue`](Self::dequeue), given the position of the task's share.
+    pub(crate) fn dequeue_from(&mut self, owner: usize, task: TaskId) {
         let Some((place, spec)) = self.queue_key(task) else { return };
         self.deciding.remove(&(place.since, task));
-        self.queue_mut(task.run).remove(&spec.tasks[task.position()].demand, place);
+        self.queue_mut(owner).remove(&spec.tasks[task.position()].demand, place);
         if self.task(task).is_ok_and(|found| found.offered_until.is_some())
             && let Some(at) = self.task_mut(task).offered_until.take()
         {

@@ -244,8 +244,7 @@ impl State {
         std::iter::once(&self.ready).chain(self.shares.all.iter().map(|share| &share.ready))
     }
 
-    pub(super) fn queue_mut(&mut self, run: RunId) -> &mut ReadyQueue {
-        let at = self.share_position(run);
+    pub(super) fn queue_mut(&mut self, at: usize) -> &mut ReadyQueue {
         let share = self.shares.0.get_mut(at).filter(|share| !share.namespace.is_default());
         share.map_or(&mut self.ready, |share| &mut share.ready)
     }

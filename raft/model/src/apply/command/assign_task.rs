@@ -8,6 +8,7 @@ use crate::format::Since;
 use crate::state::State;
 use crate::state::contest::{Contender, Contest};
 use crate::state::ready_queue::has_mixed_sizes;
+use crate::state::share::Share;
 use crate::types::effect::{Dispatch, Effect, Event};
 use crate::types::id::{Attempt, DurationMs, Epoch, FencingToken, TaskId, WorkerId};
 use crate::types::job::Job;
@@ -68,7 +69,8 @@ impl AssignTask {
         let grace = Since(spec.grace(*grace, holder.lease));
         check_pool(state, task, &spec.demand)?;
         check_scope(state, task, (worker, holder))?;
-        check_quota(state, task)?;
+        let owner = state.share_position(task.run);
+        check_quota(&state.all_shares()[owner])?;
         if let Some(assumed) = *after
             && (!has_succeeded(state, assumed)
                 || overtakes(state, task, &spec.demand, (worker, holder)))
@@ -77,7 +79,7 @@ impl AssignTask {
         }
         let job = spec.demand.job.as_ref().map(|_| Job::reserved(task, attempt, stamp.at));
 
-        state.dequeue(task);
+        state.dequeue_from(owner, task);
         let assigned_at = stamp.at;
         #[rustfmt::skip]
         let running = RunningAttempt {
@@ -93,7 +95,7 @@ impl AssignTask {
         let found = state.task_mut(task);
         found.attempts_begun = attempt;
         found.status = TaskStatus::Running(running);
-        state.reserve_capacity(worker, task);
+        state.reserve_capacity(worker, task, owner);
         output.effects.push(Effect::Start(Dispatch { task, attempt, token, worker, epoch }));
         output.events.push(Event::Task(task));
         Ok(Reply::Assigned { attempt, token })
@@ -148,8 +150,7 @@ fn overtakes(
     winner.is_none_or(|at| all[at].share.namespace != share.namespace)
 }
 
-fn check_quota(state: &State, task: TaskId) -> Result<(), NamespaceError> {
-    let share = state.share_of(task.run);
+fn check_quota(share: &Share) -> Result<(), NamespaceError> {
     share.quotas.slots.filter(|limit| share.running >= *limit).map_or(Ok(()), |limit| {
         let namespace = share.namespace.clone();
         Err(NamespaceError::QuotaExceeded { namespace, quota: QuotaKind::Slots, limit })
