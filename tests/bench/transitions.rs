@@ -46,10 +46,30 @@ pub(crate) struct FakeWorker {
 }
 
 impl FakeWorker {
+    /// Like a real worker, tries again if the leader cannot commit the registration yet.
     pub(crate) async fn register(
         leader: &str,
         own: Credentials,
         slots: u32,
+    ) -> Result<Self, String> {
+        let (key, begun) = (format!("bench {:016x}", machine::random()), Instant::now());
+        loop {
+            let mut worker = Self::connect(leader, own, slots, key.clone()).await?;
+            match tokio::time::timeout(TIMEOUT, worker.link.incoming.recv()).await {
+                Ok(Some(ToWorker::Registered { .. })) => return Ok(worker),
+                Ok(Some(ToWorker::NotLeader { leader: None })) if begun.elapsed() < TIMEOUT => {
+                    tokio::time::sleep(Duration::from_millis(50)).await;
+                }
+                other => return Err(format!("could not register: {other:?}")),
+            }
+        }
+    }
+
+    async fn connect(
+        leader: &str,
+        own: Credentials,
+        slots: u32,
+        key: String,
     ) -> Result<Self, String> {
         let connection = codec::connect(leader, own, Service::Worker, TIMEOUT)
             .await
@@ -59,7 +79,6 @@ impl FakeWorker {
         let (last, labels) = (None, BTreeMap::new());
         let containment = Containment::Pgroup;
         let resources = Resources::default();
-        let key = format!("bench {:016x}", machine::random());
         let register = FromWorker::Register {
             key,
             last,
