@@ -46,18 +46,20 @@ pub(crate) struct FakeWorker {
 }
 
 impl FakeWorker {
-    /// Like a real worker, tries again if the leader cannot commit the registration yet.
+    /// Like a real worker, waits for an election and follows the redirect.
     pub(crate) async fn register(
         leader: &str,
         own: Credentials,
         slots: u32,
     ) -> Result<Self, String> {
         let (key, begun) = (format!("bench {:016x}", machine::random()), Instant::now());
+        let mut address = leader.to_owned();
         loop {
-            let mut worker = Self::connect(leader, own, slots, key.clone()).await?;
+            let mut worker = Self::connect(&address, own, slots, key.clone()).await?;
             match tokio::time::timeout(TIMEOUT, worker.link.incoming.recv()).await {
                 Ok(Some(ToWorker::Registered { .. })) => return Ok(worker),
-                Ok(Some(ToWorker::NotLeader { leader: None })) if begun.elapsed() < TIMEOUT => {
+                Ok(Some(ToWorker::NotLeader { leader })) if begun.elapsed() < TIMEOUT => {
+                    address = leader.unwrap_or(address);
                     tokio::time::sleep(Duration::from_millis(50)).await;
                 }
                 other => return Err(format!("could not register: {other:?}")),
