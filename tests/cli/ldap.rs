@@ -165,8 +165,8 @@ fn group_gets_a_namespace_and_a_local_user_survives_an_outage() {
     user.run(&format!("{admin} namespace create sales")).exits(0);
     user.run(&format!("{admin} namespace member set sales group:sales --role author")).exits(0);
     login().exits(0);
-    user.run("quorate --namespace sales var set region eu").exits(0);
-    user.run("quorate --namespace default var set region eu").exits(8);
+    user.run("quorate --namespace sales variable set region eu").exits(0);
+    user.run("quorate --namespace default variable set region eu").exits(8);
     user.run(&format!("{admin} --namespace sales audit")).exits(0).prints("ldap:seller");
     user.run(&format!("{admin} session revoke --who ldap:seller")).exits(0);
     user.run("quorate whoami").exits(8);

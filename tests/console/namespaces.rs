@@ -38,7 +38,7 @@ fn team_works_in_its_own_namespace() {
     let admin = |line: &str| user.run(&format!("quorate --token {token} {line}")).exits(0);
     let open = |path: &str| browser.open(&format!("{}{path}", server.url));
     admin(&format!("apply -f {}", user.file("a.yaml", &DAILY.replace("daily", "of_default"))));
-    admin("var set of_default 1");
+    admin("variable set of_default 1");
 
     open("/users");
     submit(&browser, "[name=token]", &token, "No local users");
@@ -71,7 +71,7 @@ fn team_works_in_its_own_namespace() {
     browser.click("[data-go=w]");
     browser.type_text("form[role=search] [name=q]", &format!("l{ENTER}"));
     browser.until("location.search.includes('q=l') && document.body.dataset.namespace == '销售'");
-    let of_default = admin("var ls").out + &admin("workflow ls").out;
+    let of_default = admin("variable ls").out + &admin("workflow ls").out;
     assert!(!of_default.contains("region") && !of_default.contains("hello"), "{of_default}");
 
     admin(&format!("--namespace 销售 apply -f {}", user.file("b.yaml", DAILY)));
