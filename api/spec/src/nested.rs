@@ -22,7 +22,7 @@ pub(crate) static CALL: Schema = Schema {
     },
     keys: keys! {
         /// Name of the workflow. It does not have to exist until the task starts.
-        "name": {"$ref": "#/$defs/used_workflow"},
+        "name": {"$ref": "#/$defs/workflow_name"},
         /// Version to run. Defaults to the latest version when the task starts.
         "version": {
             "anyOf": [{"enum": ["latest"]}, {"type": "integer", "minimum": 1}], "default": "latest",

@@ -90,7 +90,7 @@ pub(crate) static TASK: Schema = Schema {
         "approval": {"anyOf": [{"$ref": "#/$defs/question"}, {"$ref": "#/$defs/approval"}]},
         /// Run a sub-workflow and take its result. A string is the workflow's name.
         "workflow" | "call" [Hook]: {
-            "anyOf": [{"$ref": "#/$defs/used_workflow"}, {"$ref": "#/$defs/call"}],
+            "anyOf": [{"$ref": "#/$defs/workflow_name"}, {"$ref": "#/$defs/call"}],
         },
         /// Wait for a duration, a time of day, a timestamp, runs of another workflow, or a sensor
         /// that a worker polls.

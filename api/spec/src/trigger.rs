@@ -43,11 +43,11 @@ pub(crate) static TRIGGER: Schema = Schema {
             "examples": ["ORDERS_HOOK"],
         },
         /// Upstream workflow. Each of its runs that reaches `state` starts a run.
-        "workflow": {"$ref": "#/$defs/used_workflow"},
+        "workflow": {"$ref": "#/$defs/workflow_name"},
         "state": {"$ref": "#/$defs/term/properties/state"},
         /// Upstream workflows. One run starts for each date on which all of them have succeeded.
         "all": {
-            "type": "array", "items": {"$ref": "#/$defs/used_workflow"}, "minItems": 1,
+            "type": "array", "items": {"$ref": "#/$defs/workflow_name"}, "minItems": 1,
             "maxItems": 100, "examples": [["sales", "rates"]],
         },
         /// The logical dates of the workflows in `all` that belong together.
@@ -55,7 +55,7 @@ pub(crate) static TRIGGER: Schema = Schema {
         /// File to watch for on a server's machine or in a bucket: a path, or a pattern with `*`.
         "file" | "path": {
             "anyOf": [
-                {"type": "string", "pattern": "^(/|\\$\\{\\{)", "examples": ["/data/in/*.csv"]},
+                {"$ref": "#/$defs/arrival/properties/path", "not": {"pattern": "^s3://"}},
                 {"$ref": "#/$defs/arrival"},
             ],
         },

@@ -81,7 +81,7 @@ pub(crate) static TERM: Schema = Schema {
         /// A time of day on the run's logical date, or a timestamp. Can be a template.
         "until": {"$ref": "#/$defs/moment"},
         /// Upstream workflow. The task waits until its runs reach `state`.
-        "workflow" | "external_dag_id": {"$ref": "#/$defs/used_workflow"},
+        "workflow" | "external_dag_id": {"$ref": "#/$defs/workflow_name"},
         /// Wait only for this task of the upstream workflow.
         "task" | "external_task_id": {
             "type": "string", "pattern": "^[A-Za-z0-9_ª-ￜ][A-Za-z0-9_ª-ￜ-]{0,127}$",
@@ -104,7 +104,7 @@ pub(crate) static TERM: Schema = Schema {
         /// the worker. Outputs `path`, `size` and `count`.
         "file" | "path": {
             "anyOf": [
-                {"type": "string", "pattern": "^(/|\\$\\{\\{)", "examples": ["/data/in/*.csv"]},
+                {"$ref": "#/$defs/arrival/properties/path", "not": {"pattern": "^s3://"}},
                 {"$ref": "#/$defs/arrival"},
             ],
         },

@@ -19,7 +19,7 @@ pub(crate) static FILE: Schema = Schema {
         /// Selects the defaults that the file is written for. Use the newest edition in new files.
         "edition": {"type": "integer", "minimum": 1, "maximum": 2, "default": 1, "examples": [2]},
         /// Name of the workflow. Defaults to the file name.
-        "name" | "dag_id": {"$ref": "#/$defs/workflow_name"},
+        "name" | "dag_id": {"$ref": "#/$defs/workflow_name", "not": {"pattern": "::"}},
         /// Human-readable description.
         "description": {"type": "string"},
         /// Labels for filtering, as in `quorate ls -l team=data`.

@@ -38,6 +38,11 @@ fn value(root: &Value, node: &Value) -> BoxedStrategy<Value> {
             "#/$defs/arrival" => arrivals(),
             // Terms are recursive, so use a fixed value.
             "#/$defs/terms" => Just(json!(["10m", {"any": [{"workflow": "a"}, "06:00"]}])).boxed(),
+            path if node["not"]["pattern"].is_string() => {
+                let mut narrowed = resolve(root, path).clone();
+                narrowed["not"] = node["not"].clone();
+                value(root, &narrowed)
+            }
             path => value(root, resolve(root, path)),
         };
     }
@@ -111,6 +116,8 @@ fn text(node: &Value) -> BoxedStrategy<Value> {
     // The schema allows a whole range outside ASCII, but only its letters are valid in names.
     let pattern = pattern.replace("\u{aa}-\u{ffdc}", "é日");
     // The schema counts the characters of a namespace, but its limit is in bytes.
+    let pattern = pattern.replace("{0,62}::", "{0,20}::");
+    // The limit of a namespace's name is in bytes, which the schema cannot count.
     let pattern = pattern.replace("{0,62}::", "{0,20}::");
     let pattern = pattern.trim_start_matches('^').trim_end_matches('$');
     let longest = usize::try_from(node["maxLength"].as_u64().unwrap_or(u64::MAX)).unwrap_or(0);
