@@ -54,7 +54,7 @@ impl GroupMapping {
                 return Err(format!("groups.{name:?}: patterns apply only in default; make the group a member of the namespace instead"));
             }
             let grant =
-                Grant { role, workflows, readable, groups: vec![name.clone()], ..Grant::default() };
+                Grant { role, workflows, readable, groups: vec![name.clone()] };
             grant.check().map_err(|error| format!("groups.{name:?}: {error}"))
         })
     }
@@ -89,7 +89,7 @@ impl GroupMapping {
         if has_call_limit && readable.is_empty() {
             readable.push(WorkflowPattern::all(&Namespace::DEFAULT));
         }
-        Some(Grant { role, workflows, readable, groups, ..Grant::default() })
+        Some(Grant { role, workflows, readable, groups })
     }
 }
 

@@ -57,10 +57,10 @@ impl Slapd {
         let key = folder.file("key.pem", &made.signing_key.serialize_pem());
         let schemas = ["core", "cosine", "inetorgperson"]
             .map(|name| format!("include /etc/ldap/schema/{name}.schema\n"));
-        let (schemas, data) = (schemas.concat(), folder.home.path().display());
+        let (schemas, home) = (schemas.concat(), folder.home.path().display());
         let config = format!(
             "{schemas}TLSCertificateFile {ca}\nTLSCertificateKeyFile {key}\nallow bind_anon_dn\n\
-             security tls=1\ndatabase ldif\nsuffix o=co\ndirectory {data}\n\
+             security tls=1\ndatabase ldif\nsuffix o=co\ndirectory {home}\n\
              access to * by dn=cn=search,o=co read by * auth\n"
         );
         let (config, ldif) =

@@ -55,7 +55,7 @@ pub(super) async fn create(write: WriteRequest) -> ApiResult {
     let grant = if no_role {
         Grant::without_role(groups)
     } else {
-        Grant { role, workflows, readable, groups, ..Grant::default() }
+        Grant { role, workflows, readable, groups }
     };
     let create = CreateUser { name: name.clone(), password, grant };
     let done = write.commit(Ok(Command::CreateUser(create))).await?;

@@ -25,7 +25,9 @@ fn worker_in_home(rig: &Rig, owner: Option<u32>, flags: &[&str]) -> Running {
     command.args(["worker", "--slots", "1"]).args(flags).current_dir(rig.home());
     if let Some(id) = owner {
         command.uid(id).gid(id);
-        chown(rig.home(), owner, owner).and(chown(rig.user.temporary(), owner, owner)).unwrap();
+        chown(rig.home(), owner, owner)
+            .and_then(|()| chown(rig.user.temporary(), owner, owner))
+            .unwrap();
     }
     Running {
         child: command.stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap(),

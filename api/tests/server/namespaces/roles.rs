@@ -147,13 +147,7 @@ async fn viewer_role_adds_no_way_to_start_a_run() {
     cluster.member("staff", &[("sales", Role::Viewer)]).await;
     // The group mapping gives this to an author of `own-*` who is also a viewer of everything.
     let [workflows, readable] = ["own-*", "default::*"].map(|text| vec![text.parse().unwrap()]);
-    let grant = Grant {
-        role: Role::Author,
-        workflows,
-        readable,
-        groups: vec!["staff".into()],
-        ..Grant::default()
-    };
+    let grant = Grant { role: Role::Author, workflows, readable, groups: vec!["staff".into()] };
     let ann = cluster.site.oidc_session("ann", grant);
     for (name, status) in [("pay", 403), ("sales::pay", 403), ("own-pay", 201)] {
         cluster.ok(OWN, &format!("PUT /v1/workflows/{name}"), json!({"run": "env"})).await;

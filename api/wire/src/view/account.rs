@@ -36,12 +36,13 @@ pub struct UserView {
 impl UserView {
     /// Builds the view from the stored state.
     pub fn of(name: &Name, user: &User) -> Self {
-        let Grant { role, workflows, readable, groups, .. } = user.grant.clone();
+        let Grant { role, workflows, groups, .. } = user.grant.clone();
+        let readable = read_limit(&user.grant);
         let (signed_in_at, created_at) = (user.signed_in_at.map(Time), Time(user.created.at));
         Self {
             name: name.clone(),
             role,
-            no_role: *user.grant.has_no_role,
+            no_role: user.grant.default_role().is_none(),
             workflows,
             readable,
             groups,
@@ -90,7 +91,7 @@ impl SessionView {
             id: SessionId::of(session.digest).to_string(),
             who: session.identity.to_string(),
             role,
-            no_role: *session.grant.has_no_role,
+            no_role: session.grant.default_role().is_none(),
             workflows,
             readable,
             groups,
@@ -106,7 +107,7 @@ impl SessionView {
 #[doc(hidden)]
 pub fn read_limit(grant: &Grant) -> Vec<WorkflowPattern> {
     let reads_all = grant.readable.contains(&WorkflowPattern::all(&Namespace::DEFAULT));
-    if reads_all { Vec::new() } else { grant.readable.clone() }
+    if reads_all || grant.default_role().is_none() { Vec::new() } else { grant.readable.clone() }
 }
 
 /// A new session, with its token.

@@ -5,7 +5,6 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize, Serializer};
 
-use crate::format::Since;
 use crate::types::id::{Name, UnixMs};
 use crate::types::task::LogStamp;
 use crate::types::token::{PATTERNS_MAX, Role, TokenDigest, WorkflowPattern};
@@ -36,22 +35,21 @@ pub struct Grant {
     pub readable: Vec<WorkflowPattern>,
     /// The groups that `approvers` can name.
     pub groups: Vec<String>,
-    /// Whether `role` is void, so that only memberships of namespaces give access.
-    #[serde(default, skip_serializing_if = "Since::is_omitted")]
-    pub has_no_role: Since<3, bool>,
 }
 
 impl Grant {
     /// Returns the grant of a person who has access only as a member of namespaces.
+    ///
+    /// Its read limit matches nothing. A new field would break the providers that build a grant.
     #[must_use]
     pub fn without_role(groups: Vec<String>) -> Self {
-        Self { groups, has_no_role: Since(true), ..Self::default() }
+        Self { groups, readable: vec![WorkflowPattern::nothing()], ..Self::default() }
     }
 
     /// Returns the role in the namespace `default`. An admin there is a cluster admin.
     #[must_use]
     pub fn default_role(&self) -> Option<Role> {
-        (!*self.has_no_role).then_some(self.role)
+        (self.readable != [WorkflowPattern::nothing()]).then_some(self.role)
     }
 
     /// Checks the limits on patterns and groups.

@@ -105,6 +105,11 @@ impl WorkflowPattern {
         Self(format!("{namespace}{NAMESPACE_SEPARATOR}*").into())
     }
 
+    /// Returns a pattern that never matches, because no namespace may have this name.
+    pub(crate) fn nothing() -> Self {
+        Self("user::*".into())
+    }
+
     /// Returns the stored form of a pattern that was written in `namespace`.
     #[must_use]
     pub fn within(&self, namespace: &Namespace) -> Self {

@@ -23,7 +23,7 @@ pub struct UpdateUser {
     pub readable: Option<Vec<WorkflowPattern>>,
     /// See [`Grant::groups`].
     pub groups: Option<Vec<String>>,
-    /// Whether to remove the role and its patterns first; see [`Grant::has_no_role`].
+    /// Whether to remove the role and its patterns first; see [`Grant::without_role`].
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     pub removes_role: Since<3, bool>,
 }
@@ -34,14 +34,17 @@ impl UpdateUser {
         let accounts = &mut state.accounts.0;
         let user = accounts.user_mut(&name)?;
         let before = user.grant.clone();
-        let before = if *removes_role { Grant::without_role(before.groups) } else { before };
+        let lacks_role = *removes_role || before.default_role().is_none();
+        let before =
+            if lacks_role { Grant { groups: before.groups, ..Grant::default() } } else { before };
         let grant = Grant {
             role: role.unwrap_or(before.role),
             workflows: workflows.unwrap_or(before.workflows),
             readable: readable.unwrap_or(before.readable),
             groups: groups.unwrap_or(before.groups),
-            has_no_role: Since(*before.has_no_role && role.is_none()),
         };
+        let grant =
+            if lacks_role && role.is_none() { Grant::without_role(grant.groups) } else { grant };
         grant.check()?;
         if grant != user.grant {
             user.grant = grant;

@@ -27,7 +27,6 @@ fn grant(args: &mut Args<'_>) -> Outcome<Grant> {
         workflows: take(args, "workflow")?.into_iter().collect(),
         readable: take(args, "read")?.into_iter().collect(),
         groups: take(args, "group")?.into_iter().collect(),
-        ..Grant::default()
     })
 }
 
