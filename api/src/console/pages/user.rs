@@ -80,7 +80,7 @@ fn grant(form: &Form) -> Value {
         form.one(name).split(',').map(str::trim).filter(|item| !item.is_empty()).collect()
     };
     if form.one("role").is_empty() {
-        return json!({"no_role": true, "groups": list("groups")});
+        return json!({"role": Role::Viewer, "no_role": true, "groups": list("groups")});
     }
     json!({
         "role": form.one("role"),
