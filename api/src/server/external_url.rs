@@ -121,13 +121,15 @@ mod tests {
     }
 
     #[test]
-    fn first_segment_of_every_route_is_reserved() {
+    fn first_segment_of_every_released_route_is_reserved() {
         let pages = crate::CONSOLE_ROUTES.iter().map(|(_, path)| *path);
         let paths = pages.chain(crate::ROUTES.iter().map(|route| route.path));
         let firsts: Vec<&str> = paths.filter_map(|path| path.split('/').nth(1)).collect();
         assert!(firsts.contains(&"bell") && firsts.contains(&"healthz"), "{firsts:?}");
         for first in firsts.into_iter().filter(|first| !first.is_empty()) {
-            assert!(RESERVED.contains(&first), "add {first} to RESERVED");
+            // 0.2.0 accepted these as prefixes, so a node with one must still start.
+            let is_newer = ["connections", "namespaces"].contains(&first);
+            assert_ne!(RESERVED.contains(&first), is_newer, "{first}");
         }
     }
 }
