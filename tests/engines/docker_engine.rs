@@ -98,6 +98,9 @@ fn restart_that_no_worker_sees_repeats_only_unfinished_work() {
     scene.ends(&cut, "succeeded", (2, 1));
 
     let restored = scene.running("restored", GRACEFUL, json!({}));
+    // The script can start before the engine has recorded the container as running.
+    let is_listed = || !scene.engine.docker("ps -q").is_empty();
+    scene.rig.until("the engine lists the container", || is_listed().then_some(()));
     scene.engine.stop();
     scene.engine.start_again();
     scene.ends(&restored, "succeeded", (1, 1));
