@@ -116,7 +116,13 @@ impl PageContext {
         let tz = pairs.iter().find(|pair| pair.0 == "tz").map(|pair| pair.1.as_str());
         let clock = Clock::of(Time(now()), headers, tz);
         let api = console.api.on_behalf_of(parts);
-        let me: CallerView = api.get("/v1/auth/me", &[]).await?;
+        let mut me: CallerView = api.get("/v1/auth/me", &[]).await?;
+        if me.is_cluster_admin() {
+            // The API's list would compute the usage of every namespace for every page.
+            me.namespaces = console.app.with_state(|state| {
+                state.namespaces().skip(1).map(|(name, _)| (name.clone(), Role::Admin)).collect()
+            });
+        }
         let namespace = selection::select(&console.app, parts, &me);
         Ok(Self {
             cluster: api.get("/v1/cluster", &[]).await?,

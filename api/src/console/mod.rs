@@ -52,8 +52,8 @@ use widgets::picture::LayoutCache;
 #[derive(Clone, Debug)]
 pub(crate) struct Console {
     api: Api,
-    /// Bypasses the API. It is for sign-in, and for live reload, which reveals only
-    /// that something changed.
+    /// Bypasses the API. It is for sign-in, for the page's namespace, and for live reload, which
+    /// reveals only that something changed.
     app: Arc<AppState>,
     pictures: Arc<LayoutCache>,
     fragments: Arc<FragmentCache>,

@@ -69,7 +69,7 @@ pub(crate) fn select(app: &AppState, parts: &Parts, me: &CallerView) -> Namespac
     let namespace = owner.or(requested).or_else(first).unwrap_or_default();
     // The links of an error page must lead back to a namespace that the user can open.
     if let Some(Selected(selected)) = parts.extensions.get()
-        && me.role_in(namespace.as_str()).is_some()
+        && me.namespaces.contains_key(&namespace)
     {
         selected.get_or_init(|| namespace.clone());
     }
@@ -79,7 +79,7 @@ pub(crate) fn select(app: &AppState, parts: &Parts, me: &CallerView) -> Namespac
 /// Adds the page's namespace to the redirect, the links and the forms of a response.
 pub(crate) async fn keep_in_links(parts: &Parts, response: Response) -> Response {
     let selected = parts.extensions.get().and_then(|Selected(selected)| selected.get());
-    let Some(namespace) = selected.filter(|it| !it.is_default()) else { return response };
+    let Some(namespace) = selected else { return response };
     let pair = format!("namespace={}", percent_encode(namespace.as_str()));
     let page = |page: &str| {
         with_fields(&links::map_links(page, |link| with_pair(link, "&amp;", &pair)), namespace)
