@@ -22,7 +22,7 @@ const CRAWL: &str = "(async () => { \
          if (!seen.has(key)) seen.set(key, next.href) } } \
      return [wrong, seen.size] })()";
 
-const DAILY: &str = "name: daily\nschedule: 0 9 29 2 *\ntasks: [{id: a, wait: 1ms}]\n";
+const DAILY: &str = "name: daily\nschedule: 0 9 29 2 *\ntasks: [{id: a, wait: 1ms}, {id: b, needs: a, wait: 1ms}]\n";
 
 fn submit(browser: &Browser, field: &str, text: &str, shown: &str) {
     browser.type_text(field, &format!("{text}{ENTER}"));
@@ -71,7 +71,7 @@ fn team_works_in_its_own_namespace() {
     browser.click("[data-go=w]");
     browser.type_text("form[role=search] [name=q]", &format!("l{ENTER}"));
     browser.until("location.search.includes('q=l') && document.body.dataset.namespace == '销售'");
-    let of_default = admin("variable ls").out + &admin("workflow ls").out;
+    let of_default = admin("variable ls").out + &admin("get workflows").out;
     assert!(!of_default.contains("region") && !of_default.contains("hello"), "{of_default}");
 
     admin(&format!("--namespace 销售 apply -f {}", user.file("b.yaml", DAILY)));
@@ -81,7 +81,7 @@ fn team_works_in_its_own_namespace() {
     browser.click("[data-go=w]");
     browser.click("a[href$='daily/run']");
     browser.click("form.sheet button.main");
-    browser.until("document.querySelector('#node-a')?.dataset.state == 'succeeded'");
+    browser.until("document.querySelector('#node-b')?.dataset.state == 'succeeded'");
     let crawled = browser.value(CRAWL);
     assert_eq!(crawled[0], json!([]));
     assert!(crawled[1].as_u64() > Some(30), "{crawled}");
