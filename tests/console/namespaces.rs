@@ -8,7 +8,7 @@ use crate::gate::Gate;
 use crate::user::{Server, User};
 
 /// Follows the links from the home page. Returns the pages that fail, show `default` or leave the
-/// namespace, and the number of pages.
+/// namespace, and the number of pages. The API docs belong to no namespace.
 const CRAWL: &str = "(async () => { \
      const seen = new Map([['', location.origin + '/?namespace=销售']]), wrong = []; \
      for (const url of seen.values()) { \
@@ -19,7 +19,7 @@ const CRAWL: &str = "(async () => { \
        for (const link of page.querySelectorAll('a[href^=\"/\"]:not([href^=\"/v1/\"])')) { \
          const next = new URL(link.getAttribute('href'), url); \
          const key = next.pathname + [...next.searchParams.keys()].sort(); \
-         if (!seen.has(key)) seen.set(key, next.href) } } \
+         if (!seen.has(key) && next.pathname != '/docs') seen.set(key, next.href) } } \
      return [wrong, seen.size] })()";
 
 const DAILY: &str = "name: daily\nschedule: 0 9 29 2 *\ntasks: [{id: a, wait: 1ms}, {id: b, needs: a, wait: 1ms}]\n";
