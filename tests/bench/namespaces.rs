@@ -59,9 +59,10 @@ pub(crate) async fn behind_backlog(scale: Scale) -> Result<Vec<Figure>> {
 }
 
 /// Q2: the tasks of T1 as one run in each namespace, against the same runs in `default` and against
-/// the single run of T1. Each sample has a new cluster.
+/// the single run of T1. That run is also measured beside idle namespaces. Each sample has a new
+/// cluster.
 pub(crate) async fn transitions(nodes: usize, scale: Scale) -> Result<Vec<Figure>> {
-    let layouts = [(NAMESPACES, true), (NAMESPACES, false), (1, false)];
+    let layouts = [(NAMESPACES, true), (NAMESPACES, false), (1, false), (1, true)];
     let mut rates = layouts.map(|_| Vec::new());
     let mut costs = layouts.map(|_| Vec::new());
     for round in 0..2 * scale.rounds - 1 {
@@ -77,14 +78,16 @@ pub(crate) async fn transitions(nodes: usize, scale: Scale) -> Result<Vec<Figure
             costs[at].push(cost);
         }
     }
-    let [spread, together, single] = rates.map(|mut samples| median(&mut samples));
+    let [spread, together, single, beside] = rates.map(|mut samples| median(&mut samples));
     let figure = Figure::new("Q2", nodes, &format!("T1 in {NAMESPACES} namespaces"), spread, "1/s");
     let alike = figure.clone().against("the same runs in one", Some(together));
-    let [spread, together, _] = costs.map(|mut samples| median(&mut samples));
+    let [spread, together, ..] = costs.map(|mut samples| median(&mut samples));
     let cpu = Figure::new("Q2", nodes, "CPU time of the servers", spread, "ms");
     Ok(vec![
         alike.aiming(Goal::AtLeastTimesYardstick(0.9)),
         figure.against("T1", Some(single)),
+        Figure::new("Q2", nodes, "T1 in one of those namespaces", beside, "1/s")
+            .against("T1", Some(single)),
         cpu.against("the same runs in one", Some(together)),
     ])
 }
@@ -93,6 +96,9 @@ pub(crate) async fn transitions(nodes: usize, scale: Scale) -> Result<Vec<Figure
 async fn rate(nodes: usize, tasks: u64, (runs, is_spread): (u64, bool)) -> Result<(f64, f64)> {
     let servers = Servers::launch(Launch::of(subject()), nodes, &["--no-worker"]).await?;
     let (client, each) = (servers.client()?, tasks / runs);
+    for at in (runs..NAMESPACES).filter(|_| is_spread) {
+        create(&client, &format!("idle-{at}")).await?;
+    }
     for at in 0..runs {
         let name = format!("team-{at}");
         let own = if is_spread { create(&client, &name).await? } else { client.clone() };
