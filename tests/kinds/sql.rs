@@ -319,6 +319,34 @@ fn server_certificate_is_verified() {
 }
 
 #[test]
+fn guards_are_refused_for_a_table_without_transactions() {
+    let Some(mariadb) = MySql::start_mariadb() else { return skipped() };
+    let (user, url) = (User::new(), mariadb.url("shop"));
+    mariadb.client(
+        "mysql",
+        "create database shop; create database old; create table shop.safe (n int);
+         create table shop.plain (n int) engine = MyISAM; insert into shop.plain values (1);
+         create table old.`Odd Name` (n int) engine = MEMORY;",
+    );
+    let run = |query: &str, key: &str| {
+        let mut sql = json!({"connection": "DB", "query": query});
+        sql[key] = if key == "once" { json!(true) } else { json!("true") };
+        let file = json!({"env": {"DB": url}, "tasks": [{"id": "a", "sql": sql}]});
+        user.run(&format!("quorate run {}", user.file("guarded.yaml", &file.to_string())))
+    };
+    for (query, key) in [
+        ("insert into safe values (9); /* a */ INSERT IGNORE INTO plain(n) values (2)", "once"),
+        ("update plain set n = 5", "expect"),
+        ("delete from `old`.`Odd Name`", "once"),
+        ("use old; replace `Odd Name` values (1)", "once"),
+    ] {
+        run(query, key).exits(3).prints_stderr("has no transactions");
+    }
+    run("insert into safe select n from plain", "once").exits(0);
+    assert_eq!(query_one(&user, &url, "select group_concat(n) as n from safe"), json!({"n": "1"}));
+}
+
+#[test]
 fn mariadb_tasks_work() {
     let Some(mariadb) = MySql::start_mariadb() else { return skipped() };
     let url = mariadb.url("mysql");

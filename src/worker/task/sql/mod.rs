@@ -41,6 +41,7 @@ mod result;
 mod session;
 mod settle;
 mod sqlite;
+mod storage_engine;
 mod transaction;
 mod value;
 mod work;

@@ -10,7 +10,7 @@ use super::once::{self, CompletionRecord};
 use super::progress::{Progress, Stage};
 use super::session::{Pending, Reach, Session, StatementResult, failure};
 use super::transaction::{self, Effect};
-use super::{Params, Task, judge, shown};
+use super::{Params, Task, judge, shown, storage_engine};
 
 /// How many times to try to terminate the session of an earlier attempt.
 const CLAIMS_MAX: u32 = 100;
@@ -32,6 +32,7 @@ pub(super) async fn work<S: Loader>(
     {
         log_line("note: the server has no transactions, so each statement takes effect by itself");
     }
+    storage_engine::check(session, &task).await?;
     if task.dialect != Dialect::Sqlite {
         let is_busy = params.once
             && session.is_handed_over(&identity.key).await.map_err(|error| failure(&error))?;

@@ -1,0 +1,67 @@
+//! Refuses `once` and `expect` for a write to a MySQL table that cannot roll back.
+
+use std::collections::BTreeSet;
+
+use quorate_api::spec::sql::Statement;
+use serde_json::json;
+
+use super::super::child::Failure;
+use super::Task;
+use super::session::Session;
+
+/// The words between the verb of a write and its table.
+const MODIFIERS: [&str; 7] =
+    ["low_priority", "high_priority", "delayed", "quick", "ignore", "into", "from"];
+
+const LOOKUP: &str = "SELECT 1 FROM information_schema.tables t JOIN information_schema.engines e \
+     ON e.engine = t.engine WHERE e.transactions = 'NO' AND t.table_name = ";
+
+/// Checks the tables that the statements name as their targets.
+pub(super) async fn check<S: Session>(session: &mut S, task: &Task<'_>) -> Result<(), Failure> {
+    let Some(guard) = task.guard().filter(|_| task.dialect.is_mysql()) else { return Ok(()) };
+    let (mut selected, mut tables) = (None, BTreeSet::new());
+    for (statement, _) in task.effects() {
+        let Some(name) = first_name(statement) else { continue };
+        match statement.word(0) {
+            "use" => selected = Some(name),
+            // Such a statement may only read its first table.
+            "update" | "delete" if statement.has(&["join"]) => {}
+            "insert" | "replace" | "update" | "delete" => {
+                let parts = name
+                    .split_once('.')
+                    .map(|(schema, own)| (Some(schema.to_owned()), own.to_owned()));
+                tables.insert(parts.unwrap_or_else(|| (selected.clone(), name)));
+            }
+            _ => {}
+        }
+    }
+    for (schema, table) in tables {
+        let lookup = match schema {
+            Some(_) => Statement::of(&[LOOKUP, "table", " AND t.table_schema = ", "schema", ""]),
+            None => Statement::of(&[LOOKUP, "table", " AND t.table_schema = DATABASE()"]),
+        };
+        let mut values = task.params.params.clone();
+        values.insert("table".to_owned(), json!(table));
+        values.insert("schema".to_owned(), json!(schema));
+        // A compatible server may lack this catalog.
+        if session.run(&lookup, &values, false).await.is_ok_and(|found| found.count() > 0) {
+            return Err(Failure::permanent(format!(
+                "`{guard}` cannot hold, because the table {table} has no transactions; use an \
+                 InnoDB table, or remove `{guard}`"
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// Returns the name after a statement's verb, without its quotes.
+fn first_name(statement: &Statement) -> Option<String> {
+    let mut is_quoted = false;
+    let words = statement.pieces.first()?.get(statement.leading_bytes..)?.split(|c: char| {
+        is_quoted ^= c == '`';
+        !is_quoted && (c.is_whitespace() || c == '(' || c == ';')
+    });
+    let mut rest = words.filter(|word| !word.is_empty()).skip(1);
+    let name = rest.find(|word| !MODIFIERS.iter().any(|it| it.eq_ignore_ascii_case(word)))?;
+    Some(name.replace('`', ""))
+}
