@@ -1,4 +1,4 @@
-//! What workflows of one namespace must not get from each other or from the node.
+//! Tests for leaks between the workflows of one namespace, and from the node to a workflow.
 
 use std::fs;
 

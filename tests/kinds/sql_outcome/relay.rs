@@ -82,7 +82,7 @@ impl Relay {
         trap
     }
 
-    /// Replaces a text in all further requests with another of the same length.
+    /// Replaces `from` with `to` in all later requests. Both must have the same length.
     pub(super) fn replace(&self, from: &str, to: &str) {
         self.replacements.lock().unwrap().push((from.to_owned(), to.to_owned()));
     }

@@ -15,7 +15,7 @@ use super::session::{Pending, Reach, error_number};
 const HAS_INNODB: &str = "SELECT COUNT(*) > 0 FROM information_schema.engines \
      WHERE engine = 'InnoDB' AND transactions = 'YES'";
 
-/// Has a row if the session has changed rows, which a query can do through a function.
+/// Returns a row if the session has written data. Even a `SELECT` can write through a function.
 const WRITES: &str = "SHOW SESSION STATUS WHERE Value <> '0' AND (Variable_name LIKE 'Com_insert%' \
      OR Variable_name LIKE 'Com_update%' OR Variable_name LIKE 'Com_delete%' \
      OR Variable_name LIKE 'Com_replace%')";

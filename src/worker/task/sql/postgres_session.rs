@@ -242,7 +242,7 @@ async fn lock(connection: &mut impl Channel, key: &str, is_pooled: bool) -> Resu
 }
 
 /// Returns whether the server has transactions, and whether it has savepoints. A server without
-/// transactions may accept `BEGIN`, but goes on after an error.
+/// transactions may accept `BEGIN`, but keeps running statements after an error.
 async fn try_transaction(connection: &mut impl Channel) -> Result<(bool, bool), Error> {
     connection.accepts("BEGIN").await?;
     let has_savepoints = connection.accepts("SAVEPOINT quorate_probe").await?;
