@@ -94,6 +94,9 @@ pub struct Options {
     pub timezone: Option<String>,
     /// The form of all crontabs. By default it is detected for each file.
     pub crontab: Option<CrontabForm>,
+    /// The DolphinScheduler release that ran the workflows. By default it is the last release that
+    /// writes the format of each definition.
+    pub dolphin_version: Option<dolphin::DolphinVersion>,
 }
 
 /// Collects inputs, and then converts them together so that they can refer to each other.
@@ -215,6 +218,9 @@ impl Importer {
     #[must_use]
     pub fn finish(self, progress: &mut dyn FnMut(usize, usize)) -> Project {
         let Self { options, mut installation, mut notes, dkron, mut output, skipped } = self;
+        if let Some(version) = options.dolphin_version {
+            installation.workflows.iter_mut().for_each(|one| one.set_release(version));
+        }
         if let Some(zone) = &options.timezone {
             let schedules =
                 installation.workflows.iter_mut().map(|one| one.schedule.get_or_insert_default());

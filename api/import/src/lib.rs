@@ -33,5 +33,6 @@ pub mod rest;
 mod yaml;
 
 pub use assemble::Project;
+pub use dolphin::DolphinVersion;
 pub use importer::{CrontabForm, Format, Importer, Neighbors, Options};
 pub use output::File;

@@ -16,6 +16,7 @@ mod kubernetes;
 mod link;
 mod model;
 mod read;
+mod release;
 mod scope;
 mod script;
 mod shell;
@@ -35,6 +36,7 @@ pub(crate) use model::{
     DataSource, Environment, Installation, Param, Resource, Schedule, Task, TaskGroup, Workflow,
 };
 pub(crate) use read::{read, read_schedule};
+pub use release::DolphinVersion;
 
 use crate::output::Output;
 

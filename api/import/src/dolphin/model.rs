@@ -52,6 +52,8 @@ pub(crate) struct Workflow {
     pub(crate) source: String,
     /// The release line.
     pub(crate) version: Version,
+    /// The exact release, if the user or the server states it.
+    pub(crate) release: Option<super::DolphinVersion>,
     /// The code that sub-workflow and dependent tasks refer to. Empty if the source has none.
     pub(crate) code: Code,
     /// The original name.

@@ -7,7 +7,7 @@ use quorate_spec::{Diagnostic, Severity};
 use super::catalog::{Catalog, Entry};
 use super::context::{Context, Shared};
 use super::graph::Graph;
-use super::model::{Schedule, Version};
+use super::model::Schedule;
 use super::scope::Scope;
 use super::task::{self, priority};
 use super::text::{self, Text};
@@ -219,7 +219,7 @@ impl Context<'_, '_> {
         }
         if schedule.offline {
             self.note("the schedule was offline; resume it only if you want it to fire");
-        } else if self.workflow.version >= Version::V32 {
+        } else if self.workflow.since(3, 2, 0) {
             self.changed("times missed during an outage are not run later; set `catchup` for that");
         }
         map
