@@ -1,0 +1,1 @@
+"""Write Quorate workflows in Python."""
