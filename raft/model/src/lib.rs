@@ -125,6 +125,7 @@ pub use types::schedule::{
     TickEnd, Upcoming,
 };
 pub use types::secret::{KeyId, Sealed, SecretPlace, SecretSlot};
+pub use types::serial::Serial;
 pub use types::setting::{
     SETTING_BYTES_MAX, SETTINGS_MAX, Setting, SettingKind, SettingValue, Settings,
 };

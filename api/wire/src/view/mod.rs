@@ -36,6 +36,7 @@ mod retention;
 mod run;
 mod schedule;
 mod search;
+mod serial;
 mod setting;
 mod task;
 mod token;
@@ -89,6 +90,7 @@ pub use schedule::{
     ScheduledTimeView, forecast, next_instants, next_of, simulate_catch_up, zone_of,
 };
 pub use search::{HitView, SearchKind};
+pub use serial::SerialView;
 pub use setting::{
     Calendar, Content, Environment, EnvironmentDefinition, Secret, SettingView, Variable,
 };

@@ -17,6 +17,7 @@ use super::channel::AlertView;
 use super::child::ParentView;
 use super::intervention::{InterventionView, PauseView};
 use super::reason::{ReasonView, text_and_code};
+use super::serial::SerialView;
 use super::task::{TaskState, TaskView, first_assigned_at};
 use super::trigger::EventView;
 use crate::error::ValidationIssue;
@@ -306,6 +307,9 @@ pub struct RunView {
     /// lists.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub newer_version: Option<u32>,
+    /// Integer ID. Absent if the run was created before cluster version 3.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub serial: Option<SerialView>,
 }
 
 impl RunView {
@@ -355,6 +359,7 @@ impl RunView {
             outputs: None,
             missing_outputs: BTreeMap::new(),
             newer_version: None,
+            serial: SerialView::of(*run.serial),
         }
     }
 

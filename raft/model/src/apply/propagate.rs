@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use crate::apply::output::Output;
 use crate::apply::{alert, child, concurrency, job, preemption, wait};
+use crate::format::FormatVersion;
 use crate::state::trigger_rule::{self, Readiness};
 use crate::state::{State, StoredDefinition};
 use crate::types::effect::{Dispatch, Effect, Event};
@@ -20,7 +21,12 @@ use crate::types::timer::Timer;
 use crate::types::workflow::{Action, Definition, Graph, Hook, OnFailure, TaskDefinition};
 
 /// Creates a run and starts its first tasks, unless the concurrency limit queues it.
-pub(crate) fn create_run(state: &mut State, output: &mut Output, id: RunId, run: Run) {
+pub(crate) fn create_run(state: &mut State, output: &mut Output, id: RunId, mut run: Run) {
+    if state.cluster_version() >= FormatVersion::V3 {
+        let number = state.last_serial.saturating_add(1);
+        run.serial.0 = run.serial.followed_by(number);
+        state.last_serial.0 = number.saturating_add(run.tasks.len() as u64);
+    }
     state.runs_of.entry(run.workflow.clone()).or_default().insert(id);
     state.runs.insert(id, Arc::new(run));
     wait::mark_changed(state, output, id);

@@ -89,6 +89,7 @@ fn start_with(run: RunId, earlier: &ArchivedRun, head_start: ReusedTasks) -> Opt
         logical_time: past.logical_time,
         concurrency_key: past.turn.as_ref().map(|turn| turn.key.clone()).unwrap_or_default(),
         head_start,
+        earlier_serial: past.serial,
         ..StartRun::new(run, source)
     })
 }

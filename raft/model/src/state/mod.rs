@@ -171,6 +171,9 @@ pub struct State {
     /// The deleted namespaces whose runs the leader has yet to prune. Their names are taken.
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     pub(crate) deleted_namespaces: Since<3, BTreeSet<Namespace>>,
+    /// The last serial number that a run or a task has taken.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub(crate) last_serial: Since<3, u64>,
 }
 
 /// A definition, shared by the versions and runs that use it.

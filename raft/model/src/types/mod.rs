@@ -46,6 +46,7 @@ pub(crate) mod schedule;
 #[cfg(feature = "schemars")]
 mod schema;
 pub(crate) mod secret;
+pub(crate) mod serial;
 pub(crate) mod setting;
 pub(crate) mod task;
 pub(crate) mod timer;

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use crate::format::Since;
 use crate::types::alert::Alert;
 use crate::types::child::Parent;
 use crate::types::concurrency::{ConcurrencyTicket, Preemption};
@@ -13,6 +14,7 @@ use crate::types::id::{BackfillId, DurationMs, Json, Name, RunId, UnixMs};
 use crate::types::intervention::{INTERVENTIONS_KEPT_MAX, Intervention, Pause};
 use crate::types::reason::ReasonCode;
 use crate::types::schedule::ScheduleId;
+use crate::types::serial::Serial;
 use crate::types::task::{LogStamp, Task};
 use crate::types::workflow::{Definition, DefinitionId, is_preemptible};
 
@@ -73,6 +75,9 @@ pub struct Run {
     /// The code of a cancellation; see [`Self::stop_reason()`].
     #[serde(default, skip_serializing_if = "ReasonCode::is_omitted")]
     pub stop_code: ReasonCode,
+    /// The integer id.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub serial: Since<3, Serial>,
 }
 
 /// The status of a run.
@@ -264,6 +269,7 @@ impl Run {
             tasks_open: u32::try_from(open).unwrap_or(u32::MAX),
             parent: None,
             stop_code: ReasonCode::default(),
+            serial: Since::default(),
         }
     }
 

@@ -21,6 +21,7 @@ use crate::types::rejection::Rejection;
 use crate::types::reply::Reply;
 use crate::types::reuse::ReusedTasks;
 use crate::types::run::{Run, Trigger, UNSAVED_VERSION};
+use crate::types::serial::Serial;
 use crate::types::workflow::{Concurrency, Definition, DefinitionId, OnConflict, is_preemptible};
 
 /// Maximum total size in bytes of a run's parameters, variables, labels and concurrency key. They
@@ -63,6 +64,9 @@ pub struct StartRun {
     /// replaced. Runs that start together would otherwise reject or cancel each other.
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     pub must_queue: Since<3, bool>,
+    /// For a rerun, the serial of the earlier run, which may have moved to the history.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub earlier_serial: Since<3, Serial>,
 }
 
 /// The inputs of a run that depend on its logical date. Like all templates, they are evaluated
@@ -156,6 +160,7 @@ impl StartRun {
             head_start: ReusedTasks::default(),
             note: Attribution::default(),
             must_queue: Since(false),
+            earlier_serial: Since::default(),
         }
     }
 
@@ -215,7 +220,7 @@ impl StartRun {
         #[rustfmt::skip]
         let Self {
             run, source: _, params, vars, labels, priority, trigger, logical_time, concurrency_key,
-            head_start, note, must_queue: _,
+            head_start, note, must_queue: _, earlier_serial: serial,
         } = self;
         if state.runs.contains_key(&run) {
             return Err(Rejection::RunExists { run });
@@ -249,7 +254,7 @@ impl StartRun {
         let new = Run::new(workflow, version, definition, tasks, created);
         #[rustfmt::skip]
         let mut new = Run {
-            params, vars, labels, priority, trigger, logical_time, turn, pause, first, ..new
+            params, vars, labels, priority, trigger, logical_time, turn, pause, first, serial, ..new
         };
         if !note.reason.is_empty() {
             let (by, reason) = (truncate_reason(note.by), truncate_reason(note.reason));
