@@ -166,6 +166,7 @@ impl WorkflowView {
             bundle,
             retention,
             keeps_types,
+            folder: _,
             namespace: _,
         } = spec;
         let ((timeout, timeout_ms), (deadline, deadline_ms)) =

@@ -160,6 +160,10 @@ pub struct Definition {
     /// [`place_in`](Self::place_in).
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     pub namespace: Since<3, Namespace>,
+    /// The folder of the workflow file in the bundle, if the bundle has files from above it. Tasks
+    /// without a `workdir` start there.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub folder: Since<3, Option<String>>,
 }
 
 /// The estimated JSON size of a task in bytes, used to size the buffer for hashing.
@@ -328,7 +332,8 @@ pub struct TaskDefinition {
     /// say so too, but this field keeps the task from workers that would ignore them.
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     pub has_strict_script: Since<3, bool>,
-    /// Keeps the task from workers that lack its action: a copy, or a sensor for an `s3://` path.
+    /// Keeps the task from workers that lack its action: a copy, a sensor for an `s3://` path, or
+    /// the installation of a `uv.lock`.
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     pub has_new_action: Since<3, bool>,
     /// Set if the task needs named connections.
