@@ -107,9 +107,9 @@ fn finish(
     if (&outcome, running.stop) == (&Outcome::Stopped, Some(StopReason::Preempted)) {
         outcome = Outcome::Preempted;
     }
-    let poll = state.task_definition(task).ok().and_then(|found| found.poll);
     let mut next_step = disposition(&outcome, running.stop, on_lost);
-    if let (Disposition::Failure(_), Some(poll)) = (next_step, poll)
+    if matches!(next_step, Disposition::Failure(_))
+        && let Some(poll) = state.task_definition(task).ok().and_then(|found| found.poll)
         && !matches!(outcome, Outcome::Broken { .. })
     {
         next_step = Disposition::Absence(poll);
@@ -188,9 +188,9 @@ fn apply_disposition(state: &mut State, output: &mut Output, task: TaskId, next_
 
 /// Removes a task's running attempt from its worker and cancels its timers.
 fn take_running_attempt(state: &mut State, task: TaskId) -> Option<RunningAttempt> {
-    let spec = state.task_definition(task).ok()?;
-    let (timeout, deadline) = (spec.timeout, spec.deadline);
-    state.task(task).ok()?.running_attempt()?;
+    let (run, found, spec) = state.task_in_run(task).ok()?;
+    let (timeout, deadline, claim) = (spec.timeout, spec.deadline, state.claim(run, spec));
+    found.running_attempt()?;
     // A placeholder: the caller sets the real status immediately.
     let status = std::mem::replace(&mut state.task_mut(task).status, TaskStatus::Ready);
     let TaskStatus::Running(running) = status else { return None };
@@ -203,7 +203,7 @@ fn take_running_attempt(state: &mut State, task: TaskId) -> Option<RunningAttemp
     if let Some(orphan) = running.job.as_ref().and_then(|job| job.orphan) {
         state.orphans.0.remove(&(orphan.due, task));
     }
-    state.release_capacity(running.worker, task);
+    state.release_capacity(running.worker, task, claim);
     Some(running)
 }
 

@@ -4,9 +4,10 @@ use crate::state::State;
 use crate::types::id::{TaskId, WorkerId};
 use crate::types::job::{JobError, SlotKind};
 use crate::types::rejection::Rejection;
+use crate::types::run::Run;
 use crate::types::timer::Timer;
 use crate::types::worker::Worker;
-use crate::types::workflow::{PoolShare, Requirements};
+use crate::types::workflow::{PoolShare, Requirements, Resources, TaskDefinition};
 
 /// Checks that a worker takes new tasks, suits this one and has room for it.
 pub(crate) fn check_worker(
@@ -48,28 +49,40 @@ pub(crate) fn check_scope(
     if state.serves(holder, task.run) { Ok(()) } else { Err(Rejection::Ineligible { worker }) }
 }
 
+/// The capacity that an attempt holds.
+pub(crate) struct Claim {
+    /// The position of the namespace's share.
+    pub(crate) owner: usize,
+    pool: Option<PoolShare>,
+    resources: Resources,
+    slot: SlotKind,
+}
+
 impl State {
-    /// Reserves the worker resources and pool slots that a task needs. `owner` is the position of
-    /// its share.
-    pub(crate) fn reserve_capacity(&mut self, worker: WorkerId, task: TaskId, owner: usize) {
-        let share = self.task_definition(task).ok().and_then(|spec| spec.demand.pool.clone());
-        if let Some(PoolShare { name, slots }) = share {
+    pub(crate) fn claim(&self, run: &Run, spec: &TaskDefinition) -> Claim {
+        let (owner, demand) = (self.shares.position_of(run), &spec.demand);
+        Claim { owner, pool: demand.pool.clone(), resources: demand.resources, slot: demand.slot() }
+    }
+
+    /// Reserves the worker resources and pool slots that a task needs.
+    pub(crate) fn reserve_capacity(&mut self, worker: WorkerId, task: TaskId, mut claim: Claim) {
+        if let Some(PoolShare { name, slots }) = claim.pool.take() {
             self.pools.entry(name).and_modify(|pool| pool.take(task, slots));
         }
-        if let Some(owner) = self.shares.0.get_mut(owner) {
+        if let Some(owner) = self.shares.0.get_mut(claim.owner) {
             owner.running = owner.running.saturating_add(1);
         }
-        self.reserve_slot(worker, task, owner);
+        self.reserve_slot(worker, task, &claim);
     }
 
     /// Reserves a slot and resources on a worker, unless the task already has them.
     pub(crate) fn reserve_worker(&mut self, worker: WorkerId, task: TaskId) {
-        self.reserve_slot(worker, task, self.share_position(task.run));
+        let Ok((run, _, spec)) = self.task_in_run(task) else { return };
+        self.reserve_slot(worker, task, &self.claim(run, spec));
     }
 
-    fn reserve_slot(&mut self, worker: WorkerId, task: TaskId, owner: usize) {
-        let Ok(spec) = self.task_definition(task) else { return };
-        let (resources, slot) = (spec.demand.resources, spec.demand.slot());
+    fn reserve_slot(&mut self, worker: WorkerId, task: TaskId, claim: &Claim) {
+        let Claim { owner, resources, slot, .. } = *claim;
         let is_remote = slot == SlotKind::Remote;
         if let Some(holder) = self.workers.get_mut(&worker)
             && holder.running.insert(task)
@@ -82,26 +95,24 @@ impl State {
     }
 
     /// Releases a task's worker resources and pool slots, however its attempt ended.
-    pub(crate) fn release_capacity(&mut self, worker: WorkerId, task: TaskId) {
-        let share = self.task_definition(task).ok().and_then(|spec| spec.demand.pool.clone());
-        if let Some(PoolShare { name, .. }) = share {
+    pub(crate) fn release_capacity(&mut self, worker: WorkerId, task: TaskId, mut claim: Claim) {
+        if let Some(PoolShare { name, .. }) = claim.pool.take() {
             self.pools.entry(name).and_modify(|pool| pool.release(task));
         }
-        let owner = self.share_position(task.run);
-        if let Some(owner) = self.shares.0.get_mut(owner) {
+        if let Some(owner) = self.shares.0.get_mut(claim.owner) {
             owner.running = owner.running.saturating_sub(1);
         }
-        self.release_slot(worker, task, owner);
+        self.release_slot(worker, task, &claim);
     }
 
     /// Releases a task's slot and resources on a worker, if it still has them.
     pub(crate) fn release_worker(&mut self, worker: WorkerId, task: TaskId) {
-        self.release_slot(worker, task, self.share_position(task.run));
+        let Ok((run, _, spec)) = self.task_in_run(task) else { return };
+        self.release_slot(worker, task, &self.claim(run, spec));
     }
 
-    fn release_slot(&mut self, worker: WorkerId, task: TaskId, owner: usize) {
-        let Ok(spec) = self.task_definition(task) else { return };
-        let (resources, slot) = (spec.demand.resources, spec.demand.slot());
+    fn release_slot(&mut self, worker: WorkerId, task: TaskId, claim: &Claim) {
+        let Claim { owner, resources, slot, .. } = *claim;
         let is_remote = slot == SlotKind::Remote;
         if let Some(holder) = self.workers.get_mut(&worker)
             && holder.running.remove(&task)

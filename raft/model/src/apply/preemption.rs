@@ -108,10 +108,10 @@ impl State {
     /// Updates the task's membership in the set of preemptible attempts.
     pub(crate) fn update_preemptible(&mut self, task: TaskId) {
         let is_preemptible = self.runs.get(&task.run).is_some_and(|run| run.is_preemptible());
-        let running = self.task(task).ok().and_then(|found| found.running_attempt());
+        let running = || self.task(task).ok().and_then(|found| found.running_attempt());
         // Stopping an orphan would free nothing until a worker has taken it over.
-        let runs = running.is_some_and(|running| !running.is_orphaned());
-        if is_preemptible && runs && is_restartable(self, task) {
+        let runs = || running().is_some_and(|running| !running.is_orphaned());
+        if is_preemptible && runs() && is_restartable(self, task) {
             self.preemptible.insert(task);
         } else {
             self.preemptible.remove(&task);

@@ -36,6 +36,9 @@ impl<'a> Forecast<'a> {
     /// Returns `None` unless the report is a plain success after which some task is ready.
     #[must_use]
     pub fn of(state: &'a State, report: &'a ReportTask) -> Option<Self> {
+        if state.cluster_version() < FormatVersion::V3 || state.has_more_lines_than(LINES_MAX) {
+            return None;
+        }
         let run = state.runs().get(&report.task.run)?;
         let running = state.task(report.task).ok()?.running_attempt()?;
         let spec = state.task_definition(report.task).ok()?;
@@ -46,11 +49,7 @@ impl<'a> Forecast<'a> {
             && run.can_start_tasks()
             && run.tasks_open > 1;
         let successors = state.stored(run.definition).graph.successors(report.task.position());
-        if !is_plain
-            || state.cluster_version() < FormatVersion::V3
-            || successors.len() > SUCCESSORS_MAX
-            || state.has_more_lines_than(LINES_MAX)
-        {
+        if !is_plain || successors.len() > SUCCESSORS_MAX {
             return None;
         }
         let mut ready = ReadyQueue::default();
@@ -69,9 +68,9 @@ impl<'a> Forecast<'a> {
                 Readiness::Ready | Readiness::Never(_) => return None,
             }
         }
-        let lines = || ready.lines().chain(state.all_lines());
+        let has_work = !ready.is_empty() || state.busy_positions().next().is_some();
         // Reservations for large tasks are left to the planner.
-        let is_simple = lines().next().is_some() && !has_mixed_sizes(lines());
+        let is_simple = has_work && !has_mixed_sizes(ready.lines().chain(state.special_lines()));
         is_simple.then_some(Self { state, report, freed: &spec.demand, ready })
     }
 

@@ -105,14 +105,16 @@ impl<'s> Pass<'s> {
             }
         }
         let reporter = forecast.map(|it| state.share_position(it.report.task.run));
-        let count = state.all_shares().len();
+        let mut positions: Vec<_> =
+            state.busy_positions().chain(orphans.keys().copied()).chain(reporter).collect();
+        positions.sort_unstable();
+        positions.dedup();
+        let count = positions.len();
         let (mut contenders, mut queues) = (Vec::with_capacity(count), Vec::with_capacity(count));
-        for (at, share) in state.all_shares().iter().enumerate() {
+        for at in positions {
+            let share = &state.all_shares()[at];
             let (queue, orphans) = (state.queue_of(share), orphans.remove(&at));
             let forecast = forecast.filter(|_| reporter == Some(at));
-            if queue.is_empty() && orphans.is_none() && forecast.is_none() {
-                continue;
-            }
             let mut contender = Contender::new(share);
             let ready = match forecast {
                 Some(forecast) => {

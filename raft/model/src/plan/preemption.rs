@@ -55,8 +55,7 @@ pub(super) fn preemptions(cluster: Cluster<'_>, planned: &[Command]) -> Vec<Comm
     }
     let planned_tasks: BTreeSet<TaskId> = planned.iter().filter_map(task_of).collect();
     let (mut room, mut stopped) = (None, Vec::new());
-    let shares = state.all_shares().iter().filter(|share| !state.queue_of(share).is_empty());
-    let mut shares: Vec<_> = shares.collect();
+    let mut shares: Vec<_> = state.busy_shares().collect();
     shares.sort_by_key(|share| Contender::new(share).next_usage(SlotKind::Local));
     for share in &shares {
         let mut heads = Heads::new(state.queue_of(share).lines());

@@ -86,7 +86,7 @@ impl<'s> Reservations<'s> {
         for orphan in orphans.filter(|it| is_large(it.demand)).take(HOLDERS_MAX) {
             all.reserve(cluster, &orphan, &[]);
         }
-        for share in state.all_shares().iter().filter(|it| it.quota_left(it.running) > 0) {
+        for share in state.busy_shares().filter(|it| it.quota_left(it.running) > 0) {
             let queue = state.queue_of(share);
             if !queue.lines().any(|(demand, _)| is_large(demand)) {
                 continue;

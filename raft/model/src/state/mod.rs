@@ -394,6 +394,18 @@ impl State {
         tasks.get(id.position()).ok_or(Rejection::NoSuchTask { task: id })
     }
 
+    /// Returns a task with its run and its definition, in one lookup.
+    pub(crate) fn task_in_run(
+        &self,
+        id: TaskId,
+    ) -> Result<(&Run, &Task, &TaskDefinition), Rejection> {
+        work::count(1);
+        let run = self.runs.get(&id.run).ok_or(Rejection::NoSuchRun { run: id.run })?;
+        let spec = self.definition(run.definition).tasks.get(id.position());
+        let found = run.tasks.get(id.position()).zip(spec);
+        found.map(|(task, spec)| (&**run, task, spec)).ok_or(Rejection::NoSuchTask { task: id })
+    }
+
     /// Returns the definition of a task, if the task is ready for a decision by the leader.
     pub(crate) fn deciding_task(&self, id: TaskId) -> Result<&TaskDefinition, Rejection> {
         let found = self.task(id)?;

@@ -84,6 +84,11 @@ impl ReadyQueue {
 
 type Line<'s> = (&'s Requirements, &'s BTreeSet<QueueKey>);
 
+/// Whether a line's tasks request resources or are remote jobs. Planning searches for such lines.
+pub(super) fn is_special(demand: &Requirements) -> bool {
+    demand.resources != Resources::default() || demand.job.is_some()
+}
+
 /// Returns the resources of the lines that request any.
 fn sizes<'s>(lines: impl Iterator<Item = Line<'s>>) -> impl Iterator<Item = Resources> {
     lines.map(|(demand, _)| demand.resources).filter(|size| *size != Resources::default())
@@ -106,15 +111,41 @@ fn first_of_each_priority(line: &BTreeSet<QueueKey>) -> impl Iterator<Item = &Qu
 impl State {
     /// Returns the lines of all namespaces.
     pub(crate) fn all_lines(&self) -> impl Iterator<Item = Line<'_>> {
-        self.queues().filter(|queue| !queue.is_empty()).flat_map(ReadyQueue::lines)
+        self.queues().flat_map(ReadyQueue::lines)
+    }
+
+    /// Returns the [special](is_special) lines, without a search if there are none.
+    pub(crate) fn special_lines(&self) -> impl Iterator<Item = Line<'_>> {
+        let count = if self.shares.all.is_empty() { usize::MAX } else { self.shares.special_lines };
+        self.all_lines().filter(|(demand, _)| is_special(demand)).take(count)
+    }
+
+    /// Changes one line of a share's queue, and updates the indexes of the queues.
+    fn change_line(&mut self, at: usize, demand: &Requirements, change: impl Fn(&mut ReadyQueue)) {
+        let queue = self.queue_mut(at);
+        let before = queue.lines.len();
+        change(queue);
+        let (after, shares) = (queue.lines.len(), &mut self.shares.0);
+        if before == after || shares.all.is_empty() {
+            return;
+        }
+        if is_special(demand) {
+            shares.special_lines = (shares.special_lines + after).saturating_sub(before);
+        }
+        if after == 0 {
+            shares.with_ready_tasks.remove(&at);
+        } else {
+            shares.with_ready_tasks.insert(at);
+        }
     }
 
     pub(crate) fn has_more_lines_than(&self, limit: usize) -> bool {
-        self.queues().try_fold(limit, |left, queue| left.checked_sub(queue.lines.len())).is_none()
+        self.shares.with_ready_tasks.len() > limit
+            || self.queues().map(|queue| queue.lines.len()).sum::<usize>() > limit
     }
 
     pub(crate) fn ready_sizes(&self) -> impl Iterator<Item = Resources> {
-        sizes(self.all_lines())
+        sizes(self.special_lines())
     }
 
     /// Returns the ready tasks by priority, then longest waiting first. Sorts the whole queue.
@@ -162,8 +193,8 @@ impl State {
             self.deciding.insert((place.since, task));
             return;
         }
-        let owner = self.share_position(task.run);
-        self.queue_mut(owner).insert(&spec.tasks[task.position()].demand, place);
+        let (owner, demand) = (self.share_position(task.run), &spec.tasks[task.position()].demand);
+        self.change_line(owner, demand, |queue| queue.insert(demand, place));
         if let Some(at) = self.dispatch_timeout(task).map(|timeout| self.now().after(timeout)) {
             self.set_timer(at, Timer::Offer(task));
             self.task_mut(task).offered_until = Some(at);
@@ -186,7 +217,8 @@ impl State {
     pub(crate) fn dequeue_from(&mut self, owner: usize, task: TaskId) {
         let Some((place, spec)) = self.queue_key(task) else { return };
         self.deciding.remove(&(place.since, task));
-        self.queue_mut(owner).remove(&spec.tasks[task.position()].demand, place);
+        let demand = &spec.tasks[task.position()].demand;
+        self.change_line(owner, demand, |queue| queue.remove(demand, place));
         if self.task(task).is_ok_and(|found| found.offered_until.is_some())
             && let Some(at) = self.task_mut(task).offered_until.take()
         {

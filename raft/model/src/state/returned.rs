@@ -42,7 +42,7 @@ impl State {
 
     /// Returns when the first task of a line may next go to a worker that it avoids now.
     pub(super) fn next_avoidance_end(&self) -> Option<UnixMs> {
-        let lines = self.all_lines().filter(|(demand, _)| demand.job.is_some());
+        let lines = self.special_lines().filter(|(demand, _)| demand.job.is_some());
         let heads = lines.filter_map(|(_, line)| line.first());
         heads.flat_map(|head| self.avoidances(head.task, self.now())).map(|(_, end)| end).min()
     }

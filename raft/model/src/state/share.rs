@@ -11,11 +11,12 @@ use xxhash_rust::xxh3::xxh3_64;
 use crate::format::FormatVersion;
 use crate::state::State;
 use crate::state::concurrency::RunKey;
-use crate::state::ready_queue::ReadyQueue;
+use crate::state::ready_queue::{ReadyQueue, is_special};
 use crate::types::id::{RunId, TaskId, WorkerId};
 use crate::types::job::SlotKind;
 use crate::types::namespace::Namespace;
 use crate::types::namespace_record::Quotas;
+use crate::types::run::Run;
 use crate::types::worker::Worker;
 use crate::types::worker_credential::WorkerCredential;
 use crate::types::workflow::Resources;
@@ -29,8 +30,15 @@ static SOLE: LazyLock<[Share; 1]> = LazyLock::new(Default::default);
 /// The shares of all namespaces.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct Shares {
-    /// Sorted by `hash`.
+    /// In the order of `hashes`.
     pub(super) all: Vec<Share>,
+    /// The sorted hashes of the names. Every transition looks up a share, and numbers that lie
+    /// together are faster to search.
+    hashes: Vec<u64>,
+    /// The positions of the shares that have ready tasks, so that idle ones cost nothing.
+    pub(super) with_ready_tasks: BTreeSet<usize>,
+    /// The number of lines in all queues that are [special](is_special).
+    pub(super) special_lines: usize,
     /// The latest turns that were taken on each worker.
     pub(super) clocks: BTreeMap<WorkerId, Turns>,
     /// The number of attempts that were counted.
@@ -42,8 +50,6 @@ pub(crate) struct Shares {
 /// The share of one namespace.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct Share {
-    /// The hash of the name. Every transition looks up a share, and numbers compare faster.
-    hash: u64,
     pub(crate) namespace: Namespace,
     /// The weight and the quotas are copied from the namespace's record.
     weight: u32,
@@ -126,8 +132,15 @@ pub(super) fn take_turn(clock: &mut u64, next: &mut u64, stride: u64) {
 impl Shares {
     pub(super) fn position(&self, namespace: &str) -> Option<usize> {
         let hash = xxh3_64(namespace.as_bytes());
-        let first = self.all.partition_point(|share| share.hash < hash);
+        let first = self.hashes.partition_point(|other| *other < hash);
         (first..self.all.len()).find(|&at| self.all[at].namespace.as_str() == namespace)
+    }
+
+    pub(crate) fn position_of(&self, run: &Run) -> usize {
+        if self.all.len() <= 1 {
+            return 0;
+        }
+        self.position(run.workflow.namespace_str()).unwrap_or_default()
     }
 
     /// Returns `None` while nothing is counted.
@@ -170,7 +183,6 @@ impl Shares {
                 old.remove(namespace).unwrap_or_default();
             workers.values_mut().for_each(|there| there.held = [0; 2]);
             self.all.push(Share {
-                hash: xxh3_64(namespace.as_str().as_bytes()),
                 namespace: namespace.clone(),
                 weight: record.weight,
                 quotas: record.quotas,
@@ -180,7 +192,14 @@ impl Shares {
                 ..Share::default()
             });
         }
-        self.all.sort_by_key(|share| share.hash);
+        let hash = |share: &Share| xxh3_64(share.namespace.as_str().as_bytes());
+        self.all.sort_by_cached_key(hash);
+        self.hashes = self.all.iter().map(hash).collect();
+        let queues = self.all.iter().map(|share| state.queue_of(share));
+        let busy = queues.clone().enumerate().filter(|(_, queue)| !queue.is_empty());
+        self.with_ready_tasks = busy.map(|(at, _)| at).collect();
+        self.special_lines =
+            queues.flat_map(ReadyQueue::lines).filter(|it| is_special(it.0)).count();
         for (task, worker) in state.running_attempts() {
             let (Some(run), Ok(spec)) = (state.runs.get(&task.run), state.task_definition(task))
             else {
@@ -224,11 +243,7 @@ impl State {
 
     /// Returns the position of a live run's share.
     pub(crate) fn share_position(&self, run: RunId) -> usize {
-        if self.shares.all.len() <= 1 {
-            return 0;
-        }
-        let namespace = self.runs.get(&run).map(|found| found.workflow.namespace_str());
-        namespace.and_then(|name| self.shares.position(name)).unwrap_or_default()
+        self.runs.get(&run).map_or(0, |found| self.shares.position_of(found))
     }
 
     pub(crate) fn share_of(&self, run: RunId) -> &Share {
@@ -239,9 +254,20 @@ impl State {
         if share.namespace.is_default() { &self.ready } else { &share.ready }
     }
 
-    /// Returns all ready queues, some of them empty.
+    /// Returns the positions of the shares that have ready tasks, in order.
+    pub(crate) fn busy_positions(&self) -> impl Iterator<Item = usize> {
+        let sole = (self.shares.all.is_empty() && !self.ready.is_empty()).then_some(0);
+        self.shares.with_ready_tasks.iter().copied().chain(sole)
+    }
+
+    /// Returns the shares that have ready tasks.
+    pub(crate) fn busy_shares(&self) -> impl Iterator<Item = &Share> {
+        self.busy_positions().map(|at| &self.all_shares()[at])
+    }
+
+    /// Returns the ready queues that are not empty.
     pub(super) fn queues(&self) -> impl Iterator<Item = &ReadyQueue> {
-        std::iter::once(&self.ready).chain(self.shares.all.iter().map(|share| &share.ready))
+        self.busy_shares().map(|share| self.queue_of(share))
     }
 
     pub(super) fn queue_mut(&mut self, at: usize) -> &mut ReadyQueue {

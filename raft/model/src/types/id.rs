@@ -139,7 +139,9 @@ pub(crate) const NAMESPACE_SEPARATOR: &str = "::";
 
 /// Splits off the namespace, if the text starts with one.
 pub(crate) fn split_namespace(text: &str) -> (Option<&str>, &str) {
-    let parts = text.split_once(':').and_then(|(head, rest)| Some((head, rest.strip_prefix(':')?)));
+    // For short names, this is faster than `split_once`.
+    let colon = text.bytes().position(|byte| byte == b':').map(|at| text.split_at(at));
+    let parts = colon.and_then(|(head, rest)| Some((head, rest.strip_prefix("::")?)));
     parts.map_or((None, text), |(namespace, local)| (Some(namespace), local))
 }
 

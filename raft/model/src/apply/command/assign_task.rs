@@ -50,27 +50,26 @@ impl AssignTask {
         let Self { task, worker, epoch, rendered, grace, after } = self;
         let stamp = state.stamp();
         let token = FencingToken(stamp.index.0);
-        let found = state.task(task)?;
+        let (run, found, spec) = state.task_in_run(task)?;
         if found.status != TaskStatus::Ready {
             // Stored text: part of format 1, do not reword.
             return Err(Rejection::NotReady { task, status: found.status.to_string() });
         }
-        if state.is_held(task.run) {
+        if run.is_held() {
             return Err(Rejection::RunPaused { run: task.run });
         }
         if found.attempts.last().is_some_and(|last| last.token >= token) {
             return Err(Rejection::TokenNotNewer { task });
         }
         let attempt = Attempt(found.attempts_begun.0.saturating_add(1));
-        let spec = state.task_definition(task)?;
         let (timeout, deadline) = (spec.timeout, spec.deadline);
         let holder = state.live_worker(worker, epoch)?;
         check_worker(task, &spec.demand, (worker, holder))?;
         let grace = Since(spec.grace(*grace, holder.lease));
         check_pool(state, task, &spec.demand)?;
         check_scope(state, task, (worker, holder))?;
-        let owner = state.share_position(task.run);
-        check_quota(&state.all_shares()[owner])?;
+        let claim = state.claim(run, spec);
+        check_quota(&state.all_shares()[claim.owner])?;
         if let Some(assumed) = *after
             && (!has_succeeded(state, assumed)
                 || overtakes(state, task, &spec.demand, (worker, holder)))
@@ -79,7 +78,7 @@ impl AssignTask {
         }
         let job = spec.demand.job.as_ref().map(|_| Job::reserved(task, attempt, stamp.at));
 
-        state.dequeue_from(owner, task);
+        state.dequeue_from(claim.owner, task);
         let assigned_at = stamp.at;
         #[rustfmt::skip]
         let running = RunningAttempt {
@@ -95,7 +94,7 @@ impl AssignTask {
         let found = state.task_mut(task);
         found.attempts_begun = attempt;
         found.status = TaskStatus::Running(running);
-        state.reserve_capacity(worker, task, owner);
+        state.reserve_capacity(worker, task, claim);
         output.effects.push(Effect::Start(Dispatch { task, attempt, token, worker, epoch }));
         output.events.push(Event::Task(task));
         Ok(Reply::Assigned { attempt, token })
@@ -127,19 +126,17 @@ fn overtakes(
     let mut ahead = state.queue_of(share).lines().filter(|(_, line)| line.first() < Some(&own));
     let has_quota = share.quotas.slots.is_some();
     if ahead.any(|(other, _)| has_quota || other.has_same_pool(demand) || fits(other))
-        || has_mixed_sizes(state.all_lines())
+        || has_mixed_sizes(state.special_lines())
     {
         return true;
     }
-    if state.all_shares().len() == 1 {
+    if state.busy_positions().nth(1).is_none() {
         return false;
     }
     let (scope, slot) = (state.scope_of(worker.1), demand.slot());
-    let waiting = state.all_shares().iter().filter(|it| {
-        !state.queue_of(it).is_empty()
-            && scope.includes(&it.namespace)
-            && it.quota_left(it.running) > 0
-    });
+    let waiting = state
+        .busy_shares()
+        .filter(|it| scope.includes(&it.namespace) && it.quota_left(it.running) > 0);
     let all: Vec<_> = waiting.map(Contender::new).collect();
     let wants = |at: usize| {
         let lines = state.queue_of(all[at].share).lines();
