@@ -178,6 +178,12 @@ impl Env {
         self.0.insert("QUORATE_PROJECT_DIR".to_owned(), root.to_string_lossy().into_owned());
     }
 
+    /// Sets the path of the file with the `::resume` lines of the last attempt.
+    pub(crate) fn put_resume(&mut self, file: &Path) {
+        let name = quorate_runtime::protocol::project::RESUME_VARIABLE;
+        self.0.insert(name.to_owned(), file.to_string_lossy().into_owned());
+    }
+
     /// Adds the inputs of a template, which have a size limit of their own.
     pub(crate) fn put_inputs(&mut self, inputs: Vec<(String, String)>) {
         self.0.extend(inputs);

@@ -10,6 +10,9 @@ use serde::{Deserialize, Serialize};
 /// The most bytes in a [`FilePart`].
 pub(crate) const PART_BYTES_MAX: usize = 1 << 20;
 
+/// The variable that names the file with the `::resume` lines of the last attempt.
+pub const RESUME_VARIABLE: &str = "QUORATE_RESUME";
+
 /// The files and settings that a worker prepares before it starts an attempt.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Project {
@@ -35,6 +38,9 @@ pub struct Project {
     /// The log index at which the task's namespace was created. Zero for `default`.
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     pub namespace_index: Since<3, u64>,
+    /// Whether the script reads the `::resume` lines of the last attempt. The file service has them.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub resumes: Since<3, bool>,
 }
 
 /// Identifies an artifact of a finished attempt.

@@ -2,6 +2,7 @@
 
 mod files;
 mod project;
+mod resume;
 mod worker_files;
 
 use std::collections::BTreeMap;

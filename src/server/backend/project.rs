@@ -90,6 +90,9 @@ impl NodeBackend {
                 }
                 writer.send(&inputs).await
             }
+            ProjectRequest::Resume(dispatch) => {
+                writer.send(&Box::pin(self.resume_lines(dispatch)).await).await
+            }
             ProjectRequest::Artifact { artifact, offset } => {
                 writer.send(&Box::pin(self.read_input(transfer, &artifact, offset)).await).await
             }

@@ -122,7 +122,9 @@ fn need_of(request: &FileRequest) -> Option<Need> {
         }
         FileRequest::KeepNothing { run, attempts } => Need::Copies(*run, attempts.clone()),
         FileRequest::Project(ProjectRequest::Bundle { id, .. }) => Need::Bundle(*id),
-        FileRequest::Project(ProjectRequest::Inputs(dispatch)) => Need::Inputs(*dispatch),
+        FileRequest::Project(
+            ProjectRequest::Inputs(dispatch) | ProjectRequest::Resume(dispatch),
+        ) => Need::Inputs(*dispatch),
         FileRequest::Project(ProjectRequest::Artifact { artifact, .. }) => {
             Need::Artifacts(producer_of(artifact))
         }

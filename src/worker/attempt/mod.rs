@@ -275,6 +275,9 @@ fn prepare_with(
     if project.bundle.is_some() {
         env.put_project_dir(&directory);
     }
+    if *project.resumes {
+        env.put_resume(&directory.join(crate::project::RESUME_FILE));
+    }
     directory.extend(&project.workdir);
     let argv = host.launcher.wrap(invocation.argv, &project, workspace.get(), &directory, venvs)?;
     let (stdout, stdout_writer) = pipe()?;

@@ -10,22 +10,26 @@ mod inputs;
 mod source;
 
 use std::fs;
-use std::io;
+use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use quorate_model::{BundleId, Dispatch, Namespace};
 use quorate_raft::platform;
+use quorate_runtime::output::replicas::ProjectRequest;
 use quorate_runtime::protocol::messages::StartTask;
 use tokio_util::sync::CancellationToken;
 
 use super::isolation::{Boundaries, Protected};
 use crate::servers::Servers;
 use bundles::BundleCache;
-use source::Source;
+use source::{FetchError, Source};
 
 /// The subdirectory of the worker directory that holds the bundle cache.
 pub(super) const BUNDLES: &str = "bundles";
+
+/// The file in an attempt's directory that holds the `::resume` lines of the last attempt.
+pub(crate) const RESUME_FILE: &str = ".quorate-resume";
 
 /// The buffer size for copying files.
 const BUFFER_BYTES: usize = 256 * 1024;
@@ -37,6 +41,7 @@ pub(crate) struct Plan {
     bundle: Option<BundleId>,
     workdir: Option<String>,
     has_inputs: bool,
+    resumes: bool,
     has_artifacts: bool,
     namespace: Namespace,
 }
@@ -50,12 +55,13 @@ impl Plan {
             project.setup.is_some() || !matches!(start.kind.as_str(), "http" | "file");
         let bundle = project.bundle.filter(|_| reads_files);
         let (workdir, has_inputs) = (project.workdir.clone(), project.has_inputs);
-        let is_needed = bundle.is_some() || workdir.is_some() || has_inputs;
+        let is_needed = bundle.is_some() || workdir.is_some() || has_inputs || *project.resumes;
         is_needed.then(|| Self {
             dispatch: start.dispatch,
             bundle,
             workdir,
             has_inputs,
+            resumes: *project.resumes,
             has_artifacts: !start.artifacts.is_empty(),
             namespace: start.workflow.namespace(),
         })
@@ -94,10 +100,18 @@ impl Stager {
         root: PathBuf,
         cancel: CancellationToken,
     ) -> Result<(), String> {
-        let Plan { dispatch, bundle, workdir, has_inputs, has_artifacts, namespace } = plan;
+        let Plan { dispatch, bundle, workdir, has_inputs, resumes, has_artifacts, namespace } =
+            plan;
         let mut source = Source::new(Arc::clone(&self.servers), cancel);
         if let Some(id) = bundle {
             self.bundles.copy_to(id, &root, &mut source).await?;
+        }
+        if resumes {
+            let failed =
+                |error| format!("cannot get the `::resume` lines of the last attempt: {error}");
+            fetch_resume_lines(dispatch, root.join(RESUME_FILE), &mut source)
+                .await
+                .map_err(failed)?;
         }
         let is_shared = workdir.as_ref().is_some_and(|workdir| workdir.starts_with('/'));
         if is_shared
@@ -124,6 +138,16 @@ impl Stager {
         }
         Ok(())
     }
+}
+
+async fn fetch_resume_lines(
+    dispatch: Dispatch,
+    path: PathBuf,
+    source: &mut Source,
+) -> Result<(), FetchError> {
+    let lines: Vec<u8> = source.ask(ProjectRequest::Resume(dispatch)).await?;
+    // Never follow a link among the project files.
+    Ok(blocking(move || fs::File::create_new(path)?.write_all(&lines)).await?)
 }
 
 /// Creates a relative `workdir`. An absolute one must exist, since it may be a missing mount.

@@ -1,6 +1,8 @@
 //! Task templates: scripts, hooks against a file-based engine, and the shipped templates.
 
+mod dbt;
 mod hooks;
+mod resume;
 mod scripts;
 mod shipped;
 pub(crate) mod spool;

@@ -127,6 +127,9 @@ pub enum ProjectRequest {
     KeepBundle { id: BundleId, piece: Piece },
     /// Asks for the id of the receiving node. `u64`.
     NodeId,
+    /// Reads the `::resume` lines for a running attempt. Needs format 3.
+    /// `Result<Vec<u8>, ReadError>`.
+    Resume(Dispatch),
 }
 
 /// The response timeout of a [`ProjectRequest`]. The node may have to fetch or fsync a large file.

@@ -13,7 +13,7 @@ use quorate_model::{
 use quorate_raft::{ClusterId, Effects};
 use quorate_runtime::protocol::job::{JobOrder, TRACKED_KINDS, Tracking};
 use quorate_runtime::protocol::messages::{StartTask, ToWorker};
-use quorate_runtime::protocol::project::Project;
+use quorate_runtime::protocol::project::{Project, RESUME_VARIABLE};
 use quorate_runtime::protocol::secret::Secrets;
 use quorate_runtime::protocol::sql::Facts;
 use tokio::sync::broadcast;
@@ -92,6 +92,9 @@ impl Sessions {
         }
         if format < FormatVersion::V2 && needs_format_2(&task) {
             return ToWorker::Start(Box::new(refused(task)));
+        }
+        if may_resume(&task) && format.min(self.node.cluster_version()) >= FormatVersion::V3 {
+            task.project.0.get_or_insert_default().resumes = Since(true);
         }
         task.secrets =
             sql::fit(&mut task, facts, format).and_then(|()| self.open_secrets(slots, sealed));
@@ -240,6 +243,7 @@ fn project(state: &State, task: TaskId, setup: Option<String>) -> Option<Project
         path: workspace.map(|workspace| workspace.path.clone()).unwrap_or_default(),
         limits: workspace.map(|workspace| workspace.limits).unwrap_or_default(),
         setup,
+        resumes: Since(false),
         has_inputs: workspace.is_some_and(|workspace| !workspace.inputs.is_empty()),
         replicate_artifacts: state.are_artifacts_taken(task),
         user: workspace.and_then(|workspace| workspace.user.clone()),
@@ -253,6 +257,13 @@ fn fit_grace(task: &mut StartTask, format: FormatVersion, epoch: Epoch) {
     if format < FormatVersion::V3 && task.grace.0.take().is_some() && task.dispatch.epoch == epoch {
         task.on_master_loss = OnMasterLoss::Stop;
     }
+}
+
+/// Whether an attempt is a retry of a local script that names [`RESUME_VARIABLE`].
+fn may_resume(task: &StartTask) -> bool {
+    task.dispatch.attempt.0 > 1
+        && task.job.is_none()
+        && task.params.as_str().contains(RESUME_VARIABLE)
 }
 
 fn needs_format_2(task: &StartTask) -> bool {

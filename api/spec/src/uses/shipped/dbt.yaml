@@ -16,6 +16,8 @@ inputs:
   threads: {type: int, required: false, description: The number of threads., min: 1}
   allow_empty: {type: bool, default: false, description: Succeed if `select` matches no node.}
   interpret: {type: bool, default: false, description: Let dbt render Jinja in `vars`.}
+  install_packages: {type: bool, default: true, description: Run `dbt deps` if no package is installed.}
+  retry_failed: {type: bool, default: false, description: A retry runs only the failed and skipped nodes.}
   args: {type: list, required: false, description: More arguments for dbt.}
 run: |
   jinja='[{][{%#]'
@@ -25,24 +27,102 @@ run: |
       exit 2
     fi
   done
+  target=${DBT_TARGET_PATH-} previous=
+  for word in "${input_args[@]}"; do
+    if [[ $INPUT_RETRY_FAILED == true &&
+      $word =~ ^--(warn-error|defer-state|vars|project-dir|profiles-dir|target-path)(=|$) ]]; then
+      echo "dbt retry would drop ${word%%=*}; set it as an input or a DBT_ variable instead" >&2
+      exit 2
+    fi
+    [[ $previous != --target-path && $word != --target-path=* ]] || target=${word#--target-path=}
+    previous=$word
+  done
   read -ra words <<< "$INPUT_COMMAND"
-  [[ -z $INPUT_PROJECT_DIR ]] || words+=(--project-dir "$INPUT_PROJECT_DIR")
-  [[ -z $INPUT_PROFILES_DIR ]] || words+=(--profiles-dir "$INPUT_PROFILES_DIR")
-  [[ -z $INPUT_TARGET ]] || words+=(--target "$INPUT_TARGET")
+  common=() vars=()
+  [[ -z $INPUT_PROJECT_DIR ]] || common+=(--project-dir "$INPUT_PROJECT_DIR")
+  [[ -z $INPUT_PROFILES_DIR ]] || common+=(--profiles-dir "$INPUT_PROFILES_DIR")
+  [[ -z $INPUT_TARGET ]] || common+=(--target "$INPUT_TARGET")
+  [[ $INPUT_VARS == '{}' ]] || vars=(--vars "$INPUT_VARS")
+  words+=("${common[@]}")
   [[ -z $INPUT_THREADS ]] || words+=(--threads "$INPUT_THREADS")
   [[ $INPUT_SELECT == '[]' ]] || words+=(--select "${input_select[*]}")
   [[ $INPUT_EXCLUDE == '[]' ]] || words+=(--exclude "${input_exclude[*]}")
-  [[ $INPUT_VARS == '{}' ]] || words+=(--vars "$INPUT_VARS")
+  words+=("${vars[@]}")
   [[ $INPUT_FULL_REFRESH == false ]] || words+=(--full-refresh)
+  words+=("${input_args[@]}")
   export DBT_USE_COLORS=${DBT_USE_COLORS:-false}
-  # A selector that compares with an earlier run matches nothing if nothing has changed.
-  if [[ $INPUT_ALLOW_EMPTY == true || $INPUT_SELECT == '[]' ||
-    $INPUT_SELECT =~ (state|result|source_status): ]]; then
-    exec dbt "${words[@]}" "${input_args[@]}"
+  # dbt copies this into its results, which another task may overwrite in a shared folder.
+  export DBT_ENV_CUSTOM_ENV_quorate=$QUORATE_IDEMPOTENCY_KEY/$QUORATE_ATTEMPT
+  project=${INPUT_PROJECT_DIR:-${DBT_PROJECT_DIR:-.}}
+  setting() { sed -nE "s/^$1: *[\"']?([^\"'#]*[^\"'#[:space:]]).*/\1/p" "$project/dbt_project.yml" 2> /dev/null || :; }
+
+  if [[ $INPUT_INSTALL_PACKAGES == true && ! $INPUT_COMMAND =~ ^(deps|clean|debug|init)$ &&
+    (-f $project/packages.yml || -f $project/dependencies.yml) ]]; then
+    packages=$(setting packages-install-path)
+    {
+      flock 9 2> /dev/null || :
+      [[ $packages == *'{'* || -n $(cd "$project" && ls "${packages:-dbt_packages}" 2> /dev/null) ]] ||
+        dbt deps "${common[@]}" "${vars[@]}"
+    } 9< "$project"
   fi
-  log=$(mktemp "${TMPDIR:-/tmp}/dbt.XXXXXX")
-  trap 'rm -f "$log"' EXIT
-  dbt "${words[@]}" "${input_args[@]}" | tee "$log"
+
+  scratch=$(mktemp -d "${TMPDIR:-/tmp}/dbt.XXXXXX")
+  trap 'rm -rf "$scratch"' EXIT
+  # The first line is a checksum, since the log may have been cut or masked.
+  if [[ $INPUT_RETRY_FAILED == true && -s ${QUORATE_RESUME-} &&
+    $(head -n 1 "$QUORATE_RESUME") == "$(tail -n +2 "$QUORATE_RESUME" | cksum)" ]]; then
+    echo "running only the nodes that the last attempt did not complete"
+    tail -n +2 "$QUORATE_RESUME" | tee "$scratch/left" > "$scratch/run_results.json"
+    words=(retry --state "$scratch" "${common[@]}" "${vars[@]}")
+  elif [[ $INPUT_RETRY_FAILED == true && $QUORATE_ATTEMPT != 1 ]]; then
+    echo "running all nodes: the last attempt left no usable results, or a setting has changed"
+  fi
+  code=0
+  : > "$scratch/steps"
+  dbt "${words[@]}" | tee "$scratch/log" || code=$?
+
+  target=${target:-$(setting target-path)}
+  [[ $target == /* ]] || target=$project/${target:-target}
+  results=$target/run_results.json
+  [[ $INPUT_COMMAND != source* ]] || results=$target/sources.json
+  if [[ -f $results ]] && command -v python3 > /dev/null; then
+    python3 -I - "$results" "$scratch/left" "$code" > "$scratch/steps" << 'END' || :
+  import json, os, sys
+  path, left, code = sys.argv[1:]
+  found = json.load(open(path, encoding="utf-8"))
+  if found["metadata"].get("env", {}).get("quorate") != os.environ["DBT_ENV_CUSTOM_ENV_quorate"]:
+      sys.exit()
+  words = dict.fromkeys(["success", "pass", "no-op"], "succeeded")
+  words.update(warn="warning", skipped="skipped")
+  nodes = [(words.get(node["status"], "failed"), node) for node in found["results"]]
+  for word, node in sorted(nodes, key=lambda pair: pair[0] == "failed"):
+      name, seconds = "_".join(node["unique_id"].split()), node.get("execution_time") or 0
+      # Only whole lines, so that a secret is still masked.
+      message = " ".join(line.strip() for line in str(node.get("message") or "").splitlines()[:3])
+      sys.stdout.buffer.write(f"::step {word} {seconds:.3f} {name} {message}\n".encode())
+  rest = [dict(node, message=None, compiled_code=None, timing=[], adapter_response={})
+          for word, node in nodes if word in ("failed", "skipped")]
+  args = found.get("args", {})
+  # After a crash, nodes are missing from the results. dbt retry also ignores a failed hook.
+  is_whole = code == "1" and not any(node["unique_id"].startswith("operation.") for node in rest)
+  with open(left, "w") as file:
+      if rest and is_whole and args.get("which") in ("build", "run", "test", "seed", "snapshot"):
+          args.update(vars={}, invocation_command="")
+          print(json.dumps(dict(found, results=rest)), file=file)
+  END
+  fi
+  if [[ $code != 0 && $INPUT_RETRY_FAILED == true && -s $scratch/left ]]; then
+    { cksum < "$scratch/left"; cat "$scratch/left"; } | sed 's/^/::resume /'
+  fi
+  cat "$scratch/steps"
+  if ((code != 0)); then
+    sed -nE '/^::step failed /{s/^([^ ]+ ){3}([^ ]+)/error: \2:/p;q}' "$scratch/steps" >&2
+    exit "$code"
+  fi
+  # A selector that compares with an earlier run matches nothing if nothing has changed.
+  [[ $INPUT_ALLOW_EMPTY == false && $INPUT_SELECT != '[]' &&
+    ! $INPUT_SELECT =~ (state|result|source_status): ]] || exit 0
+  log=$scratch/log
   if grep -q 'selection criterion .* does not match any' "$log" && grep -q 'Nothing to do' "$log"; then
     echo "dbt did nothing, because $INPUT_SELECT matches no node; correct it, or set allow_empty" >&2
     exit 1
