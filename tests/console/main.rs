@@ -18,6 +18,7 @@ mod nginx;
 mod proxy;
 mod repair;
 mod sign_in;
+mod steps;
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -203,7 +203,8 @@ fn load_shipped(
     }
     reader.used.hidden.push(hidden);
     let template = read_template(text).expect("a test reads every shipped template");
-    Some((Rc::new(template), text.len()))
+    // A third counts against the limit, because a user cannot shorten a template that has grown.
+    Some((Rc::new(template), text.len() / 3))
 }
 
 fn load_file(

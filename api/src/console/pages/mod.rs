@@ -24,6 +24,7 @@ pub(crate) mod runs;
 pub(crate) mod schedule;
 pub(crate) mod setting;
 pub(crate) mod start;
+mod steps;
 pub(crate) mod task;
 pub(crate) mod token;
 pub(crate) mod trend;

@@ -7,6 +7,7 @@ use quorate_wire::view::{AttemptState, AttemptView, RunView, TaskState, TaskView
 
 use super::log::Part;
 use super::run::{PendingDecision, pairs};
+use super::steps::Steps;
 use crate::console::actions::Action;
 use crate::console::api::PageError;
 use crate::console::context::PageContext;
@@ -24,6 +25,7 @@ struct TaskPage<'a> {
     workers: WorkerNames,
     tried: Option<&'a AttemptView>,
     outputs: Vec<(String, String)>,
+    steps: Steps,
     log: Part,
     /// The API path of the full log.
     path: String,
@@ -75,6 +77,7 @@ pub(crate) async fn page(
         true => format!("?attempt={number}&find=error"),
         false => log.rows[at].place(),
     });
+    let steps = Steps::read(&context, &path, &log).await;
     let outputs = pairs(task.outputs.as_ref());
     let questions = PendingDecision::of(&context, id, std::slice::from_ref(&task));
     let ids = attempt.map(|attempt| attempt.worker).into_iter().collect();
@@ -87,6 +90,7 @@ pub(crate) async fn page(
         tried: attempt,
         workers,
         outputs,
+        steps,
         log,
         path,
         trouble,
