@@ -208,7 +208,13 @@ mod tests {
         let put = |name: String, text: &str| {
             let parsed = quorate_api::spec::parse(text, Some(&name)).unwrap();
             let (name, definition) = (parsed.name, parsed.definition);
-            Command::PutWorkflow(PutWorkflow { name, definition, expected: None }).into()
+            Command::PutWorkflow(PutWorkflow {
+                name,
+                definition,
+                expected: None,
+                commit: Default::default(),
+            })
+            .into()
         };
         let manual = (0..=WORKFLOWS_MAX).map(|number| put(format!("a{number}"), "run: x"));
         let requests = manual.chain([put("z".to_owned(), "schedule: 0 2 * * *\nrun: x")]).collect();

@@ -29,7 +29,12 @@ pub(super) fn missing(state: &State) -> Vec<Request> {
     let mut missing = Vec::new();
     if !state.workflows().keys().any(is_metronome) {
         let (name, definition) = (METRONOME.parse().expect("the name is valid"), metronome());
-        missing.push(Command::PutWorkflow(PutWorkflow { name, definition, expected: None }));
+        missing.push(Command::PutWorkflow(PutWorkflow {
+            name,
+            definition,
+            expected: None,
+            commit: Default::default(),
+        }));
     }
     if !state.pools().contains_key(&pool()) {
         missing.push(Command::SetPool(SetPool { name: pool(), slots: 1, expected: None }));

@@ -9,7 +9,8 @@ use std::sync::Arc;
 use futures_util::future::join_all;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use quorate_model::command::{PutWorkflow, SetBundle};
-use quorate_model::workflow::Definition;
+use quorate_model::format::Since;
+use quorate_model::workflow::{Definition, GitCommit};
 use quorate_model::{
     Command, FormatVersion, IdempotencyKey, Name, Rejection, Reply, State, VersionTag,
 };
@@ -38,13 +39,15 @@ struct Latest {
     tag: VersionTag,
     is_paused: bool,
     definition: Arc<Definition>,
+    commit: Option<GitCommit>,
 }
 
 impl Latest {
     fn of(state: &State, name: &Name) -> Option<Self> {
         let found = state.workflows().get(name)?;
         let definition = Arc::clone(state.definition(found.latest().1.definition));
-        Some(Self { tag: found.tag(), is_paused: found.pause.is_some(), definition })
+        let commit = found.latest().1.commit.0.clone();
+        Some(Self { tag: found.tag(), is_paused: found.pause.is_some(), definition, commit })
     }
 }
 
@@ -52,6 +55,7 @@ impl Latest {
 struct Compiled {
     document: Document,
     latest: Option<Latest>,
+    commit: Option<GitCommit>,
 }
 
 /// A change that passed all checks.
@@ -71,7 +75,7 @@ pub(super) async fn get(write: WriteRequest) -> ApiResult {
     let stored: Vec<_> = app.with_state(|state| {
         names.into_iter().filter_map(|name| Some((Latest::of(state, &name)?, name))).collect()
     });
-    let views = stored.into_iter().map(|(Latest { tag, is_paused, definition }, name)| {
+    let views = stored.into_iter().map(|(Latest { tag, is_paused, definition, .. }, name)| {
         DeployedWorkflow::of(name, tag, is_paused, &definition)
     });
     Ok(found(index, &Page::whole(blocking(move || views.collect()).await?)))
@@ -200,28 +204,39 @@ fn compile(
         let detail = format!("the file names the workflow {}; use the same `name`", document.name);
         return Err(invalid("workflows", detail));
     }
-    Ok(Compiled { document, latest })
+    let commit = change.commit.as_deref().map(str::parse::<GitCommit>).transpose();
+    let commit = commit.map_err(|advice| invalid("workflows", advice))?;
+    let commit = commit.filter(|_| app.with_state(State::cluster_version) >= FormatVersion::V3);
+    Ok(Compiled { document, latest, commit })
 }
 
 /// Runs the checks of a single `PUT`, even for a kept definition: new project files are new code
 /// that gets the workflow's secrets.
 async fn check(write: &WriteRequest, compiled: Compiled) -> Result<Checked, ApiError> {
-    let Compiled { document: Document { name, mut definition, warnings }, latest } = compiled;
+    let Compiled { document: Document { name, mut definition, warnings }, latest, commit } =
+        compiled;
     let (app, bundle) = (&write.context.app, definition.bundle.0);
     workflow::check(app, &definition).await?;
     let expected = latest.as_ref().map(|latest| latest.tag).unwrap_or_default();
     let stored_bundle = latest.as_ref().and_then(|latest| latest.definition.bundle.0);
     definition.bundle.0 = stored_bundle;
+    let stored_commit = latest.as_ref().and_then(|latest| latest.commit.as_ref());
+    let keeps_commit = !commit.as_ref().is_some_and(|it| it.replaces(stored_commit));
     let is_kept = latest.is_some_and(|latest| *latest.definition == definition);
     definition.bundle.0 = bundle;
-    let whole = PutWorkflow { name: name.clone(), definition, expected: Some(expected) };
+    let whole = PutWorkflow {
+        name: name.clone(),
+        definition,
+        expected: Some(expected),
+        commit: Since(commit.clone()),
+    };
     let whole = Command::PutWorkflow(whole);
     write.context.caller.check_scope(app, &whole).await?;
     let command = match bundle {
         // Only a committed command has a result that an idempotency key can replay.
-        _ if is_kept && bundle == stored_bundle && write.key.is_none() => None,
+        _ if is_kept && keeps_commit && bundle == stored_bundle && write.key.is_none() => None,
         Some(bundle) if is_kept && app.with_state(State::cluster_version) >= FormatVersion::V3 => {
-            Some(Command::SetBundle(SetBundle { name: name.clone(), expected, bundle }))
+            Some(Command::SetBundle(SetBundle { name: name.clone(), expected, bundle, commit }))
         }
         Some(_) | None => Some(whole),
     };

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use quorate_model::command::{ChangeNamespace, NamespaceChange, NamespaceUpdate};
 use quorate_model::{
     AccountError, Command, Member, Name, Namespace, NamespaceError, NamespaceGrant, Rejection,
-    State, WorkflowPattern,
+    Role, State, WorkflowPattern,
 };
 use quorate_wire::error::Code;
 use quorate_wire::page::Page;
@@ -79,7 +79,15 @@ fn find(context: &RequestContext, name: &Namespace) -> Result<NamespaceView, Api
 
 pub(super) async fn get(Path(name): Path<Namespace>, context: RequestContext) -> ApiResult {
     let index = context.refresh_list(context.query(&READ_PARAMETERS)?, Topic::All).await?;
-    Ok(found(index, &find(&context, &name)?))
+    let mut view = find(&context, &name)?;
+    // An author can use these grants, whatever its own workflow patterns are.
+    if view.role >= Role::Author || !context.caller.is_read_limited_in(name.as_str()) {
+        view.received_grants = Some(context.app.with_state(|state| {
+            let grants = state.namespaces().flat_map(|(_, owner)| &owner.grants);
+            grants.filter(|grant| grant.to == name).cloned().collect()
+        }));
+    }
+    Ok(found(index, &view))
 }
 
 async fn commit(

@@ -7,7 +7,8 @@ use axum::Json;
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::IntoResponse;
 use quorate_model::command::{DeleteWorkflow, PutWorkflow};
-use quorate_model::workflow::{Definition, Workflow};
+use quorate_model::format::Since;
+use quorate_model::workflow::{Definition, GitCommit, Workflow};
 use quorate_model::{Command, LogIndex, Name, Reply, State, VersionTag, WorkflowUse};
 use quorate_spec::Parsed;
 use quorate_wire::encoding::ascii_url;
@@ -115,7 +116,7 @@ fn summary(state: &State, name: &Name, workflow: &Workflow) -> WorkflowSummary {
 pub(super) async fn create(write: WriteRequest) -> ApiResult {
     let bundle = write.context.query(&["bundle"])?.parsed("bundle")?;
     let document = Document::of(&write, None, bundle).await?;
-    commit(&write, document, Ok(Some(VersionTag::default()))).await.map_err(|failure| {
+    commit(&write, document, None, Ok(Some(VersionTag::default()))).await.map_err(|failure| {
         // The request named no version, so a mismatch means that the name is taken.
         let exists = failure.code == Code::VersionMismatch;
         if exists { ApiError { code: Code::WorkflowExists, ..failure } } else { failure }
@@ -133,7 +134,7 @@ pub(super) async fn put(Path(name): Path<Name>, write: WriteRequest) -> ApiResul
         return Err(ApiError::new(Code::Validation, detail).with_errors(vec![fault]));
     }
     let expected = expected(precondition, &write.context, &name).await;
-    commit(&write, document, expected).await
+    commit(&write, document, None, expected).await
 }
 
 /// Returns the version that must be the latest for the write to succeed.
@@ -162,12 +163,13 @@ pub(super) async fn check(app: &AppState, definition: &Definition) -> Result<(),
 async fn commit(
     write: &WriteRequest,
     document: Document,
+    git_commit: Option<GitCommit>,
     expected: Result<Option<VersionTag>, ApiError>,
 ) -> ApiResult {
     let Document { name, definition, warnings } = document;
     let command = check(&write.context.app, &definition).await.and(expected).map(|expected| {
         let name = name.clone();
-        Command::PutWorkflow(PutWorkflow { name, definition, expected })
+        Command::PutWorkflow(PutWorkflow { name, definition, expected, commit: Since(git_commit) })
     });
     let done = write.commit(command).await?;
     let Reply::WorkflowPut { tag, changed } = done.reply else { return Err(done.unexpected()) };
@@ -300,7 +302,11 @@ pub(super) async fn restore(
     let (_, definition) = start::find(&write, &name, Some(version))?;
     let definition = Definition::clone(&definition);
     let expected = expected(precondition, &write.context, &name).await;
-    commit(&write, Document { name, definition, warnings: Vec::new() }, expected).await
+    let git_commit = write
+        .context
+        .app
+        .with_state(|state| state.workflows().get(&name)?.versions.get(&version)?.commit.0.clone());
+    commit(&write, Document { name, definition, warnings: Vec::new() }, git_commit, expected).await
 }
 
 pub(super) async fn graph(Path(name): Path<Name>, context: RequestContext) -> ApiResult {
@@ -341,6 +347,7 @@ pub(super) async fn versions(Path(name): Path<Name>, context: RequestContext) ->
             index: outline.version.created_index.0,
             tasks: outline.tasks,
             bundle: outline.bundle,
+            commit: outline.version.commit.as_ref().map(ToString::to_string),
         });
         let items: Vec<_> = items.collect();
         let last = items.last().filter(|_| rest.next().is_some());

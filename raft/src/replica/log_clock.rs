@@ -140,7 +140,7 @@ mod tests {
         let mut wall = WallClock::new(UnixMs(0), Duration::ZERO);
         let (clock, start) = (LogClock::default(), Instant::now());
         let (name, definition) = ("w".parse().unwrap(), scheduled());
-        let put = PutWorkflow { name, definition, expected: None };
+        let put = PutWorkflow { name, definition, expected: None, commit: Default::default() };
         let (mut state, mut commands) = (State::default(), vec![Command::PutWorkflow(put)]);
         for minute in 0..=40 {
             let shown = if (12..26).contains(&minute) { minute + 60 } else { minute };

@@ -16,6 +16,7 @@ pub(crate) mod env_file;
 pub mod executor;
 pub mod exit;
 pub mod follow;
+pub(crate) mod git;
 pub(crate) mod ignore_rules;
 pub(crate) mod last_run;
 pub(crate) mod live_list;

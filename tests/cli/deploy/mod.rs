@@ -2,8 +2,10 @@
 
 mod directories;
 mod files;
+mod missing;
 mod overwrite;
 mod parameters;
+mod provenance;
 mod saved;
 mod site;
 mod values;

@@ -149,7 +149,7 @@ pub fn ten_thousand_schedules_due_in_the_same_second() -> Bench {
     definition.schedules = schedule_notation::schedules(&format!("at={AT}")).expect("a schedule");
     for number in 0..10_000 {
         let (name, definition) = (notation::name(&format!("w{number}")), definition.clone());
-        let put = PutWorkflow { name, definition, expected: None };
+        let put = PutWorkflow { name, definition, expected: None, commit: Default::default() };
         bench.apply(vec![Command::PutWorkflow(put)]);
     }
     bench.advance_schedules();

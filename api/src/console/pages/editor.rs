@@ -8,6 +8,7 @@ use quorate_model::{BundleId, LogIndex, Name, VersionTag};
 use quorate_wire::error::{Code, Problem};
 use quorate_wire::view::{Put, ValidationResult, WorkflowView};
 
+use super::python;
 use crate::console::api::PageError;
 use crate::console::context::PageContext;
 use crate::console::form::{Form, back_to};
@@ -118,6 +119,9 @@ pub(crate) async fn blank(context: PageContext) -> PageResult {
 /// `GET /workflows/{name}/edit`.
 pub(crate) async fn page(Path(name): Path<Name>, context: PageContext) -> PageResult {
     let workflow: WorkflowView = context.get(&format!("/v1/workflows/{name}"), &[]).await?;
+    if let Some(source) = python::source(&context, &workflow).await? {
+        return python::page(&context, &workflow, source);
+    }
     let (began, bundle) = (tag(&workflow), workflow.bundle);
     let edit = Edit { began, bundle, source: workflow.source, is_submitted: false };
     render_editor(&context, Some(&name), edit, None).await

@@ -46,18 +46,22 @@ impl FilesPage<'_> {
 }
 
 /// The start of a file.
-struct Preview {
-    path: String,
+pub(super) struct Preview {
+    pub(super) path: String,
     /// The API path that downloads the file.
     link: String,
     size: u64,
     /// `None` for a binary file.
-    text: Option<String>,
-    is_truncated: bool,
+    pub(super) text: Option<String>,
+    pub(super) is_truncated: bool,
 }
 
 impl Preview {
-    async fn of(context: &PageContext, bundle: BundleId, path: &str) -> Result<Self, PageError> {
+    pub(super) async fn of(
+        context: &PageContext,
+        bundle: BundleId,
+        path: &str,
+    ) -> Result<Self, PageError> {
         let link = format!("/v1/bundles/{bundle}/files/{}", percent_encode(path));
         let response = context.console.api.open(&link, &[("stale", "true")]).await?;
         let size = response.headers().get(header::CONTENT_LENGTH);
@@ -94,4 +98,20 @@ pub(crate) async fn page(Path(name): Path<Name>, context: PageContext) -> PageRe
         }
     }
     render(&FilesPage { context: &context, workflow: &workflow, shown: &shown, files, preview })
+}
+
+/// Lists all project files of a version.
+pub(super) async fn all(
+    context: &PageContext,
+    version: &WorkflowView,
+) -> Result<Vec<BundleFileView>, PageError> {
+    let Some(bundle) = version.bundle else { return Ok(Vec::new()) };
+    let path = format!("/v1/bundles/{bundle}/files");
+    let mut page: Page<BundleFileView> = context.get(&path, &[("limit", "1000")]).await?;
+    let mut files = page.items;
+    while let Some(token) = page.next_page_token {
+        page = context.get(&path, &[("limit", "1000"), ("page_token", &token)]).await?;
+        files.append(&mut page.items);
+    }
+    Ok(files)
 }

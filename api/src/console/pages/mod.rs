@@ -18,6 +18,7 @@ pub(crate) mod log;
 pub(crate) mod log_search;
 pub(crate) mod namespace;
 pub(crate) mod pool;
+mod python;
 pub(crate) mod repair;
 pub(crate) mod run;
 pub(crate) mod runs;

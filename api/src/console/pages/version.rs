@@ -1,20 +1,33 @@
 //! The versions page: a workflow's versions and the diff between two of them.
 
 use askama::Template;
-use quorate_model::Name;
+use quorate_model::{BundleId, Name};
 use quorate_wire::diff::{Change, diff_with_files};
 use quorate_wire::page::Page;
-use quorate_wire::view::{BundleFileView, VersionSummary, WorkflowView};
+use quorate_wire::view::{VersionSummary, WorkflowView};
+use serde_json::Value;
+use tokio::task::spawn_blocking;
 
+use super::files::{self, Preview};
+use super::python;
 use crate::console::actions::Action;
 use crate::console::api::PageError;
 use crate::console::context::PageContext;
 use crate::console::render::{PageResult, render};
 use crate::console::widgets;
+use crate::console::widgets::patch::Patch;
 use crate::server::request::Path;
 
 /// Maximum changes shown.
 const CHANGES_MAX: usize = 500;
+
+/// Maximum scripts and files that are compared line by line.
+const PATCHES_MAX: usize = 20;
+
+struct Row {
+    change: Change,
+    patch: Option<Patch>,
+}
 
 #[derive(Template)]
 #[template(path = "versions.html")]
@@ -25,7 +38,8 @@ struct VersionsPage<'a> {
     /// The selected version, and the version that it is compared with.
     shown: &'a WorkflowView,
     before: Option<&'a WorkflowView>,
-    changes: Vec<Change>,
+    changes: Vec<Row>,
+    python: Option<Preview>,
     /// The number of changes that are not shown.
     omitted: usize,
 }
@@ -48,29 +62,60 @@ pub(crate) async fn page(Path(name): Path<Name>, context: PageContext) -> PageRe
     let mut changes = match &before {
         Some(before) if before.bundle == shown.bundle => diff_with_files(before, &shown, &[], &[]),
         Some(before) => {
-            let (old, new) = (files(&context, before).await?, files(&context, &shown).await?);
+            let (old, new) =
+                (files::all(&context, before).await?, files::all(&context, &shown).await?);
             diff_with_files(before, &shown, &old, &new)
         }
         None => Vec::new(),
     };
     let omitted = changes.len().saturating_sub(CHANGES_MAX);
     changes.truncate(CHANGES_MAX);
+    let bundles = [before.as_ref().and_then(|before| before.bundle), shown.bundle];
+    let changes = with_patches(&context, changes, bundles).await?;
+    let python = python::source(&context, &shown).await?;
     let (context, workflow, shown, before) = (&context, &workflow, &shown, before.as_ref());
-    render(&VersionsPage { context, workflow, versions, shown, before, changes, omitted })
+    render(&VersionsPage { context, workflow, versions, shown, before, changes, python, omitted })
 }
 
-/// Lists all project files of a version.
-async fn files(
+/// Adds a line diff to each change of a project file, or of a script in the workflow file.
+async fn with_patches(
     context: &PageContext,
-    version: &WorkflowView,
-) -> Result<Vec<BundleFileView>, PageError> {
-    let Some(bundle) = version.bundle else { return Ok(Vec::new()) };
-    let path = format!("/v1/bundles/{bundle}/files");
-    let mut page: Page<BundleFileView> = context.get(&path, &[("limit", "1000")]).await?;
-    let mut files = page.items;
-    while let Some(token) = page.next_page_token {
-        page = context.get(&path, &[("limit", "1000"), ("page_token", &token)]).await?;
-        files.append(&mut page.items);
+    changes: Vec<Change>,
+    [old_bundle, new_bundle]: [Option<BundleId>; 2],
+) -> Result<Vec<Row>, PageError> {
+    let (mut rows, mut compared) = (Vec::new(), 0);
+    for change in changes {
+        let Change { path, before, after } = &change;
+        let texts = if compared == PATCHES_MAX {
+            None
+        } else if let Some(file) = path.strip_prefix("files.") {
+            compared += 1;
+            let old = text(context, before.as_ref().and(old_bundle), file).await?;
+            old.zip(text(context, after.as_ref().and(new_bundle), file).await?)
+        } else if let (Some(Value::String(old)), Some(Value::String(new))) = (before, after)
+            && [old, new].iter().any(|text| text.trim_end().contains('\n'))
+        {
+            compared += 1;
+            Some((old.clone(), new.clone()))
+        } else {
+            None
+        };
+        let mut patch = None;
+        if let Some((old, new)) = texts {
+            patch = spawn_blocking(move || Patch::between(&old, &new)).await.ok().flatten();
+        }
+        rows.push(Row { change, patch });
     }
-    Ok(files)
+    Ok(rows)
+}
+
+/// Reads a project file, which is empty without a bundle. Returns `None` if it is binary or large.
+async fn text(
+    context: &PageContext,
+    bundle: Option<BundleId>,
+    path: &str,
+) -> Result<Option<String>, PageError> {
+    let Some(bundle) = bundle else { return Ok(Some(String::new())) };
+    let Preview { text, is_truncated, .. } = Preview::of(context, bundle, path).await?;
+    Ok(text.filter(|_| !is_truncated))
 }

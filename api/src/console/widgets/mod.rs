@@ -10,6 +10,7 @@ pub(crate) mod grid;
 pub(crate) mod layers;
 pub(crate) mod map;
 pub(crate) mod metrics;
+pub(crate) mod patch;
 pub(crate) mod picture;
 pub(crate) mod timeline;
 

@@ -46,6 +46,10 @@ pub struct NextVersion {
     /// ID of the uploaded bundle that holds the project files.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bundle: Option<BundleId>,
+    /// Full hash of the git commit, with `-dirty` if the files have uncommitted changes. It makes
+    /// no new version, and is ignored before cluster version 3.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub commit: Option<String>,
 }
 
 /// The difference between a stored bundle and a new one.

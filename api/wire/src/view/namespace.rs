@@ -33,6 +33,10 @@ pub struct NamespaceView {
     pub members: BTreeMap<Member, Role>,
     /// Permissions that the namespace has given to others.
     pub grants: Vec<NamespaceGrant>,
+    /// Permissions that others have given to the namespace. Present only when getting one
+    /// namespace, for an author or a caller who may read all of its workflows.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub received_grants: Option<Vec<NamespaceGrant>>,
 }
 
 impl NamespaceView {
@@ -49,6 +53,7 @@ impl NamespaceView {
             schedules: record.schedules_off.is_none(),
             members: record.members.clone(),
             grants: record.grants.iter().cloned().collect(),
+            received_grants: None,
         }
     }
 }

@@ -39,6 +39,9 @@ pub struct VersionSummary {
     /// ID of the bundle that holds the project files. Absent if there are none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bundle: Option<BundleId>,
+    /// Git commit, as reported by the client. Ends in `-dirty` if the files had uncommitted changes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub commit: Option<String>,
 }
 
 /// A version of a workflow.
@@ -115,6 +118,9 @@ pub struct WorkflowView {
     /// ID of the bundle that holds the project files. Absent if there are none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bundle: Option<BundleId>,
+    /// Git commit, as reported by the client. Ends in `-dirty` if the files had uncommitted changes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub commit: Option<String>,
     /// The workflow file as submitted.
     pub source: String,
 }
@@ -128,11 +134,20 @@ impl WorkflowView {
             definition: DefinitionId(0),
             created_at: UnixMs(0),
             created_index: LogIndex(0),
+            commit: Default::default(),
         };
         let (versions, schedules, triggers) = ([].into(), [].into(), [].into());
         let left = LogIndex(0);
         let workflow = Workflow { versions, pause: None, schedules, left, triggers };
         Self::of(name.clone(), &workflow, (0, &version), definition)
+    }
+
+    /// Returns the name of the Python file from which a client generated `source`.
+    #[must_use]
+    pub fn python_file(&self) -> Option<&str> {
+        let header = self.source.lines().next()?.strip_prefix("# Generated from ")?;
+        let name = header.strip_suffix(". Do not edit.")?;
+        (name.ends_with(".py") && self.bundle.is_some()).then_some(name)
     }
 
     /// Builds the view of a stored version.
@@ -197,6 +212,7 @@ impl WorkflowView {
             created_at: Time(version.created_at),
             index: version.created_index.0,
             bundle: bundle.0,
+            commit: version.commit.as_ref().map(ToString::to_string),
             keeps_types: keeps_types.0,
             retention: RetentionSpecView::of(retention.0),
             source: source.clone(),

@@ -2,12 +2,12 @@
 
 use crate::apply::output::Output;
 use crate::apply::{concurrency, wait};
-use crate::format::FormatVersion;
+use crate::format::{FormatVersion, Since};
 use crate::state::State;
 use crate::types::effect::Event;
 use crate::types::id::Name;
 use crate::types::version_tag::VersionTag;
-use crate::types::workflow::{Definition, DefinitionId, Version, Workflow};
+use crate::types::workflow::{Definition, DefinitionId, GitCommit, Version, Workflow};
 
 /// Maximum number of versions kept per workflow. A run keeps its definition regardless of age.
 pub const VERSIONS_KEPT_MAX: usize = 100;
@@ -30,6 +30,21 @@ pub(super) fn put(
     (tag, true)
 }
 
+/// Records the git commit of the latest version, unless that version keeps the one it has.
+pub(super) fn record_commit(
+    state: &mut State,
+    output: &mut Output,
+    name: &Name,
+    commit: Option<GitCommit>,
+) {
+    let Some(commit) = commit else { return };
+    let latest = state.workflows.get_mut(name).and_then(|it| it.versions.values_mut().next_back());
+    if let Some(latest) = latest.filter(|latest| commit.replaces(latest.commit.as_ref())) {
+        latest.commit.0 = Some(commit);
+        output.events.push(Event::Workflows);
+    }
+}
+
 /// Adds a version to a workflow whose triggers are unregistered, or creates the workflow.
 pub(super) fn add_version(
     state: &mut State,
@@ -40,7 +55,12 @@ pub(super) fn add_version(
 ) -> VersionTag {
     let number = state.workflows.get(name).map_or(1, |found| found.latest().0.saturating_add(1));
     let stamp = state.stamp();
-    let version = Version { definition: id, created_at: stamp.at, created_index: stamp.index };
+    let version = Version {
+        definition: id,
+        created_at: stamp.at,
+        created_index: stamp.index,
+        commit: Since(None),
+    };
     state.hold_definition(id, || definition);
     let found = state.workflows.entry(name.clone()).or_insert_with(|| Workflow {
         versions: [].into(),

@@ -44,7 +44,12 @@ impl Cluster {
             to: FormatVersion::V3,
             release_hold: false,
         }));
-        cluster.apply(Command::PutWorkflow(PutWorkflow { name, definition, expected: None }));
+        cluster.apply(Command::PutWorkflow(PutWorkflow {
+            name,
+            definition,
+            expected: None,
+            commit: Default::default(),
+        }));
         cluster.apply(Command::RegisterWorker(RegisterWorker {
             last: None,
             name: notation::name("node"),

@@ -38,7 +38,15 @@ fn cluster() -> Bench {
 }
 
 fn put(bench: &mut Bench, of: &str, definition: Definition) {
-    accept(bench, Command::PutWorkflow(PutWorkflow { name: name(of), definition, expected: None }));
+    accept(
+        bench,
+        Command::PutWorkflow(PutWorkflow {
+            name: name(of),
+            definition,
+            expected: None,
+            commit: Default::default(),
+        }),
+    );
 }
 
 fn start(bench: &mut Bench, of: &str, definition: Definition, params: &Value) {

@@ -25,7 +25,12 @@ fn propose(replicas: &mut Replicas, at: u64, command: Command) -> Result<Reply, 
 
 fn put(definition: Definition) -> Command {
     let name = notation::name("w");
-    Command::PutWorkflow(PutWorkflow { name, definition, expected: None })
+    Command::PutWorkflow(PutWorkflow {
+        name,
+        definition,
+        expected: None,
+        commit: Default::default(),
+    })
 }
 
 fn start(line: &str) -> Command {

@@ -81,6 +81,7 @@ impl RandomCommands {
                 name: self.workflow(),
                 definition: self.definition(),
                 expected: self.expected(30),
+                commit: Default::default(),
             }),
             1 => {
                 let (name, expected) = (self.workflow(), None);

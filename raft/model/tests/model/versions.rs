@@ -41,12 +41,25 @@ fn state_at(format: FormatVersion) -> State {
 }
 
 fn put(name: &Name, definition: Definition) -> Command {
-    Command::PutWorkflow(PutWorkflow { name: name.clone(), definition, expected: None })
+    Command::PutWorkflow(PutWorkflow {
+        name: name.clone(),
+        definition,
+        expected: None,
+        commit: Default::default(),
+    })
 }
 
 fn set_bundle(state: &mut State, name: &Name, number: u32) {
     let (expected, bundle) = (state.workflows()[name].tag(), bundle_id(number));
-    apply(state, Command::SetBundle(SetBundle { name: name.clone(), expected, bundle }));
+    apply(
+        state,
+        Command::SetBundle(SetBundle {
+            name: name.clone(),
+            expected,
+            bundle,
+            commit: Default::default(),
+        }),
+    );
 }
 
 /// Returns a line of about 80 bytes that does not compress.

@@ -316,7 +316,13 @@ pub(crate) fn definition(comment: &str) -> Definition {
 pub(crate) fn put(name: &str) -> Request {
     let name = name.parse().unwrap();
     let definition = definition("");
-    Command::PutWorkflow(PutWorkflow { name, definition, expected: None }).into()
+    Command::PutWorkflow(PutWorkflow {
+        name,
+        definition,
+        expected: None,
+        commit: Default::default(),
+    })
+    .into()
 }
 
 pub(crate) fn put_keyed(name: &str, key: &str) -> Request {

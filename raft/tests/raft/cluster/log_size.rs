@@ -21,7 +21,12 @@ async fn large_entries_shorten_the_log_and_a_new_node_still_gets_every_version()
     };
     let mut indexes = Vec::new();
     for number in 1..=4 {
-        let put = PutWorkflow { name: name.clone(), definition: version(number), expected: None };
+        let put = PutWorkflow {
+            name: name.clone(),
+            definition: version(number),
+            expected: None,
+            commit: Default::default(),
+        };
         let index = propose(cluster.node(0), Command::PutWorkflow(put).into()).await.index;
         wait_for("snapshot", || snapshots().contains(&index.0).then_some(())).await;
         indexes.push(index);

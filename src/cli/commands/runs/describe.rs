@@ -152,6 +152,9 @@ async fn describe_workflow(
 fn print_workflow(out: &mut dyn Write, view: &WorkflowView) -> io::Result<()> {
     let mut field = |name: &str, value: String| print_field(out, 13, name, &value);
     field("Workflow", format!("{} v{}", view.name, view.version))?;
+    if let Some(commit) = &view.commit {
+        field("Commit", commit.clone())?;
+    }
     if !view.description.is_empty() {
         field("Description", view.description.split_whitespace().collect::<Vec<_>>().join(" "))?;
     }

@@ -5,17 +5,18 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write as _;
+use std::path::PathBuf;
 
 use quorate_api::client::Client;
 use quorate_api::page::{PAGE_LIMIT_MAX, Page};
-use quorate_api::view::WorkflowSummary;
+use quorate_api::view::{Put, WorkflowSummary};
 use quorate_model::{Name, Namespace};
 
 use super::deploy::{self, Step};
-use super::notices;
 use super::settings::Declarations;
 use super::target::Switch;
 use super::workflow::{delete_all, warn_about_dependents};
+use super::{missing, notices};
 use crate::render::output::{OutputArgs, print_list};
 use crate::render::stdio::{eprint_line, stdout};
 use crate::session::archive::{self, Upload};
@@ -24,6 +25,7 @@ use crate::session::destination::{self, Destination, TargetArgs};
 use crate::session::discovery::{self, Recursion};
 use crate::session::document::Document;
 use crate::session::exit::{Exit, Failure};
+use crate::session::git::Commits;
 use crate::session::options::{Global, key_value};
 use crate::session::project::{self, FileCache, LocalWorkflow};
 
@@ -82,8 +84,10 @@ pub(crate) async fn apply(global: &Global, args: ApplyArgs) -> anyhow::Result<Ex
     }
     let to = Destination::of_files(global, &args.target, &found.projects, &found.workflows)?;
     let declared = Declarations::load_for(&found.projects, &to)?;
-    let workflows = load_all(std::mem::take(&mut found.workflows), &to.namespace)?;
+    let (workflows, commits) =
+        load_with_commits(std::mem::take(&mut found.workflows), &to.namespace)?;
     let client = to.client(global).await?;
+    missing::check_grants(&client, &workflows).await?;
     let mut pruned = Vec::new();
     if args.prune {
         pruned = undefined(&client, &workflows, &args.selector).await?;
@@ -106,23 +110,23 @@ pub(crate) async fn apply(global: &Global, args: ApplyArgs) -> anyhow::Result<Ex
         switch.apply(&client, args.dry_run).await?;
     }
     declared.apply(&client, args.dry_run).await?;
-    let steps = workflows.iter().zip(bundles);
-    let steps: Vec<_> =
-        steps.map(|(local, bundle)| Step { local, before: before(local), bundle }).collect();
+    let steps = workflows.iter().zip(bundles).zip(commits);
+    let steps: Vec<_> = steps
+        .map(|((local, bundle), commit)| Step { local, before: before(local), bundle, commit })
+        .collect();
     let put = if args.dry_run {
         steps.iter().map(Step::preview).collect()
     } else {
         deploy::store(&client, &steps, stored.takes_changes).await?
     };
+    missing::warn(&client, &workflows, &declared).await?;
     let files: Vec<_> = steps.iter().map(|step| (&step.local.parsed, step.before)).collect();
     // A switch that is still to come would make the notes about schedules wrong.
     if switch.is_none() {
         notices::report(&client, &files, &declared.calendars(), args.dry_run).await?;
     }
     if !put.is_empty() || args.output.is_machine_readable() {
-        let (mut out, page) = (stdout(), Page::whole(put));
-        print_list(&mut out, &args.output, &page.items, &page, now_ms())?;
-        out.flush()?;
+        print(&args.output, &Page::whole(put))?;
     }
     if args.dry_run {
         pruned.iter().for_each(|name| eprint_line(format_args!("would delete workflow {name}")));
@@ -140,6 +144,29 @@ pub(crate) async fn apply(global: &Global, args: ApplyArgs) -> anyhow::Result<Ex
         }
     }
     Ok(Exit::Done)
+}
+
+fn print(output: &OutputArgs, page: &Page<Put>) -> anyhow::Result<()> {
+    let mut out = stdout();
+    print_list(&mut out, output, &page.items, page, now_ms())?;
+    Ok(out.flush()?)
+}
+
+/// Like [`load_all`], and also returns the git commit of each workflow.
+fn load_with_commits(
+    documents: Vec<Document>,
+    namespace: &Namespace,
+) -> anyhow::Result<(Vec<LocalWorkflow>, Vec<Option<String>>)> {
+    let paths: Vec<_> =
+        documents.iter().map(|it| (!it.is_stdin).then(|| PathBuf::from(&it.file))).collect();
+    let workflows = load_all(documents, namespace)?;
+    let mut commits = Commits::default();
+    let found = workflows
+        .iter()
+        .zip(paths)
+        .map(|(it, path)| commits.of(&path?, it.files.as_deref()))
+        .collect();
+    Ok((workflows, found))
 }
 
 /// Compiles workflow files, and prints their diagnostics to stderr.

@@ -25,6 +25,7 @@ pub(super) struct Step<'a> {
     pub(super) local: &'a LocalWorkflow,
     pub(super) before: Option<&'a DeployedWorkflow>,
     pub(super) bundle: Option<BundleId>,
+    pub(super) commit: Option<String>,
 }
 
 impl Step<'_> {
@@ -59,6 +60,7 @@ impl Step<'_> {
             source: (!keep_definition).then(|| self.source().to_owned()),
             keep_definition,
             bundle: self.bundle,
+            commit: self.commit.clone(),
         }
     }
 }

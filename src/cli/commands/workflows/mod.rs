@@ -8,6 +8,7 @@ pub(crate) mod format;
 pub(crate) mod graph;
 pub(crate) mod import;
 pub(crate) mod init;
+mod missing;
 pub(crate) mod notices;
 pub(crate) mod retention;
 pub(crate) mod schedule;

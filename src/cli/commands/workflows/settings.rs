@@ -264,6 +264,26 @@ impl Declarations {
         })
     }
 
+    /// Whether a setting of a kind, such as `pool`, is declared.
+    pub(super) fn has(&self, kind: &str, name: &Name) -> bool {
+        self.0.iter().any(|it| it.name == *name && it.setting.kind() == kind)
+    }
+
+    /// Puts the declared environments and connections over the stored ones.
+    pub(super) fn overlay(
+        &self,
+        environments: &mut BTreeMap<Name, EnvironmentDefinition>,
+        connections: &mut BTreeMap<Name, Connection>,
+    ) {
+        for Declaration { name, setting, .. } in &self.0 {
+            if let Setting::Environment(environment) = setting {
+                environments.insert(name.clone(), environment.clone());
+            } else if let Setting::Connection(connection) = setting {
+                connections.insert(name.clone(), connection.clone());
+            }
+        }
+    }
+
     /// Returns the declared calendars.
     pub(crate) fn calendars(&self) -> Settings {
         let calendars = self.0.iter().filter_map(|Declaration { name, setting, .. }| {

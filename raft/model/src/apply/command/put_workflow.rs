@@ -3,13 +3,14 @@
 use serde::{Deserialize, Serialize};
 
 use crate::apply::output::Output;
-use crate::apply::version::put;
+use crate::apply::version::{put, record_commit};
+use crate::format::Since;
 use crate::state::State;
 use crate::types::id::Name;
 use crate::types::rejection::Rejection;
 use crate::types::reply::Reply;
 use crate::types::version_tag::VersionTag;
-use crate::types::workflow::{Definition, Workflow};
+use crate::types::workflow::{Definition, GitCommit, Workflow};
 
 /// Stores a workflow as a new version, unless the latest version has the same definition.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -20,11 +21,14 @@ pub struct PutWorkflow {
     pub definition: Definition,
     /// The expected latest version: 0 if the workflow must not exist, or `None` to skip the check.
     pub expected: Option<VersionTag>,
+    /// The git commit of the files. A different commit alone makes no new version.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub commit: Since<3, Option<GitCommit>>,
 }
 
 impl PutWorkflow {
     pub(super) fn apply(self, state: &mut State, output: &mut Output) -> Result<Reply, Rejection> {
-        let Self { name, mut definition, expected } = self;
+        let Self { name, mut definition, expected, commit } = self;
         state.check_owner(&name)?;
         definition.place_in(&name.namespace());
         definition.validate().map_err(Rejection::BadDefinition)?;
@@ -36,6 +40,7 @@ impl PutWorkflow {
         }
 
         let (tag, changed) = put(state, output, &name, definition);
+        record_commit(state, output, &name, commit.0);
         Ok(Reply::WorkflowPut { tag, changed })
     }
 }

@@ -3,13 +3,14 @@
 use serde::{Deserialize, Serialize};
 
 use crate::apply::output::Output;
-use crate::apply::version::add_version;
+use crate::apply::version::{add_version, record_commit};
 use crate::state::State;
 use crate::types::bundle::BundleId;
 use crate::types::id::Name;
 use crate::types::rejection::Rejection;
 use crate::types::reply::Reply;
 use crate::types::version_tag::VersionTag;
+use crate::types::workflow::GitCommit;
 
 /// Adds a version that is the latest one with another bundle. The result is that of
 /// [`PutWorkflow`](super::PutWorkflow), but the log does not repeat the definition.
@@ -21,11 +22,13 @@ pub struct SetBundle {
     pub expected: VersionTag,
     /// The project files.
     pub bundle: BundleId,
+    /// The git commit of the files.
+    pub commit: Option<GitCommit>,
 }
 
 impl SetBundle {
     pub(super) fn apply(self, state: &mut State, output: &mut Output) -> Result<Reply, Rejection> {
-        let Self { name, expected, bundle } = self;
+        let Self { name, expected, bundle, commit } = self;
         if !state.bundles.contains_key(&bundle) {
             return Err(Rejection::NoSuchBundle { bundle });
         }
@@ -38,12 +41,14 @@ impl SetBundle {
             return Err(Rejection::NoSuchWorkflow { workflow: name });
         };
         if *state.definition(id).bundle == Some(bundle) {
+            record_commit(state, output, &name, commit);
             return Ok(Reply::WorkflowPut { tag, changed: false });
         }
 
         state.unregister_triggers(&name);
         let definition = state.take_latest_with_bundle(&name, id, bundle);
         let tag = add_version(state, output, &name, definition.id(), definition);
+        record_commit(state, output, &name, commit);
         Ok(Reply::WorkflowPut { tag, changed: true })
     }
 }

@@ -4,6 +4,7 @@
 //! source positions. The `params` of a task are opaque here; the worker interprets them.
 
 mod action;
+mod commit;
 mod concurrency;
 mod for_each;
 mod graph;
@@ -38,6 +39,7 @@ use crate::types::trigger::TriggerState;
 use crate::types::version_tag::VersionTag;
 
 pub use action::{Action, Approval, Arm, Call, OnTimeout, Switch};
+pub use commit::GitCommit;
 pub use concurrency::{Concurrency, LIMIT_MAX, OnConflict};
 pub use for_each::{COPIED_BYTES_MAX, ForEach, ITEMS_BYTES_MAX, ITEMS_MAX};
 pub use graph::Graph;
@@ -105,6 +107,9 @@ pub struct Version {
     pub created_at: UnixMs,
     /// The log entry that created the version.
     pub created_index: LogIndex,
+    /// The git commit from which the version was deployed.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub commit: Since<3, Option<GitCommit>>,
 }
 
 /// A compiled workflow: validated, and with its references resolved.

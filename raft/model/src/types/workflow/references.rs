@@ -48,6 +48,13 @@ impl Definition {
         }
     }
 
+    /// Returns the workflows that the tasks call or wait for, and those that the triggers follow.
+    pub fn used_workflows(&self) -> impl Iterator<Item = (Access, &Name)> {
+        let followed = self.triggers.iter().flat_map(|trigger| trigger.source.upstreams());
+        let of_tasks = self.tasks.iter().flat_map(TaskDefinition::used_workflows);
+        of_tasks.chain(followed.map(|workflow| (Access::Wait, workflow)))
+    }
+
     /// Returns the workflow that one of the tasks calls, if it belongs to another namespace.
     #[must_use]
     pub fn foreign_callee<'a>(&self, task: &'a TaskDefinition) -> Option<&'a Name> {

@@ -59,7 +59,8 @@ impl<'p> Driver<'p> {
         driver.propose(Command::RegisterWorker(register));
         let (name, definition_of_one) = (notation::name("inner"), notation::workflow("x"));
         let inner = definition_of_one.expect("a workflow");
-        let put = PutWorkflow { name, definition: inner, expected: None };
+        let put =
+            PutWorkflow { name, definition: inner, expected: None, commit: Default::default() };
         driver.propose(Command::PutWorkflow(put));
         let source = WorkflowSource::Inline { name: notation::name("w"), definition };
         driver.propose(Command::StartRun(Box::new(StartRun::new(RUN, source))));

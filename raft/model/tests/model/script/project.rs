@@ -53,7 +53,12 @@ pub(super) fn upload(args: &mut Args<'_>) -> Outcome<PutBundle> {
 /// Parses `set_bundle WORKFLOW VERSION NUMBER`.
 pub(super) fn set_bundle(args: &mut Args<'_>) -> Outcome<SetBundle> {
     let (name, expected) = (next(args, "workflow")?, next::<u32>(args, "version")?.into());
-    Ok(SetBundle { name, expected, bundle: bundle_id(next(args, "bundle")?) })
+    Ok(SetBundle {
+        name,
+        expected,
+        bundle: bundle_id(next(args, "bundle")?),
+        commit: Default::default(),
+    })
 }
 
 /// Parses `uploads COUNT`. `repeat` would parse a line for each, which is too slow at the limit.

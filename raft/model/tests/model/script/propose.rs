@@ -439,7 +439,7 @@ fn put(args: &mut Args<'_>) -> Outcome<PutWorkflow> {
         let position = definition.position(task).ok_or_else(|| format!("no task {task}"))?;
         definition.tasks[position].action = notation::script(script);
     }
-    Ok(PutWorkflow { name, definition, expected })
+    Ok(PutWorkflow { name, definition, expected, commit: Default::default() })
 }
 
 pub(super) fn params(args: &mut Args<'_>) -> Outcome<Json> {

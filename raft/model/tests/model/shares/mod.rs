@@ -119,6 +119,7 @@ impl Cluster {
             name: full(of),
             definition,
             expected: None,
+            commit: Default::default(),
         }));
     }
 

@@ -78,7 +78,7 @@ impl World {
         let nodes = (0..count).map(|at| Node::new(at, 1 + rng.below(3))).collect();
         let concurrency = dag::concurrency(&mut rng);
         let (name, definition) = (notation::name("inner"), dag::inner(&mut rng));
-        let put = PutWorkflow { name, definition, expected: None };
+        let put = PutWorkflow { name, definition, expected: None, commit: Default::default() };
         let first = Proposal::Command(Box::new(Command::PutWorkflow(put)));
         Self {
             rng,
