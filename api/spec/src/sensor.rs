@@ -10,7 +10,7 @@ use serde_json::{Value as Tree, json};
 use crate::connection::keys::{check_relative, instead_of};
 use crate::diagnostic::Code;
 use crate::document::Value;
-use crate::kind::{Kind, sql_sensor};
+use crate::kind::{Kind, sql_options, sql_sensor};
 use crate::s3;
 use crate::section::{Item, Reader};
 use crate::table::{Schema, keys, shape};
@@ -68,7 +68,9 @@ pub(crate) fn as_sensor(task: TaskDefinition) -> TaskDefinition {
         disconnect_grace: Default::default(),
         timeout: Some(POLL_TIME_MAX),
         deadline: None,
-        has_new_action: Since(s3::lists_objects(&task.action)),
+        has_new_action: Since(
+            s3::lists_objects(&task.action) || sql_options::are_used(&task.action),
+        ),
         ..task
     }
 }

@@ -14,7 +14,7 @@ use serde_json::json;
 use crate::branch::{self, Targets};
 use crate::diagnostic::Code;
 use crate::document::{Key, Node, Place, Value};
-use crate::kind::{KINDS, Kind, copy};
+use crate::kind::{KINDS, Kind, copy, sql_options};
 use crate::report::Path;
 use crate::section::{Fields, Item, Reader};
 use crate::table::Tag;
@@ -279,7 +279,7 @@ fn worker_settings<'n>(
             None => defaults.dispatch_timeout,
         },
         artifacts: copy::with_export(&task.action, artifacts.unwrap_or_default()),
-        has_new_action: Since(copy::is_copy(&task.action)),
+        has_new_action: Since(copy::is_copy(&task.action) || sql_options::are_used(&task.action)),
         ..task
     }
 }

@@ -12,6 +12,7 @@ pub mod spark_rules;
 mod sql;
 mod sql_file;
 mod sql_list;
+pub(super) mod sql_options;
 mod sql_readings;
 pub(super) mod sql_sensor;
 mod sql_token;

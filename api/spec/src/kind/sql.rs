@@ -7,7 +7,7 @@ use serde_json::{Map, Value as Json, json};
 
 use super::sql_readings::{Readings, Setting, Source};
 use super::statement::{Dialect, Statement};
-use super::{Kind, Palette, Response, Runs, sql_file, template, tree};
+use super::{Kind, Palette, Response, Runs, sql_file, sql_options, template, tree};
 use crate::diagnostic::{Code, Diagnostic, Severity};
 use crate::document::Value;
 use crate::edition::{SQL_LIST_INEQUALITY, SQL_LITERAL_TYPES};
@@ -95,6 +95,14 @@ static SQL: Schema = Schema {
         /// Record completion in the database, in the same transaction, so that a later attempt does
         /// not repeat the statements.
         "once": {"type": "boolean", "default": false},
+        /// Time zone of the database session. Defaults to the URL's, or else UTC. On MySQL,
+        /// `server` keeps the server's zone.
+        "timezone": {"type": "string", "examples": ["Asia/Shanghai", "server"]},
+        /// Number of the statement that gives `response`, counted from 1. By default, rows come
+        /// from the last statement, and affected rows from all.
+        "result_from": {"type": "integer", "minimum": 1, "maximum": 1000},
+        /// Keep only this many rows of a result, and discard the rest.
+        "max_rows": {"type": "integer", "minimum": 0, "maximum": 1000000},
     },
     later: &[],
     hints: &[("outputs", "put `outputs` on the task, next to `sql`")],
@@ -137,6 +145,7 @@ fn read<'n>(
             reader.typed.is_used |= reader.has(SQL_LIST_INEQUALITY, *item);
         }
     }
+    params.extend(sql_options::read(reader, &fields, readings.as_ref().map(Readings::count)));
     params.extend(readings.map(Readings::into_param));
     params.extend(values.map(|(_, values)| ("params".to_owned(), values.into())));
     response.condition(reader, "condition", fields.get("expect"));

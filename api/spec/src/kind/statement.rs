@@ -9,6 +9,12 @@ use super::sql_token::{Kind, Token, tokenize};
 /// The default condition of a SQL sensor.
 pub const HAS_ROWS: &str = "response.count > 0";
 
+/// The `timezone` that leaves the choice to a MySQL server.
+pub const SERVER_ZONE: &str = "server";
+
+/// The field of `response` that has the columns as DolphinScheduler's text.
+pub const DOLPHIN_FIELD: &str = "dolphin";
+
 /// One SQL statement.
 #[derive(Clone, Debug, Default)]
 pub struct Statement {

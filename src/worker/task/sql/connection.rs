@@ -25,6 +25,8 @@ pub(super) struct Target {
     pub(super) connect_timeout: Duration,
     /// Replaces `url` if the database is reached through JDBC.
     pub(super) jdbc: Option<jdbc::Url>,
+    /// The task's `timezone`.
+    pub(super) timezone: Option<String>,
 }
 
 impl Target {
@@ -88,12 +90,26 @@ pub(super) fn resolve(
         let jdbc =
             jdbc::Url::parse(&url, env("CLASSPATH").as_deref()).map_err(Failure::permanent)?;
         let connect_timeout = jdbc.connect_timeout.unwrap_or(CONNECT_TIME_DEFAULT);
-        return Ok(Target { dialect, url, has_own_ca: false, connect_timeout, jdbc: Some(jdbc) });
+        return Ok(Target {
+            dialect,
+            url,
+            has_own_ca: false,
+            connect_timeout,
+            jdbc: Some(jdbc),
+            timezone: None,
+        });
     }
     if dialect == Dialect::Sqlite {
         // This driver rejects unknown options itself.
         let connect_timeout = CONNECT_TIME_DEFAULT;
-        return Ok(Target { dialect, url, has_own_ca: false, connect_timeout, jdbc: None });
+        return Ok(Target {
+            dialect,
+            url,
+            has_own_ca: false,
+            connect_timeout,
+            jdbc: None,
+            timezone: None,
+        });
     }
     translate(&url, dialect, env).map_err(Failure::permanent)
 }
@@ -144,7 +160,7 @@ fn translate(
     }
     url.query_pairs_mut().clear().extend_pairs(passed);
     let connect_timeout = connect_timeout.unwrap_or(CONNECT_TIME_DEFAULT);
-    Ok(Target { dialect, url: url.into(), has_own_ca, connect_timeout, jdbc: None })
+    Ok(Target { dialect, url: url.into(), has_own_ca, connect_timeout, jdbc: None, timezone: None })
 }
 
 /// The options of a URL.

@@ -26,6 +26,7 @@
 mod ability;
 mod connection;
 pub(super) mod copy;
+mod dolphin;
 mod jdbc;
 mod literal;
 mod mysql;
@@ -45,6 +46,7 @@ mod storage_engine;
 mod transaction;
 mod value;
 mod work;
+mod zone;
 
 use std::collections::BTreeMap;
 
@@ -84,6 +86,12 @@ struct Params {
     transaction: Option<bool>,
     #[serde(default)]
     once: bool,
+    #[serde(default)]
+    timezone: Option<String>,
+    #[serde(default)]
+    result_from: Option<usize>,
+    #[serde(default)]
+    max_rows: Option<usize>,
     #[serde(default)]
     response: Expected,
     #[serde(default)]
@@ -160,6 +168,12 @@ impl<'p> Task<'p> {
             return Err(Failure::invalid(message));
         }
         let refuse = |reason: String| Failure::invalid(reason + "; no statement was run");
+        if let Some(number) = params.result_from.filter(|number| *number > statements.len()) {
+            return Err(refuse(format!(
+                "`result_from` is {number}, but the last statement is number {}",
+                statements.len()
+            )));
+        }
         let is_list =
             |name: &&str| params.params.get(*name).is_some_and(serde_json::Value::is_array);
         if params.facts.keeps_types
@@ -219,6 +233,7 @@ impl<'p> Task<'p> {
             && !self.statements.is_empty()
             && self.effects().all(|(_, effect)| effect.can_hand_over())
             && self.list_values <= HANDED_OVER_VALUES_MAX
+            && self.params.result_from.is_none()
             && response.condition.is_none();
         let with = |affected| judge(&StatementResult::of_changes(affected), self.params).ok();
         can_hand_over.then(|| with(0).and_then(|_| with(1)))?
@@ -245,7 +260,8 @@ pub(super) async fn execute(spec: Value, identity: &AttemptIdentity) -> Result<O
     let mut params =
         Params::deserialize(&spec).map_err(|error| Failure::permanent(error.to_string()))?;
     params.identify(identity);
-    let target = connection::resolve(&params.connection, |name| std::env::var(name).ok())?;
+    let mut target = connection::resolve(&params.connection, |name| std::env::var(name).ok())?;
+    target.timezone.clone_from(&params.timezone);
     if target.has_own_ca && own_ca::has_system_cas() {
         return own_ca::run("sql", &spec, identity).await;
     }

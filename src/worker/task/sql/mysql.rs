@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 use std::str::FromStr as _;
 
-use quorate_api::spec::sql::{Dialect, Statement};
+use quorate_api::spec::sql::{Dialect, SERVER_ZONE, Statement};
 use quorate_runtime::protocol::sql::Facts;
 use serde_json::{Number, Value};
 use sqlx::mysql::{self, MySqlConnectOptions, MySqlConnection, MySqlQueryResult, MySqlValueRef};
@@ -19,8 +19,8 @@ use super::literal::inline;
 use super::mysql_session::{self, Marks};
 use super::notice;
 use super::session::{
-    Pending, Reach, Session, StatementResult, Values, bind, collect_rows, error_number, failure,
-    text,
+    Pending, Reach, Rows, Session, StatementResult, Values, bind, collect_rows, error_number,
+    failure, text,
 };
 use super::transaction::changes_rows;
 use super::value::{decimal, float, hex};
@@ -94,7 +94,10 @@ impl Session for MySql {
                 done => done.map(|_| true)?,
             };
         let has_blocks = optional(connection.holds(HAS_BLOCKS).await)? == Some(true);
-        let (is_utc, warnings) = (is_utc(&mut connection).await?, Vec::new());
+        let is_utc = match target.timezone.as_deref() {
+            None | Some(SERVER_ZONE) => is_utc(&mut connection).await?,
+            Some(zone) => zone == "UTC",
+        };
         let has_blocks = has_blocks && can_prepare;
         Ok(Self {
             connection,
@@ -103,7 +106,7 @@ impl Session for MySql {
             has_blocks,
             is_utc,
             facts,
-            warnings,
+            warnings: Vec::new(),
             handed_over: 0,
         })
     }
@@ -181,11 +184,12 @@ impl Session for MySql {
         Ok(Some(block(statements, values, table)))
     }
 
-    async fn run(
+    async fn run_limited(
         &mut self,
         statement: &Statement,
         values: &Values,
         _in_transaction: bool,
+        max_rows: Option<usize>,
     ) -> Result<StatementResult, Failure> {
         let (sql, is_text) =
             self.prepare(statement, values).await.map_err(|error| failure(&error))?;
@@ -198,9 +202,9 @@ impl Session for MySql {
                 .fetch_many(bind(query, statement, values, |number| scale(number).is_none()))
         };
         let affected = MySqlQueryResult::rows_affected;
+        let rows = Rows::new(self.facts, max_rows);
         let mut answer =
-            collect_rows::<mysql::MySql>(found, self.facts, affected, |raw| read(raw, format))
-                .await?;
+            collect_rows::<mysql::MySql>(found, rows, affected, |raw| read(raw, format)).await?;
         if changes_rows(statement) {
             // With `RETURNING`, MariaDB sends the changed rows instead of their number.
             answer.affected = answer.affected.max(answer.count() as u64);
@@ -295,7 +299,8 @@ async fn configure(connection: &mut MySqlConnection, target: &Target) -> Result<
     let collate = collation.as_ref().map(|name| format!(" COLLATE {name}")).unwrap_or_default();
     let names = format!("SET NAMES {}{collate}", charset.as_deref().unwrap_or("'utf8mb4'"));
     let time = format!("SET time_zone = {}", zone.as_deref().unwrap_or("'+00:00'"));
-    for (set, is_asked) in [(names, charset.or(collation).is_some()), (time, zone.is_some())] {
+    let time = (zone.is_some() || target.timezone.is_none()).then_some((time, zone.is_some()));
+    for (set, is_asked) in [(names, charset.or(collation).is_some())].into_iter().chain(time) {
         let done = connection.ask(&set).await;
         if is_asked { done.map(drop) } else { optional(done).map(drop) }?;
     }

@@ -20,7 +20,7 @@ use super::is_list_item;
 use super::postgres_session::{self, Marks, has_code, string};
 use super::postgres_value::{WireFormat, form, literal, read};
 use super::session::{
-    Pending, Reach, Receipt, Session, StatementResult, Values, collect_rows, failure, text,
+    Pending, Reach, Receipt, Rows, Session, StatementResult, Values, collect_rows, failure, text,
 };
 use super::transaction::{Effect, changes_rows};
 
@@ -194,11 +194,12 @@ impl Session for Postgres {
         Ok(Some(WORK.to_owned()))
     }
 
-    async fn run(
+    async fn run_limited(
         &mut self,
         statement: &Statement,
         values: &Values,
         in_transaction: bool,
+        max_rows: Option<usize>,
     ) -> Result<StatementResult, Failure> {
         let effect = Effect::of(statement, Dialect::Postgres);
         // The worker's own statements have no words.
@@ -215,7 +216,9 @@ impl Session for Postgres {
         }
         let outline = self.outline(statement, values, in_transaction || needs_own).await;
         let outline = outline.map_err(|error| failure(&error))?;
-        check(&outline.columns)?;
+        if max_rows != Some(0) {
+            check(&outline.columns)?;
+        }
         let is_outside = needs_own && !is_plain;
         if is_outside {
             self.command("ROLLBACK").await?;
@@ -225,13 +228,13 @@ impl Session for Postgres {
             }
         }
         let tag = self.marks.tag_unless(!is_early && !is_outside);
-        let answer = self.fetch(statement, values, outline, tag).await?;
+        let answer = self.fetch(statement, values, outline, tag, max_rows).await?;
         self.forget_statements().await?;
         if needs_own && is_plain {
             self.command("COMMIT").await?;
         }
         // PostgreSQL also reports a count for a query, which changes no rows.
-        let is_query = !answer.rows.is_empty() && !changes_rows(statement);
+        let is_query = answer.count() > 0 && !changes_rows(statement);
         Ok(if is_query { StatementResult { affected: 0, ..answer } } else { answer })
     }
 
@@ -290,6 +293,7 @@ impl Postgres {
         values: &Values,
         StatementInfo { types, columns }: StatementInfo,
         tag: String,
+        max_rows: Option<usize>,
     ) -> Result<StatementResult, Failure> {
         let (sql, literals) = cast(statement, &types, values, |number| format!("${number}::text"));
         let sql = AssertSqlSafe(tag + &sql);
@@ -305,7 +309,8 @@ impl Postgres {
         let is_refused = &mut self.has_refused_transaction;
         let found = found.inspect_err(|error| *is_refused = has_code(error, &NOT_IN_TRANSACTION));
         let affected = PgQueryResult::rows_affected;
-        collect_rows::<sqlx::Postgres>(found.boxed(), self.facts, affected, |raw| {
+        let rows = Rows::new(self.facts, max_rows);
+        collect_rows::<sqlx::Postgres>(found.boxed(), rows, affected, |raw| {
             if raw.is_null() {
                 return Ok(Value::Null);
             }

@@ -1,6 +1,6 @@
 //! Checks the result of a task's last statement, and turns it into outputs.
 
-use quorate_api::spec::sql::HAS_ROWS;
+use quorate_api::spec::sql::{DOLPHIN_FIELD, HAS_ROWS};
 use quorate_expression::Context;
 use quorate_model::plan::RESPONSE;
 use quorate_model::{Name, OUTPUT_BYTES_MAX};
@@ -8,21 +8,32 @@ use quorate_runtime::protocol::sql::Facts;
 use serde_json::{Value, json};
 
 use super::super::child::{Failure, Outputs, evaluate, log_line};
-use super::Params;
 use super::session::{StatementResult, too_many_rows};
+use super::{Params, dolphin};
 
 const ROWS: &str = "rows";
 
 /// Checks the result and returns the outputs.
 pub(super) fn judge(answer: &StatementResult, params: &Params) -> Result<Outputs, Failure> {
     let (expected, mut known) = (&params.response, Context::default());
-    let mut texts = expected.outputs.iter().flat_map(|it| it.values()).chain(&expected.condition);
-    if answer.dropped > 0 && texts.any(|text| text.contains(ROWS)) {
+    let texts = expected.outputs.iter().flat_map(|it| it.values()).chain(&expected.condition);
+    // `${{ response }}` keeps its three fields, so the others exist only where they are named.
+    let mentions = |field| texts.clone().any(|text| text.contains(&format!("{RESPONSE}.{field}")));
+    if answer.dropped > 0
+        && (mentions(DOLPHIN_FIELD) || texts.clone().any(|text| text.contains(ROWS)))
+    {
         return Err(too_many_rows());
     }
     if expected.condition.is_some() || expected.outputs.is_some() {
         let (count, affected) = (answer.count(), answer.affected);
-        known.set(RESPONSE, &json!({ROWS: answer.rows, "count": count, "affected": affected}));
+        let mut response = json!({ROWS: answer.rows, "count": count, "affected": affected});
+        if mentions("columns") {
+            response["columns"] = answer.columns.iter().map(|it| it.name.as_str()).collect();
+        }
+        if mentions(DOLPHIN_FIELD) {
+            response[DOLPHIN_FIELD] = dolphin::texts(answer, params.timezone.as_deref()).into();
+        }
+        known.set(RESPONSE, &response);
     }
     if let Some(reason) = unmet(answer, params, &known)? {
         let is_poll = params.facts.is_poll;
@@ -130,7 +141,7 @@ mod tests {
 
     fn judged(rows: &Value, expected: Value) -> Result<Value, String> {
         let rows = rows.as_array().unwrap().iter().map(|row| row.as_object().unwrap().clone());
-        let answer = StatementResult { rows: rows.collect(), affected: 3, dropped: 0 };
+        let answer = StatementResult { rows: rows.collect(), ..StatementResult::of_changes(3) };
         let mut params = Params::deserialize(json!({"connection": ""})).unwrap();
         params.response = serde_json::from_value(expected).unwrap();
         judge(&answer, &params).map(Value::from).map_err(|failure| failure.message().to_owned())

@@ -11,7 +11,7 @@ use serde_json::{Map, Number, Value};
 use sqlx::error::BoxDynError;
 use sqlx::mysql::MySqlDatabaseError;
 use sqlx::query::Query;
-use sqlx::{Column, ColumnIndex, Database, Either, Encode, Error, Row as _, Type};
+use sqlx::{Column, ColumnIndex, Database, Either, Encode, Error, Row as _, Type, TypeInfo as _};
 
 use super::super::child::{AttemptIdentity, Failure, log_line};
 use super::ability::Abilities;
@@ -30,10 +30,20 @@ pub(super) type Values = BTreeMap<String, Value>;
 #[derive(Debug, Default)]
 pub(super) struct StatementResult {
     pub(super) rows: Vec<Map<String, Value>>,
+    /// The columns of the first row.
+    pub(super) columns: Vec<Heading>,
     /// Rows that were changed.
     pub(super) affected: u64,
-    /// Rows beyond the size limit, which a sensor only counts.
+    /// Rows that were only counted: those beyond `max_rows`, or beyond the size limit in a sensor.
     pub(super) dropped: usize,
+}
+
+/// A column of a result.
+#[derive(Debug)]
+pub(super) struct Heading {
+    pub(super) name: String,
+    /// The driver's name for the type, in upper case.
+    pub(super) kind: String,
 }
 
 impl StatementResult {
@@ -156,6 +166,17 @@ pub(super) trait Session: Sized {
         statement: &Statement,
         values: &Values,
         in_transaction: bool,
+    ) -> Result<StatementResult, Failure> {
+        self.run_limited(statement, values, in_transaction, None).await
+    }
+
+    /// Like [`Self::run`], but only counts the rows beyond `max_rows`.
+    async fn run_limited(
+        &mut self,
+        statement: &Statement,
+        values: &Values,
+        in_transaction: bool,
+        max_rows: Option<usize>,
     ) -> Result<StatementResult, Failure>;
 
     /// Logs the warnings of the last statement, if the server sends them only on request.
@@ -211,14 +232,13 @@ type Fetched<D> = Either<<D as Database>::QueryResult, <D as Database>::Row>;
 /// Collects the result of a query.
 pub(super) async fn collect_rows<D: Database>(
     mut found: BoxStream<'_, Result<Fetched<D>, Error>>,
-    facts: Facts,
+    mut rows: Rows,
     affected: impl Fn(&D::QueryResult) -> u64,
     value: impl Fn(D::ValueRef<'_>) -> Result<Value, BoxDynError>,
 ) -> Result<StatementResult, Failure>
 where
     usize: ColumnIndex<D::Row>,
 {
-    let mut rows = Rows::new(facts);
     while let Some(found) = found.try_next().await.map_err(|error| failure(&error))? {
         let row = match found {
             Either::Left(done) => {
@@ -234,7 +254,7 @@ where
                 Failure::permanent(format!("cannot read column {name:?}: {reason}"))
             })
         });
-        rows.add(&names, cells)?;
+        rows.add(&names, row.columns().iter().map(|it| it.type_info().name()), cells)?;
     }
     Ok(rows.result)
 }
@@ -244,19 +264,26 @@ pub(super) struct Rows {
     pub(super) result: StatementResult,
     bytes: usize,
     facts: Facts,
+    max_rows: Option<usize>,
 }
 
 impl Rows {
-    pub(super) fn new(facts: Facts) -> Self {
-        Self { result: StatementResult::default(), bytes: 0, facts }
+    pub(super) fn new(facts: Facts, max_rows: Option<usize>) -> Self {
+        Self { result: StatementResult::default(), bytes: 0, facts, max_rows }
     }
 
-    pub(super) fn add(
+    pub(super) fn add<'k>(
         &mut self,
         names: &[&str],
+        kinds: impl Iterator<Item = &'k str>,
         cells: impl Iterator<Item = Result<Value, Failure>>,
     ) -> Result<(), Failure> {
-        if self.bytes > ROWS_BYTES_MAX {
+        if self.result.columns.is_empty() {
+            let heading =
+                |(name, kind): (&str, &str)| Heading { name: name.into(), kind: kind.into() };
+            self.result.columns = names.iter().copied().zip(kinds).map(heading).collect();
+        }
+        if self.bytes > ROWS_BYTES_MAX || Some(self.result.rows.len()) == self.max_rows {
             self.result.dropped += 1;
             return Ok(());
         }
@@ -296,7 +323,7 @@ fn alias(columns: &[&str], fields: &Map<String, Value>, name: &str) -> String {
 
 pub(super) fn too_many_rows() -> Failure {
     Failure::permanent(format!(
-        "the query result is larger than {} MiB; aggregate it in the query, or \
+        "the query result is larger than {} MiB; aggregate it in the query, set `max_rows`, or \
          export it to a file in a `run` task and keep the file as an artifact",
         ROWS_BYTES_MAX / 1024 / 1024
     ))

@@ -18,7 +18,7 @@ use super::super::child::{AttemptIdentity, Failure};
 use super::connection::Target;
 use super::progress::workspace;
 use super::session::{
-    Pending, Reach, Session, StatementResult, Values, bind, collect_rows, failure, text,
+    Pending, Reach, Rows, Session, StatementResult, Values, bind, collect_rows, failure, text,
 };
 use super::value::{float, hex};
 
@@ -98,18 +98,20 @@ impl Session for Sqlite {
         self.0.ping().await
     }
 
-    async fn run(
+    async fn run_limited(
         &mut self,
         statement: &Statement,
         values: &Values,
         _in_transaction: bool,
+        max_rows: Option<usize>,
     ) -> Result<StatementResult, Failure> {
         let before = self.changes().await?;
         // After DDL, the same text can have other columns, so the statement is not cached.
         let sql = AssertSqlSafe(text(statement, |_, _| "?".to_owned()));
         let query = sqlx::query::<sqlite::Sqlite>(sql).persistent(false);
         let found = self.0.fetch_many(bind(query, statement, values, Number::is_f64));
-        let answer = collect_rows::<sqlite::Sqlite>(found, self.1, |_| 0, read).await?;
+        let answer =
+            collect_rows::<sqlite::Sqlite>(found, Rows::new(self.1, max_rows), |_| 0, read).await?;
         let affected = self.changes().await?.saturating_sub(before);
         Ok(StatementResult { affected, ..answer })
     }

@@ -10,7 +10,7 @@ use super::once::{self, CompletionRecord};
 use super::progress::{Progress, Stage};
 use super::session::{Pending, Reach, Session, StatementResult, failure};
 use super::transaction::{self, Effect};
-use super::{Params, Task, judge, shown, storage_engine};
+use super::{Params, Task, judge, shown, storage_engine, zone};
 
 /// How many times to try to terminate the session of an earlier attempt.
 const CLAIMS_MAX: u32 = 100;
@@ -31,6 +31,9 @@ pub(super) async fn work<S: Loader>(
     if !task.abilities.has_transactions && task.statements.len() > 1 && params.transaction.is_none()
     {
         log_line("note: the server has no transactions, so each statement takes effect by itself");
+    }
+    if let Some(name) = &params.timezone {
+        zone::set(session, name).await?;
     }
     storage_engine::check(session, &task).await?;
     if task.dialect != Dialect::Sqlite {
@@ -109,7 +112,7 @@ async fn permit_commit<S: Session>(
 }
 
 /// Runs the statements, and starts a new transaction whenever one of them ends the task's. Returns
-/// the last rows with the sum of all changes, and whether a transaction is open.
+/// the task's result, and whether a transaction is open.
 async fn run_statements<S: Session>(
     session: &mut S,
     task: &Task<'_>,
@@ -125,7 +128,7 @@ async fn run_statements<S: Session>(
         // The other databases accept `BEGIN` inside a transaction.
         let is_nested = effect == Effect::Begin && is_open && task.dialect == Dialect::Sqlite;
         if is_nested || task.is_deferred(at) {
-            total = StatementResult::of_changes(total.affected);
+            total = combine(task.params, at, total, StatementResult::default());
             continue;
         }
         let began = Instant::now();
@@ -151,13 +154,30 @@ async fn run_statements<S: Session>(
         let (rows, changed) = (answer.count(), answer.affected);
         let (shown, ms) = (shown(statement), began.elapsed().as_millis());
         log_line(format_args!("{shown}: {rows} rows returned, {changed} affected in {ms} ms"));
-        total = StatementResult { affected: total.affected + changed, ..answer };
+        total = combine(task.params, at, total, answer);
         let has_ended =
             matches!(effect, Effect::Commit | Effect::Rollback | Effect::ImplicitCommit)
                 && !transaction::is_chained(statement);
         is_open = effect == Effect::Begin || is_open && !has_ended;
     }
     Ok((total, is_open))
+}
+
+/// Adds the answer to the statement at a position to the task's result.
+fn combine(
+    params: &Params,
+    at: usize,
+    total: StatementResult,
+    mut answer: StatementResult,
+) -> StatementResult {
+    if Some(answer.rows.len()) == params.max_rows {
+        answer.dropped = 0;
+    }
+    match params.result_from {
+        None => StatementResult { affected: total.affected + answer.affected, ..answer },
+        Some(number) if number == at + 1 => answer,
+        Some(_) => total,
+    }
 }
 
 /// Returns whether later SQL may read a statement's row count, which a request for MySQL's warnings
@@ -199,7 +219,7 @@ async fn run_wrapped<S: Session>(
         return Ok(None);
     }
     session.command(S::BEGIN).await?;
-    match session.run(statement, &task.values, true).await {
+    match session.run_limited(statement, &task.values, true, task.params.max_rows).await {
         Err(refusal) if session.has_refused_transaction() => {
             session.command("ROLLBACK").await?;
             log_line(format_args!(
@@ -225,7 +245,7 @@ async fn run_statement<S: Session>(
     if is_watched {
         session.command("SAVEPOINT quorate_guard").await?;
     }
-    let answer = session.run(statement, &task.values, is_open).await;
+    let answer = session.run_limited(statement, &task.values, is_open, task.params.max_rows).await;
     let answer = explained(session, statement, answer).await?;
     if is_watched {
         // The next command would clear them.

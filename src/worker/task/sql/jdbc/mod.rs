@@ -9,7 +9,7 @@ mod stream;
 mod url;
 mod value;
 
-use quorate_api::spec::sql::{Dialect, Statement};
+use quorate_api::spec::sql::{Dialect, SERVER_ZONE, Statement};
 use quorate_runtime::protocol::sql::Facts;
 use serde::Deserialize;
 use serde_json::Value;
@@ -98,7 +98,8 @@ impl Session for Jdbc {
         let url = target.jdbc.as_ref().expect("only a JDBC target is opened with JDBC");
         let application = format!("quorate {}", identity.key);
         let request = open_request(url, &application).map_err(Error::InvalidArgument)?;
-        let mut runner = Runner::start(url.secrets())?;
+        let zone = target.timezone.as_deref().filter(|zone| *zone != SERVER_ZONE);
+        let mut runner = Runner::start(url.secrets(), zone.unwrap_or("UTC"))?;
         let Some(Product { product, quote, folds_up }) = runner.call(request).await? else {
             return Err(Error::InvalidArgument(format!(
                 "no driver in the connection's jars accepts this jdbc:{} URL; check the URL, or {}",
@@ -225,11 +226,12 @@ impl Session for Jdbc {
         self.runner.ask(query).await?.ok_or(Error::RowNotFound)
     }
 
-    async fn run(
+    async fn run_limited(
         &mut self,
         statement: &Statement,
         values: &Values,
         in_transaction: bool,
+        max_rows: Option<usize>,
     ) -> Result<StatementResult, Failure> {
         let effect = Effect::on(statement, self.dialect, self.abilities());
         let is_managed = matches!(&self.family, Family::Other(found) if found.has_transactions);
@@ -239,7 +241,7 @@ impl Session for Jdbc {
             return Ok(StatementResult::default());
         }
         self.has_written |= !is_query(statement, effect);
-        let answer = self.collect(statement, values, in_transaction).await;
+        let answer = self.collect(statement, values, in_transaction, max_rows).await;
         self.runner.log_warnings();
         let mut answer = answer?;
         if is_managed && effect == Effect::ImplicitCommit {
@@ -313,9 +315,10 @@ impl Jdbc {
         statement: &Statement,
         values: &Values,
         in_transaction: bool,
+        max_rows: Option<usize>,
     ) -> Result<StatementResult, Failure> {
         let mut next = self.start(statement, values, in_transaction).await;
-        let (mut rows, mut columns) = (Rows::new(self.facts), Vec::<Column>::new());
+        let (mut rows, mut columns) = (Rows::new(self.facts, max_rows), Vec::<Column>::new());
         loop {
             let part = next.map_err(|error| failure(&error))?;
             let names: Vec<&str> = columns.iter().map(|column| column.name.as_str()).collect();
@@ -324,7 +327,7 @@ impl Jdbc {
                 let read = |(column, cell): (&Column, Option<String>)| {
                     Ok(cell.map_or(Value::Null, |text| column.kind.read(text)))
                 };
-                rows.add(&names, cells.map(read))?;
+                rows.add(&names, columns.iter().map(|it| it.kind.bound_as()), cells.map(read))?;
             }
             rows.result.affected += part.affected;
             if !part.has_more {

@@ -35,11 +35,10 @@ const DETAILS_MAX: usize = 40;
 const LAUNCH: &str = r#"trap '' TERM; exec "$@" 2>&1"#;
 
 /// For a quick start, a small heap, and the same values on every worker.
-const FLAGS: [&str; 7] = [
+const FLAGS: [&str; 6] = [
     "-XX:TieredStopAtLevel=1",
     "-XX:-UsePerfData",
     "-Xms32m",
-    "-Duser.timezone=UTC",
     "-Duser.language=en",
     "-Duser.country=US",
     "-Dfile.encoding=UTF-8",
@@ -147,7 +146,7 @@ pub(super) struct Runner {
 }
 
 impl Runner {
-    pub(super) fn start(secrets: Vec<String>) -> std::io::Result<Self> {
+    pub(super) fn start(secrets: Vec<String>, zone: &str) -> std::io::Result<Self> {
         let folder = tempfile::tempdir()?;
         let source = folder.path().join("Runner.java");
         std::fs::write(&source, SOURCE)?;
@@ -157,6 +156,7 @@ impl Runner {
             .args(["-c", LAUNCH, "sh"])
             .arg(java)
             .args(FLAGS)
+            .arg(format!("-Duser.timezone={zone}"))
             .arg(format!("-Djava.io.tmpdir={}", std::env::temp_dir().display()))
             .args([Path::new("-cp"), folder.path(), &source])
             // In an ASCII locale, Java cannot open a jar with other characters in its path.

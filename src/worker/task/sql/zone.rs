@@ -1,0 +1,39 @@
+//! Applies a task's `timezone` to its session.
+
+use quorate_api::spec::sql::{Dialect, SERVER_ZONE};
+
+use super::super::child::Failure;
+use super::session::Session;
+
+/// Sets the zone. The JDBC drivers of other servers take it from their JVM.
+pub(super) async fn set<S: Session>(session: &mut S, zone: &str) -> Result<(), Failure> {
+    let dialect = session.dialect();
+    if dialect == Dialect::Sqlite {
+        return Err(Failure::invalid("SQLite has no session time zone; remove `timezone`"));
+    }
+    if zone == SERVER_ZONE && dialect.is_mysql() {
+        return Ok(());
+    }
+    if quorate_expression::Zone::named(zone).is_none() {
+        return Err(Failure::invalid(format!(
+            "`timezone: {zone}` does not work on this database; name a zone such as Asia/Shanghai"
+        )));
+    }
+    if dialect == Dialect::Postgres {
+        return session.command(&format!("SET TIME ZONE '{zone}'")).await;
+    }
+    if !dialect.is_mysql() {
+        return Ok(());
+    }
+    // An offset needs no time zone tables.
+    let zone = if zone == "UTC" { "+00:00" } else { zone };
+    session.command(&format!("SET time_zone = '{zone}'")).await.map_err(|failure| {
+        if failure.is_transient() {
+            return failure;
+        }
+        Failure::invalid(format!(
+            "{}; load the server's time zone tables, or set `timezone: server`",
+            failure.message()
+        ))
+    })
+}
