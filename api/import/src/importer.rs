@@ -222,6 +222,7 @@ impl Importer {
             installation.workflows.iter_mut().for_each(|one| one.set_release(version));
         }
         if let Some(zone) = &options.timezone {
+            installation.timezone = Some(zone.clone());
             let schedules =
                 installation.workflows.iter_mut().map(|one| one.schedule.get_or_insert_default());
             schedules

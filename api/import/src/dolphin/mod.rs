@@ -22,7 +22,9 @@ mod script;
 mod shell;
 mod spark;
 mod sql;
+mod sql_output;
 mod sql_text;
+mod sql_value;
 mod sqoop;
 mod task;
 #[cfg(test)]

@@ -17,6 +17,8 @@ pub(crate) type Code = String;
 pub(crate) struct Installation {
     /// The workflows, in the order in which they were read.
     pub(crate) workflows: Vec<Workflow>,
+    /// The time zone of its servers, if the user stated one.
+    pub(crate) timezone: Option<String>,
     /// Environments by code.
     pub(crate) environments: BTreeMap<Code, Environment>,
     /// Data sources by id.

@@ -1,15 +1,15 @@
 //! `SQL` and `PROCEDURE` tasks.
 
-use quorate_spec::sql::{Dialect, Scanner};
+use quorate_spec::sql::{Dialect, SERVER_ZONE};
+use serde_json::json;
 
 use super::catalog::locals;
 use super::context::{Context, Source};
 use super::fields::Fields;
-use super::model::Version;
-use super::sql_text::Script;
+use super::model::Param;
+use super::sql_text::{Script, split, verb};
 use super::task::{Body, Converted};
-use super::text;
-use crate::names;
+use super::{sql_output, text};
 use crate::yaml::Map;
 
 /// The start of the JDBC URL for a type of data source, where it is not the type's name.
@@ -23,8 +23,11 @@ const SCHEMES: [(&str, &str); 7] = [
     ("ATHENA", "awsathena"),
 ];
 
-/// The databases that name columns in upper case, which a `sql` task turns into lower case.
-const FOLDS_UP: [&str; 6] = ["ORACLE", "DB2", "H2", "DAMENG", "SNOWFLAKE", "HANA"];
+/// The rows that DolphinScheduler reads of a query without a `limit`.
+const ROWS_DEFAULT: u64 = 10_000;
+
+/// The first words of the statements that return rows.
+const QUERIES: [&str; 8] = ["select", "with", "show", "values", "table", "desc", "explain", "call"];
 
 fn jdbc_scheme(source: &Source) -> String {
     let known = SCHEMES.iter().find(|(kind, _)| *kind == source.kind);
@@ -69,7 +72,20 @@ fn connect(context: &mut Context<'_, '_>, params: &Fields) -> Result<(Source, Di
 pub(super) fn statements(context: &mut Context<'_, '_>, params: &Fields) -> Converted {
     let (source, dialect) = connect(context, params)?;
     let is_query = params.variant("sqlType", &["QUERY", "NON_QUERY"]) != "NON_QUERY";
-    let (main, separator) = (params.text("sql"), params.text("segmentSeparator"));
+    let mut requests = requests(context, params, dialect)?;
+    let first = requests.first().and_then(|request| request.first()).ok_or("it has no SQL")?;
+    if is_query && requests.iter().flatten().count() > 1 {
+        if !QUERIES.contains(&&*verb(first, dialect)) {
+            context.changed("all statements run; DolphinScheduler expects rows from the first one");
+            requests = requests.into_iter().flatten().map(|sql| vec![sql]).collect();
+        } else if requests.len() > 1 {
+            context.changed(
+                "the statements after the first are left out, because DolphinScheduler does not \
+                 run them in a query",
+            );
+            requests.truncate(1);
+        }
+    }
     let mut script = Script::new(dialect, &source.kind);
     if jdbc_scheme(&source) == "jdbc:hive2:" {
         for setting in params.text("connParams").split(';').filter(|it| it.contains('=')) {
@@ -77,24 +93,15 @@ pub(super) fn statements(context: &mut Context<'_, '_>, params: &Fields) -> Conv
         }
     }
     for sql in params.texts("preStatements") {
-        script.add(context, &sql)?;
+        script.add_request(context, &split(&sql, dialect)?)?;
     }
-    let before = script.count;
-    if separator.is_empty() {
-        script.add(context, &main)?;
-    } else {
-        main.split(&separator).try_for_each(|sql| script.add(context, sql))?;
+    let mut main = 0;
+    for request in &requests {
+        main = script.add_request(context, request)?;
     }
-    match script.count - before {
-        0 => return Err("it has no SQL".to_owned()),
-        2.. if is_query && context.workflow.version >= Version::V32 => {
-            context
-                .changed("all statements run; DolphinScheduler runs only the first one of a query");
-        }
-        _ => {}
+    for sql in params.texts("postStatements") {
+        script.add_request(context, &split(&sql, dialect)?)?;
     }
-    let after = params.texts("postStatements");
-    after.iter().try_for_each(|sql| script.add(context, sql))?;
     if !params.word("udfs").is_empty() {
         context.needs_work(
             "its user-defined functions are not registered; add `create temporary function`",
@@ -105,53 +112,94 @@ pub(super) fn statements(context: &mut Context<'_, '_>, params: &Fields) -> Conv
     if is_query && is_mailed {
         context.needs_work("the query's result is not sent by email");
     }
-    let is_result_lost = !after.is_empty()
-        || (script.has_dynamic && source.kind == "POSTGRESQL")
-        || (!is_query && script.count > 1);
-    let mut body = finish(context, &source, dialect, script)?;
-    let outputs = outputs(context, &source, is_query);
-    if !outputs.is_empty() && is_result_lost {
-        context.needs_work(
-            "check `outputs`: rows come from the last statement, and affected rows from all",
-        );
-    }
-    // Without `outputs`, all rows of a query would be stored, and a large result would fail.
-    let count = || Map::new().with("rows", "${{ response.count }}");
-    body.keys
-        .set_nonempty("outputs", if outputs.is_empty() && is_query { count() } else { outputs });
+    let declared = context.outputs();
+    let limit = Some(params.count("limit")).filter(|&limit| limit > 0).unwrap_or(ROWS_DEFAULT);
+    // A second row shows that there is no single value. No output has room for the most rows.
+    let needed = declared.iter().map(|param| if param.kind == "LIST" { 100_000 } else { 2 }).max();
+    let rows = needed.filter(|_| is_query).unwrap_or(0).min(limit);
+    let mut result = Map::new().with("max_rows", rows);
+    result.set_nonempty(
+        "result_from",
+        (script.count > 1 && !declared.is_empty()).then_some(main as u64),
+    );
+    let outputs = if is_query {
+        sql_output::of_query(context, &source.kind, &requests.concat().concat())
+    } else {
+        sql_output::of_update(&declared)
+    };
+    let mut body = finish(context, &source, dialect, script, result);
+    body.keys.set_nonempty("outputs", outputs);
     Ok(body)
 }
 
-fn outputs(context: &Context<'_, '_>, source: &Source, is_query: bool) -> Map {
-    let mut outputs = Map::new();
-    for param in context.outputs() {
-        let is_folded =
-            FOLDS_UP.contains(&&*source.kind) && !param.name.contains(char::is_lowercase);
-        let column =
-            text::quote(&if is_folded { param.name.to_lowercase() } else { param.name.clone() });
-        let value = match param.kind.as_str() {
-            _ if !is_query && !outputs.is_empty() => continue,
-            _ if !is_query => "response.affected".to_owned(),
-            "LIST" => format!("response.rows | map(attribute={column}) | list | json"),
-            _ => format!("response.rows[0][{column}] if response.count == 1 else \"\""),
-        };
-        outputs.set(&names::identifier(&param.name), format!("${{{{ {value} }}}}"));
+/// Returns the main statements, in the groups that DolphinScheduler gives to the driver.
+fn requests(
+    context: &mut Context<'_, '_>,
+    params: &Fields,
+    dialect: Dialect,
+) -> Result<Vec<Vec<String>>, String> {
+    let (mut sql, separator) = (params.text("sql"), params.text("segmentSeparator"));
+    params.ignore(&["sqlSource"]);
+    let resource = params.word("sqlResource");
+    if sql.is_empty() && !resource.is_empty() {
+        let found = context.find_resource(&Fields::of(&json!({"resourceName": resource})), &[]);
+        let content = found.and_then(|(_, content)| content).ok_or_else(|| {
+            format!("its SQL is in the resource {resource}, which the input lacks")
+        })?;
+        sql = String::from_utf8_lossy(content).into_owned();
     }
-    outputs
+    if context.workflow.since(3, 2, 0) {
+        let statements = split(&sql, dialect)?;
+        if !context.workflow.since(3, 2, 1) && statements.iter().any(|sql| sql.starts_with("--")) {
+            context.changed(
+                "a statement after a `--` comment runs; DolphinScheduler 3.2.0 may skip it",
+            );
+        }
+        return Ok(statements.into_iter().map(|sql| vec![sql]).collect());
+    }
+    if separator.is_empty() {
+        return Ok(vec![split(&sql, dialect)?]);
+    }
+    let (mut requests, mut open) = (Vec::new(), String::new());
+    for line in sql.lines().filter(|line| !line.trim().is_empty() && !line.starts_with("--")) {
+        let last = line.trim_end().strip_suffix(&separator);
+        open.extend([last.unwrap_or(line), "\n"]);
+        if last.is_some() {
+            requests.push(split(&std::mem::take(&mut open), dialect)?);
+        }
+    }
+    requests.push(split(&open, dialect)?);
+    requests.retain(|request| !request.is_empty());
+    Ok(requests)
 }
 
+/// Returns the session's time zone. MySQL's driver leaves it to the server, and other drivers take
+/// it from DolphinScheduler's JVM.
+fn timezone(context: &mut Context<'_, '_>, dialect: Dialect) -> String {
+    if dialect.is_mysql() {
+        return SERVER_ZONE.to_owned();
+    }
+    context.catalog.installation.timezone.clone().unwrap_or_else(|| {
+        let is_known = |zone: &&str| quorate_expression::Zone::named(zone).is_some();
+        let zone = context.catalog.timezone.filter(is_known).unwrap_or("UTC");
+        let reason = format!(
+            "SQL sessions use the time zone {zone}; pass --timezone with the zone of \
+             DolphinScheduler's workers"
+        );
+        context.notes.changed(None, reason);
+        zone.to_owned()
+    })
+}
+
+/// Builds the task. `result` has the keys that select its result.
 fn finish(
     context: &mut Context<'_, '_>,
     source: &Source,
     dialect: Dialect,
     script: Script,
-) -> Converted {
-    let query = script.text.constant().unwrap_or_default();
-    let reading = Scanner { dialect, bound: &[] }.script(query);
-    let count = reading
-        .map_err(|error| format!("its SQL cannot be read: {}", error.message))?
-        .statements
-        .len();
+    result: Map,
+) -> Body {
+    let (query, count) = (script.text.constant().unwrap_or_default(), script.count);
     let jdbc = format!(
         "a URL such as {}... jars=DRIVER.jar user=USER password=PASSWORD",
         jdbc_scheme(source)
@@ -176,62 +224,98 @@ fn finish(
             .note("a statement has a parameter where none can be bound, so it runs as dynamic SQL");
     }
     sql.set_nonempty("params", script.binds);
+    sql.set("timezone", timezone(context, dialect));
+    sql.extend(result);
     // DolphinScheduler commits each statement by itself.
     sql.set_nonempty("transaction", (count > 1).then_some(false));
-    Ok(Body { secrets: vec![secret], ..Body::of("sql", sql) })
+    Body { secrets: vec![secret], ..Body::of("sql", sql) }
+}
+
+/// Returns the call with named arguments, and whether it has the braces of JDBC's own syntax.
+fn call(context: &Context<'_, '_>, method: &str) -> Result<(String, bool), String> {
+    let escaped = method.strip_prefix('{').and_then(|rest| rest.strip_suffix('}'));
+    let method = escaped.unwrap_or(method).trim();
+    if method.is_empty() {
+        return Err("it names no procedure".to_owned());
+    }
+    if method.starts_with('?') || (method.starts_with("${") && method.contains('=')) {
+        return Err("it calls a function for its result; write it as `select`".to_owned());
+    }
+    // Up to 2.0, the local parameters are the arguments, in order.
+    let declared = context.scope.task.map(|at| locals(context.task(at))).unwrap_or_default();
+    let mut arguments = declared.iter().map(|param| format!("${{{}}}", param.name));
+    if !method.contains(['(', ' ', '\n']) {
+        return Ok((format!("call {method}({})", arguments.collect::<Vec<_>>().join(", ")), true));
+    }
+    let mut call = String::new();
+    for piece in method.split_inclusive('?') {
+        call.push_str(piece);
+        if piece.ends_with('?')
+            && call.matches('\'').count().is_multiple_of(2)
+            && let Some(argument) = arguments.next()
+        {
+            call.pop();
+            call.push_str(&argument);
+        }
+    }
+    Ok((call, escaped.is_some()))
+}
+
+/// Replaces an `OUT` argument. An empty replacement removes it with its comma.
+fn replace_argument(call: &str, param: &Param, replacement: &str) -> String {
+    let Some((before, after)) = call.split_once(&format!("${{{}}}", param.name)) else {
+        return call.to_owned();
+    };
+    let mut before = before.trim_end_matches(['\'', '"']);
+    let mut after = after.trim_start_matches(['\'', '"']);
+    if replacement.is_empty() {
+        match before.trim_end().strip_suffix(',') {
+            Some(head) => before = head,
+            None => after = after.trim_start().trim_start_matches(','),
+        }
+    }
+    [before, replacement, after].concat()
 }
 
 pub(super) fn procedure(context: &mut Context<'_, '_>, params: &Fields) -> Converted {
     let (source, dialect) = connect(context, params)?;
     params.ignore(&["outProperty"]);
-    let method = params.word("method");
-    let method =
-        method.strip_prefix('{').and_then(|rest| rest.strip_suffix('}')).unwrap_or(&method).trim();
-    if method.is_empty() {
-        return Err("it names no procedure".to_owned());
+    let (mut call, is_escaped) = call(context, &params.word("method"))?;
+    if call.contains("$[") || call.contains("!{") {
+        context
+            .changed("`$[...]` and `!{...}` are replaced; DolphinScheduler leaves them in a call");
     }
-    let declared = context.scope.task.map(|at| locals(context.task(at))).unwrap_or_default();
-    let mut arguments = declared.iter().map(|param| format!("${{{}}}", param.name));
-    // Up to 2.0, the local parameters are the arguments, in order.
-    let mut call = if method.contains(['(', ' ', '\n']) {
-        let mut fill = |piece: &str| match piece.strip_suffix('?') {
-            Some(head) => {
-                arguments.next().map_or_else(|| piece.to_owned(), |name| format!("{head}{name}"))
-            }
-            None => piece.to_owned(),
-        };
-        method.split_inclusive('?').map(&mut fill).collect()
-    } else {
-        format!("call {method}({})", arguments.collect::<Vec<_>>().join(", "))
-    };
-    if method.starts_with('?') || (method.starts_with("${") && method.contains('=')) {
-        return Err("it calls a function for its result; write it as `select`".to_owned());
-    }
-    let outputs = context.outputs();
-    let (mut selected, mut values) = (Vec::new(), Map::new());
-    for (at, param) in outputs.iter().enumerate() {
-        let (name, is_postgres) = (names::identifier(&param.name), dialect == Dialect::Postgres);
-        let place = if is_postgres { "null".to_owned() } else { format!("@out_{at}") };
-        call = call.replace(&format!("${{{}}}", param.name), &place);
-        selected.push(format!("{place} as `{name}`"));
-        values.set(&name, format!("${{{{ response.rows[0][{}] }}}}", text::quote(&name)));
-    }
-    let mut script = Script::new(dialect, &source.kind);
+    let declared = context.outputs();
+    let is_output = |name: String| declared.iter().find(|param| param.name == name).cloned();
+    let outputs: Vec<Param> = text::names(&call).into_iter().filter_map(is_output).collect();
     if !dialect.is_native() && !outputs.is_empty() {
         return Err(format!("output parameters of {} procedures are not supported", source.kind));
     }
-    // SQL Server has no `CALL`, so its driver must translate JDBC's syntax.
-    if dialect == Dialect::SqlServer && call.to_lowercase().starts_with("call") {
+    let is_call = call.get(..4).is_some_and(|word| word.eq_ignore_ascii_case("call"));
+    // PostgreSQL's driver takes `{call f()}` for a function.
+    let is_function = dialect == Dialect::Postgres && is_escaped && is_call;
+    let mut selected = Vec::new();
+    for (at, param) in outputs.iter().enumerate() {
+        let mut argument = if is_function { "" } else { "null" }.to_owned();
+        if dialect.is_mysql() {
+            argument = format!("@out_{at}");
+            selected.push(sql_output::mysql_getter(&argument, &param.kind));
+        }
+        call = replace_argument(&call, param, &argument);
+    }
+    if is_function {
+        call = format!("select * from{}{}", &call[4..], if call.contains('(') { "" } else { "()" });
+    } else if dialect == Dialect::SqlServer && is_call {
+        // SQL Server has no `CALL`, so its driver must translate JDBC's syntax.
         call = format!("{{{call}}}");
     }
-    script.add(context, &call)?;
-    if !outputs.is_empty() && dialect == Dialect::Postgres {
-        context
-            .changed("an output is read by its name, which must also be its name in the procedure");
-    } else if !outputs.is_empty() {
+    let mut script = Script::new(dialect, &source.kind);
+    script.add_request(context, &split(&call, dialect)?)?;
+    if !selected.is_empty() {
         script.add(context, &format!("select {}", selected.join(", ")))?;
     }
-    let mut body = finish(context, &source, dialect, script)?;
-    body.keys.set_nonempty("outputs", values);
+    let result = Map::new().with("max_rows", u64::from(!outputs.is_empty()));
+    let mut body = finish(context, &source, dialect, script, result);
+    body.keys.set_nonempty("outputs", sql_output::of_procedure(&outputs));
     Ok(body)
 }

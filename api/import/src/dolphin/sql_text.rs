@@ -3,12 +3,13 @@
 //! DolphinScheduler binds `${name}`, and inserts `!{name}` and `$[time]` as text. Quorate only
 //! binds. A placeholder that stands for a value is bound, and so is a whole string that contains
 //! one. A statement with a placeholder anywhere else, as in a table name, is itself bound as a
-//! value and then executed by the database.
+//! value for `EXECUTE IMMEDIATE`.
 
 use quorate_spec::sql::{Dialect, Scanner};
 
 use super::context::Context;
 use super::scope::Resolved;
+use super::sql_value::{Place, enclose, escaped, last_word};
 use super::text::{self, Part, Text, Token};
 use crate::names;
 use crate::yaml::{Map, Yaml};
@@ -18,7 +19,23 @@ const BINDING: [&str; 8] =
     ["select", "insert", "update", "delete", "with", "call", "replace", "merge"];
 
 /// The words after which only a literal may follow.
-const BEFORE_LITERAL: [&str; 7] = ["date", "time", "timestamp", "interval", "from", "join", "into"];
+const BEFORE_LITERAL: [&str; 12] = [
+    "as",
+    "by",
+    "outfile",
+    "separator",
+    "escape",
+    "date",
+    "time",
+    "timestamp",
+    "interval",
+    "from",
+    "join",
+    "into",
+];
+
+/// The words after which a string is an ordinary value, and not an alias, a path or a typed literal.
+const BEFORE_VALUE: [&str; 8] = ["select", "and", "or", "between", "like", "when", "then", "else"];
 
 /// A lexical piece of SQL.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -134,87 +151,127 @@ struct Statement {
     is_dynamic: bool,
 }
 
+/// Splits SQL into statements, without their semicolons.
+pub(super) fn split(sql: &str, dialect: Dialect) -> Result<Vec<String>, String> {
+    let read = Scanner { dialect, bound: &[] }.script(&sql.replace("\r\n", "\n"));
+    let read = read.map_err(|error| format!("its SQL cannot be read: {}", error.message))?;
+    Ok(read
+        .statements
+        .iter()
+        .map(|it| quorate_spec::sql::source(&it.pieces).trim().into())
+        .collect())
+}
+
+/// Returns the first word of a statement, in lower case.
+pub(super) fn verb(sql: &str, dialect: Dialect) -> String {
+    let first = pieces(sql, dialect).into_iter().find(|piece| !piece.is_blank());
+    let mut words = first.map_or("", Piece::source).split(|c: char| !c.is_alphabetic());
+    words.find(|word| !word.is_empty()).unwrap_or("").to_lowercase()
+}
+
+/// Removes the quotes around each `!{name}`, which DolphinScheduler takes for a part of it.
+fn unquote(context: &mut Context<'_, '_>, sql: &str) -> String {
+    const QUOTES: [char; 2] = ['\'', '"'];
+    let (mut done, mut rest) = (String::new(), sql);
+    while let Some((mut before, tail)) = rest.split_once("!{")
+        && let Some((name, after)) = tail.split_once('}')
+    {
+        rest = after;
+        if before.ends_with(QUOTES) && after.starts_with(QUOTES) {
+            (before, rest) = (before.trim_end_matches(QUOTES), after.trim_start_matches(QUOTES));
+        } else if before.ends_with(QUOTES) || after.starts_with(QUOTES) {
+            context.changed(format!(
+                "the quote next to `!{{{name}}}` stays; DolphinScheduler removes it"
+            ));
+        }
+        done.extend([before, "!{", name, "}"]);
+    }
+    done + rest
+}
+
 /// Collects the statements of a task.
 #[derive(Debug)]
 pub(super) struct Script {
     dialect: Dialect,
-    /// Whether the server is known to run dynamic SQL by itself.
-    has_dynamic_sql: bool,
     /// Whether double quotes enclose a string, and not a name.
     has_double_quotes: bool,
     /// The statements, with bind parameters.
     pub(super) text: Text,
     pub(super) binds: Map,
-    /// The number of statements in the original.
+    /// The number of statements in `text`.
     pub(super) count: usize,
-    /// Whether the database executes a statement that it receives as a value.
+    /// Whether a statement is passed as a value.
     pub(super) has_dynamic: bool,
-    /// Whether the text ends in a statement without a semicolon.
-    is_open: bool,
+    /// The text that must precede another statement.
+    separator: &'static str,
 }
 
 impl Script {
     pub(super) fn new(dialect: Dialect, kind: &str) -> Self {
         Self {
-            has_dynamic_sql: matches!(kind, "MYSQL" | "POSTGRESQL"),
             has_double_quotes: dialect.is_mysql() || matches!(kind, "HIVE" | "SPARK" | "KYUUBI"),
             dialect,
             text: Text::default(),
             binds: Map::new(),
             count: 0,
             has_dynamic: false,
-            is_open: false,
+            separator: "",
         }
     }
 
-    /// Appends one or more statements.
+    /// Appends statements that DolphinScheduler sends together, and returns the number of the
+    /// first. PostgreSQL runs such statements in one transaction.
+    pub(super) fn add_request(
+        &mut self,
+        context: &mut Context<'_, '_>,
+        statements: &[String],
+    ) -> Result<usize, String> {
+        let dialect = self.dialect;
+        let controls = |sql: &String| {
+            ["begin", "start", "commit", "end", "rollback"].contains(&&*verb(sql, dialect))
+        };
+        let mut is_atomic = dialect == Dialect::Postgres && statements.len() > 1;
+        if is_atomic && statements.iter().any(controls) {
+            context.changed("statements outside BEGIN and COMMIT are committed one by one");
+            is_atomic = false;
+        }
+        if is_atomic {
+            self.add(context, "begin")?;
+        }
+        let first = self.count + 1;
+        statements.iter().try_for_each(|sql| self.add(context, sql))?;
+        if is_atomic {
+            self.add(context, "commit")?;
+        }
+        Ok(first)
+    }
+
+    /// Appends one statement.
     pub(super) fn add(&mut self, context: &mut Context<'_, '_>, sql: &str) -> Result<(), String> {
-        let sql = sql.replace("\r\n", "\n");
-        let sql = sql.trim();
-        let pieces = pieces(sql, self.dialect);
-        if pieces.iter().all(|piece| piece.is_blank()) {
-            return Ok(());
+        let sql = unquote(context, &sql.replace("${schedule.time}", "$[yyyyMMddHHmmss]"));
+        let statement = self.statement(context, &pieces(&sql, self.dialect), &sql);
+        let text = self.choose_form(statement)?;
+        let read = Scanner { dialect: self.dialect, bound: &[] }.script(&text);
+        let read = read.map_err(|error| format!("its SQL cannot be read: {}", error.message))?;
+        if read.statements.len() > 1 {
+            context.changed("a parameter holds several statements, which run one by one");
         }
-        if self.count > 0 {
-            let last = self.text.template();
-            let has_comment = last
-                .rsplit('\n')
-                .next()
-                .is_some_and(|line| line.contains("--") || line.contains('#'));
-            self.text.push_str(match (self.is_open, has_comment) {
-                (true, true) => "\n;\n",
-                (true, false) => ";\n",
-                (false, _) => "\n",
-            });
-        }
+        self.count += read.statements.len();
+        self.text.push_str(self.separator);
+        self.text.push_str(&text);
+        let ends_in_comment = matches!(pieces(&text, self.dialect).last(), Some(Piece::Comment(_)));
+        self.separator = if ends_in_comment { "\n;\n" } else { ";\n" };
         if let Some(end) = self.dialect.batch_end()
-            && let Ok(read) = (Scanner { dialect: self.dialect, bound: &[] }).script(sql)
             && read.statements.iter().any(|it| it.is_batch(self.dialect))
         {
-            // Procedural code is one statement, whatever semicolons it has.
-            for statement in read.statements {
-                let source = quorate_spec::sql::source(&statement.pieces);
-                self.count += 1;
-                self.push(self.statement(context, &self::pieces(&source, self.dialect), &source))?;
-                self.text.push_str(&format!("\n{end}\n"));
-            }
-            self.is_open = false;
-            return Ok(());
-        }
-        let mut at = 0;
-        for (index, pieces) in pieces.split(|piece| *piece == Piece::Semicolon).enumerate() {
-            self.text.push_str(if index > 0 { ";" } else { "" });
-            self.is_open = !pieces.iter().all(|piece| piece.is_blank());
-            self.count += usize::from(self.is_open);
-            let length: usize = pieces.iter().map(|piece| piece.source().len()).sum();
-            let statement = self.statement(context, pieces, &sql[at..at + length]);
-            self.push(statement)?;
-            at += length + 1;
+            self.text.push_str(&format!("\n{end}"));
+            self.separator = "\n";
         }
         Ok(())
     }
 
-    fn push(&mut self, statement: Statement) -> Result<(), String> {
+    /// Returns the text of a statement, and keeps its parameters.
+    fn choose_form(&mut self, statement: Statement) -> Result<String, String> {
         if statement.inserted.has_secret() {
             return Err(
                 "a statement has a password, and SQL cannot read a secret; use a script".to_owned()
@@ -223,31 +280,16 @@ impl Script {
         if let Some(constant) = statement.inserted.constant().filter(|_| statement.is_dynamic)
             && !quorate_expression::is_template(constant)
         {
-            self.text.push_str(constant);
+            Ok(constant.to_owned())
         } else if statement.is_dynamic || quorate_expression::is_template(&statement.bound) {
-            let name = format!("statement_{}", self.count);
+            let name = format!("statement_{}", self.count + 1);
             self.binds.set(&name, statement.inserted.template().trim());
             self.has_dynamic = true;
-            let is_after_statement = self.text.constant().is_some_and(|text| text.ends_with(';'));
-            self.text.push_str(if is_after_statement { "\n" } else { "" });
-            self.text.push_str(&if !self.has_dynamic_sql {
-                format!("execute immediate :{name}")
-            } else if self.dialect == Dialect::Postgres {
-                format!(
-                    "select set_config('quorate.statement', :{name}, false);\n\
-                     do $$ begin execute current_setting('quorate.statement'); end $$"
-                )
-            } else {
-                format!(
-                    "set @statement = :{name};\nprepare dynamic_statement from @statement;\n\
-                     execute dynamic_statement"
-                )
-            });
+            Ok(format!("execute immediate :{name}"))
         } else {
-            self.text.push_str(&statement.bound);
             statement.binds.into_iter().for_each(|(name, value)| self.binds.set(&name, value));
+            Ok(statement.bound)
         }
-        Ok(())
     }
 
     fn statement(
@@ -270,6 +312,9 @@ impl Script {
                 passwords.iter().find(|one| range.contains(&one.start) && one.end <= range.end);
             match (piece, password) {
                 (Piece::Comment(comment), _) => {
+                    if comment.starts_with("/*!") && context.workflow.since(3, 2, 1) {
+                        context.changed("a `/*! */` comment runs; DolphinScheduler may remove it");
+                    }
                     statement.keep(&text::redact(comment).replace("${{", "$ {{"))
                 }
                 (_, Some(password)) => {
@@ -287,12 +332,12 @@ impl Script {
                 }
             }
         }
-        let first =
-            pieces.iter().find(|piece| !piece.is_blank()).map_or("", |piece| piece.source());
-        let verb =
-            first.split(|c: char| !c.is_alphabetic()).find(|word| !word.is_empty()).unwrap_or("");
-        statement.is_dynamic |=
-            !statement.binds.is_empty() && !BINDING.contains(&&*verb.to_lowercase());
+        // The drivers of MySQL write values into the text. The server cannot tell that two bind
+        // parameters are equal, as `GROUP BY` may require.
+        let is_grouped = self.dialect.is_mysql()
+            && statement.bound.to_lowercase().split_whitespace().any(|word| word == "group");
+        statement.is_dynamic |= !statement.binds.is_empty()
+            && (is_grouped || !BINDING.contains(&&*verb(source, self.dialect)));
         statement
     }
 
@@ -306,17 +351,16 @@ impl Script {
         let quote = &quoted[..1];
         let is_string = quote == "'" || (quote == "\"" && self.has_double_quotes);
         let inner = quoted[1..].strip_suffix(quote).filter(|_| is_string);
+        let dialect = self.dialect;
+        // Either kind of quotes around a whole placeholder is part of it.
+        if let Some(inner) = quoted[1..].strip_suffix(quote).filter(|_| "'\"".contains(quote))
+            && let [Slot::Bound(name, value)] = slots(context, inner).as_slice()
+        {
+            return self.bind(context, statement, Place { dialect, name, before, after }, value);
+        }
         let slots = slots(context, inner.unwrap_or(quoted));
-        match (inner, slots.as_slice()) {
-            (_, [] | [Slot::Literal(_)]) => return statement.keep(quoted),
-            // The quotes around a whole placeholder are part of it.
-            (Some(_), [Slot::Inserted(value)]) if quoted[1..].starts_with('!') => {
-                return statement.insert(value.clone());
-            }
-            (Some(_), [Slot::Bound(name, value)]) => {
-                return self.bind(statement, name, value, (before, after));
-            }
-            _ => {}
+        if matches!(slots.as_slice(), [] | [Slot::Literal(_)]) {
+            return statement.keep(quoted);
         }
         let (mut value, mut written) = (Text::default(), Text::default());
         for slot in slots {
@@ -325,23 +369,30 @@ impl Script {
                     (Text::literal(&text.replace(&quote.repeat(2), quote)), Text::literal(&text))
                 }
                 Slot::Inserted(text) => (text.clone(), text),
-                Slot::Bound(_, resolved) => (resolved.text.clone(), self.escaped(&resolved.text)),
+                Slot::Bound(name, resolved) => {
+                    report_unbindable(context, &name);
+                    (resolved.text.clone(), escaped(&resolved.text, dialect))
+                }
             };
             value.append(plain);
             written.append(escaped);
         }
-        let mut whole = Text::literal(if inner.is_some() { quote } else { "" });
-        whole.append(written);
-        whole.push_str(if inner.is_some() { quote } else { "" });
+        let quote = if inner.is_some() { quote } else { "" };
+        let whole = enclose(quote, written, quote);
+        let is_value = before.trim_end().ends_with(['=', '<', '>', '(', ','])
+            || BEFORE_VALUE.contains(&&*last_word(before).to_lowercase());
+        let bound = Place { dialect, name: "value", before, after }.string(&value).bound;
         if inner.is_none()
             || value.constant().is_some()
             || quoted.contains('\\')
+            || quoted.contains("!{")
+            || !is_value
             || !is_value_position(before, after)
         {
             return statement.insert(whole);
         }
         statement.inserted.append(whole);
-        self.add_bind(statement, "value", value.template().into());
+        self.add_bind(statement, "value", bound.into());
     }
 
     fn code(
@@ -360,14 +411,25 @@ impl Script {
         for (at, slot) in slots.iter().enumerate() {
             let previous = at.checked_sub(1).and_then(|at| slots.get(at));
             match slot {
+                Slot::Literal(text) if self.dialect.is_native() => {
+                    if text.contains('{') {
+                        context
+                            .needs_work("write its JDBC escapes, such as `{fn ...}`, as plain SQL");
+                    }
+                    // This is JDBC's spelling of PostgreSQL's operator.
+                    statement.keep(&text.replace("??", "?"));
+                }
                 Slot::Literal(text) => statement.keep(text),
                 Slot::Inserted(text) => statement.insert(text.clone()),
                 Slot::Bound(name, value) => {
-                    let (before, after) = (edge(previous, before), edge(slots.get(at + 1), after));
-                    if is_in_name(&before, &after) {
+                    let (before, after) =
+                        (&edge(previous, before), &edge(slots.get(at + 1), after));
+                    if is_in_name(before, after) {
+                        report_unbindable(context, name);
                         statement.insert(value.text.clone());
                     } else {
-                        self.bind(statement, name, value, (&before, &after));
+                        let place = Place { dialect: self.dialect, name, before, after };
+                        self.bind(context, statement, place, value);
                     }
                 }
             }
@@ -376,34 +438,25 @@ impl Script {
 
     fn bind(
         &self,
+        context: &mut Context<'_, '_>,
         statement: &mut Statement,
-        name: &str,
+        place: Place<'_>,
         value: &Resolved,
-        (before, after): (&str, &str),
     ) {
-        let mut written = Text::default();
-        let list = value.text.expression().filter(|_| value.kind == "LIST");
-        if let Some(list) = &list {
-            let items =
-                format!("{list} | from_json | map(\"string\") | map(\"replace\", \"'\", \"''\")");
-            written = Text::value(format!("(\"'\" ~ {items} | join(\"', '\") ~ \"'\")"));
-        } else if value.is_number() || value.kind == "BOOLEAN" {
-            written = value.text.clone();
-        } else {
-            written.push_str("'");
-            written.append(self.escaped(&value.text));
-            written.push_str("'");
+        let typed = place.convert(context, value);
+        // A negative number must not start a comment.
+        if place.before.ends_with('-') {
+            statement.keep(" ");
         }
-        statement.inserted.append(written);
-        statement.is_dynamic |= list.is_some() || !is_value_position(before, after);
-        let number = value
-            .text
-            .constant()
-            .filter(|_| value.is_number())
-            .and_then(|text| text.parse::<i64>().ok());
-        let value = number.map_or_else(|| value.text.template().into(), Yaml::from);
-        let name = names::identifier(name);
-        self.add_bind(statement, if name.is_ascii() { &name } else { "value" }, value);
+        let Some(bound) = typed.bound.filter(|_| is_value_position(place.before, place.after))
+        else {
+            return statement.insert(typed.literal);
+        };
+        statement.inserted.append(typed.literal);
+        let name = names::identifier(place.name);
+        statement.bound.extend(typed.cast.map(|_| "cast("));
+        self.add_bind(statement, if name.is_ascii() { &name } else { "value" }, bound);
+        statement.bound.extend(typed.cast.map(|cast| format!(" as {cast})")));
     }
 
     /// Binds a value under `wanted`, or under a numbered name if that has another value.
@@ -419,33 +472,32 @@ impl Script {
         statement.bound.push_str(&format!(":{name}"));
         statement.binds.push((name, value));
     }
+}
 
-    /// Escapes a value for a place between single quotes.
-    fn escaped(&self, value: &Text) -> Text {
-        let rules: &[(&str, &str)] = match self.dialect {
-            Dialect::MySql | Dialect::MySqlWithoutEscapes => &[("\\", "\\\\"), ("'", "''")],
-            Dialect::Hive => &[("\\", "\\\\"), ("'", "\\'")],
-            Dialect::Postgres
-            | Dialect::Sqlite
-            | Dialect::Oracle
-            | Dialect::SqlServer
-            | Dialect::Standard => &[("'", "''")],
-        };
-        let escape = |part: &Part| match part {
-            Part::Literal(text) => Part::Literal(
-                rules.iter().fold(text.clone(), |text, (from, to)| text.replace(from, to)),
-            ),
-            Part::Value(time) if time.starts_with("ds") || time.starts_with("run.") => part.clone(),
-            Part::Value(value) => {
-                let filters = rules.iter().map(|(from, to)| {
-                    format!(" | replace({}, {})", text::quote(from), text::quote(to))
-                });
-                Part::Value(format!("{value}{}", filters.collect::<String>()))
-            }
-            Part::Secret(_) => part.clone(),
-        };
-        Text { parts: value.parts.iter().map(escape).collect() }
+fn report_unbindable(context: &mut Context<'_, '_>, name: &str) {
+    context.changed(format!(
+        "`${{{name}}}` is inside a string or a name and is inserted as text; DolphinScheduler \
+         tries to bind it, which usually fails"
+    ));
+}
+
+/// Resolves `!{name}`. Java takes a backslash in the value for an escape, and removes it.
+fn raw_value(context: &mut Context<'_, '_>, name: &str) -> Text {
+    let mut value = context.resolve_or_variable(name).text;
+    let default = context.entry.global(name).map_or("", |param| &param.value);
+    if value.constant().is_none()
+        && default.trim_end_matches([';', ' ', '\n']).contains([';', '\\'])
+    {
+        context.needs_work(format!(
+            "check `!{{{name}}}`: its backslashes now stay, and it cannot hold several statements"
+        ));
     }
+    for part in &mut value.parts {
+        if let Part::Literal(text) = part {
+            *text = text.split(r"\\").map(|it| it.replace('\\', "")).collect::<Vec<_>>().join(r"\");
+        }
+    }
+    value
 }
 
 impl Statement {
@@ -481,7 +533,7 @@ fn slots(context: &mut Context<'_, '_>, source: &str) -> Vec<Slot> {
             // `${hiveconf:day}` belongs to the database.
             Token::Name(name) if name.contains([':', ' ', '"']) => continue,
             Token::Name(name) if source[range.start..].starts_with('!') => {
-                Slot::Inserted(context.resolve_or_variable(name).text)
+                Slot::Inserted(raw_value(context, name))
             }
             Token::Name(name) => Slot::Bound(name.to_owned(), context.resolve_or_variable(name)),
             Token::Time(_) | Token::Literal(_) | Token::Password(_) => {
@@ -503,8 +555,7 @@ fn is_in_name(before: &str, after: &str) -> bool {
 
 /// Whether a bind parameter may stand between these texts.
 fn is_value_position(before: &str, after: &str) -> bool {
-    let word =
-        before.trim_end().rsplit(|c: char| !c.is_alphanumeric() && c != '_').next().unwrap_or("");
+    let word = last_word(before);
     !is_in_name(before, after)
         && !BEFORE_LITERAL.iter().any(|other| word.eq_ignore_ascii_case(other))
 }
