@@ -7,6 +7,8 @@ mod connections;
 #[cfg(feature = "sql")]
 mod copy;
 mod database;
+#[cfg(feature = "sql")]
+mod dolphin_sql;
 mod fence;
 mod http;
 mod http_outcome;

@@ -31,7 +31,7 @@ impl Tasks {
     }
 
     /// Runs another attempt of the current task.
-    fn retry(&self, sql: &Value) -> Ran {
+    pub(crate) fn retry(&self, sql: &Value) -> Ran {
         let mut sql = sql.clone();
         sql["connection"] = json!("DB");
         let file = json!({"tasks": [{"id": "a", "sql": sql}]}).to_string();
