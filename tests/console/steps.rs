@@ -23,5 +23,5 @@ fn task_page_lists_more_steps_than_log_lines_with_failures_first() {
     let rows = "document.querySelector('#steps tbody').rows";
     assert_eq!(browser.value(&format!("{rows}.length")), 2_101);
     let first = browser.value(&format!("[...{rows}[0].cells].map(cell => cell.textContent)"));
-    assert_eq!(first, json!(["订单", "failed", "2s", "<b>no</b> table"]));
+    assert_eq!(first, json!(["订单", "failed", "2.0s", "<b>no</b> table"]));
 }
