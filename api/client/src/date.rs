@@ -1,8 +1,11 @@
 //! Lists the state of a workflow's logical dates.
 
 use quorate_wire::page::Page;
-use quorate_wire::view::DateView;
+use quorate_wire::request::ImportDateRequest;
+use quorate_wire::view::{DateView, Started};
+use reqwest::Method;
 
+use crate::request::Request;
 use crate::{Client, Error, workflow};
 
 /// The dates to list. Build it with `..DateQuery::default()`, because later releases may add fields.
@@ -23,6 +26,20 @@ pub struct DateQuery {
 }
 
 impl Client {
+    /// Records the result that a date had in another scheduler.
+    ///
+    /// # Errors
+    ///
+    /// See [`Error`].
+    pub async fn import_date(
+        &self,
+        name: &str,
+        result: &ImportDateRequest,
+    ) -> Result<Started, Error> {
+        let request = Request::write(Method::POST, format!("{}/dates", workflow::path(name)));
+        self.view(request.json(result)).await
+    }
+
     /// Lists a page of dates, newest first. A page can be short and still not be the last one.
     ///
     /// # Errors

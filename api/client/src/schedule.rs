@@ -89,6 +89,17 @@ impl Client {
         self.view(request.json(&Empty {})).await
     }
 
+    /// Resumes a schedule, and runs every time of its pause after the last imported result.
+    ///
+    /// # Errors
+    ///
+    /// See [`Error`].
+    pub async fn catch_up_schedule(&self, id: &ScheduleId) -> Result<ScheduleAccepted, Error> {
+        let mut body = quorate_wire::request::ResumeScheduleRequest::default();
+        body.catch_up = true;
+        self.view(Request::write(Method::POST, format!("{}/resume", path(id))).json(&body)).await
+    }
+
     /// Triggers a run of a schedule, with the current time as its logical date.
     ///
     /// # Errors

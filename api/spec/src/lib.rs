@@ -58,6 +58,7 @@ mod name;
 mod needs;
 mod nested;
 mod number;
+mod origin;
 mod params;
 mod parts;
 mod past;

@@ -107,6 +107,7 @@ pub(crate) fn read<'n>(
         on_failure, concurrency, priority, schedules, alerts, triggers, tasks, outputs, source,
         bundle: Since(None), retention: Since(retention.unwrap_or_default()),
         keeps_types: Since(reader.typed.is_used), namespace: Since::default(),
+        origin: Since(fields.get("origin").and_then(|item| crate::origin::read(reader, item))),
         folder: Since::default(),
     };
     safeguard::check(reader, &fields, &definition);

@@ -126,6 +126,9 @@ pub(crate) static FILE: Schema = Schema {
         /// How long finished runs, logs and artifacts are kept. By default the cluster's limits
         /// apply. A duration sets `age`.
         "retention": {"anyOf": [{"$ref": "#/$defs/age"}, {"$ref": "#/$defs/retention"}]},
+        /// Names and codes in DolphinScheduler, as `quorate import` writes them. A workflow with
+        /// another origin cannot replace this one.
+        "origin": {"$ref": "#/$defs/origin"},
         "hooks" | "handler_on": {"$ref": "#/$defs/hooks"},
         /// Which events notify which channels. By default each channel receives the events it
         /// subscribes to. `[]` disables alerts.

@@ -138,6 +138,7 @@ fn by_of(command: &mut Command) -> Option<&mut String> {
                 Trigger::Retry { by, .. } => by,
                 Trigger::Manual
                 | Trigger::ManualAt { .. }
+                | Trigger::Import { .. }
                 | Trigger::Schedule { .. }
                 | Trigger::Backfill { .. }
                 | Trigger::Task { .. }

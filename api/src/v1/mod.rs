@@ -13,6 +13,7 @@ mod channel;
 mod cluster;
 mod connection;
 mod date;
+mod date_import;
 mod decision;
 mod dependency;
 mod deploy;
@@ -241,7 +242,13 @@ routes! {
         ///
         /// Dates are listed newest first. Each combines all of its runs, and a past scheduled time
         /// without a run is `missing`.
-        list_workflow_dates: get VIEWER [Workflow] date::list => 200 Page<DateView>;
+        list_workflow_dates: get VIEWER [Workflow] date::list => 200 Page<DateView>,
+        /// Import the result of a logical date from another scheduler
+        ///
+        /// The result becomes a finished run that satisfies waits. It starts no task, hook, alert
+        /// or trigger. A date that has run in this cluster is refused.
+        import_workflow_date: post AUTHOR [Workflow] date_import::post(ImportDateRequest)
+            => 201 Started;
     "/v1/workflows/{name}/trend":
         /// Get run statistics for the last year
         ///
@@ -480,7 +487,8 @@ routes! {
         /// Resume a schedule
         ///
         /// Its catch-up policy applies to the scheduled times that passed during the pause.
-        resume_schedule: post OPERATOR [Schedule] schedule::resume(Empty) => 200 ScheduleAccepted;
+        resume_schedule: post OPERATOR [Schedule] schedule::resume(ResumeScheduleRequest)
+            => 200 ScheduleAccepted;
     "/v1/schedules/{schedule}/trigger":
         /// Start a run now with the parameters of a schedule
         trigger_schedule: post OPERATOR [Schedule] start::of_schedule(StartRunRequest)

@@ -216,6 +216,13 @@ fn plan_rerun(
         let detail = format!("run {id} has no failed tasks; use scope all to rerun every task");
         ApiError::new(Code::NothingFailed, detail).of_run(*id)
     })?;
+    if past.is_imported() && start.head_start.ended.iter().any(|task| task.origin.is_some()) {
+        let detail = format!(
+            "run {id} is an imported result, which has no outputs to reuse; rerun all tasks, or \
+             use `quorate repair`"
+        );
+        return Err(ApiError::new(Code::Conflict, detail).of_run(*id));
+    }
     let (Attribution { by, reason }, since) = (attribution, past.data_since());
     let reason = reason_with_marks(reason, body);
     let (trigger, vars) = (Trigger::Retry { of: *id, by, reason, since }, vars_of(app, past));

@@ -12,7 +12,7 @@ use quorate_model::workflow::{Definition, ScheduleDefinition};
 use quorate_model::{Command, LogIndex, MAIN, Name, Next, Pause, ScheduleId, State, Tick, UnixMs};
 use quorate_wire::error::Code;
 use quorate_wire::page::Page;
-use quorate_wire::request::{Attribution, Empty};
+use quorate_wire::request::{Attribution, ResumeScheduleRequest};
 use quorate_wire::time::{Time, now};
 use quorate_wire::view::{
     BackfilledView, Backlog, PauseView, ScheduleAccepted, ScheduleOutcomeView, ScheduleView,
@@ -338,6 +338,10 @@ pub(super) async fn pause(Path(schedule): Path<ScheduleId>, write: WriteRequest)
 }
 
 pub(super) async fn resume(Path(schedule): Path<ScheduleId>, write: WriteRequest) -> ApiResult {
-    let Empty {} = write.read()?;
-    change(&write, &schedule, |schedule| Command::ResumeSchedule(ResumeSchedule { schedule })).await
+    let ResumeScheduleRequest { catch_up, .. } = write.read()?;
+    let catch_up = quorate_model::format::Since(catch_up);
+    change(&write, &schedule, |schedule| {
+        Command::ResumeSchedule(ResumeSchedule { schedule, catch_up })
+    })
+    .await
 }

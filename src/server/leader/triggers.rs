@@ -57,6 +57,7 @@ fn start_run(
         Trigger::Event { depth, .. } => depth.saturating_add(1),
         Trigger::Manual
         | Trigger::ManualAt { .. }
+        | Trigger::Import { .. }
         | Trigger::Retry { .. }
         | Trigger::Schedule { .. }
         | Trigger::Backfill { .. }

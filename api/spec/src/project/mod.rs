@@ -6,6 +6,7 @@
 
 mod classify;
 pub(crate) mod connection;
+pub(crate) mod grant;
 mod mention;
 pub(crate) mod settings;
 pub(crate) mod target;

@@ -52,6 +52,14 @@ pub(crate) static PROJECT: Schema = Schema {
     keys: keys! {
         /// The namespace of the project's workflows and settings, if no target is selected.
         "namespace": {"type": "string", "examples": ["sales"]},
+        /// Whether `apply` creates the namespace if it is missing. Several projects that own their
+        /// namespaces can be applied in one command.
+        "owns_namespace": {"type": "boolean", "default": false},
+        /// The access of other namespaces to the project's workflows, by namespace.
+        "grants": {
+            "type": "object", "maxProperties": 1000,
+            "additionalProperties": {"$ref": "#/$defs/grant"},
+        },
         /// Deployments by name, such as dev and prod. `--target NAME` selects one.
         "targets": {
             "type": "object", "maxProperties": 100,
@@ -179,6 +187,10 @@ pub(crate) static CHANNEL: Schema = Schema {
 pub struct Project {
     /// The namespace to use if no target is selected.
     pub namespace: Option<Namespace>,
+    /// Whether `apply` creates the namespace, and may deploy the project together with others.
+    pub owns_namespace: bool,
+    /// The access of other namespaces to the project's workflows.
+    pub grants: BTreeSet<quorate_model::NamespaceGrant>,
     /// The deployments, by name.
     pub targets: BTreeMap<Name, Target>,
     /// The number of slots of each pool.
@@ -246,8 +258,21 @@ pub(crate) fn read<'n>(reader: &mut Reader<'n>, root: &'n Node<'n>) -> Option<Pr
     }
     let path = Path::Root;
     let fields = reader.fields(root, &path, &PROJECT)?;
+    for key in ["owns_namespace", "grants"] {
+        if let Some(item) =
+            fields.get(key).filter(|_| !fields.has("namespace") && !fields.has("targets"))
+        {
+            reader.bad_value(
+                item,
+                Code::Conflict,
+                format!("`{key}` requires `namespace` or `targets`"),
+            );
+        }
+    }
     Some(Project {
         namespace: target::namespace(reader, &fields),
+        owns_namespace: fields.get("owns_namespace").is_some_and(|item| reader.flag(item)),
+        grants: fields.get("grants").map(|it| super::grant::read(reader, it)).unwrap_or_default(),
         targets: fields.get("targets").map(|it| target::targets(reader, it)).unwrap_or_default(),
         pools: named(reader, fields.get("pools"), SETTINGS_MAX, name::any, pool),
         calendars: named(reader, fields.get("calendars"), SETTINGS_MAX, name::any, calendar),

@@ -26,6 +26,7 @@ static WORKFLOW: &[&Schema] = &[
     &placement::RESOURCES,
     &limits::LIMITS,
     &retention::RETENTION,
+    &crate::origin::ORIGIN,
     &placement::POOL,
     &branch::ARM,
     &approval::APPROVAL,
@@ -44,6 +45,7 @@ static WORKFLOW: &[&Schema] = &[
 pub(super) static PROJECT: &[&Schema] = &[
     &settings::PROJECT,
     &crate::project::target::TARGET,
+    &crate::project::grant::GRANT,
     &settings::POOL,
     &settings::CALENDAR,
     &settings::ENVIRONMENT,

@@ -50,7 +50,9 @@ impl<'a> Selection<'a> {
     ) -> Result<Self, ApiError> {
         let mut runs = BTreeMap::new();
         for id in date.tasks().filter_map(|(_, task)| task.run).collect::<BTreeSet<_>>() {
-            runs.extend(app.run(id)?.map(|found| (id, carry_over(&found, definition))));
+            // An imported result has no outputs, like one whose run has expired.
+            let found = app.run(id)?.filter(|found| !found.run.is_imported());
+            runs.extend(found.map(|found| (id, carry_over(&found, definition))));
         }
         let (graph, priors, chosen) = (Graph::new(&definition.tasks), Vec::new(), BTreeMap::new());
         let mut new = Self { definition, graph, date, runs, priors, chosen };

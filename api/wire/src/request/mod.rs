@@ -10,6 +10,7 @@ mod admin;
 mod bulk;
 mod connection;
 mod deploy;
+mod import;
 mod namespace;
 mod repair;
 mod run;
@@ -37,6 +38,7 @@ pub use deploy::{
     BULK_WORKFLOWS_MAX, BundlePatch, GetWorkflowsRequest, NextVersion, PatchFile,
     PutWorkflowsRequest,
 };
+pub use import::{ImportDateRequest, ResumeScheduleRequest};
 pub use namespace::{
     CreateNamespaceRequest, DefaultAccess, GrantRequest, MemberRole, ScheduleSwitch, ShareRequest,
     TokenNamespaces, UpdateNamespaceRequest,

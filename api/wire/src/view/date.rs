@@ -94,6 +94,9 @@ pub struct DateRunView {
     pub duration_ms: Option<u64>,
     /// Whether retention has deleted the run. Its results still count.
     pub expired: bool,
+    /// Whether the run only records the result of another scheduler.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub imported: bool,
     /// Whether the date ignores the run, because it overrides variables.
     pub ignored: bool,
     /// For a run that did not succeed: the later run that has done its work, or is doing it.
@@ -219,6 +222,7 @@ impl DateRunView {
             state,
             duration_ms: run.ended.map(|(_, mark)| mark.at.since(run.created.at).0),
             expired: run.is_expired,
+            imported: run.is_imported,
             ignored: date.other_runs.iter().any(|other| other.run == run.run),
             superseded_by: is_bad.then(|| date.superseding(run.run)).flatten(),
         }

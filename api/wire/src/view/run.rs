@@ -450,6 +450,7 @@ impl RetryOfView {
         match trigger.clone() {
             Trigger::Manual
             | Trigger::ManualAt { .. }
+            | Trigger::Import { .. }
             | Trigger::Schedule { .. }
             | Trigger::Backfill { .. }
             | Trigger::Task { .. }

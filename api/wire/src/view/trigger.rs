@@ -109,6 +109,7 @@ impl EventView {
             }
             Trigger::Manual
             | Trigger::ManualAt { .. }
+            | Trigger::Import { .. }
             | Trigger::Retry { .. }
             | Trigger::Schedule { .. }
             | Trigger::Backfill { .. }

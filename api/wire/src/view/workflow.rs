@@ -108,6 +108,9 @@ pub struct WorkflowView {
     /// Whether expressions keep their type in SQL parameters and template inputs.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub keeps_types: bool,
+    /// Names and codes in DolphinScheduler, if the workflow was imported.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub origin: Option<quorate_model::workflow::WorkflowOrigin>,
     /// Who paused the workflow, when and why. Its runs start no tasks until it is resumed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pause: Option<PauseView>,
@@ -181,6 +184,7 @@ impl WorkflowView {
             bundle,
             retention,
             keeps_types,
+            origin,
             folder: _,
             namespace: _,
         } = spec;
@@ -214,6 +218,7 @@ impl WorkflowView {
             bundle: bundle.0,
             commit: version.commit.as_ref().map(ToString::to_string),
             keeps_types: keeps_types.0,
+            origin: origin.as_deref().cloned(),
             retention: RetentionSpecView::of(retention.0),
             source: source.clone(),
         }

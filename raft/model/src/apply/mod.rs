@@ -27,6 +27,7 @@ mod child;
 pub(crate) mod command;
 mod concurrency;
 pub(crate) mod entry;
+mod import;
 mod intervention;
 mod job;
 mod late_result;

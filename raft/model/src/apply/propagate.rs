@@ -8,7 +8,7 @@ use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use crate::apply::output::Output;
-use crate::apply::{alert, child, concurrency, job, preemption, wait};
+use crate::apply::{alert, child, concurrency, import, job, preemption, wait};
 use crate::format::FormatVersion;
 use crate::state::trigger_rule::{self, Readiness};
 use crate::state::{State, StoredDefinition};
@@ -28,8 +28,16 @@ pub(crate) fn create_run(state: &mut State, output: &mut Output, id: RunId, mut 
         state.last_serial.0 = number.saturating_add(run.tasks.len() as u64);
     }
     state.runs_of.entry(run.workflow.clone()).or_default().insert(id);
+    let is_imported = run.is_imported();
+    if is_imported {
+        let definition = state.definition(run.definition);
+        import::finish(&mut run, definition);
+    }
     state.runs.insert(id, Arc::new(run));
     wait::mark_changed(state, output, id);
+    if is_imported {
+        return import::register(state, output, id);
+    }
     state.set_run_deadline(id);
     concurrency::enter(state, output, id);
 }

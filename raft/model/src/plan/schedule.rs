@@ -407,6 +407,8 @@ struct Policy {
     caught_up_from: UnixMs,
     /// The schedule's most recent pause.
     rested: Option<PausedInterval>,
+    /// See [`Schedule::owed_until`].
+    owed_until: UnixMs,
 }
 
 impl Policy {
@@ -431,7 +433,7 @@ impl Policy {
         let earliest = window.map(ago).unwrap_or_default().max(first.at);
         let nothing = now.after(DurationMs(1));
         let caught_up_from = timeline.latest(count, earliest, now).unwrap_or(nothing);
-        Self { catch_up, on_time_from, caught_up_from, rested }
+        Self { catch_up, on_time_from, caught_up_from, rested, owed_until: *schedule.owed_until }
     }
 
     /// The reason to skip a scheduled time, or `None` if it starts a run.
@@ -440,7 +442,7 @@ impl Policy {
         // A delay caused by jitter does not make a time late.
         let is_on_time = due >= self.on_time_from && !was_paused;
         match self.catch_up.mode {
-            _ if is_on_time || at >= self.caught_up_from => None,
+            _ if is_on_time || at >= self.caught_up_from || at <= self.owed_until => None,
             CatchUpMode::None if was_paused => Some(SkipReason::Paused),
             CatchUpMode::None => Some(SkipReason::Missed),
             CatchUpMode::Last => Some(SkipReason::BeyondCatchUp),

@@ -41,6 +41,7 @@ impl RunRecord {
             rerun_of: if let Trigger::Retry { of, .. } = run.trigger { Some(of) } else { None },
             params_hash: xxh3_64(run.params.as_str().as_bytes()),
             vars_hash: run.vars_hash(),
+            is_imported: run.is_imported(),
             is_triggered: matches!(run.trigger, Trigger::Event { .. }),
             was_withdrawn: run.was_withdrawn(definition),
             triggers: triggers_read(run, definition),

@@ -411,6 +411,9 @@ impl State {
         let wakes = task.awaited.is_none() || wakes_at(task).is_some_and(is_woken);
         ensure(wakes, || format!("{id} is waiting without a timer"))?;
         let definition = self.definition(run.definition);
+        if run.is_imported() {
+            return ensure(task.attempts.is_empty(), || format!("imported {id} has attempts"));
+        }
         check_attempts(id, task, &definition.tasks[id.position()])
     }
 

@@ -34,6 +34,8 @@ pub struct RunRecord {
     pub created: LogStamp,
     /// The result and its time; `None` while the run is active.
     pub ended: Option<(RunEnd, LogStamp)>,
+    /// See [`Run::is_imported`].
+    pub is_imported: bool,
     /// Whether retention has pruned the run. The history sets this when it reads the record.
     #[serde(skip)]
     pub is_expired: bool,

@@ -203,6 +203,16 @@ pub enum Trigger {
         #[serde(serialize_with = "crate::format::since::<3, _, _>")]
         since: UnixMs,
     },
+    /// A request to record the result of another scheduler. The run is finished from the start.
+    Import {
+        /// The start of the data interval.
+        #[serde(serialize_with = "crate::format::since::<3, _, _>")]
+        since: UnixMs,
+        /// The schedule that has the logical date, if any.
+        schedule: Option<Name>,
+        /// Whether the run succeeded.
+        succeeded: bool,
+    },
 }
 
 impl Trigger {
@@ -216,6 +226,7 @@ impl Trigger {
             | Self::Backfill { since, .. }
             | Self::Task { since }
             | Self::ManualAt { since }
+            | Self::Import { since, .. }
             | Self::Event { since, .. } => *since,
         }
     }
@@ -224,7 +235,7 @@ impl Trigger {
 impl fmt::Display for Trigger {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::Manual | Self::ManualAt { .. } => "manual",
+            Self::Manual | Self::ManualAt { .. } | Self::Import { .. } => "manual",
             Self::Retry { .. } => "retry",
             Self::Schedule { .. } => "schedule",
             Self::Backfill { .. } => "backfill",
@@ -316,16 +327,25 @@ impl Run {
         self.trigger.since(self.logical_time)
     }
 
+    /// Whether the run only records the result of another scheduler. Its tasks have no outputs.
+    #[must_use]
+    pub fn is_imported(&self) -> bool {
+        matches!(self.trigger, Trigger::Import { .. })
+    }
+
     /// Returns the schedule, for a scheduled or backfill run.
     #[must_use]
     pub fn schedule(&self) -> Option<ScheduleId> {
         match &self.trigger {
             Trigger::Manual
             | Trigger::ManualAt { .. }
+            | Trigger::Import { schedule: None, .. }
             | Trigger::Retry { .. }
             | Trigger::Task { .. }
             | Trigger::Event { .. } => None,
-            Trigger::Schedule { schedule, .. } | Trigger::Backfill { schedule, .. } => {
+            Trigger::Schedule { schedule, .. }
+            | Trigger::Backfill { schedule, .. }
+            | Trigger::Import { schedule: Some(schedule), .. } => {
                 Some(ScheduleId { workflow: self.workflow.clone(), name: schedule.clone() })
             }
         }

@@ -18,6 +18,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use sha2::{Digest, Sha256};
 use uuid::{Builder, Variant, Version};
 
+use crate::format::Since;
 use crate::types::id::{
     DurationMs, Name, NameError, NameParser, RunId, UnixMs, deserialize_names, serialize_names,
 };
@@ -146,6 +147,9 @@ pub struct Schedule {
     pub counts: TickCounts,
     /// Recent results, oldest first: the last 50 that started a run and the last 100 that did not.
     pub ticks: Vec<Tick>,
+    /// Unprocessed times up to here start runs, whatever the catch-up policy says.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub owed_until: Since<3, UnixMs>,
 }
 
 /// The first scheduled time after the cursor.
@@ -265,6 +269,7 @@ impl Schedule {
             before: Vec::new(),
             counts: TickCounts::default(),
             ticks: Vec::new(),
+            owed_until: Since::default(),
         }
     }
 

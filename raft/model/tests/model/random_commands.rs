@@ -447,7 +447,7 @@ impl RandomCommands {
                 Command::SteerBackfill(SetBackfillStatus { backfill, to, word })
             }
             0 => Command::PauseSchedule(PauseSchedule { schedule, by, reason }),
-            1 => Command::ResumeSchedule(ResumeSchedule { schedule }),
+            1 => Command::ResumeSchedule(ResumeSchedule::new(schedule)),
             2 => {
                 let (first, last) = (UnixMs(self.rng.below(self.now.max(1))), UnixMs(self.now));
                 let (after, count) = (UnixMs(self.rng.below(self.now.max(1))), u64::MAX);
@@ -457,7 +457,7 @@ impl RandomCommands {
                 let advance = AdvanceSchedule { schedule, version, after, late, turn, next };
                 Command::AdvanceSchedule(Box::new(advance))
             }
-            _ => turns.pop().unwrap_or(Command::ResumeSchedule(ResumeSchedule { schedule })),
+            _ => turns.pop().unwrap_or(Command::ResumeSchedule(ResumeSchedule::new(schedule))),
         }
     }
 

@@ -107,6 +107,9 @@ pub struct PauseArgs {
 pub struct ResumeArgs {
     /// WORKFLOW or WORKFLOW:NAME
     schedule: ScheduleId,
+    /// Run every time of the pause after the last imported result, whatever `catchup` says
+    #[arg(long)]
+    catch_up: bool,
     /// Report the catch-up runs without resuming
     #[arg(long)]
     dry_run: bool,
@@ -179,9 +182,12 @@ fn answer(
 
 /// Reports a schedule's catch-up runs, then resumes it.
 async fn resume(global: &Global, args: ResumeArgs) -> anyhow::Result<Exit> {
-    let ResumeArgs { schedule, dry_run, output } = args;
+    let ResumeArgs { schedule, catch_up, dry_run, output } = args;
     let client = connect::client(global).await?;
-    let view = client.schedule(&schedule).await?;
+    let mut view = client.schedule(&schedule).await?;
+    if let Some(backlog) = view.backlog.as_mut().filter(|_| catch_up) {
+        backlog.starts += std::mem::take(&mut backlog.leaves_out);
+    }
     // The server resolves a workflow name to its only schedule.
     let schedule = view.id.clone();
     let client = namespace::owner(&client, &schedule.workflow);
@@ -191,7 +197,11 @@ async fn resume(global: &Global, args: ResumeArgs) -> anyhow::Result<Exit> {
     if dry_run {
         return Ok(Exit::Done);
     }
-    let accepted = client.resume_schedule(&schedule).await?;
+    let accepted = if catch_up {
+        client.catch_up_schedule(&schedule).await?
+    } else {
+        client.resume_schedule(&schedule).await?
+    };
     answer(&output, "schedule", &schedule, &accepted)
 }
 

@@ -98,7 +98,8 @@ impl AdvanceSchedule {
         let tick = match turn {
             TickDecision::Wait => None,
             TickDecision::Fire { at, since, given } => {
-                let must_queue = queues_as_catch_up(state, &schedule, at, late);
+                let must_queue =
+                    queues_as_catch_up(state, &schedule, at, late) || at <= *found.owed_until;
                 let (end, code) =
                     fire(state, output, &schedule, version, (at, since), given, must_queue);
                 if let (true, &TickEnd::Fired { run }) = (late >= ON_TIME_WITHIN, &end) {

@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::apply::import;
 use crate::apply::output::Output;
 use crate::apply::version::{put, record_commit};
 use crate::format::Since;
@@ -34,6 +35,7 @@ impl PutWorkflow {
         definition.validate().map_err(Rejection::BadDefinition)?;
         state.check_bundle(&definition)?;
         state.check_boundary(&definition)?;
+        import::check_origin(state, &name, &definition)?;
         let found = state.workflows.get(&name).map(Workflow::tag);
         if let Some((expected, current)) = VersionTag::mismatch(expected, found) {
             return Err(Rejection::VersionMismatch { workflow: name, expected, current });

@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::apply::output::Output;
 use crate::apply::schedule_switch;
+use crate::format::Since;
 use crate::state::State;
 use crate::types::effect::Event;
 use crate::types::rejection::Rejection;
@@ -16,17 +17,32 @@ use crate::types::schedule::ScheduleId;
 pub struct ResumeSchedule {
     /// Must exist.
     pub schedule: ScheduleId,
+    /// Whether every unprocessed time starts a run, whatever the policy says.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub catch_up: Since<3, bool>,
 }
 
 impl ResumeSchedule {
+    /// Resumes a schedule under its own catch-up policy.
+    #[must_use]
+    pub fn new(schedule: ScheduleId) -> Self {
+        Self { schedule, catch_up: Since(false) }
+    }
+
     pub(super) fn apply(self, state: &mut State, output: &mut Output) -> Result<Reply, Rejection> {
-        let Self { schedule } = self;
+        let Self { schedule, catch_up } = self;
         if state.schedule(&schedule).is_none() {
             return Err(Rejection::NoSuchSchedule { schedule });
         }
         schedule_switch::check_on(state, &schedule.workflow)?;
 
-        state.change_schedule(&schedule, |found| found.pause = None);
+        let now = state.now();
+        state.change_schedule(&schedule, |found| {
+            found.pause = None;
+            if *catch_up {
+                found.owed_until = Since(now);
+            }
+        });
         output.events.push(Event::Workflows);
         Ok(Reply::Done)
     }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::truncate_reason;
+use crate::apply::import;
 use crate::apply::output::Output;
 use crate::apply::propagate;
 use crate::apply::schedule_switch;
@@ -171,6 +172,9 @@ impl StartRun {
     /// If the policy skips the run, or the queue is full.
     pub fn admit(&self, state: &State, definition: &Definition) -> Result<bool, Rejection> {
         let Some(spec) = &definition.concurrency else { return Ok(false) };
+        if matches!(self.trigger, Trigger::Import { .. }) {
+            return Ok(false);
+        }
         let group = (self.source.name(), self.concurrency_key.as_str());
         let must_queue = state.cluster_version() >= FormatVersion::V3
             && matches!(spec.on_conflict, OnConflict::Skip | OnConflict::Replace)
@@ -267,6 +271,9 @@ impl StartRun {
 
 /// Puts a definition that the command includes into the namespace of its workflow.
 fn place(state: &State, source: &mut WorkflowSource) -> Result<(), Rejection> {
+    if let WorkflowSource::Inline { name, definition } = source {
+        import::check_origin(state, name, definition)?;
+    }
     let (name, definition, is_new) = match source {
         WorkflowSource::Stored { .. } => return Ok(()),
         WorkflowSource::Executed { name, definition, .. } => (name, definition, false),
@@ -287,6 +294,7 @@ fn bounded(trigger: Trigger) -> Trigger {
     match trigger {
         Trigger::Manual
         | Trigger::ManualAt { .. }
+        | Trigger::Import { .. }
         | Trigger::Schedule { .. }
         | Trigger::Backfill { .. }
         | Trigger::Task { .. } => trigger,

@@ -191,7 +191,8 @@ fn with_ancestors(date: &Date, task: Option<&Name>) -> Vec<usize> {
     found.into_iter().collect()
 }
 
-/// Returns when a date or its task first had a result, and when it last produced data.
+/// Returns when a date or its task first had a result, and when it last produced data. Importing a
+/// result changes no data.
 fn results(date: &Date, task: Option<&Name>) -> (Option<LogIndex>, Option<LogIndex>) {
     let runs = || date.runs.iter().filter(|run| !run.was_withdrawn);
     let ends = || {
@@ -199,12 +200,17 @@ fn results(date: &Date, task: Option<&Name>) -> (Option<LogIndex>, Option<LogInd
             run.named_tasks()
                 .filter(move |(spec, _)| task.map_or(!spec.is_hook, |id| spec.id == *id))
                 .filter(|(_, found)| found.part == Part::Executed)
-                .filter_map(move |(_, found)| Some((found.end?, run.end_index(found))))
+                .filter_map(move |(_, found)| {
+                    Some((
+                        found.end? == TaskEnd::Succeeded && !run.is_imported,
+                        run.end_index(found),
+                    ))
+                })
         })
     };
     let first = match task {
         Some(_) => ends().map(|(_, index)| index).min(),
         None => runs().filter_map(|run| Some(run.ended?.1.index)).min(),
     };
-    (first, ends().filter(|(end, _)| *end == TaskEnd::Succeeded).map(|(_, index)| index).max())
+    (first, ends().filter(|(has_produced, _)| *has_produced).map(|(_, index)| index).max())
 }

@@ -9,6 +9,7 @@ mod concurrency;
 mod for_each;
 mod graph;
 mod limits;
+mod origin;
 mod references;
 mod requirements;
 mod retention;
@@ -44,6 +45,7 @@ pub use concurrency::{Concurrency, LIMIT_MAX, OnConflict};
 pub use for_each::{COPIED_BYTES_MAX, ForEach, ITEMS_BYTES_MAX, ITEMS_MAX};
 pub use graph::Graph;
 pub use limits::{LimitReached, Limits};
+pub use origin::WorkflowOrigin;
 pub use requirements::{
     POOL_SLOTS_MAX, PRIORITY_MAX, PoolShare, Requirements, Resources, is_preemptible,
 };
@@ -165,6 +167,9 @@ pub struct Definition {
     /// [`place_in`](Self::place_in).
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     pub namespace: Since<3, Namespace>,
+    /// The identity of an imported workflow in the other scheduler.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub origin: Since<3, Option<Box<WorkflowOrigin>>>,
     /// The folder of the workflow file in the bundle, if the bundle has files from above it. Tasks
     /// without a `workdir` start there.
     #[serde(default, skip_serializing_if = "Since::is_omitted")]

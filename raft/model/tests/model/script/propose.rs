@@ -184,7 +184,7 @@ impl Script {
                 Command::PauseSchedule(PauseSchedule { schedule, by, reason })
             }
             "resume_schedule" => {
-                Command::ResumeSchedule(ResumeSchedule { schedule: next(args, "schedule")? })
+                Command::ResumeSchedule(ResumeSchedule::new(next(args, "schedule")?))
             }
             "set" => Command::PutSetting(setting::set(args)?),
             "unset" => Command::DeleteSetting(setting::unset(args)?),

@@ -55,6 +55,7 @@ impl Script {
         let again = match &run.trigger {
             Trigger::Manual
             | Trigger::ManualAt { .. }
+            | Trigger::Import { .. }
             | Trigger::Schedule { .. }
             | Trigger::Backfill { .. }
             | Trigger::Task { .. } => String::new(),

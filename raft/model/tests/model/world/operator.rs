@@ -49,7 +49,7 @@ impl World {
                 Command::StartBackfill(Box::new(start))
             }
             8 => Command::PauseSchedule(PauseSchedule { schedule, by, reason }),
-            9 => Command::ResumeSchedule(ResumeSchedule { schedule }),
+            9 => Command::ResumeSchedule(ResumeSchedule::new(schedule)),
             0..=2 => Command::PauseRun(PauseRun { run, by, reason }),
             3..=5 => Command::ResumeRun(ResumeRun { run, by, reason }),
             6 => Command::PauseWorkflow(PauseWorkflow { workflow, by, reason }),
@@ -85,8 +85,9 @@ impl World {
             let paused = found.schedules.iter().filter(|(_, schedule)| schedule.pause.is_some());
             paused.map(|(name, _)| ScheduleId { workflow: workflow.clone(), name: name.clone() })
         });
-        commands
-            .extend(schedules.map(|schedule| Command::ResumeSchedule(ResumeSchedule { schedule })));
+        commands.extend(
+            schedules.map(|schedule| Command::ResumeSchedule(ResumeSchedule::new(schedule))),
+        );
         for command in commands {
             self.send(&Proposal::Command(Box::new(command)));
         }

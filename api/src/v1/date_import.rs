@@ -1,0 +1,91 @@
+//! Records the result that a date had in another scheduler.
+
+use axum::Json as Body;
+use axum::http::StatusCode;
+use quorate_model::command::{StartRun, WorkflowSource};
+use quorate_model::workflow::Definition;
+use quorate_model::{Command, Name, Origin, Reply, ReusedTask, RunId, TaskEnd, Trigger, plan};
+use quorate_wire::error::Code;
+use quorate_wire::request::ImportDateRequest;
+use quorate_wire::time::now;
+use quorate_wire::view::Started;
+use uuid::Uuid;
+
+use super::document::refused;
+use super::{date, start};
+use crate::server::body::invalid;
+use crate::server::error::ApiError;
+use crate::server::request::{Path, WriteRequest};
+use crate::server::response::ApiResult;
+
+pub(super) async fn post(Path(workflow): Path<Name>, write: WriteRequest) -> ApiResult {
+    let body: ImportDateRequest = write.read()?;
+    write.context.app.backend.catch_up().await?;
+    let start = plan_run(&write, &workflow, body).await;
+    let done = write.commit(start.map(|start| Command::StartRun(Box::new(start)))).await?;
+    let Reply::RunStarted { run, version } = done.reply else {
+        return Err(done.unexpected());
+    };
+    let view = Started { id: run, workflow, version, warnings: Vec::new() };
+    Ok(done.on((StatusCode::CREATED, Body(&view))))
+}
+
+async fn plan_run(
+    write: &WriteRequest,
+    name: &Name,
+    body: ImportDateRequest,
+) -> Result<StartRun, ApiError> {
+    let (app, time, at) = (&write.context.app, body.logical_time, body.logical_time.0);
+    let (version, definition) = start::find(write, name, None)?;
+    if at > now() {
+        return Err(invalid("logical_time", format!("{time} is in the future; check the zone")));
+    }
+    let workflow = name.clone();
+    let known = date::read(app, move |dates| dates.get(&workflow, at)).await?;
+    if let Some(own) = known.runs.iter().find(|run| !run.is_imported) {
+        let detail = format!("{name} has already run here for {time}, so that result stays");
+        return Err(ApiError::new(Code::Conflict, detail).of_run(own.run));
+    }
+    let calendars =
+        app.with_state(|state| state.calendars_for(&definition.namespace, &definition.schedules));
+    let (spec, since) = definition
+        .schedules
+        .iter()
+        .find_map(|spec| Some((spec, plan::scheduled_interval_start([spec], &calendars, at)?)))
+        .unzip();
+    let source = WorkflowSource::Stored { name: name.clone(), version };
+    let mut start = StartRun::new(RunId(Uuid::now_v7()), source);
+    start.logical_time = at;
+    start.trigger = Trigger::Import {
+        since: since.unwrap_or(at),
+        schedule: spec.map(|spec| spec.name.clone()),
+        succeeded: body.succeeded,
+    };
+    start.head_start.ended = tasks(&body, &definition, start.run)?;
+    start.labels.clone_from(&definition.labels);
+    start.note.reason = format!("imported result {}", body.note).trim_end().to_owned();
+    // A rerun takes its parameters from this run.
+    let params = spec.and_then(|spec| spec.params.value().as_object().cloned());
+    start::with_params(app, start, &definition, &params.unwrap_or_default()).map_err(refused)
+}
+
+fn tasks(
+    body: &ImportDateRequest,
+    definition: &Definition,
+    run: RunId,
+) -> Result<Vec<ReusedTask>, ApiError> {
+    if let Some(id) = body.succeeded_tasks.intersection(&body.failed_tasks).next() {
+        return Err(invalid("failed_tasks", format!("task {id} is also listed as succeeded")));
+    }
+    let (mut tasks, origin) = (Vec::new(), Some(Origin { run, started_at: None, exit_code: None }));
+    for (field, ids, end) in [
+        ("succeeded_tasks", &body.succeeded_tasks, TaskEnd::Succeeded),
+        ("failed_tasks", &body.failed_tasks, TaskEnd::Failed),
+    ] {
+        for id in ids {
+            let task = start::position(definition, field, id.as_str())?;
+            tasks.push(ReusedTask { task, end, branch: None, outputs: None, origin });
+        }
+    }
+    Ok(tasks)
+}
