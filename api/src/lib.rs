@@ -4,6 +4,7 @@
 //!
 //! | Layer | Contents |
 //! |---|---|
+//! | `language` | Translation of the console and of alerts |
 //! | [`backend`], [`channel`] | The interface to the cluster; notification channel formats |
 //! | `server` | Shared state, extractors, errors and middleware |
 //! | `v1` | The route table and the handlers |
@@ -20,6 +21,7 @@ mod compat;
 mod console;
 #[cfg(test)]
 mod fuzz;
+mod language;
 mod server;
 mod suggest;
 mod v1;

@@ -3,6 +3,7 @@
 #![expect(clippy::unwrap_used, reason = "a panic fails the test")]
 
 mod access;
+mod alert_language;
 mod alerts;
 mod artifacts;
 mod backup;

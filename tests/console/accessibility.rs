@@ -58,7 +58,7 @@ const PAGES: &[&str] = &[
 const ACCOUNT_PAGES: [&str; 2] = ["/users", "/account"];
 
 /// The `GET` routes that do not answer with a page. The last two redirect.
-const NOT_PAGES: &[&str] = &[
+pub(crate) const NOT_PAGES: &[&str] = &[
     "/assets/{*name}",
     "/bell",
     "/docs/{name}",
@@ -68,7 +68,7 @@ const NOT_PAGES: &[&str] = &[
 ];
 
 /// Whether the scripts of a page have finished building it.
-const IS_READY: &str = "location.pathname == '/docs' ? !!document.querySelector('.opblock') \
+pub(crate) const IS_READY: &str = "location.pathname == '/docs' ? !!document.querySelector('.opblock') \
      : !document.querySelector('#canvas') || document.body.dataset.editor == 'ready'";
 
 /// Lists the serious and critical violations. Live updates and color transitions stop first, so

@@ -8,6 +8,7 @@ mod accessibility;
 mod bulk;
 mod buttons;
 mod canvas;
+mod chinese;
 mod dates;
 mod document;
 mod editor_text;

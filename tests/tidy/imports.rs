@@ -24,7 +24,7 @@ const LAYERS: &[(&str, &[&[&str]])] = &[
     (
         "api/src/",
         &[
-            &["suggest"],
+            &["language", "suggest"],
             &["backend", "channel"],
             &["artifact_list", "server"],
             &["v1"],

@@ -6,6 +6,7 @@ mod docs;
 mod imports;
 mod packaging;
 mod skips;
+mod translations;
 
 use std::fs;
 use std::path::{Path, PathBuf};

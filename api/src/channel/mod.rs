@@ -26,6 +26,7 @@ pub use retry::Retry;
 #[doc(hidden)]
 pub use crate::compat::channel::*;
 
+use crate::language::Language;
 use crate::suggest::nearest;
 
 /// A kind of channel.
@@ -171,6 +172,9 @@ const fn http(
 /// The option that sets the base URL of links. Every kind accepts it.
 const CONSOLE: &str = "console";
 
+/// The option that sets the language of alerts. Every kind accepts it.
+const LANGUAGE: &str = "language";
+
 /// Prefix of the options that set request headers.
 const HEADER: &str = "header.";
 
@@ -281,7 +285,7 @@ impl Kind {
                 self.name
             ));
         }
-        let mut known: Vec<&str> = [self.needs, self.takes, &[CONSOLE]].concat();
+        let mut known: Vec<&str> = [self.needs, self.takes, &[CONSOLE, LANGUAGE]].concat();
         known.extend(self.needs_reminders().then_some(RESEND));
         for (name, value) in options {
             let is_header = is_http && name.starts_with(HEADER);
@@ -294,6 +298,8 @@ impl Kind {
             }
             if name == BODY {
                 check_body(value)?;
+            } else if name == LANGUAGE {
+                parse_language(value)?;
             } else if name == RESEND {
                 parse_resend(value)?;
             } else if pieces(value)
@@ -444,6 +450,17 @@ fn with_path(url: &str, path: &str) -> String {
     let (base, query) = url.split_at(url.find('?').unwrap_or(url.len()));
     let base = base.trim_end_matches('/');
     format!("{}{path}{query}", base.strip_suffix(path).unwrap_or(base))
+}
+
+/// Calls `build`, whose payloads then use the language of a channel with these options.
+pub fn in_language<T>(options: &BTreeMap<String, String>, build: impl FnOnce() -> T) -> T {
+    let language = options.get(LANGUAGE).and_then(|tag| Language::parse(tag));
+    language.unwrap_or_default().sync_scope(build)
+}
+
+fn parse_language(tag: &str) -> Result<Language, String> {
+    let known = Language::ALL.map(Language::tag).join(" or ");
+    Language::parse(tag).ok_or_else(|| format!("{LANGUAGE}: {tag:?} is not supported; use {known}"))
 }
 
 fn parse_resend(text: &str) -> Result<Duration, String> {

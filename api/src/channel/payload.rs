@@ -10,6 +10,7 @@ use serde_json::{Map, Value, json};
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::text::{shorten, size, without_cut_link};
+use crate::language::{self, Topic, t, term};
 
 /// Maximum alerts per payload, and per notification meant for people. Nobody reads more.
 pub(super) const PAYLOAD_ALERTS_MAX: u16 = 50;
@@ -79,15 +80,15 @@ impl<'a> Builder<'a> {
             labelled.map(|(notice, alert)| self.to_prometheus(notice, alert)).collect();
         let text_of = |alert: &Value| alert["text"].as_str().unwrap_or_default().to_owned();
         let first = alerts.first().map(text_of).unwrap_or_default();
-        let title = if count > 1 { format!("{count} alerts: {first}") } else { first };
+        let title = if count > 1 { t!("{count} alerts: {first}", count, first) } else { first };
         let title = shorten(&title, TITLE_BYTES_MAX);
         let text = match &alerts[..] {
             [one] if count <= 1 => lines(one, ""),
             all => {
                 let mut text: Vec<String> = all.iter().map(|alert| lines(alert, "- ")).collect();
-                text.insert(0, format!("{count} alerts"));
+                text.insert(0, t!("{count} alerts", count));
                 let more = count.saturating_sub(all.len() as u64);
-                text.extend((more > 0).then(|| format!("and {more} more")));
+                text.extend((more > 0).then(|| t!("and {count} more", more)));
                 text.join("\n")
             }
         };
@@ -164,7 +165,7 @@ impl<'a> Builder<'a> {
     fn alert(&self, notice: &Notification) -> Value {
         let mut alert = alert(notice, self.cluster, self.console);
         let field = |name: &str| alert[name].as_str().unwrap_or_default();
-        let prefix = if self.phase == Phase::Resolved { "resolved: " } else { "" };
+        let prefix = if self.phase == Phase::Resolved { term("resolved: ") } else { "" };
         let room = self.text_max.saturating_sub(FRAME_BYTES + size("\n- \n") + size(field("url")));
         let text = shorten(&format!("{prefix}{}", field("text")), room.max(FRAME_BYTES));
         alert["text"] = text.into();
@@ -248,7 +249,7 @@ impl AlertPayload {
         let mut lines: Vec<String> =
             alerts.filter_map(|alert| alert["text"].as_str()).map(str::to_owned).collect();
         let more = self.0["count"].as_u64().unwrap_or_default().saturating_sub(lines.len() as u64);
-        lines.extend((more > 0).then(|| format!("and {more} more")));
+        lines.extend((more > 0).then(|| t!("and {count} more", more)));
         lines
     }
 
@@ -387,21 +388,33 @@ fn alert(notice: &Notification, cluster: &str, console: &str) -> Value {
 
 /// Describes an alert. Free text comes last, because a text that is too long loses its end.
 fn text(notice: &Notification) -> String {
-    let mut parts = vec![sentence(notice), without_cut_link(&notice.reason().to_string())];
+    let mut parts = vec![sentence(notice), detail(notice)];
     if let Some(AlertFacts { logical_time, timezone, cause }) = notice.facts.as_deref() {
         let zone = timezone.as_deref().and_then(Zone::named).unwrap_or_default();
-        let date = format!(" (logical date {})", zone.date_time(logical_time.0));
+        let date = t!(" (logical date {date})", zone.date_time(logical_time.0));
         if let Some(FailedTask { run, task, error }) = cause {
             parts[1].push_str(&date);
             let is_own = matches!(notice.about, Subject::Run { run: own, .. } if own == *run);
             parts.extend((!is_own).then(|| task.to_string()));
-            parts.push(error.to_string());
+            parts.push(language::reason(&error.to_string(), ReasonView::of(error).as_ref()));
         } else {
             parts[0].push_str(&date);
         }
     }
     parts.retain(|part| !part.is_empty());
-    parts.join(": ")
+    parts.join(term(": "))
+}
+
+/// Returns the reason of an alert. Free text is translated only where no user can have written it.
+fn detail(notice: &Notification) -> String {
+    let reason = notice.reason();
+    let text = without_cut_link(&reason.to_string());
+    let is_ours = matches!(notice.about, Subject::Node(_) | Subject::Worker { .. })
+        && notice.kind != AlertKind::Test;
+    match ReasonView::of(&reason) {
+        None if is_ours => language::sentence(Topic::Status, &text),
+        code => language::reason(&text, code.as_ref()),
+    }
 }
 
 /// Percent-encodes non-ASCII names, at which chat clients would end a link.
@@ -454,16 +467,18 @@ fn lifetime(kind: AlertKind) -> DurationMs {
 fn sentence(notice: &Notification) -> String {
     let subject = match &notice.about {
         Subject::Run { workflow, task: None, .. } => workflow.to_string(),
-        Subject::Run { workflow, task: Some(task), .. } => format!("task {task} of {workflow}"),
+        Subject::Run { workflow, task: Some(task), .. } => {
+            t!("task {task} of {workflow}", task, workflow)
+        }
         Subject::Schedule { schedule, first, count, .. } => {
             return schedule_sentence(notice, schedule, Time(*first), *count);
         }
         Subject::Trigger { workflow, trigger } => {
-            return format!("trigger {trigger} could not start a run of {workflow}");
+            return t!("trigger {trigger} could not start a run of {workflow}", trigger, workflow);
         }
-        Subject::Worker { worker, name } => format!("worker {name} ({worker})"),
-        Subject::Node(node) => format!("node {node}"),
-        Subject::Channel(channel) => format!("channel {channel}"),
+        Subject::Worker { worker, name } => t!("worker {name} ({id})", name, worker),
+        Subject::Node(node) => t!("node {id}", node),
+        Subject::Channel(channel) => t!("channel {name}", channel),
     };
     let is_stranded = notice.reason() == quorate_model::Reason::job_stranded();
     let predicate = match notice.kind {
@@ -494,7 +509,7 @@ fn sentence(notice: &Notification) -> String {
         AlertKind::Copies => "is the leader, and found logs or artifacts with too few copies",
         AlertKind::StatesDiffer => "is the leader, and its state differs from that of other nodes",
     };
-    format!("{subject} {predicate}")
+    format!("{subject} {}", term(predicate))
 }
 
 fn schedule_sentence(
@@ -504,12 +519,17 @@ fn schedule_sentence(
     count: u64,
 ) -> String {
     if notice.kind == AlertKind::LateStart {
-        let late = Time(notice.at).since(first);
-        return format!("{schedule} started {late} late for {first}");
+        let late = language::duration(&Time(notice.at).since(first).to_string());
+        return t!("{schedule} started {late} late for {first}", schedule, late, first);
     }
     if count == 1 {
-        format!("{schedule} did not run for {first}")
+        t!("{schedule} did not run for {first}", schedule, first)
     } else {
-        format!("{schedule} did not run for {count} scheduled times starting at {first}")
+        t!(
+            "{schedule} did not run for {count} scheduled times starting at {first}",
+            schedule,
+            count,
+            first
+        )
     }
 }

@@ -12,6 +12,7 @@ use serde_json::{Map, Value, json};
 use super::context::{PageContext, set_cookie};
 use super::form::{Form, back_to};
 use super::render::PageResult;
+use super::translate::Translate;
 
 /// Prefix of the form fields that hold an approval's inputs.
 pub(crate) const INPUT: &str = "inputs.";

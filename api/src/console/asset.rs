@@ -29,6 +29,8 @@ macro_rules! asset {
 const ASSETS: &[(&str, &str, &str)] = &[
     asset!(CSS, "style.css"),
     asset!("image/svg+xml", "icon.svg"),
+    ("language.mjs", JS, include_str!("../../ui/language.mjs")),
+    ("messages/zh-CN.json", "application/json", crate::language::CHINESE),
     asset!(JS, "live.js"),
     asset!(JS, "keys.js"),
     asset!(JS, "stream.js"),

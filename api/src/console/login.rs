@@ -18,6 +18,7 @@ use super::api::{Api, PageError};
 use super::context::{set_cookie, set_cookie_for};
 use super::form::{Form, back_to};
 use super::render::{PageResult, render};
+use super::translate::Translate;
 use crate::server::middleware::auth::COOKIE;
 use crate::server::middleware::csrf::cookie;
 

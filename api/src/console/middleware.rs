@@ -15,7 +15,8 @@ use super::context::PageContext;
 use super::fragment::DRAWN;
 use super::render::{PageResult, render};
 use super::selection::{self, Selected};
-use super::{Console, links, login, widgets};
+use super::translate::Translate;
+use super::{Console, language_choice, links, login, widgets};
 use crate::server::error::ApiError;
 use crate::server::middleware::csrf::check_origin;
 use crate::server::middleware::proxy::Arrival;
@@ -106,7 +107,8 @@ pub(crate) async fn not_found_page(
     }
     let hint = if may_be_proxied(&parts) { PREFIX_HINT } else { "" };
     let failure = ApiError::new(Code::NoSuchRoute, format!("page {path} not found{hint}"));
-    let page = error_page(&console, &parts, &failure.into()).await;
+    let (language, failure) = (language_choice::of(&parts.headers), failure.into());
+    let page = language.scope(error_page(&console, &parts, &failure)).await;
     finish(&console, &parts, page).await
 }
 

@@ -18,6 +18,7 @@ mod context;
 mod cookies;
 mod form;
 mod fragment;
+mod language_choice;
 mod links;
 mod live_reload;
 mod login;
@@ -27,13 +28,14 @@ mod pages;
 mod render;
 mod run_filter;
 mod selection;
+mod translate;
 mod widgets;
 mod worker_names;
 
 use std::sync::Arc;
 
 use axum::Router;
-use axum::middleware::from_fn_with_state;
+use axum::middleware::{from_fn, from_fn_with_state};
 use axum::routing::MethodRouter;
 use quorate_wire::pkce;
 
@@ -69,6 +71,7 @@ pub(crate) fn router(api: Router, app: Arc<AppState>) -> Router {
     routes()
         .method_not_allowed_fallback(middleware::redirect_to_form)
         .layer(finalize)
+        .layer(from_fn(language_choice::apply))
         .with_state(console)
         .fallback_service(Router::new().fallback_service(api).layer(not_found_page))
         .layer(cookies)
@@ -155,6 +158,7 @@ routes! {
     pkce::CALLBACK_PATH => get oidc::callback;
     "/sign-out" => post login::sign_out;
     "/theme" => post context::set_theme;
+    "/language" => post language_choice::save;
     "/time" => post clock::save;
     "/bell" => get live_reload::subscribe;
     "/assets/{*name}" => get asset::get [compression::asset_layer()];

@@ -53,8 +53,8 @@ async fn pages_stay_within_their_budgets() {
     let style = site.compressed("/assets/style.css").await.len();
     assert!(style <= 14 * 1_024, "the stylesheet takes {style} bytes");
     let mut scripts = 0;
-    for name in ["live", "keys", "stream", "picture", "log"] {
-        scripts += site.compressed(&format!("/assets/{name}.js")).await.len();
+    for name in ["live.js", "keys.js", "stream.js", "picture.js", "log.js", "language.mjs"] {
+        scripts += site.compressed(&format!("/assets/{name}")).await.len();
     }
     assert!(scripts <= 12 * 1_024, "the scripts take {scripts} bytes");
 }

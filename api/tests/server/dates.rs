@@ -297,7 +297,7 @@ async fn next_page_keeps_the_filters_and_the_order() {
     assert_eq!(next_link(&second), None);
     for kept in [
         "name=\"label\" value=\"team=b\"",
-        "<option selected>manual",
+        "<option value=\"manual\" selected>manual",
         "value=\"logical_time\" selected",
         "type=\"date\" name=\"from\" value=\"2026-03-02\"",
         "name=\"tz\" value=\"Europe/Paris\"",

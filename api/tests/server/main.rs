@@ -24,6 +24,7 @@ mod exchanges;
 mod files;
 mod jobs;
 mod kinds;
+mod language;
 mod limits;
 mod listing;
 mod lists;

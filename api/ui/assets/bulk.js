@@ -1,5 +1,6 @@
 // @ts-check
 // Adds "select all" and a count to the checkboxes of the run list.
+import { t } from './language.mjs'
 
 const boxes = () => /** @type {HTMLInputElement[]} */ ([...document.querySelectorAll('.pick input[name=run]')])
 
@@ -11,7 +12,7 @@ function update() {
   label.hidden = false
   all.checked = count > 0 && count === boxes().length
   all.indeterminate = count > 0 && !all.checked
-  text.textContent = count ? `${count} selected` : 'Select all'
+  text.textContent = count ? t('{count} selected', count) : t('Select all')
 }
 
 document.addEventListener('change', event => {

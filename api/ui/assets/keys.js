@@ -1,6 +1,7 @@
 // @ts-check
 // Keyboard shortcuts. `data-go` marks the target of `g` plus a letter, and `data-key` marks an
 // element that its letter clicks or focuses.
+import { catalog, t } from './language.mjs'
 import { prefixed, scoped } from './stream.js'
 
 /** @type {HTMLDialogElement | undefined} */
@@ -41,8 +42,11 @@ const ask = async path => {
   return (await answer.json()).items ?? []
 }
 
+/** @param {string} state */
+const runKind = state => t('{state} run', catalog.messages?.[state.replace('_', ' ')] ?? state)
+
 async function find() {
-  const box = dialog('<input aria-label="Search" placeholder="Search pages, workflows, runs and actions" role="combobox" aria-expanded="true" aria-controls="found"><ul id="found" role="listbox"></ul>')
+  const box = dialog(`<input aria-label="${t('Search')}" placeholder="${t('Search pages, workflows, runs and actions')}" role="combobox" aria-expanded="true" aria-controls="found"><ul id="found" role="listbox"></ul>`)
   const input = /** @type {HTMLInputElement} */ (box.querySelector('input'))
   const list = /** @type {HTMLElement} */ (box.querySelector('ul'))
   let near = places()
@@ -77,14 +81,14 @@ async function find() {
   }
   const fetchMatches = async () => {
     const [mine, text] = [++turn, input.value.trim()]
-    word = 'Searching…'
+    word = t('Searching…')
     const hits = text ? await ask(`/v1/search?stale=true&limit=20&q=${encodeURIComponent(text)}`).catch(() => null) : []
     // Ignore an outdated response.
     if (mine !== turn) return
-    word = hits ? 'No results.' : 'Search is unavailable.'
+    word = hits ? t('No results.') : t('Search is unavailable.')
     far = (hits ?? []).map((/** @type {any} */ { kind, id, about, path, workflow, state }) => kind === 'run'
-      ? { name: `${workflow} ${id.slice(-8)}`, kind: `${state} run`, href: page(path) }
-      : { name: kind === 'worker' ? about : id, kind, href: page(path) })
+      ? { name: `${workflow} ${id.slice(-8)}`, kind: runKind(state), href: page(path) }
+      : { name: kind === 'worker' ? about : id, kind: t(kind), href: page(path) })
     show()
   }
   input.addEventListener('input', () => { at = 0; fetchMatches(); show() })
@@ -98,18 +102,18 @@ async function find() {
   })
   show()
   const runs = await ask('/v1/runs?limit=50&stale=true').catch(() => [])
-  near = near.concat(runs.map((/** @type {any} */ { id, workflow, state }) => ({ name: `${workflow} ${id.slice(-8)}`, kind: `${state} run`, href: prefixed(`/runs/${id}`) })))
+  near = near.concat(runs.map((/** @type {any} */ { id, workflow, state }) => ({ name: `${workflow} ${id.slice(-8)}`, kind: runKind(state), href: prefixed(`/runs/${id}`) })))
   show()
 }
 
 function help() {
-  const keys = [['⌘K', 'Search'], ['j k', 'Next or previous row'], ['Enter', 'Open the selected row'], ['?', 'Show shortcuts']]
+  const keys = [['⌘K', t('Search')], ['j k', t('Next or previous row')], ['Enter', t('Open the selected row')], ['?', t('Show shortcuts')]]
   for (const place of document.querySelectorAll('[data-go]')) keys.push([`g ${place.getAttribute('data-go')}`, place.textContent?.trim() ?? ''])
   for (const place of [...document.querySelectorAll('[data-key]')].filter(one => one.checkVisibility())) {
     const name = place.getAttribute('aria-label') ?? place.textContent?.trim() ?? ''
     keys.push([place.getAttribute('data-key') ?? '', name])
   }
-  const list = dialog('<h2>Keyboard shortcuts</h2><ul></ul>').querySelector('ul')
+  const list = dialog(`<h2>${t('Keyboard shortcuts')}</h2><ul></ul>`).querySelector('ul')
   list?.append(...keys.map(([key, name]) => {
     const [item, line, sign] = ['li', 'a', 'kbd'].map(tag => document.createElement(tag))
     line.textContent = name

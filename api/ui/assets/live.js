@@ -1,5 +1,6 @@
 // @ts-check
 // Live updates: when `/bell` reports a change, fetch the page again and patch the differences.
+import { t } from './language.mjs'
 import { prefixed, read } from './stream.js'
 
 const topic = document.body.dataset.topic
@@ -149,7 +150,7 @@ function announceLeaderChange() {
   const now = leads()
   if (now === led || !now) return
   led = now
-  news.textContent = `Leader changed: node ${now} is leader.`
+  news.textContent = t('Leader changed: node {now} is leader.', now)
   clearTimeout(newsTimer)
   newsTimer = setTimeout(() => { news.textContent = '' }, NEWS_MS)
 }
@@ -242,12 +243,15 @@ function span(ms) {
   return `${Math.floor(s / 3600)}h${Math.floor(s / 60) % 60 ? `${Math.floor(s / 60) % 60}m` : ''}`
 }
 
+/** @param {string} text */
+const units = text => text.replace(/[a-z]/g, unit => t(`unit|${unit}`))
+
 /** Relative time in one unit, plus minutes for the next 24 hours. @param {number} ms */
 function ago(ms) {
-  if (ms <= -3_600_000 && ms > -86_400_000) return `in ${span(-ms)}`
+  if (ms <= -3_600_000 && ms > -86_400_000) return t('future|in {duration}', units(span(-ms)))
   const s = Math.floor(Math.abs(ms) / 1000)
   const age = s < 60 ? `${s}s` : s < 3600 ? `${Math.floor(s / 60)}m` : s < 172_800 ? `${Math.floor(s / 3600)}h` : `${Math.floor(s / 86_400)}d`
-  return ms < 0 ? `in ${age}` : `${age} ago`
+  return ms < 0 ? t('future|in {duration}', units(age)) : t('{duration} ago', units(age))
 }
 
 /** Update interval for the logs of running tasks. A timeline sets its own. */
@@ -261,7 +265,7 @@ setInterval(() => {
   if (isStale && away.hidden && !document.hidden && !drawing) redraw()
   for (const time of document.querySelectorAll('time:is(.lasting, .ago)')) {
     const ms = Date.now() - ahead - Date.parse(time.getAttribute('datetime') ?? '')
-    const text = time.className === 'ago' ? ago(ms) : span(Math.max(ms, 0))
+    const text = time.className === 'ago' ? ago(ms) : units(span(Math.max(ms, 0)))
     if (time.textContent !== text) time.textContent = text
   }
 }, 1000)

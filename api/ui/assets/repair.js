@@ -1,5 +1,6 @@
 // @ts-check
 // Selects dates and cells of the grid for a repair. Without scripts, the repair page takes a range.
+import { t } from './language.mjs'
 
 /** Each entry is `DATE` or `DATE/TASK`. @type {Set<string>} */
 const selected = new Set()
@@ -21,9 +22,9 @@ function update() {
   const [toggle, status] = [document.getElementById('select-cells'), document.getElementById('selected-cells')]
   if (!toggle || !status) return
   toggle.hidden = cells().length === 0
-  toggle.textContent = isSelecting ? 'Clear selection' : 'Select cells'
-  const hint = isSelecting ? 'Click dates or cells. Shift selects a range.' : ''
-  status.textContent = selected.size ? `${selected.size} selected` : hint
+  toggle.textContent = isSelecting ? t('Clear selection') : t('Select cells')
+  const hint = isSelecting ? t('Click dates or cells. Shift selects a range.') : ''
+  status.textContent = selected.size ? t('{count} selected', selected.size) : hint
   for (const cell of cells()) cell.classList.toggle('selected', isSelecting && selected.has(keyOf(cell)))
 }
 

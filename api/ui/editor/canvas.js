@@ -1,6 +1,7 @@
 // @ts-check
 // The visual side of the editor: a palette, a graph and a form. It holds no copy of the workflow.
 // Each action is an operation on the document, and the graph is redrawn from the resulting text.
+import { t } from '../language.mjs'
 import { EditError } from './document.js'
 import { html, iconButton } from './dom.js'
 import { Form } from './form.js'
@@ -10,13 +11,13 @@ import { describe, palette } from './palette.js'
 
 /** @typedef {import('./graph.js').Place} Place */
 
-const KEYS = 'Arrow keys move between tasks. Enter edits a task, C connects it to another, and Delete removes it.'
-const HINT = 'Drag from one task to another to add a dependency.'
+const KEYS = t('Arrow keys move between tasks. Enter edits a task, C connects it to another, and Delete removes it.')
+const HINT = t('Drag from one task to another to add a dependency.')
 /** The most tasks that a message lists for a cycle. */
 const CYCLE_SHOWN_MAX = 12
 
 /** @param {number} number @param {string} one @param {string} many */
-const count = (number, one, many) => `${number} ${number === 1 ? one : many}`
+const count = (number, one, many) => t(number === 1 ? one : many, number)
 
 /** @param {HTMLElement} element @param {any} doc @param {any} schema */
 export function mountCanvas(element, doc, schema) {
@@ -46,10 +47,10 @@ export class Canvas {
     const { view, frame } = this.graph
     const toggle = (/** @type {any} */ { currentTarget }) => currentTarget.setAttribute('aria-pressed', currentTarget.getAttribute('aria-pressed') !== 'true')
     const zoom = html('div', { class: 'zoom' },
-      iconButton('Zoom out', 'M3.5 8h9', { click: () => view.zoom(1 / ZOOM_STEP) }),
-      iconButton('Zoom in', 'M3.5 8h9M8 3.5v9', { click: () => view.zoom(ZOOM_STEP) }),
-      iconButton('Fit the graph', 'M2.5 6V2.5H6m4 0h3.5V6m0 4v3.5H10m-4 0H2.5V10', { click: () => view.fit() }),
-      iconButton('Use the full page width', 'M2 8h12M4.5 5.5L2 8l2.5 2.5m7-5L14 8l-2.5 2.5', { id: 'canvas-widen', 'aria-pressed': 'false', click: toggle }))
+      iconButton(t('Zoom out'), 'M3.5 8h9', { click: () => view.zoom(1 / ZOOM_STEP) }),
+      iconButton(t('Zoom in'), 'M3.5 8h9M8 3.5v9', { click: () => view.zoom(ZOOM_STEP) }),
+      iconButton(t('Fit the graph'), 'M2.5 6V2.5H6m4 0h3.5V6m0 4v3.5H10m-4 0H2.5V10', { click: () => view.fit() }),
+      iconButton(t('Use the full page width'), 'M2 8h12M4.5 5.5L2 8l2.5 2.5m7-5L14 8l-2.5 2.5', { id: 'canvas-widen', 'aria-pressed': 'false', click: toggle }))
     const stage = html('div', { class: 'stage' }, frame, this.#notice, zoom, html('p', { id: 'canvas-keys', hidden: true }, KEYS))
     element.replaceChildren(html('div', { class: 'workbench' }, palette(schema, this), stage, this.#status, this.form.element))
     listenToPointers(this)
@@ -77,12 +78,12 @@ export class Canvas {
     this.finishConnection(undefined)
     const hasChanged = this.graph.draw(isTooLarge ? [] : distinct, edges)
     this.element.toggleAttribute('data-stale', !!error)
-    const notice = error ? `The graph is out of date. ${error}`
-      : isTooLarge ? `The graph shows at most ${TASKS_MAX} tasks and ${EDGES_MAX} dependencies. Edit this workflow as YAML.`
-      : tasks.length ? '' : 'No tasks yet. Click a task kind above, or drag it here.'
+    const notice = error ? t('The graph is out of date. {error}', error)
+      : isTooLarge ? t('The graph shows at most {tasks_max} tasks and {edges_max} dependencies. Edit this workflow as YAML.', TASKS_MAX, EDGES_MAX)
+      : tasks.length ? '' : t('No tasks yet. Click a task kind above, or drag it here.')
     if (this.#notice.textContent !== notice) this.#notice.textContent = notice
     // An action in the canvas replaces this summary. It remains after typing, undo and redo.
-    this.say(hasChanged ? `${count(tasks.length, 'task', 'tasks')}, ${count(edges.length, 'dependency', 'dependencies')}.` : HINT)
+    this.say(hasChanged ? t('{tasks}, {dependencies}.', count(tasks.length, '1 task', '{count} tasks'), count(edges.length, '1 dependency', '{count} dependencies')) : HINT)
     this.#setSelection(this.graph.has(this.selection) ? this.selection : {})
     if (hasChanged && this.selection.task !== undefined) this.graph.show(this.selection.task)
   }
@@ -123,7 +124,7 @@ export class Canvas {
   /** Adds a task after a task, inside a dependency, or on its own. @param {string} kind @param {Place} place */
   add(kind, { task, edge }) {
     const { doc } = this
-    const id = doc.freeId(describe(kind).id ?? kind)
+    const id = doc.freeId(describe(kind).id)
     const after = task ?? edge?.from
     const refusal = this.edit(() => {
       doc.addTask({ id, ...after === undefined ? {} : { needs: after }, [kind]: describe(kind).value }, { after })
@@ -133,7 +134,7 @@ export class Canvas {
     })
     if (refusal) return
     this.select({ task: id })
-    this.say(after === undefined ? `Added ${id}.` : `Added ${id} after ${after}.`)
+    this.say(after === undefined ? t('Added {id}.', id) : t('Added {id} after {after}.', id, after))
   }
 
   /** Shows where a task from the palette would go. @param {Place | null} place */
@@ -142,15 +143,15 @@ export class Canvas {
     const after = task ?? edge?.from
     this.graph.mark('target', place)
     if (!place) this.say(HINT)
-    else if (edge?.via === 'needs') this.say(`Drop to add the task between ${edge.from} and ${edge.to}.`)
-    else this.say(after === undefined ? 'Drop here, on a task or on a dependency.' : `Drop to add the task after ${after}.`)
+    else if (edge?.via === 'needs') this.say(t('Drop to add the task between {from} and {to}.', edge.from, edge.to))
+    else this.say(after === undefined ? t('Drop here, on a task or on a dependency.') : t('Drop to add the task after {after}.', after))
   }
 
   /** @param {Place} place */
   remove({ task, edge }) {
     if (edge) {
-      if (!this.edit(() => this.doc.removeDependency(edge.from, edge.to))) this.say(`Deleted the dependency of ${edge.to} on ${edge.from}.`)
-    } else if (task !== undefined && !this.edit(() => this.doc.deleteTask(task))) this.say(`Deleted ${task}.`)
+      if (!this.edit(() => this.doc.removeDependency(edge.from, edge.to))) this.say(t('Deleted the dependency of {to} on {from}.', edge.to, edge.from))
+    } else if (task !== undefined && !this.edit(() => this.doc.deleteTask(task))) this.say(t('Deleted {task}.', task))
   }
 
   /** Returns the reason if the id is refused. @param {string} task @param {string} id */
@@ -158,7 +159,7 @@ export class Canvas {
     const refusal = this.edit(() => this.doc.renameTask(task, id))
     if (refusal) return refusal
     this.select({ task: id })
-    this.say(`Renamed ${task} to ${id}.`)
+    this.say(t('Renamed {task} to {id}.', task, id))
     return ''
   }
 
@@ -172,7 +173,7 @@ export class Canvas {
   }
 
   #promptForTarget() {
-    this.say(`Choose the task that runs after ${this.source}. Escape cancels.`)
+    this.say(t('Choose the task that runs after {source}. Escape cancels.', this.source))
   }
 
   /** Points the new dependency at a task or a point. @param {string | undefined} task @param {import('./layout.js').Point} [point] */
@@ -187,7 +188,7 @@ export class Canvas {
     this.graph.markCycle(refusal && this.doc.cycle(this.source, target) || [])
     this.graph.frame.classList.toggle('refused', !!refusal)
     if (target === undefined) this.#promptForTarget()
-    else this.say(refusal || `${target} will depend on ${this.source}.${point ? '' : ' Press Enter to confirm.'}`, !!refusal)
+    else this.say(refusal || t('{target} will depend on {source}.', target, this.source) + (point ? '' : t(' Press Enter to confirm.')), !!refusal)
   }
 
   /** Ends the new dependency at a task, or cancels it. @param {string | undefined} task */
@@ -210,16 +211,16 @@ export class Canvas {
     if (to === undefined || to === from) return ''
     const refusal = this.#refusal(from, to) || this.edit(() => this.doc.addDependency(from, to))
     if (!refusal) this.select({ task: to })
-    this.say(refusal || `${to} now depends on ${from}.`, !!refusal)
+    this.say(refusal || t('{to} now depends on {from}.', to, from), !!refusal)
     return refusal
   }
 
   /** @param {string} from @param {string} to */
   #refusal(from, to) {
-    if (this.graph.has({ edge: { from, to, via: '' } })) return `${to} already depends on ${from}.`
+    if (this.graph.has({ edge: { from, to, via: '' } })) return t('{to} already depends on {from}.', to, from)
     const cycle = this.doc.cycle(from, to)
     if (!cycle) return ''
     const shown = cycle.length > CYCLE_SHOWN_MAX ? [...cycle.slice(0, CYCLE_SHOWN_MAX - 2), '…', ...cycle.slice(-2)] : cycle
-    return `${to} cannot depend on ${from}. That would create the cycle ${shown.join(' → ')}.`
+    return t('{to} cannot depend on {from}. That would create the cycle {cycle}.', to, from, shown.join(' → '))
   }
 }

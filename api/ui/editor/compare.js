@@ -1,4 +1,5 @@
 // Line-based comparison and three-way merge of workflow files.
+import { t } from '../language.mjs'
 import { diffArrays } from './vendor.js'
 
 /** Unchanged lines shown around a change. */
@@ -34,7 +35,7 @@ export function diffRows(oldText, newText) {
   for (const [index, { from, to, lines }] of all.entries()) {
     const skipped = from - CONTEXT - at
     if (skipped > 1) {
-      rows.push({ kind: 'gap', number: null, text: `${skipped} unchanged lines` })
+      rows.push({ kind: 'gap', number: null, text: t('{count} unchanged lines', skipped) })
       at += skipped
       number += skipped
     }

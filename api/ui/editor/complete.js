@@ -1,4 +1,5 @@
 // Completion of keys and values from the workflow's JSON Schema, and of task ids.
+import { explain } from './schema.js'
 import { canonical } from './model.js'
 import { keyOf, parseTree } from './source.js'
 import { isMap, isScalar, isSeq } from './vendor.js'
@@ -50,7 +51,7 @@ function keyOptions(root, { path, map }, hasColon) {
       label: key,
       apply: hasColon ? key : `${key}: `,
       type: 'property',
-      info: alternatives(root, schema).find(one => one.description)?.description,
+      info: explain(alternatives(root, schema).find(one => one.description)?.description),
     }))
 }
 

@@ -1,5 +1,6 @@
 // The workflow that is being edited. The text is the only state: the model is derived from it, and
 // every operation becomes a change of the text, in the same undo history as typing.
+import { t } from '../language.mjs'
 import { format } from './format.js'
 import { findCycle, modelOf, rangeOf } from './model.js'
 import * as operations from './operations.js'
@@ -139,10 +140,10 @@ export class WorkflowDocument {
     this.batch(() => {
       const { source } = this.#batch
       const wanted = draft(source.data ?? new Map())
-      if (!(wanted instanceof Map)) throw new EditError('A workflow must be a mapping with keys such as "name" and "tasks". Fix the YAML first.')
+      if (!(wanted instanceof Map)) throw new EditError(t('A workflow must be a mapping with keys such as "name" and "tasks". Fix the YAML first.'))
       operation(wanted, ...values)
       if (isEqual(source.data, wanted)) return
-      if (!wanted.size) throw new EditError('This would leave the workflow empty.')
+      if (!wanted.size) throw new EditError(t('This would leave the workflow empty.'))
       const { changes, result } = patch(source, wanted)
       this.#batch.steps.push(changes)
       this.#batch.source = result

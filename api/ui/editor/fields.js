@@ -3,8 +3,9 @@
 //
 // A control writes only its own value, and only after the user has changed it. Values are read at
 // the time of an edit, because typing in a control does not rebuild the form.
+import { catalog, t } from '../language.mjs'
 import { CROSS, button, html, iconButton, prose } from './dom.js'
-import { choicesOf, resolve, shapesOf, shorthandKey, typeOf } from './schema.js'
+import { choicesOf, explain, resolve, shapesOf, shorthandKey, typeOf } from './schema.js'
 
 /** @typedef {(string | number)[]} Path */
 /** @typedef {import('./schema.js').Schema} Schema */
@@ -31,7 +32,7 @@ const LABELS = new Map([
 ])
 
 /** @param {string} key */
-const labelOf = key => LABELS.get(key)
+const labelOf = key => catalog.fields?.[key] ?? LABELS.get(key)
   ?? key.replaceAll('_', ' ').replace(/\b(url|http|sql|ssh|tls|cpu|json|ca|dst)\b/g, word => word.toUpperCase()).replace(/^./, first => first.toUpperCase())
 
 /** Identifies a control across rebuilds. @param {Path} path */
@@ -62,8 +63,8 @@ export function objectFields(form, path, schema, { first, hidden = [] } = {}) {
   const more = () => [others.length > 0 && html('div', { class: 'swaps' }, ...others.map(keys => replacement(form, path, schema, chosen, keys))), ...rest.map(one)]
   return [
     ...shown.map(one),
-    ...unknown.map(key => unsupported(form, [...path, key], key, 'The form does not know this key here.')),
-    ...rest.length + others.length ? [disclosure(form, nameOf(path, 'more'), `More fields (${rest.length + others.length})`, more)] : [],
+    ...unknown.map(key => unsupported(form, [...path, key], key, t('The form does not know this key here.'))),
+    ...rest.length + others.length ? [disclosure(form, nameOf(path, 'more'), t('More fields ({count})', rest.length + others.length), more)] : [],
   ]
 }
 
@@ -89,7 +90,7 @@ function replacement(form, path, schema, current, wanted) {
     }
     for (const key of current) form.unset([...path, key])
   })
-  return button({ class: 'link', 'data-field': nameOf([...path, wanted[0]], 'use'), click }, ...prose(`Use \`${wanted[0]}\` instead of \`${current[0]}\``))
+  return button({ class: 'link', 'data-field': nameOf([...path, wanted[0]], 'use'), click }, ...prose(t('Use `{wanted}` instead of `{current}`', wanted[0], current[0])))
 }
 
 /** @param {Form} form @param {Field} spec @returns {HTMLElement} */
@@ -103,11 +104,11 @@ function field(form, spec) {
   }
   const shape = type === 'array' ? shapes.list : shapes.object
   if (!shape) return unsupported(form, path, label)
-  if (path.length > DEPTH_MAX || Object.keys(value ?? {}).length > ENTRIES_MAX) return unsupported(form, path, label, 'This value is too large for the form.')
+  if (path.length > DEPTH_MAX || Object.keys(value ?? {}).length > ENTRIES_MAX) return unsupported(form, path, label, t('This value is too large for the form.'))
   const content = type === 'array' ? listItems(form, spec, shape) : shape.properties ? objectFields(form, path, shape) : mapEntries(form, spec, shape)
   const { description } = resolve(form.schema, spec.schema)
   return html('fieldset', { 'data-field': nameOf(path) }, html('legend', {}, label), movers(form, spec), (spec.isEntry || !spec.isKept) && remover(form, spec),
-    description && !spec.isEntry && html('small', {}, ...prose(description.replace(/ A (string|number) (is|sets) [^.]*\.$/, ''))),
+    description && !spec.isEntry && html('small', {}, ...prose(explain(description.replace(/ A (string|number) (is|sets) [^.]*\.$/, '')))),
     ...content, type === 'array' && expander(form, spec, shapes))
 }
 
@@ -128,8 +129,8 @@ function fitsControl(scalars, value) {
 }
 
 /** @param {Form} form @param {Path} path @param {string} label */
-function unsupported(form, path, label, reason = 'The form cannot show this value.') {
-  return html('div', { class: 'entry unsupported' }, html('b', {}, label), html('small', {}, reason), form.lineLink(path, line => `Edit line ${line} in the YAML`))
+function unsupported(form, path, label, reason = t('The form cannot show this value.')) {
+  return html('div', { class: 'entry unsupported' }, html('b', {}, label), html('small', {}, reason), form.lineLink(path, line => t('Edit line {line} in the YAML', line)))
 }
 
 /** @param {Form} form @param {Field} spec */
@@ -139,7 +140,7 @@ function remover(form, { path, label, isEntry }) {
     form.opened.delete(nameOf(path, 'object'))
     form.unset(path)
   })
-  const element = iconButton(`Remove ${label}`, CROSS, { 'data-field': nameOf(path, 'remove'), click })
+  const element = iconButton(t('Remove {label}', label), CROSS, { 'data-field': nameOf(path, 'remove'), click })
   if (!isEntry) form.watch(() => { element.hidden = form.read(path) === undefined })
   return element
 }
@@ -157,7 +158,7 @@ function movers(form, { path, label }) {
     const to = index + step
     // The focus follows the item. At the end of the list, only its other button is enabled.
     const click = () => form.restructure(nameOf([...list, to], (step < 0) === isMovable(to + step) ? 'up' : 'down'), () => form.swap(list, Math.min(index, to)))
-    const element = iconButton(`Move ${label} ${way}`, shape, { 'data-field': nameOf(path, way), click })
+    const element = iconButton(step < 0 ? t('Move {label} up', label) : t('Move {label} down', label), shape, { 'data-field': nameOf(path, way), click })
     form.watch(() => { element.disabled = !isMovable(index) || !isMovable(to) })
     return element
   }
@@ -175,8 +176,8 @@ function expander(form, { path, label }, { object }) {
     form.opened.add(nameOf(path, 'object')).add(nameOf(path, 'more'))
     form.restructure(nameOf(path), () => value === undefined || form.set(path, key ? { [key]: value } : {}))
   }
-  const text = object.properties ? 'More options' : 'Use a mapping'
-  const link = button({ class: 'link', 'aria-label': `${text} for ${label}`, 'data-field': nameOf(path, 'expand'), click }, text)
+  const text = object.properties ? t('More options') : t('Use a mapping')
+  const link = button({ class: 'link', 'aria-label': t('{action} for {label}', text, label), 'data-field': nameOf(path, 'expand'), click }, text)
   // A free-form mapping has no key that could keep the present value.
   if (!object.properties) form.watch(() => { link.hidden = (form.read(path) ?? '') !== '' })
   return link
@@ -195,7 +196,7 @@ function appender(form, { path, label }, text) {
     form.opened.add(nameOf(path, 'draft'))
     form.restructure(nameOf([...path, items.length]), () => value === undefined || value === items || form.set(path, items))
   }
-  return button({ class: 'link', 'aria-label': `${text} for ${label}`, 'data-field': nameOf(path, 'add'), click }, text)
+  return button({ class: 'link', 'aria-label': t('{action} for {label}', text, label), 'data-field': nameOf(path, 'add'), click }, text)
 }
 
 /** @param {Form} form @param {Field} spec @param {Schema} list */
@@ -203,25 +204,25 @@ function listItems(form, spec, list) {
   const { path, label } = spec
   // The draft is shown once, so that it does not return after the user has filled it in.
   const length = (form.read(path)?.length ?? 0) + Number(form.opened.delete(nameOf(path, 'draft')))
-  const item = (/** @type {number} */ index) => field(form, { path: [...path, index], schema: list.items ?? {}, label: `${label}, item ${index + 1}`, isKept: true, isEntry: true })
-  return [...Array.from({ length }, (_, index) => item(index)), appender(form, spec, 'Add an item')]
+  const item = (/** @type {number} */ index) => field(form, { path: [...path, index], schema: list.items ?? {}, label: t('{label}, item {number}', label, index + 1), isKept: true, isEntry: true })
+  return [...Array.from({ length }, (_, index) => item(index)), appender(form, spec, t('Add an item'))]
 }
 
 /** @param {Form} form @param {Field} spec @param {Schema} map */
 function mapEntries(form, { path, label }, map) {
   const entry = (/** @type {string} */ key) => field(form, { path: [...path, key], schema: map.additionalProperties ?? {}, label: key, isKept: true, isEntry: true })
-  const [name, fault] = [html('input', { 'aria-label': `New name in ${label}`, placeholder: 'Name', 'data-field': nameOf(path, 'add'), ...PLAIN_TEXT }), faultLine()]
+  const [name, fault] = [html('input', { 'aria-label': t('New name in {label}', label), placeholder: t('Name'), 'data-field': nameOf(path, 'add'), ...PLAIN_TEXT }), faultLine()]
   const add = () => {
     const key = name.value.trim()
     const { pattern } = resolve(form.schema, map.propertyNames)
-    const refusal = !key ? 'Enter a name first.'
-      : form.read([...path, key]) !== undefined ? `${key} already exists.`
-      : pattern && !new RegExp(pattern, 'u').test(key) ? `${key} is not a valid name here. Use letters and digits, and avoid reserved prefixes.`
+    const refusal = !key ? t('Enter a name first.')
+      : form.read([...path, key]) !== undefined ? t('{key} already exists.', key)
+      : pattern && !new RegExp(pattern, 'u').test(key) ? t('{key} is not a valid name here. Use letters and digits, and avoid reserved prefixes.', key)
       : form.restructure(nameOf([...path, key]), () => form.set([...path, key], ''))
     showFault(name, fault, refusal)
   }
   name.addEventListener('keydown', (/** @type {KeyboardEvent} */ event) => { if (event.key === 'Enter') { event.preventDefault(); add() } })
-  const adder = html('div', { class: 'adder' }, name, button({ 'aria-label': `Add to ${label}`, 'data-field': nameOf(path, 'confirm'), click: add }, 'Add'))
+  const adder = html('div', { class: 'adder' }, name, button({ 'aria-label': t('Add to {label}', label), 'data-field': nameOf(path, 'confirm'), click: add }, t('Add')))
   return [...Object.keys(form.read(path) ?? {}).map(entry), adder, fault]
 }
 
@@ -248,11 +249,11 @@ function scalarField(form, spec, shapes) {
     : dropdown(form, spec, options, report)
   control.id = newId()
   control.dataset.field = nameOf(path)
-  const help = schema.description && !isEntry && html('small', { id: newId() }, ...prose(schema.description))
+  const help = schema.description && !isEntry && html('small', { id: newId() }, ...prose(explain(schema.description)))
   if (help) control.setAttribute('aria-describedby', help.id)
   // Many entries could become lists, but a link on each would clutter the form.
   const offersList = shapes.list && !(isEntry && (form.read(path) ?? '') !== '')
-  const links = [offersList && appender(form, spec, 'Use a list'), expander(form, spec, shapes)].filter(Boolean)
+  const links = [offersList && appender(form, spec, t('Use a list')), expander(form, spec, shapes)].filter(Boolean)
   return html('div', { class: `entry${isEntry ? typeof path.at(-1) === 'number' ? ' item' : ' pair' : ''}` },
     html('label', { for: control.id }, label), control, movers(form, spec), isEntry && remover(form, spec), fault, help, links.length > 0 && html('div', { class: 'links' }, ...links))
 }
@@ -274,7 +275,7 @@ function dropdown(form, { path, schema, isKept }, values, report) {
   // HTTP methods are valid in both cases. List each once.
   const distinct = values.filter(value => value === current || values.find(other => `${other}`.toLowerCase() === `${value}`.toLowerCase()) === value)
   const options = isKept && current !== undefined ? distinct : [undefined, ...distinct]
-  const text = (/** @type {any} */ value) => value !== undefined ? `${value}` : fallback === undefined ? 'Not set' : `Default (${fallback})`
+  const text = (/** @type {any} */ value) => value !== undefined ? `${value}` : fallback === undefined ? t('Not set') : t('Default ({fallback})', fallback)
   const select = html('select', { change: () => report(form.store(path, options[select.selectedIndex])) },
     ...options.map(value => html('option', { selected: value === current }, text(value))))
   return select
@@ -285,7 +286,7 @@ function textControl(form, { path, schema, isKept, isEntry }, scalars, report) {
   const first = form.read(path) ?? undefined
   const { default: fallback, examples } = { ...scalars[0], ...resolve(form.schema, schema) }
   const example = examples?.find((/** @type {any} */ one) => typeof one !== 'object')
-  const placeholder = fallback !== undefined ? `Default: ${fallback}` : example === undefined ? undefined : `Example: ${example}`
+  const placeholder = fallback !== undefined ? t('Default: {fallback}', fallback) : example === undefined ? undefined : t('Example: {example}', example)
   const isMultiLine = `${first}`.includes('\n') || MULTI_LINE.includes(`${path.at(typeof path.at(-1) === 'number' ? -2 : -1)}`) && !(isEntry && typeof path.at(-1) === 'string')
   const control = isMultiLine ? html('textarea', { rows: 4, wrap: 'off', placeholder, ...PLAIN_TEXT })
     : html('input', { placeholder, list: scalars[0].isTaskId && 'canvas-task-ids', ...PLAIN_TEXT })
@@ -326,6 +327,6 @@ function parse(text, scalars, previous) {
   const fits = number && value >= minimum && value <= maximum && (type === 'number' || Number.isInteger(value))
   if (fits && (!string || `${value}` === text)) return { value }
   if (string) return { value: text }
-  const range = number.maximum !== undefined ? ` from ${minimum} to ${maximum}` : number.minimum !== undefined ? ` of at least ${minimum}` : ''
-  return { refusal: `Enter a ${type === 'integer' ? 'whole ' : ''}number${range}.` }
+  const range = number.maximum !== undefined ? t(' from {minimum} to {maximum}', minimum, maximum) : number.minimum !== undefined ? t(' of at least {minimum}', minimum) : ''
+  return { refusal: type === 'integer' ? t('Enter a whole number{range}.', range) : t('Enter a number{range}.', range) }
 }

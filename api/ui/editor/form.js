@@ -1,5 +1,6 @@
 // @ts-check
 // The panel beside the graph. It edits the selected task, the selected dependency, or the workflow.
+import { t } from '../language.mjs'
 import { CROSS, button, html, icon, iconButton, prose } from './dom.js'
 import { PLAIN_TEXT, faultLine, objectFields, showFault } from './fields.js'
 import { describe } from './palette.js'
@@ -10,11 +11,11 @@ import { taskSchema } from './schema.js'
 const COMMON_TASK_KEYS = ['name', 'retry', 'timeout', 'env']
 const COMMON_WORKFLOW_KEYS = ['name', 'description', 'schedule', 'params']
 const SHORTCUTS = [
-  ['Arrows', 'Move between tasks'], ['Enter', 'Edit the task'], ['C', 'Connect the task to another'], ['Delete', 'Delete the selection'],
-  ['Escape', 'Cancel, or return to the graph'], ['Shift + arrows', 'Pan'], ['+ − 0', 'Zoom in, zoom out, fit'],
+  [t('Arrows'), t('Move between tasks')], ['Enter', t('Edit the task')], ['C', t('Connect the task to another')], ['Delete', t('Delete the selection')],
+  ['Escape', t('Cancel, or return to the graph')], [t('Shift + arrows'), t('Pan')], ['+ − 0', t('Zoom in, zoom out, fit')],
 ]
 /** @type {Record<string, string>} */
-const ORIGINS = { needs: 'It is listed in `needs`.', switch: 'It is a branch of the `switch`.', order: 'It follows from `order: sequential`.' }
+const ORIGINS = { needs: t('It is listed in `needs`.'), switch: t('It is a branch of the `switch`.'), order: t('It follows from `order: sequential`.') }
 
 export class Form {
   /** The names of the open sections, and of lists, items and mappings that have no value yet. @type {Set<string>} */
@@ -30,7 +31,7 @@ export class Form {
   #isBuilding = false
   /** @type {(() => void)[]} */
   #watchers = []
-  #problems = html('ul', { class: 'problems', 'aria-label': 'Problems in this task', tabindex: 0 })
+  #problems = html('ul', { class: 'problems', 'aria-label': t('Problems in this task'), tabindex: 0 })
 
   /** @param {import('./canvas.js').Canvas} canvas @param {any} schema */
   constructor(canvas, schema) {
@@ -185,7 +186,7 @@ export class Form {
 
   /** @param {string} label */
   #deleteButton(label) {
-    return button({ class: 'grave', 'aria-label': label, 'data-field': ':delete', click: () => this.canvas.remove(this.canvas.selection) }, 'Delete')
+    return button({ class: 'grave', 'aria-label': label, 'data-field': ':delete', click: () => this.canvas.remove(this.canvas.selection) }, t('Delete'))
   }
 
   #workflowPanel() {
@@ -194,13 +195,13 @@ export class Form {
     const taskKeys = Object.keys(this.schema.properties).filter(key => this.schema.properties[key].$ref?.startsWith('#/$defs/task/'))
     const hidden = ['tasks', ...this.read(['run']) === undefined ? taskKeys : []]
     const fields = objectFields(this, [], { properties: this.schema.properties }, { first: COMMON_WORKFLOW_KEYS, hidden })
-    return [this.#header(['Workflow']), html('div', { class: 'fields' }, ...fields, html('details', {}, html('summary', {}, 'Graph shortcuts'), keys))]
+    return [this.#header([t('Workflow')]), html('div', { class: 'fields' }, ...fields, html('details', {}, html('summary', {}, t('Graph shortcuts')), keys))]
   }
 
   /** @param {import('./graph.js').Edge} edge */
   #edgePanel({ from, to, via }) {
-    const text = html('p', {}, html('b', {}, to), ' runs after ', html('b', {}, from), '. ', ...prose(ORIGINS[via]))
-    return [this.#header(['Dependency']), html('div', { class: 'fields' }, text, this.#deleteButton('Delete dependency'))]
+    const text = html('p', {}, html('b', {}, to), t(' runs after '), html('b', {}, from), t('.'), ' ', ...prose(ORIGINS[via]))
+    return [this.#header([t('Dependency')]), html('div', { class: 'fields' }, text, this.#deleteButton(t('Delete dependency')))]
   }
 
   #taskPanel() {
@@ -212,7 +213,7 @@ export class Form {
     const fields = objectFields(this, [], taskSchema(this.schema, kind), { first: [...main, ...COMMON_TASK_KEYS], hidden })
     fields.splice(main.length, 0, this.#dependencies())
     return [
-      this.#header(title, this.lineLink([], line => `Line ${line}`), this.#deleteButton('Delete task')),
+      this.#header(title, this.lineLink([], line => t('Line {line}', line)), this.#deleteButton(t('Delete task'))),
       html('div', { class: 'fields' }, this.#idField(), ...fields),
     ]
   }
@@ -225,7 +226,7 @@ export class Form {
     }
     const input = html('input', { id: 'canvas-task-id', value: this.#task, 'data-field': 'id', 'aria-describedby': 'canvas-task-id-help', change, ...PLAIN_TEXT })
     return html('div', { class: 'entry' }, html('label', { for: input.id }, 'ID'), input, fault,
-      html('small', { id: 'canvas-task-id-help' }, 'Renaming also updates the references to this task.'))
+      html('small', { id: 'canvas-task-id-help' }, t('Renaming also updates the references to this task.')))
   }
 
   /** @returns {import('./graph.js').Edge[]} */
@@ -235,10 +236,10 @@ export class Form {
 
   #dependencies() {
     const [list, fault] = [html('ul', { class: 'chips' }), faultLine()]
-    const select = html('select', { 'aria-label': 'New upstream task', 'data-field': 'needs' })
+    const select = html('select', { 'aria-label': t('New upstream task'), 'data-field': 'needs' })
     const ids = html('datalist', { id: 'canvas-task-ids' })
     const chip = (/** @type {import('./graph.js').Edge} */ edge) => html('li', {}, html('span', {}, edge.from),
-      iconButton(`Remove the dependency on ${edge.from}`, CROSS, { click: () => { select.focus(); this.canvas.remove({ edge }) } }))
+      iconButton(t('Remove the dependency on {from}', edge.from), CROSS, { click: () => { select.focus(); this.canvas.remove({ edge }) } }))
     let listed = ''
     this.watch(() => {
       const upstream = this.#upstream()
@@ -248,10 +249,10 @@ export class Form {
       const option = (/** @type {string} */ id) => html('option', { value: id }, id)
       list.replaceChildren(...upstream.map(chip))
       ids.replaceChildren(...others.map(option))
-      select.replaceChildren(html('option', { value: '' }, 'Choose a task'), ...others.filter((/** @type {string} */ id) => upstream.every(({ from }) => from !== id)).map(option))
+      select.replaceChildren(html('option', { value: '' }, t('Choose a task')), ...others.filter((/** @type {string} */ id) => upstream.every(({ from }) => from !== id)).map(option))
     })
-    const click = () => showFault(select, fault, select.value ? this.canvas.connect(select.value, this.#task ?? undefined) : 'Choose a task first.')
-    const add = button({ 'aria-label': 'Add dependency', 'data-field': 'needs:add', click }, 'Add')
-    return html('fieldset', { class: 'flat' }, html('legend', {}, 'Depends on'), list, html('div', { class: 'adder' }, select, add), fault, ids)
+    const click = () => showFault(select, fault, select.value ? this.canvas.connect(select.value, this.#task ?? undefined) : t('Choose a task first.'))
+    const add = button({ 'aria-label': t('Add dependency'), 'data-field': 'needs:add', click }, t('Add'))
+    return html('fieldset', { class: 'flat' }, html('legend', {}, t('Depends on')), list, html('div', { class: 'adder' }, select, add), fault, ids)
   }
 }

@@ -1,6 +1,7 @@
 // @ts-check
 // Draws the tasks and dependencies as SVG. Elements are kept between updates, so that they keep
 // the focus and move smoothly to their new places.
+import { t } from '../language.mjs'
 import { svg } from './dom.js'
 import { TASK_HEIGHT, curve, layOut } from './layout.js'
 import { describe } from './palette.js'
@@ -27,7 +28,7 @@ function shorten(text) {
 
 /** The second line of a task. @param {any} task */
 function caption({ kind, data }) {
-  const notes = [data.for_each !== undefined && 'for each', data.when !== undefined && 'conditional', data.disabled === true && 'disabled']
+  const notes = [data.for_each !== undefined && t('for each'), data.when !== undefined && t('conditional'), data.disabled === true && t('disabled')]
   return shorten([typeof data.name === 'string' ? data.name : describe(kind).label, ...notes].filter(Boolean).join(' · '))
 }
 
@@ -56,7 +57,7 @@ export class Graph {
 
   constructor() {
     const scene = svg('g', { class: 'scene' }, this.edges, this.tasks, this.draft)
-    this.frame = svg('svg', { role: 'application', 'aria-label': 'Task graph', 'aria-describedby': 'canvas-keys', tabindex: -1 },
+    this.frame = svg('svg', { role: 'application', 'aria-label': t('Task graph'), 'aria-describedby': 'canvas-keys', tabindex: -1 },
       svg('defs', {}, ...['arrow', 'arrow-active', 'arrow-refused'].map(arrowhead)), scene)
     this.view = new Viewport(this.frame, scene)
   }
@@ -115,7 +116,7 @@ export class Graph {
     if (!node) return
     const { element, box: { width } } = node
     const { label, path } = describe(task.kind)
-    element.setAttribute('aria-label', `${task.id}, ${caption(task)}${upstream.length ? `, depends on ${upstream.join(', ')}` : ''}`)
+    element.setAttribute('aria-label', `${task.id}, ${caption(task)}${upstream.length ? t(', depends on {tasks}', upstream.join(', ')) : ''}`)
     const drawn = JSON.stringify([width, label, caption(task)])
     if (drawn === node.drawn) return
     node.drawn = drawn
@@ -130,8 +131,8 @@ export class Graph {
       svg('text', { class: 'caption', x: left + 40, y: 12 }, caption(task)),
       svg('g', { class: 'problem', transform: `translate(${left + 2} ${TOP + 2})` }, svg('circle', { r: 8 }), svg('path', { d: 'M0-4v4.5m0 3v.5' })),
       svg('g', { class: 'port', transform: `translate(0 ${-TOP})` },
-        svg('title', {}, 'Drag to a task that runs after this one'), svg('circle', { class: 'reach', r: 11 }), svg('circle', { r: 4 })),
-      remover('Delete task', { x: -left - 2, y: TOP + 2 }))
+        svg('title', {}, t('Drag to a task that runs after this one')), svg('circle', { class: 'reach', r: 11 }), svg('circle', { r: 4 })),
+      remover(t('Delete task'), { x: -left - 2, y: TOP + 2 }))
   }
 
   /** @param {Edge[]} edges @param {Point[][]} routes */
@@ -143,8 +144,8 @@ export class Graph {
       if (kept?.edge.via === edge.via && kept.element.querySelector('.line')?.getAttribute('d') === d) return [keyOf(edge), kept]
       const [one, other] = points.slice(points.length / 2 - 1)
       const element = svg('g', { class: 'edge', 'data-from': edge.from, 'data-to': edge.to, 'data-via': edge.via },
-        svg('title', {}, `${edge.to} depends on ${edge.from}`), svg('path', { class: 'reach', d }), svg('path', { class: 'line', d }),
-        remover('Delete dependency', { x: (one.x + other.x) / 2, y: (one.y + other.y) / 2 - 4 }))
+        svg('title', {}, t('{to} depends on {from}', edge.to, edge.from)), svg('path', { class: 'reach', d }), svg('path', { class: 'line', d }),
+        remover(t('Delete dependency'), { x: (one.x + other.x) / 2, y: (one.y + other.y) / 2 - 4 }))
       return [keyOf(edge), { element: this.edges.appendChild(element), edge }]
     }))
     for (const [key, { element }] of before) if (this.#edges.get(key)?.element !== element) element.remove()

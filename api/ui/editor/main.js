@@ -1,5 +1,6 @@
 // The editor page. It replaces the textarea with the YAML pane and the canvas, and connects both to
 // the document, to live validation and to saving.
+import { t } from '../language.mjs'
 import { prefixed, scoped } from '../stream.js'
 import { mountCanvas } from './canvas.js'
 import { completionSource } from './complete.js'
@@ -56,12 +57,12 @@ function replaceText(insert) {
 async function validate() {
   const text = doc.text()
   const result = await request(scoped(prefixed('/check')), { method: 'POST', body: saver.body({ picture: 'no' }) })
-    .then(async response => response.ok ? { html: await response.text() } : { failure: `The server answered with status ${response.status}.` })
+    .then(async response => response.ok ? { html: await response.text() } : { failure: t('The server answered with status {status}.', response.status) })
     .catch(error => ({ failure: error.message }))
   // Ignore an outdated response.
   if (text !== doc.text()) return
   checked = result.failure ? null : text
-  if (result.failure) findings.textContent = `Cannot validate. ${result.failure}`
+  if (result.failure) findings.textContent = t('Cannot validate. {failure}', result.failure)
   else findings.innerHTML = result.html
   showProblems()
 }
@@ -107,7 +108,7 @@ async function loadSchema() {
   } catch {
     // Reported below.
   }
-  byId('canvas').textContent = 'Cannot load the workflow schema, so the graph and completion are unavailable. Reload the page to try again.'
+  byId('canvas').textContent = t('Cannot load the workflow schema, so the graph and completion are unavailable. Reload the page to try again.')
   return null
 }
 
@@ -120,7 +121,7 @@ textarea.addEventListener('input', () => replaceText(textarea.value))
 byId('undo').addEventListener('click', () => doc.undo())
 byId('redo').addEventListener('click', () => doc.redo())
 byId('hide-graph').addEventListener('click', ({ target }) => {
-  target.textContent = byId('canvas').toggleAttribute('hidden') ? 'Show graph' : 'Hide graph'
+  target.textContent = byId('canvas').toggleAttribute('hidden') ? t('Show graph') : t('Hide graph')
 })
 document.addEventListener('keydown', onKey)
 // The server is reachable again.

@@ -1,5 +1,6 @@
 // The edits that the canvas offers. Each one changes a copy of the workflow's data in place, or
 // throws an `EditError`. `patch.js` carries the change over to the text.
+import { t } from '../language.mjs'
 import {
   branchesOf, declaredRule, field, findCycle, graphOf, isId, isSequential, listOf, resolver, spelling,
   spellingAtTop, tasksOf, unitOf,
@@ -9,24 +10,24 @@ import { editItems, renameInTemplates, retarget } from './references.js'
 import { EditError, fromJson, isCollection } from './source.js'
 import { SINGLE_TASK_KEYS, TASK_KEYS } from './tables.js'
 
-const SINGLE_TASK = 'This workflow has a top-level "run" instead of "tasks". To do this, first move it into a list of tasks in the YAML.'
+const SINGLE_TASK = t('This workflow has a top-level "run" instead of "tasks". To do this, first move it into a list of tasks in the YAML.')
 
 /** The keys that lead a task. Any other new key is added at the end. */
 const LEADING_KEYS = TASK_KEYS.slice(0, TASK_KEYS.indexOf('when') + 1)
 
 function find(data, id, allowsSingle) {
   const [task, duplicate] = tasksOf(data).filter(task => task.id === id)
-  if (!task) throw new EditError(`The task "${id}" does not exist.`)
-  if (duplicate) throw new EditError(`Several tasks have the id "${id}". Give them different ids in the YAML first.`)
+  if (!task) throw new EditError(t('The task "{id}" does not exist.', id))
+  if (duplicate) throw new EditError(t('Several tasks have the id "{id}". Give them different ids in the YAML first.', id))
   if (task.slot === null && !allowsSingle) throw new EditError(SINGLE_TASK)
   return task
 }
 
 function checkNewId(data, id) {
   if (typeof id !== 'string' || !isId(id)) {
-    throw new EditError(`"${id ?? ''}" is not a valid task id. Use 1 to 128 letters, digits, "_" or "-", and do not start with "-".`)
+    throw new EditError(t('"{id}" is not a valid task id. Use 1 to 128 letters, digits, "_" or "-", and do not start with "-".', id ?? ''))
   }
-  if (tasksOf(data).some(task => task.id === id)) throw new EditError(`A task with the id "${id}" already exists.`)
+  if (tasksOf(data).some(task => task.id === id)) throw new EditError(t('A task with the id "{id}" already exists.', id))
 }
 
 /** Like `Array.splice`, for the entries of a mapping. */
@@ -53,7 +54,7 @@ export function addTask(data, task, after) {
   if (tasksOf(data)[0]?.slot === null) throw new EditError(SINGLE_TASK)
   if (field(data, 'tasks') === null) data.set(spelling(data, 'tasks') ?? 'tasks', [])
   const tasks = field(data, 'tasks')
-  if (!isCollection(tasks)) throw new EditError('"tasks" must be a list. Fix it in the YAML first.')
+  if (!isCollection(tasks)) throw new EditError(t('"tasks" must be a list. Fix it in the YAML first.'))
   const { id, name, needs, ...rest } = task
   const slot = after === undefined ? undefined : find(data, after).slot
   if (Array.isArray(tasks)) tasks.splice(slot === undefined ? tasks.length : slot + 1, 0, fromJson({ id, name, needs, ...rest }))
@@ -97,25 +98,25 @@ function changeDependency(data, from, to, change) {
   const upstream = task => [...task.upstream.keys()].filter(id => task.id !== to || id !== from).sort().join()
   const moved = graphOf(data).filter((task, at) => upstream(task) !== upstream(before[at]))
   if (moved.length) {
-    throw new EditError(`With "order: sequential", this would also change the dependencies of "${moved[0].id}". Give that task its own "needs" first.`)
+    throw new EditError(t('With "order: sequential", this would also change the dependencies of "{id}". Give that task its own "needs" first.', moved[0].id))
   }
 }
 
 export function addDependency(data, from, to) {
   changeDependency(data, from, to, (task, graph) => {
     const cycle = findCycle(graph.map(({ id, upstream }) => ({ id, needs: upstream.keys() })), from, to)
-    if (cycle) throw new EditError(`This dependency would create a cycle: ${cycle.join(' → ')}.`)
-    if (task.upstream.has(from)) throw new EditError(`"${to}" already depends on "${from}".`)
+    if (cycle) throw new EditError(t('This dependency would create a cycle: {cycle}.', cycle.join(' → ')))
+    if (task.upstream.has(from)) throw new EditError(t('"{to}" already depends on "{from}".', to, from))
     makeExplicit(data, task)
     const needs = field(task.fields, 'needs')
-    if (needs instanceof Map) throw new EditError(`The "needs" of "${to}" must be an id or a list. Fix it in the YAML first.`)
+    if (needs instanceof Map) throw new EditError(t('The "needs" of "{to}" must be an id or a list. Fix it in the YAML first.', to))
     setKey(task.fields, 'needs', needs === null ? from : [...listOf(needs), from])
   })
 }
 
 export function removeDependency(data, from, to) {
   changeDependency(data, from, to, (task, graph) => {
-    if (!task.upstream.has(from)) throw new EditError(`"${to}" does not depend on "${from}".`)
+    if (!task.upstream.has(from)) throw new EditError(t('"{to}" does not depend on "{from}".', to, from))
     makeExplicit(data, task)
     const resolve = resolver(graph)
     editItems(task.fields, spelling(task.fields, 'needs'), need => resolve(need) === from ? undefined : need, isSequential(data))
@@ -140,7 +141,7 @@ function withValue(parent, [step, ...rest], value) {
     return map.set(step, withValue(map.get(step), rest, value))
   }
   const list = Array.isArray(parent) ? parent : []
-  if (!(step >= 0 && step <= list.length)) throw new EditError(`The list has no item ${step + 1}.`)
+  if (!(step >= 0 && step <= list.length)) throw new EditError(t('The list has no item {step}.', step + 1))
   list[step] = withValue(list[step], rest, value)
   return list
 }
@@ -173,7 +174,7 @@ function removeAt(parent, [step, ...rest]) {
 
 export function removeField(data, id, [key, ...path]) {
   if (id === null) return removeAt(data, [spellingAtTop(data, key), ...path])
-  if (key === 'id') throw new EditError('A task needs an id.')
+  if (key === 'id') throw new EditError(t('A task needs an id.'))
   const fields = fieldsFor(data, id, key)
   removeAt(fields, [spelling(fields, key), ...path])
 }
@@ -183,6 +184,6 @@ export function swapItems(data, id, [key, ...path], at) {
   const fields = id === null ? data : fieldsFor(data, id, key)
   const top = fields.get(id === null ? spellingAtTop(data, key) : spelling(fields, key))
   const list = path.reduce((parent, step) => parent instanceof Map ? parent.get(step) : parent?.[step], top)
-  if (!Array.isArray(list) || !(at >= 0 && at + 1 < list.length)) throw new EditError(`The list has no items ${at + 1} and ${at + 2}.`)
+  if (!Array.isArray(list) || !(at >= 0 && at + 1 < list.length)) throw new EditError(t('The list has no items {at} and {next}.', at + 1, at + 2))
   swap(list, at)
 }

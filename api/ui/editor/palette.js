@@ -1,19 +1,23 @@
 // @ts-check
 // The palette of task kinds.
+import { t } from '../language.mjs'
 import { button, html, icon } from './dom.js'
 import { drag } from './gestures.js'
-import { kindsOf, resolve } from './schema.js'
+import { explain, kindsOf, resolve } from './schema.js'
 import { KINDS } from './tables.js'
 
-/** Describes a kind, including one that the editor does not know. @param {string | null} kind */
-export const describe = kind => KINDS[kind ?? ''] ?? { label: kind ?? 'No kind', value: '', path: 'M3 3h10v10H3z' }
+/** Describes a kind, including one that the editor does not know. @param {string | null} kind @returns {typeof KINDS[string]} */
+export function describe(kind) {
+  const known = KINDS[kind ?? '']
+  return known ? { ...known, label: t(known.label) } : { label: kind ?? t('No kind'), id: kind ?? '', value: '', path: 'M3 3h10v10H3z' }
+}
 
 /** @param {any} schema @param {import('./canvas.js').Canvas} canvas */
 export function palette(schema, canvas) {
   const buttons = kindsOf(schema).map((kind, index) => {
     const { label, path } = describe(kind)
-    const title = resolve(schema, schema.$defs.task.properties[kind]).description?.replaceAll('`', '')
-    const item = button({ 'data-kind': kind, 'aria-label': `Add ${label} task`, title, tabindex: index ? -1 : 0 }, icon(path), label)
+    const title = explain(resolve(schema, schema.$defs.task.properties[kind]).description)?.replaceAll('`', '')
+    const item = button({ 'data-kind': kind, 'aria-label': t('Add {label} task', label), title, tabindex: index ? -1 : 0 }, icon(path), label)
     makeDraggable(item, kind, canvas)
     return item
   })
@@ -25,7 +29,7 @@ export function palette(schema, canvas) {
     buttons.at(next % buttons.length).focus()
   }
   const focusin = (/** @type {FocusEvent} */ event) => buttons.forEach(item => { item.tabIndex = item === event.target ? 0 : -1 })
-  return html('div', { class: 'palette', role: 'toolbar', 'aria-label': 'Add a task', keydown, focusin }, ...buttons)
+  return html('div', { class: 'palette', role: 'toolbar', 'aria-label': t('Add a task'), keydown, focusin }, ...buttons)
 }
 
 /** @param {HTMLElement} item @param {string} kind @param {import('./canvas.js').Canvas} canvas */

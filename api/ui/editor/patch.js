@@ -4,6 +4,7 @@
 // copy together, and replaces only the source ranges that differ. It then parses the result, and
 // refuses the edit unless the data equals the copy. An unusual layout can therefore block an edit,
 // but never corrupt a workflow.
+import { t } from '../language.mjs'
 import { block, blockItem, blockPair, flowPair, format, inline } from './format.js'
 import { EditError, isCollection, isEqual, isMergeKey, keyOf, mapChildren, parse } from './source.js'
 import { diffArrays, isAlias, isMap, isScalar, isSeq, visit } from './vendor.js'
@@ -39,8 +40,8 @@ export function patch(source, wanted) {
   let hasAliases = false
   visit(source.root, { Alias: () => { hasAliases = true } })
   throw new EditError(hasAliases
-    ? 'This change involves a value that is shared through a YAML anchor or merge key, or has an unusual layout. Make the change in the YAML.'
-    : 'This part of the file has a layout that the visual editor cannot change safely. Make the change in the YAML.')
+    ? t('This change involves a value that is shared through a YAML anchor or merge key, or has an unusual layout. Make the change in the YAML.')
+    : t('This part of the file has a layout that the visual editor cannot change safely. Make the change in the YAML.'))
 }
 
 function tryChanges(text, changes) {

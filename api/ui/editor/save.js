@@ -1,5 +1,6 @@
 // Saving: review the diff, resolve a concurrent change, and submit. The page stays open until the
 // server has accepted the file, so a failure loses neither the text nor the undo history.
+import { t } from '../language.mjs'
 import { prefixed, scoped } from '../stream.js'
 import { diffRows, merge } from './compare.js'
 
@@ -12,17 +13,17 @@ const byId = id => document.getElementById(id)
 /** Sends a request, and throws an error for the user if the server cannot handle it. */
 export async function request(url, options) {
   const response = await fetch(url, { ...options, signal: AbortSignal.timeout(TIMEOUT_MS) }).catch(() => null)
-  if (!response) throw new Error('The server is unreachable.')
-  if (response.status === 401) throw new Error('You are signed out. Sign in again in another tab.')
-  if (response.status === 413) throw new Error('The file is too large for the server or its proxy (nginx: client_max_body_size).')
+  if (!response) throw new Error(t('The server is unreachable.'))
+  if (response.status === 401) throw new Error(t('You are signed out. Sign in again in another tab.'))
+  if (response.status === 413) throw new Error(t('The file is too large for the server or its proxy (nginx: client_max_body_size).'))
   return response
 }
 
 function showDiff(element, before, after) {
   const all = diffRows(before, after)
   const rows = all.slice(0, ROWS_MAX)
-  if (all.length > ROWS_MAX) rows.push({ kind: 'gap', text: `${all.length - ROWS_MAX} more lines` })
-  if (!all.length) rows.push({ kind: 'gap', text: 'The text is unchanged.' })
+  if (all.length > ROWS_MAX) rows.push({ kind: 'gap', text: t('{count} more lines', all.length - ROWS_MAX) })
+  if (!all.length) rows.push({ kind: 'gap', text: t('The text is unchanged.') })
   element.replaceChildren(...rows.map(({ kind, number, text }) => {
     const row = document.createElement('div')
     row.className = kind
@@ -71,7 +72,7 @@ export class Saver {
       await work()
     } catch (error) {
       byId('refusal').hidden = false
-      byId('refusal').lastElementChild.textContent = `${error.message} Your text is still in the editor.`
+      byId('refusal').lastElementChild.textContent = t('{message} Your text is still in the editor.', error.message)
     }
     this.#isBusy = false
     this.dialog.ariaBusy = null
@@ -84,7 +85,7 @@ export class Saver {
     const response = await request(scoped(prefixed(`/v1/workflows/${encodeURIComponent(this.fields.get('name'))}`)), { cache: 'no-store' })
     if (response.status === 404) return missing
     const body = await response.json().catch(() => ({}))
-    if (!response.ok) throw new Error(`Cannot read the stored workflow: ${body.detail ?? `status ${response.status}`}.`)
+    if (!response.ok) throw new Error(t('Cannot read the stored workflow: {detail}.', body.detail ?? t('status {status}', response.status)))
     return { ...body, source: body.source.replace(/\r\n?/g, '\n') }
   }
 
@@ -98,10 +99,10 @@ export class Saver {
     if (hasConflict) byId('conflict').querySelector('span').textContent = this.#describeConflict(isSame('bundle'))
     if (hasTheirs) showDiff(byId('theirs'), this.base, latest.source)
     showDiff(byId('changes'), latest.source, this.doc.text())
-    byId('changes-title').textContent = !latest.version ? 'New file'
-      : hasConflict ? `Changes to version ${latest.version} if you overwrite it` : `Changes to version ${latest.version}`
+    byId('changes-title').textContent = !latest.version ? t('New file')
+      : hasConflict ? t('Changes to version {version} if you overwrite it', latest.version) : t('Changes to version {version}', latest.version)
     const overwrites = hasConflict && latest.version > 0
-    byId('confirm').textContent = overwrites ? 'Overwrite their change' : `Save as version ${latest.version + 1}`
+    byId('confirm').textContent = overwrites ? t('Overwrite their change') : t('Save as version {version}', latest.version + 1)
     byId('confirm').className = overwrites ? 'grave' : 'main'
     const shown = { conflict: hasConflict, 'their-change': hasTheirs, comparison: true, merge: this.#merged !== null, confirm: true }
     for (const [id, isShown] of Object.entries(shown)) byId(id).hidden = !isShown
@@ -112,11 +113,11 @@ export class Saver {
 
   #describeConflict(hasSameFiles) {
     const { version } = this.#latest
-    if (!version) return 'The workflow was deleted while you were editing. Saving creates it again.'
+    if (!version) return t('The workflow was deleted while you were editing. Saving creates it again.')
     return [
-      `Version ${version} was saved while you were editing.`,
-      this.#merged === null ? 'It cannot be merged automatically. Copy the parts that you need into your text, then overwrite it.' : 'You can merge it into your text.',
-      hasSameFiles ? '' : 'It also has different project files. Overwriting restores the files of the version that you opened.',
+      t('Version {version} was saved while you were editing.', version),
+      this.#merged === null ? t('It cannot be merged automatically. Copy the parts that you need into your text, then overwrite it.') : t('You can merge it into your text.'),
+      hasSameFiles ? '' : t('It also has different project files. Overwriting restores the files of the version that you opened.'),
     ].join(' ')
   }
 
@@ -126,7 +127,7 @@ export class Saver {
     for (const key of ['version', 'index', 'bundle']) this.fields.set(key, this.#latest[key] ?? '')
     this.base = this.#latest.source
     this.replaceText(this.#merged)
-    byId('save').textContent = `Save as version ${this.#latest.version + 1}`
+    byId('save').textContent = t('Save as version {version}', this.#latest.version + 1)
     this.review()
   }
 
@@ -141,6 +142,6 @@ export class Saver {
     const refusal = page.querySelector('[data-code]')?.dataset
     // Another version arrived during the review.
     if (refusal?.code === 'version-mismatch' && this.fields.get('name')) return this.#review()
-    throw new Error(refusal ? `${refusal.detail}.` : `The server answered with status ${response.status}.`)
+    throw new Error(refusal ? refusal.detail + t('.') : t('The server answered with status {status}.', response.status))
   }
 }

@@ -1,5 +1,6 @@
 // @ts-check
 // Reads the parts of JSON Schema that the form needs. The server validates the values.
+import { catalog } from '../language.mjs'
 
 /** @typedef {any} Schema */
 /**
@@ -69,3 +70,6 @@ export function shorthandKey(root, object, value) {
   const match = (choices.length ? choices : keys).find(key => alternatives(root, object.properties[key]).some(accepts))
   return object.required?.[0] ?? match ?? choices[0]
 }
+
+/** Translates a description, sentence by sentence. @param {string} description */
+export const explain = description => description?.split(/(?<=\.) /).map(sentence => catalog.descriptions?.[sentence] ?? sentence).join(' ')

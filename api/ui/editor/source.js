@@ -2,6 +2,7 @@
 //
 // In the data, a mapping is a `Map`, because an object would reorder keys such as `1`. Aliases and
 // merge keys are expanded. Lines end in LF: the server restores CRLF when it saves.
+import { t } from '../language.mjs'
 import { isAlias, isMap, isScalar, isSeq, parseDocument } from './vendor.js'
 
 /** The server's limits for a document with its aliases expanded. */
@@ -19,17 +20,17 @@ export const parseTree = text =>
 
 /** Returns the text, its root node and its data, or throws an `EditError`. */
 export function parse(text) {
-  if (text.length > LENGTH_MAX) throw new EditError(`The file has more than ${LENGTH_MAX.toLocaleString('en')} characters, so it can only be edited as text.`)
+  if (text.length > LENGTH_MAX) throw new EditError(t('The file has more than {limit} characters, so it can only be edited as text.', LENGTH_MAX.toLocaleString('en')))
   const { contents: root, errors: [error] } = parseTree(text)
   if (error) {
-    const reason = error.code === 'MULTIPLE_DOCS' ? 'The file contains a second document' : error.message
+    const reason = error.code === 'MULTIPLE_DOCS' ? t('The file contains a second document') : t(error.message)
     throw syntaxError(text, error.pos[0], reason)
   }
   return { text, root, data: read(text, root) }
 }
 
 const syntaxError = (text, at, reason) =>
-  new EditError(`Fix the YAML error on line ${text.slice(0, at).split('\n').length} first: ${reason}.`)
+  new EditError(t('Fix the YAML error on line {line} first: {reason}.', text.slice(0, at).split('\n').length, reason))
 
 export const keyOf = pair => isScalar(pair.key) ? pair.key.source ?? '' : ''
 export const isMergeKey = pair => keyOf(pair) === '<<' && pair.key.type === 'PLAIN'
@@ -38,7 +39,7 @@ function read(text, root) {
   const anchors = new Map()
   let nodes = 0
   const count = (node, depth) => {
-    if (++nodes > NODES_MAX || depth > DEPTH_MAX) throw syntaxError(text, node.range[0], 'The document is too large or too deeply nested')
+    if (++nodes > NODES_MAX || depth > DEPTH_MAX) throw syntaxError(text, node.range[0], t('The document is too large or too deeply nested'))
   }
   const expand = (value, alias, depth) => {
     count(alias, depth)
@@ -48,12 +49,12 @@ function read(text, root) {
     const [own, merged] = [new Map(), []]
     for (const pair of node.items) {
       const at = (pair.key ?? node).range[0]
-      if (!isScalar(pair.key)) throw syntaxError(text, at, 'A key must be a string')
-      if (own.has(keyOf(pair))) throw syntaxError(text, at, `The key "${keyOf(pair)}" appears twice`)
+      if (!isScalar(pair.key)) throw syntaxError(text, at, t('A key must be a string'))
+      if (own.has(keyOf(pair))) throw syntaxError(text, at, t('The key "{key}" appears twice', keyOf(pair)))
       const value = valueOf(pair.value, depth + 1)
       if (!isMergeKey(pair)) own.set(keyOf(pair), value)
       else if ([value].flat().every(one => one instanceof Map)) merged.push(...[value].flat())
-      else throw syntaxError(text, at, 'The merge key needs a mapping or a list of mappings')
+      else throw syntaxError(text, at, t('The merge key needs a mapping or a list of mappings'))
     }
     for (const [key, value] of merged.flatMap(one => [...one])) if (!own.has(key)) own.set(key, value)
     return own
@@ -62,7 +63,7 @@ function read(text, root) {
     if (!node) return null
     count(node, depth)
     if (isAlias(node)) {
-      if (!anchors.has(node.source)) throw syntaxError(text, node.range[0], `The anchor "${node.source}" is not defined`)
+      if (!anchors.has(node.source)) throw syntaxError(text, node.range[0], t('The anchor "{source}" is not defined', node.source))
       return expand(anchors.get(node.source), node, depth)
     }
     const value = isMap(node) ? mapping(node, depth)
@@ -104,7 +105,7 @@ export function toJson(value) {
 
 export function fromJson(value) {
   if (Array.isArray(value)) return value.map(fromJson)
-  if (typeof value === 'number' && !Number.isFinite(value)) throw new EditError(`${value} is not a valid number.`)
+  if (typeof value === 'number' && !Number.isFinite(value)) throw new EditError(t('{value} is not a valid number.', value))
   if (value === null || typeof value !== 'object') return value ?? null
   return new Map(Object.entries(value).filter(([, child]) => child !== undefined).map(([key, child]) => [key, fromJson(child)]))
 }

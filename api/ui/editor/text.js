@@ -1,5 +1,6 @@
 // The YAML pane. CodeMirror runs in a shadow root, where it uses adopted style sheets. In the
 // document it would need a `<style>` element, which the content security policy forbids.
+import { catalog, t } from '../language.mjs'
 import {
   Decoration, EditorState, EditorView, HighlightStyle, MatchDecorator, StateEffect, StateField, ViewPlugin,
   acceptCompletion, autocompletion, bracketMatching, defaultKeymap, highlightSpecialChars, history, historyKeymap, indentUnit,
@@ -68,7 +69,8 @@ export class TextPane {
       yamlLanguage(), indentUnit.of('  '), EditorState.tabSize.of(2), syntaxHighlighting(colours), templates, revealed, theme,
       // Tab only accepts a completion. Otherwise it moves the focus, as everywhere else.
       keymap.of([{ key: 'Tab', run: acceptCompletion }, ...defaultKeymap, ...historyKeymap, ...searchKeymap, ...lintKeymap]),
-      EditorView.contentAttributes.of({ 'aria-label': 'Workflow file', tabindex: '0' }),
+      EditorView.contentAttributes.of({ 'aria-label': t('Workflow file'), tabindex: '0' }),
+      EditorState.phrases.of(catalog.codemirror ?? {}),
       EditorView.updateListener.of(onUpdate),
     ]
     this.view = new EditorView({ root, parent: root, state: EditorState.create({ doc: text, extensions }) })

@@ -18,7 +18,7 @@ use futures_util::future::join_all;
 use hyper::header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
 use hyper::{Method, StatusCode};
 use quorate_api::channel::{
-    AlertPayload, Kind, OutboundRequest, Retry, SIGNATURE, Transport as By, secrets_of,
+    AlertPayload, Kind, OutboundRequest, Retry, SIGNATURE, Transport as By, in_language, secrets_of,
 };
 use quorate_api::view;
 use quorate_expression::{Piece, evaluate_condition, pieces};
@@ -180,7 +180,8 @@ impl Notifier {
             .and_then(|open| Ok((Kind::named(to.channel.kind.as_str())?, open)))
         {
             Ok((kind, (options, masks))) => {
-                let payloads = build(kind, options.get("console").unwrap_or(&self.console));
+                let console = options.get("console").unwrap_or(&self.console);
+                let payloads = in_language(&options, || build(kind, console));
                 let at_once = if kind.is_by_group && !is_ordered { AT_ONCE } else { 1 };
                 let receiver = Receiver { kind, name: &to.name, options: &options, masks: &masks };
                 self.send_all(receiver, payloads, at_once, progress).await

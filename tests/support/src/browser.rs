@@ -237,7 +237,6 @@ impl Browser {
     /// Saves screenshots in `CI_ARTIFACTS` if it is set.
     pub fn check_both_themes(&self, name: &str) -> Vec<String> {
         let mut low_contrast = Vec::new();
-        let folder = std::env::var_os("CI_ARTIFACTS").map(PathBuf::from);
         for (theme, background) in [("light", "rgb(250, 250, 248)"), ("dark", "rgb(18, 19, 21)")] {
             let prefers = json!([{"name": "prefers-color-scheme", "value": theme}]);
             self.command("Emulation.setEmulatedMedia", &json!({ "features": prefers }));
@@ -246,14 +245,19 @@ impl Browser {
             let found = self.post("execute/sync", &json!({"script": CONTRAST, "args": []}));
             let found = found.as_array().unwrap().iter();
             low_contrast.extend(found.map(|text| format!("{name}, {theme}: {text}")));
-            let Some(folder) = &folder else { continue };
-            let path = format!("/session/{}/screenshot", self.session);
-            let picture = self.request("GET", &path, &Value::Null);
-            let picture = BASE64_STANDARD.decode(picture.as_str().unwrap()).unwrap();
-            std::fs::create_dir_all(folder).unwrap();
-            std::fs::write(folder.join(format!("{name}-{theme}.png")), picture).unwrap();
+            self.screenshot(&format!("{name}-{theme}"));
         }
         low_contrast
+    }
+
+    /// Saves a screenshot in `CI_ARTIFACTS` if it is set.
+    pub fn screenshot(&self, name: &str) {
+        let Some(folder) = &std::env::var_os("CI_ARTIFACTS").map(PathBuf::from) else { return };
+        let path = format!("/session/{}/screenshot", self.session);
+        let picture = self.request("GET", &path, &Value::Null);
+        let picture = BASE64_STANDARD.decode(picture.as_str().unwrap()).unwrap();
+        std::fs::create_dir_all(folder).unwrap();
+        std::fs::write(folder.join(format!("{name}.png")), picture).unwrap();
     }
 
     /// Sends a Chrome `DevTools` Protocol command.

@@ -12,6 +12,7 @@ use crate::console::api::PageError;
 use crate::console::context::PageContext;
 use crate::console::form::Form;
 use crate::console::render::{PageResult, render};
+use crate::console::translate::Translate;
 use crate::console::{actions, widgets};
 use crate::server::request::Path;
 

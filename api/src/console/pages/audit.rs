@@ -7,6 +7,7 @@ use quorate_wire::view::AuditRecordView;
 
 use crate::console::context::PageContext;
 use crate::console::render::{PageResult, render};
+use crate::console::translate::Translate;
 use crate::console::widgets;
 
 /// The query parameter and label of each filter.

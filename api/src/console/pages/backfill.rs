@@ -14,6 +14,7 @@ use crate::console::api::PageError;
 use crate::console::context::PageContext;
 use crate::console::form::{Form, back_to};
 use crate::console::render::{PageResult, render};
+use crate::console::translate::Translate;
 use crate::console::widgets;
 use crate::console::widgets::calendar::Calendar;
 

@@ -15,7 +15,9 @@ use crate::console::context::{PageContext, set_cookie};
 use crate::console::form::{Form, back_to};
 use crate::console::render::{PageResult, render};
 use crate::console::run_filter::{FILTERS, UNDER_WAY, api_filters};
+use crate::console::translate::Translate;
 use crate::console::widgets::{self, Markup};
+use crate::language::{t, term};
 use crate::server::error::ApiError;
 
 /// The query parameters of these pages that the run list does not have. `of=filter` selects the
@@ -100,9 +102,9 @@ impl BulkPage<'_> {
     fn title(&self) -> String {
         let BulkReport { selected, done, .. } = self.report;
         match (self.is_preview, selected) {
-            (true, 0) => format!("No runs to {}", self.verb.label.to_lowercase()),
-            (true, _) => format!("{} {}", self.verb.label, counted(selected)),
-            (false, _) => format!("{} {}", self.verb.past, counted(done)),
+            (true, 0) => t!("No runs to {verb}", term(self.verb.label).to_lowercase()),
+            (true, _) => format!("{} {}", term(self.verb.label), counted(selected)),
+            (false, _) => format!("{} {}", term(self.verb.past), counted(done)),
         }
     }
 
@@ -117,7 +119,9 @@ impl BulkPage<'_> {
         filters.retain(|(name, _)| FILTERS.contains(&name.as_str()));
         for (name, value) in &mut filters {
             if name == "state" && value == UNDER_WAY {
-                "active".clone_into(value);
+                *value = t!("runs|active");
+            } else if (name == "state" || name == "trigger") && !value.contains('|') {
+                *value = term(value).to_owned();
             }
         }
         filters
@@ -160,7 +164,7 @@ impl BulkPage<'_> {
     fn outcome(&self, item: &BulkItem) -> Markup {
         match item.outcome {
             BulkOutcome::Selected => {
-                widgets::state("queued", &format!("will {}", self.verb.label.to_lowercase()))
+                widgets::state("queued", &t!("will {verb}", term(self.verb.label).to_lowercase()))
             }
             BulkOutcome::Done => widgets::state("succeeded", self.verb.done),
             BulkOutcome::Skipped => widgets::state("skipped", "skipped"),
@@ -170,7 +174,7 @@ impl BulkPage<'_> {
 }
 
 fn counted(runs: usize) -> String {
-    format!("{runs} run{}", if runs == 1 { "" } else { "s" })
+    t!("{count} run{s}", runs)
 }
 
 /// Returns the query of this page, without empty values and pagination.

@@ -7,6 +7,7 @@ use quorate_wire::view::ChannelView;
 use crate::console::actions::Action;
 use crate::console::context::PageContext;
 use crate::console::render::{PageResult, render};
+use crate::console::translate::Translate;
 use crate::console::widgets;
 
 #[derive(Template)]

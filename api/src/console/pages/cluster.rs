@@ -6,9 +6,11 @@ use quorate_wire::view::{ClusterView, MemberView};
 
 use crate::console::context::PageContext;
 use crate::console::render::{PageResult, render};
+use crate::console::translate::Translate;
 use crate::console::widgets;
 use crate::console::widgets::chart::Chart;
 use crate::console::widgets::metrics::{self, Metric};
+use crate::language::{t, term};
 
 #[derive(Template)]
 #[template(path = "cluster.html")]
@@ -64,7 +66,7 @@ impl ClusterPage<'_> {
         let (voters, silent) = (self.voters(), self.silent());
         let quorum = voters / 2 + 1;
         match (self.context.can_change(), voters) {
-            (true, 1) => "Single voter, no fault tolerance. Add two more nodes.".to_owned(),
+            (true, 1) => t!("Single voter, no fault tolerance. Add two more nodes."),
             (true, _) => {
                 let spare = (voters - silent.len()).saturating_sub(quorum);
                 format!(
@@ -74,11 +76,13 @@ impl ClusterPage<'_> {
                 )
             }
             (false, 1) => {
-                "No quorum. Writes are blocked until the only voter is reachable.".to_owned()
+                t!("No quorum. Writes are blocked until the only voter is reachable.")
             }
-            (false, _) => format!(
+            (false, _) => t!(
                 "No quorum. Writes are blocked until {quorum} of {voters} voters can reach \
-                 each other."
+                 each other.",
+                quorum,
+                voters
             ),
         }
     }
@@ -101,11 +105,18 @@ fn describe_reachability(voters: usize, silent: &[u64]) -> String {
     let reachable = voters - silent.len();
     let names: Vec<String> = silent.iter().map(u64::to_string).collect();
     match names.len() {
-        0 => format!("All {voters} voters are reachable."),
-        1 => format!("{reachable} of {voters} voters are reachable; node {} is not.", names[0]),
-        _ => format!(
-            "{reachable} of {voters} voters are reachable; nodes {} are not.",
-            names.join(" and ")
+        0 => t!("All {voters} voters are reachable.", voters),
+        1 => t!(
+            "{reachable} of {voters} voters are reachable; node {id} is not.",
+            reachable,
+            voters,
+            names[0]
+        ),
+        _ => t!(
+            "{reachable} of {voters} voters are reachable; nodes {ids} are not.",
+            reachable,
+            voters,
+            names.join(term(" and "))
         ),
     }
 }
@@ -113,12 +124,12 @@ fn describe_reachability(voters: usize, silent: &[u64]) -> String {
 /// Describes how many more failures the cluster tolerates.
 fn describe_tolerance(spare: usize, is_whole: bool) -> String {
     match (spare, is_whole) {
-        (0, true) => "Any failure would lose quorum. Add another node.".to_owned(),
-        (0, false) => "One more failure would lose quorum.".to_owned(),
-        (1, true) => "The cluster tolerates 1 failure.".to_owned(),
-        (1, false) => "The cluster tolerates 1 more failure.".to_owned(),
-        (_, true) => format!("The cluster tolerates {spare} failures."),
-        (_, false) => format!("The cluster tolerates {spare} more failures."),
+        (0, true) => t!("Any failure would lose quorum. Add another node."),
+        (0, false) => t!("One more failure would lose quorum."),
+        (1, true) => t!("The cluster tolerates 1 failure."),
+        (1, false) => t!("The cluster tolerates 1 more failure."),
+        (_, true) => t!("The cluster tolerates {spare} failures.", spare),
+        (_, false) => t!("The cluster tolerates {spare} more failures.", spare),
     }
 }
 

@@ -5,6 +5,7 @@ use quorate_wire::view::{DependencyMapView, DependencyView, MappedWorkflowView};
 
 use crate::console::context::PageContext;
 use crate::console::render::{PageResult, render};
+use crate::console::translate::Translate;
 use crate::console::widgets;
 use crate::console::widgets::map::{self, Map};
 

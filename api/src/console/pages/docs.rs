@@ -15,6 +15,7 @@ use utoipa_swagger_ui_vendored::SWAGGER_UI_VENDORED as ARCHIVE;
 use crate::console::asset::KEPT;
 use crate::console::context::PageContext;
 use crate::console::render::{PageResult, render};
+use crate::console::translate::Translate;
 use crate::server::error::ApiError;
 use crate::v1::OPENAPI;
 

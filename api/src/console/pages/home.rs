@@ -15,8 +15,10 @@ use super::run::PendingDecision;
 use crate::console::api::PageError;
 use crate::console::context::PageContext;
 use crate::console::render::{PageResult, render};
+use crate::console::translate::Translate;
 use crate::console::widgets;
 use crate::console::widgets::bars::Bars;
+use crate::language::{self, t};
 
 /// How far back failures are shown, in milliseconds: a day.
 const RECENT_MS: u64 = 24 * 3_600_000;
@@ -76,19 +78,17 @@ struct Failed {
 impl HomePage<'_> {
     /// Summarizes the page in one line.
     fn headline(&self) -> String {
-        let counted = |count: u64, what: &str| match count {
-            1 => format!("1 {what}"),
-            _ => format!("{count} {what}s"),
-        };
-        let failed = counted(self.failures as u64, "run");
+        let failed = self.failures;
         match (self.asked, self.under_way()) {
-            (0, _) if self.has_more_failed => format!("More than {failed} failed recently"),
-            (0, _) if !self.failed.is_empty() => format!("{failed} failed recently"),
-            (0, 0) if self.is_empty => "No runs yet".to_owned(),
-            (0, 0) => "No active runs".to_owned(),
-            (0, runs) => format!("{} active", counted(runs, "run")),
-            (1, _) => "1 run needs a decision".to_owned(),
-            (asked, _) => format!("{asked} runs need a decision"),
+            (0, _) if self.has_more_failed => {
+                t!("More than {count} run{s} failed recently", failed)
+            }
+            (0, _) if !self.failed.is_empty() => t!("{count} run{s} failed recently", failed),
+            (0, 0) if self.is_empty => t!("No runs yet"),
+            (0, 0) => t!("No active runs"),
+            (0, runs) => t!("{count} run{s} active", runs),
+            (1, _) => t!("1 run needs a decision"),
+            (asked, _) => t!("{count} runs need a decision", asked),
         }
     }
 
@@ -187,7 +187,8 @@ async fn explain(context: &PageContext, failed: Failed) -> Failed {
         Some((at, _)) => format!("{}…", &reason[..at]),
         None => reason,
     };
-    Failed { why: ending.or(task.note).map(truncate), ..failed }
+    let note = task.note.map(|note| language::reason(&note, task.note_code.as_ref()));
+    Failed { why: ending.or(note).map(truncate), ..failed }
 }
 
 async fn first_question<'a>(

@@ -10,6 +10,7 @@ use crate::console::api::PageError;
 use crate::console::clock::Clock;
 use crate::console::context::PageContext;
 use crate::console::render::{PageResult, render};
+use crate::console::translate::Translate;
 use crate::console::widgets;
 use crate::server::request::Path;
 

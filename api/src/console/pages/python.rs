@@ -9,6 +9,7 @@ use crate::console::actions::Action;
 use crate::console::api::PageError;
 use crate::console::context::PageContext;
 use crate::console::render::{PageResult, render};
+use crate::console::translate::Translate;
 use crate::console::widgets;
 
 #[derive(Template)]

@@ -5,7 +5,7 @@ use axum::http::Method;
 use quorate_model::{Name, Role};
 use quorate_wire::error::Problem;
 use quorate_wire::header::IDEMPOTENCY_KEY;
-use quorate_wire::view::{BackfillAccepted, RepairPlan, WorkflowView};
+use quorate_wire::view::{BackfillAccepted, RepairDateView, RepairPlan, WorkflowView};
 use serde_json::{Value, json};
 use uuid::Uuid;
 
@@ -13,7 +13,9 @@ use crate::console::api::PageError;
 use crate::console::context::PageContext;
 use crate::console::form::{Form, back_to};
 use crate::console::render::{PageResult, render};
+use crate::console::translate::Translate;
 use crate::console::widgets;
+use crate::language::{self, Topic, term};
 use crate::server::request::Path;
 
 #[derive(Template)]
@@ -25,6 +27,20 @@ struct RepairPage<'a> {
     /// The idempotency key, so that a double click starts only one repair.
     key: Uuid,
     problem: Option<Box<Problem>>,
+}
+
+impl RepairPage<'_> {
+    /// Translates [`RepairDateView::work`], and leaves the names of tasks as they are.
+    fn work(date: &RepairDateView) -> String {
+        if date.detail.is_some() || date.tasks.is_empty() {
+            return language::sentence(Topic::Error, &date.work());
+        }
+        let tasks = date.tasks.iter().map(|task| match task.cause {
+            Some(cause) => format!("{} ({})", task.id, term(cause.text())),
+            None => task.id.to_string(),
+        });
+        tasks.collect::<Vec<_>>().join(", ")
+    }
 }
 
 /// `GET /workflows/{name}/repair`. Select with `from` and `to`, or with `cell=DATE[/TASK]`.

@@ -13,11 +13,13 @@ use crate::console::api::PageError;
 use crate::console::context::PageContext;
 use crate::console::form::Form;
 use crate::console::render::{PageResult, render};
+use crate::console::translate::Translate;
 use crate::console::widgets;
 use crate::console::widgets::field::{Field, attach_error, fields};
 use crate::console::widgets::picture::{self, Picture};
 use crate::console::widgets::timeline::Timeline;
 use crate::console::worker_names::WorkerNames;
+use crate::language::{self, Topic, t, term};
 use crate::server::request::Path;
 
 /// Maximum tasks fetched for a run page.
@@ -91,9 +93,9 @@ impl<'a> PendingDecision<'a> {
     /// Returns the prompt.
     pub(crate) fn words(&self) -> &str {
         if self.task.held {
-            return "The task's worker was lost, so its progress is unknown.";
+            return term("The task's worker was lost, so its progress is unknown.");
         }
-        self.task.question.as_deref().unwrap_or("Continue?")
+        self.task.question.as_deref().unwrap_or_else(|| term("Continue?"))
     }
 
     /// Builds a form for each task that awaits approval or is held.
@@ -286,7 +288,9 @@ pub(crate) async fn data(Path(id): Path<RunId>, context: PageContext) -> PageRes
         context.get_page(&format!("/v1/runs/{id}/artifacts"), &[]).await?;
     let labels = run.labels.iter().map(|(name, value)| (name.to_string(), value.clone()));
     let missing = run.missing_outputs.iter();
-    let missing = missing.map(|(name, why)| (name.to_string(), format!("not available: {why}")));
+    let missing = missing.map(|(name, why)| {
+        (name.to_string(), t!("not available: {why}", language::sentence(Topic::Error, why)))
+    });
     let groups = vec![
         ("Parameters", pairs(run.params.as_ref())),
         ("Outputs", pairs(run.outputs.as_ref()).into_iter().chain(missing).collect()),

@@ -11,6 +11,7 @@ use crate::console::clock::Clock;
 use crate::console::context::PageContext;
 use crate::console::render::{PageResult, render};
 use crate::console::run_filter::{FILTERS, UNDER_WAY, api_filters, range_clock};
+use crate::console::translate::Translate;
 use crate::console::widgets;
 
 /// The value and label of each state filter.
@@ -59,7 +60,7 @@ struct RunsPage<'a> {
 #[derive(Template)]
 #[template(
     ext = "html",
-    source = r#"<th class="{{ class }}"{% if let Some(order) = order %} aria-sort="{{ order }}"{% endif %}><a href="{{ link }}">{{ name }}</a></th>"#
+    source = r#"<th class="{{ class }}"{% if let Some(order) = order %} aria-sort="{{ order }}"{% endif %}><a href="{{ link }}">{{ t_term(name) }}</a></th>"#
 )]
 struct Heading {
     class: &'static str,

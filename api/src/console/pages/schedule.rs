@@ -12,6 +12,7 @@ use crate::console::api::PageError;
 use crate::console::clock::Clock;
 use crate::console::context::PageContext;
 use crate::console::render::{PageResult, render};
+use crate::console::translate::Translate;
 use crate::console::widgets;
 use crate::console::widgets::chart::{Chart, Column};
 use crate::console::widgets::metrics::{self, Metric};

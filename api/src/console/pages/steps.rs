@@ -5,6 +5,7 @@ use askama::filters::HtmlSafe;
 
 use super::log::{Part, Row};
 use crate::console::context::PageContext;
+use crate::console::translate::Translate;
 use crate::console::widgets;
 
 const PREFIX: &str = "::step ";

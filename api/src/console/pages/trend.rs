@@ -8,6 +8,7 @@ use crate::console::actions::Action;
 use crate::console::clock::Clock;
 use crate::console::context::PageContext;
 use crate::console::render::{PageResult, render};
+use crate::console::translate::Translate;
 use crate::console::widgets;
 use crate::console::widgets::calendar::Calendar;
 use crate::console::widgets::chart::{Chart, Column};

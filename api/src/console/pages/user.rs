@@ -14,6 +14,7 @@ use crate::console::context::{PageContext, set_cookie};
 use crate::console::form::{Form, back_to};
 use crate::console::login::show_form;
 use crate::console::render::{PageResult, render};
+use crate::console::translate::Translate;
 use crate::console::widgets;
 use crate::server::middleware::auth::COOKIE;
 use crate::server::request::Path;

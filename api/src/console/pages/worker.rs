@@ -8,9 +8,11 @@ use quorate_wire::view::{RunView, WorkerState, WorkerView};
 use crate::console::actions::Action;
 use crate::console::context::PageContext;
 use crate::console::render::{PageResult, render};
+use crate::console::translate::Translate;
 use crate::console::widgets;
 use crate::console::widgets::chart::Chart;
 use crate::console::widgets::metrics::{self, Metric};
+use crate::language::{t, term};
 use crate::server::request::Path;
 
 #[derive(Template)]
@@ -35,11 +37,11 @@ impl Gauge {
     fn all(worker: &WorkerView) -> Vec<Self> {
         let gauge = |name, taken: u64, all: u64, format: fn(&u64) -> String, unit: &str| Self {
             name,
-            text: format!("{} of {}{unit}", format(&taken), format(&all)),
+            text: t!("{taken} of {total}", format(&taken), format(&all)) + unit,
             percent: (taken.saturating_mul(100) / all.max(1)).min(100),
         };
         let (taken, all) = (worker.taken, worker.resources);
-        let unit = if all.cpu_millis == 1_000 { " core" } else { " cores" };
+        let unit = if all.cpu_millis == 1_000 { term(" core") } else { term(" cores") };
         let slots = worker.slots_used() as u64;
         vec![
             gauge("CPU reserved", taken.cpu_millis.into(), all.cpu_millis.into(), cores, unit),

@@ -3,6 +3,7 @@
 use askama::Template;
 use quorate_wire::view::{RecentRun, RunState, RunView};
 
+use crate::console::translate::Translate;
 use crate::console::widgets;
 
 /// A bar chart of run durations, oldest first.

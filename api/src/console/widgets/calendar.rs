@@ -8,6 +8,9 @@ use jiff::civil::Date;
 use quorate_model::Name;
 use quorate_wire::view::DayDatesView;
 
+use crate::console::translate::Translate;
+use crate::language::{t, term};
+
 /// Maximum months shown. Runs in later months are only counted.
 const MONTHS_MAX: usize = 24;
 
@@ -43,7 +46,7 @@ struct Day {
 
 impl Calendar {
     /// Column headings.
-    const WEEK: [&str; 7] = ["M", "T", "W", "T", "F", "S", "S"];
+    const WEEK: [&str; 7] = ["Mon|M", "Tue|T", "Wed|W", "Thu|T", "Fri|F", "Sat|S", "Sun|S"];
 
     /// Builds a calendar of the runs that will start at some local times, given in any order.
     pub(crate) fn of_planned<'a>(times: impl IntoIterator<Item = &'a str>) -> Self {
@@ -52,7 +55,7 @@ impl Calendar {
             *counts.entry(date).or_default() += 1;
         }
         Self::of(counts.into_iter().map(|(date, count)| {
-            let title = format!("{count} run{}", if count == 1 { "" } else { "s" });
+            let title = t!("{count} run{s}", count);
             Day { date, count, state: "running", title }
         }))
     }
@@ -70,7 +73,8 @@ impl Calendar {
                 ("succeeded", day.succeeded),
             ];
             counts.retain(|&(_, count)| count > 0);
-            let parts = counts.iter().map(|(state, count)| format!("{count} {state}"));
+            let parts =
+                counts.iter().map(|(state, count)| t!("{count} {state}", count, term(state)));
             Some(Day {
                 date: day.day.parse().ok()?,
                 count: counts.iter().map(|(_, count)| count).sum(),
@@ -94,7 +98,7 @@ impl Calendar {
         }
         let more = by_month.values().skip(MONTHS_MAX).flatten().map(|day| day.count).sum();
         let months = by_month.into_iter().take(MONTHS_MAX).map(|(first, days)| Month {
-            name: first.strftime("%B %Y").to_string(),
+            name: first.strftime(term("%B %Y")).to_string(),
             lead: usize::try_from(first.weekday().to_monday_zero_offset()).unwrap_or_default(),
             days,
         });

@@ -3,7 +3,9 @@
 use askama::Template;
 use askama::filters::HtmlSafe;
 
+use crate::console::translate::Translate;
 use crate::console::widgets;
+use crate::language::term;
 
 /// The height of the chart, in pixels.
 const HEIGHT: u64 = 96;
@@ -146,7 +148,7 @@ impl Chart {
 
     /// Returns the label of the time axis, with the parts that the ticks leave out.
     fn time_label(&self) -> String {
-        let name = self.heads.first().copied().unwrap_or_default();
+        let name = term(self.heads.first().copied().unwrap_or_default());
         let zone = self.columns.last().map_or("", |column| column.time()[2]);
         match self.only_day() {
             Some(day) => format!("{name} ({day}, {zone})"),

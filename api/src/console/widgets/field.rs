@@ -10,7 +10,9 @@ use quorate_wire::error::ValidationIssue;
 use quorate_wire::view::ParamView;
 use serde_json::Value;
 
+use crate::console::translate::Translate;
 use crate::console::widgets;
+use crate::language::term;
 
 /// The form field of a parameter.
 #[derive(Clone, Debug, Template)]
@@ -100,7 +102,9 @@ impl Field {
             ParamKind::Map => "map, such as {a: 1}",
             ParamKind::Secret => "name of a secret",
         };
-        let rule = |name: &str, value: Option<String>| value.map(|value| format!("{name} {value}"));
+        let rule = |name: &str, value: Option<String>| {
+            value.map(|value| format!("{} {value}", term(name)))
+        };
         let length = |value: Option<u32>| value.map(|value| value.to_string());
         let rules = [
             rule("at least", self.param.min.as_ref().map(widgets::value)),
@@ -110,7 +114,7 @@ impl Field {
             rule("must match", self.param.pattern.clone()),
             rule("default:", self.computed()),
         ];
-        let kind = (!kind.is_empty()).then(|| kind.to_owned());
+        let kind = (!kind.is_empty()).then(|| term(kind).to_owned());
         let parts: Vec<String> = [kind].into_iter().chain(rules).flatten().collect();
         parts.join(", ")
     }

@@ -6,11 +6,13 @@ use askama::Template;
 use askama::filters::HtmlSafe;
 use quorate_model::{DateState, Name, RunId};
 use quorate_wire::view::{
-    DateTaskView, DateView, RunView, TaskDefinitionView, WorkflowView, decile,
+    DateTaskView, DateView, RunView, StaleInputView, TaskDefinitionView, WorkflowView, decile,
 };
 
 use crate::console::clock::Clock;
+use crate::console::translate::Translate;
 use crate::console::widgets;
+use crate::language::{t, term};
 
 /// Maximum cells. A workflow with many tasks shows fewer dates.
 const CELLS_MAX: usize = 2_000;
@@ -47,7 +49,7 @@ struct Cell {
 impl Cell {
     fn missing() -> Self {
         let state = DateState::Missing.text();
-        Self { state, title: state.to_owned(), run: None }
+        Self { state, title: term(state).to_owned(), run: None }
     }
 
     fn of(date: &DateView, task: &DateTaskView, runs: &[RunView], clock: &Clock) -> Self {
@@ -55,11 +57,19 @@ impl Cell {
         let exact = active.and_then(|run| run.task_states.get(&task.id));
         let state = exact.map_or_else(|| task.label(), |state| state.text());
         let title = match &task.stale {
-            Some(input) => format!("outdated input: {}", input.describe(|at| clock.logical(&at))),
-            None => state.replace('_', " "),
+            Some(input) => t!("outdated input: {input}", describe(input, clock)),
+            None => term(&state.replace('_', " ")).to_owned(),
         };
         let run = task.run.filter(|&id| !date.runs.iter().any(|run| run.id == id && run.expired));
         Self { state, title, run }
+    }
+}
+
+fn describe(input: &StaleInputView, clock: &Clock) -> String {
+    match (&input.workflow, input.logical_time, &input.task) {
+        (Some(workflow), Some(at), _) => t!("{workflow} of {date}", workflow, clock.logical(&at)),
+        (_, _, Some(task)) => t!("task {task}", task),
+        _ => t!("an input"),
     }
 }
 
@@ -124,7 +134,7 @@ impl Grid {
     fn labels(&self) -> Vec<String> {
         let dates = self.dates.iter().map(|(date, _)| self.clock.zoned(date.logical_time));
         let dates: Vec<_> = dates.collect();
-        let (mut day, mut time) = ("%b %-d", "");
+        let (mut day, mut time) = (term("%b %-d"), "");
         for (one, next) in dates.iter().zip(dates.iter().skip(1)) {
             if one.year() != next.year() {
                 day = "%Y-%m-%d";

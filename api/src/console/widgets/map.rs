@@ -7,6 +7,8 @@ use quorate_wire::graph::{Point, Rect};
 use quorate_wire::view::{DependencyMapView, MappedWorkflowView};
 
 use super::layers::layers;
+use crate::console::translate::Translate;
+use crate::language::{t, term};
 
 /// Estimated width of a character in a name, and in the caption below it.
 const NAME_CHAR_WIDTH: f64 = 7.6;
@@ -53,19 +55,21 @@ struct Node {
 /// Returns the icon and the words for a workflow's latest state.
 pub(crate) fn status(workflow: &MappedWorkflowView) -> (&'static str, String) {
     match (workflow.exists, workflow.latest_run) {
-        (None, _) => ("restricted", "no access".to_owned()),
-        (Some(false), _) => ("missing", "not found".to_owned()),
-        (Some(true), None) => ("waiting", "no runs".to_owned()),
-        (Some(true), Some(run)) => (run.state.text(), run.state.text().replace('_', " ")),
+        (None, _) => ("restricted", t!("no access")),
+        (Some(false), _) => ("missing", t!("not found")),
+        (Some(true), None) => ("waiting", t!("no runs")),
+        (Some(true), Some(run)) => {
+            (run.state.text(), term(&run.state.text().replace('_', " ")).to_owned())
+        }
     }
 }
 
 /// Returns a relation as a verb phrase.
 pub(crate) fn verb(relation: &str) -> String {
     if relation == "triggered_by" {
-        "is triggered by".to_owned()
+        t!("is triggered by")
     } else {
-        relation.replace('_', " ")
+        term(&relation.replace('_', " ")).to_owned()
     }
 }
 
@@ -102,10 +106,10 @@ impl Node {
         let name = workflow.name.clone();
         let (state, mut caption) = status(workflow);
         if workflow.paused && state != "paused" {
-            caption.push_str(", paused");
+            caption.push_str(term(", paused"));
         }
         if workflow.omitted > 0 {
-            caption = format!("{caption} · {} more", workflow.omitted);
+            caption = t!("{caption} · {count} more", caption, workflow.omitted);
         }
         let href = workflow.exists.map(|exists| {
             if exists {
@@ -120,9 +124,10 @@ impl Node {
 
     fn width(&self) -> f64 {
         // Characters from the CJK blocks onwards are about twice as wide.
-        let columns: usize = self.label.chars().map(|c| 1 + usize::from(c >= '\u{2e80}')).sum();
-        let caption = self.caption.chars().count() as f64 * CAPTION_CHAR_WIDTH;
-        (caption.max(columns as f64 * NAME_CHAR_WIDTH) + PADDING).round()
+        let columns =
+            |text: &str| text.chars().map(|c| 1 + usize::from(c >= '\u{2e80}')).sum::<usize>();
+        let caption = columns(&self.caption) as f64 * CAPTION_CHAR_WIDTH;
+        (caption.max(columns(&self.label) as f64 * NAME_CHAR_WIDTH) + PADDING).round()
     }
 }
 

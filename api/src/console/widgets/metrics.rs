@@ -8,6 +8,7 @@ use crate::console::api::PageError;
 use crate::console::clock::Clock;
 use crate::console::context::PageContext;
 use crate::console::widgets;
+use crate::language::t;
 
 /// The metric to chart.
 #[derive(Clone, Copy, Debug)]
@@ -87,10 +88,9 @@ fn column(sample: &MetricsSampleView, is_new_term: bool, shown: Metric, clock: &
     };
     let mut cells = vec![clock.exact(&sample.at), widgets::span(&value)];
     if let Metric::Log = shown {
-        let leader =
-            sample.leader.map_or_else(|| "none".to_owned(), |leader| format!("node {leader}"));
-        cells.extend([leader, format!("term {}", sample.term)]);
+        let leader = sample.leader.map_or_else(|| t!("none"), |leader| t!("node {id}", leader));
+        cells.extend([leader, t!("term {term}", sample.term)]);
     }
-    cells.push(if sample.quorate { "quorum OK" } else { "no quorum" }.to_owned());
+    cells.push(if sample.quorate { t!("quorum OK") } else { t!("no quorum") });
     Column { most: value, usual: value, state, cells }
 }

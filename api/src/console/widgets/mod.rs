@@ -21,12 +21,13 @@ use jiff::civil::DateTime;
 use quorate_model::{Containment, DurationMs};
 use quorate_wire::time::{Time, brief};
 use quorate_wire::view::{
-    AlertView, AttemptView, Backlog, MessagePart, RunState, RunView, ScheduledTimeView, TaskView,
-    TransitionView, UsageView, WorkerState, WorkerView,
+    AlertView, AttemptView, Backlog, MessagePart, RunState, RunView, ScheduledTimeView, TaskState,
+    TaskView, TransitionView, UsageView, WorkerState, WorkerView,
 };
 use serde_json::Value;
 
 use super::clock::Clock;
+use crate::language::{self, Topic, t, term};
 use ansi::Style;
 
 /// Trusted HTML. The code that creates it must escape any user input.
@@ -43,6 +44,7 @@ impl fmt::Display for Markup {
 
 /// Renders a state badge with a color, icon and label. The arguments must never be user input.
 pub(crate) fn state(name: &str, word: &str) -> Markup {
+    let word = term(word);
     Markup(format!(
         "<span class=\"state\" data-state=\"{name}\"><svg aria-hidden=\"true\">\
          <use href=\"#{name}\"/></svg>{word}</span>"
@@ -52,6 +54,7 @@ pub(crate) fn state(name: &str, word: &str) -> Markup {
 /// Renders a state icon. Its label is shown only on hover and to screen readers.
 pub(crate) fn dot(name: &str) -> Markup {
     let word = if name == "asking" { "needs attention".to_owned() } else { name.replace('_', " ") };
+    let word = term(&word);
     Markup(format!(
         "<span class=\"state\" data-state=\"{name}\"><svg role=\"img\"><title>{word}</title>\
          <use href=\"#{name}\"/></svg></span>"
@@ -61,7 +64,7 @@ pub(crate) fn dot(name: &str) -> Markup {
 pub(crate) fn run(run: &RunView) -> Markup {
     match (run.stopping, run.ending) {
         (true, _) => state(run.state.text(), "stopping"),
-        (false, Some(end)) => state(end.text(), &format!("{}, running hooks", words(end.text()))),
+        (false, Some(end)) => state(end.text(), &t!("{state}, running hooks", words(end.text()))),
         (false, None) => run_state(&run.state),
     }
 }
@@ -77,7 +80,7 @@ pub(crate) fn task(task: &TaskView) -> Markup {
     } else if task.stopping {
         state(name, "stopping")
     } else if task.is_handled {
-        state("skipped", &format!("{}, handled", words(name)))
+        state("skipped", &t!("{state}, handled", words(name)))
     } else {
         state(name, &words(name))
     }
@@ -96,14 +99,14 @@ pub(crate) fn attempt(attempt: &AttemptView) -> Markup {
 /// Describes how an attempt ended, such as `exit code 3` or `signal 9`.
 pub(crate) fn ending(attempt: &AttemptView) -> String {
     if let Some(reason) = &attempt.reason {
-        return reason.clone();
+        return language::reason(reason, attempt.reason_code.as_ref());
     }
     match (attempt.exit_code.filter(|&code| code != 0), attempt.signal) {
         (Some(code), _) => match &attempt.error {
-            Some(error) => format!("exit code {code}: {error}"),
-            None => format!("exit code {code}"),
+            Some(error) => t!("exit code {code}: {error}", code, error),
+            None => t!("exit code {code}", code),
         },
-        (None, Some(signal)) => format!("signal {signal}"),
+        (None, Some(signal)) => t!("signal {signal}", signal),
         (None, None) => String::new(),
     }
 }
@@ -111,24 +114,23 @@ pub(crate) fn ending(attempt: &AttemptView) -> String {
 /// Describes the catch-up that a paused schedule performs when it is resumed.
 pub(crate) fn backlog(backlog: &Backlog) -> String {
     if *backlog == Backlog::default() {
-        return "starts no catch-up runs".to_owned();
+        return t!("starts no catch-up runs");
     }
     let Backlog { starts, leaves_out, more } = *backlog;
-    let least = if more { "at least " } else { "" };
-    let many = |count: u64, what: &str| match count {
-        1 => format!("1 {what}"),
-        count => format!("{count} {what}s"),
-    };
-    let (runs, instants) = (many(starts, "run"), many(leaves_out, "scheduled time"));
-    format!("starts {least}{runs} immediately and skips {least}{instants}")
+    let (runs, times) = (t!("{count} run{s}", starts), t!("{count} scheduled time{s}", leaves_out));
+    if more {
+        t!("starts at least {runs} immediately and skips at least {times}", runs, times)
+    } else {
+        t!("starts {runs} immediately and skips {times}", runs, times)
+    }
 }
 
 /// Names the mechanism that keeps a task's processes from outliving it.
 pub(crate) fn containment(found: &Containment) -> &'static str {
     match found {
-        Containment::Pidns => "PID namespace",
+        Containment::Pidns => term("PID namespace"),
         Containment::Cgroup => "cgroup",
-        Containment::Pgroup => "process group",
+        Containment::Pgroup => term("process group"),
     }
 }
 
@@ -176,7 +178,7 @@ pub(crate) fn tick(found: &str) -> Markup {
 /// Describes an event, such as `attempt assigned #2`.
 pub(crate) fn event(event: &TransitionView) -> String {
     let name = serde_json::to_value(event.event).unwrap_or_default();
-    let name = value(&name).replace('.', " ");
+    let name = term(&value(&name).replace('.', " ")).to_owned();
     event.attempt.map_or_else(|| name.clone(), |attempt| format!("{name} #{attempt}"))
 }
 
@@ -187,7 +189,7 @@ pub(crate) fn percent(taken: &u32, of: &u32) -> u32 {
 
 /// Formats a worker's remaining lease, capped to hide the leader's extra safety margin.
 pub(crate) fn lease_left(worker: &WorkerView) -> Option<String> {
-    worker.lease_left_ms.map(|left| brief(left.min(worker.lease_ms)))
+    worker.lease_left_ms.map(|left| span(&left.min(worker.lease_ms)))
 }
 
 /// Returns the percentages of successful, failed and running tasks, for a progress bar.
@@ -209,7 +211,7 @@ fn parts(counts: [u32; 3], whole: u32) -> [u32; 3] {
 }
 
 fn words(name: &str) -> String {
-    name.replace('_', " ")
+    term(&name.replace('_', " ")).to_owned()
 }
 
 /// Renders a relative time, with the exact time on hover. A script keeps it up to date. If the
@@ -220,11 +222,13 @@ pub(crate) fn ago(at: &Time, now: &Clock) -> Markup {
         return Markup(format!("<time datetime=\"{at}\">{exactly}</time>"));
     }
     let text = match (now.since(*at).0, at.since(**now).0) {
-        (DurationMs(0), DurationMs(0)) => "now".to_owned(),
+        (DurationMs(0), DurationMs(0)) => t!("now"),
         // Times within the next day are shown to the minute.
-        (DurationMs(0), DurationMs(ms @ 3_600_000..86_400_000)) => format!("in {}", brief(ms)),
-        (DurationMs(0), DurationMs(ms)) => format!("in {}", age(ms)),
-        (DurationMs(ms), _) => format!("{} ago", age(ms)),
+        (DurationMs(0), DurationMs(ms @ 3_600_000..86_400_000)) => {
+            t!("future|in {duration}", span(&ms))
+        }
+        (DurationMs(0), DurationMs(ms)) => t!("future|in {duration}", language::duration(&age(ms))),
+        (DurationMs(ms), _) => t!("{duration} ago", language::duration(&age(ms))),
     };
     Markup(format!("<time class=\"ago\" datetime=\"{at}\" title=\"{exactly}\">{text}</time>"))
 }
@@ -239,13 +243,32 @@ pub(crate) fn logical_date(run: &RunView, now: &Clock) -> Markup {
 /// shown on the viewer's clock.
 pub(crate) fn message(text: &str, parts: &[MessagePart], now: &Clock) -> Markup {
     let escape = |text: &str| ansi::html(text, &mut Style::default());
-    let render = |part: &MessagePart| match &part.time {
-        None => escape(&part.text),
-        Some(at) if !part.relative => now.exact(at),
-        Some(at) if now.is_absolute => format!("at {}", now.exact(at)),
-        Some(at) => ago(at, now).0,
-    };
-    Markup(if parts.is_empty() { escape(text) } else { parts.iter().map(render).collect() })
+    let mut times = parts.iter().filter_map(|part| {
+        Some(match part.time.as_ref()? {
+            at if !part.relative => now.exact(at),
+            at if now.is_absolute => t!("at {time}", now.exact(at)),
+            at => ago(at, now).0,
+        })
+    });
+    // A mark stands for each time while the sentence is translated and escaped.
+    let marked = parts.iter().map(|part| if part.time.is_some() { TIME_MARK } else { &part.text });
+    let text = if parts.is_empty() { text.to_owned() } else { marked.collect() };
+    let text = language::sentence(Topic::Status, &text);
+    let pieces =
+        text.split(TIME_MARK).map(|piece| escape(piece) + &times.next().unwrap_or_default());
+    Markup(pieces.collect())
+}
+
+/// The object replacement character.
+const TIME_MARK: &str = "\u{fffc}";
+
+/// Renders what a task waits for. An upstream task may be named like a message, such as `approval`.
+pub(crate) fn waits_for(text: &str, task: &TaskView, now: &Clock) -> Markup {
+    let is_upstream = |name: &str| task.needs.iter().any(|need| need.as_str() == name);
+    if task.state == TaskState::Waiting && text.split(", ").all(is_upstream) {
+        return Markup(ansi::html(text, &mut Style::default()));
+    }
+    message(text, &task.waits_for_parts, now)
 }
 
 /// Renders the time elapsed since `since`. A script keeps it up to date.
@@ -261,16 +284,16 @@ pub(crate) fn alert_groups(alerts: &[AlertView]) -> Vec<&[AlertView]> {
 
 /// Formats the time from `begin` to `at`.
 pub(crate) fn after(at: &Time, begin: &Time) -> String {
-    brief(at.since(*begin).0.0)
+    span(&at.since(*begin).0.0)
 }
 
 pub(crate) fn span(ms: &u64) -> String {
-    brief(*ms)
+    language::duration(&brief(*ms))
 }
 
 /// Formats the total CPU time.
 pub(crate) fn cpu(usage: &UsageView) -> String {
-    brief((usage.user_us + usage.system_us) / 1_000)
+    language::duration(&brief((usage.user_us + usage.system_us) / 1_000))
 }
 
 pub(crate) fn memory(usage: &UsageView) -> String {
@@ -284,7 +307,8 @@ pub(crate) fn local(instant: &ScheduledTimeView) -> Markup {
         instant.local.split_at_checked("2026-11-20T09:30:00".len()).unwrap_or_default();
     let formatted = wall.parse::<DateTime>().map(|wall| {
         let seconds = if wall.second() == 0 { "" } else { ":%S" };
-        wall.strftime(&format!("%a %-d %b %Y, %H:%M{seconds}")).to_string()
+        let weekday = wall.strftime("%a").to_string();
+        wall.strftime(&(t!("{weekday} %-d %b %Y, %H:%M", term(&weekday)) + seconds)).to_string()
     });
     let formatted = formatted.unwrap_or_else(|_| instant.local.clone());
     let offset = if offset == "Z" { "UTC" } else { offset };

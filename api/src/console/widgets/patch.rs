@@ -5,6 +5,8 @@ use std::time::Duration;
 use askama::Template;
 use similar::{ChangeTag, TextDiff};
 
+use crate::console::translate::Translate;
+
 /// Unchanged lines shown before and after a change.
 const CONTEXT_LINES: usize = 3;
 

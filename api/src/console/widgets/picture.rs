@@ -11,6 +11,8 @@ use quorate_wire::graph::{Graph, Layout, Point, curve, layout};
 use quorate_wire::view::{TaskDefinitionView, TaskView};
 
 use crate::console::api::PageError;
+use crate::console::translate::Translate;
+use crate::language::{t, term};
 use crate::server::error::ApiError;
 
 /// Size of the layout cache. A page with many viewers is laid out only once.
@@ -95,13 +97,13 @@ impl Node {
 
     /// Returns the line below the label. A failure and its consequences are also told apart in
     /// words, so that the difference does not depend on color.
-    fn caption(&self) -> &str {
+    fn caption(&self) -> String {
         match (self.state, self.kind.as_str()) {
-            ("failed" | "lost", _) => self.state,
-            ("timed_out", _) => "timed out",
-            ("upstream_failed", _) => "not run",
-            (_, "run") => "",
-            (_, kind) => kind,
+            ("failed" | "lost", _) => term(self.state).to_owned(),
+            ("timed_out", _) => t!("timed out"),
+            ("upstream_failed", _) => t!("not run"),
+            (_, "run") => String::new(),
+            (_, kind) => term(&format!("kind|{kind}")).to_owned(),
         }
     }
 

@@ -3,7 +3,7 @@
 use std::collections::{BTreeSet, HashMap};
 
 use quorate_model::UnixMs;
-use quorate_wire::time::{Time, brief};
+use quorate_wire::time::Time;
 use quorate_wire::view::{AttemptState, AttemptView, RunState, RunView, TaskState, TaskView};
 
 /// The tasks of a run, in start order.
@@ -72,7 +72,7 @@ impl<'a> Timeline<'a> {
         let grows = rows.iter().any(|row| row.task.ended_at.is_none() && !row.bars.is_empty());
         let refresh_ms = (grows && run.ended_at.is_none())
             .then_some((whole / REFRESH_STEPS).clamp(REFRESH_MS_MIN, REFRESH_MS_MAX));
-        Self { rows, scale: [brief(0), brief(whole / 2), brief(whole)], refresh_ms }
+        Self { rows, scale: [0, whole / 2, whole].map(|ms| super::span(&ms)), refresh_ms }
     }
 }
 

@@ -86,6 +86,7 @@ fn split<'t>(option: &str, text: &'t str, is_start: bool) -> (&'t str, &'t str) 
         | "chat"
         | "program"
         | "console"
+        | "language"
         | "resend"
         | "header.content-type"
         | "header.accept" => text.len(),

@@ -133,7 +133,9 @@ pub enum RepairCause {
 }
 
 impl RepairCause {
-    fn text(self) -> &'static str {
+    /// Describes the cause in a few words.
+    #[must_use]
+    pub fn text(self) -> &'static str {
         match self {
             Self::Requested => "requested",
             Self::Failed => "failed",

@@ -1,0 +1,41 @@
+// @ts-check
+// Functions that the tests of the Chinese console load into every page.
+{
+  /** Code, logs, identifiers, and text that declares its own language. */
+  const VERBATIM = 'code, pre, kbd, noscript, .log, .id, .changes, [translate=no], body [lang]'
+  const ATTRIBUTES = ['title', 'aria-label', 'placeholder', 'alt', 'data-name', 'data-empty']
+  /** Names that Chinese text keeps. */
+  const NAMES = `Quorate Worker Webhook Shell Python Docker Podman Kubernetes Spark Pod OpenSSH Landlock cgroup cron
+    API CA CPU CSV DAG GET HTTP IANA ID JAR JDBC JSON LDAP PID SQL SSH TLS URL UTC UTF YAML KiB MiB GiB TiB
+    Enter Escape Delete Shift`.split(/\s+/)
+  /** Code in backticks, URLs, ids, time zones, and the values that a field suggests. */
+  const VALUES = /`[^`]*`|\w+:[/:]\S+|\b[\da-f-]{8,}\b|Asia\/Shanghai|(默认值：|示例：|默认（).*/gs
+
+  /** @param {Element} element @returns {string[]} */
+  const texts = element => element.matches(VERBATIM) ? [] : [
+    ...ATTRIBUTES.map(name => element.getAttribute(name) ?? ''),
+    ...[...element.matches('textarea') ? [] : element.childNodes].flatMap(node => node instanceof Element ? texts(node) : node.textContent ?? ''),
+  ]
+
+  /** Lists the texts of the page that have an English word or unit, or an unfilled placeholder. */
+  const untranslated = () => texts(document.documentElement).filter(text =>
+    text.replace(VALUES, '').match(/[A-Za-z]{2,}|\d[smhd]\b/g)?.some(word => !NAMES.includes(word)))
+
+  /** Opens every section of the editor's form. */
+  const openFields = () => {
+    for (const details of document.querySelectorAll('#canvas-form details')) {
+      details.setAttribute('open', '')
+      details.dispatchEvent(new Event('toggle'))
+    }
+  }
+
+  /** Submits a form without the browser's own checks. @param {string} css @param {Record<string, string>} values */
+  const submitWith = (css, values) => {
+    const form = /** @type {HTMLFormElement} */ (document.querySelector(`main form${css}`))
+    form.addEventListener('formdata', ({ formData }) => Object.entries(values).forEach(([name, value]) => formData.set(name, value)))
+    document.body.dataset.left = ''
+    form.submit()
+  }
+
+  Object.assign(window, { untranslated, openFields, submitWith })
+}
