@@ -3,20 +3,21 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use anyhow::Context as _;
 use futures_util::StreamExt as _;
-use quorate_api::client::{Attribution, Client, InlineOptions, Start, WorkflowRef};
+use quorate_api::client::{Attribution, Client, RunQuery, Start, WorkflowRef};
 use quorate_api::request::UpdateNamespaceRequest;
-use quorate_api::view::{ArtifactView, RunView, Started};
+use quorate_api::view::{ArtifactView, RunState, RunView};
 use quorate_cli::commands::runs::describe::plain;
+use quorate_cli::commands::runs::local::{Launch, LocalRun, PartArgs, save_artifact};
 use quorate_cli::commands::runs::logs;
 use quorate_cli::commands::runs::submit::exit_as;
 use quorate_cli::commands::workflows::settings::Declarations;
 use quorate_cli::render::display::{self, Display};
 use quorate_cli::render::output::{OutputArgs, print_list, print_one};
 use quorate_cli::render::stdio::{eprint_line, eprint_warning, stdout};
-use quorate_cli::session::archive::{self, Upload};
 use quorate_cli::session::connect::now_ms;
 use quorate_cli::session::destination::{Destination, TargetArgs};
 use quorate_cli::session::exit::{Exit, ExitCodeOf};
@@ -53,6 +54,8 @@ pub(crate) struct RunArgs {
     params: ParamArgs,
     #[command(flatten)]
     target: TargetArgs,
+    #[command(flatten)]
+    part: PartArgs,
     /// Additional parameters, the same as -p
     #[arg(last = true, value_name = "NAME=VALUE", value_parser = key_value)]
     more_params: Vec<(String, String)>,
@@ -75,39 +78,49 @@ pub(crate) async fn run(global: &Global, args: RunArgs) -> anyhow::Result<Exit> 
     let document = document::read(&args.file)?;
     let workflow = project::load(&document)?;
     // With an address, no context is read. Its namespace would be that of another cluster.
-    let global = Global { address: vec![LISTEN.to_owned()], ..global.clone() };
-    let to = Destination::of_dir(&global, &args.target, document.dir())?;
+    let own = Global { address: vec![LISTEN.to_owned()], ..global.clone() };
+    let to = Destination::of_dir(&own, &args.target, document.dir())?;
     let (parsed, mut declared) =
         (&workflow.parsed, Declarations::for_local_run(document.dir(), &to)?);
     let env = args.params.env()?;
-    declared.override_connections(&parsed.definition, &env);
     let params = args.params.read(&args.more_params, &parsed.definition)?;
-    let (source, name) = (document.source, parsed.name.to_string());
+    let (source, name) = (document.source.clone(), parsed.name.to_string());
     let logical_time = args.params.logical_time.clone();
-    let vars = args.params.vars(&env, &parsed.definition);
-    let start =
-        Start { params, vars, logical_time, ..Start::of(WorkflowRef::Inline { source, name }) };
+    let mut start =
+        Start { params, logical_time, ..Start::of(WorkflowRef::Inline { source, name }) };
 
     // Install the signal handler before creating anything that needs cleanup.
     let mut interrupts = Interrupts::new()?;
     quorate_runtime::logging::init("error");
     let scratch = Scratch::new("quorate-run-")?;
-    let server = Server::start(config(scratch.path(), &env)?).await?;
+    let mut local = LocalRun::new(args.part.clone(), (&document, workflow), &to, scratch.path())?;
+    start.vars = local.definitions().flat_map(|one| args.params.vars(&env, one)).collect();
+    local.inherit(global, &mut start).await?;
+    let tasks = local.definitions().flat_map(|one| one.tasks.clone()).collect();
+    let all = Definition { tasks, ..local.written().clone() };
+    declared.override_connections(&all, &env);
+    let mut config = config(&scratch.path().join("node"), &env)?;
+    config.venvs = local.venvs();
+    let server = Server::start(config).await?;
     let client = Client::new([server.url()])?;
-    let outcome = async {
+    let outcome = Box::pin(async {
         if !to.namespace.is_default() {
             client.create_namespace(&to.namespace, &UpdateNamespaceRequest::default()).await?;
         }
         let client = client.with_namespace(to.namespace.clone());
-        make_pools(&client, &parsed.definition).await?;
-        make_channels(&client, &parsed.definition).await?;
-        set_secrets(&client, &parsed.definition, &start.params, &declared, &env).await?;
+        make_pools(&client, &all).await?;
+        for definition in local.definitions() {
+            make_channels(&client, definition).await?;
+            set_secrets(&client, definition, &start.params, &declared, &env).await?;
+        }
         declared.store_all(&client).await?;
-        let bundle = archive::ship(&client, &workflow, Upload::Quietly).await?;
-        let started =
-            client.start_with(&start, InlineOptions::default().with_bundle(bundle)).await?;
-        Box::pin(on_node(&client, &started, &parsed.definition, &args, &mut interrupts)).await
-    };
+        let Launch { run, commands, artifacts } = tokio::select! {
+            launch = Box::pin(local.plan(&client, &start, &declared, &env)) => launch?,
+            () = interrupts.next() => return Ok(Exit::Interrupted),
+        };
+        Box::pin(server.launch(commands, artifacts)).await?;
+        Box::pin(on_node(&client, run, &local, &args, &mut interrupts)).await
+    });
     let outcome = outcome.await;
     // Shut down on errors too, so that no task is left running.
     server.shutdown(ShutdownMode::Leave).await;
@@ -214,16 +227,16 @@ async fn make_channels(client: &Client, definition: &Definition) -> anyhow::Resu
 
 async fn on_node(
     client: &Client,
-    started: &Started,
-    definition: &Definition,
+    id: RunId,
+    local: &LocalRun,
     args: &RunArgs,
     interrupts: &mut Interrupts,
 ) -> anyhow::Result<Exit> {
     // With machine-readable output, keep task logs off stdout.
     let shows_logs = args.output.is_human_readable();
     let mut display = if shows_logs { Display::of_lines() } else { Display::new() };
-    let mut follow = Follow::begin(client, started.id, &mut display).await?;
-    let mut logs = std::pin::pin!(logs::follow_run(client, started.id));
+    let mut follow = Follow::begin(client, id, &mut display).await?;
+    let mut logs = std::pin::pin!(logs::follow_run(client, id));
     let mut abandoning = Box::pin(abandon_stuck_jobs(client));
     let (mut cancelled, mut is_reported) = (false, !shows_logs);
     while !(follow.has_ended() && is_reported) {
@@ -238,7 +251,7 @@ async fn on_node(
                 display.note("cancelling; press Ctrl-C again to exit without waiting");
                 let reason = "interrupted".to_owned();
                 let words = Attribution { by: user(), reason };
-                client.cancel(started.id, &words, None).await?;
+                client.cancel(id, &words, None).await?;
                 cancelled = true;
             }
         }
@@ -249,9 +262,38 @@ async fn on_node(
     if !shows_logs {
         explain_failure(client, run).await?;
     }
-    let artifacts = collect(client, run.id, definition, args.artifacts.as_deref()).await?;
+    let finish = async {
+        if let Err(error) = local.save(client, id).await {
+            eprint_warning(format_args!("could not save the results for later runs: {error:#}"));
+        }
+        if cancelled { Ok(()) } else { await_detached(client, shows_logs).await }
+    };
+    tokio::select! {
+        finished = Box::pin(finish) => finished?,
+        () = interrupts.next() => return Ok(Exit::Interrupted),
+    }
+    let artifacts = collect(client, run.id, local.written(), args.artifacts.as_deref()).await?;
     print(args, run, &artifacts)?;
     exit_as(client, run, args.exit_code).await
+}
+
+/// Waits for the sub-workflows with `wait: false`, which would be killed with the node.
+async fn await_detached(client: &Client, shows_logs: bool) -> anyhow::Result<()> {
+    let states = vec![RunState::Queued, RunState::Running];
+    let query = RunQuery { states, ..RunQuery::default() };
+    let is_detached = |run: &RunView| run.parent.as_ref().is_some_and(|parent| !parent.wait);
+    while let Some(mut run) = client.runs(&query).await?.items.into_iter().find(is_detached) {
+        eprint_line(format_args!("waiting for sub-workflow {}", run.workflow));
+        while !run.state.is_final() {
+            run = if shows_logs {
+                logs::follow_run(client, run.id).await?
+            } else {
+                client.wait(run.id, Duration::from_secs(60)).await?
+            };
+        }
+        eprint_line(display::summary(&run));
+    }
+    Ok(())
 }
 
 /// Prints the log tail of each failed task, because the logs are deleted with the temporary node.
@@ -312,7 +354,7 @@ async fn collect(
                 None => task.into(),
             };
             if let Some(path) = dir.map(|dir| dir.join(folder).join(&artifact.path)) {
-                let saved = save(client, run, &artifact, &path).await;
+                let saved = save_artifact(client, run, &artifact, &path).await;
                 saved.with_context(|| format!("could not save {}", path.display()))?;
             }
             all.push(artifact);
@@ -322,19 +364,4 @@ async fn collect(
         eprint_warning(format_args!("the run has no artifacts to save in {}", dir.display()));
     }
     Ok(all)
-}
-
-async fn save(
-    client: &Client,
-    run: RunId,
-    artifact: &ArtifactView,
-    path: &Path,
-) -> anyhow::Result<()> {
-    let bytes = client.artifact(run, &artifact.path, Some(artifact.task.as_str())).await?;
-    std::fs::create_dir_all(path.parent().context("the artifact path has no parent directory")?)?;
-    let (mut file, mut bytes) = (std::fs::File::create(path)?, std::pin::pin!(bytes));
-    while let Some(chunk) = bytes.next().await {
-        file.write_all(&chunk?)?;
-    }
-    Ok(())
 }

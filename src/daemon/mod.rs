@@ -20,19 +20,21 @@ mod tests;
 use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures_util::future;
 use quorate_api::backend::Backend;
 use quorate_api::client::Fingerprint;
 use quorate_api::{Directory, IdentityProvider, RouterOptions, SignInOptions};
+use quorate_model::Command;
 use quorate_raft::codec::{self, Endpoint, Security, Service};
 use quorate_raft::store::identity::Identity;
 use quorate_raft::{ClusterId, DiskUsage, Node, Options, Start, Timing};
 use quorate_runtime::output::directory::ATTEMPTS;
 use quorate_runtime::output::holdings::Holdings;
 use quorate_runtime::output::replicas::ReplicaStore;
+use quorate_runtime::output::saved::SavedArtifacts;
 use quorate_runtime::protocol::secret::Secret;
 use quorate_server::acceptor::{Acceptor, FIRST_BYTES_MAX};
 use quorate_server::backend::{FileStores, NodeBackend};
@@ -75,6 +77,9 @@ const ASK_MAX: Duration = Duration::from_secs(1);
 /// The grace period for running tasks on shutdown. It is zero because they are rerun elsewhere.
 /// Attempts that have just finished are still reported.
 const DRAIN: Duration = Duration::ZERO;
+
+/// How long a local run waits for its own node to commit a command.
+const LAUNCH_MAX: Duration = Duration::from_secs(30);
 
 /// A startup error.
 #[derive(Debug, thiserror::Error)]
@@ -163,6 +168,7 @@ pub(crate) struct Server {
     access: ClientAccess,
     node: Node,
     sessions: Arc<Sessions>,
+    saved: Arc<OnceLock<SavedArtifacts>>,
     tokens: Tokens,
     worker: Option<WorkerHandle>,
     stop: CancellationToken,
@@ -218,7 +224,7 @@ impl Server {
         );
         let caps = Caps::new(config.max_live_runs, config.max_workflows);
         let backend = Arc::new(backend.with_caps(caps));
-        let caps = Arc::clone(&backend.caps);
+        let (caps, saved) = (Arc::clone(&backend.caps), Arc::clone(&backend.saved));
 
         let tasks = TaskTracker::new();
         tasks.spawn(traces::run(tracer, node.clone(), stop.clone()));
@@ -248,7 +254,20 @@ impl Server {
             tokens.create_first(&config, &node).await.map_err(StartError::Token)?;
         }
         info!(%address, node = node.id(), "serving");
-        Ok(Self { access, node, sessions, tokens, worker, stop, tasks })
+        Ok(Self { access, node, sessions, saved, tokens, worker, stop, tasks })
+    }
+
+    /// Commits the commands that start a local run, whose reused tasks have these artifacts.
+    pub(crate) async fn launch(
+        &self,
+        commands: Vec<Command>,
+        artifacts: SavedArtifacts,
+    ) -> anyhow::Result<()> {
+        self.saved.get_or_init(|| artifacts);
+        for command in commands {
+            self.node.propose(command.into(), LAUNCH_MAX).await?.answer.reply?;
+        }
+        Ok(())
     }
 
     /// Returns the API's base URL.

@@ -17,6 +17,7 @@ use quorate_raft::{HistoryError, Node};
 use quorate_runtime::glob::{Directories, Hidden, Pattern};
 use quorate_runtime::output::copies::Stored;
 use quorate_runtime::output::retention::Part;
+use quorate_runtime::output::saved::{SavedArtifacts, SavedFiles};
 use quorate_runtime::protocol::project::{ArtifactId, InputFile, lost_input};
 
 use super::leader::find_run;
@@ -117,7 +118,11 @@ fn compile_filter(path: Option<&str>) -> Result<Option<(String, Pattern)>, ReadE
 /// # Errors
 ///
 /// `NotFound` with the reason to fail the attempt, or `Unavailable` if another node may know more.
-pub(super) fn resolve(node: &Node, dispatch: Dispatch) -> Result<Vec<ResolvedInput>, ReadError> {
+pub(super) fn resolve(
+    node: &Node,
+    dispatch: Dispatch,
+    saved: Option<&SavedArtifacts>,
+) -> Result<Vec<ResolvedInput>, ReadError> {
     let declared = node.with_state(|state| {
         let running = state.task(dispatch.task).ok()?.running_attempt()?;
         let project = state.task_project(dispatch.task).ok()?;
@@ -134,7 +139,7 @@ pub(super) fn resolve(node: &Node, dispatch: Dispatch) -> Result<Vec<ResolvedInp
         found => Ok(found),
     };
     let run = find(run)?.ok_or_else(ended)?;
-    inputs.iter().map(|input| resolve_input(&find, &run, input)).collect()
+    inputs.iter().map(|input| resolve_input(&find, saved, &run, input)).collect()
 }
 
 /// Looks up a run in the state or the history.
@@ -142,6 +147,7 @@ type FindRun<'a> = &'a dyn Fn(RunId) -> Result<Option<ArchivedRun>, ReadError>;
 
 fn resolve_input(
     find: FindRun<'_>,
+    saved: Option<&SavedArtifacts>,
     run: &ArchivedRun,
     input: &Input,
 ) -> Result<ResolvedInput, ReadError> {
@@ -161,7 +167,12 @@ fn resolve_input(
     let is_call = matches!(spec.action, Action::Workflow(_));
     let default = if is_call || spec.for_each.is_some() { name.as_str() } else { "" };
     let mut search = Search { find, name: &name, run: run.id, producers: Vec::new() };
-    search.visit(run, input.task, join("", input.to.as_deref().unwrap_or(default)))?;
+    let folder = join("", input.to.as_deref().unwrap_or(default));
+    let id = TaskId { run: run.id, index: input.task };
+    match saved.and_then(|saved| saved.get(&id)) {
+        Some(groups) => search.visit_saved(id, groups, &folder),
+        None => search.visit(run, input.task, folder)?,
+    }
     let producers = search.producers;
     // A sub-workflow whose tasks with artifacts were all skipped is like a skipped task.
     let is_empty_call = is_call
@@ -267,6 +278,18 @@ impl Search<'_> {
             self.visit(child, index, join(folder, &name))?;
         }
         if self.producers.len() > FILES_MAX { Err(too_many()) } else { Ok(()) }
+    }
+
+    /// Adds the files that a local run brought along. The attempt number identifies the group.
+    fn visit_saved(&mut self, task: TaskId, groups: &[SavedFiles], folder: &str) {
+        self.producers.extend((0..).zip(groups).map(|(number, group)| Producer {
+            task,
+            attempt: Attempt(number),
+            worker: WorkerId(0),
+            stored: None,
+            declared: group.sizes.keys().cloned().collect(),
+            folder: join(folder, &group.folder),
+        }));
     }
 
     fn load(&self, id: RunId) -> Result<ArchivedRun, ReadError> {

@@ -14,6 +14,7 @@ mod growth;
 mod home;
 mod http;
 mod load;
+mod local_run;
 mod logs;
 mod namespaces;
 mod nomad;
@@ -164,6 +165,7 @@ async fn measure(id: &str, scale: Scale) -> Result<Vec<Figure>> {
         "W12" => project::large_input(scale).await,
         "W13" => object_store::large_artifact(scale).await,
         "W14" => copy::between_databases(scale).await,
+        "W16" => local_run::repeated(scale),
         "F1" => works::failover(scale).await,
         "F2" => recovery::lost_worker(scale).await,
         "R1" => remote::jobs_in_flight(scale).await,

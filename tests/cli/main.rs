@@ -30,6 +30,7 @@ mod isolation;
 mod late_results;
 mod ldap;
 mod limits;
+mod local;
 mod monitoring;
 mod names;
 mod namespaces;

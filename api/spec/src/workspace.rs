@@ -9,7 +9,7 @@ use crate::diagnostic::Code;
 use crate::document::Value;
 use crate::edition;
 use crate::input;
-use crate::project::{DeclaredFile, Origin};
+use crate::project::{DeclaredFile, Origin, layout};
 use crate::report::Path;
 use crate::section::{Fields, Item, Reader};
 use crate::table::{Schema, Tag, keys, shape};
@@ -38,8 +38,8 @@ pub(crate) static PYTHON: Schema = Schema {
         {"required": ["requirements"]}
     },
     keys: keys! {
-        /// Requirements file for pip. The path is relative to the workflow file, and the file need
-        /// not be listed in `files`.
+        /// Requirements file for pip, or a pyproject.toml, whose uv.lock is used. The path is
+        /// relative to the workflow file, and the file need not be listed in `files`.
         "requirements": {"$ref": "#/$defs/file_path", "examples": ["requirements.txt"]},
     },
     later: &[],
@@ -149,9 +149,9 @@ pub(crate) fn declare<'n>(
     item: Item<'n, '_>,
     origin: Origin,
 ) -> Option<String> {
-    let help = "use a path relative to the workflow file, in its folder or below";
-    let pattern = relative(reader, item, "the project", help)?;
-    if pattern == "." && origin != Origin::Files {
+    let help = "use a path relative to the workflow file, with `..` only at its start";
+    let pattern = climbing(reader, item, usize::MAX, "the project", help)?;
+    if matches!(pattern.rsplit('/').next(), Some("." | "..")) && origin != Origin::Files {
         let message = format!("`{}` must name a file, not a folder", item.path.label());
         reader.bad_value(item, Code::BadValue, message);
         return None;
@@ -242,7 +242,9 @@ fn folder<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> Option<String> {
     if text.starts_with('/') {
         return Some(text.to_owned());
     }
-    relative(reader, item, "the task's directory", "remove `..`, or use an absolute path")
+    let help = "list the folder in `files`, or use an absolute path";
+    let height = layout::height(&reader.declared_files);
+    climbing(reader, item, height, "the task's directory", help)
 }
 
 /// Reads a path that must stay inside `root`. Removes `./` and repeated or trailing slashes.
@@ -252,9 +254,21 @@ pub(crate) fn relative<'n>(
     root: &str,
     help: &str,
 ) -> Option<String> {
+    climbing(reader, item, 0, root, help)
+}
+
+/// Like [`relative`], for a path that may start with up to `levels` times `..`.
+fn climbing<'n>(
+    reader: &mut Reader<'n>,
+    item: Item<'n, '_>,
+    levels: usize,
+    root: &str,
+    help: &str,
+) -> Option<String> {
     let text = literal(reader, item)?;
     let parts: Vec<&str> = text.split('/').filter(|part| !matches!(*part, "" | ".")).collect();
-    if text.starts_with('/') || text.starts_with("~/") || parts.contains(&"..") {
+    let up = parts.iter().take(levels).take_while(|part| **part == "..").count();
+    if text.starts_with('/') || text.starts_with("~/") || parts[up..].contains(&"..") {
         let message = format!("{text:?} leaves {root}");
         reader.report.error_with_help(Code::BadValue, item.node.place, &item.path, message, help);
         return None;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use quorate_model::workflow::Definition;
 use quorate_model::{BundleId, Name, Namespace, Settings};
-use quorate_spec::project::{self, DeclaredFile, MISSING_BUNDLE, Origin, ProjectFiles};
+use quorate_spec::project::{self, DeclaredFile, MISSING_BUNDLE, Origin, ProjectFiles, layout};
 use quorate_spec::{Diagnostic, Parsed, Severity};
 use quorate_wire::error::{Code, ValidationIssue};
 use quorate_wire::time::now;
@@ -103,7 +103,7 @@ impl Document {
             warnings.insert(0, error);
             return Err(warnings);
         }
-        warnings.extend(bundle.iter().flat_map(|bundle| unpacked_files(text, bundle)));
+        warnings.extend(bundle.iter().flat_map(|bundle| unpacked_files(&definition, bundle)));
         let warnings = warnings.into_iter().map(ValidationIssue::from).collect();
         Ok(Self { name, definition, warnings })
     }
@@ -133,10 +133,12 @@ pub(super) async fn blocking<T: Send + 'static>(
 }
 
 /// Warns about entries of `files` that the bundle lacks. Globs are not checked.
-fn unpacked_files(source: &str, bundle: &OpenBundle) -> Vec<Diagnostic> {
+fn unpacked_files(definition: &Definition, bundle: &OpenBundle) -> Vec<Diagnostic> {
+    let (source, folder) = (&definition.source, definition.folder.as_deref().unwrap_or_default());
     let is_missing = |file: &&DeclaredFile| {
-        let is_literal = file.pattern != "." && !file.pattern.contains(['*', '?', '[', '{', '!']);
-        matches!(file.origin, Origin::Files) && is_literal && !bundle.contains(&file.pattern)
+        let path = layout::in_bundle(folder, &file.pattern);
+        let is_literal = path != "." && !file.pattern.contains(['*', '?', '[', '{', '!']);
+        matches!(file.origin, Origin::Files) && is_literal && !bundle.contains(&path)
     };
     let warn = |file: &DeclaredFile| {
         let message = format!(

@@ -47,7 +47,8 @@ impl Archive {
         let bar = transfer::bar("packing", files.archive_size());
         let mut writer = Writer::new(BufWriter::new(bar.wrap_write(&file)));
         for (path, found) in &files.files {
-            File::open(&found.source)
+            files
+                .open(path)
                 .and_then(|content| writer.add(path, found.is_executable, found.size, content))
                 .with_context(|| format!("could not pack {path}"))?;
         }

@@ -23,7 +23,7 @@ use super::options::Global;
 use crate::render::stdio::eprint_line;
 
 /// The mode bit of directories such as `/tmp`, in which any user may have left a project file.
-const STICKY: u32 = 0o1000;
+pub(super) const STICKY: u32 = 0o1000;
 
 /// The option that selects a target.
 #[derive(Clone, Debug, Default, clap::Args)]

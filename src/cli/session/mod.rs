@@ -19,6 +19,7 @@ pub mod follow;
 pub(crate) mod git;
 pub(crate) mod ignore_rules;
 pub(crate) mod last_run;
+pub(crate) mod layout;
 pub(crate) mod live_list;
 pub mod namespace;
 pub mod options;

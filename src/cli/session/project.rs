@@ -1,7 +1,6 @@
 //! Compiles a workflow file together with the project files that it names.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -14,6 +13,7 @@ use quorate_api::spec::{self, Diagnostic, Parsed, Severity, uses};
 use quorate_runtime::text_file;
 
 use super::document::Document;
+use super::layout;
 use super::selection::Selection;
 use crate::render::output::size;
 
@@ -53,7 +53,7 @@ pub struct LocalWorkflow {
 #[derive(Debug, Default)]
 pub(crate) struct FileCache {
     scans: BTreeMap<Entry, Scan>,
-    selections: BTreeMap<BTreeSet<Entry>, Result<Arc<Selection>, String>>,
+    selections: BTreeMap<(BTreeSet<Entry>, String), Result<Arc<Selection>, String>>,
 }
 
 /// A path or glob that a workflow declares.
@@ -105,13 +105,15 @@ pub(crate) fn check(
     cache: &mut FileCache,
 ) -> Result<LocalWorkflow, Vec<Diagnostic>> {
     let (Inspection { declared, compiled, .. }, mut found) = (document.inspection(), Vec::new());
+    let declared = &layout::with_locks(document.dir(), declared, &mut found);
     let files = select(document.dir(), declared, cache, &mut found);
     let hidden = document.inspection().hidden.iter();
     let hidden = hidden.filter(|file| document.dir().join(&file.pattern).exists());
     found.extend(hidden.map(uses::hidden_error));
     let is_complete = found.iter().all(|found| found.severity != Severity::Error);
-    // The compiler reads only SQL files and templates. `select` has checked that the others exist.
-    let is_read = declared.iter().any(|it| matches!(it.origin, Origin::Sql | Origin::Template));
+    // The compiler needs nothing else from `files`, and `select` has checked that they exist.
+    let is_read =
+        declared.iter().any(|it| it.origin != Origin::Files || it.pattern.starts_with(".."));
     let compiled = match files.as_deref().filter(|_| is_complete && is_read) {
         Some(files) => {
             let bundle = (project::MISSING_BUNDLE, files as &dyn ProjectFiles);
@@ -170,22 +172,24 @@ fn select(
     found: &mut Vec<Diagnostic>,
 ) -> Option<Arc<Selection>> {
     let (first, mut entries) = (declared.first()?, BTreeSet::new());
+    let (dir, folder) = layout::bundle_root(dir, declared).map_err(|it| found.push(*it)).ok()?;
     for file in declared {
-        let (origin, pattern) = (file.origin, file.pattern.clone());
+        let (origin, pattern) = (file.origin, project::layout::in_bundle(&folder, &file.pattern));
         if origin == Origin::Template && matches!(dir.join(&pattern).try_exists(), Ok(false)) {
             found.push(uses::missing_error(file));
             continue;
         }
-        let entry = Entry { dir: dir.to_owned(), pattern, is_one_file: origin != Origin::Files };
+        let entry = Entry { dir: dir.clone(), pattern, is_one_file: origin != Origin::Files };
         let scan = cache.scans.entry(entry.clone()).or_insert_with_key(Scan::of);
         found.extend(scan.error.iter().map(|error| file.diagnostic(Severity::Error, error)));
         entries.insert(entry);
     }
     let scans: Vec<&Scan> = entries.iter().map(|entry| &cache.scans[entry]).collect();
-    let merged = cache.selections.entry(entries).or_insert_with(|| {
+    let merged = cache.selections.entry((entries, folder)).or_insert_with_key(|(_, folder)| {
         let mut files = Selection::default();
         let mut valid = scans.iter().filter(|scan| scan.error.is_none());
         valid.try_for_each(|scan| files.merge(&scan.files)).map_err(|error| error.to_string())?;
+        files.set_folder(folder);
         Ok(Arc::new(files))
     });
     let files =
@@ -248,7 +252,8 @@ fn has_private_key(path: &Path) -> bool {
 fn unshipped(document: &Document, files: Option<&Selection>) -> Vec<Diagnostic> {
     let is_shipped = |path: &str| {
         let mut shipped = files.iter().flat_map(|files| files.files.keys());
-        shipped.any(|file| Path::new(file).starts_with(path))
+        let path = files.map(|files| files.key(path)).unwrap_or_default();
+        shipped.any(|file| Path::new(file).starts_with(&path))
     };
     let mentioned = document.inspection().mentioned.iter();
     mentioned.filter(|found| !is_shipped(&found.path)).map(MentionedPath::warning).collect()
@@ -288,8 +293,7 @@ pub(crate) fn excess(files: &Selection, size_max: u64) -> Option<String> {
 
 impl ProjectFiles for Selection {
     fn read(&self, path: &str) -> io::Result<String> {
-        let file = self.files.get(path).ok_or(io::ErrorKind::NotFound)?;
-        text_file::decode(&text_file::bytes(File::open(&file.source)?, project::READ_BYTES_MAX)?)
+        text_file::decode(&text_file::bytes(self.open(path)?, project::READ_BYTES_MAX)?)
     }
 }
 

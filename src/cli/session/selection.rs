@@ -6,12 +6,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
-use std::io::ErrorKind;
+use std::io::{self, ErrorKind, Read};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Component, Path, PathBuf};
 
 use anyhow::{Context as _, bail};
 use quorate_api::bundle::FILES_MAX;
+use quorate_api::spec::project::layout::{FOLDER_FILE, FOLDER_PREFIX, in_bundle};
 use quorate_runtime::glob::{Cursor, Hidden, Pattern};
 
 use super::committed;
@@ -39,6 +40,8 @@ pub(crate) struct SelectedFile {
 pub(crate) struct Selection {
     /// The project directory, with links resolved.
     root: PathBuf,
+    /// The folder of the workflow in the project, or an empty string for the root.
+    folder: String,
     /// The files, by their path in the project.
     pub(crate) files: BTreeMap<String, SelectedFile>,
     /// Sockets and pipes that an entry matches, and links that a glob could not search.
@@ -68,6 +71,31 @@ impl Selection {
     pub(crate) fn new(root: &Path) -> anyhow::Result<Self> {
         let context = || format!("could not read {}", root.display());
         Ok(Self { root: root.canonicalize().with_context(context)?, ..Self::default() })
+    }
+
+    /// Records the folder of the workflow, also as a file for the server.
+    pub(crate) fn set_folder(&mut self, folder: &str) {
+        folder.clone_into(&mut self.folder);
+        self.files.remove(FOLDER_FILE);
+        if !folder.is_empty() {
+            let size = (FOLDER_PREFIX.len() + folder.len()) as u64;
+            let file = SelectedFile { source: PathBuf::new(), size, is_executable: false };
+            self.files.insert(FOLDER_FILE.to_owned(), file);
+        }
+    }
+
+    /// Converts a path that starts at the workflow's folder to a key of `files`.
+    pub(crate) fn key(&self, path: &str) -> String {
+        in_bundle(&self.folder, path)
+    }
+
+    /// Opens a selected file.
+    pub(crate) fn open(&self, path: &str) -> io::Result<Box<dyn Read + '_>> {
+        let file = self.files.get(path).ok_or(ErrorKind::NotFound)?;
+        if path == FOLDER_FILE {
+            return Ok(Box::new(FOLDER_PREFIX.as_bytes().chain(self.folder.as_bytes())));
+        }
+        Ok(Box::new(fs::File::open(&file.source)?))
     }
 
     /// Returns the size of the tar archive of these files.

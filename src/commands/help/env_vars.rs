@@ -5,7 +5,7 @@ use quorate_cli::render::manual::push_wrapped;
 use crate::daemon::config::{SETTINGS, Setting};
 
 /// Variables that the CLI reads.
-pub(crate) const CLIENT: [(&str, &str); 12] = [
+pub(crate) const CLIENT: [(&str, &str); 13] = [
     ("QUORATE_ADDR", "Server addresses, separated by commas. Same as `--address`."),
     ("QUORATE_CONTEXT", "Context to use. Same as `--context`."),
     ("QUORATE_NAMESPACE", "Namespace to work in, unless `--namespace` or `--target` is given."),
@@ -16,6 +16,7 @@ pub(crate) const CLIENT: [(&str, &str); 12] = [
     ("TZ", "Time zone of displayed times, such as `Asia/Shanghai`. Default: the system zone."),
     ("NO_COLOR", "Disables colour."),
     ("CLICOLOR_FORCE", "Enables colour even without a terminal."),
+    ("XDG_CACHE_HOME", "Where `quorate run` keeps its results. Default: `~/.cache`."),
     ("XDG_STATE_HOME", "Where `@last` is stored. Default: `~/.local/state`."),
     ("XDG_CONFIG_HOME", "Where contexts are stored. Default: `~/.config`."),
 ];

@@ -171,6 +171,7 @@ impl Config {
             namespace_users: self.namespace_users.clone(),
             exposed: self.expose.clone(),
             kubeconfig: self.kubeconfig.clone(),
+            venvs: self.venvs.clone(),
             ..Policy::new(Some(self.isolation), hidden, self.task_users.clone())
         }
     }

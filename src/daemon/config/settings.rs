@@ -69,6 +69,8 @@ macro_rules! settings {
             /// Whether the node serves a local run. Tasks then ignore `user`, and run with a
             /// warning if their limits cannot be enforced.
             pub(crate) is_local_run: bool,
+            /// The directory in which local runs keep their virtual environments.
+            pub(crate) venvs: Option<PathBuf>,
         }
 
         impl Overrides {
@@ -79,6 +81,7 @@ macro_rules! settings {
                     secret_key: None,
                     task_env: BTreeMap::new(),
                     is_local_run: false,
+                    venvs: None,
                 }
             }
         }

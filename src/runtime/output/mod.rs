@@ -13,3 +13,4 @@ pub mod manifest;
 pub mod range;
 pub mod replicas;
 pub mod retention;
+pub mod saved;

@@ -1,6 +1,8 @@
 //! Messages about project files: what a worker prepares for an attempt, and how it gets the bundle
 //! and the inputs from a node's file service. All of them need format 2.
 
+use std::path::PathBuf;
+
 use bytes::Bytes;
 use quorate_model::format::Since;
 use quorate_model::workflow::Limits;
@@ -41,6 +43,18 @@ pub struct Project {
     /// Whether the script reads the `::resume` lines of the last attempt. The file service has them.
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     pub resumes: Since<3, bool>,
+    /// The folder of the workflow file in the bundle, unless it is the root.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub folder: Since<3, Option<String>>,
+}
+
+impl Project {
+    /// Returns the workflow's folder in the copy of the bundle at `root`.
+    pub fn folder_in(&self, root: impl Into<PathBuf>) -> PathBuf {
+        let mut path = root.into();
+        path.extend(&self.folder.0);
+        path
+    }
 }
 
 /// Identifies an artifact of a finished attempt.

@@ -6,7 +6,7 @@ mod resume;
 mod worker_files;
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, SystemTime};
 
 use async_trait::async_trait;
@@ -25,6 +25,7 @@ use quorate_model::{
     WorkerId,
 };
 use quorate_raft::{History, HistoryCondition, HistoryQuery, MemberRelease, Node, Release};
+use quorate_runtime::output::saved::SavedArtifacts;
 use quorate_runtime::protocol::secret::Secret;
 use quorate_runtime::protocol::status::WorkerProbe;
 use ring::hmac;
@@ -95,6 +96,8 @@ pub struct NodeBackend {
     pub caps: Arc<Caps>,
     /// The state of scheduled backups.
     pub backups: BackupStatus,
+    /// The artifacts of tasks that ran on another node. Only a local run sets them.
+    pub saved: Arc<OnceLock<SavedArtifacts>>,
 }
 
 impl NodeBackend {
@@ -123,6 +126,7 @@ impl NodeBackend {
             vitals: samples,
             caps: Arc::new(Caps::unlimited()),
             backups: BackupStatus::default(),
+            saved: Arc::default(),
         }
     }
 

@@ -18,6 +18,7 @@ use quorate_runtime::output::replicas::{
     self, FileConnection, FileRequest, Incoming, ProjectRequest,
 };
 use quorate_runtime::output::retention::Part;
+use quorate_runtime::output::saved::SavedFiles;
 use quorate_runtime::protocol::project::{ArtifactId, FilePart, InputFile};
 use tokio::io::AsyncWrite;
 
@@ -113,8 +114,9 @@ impl NodeBackend {
         // The worker heard from the leader, and this node may be behind it.
         let caught_up = self.node.catch_up(DEADLINE).await;
         caught_up.map_err(|error| ReadError::Unavailable(error.to_string()))?;
-        let node = self.node.clone();
-        let resolved = platform::blocking(move || inputs::resolve(&node, dispatch)).await;
+        let (node, saved) = (self.node.clone(), Arc::clone(&self.saved));
+        let resolved =
+            platform::blocking(move || inputs::resolve(&node, dispatch, saved.get())).await;
         let mut placement = Placement::default();
         for input in resolved.map_err(|_| stopping())?? {
             let listings: Vec<_> = input
@@ -139,6 +141,9 @@ impl NodeBackend {
         input: &ResolvedInput,
         producer: &Producer,
     ) -> Result<Vec<(String, Option<Checksum>)>, ReadError> {
+        if self.saved_dir(&producer.artifact(String::new())).is_some() {
+            return Ok(producer.declared.iter().map(|path| (path.clone(), None)).collect());
+        }
         let (stored, mut manifest) = (producer.stored.as_ref(), None);
         if let (Some(stored), Some(first)) = (stored, producer.declared.first())
             && stored.checksum.is_some()
@@ -181,12 +186,24 @@ impl NodeBackend {
         paths.into_iter().map(with_checksum).collect()
     }
 
+    /// Returns the directory of an artifact that a local run brought along.
+    fn saved_dir(&self, artifact: &ArtifactId) -> Option<&SavedFiles> {
+        self.saved.get()?.get(&artifact.task)?.get(artifact.attempt.0 as usize)
+    }
+
     async fn read_input(
         &self,
         transfer: &mut Transfer,
         artifact: &ArtifactId,
         offset: u64,
     ) -> Result<FilePart, ReadError> {
+        if let Some(saved) = self.saved_dir(artifact) {
+            saved.sizes.get(&artifact.path).ok_or_else(not_saved)?;
+            let path = saved.dir.join(&artifact.path);
+            let part = platform::blocking(move || range::read_part(&File::open(path)?, offset));
+            let part = part.await.map_err(|_| stopping())?;
+            return part.map_err(|error| ReadError::NotFound(error.to_string()));
+        }
         let ArtifactId { task, attempt, .. } = *artifact;
         let mut origin = self.origin(task, attempt, &mut transfer.last_run);
         // After a failover, this node may not have applied the producer's result yet.

@@ -270,7 +270,7 @@ fn find_producers(
 ) -> Result<Option<(Dispatch, BTreeSet<Producer>)>, ReadError> {
     let mut result = Ok(None);
     for &consumer in consumers {
-        match inputs::resolve(node, consumer) {
+        match inputs::resolve(node, consumer, None) {
             Ok(inputs) => {
                 let all = inputs.iter().flat_map(|input| &input.producers);
                 let all = all.map(|producer| producer_of(&producer.artifact(String::new())));

@@ -47,9 +47,17 @@ impl Launcher {
         venvs: PathBuf,
     ) -> Result<Vec<String>, Refusal> {
         let root = workspace.work();
-        if let Some(requirements) = project.requirements.clone() {
-            let (root, bundle) = (root.clone(), project.bundle);
-            let spec = python::Spec { venvs, root, requirements, bundle, argv };
+        let folder = project.folder_in(&root);
+        if project.bundle.is_some() || project.has_inputs || project.workdir.is_some() {
+            python::allow_imports(&mut argv, &workspace.script(), &[directory, &folder, &root]);
+        }
+        if let Some(file) = project.requirements.as_ref().map(|path| root.join(path)) {
+            // Local packages are relative to the nearest folder that holds the file.
+            let mut above = folder.ancestors();
+            let found = above.find_map(|above| Some((above, file.strip_prefix(above).ok()?)));
+            let (base, path) = found.unwrap_or((&root, &file));
+            let (root, requirements) = (base.to_owned(), path.to_string_lossy().into_owned());
+            let spec = python::Spec { venvs, root, requirements, bundle: project.bundle, argv };
             let file = workspace.python_spec();
             workspace
                 .write(&file, serde_json::to_vec(&spec).map_err(|error| error.to_string())?)?;

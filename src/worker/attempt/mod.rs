@@ -273,7 +273,7 @@ fn prepare_with(
     pass_script(&mut invocation, has_secret, workspace.get(), &mut env)?;
     let mut directory = workspace.get().work();
     if project.bundle.is_some() {
-        env.put_project_dir(&directory);
+        env.put_project_dir(&project.folder_in(&directory));
     }
     if *project.resumes {
         env.put_resume(&directory.join(crate::project::RESUME_FILE));

@@ -62,7 +62,7 @@ impl Files {
         }
         let work = workspace.work();
         let Some(plan) = self.plan.clone().filter(|_| needs_files) else {
-            return fs::create_dir_all(work).map_err(failed);
+            return fs::create_dir_all(context.project().folder_in(work)).map_err(failed);
         };
         let renewed = platform::blocking(move || {
             remove_all(workspace.directory()).and_then(|()| fs::create_dir_all(workspace.work()))
@@ -162,7 +162,8 @@ fn conclude_script(context: &JobContext, end: End, usage: &mut Usage) -> End {
         "ssh" | "kubernetes" => hint::Directory::Remote,
         "docker" if ["run", "command", "entrypoint"].iter().any(|key| !params[key].is_null()) => {
             let (work, workdir) = (context.workspace().work(), params["workdir"].as_str());
-            hint::Directory::of(&work, Path::new(CONTAINER_WORK), workdir)
+            let workdir = context.project().folder_in("").join(workdir.unwrap_or_default());
+            hint::Directory::of(&work, Path::new(CONTAINER_WORK), workdir.to_str())
         }
         _ => hint::Directory::Other,
     };
@@ -191,7 +192,7 @@ pub(crate) fn prepare_program(
     let mut env = host.env.complete(&dispatch, context.workflow(), context.task(), env)?;
     env.put_own(own)?;
     if project.bundle.is_some() {
-        env.put_project_dir(&workspace.work());
+        env.put_project_dir(&project.folder_in(workspace.work()));
     }
     env.put_output(&workspace.output());
     let program = argv.first_mut().ok_or_else(|| "the command is empty".to_owned())?;

@@ -46,6 +46,8 @@ pub struct Policy {
     pub exposed: Vec<PathBuf>,
     /// The worker's kubeconfig, if a setting names it.
     pub kubeconfig: Option<PathBuf>,
+    /// A directory of virtual environments that outlives the worker's. A local run sets this.
+    pub venvs: Option<PathBuf>,
 }
 
 impl Policy {
@@ -60,6 +62,7 @@ impl Policy {
             namespace_users: BTreeMap::new(),
             exposed: Vec::new(),
             kubeconfig: None,
+            venvs: None,
         }
     }
 }
@@ -83,6 +86,7 @@ pub(super) struct Isolated {
 pub(crate) struct Isolator {
     /// The canonical worker directory.
     dir: PathBuf,
+    venvs: PathBuf,
     wanted: Isolation,
     pub(crate) boundaries: Arc<Boundaries>,
     guests: Guests,
@@ -131,6 +135,7 @@ impl Isolator {
         }
         Ok(Self {
             dir: dir.to_owned(),
+            venvs: policy.venvs.clone().unwrap_or_else(|| dir.join(VENVS)),
             wanted: policy.wanted,
             users: (!policy.ignores_users).then(|| find_users(policy)).transpose()?,
             program,
@@ -222,7 +227,7 @@ impl Isolator {
             }
         }
         let (mut shared, mut view) = (Vec::new(), View::default());
-        let mut venvs = venvs_of(&self.dir.join(VENVS), project);
+        let mut venvs = venvs_of(&self.venvs, project);
         if self.boundaries.is_guest(namespace) {
             let (folder, mounts) = self.guests.admit(namespace, project, user, env)?;
             (venvs, shared, view) = (folder.join(VENVS), vec![folder], mounts);
@@ -232,7 +237,8 @@ impl Isolator {
                 env.entry("HOME".to_owned()).or_insert_with(|| home.display().to_string());
             }
             shared.extend(stand_in);
-            shared.extend(project.requirements.as_ref().map(|_| venvs.clone()));
+            let needs_venvs = project.requirements.is_some() && venvs.starts_with(&self.dir);
+            shared.extend(needs_venvs.then(|| venvs.clone()));
             for folder in &shared {
                 fs::create_dir_all(folder)?;
                 user.iter().try_for_each(|user| chown(folder, Some(user.uid), Some(user.gid)))?;

@@ -8,8 +8,16 @@ use std::{env, fs};
 use crate::{ports, proxy};
 
 /// Variables that start with one of these could point to a real cluster, engine or collector.
-const CLEARED: [&str; 7] =
-    ["QUORATE_", "KUBE", "DOCKER_", "CONTAINER_", "OTEL_", "XDG_CONFIG_HOME", "XDG_STATE_HOME"];
+const CLEARED: [&str; 8] = [
+    "QUORATE_",
+    "KUBE",
+    "DOCKER_",
+    "CONTAINER_",
+    "OTEL_",
+    "XDG_CACHE_HOME",
+    "XDG_CONFIG_HOME",
+    "XDG_STATE_HOME",
+];
 
 /// Returns the root of the repository.
 pub fn repository() -> &'static Path {

@@ -7,6 +7,7 @@
 mod classify;
 pub(crate) mod connection;
 pub(crate) mod grant;
+pub mod layout;
 mod mention;
 pub(crate) mod settings;
 pub(crate) mod target;
@@ -41,7 +42,7 @@ pub const READ_BYTES_MAX: usize = 256 * 1024;
 
 /// The files of a project.
 pub trait ProjectFiles {
-    /// Reads a text file. `path` is relative to the workflow file and has no `.` or `..` parts.
+    /// Reads a text file. `path` starts at the root of the bundle; see [`layout`].
     ///
     /// # Errors
     ///
@@ -121,10 +122,16 @@ pub fn compile(
     bundle: Option<(BundleId, &dyn ProjectFiles)>,
 ) -> Result<Parsed, Vec<Diagnostic>> {
     let root = stray_syntax::read(text)?;
+    let files = bundle.map(|(_, files)| layout::FromFolder::new(files)).transpose();
+    let files = files.map_err(|error| {
+        let message = format!("could not use the project file {}: {error}", layout::FOLDER_FILE);
+        vec![Diagnostic::new(Severity::Error, Code::BadValue, message)]
+    })?;
     let mut reader = Reader::new(text);
-    reader.project_files = bundle.map(|(_, files)| files);
+    reader.project_files = files.as_ref().map(|files| files as &dyn ProjectFiles);
     let read = read_workflow(&mut reader, &root, text, default_name);
-    finish(reader, read, text, bundle.map(|(id, _)| id))
+    let folder = files.as_ref().map(|files| files.folder.as_str());
+    finish(reader, read, text, bundle.map(|(id, _)| id).zip(folder))
 }
 
 /// Everything that can be known about a file without its project files.
@@ -186,11 +193,15 @@ fn read_workflow<'n>(
 }
 
 fn finish(
-    reader: Reader<'_>,
-    read: Option<(Name, Definition)>,
+    mut reader: Reader<'_>,
+    mut read: Option<(Name, Definition)>,
     text: &str,
-    bundle: Option<BundleId>,
+    bundle: Option<(BundleId, &str)>,
 ) -> Result<Parsed, Vec<Diagnostic>> {
+    let (bundle, folder) = bundle.unzip();
+    if let Some((_, definition)) = &mut read {
+        layout::place(&mut reader, definition, folder);
+    }
     let is_rejected = reader.report.has_errors();
     let missing = (!reader.declared_files.is_empty()).then_some(MISSING_BUNDLE);
     let mut found = reader.report.finish();

@@ -30,6 +30,9 @@ fn value(root: &Value, node: &Value) -> BoxedStrategy<Value> {
             "#/$defs/relative_path" => {
                 select(vec![json!("."), json!("./a/"), json!("*.py")]).boxed()
             }
+            "#/$defs/project_path" => {
+                select(vec![json!("."), json!("src/*.py"), json!("../lib/")]).boxed()
+            }
             "#/$defs/file_path" => select(vec![json!("a.txt"), json!("./sql/é.sql")]).boxed(),
             "#/$defs/folder" => select(vec![json!("."), json!("bin/"), json!("/opt/a")]).boxed(),
             // The schema cannot express which parameters and tasks exist.

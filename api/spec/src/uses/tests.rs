@@ -173,7 +173,7 @@ fn template_with_hooks_is_a_remote_job() {
 fn name_selects_one_template() {
     assert_error(compile("{id: a, uses: flnk}"), "did you mean the shipped template `flink`?");
     assert_error(compile("{id: a, uses: load.yaml}"), "is not a template name");
-    assert_error(compile("{id: a, uses: ../load.yaml}"), "leaves the project");
+    assert_error(compile("{id: a, uses: a/../../load.yaml}"), "leaves the project");
     assert_error(compile("{id: a, uses: actions/checkout@v4}"), "not in the project");
     assert_error(compile("{id: a, run: x, with: {a: b}}"), "only applies to a task with `uses`");
     let files = [("templates/dbt.yaml", LOAD)];

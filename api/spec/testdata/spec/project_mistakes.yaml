@@ -1,5 +1,5 @@
 files:
-  - ../shared
+  - a/../../b
   - /etc/hosts
   - "!secret.txt"
   - ""

@@ -13,6 +13,7 @@ pub mod describe;
 pub(crate) mod events;
 pub(crate) mod get;
 pub(crate) mod list;
+pub mod local;
 mod log_search;
 pub mod logs;
 pub(crate) mod repair;

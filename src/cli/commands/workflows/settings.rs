@@ -284,6 +284,22 @@ impl Declarations {
         }
     }
 
+    /// Returns the declared variables.
+    pub(crate) fn variables(&self) -> BTreeMap<Name, Value> {
+        let variables = self.0.iter().filter_map(|Declaration { name, setting, .. }| {
+            let Setting::Variable(value) = setting else { return None };
+            Some((name.clone(), value.clone()))
+        });
+        variables.collect()
+    }
+
+    /// Returns a text that changes with the declared environments and connections.
+    pub(crate) fn describe_access(&self) -> String {
+        let all = self.0.iter().map(|found| (&found.name, &found.setting));
+        let access = all.filter(|(_, it)| matches!(it.kind(), "environment" | "connection"));
+        serde_json::to_string(&Vec::from_iter(access)).unwrap_or_default()
+    }
+
     /// Returns the declared calendars.
     pub(crate) fn calendars(&self) -> Settings {
         let calendars = self.0.iter().filter_map(|Declaration { name, setting, .. }| {

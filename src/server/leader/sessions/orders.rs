@@ -232,13 +232,17 @@ fn job_order(
 
 /// Returns what the worker must prepare for a task, or `None` if there is nothing.
 fn project(state: &State, task: TaskId, setup: Option<String>) -> Option<Project> {
-    let TaskProject { bundle, workspace, .. } = state.task_project(task).ok()?;
+    let TaskProject { bundle, workspace, owner } = state.task_project(task).ok()?;
+    let folder = &state.definition(state.runs().get(&owner.run)?.definition).folder;
     let workflow = Some(&state.runs().get(&task.run)?.workflow).filter(|name| name.is_full());
     let namespace = workflow.and_then(|name| state.namespace(name.namespace_str()));
     let project = Project {
         bundle,
         namespace_index: Since(namespace.map_or(0, |found| found.created.index.0)),
-        workdir: workspace.and_then(|workspace| workspace.workdir.clone()),
+        workdir: workspace
+            .and_then(|workspace| workspace.workdir.clone())
+            .or_else(|| folder.0.clone()),
+        folder: folder.clone(),
         requirements: workspace.and_then(|workspace| workspace.requirements.clone()),
         path: workspace.map(|workspace| workspace.path.clone()).unwrap_or_default(),
         limits: workspace.map(|workspace| workspace.limits).unwrap_or_default(),

@@ -42,6 +42,9 @@ pub(super) struct Params {
     pub(super) user: Option<String>,
     pub(super) network: Option<String>,
     pub(super) privileged: bool,
+    /// The workflow's folder in the task's directory, unless that is the directory itself.
+    #[serde(skip)]
+    pub(super) folder: Option<String>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
@@ -79,7 +82,7 @@ pub(super) struct Variables {
 
 impl Variables {
     /// The names must be shell identifiers.
-    pub(super) fn new(env: &BTreeMap<String, String>) -> Self {
+    pub(super) fn new(env: &BTreeMap<String, String>, params: &Params) -> Self {
         let (mut file, mut numbered, mut renames) = (String::new(), Vec::new(), String::new());
         for (name, value) in env {
             if value.contains(['\n', '\r']) {
@@ -90,19 +93,27 @@ impl Variables {
                 let _ = writeln!(file, "{name}={value}");
             }
         }
-        let _ = writeln!(file, "QUORATE_OUTPUT={OUTPUT}\nQUORATE_PROJECT_DIR={WORK}");
+        let _ =
+            writeln!(file, "QUORATE_OUTPUT={OUTPUT}\nQUORATE_PROJECT_DIR={}", params.project_dir());
         Self { file, numbered, renames }
     }
 }
 
 impl Params {
+    /// Returns the workflow's folder in the container.
+    fn project_dir(&self) -> String {
+        self.folder.as_ref().map_or_else(|| WORK.to_owned(), |folder| format!("{WORK}/{folder}"))
+    }
+
     /// Returns the flags that follow from the task's own settings.
     pub(super) fn flags(&self, limits: Limits) -> Vec<String> {
         let is_own_command =
             self.entrypoint.is_none() && self.command.is_empty() && self.run.is_none();
         let workdir = match &self.workdir {
-            Some(folder) => Some(Path::new(WORK).join(folder).to_string_lossy().into_owned()),
-            None => (!is_own_command).then(|| WORK.to_owned()),
+            Some(folder) => {
+                Some(Path::new(&self.project_dir()).join(folder).to_string_lossy().into_owned())
+            }
+            None => (!is_own_command).then(|| self.project_dir()),
         };
         let memory = limits.memory_bytes.map(|bytes| bytes.to_string());
         // Docker refuses a `--cpus` above the number of cores, but accepts the same as a quota.
@@ -194,7 +205,7 @@ pub(super) fn share(workspace: &Workspace, params: &Params) -> io::Result<Vec<Mo
         mounts.push(mount(init, INIT, true));
     }
     if let Some(workdir) = &params.workdir {
-        create_workdir(workspace.work(), &Path::new(WORK).join(workdir))?;
+        create_workdir(workspace.work(), &Path::new(&params.project_dir()).join(workdir))?;
     }
     let mut left: Vec<_> = mounts.iter().map(|mount| mount.source.clone()).collect();
     while let Some(path) = left.pop() {
@@ -252,7 +263,8 @@ mod tests {
         let env = env.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
         let image = ImageConfig::deserialize(json!({"Entrypoint": ["init"], "Cmd": ["serve"]}));
         let params = Params::deserialize(params).unwrap();
-        Ok(params.words("job", &Variables::new(&env.collect()), &image.unwrap())?[1..].join(" "))
+        Ok(params.words("job", &Variables::new(&env.collect(), &params), &image.unwrap())?[1..]
+            .join(" "))
     }
 
     #[test]

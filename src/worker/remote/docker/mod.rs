@@ -92,6 +92,7 @@ impl Engine for Docker {
     fn open(&self, context: Arc<JobContext>) -> Result<Box<dyn Job>, String> {
         let params = Params::deserialize(context.params())
             .map_err(|error| format!("invalid parameters for a docker task: {error}"))?;
+        let params = Params { folder: context.project().folder.0.clone(), ..params };
         let cli = if context.workspace().directory().join(ON_FALLBACK).exists() {
             choice::named(&self.site, "podman")?
         } else {
@@ -308,7 +309,7 @@ impl Container {
             return Ok(None);
         }
         self.cli.remove(self.name()).await?;
-        let needs_shell = !Variables::new(self.context.env()).numbered.is_empty();
+        let needs_shell = !Variables::new(self.context.env(), &self.params).numbered.is_empty();
         let hint = "; a variable with a line break needs /bin/sh in the image";
         let hint = if needs_shell && refusal.contains("/bin/sh") { hint } else { "" };
         Ok(Some(End::Failed(refusal + hint)))
@@ -419,7 +420,7 @@ impl Job for Container {
     }
 
     async fn submit(&mut self) -> Result<Handle, Fault> {
-        let variables = Variables::new(self.context.env());
+        let variables = Variables::new(self.context.env(), &self.params);
         let image = if variables.numbered.is_empty() {
             ImageConfig::default()
         } else {

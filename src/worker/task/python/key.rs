@@ -9,7 +9,7 @@ use std::path::Path;
 
 use sha2::{Digest as _, Sha256};
 
-use super::{Spec, source};
+use super::{Spec, lock, source};
 
 /// Maximum size of a requirements file. Files with hashes for every wheel stay far below it.
 const FILE_BYTES_MAX: u64 = 16 << 20;
@@ -44,6 +44,10 @@ pub(super) fn of(spec: &Spec, interpreter: &str) -> io::Result<String> {
         .filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()));
     source::describe(spec, &env.collect(), &mut add);
     let (mut pending, mut seen) = (vec![spec.root.join(&spec.requirements)], BTreeSet::new());
+    if spec.is_locked() {
+        lock::describe(spec, &mut add)?;
+        pending.clear();
+    }
     while let Some(file) = pending.pop() {
         let name = file.strip_prefix(&spec.root).unwrap_or(&file).display().to_string();
         let bytes = read(&file).map_err(|error| {

@@ -10,7 +10,9 @@
 //! kernel then releases its locks, and the next task rebuilds a `venv` that has no `ready`. If a
 //! task installs or removes packages, `ready` no longer matches, and later tasks get a new build.
 
+mod inline;
 mod key;
+mod lock;
 mod source;
 
 use std::ffi::OsStr;
@@ -30,6 +32,8 @@ use super::child::log_line;
 use super::find_program;
 use crate::workspace::remove_all;
 
+pub(crate) use inline::allow_imports;
+
 /// The `KIND` argument of `quorate task`. Workflows cannot name it.
 pub(crate) const KIND: &str = "python";
 
@@ -47,7 +51,7 @@ const LOCK_DESCRIPTOR_MIN: i32 = 100;
 pub(crate) struct Spec {
     /// The directory of the worker's virtual environments.
     pub(crate) venvs: PathBuf,
-    /// The attempt's copy of the project files.
+    /// The folder of the project files in which the installer starts.
     pub(crate) root: PathBuf,
     /// The requirements file, relative to `root`.
     pub(crate) requirements: String,
@@ -59,6 +63,7 @@ pub(crate) struct Spec {
 
 /// The programs that build an environment.
 enum Tools {
+    Lock { uv: String },
     Uv { uv: String, python: Option<String> },
     Pip { python: String },
 }
@@ -72,7 +77,7 @@ struct Entry {
 /// Replaces this process with the command of the spec. Returns only on failure.
 pub(super) fn run(spec: &Path) -> ExitCode {
     let read = fs::read(spec).and_then(|bytes| Ok(serde_json::from_slice::<Spec>(&bytes)?));
-    let command = read.and_then(|spec| activate(&provide(&spec)?, &spec.argv));
+    let command = read.map(Spec::prefer_lock).and_then(|spec| activate(&provide(&spec)?, &spec));
     match command {
         Ok((mut command, _lock)) => {
             let error = command.exec();
@@ -88,23 +93,26 @@ pub(super) fn run(spec: &Path) -> ExitCode {
 }
 
 /// Returns the command, and a copy of the entry's lock that stays open across `exec`.
-fn activate(entry: &Entry, argv: &[String]) -> io::Result<(Command, File)> {
+fn activate(entry: &Entry, spec: &Spec) -> io::Result<(Command, File)> {
     let lock = fcntl_dupfd_cloexec(&entry.lock, LOCK_DESCRIPTOR_MIN)
         .or_else(|_| fcntl_dupfd_cloexec(&entry.lock, 3))?;
     fcntl_setfd(&lock, FdFlags::empty())?;
-    let (program, arguments) = argv.split_first().ok_or(io::ErrorKind::InvalidInput)?;
+    let (program, arguments) = spec.argv.split_first().ok_or(io::ErrorKind::InvalidInput)?;
     let inherited = std::env::var_os("PATH").unwrap_or_default();
     let folders = [entry.venv().join("bin")].into_iter().chain(std::env::split_paths(&inherited));
     let path = std::env::join_paths(folders).map_err(io::Error::other)?;
     let mut command = Command::new(program);
     command.args(arguments).env("PATH", path).env("VIRTUAL_ENV", entry.venv());
     command.env_remove("PYTHONHOME");
+    if spec.is_locked() {
+        command.env("PYTHONPATH", lock::module_path(spec)?);
+    }
     Ok((command, lock.into()))
 }
 
 /// Returns a complete environment for the spec, building it if necessary.
 fn provide(spec: &Spec) -> io::Result<Entry> {
-    let (tools, interpreter) = Tools::find(&spec.root)?;
+    let (tools, interpreter) = Tools::find(spec)?;
     let key = key::of(spec, &interpreter)?;
     let mut generation = 0_u32;
     loop {
@@ -128,14 +136,24 @@ fn provide(spec: &Spec) -> io::Result<Entry> {
 
 impl Tools {
     /// Finds the tools in `PATH`. Also returns a string that identifies the interpreter.
-    fn find(root: &Path) -> io::Result<(Self, String)> {
+    fn find(spec: &Spec) -> io::Result<(Self, String)> {
         let path = std::env::var("PATH").unwrap_or_default();
         let identity = match find_program("python3", &path) {
-            Ok(python) => identify(&python, root)?,
+            // uv selects the interpreter, and a shim may lack the project's `.python-version`.
+            Ok(python) if spec.is_locked() => identify(&python, "/".as_ref()).unwrap_or_default(),
+            Ok(python) => identify(&python, &spec.root)?,
             Err(_) => String::new(),
         };
         let python = identity.lines().next().map(str::to_owned);
         match (find_program("uv", &path), python) {
+            (Ok(uv), _) if spec.is_locked() => Ok((Self::Lock { uv }, identity)),
+            (Err(_), _) if spec.is_locked() || spec.requirements.ends_with(lock::PROJECT) => {
+                Err(io::Error::other(format!(
+                    "{} needs uv, which is not in PATH on this worker; install uv, or use a \
+                     requirements file from `uv export`",
+                    spec.requirements
+                )))
+            }
             (Ok(uv), python) => Ok((Self::Uv { uv, python }, identity)),
             (Err(_), Some(python)) => Ok((Self::Pip { python }, identity)),
             (Err(_), None) => Err(io::Error::other(
@@ -146,7 +164,7 @@ impl Tools {
     }
 
     /// Returns the commands that create `venv` and install the requirements, each with its name.
-    fn commands(&self, venv: &Path, requirements: &str) -> [(&'static str, Command); 2] {
+    fn commands(&self, venv: &Path, requirements: &str) -> Vec<(&'static str, Command)> {
         let command = |program: &OsStr, arguments: &[&str]| {
             let mut command = Command::new(program);
             command.args(arguments);
@@ -154,13 +172,14 @@ impl Tools {
         };
         let own_python = venv.join("bin/python");
         match self {
+            Self::Lock { uv } => vec![("uv sync", lock::sync(uv, venv))],
             Self::Uv { uv, python } => {
                 let mut create = command(uv.as_ref(), &["venv"]);
                 create.args(python.iter().flat_map(|python| ["--python", python.as_str()]));
                 create.arg(venv);
                 let mut install = command(uv.as_ref(), &["pip", "install", "--python"]);
                 install.arg(own_python).args(["-r", requirements]);
-                [("uv venv", create), ("uv pip install", install)]
+                vec![("uv venv", create), ("uv pip install", install)]
             }
             // `-I` keeps project files and PYTHONPATH from shadowing modules or packages.
             Self::Pip { python } => {
@@ -168,7 +187,7 @@ impl Tools {
                 create.arg(venv);
                 let mut install = command(own_python.as_ref(), &["-Iu", "-m", "pip", "install"]);
                 install.args(["--disable-pip-version-check", "--no-input", "-r", requirements]);
-                [("python3 -m venv", create), ("pip install", install)]
+                vec![("python3 -m venv", create), ("pip install", install)]
             }
         }
     }
@@ -220,6 +239,10 @@ impl Entry {
             .filter(|name| name != "__pycache__")
             .collect();
         names.sort_unstable();
+        // Once the interpreter is uninstalled, `PATH` would lead to one without the packages.
+        if !self.venv().join("bin/python").exists() {
+            names.push("no interpreter".into());
+        }
         names.join(OsStr::new("\n")).into_encoded_bytes()
     }
 

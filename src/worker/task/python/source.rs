@@ -24,6 +24,8 @@ const ENTRIES_MAX: usize = 100_000;
 pub(super) fn describe(spec: &Spec, env: &BTreeMap<String, String>, add: &mut impl FnMut(&[u8])) {
     let has_any = |name: &str, parts: &[&str]| parts.iter().any(|part| name.contains(part));
     let mut files = configuration_files(&spec.root, env);
+    // A lock lists the local packages exactly.
+    files.retain(|file| !(spec.is_locked() && file.ends_with(super::lock::PROJECT)));
     let mut texts = Vec::new();
     for (name, value) in env {
         if !(name.starts_with("PIP_") || name.starts_with("UV_")) || has_any(name, &NEUTRAL) {

@@ -1,0 +1,46 @@
+//! Files from above the workflow's folder.
+
+use super::Checkout;
+use crate::gate::Gate;
+use crate::user::Server;
+
+const WORKFLOW: &str = r#"
+files: [../../lib, own.txt]
+tasks:
+  - id: a
+    for_each: [1]
+    run: cat ../../lib/word own.txt > out; basename "$PWD" >> out
+    artifacts: [out]
+  - id: b
+    needs: a
+    inputs: [a]
+    workdir: ../..
+    run: echo $(cat a/0/out "$QUORATE_PROJECT_DIR/own.txt") * >> LEDGER
+  - {id: c, uses: ../../lib/say.yaml}
+"#;
+
+#[test]
+fn a_workflow_ships_any_folder_below_the_project_file() {
+    let (_gate, file) = (Gate::one(), "flows/daily/w.yaml");
+    let mut it = Checkout::new(&[
+        (file, WORKFLOW),
+        ("flows/daily/own.txt", "own\n"),
+        ("lib/word", "one\n"),
+        ("lib/say.yaml", "inputs: {}\nrun: cat own.txt >> LEDGER"),
+        ("private/key", ""),
+    ]);
+    it.refuses(&format!("run {file}"), "put a quorate.project.yaml");
+    it.write("quorate.project.yaml", "");
+    it.runs(&format!("run {file}"), &["one own daily own a flows lib", "own"]);
+
+    let _server = Server::start(&mut it.user);
+    let applied = it.runs(&format!("apply {file}"), &[]);
+    assert!(!applied.err.contains("warning"), "{applied:#?}");
+    it.runs(&format!("diff {file}"), &[]);
+    it.write("lib/word", "two\n");
+    it.runs("submit w --wait", &["one own daily own a flows lib", "own"]);
+    it.runs(&format!("submit {file} --wait"), &["own", "two own daily own a flows lib"]);
+
+    it.edit(file, "own.txt]", "../../../ledger]");
+    it.refuses(&format!("run {file}"), "the project ends at its file");
+}
