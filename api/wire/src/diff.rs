@@ -7,8 +7,9 @@ use serde_json::{Map, Value};
 
 use crate::view::{BundleFileView, WorkflowView};
 
-/// Workflow fields that hold metadata or status. They do not affect behavior.
-const ABOUT: [&str; 6] = ["version", "commit", "created_at", "index", "source", "pause"];
+/// Workflow fields that hold metadata or status. They do not affect behavior, except for `folder`,
+/// which changes only with the bundle.
+const ABOUT: [&str; 7] = ["version", "commit", "folder", "created_at", "index", "source", "pause"];
 
 /// Trigger fields that hold status.
 const ABOUT_TRIGGER: [&str; 3] = ["since", "refusal", "refused_at"];

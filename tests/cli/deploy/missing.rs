@@ -29,13 +29,13 @@ fn apply_names_each_missing_setting_until_it_is_stored_or_shared() {
     repo.run("quorate namespace create dev").exits(0);
     repo.user.run_with_stdin("quorate secret set PIN", "1234").exits(0);
     let missing = |flags: &str| {
-        let ran = repo.run(&format!("quorate apply . --namespace dev {flags}")).exits(0);
+        let ran = repo.run(&format!("quorate apply . --namespace dev{flags}")).exits(0);
         let named = ran.err.lines().filter_map(|it| it.split_once("dev::a, dev::b use missing "));
         named.filter_map(|(_, it)| Some(it.split_once(';')?.0)).collect::<Vec<_>>().join(", ")
     };
     let all = "secret dev::API_KEY, secret dev::PIN, secret dev::SHOP, environment dev::prdo, \
                connection dev::lake, pool dev::slow";
-    assert_eq!(missing("--dry-run"), all);
+    assert_eq!(missing(" --dry-run"), all);
     assert_eq!(missing(""), all);
 
     for line in ["quorate secret set dev::API_KEY", "quorate secret set dev::SHOP"] {

@@ -4,7 +4,7 @@
 use askama::Template;
 use quorate_wire::view::WorkflowView;
 
-use super::files::{self, Preview};
+use super::files::Preview;
 use crate::console::actions::Action;
 use crate::console::api::PageError;
 use crate::console::context::PageContext;
@@ -25,11 +25,12 @@ pub(super) async fn source(
     context: &PageContext,
     version: &WorkflowView,
 ) -> Result<Option<Preview>, PageError> {
-    let Some((name, bundle)) = version.python_file().zip(version.bundle) else { return Ok(None) };
-    let paths = files::all(context, version).await?.into_iter().map(|file| file.path);
-    let named = paths.filter(|path| path.rsplit('/').next() == Some(name));
-    let Some(path) = named.min_by_key(String::len) else { return Ok(None) };
-    Preview::of(context, bundle, &path).await.map(Some)
+    let Some((path, bundle)) = version.python_file().zip(version.bundle) else { return Ok(None) };
+    match Preview::of(context, bundle, &path).await {
+        // Somebody kept the header in a copy of the generated YAML.
+        Err(PageError(problem)) if problem.status == 404 => Ok(None),
+        found => found.map(Some),
+    }
 }
 
 /// Renders the page that takes the place of the editor.

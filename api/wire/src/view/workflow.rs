@@ -124,6 +124,9 @@ pub struct WorkflowView {
     /// Git commit, as reported by the client. Ends in `-dirty` if the files had uncommitted changes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub commit: Option<String>,
+    /// Folder of the workflow file in the bundle. Absent if it is the bundle's root.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub folder: Option<String>,
     /// The workflow file as submitted.
     pub source: String,
 }
@@ -145,12 +148,14 @@ impl WorkflowView {
         Self::of(name.clone(), &workflow, (0, &version), definition)
     }
 
-    /// Returns the name of the Python file from which a client generated `source`.
+    /// Returns the bundle path of the Python file from which a client generated `source`.
     #[must_use]
-    pub fn python_file(&self) -> Option<&str> {
+    pub fn python_file(&self) -> Option<String> {
         let header = self.source.lines().next()?.strip_prefix("# Generated from ")?;
         let name = header.strip_suffix(". Do not edit.")?;
-        (name.ends_with(".py") && self.bundle.is_some()).then_some(name)
+        let path =
+            self.folder.as_ref().map_or_else(|| name.to_owned(), |it| format!("{it}/{name}"));
+        (name.ends_with(".py") && self.bundle.is_some()).then_some(path)
     }
 
     /// Builds the view of a stored version.
@@ -185,7 +190,7 @@ impl WorkflowView {
             retention,
             keeps_types,
             origin,
-            folder: _,
+            folder,
             namespace: _,
         } = spec;
         let ((timeout, timeout_ms), (deadline, deadline_ms)) =
@@ -216,6 +221,7 @@ impl WorkflowView {
             created_at: Time(version.created_at),
             index: version.created_index.0,
             bundle: bundle.0,
+            folder: folder.0.clone(),
             commit: version.commit.as_ref().map(ToString::to_string),
             keeps_types: keeps_types.0,
             origin: origin.as_deref().cloned(),

@@ -77,12 +77,11 @@ impl RandomCommands {
 
     fn command(&mut self, state: &State) -> Command {
         match self.rng.below(54) {
-            0 => Command::PutWorkflow(PutWorkflow {
-                name: self.workflow(),
-                definition: self.definition(),
-                expected: self.expected(30),
-                commit: Default::default(),
-            }),
+            0 => {
+                let (name, definition) = (self.workflow(), self.definition());
+                let (expected, commit) = (self.expected(30), Default::default());
+                Command::PutWorkflow(PutWorkflow { name, definition, expected, commit })
+            }
             1 => {
                 let (name, expected) = (self.workflow(), None);
                 Command::DeleteWorkflow(DeleteWorkflow { name, expected })
