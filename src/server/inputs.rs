@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 
 use quorate_api::backend::ReadError;
+use quorate_api::spec::INPUT_INDEX;
 use quorate_model::format::Since;
 use quorate_model::workflow::{Action, Input};
 use quorate_model::{
@@ -139,17 +140,22 @@ pub(super) fn resolve(
         found => Ok(found),
     };
     let run = find(run)?.ok_or_else(ended)?;
-    inputs.iter().map(|input| resolve_input(&find, saved, &run, input)).collect()
+    inputs
+        .iter()
+        .map(|input| resolve_input(&find, saved, &run, input, dispatch.task.index))
+        .collect()
 }
 
 /// Looks up a run in the state or the history.
 type FindRun<'a> = &'a dyn Fn(RunId) -> Result<Option<ArchivedRun>, ReadError>;
 
+/// `index` is the position of the consumer in its own run, which for an item is the child run.
 fn resolve_input(
     find: FindRun<'_>,
     saved: Option<&SavedArtifacts>,
     run: &ArchivedRun,
     input: &Input,
+    index: u32,
 ) -> Result<ResolvedInput, ReadError> {
     let position = input.task as usize;
     let (Some(task), Some(spec)) =
@@ -166,7 +172,9 @@ fn resolve_input(
     }
     let is_call = matches!(spec.action, Action::Workflow(_));
     let default = if is_call || spec.for_each.is_some() { name.as_str() } else { "" };
-    let mut search = Search { find, name: &name, run: run.id, producers: Vec::new() };
+    let path = input.path.as_ref().map(|path| path.replace(INPUT_INDEX, &index.to_string()));
+    let item = (path != input.path && spec.for_each.is_some()).then_some(index);
+    let mut search = Search { find, name: &name, run: run.id, item, producers: Vec::new() };
     let folder = join("", input.to.as_deref().unwrap_or(default));
     let id = TaskId { run: run.id, index: input.task };
     match saved.and_then(|saved| saved.get(&id)) {
@@ -182,7 +190,7 @@ fn resolve_input(
     Ok(ResolvedInput {
         name,
         run: run.id,
-        filter: compile_filter(input.path.as_deref())?,
+        filter: compile_filter(path.as_deref())?,
         expects_files: !producers.is_empty() || is_empty_call,
         producers,
     })
@@ -203,6 +211,8 @@ struct Search<'a> {
     /// The id and the run of the task that the input names.
     name: &'a str,
     run: RunId,
+    /// The only item to search, if the named task has `for_each`.
+    item: Option<u32>,
     producers: Vec<Producer>,
 }
 
@@ -272,7 +282,8 @@ impl Search<'_> {
     }
 
     fn visit_child(&mut self, child: &ArchivedRun, folder: &str) -> Result<(), ReadError> {
-        for (index, spec) in (0_u32..).zip(&child.definition.tasks) {
+        let (item, tasks) = (self.item.take(), (0_u32..).zip(&child.definition.tasks));
+        for (index, spec) in tasks.filter(|(index, _)| item.is_none_or(|item| item == *index)) {
             let name =
                 if child.run.items().is_some() { index.to_string() } else { spec.id.to_string() };
             self.visit(child, index, join(folder, &name))?;
@@ -282,7 +293,11 @@ impl Search<'_> {
 
     /// Adds the files that a local run brought along. The attempt number identifies the group.
     fn visit_saved(&mut self, task: TaskId, groups: &[SavedFiles], folder: &str) {
-        self.producers.extend((0..).zip(groups).map(|(number, group)| Producer {
+        let item = self.item.map(|item| item.to_string());
+        let groups = (0..).zip(groups);
+        let groups = groups
+            .filter(|(_, it)| item.is_none() || it.folder.split('/').next() == item.as_deref());
+        self.producers.extend(groups.map(|(number, group)| Producer {
             task,
             attempt: Attempt(number),
             worker: WorkerId(0),

@@ -24,6 +24,7 @@ mod pages;
 mod paints;
 mod peer;
 mod project;
+mod python_tasks;
 mod recovery;
 mod remote;
 mod report;
@@ -166,6 +167,7 @@ async fn measure(id: &str, scale: Scale) -> Result<Vec<Figure>> {
         "W13" => object_store::large_artifact(scale).await,
         "W14" => copy::between_databases(scale).await,
         "W16" => local_run::repeated(scale),
+        "W15" => python_tasks::cost(scale).await,
         "F1" => works::failover(scale).await,
         "F2" => recovery::lost_worker(scale).await,
         "R1" => remote::jobs_in_flight(scale).await,

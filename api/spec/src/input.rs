@@ -14,6 +14,9 @@ use crate::table::{Schema, keys, shape};
 use crate::task::{Draft, Need};
 use crate::workspace;
 
+/// Stands for the position of a `for_each` item in the `path` of an input.
+pub const INPUT_INDEX: &str = "${{ index }}";
+
 const PARAMS: &str = "parameters are declared under `params`, at the top of the file";
 
 pub(crate) static INPUT: Schema = Schema {
@@ -82,7 +85,12 @@ fn one<'n>(
     let fields = reader.fields(item.node, &item.path, &INPUT)?;
     let path = fields.get("path").and_then(|item| {
         let help = "use the path as it appears in the producer's `artifacts`";
-        let path = workspace::relative(reader, item, "the producer's working directory", help)?;
+        let path = match &item.node.value {
+            Value::Scalar(scalar) if scalar.text.contains(INPUT_INDEX) => indexed(reader, item)?,
+            Value::Scalar(_) | Value::List(_) | Value::Map(_) => {
+                workspace::relative(reader, item, "the producer's working directory", help)?
+            }
+        };
         Some(workspace::whole_folder(reader, item, &path).to_owned())
     });
     let to = fields.get("to").and_then(|item| {
@@ -91,6 +99,17 @@ fn one<'n>(
     let task = reader.need(&fields, "task", "name the upstream task: `task: extract`")?;
     let path = path.filter(|path| path != ".");
     Some(PendingInput { consumer, producer: producer(reader, task)?, path, to })
+}
+
+/// Reads a path that contains [`INPUT_INDEX`]. The model checks the path itself.
+fn indexed<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> Option<String> {
+    let text = reader.text(item)?;
+    if quorate_expression::is_template(&text.replace(INPUT_INDEX, "0")) {
+        let message = format!("`path` takes no template other than `{INPUT_INDEX}`");
+        reader.bad_value(item, Code::NotSupportedYet, message);
+        return None;
+    }
+    Some(text.trim_start_matches("./").trim_end_matches('/').to_owned())
 }
 
 fn producer<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> Option<Need<'n>> {
@@ -168,6 +187,9 @@ fn check(
     } else if producer.artifacts.is_empty() && !is_call {
         let message = format!("`{from}` declares no artifacts, so `{id}` would get no files");
         (Code::UnknownReference, message, format!("add `artifacts: [FILE]` to `{from}`"))
+    } else if consumer.for_each.is_none() && input.path.iter().any(|it| it.contains(INPUT_INDEX)) {
+        let message = format!("`{id}` has no `for_each`, so its inputs cannot use `index`");
+        (Code::UnknownReference, message, "use a glob, such as `*`".to_owned())
     } else if consumer.inputs().contains(input) {
         let message = format!("`{id}` lists the same input twice");
         (Code::Conflict, message, "remove one".to_owned())

@@ -116,6 +116,7 @@ pub use kind::{ahead_of_workers, job_kinds, prerequisite};
 #[doc(hidden)]
 pub use kind::spark_rules as spark;
 // For the worker, which reads SQL again once it knows the dialect. Not a stable interface.
+pub use input::INPUT_INDEX;
 #[doc(hidden)]
 pub use kind::statement as sql;
 pub use name::name_of_file;

@@ -18,7 +18,7 @@ use quorate_import::Format;
 use super::document::{self, Document};
 use super::exit::{Exit, Failure};
 use super::ignore_rules::{GIT, IgnoreRules};
-use super::{parallel, transfer};
+use super::{parallel, python_file, transfer};
 use crate::render::stdio::{eprint_line, eprint_warning};
 
 /// How many skipped files or directories a message lists.
@@ -55,6 +55,8 @@ pub(crate) struct Found {
     foreign: Option<(PathBuf, Format)>,
     /// The files and directories that were read, with links resolved.
     seen: BTreeSet<PathBuf>,
+    /// Whether Python workflows are left out, and not executed.
+    skips_python: bool,
 }
 
 /// Reads files and directories, and reports on stderr what it skips.
@@ -63,7 +65,21 @@ pub(crate) struct Found {
 ///
 /// Fails if a file cannot be read, or a directory has neither a workflow nor a project file.
 pub(crate) fn find(paths: &[String], recursion: Recursion) -> anyhow::Result<Found> {
-    let (mut found, mut empty) = (Found::default(), None);
+    find_into(Found::default(), paths, recursion)
+}
+
+/// Like [`find`], but without Python workflows.
+pub(crate) fn find_yaml(paths: &[String], recursion: Recursion) -> anyhow::Result<Found> {
+    let (python, others): (Vec<_>, Vec<_>) =
+        paths.iter().cloned().partition(|path| python_file::is_workflow(Path::new(path)));
+    for path in python {
+        eprint_line(format_args!("note: skipped {path}: not YAML or JSON"));
+    }
+    find_into(Found { skips_python: true, ..Found::default() }, &others, recursion)
+}
+
+fn find_into(mut found: Found, paths: &[String], recursion: Recursion) -> anyhow::Result<Found> {
+    let mut empty = None;
     let read =
         |path: &String| (!Path::new(path).is_dir()).then(|| document::read(path).map(parsed));
     for (path, document) in paths.iter().zip(parallel::map(paths, read)) {
@@ -83,7 +99,7 @@ pub(crate) fn find(paths: &[String], recursion: Recursion) -> anyhow::Result<Fou
     found.subdirectories = subdirectories;
     found.report();
     match empty {
-        Some(dir) => bail!("no workflow files (.yaml, .yml or .json) found in {dir}"),
+        Some(dir) => bail!("no workflow files (.yaml, .yml, .json or .quorate.py) found in {dir}"),
         None => Ok(found),
     }
 }
@@ -142,10 +158,12 @@ impl Found {
     ) -> anyhow::Result<usize> {
         let unreadable = |path: &Path| format!("could not read {}", path.display());
         self.seen.insert(real.to_owned());
-        let mut count = 0;
-        let paths = entries(dir).with_context(|| unreadable(dir))?;
-        let documents =
-            parallel::map(&paths, |path| path.is_file().then(|| open(path).map(parsed)));
+        let mut paths = entries(dir).with_context(|| unreadable(dir))?;
+        let is_skipped = |path: &mut PathBuf| self.skips_python && python_file::is_workflow(path);
+        let mut count = paths.extract_if(.., is_skipped).count();
+        let documents = parallel::map(&paths, |path| {
+            path.is_file().then(|| open(path).map(Document::executed).map(parsed))
+        });
         let documents = transfer::items("reading", paths.len()).wrap_iter(documents);
         for (path, document) in paths.iter().cloned().zip(documents) {
             let name = path.file_name().unwrap_or_default();
@@ -191,6 +209,12 @@ impl Found {
             }
             path.canonicalize().ok().filter(|real| real.is_file() && !self.seen.contains(real))?;
             let document = open(&path).ok();
+            if python_file::is_workflow(&path) {
+                // A skipped file is not executed, so any of its words may be the workflow's name.
+                let text = document.filter(|_| !self.skips_python)?.source;
+                let mut words = text.split(|c: char| !c.is_alphanumeric() && !"_-.".contains(c));
+                return words.any(&mut *is_wanted).then_some(path);
+            }
             let document =
                 document.filter(|found| self.kind_in_dir(found) == FileKind::Workflow)?;
             let name = document.inspection().compiled.as_ref().map(|found| found.name.to_string());
@@ -274,7 +298,7 @@ impl Found {
     }
 }
 
-/// Lists a directory's YAML and JSON files, then its subdirectories, each sorted by name.
+/// Lists a directory's possible workflow files, then its subdirectories, each sorted by name.
 fn entries(dir: &Path) -> io::Result<Vec<PathBuf>> {
     let paths = fs::read_dir(dir)?.map(|entry| Ok(entry?.path()));
     let mut paths = paths.collect::<io::Result<Vec<_>>>()?;

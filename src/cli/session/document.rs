@@ -11,6 +11,7 @@ use quorate_api::spec::{self, Code, DOCUMENT_BYTES_MAX, Diagnostic, Parsed, Seve
 use quorate_import::Format;
 
 use super::exit::{Exit, Failure};
+use super::python_file::{self, PythonFile};
 use crate::render::stdio::eprint_text;
 
 /// The file name that means standard input.
@@ -28,7 +29,10 @@ pub struct Document {
     /// The file name to show in messages.
     pub(crate) file: String,
     /// The file's contents. They are only fit for display unless [`Self::check_text`] passes.
+    /// For a Python file, this is the generated YAML.
     pub source: String,
+    /// The Python file that generated `source`.
+    python: Option<PythonFile>,
     /// Whether it came from standard input.
     pub(crate) is_stdin: bool,
     /// Why `source` is not the exact text of the file.
@@ -43,11 +47,13 @@ pub(crate) fn is_file(word: &str) -> bool {
 
 /// Returns whether a path has the extension of a workflow file.
 pub(crate) fn has_ending(path: &Path) -> bool {
-    path.extension()
-        .is_some_and(|ending| ENDINGS.iter().any(|known| ending.eq_ignore_ascii_case(known)))
+    python_file::is_workflow(path)
+        || path
+            .extension()
+            .is_some_and(|ending| ENDINGS.iter().any(|known| ending.eq_ignore_ascii_case(known)))
 }
 
-/// Reads a file, or standard input for `-`.
+/// Reads a file, or standard input for `-`. A Python workflow is executed.
 ///
 /// # Errors
 ///
@@ -62,8 +68,12 @@ pub fn read(file: &str) -> anyhow::Result<Document> {
         let hint = format!("name one workflow file; `quorate validate {file}` lists them");
         return Err(failure.hint(hint).into());
     }
+    if file.ends_with(".py") && !python_file::is_workflow(Path::new(file)) {
+        let failure = Failure::new(Exit::Error, format!("{file} is not a workflow file"));
+        return Err(failure.hint("name a Python workflow NAME.quorate.py").into());
+    }
     let read = File::open(file).and_then(|opened| Document::read(file, opened));
-    read.with_context(|| format!("could not read {file}"))
+    read.map(Document::executed).with_context(|| format!("could not read {file}"))
 }
 
 /// Opens a file whose path may not be UTF-8.
@@ -91,7 +101,38 @@ impl Document {
         let defect = decoded.as_ref().err().cloned();
         let source = decoded.map_or_else(|_| lossy(), String::from);
         let (file, inspection) = (file.to_owned(), OnceLock::new());
-        Ok(Self { file, source, is_stdin: false, defect, inspection })
+        Ok(Self { file, source, python: None, is_stdin: false, defect, inspection })
+    }
+
+    /// Executes a Python workflow, and takes the YAML that it generates. Other files are unchanged.
+    pub(super) fn executed(mut self) -> Self {
+        let path = Path::new(&self.file);
+        if python_file::is_workflow(path) && self.defect.is_none() {
+            let (python, yaml) = PythonFile::compile(path, std::mem::take(&mut self.source));
+            self.python = Some(python);
+            match yaml {
+                Ok(yaml) => self.source = yaml,
+                Err(error) => self.defect = Some(*error),
+            }
+        }
+        self
+    }
+
+    /// Returns whether the bundle must include the runtime of Python tasks.
+    pub(super) fn needs_python_runtime(&self) -> bool {
+        self.python.as_ref().is_some_and(|python| python.needs_runtime)
+    }
+
+    /// Returns the text that the user wrote.
+    pub(crate) fn written(&self) -> &str {
+        self.python.as_ref().map_or(&self.source, |python| &python.text)
+    }
+
+    /// Converts positions in `source` to positions in [`Self::written`].
+    pub(crate) fn relocate(&self, found: &mut Vec<Diagnostic>) {
+        if let Some(python) = &self.python {
+            python.relocate(found);
+        }
     }
 
     /// Checks that the whole file was decoded.
@@ -116,6 +157,7 @@ impl Document {
                 (found.declared, found.compiled) = (Vec::new(), Err(defect));
             }
             if found.compiled.is_err()
+                && self.python.is_none()
                 && let Some(format) = Format::detect(&self.source)
             {
                 let message = format!("this is {format}, not a Quorate workflow");
@@ -154,7 +196,9 @@ impl Document {
 
     /// Prints diagnostics to stderr.
     pub(crate) fn print_diagnostics(&self, found: &[Diagnostic]) {
-        let text = spec::render_ansi(found, &self.file, &self.source);
+        let mut found = found.to_vec();
+        self.relocate(&mut found);
+        let text = spec::render_ansi(&found, &self.file, self.written());
         if !text.is_empty() {
             eprint_text(text.trim_end());
         }

@@ -27,6 +27,8 @@ pub(crate) mod parallel;
 pub mod params;
 pub(crate) mod params_file;
 pub mod project;
+pub(crate) mod python;
+pub(crate) mod python_file;
 pub(crate) mod run_filter;
 pub mod scratch;
 pub(crate) mod selection;

@@ -13,8 +13,8 @@ use quorate_api::spec::{self, Diagnostic, Parsed, Severity, uses};
 use quorate_runtime::text_file;
 
 use super::document::Document;
-use super::layout;
 use super::selection::Selection;
+use super::{layout, python};
 use crate::render::output::size;
 
 /// How many files a message lists.
@@ -53,8 +53,11 @@ pub struct LocalWorkflow {
 #[derive(Debug, Default)]
 pub(crate) struct FileCache {
     scans: BTreeMap<Entry, Scan>,
-    selections: BTreeMap<(BTreeSet<Entry>, String), Result<Arc<Selection>, String>>,
+    selections: BTreeMap<SelectionKey, Result<Arc<Selection>, String>>,
 }
+
+/// The entries of a workflow, its folder in the bundle, and whether it has Python tasks.
+type SelectionKey = (BTreeSet<Entry>, String, bool);
 
 /// A path or glob that a workflow declares.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -106,7 +109,7 @@ pub(crate) fn check(
 ) -> Result<LocalWorkflow, Vec<Diagnostic>> {
     let (Inspection { declared, compiled, .. }, mut found) = (document.inspection(), Vec::new());
     let declared = &layout::with_locks(document.dir(), declared, &mut found);
-    let files = select(document.dir(), declared, cache, &mut found);
+    let files = select(document, declared, cache, &mut found);
     let hidden = document.inspection().hidden.iter();
     let hidden = hidden.filter(|file| document.dir().join(&file.pattern).exists());
     found.extend(hidden.map(uses::hidden_error));
@@ -166,13 +169,14 @@ fn in_order(mut found: Vec<Diagnostic>) -> Vec<Diagnostic> {
 }
 
 fn select(
-    dir: &Path,
+    document: &Document,
     declared: &[DeclaredFile],
     cache: &mut FileCache,
     found: &mut Vec<Diagnostic>,
 ) -> Option<Arc<Selection>> {
     let (first, mut entries) = (declared.first()?, BTreeSet::new());
-    let (dir, folder) = layout::bundle_root(dir, declared).map_err(|it| found.push(*it)).ok()?;
+    let (dir, folder) =
+        layout::bundle_root(document.dir(), declared).map_err(|it| found.push(*it)).ok()?;
     for file in declared {
         let (origin, pattern) = (file.origin, project::layout::in_bundle(&folder, &file.pattern));
         if origin == Origin::Template && matches!(dir.join(&pattern).try_exists(), Ok(false)) {
@@ -185,11 +189,15 @@ fn select(
         entries.insert(entry);
     }
     let scans: Vec<&Scan> = entries.iter().map(|entry| &cache.scans[entry]).collect();
-    let merged = cache.selections.entry((entries, folder)).or_insert_with_key(|(_, folder)| {
+    let key = (entries, folder, document.needs_python_runtime());
+    let merged = cache.selections.entry(key).or_insert_with_key(|(_, folder, needs_runtime)| {
         let mut files = Selection::default();
         let mut valid = scans.iter().filter(|scan| scan.error.is_none());
         valid.try_for_each(|scan| files.merge(&scan.files)).map_err(|error| error.to_string())?;
         files.set_folder(folder);
+        if *needs_runtime {
+            python::add_runtime(&mut files)?;
+        }
         Ok(Arc::new(files))
     });
     let files =

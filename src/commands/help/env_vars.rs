@@ -12,6 +12,7 @@ pub(crate) const CLIENT: [(&str, &str); 13] = [
     ("QUORATE_TOKEN", "API token. Same as `--token`."),
     ("QUORATE_CA_CERT", "File with the CA certificate for HTTPS. Same as `--ca-cert`."),
     ("QUORATE_CA_FINGERPRINT", "Fingerprint of the cluster's CA. Same as `--ca-fingerprint`."),
+    ("QUORATE_PYTHON", "Python interpreter that compiles `NAME.quorate.py` files."),
     ("DOLPHINSCHEDULER_TOKEN", "Access token for `quorate import --from-url`."),
     ("TZ", "Time zone of displayed times, such as `Asia/Shanghai`. Default: the system zone."),
     ("NO_COLOR", "Disables colour."),

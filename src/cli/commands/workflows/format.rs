@@ -40,7 +40,7 @@ pub struct FmtArgs {
 pub(crate) fn fmt(args: &FmtArgs) -> anyhow::Result<Exit> {
     let mut out = stdout();
     let mut exit = Exit::Done;
-    let found = discovery::find(&args.files, args.recursion)?;
+    let found = discovery::find_yaml(&args.files, args.recursion)?;
     let projects = found.projects.iter().map(|file| (file, project::format_project(&file.source)));
     let workflows = found
         .workflows

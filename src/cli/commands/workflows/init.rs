@@ -12,10 +12,13 @@ use quorate_api::spec::project::PROJECT_FILE;
 use crate::render::stdio::eprint_line;
 use crate::session::exit::{Exit, Failure};
 use crate::session::options::Global;
-use crate::session::{connect, document};
+use crate::session::{connect, document, python_file};
 
 /// The template of a new file. [`scaffold`] prepends a line that depends on the current context.
 const SCAFFOLD: &str = include_str!("init/scaffold.yaml");
+
+/// The template of a new Python workflow.
+const PYTHON_SCAFFOLD: &str = include_str!("init/scaffold.py.txt");
 
 /// The workflow of a new project.
 const PROJECT_WORKFLOW: &str = include_str!("init/project.yaml");
@@ -62,7 +65,9 @@ pub(crate) fn init(global: &Global, args: &InitArgs) -> anyhow::Result<Exit> {
     } else {
         format!("{}.quorate.yaml", args.name)
     };
-    let Some(name) = name_of_file(&file) else {
+    let python_stem =
+        file.strip_suffix(".py").filter(|_| python_file::is_workflow(Path::new(&file)));
+    let Some(name) = name_of_file(python_stem.unwrap_or(&file)) else {
         let failure =
             Failure::new(Exit::Usage, format!("cannot derive a valid workflow name from {file:?}"));
         return Err(failure
@@ -71,7 +76,11 @@ pub(crate) fn init(global: &Global, args: &InitArgs) -> anyhow::Result<Exit> {
     };
     let template = if args.project { PROJECT_WORKFLOW } else { SCAFFOLD };
     let addresses = connect::addresses(global)?;
-    let text = scaffold(template, &name, addresses.first().map_or("", String::as_str));
+    let text = if python_stem.is_some() {
+        PYTHON_SCAFFOLD.replace(NAME, &name)
+    } else {
+        scaffold(template, &name, addresses.first().map_or("", String::as_str))
+    };
     let mut files = vec![(PathBuf::from(&file), 0o666, text.as_str())];
     let dir = Path::new(&args.name);
     if args.project {

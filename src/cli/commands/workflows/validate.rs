@@ -129,7 +129,7 @@ fn check_all(found: &Found) -> Vec<(&Document, Check)> {
     }
     let mut cache = project::FileCache::default();
     for document in &found.workflows {
-        let check = project::check(document, &mut cache).map(|mut workflow| {
+        let mut check = project::check(document, &mut cache).map(|mut workflow| {
             let too_large = workflow.size_warning(document);
             let Parsed { name, warnings, .. } = &mut workflow.parsed;
             warnings.extend(too_large);
@@ -138,8 +138,12 @@ fn check_all(found: &Found) -> Vec<(&Document, Check)> {
                 let warning = Diagnostic::new(Severity::Warning, Code::Conflict, message);
                 warnings.push(warning.with_help("`apply` needs a different `name` in each file"));
             }
+            document.relocate(warnings);
             Valid::Workflow(Box::new(workflow))
         });
+        if let Err(errors) = &mut check {
+            document.relocate(errors);
+        }
         checks.push((document, check));
     }
     checks
@@ -174,7 +178,7 @@ fn findings(check: &Check) -> &[Diagnostic] {
 /// Prints a file's diagnostics and a summary. Diagnostics go to stdout, because they are this
 /// command's result.
 fn print_check(out: &mut dyn Write, document: &Document, check: &Check) -> io::Result<()> {
-    let Document { file, source, .. } = document;
+    let (file, source) = (&document.file, document.written());
     out.write_all(render_ansi(findings(check), file, source).as_bytes())?;
     match check {
         Ok(Valid::Project { settings, .. }) => {

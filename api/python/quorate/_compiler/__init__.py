@@ -1,0 +1,34 @@
+"""Compiles a `NAME.quorate.py` file to YAML. Only the CLI runs this package, on the client.
+
+`source` imports the file. `graph` calls its workflow function with placeholders (`refs`) and
+records the tasks. `document` turns them into keys, with `templates` for the values that the cluster
+evaluates and `script` for the arguments of Python tasks. `emit` writes the YAML. The CLI validates
+that YAML like any other, so this package does not know the rules of most keys.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Iterator
+
+from .._runtime import Refused
+
+
+class Mistake(BaseException):
+    """An error in the workflow file. An `except Exception` in that file must not hide it."""
+
+    def __init__(self, message: str, help: str | None = None, line: int | None = None) -> None:
+        super().__init__(message)
+        self.help, self.line = help, line
+
+
+@contextlib.contextmanager
+def at_line(line: int) -> Iterator[None]:
+    """Give a line to the errors that have none."""
+    try:
+        yield
+    except Refused as error:
+        raise Mistake(str(error), line=line) from None
+    except Mistake as mistake:
+        mistake.line = mistake.line or line
+        raise

@@ -1,0 +1,163 @@
+"""Builds the keys of the workflow file from the recorded tasks."""
+
+from __future__ import annotations
+
+import inspect
+from typing import Any
+
+from .._runtime import RESULT
+from ..context import _prefix
+from . import Mistake, at_line
+from .emit import Keys
+from .graph import Graph
+from .imports import Imports
+from .node import Argument, Node
+from .refs import Ref
+from .script import Script
+from .templates import Templates, escape
+
+MAP_KEYS = ("max_parallel", "fail_fast")
+
+# A task that only passes a value on imports the workflow file too, so it needs the same Python.
+ENVIRONMENT_KEYS = ("python", "shell", "path", "environment", "runs_on", "group", "user")
+
+
+def build(graph: Graph, imports: Imports) -> Keys:
+    with at_line(graph.first_line):
+        return Document(graph, imports).build()
+
+
+def as_list(value: Any) -> list[Any]:
+    return [] if value is None else list(value) if isinstance(value, (list, tuple)) else [value]
+
+
+def as_dict(keys: Keys, key: str) -> dict[str, Any]:
+    value = keys.get(key, {})
+    if not isinstance(value, dict):
+        raise Mistake(f"`{key}` must be a dict", line=keys.lines.get(key))
+    return value
+
+
+def refuse_keys(node: Node, names: tuple[str, ...], owner: str, advice: str) -> None:
+    for key in names:
+        if key in node.keys:
+            raise Mistake(f"{owner} cannot have `{key}`", advice, node.lines[key])
+
+
+def secret_variables(keys: Keys) -> list[str]:
+    named = keys.get("connections")
+    connections = list(named) if isinstance(named, dict) else as_list(named)
+    connections += ["QUORATE_CONNECTION"] if "connection" in keys else []
+    env = [name for name, value in as_dict(keys, "env").items() if " secrets." in str(value)]
+    passwords = [f"{_prefix(str(name))}_PASSWORD" for name in connections]
+    return [*as_list(keys.get("secrets")), *env, *passwords]
+
+
+class Document:
+    def __init__(self, graph: Graph, imports: Imports) -> None:
+        self.graph, self.imports = graph, imports
+        self.tasks: list[Keys] = []
+        self.hooks: dict[str, Any] = {}
+        self.scripts: list[tuple[Keys, Script]] = []
+        self.collectors: dict[str, Node] = {}
+
+    def build(self) -> Keys:
+        graph, workflow = self.graph, self.graph.workflow
+        given = {key: value for key, value in workflow.settings.items() if value is not None}
+        lines = {key: graph.source.line_of(key, line) for key, line in workflow.lines.items()}
+        node = Node("", graph.first_line, given, lines)
+        refuse_keys(node, ("edition", "tasks", "run"), "a Python workflow", "remove the key")
+        templates = self.templates(node)
+        top = self.top = Keys(node.line, lines)
+        top.update(edition=2, name=workflow.__name__)
+        if workflow.__doc__:
+            top["description"] = inspect.cleandoc(workflow.__doc__).split("\n\n")[0]
+        top.update(self.convert(templates))
+        top["files"] = list(dict.fromkeys(sorted(self.imports.files) + as_list(top.get("files"))))
+        params = templates.data(graph.params)
+        for name, more in as_dict(top, "params").items():
+            if name not in params or not isinstance(more, dict):
+                advice = 'declare it as an argument; `params` adds keys: {"rows": {"min": 1}}'
+                raise Mistake(f"`params` cannot declare `{name}`", advice, lines["params"])
+            params[name] |= more
+        self.hooks.update(as_dict(top, "hooks"))
+        for task in graph.nodes:
+            self.add(task)
+        outputs = as_dict(top, "outputs") | self.outputs(templates)
+        for keys, script in self.scripts:
+            secrets = secret_variables(top) + secret_variables(keys)
+            keys["run"] = script.text(graph.source.path.name, self.imports.roots, secrets)
+            if script.node.has_file:
+                keys["artifacts"] = [*as_list(keys.get("artifacts")), RESULT]
+        parts = {"params": params, "hooks": self.hooks, "tasks": self.tasks, "outputs": outputs}
+        top.update({key: part for key, part in parts.items() if part})
+        return top
+
+    def outputs(self, templates: Templates) -> dict[str, Any]:
+        result = self.graph.result
+        if result is None or isinstance(result, Ref) and result._kind == "NoneType":
+            return {}
+        values = result if isinstance(result, dict) else {"result": result}
+        return {
+            name: templates.data(value if isinstance(value, Ref) else escape(value))
+            for name, value in values.items()
+        }
+
+    def templates(self, node: Node) -> Templates:
+        def collect(value: Any, name: str, kind: Any) -> Node:
+            """Add a task whose result is `value`."""
+            if name not in self.collectors:
+                is_result = isinstance(value, Ref) and value._operation == "result"
+                model = value._operands[0] if is_result else node
+                keys = {key: it for key, it in model.keys.items() if key in ENVIRONMENT_KEYS}
+                added = Node(self.graph.unused_id(name), node.line, keys, model.lines, returns=kind)
+                added.function = "quorate._runtime:identity"
+                added.arguments = [Argument("items", value, kind)]
+                self.collectors[name] = added
+                self.add(added)
+            return self.collectors[name]
+
+        return Templates(node, collect)
+
+    def convert(self, templates: Templates) -> Keys:
+        node = templates.node
+        keys = Keys(node.line, node.lines)
+        for key, value in node.keys.items():
+            with at_line(node.lines[key]):
+                keys[key] = templates.key(key, value)
+        return keys
+
+    def add(self, node: Node) -> None:
+        templates, keys = self.templates(node), Keys(node.line, node.lines)
+        keys.update({"id": node.id, **self.convert(templates)})
+        if node.function:
+            with at_line(node.line):
+                self.add_script(keys, templates)
+        if node.inputs:
+            keys["inputs"] = keys.get("inputs", []) + node.inputs
+        if hook := keys.pop("hook", None):
+            if hook in self.hooks:
+                raise Mistake(f"the workflow already has a `{hook}` hook", line=node.line)
+            del keys["id"]
+            self.hooks[hook] = keys
+            return
+        # In a sequence, `needs` would replace the dependency on the previous task.
+        if node.needs and ("needs" in keys or self.top.get("order") != "sequential"):
+            keys["needs"] = list(dict.fromkeys([*keys.get("needs", []), *node.needs]))
+        self.tasks.append(keys)
+
+    def add_script(self, keys: Keys, templates: Templates) -> None:
+        node = templates.node
+        advice = "use step() for a script, and TASK.map(items) for a loop"
+        refuse_keys(node, ("run", "capture", "for_each"), "a Python task", advice)
+        if str(keys.get("workdir", self.top.get("workdir"))).startswith("/"):
+            message = "a Python task cannot have an absolute `workdir`, which attempts would share"
+            raise Mistake(message, "call os.chdir() in the task", node.lines.get("workdir"))
+        rules = {*keys, *as_dict(self.top, "defaults")} & {"trigger_rule", "when", "hook"}
+        script = Script(templates, has_rule=bool(rules))
+        loop = {key: keys.pop(key) for key in MAP_KEYS if key in keys}
+        if node.is_map:
+            keys["for_each"] = {"items": script.items, **loop}
+        keys["env"] = as_dict(keys, "env") | script.env
+        keys.setdefault("shell", "python")
+        self.scripts.append((keys, script))

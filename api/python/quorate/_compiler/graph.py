@@ -1,0 +1,220 @@
+"""Calls the workflow function, and records the tasks that it adds."""
+
+from __future__ import annotations
+
+import copy
+import functools
+import hashlib
+import inspect
+import re
+import sys
+import traceback
+from collections import Counter
+from collections.abc import ItemsView, Iterator, KeysView, ValuesView
+from typing import Any, NoReturn
+
+from .._api import Task, Workflow
+from .._values import encode
+from . import Mistake, at_line, kinds, params, refs
+from .node import Argument, Node
+from .refs import Ref
+from .source import Source
+
+TASKS_MAX = 10_000
+
+
+class Graph:
+    def __init__(self, source: Source) -> None:
+        self.source = source
+        self.nodes: list[Node] = []
+        self.params: dict[str, dict[str, Any]] = {}
+        self.method_calls: list[tuple[Ref, int]] = []
+        self.is_recording = False
+
+    def record(self) -> None:
+        self.source.run()
+        self.workflow = self.find_workflow()
+        function = inspect.unwrap(self.workflow)
+        self.first_line = self.line_of(function) or 1
+        self.source.check_stable(function.__name__)
+        args, kwargs = [], {}
+        with at_line(self.first_line):
+            if inspect.iscoroutinefunction(function) or inspect.isgeneratorfunction(function):
+                raise Mistake("a workflow function cannot be async or a generator")
+            for name, parameter in inspect.signature(function).parameters.items():
+                self.params[name], ref = params.declare(parameter, function.__module__)
+                if parameter.kind == parameter.KEYWORD_ONLY:
+                    kwargs[name] = ref
+                else:
+                    args.append(ref)
+        self.is_recording = True
+        self.result = self.workflow.__wrapped__(*args, **kwargs)
+        if not self.nodes:
+            raise Mistake("the workflow has no tasks", "call a @task function", self.first_line)
+        self.check_method_calls()
+        self.name_nodes()
+
+    def find_workflow(self) -> Workflow:
+        values = vars(self.source.module).values()
+        found = list(dict.fromkeys(it for it in values if isinstance(it, Workflow)))
+        if not found:
+            raise Mistake("the file has no workflow", "decorate a function with @workflow")
+        if len(found) > 1:
+            advice = "give each workflow its own file, and import shared tasks from a module"
+            raise Mistake("the file has a second workflow", advice, self.line_of(found[1]))
+        return found[0]
+
+    def line(self) -> int:
+        """Return the line of the workflow file that is being executed."""
+        frames, path = traceback.walk_stack(sys._getframe()), str(self.source.path)
+        return next((line for frame, line in frames if frame.f_code.co_filename == path), 1)
+
+    def line_of(self, function: Any) -> int | None:
+        code = getattr(inspect.unwrap(function), "__code__", None)
+        return code.co_firstlineno if code and code.co_filename == str(self.source.path) else None
+
+    def refuse_workflow_call(self, workflow: Workflow) -> NoReturn:
+        advice = 'remove the call; to run a sub-workflow, use step("ID", workflow="NAME")'
+        raise Mistake(f"only Quorate calls the workflow function {workflow.__name__}", advice)
+
+    def expression(self, text: str) -> Ref:
+        if "${{" in text:
+            raise Mistake("expr takes an expression without ${{ }}", 'write expr("vars.region")')
+        is_name = re.fullmatch(r"[\w.]+", text)
+        return Ref("expression", (text if is_name else f"({text})",), "any", f"`{text}`")
+
+    def run_value(self, text: str, kind: str) -> Any:
+        return Ref("expression", (text,), kind, "the date of the run")
+
+    def add(self, name: str, keys: dict[str, Any], lines: dict[str, int]) -> Node:
+        if not self.is_recording:
+            raise Mistake(f"task {name} is called outside the @workflow function", "move the call")
+        if not isinstance(name, str):
+            raise Mistake("the id of a task must be a constant string")
+        if len(self.nodes) == TASKS_MAX:
+            raise Mistake(f"the workflow has more than {TASKS_MAX} tasks", "use TASK.map(items)")
+        node = Node(name, self.line())
+        for key, value in keys.items():
+            if value is not None:
+                node.keys[key.removesuffix("_")] = snapshot(value)
+                line = self.source.line_of(key, lines.get(key, node.line))
+                node.lines[key.removesuffix("_")] = line
+        self.nodes.append(node)
+        return node
+
+    def step(self, name: str, keys: dict[str, Any]) -> Ref:
+        return Ref("step", (self.add(name, keys | {"id": name}, {}),), "any", f"step {name}")
+
+    def call(self, task: Task, args: tuple[Any, ...], kwargs: dict[str, Any], is_map: bool) -> Ref:
+        with at_line(self.line_of(task) or self.line()):
+            module, name = self.locate(task)
+            function = inspect.unwrap(task)
+            if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
+                raise Mistake(f"task {name} is a generator", "return a list")
+            signature = inspect.signature(function)
+            if not refs.is_constant([it.default for it in signature.parameters.values()]):
+                advice = "pass the value where the workflow calls the task"
+                raise Mistake(f"a default of task {name} exists only in a run", advice)
+            returns = kinds.of(signature.return_annotation, task.__module__)
+        node = self.add(task.settings.get("id", name), task.settings, task.lines)
+        node.function, node.is_map = f"{module}:{name}", is_map
+        node.digest = digest(function)
+        node.returns = None if signature.return_annotation is signature.empty else returns
+        try:
+            bound = signature.bind(*args, **kwargs)
+        except TypeError as error:
+            raise Mistake(f"wrong arguments for task {name}: {error}") from None
+        for key, value in bound.arguments.items():
+            parameter = signature.parameters[key]
+            kind, value = kinds.of(parameter.annotation, task.__module__), snapshot(value)
+            if parameter.kind == parameter.VAR_POSITIONAL:
+                node.arguments += [Argument(key, part, kind) for part in value]
+            elif parameter.kind == parameter.VAR_KEYWORD:
+                node.arguments += [Argument(it, value[it], kind, True) for it in value]
+            else:
+                node.arguments.append(Argument(key, value, kind, len(node.arguments) >= len(args)))
+        kind = ("list", returns) if is_map else returns
+        return Ref("result", (node,), kind, f"the result of {name}")
+
+    def locate(self, task: Task) -> tuple[str, str]:
+        """Find the module and the name under which a worker can import a task."""
+        for module in (task.__module__, self.source.module.__name__):
+            members = vars(sys.modules[module])
+            for name in (task.__name__, *members):
+                found = members.get(name)
+                if isinstance(found, Task) and found.__wrapped__ is task.__wrapped__:
+                    return module, name
+        raise Mistake(
+            f"a worker cannot import task {task.__name__}",
+            "define it at the top level, under a name of its own, with @task above other decorators",
+        )
+
+    def check_method_calls(self) -> None:
+        """Refuse a statement such as `rows.sort()`, which no task would execute."""
+        values = [[node.keys, *(it.value for it in node.arguments)] for node in self.nodes]
+        used = set(map(id, refs.inside([values, self.result, self.params])))
+        for call, line in self.method_calls:
+            if id(call) not in used:
+                message = f"this call on {call._label} would never run"
+                raise Mistake(message, refs.IN_TASK, line)
+
+    def name_nodes(self) -> None:
+        """Name repeated calls after their arguments.
+
+        A repair reuses results by id. With numbered ids, a call that a new version inserts would
+        get the result of its neighbour.
+        """
+        counts = Counter(node.id for node in self.nodes)
+        repeated = [it for it in self.nodes if counts[it.id] > 1 and "id" not in it.keys]
+        self.taken = {it.id for it in self.nodes if counts[it.id] == 1 or "id" in it.keys}
+        for node in repeated:
+            with at_line(node.line):
+                values = [it.value for it in node.arguments]
+                name = "_".join([node.id, *map(signature_of, values)])
+                if not re.fullmatch(r"[\w-]{1,48}", name, re.ASCII):
+                    name = f"{node.id}_{hashlib.sha256(ascii(name).encode()).hexdigest()[:8]}"
+            node.id = self.unused_id(name)
+
+    def unused_id(self, wanted: str) -> str:
+        name, number = wanted, 1
+        while name in self.taken:
+            number += 1
+            name = f"{wanted}_{number}"
+        self.taken.add(name)
+        return name
+
+
+@functools.cache
+def digest(function: Any) -> str:
+    try:
+        return hashlib.sha256(inspect.getsource(function).strip().encode()).hexdigest()[:12]
+    except (OSError, TypeError):
+        return ""
+
+
+def snapshot(value: Any) -> Any:
+    """Copy an argument, because the workflow function may change it before the next call."""
+    if isinstance(value, (Ref, Task)):
+        return value
+    if type(value) is dict:
+        return {key: snapshot(part) for key, part in value.items()}
+    if type(value) in (list, tuple):
+        return type(value)(map(snapshot, value))
+    if isinstance(value, (range, KeysView, ValuesView, ItemsView, Iterator)):
+        return snapshot(list(value))
+    return copy.deepcopy(value)
+
+
+def signature_of(value: Any) -> str:
+    """Describe an argument in the same way on every machine."""
+    if isinstance(value, Node):
+        return value.id
+    if isinstance(value, Ref):
+        return "_".join(map(signature_of, value._operands)).removeprefix("params.")
+    if isinstance(value, slice):
+        return signature_of([value.start, value.stop, value.step])
+    if isinstance(value, (list, tuple, dict)):
+        return str(
+            [signature_of(it) for it in (value.items() if isinstance(value, dict) else value)]
+        )
+    return str(encode(value)[1])

@@ -1,0 +1,206 @@
+"""Runs one task on a worker: reads its arguments, calls the function and stores the result.
+
+Every attempt compiles this module from source, and importing `json`, `re` or `typing` takes as long
+as starting Python. So this module stays small, and leaves all but plain JSON data to `_values`.
+"""
+
+from __future__ import annotations
+
+import os
+import sys
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from typing import Any
+
+RESULT = "_result"
+INPUTS = "_inputs"
+VALUE = "value.json"
+DEPTH_MAX = 64
+NO_RESULT = "task {} has no result, because it did not succeed"
+
+# Importing the workflow file or calling the function may change the directory.
+START = os.getcwd()
+
+
+class Refused(Exception):
+    """A value does not have its declared type, or cannot travel between tasks."""
+
+
+class _ScannerOptions:
+    strict = True
+    object_hook = object_pairs_hook = None
+    parse_float = parse_constant = float
+    parse_int = int
+
+
+try:
+    # The C half of `json`. It is private, hence the fallback.
+    _c = __import__("_json")
+    _scan = _c.make_scanner(_ScannerOptions)
+    _write = _c.make_encoder(None, None, _c.encode_basestring, None, ":", ",", False, False, True)
+except (ImportError, AttributeError, TypeError):
+    import json
+
+    _scan = json.JSONDecoder().raw_decode
+    _write = json.JSONEncoder(ensure_ascii=False, separators=(",", ":")).iterencode
+
+
+def dumps(value: Any) -> bytes:
+    return "".join(_write(value, 0)).encode("utf-8", "surrogatepass")
+
+
+def loads(text: bytes) -> Any:
+    return _scan(text.decode("utf-8", "surrogatepass"), 0)[0]
+
+
+def is_plain(value: Any, kind: Any = "any", depth: int = 0) -> bool:
+    """Whether JSON holds a value exactly, and the value has the type `kind`."""
+    cls = type(value)
+    if kind[0] == "union":
+        return any(is_plain(value, one, depth) for one in kind[1:])
+    if cls is list or cls is dict:
+        if depth >= DEPTH_MAX or kind != "any" and kind[0] != cls.__name__:
+            return False
+        if cls is dict:
+            if kind != "any" and kind[1] not in ("str", "any") or set(map(type, value)) - {str}:
+                return False
+            value = value.values()
+        inner = kind if kind == "any" else kind[-1]
+        return all(is_plain(item, inner, depth + 1) for item in value)
+    is_number = cls is int and abs(value) < 2**63 or cls is float and value - value == 0
+    return (is_number or cls in (str, bool, type(None))) and kind in ("any", cls.__name__)
+
+
+def conform(value: Any, kind: Any, label: str, is_text: bool = False) -> Any:
+    """Return a value as the type `kind`. With `is_text`, it may need parsing."""
+    if is_plain(value, kind):
+        return value
+    from . import _types
+
+    return _types.conform(value, kind, label, is_text)
+
+
+def decode(data: Any, folder: str = "") -> Any:
+    from . import _values
+
+    return _values.decode(data, folder)
+
+
+def variable(name: str, kind: Any = "any", label: str = "") -> Any:
+    """Read the value of an expression from the environment."""
+    return conform(loads(os.environb[name.encode()]), kind, label, True)
+
+
+def result(source: str, index: int | None = None) -> Any:
+    """Read an upstream result, or one of its items, from the task's inputs."""
+    folder = f"{START}/{INPUTS}/{source}"
+    try:
+        with open(f"{folder}/{RESULT}/{VALUE}", "rb") as file:
+            [(form, data)] = loads(file.read()).items()
+    except FileNotFoundError:
+        raise Refused(NO_RESULT.format(source)) from None
+    if index is not None:
+        data = (data if type(data) is list else data["tuple"])[index]
+    return data if form == "plain" else decode(data, folder)
+
+
+def gather(source: str, count: int | None, has_files: bool) -> list[Any]:
+    """Read the results of a mapped task."""
+    if count is None:
+        raise Refused(NO_RESULT.format(source))
+    return [result(f"{source}/{index}") if has_files else None for index in range(count)]
+
+
+def artifact(path: str) -> Any:
+    if not os.path.exists(f"{START}/{path}"):
+        raise Refused(f"{path} is missing, because its task did not succeed")
+    return __import__("pathlib").Path(START, path)
+
+
+def arguments(*args: Any, **kwargs: Any) -> Any:
+    return args, kwargs
+
+
+def identity(value: Any) -> Any:
+    return value
+
+
+def load(path: str) -> Any:
+    """Import a workflow file, whose name `import` cannot spell."""
+    module = new_module(path)
+    with open(path, "rb") as file:
+        execute(file.read(), module)
+    return module
+
+
+def execute(source: Any, module: Any) -> None:
+    code = compile(source, module.__file__, "exec", dont_inherit=True)
+    exec(code, vars(module))  # noqa: S102 - this is an import
+
+
+def new_module(path: str) -> Any:
+    name = os.path.basename(path)[:-3].replace(".", "_")
+    module = sys.modules[name] = type(sys)(name)
+    module.__file__ = path
+    return module
+
+
+def extend_package() -> None:
+    """Let the shipped copy of this package find the modules that only an installed copy has."""
+    sys.modules["quorate"].__path__.extend(f"{folder}/quorate" for folder in sys.path)
+
+
+def start(file: str, roots: list[str]) -> None:
+    """Import the workflow file from the project files."""
+    project = os.environ["QUORATE_PROJECT_DIR"]
+    extend_package()
+    sys.path[:0] = [os.path.normpath(f"{project}/{root}") for root in roots]
+    load(f"{project}/{file}")
+
+
+def run(name: str, read: Any, returns: Any = None, **storage: Any) -> None:
+    """Call the task `MODULE:NAME`. Without `returns`, its result is dropped."""
+    module, name = name.split(":")
+    __import__(module)
+    try:
+        args, kwargs = read()
+        try:
+            value = getattr(sys.modules[module], name)(*args, **kwargs)
+        except SystemExit as stop:
+            if stop.code not in (0, None):
+                raise
+            value = None
+        if returns:
+            store(conform(value, returns, f"the result of {name}"), returns, **storage)
+    except Refused as error:
+        sys.exit(f"error: {error}")
+
+
+def store(value: Any, kind: Any, file: bool = False, limit: int = 0, secrets: Any = ()) -> None:
+    """Write the output `result` unless it exceeds `limit`, and with `file` the artifact."""
+    form, data, shown = "plain", value, value
+    task, _, item = os.environ["QUORATE_TASK"].partition(".")
+    if file:
+        os.mkdir(f"{START}/{RESULT}")
+    if not is_plain(value):
+        from . import _values
+
+        form, (data, shown) = "typed", _values.encode_result(value, task, item)
+    outputs = {} if kind == "NoneType" else {"result": shown}
+    if file:
+        text = dumps({form: data})
+        # Workers search outputs for secrets, but not artifacts.
+        for name in secrets:
+            secret = dumps(os.environ.get(name, "").strip())[1:-1]
+            if len(secret) >= 4 and secret in text:
+                raise Refused(f"the result contains secret {name}; read it in each task instead")
+        with open(f"{START}/{RESULT}/{VALUE}", "wb") as out:
+            out.write(text)
+        if limit and (len(text) > limit or text.decode(errors="ignore").encode() != text):
+            outputs = {}
+        if type(value) in (list, tuple) and not item:
+            outputs["length"] = len(value)
+    if outputs:
+        with open(os.environ["QUORATE_OUTPUT"], "ab") as out:
+            out.write(dumps(outputs))

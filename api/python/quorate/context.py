@@ -1,0 +1,104 @@
+"""The dates, secrets and connections of the running task.
+
+In a unit test, `quorate.testing.task_context` supplies them.
+"""
+
+from __future__ import annotations
+
+import os
+
+from . import _api
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    import datetime
+    from typing import Any
+
+_TIMES = {
+    "RUN_LOGICAL_TIME": "run.logical_time",
+    "RUN_INTERVAL_START": "run.data_interval.start",
+    "RUN_INTERVAL_END": "run.data_interval.end",
+}
+
+
+def _read(name: str, advice: str = "in a test, use quorate.testing.task_context") -> str:
+    if _api.graph:
+        raise RuntimeError(f"{name} exists only on a worker; read it inside a @task function")
+    if name not in os.environ:
+        raise LookupError(f"{name} is not set; {advice}")
+    return os.environ[name]
+
+
+def _time(name: str) -> Any:
+    if _api.graph:
+        return _api.graph.run_value(_TIMES[name], "datetime")
+    from ._types import parse
+
+    return parse(_read(name), "datetime")
+
+
+def _prefix(connection: str) -> str:
+    return "".join(char if char.isalnum() else "_" for char in connection.upper())
+
+
+def date() -> datetime.date:
+    """Return the logical date in the workflow's time zone. Retries and repairs keep it."""
+    return _api.graph.run_value("ds", "date") if _api.graph else logical_time().date()
+
+
+def logical_time() -> datetime.datetime:
+    """Return the logical date with its time and UTC offset."""
+    moment: datetime.datetime = _time("RUN_LOGICAL_TIME")
+    return moment
+
+
+def data_interval() -> tuple[datetime.datetime, datetime.datetime]:
+    """Return the previous and the current scheduled time."""
+    return _time("RUN_INTERVAL_START"), _time("RUN_INTERVAL_END")
+
+
+def run_id() -> str:
+    """Return the ID of the run. The items of a map have a child run."""
+    return _read("QUORATE_RUN_ID")
+
+
+def attempt() -> int:
+    """Return the attempt number, from 1."""
+    return int(_read("QUORATE_ATTEMPT"))
+
+
+def idempotency_key() -> str:
+    """Return a string that is the same for all attempts of this task in this run."""
+    return _read("QUORATE_IDEMPOTENCY_KEY")
+
+
+def fencing_token() -> int:
+    """Return a number that increases with every attempt."""
+    return int(_read("QUORATE_FENCING_TOKEN"))
+
+
+def secret(name: str) -> str:
+    """Return a secret that the task or the workflow lists in `secrets`."""
+    return _read(name, f'declare it with @task(secrets=["{name}"])')
+
+
+def connection(name: str = "QUORATE_CONNECTION") -> Connection:
+    """Return an entry of the task's `connections`, or without a name its `connection`."""
+    return Connection(name)
+
+
+class Connection:
+    """A named connection. Missing parts are empty, and a missing port is None."""
+
+    def __init__(self, name: str) -> None:
+        self._prefix = _prefix(name)
+        self.url = _read(f"{self._prefix}_URL", f'declare it with @task(connections=["{name}"])')
+        self.host = self.option("host")
+        self.port = int(self.option("port") or 0) or None
+        self.database = self.option("database")
+        self.user = self.option("user")
+        self.password = self.option("password")
+
+    def option(self, key: str) -> str:
+        """Return an option, such as `region`."""
+        return os.environ.get(f"{self._prefix}_{_prefix(key)}", "")

@@ -1,0 +1,80 @@
+"""The decorators. They record tasks while a file is compiled, and otherwise call the functions."""
+
+from __future__ import annotations
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from typing import Any
+
+    from ._compiler.graph import Graph
+
+# Set only in the process that compiles a workflow file.
+graph: Graph | None = None
+
+
+class Decorated:
+    def __init__(self, function: Any, keys: dict[str, Any]) -> None:
+        if not callable(function) or not hasattr(function, "__name__"):
+            raise TypeError(f"expected a function, got {function!r}; pass keys by name")
+        self.__wrapped__ = function
+        self.__name__: str = function.__name__
+        self.__doc__ = function.__doc__
+        self.__module__ = function.__module__
+        self.settings = keys
+        self.lines = dict.fromkeys(keys, graph.line()) if graph else {}
+
+    def __reduce__(self) -> str:
+        # Lets `multiprocessing` pass the function by name.
+        return self.__name__
+
+
+class Task(Decorated):
+    def __call__(self, /, *args: Any, **kwargs: Any) -> Any:
+        if graph:
+            return graph.call(self, args, kwargs, is_map=False)
+        result = self.__wrapped__(*args, **kwargs)
+        if type(result).__name__ == "coroutine":
+            import asyncio
+
+            return asyncio.run(result)
+        return result
+
+    def map(self, items: Any, /, *args: Any, **kwargs: Any) -> Any:
+        if graph:
+            return graph.call(self, (items, *args), kwargs, is_map=True)
+        return [self(item, *args, **kwargs) for item in items]
+
+    def options(self, **keys: Any) -> Task:
+        copy = Task(self.__wrapped__, keys)
+        copy.settings, copy.lines = self.settings | keys, self.lines | copy.lines
+        return copy
+
+
+class Workflow(Decorated):
+    def __call__(self, /, *args: Any, **kwargs: Any) -> Any:
+        if graph:
+            graph.refuse_workflow_call(self)
+        return self.__wrapped__(*args, **kwargs)
+
+
+class Step:
+    """A task or a value that exists only in a run."""
+
+
+def task(function: Any = None, /, **keys: Any) -> Any:
+    return (lambda it: Task(it, keys)) if function is None else Task(function, keys)
+
+
+def workflow(function: Any = None, /, **keys: Any) -> Any:
+    return (lambda it: Workflow(it, keys)) if function is None else Workflow(function, keys)
+
+
+def step(id: str, **keys: Any) -> Step:
+    if not graph:
+        raise RuntimeError(f"step {id!r} works only in a @workflow function under `quorate run`")
+    return graph.step(id, keys)
+
+
+def expr(text: str) -> Any:
+    # A worker evaluates decorators and defaults too, but never uses them.
+    return graph.expression(text) if graph else "${{ " + text + " }}"
