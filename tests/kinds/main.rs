@@ -7,6 +7,7 @@ mod connections;
 #[cfg(feature = "sql")]
 mod copy;
 mod database;
+mod dolphin_site;
 #[cfg(feature = "sql")]
 mod dolphin_sql;
 mod fence;

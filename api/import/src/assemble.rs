@@ -9,6 +9,7 @@ use quorate_spec::{Diagnostic, Severity};
 use crate::names;
 use crate::output::{Draft, File, Output};
 use crate::report::{Entry, Finding, Level, Need, NeedKind, Problem, Report, Status};
+use crate::settings::full_name;
 use crate::yaml::{Map, Yaml};
 
 /// Appended to the name of a file that does not validate, so that `apply` accepts the others.
@@ -29,8 +30,14 @@ type Needs = BTreeMap<(NeedKind, String), (String, Vec<String>)>;
 /// Builds the project. `step` is called once for each workflow.
 pub(crate) fn project(mut output: Output, step: &mut dyn FnMut()) -> Project {
     let (mut project, mut needs) = (Project::default(), Needs::new());
-    project.add_settings(&output);
-    for draft in std::mem::take(&mut output.drafts) {
+    let root = output.settings.get("").map(|it| it.namespace.clone()).unwrap_or_default();
+    for (folder, settings) in std::mem::take(&mut output.settings) {
+        project.add_settings(&folder, &settings.document());
+    }
+    for mut draft in std::mem::take(&mut output.drafts) {
+        if draft.namespace.is_empty() {
+            draft.namespace.clone_from(&root);
+        }
         project.add_workflow(draft, &mut needs);
         step();
     }
@@ -42,30 +49,16 @@ pub(crate) fn project(mut output: Output, step: &mut dyn FnMut()) -> Project {
     let need = |((kind, name), (purpose, workflows))| Need { kind, name, purpose, workflows };
     project.report.provide = needs.into_iter().map(need).collect();
     project.report.problems.extend(output.problems);
+    project.report.skipped = output.skipped;
     project
 }
 
 impl Project {
-    fn add_settings(&mut self, output: &Output) {
-        let mut document = Map::new();
-        document
-            .comment("Cluster settings of the imported workflows. `quorate apply` stores them.");
-        for (name, purpose) in &output.channels {
-            document.comment(&format!("The channel {name} only logs. It stands in for {purpose}."));
-        }
-        let log = Map::new().with("kind", "log");
-        document.set_nonempty("pools", output.pools.clone().into_iter().collect::<Map>());
-        document.set_nonempty("variables", output.variables.iter().collect::<Map>());
-        document
-            .set_nonempty("environments", output.environments.clone().into_iter().collect::<Map>());
-        document.set_nonempty(
-            "channels",
-            output.channels.keys().map(|name| (name, log.clone())).collect::<Map>(),
-        );
+    fn add_settings(&mut self, folder: &str, document: &Map) {
         if document.is_empty() {
             return;
         }
-        let (text, mut path) = (document.to_document(), PROJECT_FILE.to_owned());
+        let (text, mut path) = (document.to_document(), within(folder, PROJECT_FILE));
         if let Err(found) = project::read_project(&text) {
             path.push_str(INVALID);
             let problem = |reason| Problem { source: path.clone(), reason };
@@ -75,10 +68,8 @@ impl Project {
     }
 
     fn add_workflow(&mut self, draft: Draft, needs: &mut Needs) {
-        let Draft { source, original, name, folder, document, files, mut notes } = draft;
-        let within = |path: &str| {
-            if folder.is_empty() { path.to_owned() } else { format!("{folder}/{path}") }
-        };
+        let Draft { source, original, name, folder, namespace, document, files, mut notes } = draft;
+        let within = |path: &str| within(&folder, path);
         let text = document.to_document();
         let mut faults = validate(&document, &text, &files).err().unwrap_or_default();
         for (path, file) in files {
@@ -97,7 +88,7 @@ impl Project {
         let file =
             within(&format!("{name}.quorate.yaml{}", if faults.is_empty() { "" } else { INVALID }));
         faults.extend(self.add_file(&file, File::new(text)).err());
-        let (mut findings, mut seen) = (notes.findings, HashSet::new());
+        let (mut findings, mut seen) = (std::mem::take(&mut notes.findings), HashSet::new());
         let summary = &mut self.report.summary;
         summary.invalid += usize::from(!faults.is_empty());
         findings.extend(faults.into_iter().map(|reason| Finding {
@@ -121,7 +112,14 @@ impl Project {
         summary.schedules += document.get("schedule").map_or(0, length);
         let unconverted = findings.iter().filter(|finding| finding.level == Level::Unconverted);
         summary.unconverted_tasks += unconverted.map(|one| &one.task).collect::<HashSet<_>>().len();
-        for (key, purpose) in notes.needs {
+        if !matches!(namespace.as_str(), "" | "default") {
+            let purpose = "for tasks that use the worker's home, /tmp, kubeconfig or users";
+            notes.need(NeedKind::Worker, &format!("--trust-namespace {namespace}"), purpose);
+        }
+        let name = full_name(&namespace, &name);
+        for ((kind, needed), purpose) in notes.needs {
+            let key =
+                (kind, if kind.is_namespaced() { full_name(&namespace, &needed) } else { needed });
             needs.entry(key).or_insert((purpose, Vec::new())).1.push(name.clone());
         }
         self.report.workflows.push(Entry {
@@ -150,6 +148,10 @@ impl Project {
         self.files.entry(path.to_owned()).or_insert(file);
         Ok(())
     }
+}
+
+fn within(folder: &str, path: &str) -> String {
+    if folder.is_empty() { path.to_owned() } else { format!("{folder}/{path}") }
 }
 
 /// Whether Quorate would act on a file with this name. A resource must not define workflows or

@@ -94,6 +94,8 @@ pub struct Options {
     pub timezone: Option<String>,
     /// The form of all crontabs. By default it is detected for each file.
     pub crontab: Option<CrontabForm>,
+    /// One namespace for all workflows. By default, each DolphinScheduler project gets its own.
+    pub namespace: Option<String>,
     /// The DolphinScheduler release that ran the workflows. By default it is the last release that
     /// writes the format of each definition.
     pub dolphin_version: Option<dolphin::DolphinVersion>,
@@ -200,6 +202,16 @@ impl Importer {
         rest::read(self, source, api, projects)
     }
 
+    /// Adds the workflows that a PyDolphinScheduler script submitted. `calls` has one JSON object
+    /// per recorded gateway call. Returns the number of workflows.
+    ///
+    /// # Errors
+    ///
+    /// If the recording is malformed, or contradicts an earlier one.
+    pub fn add_recording(&mut self, path: &str, calls: &str) -> Result<usize, String> {
+        pyds::read_recording(path, calls, &mut self.installation)
+    }
+
     /// Reports an input that could not be read.
     pub fn problem(&mut self, source: &str, reason: &str) {
         self.output.problem(source, reason);
@@ -229,6 +241,7 @@ impl Importer {
                 .filter(|one| one.timezone.is_empty())
                 .for_each(|one| one.timezone.clone_from(zone));
         }
+        installation.namespace.clone_from(&options.namespace);
         dkron::convert(&dkron, &options, &mut output);
         let (mut done, total) = (0, output.drafts.len() + 2 * installation.workflows.len());
         let mut step = || {
@@ -244,7 +257,7 @@ impl Importer {
             }
         }
         let mut project = assemble::project(output, &mut step);
-        project.report.skipped = skipped;
+        project.report.skipped.extend(skipped);
         project
     }
 }

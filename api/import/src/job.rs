@@ -100,7 +100,12 @@ impl<'o> Job<'o> {
     pub(crate) fn mail(&mut self, address: &str) -> Yaml {
         let channel = names::workflow(&format!("mail-{address}"));
         let purpose = format!("email to {address}");
-        self.output.channels.insert(channel.clone(), purpose.clone());
+        self.output
+            .settings
+            .entry(String::new())
+            .or_default()
+            .stand_ins
+            .insert(channel.clone(), purpose.clone());
         let purpose = format!("{purpose}; it only logs until you edit quorate.project.yaml");
         self.notes.need(NeedKind::Channel, &channel, purpose);
         vec![Map::new().with("when", "failure").with("to", channel)].into()

@@ -9,10 +9,31 @@ use unicode_normalization::UnicodeNormalization as _;
 const BYTES_MAX: usize = 200;
 const CHARS_MAX: usize = 120;
 
+/// Leaves room in the 63 bytes of a namespace for a number.
+const NAMESPACE_BYTES_MAX: usize = 59;
+
 /// A workflow name. It is also a safe name for a file, a folder, a pool or an environment.
 pub(crate) fn workflow(original: &str) -> String {
     let name = slug(original, "._-", '-');
     or(name.trim_start_matches(['.', '_', '-']), "workflow")
+}
+
+/// The namespace for a DolphinScheduler project, unless another project of the import has it.
+#[must_use]
+pub fn namespace_of(project: &str) -> String {
+    let name = slug(project, "._-", '-');
+    let name = name.trim_start_matches(['.', '_', '-']);
+    if ["default", "user", "group", "oidc", "ldap"].contains(&name) {
+        return format!("{name}-project");
+    }
+    if !name.is_empty() && name.len() <= NAMESPACE_BYTES_MAX {
+        return name.to_owned();
+    }
+    // Long names often differ only at their end.
+    let hash =
+        project.bytes().fold(0_u32, |hash, byte| hash.wrapping_mul(31).wrapping_add(byte.into()));
+    let head = &name[..name.floor_char_boundary(NAMESPACE_BYTES_MAX - 9)];
+    format!("{}-{hash:08x}", or(head, "project"))
 }
 
 /// A task id.
@@ -115,6 +136,18 @@ mod tests {
         assert_eq!(secret("ld-key"), "_LD_KEY");
         for long in ["a ".repeat(500), "报".repeat(500), "cafe\u{301}".to_owned()] {
             assert!(format!("{}_99999", workflow(&long)).parse::<Name>().is_ok());
+        }
+    }
+
+    #[test]
+    fn every_project_gets_a_valid_namespace_of_its_own() {
+        assert_eq!(namespace_of("数据 仓库"), "数据-仓库");
+        assert_eq!(namespace_of("user"), "user-project");
+        let long = "报".repeat(30);
+        let names = [&format!("{long}甲"), &format!("{long}乙"), "📈", "📉"].map(namespace_of);
+        assert_eq!(names.iter().collect::<HashSet<_>>().len(), 4);
+        for name in names {
+            assert!(format!("{name}_999").parse::<quorate_model::Namespace>().is_ok(), "{name}");
         }
     }
 

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::names::Unique;
 use crate::password::Secrets;
 use crate::report::{Finding, Level, NeedKind, Problem};
+use crate::settings::Settings;
 use crate::yaml::Map;
 
 /// A file of the imported project.
@@ -84,6 +85,8 @@ pub(crate) struct Draft {
     pub(crate) name: String,
     /// The folder of the workflow file. Empty for the root of the project.
     pub(crate) folder: String,
+    /// The namespace of that folder, or empty for the one of the root.
+    pub(crate) namespace: String,
     /// The whole workflow file, including `name` and `files`. Schedules have `paused: true`.
     pub(crate) document: Map,
     /// Scripts and resources, by path relative to `folder`. Workflows may share a file.
@@ -99,18 +102,13 @@ pub(crate) struct Output {
     pub(crate) drafts: Vec<Draft>,
     /// Files that belong to no single workflow, by path relative to the root of the project.
     pub(crate) files: BTreeMap<String, File>,
-    /// For the project file: pools and their slots.
-    pub(crate) pools: BTreeMap<String, u32>,
-    /// For the project file: variables and their values.
-    pub(crate) variables: BTreeMap<String, String>,
-    /// For the project file: environments, each with `env` or `setup`.
-    pub(crate) environments: BTreeMap<String, Map>,
-    /// For the project file: channels that `alerts` name, each with a comment. They write to the
-    /// server's log until the user edits them, because `apply` refuses an unknown channel.
-    pub(crate) channels: BTreeMap<String, String>,
+    /// The project file of each folder. The root of the output is the empty folder.
+    pub(crate) settings: BTreeMap<String, Settings>,
     /// The names of the secrets that replace passwords.
     pub(crate) secrets: Secrets,
     pub(crate) problems: BTreeSet<Problem>,
+    /// Parts of the input that no workflow needs.
+    pub(crate) skipped: Vec<Problem>,
 }
 
 impl Output {

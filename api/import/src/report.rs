@@ -14,7 +14,7 @@ pub struct Report {
     pub provide: Vec<Need>,
     /// Inputs, or parts of inputs, that produced no workflow.
     pub problems: Vec<Problem>,
-    /// Files in an input folder that are in no supported format.
+    /// Files in an input folder that are in no supported format, and settings that no workflow uses.
     pub skipped: Vec<Problem>,
 }
 
@@ -44,7 +44,7 @@ pub struct Summary {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct Entry {
-    /// The name in Quorate.
+    /// The name in Quorate, with its namespace if the import chose one.
     pub name: String,
     /// The name in the other scheduler.
     pub original_name: String,
@@ -137,6 +137,15 @@ pub enum NeedKind {
     User,
     /// A workflow that is called or awaited, but is not in the input.
     Workflow,
+    /// A connection whose URL the input does not state.
+    Connection,
+}
+
+impl NeedKind {
+    /// Whether each namespace has its own things of this kind.
+    pub(crate) fn is_namespaced(self) -> bool {
+        !matches!(self, Self::File | Self::Program | Self::Worker | Self::User)
+    }
 }
 
 /// An input, or a part of one, that produced no workflow.

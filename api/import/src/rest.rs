@@ -7,7 +7,9 @@ use std::fmt;
 use serde_json::Value;
 
 use crate::Importer;
-use crate::dolphin::{self, DataSource, Environment, Param, Resource, TaskGroup, Workflow};
+use crate::dolphin::{
+    self, AlertInstance, DataSource, Environment, Param, Resource, TaskGroup, Workflow,
+};
 use crate::fields::{items, text};
 
 const PAGE_SIZE: &str = "100";
@@ -75,16 +77,13 @@ pub(crate) fn read(
     api: &mut dyn Api,
     wanted: &[String],
 ) -> Result<(), Error> {
+    let projects = projects(api, wanted)?;
+    importer.installation.server = Some(source.to_owned());
     let mut reader = Reader { importer, source, api, noun: "workflow" };
-    let mut projects = reader.list("projects", &[])?;
-    if let Some(name) = wanted.iter().find(|name| projects.iter().all(|one| one["name"] != ***name))
-    {
-        return Err(Error::Failed(format!("the token's user has no project named {name:?}")));
-    }
-    projects.retain(|one| wanted.is_empty() || wanted.contains(&text(&one["name"])));
     let mut listed = Vec::new();
     for project in &projects {
-        let workflows = reader.workflows_of(project);
+        let workflows = number(&project["code"])
+            .and_then(|code| definitions(reader.api, &mut reader.noun, code));
         let what = format!("the workflows of project {}", project["name"]);
         listed.extend(
             reader.or_problem(workflows, &what)?.into_iter().flatten().map(|one| (project, one)),
@@ -100,7 +99,34 @@ pub(crate) fn read(
         reader.importer.installation.workflows.extend(workflow);
     }
     reader.settings()?;
+    reader.alerts()?;
     reader.resources(first)
+}
+
+/// Lists the projects with these names, or all that the token may see.
+pub(crate) fn projects(api: &mut dyn Api, wanted: &[String]) -> Result<Vec<Value>, Error> {
+    let mut projects = list(api, "projects", &[])?;
+    if let Some(name) = wanted.iter().find(|name| projects.iter().all(|one| one["name"] != ***name))
+    {
+        return Err(Error::Failed(format!("the token's user has no project named {name:?}")));
+    }
+    projects.retain(|one| wanted.is_empty() || wanted.contains(&text(&one["name"])));
+    Ok(projects)
+}
+
+/// Lists the workflows of a project, and changes `noun` if the server has the older routes.
+pub(crate) fn definitions(
+    api: &mut dyn Api,
+    noun: &mut &'static str,
+    project: u64,
+) -> Result<Vec<Value>, Error> {
+    match list(api, &format!("projects/{project}/{noun}-definition"), &[]) {
+        Err(Error::NoRoute) if *noun == "workflow" => {
+            *noun = "process";
+            definitions(api, noun, project)
+        }
+        result => result,
+    }
 }
 
 struct Reader<'r> {
@@ -112,14 +138,14 @@ struct Reader<'r> {
 }
 
 /// The code or id of an item. Only numbers are accepted, because it becomes a part of a URL.
-fn number(value: &Value) -> Result<u64, Error> {
+pub(crate) fn number(value: &Value) -> Result<u64, Error> {
     text(value)
         .parse()
         .map_err(|_| Error::Failed("the server sent an item without a code".to_owned()))
 }
 
 /// The `data` of a successful reply.
-fn payload(reply: &Reply) -> Result<Value, Error> {
+pub(crate) fn payload(reply: &Reply) -> Result<Value, Error> {
     let failed = |cause: String| Err(Error::Failed(cause));
     let mut body: Value = serde_json::from_slice(&reply.body).unwrap_or_default();
     match (reply.status, body["code"].as_i64()) {
@@ -137,36 +163,43 @@ fn payload(reply: &Reply) -> Result<Value, Error> {
     }
 }
 
+/// Reads all pages of a list, and sorts its items by code or id.
+pub(crate) fn list(
+    api: &mut dyn Api,
+    path: &str,
+    query: &[(&str, &str)],
+) -> Result<Vec<Value>, Error> {
+    let mut found = BTreeMap::new();
+    for number_of_page in 1.. {
+        let page = u32::to_string(&number_of_page);
+        let query = [query, &[("pageNo", page.as_str()), ("pageSize", PAGE_SIZE)]].concat();
+        let (page, before) = (payload(&api.get(path, &query)?)?, found.len());
+        for item in items(&page["totalList"]) {
+            found.insert(number(item.get("code").unwrap_or_else(|| &item["id"]))?, item.clone());
+        }
+        let total = usize::try_from(number(&page["total"])?).unwrap_or(usize::MAX);
+        if total > ITEMS_MAX {
+            return Err(Error::Failed(format!("the list has more than {ITEMS_MAX} items")));
+        } else if found.len() >= total {
+            break;
+        } else if found.len() == before {
+            // Lists are ordered by update time, so an edit moves items between pages.
+            let cause = format!(
+                "the server listed {before} of {total} items; import again while nobody edits them"
+            );
+            return Err(Error::Failed(cause));
+        }
+    }
+    Ok(found.into_values().collect())
+}
+
 impl Reader<'_> {
     fn get(&mut self, path: &str, query: &[(&str, &str)]) -> Result<Value, Error> {
         payload(&self.api.get(path, query)?)
     }
 
-    /// Reads all pages of a list, and sorts its items by code or id.
     fn list(&mut self, path: &str, query: &[(&str, &str)]) -> Result<Vec<Value>, Error> {
-        let mut found = BTreeMap::new();
-        for number_of_page in 1.. {
-            let page = u32::to_string(&number_of_page);
-            let query = [query, &[("pageNo", page.as_str()), ("pageSize", PAGE_SIZE)]].concat();
-            let (page, before) = (self.get(path, &query)?, found.len());
-            for item in items(&page["totalList"]) {
-                found
-                    .insert(number(item.get("code").unwrap_or_else(|| &item["id"]))?, item.clone());
-            }
-            let total = usize::try_from(number(&page["total"])?).unwrap_or(usize::MAX);
-            if total > ITEMS_MAX {
-                return Err(Error::Failed(format!("the list has more than {ITEMS_MAX} items")));
-            } else if found.len() >= total {
-                break;
-            } else if found.len() == before {
-                // Lists are ordered by update time, so an edit moves items between pages.
-                let cause = format!(
-                    "the server listed {before} of {total} items; import again while nobody edits them"
-                );
-                return Err(Error::Failed(cause));
-            }
-        }
-        Ok(found.into_values().collect())
+        list(self.api, path, query)
     }
 
     /// Reports a failure that does not stop the import.
@@ -189,17 +222,6 @@ impl Reader<'_> {
         }
     }
 
-    fn workflows_of(&mut self, project: &Value) -> Result<Vec<Value>, Error> {
-        let code = number(&project["code"])?;
-        match self.list(&format!("projects/{code}/{}-definition", self.noun), &[]) {
-            Err(Error::NoRoute) if self.noun == "workflow" => {
-                self.noun = "process";
-                self.workflows_of(project)
-            }
-            result => result,
-        }
-    }
-
     fn workflow(&mut self, project: &Value, summary: &Value) -> Result<Workflow, Error> {
         let (base, code) =
             (format!("projects/{}", number(&project["code"])?), number(&summary["code"])?);
@@ -209,6 +231,7 @@ impl Reader<'_> {
         let read = read.unwrap_or_else(|| Err("the reply has no definition".to_owned()));
         let mut workflow = read.map_err(Error::Failed)?;
         workflow.project_name = text(&project["name"]);
+        workflow.project_code = text(&project["code"]);
         // Before 3.2, schedules can be listed only for one workflow at a time.
         let key = format!("{}DefinitionCode", self.noun);
         let schedules = self.list(&format!("{base}/schedules"), &[(&key, &code.to_string())])?;
@@ -241,15 +264,39 @@ impl Reader<'_> {
                 Environment { name: text(&one["name"]), script: text(&one["config"]) };
             self.importer.installation.environments.insert(text(&one["code"]), environment);
         }
-        // `connectionParams` may hold a password, and is not read.
         for one in self.optional("datasources", "the data sources")? {
-            let source = DataSource { name: text(&one["name"]), kind: text(&one["type"]) };
+            let source = data_source(&one);
             self.importer.installation.data_sources.insert(text(&one["id"]), source);
         }
         for one in self.optional("task-group/list-paging", "the task groups")? {
             let size = one["groupSize"].as_u64().unwrap_or(0);
             let group = TaskGroup { name: text(&one["name"]), size };
             self.importer.installation.task_groups.insert(text(&one["id"]), group);
+        }
+        Ok(())
+    }
+
+    /// Only an admin may see alert instances. Without them, each group gets a stand-in.
+    fn alerts(&mut self) -> Result<(), Error> {
+        let both = self
+            .list("alert-plugin-instances", &[])
+            .and_then(|it| Ok((it, self.list("alert-groups", &[])?)));
+        let (instances, groups) = match both {
+            Err(error @ (Error::NoRoute | Error::Failed(_))) => {
+                self.importer
+                    .skip(self.source, &format!("could not read the alert instances: {error}"));
+                return Ok(());
+            }
+            both => both?,
+        };
+        let installation = &mut self.importer.installation;
+        installation
+            .alert_instances
+            .extend(instances.iter().map(|one| (text(&one["id"]), alert_instance(one))));
+        for one in groups {
+            let ids = text(&one["alertInstanceIds"]);
+            let ids = ids.split(',').map(|id| id.trim().to_owned()).collect();
+            installation.alert_groups.insert(text(&one["id"]), ids);
         }
         Ok(())
     }
@@ -304,6 +351,35 @@ impl Reader<'_> {
             return Ok(reply.body);
         }
         payload(&reply).and_then(|_| Err(Error::Failed("the server sent no file".to_owned())))
+    }
+}
+
+fn data_source(one: &Value) -> DataSource {
+    let params: Value = serde_json::from_str(&text(&one["connectionParams"])).unwrap_or_default();
+    // `other` is a mapping from 3.2, and a query string before.
+    let written = params["other"].as_str().unwrap_or_default().split(['&', ';']);
+    let written =
+        written.filter_map(|pair| pair.split_once('=')).map(|(k, v)| (k.to_owned(), v.to_owned()));
+    let mapped =
+        params["other"].as_object().into_iter().flatten().map(|(k, v)| (k.clone(), text(v)));
+    DataSource {
+        name: text(&one["name"]),
+        kind: text(&one["type"]),
+        address: text(params.get("jdbcUrl").unwrap_or_else(|| &params["host"])),
+        user: text(&params["user"]),
+        options: written.chain(mapped).collect(),
+    }
+}
+
+fn alert_instance(one: &Value) -> AlertInstance {
+    let form: Value = serde_json::from_str(&text(&one["pluginInstanceParams"])).unwrap_or_default();
+    let fields =
+        items(&form).iter().map(|it| (text(&it["field"]).to_lowercase(), text(&it["value"])));
+    let warning = one["warningType"].as_str().map(|it| ("warningtype".to_owned(), it.to_owned()));
+    AlertInstance {
+        name: text(&one["instanceName"]),
+        plugin: text(&one["alertPluginName"]).to_lowercase(),
+        settings: fields.chain(warning).collect(),
     }
 }
 

@@ -135,6 +135,13 @@ pub struct Destination {
     pub(crate) root: Option<Arc<Root>>,
 }
 
+/// The files that go to one destination.
+pub(crate) struct Part {
+    pub(crate) to: Destination,
+    pub(crate) projects: Vec<Document>,
+    pub(crate) workflows: Vec<Document>,
+}
+
 impl Destination {
     /// Returns the destination of the files in a directory.
     pub fn of_dir(global: &Global, args: &TargetArgs, dir: &Path) -> anyhow::Result<Self> {
@@ -167,6 +174,47 @@ impl Destination {
         let Some((other_file, other)) = other else { return Ok(first.announced()) };
         let message = format!("{file} belongs to {first}, but {other_file} belongs to {other}");
         Err(Failure::new(Exit::Usage, message).hint("run the command once for each project").into())
+    }
+
+    /// Divides files among the projects that own their namespaces. All other files must have one
+    /// destination.
+    pub(crate) fn divide(
+        global: &Global,
+        args: &TargetArgs,
+        projects: Vec<Document>,
+        workflows: Vec<Document>,
+    ) -> anyhow::Result<Vec<Part>> {
+        let (mut roots, mut groups) = (Roots::default(), BTreeMap::<_, [Vec<Document>; 2]>::new());
+        for document in &projects {
+            if let Some(root) = Root::read(document.clone())? {
+                roots.0.insert(document.dir().canonicalize()?, Some(root));
+            }
+        }
+        let mut owners = BTreeMap::new();
+        for (kind, documents) in [projects, workflows].into_iter().enumerate() {
+            for document in documents {
+                let dir = document.dir();
+                if !owners.contains_key(dir) {
+                    let root = roots.of(dir)?.filter(|root| root.project.owns_namespace);
+                    let to = root.map(|root| Self::choose(global, args, Some(root), dir));
+                    owners.insert(dir.to_owned(), to.transpose()?.map(|to| to.namespace));
+                }
+                groups.entry(owners[dir].clone()).or_default()[kind].push(document);
+            }
+        }
+        let mut parts: Vec<Part> = Vec::new();
+        for [projects, workflows] in groups.into_values() {
+            let to = Self::of_files(global, args, &projects, &workflows)?;
+            // Two parts in one namespace would prune or replace each other's workflows.
+            if parts.iter().any(|other| other.to.namespace == to.namespace) {
+                let message = format!("files outside its project also belong to {to}");
+                return Err(Failure::new(Exit::Usage, message)
+                    .hint("move them into that project")
+                    .into());
+            }
+            parts.push(Part { to, projects, workflows });
+        }
+        Ok(parts)
     }
 
     fn choose(

@@ -177,8 +177,10 @@ fn import(user: &User, token: &str, arguments: &str) -> Ran {
 fn import_reads_all_pages_settings_and_resources_of_a_server() {
     for release in [Release::V31, Release::V34] {
         let (user, site) = (User::new(), release.start());
-        let ran =
-            import(&user, TOKEN, &site.url("")).exits(1).prints("102 workflows").prints("SHOP");
+        let ran = import(&user, TOKEN, &site.url(""))
+            .exits(1)
+            .prints("102 workflows")
+            .prints("sales::shop");
         ran.prints("workflow \"flow-50\" of project \"sales\": no access")
             .prints("gone.sh: resource not exist");
         assert!(site.requests().iter().all(|request| request.method == "GET"));
@@ -188,7 +190,7 @@ fn import_reads_all_pages_settings_and_resources_of_a_server() {
         assert!(files.values().all(|text| !text.contains("hunter2") && !text.contains(TOKEN)));
         assert_eq!(files["b/out/sales/etl/lib.sh"], "echo lib\n");
         let (flow, settings) =
-            (&files["b/out/sales/flow-1.quorate.yaml"], &files["b/out/quorate.project.yaml"]);
+            (&files["b/out/sales/flow-1.quorate.yaml"], &files["b/out/sales/quorate.project.yaml"]);
         for part in ["Asia/Shanghai", "paused: true", "environment: java", "pool: heavy"] {
             assert!(flow.contains(part), "{part}: {flow}");
         }

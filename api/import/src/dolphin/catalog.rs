@@ -28,6 +28,10 @@ pub(super) struct Entry<'a> {
     pub(super) workflow: &'a Workflow,
     /// The new name.
     pub(super) name: String,
+    /// The namespace and the folder. Empty for the root of the output.
+    pub(super) home: String,
+    /// The input of a different definition with the same name or code in the same project.
+    pub(super) rival: Option<&'a str>,
     /// The new id of each task.
     pub(super) ids: Vec<String>,
     /// The other inputs that hold the same definition.
@@ -48,7 +52,7 @@ pub(super) struct Entry<'a> {
 }
 
 impl<'a> Entry<'a> {
-    fn new(workflow: &'a Workflow, name: String) -> Self {
+    fn new(workflow: &'a Workflow, home: String, name: String) -> Self {
         let mut unique = Unique::default();
         let ids = workflow.tasks.iter().map(|task| unique.claim(&names::task(&task.name)));
         let by_name = workflow.tasks.iter().enumerate().map(|(at, task)| (task.name.as_str(), at));
@@ -69,6 +73,8 @@ impl<'a> Entry<'a> {
         Self {
             workflow,
             name,
+            home,
+            rival: None,
             ids: ids.collect(),
             copies: Vec::new(),
             tasks: by_name.chain(by_code).collect(),
@@ -139,8 +145,8 @@ pub(super) struct Catalog<'a> {
     pub(super) entries: Vec<Entry<'a>>,
     /// By input and code. The empty input holds the first workflow with the code.
     by_code: HashMap<(&'a str, &'a str), usize>,
-    /// By project and name. The empty project holds the first workflow with the name.
-    by_name: HashMap<(&'a str, &'a str), usize>,
+    /// By project and name. `None` holds the first workflow with the name.
+    by_name: HashMap<(Option<&'a str>, &'a str), usize>,
     /// The most common time zone of the schedules.
     pub(super) timezone: Option<&'a str>,
     /// The parameters that have shell syntax in a value that a parent passes on.
@@ -162,26 +168,44 @@ impl<'a> Catalog<'a> {
             timezone: zones.into_iter().max_by_key(|&(_, count)| count).map(|(zone, _)| zone),
             passed_code: HashSet::new(),
         };
-        installation.workflows.iter().for_each(|workflow| catalog.add(workflow, taken));
+        let mut names = HashMap::<String, Unique>::new();
+        for (workflow, home) in
+            installation.workflows.iter().zip(super::project::homes(installation))
+        {
+            let taken =
+                if home.is_empty() { &mut *taken } else { names.entry(home.clone()).or_default() };
+            catalog.add(workflow, home, taken);
+        }
         catalog.exchange_params();
         catalog.entries.iter_mut().for_each(Entry::choose_params);
         catalog
     }
 
-    fn add(&mut self, workflow: &'a Workflow, taken: &mut Unique) {
+    fn add(&mut self, workflow: &'a Workflow, home: String, taken: &mut Unique) {
         let Workflow { source, code, name, project_name, .. } = workflow;
-        let earlier = self.by_name.get(&(project_name.as_str(), name.as_str())).copied();
+        let by_name = self.by_name.get(&(Some(project_name.as_str()), name.as_str()));
+        let by_code = self.by_code.get(&("", code.as_str())).filter(|_| workflow.has_codes());
+        let earlier = by_code.into_iter().chain(by_name).copied().find(|&at| {
+            let other = self.entries[at].workflow;
+            other.project_code == workflow.project_code
+                && other.stored_as.is_none()
+                && workflow.stored_as.is_none()
+        });
         let is_copy = |&at: &usize| {
             let other = self.entries[at].workflow;
-            (&other.code, &other.tasks, &other.params, &other.schedule)
-                == (code, &workflow.tasks, &workflow.params, &workflow.schedule)
+            (&other.code, &other.name, &other.tasks, &other.params, &other.schedule)
+                == (code, name, &workflow.tasks, &workflow.params, &workflow.schedule)
         };
         let at = earlier.filter(is_copy).unwrap_or(self.entries.len());
-        match self.entries.get_mut(at) {
-            Some(entry) => entry.copies.push(source),
-            None => self.entries.push(Entry::new(workflow, taken.claim(&names::workflow(name)))),
+        if let Some(entry) = self.entries.get_mut(at) {
+            entry.copies.push(source);
+        } else {
+            let rival = earlier.map(|at| self.entries[at].workflow.source.as_str());
+            let new =
+                workflow.stored_as.clone().unwrap_or_else(|| taken.claim(&names::workflow(name)));
+            self.entries.push(Entry { rival, ..Entry::new(workflow, home, new) });
         }
-        for project in [project_name.as_str(), ""] {
+        for project in [Some(project_name.as_str()), None] {
             self.by_name.entry((project, name)).or_insert(at);
         }
         for source in [source.as_str(), ""].into_iter().filter(|_| !code.is_empty()) {
@@ -191,14 +215,16 @@ impl<'a> Catalog<'a> {
 
     /// Finds a workflow by code, preferably in the same input as `from`.
     pub(super) fn by_code(&self, from: &Workflow, code: &str) -> Option<usize> {
+        if from.refers_by_name() {
+            return self.by_name(&from.project_name, code);
+        }
         [from.source.as_str(), ""].iter().find_map(|&at| self.by_code.get(&(at, code)).copied())
     }
 
     /// Finds a workflow by name. An empty project matches any.
     pub(super) fn by_name(&self, project: &str, name: &str) -> Option<usize> {
-        let without_project = |at: &usize| self.entries[*at].workflow.project_name.is_empty();
-        let found = self.by_name.get(&(project, name)).copied();
-        found.or_else(|| self.by_name.get(&("", name)).copied().filter(without_project))
+        let find = |project| self.by_name.get(&(project, name)).copied();
+        find(Some(project)).or_else(|| find((!project.is_empty()).then_some("")))
     }
 
     /// The workflow that a sub-workflow task runs. Exports of 1.x have no workflow ids, but their

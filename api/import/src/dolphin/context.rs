@@ -1,5 +1,5 @@
-//! The state of one workflow's conversion, and the things that its tasks refer to: secrets, data
-//! sources, resources and environments.
+//! The state of one workflow's conversion, and the things that its tasks refer to: secrets,
+//! resources and environments.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -9,24 +9,27 @@ use super::fields::{self, Fields};
 use super::graph::Graph;
 use super::model::{Installation, Param, Resource, Task, Workflow};
 use super::scope::{Producer, Scope};
+pub(super) use super::source::Source;
 use super::text::{self, Text};
 use crate::names::{self, Unique};
 use crate::output::{File, Notes};
 use crate::report::NeedKind;
+use crate::settings::Settings;
 use crate::yaml::Map;
 
 /// A script with more lines goes into a file, unless it needs templates.
 const INLINE_LINES_MAX: usize = 40;
 
-/// Names that must be the same, or must differ, across workflows.
+/// Names that must be the same, or must differ, across the workflows of a namespace.
 #[derive(Default)]
 pub(super) struct Shared<'a> {
     secret_names: Unique,
     /// Secret names by owner and password.
     secrets: HashMap<(String, String), String>,
-    source_names: Unique,
-    /// The first part of the secret and variable names of each data source.
-    sources: HashMap<String, String>,
+    pub(super) source_names: Unique,
+    pub(super) connection_names: Unique,
+    /// For each data source: the first part of its secret and variable names, and its connection.
+    pub(super) sources: HashMap<String, (String, String)>,
     /// Resources by id and by path.
     resources: HashMap<String, &'a Resource>,
     environment_names: Unique,
@@ -35,8 +38,17 @@ pub(super) struct Shared<'a> {
     pool_names: Unique,
     /// By id: the new name and the number of slots.
     pub(super) pools: BTreeMap<String, (String, u32)>,
-    /// Notification channels, with their descriptions.
+    /// The ids of the task groups that each workflow uses.
+    pub(super) pool_users: HashMap<String, BTreeSet<String>>,
+    pub(super) channel_names: Unique,
+    /// The channel of each alert instance, by id.
     pub(super) channels: BTreeMap<String, String>,
+    /// The variables, connections and channels.
+    pub(super) settings: Settings,
+    /// The names of settings, by kind and id.
+    pub(super) ids: serde_json::Value,
+    /// The workflows of other namespaces that are used, each after its namespace.
+    pub(super) used: BTreeSet<(String, quorate_model::Access, String)>,
 }
 
 impl<'a> Shared<'a> {
@@ -124,62 +136,17 @@ impl<'a> Context<'_, 'a> {
         self.named_secret((owner.clone(), password.to_owned()), &wanted, purpose)
     }
 
-    fn named_secret(&mut self, key: (String, String), wanted: &str, purpose: String) -> String {
+    pub(super) fn named_secret(
+        &mut self,
+        key: (String, String),
+        wanted: &str,
+        purpose: String,
+    ) -> String {
         let Shared { secret_names, secrets, .. } = &mut *self.shared;
         let name =
             secrets.entry(key).or_insert_with(|| secret_names.claim(&names::secret(wanted.trim())));
         self.notes.need(NeedKind::Secret, name, purpose);
         name.clone()
-    }
-
-    /// Looks up the data source whose id is in `key`. `kind` is the type that the task states.
-    pub(super) fn data_source(
-        &mut self,
-        params: &Fields,
-        key: &str,
-        kind: &str,
-    ) -> Result<Source, String> {
-        let (id, stated) = (fields::code(params.get(key)), params.word(&format!("{key}Name")));
-        if id.is_empty() && stated.is_empty() {
-            return Err("it names no data source".to_owned());
-        }
-        let known = self.catalog.installation.data_sources.get(&id);
-        let name = known.map_or(stated, |source| source.name.clone());
-        let kind = known.map(|source| &*source.kind).filter(|k| !k.is_empty()).unwrap_or(kind);
-        let label = if name.is_empty() { id.clone() } else { name };
-        let Shared { source_names, sources, .. } = &mut *self.shared;
-        // Exports of different installations may use one id or name for different data sources.
-        let key = format!("{id} {}", if label == id { kind } else { &label });
-        let prefix = sources.entry(key).or_insert_with(|| {
-            let is_usable = label.is_ascii() && label.starts_with(char::is_alphabetic);
-            let base = if is_usable { label.clone() } else { format!("data source {id}") };
-            source_names.claim(&names::secret(&base.chars().take(60).collect::<String>()))
-        });
-        Ok(Source { prefix: prefix.clone(), kind: kind.to_owned(), is_guessed: false, label })
-    }
-
-    /// A variable that holds one setting of a data source.
-    pub(super) fn source_variable(&mut self, source: &Source, suffix: &str, what: &str) -> Text {
-        let name = format!("{}_{suffix}", source.prefix.to_lowercase());
-        let purpose = format!("the {what} of the data source {}", source.label);
-        self.notes.need(NeedKind::Variable, &name, purpose);
-        Text::value(format!("vars.{name}"))
-    }
-
-    /// A secret that holds one setting of a data source.
-    pub(super) fn source_secret(&mut self, source: &Source, suffix: &str, what: &str) -> String {
-        let name = format!("{}_{suffix}", source.prefix);
-        let purpose = format!("the data source {}: {what}", source.label);
-        self.named_secret((String::new(), name.clone()), &name, purpose)
-    }
-
-    /// The URL, the user and the password for a program that connects through JDBC.
-    pub(super) fn jdbc(&mut self, source: &Source) -> [Text; 3] {
-        [
-            self.source_variable(source, "jdbc_url", "JDBC URL"),
-            self.source_variable(source, "user", "user name"),
-            Text::secret(self.source_secret(source, "PASSWORD", "the password")),
-        ]
     }
 
     /// Finds a resource's path, and its content if the input has it. `all` is the task's
@@ -244,6 +211,11 @@ impl<'a> Context<'_, 'a> {
 
     /// Returns the new name of an environment, and the secrets that its script reads.
     pub(super) fn environment(&mut self, code: &str) -> (String, Vec<String>) {
+        if let Some(name) = self.stored_name("environments", code) {
+            let secrets =
+                fields::list(&self.catalog.installation.stored_ids["environment_secrets"][code]);
+            return (name, secrets.iter().map(fields::text).collect());
+        }
         let known = self.catalog.installation.environments.get(code);
         let script = known.map(|one| one.script.replace("\r\n", "\n")).unwrap_or_default();
         let name = self.shared.environments.get(code).map(|(name, ..)| name.clone());
@@ -276,6 +248,10 @@ impl<'a> Context<'_, 'a> {
 
     /// Returns the name of the pool for a task group.
     pub(super) fn pool(&mut self, id: &str) -> String {
+        if let Some(name) = self.stored_name("task_groups", id) {
+            return name;
+        }
+        self.shared.pool_users.entry(self.entry.name.clone()).or_default().insert(id.to_owned());
         let known = self.catalog.installation.task_groups.get(id);
         let size = known.and_then(|group| u32::try_from(group.size).ok()).filter(|&size| size > 0);
         let Shared { pool_names, pools, .. } = &mut *self.shared;
@@ -296,19 +272,6 @@ impl<'a> Context<'_, 'a> {
         let outputs = |at| self.catalog.outputs(self.workflow, self.task(at));
         self.scope.task.map(outputs).unwrap_or_default()
     }
-}
-
-/// A data source.
-#[derive(Debug)]
-pub(super) struct Source {
-    /// The first part of its secret names.
-    prefix: String,
-    /// The type, such as `MYSQL`. May be empty.
-    pub(super) kind: String,
-    /// Whether the input does not state the type.
-    pub(super) is_guessed: bool,
-    /// The name, or else the id.
-    label: String,
 }
 
 /// The path at which a task finds a resource. From 3.2, a name starts with the storage location,

@@ -1,5 +1,7 @@
 //! Tasks that refer to other workflows: sub-workflows and `DEPENDENT`.
 
+use quorate_model::Access;
+
 use super::branch::is_or;
 use super::catalog::{Entry, child_code, locals};
 use super::context::Context;
@@ -89,10 +91,11 @@ pub(super) fn sub_workflow(
             }
         }
     }
+    let name = context.reach(child, Access::Call);
     if passed.is_empty() {
-        return Ok(Body::of("workflow", &child.name));
+        return Ok(Body::of("workflow", name));
     }
-    Ok(Body::of("workflow", Map::new().with("name", &child.name).with("params", passed)))
+    Ok(Body::of("workflow", Map::new().with("name", name).with("params", passed)))
 }
 
 /// Names a workflow that is not in the input. The task fails until a workflow has that name.
@@ -156,15 +159,27 @@ fn combine(mut terms: Vec<Map>, is_or: bool) -> Option<Map> {
 fn term(context: &mut Context<'_, '_>, item: &Fields) -> Result<Map, String> {
     let catalog = context.catalog;
     let code = fields::code(item.first(&["definitionCode", "definitionId"]));
-    let (project, name) = (item.word("projectName"), item.word("definitionName"));
+    let is_by_name = context.workflow.refers_by_name();
+    let (project, name) = if is_by_name {
+        (item.word("projectCode"), code.clone())
+    } else {
+        (item.word("projectName"), item.word("definitionName"))
+    };
     // The ids of 1.x are small, and repeat between installations. Names are safer.
     let by_name = catalog.by_name(&project, &name);
     let by_code = catalog
         .by_code(context.workflow, &code)
-        .filter(|_| name.is_empty() || context.workflow.version != Version::V1);
+        .filter(|_| name.is_empty() || context.workflow.has_codes());
     let other = by_code.or(by_name).map(|at| &catalog.entries[at]);
     let workflow = match other {
-        Some(other) => other.name.clone(),
+        Some(other) => context.reach(other, Access::Wait),
+        // The bare name could be that of a workflow in this project.
+        None if !name.is_empty()
+            && !project.is_empty()
+            && project != context.workflow.project_name =>
+        {
+            missing(context, &code, &format!("{project}.{name}"))?
+        }
         None => missing(context, &code, &name)?,
     };
     let mut term = Map::new().with("workflow", workflow);
@@ -185,7 +200,9 @@ fn term(context: &mut Context<'_, '_>, item: &Fields) -> Result<Map, String> {
         }
         _ => {}
     }
-    if other.is_some_and(|other| other.name == context.entry.name) && period != "today" {
+    if other.is_some_and(|other| std::ptr::eq(other.workflow, context.workflow))
+        && period != "today"
+    {
         context.changed("the first run also waits for earlier runs; skip this task in that run");
     }
     if item.flag("parameterPassing") {

@@ -4,6 +4,7 @@
 //! references between them, and each workflow is converted by itself, task by task. A task type
 //! reads its parameters through `Fields`, so that a field which no converter reads is reported.
 
+mod alert;
 mod branch;
 mod catalog;
 mod context;
@@ -15,11 +16,13 @@ mod javascript;
 mod kubernetes;
 mod link;
 mod model;
+mod project;
 mod read;
 mod release;
 mod scope;
 mod script;
 mod shell;
+mod source;
 mod spark;
 mod sql;
 mod sql_output;
@@ -35,12 +38,19 @@ mod tools;
 mod workflow;
 
 pub(crate) use model::{
-    DataSource, Environment, Installation, Param, Resource, Schedule, Task, TaskGroup, Workflow,
+    AlertInstance, DataSource, Environment, Installation, Param, Resource, Schedule, Task,
+    TaskGroup, Workflow,
 };
 pub(crate) use read::{read, read_schedule};
 pub use release::DolphinVersion;
 
-use crate::output::Output;
+use std::collections::BTreeMap;
+
+use crate::output::{File, Output};
+use crate::settings::full_name;
+
+/// Lists the schedules that were online, for the cut-over: project code, schedule id and workflow.
+const SCHEDULES_FILE: &str = "schedules.tsv";
 
 /// Converts all workflows. Calls `progress` once for each.
 pub(crate) fn convert(
@@ -49,10 +59,25 @@ pub(crate) fn convert(
     progress: &mut dyn FnMut(),
 ) {
     let catalog = catalog::Catalog::new(installation, &mut output.workflows);
-    let mut shared = context::Shared::new(installation);
-    for entry in &catalog.entries {
-        match workflow::convert(&catalog, entry, &mut shared) {
-            Ok(draft) => output.drafts.push(draft),
+    let (mut homes, mut online) = (BTreeMap::new(), String::new());
+    for entry in catalog.entries.iter().filter(|entry| entry.workflow.stored_as.is_none()) {
+        let shared =
+            homes.entry(entry.home.as_str()).or_insert_with(|| context::Shared::new(installation));
+        match workflow::convert(&catalog, entry, shared) {
+            Ok(draft) => {
+                let Workflow { schedule, project_code, .. } = entry.workflow;
+                if let Some(Schedule { id, offline: false, .. }) = schedule
+                    && [id, project_code].iter().all(|it| it.parse::<u64>().is_ok())
+                    && draft.document.get("schedule").is_some()
+                {
+                    let name = full_name(
+                        installation.namespace.as_ref().unwrap_or(&entry.home),
+                        &entry.name,
+                    );
+                    online.push_str(&format!("{project_code}\t{id}\t{name}\n"));
+                }
+                output.drafts.push(draft);
+            }
             Err(reason) => {
                 let Workflow { source, name, .. } = entry.workflow;
                 output.problem(source, format!("cannot import the workflow {name:?}: {reason}"));
@@ -60,8 +85,8 @@ pub(crate) fn convert(
         }
         (0..=entry.copies.len()).for_each(|_| progress());
     }
-    let environments = shared.environments.into_values();
-    output.environments.extend(environments.map(|(name, definition, _)| (name, definition)));
-    output.pools.extend(shared.pools.into_values());
-    output.channels.extend(shared.channels);
+    project::declare(installation, homes, output);
+    if installation.server.is_some() && !online.is_empty() {
+        output.files.insert(SCHEDULES_FILE.to_owned(), File::new(online));
+    }
 }

@@ -29,6 +29,16 @@ pub(crate) struct Installation {
     pub(crate) task_groups: BTreeMap<Code, TaskGroup>,
     /// Project parameters, by the `project_code` of their workflows.
     pub(crate) project_params: BTreeMap<Code, Vec<Param>>,
+    /// The ids of the alert instances of each alert group, by its id.
+    pub(crate) alert_groups: BTreeMap<Code, Vec<Code>>,
+    /// Alert instances by id.
+    pub(crate) alert_instances: BTreeMap<Code, AlertInstance>,
+    /// One namespace for all projects.
+    pub(crate) namespace: Option<String>,
+    /// The URL, if the settings were read from a running server.
+    pub(crate) server: Option<String>,
+    /// The variable `dolphinscheduler_ids` of an earlier import. The settings that it names exist.
+    pub(crate) stored_ids: Value,
 }
 
 /// The release line that wrote a definition, where its behavior differs.
@@ -56,6 +66,8 @@ pub(crate) struct Workflow {
     pub(crate) version: Version,
     /// The exact release, if the user or the server states it.
     pub(crate) release: Option<super::DolphinVersion>,
+    /// The full name of a workflow that the cluster has. Others refer to it; it is not converted.
+    pub(crate) stored_as: Option<String>,
     /// The code that sub-workflow and dependent tasks refer to. Empty if the source has none.
     pub(crate) code: Code,
     /// The original name.
@@ -151,6 +163,8 @@ pub(crate) struct Task {
 /// The schedule of a workflow, with the settings of the runs that it starts.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Schedule {
+    /// The id, or empty.
+    pub(crate) id: Code,
     /// A Quartz pattern. Empty if only the run settings below are known.
     pub(crate) crontab: String,
     /// An IANA time zone, or empty if the source does not say.
@@ -188,13 +202,30 @@ pub(crate) struct Environment {
     pub(crate) script: String,
 }
 
-/// A data source. It has no password field, so that none can reach the output.
+/// A data source. Its password is never read, but its address and options may hold one.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct DataSource {
     /// The name.
     pub(crate) name: String,
     /// The type in upper case, such as `MYSQL`, or empty.
     pub(crate) kind: String,
+    /// The JDBC URL, or the host of an SSH server. Empty if it is unknown.
+    pub(crate) address: String,
+    /// The user name, or empty.
+    pub(crate) user: String,
+    /// The driver's options that are not in the URL.
+    pub(crate) options: BTreeMap<String, String>,
+}
+
+/// A configured alert plugin.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct AlertInstance {
+    /// The name.
+    pub(crate) name: String,
+    /// The plugin in lower case, such as `dingtalk`.
+    pub(crate) plugin: String,
+    /// The settings by lower-case name. They may hold credentials.
+    pub(crate) settings: BTreeMap<String, String>,
 }
 
 /// A file of the resource center.

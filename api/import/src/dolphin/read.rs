@@ -75,6 +75,7 @@ pub(crate) fn read_schedule(schedule: &Value) -> Schedule {
     let priority = fields.first(&["workflowInstancePriority", "processInstancePriority"]);
     Schedule {
         crontab: fields.word("crontab"),
+        id: code(fields.get("id")),
         timezone: fields.word("timezoneId"),
         start: fields.word("startTime"),
         end: fields.word("endTime"),

@@ -200,20 +200,16 @@ fn finish(
     result: Map,
 ) -> Body {
     let (query, count) = (script.text.constant().unwrap_or_default(), script.count);
-    let jdbc = format!(
-        "a URL such as {}... jars=DRIVER.jar user=USER password=PASSWORD",
-        jdbc_scheme(source)
-    );
+    let jdbc = format!("a URL such as {}..., with --jar and --user", jdbc_scheme(source));
     let example = match dialect {
         _ if source.is_guessed => "a URL that starts with mysql:// or postgres://",
         Dialect::Hive | Dialect::Oracle | Dialect::SqlServer | Dialect::Standard => &jdbc,
-        Dialect::Postgres => "a URL such as postgres://USER:PASSWORD@HOST/DATABASE",
+        Dialect::Postgres => "a URL such as postgres://USER@HOST/DATABASE",
         Dialect::MySql | Dialect::MySqlWithoutEscapes | Dialect::Sqlite => {
-            "a URL such as mysql://USER:PASSWORD@HOST/DATABASE"
+            "a URL such as mysql://USER@HOST/DATABASE"
         }
     };
-    let secret = context.source_secret(source, "URL", example);
-    let mut sql = Map::new().with("connection", &secret);
+    let mut sql = Map::new().with("connection", context.connection(source, example));
     match context.script_file(&script.text, "sql") {
         Some(path) => sql.set("file", path),
         None if query.contains('\n') => sql.set("query", format!("{query}\n")),
@@ -228,7 +224,7 @@ fn finish(
     sql.extend(result);
     // DolphinScheduler commits each statement by itself.
     sql.set_nonempty("transaction", (count > 1).then_some(false));
-    Body { secrets: vec![secret], ..Body::of("sql", sql) }
+    Body::of("sql", sql)
 }
 
 /// Returns the call with named arguments, and whether it has the braces of JDBC's own syntax.

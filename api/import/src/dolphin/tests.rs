@@ -80,12 +80,13 @@ fn definitions_of_a_live_installation_are_used() {
 }
 
 #[test]
-fn data_source_name_becomes_the_secret_name() {
+fn data_source_name_becomes_the_connection_name() {
     let params = json!({"datasource": 2, "sql": "select 1"});
     let mut importer = export(&json!([]), &json!({"taskType": "SQL", "taskParams": params}));
-    let source = DataSource { name: "sales db".into(), kind: "POSTGRESQL".into() };
+    let source =
+        DataSource { name: "sales db".into(), kind: "POSTGRESQL".into(), ..DataSource::default() };
     importer.installation.data_sources.insert("2".into(), source);
-    assert!(describe(&importer.finish(&mut |_, _| {})).contains("connection: SALES_DB_URL"));
+    assert!(describe(&importer.finish(&mut |_, _| {})).contains("connection: sales-db"));
 }
 
 #[test]

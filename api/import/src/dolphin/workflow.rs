@@ -14,7 +14,7 @@ use super::text::{self, Text};
 use crate::names;
 use crate::output::{Draft, Notes};
 use crate::report::{Finding, NeedKind};
-use crate::yaml::{Map, Yaml, duration, one_or_list};
+use crate::yaml::{Map, Yaml, duration};
 
 /// How often a workflow is converted again without the tasks that fail validation.
 const ROUNDS_MAX: usize = 3;
@@ -99,12 +99,13 @@ impl Context<'_, '_> {
         document.set_nonempty("defaults", defaults);
         document.set("tasks", tasks);
         document.set_nonempty("outputs", outputs);
-        let project = &workflow.project_name;
+        document.set("origin", self.origin());
         Draft {
             source: workflow.source.clone(),
             original: workflow.name.clone(),
             name: entry.name.clone(),
-            folder: if project.is_empty() { String::new() } else { names::workflow(project) },
+            folder: entry.home.clone(),
+            namespace: entry.home.clone(),
             document,
             files: self.files,
             notes: self.notes,
@@ -122,6 +123,11 @@ impl Context<'_, '_> {
         self.report_unknown(&workflow.unknown);
         if entry.name != workflow.name {
             self.note(format!("renamed from {:?}", workflow.name));
+        }
+        if let Some(source) = entry.rival {
+            self.needs_work(format!(
+                "{source} has another version of this workflow; keep only one of them"
+            ));
         }
         for source in &entry.copies {
             self.note(format!("{source} has the same definition, which was imported once"));
@@ -251,38 +257,6 @@ impl Context<'_, '_> {
             document.set("user", tenant);
         }
         document.set_nonempty("alerts", self.alerts(schedule));
-    }
-
-    fn alerts(&mut self, schedule: &Schedule) -> Option<Vec<Map>> {
-        let group = &schedule.warning_group;
-        let mut events = match schedule.warning_type.as_str() {
-            "SUCCESS" => vec!["success"],
-            "FAILURE" => vec!["failure"],
-            "ALL" => vec!["success", "failure"],
-            _ => Vec::new(),
-        };
-        let warns = |task: &super::Task| task.timeout > 0 && task.timeout_strategy != "FAILED";
-        let timed: Vec<bool> = self
-            .workflow
-            .tasks
-            .iter()
-            .filter(|task| warns(task))
-            .map(task::is_stopped_on_timeout)
-            .collect();
-        events.extend(timed.contains(&true).then_some("timeout"));
-        events.extend((timed.contains(&false) || self.workflow.timeout > 0).then_some("deadline"));
-        if events.is_empty() || group.is_empty() {
-            return None;
-        }
-        let is_id = group.bytes().all(|byte| byte.is_ascii_digit());
-        let channel = if is_id { format!("alert-group-{group}") } else { names::workflow(group) };
-        let purpose = format!("the DolphinScheduler alert group {group}");
-        self.notes.need(NeedKind::Channel, &channel, &purpose);
-        self.changed(format!(
-            "alerts go to the server's log until you define the channel {channel}"
-        ));
-        self.shared.channels.insert(channel.clone(), purpose);
-        Some(vec![Map::new().with("to", channel).with("when", one_or_list(events))])
     }
 
     /// Returns `None` for the group that all workers belong to.

@@ -2,9 +2,11 @@
 //!
 //! The files have no codes, so names serve as codes.
 
+mod recording;
 mod task;
 mod tokens;
 
+pub(crate) use recording::read_recording;
 use serde_json::Value;
 
 use crate::dolphin::{Installation, Param, Resource, Schedule, Workflow};

@@ -195,7 +195,7 @@ impl Reader<'_> {
     fn data_source(&mut self, prefix: &str) -> (String, String) {
         let name = self.fields.text(&format!("{prefix}_name"));
         let kind = self.fields.text(&format!("{prefix}_type")).to_ascii_uppercase();
-        let named = DataSource { name: name.clone(), kind: kind.clone() };
+        let named = DataSource { name: name.clone(), kind: kind.clone(), ..DataSource::default() };
         self.installation.data_sources.entry(name.clone()).or_insert(named);
         (name, kind)
     }

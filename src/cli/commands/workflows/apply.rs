@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write as _;
+use std::mem::take;
 use std::path::PathBuf;
 
 use quorate_api::client::Client;
@@ -13,6 +14,7 @@ use quorate_api::view::{Put, WorkflowSummary};
 use quorate_model::{Name, Namespace};
 
 use super::deploy::{self, Step};
+use super::ownership::{self, Claim};
 use super::settings::Declarations;
 use super::target::Switch;
 use super::workflow::{delete_all, warn_about_dependents};
@@ -22,7 +24,7 @@ use crate::render::stdio::{eprint_line, stdout};
 use crate::session::archive::{self, Upload};
 use crate::session::connect::now_ms;
 use crate::session::destination::{self, Destination, TargetArgs};
-use crate::session::discovery::{self, Recursion};
+use crate::session::discovery::{self, Found, Recursion};
 use crate::session::document::Document;
 use crate::session::exit::{Exit, Failure};
 use crate::session::git::Commits;
@@ -74,7 +76,7 @@ fn label(text: &str) -> Result<(Name, String), String> {
 ///
 /// If a file is invalid, or the cluster rejects it.
 pub(crate) async fn apply(global: &Global, args: ApplyArgs) -> anyhow::Result<Exit> {
-    let mut found = discovery::find(&[args.files, args.paths].concat(), args.recursion)?;
+    let mut found = discovery::find(&[&args.files[..], &args.paths[..]].concat(), args.recursion)?;
     if found.workflows.is_empty() && found.projects.is_empty() {
         let failure = Failure::new(Exit::Usage, "these files are task templates, not workflows");
         return Err(failure.hint("apply the workflows that use them; each stores a copy").into());
@@ -82,68 +84,158 @@ pub(crate) async fn apply(global: &Global, args: ApplyArgs) -> anyhow::Result<Ex
     if args.prune {
         found.check_complete()?;
     }
-    let to = Destination::of_files(global, &args.target, &found.projects, &found.workflows)?;
-    let declared = Declarations::load_for(&found.projects, &to)?;
-    let (workflows, commits) =
-        load_with_commits(std::mem::take(&mut found.workflows), &to.namespace)?;
-    let client = to.client(global).await?;
-    missing::check_grants(&client, &workflows).await?;
-    let mut pruned = Vec::new();
-    if args.prune {
-        pruned = undefined(&client, &workflows, &args.selector).await?;
-        found.check_undefined(&pruned)?;
+    let (projects, workflows) = (take(&mut found.projects), take(&mut found.workflows));
+    let mut all = Vec::new();
+    for part in Destination::divide(global, &args.target, projects, workflows)? {
+        let (declared, claim) =
+            (Declarations::load_for(&part.projects, &part.to)?, Claim::of(&part));
+        let (workflows, commits) = load_with_commits(part.workflows, &part.to.namespace)?;
+        let (to, pruned) = (part.to, Vec::new());
+        all.push(Deployment { to, declared, claim, workflows, commits, pruned, client: None });
     }
-    let switch = Switch::needed(&client, &to).await?;
-    if let Some(switch) = switch.filter(|_| !args.dry_run) {
-        let mut others = undefined(&client, &workflows, &[]).await?;
-        others.retain(|name| !pruned.contains(name));
-        switch.confirm(global, &client, &others)?;
+    for one in &mut all {
+        one.check(global, &args, &found).await?;
     }
-    let upload = if args.dry_run { Upload::Skip } else { Upload::AndReport };
-    let stored = deploy::look_up(&client, &workflows).await?;
-    let before = |local: &LocalWorkflow| stored.versions.get(&local.parsed.name);
-    let bases: Vec<_> =
-        workflows.iter().map(|it| (it, before(it).and_then(|it| it.bundle))).collect();
-    let bundles = archive::ship_all(&client, &bases, upload, stored.takes_changes).await?;
-    // Schedules go off first and on last, so that none fires in a deploy that is half done.
-    if let Some(switch) = switch.filter(|switch| !switch.turns_on) {
-        switch.apply(&client, args.dry_run).await?;
+    let claims: Vec<_> = all.iter().map(|one| &one.claim).collect();
+    ownership::establish(global, &claims, args.dry_run).await?;
+    let awaits_grants = args.dry_run && claims.iter().any(|claim| !claim.grants.is_empty());
+    let (mut put, mut ready) = (Vec::new(), Vec::new());
+    for one in &all {
+        let client = match &one.client {
+            Some(client) => client.clone(),
+            None if args.dry_run => {
+                let new =
+                    |local| Step { local, before: None, bundle: None, commit: None }.preview();
+                put.extend(one.workflows.iter().map(new));
+                continue;
+            }
+            None => one.to.client(global).await?,
+        };
+        if !awaits_grants {
+            missing::check_grants(&client, &one.workflows).await?;
+        }
+        let switch = Switch::needed(&client, &one.to).await?;
+        if let Some(switch) = switch.filter(|_| !args.dry_run) {
+            let mut others = undefined(&client, &one.workflows, &[]).await?;
+            others.retain(|name| !one.pruned.contains(name));
+            switch.confirm(global, &client, &others)?;
+        }
+        let stored = deploy::look_up(&client, &one.workflows).await?;
+        ready.push(Ready { one, client, switch, stored, is_dry: args.dry_run });
     }
-    declared.apply(&client, args.dry_run).await?;
-    let steps = workflows.iter().zip(bundles).zip(commits);
-    let steps: Vec<_> = steps
-        .map(|((local, bundle), commit)| Step { local, before: before(local), bundle, commit })
-        .collect();
-    let put = if args.dry_run {
-        steps.iter().map(Step::preview).collect()
-    } else {
-        deploy::store(&client, &steps, stored.takes_changes).await?
-    };
-    missing::warn(&client, &workflows, &declared).await?;
-    let files: Vec<_> = steps.iter().map(|step| (&step.local.parsed, step.before)).collect();
+    for one in &ready {
+        put.extend(one.store().await?);
+    }
     // A switch that is still to come would make the notes about schedules wrong.
-    if switch.is_none() {
-        notices::report(&client, &files, &declared.calendars(), args.dry_run).await?;
+    for one in ready.iter().filter(|one| one.switch.is_none()) {
+        one.report().await?;
     }
     if !put.is_empty() || args.output.is_machine_readable() {
         print(&args.output, &Page::whole(put))?;
     }
-    if args.dry_run {
-        pruned.iter().for_each(|name| eprint_line(format_args!("would delete workflow {name}")));
-        warn_about_dependents(&client, &pruned).await?;
-    } else if !pruned.is_empty() {
-        // Stdout holds the applied workflows, so report deletions only on stderr.
-        delete_all(global, &client, &pruned, &OutputArgs::default()).await?;
-    }
-    if let Some(switch) = switch {
-        if switch.turns_on {
-            switch.apply(&client, args.dry_run).await?;
-        }
-        if !args.dry_run {
-            notices::report(&client, &files, &declared.calendars(), false).await?;
-        }
+    for one in &ready {
+        one.finish(global).await?;
     }
     Ok(Exit::Done)
+}
+
+/// The files for one namespace.
+struct Deployment {
+    to: Destination,
+    declared: Declarations,
+    claim: Claim,
+    workflows: Vec<LocalWorkflow>,
+    commits: Vec<Option<String>>,
+    pruned: Vec<String>,
+    /// `None` if the namespace has to be created.
+    client: Option<Client>,
+}
+
+impl Deployment {
+    /// Finds out what the files would replace and delete.
+    async fn check(
+        &mut self,
+        global: &Global,
+        args: &ApplyArgs,
+        found: &Found,
+    ) -> anyhow::Result<()> {
+        self.claim.compare(global).await?;
+        if self.claim.is_new {
+            return Ok(());
+        }
+        let client = self.client.insert(self.to.client(global).await?);
+        if self.workflows.iter().any(|local| local.parsed.definition.origin.is_some()) {
+            ownership::check_origins(global, client, &self.workflows, args.dry_run).await?;
+        }
+        // A project file alone must not empty its namespace.
+        if args.prune && !self.workflows.is_empty() {
+            self.pruned = undefined(client, &self.workflows, &args.selector).await?;
+            found.check_undefined(&self.pruned)?;
+        }
+        Ok(())
+    }
+}
+
+/// A deployment that passed its checks.
+struct Ready<'a> {
+    one: &'a Deployment,
+    client: Client,
+    switch: Option<Switch>,
+    stored: deploy::Stored,
+    is_dry: bool,
+}
+
+impl Ready<'_> {
+    async fn store(&self) -> anyhow::Result<Vec<Put>> {
+        let Self { one: Deployment { declared, workflows, commits, .. }, client, stored, .. } =
+            self;
+        let upload = if self.is_dry { Upload::Skip } else { Upload::AndReport };
+        let before = |local: &LocalWorkflow| stored.versions.get(&local.parsed.name);
+        let bases: Vec<_> =
+            workflows.iter().map(|it| (it, before(it).and_then(|it| it.bundle))).collect();
+        let bundles = archive::ship_all(client, &bases, upload, stored.takes_changes).await?;
+        // Schedules go off first and on last, so that none fires in a deploy that is half done.
+        if let Some(switch) = self.switch.filter(|switch| !switch.turns_on) {
+            switch.apply(client, self.is_dry).await?;
+        }
+        declared.apply(client, self.is_dry).await?;
+        let steps = workflows.iter().zip(bundles).zip(commits.iter().cloned());
+        let steps: Vec<_> = steps
+            .map(|((local, bundle), commit)| Step { local, before: before(local), bundle, commit })
+            .collect();
+        let put = if self.is_dry {
+            steps.iter().map(Step::preview).collect()
+        } else {
+            deploy::store(client, &steps, stored.takes_changes).await?
+        };
+        missing::warn(client, workflows, declared).await?;
+        Ok(put)
+    }
+
+    async fn report(&self) -> anyhow::Result<()> {
+        let files = self.one.workflows.iter().map(|it| &it.parsed);
+        let files: Vec<_> = files.map(|it| (it, self.stored.versions.get(&it.name))).collect();
+        notices::report(&self.client, &files, &self.one.declared.calendars(), self.is_dry).await?;
+        Ok(())
+    }
+
+    async fn finish(&self, global: &Global) -> anyhow::Result<()> {
+        let (client, pruned) = (&self.client, &self.one.pruned);
+        if self.is_dry {
+            pruned
+                .iter()
+                .for_each(|name| eprint_line(format_args!("would delete workflow {name}")));
+            warn_about_dependents(client, pruned).await?;
+        } else if !pruned.is_empty() {
+            // Stdout holds the applied workflows, so report deletions only on stderr.
+            delete_all(global, client, pruned, &OutputArgs::default()).await?;
+        }
+        let Some(switch) = self.switch else { return Ok(()) };
+        if switch.turns_on {
+            switch.apply(client, self.is_dry).await?;
+        }
+        if self.is_dry { Ok(()) } else { self.report().await }
+    }
 }
 
 fn print(output: &OutputArgs, page: &Page<Put>) -> anyhow::Result<()> {

@@ -17,13 +17,14 @@ use serde_json::Value;
 use similar::{ChangeTag, TextDiff};
 
 use super::apply::load_all;
+use super::ownership::Claim;
 use super::settings::Declarations;
 use super::target::Switch;
 use super::workflow;
 use crate::render::output::{BOLD, DIM, GREEN, PLAIN, RED, YELLOW, counted, print_json};
 use crate::render::stdio::stdout;
 use crate::session::archive::{self, Archive};
-use crate::session::destination::{self, Destination, TargetArgs};
+use crate::session::destination::{self, Destination, Part, TargetArgs};
 use crate::session::discovery::{self, Recursion};
 use crate::session::exit::{self, Exit, Failure};
 use crate::session::options::Global;
@@ -228,12 +229,32 @@ async fn between(
 /// Compares files with the cluster's settings and workflows of the same names.
 async fn with_cluster(global: &Global, args: &DiffArgs) -> anyhow::Result<Vec<Section>> {
     let found = discovery::find(std::slice::from_ref(&args.old), args.recursion)?;
-    let to = Destination::of_files(global, &args.target, &found.projects, &found.workflows)?;
-    let declared = Declarations::load_for(&found.projects, &to)?;
-    let workflows = load_all(found.workflows, &to.namespace)?;
+    let parts = Destination::divide(global, &args.target, found.projects, found.workflows)?;
+    let (mut sections, are_several) = (Vec::new(), parts.len() > 1);
+    for part in parts {
+        let prefix = if are_several { format!("{}::", part.to.namespace) } else { String::new() };
+        sections.extend(in_namespace(global, part, &prefix).await?);
+    }
+    // Under the heading of another section, a new workflow would look like a part of it.
+    sections.sort_by_key(|section| section.new_tasks.is_none());
+    Ok(sections)
+}
+
+/// `prefix` goes before the path of each setting.
+async fn in_namespace(global: &Global, part: Part, prefix: &str) -> anyhow::Result<Vec<Section>> {
+    let (mut claim, to) = (Claim::of(&part), part.to);
+    let declared = Declarations::load_for(&part.projects, &to)?;
+    let workflows = load_all(part.workflows, &to.namespace)?;
     let client = to.client(global).await?;
     let mut changes = declared.changes(&client).await?;
     changes.extend(Switch::needed(&client, &to).await?.map(Switch::change));
+    claim.compare(global).await?;
+    changes.extend(claim.grants.iter().map(|grant| Change {
+        path: format!("grants.{}.{}", grant.to, grant.access),
+        before: None,
+        after: Some(grant.workflows.to_string().into()),
+    }));
+    changes.iter_mut().for_each(|change| change.path.insert_str(0, prefix));
     let mut sections = vec![Section { workflow: None, new_tasks: None, changes }];
     let mut listings = Listings::default();
     for local in &workflows {
@@ -243,8 +264,6 @@ async fn with_cluster(global: &Global, args: &DiffArgs) -> anyhow::Result<Vec<Se
         };
         sections.push(Section::of(before.as_ref(), &listings.local(local)?)?);
     }
-    // Under the heading of another section, a new workflow would look like a part of it.
-    sections.sort_by_key(|section| section.new_tasks.is_none());
     Ok(sections)
 }
 

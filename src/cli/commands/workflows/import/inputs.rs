@@ -5,6 +5,7 @@ use std::collections::{HashSet, VecDeque};
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use quorate_api::spec::text;
 use quorate_import::{Format, Importer};
@@ -31,7 +32,13 @@ struct Input {
 }
 
 /// Adds files and folders to the import. Failures go to its report. The folder `out` is not read.
-pub(super) fn read(paths: &[PathBuf], out: &Path, importer: &mut Importer) {
+/// `scripts` is the time limit of a Python script, if scripts may run.
+pub(super) fn read(
+    paths: &[PathBuf],
+    out: &Path,
+    scripts: Option<Duration>,
+    importer: &mut Importer,
+) {
     let mut seen: HashSet<PathBuf> = HashSet::new();
     let (mut pending, out) = (VecDeque::new(), out.canonicalize().ok());
     for path in paths {
@@ -54,6 +61,10 @@ pub(super) fn read(paths: &[PathBuf], out: &Path, importer: &mut Importer) {
         } else {
             input.path.to_string_lossy()
         };
+        if input.is_script() {
+            bar.suspend(|| input.run(&name, scripts, importer));
+            continue;
+        }
         match input.text() {
             Ok(Some((source, format))) => {
                 let neighbors =
@@ -122,6 +133,42 @@ fn walk(root: &Path, out: Option<&Path>, found: &mut VecDeque<Input>, importer: 
 }
 
 impl Input {
+    /// In a folder, other Python files may be the code of tasks, and must not run.
+    fn is_script(&self) -> bool {
+        let imports_library = |line: &str| {
+            let mut words = line.split([' ', '\t', '.']).filter(|word| !word.is_empty());
+            matches!(
+                (words.next(), words.next()),
+                (Some("from" | "import"), Some("pydolphinscheduler"))
+            )
+        };
+        let read = || text_file::bytes(File::open(&self.path)?, INCLUDED_BYTES_MAX);
+        self.path.extension().is_some_and(|ending| ending == "py")
+            && self.path.is_file()
+            && (self.is_named
+                || read().is_ok_and(|it| text::decode_lossy(&it).lines().any(imports_library)))
+    }
+
+    fn run(&self, name: &str, timeout: Option<Duration>, importer: &mut Importer) {
+        let report = if self.is_named { Importer::problem } else { Importer::skip };
+        let Some(timeout) = timeout else {
+            return report(
+                importer,
+                name,
+                "importing a script executes it; pass --run-scripts if you trust it",
+            );
+        };
+        let calls = super::script::record(&self.path, &folder_of(&self.path), timeout);
+        match calls
+            .map_err(|error| error.to_string())
+            .and_then(|it| importer.add_recording(name, &it))
+        {
+            Ok(0) => report(importer, name, "the script calls neither `submit()` nor `run()`"),
+            Ok(_) => {}
+            Err(reason) => importer.problem(name, &reason),
+        }
+    }
+
     /// The contents and their format, or `None` for a file of another kind.
     fn text(&self) -> io::Result<Option<(String, Format)>> {
         let bytes = if self.path == Path::new(STDIN) {

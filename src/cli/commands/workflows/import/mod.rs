@@ -2,6 +2,8 @@
 
 mod inputs;
 mod report;
+mod results;
+mod script;
 mod server;
 mod write;
 
@@ -16,7 +18,7 @@ use crate::render::output::print_json;
 use crate::render::stdio::{eprint_line, stdout};
 use crate::session::exit::{Exit, Failure};
 use crate::session::options::Global;
-use crate::session::transfer;
+use crate::session::{namespace, transfer};
 
 /// Arguments of `quorate import`.
 #[derive(Clone, Debug, clap::Args)]
@@ -25,14 +27,20 @@ pub struct ImportArgs {
     #[arg(value_name = "PATH", required_unless_present = "from_url")]
     paths: Vec<PathBuf>,
     /// Directory to write the project to
-    #[arg(long, value_name = "DIR")]
-    out: PathBuf,
+    #[arg(long, value_name = "DIR", required_unless_present = "results")]
+    out: Option<PathBuf>,
     /// Replace files that already exist in DIR
     #[arg(long)]
     force: bool,
     /// Time zone of the old scheduler, for definitions that name none
     #[arg(long, value_name = "ZONE", value_parser = zone)]
     timezone: Option<String>,
+    /// DolphinScheduler release that ran the workflows, such as 3.2.1 [default: detected]
+    #[arg(long, value_name = "VERSION")]
+    dolphinscheduler_version: Option<quorate_import::DolphinVersion>,
+    /// Execute PyDolphinScheduler scripts, and import the workflows that they submit
+    #[arg(long)]
+    run_scripts: bool,
     /// Form of the crontabs [default: detected]
     #[arg(long, value_name = "FORM", value_enum)]
     crontab: Option<Form>,
@@ -45,6 +53,15 @@ pub struct ImportArgs {
     /// Read only this DolphinScheduler project; can be repeated
     #[arg(long, value_name = "NAME", requires = "from_url")]
     project: Vec<String>,
+    /// Copy recent results to the imported workflows in the cluster, instead of writing files
+    #[arg(long, requires = "from_url", conflicts_with_all = ["out", "paths", "force"])]
+    results: bool,
+    /// Number of days of results to copy [default: 62]
+    #[arg(long, value_name = "N", conflicts_with = "out", value_parser = clap::value_parser!(u64).range(1..=3660))]
+    days: Option<u64>,
+    /// With --results, fail unless the schedules are offline and all instances have ended
+    #[arg(long = "final", conflicts_with = "out")]
+    is_final: bool,
     /// Output format of the report
     #[arg(short = 'o', long = "output", value_name = "FORMAT", value_enum, default_value_t)]
     format: ReportFormat,
@@ -79,7 +96,10 @@ fn zone(text: &str) -> Result<String, String> {
 ///
 /// Fails if a file would be overwritten or cannot be written, or the server cannot be read.
 pub(crate) fn import(global: &Global, args: &ImportArgs) -> anyhow::Result<Exit> {
+    let Some(dir) = &args.out else { return results::copy(global, args) };
     let mut options = Options::default();
+    options.namespace = namespace::flag(global)?.map(|it| it.to_string());
+    options.dolphin_version = args.dolphinscheduler_version;
     options.timezone.clone_from(&args.timezone);
     options.crontab = args.crontab.map(|form| match form {
         Form::User => CrontabForm::User,
@@ -87,15 +107,19 @@ pub(crate) fn import(global: &Global, args: &ImportArgs) -> anyhow::Result<Exit>
     });
     let mut importer = Importer::new(options);
     if let Some(url) = &args.from_url {
-        server::read(global, args, url, &mut importer)?;
+        let (mut server, source) = server::open(global, args, url)?;
+        importer
+            .add_server(&source, &mut server, &args.project)
+            .map_err(|it| server::explain(&source, &it))?;
     }
-    inputs::read(&args.paths, &args.out, &mut importer);
+    let scripts = args.run_scripts.then(|| global.timeout.unwrap_or(server::TIMEOUT_DEFAULT));
+    inputs::read(&args.paths, dir, scripts, &mut importer);
     let bar = transfer::counter("converting");
     let project = importer.finish(&mut |done, total| advance(&bar, done, total));
     drop(bar);
     let found = &project.report;
     if !found.workflows.is_empty() {
-        write::project(&args.out, &project.files, args.force)?;
+        write::project(dir, &project.files, args.force)?;
     }
     let mut out = stdout();
     match args.format {
@@ -108,8 +132,13 @@ pub(crate) fn import(global: &Global, args: &ImportArgs) -> anyhow::Result<Exit>
             crontabs and dkron jobs";
         return Err(Failure::new(Exit::Error, "found nothing to import").hint(hint).into());
     }
-    let dir = args.out.display();
+    let dir = dir.display();
     eprint_line(format_args!("wrote {dir}; store it with `quorate apply -R -f {dir}`"));
+    if args.from_url.is_some() {
+        eprint_line(format_args!(
+            "then copy recent results with `quorate import --from-url URL --results`"
+        ));
+    }
     Ok(if found.problems.is_empty() && found.summary.invalid == 0 {
         Exit::Done
     } else {

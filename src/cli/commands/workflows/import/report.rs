@@ -17,7 +17,7 @@ pub(super) fn print(out: &mut dyn Write, report: &Report) -> io::Result<()> {
         writeln!(out, "\n{BOLD}{}{PLAIN}", heading(group[0].kind))?;
         group.iter().try_for_each(|one| need(out, one))?;
     }
-    problems(out, "Skipped files", &report.skipped)?;
+    problems(out, "Skipped", &report.skipped)?;
     problems(out, "Not imported", &report.problems)?;
     if report.workflows.is_empty() { Ok(()) } else { totals(out, &report.summary) }
 }
@@ -45,7 +45,8 @@ fn workflow(out: &mut dyn Write, entry: &Entry) -> io::Result<()> {
 }
 
 fn heading(kind: NeedKind) -> &'static str {
-    const HEADINGS: [(NeedKind, &str); 10] = [
+    const HEADINGS: [(NeedKind, &str); 11] = [
+        (NeedKind::Connection, "Connections to create with `quorate connection set NAME URL`"),
         (NeedKind::Secret, "Secrets to create with `quorate secret set NAME`"),
         (NeedKind::Variable, "Variables to set"),
         (NeedKind::File, "Files to provide"),

@@ -6,7 +6,6 @@ use anyhow::Context as _;
 use hyper::Method;
 use hyper::header::{self, HeaderMap, HeaderValue};
 use indicatif::ProgressBar;
-use quorate_import::Importer;
 use quorate_import::rest::{Api, Error, Reply};
 use quorate_runtime::http::{EVERYWHERE, HttpRequest, RequestOptions, TlsOptions};
 use quorate_runtime::text_file;
@@ -23,22 +22,21 @@ const TOKEN_VARIABLE: &str = "DOLPHINSCHEDULER_TOKEN";
 /// The largest response. It equals the default limit on the files of a workflow.
 const RESPONSE_BYTES_MAX: usize = 256 << 20;
 
-const TIMEOUT_DEFAULT: Duration = Duration::from_secs(120);
+pub(super) const TIMEOUT_DEFAULT: Duration = Duration::from_secs(120);
 
 /// The pauses before a request is sent again.
 const PAUSES: [Duration; 2] = [Duration::from_millis(200), Duration::from_secs(1)];
 
-/// Adds the workflows of the server at `url` to the import.
+/// Prepares the connection to the server at `url`. Also returns its name for messages.
 ///
 /// # Errors
 ///
-/// Fails if the URL or the token is missing or wrong, or the server cannot be reached.
-pub(super) fn read(
+/// Fails if the URL or the token is missing or malformed.
+pub(super) fn open(
     global: &Global,
     args: &ImportArgs,
     url: &str,
-    importer: &mut Importer,
-) -> anyhow::Result<()> {
+) -> anyhow::Result<(Server, String)> {
     let (root, token) = (root_of(url)?, token(args)?);
     let invalid =
         |_| Failure::new(Exit::Usage, "the token has a character that HTTP does not allow");
@@ -49,7 +47,7 @@ pub(super) fn read(
     headers.insert(header::ACCEPT_LANGUAGE, HeaderValue::from_static("en-US"));
     let ca = global.ca_cert.as_ref().map(|path| path.to_string_lossy().into_owned());
     let source = root.as_str().trim_end_matches('/').to_owned();
-    let mut server = Server {
+    let server = Server {
         runtime: Builder::new_current_thread().enable_all().build()?,
         root,
         headers,
@@ -58,14 +56,16 @@ pub(super) fn read(
         timeout: global.timeout.unwrap_or(TIMEOUT_DEFAULT),
         bar: transfer::counter("downloading"),
     };
-    let Err(error) = importer.add_server(&source, &mut server, &args.project) else {
-        return Ok(());
-    };
+    Ok((server, source))
+}
+
+/// Gives a failed request its exit code and its hint.
+pub(super) fn explain(source: &str, error: &Error) -> Failure {
     let failure = |exit| Failure::new(exit, format!("could not read {source}: {error}"));
-    Err(if error == Error::Denied {
+    if *error == Error::Denied {
         failure(Exit::Denied)
             .hint("create a token in DolphinScheduler, under Security > Token Manage")
-    } else if error == Error::NoRoute {
+    } else if *error == Error::NoRoute {
         let hint =
             "use a URL such as http://HOST:12345/dolphinscheduler; for 1.x, import an export";
         failure(Exit::Error).hint(hint)
@@ -74,7 +74,6 @@ pub(super) fn read(
     } else {
         failure(Exit::Error)
     }
-    .into())
 }
 
 /// The root of the API, with a final slash. The address of any page of the web UI works too.
@@ -114,7 +113,7 @@ fn token(args: &ImportArgs) -> anyhow::Result<String> {
     Ok(token.trim().to_owned())
 }
 
-struct Server {
+pub(super) struct Server {
     runtime: Runtime,
     root: Url,
     headers: HeaderMap,
