@@ -5,7 +5,7 @@ use quorate_cli::render::manual::push_wrapped;
 use crate::daemon::config::{SETTINGS, Setting};
 
 /// Variables that the CLI reads.
-pub(crate) const CLIENT: [(&str, &str); 13] = [
+pub(crate) const CLIENT: [(&str, &str); 14] = [
     ("QUORATE_ADDR", "Server addresses, separated by commas. Same as `--address`."),
     ("QUORATE_CONTEXT", "Context to use. Same as `--context`."),
     ("QUORATE_NAMESPACE", "Namespace to work in, unless `--namespace` or `--target` is given."),
