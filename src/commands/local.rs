@@ -101,6 +101,9 @@ pub(crate) async fn run(global: &Global, args: RunArgs) -> anyhow::Result<Exit> 
     declared.override_connections(&all, &env);
     let mut config = config(&scratch.path().join("node"), &env)?;
     config.venvs = local.venvs();
+    if let Some(path) = document.python_path() {
+        config.task_env.entry("PATH".to_owned()).or_insert(path);
+    }
     let server = Server::start(config).await?;
     let client = Client::new([server.url()])?;
     let outcome = Box::pin(async {
@@ -272,7 +275,9 @@ async fn on_node(
         finished = Box::pin(finish) => finished?,
         () = interrupts.next() => return Ok(Exit::Interrupted),
     }
-    let artifacts = collect(client, run.id, local.written(), args.artifacts.as_deref()).await?;
+    let mut artifacts = collect(client, run.id, local.written(), args.artifacts.as_deref()).await?;
+    // The values that Python tasks pass to each other would crowd out the user's files.
+    artifacts.retain(|artifact| !artifact.path.ends_with("_result/value.json"));
     print(args, run, &artifacts)?;
     exit_as(client, run, args.exit_code).await
 }

@@ -62,6 +62,13 @@ class Step:
     """A task or a value that exists only in a run."""
 
 
+class Unevaluated:
+    def _refuse(self, *_: Any) -> Any:
+        raise RuntimeError("expr() has no value here; the workflow must pass it to the task")
+
+    __repr__ = __bool__ = __eq__ = _refuse
+
+
 def task(function: Any = None, /, **keys: Any) -> Any:
     return (lambda it: Task(it, keys)) if function is None else Task(function, keys)
 
@@ -78,4 +85,4 @@ def step(id: str, **keys: Any) -> Step:
 
 def expr(text: str) -> Any:
     # A worker evaluates decorators and defaults too, but never uses them.
-    return graph.expression(text) if graph else "${{ " + text + " }}"
+    return graph.expression(text) if graph else Unevaluated()

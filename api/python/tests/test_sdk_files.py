@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import datetime
+import venv
 from pathlib import Path
 
 import pytest
@@ -51,6 +52,7 @@ MISTAKES = {
     "take(1)\nrows()": "outside the @workflow function",
     "take(1)\nimport not_installed": "ModuleNotFoundError",
     "take(1)\n@workflow  # here\ndef other(): pass": "second workflow",
+    "take(1)\nBIG = expr('vars.n') > 1": "cannot compute with",
     "take(1 1)": "SyntaxError",
 }
 
@@ -107,6 +109,20 @@ def test_imported_modules_are_shipped(project: Project) -> None:
     project.write(source, f"flows/{FILE}")
     project.cli("run", f"flows/{FILE}")
     assert project.notes() == ["'eu' 7 False False"]
+
+
+def test_a_local_run_uses_the_environment_of_the_project(project: Project) -> None:
+    venv.create(project.folder / ".venv", symlinks=True)
+    [packages] = project.folder.glob(".venv/lib/*/site-packages")
+    (packages / "installed.py").write_text("")
+    project.run("""
+        import installed
+        @task
+        def where(): note(installed.__file__)
+        @workflow
+        def flow(): where()
+    """)
+    assert project.notes() == [repr(str(packages / "installed.py"))]
 
 
 def test_init_writes_a_file_that_runs(project: Project) -> None:

@@ -112,10 +112,12 @@ def test_wrong_values_fail_before_the_receiver_runs(project: Project) -> None:
         @task
         def take(number: int): note(number)
         @task
+        def evaluates(): note(f"{expr('ds')}")
+        @task
         def anything(value): note(value)
         @workflow
         def flow():
-            nested(), leaks()
+            nested(), leaks(), evaluates()
             anything(step("quiet", run="echo ::output n=1").outputs["typo"])
             anything(text.options(id="off", disabled=True)())
             failed = take.options(id="loop", continue_on_failure=True).map(expr('["x"]'))

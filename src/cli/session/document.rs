@@ -123,6 +123,15 @@ impl Document {
         self.python.as_ref().is_some_and(|python| python.needs_runtime)
     }
 
+    /// For a Python workflow, returns a `PATH` that starts with the folder of its interpreter.
+    pub fn python_path(&self) -> Option<String> {
+        self.python.as_ref()?;
+        let python = super::python::interpreter(self.dir());
+        // This fails for a bare program name, which `PATH` already finds.
+        let folder = std::path::absolute(python.parent()?).ok()?;
+        Some(format!("{}:{}", folder.to_str()?, std::env::var("PATH").ok()?))
+    }
+
     /// Returns the text that the user wrote.
     pub(crate) fn written(&self) -> &str {
         self.python.as_ref().map_or(&self.source, |python| &python.text)

@@ -32,6 +32,10 @@ class Ref(_api.Step):
 
     def __init__(self, operation: str, operands: tuple[Any, ...], kind: Any, label: str) -> None:
         self._operation, self._operands, self._kind, self._label = operation, operands, kind, label
+        # Workers execute the top level too, but have no placeholders.
+        if operation != "expression" and not (_api.graph and _api.graph.is_recording):
+            advice = 'outside the workflow function, use one expression: expr("ds | add_days(-1)")'
+            raise self._mistake("compute with", advice)
 
     def _mistake(self, action: str, advice: str = IN_TASK) -> Mistake:
         return Mistake(f"cannot {action} {self._label}: its value exists only in a run", advice)
