@@ -23,7 +23,7 @@ final class Oracle {
     private static final LocalDateTime SCHEDULED = LocalDateTime.of(2026, 3, 1, 2, 0);
     private static final Pattern TIME = Pattern.compile("\\$\\[([yMdH].*?)(?:-(\\d+))?]");
     private static final Pattern RAW = Pattern.compile("['\"]*!\\{(\\w+)}['\"]*");
-    private static final Pattern BOUND = Pattern.compile("(['\"]?)\\$\\{(\\w+)}\\1");
+    private static final Pattern BOUND = Pattern.compile("(?U)(['\"]?)\\$\\{(\\w+)}\\1");
 
     private final String version;
     private final JsonNode task;

@@ -216,8 +216,7 @@ fn finish(
         None => sql.set("query", query),
     }
     if script.has_dynamic {
-        context
-            .note("a statement has a parameter where none can be bound, so it runs as dynamic SQL");
+        context.note("a statement gets values as text, so it runs as dynamic SQL");
     }
     sql.set_nonempty("params", script.binds);
     sql.set("timezone", timezone(context, dialect));
@@ -314,4 +313,48 @@ pub(super) fn procedure(context: &mut Context<'_, '_>, params: &Fields) -> Conve
     let mut body = finish(context, &source, dialect, script, result);
     body.keys.set_nonempty("outputs", sql_output::of_procedure(&outputs));
     Ok(body)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use crate::{Format, Importer, Options};
+
+    #[test]
+    fn reports_each_difference_and_nothing_else() {
+        for (kind, sql, reason) in [
+            ("POSTGRESQL", "select ${rate} as n", ""),
+            ("MYSQL", "select '${text}' as n", ""),
+            ("POSTGRESQL", "select ${day} as n", "sent as written"),
+            ("MYSQL", "select ${day} as n", "sent as written"),
+            ("MYSQL", "select ${rate} as n", "exact decimal"),
+            ("MYSQL", "select '%${text}%' as n", "inside a string"),
+            ("MYSQL", "select '!{day}%' as n", "the quote next to"),
+            ("MYSQL", "select !{text} as n", "several statements"),
+            ("MYSQL", "select {fn now()} as n", "JDBC escapes"),
+            ("MYSQL", "select 1", "no column `n`"),
+            ("MYSQL", "select 1 as n; select 2", "are left out"),
+            ("MYSQL", "use d; select 1 as n", "all statements run"),
+            ("HIVE", "select 1 as n", "HIVE driver"),
+        ] {
+            let globals = json!([
+                {"prop": "rate", "type": "DOUBLE", "value": "1.5"},
+                {"prop": "day", "type": "DATE", "value": "2026-3-1"},
+                {"prop": "text", "type": "VARCHAR", "value": "a;b"},
+            ]);
+            let locals = json!([{"prop": "n", "direct": "OUT"}]);
+            let params = json!({"type": kind, "datasource": 1, "sql": sql, "localParams": locals});
+            let task = json!({"code": 1, "name": "a", "taskType": "SQL", "taskParams": params});
+            let definition = json!({"name": "w", "globalParams": globals});
+            let export = json!({"workflowDefinition": definition, "taskDefinitionList": [task]});
+            let mut importer =
+                Importer::new(Options { timezone: Some("UTC".to_owned()), ..Options::default() });
+            importer.add("w.json", &export.to_string(), Format::Dolphin, &|_| Err(String::new()));
+            let mut found = importer.finish(&mut |_, _| {}).report.workflows.remove(0).findings;
+            found.retain(|one| one.level != crate::report::Level::Note);
+            assert_eq!(found.len(), usize::from(!reason.is_empty()), "{sql}: {found:?}");
+            assert!(found.iter().all(|one| one.reason.contains(reason)), "{sql}: {found:?}");
+        }
+    }
 }

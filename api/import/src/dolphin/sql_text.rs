@@ -19,20 +19,7 @@ const BINDING: [&str; 8] =
     ["select", "insert", "update", "delete", "with", "call", "replace", "merge"];
 
 /// The words after which only a literal may follow.
-const BEFORE_LITERAL: [&str; 12] = [
-    "as",
-    "by",
-    "outfile",
-    "separator",
-    "escape",
-    "date",
-    "time",
-    "timestamp",
-    "interval",
-    "from",
-    "join",
-    "into",
-];
+const BEFORE_LITERAL: [&str; 7] = ["date", "time", "timestamp", "interval", "from", "join", "into"];
 
 /// The words after which a string is an ordinary value, and not an alias, a path or a typed literal.
 const BEFORE_VALUE: [&str; 8] = ["select", "and", "or", "between", "like", "when", "then", "else"];
@@ -332,12 +319,10 @@ impl Script {
                 }
             }
         }
-        // The drivers of MySQL write values into the text. The server cannot tell that two bind
-        // parameters are equal, as `GROUP BY` may require.
-        let is_grouped = self.dialect.is_mysql()
-            && statement.bound.to_lowercase().split_whitespace().any(|word| word == "group");
+        // The drivers of MySQL write values into the text. A bind parameter would change results:
+        // `unix_timestamp(?)` is a decimal, and `GROUP BY` cannot tell that two are equal.
         statement.is_dynamic |= !statement.binds.is_empty()
-            && (is_grouped || !BINDING.contains(&&*verb(source, self.dialect)));
+            && (self.dialect.is_mysql() || !BINDING.contains(&&*verb(source, self.dialect)));
         statement
     }
 

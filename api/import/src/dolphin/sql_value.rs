@@ -46,7 +46,7 @@ impl Place<'_> {
             ("LIST", _) => self.list(&expression, constant),
             ("BOOLEAN", Some(text)) => known(&text.eq_ignore_ascii_case("true").into()),
             ("BOOLEAN", None) => computed(format!("({expression} | lower == \"true\")")),
-            ("DATE" | "TIMESTAMP", _) if !self.dialect.is_mysql() => {
+            ("DATE" | "TIMESTAMP", _) if !self.is_in_driver_form(context, value) => {
                 context.changed(format!(
                     "the {kind} parameter `{name}` is sent as written, not in the JDBC driver's \
                      form; this matters only where the database reads it as text"
@@ -93,6 +93,16 @@ impl Place<'_> {
         let declared = context.entry.global(self.name);
         let declared = declared.filter(|_| is_operand && self.dialect == Dialect::Postgres);
         declared.map(|param| param.kind.clone()).unwrap_or_default()
+    }
+
+    /// Whether a date or time is likely to be the text that the driver would send. MySQL's driver
+    /// adds leading zeros, and removes a fraction of zero.
+    fn is_in_driver_form(self, context: &Context<'_, '_>, value: &Resolved) -> bool {
+        let default = context.entry.global(self.name).map(|param| param.value.as_str());
+        let known = value.text.constant().or(default).filter(|text| !text.contains('$'));
+        self.dialect.is_mysql()
+            && known.is_none_or(|text| matches!(text.len(), 10 | 19))
+            && (value.origin != Origin::Upstream || value.kind == "DATE")
     }
 
     fn precedes_comment(self) -> bool {

@@ -238,6 +238,7 @@ pub(super) async fn collect_rows<D: Database>(
 ) -> Result<StatementResult, Failure>
 where
     usize: ColumnIndex<D::Row>,
+    str: Type<D>,
 {
     while let Some(found) = found.try_next().await.map_err(|error| failure(&error))? {
         let row = match found {
@@ -254,7 +255,11 @@ where
                 Failure::permanent(format!("cannot read column {name:?}: {reason}"))
             })
         });
-        rows.add(&names, row.columns().iter().map(|it| it.type_info().name()), cells)?;
+        // MySQL's driver calls text with a collation such as `utf8mb4_bin` binary.
+        let kinds = row.columns().iter().map(Column::type_info);
+        let kinds =
+            kinds.map(|it| if <str as Type<D>>::compatible(it) { "TEXT" } else { it.name() });
+        rows.add(&names, kinds, cells)?;
     }
     Ok(rows.result)
 }
