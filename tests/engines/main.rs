@@ -7,6 +7,7 @@ mod conformance;
 mod docker;
 mod docker_engine;
 mod harness;
+mod imported;
 mod kubernetes;
 mod matrix;
 mod namespaces;

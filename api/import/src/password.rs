@@ -181,7 +181,67 @@ fn after_name(text: &str, word: Range<usize>) -> Option<Range<usize>> {
     // `a.token=b.token` is a join.
     let column = name.rsplit('.').next();
     let is_column = |value: &str| value.rsplit_once('.').is_some_and(|(_, it)| Some(it) == column);
-    value_at(text, start).filter(|value| !is_column(&text[value.clone()]))
+    let mut value = value_at(text, start)?;
+    if value.start == start {
+        value.end = start + before_next_setting(&text[value.clone()]).len();
+        if is_code(text, &word, &value) {
+            return None;
+        }
+    }
+    Some(value).filter(|value| !is_column(&text[value.clone()]))
+}
+
+/// Cuts `PASSWORD,host=a` at the comma.
+fn before_next_setting(value: &str) -> &str {
+    let is_setting = |&at: &usize| {
+        let rest = value[at + 1..].trim_start_matches(|c: char| c.is_ascii_lowercase() || c == '_');
+        rest.starts_with('=') && rest.len() + 2 < value.len() - at
+    };
+    value.match_indices(',').map(|(at, _)| at).find(is_setting).map_or(value, |at| &value[..at])
+}
+
+/// Whether a value is a constant of a programming language, or a flag.
+pub(crate) fn is_keyword(value: &str) -> bool {
+    const WORDS: [&str; 9] = ["none", "null", "nil", "undefined", "true", "false", "?", "0", "1"];
+    WORDS.iter().any(|word| value.eq_ignore_ascii_case(word))
+}
+
+/// Whether an unquoted value is code, such as a constant or a variable of an embedded script.
+fn is_code(text: &str, name: &Range<usize>, value: &Range<usize>) -> bool {
+    let is_word = |c: char| c.is_ascii_alphanumeric() || c == '_';
+    let (after, sign) = (&text[value.end..], &text[name.end..value.start]);
+    let before =
+        &text[text.floor_char_boundary(name.start.saturating_sub(WORD_BYTES_MAX))..name.start];
+    let (name, value) = (&text[name.clone()], text[value.clone()].trim_end_matches([',', '}']));
+    let is_path = value.starts_with(|c: char| c.is_ascii_alphabetic() || c == '_')
+        && value.chars().all(|c| is_word(c) || ".[]".contains(c));
+    let root = value.split(['.', '[']).next().unwrap_or("");
+    // A keyword argument follows `(` or `,`, outside the strings of that call.
+    let is_argument = || {
+        let mut depth = 0;
+        let opens = |c: char| {
+            depth += i32::from(c == ')') - i32::from(c == '(');
+            depth < 0
+        };
+        before.trim_end().ends_with(['(', ','])
+            && before.rfind(opens).is_some_and(|at| {
+                before[..at].ends_with(is_word) && quote_after(&before[at..], None).is_none()
+            })
+    };
+    let is_variable = || {
+        let is_member = root != value && ["self", "os", "sys", "args"].contains(&root);
+        let assigns = |line: &str| {
+            line.trim_start().strip_prefix(root).is_some_and(|it| it.starts_with(" = "))
+        };
+        is_member
+            || name.starts_with("self.")
+            || (sign.contains("= ") && before.lines().any(assigns))
+    };
+    is_keyword(value)
+        || value.strip_prefix(':') == Some(name)
+        || (value.ends_with('[') && after.starts_with(is_quote))
+        || (sign.starts_with(':') && value == "str")
+        || (is_path && (is_argument() || is_variable()))
 }
 
 /// The rest of `\"NAME\": \"PASSWORD\"`, which is JSON inside double quotes.
@@ -243,10 +303,17 @@ fn is_literal(text: &str, value: &Range<usize>) -> bool {
     let (is_verbatim, value) = (text[..value.start].ends_with('\''), &text[value.clone()]);
     let is_name = |name: &str| name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
     let is_variable = value.strip_prefix('$').is_some_and(|rest| !is_verbatim || is_name(rest));
+    let is_field = |rest: &str| {
+        let field = rest.trim_end_matches(',').strip_suffix(['}', '[']);
+        field.is_some_and(|field| field.split(['.', '[', ']']).all(is_name))
+    };
     let marks = ["${", "$(", "`", "{{", "\\", ".*"];
     let is_placeholder = marks.iter().any(|mark| value.starts_with(mark))
-        || matches!(value.trim_end_matches("\\n"), "%s" | "%d")
-        || value.strip_prefix('{').and_then(|rest| rest.strip_suffix('}')).is_some_and(is_name);
+        // The quote may have closed a string, as in `"password="+word+"&"`.
+        || (value.starts_with('+') && value.trim_end().ends_with('+'))
+        || value.starts_with(", ")
+        || matches!(value.trim_end_matches("\\n").trim_end_matches(','), "%s" | "%d")
+        || value.strip_prefix('{').is_some_and(is_field);
     !(value.is_empty() || value.starts_with(' ') || is_variable || is_placeholder)
 }
 
@@ -356,6 +423,9 @@ mod tests {
                 r#"x "CREATE USER u IDENTIFIED BY 'a b'""#,
                 r#"x "CREATE USER u IDENTIFIED BY '${P}'""#,
             ),
+            ("mount -o user=a,password=pw,uid=1", r#"mount -o user=a,password="$P",uid=1"#),
+            ("(PGPASSWORD=pw psql)\npassword = pw", "(PGPASSWORD=\"$P\" psql)\npassword = \"$P\""),
+            (r#"f("user=a, password=pw")"#, r#"f("user=a, password=${P}")"#),
             ("curl -u ann:pw h", r#"curl -u ann:"$P" h"#),
             ("curl -su ann:pw h; curl -uann:pw h", r#"curl -su ann:"$P" h; curl -uann:"$P" h"#),
             (r#"x "{\"password\":\"pw\"}""#, r#"x "{\"password\":\"${P}\"}""#),
@@ -380,6 +450,10 @@ mod tests {
     fn leaves_variables_and_other_words_alone() {
         for script in [
             "mysql -p db",
+            "connect(port=int(p), password=None); f(a,\n  password=word, token=c.token_a)",
+            "word = 1\npassword = word\ntoken = os.environ['T']\nself.pwd=pwd\nsecret: str",
+            r#"x("password="+word+"&a", f"u://a:{c.word}@h?token={c['t']}", "pwd=%s,db=%s")"#,
+            "update u set password=NULL, token=? where secret=:secret; PASS=0",
             "find /backup/mysql -mtime +7 -print; /opt/mysql/run.sh -port 1",
             "mongodump --out d && mkdir -p e && cp -pr d e",
             r#"printf "password=%s\n" "$p"; sed "s/password=.*/x/"; x "h?token={token}""#,

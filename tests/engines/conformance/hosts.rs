@@ -17,17 +17,17 @@ use crate::ssh::Sshd;
 const NAMESPACE: &str = "conformance";
 
 /// A cluster that runs scripts of one kind. Every script can write to [`Rig::shared`].
-pub(super) struct Host {
+pub(crate) struct Host {
     pub(super) kind: &'static str,
-    settings: Value,
+    pub(crate) settings: Value,
     _worker: Worker,
     _engine: Box<dyn Any>,
-    pub(super) rig: Rig,
+    pub(crate) rig: Rig,
 }
 
 impl Host {
     /// Starts `run`, `ssh`, `docker` or `kubernetes`. Returns `None` if it is not installed.
-    pub(super) fn start(kind: &'static str) -> Option<Self> {
+    pub(crate) fn start(kind: &'static str) -> Option<Self> {
         let rig = Rig::with_lease("60s");
         let shared = rig.shared().display().to_string();
         let (flags, settings, engine): (String, Value, Box<dyn Any>) = match kind {

@@ -8,7 +8,7 @@ mod delivery;
 mod file_names;
 mod files;
 mod findings;
-mod hosts;
+pub(crate) mod hosts;
 mod parsers;
 mod programs;
 mod requests;

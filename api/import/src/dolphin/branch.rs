@@ -138,7 +138,12 @@ pub(super) fn switch(context: &mut Context<'_, '_>, params: &Fields, at: usize) 
         Branches { arms: Vec::new(), otherwise: find_all(context, &result, "nextNode")? };
     for arm in result.objects("dependTaskList") {
         let (condition, targets) = (arm.word("condition"), find_all(context, &arm, "nextNode")?);
-        // An arm without a condition is never true. Some releases store the default as one.
+        // Up to 3.1, an arm without a condition is always true, and later never. Some releases
+        // store the default as one.
+        if condition.is_empty() && !context.workflow.since(3, 2, 0) {
+            branches.arms.push(("true".to_owned(), targets));
+            continue;
+        }
         if condition.is_empty() && targets == branches.otherwise {
             continue;
         }

@@ -8,7 +8,9 @@ use serde_json::Value;
 use super::fields::{self, Fields};
 use super::model::{Installation, Param, Task, Version, Workflow};
 use super::read::read_params;
+use super::shape::Shape;
 use super::text::{self, Token};
+use super::upstream::printed_shape;
 use crate::names::{self, Unique};
 use crate::password;
 
@@ -48,7 +50,8 @@ pub(super) struct Entry<'a> {
     pub(super) returned: BTreeSet<String>,
     /// The new names of the values that become `params`, by original name.
     pub(super) params: BTreeMap<String, String>,
-    pub(super) is_called: bool,
+    /// The values that parents give to each name.
+    pub(super) given: BTreeMap<String, Shape>,
 }
 
 impl<'a> Entry<'a> {
@@ -83,7 +86,7 @@ impl<'a> Entry<'a> {
             inherited: BTreeMap::new(),
             returned: BTreeSet::new(),
             params: BTreeMap::new(),
-            is_called: false,
+            given: BTreeMap::new(),
         }
     }
 
@@ -100,6 +103,7 @@ impl<'a> Entry<'a> {
     pub(super) fn is_password(&self, param: &Param) -> bool {
         (password::is_sensitive(&param.name) || self.sensitive.contains(&param.name))
             && !param.value.is_empty()
+            && !password::is_keyword(&param.value)
             && text::names(&param.value).is_empty()
     }
 
@@ -149,8 +153,6 @@ pub(super) struct Catalog<'a> {
     by_name: HashMap<(Option<&'a str>, &'a str), usize>,
     /// The most common time zone of the schedules.
     pub(super) timezone: Option<&'a str>,
-    /// The parameters that have shell syntax in a value that a parent passes on.
-    pub(super) passed_code: HashSet<&'a str>,
 }
 
 impl<'a> Catalog<'a> {
@@ -166,7 +168,6 @@ impl<'a> Catalog<'a> {
             by_code: HashMap::new(),
             by_name: HashMap::new(),
             timezone: zones.into_iter().max_by_key(|&(_, count)| count).map(|(zone, _)| zone),
-            passed_code: HashSet::new(),
         };
         let mut names = HashMap::<String, Unique>::new();
         for (workflow, home) in
@@ -261,16 +262,9 @@ impl<'a> Catalog<'a> {
                 let Some(child) = self.child(workflow, task) else { continue };
                 let returned = self.outputs(workflow, task).into_iter().map(|param| param.name);
                 self.entries[child].returned.extend(returned);
-                self.entries[child].is_called = true;
                 calls.push((parent, child));
-                offered.entry(parent).or_insert_with(|| {
-                    let outputs = workflow.tasks.iter().flat_map(|t| self.outputs(workflow, t));
-                    outputs.map(|param| param.name).collect::<BTreeSet<_>>()
-                });
+                offered.entry(parent).or_insert_with(|| self.output_shapes(workflow));
             }
-            let code = workflow.params.iter().filter(|param| has_shell_syntax(&param.value));
-            self.passed_code
-                .extend(code.filter(|_| offered.contains_key(&parent)).map(|p| &*p.name));
         }
         for &(parent, child) in calls.iter().cycle().take(calls.len() * NESTING_MAX) {
             let Entry { mentions, sensitive, .. } = &self.entries[child];
@@ -282,14 +276,35 @@ impl<'a> Catalog<'a> {
             let (from, to) = (&self.entries[parent], &self.entries[child]);
             let inherit = |name: &String| {
                 let global = from.global(name).map(|param| from.has_password(param));
-                let output = offered.get(&parent)?.contains(name).then_some(false);
+                let output = offered.get(&parent)?.contains_key(name).then_some(false);
                 let is_password =
                     global.or_else(|| from.inherited.get(name).copied()).or(output)?;
                 to.global(name).is_none().then(|| (name.clone(), is_password))
             };
             let inherited: Vec<_> = to.mentions.iter().filter_map(inherit).collect();
+            let give = |name: &String| {
+                let global = from.global(name).map(|_| Shape::of_global(from.workflow, name));
+                let output = offered.get(&parent)?.get(name);
+                let all = [global.as_ref(), output, from.given.get(name), to.given.get(name)];
+                let mut all = all.into_iter().flatten();
+                let mut shape = all.next()?.clone();
+                all.for_each(|other| shape.add(other));
+                Some((name.clone(), shape))
+            };
+            let given: Vec<_> = to.mentions.iter().filter_map(give).collect();
             self.entries[child].inherited.extend(inherited);
+            self.entries[child].given.extend(given);
         }
+    }
+
+    fn output_shapes(&self, workflow: &Workflow) -> BTreeMap<String, Shape> {
+        let mut shapes = BTreeMap::<_, Shape>::new();
+        for task in &workflow.tasks {
+            for param in self.outputs(workflow, task) {
+                shapes.entry(param.name.clone()).or_default().add(&printed_shape(task, &param));
+            }
+        }
+        shapes
     }
 }
 
@@ -301,13 +316,6 @@ pub(super) fn child_code(params: &Fields) -> String {
 
 pub(super) fn locals(task: &Task) -> Vec<Param> {
     task.params.get("localParams").map(read_params).unwrap_or_default()
-}
-
-/// Whether a shell would treat a value differently in a script than in a variable.
-pub(super) fn has_shell_syntax(value: &str) -> bool {
-    let is_special = |c: char| "$`\\'\";&|<>(){}~#\n".contains(c);
-    let is_code = |token: &Token<'_>| matches!(token, Token::Literal(t) if t.contains(is_special));
-    text::tokens(value).iter().any(is_code)
 }
 
 fn all_params(workflow: &Workflow) -> impl Iterator<Item = Param> {

@@ -184,7 +184,8 @@ impl<'a> Context<'_, 'a> {
             ));
             return Ok(path);
         };
-        let redacted = str::from_utf8(content).ok().map(text::redact);
+        let redacted =
+            str::from_utf8(content).ok().map(|it| super::script::redact_resource(&path, it));
         let bytes = redacted.as_ref().map_or(content, String::as_bytes);
         if bytes != content {
             self.needs_work(format!(

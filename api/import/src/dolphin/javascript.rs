@@ -86,7 +86,9 @@ impl<'p> Parser<'p, '_, '_> {
         let mut left = self.binary(level + 1)?;
         while let Some(operator) = operators.iter().find(|operator| self.eat(operator)) {
             let right = self.binary(level + 1)?;
-            left = self.combine(&left, operator, &right)?;
+            left = self
+                .combine(&left, operator, &right)
+                .filter(|it| it.code.len() <= 4 * BYTES_MAX)?;
         }
         Some(left)
     }
@@ -100,10 +102,21 @@ impl<'p> Parser<'p, '_, '_> {
             }
             "||" | "&&" => return None,
             "+" | "-" | "*" | "/" | "%" if has(Kind::Bool) => return None,
+            // A computed number would be written as `1.0`.
+            "+" if has(Kind::Text)
+                && [left, right].iter().any(|it| it.code.contains("| float")) =>
+            {
+                return None;
+            }
+            // The remainder has the sign of the dividend.
+            "%" => {
+                let (a, b) = (left.number(), right.number());
+                Node::new(Kind::Number, format!("({a} - {b} * ({a} / {b}) | int)"))
+            }
             "+" if has(Kind::Text) => {
                 Node::new(Kind::Text, format!("({} ~ {})", left.code, right.code))
             }
-            "+" | "-" | "*" | "/" | "%" => {
+            "+" | "-" | "*" | "/" => {
                 Node::new(Kind::Number, format!("{} {operator} {}", left.number(), right.number()))
             }
             _ => self.compare(left, operator, right),
@@ -118,7 +131,14 @@ impl<'p> Parser<'p, '_, '_> {
         // Release 2.x inserts every value that looks like a number as one.
         let is_ordered =
             operator.starts_with(['<', '>']) && self.context.workflow.version == Version::V2;
+        let is_quoted = self.context.workflow.version > Version::V2;
         let operand = |node: &Node, other: &Node| match node.kind {
+            // JavaScript compares a string with a boolean as numbers, so `"true" == true` is false.
+            Kind::Bool if is_quoted && other.kind == Kind::Text => format!("({}) | int", node.code),
+            // An empty string is 0.
+            Kind::Text if is_quoted && other.kind != Kind::Text => {
+                format!("({} | trim or \"0\")", node.code)
+            }
             Kind::NumberText if other.kind != Kind::Number => node.number(),
             Kind::Text
                 if is_ordered && other.kind == Kind::Text && !other.code.starts_with('"') =>
@@ -168,6 +188,10 @@ impl<'p> Parser<'p, '_, '_> {
             let argument =
                 if self.rest.trim_start().starts_with(')') { None } else { Some(self.binary(0)?) };
             self.eat(")").then_some(())?;
+            if name == "includes" {
+                self.context
+                    .changed("`includes` works on strings here, but not in DolphinScheduler");
+            }
             let test = |code: String| Node::new(Kind::Bool, code);
             node = match (name, argument.filter(|one| one.kind != Kind::Bool).map(|one| one.code)) {
                 ("toLowerCase", None) => Node::new(Kind::Text, format!("{text} | lower")),
@@ -212,7 +236,8 @@ impl<'p> Parser<'p, '_, '_> {
     }
 
     fn string(&mut self, inner: &str) -> Option<Node> {
-        if inner.contains('\\') {
+        // DolphinScheduler turns every `'` into `"`, so a string cannot hold either.
+        if inner.contains(['\\', '\'', '"']) {
             return None;
         }
         let mut value = text::Text::default();

@@ -1,7 +1,5 @@
 //! `K8S` tasks.
 
-use std::collections::BTreeSet;
-
 use serde_json::{Value, json};
 
 use super::context::Context;
@@ -82,24 +80,8 @@ fn words(context: &mut Context<'_, '_>, params: &Fields, key: &str) -> Result<Ve
 
 /// The container receives every parameter as an environment variable.
 fn environment(context: &mut Context<'_, '_>) -> Map {
-    let project = context.catalog.installation.project_params.get(&context.workflow.project_code);
-    let declared = context
-        .scope
-        .locals
-        .iter()
-        .chain(&context.workflow.params)
-        .chain(project.into_iter().flatten());
-    let mut names: BTreeSet<String> = declared.map(|param| param.name.clone()).collect();
-    names.extend(
-        context
-            .producers
-            .keys()
-            .chain(context.entry.inherited.keys())
-            .filter(|name| !name.ends_with(".response"))
-            .cloned(),
-    );
     let mut env = Map::new();
-    for name in names {
+    for name in context.known_names() {
         let Some(resolved) = context.resolve(&name) else { continue };
         if quorate_spec::check_variable(&name).is_ok() {
             env.set(&name, resolved.text.template());

@@ -3,7 +3,7 @@
 use quorate_model::Access;
 
 use super::branch::is_or;
-use super::catalog::{Entry, child_code, locals};
+use super::catalog::{Entry, child_code};
 use super::context::Context;
 use super::fields::{self, Fields};
 use super::model::{Task, Version};
@@ -79,16 +79,6 @@ pub(super) fn sub_workflow(
                 "`{name}` is not passed; {} uses its own value or secret",
                 child.name
             ));
-        }
-    }
-    // From 3.3, the parent's values arrive as startup parameters, which beat all others.
-    if context.workflow.version == Version::V33 {
-        for param in child.workflow.tasks.iter().flat_map(locals) {
-            if context.entry.global(&param.name).is_some() {
-                let (name, child) = (param.name, &child.name);
-                context
-                    .changed(format!("`{name}` does not override the values of tasks in {child}"));
-            }
         }
     }
     let name = context.reach(child, Access::Call);

@@ -5,6 +5,7 @@
 //! reads its parameters through `Fields`, so that a field which no converter reads is reported.
 
 mod alert;
+mod arguments;
 mod branch;
 mod catalog;
 mod context;
@@ -14,6 +15,7 @@ mod graph;
 mod http;
 mod javascript;
 mod kubernetes;
+mod launcher;
 mod link;
 mod model;
 mod project;
@@ -21,6 +23,7 @@ mod read;
 mod release;
 mod scope;
 mod script;
+mod shape;
 mod shell;
 mod source;
 mod spark;
@@ -35,6 +38,7 @@ mod tests;
 mod text;
 mod time;
 mod tools;
+mod upstream;
 mod workflow;
 
 pub(crate) use model::{

@@ -2,14 +2,16 @@
 //!
 //! From strongest to weakest, the sources are: a local parameter, an upstream task, a global
 //! parameter, a project parameter and a built-in one. In 2.x, a global parameter beats an upstream
-//! task. A name without a source stays in the text.
+//! task. From 3.3, an upstream task beats them all, but only if another source declares the name
+//! with the direction `IN`. A name without a source stays in the text.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashMap};
 
-use super::catalog::{BUILT_IN_TIMES, has_shell_syntax, locals};
+use super::catalog::{BUILT_IN_TIMES, locals};
 use super::context::Context;
 use super::model::{Param, Version};
-use super::text::{self, Text, Token, bare};
+use super::shape::{Input, Shape};
+use super::text::{self, Part, Text, Token};
 use super::time;
 use crate::report::NeedKind;
 use crate::{names, password};
@@ -42,6 +44,10 @@ pub(super) struct Scope {
     /// the same name.
     open: Vec<(Origin, String)>,
     expanded_bytes: usize,
+    /// The sources of the expressions that names were resolved to.
+    pub(super) inputs: HashMap<String, Input>,
+    /// Whether global parameters hide the values of tasks.
+    prefers_global: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -60,8 +66,6 @@ pub(super) struct Resolved {
     /// The DolphinScheduler type, such as `INTEGER`.
     pub(super) kind: String,
     pub(super) origin: Origin,
-    /// Whether the value is known to have shell syntax.
-    pub(super) is_code: bool,
 }
 
 impl Resolved {
@@ -70,7 +74,7 @@ impl Resolved {
     }
 
     fn built_in(text: Text) -> Self {
-        Self { text, kind: String::new(), origin: Origin::BuiltIn, is_code: false }
+        Self { text, kind: String::new(), origin: Origin::BuiltIn }
     }
 }
 
@@ -92,26 +96,9 @@ impl Context<'_, '_> {
         self.scope = Scope { task, locals, ..Scope::default() };
     }
 
-    /// Records the names that the tasks set.
-    pub(super) fn find_producers(&mut self) {
-        for &at in self.graph.order.iter().filter(|&&at| !self.workflow.tasks[at].disabled) {
-            let task = self.task(at);
-            let outputs = self.catalog.outputs(self.workflow, task).into_iter();
-            let mut found: Vec<_> =
-                outputs.map(|one| (names::identifier(&one.name), one)).collect();
-            if task.kind == "HTTP" {
-                let param = Param { name: format!("{}.response", task.name), ..Param::default() };
-                found.push(("response".to_owned(), param));
-            }
-            for (output, param) in found {
-                let producers = self.producers.entry(param.name.clone()).or_default();
-                producers.push(Producer { task: at, output, param });
-            }
-        }
-    }
-
     /// Resolves the placeholders of a text, and replaces its passwords with secrets.
     pub(super) fn expand(&mut self, source: &str) -> Text {
+        self.report_unclosed(source);
         let mut text = Text::default();
         for token in text::tokens(source) {
             text.append(self.expand_token(token));
@@ -137,16 +124,21 @@ impl Context<'_, '_> {
         text
     }
 
-    /// Like [`Self::setting_text`], as a template.
-    pub(super) fn setting(&mut self, name: &str, value: &str) -> String {
-        self.setting_text(name, value).template()
+    pub(super) fn report_unclosed(&mut self, source: &str) {
+        if text::has_name_after_unclosed(source) {
+            self.changed(
+                "parameters after an unclosed `${` are replaced; DolphinScheduler stops there",
+            );
+        }
     }
 
-    /// Splits command-line arguments into words, as the shell that DolphinScheduler starts would.
-    pub(super) fn words(&mut self, arguments: &str) -> Result<Vec<String>, String> {
-        let words = self.expand(arguments).words();
-        let words = words.ok_or("its arguments use shell syntax; write the command as a script")?;
-        Ok(words.iter().map(Text::template).collect())
+    /// Reports parameters in a field that DolphinScheduler may pass on as written.
+    pub(super) fn report_unreplaced(&mut self, field: &str, source: &str) {
+        if !text::placeholders(source).is_empty() {
+            self.changed(format!(
+                "parameters in {field} are replaced; not every DolphinScheduler release does that"
+            ));
+        }
     }
 
     pub(super) fn expand_token(&mut self, token: Token<'_>) -> Text {
@@ -177,8 +169,9 @@ impl Context<'_, '_> {
     /// Reports a name without a source, unless it looks like an environment variable or like the
     /// syntax of another tool.
     pub(super) fn report_undefined(&mut self, name: &str) {
-        let is_name = |c: char| c.is_alphanumeric() || "_.".contains(c);
+        let is_name = |c: char| c.is_alphanumeric() || "_.${}".contains(c);
         if name.chars().all(is_name)
+            && self.visible_producers(name).is_empty()
             && name.contains(|c: char| c.is_alphabetic() && !c.is_uppercase())
         {
             self.changed(format!(
@@ -192,9 +185,7 @@ impl Context<'_, '_> {
         let inner = self.expand(source);
         let expression = match (inner.constant(), inner.parts.as_slice()) {
             (Some(constant), _) => time::translate(constant).filter(|_| constant.len() <= 200),
-            (None, [text::Part::Literal(head), text::Part::Value(days)]) => {
-                time::with_days(head, days)
-            }
+            (None, [Part::Literal(head), Part::Value(days)]) => time::with_days(head, days),
             (None, _) => None,
         };
         let shown = text::redact(source);
@@ -206,7 +197,8 @@ impl Context<'_, '_> {
             ));
         }
         self.uses_time |= expression.is_some();
-        expression.map(Text::value)
+        let shape = Shape::of_time(inner.constant().unwrap_or(source));
+        Some(self.tracked(expression?, Input { shape, ..Input::default() }))
     }
 
     /// Finds the value of a name.
@@ -214,12 +206,116 @@ impl Context<'_, '_> {
         if let Some((_, text)) = self.scope.extra.iter().find(|(other, _)| other == name) {
             return Some(Resolved::built_in(text.clone()));
         }
-        let local = self.scope.locals.iter().rfind(|param| param.name == name).cloned();
-        if let Some(resolved) = local.and_then(|param| self.inline(&param, Origin::Local)) {
-            self.scope.used.insert(name.to_owned());
-            return Some(resolved);
+        if name.contains("${") {
+            return self.composed(name);
         }
-        self.resolve_shared(name).or_else(|| self.project(name)).or_else(|| self.built_in(name))
+        if self.scope.prefers_global && self.is_global(name) {
+            return self.global(name);
+        }
+        if self.scope.task.is_some_and(|at| self.task(at).kind == "SWITCH") {
+            let weaker = if self.workflow.since(3, 2, 2) { Self::declared } else { Self::global };
+            return self.upstream(name, weaker).or_else(|| weaker(self, name));
+        }
+        if !self.workflow.since(3, 3, 0) {
+            let found = self.local(name).or_else(|| self.resolve_shared(name));
+            return found.or_else(|| self.project(name)).or_else(|| self.built_in(name));
+        }
+        if let Some(kind) = self.declared_input(name) {
+            self.scope.used.insert(name.to_owned());
+            if let Some(resolved) = self.upstream(name, Self::declared) {
+                return Some(Resolved { kind, ..resolved });
+            }
+        } else if !self.visible_producers(name).is_empty() {
+            self.changed(format!(
+                "`${{{name}}}` does not get the upstream value, because from 3.3 that needs an IN \
+                 parameter with this name"
+            ));
+        }
+        self.declared(name)
+    }
+
+    fn is_global(&self, name: &str) -> bool {
+        self.entry.global(name).is_some() || self.entry.inherited.contains_key(name)
+    }
+
+    /// The type of the strongest declaration of a name, if its direction is `IN`.
+    fn declared_input(&self, name: &str) -> Option<String> {
+        match self.declarations().rfind(|param| param.name == name) {
+            Some(param) => (!param.out).then(|| param.kind.clone()),
+            None => self.entry.inherited.contains_key(name).then(String::new),
+        }
+    }
+
+    /// The project, global and local parameters, from weakest to strongest.
+    fn declarations(&self) -> impl DoubleEndedIterator<Item = &Param> {
+        let project = self.catalog.installation.project_params.get(&self.workflow.project_code);
+        project.into_iter().flatten().chain(&self.workflow.params).chain(&self.scope.locals)
+    }
+
+    /// The names that may have a value in this task, without built-in ones and HTTP responses.
+    pub(super) fn known_names(&self) -> BTreeSet<String> {
+        let is_seen =
+            |name: &&String| !self.workflow.since(3, 3, 0) && !name.ends_with(".response");
+        let passed = self.producers.keys().filter(is_seen).chain(self.entry.inherited.keys());
+        self.declarations().map(|param| &param.name).chain(passed).cloned().collect()
+    }
+
+    /// Finds a value among the sources other than upstream tasks.
+    fn declared(&mut self, name: &str) -> Option<Resolved> {
+        let found = self.local(name).or_else(|| self.global(name));
+        found.or_else(|| self.project(name)).or_else(|| self.built_in(name))
+    }
+
+    fn local(&mut self, name: &str) -> Option<Resolved> {
+        let param = self.scope.locals.iter().rfind(|param| param.name == name)?.clone();
+        self.scope.used.insert(name.to_owned());
+        let own = self.inline(&param, Origin::Local)?;
+        // From 3.3, a parent's values arrive as startup parameters, which beat local ones.
+        let given = self.entry.given.get(name).filter(|_| self.workflow.since(3, 3, 0));
+        let Some(mut shape) = given.cloned() else { return Some(own) };
+        let new = self.entry.params.get(name).filter(|_| self.entry.global(name).is_none());
+        let Some((new, fallback)) = new.zip(own.text.expression()) else {
+            self.changed(format!("the parent's `{name}` does not override the local parameter"));
+            return Some(own);
+        };
+        if !param.value.is_empty() && (shape.may_be_empty || shape.is_open) {
+            self.changed(format!(
+                "an empty `{name}` of the parent does not override the local one"
+            ));
+        }
+        shape.add(&self.shape(&own.text));
+        let input = Input { name: name.to_owned(), shape, default: None };
+        Some(Resolved { text: self.tracked(format!("(params.{new} or {fallback})"), input), ..own })
+    }
+
+    /// Resolves a name such as `host_${stage}` to a choice among the names that it can spell.
+    fn composed(&mut self, name: &str) -> Option<Resolved> {
+        let spelled = self.expand(name);
+        if let Some(constant) = spelled.constant() {
+            return if constant.contains("${") { None } else { self.resolve(constant) };
+        }
+        let (head, tail) = (name.split("${").next()?, name.rsplit('}').next()?);
+        let (key, inner) = (spelled.expression()?, text::names(name));
+        let (mut choices, mut shape, mut kind) = (Vec::new(), Shape::default(), String::new());
+        for other in self.known_names() {
+            let is_open = self.scope.open.iter().any(|(_, open)| *open == other);
+            let fits = other.starts_with(head) && other.ends_with(tail) && !other.contains("${");
+            if !fits || is_open || inner.contains(&other) {
+                continue;
+            }
+            let Some(resolved) = self.resolve(&other) else { continue };
+            let Some(value) = resolved.text.expression() else {
+                self.needs_work(format!("`${{{name}}}` cannot select the password `{other}`"));
+                continue;
+            };
+            choices.push(format!("{}: {value}", text::quote(&other)));
+            shape.add(&self.shape(&resolved.text));
+            kind = resolved.kind;
+        }
+        choices.first()?;
+        let expression = format!("{{{}}}[{}]", choices.join(", "), text::bare(&key));
+        let text = self.tracked(expression, Input { name: name.to_owned(), shape, default: None });
+        Some(Resolved { text, kind, origin: Origin::Global })
     }
 
     /// Finds the value of a name that must have one. A name that the input does not define must be
@@ -240,97 +336,99 @@ impl Context<'_, '_> {
         if self.workflow.version == Version::V2 && self.entry.global(name).is_some() {
             return self.global(name);
         }
-        self.upstream(name).or_else(|| self.global(name))
+        let weaker = |this: &mut Self, name: &str| this.global(name).or_else(|| this.project(name));
+        self.upstream(name, weaker).or_else(|| self.global(name))
+    }
+
+    /// Counts expanded text. Returns `false`, and refuses the task, if there is too much.
+    pub(super) fn spend(&mut self, bytes: usize) -> bool {
+        self.scope.expanded_bytes += bytes + 64;
+        let fits =
+            self.scope.open.len() < DEPTH_MAX && self.scope.expanded_bytes <= EXPANDED_BYTES_MAX;
+        if !fits {
+            self.scope.fault =
+                Some("its parameters are nested too deeply or are too large".to_owned());
+        }
+        fits
+    }
+
+    /// Up to 3.2, global and project parameters are strings, except in the `SWITCH` of releases
+    /// before 3.2.2.
+    fn kind_of(&self, param: &Param, origin: Origin) -> String {
+        let is_switch = self.scope.task.is_some_and(|at| self.task(at).kind == "SWITCH");
+        let is_typed = !matches!(origin, Origin::Global | Origin::Project)
+            || self.workflow.since(3, 3, 0)
+            || (is_switch && !self.workflow.since(3, 2, 2));
+        if is_typed { param.kind.clone() } else { "VARCHAR".to_owned() }
     }
 
     /// Expands the value of a parameter in the current scope.
-    fn inline(&mut self, param: &Param, origin: Origin) -> Option<Resolved> {
+    pub(super) fn inline(&mut self, param: &Param, origin: Origin) -> Option<Resolved> {
         let key = (origin, param.name.clone());
         if self.scope.open.contains(&key) {
+            if origin != Origin::Upstream {
+                let name = &param.name;
+                self.changed(format!("`{name}` refers to itself, which fails in DolphinScheduler"));
+            }
             return None;
         }
-        self.scope.expanded_bytes += param.value.len() + 64;
-        if self.scope.open.len() >= DEPTH_MAX || self.scope.expanded_bytes > EXPANDED_BYTES_MAX {
-            self.scope.fault =
-                Some("its parameters are nested too deeply or are too large".to_owned());
+        if !self.spend(param.value.len()) {
             return Some(Resolved::built_in(Text::default()));
         }
-        let kind = param.kind.clone();
+        let kind = self.kind_of(param, origin);
         if self.entry.is_password(param) {
             let purpose = format!("the value of the parameter {}", param.name);
             let text = Text::secret(self.secret(&param.value, &label(&param.name), purpose));
-            return Some(Resolved { text, kind, origin, is_code: false });
+            return Some(Resolved { text, kind, origin });
         }
         self.scope.open.push(key);
+        // Up to 3.1, a value that starts with `$` is first filled from the global parameters.
+        let outer = self.scope.prefers_global;
+        self.scope.prefers_global |= !self.workflow.since(3, 2, 0) && param.value.starts_with('$');
         let text = self.expand(&param.value);
-        let mut is_code = has_shell_syntax(&param.value);
-        for name in text::names(&param.value) {
-            is_code |= self.resolve(&name).is_none_or(|resolved| resolved.is_code);
-        }
+        self.scope.prefers_global = outer;
         self.scope.open.pop();
-        Some(Resolved { text, kind, origin, is_code })
+        Some(Resolved { text, kind, origin })
+    }
+
+    /// The value of a global parameter that is the run parameter `new`.
+    fn run_param(&mut self, name: &str, new: &str) -> Text {
+        let (param, given) = (self.entry.global(name), self.entry.given.get(name));
+        let mut value = |prefers_global: bool| {
+            let outer = self.scope.prefers_global;
+            self.scope.prefers_global |= prefers_global;
+            let resolved = param.and_then(|param| self.inline(param, Origin::Global));
+            self.scope.prefers_global = outer;
+            resolved.map(|one| one.text)
+        };
+        let (at_start, here) = (value(true), value(false));
+        let mut expression = format!("params.{new}");
+        // The default may refer to a name that has another value in this task.
+        if let Some((at_start, here)) = at_start.as_ref().zip(here.as_ref()).filter(|(a, b)| a != b)
+        {
+            let Some((at_start, own)) = at_start.expression().zip(here.expression()) else {
+                return here.clone();
+            };
+            expression = format!("({own} if {expression} == {at_start} else {expression})");
+        }
+        let mut shape = given.cloned().unwrap_or_default();
+        here.iter().for_each(|text| shape.add(&self.shape(text)));
+        let default = here.filter(|_| given.is_none());
+        self.tracked(expression, Input { name: name.to_owned(), shape, default })
     }
 
     pub(super) fn global(&mut self, name: &str) -> Option<Resolved> {
         let (param, origin) = (self.entry.global(name), Origin::Global);
         if let Some(new) = self.entry.params.get(name) {
-            let is_passed_code = self.entry.is_called && self.catalog.passed_code.contains(name);
-            let is_code =
-                param.and_then(|param| self.inline(param, origin)).is_some_and(|own| own.is_code);
-            let kind = param.map(|param| param.kind.clone()).unwrap_or_default();
-            let text = Text::value(format!("params.{new}"));
-            return Some(Resolved { text, kind, origin, is_code: is_code || is_passed_code });
+            let kind = param.map(|param| self.kind_of(param, origin)).unwrap_or_default();
+            return Some(Resolved { text: self.run_param(name, new), kind, origin });
         }
         if self.entry.inherited.contains_key(name) {
             let purpose = format!("the value of {name}, which the parent workflow passed");
             let text = Text::secret(self.secret(&format!("${{{name}}}"), &label(name), purpose));
-            return Some(Resolved { text, kind: String::new(), origin, is_code: false });
+            return Some(Resolved { text, kind: String::new(), origin });
         }
         self.inline(param?, origin)
-    }
-
-    /// Builds an expression that takes the value from the last upstream task that ran.
-    fn upstream(&mut self, name: &str) -> Option<Resolved> {
-        let mut producers = self.producers.get(name)?.clone();
-        let (graph, task) = (self.graph, self.scope.task);
-        let upstream = self
-            .scope
-            .upstream
-            .get_or_insert_with(|| task.map(|at| graph.upstream(at)).unwrap_or_default());
-        producers.retain(|producer| upstream.contains(&producer.task));
-        let is_certain = |at: usize| !self.conditional.contains(&at) && !self.is_tested(at);
-        let certain: Vec<bool> =
-            producers.iter().map(|producer| is_certain(producer.task)).collect();
-        let first = certain.iter().rposition(|&is_certain| is_certain);
-        let last = producers.last()?.clone();
-        if let ([.., other, _], [.., true, true]) = (producers.as_slice(), certain.as_slice())
-            && !graph.upstream(last.task).contains(&other.task)
-        {
-            let id = &self.entry.ids[last.task];
-            self.changed(format!("several parallel tasks set `{name}`; the value of {id} is used"));
-        }
-        let weaker = self.global(name).filter(|_| first.is_none());
-        let mut value =
-            weaker.and_then(|one| one.text.expression()).unwrap_or_else(|| text::quote(""));
-        for (Producer { task, output, param }, is_certain) in
-            producers.into_iter().zip(certain).skip(first.unwrap_or(0))
-        {
-            let declared =
-                self.inline(&param, Origin::Upstream).and_then(|one| one.text.expression());
-            let declared = declared.unwrap_or_else(|| text::quote(""));
-            let task = self.reference(task);
-            let or =
-                |fallback: &str| format!("{task}.outputs.{output} | default({})", bare(fallback));
-            value = match is_certain {
-                true => or(&declared),
-                false if param.value.is_empty() => or(&value),
-                false => {
-                    format!("({} if {task}.state == \"succeeded\" else {value})", or(&declared))
-                }
-            };
-        }
-        let (text, kind) = (Text::value(value), last.param.kind);
-        Some(Resolved { text, kind, origin: Origin::Upstream, is_code: false })
     }
 
     fn project(&mut self, name: &str) -> Option<Resolved> {
@@ -340,10 +438,20 @@ impl Context<'_, '_> {
         let is_plain = |value: &&str| !value.contains("${") && names::identifier(name) == name;
         let Some(value) = resolved.text.constant().filter(is_plain) else { return Some(resolved) };
         self.vars.set(name, value);
-        Some(Resolved { text: Text::value(format!("vars.{name}")), ..resolved })
+        let (shape, default) = (Shape::of(value), Some(resolved.text.clone()));
+        let input = Input { name: name.to_owned(), shape, default };
+        Some(Resolved { text: self.tracked(format!("vars.{name}"), input), ..resolved })
     }
 
     fn built_in(&mut self, name: &str) -> Option<Resolved> {
+        let is_hidden = self.scope.task.is_some() && !self.scope.prefers_global;
+        let is_31 = self.workflow.since(3, 1, 0) && !self.workflow.since(3, 2, 0);
+        if is_31 && is_hidden && name.starts_with("system.") && name != "system.datetime" {
+            self.changed(format!(
+                "DolphinScheduler 3.1 leaves `${{{name}}}` as written, except in a parameter's \
+                 value that starts with `$`"
+            ));
+        }
         if let Some((_, expression)) = BUILT_IN_TIMES.iter().find(|(other, _)| *other == name) {
             self.uses_time = true;
             return Some(Resolved::built_in(Text::value(*expression)));

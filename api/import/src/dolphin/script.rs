@@ -1,7 +1,9 @@
 //! `SHELL`, `PYTHON` and `REMOTESHELL` tasks, and their `setValue` outputs.
 
+use super::catalog::locals;
 use super::context::Context;
 use super::fields::Fields;
+use super::launcher::{launch, output_reader};
 use super::model::Param;
 use super::shell;
 use super::task::{Body, Converted};
@@ -10,93 +12,158 @@ use crate::names;
 use crate::output::shell_quote;
 use crate::yaml::Map;
 
-/// The ways to open and close `setValue`, including the doubled braces of a Python f-string.
-const SET_VALUE: [(&str, &str); 5] = [
-    ("\\${setValue(", ")}"),
-    ("${setValue(", ")}"),
-    ("#{setValue(", ")}"),
-    ("${{setValue(", ")}}"),
-    ("#{{setValue(", ")}}"),
-];
+/// Runs the Python file in `sys.argv[1]`, with secrets in place of `<<secret NAME>>`. It fills the
+/// parsed strings, so that a quote or a backslash in a secret is not read as code.
+const PYTHON_WITH_SECRETS: &str = r#"
+def load():
+    import ast, os, re, sys
+    sys.argv.pop(0)
+    fill = lambda text: re.sub(r"<<secret (\w+)>>", lambda m: os.environ[m.group(1)], text)
+    tree = ast.parse(open(sys.argv[0], "rb").read())
+    for node in ast.walk(tree):
+        for key, value in ast.iter_fields(node):
+            if isinstance(value, (str, type(u""))): setattr(node, key, fill(value))
+            elif isinstance(value, bytes): setattr(node, key, os.fsencode(fill(os.fsdecode(value))))
+    globals()["__file__"] = sys.argv[0]
+    return compile(tree, sys.argv[0], "exec")
+exec(load())"#;
 
-/// Runs the Python file in `sys.argv[1]`, with secrets in place of `<<secret NAME>>`.
-const PYTHON_WITH_SECRETS: &str = "import os, re, sys; sys.argv.pop(0); \
-    exec(re.sub(r'<<secret (\\w+)>>', lambda m: os.environ[m[1]], open(sys.argv[0]).read()))";
+/// The ways in which a script finds its own folder.
+const OWN_PATH: [&str; 6] = ["$0", "${0", "BASH_SOURCE", "__file__", "argv[0]", "sys.path"];
 
 /// Converts a script that DolphinScheduler runs with `bash` and no options.
 pub(super) fn shell(context: &mut Context<'_, '_>, source: &str) -> Converted {
-    let (source, unseen) = rewrite_outputs(context, source)?;
-    let mut body = Body::default();
-    let script = shell::fill(context, &source, &mut body)?;
-    let file = context.script_file(&script, "sh");
-    if unseen.is_empty() {
-        body.is_plain_bash = file.is_none();
-    } else {
-        body.keys.set("shell", with_output_filter(context, &unseen, &["bash"]));
+    let mut source = unix_lines(source)?;
+    // Up to 3.1, the script is a file of its own. Later it follows a header, which sets BASEDIR.
+    let has_header = context.workflow.since(3, 2, 0);
+    let first = source.lines().next().and_then(|line| line.strip_prefix("#!"));
+    let words = first.filter(|_| !has_header).unwrap_or("bash").split_whitespace();
+    let program = words.map(shell_quote).collect::<Vec<_>>().join(" ");
+    let is_bash = matches!(&*program, "" | "bash" | "/bin/bash" | "/usr/bin/env bash");
+    if has_header && source.contains("BASEDIR") {
+        source.insert_str(0, "BASEDIR=$PWD\n");
     }
-    body.keys.set("run", file.map_or_else(|| block(&script), |path| format!("bash {path}")));
+    let mut body = Body::default();
+    let is_shell = is_bash || program.split([' ', '/']).any(|word| matches!(word, "sh" | "bash"));
+    let script =
+        if is_shell { shell::fill(context, &source, &mut body)? } else { context.expand(&source) };
+    let copy = OWN_PATH.iter().any(|word| source.contains(word)).then_some(".task.sh");
+    start(context, if is_bash { "bash" } else { &program }, (&script, "sh"), copy, &mut body);
     Ok(body)
 }
 
+fn unix_lines(source: &str) -> Result<String, String> {
+    if source.trim().is_empty() {
+        return Err("its script is empty".to_owned());
+    }
+    Ok(source.replace("\r\n", "\n"))
+}
+
+/// Sets `shell` and `run`.
+fn start(
+    context: &mut Context<'_, '_>,
+    program: &str,
+    (script, extension): (&Text, &str),
+    copy: Option<&str>,
+    body: &mut Body,
+) {
+    if let Some(path) = context.script_file(script, extension) {
+        body.is_plain_bash = true;
+        let code = launch(context, program, &shell_quote(&path), copy);
+        return body.keys.set("run", text::escape(&code));
+    }
+    body.is_plain_bash = program == "bash" && copy.is_none() && context.outputs().is_empty();
+    if !body.is_plain_bash {
+        let code = text::escape(&launch(context, program, "\"$0\"", copy));
+        body.keys.set("shell", vec!["bash", "-c", &code]);
+    }
+    body.keys.set("run", block(script));
+}
+
 pub(super) fn python(context: &mut Context<'_, '_>, params: &Fields) -> Converted {
-    let (source, unseen) = rewrite_outputs(context, &params.text("rawScript"))?;
+    let mut source = unix_lines(&params.text("rawScript"))?;
+    let variable = if context.workflow.since(3, 2, 0) { "PYTHON_LAUNCHER" } else { "PYTHON_HOME" };
     let is_print = |line: &str| {
         let argument = line.trim_start().strip_prefix("print ");
         argument.is_some_and(|argument| !argument.trim_start().starts_with('('))
     };
     if source.lines().any(is_print) {
-        context.needs_work("the script looks like Python 2, but runs with python3; set `shell`");
+        context.needs_work(format!("the script looks like Python 2; check that {variable} is set"));
+    }
+    // DolphinScheduler's own declaration overrides the script's, and Python 2 needs one.
+    if !source.is_ascii() || source.lines().take(2).any(|line| line.contains("coding")) {
+        source.insert_str(0, "# coding: utf-8\n");
     }
     context.needs_program("python3");
     let mut body = Body::default();
-    let mut script = Text::default();
-    for part in python_text(context, &source).parts {
-        if let Part::Secret(name) = part {
-            script.push_str(&format!("<<secret {name}>>"));
-            body.secrets.push(name);
-        } else {
-            script.push(part);
-        }
+    let script = python_text(context, &source, &mut body.secrets);
+    let mut program = format!("${{{variable}:-python3}}");
+    if !body.secrets.is_empty() {
+        program = format!("{program} -c {}", shell_quote(PYTHON_WITH_SECRETS));
     }
-    let is_plain = body.secrets.is_empty() && unseen.is_empty();
-    if let Some(path) = is_plain.then(|| context.script_file(&script, "py")).flatten() {
-        // Python searches the script's folder for modules, and resources are not there.
-        let has_resources = !params.list("resourceList").is_empty();
-        let search = if has_resources { "PYTHONPATH=.${PYTHONPATH:+:$PYTHONPATH} " } else { "" };
-        return Ok(Body::of("run", format!("{search}python3 {path}")));
-    }
-    let command: &[&str] = if body.secrets.is_empty() {
-        &["python3"]
-    } else {
-        &["python3", "-c", PYTHON_WITH_SECRETS]
-    };
-    match (is_plain, unseen.is_empty()) {
-        (true, _) => body.keys.set("shell", "python"),
-        (false, true) => body.keys.set("shell", command.to_vec()),
-        (false, false) => body.keys.set("shell", with_output_filter(context, &unseen, command)),
-    }
-    body.keys.set("run", block(&script));
-    body.env.set_nonempty("PYTHONPATH", (!params.list("resourceList").is_empty()).then_some("."));
+    // Python searches the script's folder for modules.
+    let needs_folder = !params.list("resourceList").is_empty()
+        || OWN_PATH.iter().any(|word| source.contains(word));
+    start(context, &program, (&script, "py"), needs_folder.then_some(".task.py"), &mut body);
     Ok(body)
 }
 
 /// Expands a Python script. Outside a string or a comment, `password=name` is only a variable.
-fn python_text(context: &mut Context<'_, '_>, source: &str) -> Text {
+fn python_text(context: &mut Context<'_, '_>, source: &str, secrets: &mut Vec<String>) -> Text {
+    context.report_unclosed(source);
+    for marker in text::markers(source) {
+        text::names(&source[marker]).iter().for_each(|name| report_late(context, name));
+    }
     let (mut script, mut closer) = (Text::default(), None);
     for token in text::tokens(source) {
-        match (token, closer) {
-            (Token::Password(_), Some("\n")) => script.push_str("***"),
-            (Token::Password(code), None) | (Token::Literal(code), _) => {
-                closer = python_closer(code, closer);
-                script.push_str(code);
+        let piece = match (token, closer) {
+            (Token::Password(_), Some("\n")) => Text::literal("***"),
+            (Token::Password(_), None) | (_, Some("\n")) => Text::literal(&token.source()),
+            _ => context.expand_token(token),
+        };
+        for part in piece.parts {
+            match &part {
+                Part::Literal(code) => closer = python_closer(code, closer),
+                Part::Value(_) => {}
+                Part::Secret(name) => {
+                    let mark = format!("<<secret {name}>>");
+                    let code = if closer.is_some() { mark } else { format!("eval(\"{mark}\")") };
+                    script.push_str(&code);
+                    secrets.push(name.clone());
+                    continue;
+                }
             }
-            (Token::Name(_) | Token::Time(_), Some("\n")) => script.push_str(&token.source()),
-            (Token::Name(_) | Token::Time(_) | Token::Password(_), _) => {
-                script.append(context.expand_token(token));
-            }
+            script.push(part);
         }
     }
     script
+}
+
+/// Reports a name in a `setValue` marker that may have another value in the task that reads it.
+pub(super) fn report_late(context: &mut Context<'_, '_>, name: &str) {
+    let mut all = context.workflow.tasks.iter().flat_map(locals);
+    if all.any(|param| param.name == name) {
+        context.changed(format!(
+            "`${{{name}}}` in `setValue` is replaced here; DolphinScheduler replaces it in the task \
+             that reads the output"
+        ));
+    }
+}
+
+/// Replaces the passwords of a resource with `***`. In Python code, only a string or a comment can
+/// hold one.
+pub(super) fn redact_resource(path: &str, content: &str) -> String {
+    if !path.ends_with(".py") {
+        return text::redact(content);
+    }
+    let (mut redacted, mut closer) = (String::new(), None);
+    for token in text::tokens(content) {
+        let is_hidden = matches!(token, Token::Password(_)) && closer.is_some();
+        let code = if is_hidden { "***".to_owned() } else { token.source() };
+        closer = python_closer(&code, closer);
+        redacted.push_str(&code);
+    }
+    redacted
 }
 
 /// The text that closes the string or comment that is open after `code`.
@@ -123,10 +190,17 @@ fn python_closer(code: &str, mut closer: Option<&'static str>) -> Option<&'stati
 pub(super) fn remote(context: &mut Context<'_, '_>, params: &Fields) -> Converted {
     params.ignore(&["type"]);
     let source = context.data_source(params, "datasource", "SSH")?;
-    let (script, unseen) = rewrite_outputs(context, &params.text("rawScript"))?;
-    report_unseen(context, &unseen);
     let mut body = Body::default();
-    let script = shell::fill(context, &format!("set +euo pipefail\n{script}"), &mut body)?;
+    let own = shell::fill(context, &unix_lines(&params.text("rawScript"))?, &mut body)?;
+    let mut script = Text::literal("set +euo pipefail\n");
+    if let Some(reader) = output_reader(context) {
+        // In a subshell, a `wait` does not wait for the reader.
+        script.push_str(&format!("{reader}(\n"));
+        script.append(own);
+        script.push_str("\n)");
+    } else {
+        script.append(own);
+    }
     let key = context.source_secret(&source, "KEY", "a private SSH key");
     let known_hosts = context.source_variable(&source, "known_hosts", "known_hosts line");
     let ssh = Map::new()
@@ -158,68 +232,4 @@ pub(super) fn block(script: &Text) -> String {
     let template = script.template();
     let template = template.trim_matches('\n');
     if template.contains('\n') { format!("{template}\n") } else { template.to_owned() }
-}
-
-/// Replaces `setValue` with `::output` where a line prints nothing else. Also returns the outputs
-/// that the script sets in another way, or that a program which it calls may set.
-fn rewrite_outputs(
-    context: &Context<'_, '_>,
-    source: &str,
-) -> Result<(String, Vec<Param>), String> {
-    let mut script = source.replace("\r\n", "\n");
-    if script.trim().is_empty() {
-        return Err("its script is empty".to_owned());
-    }
-    let mut unseen = Vec::new();
-    for param in context.outputs().into_iter().filter(|param| param.kind != "FILE") {
-        let rewrite =
-            |line: &str| rewrite_line(line, &param.name).unwrap_or_else(|| line.to_owned());
-        let rewritten: String = script.split_inclusive('\n').map(rewrite).collect();
-        if rewritten == script || rewritten.contains(&format!("setValue({}=", param.name)) {
-            unseen.push(param);
-        }
-        script = rewritten;
-    }
-    Ok((script, unseen))
-}
-
-fn rewrite_line(line: &str, name: &str) -> Option<String> {
-    SET_VALUE.iter().find_map(|(open, close)| {
-        let (before, rest) = line.split_once(&format!("{open}{name}="))?;
-        let (value, after) = rest.split_once(close)?;
-        let command = before.trim_end_matches(['"', '\'']);
-        let is_printed = ["echo ", "echo -e ", "print(", "print(f", "print "]
-            .iter()
-            .any(|end| command.ends_with(end));
-        let is_last = after.trim().is_empty() || after.starts_with(['"', '\'']);
-        let is_alone = !after.contains("setValue(") && !after.contains(['>', '|', '+']);
-        let output = names::identifier(name);
-        (is_printed && is_last && is_alone)
-            .then(|| format!("{before}::output {output}={value}{after}"))
-    })
-}
-
-/// A `shell` that runs `command`, and turns each `setValue` in its output into an `::output` line.
-fn with_output_filter(
-    context: &mut Context<'_, '_>,
-    outputs: &[Param],
-    command: &[&str],
-) -> Vec<String> {
-    let mut program = String::from("p; h");
-    for Param { name, .. } in outputs {
-        let literal = |c: char| if c.is_alphanumeric() || c == '_' { c } else { '.' };
-        let (pattern, new): (String, _) =
-            (name.chars().map(literal).collect(), names::identifier(name));
-        // The value ends at the first `)}`.
-        let marker = format!("[$#][{{]setValue[(]{pattern}=(([^)]|[)]+[^)}}])*[)]*)[)][}}]");
-        program.push_str(&format!("; g; s/.*{marker}.*/::output {new}=\\1/p"));
-    }
-    context
-        .changed("`setValue` is read from the output by a filter, so a value must fit on one line");
-    let filter = format!("\"$0\" \"$@\" 2>&1 | sed -unE {}", shell_quote(&program));
-    ["bash", "-o", "pipefail", "-c", &filter]
-        .iter()
-        .chain(command)
-        .map(|&word| word.to_owned())
-        .collect()
 }

@@ -1,21 +1,23 @@
 //! Puts parameters into a shell script.
 //!
-//! DolphinScheduler replaces `${name}` in the text. Where the shell would expand `${name}` to the
-//! same result, the script stays as it is and the value goes into `env`. Elsewhere the value is
-//! inserted by a template.
+//! DolphinScheduler replaces `${name}` in the text, and so does the importer with a constant. Any
+//! other value goes into `env` where a variable gives the same result, and is inserted by a template
+//! elsewhere. The variable has a prefix, because the script, the files that it sources and the
+//! programs that it starts may have a variable with the parameter's name.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::BTreeSet;
 
 use super::context::Context;
-use super::scope::{Origin, Resolved};
+use super::script::report_late;
+use super::shape::{DOUBLE_QUOTED, Shape, UNQUOTED};
 use super::task::Body;
 use super::text::{self, Part, Text, Token};
 
-/// Variables that change how the shell or other programs behave.
-const RESERVED: [&str; 12] = [
-    "PATH", "HOME", "LANG", "TZ", "TMPDIR", "USER", "IFS", "PWD", "SHELL", "UID", "RANDOM",
-    "HOSTNAME",
-];
+/// Stands for the working directory until the quoting is known.
+const DIRECTORY: &str = "PWD";
+
+/// How far the text around a value is examined.
+const WORD_BYTES_MAX: usize = 200;
 
 /// How the shell reads a position in a script.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,96 +37,128 @@ pub(super) fn fill(
     source: &str,
     body: &mut Body,
 ) -> Result<Text, String> {
-    let quoting = scan(source);
+    let expanded = expand(context, source);
+    let outline: String = expanded.parts.iter().map(outline_of).collect();
+    let (quoting, sets_separator) = (scan(&outline), outline.contains("IFS="));
     let (mut script, mut at) = (Text::default(), 0);
-    // Each name is looked for in the script only once.
-    let (mut is_taken, mut undefined) = (HashMap::new(), BTreeSet::new());
-    for token in text::tokens(source) {
-        let written = token.source();
-        let is_escaped = source[..at].ends_with('\\') && quoting[at] != Quoting::Single;
+    for part in expanded.parts {
+        let before = &outline[outline.floor_char_boundary(at - at.min(WORD_BYTES_MAX))..at];
+        let is_escaped = before.ends_with('\\') && quoting[at] != Quoting::Single;
         let place = if is_escaped { Quoting::Verbatim } else { quoting[at] };
+        at += outline_of(&part).len();
+        let after = &outline[at..outline.floor_char_boundary(at + WORD_BYTES_MAX)];
+        match &part {
+            Part::Literal(_) => script.push(part),
+            Part::Secret(_) if place == Quoting::Verbatim => {
+                return Err("a password is written where the shell expands no variables; read it \
+                     from a secret"
+                    .to_owned());
+            }
+            Part::Secret(name) => {
+                let quote = if place == Quoting::None { "\"" } else { "" };
+                script.push_str(&format!("{quote}{}{quote}", variable(name, place)));
+                body.secrets.push(name.clone());
+            }
+            Part::Value(name) if name == DIRECTORY => {
+                script.push_str(&variable("param_directory", place));
+            }
+            Part::Value(expression) => {
+                let input = context.input(expression);
+                if input.name.is_empty()
+                    || (place == Quoting::None && sets_separator)
+                    || needs_text(&input.shape, place, before, after)
+                {
+                    script.push(part);
+                    continue;
+                }
+                context.report_open(&input);
+                let value = Text::value(expression).template().into();
+                let mut name = format!("param_{}", ascii(&input.name));
+                while name == "param_directory"
+                    || body.env.get(&name).is_some_and(|it| *it != value)
+                {
+                    name.push('_');
+                }
+                body.env.set(&name, value);
+                script.push_str(&variable(&name, place));
+            }
+        }
+    }
+    Ok(script)
+}
+
+/// The text of a part, or a digit in place of a value.
+fn outline_of(part: &Part) -> &str {
+    if let Part::Literal(text) = part { text } else { "0" }
+}
+
+fn expand(context: &mut Context<'_, '_>, source: &str) -> Text {
+    context.report_unclosed(source);
+    let (quoting, markers) = (scan(source), text::markers(source));
+    let (mut script, mut at, mut undefined) = (Text::default(), 0, BTreeSet::new());
+    if source.contains("${system.task.execute.path}") {
+        script.push_str("param_directory=$PWD\n");
+    }
+    for token in text::tokens(source) {
+        let (written, place) = (token.source(), quoting[at]);
+        let in_marker = markers.iter().any(|marker| marker.start < at && at < marker.end);
+        let is_variable =
+            matches!(place, Quoting::None | Quoting::Double) && !source[..at].ends_with('\\');
         at += written.len();
-        let value = match token {
+        script.append(match token {
             Token::Password(_) if place == Quoting::Comment => Text::literal("***"),
             Token::Name(_) | Token::Time(_) if place == Quoting::Comment => Text::literal(&written),
+            // DolphinScheduler leaves the marker alone, so the shell reads its own variable.
+            Token::Name(_) if in_marker && is_variable => Text::literal(&written),
             Token::Name("system.task.execute.path") if place != Quoting::Verbatim => {
-                Text::literal(&variable("PWD", place))
+                Text::value(DIRECTORY)
             }
-            Token::Name(name) => match context.resolve(name) {
-                Some(resolved) => {
-                    let is_taken =
-                        is_taken.entry(name).or_insert_with(|| is_used_by_shell(source, name));
-                    parameter(context, name, resolved, (place, *is_taken), body)
+            Token::Name(name) => {
+                if in_marker {
+                    report_late(context, name);
                 }
-                None => {
-                    undefined.insert(name);
-                    Text::literal(&written)
-                }
-            },
+                let resolved = context.resolve(name);
+                undefined.extend(resolved.is_none().then_some(name));
+                resolved.map_or_else(|| Text::literal(&written), |one| one.text)
+            }
             Token::Literal(_) | Token::Time(_) | Token::Password(_) => context.expand_token(token),
-        };
-        for part in value.parts {
-            let Part::Secret(name) = part else {
-                script.push(part);
-                continue;
-            };
-            if place == Quoting::Verbatim {
-                return Err(
-                    "a password is written where the shell expands no variables; read it from \
-                     a secret"
-                        .to_owned(),
-                );
-            }
-            let reference = variable(&name, place);
-            script.push_str(&if place == Quoting::None {
-                format!("\"{reference}\"")
-            } else {
-                reference
-            });
-            body.secrets.push(name);
-        }
+        });
     }
     for name in undefined.into_iter().filter(|name| !is_assigned(source, name)) {
         context.report_undefined(name);
     }
-    // Turns `''"${a}"''` into `"${a}"`, unless the original has empty quotes of its own.
-    let is_safe = !source.contains("''");
-    for part in script.parts.iter_mut().filter(|_| is_safe) {
-        if let Part::Literal(text) = part {
-            *text = text.replace("''\"${", "\"${").replace("}\"''", "}\"");
-        }
-    }
-    Ok(script)
+    script
 }
 
 fn variable(name: &str, place: Quoting) -> String {
     if place == Quoting::Single { format!("'\"${{{name}}}\"'") } else { format!("${{{name}}}") }
 }
 
-fn parameter(
-    context: &mut Context<'_, '_>,
-    name: &str,
-    resolved: Resolved,
-    (place, is_taken): (Quoting, bool),
-    body: &mut Body,
-) -> Text {
-    let is_secret = matches!(resolved.text.parts.as_slice(), [Part::Secret(_)]);
-    if is_secret
-        || resolved.is_code
-        || resolved.origin == Origin::BuiltIn
-        || place == Quoting::Verbatim
-        || RESERVED.contains(&name)
-    {
-        return resolved.text;
+/// Whether a variable between `before` and `after` could act differently from its value as text.
+fn needs_text(shape: &Shape, place: Quoting, before: &str, after: &str) -> bool {
+    let is_word = |c: char| c.is_ascii_alphanumeric() || c == '_';
+    let continues_variable = before.trim_end_matches(is_word).ends_with('$');
+    match place {
+        Quoting::Single => shape.has("'"),
+        Quoting::Double => shape.has(DOUBLE_QUOTED) || continues_variable,
+        Quoting::Comment | Quoting::Verbatim => true,
+        // The shell finds braces, tildes, assignments and redirections before it expands variables.
+        Quoting::None => {
+            let line = before.rsplit('\n').next().unwrap_or("");
+            let rest = after.trim_start_matches(is_word);
+            shape.has(UNQUOTED)
+                || shape.has(" \t=!")
+                || continues_variable
+                || line.replace("{ ", "").matches('{').count()
+                    > line.replace(" }", "").matches('}').count()
+                || before.ends_with('~')
+                || after.starts_with('#')
+                || rest.starts_with(['=', '(', '[', '<', '>'])
+                || rest.starts_with("+=")
+                || before.ends_with("for ")
+                || (shape.has("-") && before.rfind("[[") > before.rfind("]]"))
+        }
     }
-    if resolved.origin == Origin::Upstream && place == Quoting::None {
-        context
-            .changed(format!("quotes and other shell syntax in the value of `{name}` stay text"));
-    }
-    let is_free = quorate_spec::check_variable(name).is_ok() && !is_taken;
-    let name = if is_free { name.to_owned() } else { format!("param_{}", ascii(name)) };
-    body.env.set(&name, resolved.text.template());
-    Text::literal(&variable(&name, place))
 }
 
 /// Spells a name with the characters that a variable may have.
@@ -158,14 +192,6 @@ fn is_assigned(source: &str, name: &str) -> bool {
         !before.ends_with("${")
             && (is_assignment || words.any(|word| ["for", "read", "unset", "-v"].contains(&word)))
     })
-}
-
-/// Whether the script has a variable of its own with this name, which DolphinScheduler keeps apart.
-fn is_used_by_shell(source: &str, name: &str) -> bool {
-    let is_read = |(before, after): (&str, &str)| {
-        before.ends_with('$') || (before.ends_with("${") && !after.starts_with('}'))
-    };
-    is_assigned(source, name) || occurrences(source, name).any(is_read)
 }
 
 /// Finds the quoting of each byte. If the quotes do not pair up, every byte is verbatim.
@@ -211,17 +237,20 @@ impl Scanner<'_> {
             [b'(', ..] => self.open.push(b')'),
             [b'\'', ..] => {
                 let end = until(b'\'');
-                self.open.extend(end.is_none().then_some(b'\''));
+                let is_unclear = end.is_none_or(|end| before.ends_with(b"$") && rest[end] == b'\\');
+                self.open.extend(is_unclear.then_some(0));
                 // `$'...'` has escapes, and backquotes change how quotes nest.
                 let is_plain = !before.ends_with(b"$") && !self.open.contains(&b'`');
                 let quoting = if is_plain { Quoting::Single } else { Quoting::Verbatim };
                 return self.mark(end.map_or(rest.len(), |end| end + 2), quoting);
             }
-            [b'#', ..] if before.last().is_none_or(u8::is_ascii_whitespace) => {
+            [b'#', ..] if before.last().is_none_or(|byte| b" \t\n;&|(".contains(byte)) => {
                 return self.mark(until(b'\n').map_or(rest.len(), |end| end + 1), Quoting::Comment);
             }
             [b'<', b'<', b'<', ..] => return self.mark(3, here),
-            [b'<', b'<', ..] => {
+            // The patterns of a `case` end with an unpaired `)`, so the scan gives up.
+            [b'c', b'a', b's', b'e', b' ', ..] if self.open.contains(&b'"') => self.open.push(0),
+            [b'<', b'<', ..] if !self.open.ends_with(b"))") => {
                 self.announce_document();
                 return self.mark(2, here);
             }
@@ -249,9 +278,14 @@ impl Scanner<'_> {
 
     fn skip_documents(&mut self) {
         for (delimiter, quoting) in std::mem::take(&mut self.documents) {
+            let mut depth = 0;
             for line in self.source[self.found.len()..].split_inclusive('\n') {
                 // Quotes count again inside a command substitution.
-                let has_command = line.contains("$(") || line.contains('`');
+                let has_command = depth > 0 || line.contains("$(") || line.contains('`');
+                if has_command {
+                    depth = (depth + line.matches('(').count())
+                        .saturating_sub(line.matches(')').count());
+                }
                 self.mark(line.len(), if has_command { Quoting::Verbatim } else { quoting });
                 if line.trim_start_matches('\t').trim_end_matches('\n') == delimiter {
                     break;
@@ -280,16 +314,6 @@ mod tests {
             ("echo @ \"", Quoting::Verbatim),
         ] {
             assert_eq!(scan(script)[script.find('@').unwrap()], quoting, "{script}");
-        }
-    }
-
-    #[test]
-    fn notices_a_shell_variable_with_the_name_of_a_parameter() {
-        for script in ["dt=1", "a; export dt=1", "for dt in a", "echo $dt", "echo ${dt:0:4}"] {
-            assert!(is_used_by_shell(script, "dt"), "{script}");
-        }
-        for script in ["echo ${dt} $dt2", "hive -e \"select 1 where dt='${dt}'\""] {
-            assert!(!is_used_by_shell(script, "dt"), "{script}");
         }
     }
 }

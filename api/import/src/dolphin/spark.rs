@@ -16,6 +16,8 @@ const RESOURCES: [(&str, &str); 5] = [
     ("executorMemory", "spark.executor.memory"),
 ];
 
+const SPARK_SQL: &str = r#"exec "${SPARK_HOME:+$SPARK_HOME/bin/}$0" "$@""#;
+
 /// The options that the `spark` task kind sets itself.
 const OWN_OPTIONS: [&str; 6] =
     ["--master", "--deploy-mode", "--class", "--supervise", "--kill", "--status"];
@@ -54,8 +56,13 @@ impl Job {
         conf.push(("spark.kubernetes.namespace", namespace));
         conf.retain(|(_, value)| !matches!(value.as_str(), "" | "0"));
         let class = Some(params.word("mainClass")).filter(|_| !matches!(program, "PYTHON" | "SQL"));
-        if params.word("sparkVersion") == "SPARK1" {
-            context.changed("the task uses the worker's default Spark, not the one in SPARK_HOME1");
+        if let Some(number) = params.word("sparkVersion").strip_prefix("SPARK") {
+            context.changed(format!(
+                "the task uses the worker's default Spark, not the one in SPARK_HOME{number}"
+            ));
+        }
+        if !is_local && !others.contains("--queue") {
+            tools::report_queue(context);
         }
         Self {
             master,
@@ -69,7 +76,7 @@ impl Job {
     /// The options as shell text, one per item.
     fn options(&self) -> Vec<String> {
         let word =
-            |text: &str| if text.contains('$') { text.to_owned() } else { shell_quote(text) };
+            |text: &str| if text.contains('$') { tools::escaped(text) } else { shell_quote(text) };
         let mut options = vec![format!("--master {}", word(&self.master))];
         options.extend(self.is_cluster.then(|| "--deploy-mode cluster".to_owned()));
         options.extend((!self.class.is_empty()).then(|| format!("--class {}", self.class)));
@@ -90,9 +97,11 @@ pub(super) fn convert(context: &mut Context<'_, '_>, params: &Fields) -> Convert
     context.needs_program("spark-submit");
     let application = tools::main_file(context, params)?;
     let arguments = params.word("mainArgs");
+    let findings = context.notes.findings.len();
     if let Some(spark) = native(context, &job, &application, &arguments) {
         return Ok(Body::of("spark", spark));
     }
+    context.notes.findings.truncate(findings);
     context.changed(
         "the options need a shell, so the task is a script that does not follow \
          the job after a worker is lost",
@@ -110,8 +119,8 @@ fn native(
     application: &str,
     arguments: &str,
 ) -> Option<Map> {
-    let arguments = context.expand(arguments).words()?;
-    let others = context.expand(&job.others).words()?;
+    let arguments = context.fixed_words(arguments)?;
+    let others = context.fixed_words(&job.others)?;
     let is_own = |word: &Text| {
         OWN_OPTIONS.iter().any(|option| word.template().split('=').next() == Some(option))
     };
@@ -154,7 +163,7 @@ fn native(
     (!errors.iter().any(is_refused)).then_some(spark)
 }
 
-fn split_setting(word: &Text) -> Option<(String, Text)> {
+pub(super) fn split_setting(word: &Text) -> Option<(String, Text)> {
     let (Part::Literal(head), rest) = word.parts.split_first()? else { return None };
     let (key, start) = head.split_once('=')?;
     let mut value = Text::literal(start);
@@ -165,11 +174,11 @@ fn split_setting(word: &Text) -> Option<(String, Text)> {
 /// `spark-sql` takes a file after `-f`, so it can be the task's interpreter.
 fn sql(context: &mut Context<'_, '_>, params: &Fields, job: &Job) -> Converted {
     context.needs_program("spark-sql");
-    let options = context.expand(&job.options().join(" ")).words();
+    let options = context.fixed_words(&job.options().join(" "));
     let options = options.filter(|words| !words.iter().any(Text::has_secret));
     let options = options
         .ok_or("its options use shell syntax or a password; write the command as a script")?;
-    let mut command = vec!["spark-sql".to_owned()];
+    let mut command = ["bash", "-c", SPARK_SQL, "spark-sql"].map(str::to_owned).to_vec();
     command.extend(options.iter().map(Text::template));
     command.push("-f".to_owned());
     let source = if params.word("sqlExecutionType") == "FILE" {

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 
 use super::context::Context;
 use super::fields::Fields;
-use super::model::{Schedule, Task};
+use super::model::{Schedule, Task, Version};
 use super::text;
 use super::{branch, datax, http, kubernetes, link, script, spark, sql, sqoop, tools};
 use crate::yaml::{Map, Yaml, duration, one_or_list};
@@ -159,6 +159,10 @@ fn report_params(context: &mut Context<'_, '_>, body: &Body) {
             context.needs_work(format!("the file parameter `{name}` is not kept; use `artifacts`"));
         } else if !body.has(&["run", "ssh", "sql", "workflow", "kubernetes"]) {
             context.needs_work(format!("this task does not set its output `{name}`"));
+        } else if body.has(&["workflow"]) && context.workflow.version == Version::V32 {
+            context.changed(format!(
+                "the sub-workflow returns `{name}`; DolphinScheduler 3.2 drops it"
+            ));
         }
     }
 }

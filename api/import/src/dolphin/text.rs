@@ -1,18 +1,19 @@
 //! Text with placeholders: DolphinScheduler's `${name}` and `$[time]` on the way in, and Quorate's
 //! templates on the way out.
 
+use std::collections::HashMap;
 use std::ops::Range;
 
 use crate::password;
 
-/// The longest `$[...]` that is taken for a time.
+/// The longest `$[...]` that is taken for a time, and the longest name that contains names.
 const TIME_BYTES_MAX: usize = 200;
 
 /// A piece of DolphinScheduler text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Token<'t> {
     Literal(&'t str),
-    /// The inside of `${...}`.
+    /// The inside of `${...}`, which may contain names, as in `${host_${stage}}`.
     Name(&'t str),
     /// The inside of `$[...]`.
     Time(&'t str),
@@ -60,15 +61,49 @@ fn overlaps(ranges: &[Range<usize>], range: &Range<usize>) -> bool {
     ranges.get(next).is_some_and(|other| other.start < range.end)
 }
 
-/// Finds the innermost placeholders. A time may contain names, because DolphinScheduler replaces
-/// the names first.
+/// The position of the `}` for each `{` that has one.
+fn closing_braces(text: &str) -> HashMap<usize, usize> {
+    let (mut open, mut closers) = (Vec::new(), HashMap::new());
+    for (at, brace) in text.match_indices(['{', '}']) {
+        if brace == "{" { open.push(at) } else { closers.extend(open.pop().zip(Some(at))) }
+    }
+    closers
+}
+
+/// Whether a name follows a `${` that is never closed, where DolphinScheduler stops replacing.
+pub(super) fn has_name_after_unclosed(text: &str) -> bool {
+    let closers = closing_braces(text);
+    let unclosed = text.match_indices("${").find(|(at, _)| !closers.contains_key(&(at + 1)));
+    unclosed.is_some_and(|(at, _)| !names(&text[at..]).is_empty())
+}
+
+/// The ranges of the `${setValue(...)}` markers.
+pub(super) fn markers(text: &str) -> Vec<Range<usize>> {
+    let closers = closing_braces(text);
+    let range = |(at, _): (usize, &str)| Some(at..*closers.get(&(at + 1))?);
+    text.match_indices("${setValue(").filter_map(range).collect()
+}
+
+fn is_name(inner: &str) -> bool {
+    let is_part = |c: char| c.is_alphanumeric() || "_.-}".contains(c);
+    !inner.contains(['{', '$', '\n'])
+        || (inner.len() <= TIME_BYTES_MAX && inner.replace("${", "").chars().all(is_part))
+}
+
+/// Finds the placeholders. A time may contain names, because DolphinScheduler replaces the names
+/// first. It replaces none inside other braces, as in `${a:-${b}}`. The names in a `setValue` marker
+/// count, because the task that reads the output replaces them.
 pub(super) fn placeholders(text: &str) -> Vec<(Range<usize>, Token<'_>)> {
-    let (mut found, mut from) = (Vec::new(), 0);
+    let (mut found, mut from, mut kept_until) = (Vec::new(), 0, 0);
+    let closers = closing_braces(text);
     while let Some(start) = text[from..].find('$').map(|at| from + at) {
         from = start + 1;
-        let token = if let Some(rest) = text[from..].strip_prefix('{') {
-            let end = rest.find(['{', '}', '$', '\n']).filter(|&end| rest[end..].starts_with('}'));
-            end.map(|end| (end, Token::Name(&rest[..end])))
+        let token = if let Some(&end) = closers.get(&from).filter(|_| start >= kept_until) {
+            let inner = &text[from + 1..end];
+            if !inner.strip_prefix('{').unwrap_or(inner).starts_with("setValue(") {
+                kept_until = end;
+            }
+            is_name(inner).then_some((inner.len(), Token::Name(inner)))
         } else if let Some(rest) = text[from..].strip_prefix('[') {
             let end = rest.bytes().take(TIME_BYTES_MAX).position(|b| matches!(b, b']' | b'\n'));
             let is_time = |&end: &usize| {
@@ -91,9 +126,14 @@ pub(super) fn placeholders(text: &str) -> Vec<(Range<usize>, Token<'_>)> {
 /// The names in `${name}` and in the `!{name}` of SQL tasks.
 pub(super) fn names(text: &str) -> Vec<String> {
     let text = text.replace("!{", "${").replace("$[", " [");
-    let name =
-        |(_, token)| if let Token::Name(name) = token { Some(name.to_owned()) } else { None };
-    placeholders(&text).into_iter().filter_map(name).collect()
+    let mut found = Vec::new();
+    for (_, token) in placeholders(&text) {
+        if let Token::Name(name) = token {
+            found.push(name.to_owned());
+            found.extend(names(name));
+        }
+    }
+    found
 }
 
 /// The names of the parameters that stand where a password belongs, as in `mysql -p${word}`.
@@ -205,59 +245,6 @@ impl Text {
             _ => format!("({})", pieces.join(" ~ ")),
         })
     }
-
-    /// Splits the text into words as a shell would. Returns `None` if it needs more of a shell than
-    /// quotes and backslashes.
-    pub(super) fn words(&self) -> Option<Vec<Self>> {
-        let mut splitter = Splitter::default();
-        for part in &self.parts {
-            if let Part::Literal(text) = part {
-                splitter.take(text)?;
-            } else {
-                splitter.word.get_or_insert_default().push(part.clone());
-            }
-        }
-        splitter.words.extend(splitter.word);
-        splitter.quote.is_none().then_some(splitter.words)
-    }
-}
-
-#[derive(Default)]
-struct Splitter {
-    words: Vec<Text>,
-    word: Option<Text>,
-    quote: Option<char>,
-}
-
-impl Splitter {
-    fn take(&mut self, text: &str) -> Option<()> {
-        let mut chars = text.chars().peekable();
-        while let Some(c) = chars.next() {
-            let kept = match (self.quote, c) {
-                (Some(open), _) if c == open => {
-                    self.quote = None;
-                    None
-                }
-                (Some('\''), _) => Some(c),
-                (_, '\\') if chars.next_if_eq(&'\n').is_some() => continue,
-                (None, '\\') => chars.next(),
-                (Some(_), '\\') => chars.next_if(|next| "$`\"\\".contains(*next)).or(Some(c)),
-                (_, '$' | '`') | (None, ';' | '&' | '|' | '<' | '>' | '(' | ')') => return None,
-                (None, '\'' | '"') => {
-                    self.quote = Some(c);
-                    None
-                }
-                (None, ' ' | '\t' | '\n' | '\r') => {
-                    self.words.extend(self.word.take());
-                    continue;
-                }
-                _ => Some(c),
-            };
-            let word = self.word.get_or_insert_default();
-            kept.inspect(|c| word.push_str(c.encode_utf8(&mut [0; 4])));
-        }
-        Some(())
-    }
 }
 
 /// Escapes text for a key that takes a template.
@@ -294,24 +281,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn finds_innermost_names_and_times() {
+    fn finds_the_names_and_times_that_are_replaced() {
         let found = |text| placeholders(text).into_iter().map(|(_, t)| t).collect::<Vec<_>>();
-        assert_eq!(found("${a} ${b:-${c}} ${} ${d"), [Token::Name("a"), Token::Name("c")]);
+        assert_eq!(found("${a} ${b:-${c}} ${} ${d"), [Token::Name("a")]);
+        assert_eq!(found("${a_${b}} ${c:-$[MM]}"), [Token::Name("a_${b}"), Token::Time("MM")]);
         assert_eq!(found("$[1+2] $[$i+1] $[] $[yyyy-${n}]"), [Token::Time("yyyy-${n}")]);
         assert_eq!(found("${{ run.id }}"), []);
-    }
-
-    #[test]
-    fn splits_words_like_a_shell() {
-        let words = |text| {
-            let words = Text::literal(text).words()?;
-            Some(words.iter().map(Text::template).collect::<Vec<_>>().join("|"))
-        };
-        assert_eq!(words(r#"a "b c" d='$e' '' f\ g "\"\n""#).unwrap(), r#"a|b c|d=$e||f g|"\n"#);
-        assert_eq!(words("a \\\n b").unwrap(), "a|b");
-        for text in ["$HOME", "a; b", "\"`date`\"", "'open"] {
-            assert_eq!(words(text), None, "{text}");
-        }
     }
 
     #[test]

@@ -3,6 +3,7 @@
 use super::context::Context;
 use super::fields::{self, Fields};
 use super::script::block;
+use super::shape::DOUBLE_QUOTED;
 use super::sql_text;
 use super::task::{Body, Converted};
 use super::text::{Text, escape};
@@ -49,6 +50,18 @@ pub(super) fn set_text(
     }
 }
 
+/// Protects the spaces and quotes of a job's name in a command line.
+pub(super) fn escaped(name: &str) -> String {
+    name.replace(' ', "\\ ").replace('"', "\\\"").replace('\'', "\\'")
+}
+
+/// Up to 3.1, a job on YARN runs in the queue of the user or the tenant, which no definition has.
+pub(super) fn report_queue(context: &mut Context<'_, '_>) {
+    if !context.workflow.since(3, 2, 0) {
+        context.changed("the job does not get the YARN queue of its tenant; set the queue");
+    }
+}
+
 /// Copies the fields that have a value to the inputs of a template.
 fn copy(context: &mut Context<'_, '_>, params: &Fields, inputs: &mut Map, keys: &[(&str, &str)]) {
     for (field, input) in keys {
@@ -75,6 +88,10 @@ pub(super) fn flink(context: &mut Context<'_, '_>, params: &Fields) -> Converted
     ]);
     params.ignore(&["appName", "yarnQueue", "queue", "rawScript", "initScript"]);
     params.ignore(&["mainJar", "mainClass", "mainArgs"]);
+    context.report_unreplaced("the options", &params.text("others"));
+    if is_yarn {
+        report_queue(context);
+    }
     if program == "SQL" {
         return flink_sql(context, params, &mode, is_yarn);
     }
@@ -87,6 +104,7 @@ pub(super) fn flink(context: &mut Context<'_, '_>, params: &Fields) -> Converted
             "the REST address of the Flink cluster",
         );
         inputs.set("url", "${{ vars.flink_url }}");
+        context.changed("the program runs detached, and must start exactly one job");
     } else if mode != "application" {
         context.changed(
             "the job runs in YARN application mode, so its main method runs in the cluster",
@@ -132,6 +150,10 @@ fn flink_sql(
         return Err("it has no SQL".to_owned());
     }
     context.needs_program("sql-client.sh");
+    context.report_unreplaced("Flink SQL", &format!("{} {sql}", params.text("initScript")));
+    if sql.to_lowercase().contains("insert") {
+        context.changed("the task waits for each INSERT; DolphinScheduler only submits it");
+    }
     let mut conf = Map::new();
     if is_yarn {
         conf.set("execution.target", "yarn-per-job");
@@ -156,14 +178,17 @@ pub(super) fn map_reduce(context: &mut Context<'_, '_>, params: &Fields) -> Conv
     if params.variant("programType", &PROGRAM_TYPES) != "PYTHON" {
         copy(context, params, &mut inputs, &[("mainClass", "class")]);
     }
-    copy(
-        context,
-        params,
-        &mut inputs,
-        &[("appName", "name"), ("queue", "queue"), ("yarnQueue", "queue")],
-    );
-    let arguments = format!("{} {}", params.text("others"), params.text("mainArgs"));
-    inputs.set_nonempty("args", context.words(&arguments)?);
+    // A program without `ToolRunner` sees these options, so they keep DolphinScheduler's form.
+    let (name, others) = (params.text("appName"), params.text("others"));
+    let queue = fields::text(params.first(&["yarnQueue", "queue"]));
+    let mut line = Vec::new();
+    line.extend((!name.is_empty()).then(|| format!("-Dmapreduce.job.name={}", escaped(&name))));
+    if !others.contains("mapreduce.job.queuename") {
+        line.extend((!queue.is_empty()).then(|| format!("-Dmapreduce.job.queuename={queue}")));
+        report_queue(context);
+    }
+    line.extend([others, params.text("mainArgs")]);
+    inputs.set_nonempty("args", context.words(&line.join(" "))?);
     Ok(Body::uses("hadoop-jar", inputs))
 }
 
@@ -172,10 +197,23 @@ pub(super) fn hive(context: &mut Context<'_, '_>, params: &Fields) -> Converted 
     let is_file = params.word("hiveCliTaskExecutionType") == "FILE";
     let mut inputs = Map::new();
     inputs.set_nonempty("args", context.words(&params.text("hiveCliOptions"))?);
+    let is_from_32 = context.workflow.since(3, 2, 0);
+    if is_from_32 {
+        context.report_unreplaced("the options", &params.text("hiveCliOptions"));
+    }
     match if is_file { first_resource(context, params)? } else { Ok(script) } {
         Ok(sql) if sql.trim().is_empty() => return Err("it has no SQL".to_owned()),
         Ok(sql) => {
+            if is_file && !is_from_32 {
+                context.report_unreplaced("the file", &sql);
+            }
             let sql = sql_text::expand(context, &sql);
+            if !is_file && !is_from_32 && context.shape(&sql).has(DOUBLE_QUOTED) {
+                context.needs_work(
+                    "up to 3.1, a shell read this SQL in double quotes; check each backslash, \
+                     double quote, backquote and `$`",
+                );
+            }
             set_text(context, &mut inputs, ("sql", "hql"), &sql);
         }
         Err(path) => inputs.set("file", escape(&path)),
@@ -211,16 +249,38 @@ pub(super) fn seatunnel(context: &mut Context<'_, '_>, params: &Fields) -> Conve
     } else if run_mode != "NONE" {
         inputs.set_nonempty("deploy_mode", run_mode.to_lowercase().replace('_', "-"));
     }
-    inputs.set_nonempty("args", context.words(&params.text("others"))?);
+    let others = params.word("others");
+    // DolphinScheduler passes no options to the launcher for Spark.
+    if !others.is_empty() && !script.contains("spark") {
+        context.report_unreplaced("the options", &others);
+        inputs.set_nonempty("args", context.words(&others)?);
+        inputs.set("interpret", true);
+    }
     let inline = fields::text(params.get("rawScript"));
     let is_inline = params.flag("useCustom") || params.list("resourceList").is_empty();
     match if is_inline { Ok(inline) } else { first_resource(context, params)? } {
         Ok(config) if config.trim().is_empty() => return Err("it has no configuration".to_owned()),
         Ok(config) => {
+            if !is_inline {
+                context.report_unreplaced("the file", &config);
+            }
+            let is_read = |name: &str| config.contains(&format!("${{{name}:"));
+            inputs.set_nonempty("variables", seatunnel_variables(context, is_read));
             let config = context.expand(&config.replace("\r\n", "\n"));
             set_text(context, &mut inputs, ("config", "conf"), &config);
         }
-        Err(path) => inputs.set("file", escape(&path)),
+        Err(path) => {
+            inputs.set_nonempty("variables", seatunnel_variables(context, |_| true));
+            inputs.set("file", escape(&path));
+        }
     }
     Ok(Body::uses("seatunnel", inputs))
+}
+
+/// From 3.3, SeaTunnel also receives the global and local parameters, for `${name:default}`.
+fn seatunnel_variables(context: &mut Context<'_, '_>, is_read: impl Fn(&str) -> bool) -> Map {
+    let declared = context.workflow.params.iter().chain(&context.scope.locals);
+    let mut names: Vec<String> = declared.map(|param| param.name.clone()).collect();
+    names.retain(|name| context.workflow.since(3, 3, 0) && is_read(name));
+    names.iter().filter_map(|name| Some((name, context.resolve(name)?.text.template()))).collect()
 }

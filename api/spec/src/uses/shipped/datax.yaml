@@ -4,6 +4,7 @@ inputs:
   job: {type: string, required: false, description: The job configuration as JSON text.}
   file: {type: string, required: false, description: A file with the job configuration.}
   params: {type: map, required: false, description: Values for the placeholders in the job.}
+  private: {type: map, required: false, description: "Like `params`, but not in the command line."}
   jvm: {type: string, required: false, description: "JVM options, such as -Xms1g -Xmx2g."}
   interpret: {type: bool, default: false, description: Insert `params` without JSON escaping.}
   args: {type: list, required: false, description: More arguments for datax.py.}
@@ -12,6 +13,7 @@ run: |
   # In an ASCII locale, Java replaces all other characters of an argument.
   [[ $(locale charmap 2> /dev/null) != ANSI* ]] || export LANG=C.UTF-8
   launcher=${DATAX_HOME:+$DATAX_HOME/bin/datax.py}
+  [[ ! -f ${DATAX_LAUNCHER-} ]] || launcher=$DATAX_LAUNCHER
   [[ -n $launcher ]] || launcher=$(command -v datax.py) || {
     echo "datax.py not found; set DATAX_HOME, or add its folder to PATH" >&2
     exit 127
@@ -21,6 +23,10 @@ run: |
   quoted() { local quote="'\\''"; printf "'%s' " "${1//\'/$quote}"; }
   job=$(mktemp "$PWD/.datax.XXXXXX")
   trap 'rm -f "$job" "$job.log"' EXIT
+  count=0
+  for entry in "${input_params[@]}" "${input_private[@]}"; do
+    export "DATAX_ENTRY_$((count += 1))=$entry"
+  done
   # DataX would skip a blank value, escape nothing, and confuse $day with $day2. So the placeholders
   # are filled here.
   if [[ -n $INPUT_JOB ]]; then printf %s "$INPUT_JOB"; else cat -- "$INPUT_FILE"; fi | LC_ALL=C awk '
@@ -43,11 +49,10 @@ run: |
     }
     BEGIN {
       for (i = 1; i < 32; i++) codes[sprintf("%c", i)] = sprintf("\\u%04x", i)
-      for (i = 2; i < ARGC; i++) {
-        equals = index(ARGV[i], "=")
-        values[substr(ARGV[i], 1, equals - 1)] = substr(ARGV[i], equals + 1)
+      for (i = 1; ("DATAX_ENTRY_" i) in ENVIRON; i++) {
+        entry = ENVIRON["DATAX_ENTRY_" i]; equals = index(entry, "=")
+        values[substr(entry, 1, equals - 1)] = substr(entry, equals + 1)
       }
-      ARGC = 1
     }
     NR > 1 { print "" }
     {
@@ -63,7 +68,7 @@ run: |
         else if (one == "\"" || one == "\047") closer = one
         printf "%s", substr($0, i, width)
       }
-    }' - "${input_params[@]}" > "$job"
+    }' > "$job"
   jvm='' params='' words=()
   read -rd '' -a options <<< "$INPUT_JVM" || true
   for option in "${options[@]}"; do jvm+=$(quoted "$option"); done
