@@ -283,6 +283,12 @@ pub(super) fn procedure(context: &mut Context<'_, '_>, params: &Fields) -> Conve
     let declared = context.outputs();
     let is_output = |name: String| declared.iter().find(|param| param.name == name).cloned();
     let outputs: Vec<Param> = text::names(&call).into_iter().filter_map(is_output).collect();
+    for param in declared.iter().filter(|one| outputs.iter().all(|it| it.name != one.name)) {
+        context.changed(format!(
+            "`{}` is not in the call and keeps its declared value; DolphinScheduler does not set it",
+            param.name
+        ));
+    }
     if !dialect.is_native() && !outputs.is_empty() {
         return Err(format!("output parameters of {} procedures are not supported", source.kind));
     }

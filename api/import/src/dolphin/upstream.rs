@@ -46,8 +46,8 @@ impl Context<'_, '_> {
     /// Whether a task that succeeds always replaces the earlier value of its output.
     fn always_sets(&self, at: usize) -> bool {
         match self.task(at).kind.as_str() {
-            "SQL" | "PROCEDURE" => false,
-            "SHELL" | "PYTHON" | "REMOTESHELL" => self.workflow.since(3, 2, 2),
+            "PROCEDURE" => false,
+            "SQL" | "SHELL" | "PYTHON" | "REMOTESHELL" => self.workflow.since(3, 2, 2),
             _ => true,
         }
     }
