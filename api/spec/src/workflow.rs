@@ -47,8 +47,7 @@ pub(crate) fn read<'n>(
     let fields = reader.fields(root, &path, &FILE)?;
     fields.get("edition").inspect(|item| reader.read_edition(*item));
     let name = file_name(reader, &fields, default_name);
-    let text = |reader: &mut Reader<'n>, key| fields.get(key).and_then(|item| reader.text(item));
-    let description = text(reader, "description").unwrap_or("").to_owned();
+    let description = fields.get("description").and_then(|it| reader.text(it)).unwrap_or("").into();
     let env = variable::env(reader, &fields, Role::WorkflowEnv);
     let vars = fields.get("vars").map(|item| variable::read(reader, item)).unwrap_or_default();
     let environment = fields
@@ -100,12 +99,11 @@ pub(crate) fn read<'n>(
     let alerts = fields.get("alerts").and_then(|item| alerts::read(reader, item));
     let priority = fields.get("priority").map_or(0, |item| placement::priority(reader, item));
     let retention = fields.get("retention").map(|item| retention::read(reader, item, &schedules));
-    let source = source.to_owned();
     #[rustfmt::skip]
     let mut definition = Definition {
         description, labels, params, vars, environment, env, timezone, timeout, deadline,
-        on_failure, concurrency, priority, schedules, alerts, triggers, tasks, outputs, source,
-        bundle: Since(None), retention: Since(retention.unwrap_or_default()),
+        on_failure, concurrency, priority, schedules, alerts, triggers, tasks, outputs,
+        source: source.into(), bundle: Since(None), retention: Since(retention.unwrap_or_default()),
         keeps_types: Since(reader.typed.is_used), namespace: Since::default(),
         origin: Since(fields.get("origin").and_then(|item| crate::origin::read(reader, item))),
         folder: Since::default(),

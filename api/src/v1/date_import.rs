@@ -1,10 +1,15 @@
-//! Records the result that a date had in another scheduler.
+//! Records the result that a date had in another scheduler, and finds the dates to catch up.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use axum::Json as Body;
 use axum::http::StatusCode;
 use quorate_model::command::{StartRun, WorkflowSource};
 use quorate_model::workflow::Definition;
-use quorate_model::{Command, Name, Origin, Reply, ReusedTask, RunId, TaskEnd, Trigger, plan};
+use quorate_model::{
+    Command, Name, Origin, Reply, ReusedTask, RunId, ScheduleId, TaskEnd, Trigger, UnixMs, plan,
+};
 use quorate_wire::error::Code;
 use quorate_wire::request::ImportDateRequest;
 use quorate_wire::time::now;
@@ -14,9 +19,38 @@ use uuid::Uuid;
 use super::document::refused;
 use super::{date, start};
 use crate::server::body::invalid;
+use crate::server::context::AppState;
 use crate::server::error::ApiError;
 use crate::server::request::{Path, WriteRequest};
 use crate::server::response::ApiResult;
+
+/// The most dates with runs that a catch-up can leave out. They are stored with the schedule.
+const DONE_MAX: usize = 1_000;
+
+/// Returns the unprocessed times of a schedule that have a run, such as a trial during its pause.
+pub(super) async fn done_in_pause(
+    app: &Arc<AppState>,
+    id: &ScheduleId,
+) -> Result<BTreeSet<UnixMs>, ApiError> {
+    app.backend.catch_up().await?;
+    let found = app
+        .with_state(|state| plan::DueSchedule::find(state, &super::schedule::resolve(state, id)));
+    let Some(found) = found else { return Ok(BTreeSet::new()) };
+    let (ScheduleId { workflow, name }, first) = (found.id, found.schedule.cursor.0 + 1);
+    let dates =
+        date::read(app, move |it| it.with_runs(&workflow, UnixMs(first)..now(), DONE_MAX + 1))
+            .await?;
+    if dates.len() > DONE_MAX {
+        let why =
+            format!("more than {DONE_MAX} dates of the pause have runs; use a repair instead");
+        return Err(invalid("catch_up", why));
+    }
+    Ok(dates
+        .iter()
+        .filter(|date| !date.of_schedule(&name).runs.is_empty())
+        .map(|date| date.at)
+        .collect())
+}
 
 pub(super) async fn post(Path(workflow): Path<Name>, write: WriteRequest) -> ApiResult {
     let body: ImportDateRequest = write.read()?;

@@ -339,7 +339,12 @@ pub(super) async fn pause(Path(schedule): Path<ScheduleId>, write: WriteRequest)
 
 pub(super) async fn resume(Path(schedule): Path<ScheduleId>, write: WriteRequest) -> ApiResult {
     let ResumeScheduleRequest { catch_up, .. } = write.read()?;
-    let catch_up = quorate_model::format::Since(catch_up);
+    let done = if catch_up {
+        Some(super::date_import::done_in_pause(&write.context.app, &schedule).await?)
+    } else {
+        None
+    };
+    let catch_up = quorate_model::format::Since(done);
     change(&write, &schedule, |schedule| {
         Command::ResumeSchedule(ResumeSchedule { schedule, catch_up })
     })

@@ -86,3 +86,23 @@ async fn grid_calendar_and_home_page_show_a_repaired_date_as_succeeded() {
     }
     assert!(site.page("/").await.contains("1 run failed recently"));
 }
+
+#[tokio::test]
+async fn imported_result_fills_a_date_but_never_replaces_a_run() {
+    let (site, path) = (Site::new(), "/v1/workflows/daily/dates");
+    history(&site).await;
+    let result = |day: &str, task: &str| json!({"logical_time": format!("{day}T01:00:00Z"), "succeeded": true, "succeeded_tasks": [task]});
+    site.post(path, &result("2024-01-02", "load")).await.refused(409, "conflict");
+    site.post(path, &result("2100-01-01", "load")).await.refused(422, "validation");
+    site.post(path, &result("2024-01-03", "lode")).await.refused(422, "validation");
+    site.post(path, &result("2024-01-03", "load")).await.is(201);
+    site.post(path, &json!({"logical_time": "2024-01-04T01:00:00Z", "succeeded": false}))
+        .await
+        .is(201);
+    // The runs move to the history.
+    site.bare.pass(DurationMs(60_000));
+    assert_eq!(
+        states(&site.get(DATES).await.is(200)),
+        ["failed", "succeeded", "failed", "succeeded"]
+    );
+}

@@ -80,7 +80,7 @@ fn runbook_runs_each_scheduled_time_exactly_once() {
     });
     sleep(Duration::from_secs(1));
     until("all runs end", || {
-        rig.sh("quorate ls --namespace '*' --state running,queued -q")
+        rig.sh("quorate ls --namespace '*' --state running --state queued -q")
             .exits(0)
             .out
             .is_empty()
@@ -97,4 +97,21 @@ fn runbook_runs_each_scheduled_time_exactly_once() {
     assert_eq!(ran, expected.collect::<Vec<_>>());
     let checked = rig.sh(step("Check")).exits(0).out;
     assert!(!checked.contains("missing") && !checked.contains("both systems"), "{checked}");
+}
+
+#[test]
+fn catch_up_repeats_no_trial_run_and_loses_no_time_to_a_concurrency_limit() {
+    let task = writes("11 ${system.datetime}");
+    let mut export = scheduled(EVERY_SECOND, workflow(SALES, 11, "tick", vec![task]));
+    export["processDefinition"]["executionType"] = json!("SERIAL_DISCARD");
+    let rig = Rig::new(&[export]);
+    rig.sh(super::IMPORT).exits(0);
+    let trial = now() + 2;
+    until("the times pass", || (now() > trial + 1).then_some(()));
+    let time = local(trial).replace(' ', "T");
+    rig.sh(&format!("quorate submit sales::tick --logical-time {time} --wait")).exits(0);
+    rig.sh("quorate schedule resume sales::tick --catch-up").exits(0);
+    let count = |at| rig.ledger().matches(&line(11, at)).count();
+    until("the time after the trial runs", || (count(trial + 1) > 0).then_some(()));
+    assert_eq!([trial - 1, trial, trial + 1].map(count), [1, 1, 1]);
 }

@@ -96,13 +96,20 @@ fn alert_instances_get_the_alerts_of_their_group_only() {
         .state()
         .lists
         .extend([("alert-groups", groups), ("alert-plugin-instances", alert_instances())]);
-    rig.sh(IMPORT).exits(0).prints("until you define the channel 告警-10");
+    let first = rig.sh(IMPORT).exits(1).prints("until you define the channel 告警-10");
+    let commands: Vec<_> =
+        first.err.lines().filter(|it| it.contains("quorate secret set")).collect();
+    assert_eq!(commands.len(), 11, "{first:#?}");
     rig.sh("grep -r hunter2 site").exits(1);
     let receiver = Site::start(|_| site::ok(r#"{"errcode": 0, "code": 0}"#));
+    for command in commands {
+        rig.sh(&format!("echo {} | {command}", receiver.url("/unused"))).exits(0);
+    }
     rig.sh(&format!(
         "export QUORATE_NAMESPACE=财务-报表
         for id in 1 2 3; do echo {}/$id | quorate secret set ALERT_${{id}}_URL; done
         for it in 1_SECRET 2_X_KEY; do echo hunter2 | quorate secret set ALERT_$it; done
+        quorate apply -R site
         ! quorate submit quiet --wait && ! quorate submit loud --wait",
         receiver.url("")
     ))

@@ -42,7 +42,7 @@ impl ImportDateRequest {
 #[serde(default)]
 #[non_exhaustive]
 pub struct ResumeScheduleRequest {
-    /// Run every scheduled time of the pause that is later than the last imported result, whatever
-    /// the catch-up policy says.
+    /// Run every scheduled time of the pause that has no run and is later than the last imported
+    /// result, whatever the catch-up policy says.
     pub catch_up: bool,
 }

@@ -246,6 +246,7 @@ impl DueSchedule {
             let passes = timeline.skip_reason(at).or_else(left_out);
             passes
                 .or_else(|| self.already_ran(&ticks, at))
+                .or_else(|| self.schedule.not_owed.contains(&at).then_some(SkipReason::Paused))
                 .or_else(|| policy.skip_reason(upcoming(at)))
         };
         let (mut turns, mut passed, budget) = (Vec::new(), 0, Budget::new());

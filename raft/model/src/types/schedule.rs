@@ -10,6 +10,7 @@
 //! apply checks that it is unprocessed. Each time is therefore processed once, despite leader
 //! changes and repeated proposals.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::str::FromStr;
 use std::sync::Arc;
@@ -150,6 +151,9 @@ pub struct Schedule {
     /// Unprocessed times up to here start runs, whatever the catch-up policy says.
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     pub owed_until: Since<3, UnixMs>,
+    /// The times among those that already have a run, and so are skipped.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub not_owed: Since<3, BTreeSet<UnixMs>>,
 }
 
 /// The first scheduled time after the cursor.
@@ -270,6 +274,7 @@ impl Schedule {
             counts: TickCounts::default(),
             ticks: Vec::new(),
             owed_until: Since::default(),
+            not_owed: Since::default(),
         }
     }
 
@@ -330,6 +335,7 @@ impl Schedule {
     /// Records the next time, as computed by the leader.
     pub(crate) fn set_next(&mut self, next: Option<Upcoming>) {
         self.cursor = self.cursor_after(self.cursor, next);
+        self.not_owed.0.retain(|at| *at > self.cursor);
         self.before.retain(|before| next.is_some_and(|next| next.at <= before.until));
         self.next = next.map_or(Next::Never, Next::At);
     }

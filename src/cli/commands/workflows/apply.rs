@@ -123,6 +123,9 @@ pub(crate) async fn apply(global: &Global, args: ApplyArgs) -> anyhow::Result<Ex
         let stored = deploy::look_up(&client, &one.workflows).await?;
         ready.push(Ready { one, client, switch, stored, is_dry: args.dry_run });
     }
+    let owners = ready.iter().filter(|it| it.one.claim.is_owner && !args.dry_run);
+    missing::check_channels(&Vec::from_iter(owners.map(|it| (&it.client, &it.one.declared))))
+        .await?;
     for one in &ready {
         put.extend(one.store().await?);
     }

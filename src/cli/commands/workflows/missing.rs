@@ -44,6 +44,29 @@ pub(super) async fn check_grants(
     if message.is_empty() { Ok(()) } else { Err(Failure::new(Exit::Denied, message).into()) }
 }
 
+/// Fails with all missing secrets of channels. A secret cannot exist before its namespace does, and
+/// the cluster would refuse the channels one at a time in mid-deploy.
+pub(super) async fn check_channels(projects: &[(&Client, &Declarations)]) -> anyhow::Result<()> {
+    let mut commands = String::new();
+    for (client, declared) in projects {
+        let mut needed = declared.channel_secrets();
+        if needed.is_empty() {
+            continue;
+        }
+        let (own, shared) = (stored::<Secret>(client).await?, shared_with(client, "secret").await?);
+        needed
+            .retain(|name| !own.contains_key(name) && shared.iter().all(|it| it.local() != *name));
+        for name in needed {
+            commands += &format!("\n  quorate secret set {}", client.namespace().resolve(&name));
+        }
+    }
+    if commands.is_empty() {
+        return Ok(());
+    }
+    let failure = Failure::new(Exit::Error, format!("the channels need these secrets:{commands}"));
+    Err(failure.hint("create them, and apply again").into())
+}
+
 /// Warns once about each setting that is neither stored, shared nor declared.
 pub(super) async fn warn(
     client: &Client,

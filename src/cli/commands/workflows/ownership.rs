@@ -20,7 +20,7 @@ use crate::session::project::LocalWorkflow;
 /// The changes that a project file asks of its namespace.
 pub(super) struct Claim {
     namespace: Namespace,
-    is_owner: bool,
+    pub(super) is_owner: bool,
     /// Whether the namespace has to be created.
     pub(super) is_new: bool,
     /// The grants to give.

@@ -107,7 +107,7 @@ pub struct PauseArgs {
 pub struct ResumeArgs {
     /// WORKFLOW or WORKFLOW:NAME
     schedule: ScheduleId,
-    /// Run every time of the pause after the last imported result, whatever `catchup` says
+    /// Run the times of the pause that have no run, whatever `catchup` says
     #[arg(long)]
     catch_up: bool,
     /// Report the catch-up runs without resuming
@@ -185,8 +185,12 @@ async fn resume(global: &Global, args: ResumeArgs) -> anyhow::Result<Exit> {
     let ResumeArgs { schedule, catch_up, dry_run, output } = args;
     let client = connect::client(global).await?;
     let mut view = client.schedule(&schedule).await?;
-    if let Some(backlog) = view.backlog.as_mut().filter(|_| catch_up) {
-        backlog.starts += std::mem::take(&mut backlog.leaves_out);
+    if let Some(Backlog { starts, leaves_out, more }) = view.backlog.take_if(|_| catch_up) {
+        let (least, count) = (if more { "at least " } else { "" }, starts + leaves_out);
+        eprint_line(format_args!(
+            "{} catch-up on resume: {least}{count} due; those without a run start",
+            view.id
+        ));
     }
     // The server resolves a workflow name to its only schedule.
     let schedule = view.id.clone();

@@ -300,6 +300,18 @@ impl Declarations {
         serde_json::to_string(&Vec::from_iter(access)).unwrap_or_default()
     }
 
+    /// Returns the secrets that the declared channels name.
+    pub(crate) fn channel_secrets(&self) -> BTreeSet<Name> {
+        let mut secrets = BTreeSet::new();
+        for Declaration { setting, .. } in &self.0 {
+            if let Setting::Channel { options, .. } = setting {
+                let named = options.values().flat_map(|text| quorate_expression::secrets(text));
+                secrets.extend(named.filter_map(|name| name.parse::<Name>().ok()));
+            }
+        }
+        secrets
+    }
+
     /// Returns the declared calendars.
     pub(crate) fn calendars(&self) -> Settings {
         let calendars = self.0.iter().filter_map(|Declaration { name, setting, .. }| {

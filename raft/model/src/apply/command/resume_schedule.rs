@@ -1,5 +1,7 @@
 //! Resume a schedule.
 
+use std::collections::BTreeSet;
+
 use serde::{Deserialize, Serialize};
 
 use crate::apply::output::Output;
@@ -7,6 +9,7 @@ use crate::apply::schedule_switch;
 use crate::format::Since;
 use crate::state::State;
 use crate::types::effect::Event;
+use crate::types::id::UnixMs;
 use crate::types::rejection::Rejection;
 use crate::types::reply::Reply;
 use crate::types::schedule::ScheduleId;
@@ -17,16 +20,16 @@ use crate::types::schedule::ScheduleId;
 pub struct ResumeSchedule {
     /// Must exist.
     pub schedule: ScheduleId,
-    /// Whether every unprocessed time starts a run, whatever the policy says.
+    /// If set, every unprocessed time except these starts a run, whatever the policy says.
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
-    pub catch_up: Since<3, bool>,
+    pub catch_up: Since<3, Option<BTreeSet<UnixMs>>>,
 }
 
 impl ResumeSchedule {
     /// Resumes a schedule under its own catch-up policy.
     #[must_use]
     pub fn new(schedule: ScheduleId) -> Self {
-        Self { schedule, catch_up: Since(false) }
+        Self { schedule, catch_up: Since(None) }
     }
 
     pub(super) fn apply(self, state: &mut State, output: &mut Output) -> Result<Reply, Rejection> {
@@ -39,7 +42,8 @@ impl ResumeSchedule {
         let now = state.now();
         state.change_schedule(&schedule, |found| {
             found.pause = None;
-            if *catch_up {
+            if let Some(except) = catch_up.0 {
+                found.not_owed = Since(except);
                 found.owed_until = Since(now);
             }
         });
