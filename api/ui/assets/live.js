@@ -1,6 +1,6 @@
 // @ts-check
 // Live updates: when `/bell` reports a change, fetch the page again and patch the differences.
-import { t } from './language.mjs'
+import { catalog, t } from './language.mjs'
 import { prefixed, read } from './stream.js'
 
 const topic = document.body.dataset.topic
@@ -162,7 +162,7 @@ function setUnreachable(is) {
   if (is && !isTheirs && !leaving && prefixed('/') === '/') switchNode()
   away.hidden = !is
   const time = away.querySelector('time')
-  if (time) time.textContent = seen.toLocaleTimeString()
+  if (time) time.textContent = seen.toLocaleTimeString(catalog.messages && document.documentElement.lang)
 }
 
 function stay() {

@@ -277,7 +277,7 @@ function dropdown(form, { path, schema, isKept }, values, report) {
   const options = isKept && current !== undefined ? distinct : [undefined, ...distinct]
   const text = (/** @type {any} */ value) => value !== undefined ? `${value}` : fallback === undefined ? t('Not set') : t('Default ({fallback})', fallback)
   const select = html('select', { change: () => report(form.store(path, options[select.selectedIndex])) },
-    ...options.map(value => html('option', { selected: value === current }, text(value))))
+    ...options.map(value => html('option', { selected: value === current, translate: value !== undefined && 'no' }, text(value))))
   return select
 }
 

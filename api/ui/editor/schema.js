@@ -72,4 +72,4 @@ export function shorthandKey(root, object, value) {
 }
 
 /** Translates a description, sentence by sentence. @param {string} description */
-export const explain = description => description?.split(/(?<=\.) /).map(sentence => catalog.descriptions?.[sentence] ?? sentence).join(' ')
+export const explain = description => description?.split(/(?<=\.) /).map(sentence => catalog.descriptions?.[sentence] ?? sentence).join(' ').replaceAll('。 ', '。')

@@ -68,7 +68,14 @@ impl<'a> Reader<'a> {
         browser.command("Emulation.setUserAgentOverride", &agent);
         let script = json!({"source": read("untranslated.js")});
         browser.command("Page.addScriptToEvaluateOnNewDocument", &script);
-        Self { browser, server, found: BTreeMap::new() }
+        let reader = Self { browser, server, found: BTreeMap::new() };
+        reader.resize(1_280);
+        reader
+    }
+
+    fn resize(&self, width: u32) {
+        let size = json!({"width": width, "height": 900, "deviceScaleFactor": 1, "mobile": false});
+        self.browser.command("Emulation.setDeviceMetricsOverride", &size);
     }
 
     /// Checks a page, and returns its status.
@@ -121,7 +128,7 @@ fn seed(user: &User) -> [String; 3] {
         let status = user.run(&format!("quorate status {active}")).out;
         ["retrying", "是否发布"].iter().all(|word| status.contains(word)).then_some(())
     });
-    user.run(&format!("quorate pause {queued} --by 小李 --reason 维护")).exits(0);
+    user.run(&format!("quorate pause {queued} --reason 维护")).exits(0);
     [failed, active, queued]
 }
 
@@ -191,9 +198,11 @@ fn editor_has_no_untranslated_label_for_any_task_kind() {
         browser.click(&format!(".palette [data-kind={kind}]"));
         browser.value("openFields()");
         reader.shows(&format!("#canvas-form h2 [data-kind={kind}]"));
-        reader.screenshot(&format!("editor {kind}"));
         browser.click("#undo");
     }
+    browser.click(".palette [data-kind=sql]");
+    reader.screenshot("editor task");
+    browser.click("#undo");
     browser.click("#save");
     reader.shows("#review[open]");
     reader.screenshot("editor review");
@@ -232,6 +241,9 @@ fn switch_works_before_and_after_sign_in_and_forms_send_the_same_values() {
         reader.visit(page);
     }
     reader.screenshot("signed in");
+    reader.resize(390);
+    reader.screenshot("phone");
+    assert_eq!(browser.value("document.documentElement.scrollWidth <= 390"), true);
     switch("en");
     assert_eq!(browser.text("h1"), "Users");
     reader.finish();
