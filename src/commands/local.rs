@@ -121,7 +121,7 @@ pub(crate) async fn run(global: &Global, args: RunArgs) -> anyhow::Result<Exit> 
             launch = Box::pin(local.plan(&client, &start, &declared, &env)) => launch?,
             () = interrupts.next() => return Ok(Exit::Interrupted),
         };
-        Box::pin(server.launch(commands, artifacts)).await?;
+        Box::pin(server.launch(commands, artifacts)).await.map_err(anyhow::Error::msg)?;
         Box::pin(on_node(&client, run, &local, &args, &mut interrupts)).await
     });
     let outcome = outcome.await;

@@ -262,10 +262,12 @@ impl Server {
         &self,
         commands: Vec<Command>,
         artifacts: SavedArtifacts,
-    ) -> anyhow::Result<()> {
+    ) -> Result<(), String> {
         self.saved.get_or_init(|| artifacts);
         for command in commands {
-            self.node.propose(command.into(), LAUNCH_MAX).await?.answer.reply?;
+            let committed = self.node.propose(command.into(), LAUNCH_MAX).await;
+            let reply = committed.map_err(|error| error.to_string())?.answer.reply;
+            reply.map_err(|rejection| rejection.to_string())?;
         }
         Ok(())
     }

@@ -161,6 +161,23 @@ impl Podman {
 }
 
 #[test]
+fn container_starts_in_the_folder_of_a_workflow_with_shared_files() {
+    let Some(podman) = Podman::start() else { return skipped() };
+    let rig = &podman.rig;
+    fs::create_dir(rig.user.home.path().join("flows")).unwrap();
+    rig.user.file("quorate.project.yaml", "");
+    rig.user.file("word", "shared");
+    let text = format!(
+        "files: [../word]\ntasks:\n- id: job\n  artifacts: [out]\n  \
+         docker: {{{BOX}, run: 'cat ../word $QUORATE_PROJECT_DIR/../word > out'}}"
+    );
+    let file = rig.user.file("flows/w.yaml", &text);
+    let run = rig.quorate(&format!("submit {file}")).exits(0).word();
+    assert_eq!(rig.finished(&run)["state"], "succeeded", "{}", rig.logs(&run, "job"));
+    rig.quorate(&format!("artifacts get {run} out --stdout")).exits(0).prints("sharedshared");
+}
+
+#[test]
 fn container_gets_files_inputs_and_secrets_and_returns_outputs() {
     let Some(podman) = Podman::start() else { return skipped() };
     let rig = &podman.rig;

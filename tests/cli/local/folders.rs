@@ -26,7 +26,7 @@ fn a_workflow_ships_any_folder_below_the_project_file() {
         (file, WORKFLOW),
         ("flows/daily/own.txt", "own\n"),
         ("lib/word", "one\n"),
-        ("lib/say.yaml", "inputs: {}\nrun: cat own.txt >> LEDGER"),
+        ("lib/say.yaml", "kind: template\nrun: cat own.txt >> LEDGER"),
         ("private/key", ""),
     ]);
     it.refuses(&format!("run {file}"), "put a quorate.project.yaml");

@@ -166,3 +166,21 @@ fn a_local_run_fires_no_schedule_and_finishes_detached_children() {
     let it = Checkout::new(&[("w.yaml", parent), ("child.yaml", child)]);
     it.runs("run w.yaml", &["begun", "done"]);
 }
+
+#[test]
+fn a_failure_handler_gets_the_saved_failure() {
+    let _gate = Gate::one();
+    let text = "
+tasks:
+  - {id: a, run: exit 7}
+  - id: b
+    needs: a
+    trigger_rule: one_failed
+    env: {CODE: '${{ tasks.a.exit_code }}'}
+    run: false $CODE >> LEDGER
+";
+    let it = Checkout::new(&[("w.yaml", text)]);
+    it.check("run w.yaml", 3, &[]);
+    it.edit("w.yaml", "false", "echo");
+    it.runs("run w.yaml --only b", &["7"]);
+}

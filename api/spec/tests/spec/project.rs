@@ -106,7 +106,7 @@ fn workflow_without_the_new_keys_stays_in_the_old_format() {
 #[test]
 fn declared_files_are_normalized_and_positioned() {
     let source = "\
-files: [./scripts//, ./, '*.py', ../up]
+files: [./scripts//, ./, '*.py', a/../up]
 tasks:
   - {id: a, wait: {sql: {connection: DB, file: ready.sql}}}
   - {id: b, run: x, python: {requirements: ./r.txt}}

@@ -65,15 +65,8 @@ fn candidates(dir: &Path) -> Vec<PathBuf> {
     walk.max_depth(root.is_none().then_some(1)).add_custom_ignore_filename(".quorateignore");
     walk.parents(false).require_git(false).git_global(false).git_exclude(false).ignore(false);
     let paths = walk.build().take(ENTRIES_MAX).flatten().map(ignore::DirEntry::into_path);
-    let is_candidate = |path: &PathBuf| {
-        (document::has_ending(path) || is_python(&path.to_string_lossy())) && path.is_file()
-    };
+    let is_candidate = |path: &PathBuf| document::has_ending(path) && path.is_file();
     paths.filter(is_candidate).collect()
-}
-
-/// Whether a file defines a workflow in Python.
-pub(super) fn is_python(path: &str) -> bool {
-    path.ends_with(".quorate.py")
 }
 
 fn read_if_named(path: &Path, name: &str) -> Option<Document> {

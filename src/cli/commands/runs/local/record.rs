@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use quorate_api::client::Client;
 use quorate_api::spec;
 use quorate_api::view::{RunView, TaskState, TaskView};
-use quorate_model::workflow::{Definition, TaskDefinition};
+use quorate_model::workflow::{Definition, TaskDefinition, TriggerRule};
 use quorate_model::{BundleId, Name, Reason, RunId, TaskEnd};
 
 use super::download::Downloader;
@@ -132,15 +132,15 @@ impl LocalRun {
     fn result(&self, run: RunId, task: &TaskDefinition, view: Option<&TaskView>) -> TaskResult {
         let view = view.filter(|view| view.note != Some(Reason::not_selected().to_string()));
         let branch = view.and_then(|view| branch(self.written(), task, view.note.as_deref()?));
-        let is_handled = task.continue_on_failure || view.is_some_and(|view| view.is_handled);
+        let is_handled = || task.continue_on_failure || has_handlers(self.written(), task);
         let end = match view.map(|view| view.state).filter(|_| !task.disabled) {
             Some(TaskState::Succeeded) if task.action.switch().is_some() && branch.is_none() => {
                 Err("chose a branch that cannot be identified in this file".to_owned())
             }
             Some(TaskState::Succeeded) => Ok(TaskEnd::Succeeded),
             Some(TaskState::Skipped) => Ok(TaskEnd::Skipped),
-            Some(TaskState::Failed) if is_handled => Ok(TaskEnd::Failed),
-            Some(TaskState::TimedOut) if is_handled => Ok(TaskEnd::TimedOut),
+            Some(TaskState::Failed) if is_handled() => Ok(TaskEnd::Failed),
+            Some(TaskState::TimedOut) if is_handled() => Ok(TaskEnd::TimedOut),
             Some(state) => Err(format!("has the state {state} in run {run}")),
             None => Err(format!("was not part of run {run}")),
         };
@@ -176,6 +176,19 @@ impl LocalRun {
             result.basis = found.map(|(id, run)| (id.clone(), *run)).collect();
         }
     }
+}
+
+/// Whether only failure handlers follow a task. Its failure is then the result that they need.
+fn has_handlers(definition: &Definition, task: &TaskDefinition) -> bool {
+    let names_task = |positions: &[u32]| ids(definition, positions).contains(&task.id.as_str());
+    let mut following = definition.tasks.iter().filter(|next| names_task(&next.needs)).peekable();
+    following.peek().is_some()
+        && following.all(|next| {
+            let rule = next.trigger_rule;
+            matches!(rule, TriggerRule::OneFailed | TriggerRule::AllFailed)
+                || matches!(rule, TriggerRule::AllDone | TriggerRule::Always)
+                    && names_task(&next.judges)
+        })
 }
 
 /// Finds the arm that a switch chose. The API tells it only in the task's note.

@@ -4,6 +4,7 @@
 //! only orders the work, and gets a warning.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 
 use quorate_api::time::Time;
 use quorate_model::workflow::TaskDefinition;
@@ -11,12 +12,13 @@ use quorate_model::{Json, Name, Origin, ReusedTask, ReusedTasks, RunId, TaskEnd,
 use quorate_runtime::output::saved::SavedArtifacts;
 use serde_json::Value;
 
+use super::LocalRun;
 use super::part::{dag, listed};
 use super::reads::{Reads, recipe};
 use super::store::{Results, RunInputs, TaskResult};
-use super::{LocalRun, callees};
 use crate::render::stdio::{eprint_line, eprint_warning};
 use crate::session::exit::{Exit, Failure};
+use crate::session::python_file;
 
 /// How many characters of a value a message shows.
 const VALUE_SHOWN: usize = 80;
@@ -199,7 +201,8 @@ impl LocalRun {
         let mut files = self.changed_files(then);
         files.retain(|file| {
             let mut selected = self.part.selected.iter();
-            !callees::is_python(file) && !selected.any(|&at| self.mentions(self.task(at), file))
+            !python_file::is_workflow(Path::new(file))
+                && !selected.any(|&at| self.mentions(self.task(at), file))
         });
         files
     }
@@ -211,7 +214,7 @@ impl LocalRun {
         words.filter(|word| word.contains(['.', '/'])).any(|word| {
             let word =
                 word.trim_start_matches("QUORATE_PROJECT_DIR").trim_start_matches(['.', '/']);
-            !word.is_empty() && std::path::Path::new(file).ends_with(word)
+            !word.is_empty() && Path::new(file).ends_with(word)
         })
     }
 }
