@@ -22,6 +22,8 @@ mod console;
 #[cfg(test)]
 mod fuzz;
 mod language;
+#[doc(hidden)]
+pub mod python;
 mod server;
 mod suggest;
 mod v1;

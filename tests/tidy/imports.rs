@@ -24,7 +24,7 @@ const LAYERS: &[(&str, &[&[&str]])] = &[
     (
         "api/src/",
         &[
-            &["language", "suggest"],
+            &["language", "python", "suggest"],
             &["backend", "channel"],
             &["artifact_list", "server"],
             &["v1"],

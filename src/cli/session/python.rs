@@ -11,27 +11,10 @@ use std::process::{Command, Stdio};
 use std::sync::LazyLock;
 
 use anyhow::{Context as _, anyhow, ensure};
+use quorate_api::python::{COMPILER, RUNTIME};
 use serde::de::DeserializeOwned;
 
 use super::selection::{SelectedFile, Selection};
-
-macro_rules! package {
-    ($($path:literal)*) => {
-        &[$(($path, include_str!(concat!("../../../api/python/quorate/", $path)))),*]
-    };
-}
-
-/// The modules that tasks need.
-const RUNTIME: &[(&str, &str)] =
-    package!("__init__.py" "_api.py" "_runtime.py" "_types.py" "_values.py" "context.py");
-
-/// The modules that only the client needs.
-const COMPILER: &[(&str, &str)] = package!(
-    "_compiler/__init__.py" "_compiler/__main__.py" "_compiler/document.py" "_compiler/emit.py"
-    "_compiler/graph.py" "_compiler/imports.py" "_compiler/kinds.py" "_compiler/node.py"
-    "_compiler/params.py" "_compiler/refs.py" "_compiler/script.py" "_compiler/source.py"
-    "_compiler/templates.py"
-);
 
 /// The place of the runtime in a bundle, relative to the workflow file.
 const RUNTIME_FOLDER: &str = "_quorate/quorate";
