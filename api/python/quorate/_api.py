@@ -13,15 +13,14 @@ graph: Graph | None = None
 
 
 class Decorated:
-    def __init__(self, function: Any, keys: dict[str, Any]) -> None:
+    def __init__(self, function: Any, keys: dict[str, Any], lines: dict[str, int]) -> None:
         if not callable(function) or not hasattr(function, "__name__"):
             raise TypeError(f"expected a function, got {function!r}; pass keys by name")
         self.__wrapped__ = function
         self.__name__: str = function.__name__
         self.__doc__ = function.__doc__
         self.__module__ = function.__module__
-        self.settings = keys
-        self.lines = dict.fromkeys(keys, graph.line()) if graph else {}
+        self.settings, self.lines = keys, lines
 
     def __reduce__(self) -> str:
         # Lets `multiprocessing` pass the function by name.
@@ -46,9 +45,7 @@ class Task(Decorated):
         return [self(item, *args, **kwargs) for item in items]
 
     def options(self, **keys: Any) -> Task:
-        copy = Task(self.__wrapped__, keys)
-        copy.settings, copy.lines = self.settings | keys, self.lines | copy.lines
-        return copy
+        return Task(self.__wrapped__, self.settings | keys, self.lines | lines_of(keys))
 
 
 class Workflow(Decorated):
@@ -69,12 +66,21 @@ class Unevaluated:
     __repr__ = __bool__ = __eq__ = _refuse
 
 
+def lines_of(keys: dict[str, Any]) -> dict[str, int]:
+    return dict.fromkeys(keys, graph.line()) if graph else {}
+
+
+def decorate(cls: type[Decorated], function: Any, keys: dict[str, Any]) -> Any:
+    lines = lines_of(keys)
+    return (lambda it: cls(it, keys, lines)) if function is None else cls(function, keys, lines)
+
+
 def task(function: Any = None, /, **keys: Any) -> Any:
-    return (lambda it: Task(it, keys)) if function is None else Task(function, keys)
+    return decorate(Task, function, keys)
 
 
 def workflow(function: Any = None, /, **keys: Any) -> Any:
-    return (lambda it: Workflow(it, keys)) if function is None else Workflow(function, keys)
+    return decorate(Workflow, function, keys)
 
 
 def step(id: str, **keys: Any) -> Step:

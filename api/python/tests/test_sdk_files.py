@@ -53,6 +53,7 @@ MISTAKES = {
     "take(1)\nimport not_installed": "ModuleNotFoundError",
     "take(1)\n@workflow  # here\ndef other(): pass": "second workflow",
     "take(1)\nBIG = expr('vars.n') > 1": "cannot compute with",
+    "rows.options(retry=1)": "task rows is not called",
     "take(1 1)": "SyntaxError",
 }
 
@@ -94,6 +95,7 @@ def test_fmt_neither_executes_nor_changes_python(project: Project) -> None:
 
 
 def test_imported_modules_are_shipped(project: Project) -> None:
+    (project.folder / ".git").mkdir()
     project.add("quorate.project.yaml", "variables: {region: eu}")
     project.add("src/shop/prices.py", "from rates import RATE")
     project.add("rates.py", "RATE = 7")
@@ -123,6 +125,25 @@ def test_a_local_run_uses_the_environment_of_the_project(project: Project) -> No
         def flow(): where()
     """)
     assert project.notes() == [repr(str(packages / "installed.py"))]
+
+
+def test_repeated_calls_are_named_after_their_differences(project: Project) -> None:
+    project.write(TASKS + "for it in ('eu', 'us'): take(rows.options(connection=it)())")
+    graph = project.cli("graph", FILE, "-o", "dot")
+    assert '"rows_eu" -> "take_rows_eu"' in graph and '"rows_us" -> "take_rows_us"' in graph
+
+
+def test_an_input_path_takes_only_the_index_of_a_loop(project: Project) -> None:
+    tasks = "tasks:\n- {id: a, run: touch p0 p1, artifacts: 'p*'}\n"
+    tasks += "- {id: b, needs: a, run: echo got p*, inputs: {task: a, path: '%s'}%s}"
+    for path, loop, code, expected in [
+        ("p${{ index }}", ", for_each: [x, y]", 0, "b.1 | got p1\n"),
+        ("p${{ index }}", "", 1, "has no `for_each`"),
+        ("${{ item }}${{ index }}", ", for_each: [x]", 1, "no template other than"),
+        ("../${{ index }}", ", for_each: [x]", 1, "leaves the task's directory"),
+    ]:
+        project.add("loop.yaml", tasks % (path, loop))
+        assert expected in project.cli("run", "loop.yaml", code=code)
 
 
 def test_init_writes_a_file_that_runs(project: Project) -> None:

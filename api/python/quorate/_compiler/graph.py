@@ -22,6 +22,21 @@ from .source import Source
 
 TASKS_MAX = 10_000
 
+# Calls with equal arguments do different work if `options` gives them different values for these.
+IDENTIFYING_KEYS = (
+    "env",
+    "environment",
+    "connection",
+    "connections",
+    "secrets",
+    "runs_on",
+    "group",
+    "workdir",
+    "user",
+    "python",
+    "inputs",
+)
+
 
 class Graph:
     def __init__(self, source: Source) -> None:
@@ -118,6 +133,8 @@ class Graph:
             returns = kinds.of(signature.return_annotation, task.__module__)
         node = self.add(task.settings.get("id", name), task.settings, task.lines)
         node.function, node.is_map = f"{module}:{name}", is_map
+        declared = getattr(sys.modules[module], name).settings
+        node.overrides = {it for it in node.keys if task.settings.get(it) is not declared.get(it)}
         node.digest = digest(function)
         node.returns = None if signature.return_annotation is signature.empty else returns
         try:
@@ -170,6 +187,7 @@ class Graph:
         for node in repeated:
             with at_line(node.line):
                 values = [it.value for it in node.arguments]
+                values += [node.keys[key] for key in IDENTIFYING_KEYS if key in node.overrides]
                 name = "_".join([node.id, *map(signature_of, values)])
                 if not re.fullmatch(r"[\w-]{1,48}", name, re.ASCII):
                     name = f"{node.id}_{hashlib.sha256(ascii(name).encode()).hexdigest()[:8]}"

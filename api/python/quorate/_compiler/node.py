@@ -23,6 +23,8 @@ class Node:
     # The keys as the user gave them, and the line of each.
     keys: dict[str, Any] = field(default_factory=dict)
     lines: dict[str, int] = field(default_factory=dict)
+    # The keys that come from `options`.
+    overrides: set[str] = field(default_factory=set)
     # `MODULE:NAME` for a Python task.
     function: str = ""
     # Changes when the function does, so that a local run knows which results are outdated.

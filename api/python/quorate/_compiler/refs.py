@@ -186,6 +186,12 @@ def member(owner: str, key: str) -> str:
 # The rewritten workflow file calls the following functions.
 
 
+def discard(value: Any) -> None:
+    if isinstance(value, _api.Task):
+        advice = "add its arguments, as in TASK() or TASK.options(...)()"
+        raise Mistake(f"task {value.__name__} is not called", advice)
+
+
 def known(value: Any) -> Any:
     if isinstance(value, Ref):
         bool(value)

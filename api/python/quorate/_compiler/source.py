@@ -56,7 +56,7 @@ class Source:
 
 
 class _Rewriter(ast.NodeTransformer):
-    """Routes f-strings, `is`, `isinstance` and `match` through `refs`."""
+    """Routes f-strings, `is`, `isinstance`, `match` and unused values through `refs`."""
 
     def hook(self, name: str, at: ast.AST, *args: ast.expr) -> ast.Call:
         function = ast.Attribute(ast.Name(HOOKS, ast.Load()), name, ast.Load())
@@ -82,6 +82,12 @@ class _Rewriter(ast.NodeTransformer):
         self.generic_visit(node)
         if getattr(node.func, "id", None) == "isinstance" and len(node.args) == 2:
             node.args[0] = self.hook("known", node, node.args[0])
+        return node
+
+    def visit_Expr(self, node: ast.Expr) -> ast.AST:
+        self.generic_visit(node)
+        if not isinstance(node.value, ast.Constant):
+            node.value = self.hook("discard", node, node.value)
         return node
 
     def visit_Match(self, node: Any) -> Any:
