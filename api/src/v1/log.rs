@@ -270,7 +270,8 @@ impl LogReader {
             None => complete && self.next >= size,
         };
         let mut lines = self.lines.push(&bytes);
-        if is_over && complete {
+        // A log that grew during the response continues after this chunk, in the middle of a line.
+        if is_over && complete && self.next >= size {
             lines.extend(self.lines.rest());
         }
         let mut text = Vec::new();

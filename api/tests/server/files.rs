@@ -118,6 +118,17 @@ async fn does_not_wait_for_a_log_that_is_not_followed() {
 }
 
 #[tokio::test]
+async fn log_that_ends_during_the_response_shows_no_half_line() {
+    let site = Site::new();
+    let (run, path) = logged(&site, false).await;
+    let (task, lines) = (TaskId::new(run, 0), "2026-11-20T09:30:01Z stdout F x\n".repeat(10_000));
+    site.bare.write(task, None, &lines, false);
+    let stream = site.stream(&path, &[]).await;
+    site.bare.write(task, None, &lines, true);
+    assert_eq!(stream.rest().await.replace("x\n", ""), "one\noops\ntwo\n");
+}
+
+#[tokio::test]
 async fn serves_artifacts_whole_or_in_ranges() {
     let site = Site::new();
     let run = site.start(CHAIN).await;
