@@ -69,6 +69,10 @@ pub(crate) async fn page(Path(name): Path<Name>, context: PageContext) -> PageRe
         }
         None => Vec::new(),
     };
+    if let Some(own) = shown.python_file() {
+        // The Python file comes first, because the other changes are generated from it.
+        changes.sort_by_key(|change| change.path.strip_prefix("files.") != Some(own.as_str()));
+    }
     let omitted = changes.len().saturating_sub(CHANGES_MAX);
     changes.truncate(CHANGES_MAX);
     let bundles = [before.as_ref().and_then(|before| before.bundle), shown.bundle];
