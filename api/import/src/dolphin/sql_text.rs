@@ -134,6 +134,8 @@ struct Statement {
     binds: Vec<(String, Yaml)>,
     /// The text with the values inserted.
     inserted: Text,
+    /// The template statements that `inserted` needs, for each value.
+    preludes: Vec<String>,
     /// Whether `bound` is unusable.
     is_dynamic: bool,
 }
@@ -270,7 +272,8 @@ impl Script {
             Ok(constant.to_owned())
         } else if statement.is_dynamic || quorate_expression::is_template(&statement.bound) {
             let name = format!("statement_{}", self.count + 1);
-            self.binds.set(&name, statement.inserted.template().trim());
+            self.binds
+                .set(&name, statement.preludes.concat() + statement.inserted.template().trim());
             self.has_dynamic = true;
             Ok(format!("execute immediate :{name}"))
         } else {
@@ -428,7 +431,8 @@ impl Script {
         place: Place<'_>,
         value: &Resolved,
     ) {
-        let typed = place.convert(context, value);
+        let typed = place.convert(context, value, statement.preludes.len() + 1);
+        statement.preludes.push(typed.prelude);
         // A negative number must not start a comment.
         if place.before.ends_with('-') {
             statement.keep(" ");

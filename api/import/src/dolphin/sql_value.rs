@@ -27,8 +27,10 @@ pub(super) struct Place<'t> {
 }
 
 /// A value in both of its forms.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Typed {
+    /// Template statements that define the variables in `literal`.
+    pub(super) prelude: String,
     /// The bind parameter, if one has the same effect as `literal`.
     pub(super) bound: Option<Yaml>,
     /// The type to which the bind parameter is cast.
@@ -37,13 +39,19 @@ pub(super) struct Typed {
 }
 
 impl Place<'_> {
-    pub(super) fn convert(self, context: &mut Context<'_, '_>, value: &Resolved) -> Typed {
+    /// `number` makes the names of template variables unique in the statement.
+    pub(super) fn convert(
+        self,
+        context: &mut Context<'_, '_>,
+        value: &Resolved,
+        number: usize,
+    ) -> Typed {
         let (kind, name) = (self.kind(context, value), self.name);
         let Some(expression) = value.text.expression() else { return self.string(&value.text) };
         let constant = value.text.constant();
         let is_postgres = self.dialect == Dialect::Postgres;
         let mut typed = match (kind.as_str(), constant) {
-            ("LIST", _) => self.list(&expression, constant),
+            ("LIST", _) => self.list(&expression, constant, number),
             ("BOOLEAN", Some(text)) => known(&text.eq_ignore_ascii_case("true").into()),
             ("BOOLEAN", None) => computed(format!("({expression} | lower == \"true\")")),
             ("DATE" | "TIMESTAMP", _) if !self.is_in_driver_form(context, value) => {
@@ -60,7 +68,9 @@ impl Place<'_> {
                 None => computed(format!("{expression} | replace(\".\", \",\") | int")),
             },
             ("FLOAT" | "DOUBLE", _) => match constant.and_then(|text| float(text, &kind)) {
-                Some(text) => Typed { bound: None, cast: None, literal: Text::literal(&text) },
+                Some(text) => {
+                    Typed { bound: None, literal: Text::literal(&text), ..Typed::default() }
+                }
                 None => {
                     context.changed(format!(
                         "the {kind} parameter `{name}` is sent as an exact decimal, so the last \
@@ -126,12 +136,13 @@ impl Place<'_> {
         // There, a string that looks like a list would be taken for its items.
         let bound = if self.is_alone_after_in() { vec![bound].into() } else { bound };
         let literal = enclose("'", escaped(value, self.dialect), "'");
-        Typed { bound: Some(bound), cast: None, literal }
+        Typed { bound: Some(bound), literal, ..Typed::default() }
     }
 
     /// A `LIST` is a JSON list, or else one string. An empty one leaves `IN ()`, which fails. As a
     /// bind parameter it would make `NOT IN` match every row, so a list is always written out.
-    fn list(self, expression: &str, constant: Option<&str>) -> Typed {
+    fn list(self, expression: &str, constant: Option<&str>, number: usize) -> Typed {
+        let mut prelude = String::new();
         let literal = if let Some(text) = constant {
             let single = || Vec::from_iter((!text.trim().is_empty()).then(|| Value::from(text)));
             let items = serde_json::from_str::<Vec<Value>>(text).ok().filter(|it| !it.is_empty());
@@ -146,26 +157,31 @@ impl Place<'_> {
                 format!(" | map(\"replace\", {}, {})", text::quote(from), text::quote(to))
             });
             let escapes: String = escapes.collect();
-            let items = format!(
-                "({expression} | trim is startingwith(\"[\") and {expression} | from_json or \
-                 [{expression}] | select | list)"
+            let items = format!("list_{number}");
+            prelude = format!(
+                "${{% set text = {expression} %}}${{% set {items} = text | trim is \
+                 startingwith(\"[\") and text | from_json or [text] | select | list %}}"
             );
             Text::value(format!(
                 "(\"'\" ~ {items}{escapes} | join(\"', '\") ~ \"'\" if {items} | \
                  reject(\"number\") | list else {items} | join(\", \"))"
             ))
         };
-        Typed { bound: None, cast: None, literal }
+        Typed { prelude, literal, ..Typed::default() }
     }
 }
 
 fn known(value: &Value) -> Typed {
-    Typed { bound: Some(value.into()), cast: None, literal: Text::literal(&value.to_string()) }
+    Typed {
+        bound: Some(value.into()),
+        literal: Text::literal(&value.to_string()),
+        ..Typed::default()
+    }
 }
 
 fn computed(expression: String) -> Typed {
     let literal = Text::value(expression);
-    Typed { bound: Some(literal.template().into()), cast: None, literal }
+    Typed { bound: Some(literal.template().into()), literal, ..Typed::default() }
 }
 
 /// Writes a number with an exponent where Java does. MySQL reads it as a double only then.

@@ -115,9 +115,12 @@ impl Context<'_, '_> {
             or(&format!("{earlier} if {} else {declared}", kept.join(" or ")))
         };
         // A query's output is null where DolphinScheduler sets nothing.
-        let keeps_declared = self.task(at).kind == "SQL" && self.workflow.since(3, 2, 2);
-        let unset = if keeps_declared { declared } else { earlier };
-        if is_query { format!("({unset} if {} is none else {value})", or("0")) } else { value }
+        let unset = if self.always_sets(at) { declared } else { earlier };
+        match is_query {
+            true if declared == quote("") && declared == earlier => or("\"\", true"),
+            true => format!("({unset} if {} is none else {value})", or("0")),
+            false => value,
+        }
     }
 
     /// Whether two branches reach a task with values from different tasks. DolphinScheduler then
