@@ -104,8 +104,10 @@ pub(crate) fn check<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>, text: &'n s
         );
     }
     if text.contains("${s") {
+        // An imported script keeps its markers, and its `shell` turns them into outputs.
+        let is_read = *reader.reads_markers.get_or_init(|| reader.source.contains("'{setValue('"));
         found.extend(between(text, "${", "}").filter_map(|(_, whole, inner)| {
-            Some((whole, variable(inner).or_else(|| output(inner))?))
+            Some((whole, variable(inner).or_else(|| output(inner).filter(|_| !is_read))?))
         }));
     }
     let is_whole = |mark: &str| {

@@ -78,6 +78,8 @@ pub(crate) struct Reader<'n> {
     pub(crate) source: &'n str,
     /// How the templates use values. Computed on first use.
     pub(crate) usages: OnceCell<Usages>,
+    /// Whether the file has code that looks for `setValue` markers. Computed on first use.
+    pub(crate) reads_markers: OnceCell<bool>,
     pub(crate) report: Report<'n>,
     pub(crate) edition: Edition,
     pub(crate) typed: Typed,
@@ -118,6 +120,7 @@ impl<'n> Reader<'n> {
         Self {
             source,
             usages: OnceCell::new(),
+            reads_markers: OnceCell::new(),
             report: Report::new(source),
             edition: Edition::default(),
             typed: Typed::default(),

@@ -38,7 +38,8 @@ fn import(rig: &Rig, version: &str, exports: &str) -> Vec<Value> {
         line += &format!(" --dolphinscheduler-version {version}");
     }
     let report: Value = rig.quorate(&line).exits(0).out.parse().unwrap();
-    rig.quorate(&format!("apply -R -f {out}")).exits(0);
+    let warnings = rig.quorate(&format!("apply -R -f {out}")).exits(0).err;
+    assert!(!warnings.contains("another tool's syntax"), "{warnings}");
     report["workflows"].as_array().unwrap().clone()
 }
 

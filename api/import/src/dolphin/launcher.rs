@@ -8,12 +8,15 @@ use crate::output::shell_quote;
 /// `OUT` parameters apply only if it printed none.
 pub(super) const ANY_MARKER: &str = "setValue";
 
-/// From 3.2.1, a marker may start anywhere, and may span about a thousand lines.
-const ANYWHERE: &str = r#"  line=${line%$'\r'}; text+=${line//$'\r'/$'\n'}$'\n'
+/// From 3.2.1, a marker may start anywhere, and may span about a thousand lines. Bash needs
+/// quadratic time to remove a pattern from a string, so only the marker itself is edited.
+const ANYWHERE: &str = r#"  ((lines)) || [[ $line == *'{setValue('* ]] || continue
+  text+=$line$'\n'
   while ((lines)) || [[ $text =~ \$\{setValue\((.*) || $text =~ \#\{setValue\((.*) ]]; do
     ((lines++)) || text=${BASH_REMATCH[1]}
     [[ $text == *')}'* ]] || { ((lines > 1024)) && break; continue 2; }
-    keep "${text%%')}'*}"; text=${text#*')}'} lines=0
+    pair=${text%%')}'*}; text=${text:${#pair}} lines=0
+    pair=${pair//$'\r\n'/$'\n'}; keep "${pair//$'\r'/$'\n'}"
   done
   text= lines=0"#;
 

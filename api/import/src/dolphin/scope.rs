@@ -394,6 +394,7 @@ impl Context<'_, '_> {
     /// The value of a global parameter that is the run parameter `new`.
     fn run_param(&mut self, name: &str, new: &str) -> Text {
         let (param, given) = (self.entry.global(name), self.entry.given.get(name));
+        let is_hidden = self.scope.prefers_global;
         let mut value = |prefers_global: bool| {
             let outer = self.scope.prefers_global;
             self.scope.prefers_global |= prefers_global;
@@ -401,7 +402,8 @@ impl Context<'_, '_> {
             self.scope.prefers_global = outer;
             resolved.map(|one| one.text)
         };
-        let (at_start, here) = (value(true), value(false));
+        let at_start = value(true);
+        let here = if is_hidden { at_start.clone() } else { value(false) };
         let mut expression = format!("params.{new}");
         // The default may refer to a name that has another value in this task.
         if let Some((at_start, here)) = at_start.as_ref().zip(here.as_ref()).filter(|(a, b)| a != b)

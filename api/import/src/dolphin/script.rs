@@ -233,3 +233,12 @@ pub(super) fn block(script: &Text) -> String {
     let template = template.trim_matches('\n');
     if template.contains('\n') { format!("{template}\n") } else { template.to_owned() }
 }
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn python_resource_loses_its_passwords_and_keeps_its_code() {
+        let code = "def f(word):\n    token = word\n    g(password=None, secret='hunter2')\n";
+        assert_eq!(super::redact_resource("a.py", code), code.replace("hunter2", "***"));
+    }
+}

@@ -37,9 +37,12 @@ pub(super) fn fill(
     source: &str,
     body: &mut Body,
 ) -> Result<Text, String> {
-    let expanded = expand(context, source);
+    let source = with_printable_markers(context, source);
+    let expanded = expand(context, &source);
     let outline: String = expanded.parts.iter().map(outline_of).collect();
-    let (quoting, sets_separator) = (scan(&outline), outline.contains("IFS="));
+    let is_for_read = |rest: &str| rest.split(' ').nth(1) == Some("read");
+    let (quoting, sets_separator) =
+        (scan(&outline), !outline.split("IFS=").skip(1).all(is_for_read));
     let (mut script, mut at) = (Text::default(), 0);
     for part in expanded.parts {
         let before = &outline[outline.floor_char_boundary(at - at.min(WORD_BYTES_MAX))..at];
@@ -87,6 +90,28 @@ pub(super) fn fill(
     Ok(script)
 }
 
+/// Outside single quotes, bash refuses `${setValue(...)}`, so such a marker gets its other spelling.
+fn with_printable_markers(context: &mut Context<'_, '_>, source: &str) -> String {
+    let (quoting, mut script, mut from) = (scan(source), String::new(), 0);
+    for marker in text::markers(source) {
+        let (open, close) = match quoting[marker.start] {
+            _ if source[..marker.start].ends_with('\\') => continue,
+            Quoting::None => ("\"#", "\""),
+            Quoting::Double => ("#", ""),
+            Quoting::Single | Quoting::Comment | Quoting::Verbatim => continue,
+        };
+        context.changed("`${setValue` became `#{setValue`, because bash fails on it in this place");
+        script.extend([
+            &source[from..marker.start],
+            open,
+            &source[marker.start + 1..marker.end],
+            close,
+        ]);
+        from = marker.end;
+    }
+    script + &source[from..]
+}
+
 /// The text of a part, or a digit in place of a value.
 fn outline_of(part: &Part) -> &str {
     if let Part::Literal(text) = part { text } else { "0" }
@@ -101,7 +126,7 @@ fn expand(context: &mut Context<'_, '_>, source: &str) -> Text {
     }
     for token in text::tokens(source) {
         let (written, place) = (token.source(), quoting[at]);
-        let in_marker = markers.iter().any(|marker| marker.start < at && at < marker.end);
+        let in_marker = text::overlaps(&markers, &(at..at));
         let is_variable =
             matches!(place, Quoting::None | Quoting::Double) && !source[..at].ends_with('\\');
         at += written.len();

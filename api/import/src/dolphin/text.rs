@@ -56,7 +56,7 @@ pub(super) fn tokens(text: &str) -> Vec<Token<'_>> {
 }
 
 /// Whether `range` overlaps one of the ascending `ranges`.
-fn overlaps(ranges: &[Range<usize>], range: &Range<usize>) -> bool {
+pub(super) fn overlaps(ranges: &[Range<usize>], range: &Range<usize>) -> bool {
     let next = ranges.partition_point(|other| other.end <= range.start);
     ranges.get(next).is_some_and(|other| other.start < range.end)
 }
@@ -77,11 +77,13 @@ pub(super) fn has_name_after_unclosed(text: &str) -> bool {
     unclosed.is_some_and(|(at, _)| !names(&text[at..]).is_empty())
 }
 
-/// The ranges of the `${setValue(...)}` markers.
+/// The ranges of the outermost `${setValue(...)}` markers.
 pub(super) fn markers(text: &str) -> Vec<Range<usize>> {
     let closers = closing_braces(text);
-    let range = |(at, _): (usize, &str)| Some(at..*closers.get(&(at + 1))?);
-    text.match_indices("${setValue(").filter_map(range).collect()
+    let range = |(at, _): (usize, &str)| Some(at..closers.get(&(at + 1))? + 1);
+    let mut found: Vec<_> = text.match_indices("${setValue(").filter_map(range).collect();
+    found.dedup_by(|inner, outer| inner.start < outer.end);
+    found
 }
 
 fn is_name(inner: &str) -> bool {
