@@ -3,6 +3,8 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use axum::Router;
+use quorate_api::backend::Backend;
 use quorate_api::client::Fingerprint;
 use quorate_api::{NodeTls, ProxyOptions};
 use quorate_raft::codec::Security;
@@ -54,6 +56,18 @@ impl ClientAccess {
         let external = proxy.external_url.as_ref();
         let advertised_url = external.map_or(advertised_url, |url| url.as_str().to_owned());
         Ok(Self { https, url, advertised_url, proxy, prefers_https, security: security.clone() })
+    }
+
+    /// Adds the DolphinScheduler API to a node's router, if it is on.
+    pub(super) fn with_dolphinscheduler(
+        &self,
+        config: &Config,
+        app: Router,
+        backend: Arc<dyn Backend>,
+    ) -> Router {
+        // Loading the configuration has checked the options.
+        let Ok(Some(options)) = config.dolphinscheduler(&self.advertised_url) else { return app };
+        quorate_dolphin::router(app, options, move || backend.cluster_version())
     }
 
     /// Returns the fingerprint for clients to pin, if `url` is verified by the cluster's CA.

@@ -234,6 +234,7 @@ impl Server {
         let options =
             RouterOptions { node_tls: access.node_tls(), sign_in, proxy: access.proxy.clone() };
         let app = quorate_api::router_with_directory(api_backend, tokens.gate(), options, ldap);
+        let app = access.with_dolphinscheduler(&config, app, backend.clone());
         let https = access.https.as_ref().map(|https| https.server_config());
         tasks.spawn(backups::run(&config, None, Arc::clone(&backend), stop.clone()));
         object_store::spawn(&config, bucket, (&backend, &files), &tasks, &stop);

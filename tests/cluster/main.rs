@@ -18,6 +18,7 @@ mod deposed_leader;
 mod disk_error;
 mod disk_full;
 mod disk_stall;
+mod dolphin_api;
 mod exchanges;
 mod failover;
 mod formation;

@@ -252,6 +252,12 @@ const RESTRICTIONS: &[Restriction] = &[
         why: "an import depends only on its inputs",
     },
     Restriction {
+        within: "api/dolphin/src/",
+        never: &["quorate_api::", "quorate_server::", "quorate_raft::"],
+        but: &[],
+        why: "the DolphinScheduler API has only the caller's access to the cluster",
+    },
+    Restriction {
         within: "src/cli/",
         never: &["quorate_server::", "quorate_worker::", "quorate_raft::"],
         but: &[],

@@ -35,7 +35,7 @@ mod settings;
 mod yaml;
 
 pub use assemble::Project;
-pub use dolphin::DolphinVersion;
+pub use dolphin::{DolphinVersion, live};
 pub use importer::{CrontabForm, Format, Importer, Neighbors, Options};
 pub use names::namespace_of;
 pub use output::File;

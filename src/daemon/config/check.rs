@@ -106,11 +106,21 @@ impl Config {
         ))
     }
 
+    /// Returns the options of the DolphinScheduler API for a node with this URL, if it is on.
+    pub(crate) fn dolphinscheduler(
+        &self,
+        url: &str,
+    ) -> Result<Option<quorate_dolphin::Options>, String> {
+        let (version, zone) = (&self.dolphinscheduler_api, &self.dolphinscheduler_timezone);
+        version.as_ref().map(|it| quorate_dolphin::Options::new(it, zone, url)).transpose()
+    }
+
     fn check_operation(&self) -> Result<(), String> {
         if let Some(url) = &self.external_url {
             check_url("--external-url", url, "https://example.com/quorate")?;
             self.check_external_url(url)?;
         }
+        self.dolphinscheduler(self.external_url.as_deref().unwrap_or_default())?;
         if let Some(url) = &self.otlp_endpoint {
             check_url("--otlp-endpoint", url, "http://localhost:4318")?;
         }

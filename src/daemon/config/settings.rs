@@ -200,6 +200,10 @@ settings! {
     external_url: String, value_name("URL"), example("https://example.com/quorate");
     /// Trust X-Forwarded-* headers from these addresses or networks
     trusted_proxies: Vec<Network> = "", flag("trusted-proxy");
+    /// Serve the Open API of this DolphinScheduler release: 3.1, 3.2, 3.3 or 3.4
+    dolphinscheduler_api: String, value_name("VERSION"), example("3.2");
+    /// Time zone of the times in that API, and of the workflows that it stores
+    dolphinscheduler_timezone: String = "UTC", value_name("ZONE");
     /// On SIGTERM, take no new tasks and wait up to this long for running ones
     drain_timeout: Span, unset("do not wait"), example("5m"), scope(Scope::Worker);
 

@@ -130,6 +130,12 @@ impl<'a> Context<'_, 'a> {
 
     /// Replaces a password with a secret. Within a workflow, equal passwords share one secret.
     pub(super) fn secret(&mut self, password: &str, label: &str, purpose: String) -> String {
+        if self.catalog.installation.is_live {
+            match super::vault::secret_of(password) {
+                Some(name) => return name,
+                None => self.needs_work(format!("{purpose} cannot be moved to a secret")),
+            }
+        }
         let owner = self.scope.owner.as_ref().unwrap_or(&self.entry.name);
         let readable = owner.trim_start_matches(|c: char| !c.is_ascii_alphabetic());
         let wanted = format!("{} {label}", readable.chars().take(40).collect::<String>());

@@ -17,6 +17,7 @@ mod javascript;
 mod kubernetes;
 mod launcher;
 mod link;
+pub mod live;
 mod model;
 mod project;
 mod read;
@@ -39,6 +40,7 @@ mod text;
 mod time;
 mod tools;
 mod upstream;
+mod vault;
 mod workflow;
 
 pub(crate) use model::{

@@ -39,6 +39,8 @@ pub(crate) struct Installation {
     pub(crate) server: Option<String>,
     /// The variable `dolphinscheduler_ids` of an earlier import. The settings that it names exist.
     pub(crate) stored_ids: Value,
+    /// Whether the definition was posted to a cluster, and has references for its passwords.
+    pub(crate) is_live: bool,
 }
 
 /// The release line that wrote a definition, where its behavior differs.

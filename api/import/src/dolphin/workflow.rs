@@ -70,6 +70,11 @@ pub(super) fn convert<'a>(
     }
 }
 
+/// The DolphinScheduler API looks for this text in stored files, so do not reword it.
+pub(super) fn shadow_comment(name: &str) -> String {
+    format!("A task has its own value for `{}`.", names::identifier(name))
+}
+
 fn diagnostics(document: &Map) -> Vec<Diagnostic> {
     let parsed = quorate_spec::parse(&document.to_document(), Some("imported"));
     parsed.map_or_else(|found| found, |parsed| parsed.warnings)
@@ -92,6 +97,7 @@ impl Context<'_, '_> {
         document.set_nonempty("schedule", self.schedule(schedule, timezone));
         document.set_nonempty("timezone", timezone);
         self.run_settings(schedule, &mut document);
+        self.shadowed().iter().for_each(|name| document.comment(&shadow_comment(name)));
         document.set_nonempty("params", params);
         document.set_nonempty("vars", std::mem::take(&mut self.vars));
         document.set_nonempty("files", self.listed.iter().collect::<Vec<_>>());
@@ -110,6 +116,19 @@ impl Context<'_, '_> {
             files: self.files,
             notes: self.notes,
         }
+    }
+
+    /// The values that a start can set, but that do not reach every task.
+    fn shadowed(&self) -> BTreeSet<String> {
+        let locals = self.workflow.tasks.iter().flat_map(super::catalog::locals);
+        let own = locals.filter(|it| {
+            it.value != format!("${{{}}}", it.name) && !(it.out && it.value.is_empty())
+        });
+        let can_be_set = |name: &String| {
+            self.entry.params.contains_key(name)
+                || self.vars.get(&names::identifier(name)).is_some()
+        };
+        own.map(|param| param.name).filter(can_be_set).collect()
     }
 
     /// Reports what the readers found, and what only the original knew.

@@ -310,6 +310,9 @@ pub struct RunView {
     /// Integer ID. Absent if the run was created before cluster version 3.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub serial: Option<SerialView>,
+    /// ID of the backfill that started the run, if any.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub backfill: Option<quorate_model::BackfillId>,
 }
 
 impl RunView {
@@ -360,6 +363,11 @@ impl RunView {
             missing_outputs: BTreeMap::new(),
             newer_version: None,
             serial: SerialView::of(*run.serial),
+            backfill: if let Trigger::Backfill { backfill, .. } = run.trigger {
+                Some(backfill)
+            } else {
+                None
+            },
         }
     }
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate_model::workflow::{Definition, Workflow};
+use quorate_model::workflow::{Definition, Workflow, WorkflowOrigin};
 use quorate_model::{Name, Run, RunId};
 use serde::{Deserialize, Serialize};
 
@@ -39,6 +39,9 @@ pub struct WorkflowSummary {
     /// sub-workflow runs. Runs of files that were not saved count toward `N`, but are left out.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub recent_runs: Vec<RecentRun>,
+    /// Names and codes in the scheduler that the workflow was imported from, without its tasks.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub origin: Option<WorkflowOrigin>,
 }
 
 /// The state and duration of one of a workflow's newest runs.
@@ -79,6 +82,12 @@ impl WorkflowSummary {
             updated_at: Time(version.created_at),
             index: version.created_index.0,
             recent_runs: Vec::new(),
+            origin: spec.origin.as_deref().map(|origin| WorkflowOrigin {
+                project: origin.project.clone(),
+                name: origin.name.clone(),
+                tasks: BTreeMap::new(),
+                ..*origin
+            }),
         }
     }
 }

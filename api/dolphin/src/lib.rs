@@ -1,0 +1,58 @@
+//! DolphinScheduler's Open API, as a client of Quorate's REST API.
+//!
+//! Each request becomes in-process requests to `/v1` with the caller's token and address. This
+//! crate has no state and no other access to the cluster, so roles, safeguards and the audit trail
+//! are those of `/v1`, and every node gives the same answer.
+
+mod api;
+mod call;
+mod codes;
+mod failure;
+mod instance;
+mod options;
+mod params;
+mod project;
+mod routes;
+mod run_settings;
+mod save;
+mod source;
+mod workflow;
+
+use std::sync::Arc;
+
+use axum::Router;
+use axum::extract::Request;
+use axum::response::{IntoResponse as _, Response};
+use quorate_model::FormatVersion;
+use tower::ServiceExt as _;
+
+pub use options::{Options, ROOT};
+
+/// Adds `/dolphinscheduler` to the router of a node. `version` returns the cluster version.
+pub fn router(
+    node: Router,
+    options: Options,
+    version: impl Fn() -> FormatVersion + Clone + Send + Sync + 'static,
+) -> Router {
+    let options = Arc::new(options);
+    Router::new().fallback(move |request: Request| serve(node, options, version, request))
+}
+
+async fn serve(
+    node: Router,
+    options: Arc<Options>,
+    version: impl Fn() -> FormatVersion,
+    request: Request,
+) -> Response {
+    let Some(path) = options.route_of(request.uri().path()).map(str::to_owned) else {
+        return node.oneshot(request).await.into_response();
+    };
+    // A run would get no serial number.
+    if version() < FormatVersion::V3 {
+        let why = "this API needs cluster version 3; see `quorate cluster upgrade`";
+        return failure::Failure::internal(why).into_response();
+    }
+    // A change may take several requests, which must finish even if the client disconnects.
+    let answer = tokio::spawn(routes::answer(node, options, path, request)).await;
+    answer.unwrap_or_else(|error| failure::Failure::internal(error).into_response())
+}

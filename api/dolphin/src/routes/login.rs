@@ -1,0 +1,20 @@
+//! Signs in with a password.
+
+use axum::http::header;
+use axum::response::IntoResponse as _;
+use quorate_wire::view::NewSession;
+use serde_json::json;
+
+use crate::call::{Answer, Call, success};
+use crate::failure::Status;
+
+pub(super) async fn login(call: &Call) -> Answer {
+    let (user, password) = (call.required("userName")?, call.required("userPassword")?);
+    let body = json!({"user": user, "password": password});
+    let session: NewSession = call.api.post("/v1/sessions", &body).await.map_err(|failure| {
+        if failure.http == 401 { Status::WrongPassword.because(failure.message) } else { failure }
+    })?;
+    let (token, secure) = (session.token.0, if call.options.is_https { "; Secure" } else { "" });
+    let cookie = format!("sessionId={token}; HttpOnly; SameSite=Strict{secure}");
+    Ok(([(header::SET_COOKIE, cookie)], success(json!({"sessionId": token}))).into_response())
+}

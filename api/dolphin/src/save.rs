@@ -1,0 +1,236 @@
+//! Converts a definition and stores it, with its files and its passwords.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use axum::http::Method;
+use quorate_import::File;
+use quorate_import::live::{self, Converted, Posted, Stored};
+use quorate_import::report::{Need, NeedKind};
+use quorate_model::{BundleId, Name};
+use quorate_wire::bundle;
+use quorate_wire::encoding::percent_encode;
+use serde_json::{Value, json};
+
+use crate::call::{Call, merged};
+use crate::failure::{Failure, Result, Status};
+use crate::project::{Project, only_workflow};
+use crate::workflow::{Workflow, property, text};
+use crate::{codes, run_settings, source};
+
+const PASSWORDS_MAX: usize = 100;
+
+/// Stores an export as a new workflow, or as the next version of `earlier`. Returns the findings.
+pub(crate) async fn export(
+    call: &Call,
+    project: &Project,
+    earlier: Option<&Workflow>,
+    export: Value,
+) -> Result<Vec<String>> {
+    let definition = &export["processDefinition"];
+    let code = definition["code"].as_u64().unwrap_or_default();
+    let name = match earlier {
+        Some(earlier) => earlier.view.name.clone(),
+        None => free_name(project, &text(&definition["name"]), code)?,
+    };
+    let mut posted =
+        Posted::new(export, name.clone(), call.options.version, &call.options.timezone);
+    posted.ids = setting_ids(call, project).await?;
+    posted.others = others(call, project, &posted.export, code).await?;
+    posted.project_params = project_params(call, project, earlier).await?;
+    // Old versions and their runs keep their own passwords.
+    posted.secret_tag = format!("{code}_{:X}", codes::random());
+    let converted = convert(posted).await?;
+    if converted.secrets.len() > PASSWORDS_MAX {
+        let why = format!("a definition may hold at most {PASSWORDS_MAX} different passwords");
+        return Err(Status::NotConverted.because(why));
+    }
+    check_needs(call, project, &converted.needs).await?;
+    let bundle = upload(call, project, &converted.files).await?;
+    let file = source::with_posted(&converted.file, &converted.export);
+    let store = async {
+        for (secret, value) in &converted.secrets {
+            let body = json!({"value": value, "workflows": [name]});
+            call.api.write(Method::PUT, &secret_uri(project, secret), &body).await?;
+        }
+        put(call, &name, earlier, file, bundle).await
+    };
+    let result = store.await;
+    // After any other error, the workflow may have been stored.
+    if result.as_ref().is_err_and(|failure| (400..500).contains(&failure.http)) {
+        for secret in converted.secrets.keys() {
+            drop(call.api.delete(&secret_uri(project, secret)).await);
+        }
+    }
+    result.map(|()| converted.findings)
+}
+
+pub(crate) async fn convert(posted: Posted) -> Result<Converted> {
+    let converted = tokio::task::spawn_blocking(move || posted.convert()).await;
+    converted.map_err(Failure::internal)?.map_err(|reasons| {
+        Status::NotConverted.because(format!("cannot convert this to Quorate: {reasons:.4000}"))
+    })
+}
+
+/// Stores a workflow file, unless another request has changed the workflow.
+pub(crate) async fn put(
+    call: &Call,
+    name: &Name,
+    earlier: Option<&Workflow>,
+    file: String,
+    bundle: Option<BundleId>,
+) -> Result<()> {
+    let tag = earlier.map(|it| format!("\"v{}-{}\"", it.view.version, it.view.index));
+    let condition = tag.as_deref().map_or(("if-none-match", "*"), |tag| ("if-match", tag));
+    let uri = format!(
+        "/v1/workflows/{}?namespace={}{}",
+        percent_encode(name.local_str()),
+        percent_encode(name.namespace_str()),
+        bundle.map(|id| format!("&bundle={id}")).unwrap_or_default()
+    );
+    let headers = [("content-type", "application/yaml"), condition];
+    call.api.send(Method::PUT, &uri, &headers, file.into()).await.map(drop)
+}
+
+/// Deletes the secrets that hold the passwords of a workflow's versions.
+pub(crate) async fn delete_secrets(call: &Call, project: &Project, code: u64) -> Result<()> {
+    let prefix = format!("{}{code}_", live::SECRET_PREFIX);
+    for secret in call.api.all::<Value>(&format!("/v1/secrets?{}", project.selector())).await? {
+        let name = local_name(&secret);
+        if name.starts_with(&prefix) {
+            call.api.delete(&secret_uri(project, &name)).await?;
+        }
+    }
+    Ok(())
+}
+
+fn secret_uri(project: &Project, name: &str) -> String {
+    format!("/v1/secrets/{name}?{}", project.selector())
+}
+
+fn local_name(setting: &Value) -> String {
+    text(&setting["name"]).rsplit("::").next().unwrap_or_default().to_owned()
+}
+
+/// Several DolphinScheduler names can have the same form in Quorate.
+fn free_name(project: &Project, original: &str, code: u64) -> Result<Name> {
+    let full = |name: &str| name.parse().map(|name| project.namespace.resolve(&name));
+    let name = full(&live::workflow_name(original)).map_err(Failure::internal)?;
+    if !project.workflows.contains_key(&name) {
+        return Ok(name);
+    }
+    full(&format!("{:.50}-{code}", name.local_str())).map_err(Failure::internal)
+}
+
+/// Returns the ids of the imported settings, and of those that are named after an id.
+async fn setting_ids(call: &Call, project: &Project) -> Result<Value> {
+    let mut ids = merged(json!({}), run_settings::stored_ids(call, project).await?);
+    for (kind, list, prefix) in [
+        ("datasources", "connections", "datasource-"),
+        ("environments", "environments", "environment-"),
+        ("task_groups", "pools", "task-group-"),
+        ("alert_groups", "channels", "alert-group-"),
+    ] {
+        let all: Vec<Value> = call.api.all(&format!("/v1/{list}?{}", project.selector())).await?;
+        let named = all.iter().map(local_name).filter_map(|name| {
+            let value = if list == "channels" { json!([name]) } else { json!(name) };
+            Some((name.strip_prefix(prefix)?.to_owned(), value))
+        });
+        ids[kind] = merged(named.collect(), ids[kind].take());
+    }
+    Ok(ids)
+}
+
+/// Reads the workflows that an export calls or waits for.
+async fn others(call: &Call, project: &Project, export: &Value, own: u64) -> Result<Vec<Stored>> {
+    let mut wanted = BTreeSet::new();
+    referenced(&export["taskDefinitionList"], &mut wanted);
+    wanted.remove(&own);
+    let is_local = wanted.iter().all(|&code| project.workflow(code).is_ok());
+    let projects = if is_local { Vec::new() } else { Project::all(call).await? };
+    let mut others = Vec::new();
+    for code in wanted {
+        let listed = project.workflow(code).or_else(|_| {
+            let all = projects.iter().flat_map(|project| project.workflows.values());
+            only_workflow(all.filter(|one| one.code == code).collect(), &code.to_string())
+        })?;
+        let other = Workflow::latest(call, listed).await?;
+        let view = &other.view;
+        let mut stored = Stored::new(view.name.clone(), other.export(call));
+        stored.params = view.params.keys().cloned().collect();
+        stored.outputs = view.outputs.keys().cloned().collect();
+        stored.tasks =
+            view.tasks.iter().map(|it| (other.task_code(&it.id), it.id.clone())).collect();
+        others.push(stored);
+    }
+    Ok(others)
+}
+
+fn referenced(value: &Value, codes: &mut BTreeSet<u64>) {
+    for key in ["definitionCode", "processDefinitionCode", "workflowDefinitionCode"] {
+        codes.extend(text(&value[key]).parse::<u64>().ok().filter(|&code| code > 0));
+    }
+    let fields = value.as_object().into_iter().flat_map(|fields| fields.values());
+    fields.chain(value.as_array().into_iter().flatten()).for_each(|one| referenced(one, codes));
+}
+
+/// The variables of the namespace stand for project parameters. An import puts those in `vars`.
+async fn project_params(
+    call: &Call,
+    project: &Project,
+    earlier: Option<&Workflow>,
+) -> Result<Value> {
+    let listed: Vec<Value> = call.api.all(&format!("/v1/variables?{}", project.selector())).await?;
+    let own = earlier.into_iter().flat_map(|earlier| &earlier.view.vars);
+    let mut values: BTreeMap<_, _> = own.map(|(name, value)| (name.to_string(), value)).collect();
+    values.extend(listed.iter().map(|one| (local_name(one), &one["value"])));
+    Ok(values.iter().map(|(name, value)| property(name, value)).collect())
+}
+
+/// Refuses a definition that needs a setting which does not exist.
+async fn check_needs(call: &Call, project: &Project, needs: &[Need]) -> Result<()> {
+    let checked = [
+        (NeedKind::Secret, "secret"),
+        (NeedKind::Connection, "connection"),
+        (NeedKind::Environment, "environment"),
+        (NeedKind::Channel, "channel"),
+        (NeedKind::Pool, "pool"),
+    ];
+    for Need { kind, name, .. } in needs {
+        let Some((_, kind)) = checked.iter().find(|it| it.0 == *kind) else { continue };
+        let uri = format!("/v1/{kind}s/{}?{}", percent_encode(name), project.selector());
+        if call.api.find::<Value>(&uri).await?.is_some() {
+            continue;
+        }
+        let shared: Vec<Value> =
+            call.api.all(&format!("/v1/shares?{}", project.selector())).await?;
+        if !shared.iter().any(|one| one["kind"] == *kind && local_name(one) == *name) {
+            return Err(Status::NotConverted.because(format!(
+                "the definition needs the {kind} {name}; create it in the namespace {}",
+                project.namespace
+            )));
+        }
+    }
+    Ok(())
+}
+
+async fn upload(
+    call: &Call,
+    project: &Project,
+    files: &BTreeMap<String, File>,
+) -> Result<Option<BundleId>> {
+    if files.is_empty() {
+        return Ok(None);
+    }
+    let mut writer = bundle::Writer::new(Vec::new());
+    for (path, File { bytes, is_executable, .. }) in files {
+        writer
+            .add(path, *is_executable, bytes.len() as u64, &bytes[..])
+            .map_err(Failure::internal)?;
+    }
+    let (summary, archive) = writer.finish().map_err(Failure::internal)?;
+    let uri = format!("/v1/bundles/{}?{}", summary.id, project.selector());
+    call.api
+        .send(Method::PUT, &uri, &[("content-type", bundle::MEDIA_TYPE)], archive.into())
+        .await?;
+    Ok(Some(summary.id))
+}

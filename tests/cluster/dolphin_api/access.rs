@@ -1,0 +1,126 @@
+//! Roles, namespaces, safeguards and the audit trail are those of `/v1`.
+
+use quorate_test_support::user::{Server, User};
+use serde_json::{Value, json};
+
+use super::{Project, START, chain, column, site, text, timing, with};
+use crate::harness::Request;
+
+fn strict(user: &mut User, more: &[&str]) -> (Server, Project) {
+    let flags = [&["--dolphinscheduler-api", "3.2"], more].concat();
+    let (server, token) = Server::strict_with_flags(user, &flags);
+    let node = server.url.rsplit('/').next().and_then(|it| it.parse().ok()).expect("an address");
+    (server, Project::create(node, &token, "sales"))
+}
+
+fn with_role(admin: &Project, role: &str) -> Project {
+    let body = json!({"name": role, "role": role, "namespaces": ["sales"]});
+    Project { token: text(&admin.native("POST", "tokens", &body)["token"]), ..admin.clone() }
+}
+
+/// Creates a workflow with a schedule and an instance. Returns requests that name them.
+fn plant(api: &Project, name: &str) -> Vec<(&'static str, String, Value)> {
+    let definition = chain(name, &[format!("echo {name}")]);
+    let code = api.define(&definition);
+    let schedule = json!({"processDefinitionCode": code, "schedule": timing("0 0 0 1 1 ? 2099")});
+    let timer = format!("schedules/{}", api.ok("POST", "schedules", &schedule)["id"]);
+    let id = api.start(&code, &Value::Null);
+    let (task, page) = (api.tasks(&id)[0]["id"].take(), "pageNo=1&pageSize=9");
+    let reads = [
+        format!("process-definition/{code}"),
+        format!("schedules?{page}&processDefinitionCode={code}"),
+        format!("process-instances?{page}&processDefineCode={code}"),
+        format!("process-instances/trigger?triggerCode={id}"),
+        format!("process-instances/{id}"),
+        format!("process-instances/{id}/tasks"),
+        format!("task-instances?{page}&processInstanceId={id}"),
+        format!("/log/detail?taskInstanceId={task}&skipLineNum=0&limit=9"),
+    ];
+    let task = json!({"code": 1, "name": "a", "taskType": "SUB_PROCESS", "taskParams": {"processDefinitionCode": code}});
+    let caller = with(definition, &json!({"name": "caller", "taskDefinitionJson": [task]}));
+    let writes = [
+        ("POST", START.to_owned(), json!({"processDefinitionCode": code})),
+        ("POST", format!("executors/execute?processInstanceId={id}&executeType=STOP"), Value::Null),
+        ("POST", format!("process-definition/{code}/release?releaseState=OFFLINE"), Value::Null),
+        ("POST", "process-definition".to_owned(), caller),
+        ("POST", format!("{timer}/online"), Value::Null),
+        ("PUT", timer.clone(), schedule),
+        ("DELETE", timer, Value::Null),
+    ];
+    reads.into_iter().map(|path| ("GET", path, Value::Null)).chain(writes).collect()
+}
+
+#[test]
+fn token_has_only_its_role_and_reaches_no_marker_of_another_namespace() {
+    let mut user = User::new();
+    let (_server, admin) = strict(&mut user, &[]);
+    let other = Project::create(admin.node, &admin.token, "marker team");
+    let (foreign, own) = (plant(&other, "marker"), plant(&admin, "daily"));
+    let (viewer, author) = (with_role(&admin, "viewer"), with_role(&admin, "author"));
+    for (method, path, form) in &own {
+        let expected = if *method == "GET" { 0 } else { 30001 };
+        assert_eq!(viewer.send(method, path, form).json()["code"], expected, "{method} {path}");
+        let nobody = Project { token: String::new(), ..admin.clone() };
+        assert_eq!(nobody.send(method, path, form).status, 401);
+    }
+    for client in [author.clone(), Project { code: other.code, ..author.clone() }] {
+        for (method, path, form) in &foreign {
+            let answer = client.send(method, path, form).json();
+            assert!(answer["code"] != 0 && !text(&answer).contains("marker"), "{path}: {answer}");
+        }
+    }
+    for list in
+        ["/projects", "process-definition", "schedules", "process-instances", "task-instances"]
+    {
+        assert_eq!(column(&author.list(list, ""), "id").len(), 1, "{list}");
+    }
+    assert_eq!(column(&admin.list("/projects", "searchVal=marker"), "name"), ["marker team"]);
+    author.refuses("POST", "/projects", &json!({"projectName": "new"}), 30001, "");
+    let code = author.define(&chain("secret", &["PASSWORD=abcdef ./load".to_owned()]));
+    author.start(&code, &Value::Null);
+    let audit = admin.native("GET", "audit?namespace=sales&limit=1", &Value::Null);
+    let record = &audit["items"][0];
+    assert!(text(&record["who"]).ends_with("author") && record["from"] == "127.0.0.1", "{record}");
+}
+
+#[test]
+fn operator_cannot_start_past_an_approval() {
+    let mut user = User::new();
+    let (_server, admin) = strict(&mut user, &[]);
+    let file = "origin: {code: 5, tasks: {pay: 6}}\ntasks:\n\
+                - {id: ask, approval: {message: ok, approvers: [boss]}}\n\
+                - {id: pay, needs: ask, run: date}\n";
+    admin.native("PUT", "workflows/pay?namespace=sales", &file.into());
+    let form = json!({"processDefinitionCode": 5, "startNodeList": 6});
+    with_role(&admin, "operator").refuses("POST", START, &form, 30001, "approval");
+}
+
+#[test]
+fn session_from_login_works_with_and_without_the_prefix_of_a_proxy() {
+    let mut user = User::new();
+    let (_server, admin) = strict(&mut user, &["--external-url", "http://localhost/q"]);
+    let password = "a long pass phrase";
+    admin.native("POST", "users", &json!({"name": "li", "role": "viewer", "password": password}));
+    let nobody = Project { token: String::new(), ..admin };
+    let form = |password| json!({"userName": "li", "userPassword": password});
+    nobody.refuses("POST", "/login", &form("wrong"), 10013, "wrong");
+    let session = text(&nobody.ok("POST", "/login", &form(password))["sessionId"]);
+    for (prefix, name, value) in
+        [("", "cookie", format!("sessionId={session}")), ("/q", "sessionid", session)]
+    {
+        let request = Request::get(format!("{prefix}/dolphinscheduler/projects/list"));
+        let answer = request.header(name, value).send(nobody.node).unwrap().json();
+        assert_eq!(answer["data"][0]["name"], "default", "{answer}");
+    }
+    let clash = "--external-url http://localhost/dolphinscheduler";
+    let line = format!("server --dev --listen 127.0.0.1:0 --dolphinscheduler-api 3.2 {clash}");
+    user.run(&line).prints_stderr("choose another for --external-url");
+}
+
+#[test]
+fn form_from_another_site_is_refused_by_a_node_without_tokens() {
+    let (_cluster, api, _) = site();
+    let request = Request::post("/dolphinscheduler/projects?projectName=new");
+    let answer = request.header("sec-fetch-site", "cross-site").send(api.node).unwrap().json();
+    assert_eq!(answer["code"], 30001, "{answer}");
+}
