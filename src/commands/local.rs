@@ -95,7 +95,7 @@ pub(crate) async fn run(global: &Global, args: RunArgs) -> anyhow::Result<Exit> 
     let scratch = Scratch::new("quorate-run-")?;
     let mut local = LocalRun::new(args.part.clone(), (&document, workflow), &to, scratch.path())?;
     start.vars = local.definitions().flat_map(|one| args.params.vars(&env, one)).collect();
-    local.inherit(global, &mut start).await?;
+    Box::pin(local.inherit(global, &mut start)).await?;
     let tasks = local.definitions().flat_map(|one| one.tasks.clone()).collect();
     let all = Definition { tasks, ..local.written().clone() };
     declared.override_connections(&all, &env);
@@ -266,7 +266,7 @@ async fn on_node(
         explain_failure(client, run).await?;
     }
     let finish = async {
-        if let Err(error) = local.save(client, id).await {
+        if let Err(error) = Box::pin(local.save(client, id)).await {
             eprint_warning(format_args!("could not save the results for later runs: {error:#}"));
         }
         if cancelled { Ok(()) } else { await_detached(client, shows_logs).await }

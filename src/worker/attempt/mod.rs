@@ -280,8 +280,7 @@ fn prepare_with(
     }
     directory.extend(&project.workdir);
     let argv = host.launcher.wrap(invocation.argv, &project, workspace.get(), &directory, venvs)?;
-    let (stdout, stdout_writer) = pipe()?;
-    let (stderr, stderr_writer) = pipe()?;
+    let ((stdout, stdout_writer), (stderr, stderr_writer)) = (pipe()?, pipe()?);
     let copies_artifacts = project.workdir.is_some() && !artifacts.is_empty();
     let hidden = if copies_artifacts { protected.locate()? } else { Vec::new() };
     let workspace = workspace.keep();

@@ -44,3 +44,28 @@ fn a_workflow_ships_any_folder_below_the_project_file() {
     it.edit(file, "own.txt]", "../../../ledger]");
     it.refuses(&format!("run {file}"), "the project ends at its file");
 }
+
+#[cfg(feature = "sql")]
+#[test]
+fn sql_and_copy_tasks_read_shared_files() {
+    let _gate = Gate::one();
+    let text = r#"
+files: [../lib]
+params: {name: in.csv}
+env: {DB: "sqlite:LEDGER.db"}
+order: sequential
+tasks:
+  - {id: a, sql: {connection: DB, file: ../lib/create.sql}}
+  - {id: b, copy: {from: {csv: "../${{ params.name }}"}, to: {connection: DB, table: t}}}
+  - {id: c, copy: {from: {connection: DB, query: select n from t}, to: {csv: out.csv}}}
+  - {id: d, inputs: [c], run: cat out.csv >> LEDGER}
+"#;
+    let it = Checkout::new(&[
+        ("quorate.project.yaml", ""),
+        ("flows/w.yaml", text),
+        ("lib/create.sql", "create table t (n int)"),
+        ("lib/in.csv", "n\n5\n"),
+    ]);
+    it.runs("run flows/w.yaml -p name=lib/in.csv", &["5", "n"]);
+    it.check("run flows/w.yaml --from b -p name=../in.csv", 3, &[]).prints("cannot contain `..`");
+}

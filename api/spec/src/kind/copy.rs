@@ -10,6 +10,7 @@ use super::statement::{Dialect, Statement};
 use super::{Kind, Palette, Response, Runs, template};
 use crate::diagnostic::Code;
 use crate::exposure::{Destination, Exposure, Sent};
+use crate::project::layout;
 use crate::section::{Fields, Item, Reader};
 use crate::table::{Schema, key, keys, shape};
 use crate::workspace;
@@ -222,6 +223,8 @@ fn read<'n>(
         // A value in a template must not turn a file of the task into any file of the worker.
         source.insert("is_absolute".to_owned(), json!(path.starts_with('/')));
         source.insert("csv".to_owned(), json!(path));
+        let levels = layout::levels_up(path).min(layout::height(&reader.declared_files));
+        source.extend((levels > 0).then(|| ("levels_up".to_owned(), json!(levels))));
     }
     if let Some(item) = to.get("csv") {
         target.insert("csv".to_owned(), json!(export_path(reader, item)));

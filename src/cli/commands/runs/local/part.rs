@@ -99,9 +99,9 @@ pub(super) fn adapt(name: &Name, written: &Definition, skips_waits: bool) -> Def
     }
     // Schedules and triggers would start further runs. Only a wait needs to know the schedule.
     let waits = definition.tasks.iter().filter_map(|task| task.action.wait());
-    let mut awaited = waits.flat_map(|wait| wait.dependencies());
-    let awaits_itself = awaited.any(|it| it.workflow.local_str() == name.local_str());
-    drop(awaited);
+    let awaits_itself = waits
+        .flat_map(|wait| wait.dependencies())
+        .any(|it| it.workflow.local_str() == name.local_str());
     definition.schedules.retain(|_| awaits_itself);
     definition.triggers.clear();
     definition

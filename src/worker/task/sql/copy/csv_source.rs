@@ -23,6 +23,9 @@ pub(super) struct Import {
     pub(super) csv: String,
     /// Whether the path was absolute before its templates were evaluated.
     is_absolute: bool,
+    /// How many `..` the workflow itself puts first, to reach its own project files.
+    #[serde(default)]
+    levels_up: usize,
     delimiter: Option<char>,
     header: Option<bool>,
     #[serde(default)]
@@ -54,7 +57,7 @@ impl Import {
 
     fn file(&self) -> Result<File, String> {
         let path = Path::new(&self.csv);
-        if path.components().any(|part| part == Component::ParentDir) {
+        if path.components().skip(self.levels_up).any(|part| part == Component::ParentDir) {
             return Err("the path cannot contain `..`".to_owned());
         }
         if path.is_absolute() && !self.is_absolute {
