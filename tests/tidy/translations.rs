@@ -156,3 +156,18 @@ fn templates_have_no_text_outside_of_messages() {
     }
     assert_none(problems);
 }
+
+/// Other tests run the commands of the English pages.
+#[test]
+fn code_in_translated_pages_is_in_their_originals() {
+    let mut problems = Vec::new();
+    for original in ["README.md", "docs/migrate/dolphinscheduler.md", "docs/migrate/cut-over.md"] {
+        let path = format!("docs/zh/{}", original.rsplit('/').next().unwrap());
+        let (english, translation) = (read(original), read(&path));
+        let lines = translation.split("```").skip(1).step_by(2).flat_map(str::lines);
+        let code = lines.map(|line| line.split(" # ").next().unwrap().trim());
+        let stale = code.filter(|line| !english.contains(line));
+        problems.extend(stale.map(|line| format!("{path}: {original} no longer has {line:?}")));
+    }
+    assert_none(problems);
+}
