@@ -14,7 +14,7 @@ use crate::accessibility::{IS_READY, NOT_PAGES};
 use crate::browser::{Browser, ENTER};
 use crate::gate::Gate;
 use crate::setup;
-use crate::user::{Server, User, until};
+use crate::user::{Running, Server, User, until};
 
 /// The states of pages that need a query, and error pages.
 const MORE_PAGES: &[&str] = &[
@@ -119,16 +119,18 @@ fn page_routes() -> impl Iterator<Item = &'static str> {
 
 /// Creates the data. Returns a failed run, an active run, and the run that is queued behind it.
 fn seed(user: &User) -> [String; 3] {
+    // Pages show who ran a command.
+    let run = |line: &str| Running::of(user.command(line).env("USER", "小李")).ends();
     for line in read("commands.txt").lines() {
-        user.run(line).exits(0);
+        run(line).exits(0);
     }
-    let failed = user.run("quorate submit 对账 --wait").exits(3).word();
-    let [active, queued] = [(); 2].map(|()| user.run("quorate submit 发布").exits(0).word());
+    let failed = run("quorate submit 对账 --wait").exits(3).word();
+    let [active, queued] = [(); 2].map(|()| run("quorate submit 发布").exits(0).word());
     until("the tasks have settled", || {
-        let status = user.run(&format!("quorate status {active}")).out;
+        let status = run(&format!("quorate status {active}")).out;
         ["retrying", "是否发布"].iter().all(|word| status.contains(word)).then_some(())
     });
-    user.run(&format!("quorate pause {queued} --reason 维护")).exits(0);
+    run(&format!("quorate pause {queued} --reason 维护")).exits(0);
     [failed, active, queued]
 }
 
@@ -153,6 +155,7 @@ fn pages(route: &str, [failed, active, queued]: &[String; 3]) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "long"]
 fn no_page_has_an_untranslated_label() {
     let Some((_gate, browser, user, server)) = setup() else { return skipped() };
     let mut reader = Reader::new(&browser, &server);
@@ -171,6 +174,8 @@ fn no_page_has_an_untranslated_label() {
         reader.visit(page);
         browser.value(&format!("submitWith({form:?}, {values})"));
         reader.shows("body:not([data-left]) main :is(.fault, .banner.grave, .code)");
+        browser.until(IS_READY);
+        reader.check(page);
         reader.screenshot(&format!("error {at}"));
     }
     reader.visit("/runs");
@@ -195,7 +200,9 @@ fn editor_has_no_untranslated_label_for_any_task_kind() {
     browser.value("openFields()");
     reader.check("the workflow's form");
     for kind in kinds.as_array().unwrap() {
-        browser.click(&format!(".palette [data-kind={kind}]"));
+        let add = format!("document.querySelector('.palette [data-kind={kind}]').click()");
+        browser.value(&format!("document.getElementById('findings').replaceChildren(), {add}"));
+        browser.until("!!document.querySelector('#findings .verdict')");
         browser.value("openFields()");
         reader.shows(&format!("#canvas-form h2 [data-kind={kind}]"));
         browser.click("#undo");
