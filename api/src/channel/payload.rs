@@ -354,7 +354,7 @@ fn alert(notice: &Notification, cluster: &str, console: &str) -> Value {
         }
         Subject::Worker { worker, name } => {
             set("worker", json!(name));
-            format!("workers/{worker}")
+            format!("workers/{}", worker.0)
         }
         Subject::Node(node) => {
             set("node", json!(node));
@@ -362,7 +362,7 @@ fn alert(notice: &Notification, cluster: &str, console: &str) -> Value {
         }
         Subject::Channel(channel) => {
             set("channel", json!(channel));
-            format!("channels/{channel}")
+            "channels".to_owned()
         }
     };
     if let Some(facts) = notice.facts.as_deref() {

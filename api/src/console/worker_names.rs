@@ -17,7 +17,7 @@ impl WorkerNames {
     pub(crate) async fn fetch(context: &PageContext, ids: BTreeSet<WorkerId>) -> Self {
         let mut names = BTreeMap::new();
         for id in ids {
-            let path = format!("/v1/workers/{id}");
+            let path = format!("/v1/workers/{}", id.0);
             let worker: Result<WorkerView, _> = context.get(&path, &[]).await;
             names.extend(worker.ok().map(|worker| (id, worker.name.to_string())));
         }

@@ -3,7 +3,8 @@
 use std::path::Path;
 use std::sync::LazyLock;
 
-use quorate_model::{Outcome, TaskId, UnixMs};
+use quorate_api::channel::AlertPayload;
+use quorate_model::{AlertKind, Notification, Outcome, Subject, TaskId, UnixMs};
 use quorate_test_exchange::mask::mask;
 use regex::Regex;
 
@@ -165,4 +166,26 @@ async fn timeline_asks_for_updates_until_its_bars_stop_growing() {
     assert!(matches!(interval().await, Some(1_000..=5_000)));
     site.bare.report(worker, task, attempt, Outcome::Exited { code: 1 });
     assert_eq!(interval().await, None);
+}
+
+#[tokio::test]
+async fn task_and_event_pages_name_the_worker() {
+    let site = Site::new();
+    let run = site.finish(ONE).await;
+    let workers = site.get("/v1/workers").await.is(200);
+    let link = format!(">{}</a>", workers["items"][0]["name"].as_str().unwrap());
+    for page in ["tasks/only", "events"] {
+        assert!(site.page(&format!("/runs/{run}/{page}")).await.contains(&link), "{page}: {link}");
+    }
+}
+
+#[tokio::test]
+async fn alerts_about_workers_and_channels_link_to_pages() {
+    let site = Site::new();
+    let worker = Subject::Worker { worker: site.bare.worker(), name: "w".parse().unwrap() };
+    for about in [worker, Subject::Channel("ops".parse().unwrap())] {
+        let notices = [Notification::new(AlertKind::Test, UnixMs(0), about, String::new())];
+        let payload = AlertPayload::new("key", "c", "", &notices, 1);
+        site.page(payload.value()["alerts"][0]["url"].as_str().unwrap()).await;
+    }
 }
