@@ -487,7 +487,7 @@ routes! {
         /// Resume a schedule
         ///
         /// Its catch-up policy applies to the scheduled times that passed during the pause.
-        resume_schedule: post OPERATOR [Schedule] schedule::resume(ResumeScheduleRequest)
+        resume_schedule: post OPERATOR [Schedule] schedule::resume(Empty, ResumeScheduleRequest)
             => 200 ScheduleAccepted;
     "/v1/schedules/{schedule}/trigger":
         /// Start a run now with the parameters of a schedule

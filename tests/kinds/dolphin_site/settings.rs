@@ -107,7 +107,7 @@ fn alert_instances_get_the_alerts_of_their_group_only() {
     }
     rig.sh(&format!(
         "export QUORATE_NAMESPACE=财务-报表
-        for id in 1 2 3; do echo {}/$id | quorate secret set ALERT_${{id}}_URL; done
+        for id in 1 2 3; do echo {}/$id?access_token=a | quorate secret set ALERT_${{id}}_URL; done
         for it in 1_SECRET 2_X_KEY; do echo hunter2 | quorate secret set ALERT_$it; done
         quorate apply -R site
         ! quorate submit quiet --wait && ! quorate submit loud --wait",
