@@ -150,7 +150,12 @@ impl Retainer {
     /// Explains why a run's logs or artifacts are gone, if they are past their age limit.
     pub(super) async fn expiry(&self, run: RunId, part: Part) -> Option<String> {
         let mut limits = self.limits();
-        let found = platform::blocking(move || limits.of_run(run)).await.ok()?.ok()??;
+        // `find_run` is cached. Listing the folders of a loop comes here once for each item.
+        let look_up = move || {
+            let found = leader::find_run(&limits.node, run).ok()??;
+            limits.of(found.run).ok()
+        };
+        let found = platform::blocking(look_up).await.ok()??;
         let (what, age_max) = match part {
             Part::Logs => ("logs", found.limits.log_age),
             Part::Artifacts => ("artifacts", found.limits.artifact_age),
@@ -314,14 +319,17 @@ impl Limits {
 
     /// Returns `None` if the run does not exist. Blocks.
     fn of_run(&mut self, id: RunId) -> Result<Option<RunLimits>, HistoryError> {
-        let Some(mut run) = self.find(id)? else { return Ok(None) };
+        self.find(id)?.map(|run| self.of(run)).transpose()
+    }
+
+    fn of(&mut self, mut run: Arc<Run>) -> Result<RunLimits, HistoryError> {
         for _ in 0..=2 * NESTING_MAX {
             let Some(parent) = run.owning_parent() else { break };
             let Some(parent) = self.find(parent.task.run)? else { break };
             run = parent;
         }
         let (workflow, age) = (run.workflow.clone(), run.ended_at().map(|at| self.now.since(at)));
-        Ok(Some(RunLimits {
+        Ok(RunLimits {
             limits: self.load(&workflow)?,
             namespace_bytes: self
                 .node
@@ -329,7 +337,7 @@ impl Limits {
             workflow,
             age,
             changed: run.changed.index,
-        }))
+        })
     }
 
     fn find(&self, id: RunId) -> Result<Option<Arc<Run>>, HistoryError> {
