@@ -5,7 +5,6 @@ from __future__ import annotations
 import inspect
 from typing import Any
 
-from .._runtime import RESULT
 from ..context import _prefix
 from . import Mistake, at_line
 from .emit import Keys
@@ -88,7 +87,7 @@ class Document:
             secrets = secret_variables(top) + secret_variables(keys)
             keys["run"] = script.text(graph.source.path.name, self.imports.roots, secrets)
             if script.node.has_file:
-                keys["artifacts"] = [*as_list(keys.get("artifacts")), RESULT]
+                keys["artifacts"] = [*as_list(keys.get("artifacts")), script.node.artifact]
         parts = {"params": params, "hooks": self.hooks, "tasks": self.tasks, "outputs": outputs}
         top.update({key: part for key, part in parts.items() if part})
         return top

@@ -108,11 +108,11 @@ def is_small(kind: Any) -> bool:
     return required(kind) in ("NoneType", "bool", "int", "float", "date", "UUID")
 
 
-def has_path(kind: Any) -> bool:
+def contains(kind: Any, name: str) -> bool:
     if isinstance(kind, dict):
-        return any(map(has_path, kind.values()))
+        return any(contains(it, name) for it in kind.values())
     is_nested = isinstance(kind, tuple) and kind[0] != "literal"
-    return any(map(has_path, kind[1:])) if is_nested else bool(kind == "Path")
+    return any(contains(it, name) for it in kind[1:]) if is_nested else bool(kind == name)
 
 
 def part(kind: Any, key: Any = None) -> Any:

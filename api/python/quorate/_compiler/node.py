@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import Any
 
+from .._runtime import RESULT, VALUE
 from . import kinds
 
 
@@ -48,6 +49,12 @@ class Node:
         entry = {"task": producer.id, "path": path, "to": to}
         if entry not in self.inputs:
             self.inputs.append(entry)
+
+    @property
+    def artifact(self) -> str:
+        """The entry for `artifacts`. A single file is faster to store and fetch than a folder."""
+        may_have_files = any(kinds.contains(self.returns, name) for name in ("Path", "any"))
+        return RESULT if may_have_files else f"{RESULT}/{VALUE}"
 
     @property
     def has_file(self) -> bool:

@@ -92,7 +92,7 @@ class Templates:
         root = ref
         while root._operation in ("item", "attribute"):
             root = root._operands[0]
-        if root._operation == "result" and kinds.has_path(ref._kind):
+        if root._operation == "result" and kinds.contains(ref._kind, "Path"):
             producer = self.producer(root)
             self.node.take(producer, RESULT, f"{INPUTS}/{producer.id}")
         return self.file(ref) if ref._operation == "file" else template(self.expression(ref))
