@@ -285,6 +285,14 @@ Limits = TypedDict("Limits", {
     "pids": int,
 }, total=False)
 
+Origin = TypedDict("Origin", {
+    "project": str,
+    "project_code": int,
+    "name": str,
+    "code": int,
+    "tasks": Mapping[str, int],
+}, total=False)
+
 Pool = TypedDict("Pool", {
     "name": Required[str],
     "slots": int,
@@ -356,6 +364,9 @@ Sql = TypedDict("Sql", {
     "expect": str,
     "transaction": bool,
     "once": bool,
+    "timezone": str,
+    "result_from": int,
+    "max_rows": int,
 }, total=False)
 
 Ssh = TypedDict("Ssh", {
@@ -502,6 +513,7 @@ WorkflowKeys = TypedDict("WorkflowKeys", {
     "concurrency": int | Concurrency,
     "priority": int,
     "retention": Duration | Retention,
+    "origin": Origin,
     "hooks": Hooks,
     "alerts": Sequence[Alert],
     "defaults": Defaults,

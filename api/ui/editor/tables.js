@@ -121,6 +121,7 @@ export const FREE_FORM = [
   "params",
   "query",
   "runs_on",
+  "tasks",
   "vars",
   "with",
 ]
