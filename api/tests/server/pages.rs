@@ -182,7 +182,7 @@ async fn task_and_event_pages_name_the_worker() {
 #[tokio::test]
 async fn alerts_about_workers_and_channels_link_to_pages() {
     let site = Site::new();
-    let worker = Subject::Worker { worker: site.bare.worker(), name: "w".parse().unwrap() };
+    let worker = Subject::Worker { worker: site.bare.worker().0, name: "w".parse().unwrap() };
     for about in [worker, Subject::Channel("ops".parse().unwrap())] {
         let notices = [Notification::new(AlertKind::Test, UnixMs(0), about, String::new())];
         let payload = AlertPayload::new("key", "c", "", &notices, 1);
