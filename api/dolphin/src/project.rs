@@ -119,7 +119,8 @@ impl Project {
     pub(crate) fn record(&self) -> Value {
         json!({
             "id": codes::id(self.code), "code": self.code, "name": self.name,
-            "description": self.description, "defCount": self.workflows.len(),
+            "description": Some(&self.description).filter(|text| !text.is_empty()),
+            "defCount": self.workflows.len(),
         })
     }
 }

@@ -7,7 +7,8 @@ use super::{Project, START, chain, column, site, text, timing, with};
 use crate::harness::Request;
 
 fn strict(user: &mut User, more: &[&str]) -> (Server, Project) {
-    let flags = [&["--dolphinscheduler-api", "3.2"], more].concat();
+    let keys = super::new_keys(user.home.path());
+    let flags = [&["--dolphinscheduler-api", "3.2", "--secret-keys", keys.as_str()], more].concat();
     let (server, token) = Server::strict_with_flags(user, &flags);
     let node = server.url.rsplit('/').next().and_then(|it| it.parse().ok()).expect("an address");
     (server, Project::create(node, &token, "sales"))
@@ -113,7 +114,8 @@ fn session_from_login_works_with_and_without_the_prefix_of_a_proxy() {
         assert_eq!(answer["data"][0]["name"], "default", "{answer}");
     }
     let clash = "--external-url http://localhost/dolphinscheduler";
-    let line = format!("server --dev --listen 127.0.0.1:0 --dolphinscheduler-api 3.2 {clash}");
+    let line =
+        format!("quorate server --dev --listen 127.0.0.1:0 --dolphinscheduler-api 3.2 {clash}");
     user.run(&line).prints_stderr("choose another for --external-url");
 }
 

@@ -78,7 +78,7 @@ fn define(dsctl: &Dsctl, ledger: &Ledger) {
 
 fn drive(program: PathBuf, version: &'static str) {
     let mut cluster = Cluster::start(3, &Options { workers: false, ..options(&version[..3]) });
-    cluster.start_worker("worker", &["--slots", "4"]);
+    cluster.start_worker("worker", &["--slots", "4", "--trust-namespace", "sales"]);
     let (leader, folder) = (cluster.await_leader(), cluster.folder().to_owned());
     let ledger = Ledger(folder.clone());
     let mut dsctl = Dsctl { program, version, node: cluster.nodes[leader].address(), folder };

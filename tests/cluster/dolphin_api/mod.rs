@@ -6,12 +6,14 @@ mod dsctl;
 mod runs;
 
 use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
+use quorate_test_support::user::User;
 use quorate_wire::encoding::percent_encode;
 use serde_json::{Value, json};
 
-use crate::harness::{Cluster, LONG_LEASE, Options, Request, Response, SOON, until};
+use crate::harness::cluster::folder;
+use crate::harness::{Cluster, Gate, LONG_LEASE, Options, Request, Response, SOON, until};
 
 const START: &str = "executors/start-process-instance";
 
@@ -21,9 +23,20 @@ fn options(version: &str) -> Options {
     Options { env: env.into(), lease: LONG_LEASE, ..Options::default() }
 }
 
+/// Returns the path of a new key file for secrets.
+fn new_keys(folder: &Path) -> String {
+    let path = folder.join("keys").display().to_string();
+    User::new().run(&format!("quorate secret new-key {path}")).exits(0);
+    path
+}
+
 /// Starts one node as release 3.2, with a project.
 fn site() -> (Cluster, Project, Ledger) {
-    let cluster = Cluster::start(1, &options("3.2"));
+    let (folder, mut options) = (folder(), options("3.2"));
+    options.env.push(("QUORATE_SECRET_KEYS".to_owned(), new_keys(folder.path())));
+    // The ledger is in the worker's temporary folder.
+    options.env.push(("QUORATE_TRUSTED_NAMESPACES".to_owned(), "sales".to_owned()));
+    let cluster = Cluster::start_in(Gate::light(), folder, 1, &options);
     let project = Project::create(cluster.nodes[0].address(), "", "sales");
     let ledger = Ledger(cluster.folder().to_owned());
     (cluster, project, ledger)

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorate_model::{BACKFILL_TIMES_MAX, PARALLEL_MAX, UnixMs};
+use quorate_model::{BACKFILL_TIMES_MAX, BackfillId, PARALLEL_MAX, UnixMs};
 use quorate_wire::encoding::percent_encode;
 use quorate_wire::time::{Time, now};
 use quorate_wire::view::{BackfillAccepted, BackfillView, RunView};
@@ -63,7 +63,7 @@ pub(super) async fn start(call: &Call, workflow: &Workflow) -> Result<(u64, Vec<
     let body = merged(body, start_params::read(call, workflow, None).await?);
     let uri =
         format!("/v1/backfills?namespace={}", percent_encode(workflow.view.name.namespace_str()));
-    let BackfillAccepted { id, .. } =
+    let BackfillAccepted { id: BackfillId(id), .. } =
         call.api.post(&uri, &body).await.map_err(|it| it.refused_as(Status::NotStarted))?;
     for _ in 0..POLLS_MAX {
         let view: BackfillView = call.api.get(&format!("/v1/backfills/{id}?stale=true")).await?;
@@ -72,7 +72,7 @@ pub(super) async fn start(call: &Call, workflow: &Workflow) -> Result<(u64, Vec<
         }
         tokio::time::sleep(POLL).await;
     }
-    Ok((TRIGGER_BASE + id.0, instances(call, id.0).await?))
+    Ok((TRIGGER_BASE + id, instances(call, id).await?))
 }
 
 /// Lists the ids of the instances that a backfill has started, oldest first.

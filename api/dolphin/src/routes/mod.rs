@@ -61,6 +61,7 @@ const WORKFLOW: &str = "processDefinitionCode";
 // `P` is the path of a project, and `:NAME` is a number.
 routes! {
     POST "login" ["userName userPassword"] => login::login;
+    GET "users/get-user-info" [] => login::user;
     GET "projects" [PAGE] => projects::page;
     POST "projects" ["projectName description"] => projects::create;
     GET "projects/list" [] => projects::list;

@@ -164,11 +164,16 @@ pub(super) async fn delete(call: &Call) -> Answer {
 }
 
 async fn replace(call: &Call, project: &Project, listed: &Listed, status: StatusCode) -> Answer {
-    let schedule = merged(run_settings::requested(call)?, read_timing(call)?);
+    let (ids, earlier) =
+        (run_settings::stored_ids(call, project).await?, Workflow::latest(call, listed).await?);
+    let timing = match (call.text("schedule"), earlier.view.schedules.first()) {
+        (None, Some(kept)) if kept.dialect.is_some() => exported(&earlier, kept, &ids),
+        _ => read_timing(call)?,
+    };
+    let schedule = merged(timing, run_settings::requested(call)?);
     let findings = store(call, project, listed, schedule).await?;
     let project = Project::of(call).await?;
     let workflow = Workflow::latest(call, project.workflow(listed.code)?).await?;
-    let ids = run_settings::stored_ids(call, &project).await?;
     let stored = of(call, listed).await?.pop();
     let stored = stored.map(|one| record(call, &project, &workflow, &one, &ids));
     Ok(saved(status, stored.into(), &findings))

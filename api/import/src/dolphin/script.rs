@@ -167,7 +167,7 @@ pub(super) fn redact_resource(path: &str, content: &str) -> String {
 }
 
 /// The text that closes the string or comment that is open after `code`.
-fn python_closer(code: &str, mut closer: Option<&'static str>) -> Option<&'static str> {
+pub(super) fn python_closer(code: &str, mut closer: Option<&'static str>) -> Option<&'static str> {
     let mut rest = code.as_bytes();
     while let Some(&first) = rest.first() {
         let starts = |mark: &&str| rest.starts_with(mark.as_bytes());

@@ -104,7 +104,7 @@ fn dollar_tag(rest: &str) -> Option<&str> {
 }
 
 /// Whether a password that follows `before` is one. Outside a string, `a.token=b.token` is not.
-fn is_password(before: &str) -> bool {
+pub(super) fn is_password(before: &str) -> bool {
     let line = before.rsplit('\n').next().unwrap_or("").trim_start();
     let is_setting = line.get(..4).is_some_and(|word| word.eq_ignore_ascii_case("set "));
     (is_setting && line.contains('.')) || line.matches(['\'', '"']).count() % 2 == 1

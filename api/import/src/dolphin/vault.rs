@@ -8,6 +8,7 @@ use serde_json::Value;
 use super::catalog::Entry;
 use super::model::Param;
 use super::text::{self, Token};
+use super::{script, sql_text};
 use crate::password;
 
 /// The start of a reference.
@@ -22,9 +23,19 @@ pub(super) fn secret_of(reference: &str) -> Option<String> {
     reference.strip_prefix(MARKER).filter(is_name).map(|rest| format!("{SECRET_PREFIX}{rest}"))
 }
 
+/// In code, `password=other` is an expression.
+#[derive(Clone, Copy)]
+enum Language {
+    Python,
+    Sql,
+    Other,
+}
+
 pub(super) struct Vault<'a> {
     entry: &'a Entry<'a>,
     tag: &'a str,
+    /// The type of the task that is being visited.
+    task_type: String,
     /// The references by password.
     references: BTreeMap<String, String>,
 }
@@ -36,17 +47,22 @@ impl<'a> Vault<'a> {
         entry: &'a Entry<'a>,
         tag: &'a str,
     ) -> Result<BTreeMap<String, String>, String> {
-        let mut vault = Self { entry, tag, references: BTreeMap::new() };
-        vault.visit(export)?;
+        let mut vault = Self { entry, tag, task_type: String::new(), references: BTreeMap::new() };
+        vault.visit(export, Language::Other)?;
         let all = vault.references.into_iter();
         Ok(all.filter_map(|(value, reference)| Some((secret_of(&reference)?, value))).collect())
     }
 
-    fn visit(&mut self, value: &mut Value) -> Result<(), String> {
+    fn visit(&mut self, value: &mut Value, language: Language) -> Result<(), String> {
+        if let Some(kind) = value["taskType"].as_str() {
+            self.task_type = kind.to_uppercase();
+        }
         let name = value["prop"].as_str().unwrap_or_default().trim().to_owned();
         match value {
-            Value::String(text) => *text = self.in_text(text)?,
-            Value::Array(items) => items.iter_mut().try_for_each(|item| self.visit(item))?,
+            Value::String(text) => *text = self.in_text(text, language)?,
+            Value::Array(items) => {
+                items.iter_mut().try_for_each(|item| self.visit(item, language))?
+            }
             Value::Object(fields) => {
                 fields.iter_mut().try_for_each(|(key, field)| self.in_field(&name, key, field))?;
             }
@@ -67,16 +83,33 @@ impl<'a> Vault<'a> {
                 return Ok(());
             }
         }
-        self.visit(field)
+        let language = match (key, self.task_type.as_str()) {
+            ("rawScript", "PYTHON") => Language::Python,
+            ("rawScript" | "initScript", "SPARK" | "FLINK" | "FLINK_STREAM")
+            | ("sql" | "preStatements" | "postStatements", "SQL")
+            | ("hiveSqlScript", _) => Language::Sql,
+            _ => Language::Other,
+        };
+        self.visit(field, language)
     }
 
-    fn in_text(&mut self, text: &str) -> Result<String, String> {
-        let mut hidden = String::new();
+    fn in_text(&mut self, text: &str, language: Language) -> Result<String, String> {
+        let (mut hidden, mut closer) = (String::new(), None);
         for token in text::tokens(text) {
             let Token::Password(password) = token else {
+                closer = script::python_closer(&token.source(), closer);
                 hidden.push_str(&token.source());
                 continue;
             };
+            let is_code = match language {
+                Language::Python => closer.is_none(),
+                Language::Sql => !sql_text::is_password(&hidden),
+                Language::Other => false,
+            };
+            if is_code {
+                hidden.push_str(password);
+                continue;
+            }
             // Only the program that reads the text knows what these characters mean.
             if password.contains('\\') || (password.contains(['$', '`']) && !hidden.ends_with('\''))
             {
