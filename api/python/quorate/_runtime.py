@@ -6,6 +6,7 @@ as starting Python. So this module stays small, and leaves all but plain JSON da
 
 from __future__ import annotations
 
+import gc
 import os
 import sys
 
@@ -154,6 +155,10 @@ def extend_package() -> None:
 def start(file: str, roots: list[str]) -> None:
     """Import the workflow file from the project files."""
     project = os.environ["QUORATE_PROJECT_DIR"]
+    # Python then skips its own objects when it collects garbage at exit, which saves 1.5 ms.
+    # PyPy has no such function.
+    if hasattr(gc, "freeze"):
+        gc.freeze()
     extend_package()
     sys.path[:0] = [os.path.normpath(f"{project}/{root}") for root in roots]
     load(f"{project}/{file}")

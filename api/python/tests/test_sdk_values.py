@@ -254,6 +254,17 @@ def test_a_task_can_start_python_processes(project: Project) -> None:
     assert project.notes() == ["[4, 9]"]
 
 
+def test_files_that_a_task_leaves_open_are_flushed(project: Project) -> None:
+    project.run("""
+        LEDGER = open(HOME + "/ledger", "a")
+        @task
+        def write(): LEDGER.write("buffered")
+        @workflow
+        def flow(): write()
+    """)
+    assert project.notes() == ["buffered"]
+
+
 def test_plain_data_needs_no_slow_imports(project: Project) -> None:
     project.run("""
         import atexit, sys
