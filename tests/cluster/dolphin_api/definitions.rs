@@ -61,6 +61,27 @@ fn passwords_reach_the_task_and_survive_an_edit_but_are_never_stored_or_shown() 
 }
 
 #[test]
+fn passwords_leave_every_kind_of_task_and_code_stays() {
+    let (cluster, api, _) = site();
+    let job = json!({"job": {"content": [{"reader": {"parameter": {"password": "hunter2"}}}]}});
+    let header = json!({"prop": "Authorization", "httpParametersType": "HEADERS", "value": "Bearer hunter2"});
+    let http = json!({"url": "http://localhost/a", "httpMethod": "GET", "httpParams": [header]});
+    let python = json!({"rawScript": "password='hunter2'\ntoken=other\n"});
+    for (kind, params, kept) in [
+        ("DATAX", json!({"customConfig": 1, "json": job.to_string()}), "reader"),
+        ("HTTP", http, "Authorization"),
+        ("PYTHON", python.to_string().into(), "token=other"),
+    ] {
+        let code = api.define(&one_task(kind, kind, &params));
+        let file = api.native("GET", &format!("workflows/{kind}?namespace=sales"), &Value::Null);
+        for shown in [text(&read_form(&api, &code)), text(&file)] {
+            assert!(shown.contains(kept) && !shown.contains("hunter2"), "{shown}");
+        }
+    }
+    assert_eq!(cluster.client.list("/v1/secrets?namespace=sales").len(), 3);
+}
+
+#[test]
 fn definition_that_cannot_run_is_refused_and_leaves_nothing() {
     let (cluster, api, _) = site();
     let sql = json!({"type": "MYSQL", "datasource": 7, "sql": "DELETE FROM a", "sqlType": 1});
@@ -165,4 +186,6 @@ fn imported_workflow_answers_to_its_old_codes_and_takes_a_new_schedule_and_defin
     assert_eq!(ledger.lines(), [vec!["old"], vec!["new"; fired.len()]].concat());
     let again = api.ok("POST", "schedules", &with(often, &json!({"processDefinitionCode": 22})));
     assert_eq!(again["releaseState"], "OFFLINE");
+    let changed = api.ok("PUT", &path, &json!({"schedule": "", "workerGroup": "gpu"}));
+    assert_eq!([&changed["crontab"], &changed["workerGroup"]], ["* * * * * ? *", "gpu"]);
 }

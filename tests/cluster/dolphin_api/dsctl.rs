@@ -29,6 +29,8 @@ impl Dsctl {
         command.env("DS_API_URL", format!("http://{}/dolphinscheduler", self.node));
         command.envs([("DS_VERSION", self.version), ("DS_API_TOKEN", "unused"), ("no_proxy", "*")]);
         command.env("DS_API_TIMEOUT_SECONDS", "60").env_remove("PYTHONPATH");
+        // Compiling the client takes several seconds.
+        command.env_remove("PYTHONDONTWRITEBYTECODE");
         command.current_dir(&self.folder).output().expect("dsctl starts")
     }
 
@@ -76,6 +78,15 @@ fn define(dsctl: &Dsctl, ledger: &Ledger) {
     assert_eq!(column(&dsctl.ok("workflow list --project sales")["totalList"], "name"), ["daily"]);
 }
 
+/// The client asks for a confirmation, because the preview shows a run every 2 s.
+fn schedule(dsctl: &Dsctl) -> Value {
+    let line = "schedule create --project sales --workflow daily --timezone Asia/Shanghai --cron;\
+                0/2 * * * * ?;--start;2020-01-01 00:00:00;--end;2120-01-01 00:00:00";
+    let asked: Value = serde_json::from_slice(&dsctl.run(line).stderr).expect("an error in JSON");
+    let token = text(&asked["error"]["details"]["confirmation_token"]);
+    dsctl.ok(&format!("{line};--confirm-risk;{token}"))
+}
+
 fn drive(program: PathBuf, version: &'static str) {
     let mut cluster = Cluster::start(3, &Options { workers: false, ..options(&version[..3]) });
     cluster.start_worker("worker", &["--slots", "4", "--trust-namespace", "sales"]);
@@ -83,9 +94,7 @@ fn drive(program: PathBuf, version: &'static str) {
     let ledger = Ledger(folder.clone());
     let mut dsctl = Dsctl { program, version, node: cluster.nodes[leader].address(), folder };
     define(&dsctl, &ledger);
-    let schedule = dsctl
-        .ok("schedule create --project sales --workflow daily --timezone Asia/Shanghai --cron;\
-         0/2 * * * * ?;--start;2020-01-01 00:00:00;--end;2120-01-01 00:00:00");
+    let schedule = schedule(&dsctl);
     let kept = dsctl.start("kept");
     ledger.await_line("extract kept");
 
@@ -115,7 +124,7 @@ fn drive(program: PathBuf, version: &'static str) {
     until(SOON, "the schedule fires", || (ledger.lines().len() > 4).then_some(()));
     dsctl.ok(&format!("schedule offline {} --project sales", schedule["id"]));
     super::await_idle(&cluster);
-    let listed = dsctl.ok("workflow-instance list --project sales");
+    let listed = dsctl.ok("workflow-instance list --project sales --all");
     let rows = listed["totalList"].as_array().into_iter().flatten();
     let times = rows.filter(|row| row["commandType"] == "SCHEDULER");
     let times = times.map(|row| text(&row["scheduleTime"]).replace(['-', ' ', ':'], ""));
