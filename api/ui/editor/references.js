@@ -61,7 +61,8 @@ export function renameInTemplates(data, id, newId) {
     for (const [key, value] of parent.entries()) {
       // The key of a task in a mapping of tasks is its id, and may be any word.
       const name = typeof key === 'string' && !tasks.has(value) ? canonical(key) : ''
-      if (isCollection(value)) walk(value, isFree || FREE_FORM.includes(name))
+      // Only `origin.tasks` is free-form, not the workflow's own `tasks`.
+      if (isCollection(value)) walk(value, isFree || FREE_FORM.includes(name) && !(parent === data && name === 'tasks'))
       if (typeof value !== 'string' || !value.includes(id)) continue
       const isBare = !isFree && CONDITIONS.includes(name) && !/\$\{[{%]/.test(value)
       const renamed = isBare
