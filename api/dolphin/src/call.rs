@@ -39,6 +39,15 @@ impl Call {
         self.text(name).ok_or_else(|| self.invalid(name, "is required"))
     }
 
+    /// Reads the name of a new object. An `origin` could not keep any other name whole.
+    pub(crate) fn name(&self, name: &str) -> Result<&str> {
+        let text = self.required(name)?.trim();
+        if text.contains(char::is_control) || !(1..=255).contains(&text.chars().count()) {
+            return Err(self.invalid(name, "must have 1 to 255 printable characters"));
+        }
+        Ok(text)
+    }
+
     pub(crate) fn number<T: FromStr>(&self, name: &str) -> Result<Option<T>> {
         let bad = |text| self.invalid(name, &format!("cannot be `{text:.40}`; use a whole number"));
         self.text(name).map(|text| text.trim().parse().map_err(|_| bad(text))).transpose()

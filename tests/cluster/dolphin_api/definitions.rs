@@ -96,6 +96,13 @@ fn definition_that_cannot_run_is_refused_and_leaves_nothing() {
     ] {
         api.refuses("POST", DEFINE, &one_task("a", kind, &params), code, why);
     }
+    for (change, why) in [
+        (json!({"taskRelationJson": [{"from": 1, "postTaskCode": 1}]}), "preTaskCode"),
+        (json!({"globalParams": [{"name": "day"}]}), "prop"),
+        (json!({"name": "a\nb"}), "printable"),
+    ] {
+        api.refuses("POST", DEFINE, &with(chain("a", &["date".to_owned()]), &change), 10001, why);
+    }
     for list in ["workflows", "secrets"] {
         assert!(cluster.client.list(&format!("/v1/{list}?namespace=sales")).is_empty());
     }

@@ -102,13 +102,14 @@ async fn read_back(call: &Call, code: u64) -> Result<Value> {
 
 /// Puts the parameters of a request into the form of an export.
 fn read_export(call: &Call, project: &Project, code: u64) -> Result<Value> {
-    let name = call.required("name")?.trim();
+    let name = call.name("name")?;
     if project.workflows.values().any(|other| other.name == name && other.code != code) {
         return Err(Status::WorkflowExists.because(format!("the workflow {name} already exists")));
     }
     call.choice("otherParamsJson", &["{}"])?;
     call.required("taskRelationJson")?;
-    let (mut tasks, mut seen) = (objects(call, "taskDefinitionJson")?, BTreeSet::new());
+    let edges = objects(call, "taskRelationJson", &["preTaskCode", "postTaskCode"])?;
+    let (mut tasks, mut seen) = (objects(call, "taskDefinitionJson", &["name"])?, BTreeSet::new());
     for task in &mut tasks {
         // These repeat the local parameters, which may hold passwords.
         task.retain(|key, _| !["taskParamList", "taskParamMap"].contains(&key.as_str()));
@@ -127,18 +128,24 @@ fn read_export(call: &Call, project: &Project, code: u64) -> Result<Value> {
     let definition = json!({
         "code": code, "name": name, "projectCode": project.code, "projectName": project.name,
         "description": call.text("description"), "locations": call.text("locations"),
-        "globalParamList": objects(call, "globalParams")?, "tenantCode": call.text("tenantCode"),
+        "globalParamList": objects(call, "globalParams", &["prop"])?,
+        "tenantCode": call.text("tenantCode"),
         "timeout": call.number::<u32>("timeout")?.unwrap_or(0),
         "executionType": call.choice("executionType", &EXECUTION)?,
     });
     Ok(json!({
         "processDefinition": definition, "taskDefinitionList": tasks,
-        "processTaskRelationList": objects(call, "taskRelationJson")?,
+        "processTaskRelationList": edges,
     }))
 }
 
-fn objects(call: &Call, name: &str) -> Result<Vec<Map<String, Value>>> {
-    Ok(call.json(name, "a list of objects")?.unwrap_or_default())
+/// The importer would skip an object that lacks one of the `required` keys.
+fn objects(call: &Call, name: &str, required: &[&str]) -> Result<Vec<Map<String, Value>>> {
+    let all: Vec<Map<String, Value>> = call.json(name, "a list of objects")?.unwrap_or_default();
+    match required.iter().find(|&&key| all.iter().any(|one| !one.contains_key(key))) {
+        Some(key) => Err(call.invalid(name, &format!("needs `{key}` in each item"))),
+        None => Ok(all),
+    }
 }
 
 /// Parses the structures that a client may send as JSON inside a string.

@@ -29,7 +29,7 @@ pub(super) async fn preference(call: &Call) -> Answer {
 }
 
 pub(super) async fn create(call: &Call) -> Answer {
-    let name = call.required("projectName")?;
+    let name = call.name("projectName")?;
     if name.contains(NAME_END) {
         return Err(call.invalid("projectName", &format!("must not contain {NAME_END:?}")));
     }
