@@ -65,7 +65,8 @@ fn passwords_leave_every_kind_of_task_and_code_stays() {
     let (cluster, api, _) = site();
     let job = json!({"job": {"content": [{"reader": {"parameter": {"password": "hunter2"}}}]}});
     let header = json!({"prop": "Authorization", "httpParametersType": "HEADERS", "value": "Bearer hunter2"});
-    let http = json!({"url": "http://localhost/a", "httpMethod": "GET", "httpParams": [header]});
+    let http =
+        json!({"url": "http://example.invalid/a", "httpMethod": "GET", "httpParams": [header]});
     let python = json!({"rawScript": "password='hunter2'\ntoken=other\n"});
     for (kind, params, kept) in [
         ("DATAX", json!({"customConfig": 1, "json": job.to_string()}), "reader"),
