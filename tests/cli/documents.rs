@@ -246,16 +246,23 @@ fn every_yaml_block_in_the_docs_is_a_valid_workflow() {
     assert!(
         Command::new("cp").arg("-r").args([&project, user.home.path()]).status().unwrap().success()
     );
-    fs::create_dir(user.home.path().join("templates")).unwrap();
+    for folder in ["templates", "sales/lib", "sales/workflows"] {
+        fs::create_dir_all(user.home.path().join(folder)).unwrap();
+    }
+    for name in ["quorate.project.yaml", "pyproject.toml", "uv.lock", "lib/clean.py"] {
+        user.file(&format!("sales/{name}"), "");
+    }
     let mut validated = 0;
     for page in top.iter().chain(&nested) {
         for block in fenced(&fs::read_to_string(page).unwrap(), "yaml") {
             let header = if block.starts_with("- ") { "tasks:\n" } else { "" };
             let is_project = block.starts_with("# quorate.project.yaml\n");
             let name = if is_project { "quorate.project.yaml" } else { "block.quorate.yaml" };
-            // A template starts with its path, so that later blocks can use it.
+            // A block starts with its path if its place matters, as that of a template does.
             let path = block.lines().next().and_then(|line| line.strip_prefix("# "));
-            let name = path.filter(|path| path.starts_with("templates/")).unwrap_or(name);
+            let name = path
+                .filter(|path| path.starts_with("templates/") || path.starts_with("sales/"))
+                .unwrap_or(name);
             let file = user.file(name, &format!("{header}{block}"));
             let Ran { code, out, err } = user.run(&format!("quorate validate {file}"));
             assert_eq!(code, Some(0), "{}:\n{block}\n{out}{err}", page.display());
