@@ -76,9 +76,8 @@ impl Scan {
             if let [_, b"stdout", flag, text] = fields[..] {
                 self.line.extend(text);
                 if flag == b"F" {
-                    if let Some(note) = self.line.strip_prefix(PREFIX) {
-                        self.found.extend(note.iter().chain(b"\n"));
-                    }
+                    self.line.push(b'\n');
+                    self.found.extend(self.line.strip_prefix(PREFIX).unwrap_or_default());
                     self.line.clear();
                 }
             }

@@ -456,7 +456,9 @@ impl RandomCommands {
                 let advance = AdvanceSchedule { schedule, version, after, late, turn, next };
                 Command::AdvanceSchedule(Box::new(advance))
             }
-            _ => turns.pop().unwrap_or(Command::ResumeSchedule(ResumeSchedule::new(schedule))),
+            _ => turns
+                .pop()
+                .unwrap_or_else(|| Command::ResumeSchedule(ResumeSchedule::new(schedule))),
         }
     }
 
