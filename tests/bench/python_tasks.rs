@@ -57,12 +57,12 @@ fn source([_, kind, first, next]: [&str; 4], venv: &Path, length: usize) -> Stri
     format!(
         r#"from quorate import task, workflow
 
-@task
+@task(shell="{venv}/bin/python3")
 def advance(value: {kind}, done: int) -> {kind}:
     assert value in (done, [1] * done)
     return {next}
 
-@workflow(path="{venv}/bin")
+@workflow
 def chain() -> None:
     value = {first}
     for done in range({length}):
