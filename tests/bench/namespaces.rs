@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 use std::fmt::Write as _;
+use std::time::Duration;
 
 use quorate_api::client::{Client, Start, What};
 use quorate_model::workflow::validate::TASKS_MAX;
@@ -87,7 +88,8 @@ pub(crate) async fn transitions(nodes: usize, scale: Scale) -> Result<Vec<Figure
         alike.aiming(Goal::AtLeastTimesYardstick(0.9)),
         figure.against("T1", Some(single)),
         Figure::new("Q2", nodes, "T1 in one of those namespaces", beside, "1/s")
-            .against("T1", Some(single)),
+            .against("T1", Some(single))
+            .aiming(Goal::AtLeastTimesYardstick(0.9)),
         cpu.against("the same runs in one", Some(together)),
     ])
 }
@@ -104,10 +106,23 @@ async fn rate(nodes: usize, tasks: u64, (runs, is_spread): (u64, bool)) -> Resul
         let own = if is_spread { create(&client, &name).await? } else { client.clone() };
         start(&own, at * each, each, 0).await?;
     }
+    await_first_count(&client).await?;
     let (leader, own) = session(&servers).await?;
     let timers: Vec<_> = servers.pids().into_iter().map(CpuTimer::start).collect::<Result<_>>()?;
     let rate = per_second(&leader, own, IN_FLIGHT, each * runs).await?;
     Ok((rate, timers.iter().map(CpuTimer::seconds).sum::<Result<f64>>()? * 1_000.0))
+}
+
+/// A new leader counts the copies of all logs once, about a second after its election. That would
+/// fall only into the samples whose preparation takes that long.
+async fn await_first_count(client: &Client) -> Result<()> {
+    for _ in 0..600 {
+        if client.copies(None).await.is_ok_and(|count| count.current) {
+            return Ok(());
+        }
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+    Err("the leader did not count the copies".to_owned())
 }
 
 /// Creates a namespace, and returns a client that selects it.
