@@ -1,6 +1,6 @@
 """Runs one task on a worker: reads its arguments, calls the function and stores the result.
 
-Every attempt compiles this module from source, and importing `json`, `re` or `typing` takes as long
+Every attempt loads this module, and importing `json`, `re` or `typing` takes as long
 as starting Python. So this module stays small, and leaves all but plain JSON data to `_values`.
 """
 
@@ -150,6 +150,25 @@ def new_module(path: str) -> Any:
 def extend_package() -> None:
     """Let the shipped copy of this package find the modules that only an installed copy has."""
     sys.modules["quorate"].__path__.extend(f"{folder}/quorate" for folder in sys.path)
+
+
+def cache_bytecode(cache: str) -> None:
+    """Compile this package for later attempts. Python checks each file against the source's hash."""
+    folder, suffix = os.path.dirname(__file__), f".{sys.implementation.cache_tag}.pyc"
+    if not os.path.isabs(cache) or os.path.exists(f"{cache}/__init__{suffix}"):
+        return
+    try:
+        os.makedirs(cache, 0o700, exist_ok=True)
+        if not os.access(cache, os.W_OK):
+            return
+        import py_compile
+
+        mode = py_compile.PycInvalidationMode.CHECKED_HASH
+        for name in ("context", "_values", "_types", "_runtime", "_api", "__init__"):
+            source, target = f"{folder}/{name}.py", f"{cache}/{name}{suffix}"
+            py_compile.compile(source, target, optimize=0, invalidation_mode=mode)
+    except OSError:
+        return
 
 
 def start(file: str, roots: list[str]) -> None:

@@ -265,7 +265,28 @@ def test_files_that_a_task_leaves_open_are_flushed(project: Project) -> None:
     assert project.notes() == ["buffered"]
 
 
+CACHED = """
+    import quorate
+    @task
+    def look(): note(os.path.exists(quorate.__spec__.cached))
+    @workflow
+    def flow(): look()
+"""
+
+
+def test_later_attempts_use_cached_bytecode_unless_it_is_damaged(project: Project) -> None:
+    project.run(CACHED)
+    cached = list(project.folder.glob(".cache/quorate/bytecode/*/*.pyc"))
+    project.run(CACHED)
+    for file in cached:
+        file.write_bytes(b"")
+    project.run(CACHED)
+    assert cached and project.notes() == ["False", "True", "True"]
+
+
 def test_plain_data_needs_no_slow_imports(project: Project) -> None:
+    # The first attempt on a worker imports the bytecode compiler.
+    project.run(CACHED)
     project.run("""
         import atexit, sys
         SLOW = {"json", "re", "typing", "inspect", "enum", "quorate._types", "quorate._values"}
@@ -276,4 +297,4 @@ def test_plain_data_needs_no_slow_imports(project: Project) -> None:
         @workflow
         def flow(n: int = 1): grow(grow([], n), n)
     """)
-    assert project.notes() == ["set()", "set()"]
+    assert project.notes() == ["False", "set()", "set()"]

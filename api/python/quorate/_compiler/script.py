@@ -5,8 +5,11 @@ The script is constant. Values from the run reach it as JSON in environment vari
 
 from __future__ import annotations
 
+import functools
+import hashlib
 import json
 import re
+from pathlib import Path
 from typing import Any
 
 from .._api import Task
@@ -23,19 +26,33 @@ from .templates import Templates, escape, template
 OUTPUT_BYTES = 4096
 ITEM_OUTPUT_BYTES = 64
 
-# Each attempt has a new copy of the runtime, so writing its bytecode would only take time.
+# Each attempt has a new copy of the runtime, so it links to bytecode that the same user has cached.
 # The test of `__name__` is for `multiprocessing`, whose child processes import the script.
 SCRIPT = """\
 {comment}import os, sys
 sys.path.insert(0, os.environ['QUORATE_PROJECT_DIR'] + '/_quorate')
+cache = os.path.expanduser('~/.cache/quorate/bytecode/{runtime}')
+try:
+    if os.lstat(cache).st_uid == os.geteuid():
+        os.symlink(cache, sys.path[0] + '/quorate/__pycache__')
+except OSError:
+    pass
 before, sys.dont_write_bytecode = sys.dont_write_bytecode, True
 from quorate import _runtime as q
 sys.dont_write_bytecode = before
+q.cache_bytecode(cache)
 q.start({file}, {roots})
 read = lambda: q.arguments({arguments})
 if __name__ == '__main__':
     q.run({function}, read{options})
 """
+
+
+@functools.cache
+def runtime_digest() -> str:
+    """Give each release of the runtime its own cache."""
+    files = sorted(Path(__file__).parents[1].glob("_*.py"))
+    return hashlib.sha256(b"".join(file.read_bytes() for file in files)).hexdigest()[:12]
 
 
 def literal(value: Any) -> str:
@@ -81,6 +98,7 @@ class Script:
             options |= {"file": True, "limit": not node.needs_output and limit, "secrets": secrets}
         return SCRIPT.format(
             comment=node.digest and f"# Function {node.digest}\n",
+            runtime=runtime_digest(),
             file=literal(file),
             roots=literal(roots),
             arguments=",".join(f"\n    {argument}" for argument in self.arguments),
