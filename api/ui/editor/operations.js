@@ -75,6 +75,8 @@ export function renameTask(data, id, newId) {
   checkNewId(data, newId)
   retarget(data, id, newId)
   renameInTemplates(data, id, newId)
+  const codes = field(field(data, 'origin'), 'tasks')
+  if (codes instanceof Map && codes.has(id) && !codes.has(newId)) splice(codes, indexOf(codes, id), 1, [newId, codes.get(id)])
   const tasks = field(data, 'tasks')
   const isNamed = field(fields, 'id') === null && field(fields, 'name') === id && /^[\w-]+$/.test(newId)
   if (tasks instanceof Map) splice(tasks, indexOf(tasks, slot), 1, [newId, fields])

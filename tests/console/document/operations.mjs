@@ -190,6 +190,12 @@ edits('renames to an id that needs brackets in expressions', doc => doc.renameTa
 >     needs: a-1
 >     when: tasks["a-1"].outputs.go
 `)
+edits('keeps the code of a renamed imported task', doc => doc.renameTask('a', 'z'), `
+< origin: {tasks: {a: 12392697706}}
+< tasks: [{id: a}]
+> origin: {tasks: {z: 12392697706}}
+> tasks: [{id: z}]
+`)
 edits('renames through an anchor', doc => doc.renameTask('a', 'z'), `
   tasks:
 <   - name: a
