@@ -30,11 +30,11 @@ pub(crate) static INPUT: Schema = Schema {
         /// Upstream task that declares `artifacts`, or that runs a sub-workflow.
         "task" | "from": {"$ref": "#/$defs/task/properties/id"},
         /// Path or glob that selects some of the artifacts. Defaults to all.
-        "path": {"$ref": "#/$defs/relative_path"},
+        "path": {"$ref": "#/$defs/relative_path", "not": {"pattern": "(^|/)\\.\\.(/|$)"}},
         /// Destination folder, relative to the working directory. Defaults to the working
         /// directory; to `TASK/INDEX` after `for_each`; and to `TASK/CHILD_TASK` for a
         /// sub-workflow.
-        "to": {"$ref": "#/$defs/relative_path"},
+        "to": {"$ref": "#/$defs/relative_path", "not": {"pattern": "(^|/)\\.\\.(/|$)"}},
     },
     later: &[],
     hints: &[

@@ -78,9 +78,9 @@ pub(crate) static FILE: Schema = Schema {
         /// apply.
         "files": {
             "anyOf": [
-                {"$ref": "#/$defs/project_path"},
+                {"$ref": "#/$defs/relative_path"},
                 {
-                    "type": "array", "items": {"$ref": "#/$defs/project_path"}, "minItems": 1,
+                    "type": "array", "items": {"$ref": "#/$defs/relative_path"}, "minItems": 1,
                     "maxItems": 1000,
                 },
             ],

@@ -27,10 +27,10 @@ fn value(root: &Value, node: &Value) -> BoxedStrategy<Value> {
             // The schema cannot express which timestamps are valid.
             "#/$defs/moment" => select(vec![json!("06:00"), json!("2026-11-20T09:30")]).boxed(),
             // The schema does not express every rule for paths.
-            "#/$defs/relative_path" => {
+            "#/$defs/relative_path" if schema.get("not").is_some() => {
                 select(vec![json!("."), json!("./a/"), json!("*.py")]).boxed()
             }
-            "#/$defs/project_path" => {
+            "#/$defs/relative_path" => {
                 select(vec![json!("."), json!("src/*.py"), json!("../lib/")]).boxed()
             }
             "#/$defs/file_path" => select(vec![json!("a.txt"), json!("./sql/é.sql")]).boxed(),

@@ -82,10 +82,7 @@ impl RandomCommands {
                 let (expected, commit) = (self.expected(30), Default::default());
                 Command::PutWorkflow(PutWorkflow { name, definition, expected, commit })
             }
-            1 => {
-                let (name, expected) = (self.workflow(), None);
-                Command::DeleteWorkflow(DeleteWorkflow { name, expected })
-            }
+            1 => Command::DeleteWorkflow(DeleteWorkflow { name: self.workflow(), expected: None }),
             2..=5 => Command::StartRun(Box::new(self.start(state))),
             6 => Command::CancelRun(self.cancel()),
             7..=11 => Command::AssignTask(self.assign(state)),
@@ -446,7 +443,7 @@ impl RandomCommands {
                 Command::SteerBackfill(SetBackfillStatus { backfill, to, word })
             }
             0 => Command::PauseSchedule(PauseSchedule { schedule, by, reason }),
-            1 => Command::ResumeSchedule(ResumeSchedule::new(schedule)),
+            1 => resume(schedule),
             2 => {
                 let (first, last) = (UnixMs(self.rng.below(self.now.max(1))), UnixMs(self.now));
                 let (after, count) = (UnixMs(self.rng.below(self.now.max(1))), u64::MAX);
@@ -456,9 +453,7 @@ impl RandomCommands {
                 let advance = AdvanceSchedule { schedule, version, after, late, turn, next };
                 Command::AdvanceSchedule(Box::new(advance))
             }
-            _ => turns
-                .pop()
-                .unwrap_or_else(|| Command::ResumeSchedule(ResumeSchedule::new(schedule))),
+            _ => turns.pop().unwrap_or_else(|| resume(schedule)),
         }
     }
 
@@ -555,4 +550,8 @@ impl RandomCommands {
         let cause = *self.rng.pick(&[LeaseEnd::Expired, LeaseEnd::Released]);
         EndLease { worker, epoch, cause }
     }
+}
+
+fn resume(schedule: ScheduleId) -> Command {
+    Command::ResumeSchedule(ResumeSchedule::new(schedule))
 }
