@@ -27,7 +27,7 @@ fn value(root: &Value, node: &Value) -> BoxedStrategy<Value> {
             // The schema cannot express which timestamps are valid.
             "#/$defs/moment" => select(vec![json!("06:00"), json!("2026-11-20T09:30")]).boxed(),
             // The schema does not express every rule for paths.
-            "#/$defs/relative_path" if schema.get("not").is_some() => {
+            "#/$defs/relative_path" if node.get("not").is_some() => {
                 select(vec![json!("."), json!("./a/"), json!("*.py")]).boxed()
             }
             "#/$defs/relative_path" => {
