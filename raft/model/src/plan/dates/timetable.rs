@@ -118,8 +118,12 @@ fn choices<'a>(periods: &'a [Period<'a>], day: &Range<UnixMs>) -> Vec<Choice<'a>
         first.start = day.start;
     }
     let later = newest_first().filter(|period| period.range.start > day.start);
-    let later = later.map(|period| vec![(period, day.clone())]);
-    std::iter::once(current).filter(|it| !it.is_empty()).chain(later).collect()
+    // A version can backfill earlier times, but has no say after it was replaced.
+    let later = later.map(|period| {
+        let newer = current.iter().filter(|(other, _)| other.range.start >= period.range.end);
+        newer.cloned().chain([(period, day.start..day.end.min(period.range.end))]).collect()
+    });
+    std::iter::once(current.clone()).filter(|it| !it.is_empty()).chain(later).collect()
 }
 
 /// Counts the dates whose data interval a choice explains, and those whose time it explains.
@@ -155,5 +159,19 @@ impl Period<'_> {
         found.dedup_by_key(|time| time.at);
         found.truncate(limit);
         found
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn replaced_version_has_no_times_after_its_replacement() {
+        let period = |(start, end)| Period { range: UnixMs(start)..UnixMs(end), schedules: vec![] };
+        let periods = [(0, 110), (110, 120), (120, u64::MAX)].map(period);
+        let all = choices(&periods, &(UnixMs(100)..UnixMs(200)));
+        let parts = all[2].iter().map(|(it, part)| (it.range.start.0, part.start.0..part.end.0));
+        assert_eq!(parts.collect::<Vec<_>>(), [(120, 120..200), (110, 100..120)]);
     }
 }
