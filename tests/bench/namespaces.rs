@@ -66,7 +66,8 @@ pub(crate) async fn transitions(nodes: usize, scale: Scale) -> Result<Vec<Figure
     let layouts = [(NAMESPACES, true), (NAMESPACES, false), (1, false), (1, true)];
     let mut rates = layouts.map(|_| Vec::new());
     let mut costs = layouts.map(|_| Vec::new());
-    for round in 0..2 * scale.rounds - 1 {
+    // A sample lasts a fraction of a second, so few samples cannot resolve 10 %.
+    for round in 0..scale.rounds.pow(2) {
         for at in (0..layouts.len()).map(|at| (at + round) % layouts.len()) {
             let mut sample = rate(nodes, scale.transitions, layouts[at]).await;
             // A busy machine can cause an election, which ends the fake worker's session.
