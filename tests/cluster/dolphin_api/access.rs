@@ -61,8 +61,8 @@ fn token_has_only_its_role_and_reaches_no_marker_of_another_namespace() {
     for (method, path, form) in &own {
         let expected = if *method == "GET" { 0 } else { 30001 };
         assert_eq!(viewer.send(method, path, form).json()["code"], expected, "{method} {path}");
-        let nobody = Project { token: String::new(), ..admin.clone() };
-        assert_eq!(nobody.send(method, path, form).status, 401);
+        let anonymous = Project { token: String::new(), ..admin.clone() };
+        assert_eq!(anonymous.send(method, path, form).status, 401);
     }
     for client in [author.clone(), Project { code: other.code, ..author.clone() }] {
         for (method, path, form) in &foreign {
@@ -102,15 +102,15 @@ fn session_from_login_works_with_and_without_the_prefix_of_a_proxy() {
     let (_server, admin) = strict(&mut user, &["--external-url", "http://localhost/q"]);
     let password = "a long pass phrase";
     admin.native("POST", "users", &json!({"name": "li", "role": "viewer", "password": password}));
-    let nobody = Project { token: String::new(), ..admin };
+    let anonymous = Project { token: String::new(), ..admin };
     let form = |password| json!({"userName": "li", "userPassword": password});
-    nobody.refuses("POST", "/login", &form("wrong"), 10013, "wrong");
-    let session = text(&nobody.ok("POST", "/login", &form(password))["sessionId"]);
+    anonymous.refuses("POST", "/login", &form("wrong"), 10013, "wrong");
+    let session = text(&anonymous.ok("POST", "/login", &form(password))["sessionId"]);
     for (prefix, name, value) in
         [("", "cookie", format!("sessionId={session}")), ("/q", "sessionid", session)]
     {
         let request = Request::get(format!("{prefix}/dolphinscheduler/projects/list"));
-        let answer = request.header(name, value).send(nobody.node).unwrap().json();
+        let answer = request.header(name, value).send(anonymous.node).unwrap().json();
         assert_eq!(answer["data"][0]["name"], "default", "{answer}");
     }
     let clash = "--external-url http://localhost/dolphinscheduler";

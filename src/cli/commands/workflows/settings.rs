@@ -293,7 +293,7 @@ impl Declarations {
         variables.collect()
     }
 
-    /// Returns a text that changes with the declared environments and connections.
+    /// Describes the declared environments and connections, so that a change can be detected.
     pub(crate) fn describe_access(&self) -> String {
         let all = self.0.iter().map(|found| (&found.name, &found.setting));
         let access = all.filter(|(_, it)| matches!(it.kind(), "environment" | "connection"));

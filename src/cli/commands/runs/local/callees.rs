@@ -24,7 +24,7 @@ pub(super) fn called(task: &TaskDefinition, namespace: &Namespace) -> Option<Nam
     (!task.disabled).then(|| namespace.resolve(&call.workflow))
 }
 
-/// Loads the workflows that `main` calls, directly or not. Those without a file are left out.
+/// Loads the workflows that `main` calls, directly or indirectly. Skips any that has no file.
 pub(super) fn load(
     dir: &Path,
     main: &LocalWorkflow,

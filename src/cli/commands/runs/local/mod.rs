@@ -1,5 +1,5 @@
 //! Plans `quorate run`: the tasks to execute, their sub-workflows, and the results of earlier runs
-//! that stand in for the other tasks.
+//! that replace the other tasks.
 //!
 //! The API lets no client supply the results of tasks, so the plan is a list of commands, which the
 //! `quorate` package proposes on its temporary node.
@@ -96,7 +96,7 @@ pub struct Launch {
 }
 
 impl LocalRun {
-    /// Selects the tasks. The temporary directory `scratch` stands in for an unusable cache.
+    /// Selects the tasks. The temporary directory `scratch` replaces an unusable cache.
     pub fn new(
         mut args: PartArgs,
         (document, main): (&Document, LocalWorkflow),
