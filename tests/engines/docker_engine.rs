@@ -47,8 +47,18 @@ impl Scene {
 
     fn running(&self, name: &str, prelude: &str, task: Value) -> (String, Ledger) {
         let (run, ledger) = self.submit(name, prelude, task);
-        self.rig.until("the container runs", || (ledger.starts() > 0).then_some(()));
+        self.await_start(&ledger);
         (run, ledger)
+    }
+
+    /// Waits until the newest container runs its script, and returns its id. The script can start
+    /// before the engine has recorded the container as running.
+    fn await_start(&self, ledger: &Ledger) -> String {
+        self.rig.until("the container runs", || (ledger.starts() > 0).then_some(()));
+        let newest = self.engine.docker("ps -q --latest");
+        let is_listed = || self.engine.docker("ps -q").lines().any(|id| id == newest);
+        self.rig.until("the engine lists the container", || is_listed().then_some(()));
+        newest
     }
 
     /// Lets the job finish. Checks the task's state, and the ledger's starts and ends.
@@ -98,9 +108,6 @@ fn restart_that_no_worker_sees_repeats_only_unfinished_work() {
     scene.ends(&cut, "succeeded", (2, 1));
 
     let restored = scene.running("restored", GRACEFUL, json!({}));
-    // The script can start before the engine has recorded the container as running.
-    let is_listed = || !scene.engine.docker("ps -q").is_empty();
-    scene.rig.until("the engine lists the container", || is_listed().then_some(()));
     scene.engine.stop();
     scene.engine.start_again();
     scene.ends(&restored, "succeeded", (1, 1));
@@ -135,8 +142,7 @@ fn clean_exit_after_a_signal_from_outside_is_no_success() {
         let docker = json!({"image": IMAGE, "pull": "never", "mounts": mounts, key: value});
         let run =
             scene.rig.submit(&json!({"tasks": [{"id": "job", "docker": docker}]}).to_string());
-        scene.rig.until("the container runs", || (ledger.starts() > 0).then_some(()));
-        scene.engine.docker(&format!("kill -s TERM {}", scene.engine.docker("ps -q")));
+        scene.engine.docker(&format!("kill -s TERM {}", scene.await_start(&ledger)));
         scene.rig.finished(&run);
         let log = scene.rig.logs(&run, "job");
         scene.ends(&(run, ledger), "failed", (1, 0));
