@@ -1,0 +1,125 @@
+"""The keys with which a translated workflow starts an Airflow task, and the exit codes."""
+
+from __future__ import annotations
+
+import hashlib
+import json
+from typing import Any
+
+Json = dict[str, Any]
+
+FAILED = 1
+FAILED_FINALLY = 65
+RESCHEDULED = 98
+SKIPPED = 99
+RETRY_ON = [f"exit:{FAILED}", "signal"]
+
+ARTIFACTS = "_xcom"
+
+# The versions of the Task Execution API that the stand-in implements.
+API_VERSIONS = ("2025-08-10", "2025-11-05", "2026-04-06", "2026-06-30")
+
+# A value with an expression belongs to the attempt, so all DAGs can share one warm process.
+_PER_ATTEMPT = '${{ "" }}'
+
+
+def version_problem(release: str, api_version: str) -> str | None:
+    """Return why tasks cannot run with an Airflow release, if they cannot."""
+    if api_version in API_VERSIONS:
+        return None
+    return (
+        f"Airflow {release} uses version {api_version} of the Task Execution API, which Quorate "
+        "does not support; install Airflow 3.0.6, 3.1.8, 3.2.2 or 3.3.2"
+    )
+
+
+def workflow_env(dag: Any, file: str) -> dict[str, str]:
+    """Return the workflow's `env`. `file` is relative to the DAG folder."""
+    spec: Json = {"id": dag.dag_id, "file": file, "structure": structure(dag)}
+    for name, group in dag.task_group.get_task_group_dict().items():
+        members = {task.task_id for task in group.iter_tasks()}
+        if name and members != {one for one in dag.task_dict if one.startswith(f"{name}.")}:
+            spec.setdefault("groups", {})[name] = sorted(members)
+    return {"PYTHONPATH": "_quorate", "DAG_SPEC": _PER_ATTEMPT + _literal(spec)}
+
+
+def group_members(workflow: Json, group: str) -> list[str]:
+    """Return the ids of the tasks in a task group of a stored workflow."""
+    spec = json.loads(workflow.get("env", {}).get("DAG_SPEC", "{}").removeprefix(_PER_ATTEMPT))
+    prefixed = [task["id"] for task in workflow["tasks"] if task["id"].startswith(f"{group}.")]
+    return list(spec.get("groups", {}).get(group, prefixed))
+
+
+def task_keys(task: Any) -> Json:
+    """Return the keys that run an operator. A mapped one must also get `for_each`."""
+    spec: Json = {"task": task.task_id}
+    group = task.get_closest_mapped_task_group()
+    for upstream in sorted(task.upstream_list, key=lambda one: one.task_id):
+        other = upstream.get_closest_mapped_task_group()
+        if other is not None:
+            spec.setdefault("paired" if other is group else "gathered", []).append(upstream.task_id)
+    return {
+        **_script(spec),
+        "env": {"DAG_MAP_INDEX": "${{ index }}"} if _is_mapped(task) else {},
+        "artifacts": [ARTIFACTS],
+        "exit_codes": {"skip": SKIPPED, "reschedule": RESCHEDULED},
+    }
+
+
+def hook_keys(result: str) -> Json:
+    """Return the keys of a hook that runs the DAG's callbacks for `success` or `failure`."""
+    return {**_script({"callback": result}), "env": {}}
+
+
+def structure(dag: Any) -> str:
+    """Hash the graph of a DAG. The worker must parse the graph that was applied."""
+    tasks = [
+        (
+            name,
+            task.task_type,
+            sorted(task.upstream_task_ids),
+            getattr(task.trigger_rule, "value", task.trigger_rule),
+            bool(task.is_setup),
+            bool(task.is_teardown),
+            _expansions(task),
+        )
+        for name, task in sorted(dag.task_dict.items())
+    ]
+    return hashlib.sha256(json.dumps(tasks).encode()).hexdigest()[:16]
+
+
+def _is_mapped(task: Any) -> bool:
+    return bool(task.is_mapped) or task.get_closest_mapped_task_group() is not None
+
+
+def _expansions(task: Any) -> list[Any]:
+    inputs = [group._expand_input.value for group in task.iter_mapped_task_groups()]
+    if task.is_mapped:
+        inputs.append(task._get_specified_expand_input().value)
+    return [
+        {name: _extent(value) for name, value in one.items()}
+        if isinstance(one, dict)
+        else _extent(one)
+        for one in inputs
+    ]
+
+
+def _extent(value: Any) -> Any:
+    """Return the length of a literal input of a mapping, or the tasks that produce the input."""
+    if hasattr(value, "iter_references"):
+        return sorted(task.task_id for task, _ in value.iter_references())
+    return len(value)
+
+
+def _script(spec: Json) -> Json:
+    return {
+        "shell": "python",
+        "run": f"from {__package__} import main\nmain({_literal(spec)!r})\n",
+        "preload": [f"{__package__}.preload"],
+        "api_access": True,
+    }
+
+
+def _literal(spec: Json) -> str:
+    """Return JSON in which Quorate finds no expression."""
+    return json.dumps(spec).replace("$", "\\u0024")
