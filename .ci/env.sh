@@ -4,6 +4,8 @@
 export QUORATE_CI_TOOLS
 QUORATE_CI_TOOLS=$(realpath -m "${QUORATE_CI_TOOLS:-${QUORATE_CI_CACHE:-target}/tools}")
 export PYTHONPATH=$QUORATE_CI_TOOLS/python
+export QUORATE_TEST_AIRFLOW=$QUORATE_CI_TOOLS/airflow/bin/python
+export QUORATE_TEST_AIRFLOW_OLDEST=$QUORATE_CI_TOOLS/airflow-oldest/bin/python
 export QUORATE_TEST_DBT=$QUORATE_CI_TOOLS/dbt/bin/dbt
 export QUORATE_TEST_DSCTL=$QUORATE_CI_TOOLS/dsctl/bin/dsctl
 export QUORATE_TEST_KUBERNETES_BIN=$QUORATE_CI_TOOLS/kubernetes/bin

@@ -1,0 +1,1 @@
+"""Tests of `quorate airflow`, with real Airflow as the oracle."""
