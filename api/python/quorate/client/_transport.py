@@ -27,6 +27,7 @@ from ._results import Json
 from ._settings import Settings
 from ._trust import Trust
 
+ATTEMPT_TOKEN_PREFIX = "qra_"
 CONNECT_SECONDS = 3.0
 # How long a server may stay silent. It doubles after a timeout, since a request can be slow.
 SILENCE_SECONDS = 5.0
@@ -98,7 +99,10 @@ class Transport:
         self._timeout = timeout
         self._preferred = 0
         is_encrypted = settings.urls[0].scheme == "https"
-        self._trust = Trust(settings.ca_cert, settings.ca_fingerprint) if is_encrypted else None
+        is_task = (settings.token or "").startswith(ATTEMPT_TOKEN_PREFIX)
+        self._trust = (
+            Trust(settings.ca_cert, settings.ca_fingerprint, is_task) if is_encrypted else None
+        )
 
     def call(self, request: Request) -> Any:
         """Return the JSON of the response, or `None` if it is empty."""
@@ -118,6 +122,10 @@ class Transport:
 
     def send(self, request: Request) -> bytes:
         """Return the body of the first successful response."""
+        return self.content(request) or b""
+
+    def content(self, request: Request) -> bytes | None:
+        """Like `send`, but return `None` for the status 204."""
         deadline = min(time.monotonic() + self._timeout + request.hold, request.deadline)
         urls, first = self._settings.urls, self._preferred
         servers = [(first + step) % len(urls) for step in range(len(urls))]
@@ -150,7 +158,7 @@ class Transport:
         reason = f"no server completed {request.method} {request.path} ({_listed(reasons)})"
         raise Unavailable(reason, request.key, code)
 
-    def _try(self, url: SplitResult, request: Request, timeout: float) -> bytes:
+    def _try(self, url: SplitResult, request: Request, timeout: float) -> bytes | None:
         host, port = url.hostname or "", url.port or (443 if self._trust else 80)
         with closing(HTTPConnection(host, port, min(timeout, CONNECT_SECONDS))) as connection:
             if self._trust:
@@ -167,7 +175,7 @@ class Transport:
             with connection.getresponse() as response:
                 if response.status >= 300:
                     raise _failure(url, response)
-                return response.read(request.bytes_max)
+                return None if response.status == 204 else response.read(request.bytes_max)
 
     def _target(self, request: Request) -> str:
         # A server without namespaces refuses the parameter, but would ignore the header.

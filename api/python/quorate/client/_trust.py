@@ -19,14 +19,17 @@ _PEM = re.compile(r"-----BEGIN CERTIFICATE-----.*?-----END CERTIFICATE-----", re
 class Trust:
     """The CAs of a file, those with pinned keys, or else the system's."""
 
-    def __init__(self, ca_cert: str | None, ca_fingerprint: str | None) -> None:
+    def __init__(
+        self, ca_cert: str | None, ca_fingerprint: str | None, is_task: bool = False
+    ) -> None:
+        self._is_task = is_task
         self._pins = {pin.strip().lower() for pin in (ca_fingerprint or "").split(",") if pin}
         if ca_fingerprint:
             if {bool(re.fullmatch("sha256:[0-9a-f]{64}", pin)) for pin in self._pins} != {True}:
                 raise ClientError("a CA fingerprint is sha256: and 64 hexadecimal digits")
             if sys.version_info < (3, 10):
                 raise ClientError("a CA fingerprint needs Python 3.10; pass the CA as ca_cert")
-        self._context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        self._context = self._new_context()
         if ca_cert:
             pem = "\n".join(_PEM.findall(read_text(Path(ca_cert))))
             try:
@@ -48,9 +51,16 @@ class Trust:
         self._context = context = self._pinned(host, port, timeout)
         return _connect(context, host, port, timeout)
 
-    def _pinned(self, host: str, port: int, timeout: float) -> ssl.SSLContext:
+    def _new_context(self) -> ssl.SSLContext:
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-        for certificate in _chain(host, port, timeout):
+        if self._is_task:
+            # A task pins the cluster's CA, so it asks for the certificate that other nodes get.
+            context.set_alpn_protocols(["quorate-node/1", "http/1.1"])
+        return context
+
+    def _pinned(self, host: str, port: int, timeout: float) -> ssl.SSLContext:
+        context = self._new_context()
+        for certificate in _chain(self._new_context(), host, port, timeout):
             if _fingerprint(certificate) in self._pins:
                 context.load_verify_locations(cadata=certificate)
         return context
@@ -61,9 +71,8 @@ def _connect(context: ssl.SSLContext, host: str, port: int, timeout: float) -> s
         return context.wrap_socket(plain, server_hostname=host)
 
 
-def _chain(host: str, port: int, timeout: float) -> list[bytes]:
+def _chain(context: ssl.SSLContext, host: str, port: int, timeout: float) -> list[bytes]:
     """Return the certificates that a server presents. No request is sent on this connection."""
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
     stream: Any
     with _connect(context, host, port, timeout) as stream:
