@@ -46,6 +46,8 @@ def write_files(folder: Path, files: Mapping[str, str]) -> Path:
 
 def _environment(home: Path) -> dict[str, str]:
     kept = {it: os.environ[it] for it in ("QUORATE_PYTHON_SOURCE", "TMPDIR") if it in os.environ}
+    # Cargo watches the package, so a new `__pycache__` there would cause a rebuild.
+    kept["PYTHONDONTWRITEBYTECODE"] = "1"
     return {**kept, "PATH": os.defpath, "HOME": str(home), "LANG": "C.UTF-8"}
 
 
@@ -184,7 +186,7 @@ class Quorate:
             if "hook" in task:
                 continue
             for index, it in list(enumerate(self._loop_items(task))) or [(-1, task)]:
-                found.tasks[task["id"], index] = _AIRFLOW_STATES.get(it["state"], it["state"])
+                found.tasks[task["id"], index] = _AIRFLOW_STATES.get(it["state"]) or it["state"]
             if task["state"] == "failed":
                 log = self.logs(run, task["id"])[-2000:]
                 found.failures += f"\n{task['id']}: {task.get('note', '')}\n{log}"

@@ -1,0 +1,114 @@
+"""The dates and the id that Airflow would give to a run."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterable, Mapping
+from dataclasses import dataclass
+from datetime import datetime, timedelta
+from typing import Any
+
+from .cron import INSTANT, UTC, Cron
+
+Run = Mapping[str, Any]
+
+# The value is `SECONDS s` or `ZONE PATTERN`. Without the label, a data interval is empty.
+INTERVAL_LABEL = "airflow-dates"
+RUN_ID_LABEL = "airflow-run-id"
+NO_DATE_LABEL = "airflow-no-date"
+
+_RUN_TYPES = {"schedule": "scheduled", "backfill": "backfill"}
+
+
+@dataclass(frozen=True)
+class RunDates:
+    run_id: str
+    run_type: str
+    run_after: datetime
+    logical_date: datetime | None = None
+    data_interval_start: datetime | None = None
+    data_interval_end: datetime | None = None
+
+    def as_json(self) -> dict[str, Any]:
+        fields = vars(self).items()
+        return {key: it.isoformat() if isinstance(it, datetime) else it for key, it in fields}
+
+
+def interval_labels(interval: Cron | timedelta) -> dict[str, str]:
+    if isinstance(interval, Cron):
+        return {INTERVAL_LABEL: f"{interval.zone} {interval.expression}"}
+    seconds = str(interval.total_seconds()).removesuffix(".0")
+    return {INTERVAL_LABEL: f"{seconds} s"} if interval else {}
+
+
+def _interval(labels: Mapping[str, str]) -> Cron | timedelta:
+    first, _, rest = labels.get(INTERVAL_LABEL, "0 s").partition(" ")
+    return timedelta(seconds=float(first)) if rest == "s" else Cron(rest, first)
+
+
+def _time(text: str) -> datetime:
+    # Before Python 3.11, `fromisoformat` takes no `Z`, and only 3 or 6 decimals.
+    text = re.sub(r"\.\d+", lambda found: found[0].ljust(7, "0")[:7], text)
+    return datetime.fromisoformat(text.replace("Z", "+00:00")).astimezone(UTC)
+
+
+def _original(
+    run: Run, same_date: Callable[[], Iterable[Run]], is_repair: Callable[[], bool]
+) -> Run:
+    """Find the run that `run` repeats. Airflow clears a run in place, so its id and dates stay."""
+    if run["trigger"] not in ("retry", "backfill"):
+        return run
+    has_interval = INTERVAL_LABEL in run.get("labels", {})
+    older = [it for it in same_date() if it["created_index"] < run["created_index"]]
+    for other in sorted(older, key=lambda it: it["created_index"], reverse=True):
+        if run["trigger"] == "retry" and other["id"] == run["retry"]["of"]:
+            run = other
+        elif run["trigger"] == "backfill":
+            first = _original(other, lambda: older, is_repair)
+            # A manual run at the end of an interval has another logical date than the interval.
+            if first["trigger"] in _RUN_TYPES or not has_interval or is_repair():
+                return first
+    return run
+
+
+def of_run(
+    run: Run, same_date: Callable[[], Iterable[Run]] = tuple, reuses: Callable[[], bool] = bool
+) -> RunDates:
+    """Read the dates from the API's view of a run.
+
+    `same_date` lists the workflow's runs that have the same `logical_time`. `reuses` says whether
+    the run keeps a result of an earlier one. Both are called only for reruns and backfills.
+    """
+    run = _original(run, same_date, reuses)
+    labels, time = run.get("labels", {}), _time(run["logical_time"])
+    run_type = _RUN_TYPES.get(run["trigger"], "manual")
+    if run["trigger"] == "retry" and _time(run.get("data_since", run["logical_time"])) < time:
+        # Retention has removed the original, but its date was a scheduled time.
+        run_type = "scheduled"
+    run_after = _time(run["created_at"]) if run_type == "manual" else time
+    if run_type == "manual":
+        # Runs can start in the same millisecond, and their ids must differ.
+        run_after += INSTANT * (int(run["id"][-8:], 16) % 1000)
+    run_id = labels.get(RUN_ID_LABEL) or f"{run_type}__{run_after.isoformat()}"
+    if NO_DATE_LABEL in labels:
+        return RunDates(run_id, run_type, run_after)
+    interval = _interval(labels)
+    if isinstance(interval, Cron):
+        end = interval.before(time + INSTANT) or time
+        start = interval.before(end) or end
+    else:
+        start, end = time - interval, time
+    is_whole_interval = run_type != "manual" and end == time
+    return RunDates(run_id, run_type, run_after, start if is_whole_interval else time, start, end)
+
+
+def logical_times(labels: Mapping[str, str], logical_date: datetime) -> list[datetime]:
+    """Return each `logical_time` at which a run can have this Airflow logical date."""
+    interval, date = _interval(labels), plain(logical_date)
+    end = interval.after(date) if isinstance(interval, Cron) else date + interval
+    return sorted({date, end or date})
+
+
+def plain(time: datetime) -> datetime:
+    """Convert a time to UTC, and from pendulum's class, which has its own arithmetic."""
+    return datetime.fromisoformat(time.isoformat()).astimezone(UTC)
