@@ -1,0 +1,123 @@
+"""Translates a parsed Airflow DAG into a workflow, or refuses it.
+
+Each Airflow task becomes one task with the same id. The same DAG always gives the same document.
+"""
+
+from __future__ import annotations
+
+import importlib
+import json
+import re
+from typing import Any, Callable
+
+from .. import dates
+from ..host import contract
+from . import attributes, execution, mapping, text
+from .conditions import Conditions
+from .graph import Graph, is_empty
+from .params import translate_params
+from .report import Keys, Problem, Report, Translation
+from .skips import Skips
+
+__all__ = ["Problem", "Translation", "translate"]
+
+TASKS_MAX = 5000
+# A workflow has 16 labels, and two of them say that it is a DAG and how its dates work.
+TAGS_MAX = 14
+DESCRIPTION_CHARS_MAX = 16_000
+
+
+def translate(dag: Any, file: str, line_of: Callable[[Any], int]) -> Translation:
+    """`file` is relative to the DAG folder. `line_of` finds the line of a DAG or a task."""
+    report = Report(line_of)
+    if len(dag.task_dict) > TASKS_MAX:
+        report.refuse(dag, f"has more than {TASKS_MAX} tasks", "split it, or use mapped tasks")
+        return report.finish()
+    attributes.check_dag(dag, report)
+    release = importlib.import_module("airflow").__version__
+    graph = Graph(dag, tuple(int(it) for it in re.findall(r"\d+", release)[:3]))
+    document = _workflow(dag, report)
+    document["result_from"] = graph.deciders()
+    document["tasks"] = _tasks(graph, bool(dag.catchup and dag.schedule), report)
+    result = report.finish()
+    try:
+        plan = dates.plan(dag)
+    except dates.Unsupported as error:
+        result.refusals.insert(0, Problem(error.message, error.help, line_of(dag)))
+        return result
+    result.warnings += [Problem(message, fix, line_of(dag)) for message, fix in plan.warnings]
+    if not result.refusals:
+        document["labels"].update(plan.labels)
+        document["env"].update(contract.workflow_env(dag, file))
+        document.update(plan.keys, tasks=document.pop("tasks"))
+        result.documents.append(document)
+    return result
+
+
+def _workflow(dag: Any, report: Report) -> Keys:
+    document: Keys = {"edition": 2, "name": dag.dag_id}
+    title = dag.dag_display_name if dag.dag_display_name != dag.dag_id else None
+    description = "\n\n".join(str(it).strip() for it in (title, dag.description, dag.doc_md) if it)
+    if description:
+        document["description"] = description.replace("\0", "")[:DESCRIPTION_CHARS_MAX]
+    document["labels"] = _labels(dag, report)
+    document["params"], document["env"] = translate_params(dag, report)
+    document["concurrency"] = {"limit": execution.limit(dag, "max_active_runs", report)}
+    document["max_active_tasks"] = execution.limit(dag, "max_active_tasks", report)
+    document["decide_early"] = True
+    if dag.dagrun_timeout:
+        document["timeout"] = text.duration(dag.dagrun_timeout.total_seconds())
+    for result in ("success", "failure"):
+        if getattr(dag, f"on_{result}_callback"):
+            document.setdefault("hooks", {})[result] = contract.hook_keys(result)
+    return document
+
+
+def _labels(dag: Any, report: Report) -> dict[str, str]:
+    labels: dict[str, str] = {}
+    for tag in sorted(map(text.word, dag.tags)):
+        name = "tag." + re.sub(r"[^\w.-]+", "-", tag)
+        if text.is_name(name) and len(labels) < TAGS_MAX:
+            labels[name] = "true"
+        else:
+            fix = f"use at most {TAGS_MAX} short tags"
+            report.warn(dag, f"has the tag {tag!r}, which gets no label", fix)
+    return labels
+
+
+def _tasks(graph: Graph, catches_up: bool, report: Report) -> list[Keys]:
+    loops = mapping.find_loops(graph, report)
+    conditions = Conditions(graph, loops, report)
+    skips = Skips(graph, loops, report)
+    priorities = execution.priorities(graph, report)
+    tasks = []
+    for name, task in graph.tasks.items():
+        attributes.check_task(task, report)
+        keys: Keys = {"id": name}
+        if task.task_display_name != name and text.is_label(task.task_display_name):
+            keys["name"] = task.task_display_name
+        keys.update(conditions.keys(name), **execution.past_keys(task, catches_up, report))
+        if name in loops:
+            keys["for_each"] = mapping.for_each(task, loops[name], report)
+            if paired := conditions.paired(name):
+                keys["for_each"]["paired_with"] = sorted(paired)
+        if is_empty(task) and not skips.item_choosers[name]:
+            keys["noop"] = True
+        else:
+            keys["priority"] = priorities[name]
+            keys.update(execution.retry_keys(task, graph, report))
+            keys.update(execution.placement_keys(task, report))
+            keys.update(_invocation(task, skips))
+        tasks.append(keys)
+    return tasks
+
+
+def _invocation(task: Any, skips: Skips) -> Keys:
+    name = task.task_id
+    keys = contract.task_keys(task)
+    if skips.targets[name]:
+        keys["may_skip"] = skips.targets[name]
+    lists = {"DAG_UNSKIPPABLE": skips.missed[name], "DAG_SKIPPED_BY": skips.item_choosers[name]}
+    env = keys.pop("env", {})
+    env.update({key: text.per_attempt(json.dumps(ids)) for key, ids in lists.items() if ids})
+    return {**keys, "env": env} if env else keys

@@ -1,0 +1,128 @@
+"""The conditions under which a task starts: its trigger rule, its setups and its mapped inputs."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from .graph import Graph
+from .mapping import Loops
+from .report import Keys, Report
+
+# These can be met while some upstream tasks are unfinished.
+EARLY_RULES = ("one_success", "one_failed", "one_done")
+# These end a task as `upstream_failed` at the first failure.
+STRICT_RULES = ("all_success", "none_failed", "none_failed_min_one_success")
+TEARDOWN_RULE = "all_done_setup_success"
+_OTHER_RULES = ("all_done", "all_failed", "all_skipped", "none_skipped", "always")
+_RULES = {*EARLY_RULES, *STRICT_RULES, *_OTHER_RULES, TEARDOWN_RULE, "all_done_min_one_success"}
+
+Requirement = tuple[str, set[str]]
+
+
+@dataclass
+class Conditions:
+    graph: Graph
+    loops: Loops
+    report: Report
+
+    def keys(self, name: str) -> Keys:
+        graph = self.graph
+        rule, parents = graph.rules[name], graph.parents[name]
+        if rule not in _RULES:
+            problem = f"has the trigger rule `{rule}`, which Quorate does not know"
+            self.report.refuse(graph.tasks[name], problem, "use another rule")
+        if not parents:
+            return {}
+        self._check_mapped_rule(name)
+        keys: Keys = {"needs": sorted(parents)}
+        if rule != "all_success":
+            keys["trigger_rule"] = "all_done" if rule == TEARDOWN_RULE else rule
+        if rule == TEARDOWN_RULE and parents & graph.setups:
+            keys["teardown_of"] = sorted(parents & graph.setups)
+        required = self.requirements(name)
+        if required:
+            keys["requires"] = [{"tasks": sorted(tasks), "rule": it} for it, tasks in required]
+        if any(it in self.loops for it in self.watched(name)):
+            keys["count_items"] = True
+        return keys
+
+    def watched(self, name: str) -> set[str]:
+        return self.graph.parents[name].union(*(tasks for _, tasks in self.requirements(name)))
+
+    def paired(self, name: str) -> set[str]:
+        """The tasks of the same mapped group, of which each item sees only its own index."""
+        graph, group = self.graph, self.loops[name].group
+        is_direct_member = graph.tasks[name].task_group.group_id == group
+        if graph.version < (3, 3) and is_direct_member and graph.rules[name] in EARLY_RULES:
+            return set()
+        return self._members(name, self.watched(name))
+
+    def requirements(self, name: str) -> list[Requirement]:
+        """What Airflow checks besides the trigger rule."""
+        found = [
+            *self._inputs(name),
+            ("all_success", self._indirect_setups(name)),
+            ("all_done", self._teardown_scope(name)),
+        ]
+        return [it for at, it in enumerate(found) if it[1] and it not in found[:at]]
+
+    def _members(self, name: str, tasks: set[str]) -> set[str]:
+        group = self.loops[name].group
+        return {it for it in tasks if group and it in self.loops and self.loops[it].group == group}
+
+    def _indirect_setups(self, name: str) -> set[str]:
+        """A setup covers the tasks before its teardowns, or all later tasks if it has none."""
+        graph = self.graph
+        if name in graph.teardowns or graph.rules[name] == "always":
+            return set()
+        found = set()
+        for setup in (graph.ancestors[name] & graph.setups) - graph.parents[name]:
+            teardowns = graph.children[setup] & graph.teardowns
+            if not teardowns or teardowns & graph.descendants[name]:
+                found.add(setup)
+        return found
+
+    def _teardown_scope(self, name: str) -> set[str]:
+        """Since Airflow 3.2, a teardown waits for all tasks between it and its setups."""
+        graph = self.graph
+        if name not in graph.teardowns or graph.version < (3, 2):
+            return set()
+        setups = graph.parents[name] & graph.setups
+        indirect = graph.ancestors[name] - graph.parents[name]
+        return {it for it in indirect if graph.ancestors[it] & setups}
+
+    def _inputs(self, name: str) -> list[Requirement]:
+        """A plain source of a mapping must have succeeded, and a mapped one must have expanded."""
+        graph = self.graph
+        sources = self.loops[name].sources if name in self.loops else set()
+        if graph.rules[name] == "all_success":
+            sources = sources - graph.parents[name]
+        mapped = {it for it in sources if it in self.loops}
+        found = [("all_success", sources - mapped), ("all_done", mapped)]
+        for source in sorted(mapped):
+            if not self.loops[source].expands_early:
+                found += self._gates(source)
+        return found
+
+    def _gates(self, name: str) -> list[Requirement]:
+        """All conditions that can stop a loop from expanding."""
+        rule, parents = self.graph.rules[name], self.graph.parents[name]
+        if rule == TEARDOWN_RULE:
+            rule, parents = "one_success", parents & self.graph.setups
+        return [*self.requirements(name), *([] if rule == "always" else [(rule, parents)])]
+
+    def _check_mapped_rule(self, name: str) -> None:
+        """Refuses the rules that Airflow applies to a task before its items exist."""
+        graph, loop = self.graph, self.loops.get(name)
+        if loop is None or not loop.sources:
+            return
+        rule, parents = graph.rules[name], graph.parents[name]
+        members = self._members(name, parents)
+        fix = "use `all_success`, `all_done` or `none_failed`"
+        if members and rule.endswith("_min_one_success"):
+            problem = f"uses `{rule}` in a group that is mapped over the result of a task"
+            self.report.refuse(graph.tasks[name], problem, fix)
+        others = parents - members
+        if rule in EARLY_RULES and any(others & graph.ancestors[it] for it in loop.sources):
+            problem = f"uses `{rule}`, which can start it before its mapped input exists"
+            self.report.refuse(graph.tasks[name], problem, fix)

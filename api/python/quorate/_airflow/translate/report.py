@@ -1,0 +1,49 @@
+"""The result of a translation."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from typing import Any, Callable
+
+Keys = dict[str, Any]
+
+
+@dataclass(frozen=True)
+class Problem:
+    message: str
+    help: str
+    line: int
+
+
+@dataclass
+class Translation:
+    """`documents` holds the DAG's workflow, or nothing if there are `refusals`."""
+
+    documents: list[Keys] = field(default_factory=list)
+    refusals: list[Problem] = field(default_factory=list)
+    warnings: list[Problem] = field(default_factory=list)
+
+
+class Report:
+    """Collects problems, each at the line that created its DAG or task."""
+
+    def __init__(self, line_of: Callable[[Any], int]) -> None:
+        self._line_of = line_of
+        # `default_args` gives every task the same problem, so equal problems are merged.
+        self._found: dict[tuple[bool, str, str], list[Any]] = {}
+
+    def refuse(self, subject: Any, predicate: str, fix: str) -> None:
+        """`predicate` continues a sentence that starts with the name of `subject`."""
+        self._found.setdefault((True, predicate, fix), []).append(subject)
+
+    def warn(self, subject: Any, predicate: str, fix: str) -> None:
+        self._found.setdefault((False, predicate, fix), []).append(subject)
+
+    def finish(self) -> Translation:
+        result = Translation()
+        for (is_refusal, predicate, fix), (first, *others) in self._found.items():
+            name = f"task `{first.task_id}`" if hasattr(first, "task_id") else "the DAG"
+            more = f" (and {len(others)} more)" if others else ""
+            problem = Problem(f"{name}{more} {predicate}", fix, self._line_of(first))
+            (result.refusals if is_refusal else result.warnings).append(problem)
+        return result
