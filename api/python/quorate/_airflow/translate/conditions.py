@@ -37,6 +37,8 @@ class Conditions:
         keys: Keys = {"needs": sorted(parents)}
         if rule != "all_success":
             keys["trigger_rule"] = "all_done" if rule == TEARDOWN_RULE else rule
+        if self._never_expands(name):
+            keys.update(trigger_rule="always", when="false")
         if rule == TEARDOWN_RULE and parents & graph.setups:
             keys["teardown_of"] = sorted(parents & graph.setups)
         required = self.requirements(name)
@@ -53,7 +55,8 @@ class Conditions:
         """The tasks of the same mapped group, of which each item sees only its own index."""
         graph, group = self.graph, self.loops[name].group
         is_direct_member = graph.tasks[name].task_group.group_id == group
-        if graph.version < (3, 3) and is_direct_member and graph.rules[name] in EARLY_RULES:
+        sees_all = graph.version < (3, 3) and is_direct_member and graph.rules[name] in EARLY_RULES
+        if sees_all or self._never_expands(name):
             return set()
         return self._members(name, self.watched(name))
 
@@ -64,11 +67,33 @@ class Conditions:
             ("all_success", self._indirect_setups(name)),
             ("all_done", self._teardown_scope(name)),
         ]
+        if self._never_expands(name):
+            for root in self._roots(name):
+                found += self._gates(root)
         return [it for at, it in enumerate(found) if it[1] and it not in found[:at]]
 
     def _members(self, name: str, tasks: set[str]) -> set[str]:
         group = self.loops[name].group
         return {it for it in tasks if group and it in self.loops and self.loops[it].group == group}
+
+    def _roots(self, name: str) -> list[str]:
+        """The earlier tasks of a mapped group that have a parent outside it."""
+        members = self._members(name, self.graph.ancestors[name])
+        return sorted(it for it in members if self.graph.parents[it] - members)
+
+    def _never_expands(self, name: str) -> bool:
+        """Before 3.3, Airflow looks for a success at the map index -1, which no item has."""
+        graph = self.graph
+        if graph.version >= (3, 3) or graph.rules[name] != "none_failed_min_one_success":
+            return False
+        if name not in self.loops or not self.loops[name].sources:
+            return False
+        members, roots = self._members(name, graph.ancestors[name]), self._roots(name)
+        return (
+            graph.parents[name] <= members
+            and len(roots) == 1
+            and all(graph.rules[it] in STRICT_RULES for it in members.difference(roots))
+        )
 
     def _indirect_setups(self, name: str) -> set[str]:
         """A setup covers the tasks before its teardowns, or all later tasks if it has none."""
@@ -119,10 +144,13 @@ class Conditions:
         rule, parents = graph.rules[name], graph.parents[name]
         members = self._members(name, parents)
         fix = "use `all_success`, `all_done` or `none_failed`"
-        if members and rule.endswith("_min_one_success"):
+        if self._never_expands(name):
+            problem = f"never runs, because this Airflow release skips `{rule}` in a mapped group"
+            self.report.warn(graph.tasks[name], problem, fix)
+        elif members and rule.endswith("_min_one_success"):
             problem = f"uses `{rule}` in a group that is mapped over the result of a task"
             self.report.refuse(graph.tasks[name], problem, fix)
-        others = parents - members
-        if rule in EARLY_RULES and any(others & graph.ancestors[it] for it in loop.sources):
+        pairs = [(parent, source) for parent in parents - members for source in loop.sources]
+        if rule in EARLY_RULES and any(graph.ends_before(*it) for it in pairs):
             problem = f"uses `{rule}`, which can start it before its mapped input exists"
             self.report.refuse(graph.tasks[name], problem, fix)

@@ -47,6 +47,19 @@ class Graph:
         last = [it for it in self.tasks if it not in ignored and self.children[it] <= ignored]
         return last or [it for it in self.tasks if not self.children[it]]
 
+    def ends_before(self, name: str, other: str) -> bool:
+        """Whether a task has no work left to wait for when `other` starts."""
+        work = {name, *self.ancestors[name]} - self.ancestors[other]
+        return all(is_empty(self.tasks[it]) for it in work)
+
+    def reached_through(self, name: str, rules: Iterable[str]) -> set[str]:
+        """The ancestors that have a path to a task on which all later tasks use one of `rules`."""
+        found: set[str] = set()
+        for it in reversed(self.tasks):
+            if (it == name or it in found) and self.rules[it] in rules:
+                found |= self.parents[it]
+        return found
+
     def _sort(self) -> list[str]:
         waiting = {name: len(parents) for name, parents in self.parents.items()}
         ready = sorted(name for name, count in waiting.items() if count == 0)

@@ -8,10 +8,12 @@ from __future__ import annotations
 
 from collections import defaultdict
 
-from .conditions import EARLY_RULES
-from .graph import Graph, inherits, operator_class
+from .conditions import STRICT_RULES, TEARDOWN_RULE
+from .graph import Graph, inherits, is_empty, operator_class
 from .mapping import Loops
 from .report import Report
+
+_INDIFFERENT_RULES = ("all_done", "always", TEARDOWN_RULE)
 
 
 class Skips:
@@ -67,10 +69,7 @@ class Skips:
         graph = self._graph
         if graph.rules[target] not in ("one_success", "one_done") or target in self._loops:
             return graph.rules[target] == "always"
-        succeeded: set[str] = set()
-        for it in reversed(graph.tasks):
-            if (it == name or it in succeeded) and graph.rules[it] == "all_success":
-                succeeded |= graph.parents[it]
+        succeeded = graph.reached_through(name, ["all_success"])
         is_prepared = graph.ancestors[target] & graph.setups <= succeeded
         return is_prepared and bool(graph.parents[target] & succeeded)
 
@@ -81,10 +80,27 @@ class Skips:
     def _check_order(self, name: str) -> None:
         """Refuses a target that Airflow decides before the choice. Quorate would wait for it."""
         graph = self._graph
+        may_fail = graph.ancestors[name] - graph.reached_through(name, STRICT_RULES)
+        may_fail = {it for it in may_fail if not is_empty(graph.tasks[it]) or graph.parents[it]}
+        targets = set(self.targets[name])
         for target in self.targets[name]:
-            rule = graph.rules[target]
-            earlier = graph.parents[target] & graph.ancestors[name]
-            if rule == "always" or (earlier and rule in EARLY_RULES and rule != "one_failed"):
-                problem = f"starts before `{name}` can skip it, because of its rule `{rule}`"
-                fix = f"use another rule, or remove the path from `{name}` to the task"
-                self._report.refuse(graph.tasks[target], problem, fix)
+            rule, parents = graph.rules[target], graph.parents[target]
+            if rule in ("one_success", "one_done"):
+                is_early = any(graph.ends_before(it, name) for it in parents)
+            elif rule in STRICT_RULES:
+                # The skip replaces `upstream_failed`, but the children have reacted to that.
+                is_early = bool(parents & may_fail) and any(
+                    graph.rules[it] not in (STRICT_RULES if it in targets else _INDIFFERENT_RULES)
+                    for it in graph.children[target]
+                )
+            else:
+                is_early = rule == "always" or (rule == "one_failed" and bool(parents & may_fail))
+            if is_early:
+                # If nothing runs between the failure and the choice, Airflow can give our result.
+                is_race = rule in STRICT_RULES and not any(
+                    graph.ancestors[it] & parents & may_fail for it in graph.parents[name]
+                )
+                problem = f"can be decided by its rule `{rule}` before `{name}` skips it"
+                fix = f"make it depend only on `{name}` and later tasks, with the default rule"
+                tell = self._report.warn if is_race else self._report.refuse
+                tell(graph.tasks[target], problem, fix)
