@@ -1,0 +1,116 @@
+"""The task's process: Airflow's task runner, and the work of the services that Quorate replaces.
+
+The process runs one of these: the task, the trigger and the rest of a deferred task, the callbacks
+of a task whose process died, or the callbacks of the DAG. It writes notes for the supervisor:
+
+- `parsed` or `missing`: whether the DAG file has the task.
+- `began`: when the operator started.
+- `cause` and `final`: why the task failed, and whether a retry is pointless.
+- `pause`: the seconds after which the trigger continues in a new attempt.
+- `children`: the direct downstream tasks of an operator that can skip them.
+- `called`: the DAG's callbacks have run.
+"""
+
+from __future__ import annotations
+
+import json
+import logging
+import os
+import signal
+import sys
+import traceback
+from typing import IO, Any
+
+from . import contract, deferral, sdk
+from .contract import Json
+from .instance import Instance, now
+
+
+class Runner:
+    def __init__(self, instance: Instance, notes: IO[str], failure: Json | None) -> None:
+        self._instance = instance
+        self._notes = notes
+        self._failure = failure
+        self._airflow = dict(vars(sdk.task_runner))
+
+    def main(self) -> None:
+        logging.disable(logging.NOTSET)
+        sdk.task_runner.parse = self._parse
+        sdk.task_runner.run = self._run
+        sdk.task_runner._prepare = self._prepare
+        sdk.task_runner.main()
+
+    def _note(self, **notes: Any) -> None:
+        self._notes.write(json.dumps(notes) + "\n")
+
+    def _parse(self, *args: Any) -> Any:
+        try:
+            return self._airflow["parse"](*args)
+        except (SystemExit, sdk.exception("AirflowRescheduleException")):
+            # Airflow would wait for the file to be synchronized, but a bundle never changes.
+            self._note(missing=True)
+            sys.exit(1)
+
+    def _run(self, ti: Any, context: Any, log: Any) -> Any:
+        me = self._instance
+        if me.callback:
+            self._call_dag_callbacks(ti, context, log)
+            sys.exit(0)
+        if self._failure:
+            is_final = self._failure.get("final") or not me.retries_left
+            ti.state = sdk.models.TaskInstanceState("failed" if is_final else "up_for_retry")
+            ti.end_date = now()
+            return ti.state, None, sdk.exception("AirflowException")(self._failure["cause"])
+        self._note(parsed=True)
+        if contract.structure(ti.task.dag) != me.structure:
+            cause = (
+                f"on this worker, {me.file} gives DAG {me.dag_id} other tasks or dependencies than "
+                "were applied; if a variable or file that it reads has changed, apply it again"
+            )
+            self._note(cause=cause, final=True)
+            sys.exit(0)
+        if "deferred" in me.saved:
+            try:
+                deferral.resume(ti, me.saved["deferred"])
+            except deferral.Pause as pause:
+                self._note(pause=pause.seconds)
+                sys.exit(0)
+        children = sorted(ti.task.downstream_task_ids)
+        state, message, error = self._airflow["run"](ti, context, log)
+        if any(base.__name__ == "SkipMixin" for base in type(ti.task).__mro__):
+            self._note(children=children)
+        if error is not None:
+            self._note(cause=f"{type(error).__name__}: {error}")
+        return state, message, error
+
+    def _prepare(self, ti: Any, *args: Any) -> Any:
+        """Replace Airflow's SIGTERM handler, after which the task would keep working."""
+        pid = os.getpid()
+
+        def stop(*_: object) -> None:
+            # Both the worker and the supervisor send the signal.
+            signal.signal(signal.SIGTERM, lambda *_: None)
+            try:
+                if os.getpid() == pid:
+                    ti.task.on_kill()
+            except Exception:
+                traceback.print_exc()
+            finally:
+                os._exit(128 + signal.SIGTERM)
+
+        signal.signal(signal.SIGTERM, stop)
+        self._note(began=now().isoformat())
+        return self._airflow["_prepare"](ti, *args)
+
+    def _call_dag_callbacks(self, ti: Any, context: Any, log: Any) -> None:
+        me = self._instance
+        callbacks = getattr(ti.task.dag, f"on_{me.callback}_callback") or []
+        context["reason"] = me.saved["reason"]
+        ti.state = me.saved["state"] and sdk.models.TaskInstanceState(me.saved["state"])
+        for callback in callbacks if isinstance(callbacks, list) else [callbacks]:
+            try:
+                callback(context)
+            except Exception as error:
+                log.exception("The DAG's callback failed")
+                self._note(cause=f"{type(error).__name__}: {error}")
+        self._note(called=True)
