@@ -36,7 +36,7 @@ def main(task: str) -> None:
         limit = sdk.conf.getint("core", "max_map_length")
         attempt = Attempt(Api(Runs(cluster, instance), sdk.models.DagRun.model_fields, limit), log)
         code = attempt.run_callbacks() if instance.callback else attempt.run_task()
-    except Exception as error:
+    except Exception as error:  # noqa: BLE001
         code = _fail(explain(error, log), log)
     sys.stdout.flush()
     sys.stderr.flush()
@@ -162,8 +162,8 @@ class Attempt:
         xcoms, skip = self.api.xcoms, set(self.me.skip)
         if skip and "children" not in notes:
             raise Refused("the task tried to skip other tasks; derive its operator from SkipMixin")
-        skip -= set(json.loads(os.environ.get("DAG_UNSKIPPABLE", "[]")))
         skip |= _not_chosen(xcoms.own, set(notes.get("children", [])))
+        skip -= set(json.loads(os.environ.get("DAG_UNSKIPPABLE", "[]")))
         outputs: Json = {"pushed": RETURN_VALUE in xcoms.own}
         if self.me.map_index < 0:
             outputs.update(length=xcoms.length, skip=sorted(skip))

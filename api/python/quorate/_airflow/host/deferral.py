@@ -48,7 +48,7 @@ def resume(ti: Any, deferred: Json) -> None:
             given = codec.deserialize(deferred.get("next_kwargs") or {})
             arguments = codec.serialize({**given, "event": event.payload})
             method = deferred["next_method"]
-    except Exception as error:
+    except Exception as error:  # noqa: BLE001
         cause = f"Trigger failure: {type(error).__name__}: {error}"
         arguments = codec.serialize({"error": cause, "traceback": [traceback.format_exc()]})
     ti._ti_context_from_server.next_method = method

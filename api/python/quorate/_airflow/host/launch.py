@@ -48,7 +48,7 @@ class Launcher:
         conf, declared = request.get("conf") or {}, workflow.get("params", {})
         params = conf
         if "conf" in declared:
-            required = [name for name in declared if declared[name].get("required")]
+            required = [name for name in declared if declared[name].get("default") is None]
             params = {**{name: conf[name] for name in required if name in conf}, "conf": conf}
         return self._start(dag_id, run_id, run_id, params, date, request.get("note") or "")
 

@@ -15,16 +15,18 @@ from .contract import Json
 SECRET_LENGTH_MIN = 4
 
 # Quorate's log already has the time and the task.
-_HIDDEN_FIELDS = frozenset(
-    "event timestamp level logger logger_name chan filename lineno loc error_detail exc_info ti "
-    "ti_id dag_id task_id run_id try_number map_index __level_override".split()
-)
+_HIDDEN_FIELDS = {
+    *("event", "timestamp", "level", "__level_override", "error_detail", "exc_info"),
+    *("logger", "logger_name", "chan", "filename", "lineno", "loc"),
+    *("ti", "ti_id", "dag_id", "task_id", "run_id", "try_number", "map_index"),
+}
 # Lines about Airflow's own start, which every task would repeat, and the folds of its log viewer.
 _NOISE = (
     "DAG bundles loaded:",
     "Filling up the DagBag from",
     "Worker startup parse complete",
     "Pushing xcom",
+    "Stats instance was created in PID",
     "Skipping masking for a secret as it's too short",
     "::group::Pre Execute",
     "::group::Post Execute",

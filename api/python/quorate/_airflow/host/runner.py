@@ -93,7 +93,7 @@ class Runner:
             try:
                 if os.getpid() == pid:
                     ti.task.on_kill()
-            except Exception:
+            except Exception:  # noqa: BLE001
                 traceback.print_exc()
             finally:
                 os._exit(128 + signal.SIGTERM)

@@ -22,7 +22,7 @@ from .runner import Runner
 ON_KILL_SECONDS = 5
 
 
-class _Process(sdk.supervisor.ActivitySubprocess):  # type: ignore[misc,name-defined]
+class _Process(sdk.supervisor.ActivitySubprocess):  # type: ignore[misc]
     is_stopped = False
 
     def _monitor_subprocess(self) -> None:
@@ -46,6 +46,9 @@ class _Process(sdk.supervisor.ActivitySubprocess):  # type: ignore[misc,name-def
             with suppress(Exception):
                 code = self._exit_code = self._process.wait(0.5)
         return code
+
+    def _upload_logs(self) -> None:
+        """The worker keeps the log."""
 
     @property
     def final_state(self) -> Any:
