@@ -63,6 +63,7 @@ mod params;
 mod parts;
 mod past;
 mod placement;
+mod preload;
 pub mod project;
 mod reference;
 mod render;
@@ -112,6 +113,7 @@ pub use edition::EDITION_LATEST;
 pub use event::{Event, run_of_event};
 pub use format::format;
 pub use kind::{ahead_of_workers, job_kinds, prerequisite};
+pub use preload::is_plain_python;
 // For the worker, which checks the evaluated values. Not a stable interface.
 #[doc(hidden)]
 pub use kind::spark_rules as spark;

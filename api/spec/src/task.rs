@@ -431,6 +431,9 @@ fn script<'n>(
     if let Some(item) = fields.get("run").filter(|_| shell.is_null()) {
         reader.check_first_line(item, run);
     }
+    if let Some(item) = fields.get("preload") {
+        crate::preload::check_shell(reader, item, &shell);
+    }
     let mut params = json!({"run": run, "shell": shell});
     if let Some(item) = fields.get("capture") {
         params["capture"] = capture(reader, item).into();

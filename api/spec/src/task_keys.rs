@@ -133,6 +133,18 @@ pub(crate) static TASK: Schema = Schema {
         "capture" [Work, Optional, NoWait]: {"enum": ["stdout", "json"]},
         /// Python virtual environment for the script. Replaces the workflow's.
         "python" [Hook, Script, Optional]: {"$ref": "#/$defs/python"},
+        /// Python modules to import before the script. The worker imports them once, and forks
+        /// attempts from that process. One module or a list.
+        "preload" [Hook, Script, Optional]: {
+            "anyOf": [
+                {"type": "string", "pattern": "^[A-Za-z_][A-Za-z0-9_]*(\\.[A-Za-z_][A-Za-z0-9_]*)*$", "maxLength": 256},
+                {
+                    "type": "array", "maxItems": 32,
+                    "items": {"type": "string", "pattern": "^[A-Za-z_][A-Za-z0-9_]*(\\.[A-Za-z_][A-Za-z0-9_]*)*$", "maxLength": 256},
+                },
+            ],
+            "examples": [["pandas"]],
+        },
         /// Folder in which the script starts: relative to the project files, or an absolute path on
         /// the worker. Replaces the workflow's.
         "workdir" [Hook, Script, Optional]: {"$ref": "#/$defs/folder"},

@@ -3,6 +3,7 @@
 
 use std::io;
 
+use quorate_model::format::Since;
 use quorate_model::workflow::{PATH_BYTES_MAX, PATH_ENTRIES_MAX, WorkspaceSpec};
 
 use crate::diagnostic::Code;
@@ -76,11 +77,13 @@ pub(crate) fn of_task<'n>(
     // At the top of the file, the keys were already read for the workflow.
     let all =
         if matches!(path, Path::Root) { shared.clone() } else { settings(reader, fields, shared) };
+    let preload = fields.get("preload").filter(|_| applies("preload"));
     let workspace = WorkspaceSpec {
         requirements: all.requirements.filter(|_| applies("python")),
         workdir: all.workdir.filter(|_| applies("workdir")),
         path: if applies("path") { all.path } else { Vec::new() },
         user: all.user.filter(|_| applies("user")),
+        preload: Since(preload.map(|item| crate::preload::read(reader, item)).unwrap_or_default()),
         ..all
     };
     (workspace != WorkspaceSpec::default()).then(|| Box::new(workspace))
@@ -277,7 +280,7 @@ fn climbing<'n>(
 }
 
 /// Reads a path that is not a template and not empty.
-fn literal<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> Option<&'n str> {
+pub(crate) fn literal<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> Option<&'n str> {
     let text = reader.fixed(item)?;
     let label = item.path.label();
     let (code, message) = if text.is_empty() {

@@ -51,6 +51,7 @@ export const TASK_KEYS = [
   "shell",
   "capture",
   "python",
+  "preload",
   "workdir",
   "path",
   "user",

@@ -43,6 +43,9 @@ pub struct Project {
     /// Whether the script reads the `::resume` lines of the last attempt. The file service has them.
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     pub resumes: Since<3, bool>,
+    /// The Python modules to import before the script.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub preload: Since<3, Option<Preload>>,
     /// The folder of the workflow file in the bundle, unless it is the root.
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     pub folder: Since<3, Option<String>>,
@@ -55,6 +58,17 @@ impl Project {
         path.extend(&self.folder.0);
         path
     }
+}
+
+/// The `preload` of a task, and the facts that select its warm process.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Preload {
+    /// The modules, in the order of their import.
+    pub modules: Vec<String>,
+    /// The variables that the workflow sets without an expression.
+    pub constants: Vec<String>,
+    /// The named environments of the workflow and the task.
+    pub environments: Vec<String>,
 }
 
 /// Identifies an artifact of a finished attempt.

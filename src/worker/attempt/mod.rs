@@ -7,6 +7,7 @@ mod grace;
 mod hint;
 pub(crate) mod launch;
 mod permits;
+mod preload;
 pub(crate) mod remote;
 mod replication;
 
@@ -93,8 +94,8 @@ impl Host {
         abilities: Option<Abilities>,
     ) -> Result<(Option<TaskSettings>, PathBuf), String> {
         let Isolated { confinement: isolation, view, venvs } = isolated;
-        let all =
-            TaskSettings { isolation, limits: self.limit(limits, abilities)?, view: Since(view) };
+        let (limits, view) = (self.limit(limits, abilities)?, Since(view));
+        let all = TaskSettings { isolation, limits, view, warm_scope: Since(None) };
         Ok((Some(all).filter(|it| *it != TaskSettings::default()), venvs))
     }
 
@@ -240,6 +241,7 @@ fn prepare_with(
     secrets: Vec<Secret>,
     masks: &Masks,
 ) -> Result<Prepared, Refusal> {
+    let preload = preload::Plan::of(&start, masks);
     #[rustfmt::skip]
     let StartTask {
         dispatch, workflow, id, kind, params, mut env, artifacts, on_master_loss, secrets: told,
@@ -255,7 +257,7 @@ fn prepare_with(
         staged.map_or_else(|| WorkspaceGuard::take(&host.workspaces, on_master_loss), Ok)?;
     let namespace = workflow.namespace();
     let own = host.isolator.confine(abilities, &namespace, workspace.get(), &mut project, &mut env);
-    let (settings, venvs) = host.settings(own?, project.limits, abilities)?;
+    let (mut settings, venvs) = host.settings(own?, project.limits, abilities)?;
     let protected = host.isolator.boundaries.closed_to_artifacts(&namespace);
     let mut env = host.env.complete(&dispatch, &workflow, &id, env)?;
     let is_path_pending = launch::changes_path(&project);
@@ -271,6 +273,9 @@ fn prepare_with(
     env.put_own(built_in.and_then(BuiltIn::variable).into_iter().collect())?;
     let has_secret = told.are_in_params() && invocation.inputs.is_none();
     pass_script(&mut invocation, has_secret, workspace.get(), &mut env)?;
+    if let Some(preload) = preload {
+        preload.apply(&mut invocation.argv, workspace.get(), settings.as_mut())?;
+    }
     let mut directory = workspace.get().work();
     if project.bundle.is_some() {
         env.put_project_dir(&project.folder_in(&directory));

@@ -45,6 +45,7 @@ mod sandbox;
 mod sandboxes;
 mod survivors;
 mod termination;
+mod warm;
 mod wire;
 
 use std::fs::{File, TryLockError};
@@ -264,6 +265,8 @@ impl EventLoop {
         let before_sandboxes = wanted.len();
         let (pids, sockets): (Vec<u32>, Vec<_>) = self.sandboxes.sockets().unzip();
         wanted.extend(sockets.into_iter().map(Poll::readable));
+        let before_warm = wanted.len();
+        wanted.extend(self.sandboxes.warm.sockets().map(Poll::readable));
         let ready = sys::poll(&wanted, -1);
         if sys::take_ignored_signal() {
             self.sandboxes.distrust_running();
@@ -289,6 +292,10 @@ impl EventLoop {
             self.accept();
         }
         self.tick();
+        // After the tick, so that no script starts under a lease that has just expired.
+        if ready[before_warm..].contains(&true) {
+            self.sandboxes.handle_warm_messages();
+        }
         if self.agent.is_none() {
             self.sandboxes.collect();
         }

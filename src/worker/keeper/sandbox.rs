@@ -33,7 +33,7 @@ use super::wire::{
 use crate::sys::BootNs;
 
 /// How many killed processes are reported by name.
-const NAMES_MAX: usize = 5;
+pub(super) const NAMES_MAX: usize = 5;
 
 /// A message from the keeper to a sandbox.
 #[derive(Debug, Serialize, Deserialize)]

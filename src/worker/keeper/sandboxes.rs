@@ -17,6 +17,7 @@ use super::limits::Limiter;
 use super::peer::is_retryable;
 use super::sandbox::{FromSandbox, ToSandbox, children, usage};
 use super::survivors::{self, SandboxRegistry, Slot};
+use super::warm::{self, Warm};
 use super::wire::{
     Cause, Exit, Invocation, Key, MESSAGE_BYTES_MAX, Memo, Spawn, Status, TaskSettings, decode,
     encode,
@@ -43,6 +44,7 @@ pub(super) struct Sandboxes {
     /// Tasks whose sandbox was killed. Their orphans may have been reparented to this process.
     dying: Vec<Exit>,
     pub(super) collectors: Collectors,
+    pub(super) warm: Warm,
     registry: SandboxRegistry,
     buffer: Vec<u8>,
 }
@@ -130,6 +132,7 @@ impl Sandboxes {
             held,
             dying,
             collectors,
+            warm: Warm::default(),
             registry,
             buffer,
         };
@@ -152,7 +155,7 @@ impl Sandboxes {
 
     /// Returns whether all sandboxes and their orphans are gone. Kills any orphans that remain.
     pub(super) fn are_gone(&self) -> bool {
-        self.sandboxes.is_empty() && !self.kill_strays()
+        self.sandboxes.is_empty() && self.warm.are_gone() && !self.kill_strays()
     }
 
     /// Returns the tasks that a new agent must learn about.
@@ -210,14 +213,19 @@ impl Sandboxes {
             ));
         };
         let started = sys::boottime();
-        let streams: Vec<OwnedFd> = [stdout, stderr].into_iter().chain(stdin).collect();
+        let mut streams: Vec<OwnedFd> = [stdout, stderr].into_iter().chain(stdin).collect();
+        let settings = settings.0.unwrap_or_default();
+        if settings.warm_scope.is_some() && self.containment() == Containment::Pidns {
+            streams.push(self.warm.admit(key, &settings)?);
+        }
         self.put_in_sandbox(
             program,
-            settings.0.unwrap_or_default(),
+            settings,
             &streams,
             Task { key, started, stop: None, is_killed: false },
         )
         .inspect_err(|_| {
+            self.warm.release(key);
             self.limiter.close(key);
         })?;
         self.held.insert(key, Held { memo, pipes: [read_out, read_err], exit: None });
@@ -327,6 +335,7 @@ impl Sandboxes {
 
     /// Kills every task.
     pub(super) fn kill_all(&mut self) {
+        self.warm.kill_all();
         if self.are_idle() {
             return;
         }
@@ -346,18 +355,35 @@ impl Sandboxes {
         self.sandboxes.values_mut().for_each(|sandbox| sandbox.socket = None);
     }
 
+    /// Handles the messages of warm processes and their clients.
+    pub(super) fn handle_warm_messages(&mut self) {
+        self.warm.handle_messages(&mut warm::Context {
+            settings: &self.settings,
+            registry: &mut self.registry,
+            leftover_grace: self.leftover_grace,
+            buffer: &mut self.buffer,
+        });
+    }
+
     /// Reads and handles one message from a sandbox.
     pub(super) fn handle_message(&mut self, pid: u32) -> Option<SandboxEvent> {
         let idle = self.idle_count();
         let sandbox = self.sandboxes.get_mut(&pid)?;
         let socket = sandbox.socket.as_ref()?;
-        let said = match sys::receive(socket.as_fd(), &mut self.buffer) {
+        let mut said = match sys::receive(socket.as_fd(), &mut self.buffer) {
             Ok((0, _)) => None,
             Ok((size, _)) => decode::<FromSandbox>(&self.buffer[..size]).ok(),
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => return None,
             Err(error) if is_retryable(&error) => return None,
             Err(_) => None,
         };
+        if let Some(FromSandbox::Ended { usage, .. }) = &said {
+            sandbox.spent_us.0 += usage.user_us;
+            sandbox.spent_us.1 += usage.system_us;
+        }
+        if let (Some(task), Some(said)) = (&sandbox.task, &mut said) {
+            self.warm.amend(task.key, said, &mut self.buffer);
+        }
         let (status, usage, killed_names) = match said {
             Some(FromSandbox::Open { .. }) => return None,
             Some(FromSandbox::Ended { status, was_stopped, killed_names, usage }) => {
@@ -377,6 +403,7 @@ impl Sandboxes {
                 }
                 let key = task.key;
                 self.held.remove(&key);
+                self.warm.release(key);
                 self.limiter.close(key);
                 return Some(SandboxEvent::Refused { key, reason, is_shortage });
             }
@@ -389,20 +416,25 @@ impl Sandboxes {
             }
         };
         let task = sandbox.task.take()?;
-        sandbox.spent_us.0 += usage.user_us;
-        sandbox.spent_us.1 += usage.system_us;
         // A killed sandbox may have sent this just before it died. It must not get another task.
         if idle >= IDLE_MAX || task.is_killed {
             sandbox.socket = None;
         }
-        Some(SandboxEvent::Exited(self.ended(&task, status, usage, killed_names)))
+        self.ended(&task, status, usage, killed_names).map(SandboxEvent::Exited)
     }
 
     fn idle_count(&self) -> usize {
         self.sandboxes.values().filter(|sandbox| sandbox.task.is_none()).count()
     }
 
-    fn ended(&mut self, task: &Task, status: Status, usage: Usage, killed: Vec<String>) -> Exit {
+    /// Returns the exit of a task, unless it has to wait for the end of a fork.
+    fn ended(
+        &mut self,
+        task: &Task,
+        status: Status,
+        usage: Usage,
+        killed: Vec<String>,
+    ) -> Option<Exit> {
         let cause = task.stop.map_or(Cause::Itself, |(cause, _)| cause);
         let reached = self.limiter.close(task.key);
         let usage = Usage { limit_reached: Since(reached), ..usage };
@@ -410,10 +442,18 @@ impl Sandboxes {
         let is_out_of_memory = reached == Some(LimitReached::Memory);
         let status = if is_out_of_memory { Status::Signal(libc::SIGKILL) } else { status };
         let exit = Exit { key: task.key, status, cause, usage, killed_names: Since(killed) };
-        if let Some(held) = self.held.get_mut(&task.key) {
+        self.settle(exit)
+    }
+
+    fn settle(&mut self, exit: Exit) -> Option<Exit> {
+        if !self.warm.release(exit.key) {
+            self.dying.push(exit);
+            return None;
+        }
+        if let Some(held) = self.held.get_mut(&exit.key) {
             held.exit = Some(exit.clone());
         }
-        exit
+        Some(exit)
     }
 
     /// Handles a reaped child. If the child was a sandbox with a task, that task has ended too.
@@ -426,6 +466,7 @@ impl Sandboxes {
             return Err(io::Error::other("the keeper's cgroup watcher process was killed"));
         }
         self.collectors.reaped(child.pid);
+        self.warm.reaped(child.pid, &mut self.registry);
         let Some(sandbox) = self.sandboxes.remove(&child.pid) else { return Ok(()) };
         self.registry.clear_record(sandbox.slot);
         if let Some(task) = sandbox.task {
@@ -440,7 +481,7 @@ impl Sandboxes {
                     "a task sandbox was killed together with its task"
                 );
             }
-            self.dying.push(exit);
+            self.dying.extend(exit);
         }
         Ok(())
     }
@@ -448,6 +489,7 @@ impl Sandboxes {
     /// Kills tasks whose grace period is over. Returns the exits of killed tasks whose processes
     /// are all gone.
     pub(super) fn tick(&mut self, now: BootNs) -> Vec<Exit> {
+        self.warm.tick(now);
         let out_of_memory = self.limiter.tick(now);
         for (&pid, sandbox) in &mut self.sandboxes {
             if sandbox.task.as_ref().is_some_and(|task| out_of_memory.contains(&task.key)) {
@@ -463,7 +505,7 @@ impl Sandboxes {
         if self.dying.is_empty() || self.kill_strays() {
             return Vec::new();
         }
-        std::mem::take(&mut self.dying)
+        std::mem::take(&mut self.dying).into_iter().filter_map(|exit| self.settle(exit)).collect()
     }
 
     /// When [`tick`](Self::tick) has something to do.
@@ -472,7 +514,7 @@ impl Sandboxes {
         let stops = tasks.filter(|task| !task.is_killed).filter_map(|task| task.stop);
         let stops = stops.map(|(_, until)| until);
         let dying = (!self.dying.is_empty()).then(|| now.after(RECHECK));
-        stops.chain(dying).chain(self.limiter.due()).min()
+        stops.chain(dying).chain(self.limiter.due()).chain(self.warm.due()).min()
     }
 
     /// Kills orphans that were reparented to this process when their sandbox died. Returns whether

@@ -106,6 +106,9 @@ pub struct TaskSettings {
     /// Exceptions from `isolation`. An older keeper ignores them, and so hides more.
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     pub view: Since<3, View>,
+    /// Lets the task be forked from a warm process, which it shares only within this scope.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub warm_scope: Since<3, Option<String>>,
 }
 
 /// Opaque data for the next agent. It contains secrets, so `Debug` prints only its length.

@@ -45,6 +45,14 @@ pub(super) struct Node {
 impl Node {
     /// Starts a node, and a worker that has registered as w1 under epoch 10.
     pub(super) async fn with_worker(lease: DurationMs) -> (Self, Harness, Connection) {
+        Self::with_worker_in(lease, Containment::Pgroup).await
+    }
+
+    /// Like `with_worker`, with the given containment mode.
+    pub(super) async fn with_worker_in(
+        lease: DurationMs,
+        containment: Containment,
+    ) -> (Self, Harness, Connection) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
         let node = Self { address: address.clone(), files: Arc::default() };
@@ -54,7 +62,7 @@ impl Node {
                 tokio::spawn(serving.clone().serve(stream));
             }
         });
-        let mut harness = Harness::with_files(lease, Containment::Pgroup, Some(address));
+        let mut harness = Harness::with_files(lease, containment, Some(address));
         let line = harness.register(None, 10).await;
         (node, harness, line)
     }

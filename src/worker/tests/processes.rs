@@ -1,5 +1,7 @@
 //! Tests in which processes die or are stopped at the worst moment.
 
+mod warm;
+
 use std::fs;
 use std::os::unix::fs::{MetadataExt as _, chown};
 use std::os::unix::process::CommandExt as _;
@@ -46,7 +48,9 @@ pub(super) fn run_worker(dir: &Path, containment: Containment) {
         line.start(task(dispatch(9, 1, 10), "echo c=1 > $QUORATE_OUTPUT")).await;
         assert!(matches!(line.outcome().await, Outcome::Succeeded { .. }));
         let script = fs::read_to_string(dir.join("script")).unwrap();
-        line.start(task(dispatch(0, 1, 11), &script)).await;
+        let start = task(dispatch(0, 1, 11), &script);
+        let is_python = script.starts_with("import ");
+        line.start(if is_python { super::warm::preloading("csv", start) } else { start }).await;
         line.keep_up().await;
     });
 }

@@ -59,7 +59,8 @@ pub struct InputView {
 
 impl WorkspaceView {
     pub(super) fn of(workspace: &WorkspaceSpec, workflow: &Definition) -> Self {
-        let WorkspaceSpec { workdir, requirements, path, inputs, user, limits } = workspace.clone();
+        let WorkspaceSpec { workdir, requirements, path, inputs, user, limits, .. } =
+            workspace.clone();
         let Limits { memory_bytes, cpu_millis, pids } = limits;
         let limits = (!limits.is_empty()).then_some(LimitsView { memory_bytes, cpu_millis, pids });
         let inputs = inputs.into_iter().filter_map(|Input { task, path, to }| {

@@ -13,7 +13,7 @@ use quorate_model::{
 use quorate_raft::{ClusterId, Effects};
 use quorate_runtime::protocol::job::{JobOrder, TRACKED_KINDS, Tracking};
 use quorate_runtime::protocol::messages::{StartTask, ToWorker};
-use quorate_runtime::protocol::project::{Project, RESUME_VARIABLE};
+use quorate_runtime::protocol::project::{Preload, Project, RESUME_VARIABLE};
 use quorate_runtime::protocol::secret::Secrets;
 use quorate_runtime::protocol::sql::Facts;
 use tokio::sync::broadcast;
@@ -180,7 +180,7 @@ fn start_task(state: &State, cluster: ClusterId, effect: &Effect) -> Option<Seal
     };
     let sealed = slots.iter().map(secret).collect();
     let setup = flight.rendered.as_ref().and_then(|rendered| rendered.setup.0.clone());
-    let project = project(state, dispatch.task, setup);
+    let project = project(state, dispatch.task, setup, &env);
     let job = job_order(state, cluster, dispatch.task, flight);
     let task = StartTask {
         dispatch,
@@ -231,7 +231,12 @@ fn job_order(
 }
 
 /// Returns what the worker must prepare for a task, or `None` if there is nothing.
-fn project(state: &State, task: TaskId, setup: Option<String>) -> Option<Project> {
+fn project(
+    state: &State,
+    task: TaskId,
+    setup: Option<String>,
+    env: &BTreeMap<String, String>,
+) -> Option<Project> {
     let TaskProject { bundle, workspace, owner } = state.task_project(task).ok()?;
     let folder = &state.definition(state.runs().get(&owner.run)?.definition).folder;
     let workflow = Some(&state.runs().get(&task.run)?.workflow).filter(|name| name.is_full());
@@ -243,6 +248,7 @@ fn project(state: &State, task: TaskId, setup: Option<String>) -> Option<Project
             .and_then(|workspace| workspace.workdir.clone())
             .or_else(|| folder.0.clone()),
         folder: folder.clone(),
+        preload: Since(preload(state, owner, env)),
         requirements: workspace.and_then(|workspace| workspace.requirements.clone()),
         path: workspace.map(|workspace| workspace.path.clone()).unwrap_or_default(),
         limits: workspace.map(|workspace| workspace.limits).unwrap_or_default(),
@@ -253,6 +259,23 @@ fn project(state: &State, task: TaskId, setup: Option<String>) -> Option<Project
         user: workspace.and_then(|workspace| workspace.user.clone()),
     };
     (project != Project::default()).then_some(project)
+}
+
+/// Returns the `preload` of a task whose rendered variables are `env`.
+fn preload(state: &State, owner: TaskId, env: &BTreeMap<String, String>) -> Option<Preload> {
+    let workflow = state.definition(state.runs().get(&owner.run)?.definition);
+    let task = workflow.tasks.get(owner.position())?;
+    let modules = &task.workspace.as_deref()?.preload.0;
+    let is_constant = |name: &&String| {
+        let written = task.env.get(*name).or_else(|| workflow.env.get(*name));
+        written.is_none_or(|text| Some(text) == env.get(*name))
+    };
+    let environments = workflow.environment.iter().chain(task.environment.iter());
+    (!modules.is_empty()).then(|| Preload {
+        modules: modules.clone(),
+        constants: env.keys().filter(is_constant).cloned().collect(),
+        environments: environments.map(ToString::to_string).collect(),
+    })
 }
 
 /// Removes the grace for a worker that was downgraded after the assignment, and so cannot end it.

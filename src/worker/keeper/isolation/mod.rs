@@ -308,7 +308,7 @@ pub(super) fn may_be_task(mut pid: u32, dir: &Path) -> bool {
     true
 }
 
-fn parent(pid: u32) -> Option<u32> {
+pub(super) fn parent(pid: u32) -> Option<u32> {
     let stat = fs::read(format!("/proc/{pid}/stat")).ok()?;
     // The name is in parentheses and may contain any character. The state and the parent follow.
     String::from_utf8_lossy(&stat).rsplit_once(") ")?.1.split(' ').nth(1)?.parse().ok()

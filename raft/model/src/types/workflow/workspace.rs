@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::validate::DefinitionError;
 use super::{Action, Definition, Graph, Hook, TaskDefinition};
+use crate::format::Since;
 
 /// Maximum number of inputs of a task.
 pub const INPUTS_MAX: usize = 1_000;
@@ -32,6 +33,9 @@ pub struct WorkspaceSpec {
     pub user: Option<String>,
     /// The most memory, CPU and processes that the task may use.
     pub limits: super::Limits,
+    /// The Python modules to import before the script, in a warm process if possible.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub preload: Since<3, Vec<String>>,
 }
 
 /// Artifacts that a task takes from an upstream task.
@@ -99,7 +103,7 @@ fn check_settings(
     task: &TaskDefinition,
     workspace: &WorkspaceSpec,
 ) -> Result<(), String> {
-    let WorkspaceSpec { workdir, requirements, path, inputs, user, limits } = workspace;
+    let WorkspaceSpec { workdir, requirements, path, inputs, user, limits, .. } = workspace;
     if !matches!(task.action, Action::Work { .. } | Action::Wait(_)) {
         return Err("only a task that runs on a worker has a working directory".to_owned());
     }
