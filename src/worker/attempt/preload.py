@@ -162,7 +162,7 @@ def clone_mount(folder: str) -> int:
             libc("unshare", NEW_USERS | NEW_MOUNTS)
             flags = OPEN_TREE_CLONE | AT_RECURSIVE
             send(theirs, {}, libc("syscall", OPEN_TREE, AT_FDCWD, b".", flags))
-        except Exception as error:
+        except (Cold, OSError, ImportError) as error:
             send(theirs, {"cold": str(error)})
         finally:
             os._exit(0)
@@ -246,7 +246,7 @@ class Imports:
         try:
             import_all(modules, folders)
         except BaseException as error:
-            raise Cold(f"the import raised {type(error).__name__} in the warm process") from None
+            raise Cold(f"the import raised {type(error).__name__} in the warm process") from error
         finally:
             events.clear()
             kind.__getitem__ = lookup  # type: ignore[method-assign]
@@ -400,7 +400,7 @@ def serve(keeper: socket.socket, workspace: str, modules: str, folders: list[str
                 client.setblocking(True)
                 if fork_attempt(keeper, client, imports):
                     return
-    except BaseException as error:
+    except BaseException as error:  # noqa: BLE001 - only a script may return from here
         try:
             send(keeper, {"cold": str(error)})
         finally:
@@ -429,7 +429,7 @@ def fork_attempt(keeper: socket.socket, client: socket.socket, imports: Imports)
             if not (theirs.send(b".") and theirs.recv(1)) or libc("fork"):
                 os._exit(0)
         run_init(client, imports, status)
-    except BaseException as error:
+    except BaseException as error:  # noqa: BLE001 - only a script may return from here
         try:
             send(client, {"cold": str(error)})
         finally:
@@ -527,7 +527,7 @@ def supervise(client: socket.socket, script: int, grace: float) -> dict:
             kill_at = None if result["was_stopped"] else time.monotonic() + grace
         if pid:
             continue
-        if client in ready:
+        if client.fileno() in ready:
             if not receive(client)[0]:
                 os._exit(1)
             result["was_stopped"] = True
@@ -536,6 +536,6 @@ def supervise(client: socket.socket, script: int, grace: float) -> dict:
         if left is not None and left <= 0:
             names = other_processes().values()
             return {**result, "killed": max(len(names), 1), "killed_names": sorted(set(names))[:5]}
-        ready = select.select([client, woken], [], [], left)[0]
+        ready = select.select([client.fileno(), woken], [], [], left)[0]
         if woken in ready:
             os.read(woken, 4096)
