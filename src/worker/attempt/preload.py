@@ -93,6 +93,13 @@ def receive(peer: socket.socket) -> tuple[dict, list[int]]:
     return message, fds
 
 
+def give_up(peer: socket.socket, reason: object) -> None:
+    try:
+        send(peer, {"cold": str(reason)})
+    finally:
+        os._exit(1)
+
+
 def pair() -> tuple[socket.socket, socket.socket]:
     ours, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
     # A module may have set a default timeout.
@@ -195,11 +202,10 @@ def relay(keeper: socket.socket, init: socket.socket, permit: dict, pidfd: int) 
 class Imports:
     """Imports the modules, and records what that depended on and what it changed."""
 
-    def __init__(self, workspace: str, modules: str, folders: list[str]) -> None:
-        self.workspace = workspace
+    def __init__(self, keeper: socket.socket, workspace: str, modules: str, folders: list[str]):
+        self.keeper, self.workspace = keeper, workspace
         self.stamps: dict[str, object] = {}
         self.variables: set[str] = set()
-        self.written: list[str] = []
         outputs = [os.memfd_create("stdout"), os.memfd_create("stderr")]
         for number, output in enumerate(outputs, 1):
             os.dup2(output, number)
@@ -228,14 +234,17 @@ class Imports:
         self.check(descriptors)
 
     def watch(self, modules: str, folders: list[str]) -> None:
-        events = {"open", "os.mkdir"}
+        events = {"open", "os.mkdir", "os.remove", "os.rename"}
         kind = type(os.environ)
         lookup = kind.__getitem__
 
         def on_event(event: str, arguments: tuple) -> None:
             if event in events and not isinstance(arguments[0], int):
                 is_write = event != "open" or arguments[2] & (os.O_WRONLY | os.O_RDWR)
-                self.note_file(os.path.abspath(os.fsdecode(arguments[0])), bool(is_write))
+                path = os.path.abspath(os.fsdecode(arguments[0]))
+                # Skip the calls that will fail, such as `mkdir` of a folder that exists.
+                if event == "open" or os.path.lexists(path) != (event == "os.mkdir"):
+                    self.note_file(path, bool(is_write))
 
         def on_lookup(environ: os._Environ, name: str) -> str:
             self.variables.add(os.fsdecode(name))
@@ -255,7 +264,9 @@ class Imports:
         folder, is_cache, name = path.partition("/__pycache__")
         if is_write:
             if path.startswith(self.workspace) and not is_cache:
-                self.written.append(os.path.basename(path))
+                # Exit before the write, because the first attempt will repeat the import here.
+                name = os.path.basename(path)
+                give_up(self.keeper, f"a module writes {name} in the task's directory")
         elif path.startswith(self.workspace) or not path.startswith(("/proc/", "/sys/", "/dev/")):
             path = folder + name.split(".")[0] + ".py" if is_cache else path
             if path not in self.stamps:
@@ -291,8 +302,6 @@ class Imports:
         for line in read("/proc/self/maps").splitlines():
             if line.split()[1][1::2] == "ws" or self.workspace in line:
                 raise Cold("a module maps shared memory, or a file of the project")
-        for name in self.written:
-            raise Cold(f"a module writes {name} in the task's directory")
         if max(map(len, self.printed)) > PRINTED_BYTES_MAX:
             raise Cold("the modules print more than 1 MiB")
 
@@ -388,7 +397,7 @@ def serve(keeper: socket.socket, workspace: str, modules: str, folders: list[str
         # Load these before a file of the project can be mistaken for them.
         __import__("ctypes")
         __import__("hashlib")
-        imports = Imports(workspace, modules, folders)
+        imports = Imports(keeper, workspace, modules, folders)
         send(keeper, {"ready": None})
         while True:
             fds = receive(keeper)[1]
@@ -401,10 +410,7 @@ def serve(keeper: socket.socket, workspace: str, modules: str, folders: list[str
                 if fork_attempt(keeper, client, imports):
                     return
     except BaseException as error:  # noqa: BLE001 - only a script may return from here
-        try:
-            send(keeper, {"cold": str(error)})
-        finally:
-            os._exit(1)
+        give_up(keeper, error)
 
 
 def fork_attempt(keeper: socket.socket, client: socket.socket, imports: Imports) -> bool:
@@ -430,10 +436,7 @@ def fork_attempt(keeper: socket.socket, client: socket.socket, imports: Imports)
                 os._exit(0)
         run_init(client, imports, status)
     except BaseException as error:  # noqa: BLE001 - only a script may return from here
-        try:
-            send(client, {"cold": str(error)})
-        finally:
-            os._exit(1)
+        give_up(client, error)
     return True
 
 

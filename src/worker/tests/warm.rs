@@ -186,9 +186,9 @@ async fn namespaces_environments_and_constants_have_their_own_processes() {
         |_| {},
         |start| set(start, "MODE", "fast"),
         |start| project(start).preload.0.as_mut().unwrap().environments.push("prod".to_owned()),
-        |start| start.workflow = serde_json::from_value(json!("sales/etl")).unwrap(),
+        |start| start.workflow = Name::parse_full("sales::etl").unwrap(),
         |start| {
-            start.workflow = serde_json::from_value(json!("sales/etl")).unwrap();
+            start.workflow = Name::parse_full("sales::etl").unwrap();
             project(start).namespace_index = Since(9);
         },
     ];
