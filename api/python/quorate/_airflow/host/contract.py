@@ -16,8 +16,12 @@ RETRY_ON = [f"exit:{FAILED}", "signal"]
 
 ARTIFACTS = "_xcom"
 
-# The versions of the Task Execution API that the stand-in implements.
+# The versions of the Task Execution API that the stand-in implements. That of Airflow 3.0.0 is
+# left out, because its supervisor hangs if a task is stopped during a request.
 API_VERSIONS = ("2025-08-10", "2025-11-05", "2026-04-06", "2026-06-30")
+
+# This package, seen from the top of the bundle. So PYTHONPATH stays the user's own.
+_SHIPPED = "_quorate.quorate._airflow.host"
 
 # A value with an expression belongs to the attempt, so all DAGs can share one warm process.
 _PER_ATTEMPT = '${{ "" }}'
@@ -40,7 +44,7 @@ def workflow_env(dag: Any, file: str) -> dict[str, str]:
         members = {task.task_id for task in group.iter_tasks()}
         if name and members != {one for one in dag.task_dict if one.startswith(f"{name}.")}:
             spec.setdefault("groups", {})[name] = sorted(members)
-    return {"PYTHONPATH": "_quorate", "DAG_SPEC": _PER_ATTEMPT + _literal(spec)}
+    return {"DAG_SPEC": _PER_ATTEMPT + _literal(spec)}
 
 
 def group_members(workflow: Json, group: str) -> list[str]:
@@ -114,8 +118,8 @@ def _extent(value: Any) -> Any:
 def _script(spec: Json) -> Json:
     return {
         "shell": "python",
-        "run": f"from {__package__} import main\nmain({_literal(spec)!r})\n",
-        "preload": [f"{__package__}.preload"],
+        "run": f"from {_SHIPPED} import main\nmain({_literal(spec)!r})\n",
+        "preload": [f"{_SHIPPED}.preload"],
         "api_access": True,
     }
 

@@ -60,6 +60,8 @@ def _find_problem() -> str | None:
 
 def _load() -> None:
     layout.prepare(Path.cwd(), Path.cwd() / ".airflow")
+    # A DAG file can import `quorate`, as it could when it was applied.
+    sys.path.append(str(Path(__file__).parents[3]))
     os.environ["AIRFLOW__CORE__EXECUTION_API_SERVER_URL"] = "http://quorate.invalid/"
     os.environ["AIRFLOW__LOGGING__REMOTE_LOGGING"] = "False"
     # Airflow creates this folder on import unless it exists. No log is written there.

@@ -20,6 +20,7 @@ import signal
 import sys
 import traceback
 from typing import IO, Any
+from urllib.parse import quote
 
 from . import contract, deferral, sdk
 from .contract import Json
@@ -53,6 +54,7 @@ class Runner:
 
     def _run(self, ti: Any, context: Any, log: Any) -> Any:
         me = self._instance
+        type(ti).log_url = property(lambda _: _console_url(me))
         if me.callback:
             self._call_dag_callbacks(ti, context, log)
             sys.exit(0)
@@ -114,3 +116,12 @@ class Runner:
                 log.exception("The DAG's callback failed")
                 self._note(cause=f"{type(error).__name__}: {error}")
         self._note(called=True)
+
+
+def _console_url(instance: Instance) -> str:
+    """Return the task's page in the console. Callbacks put `ti.log_url` into their alerts."""
+    env = os.environ
+    base = env.get("AIRFLOW__API__BASE_URL") or env["QUORATE_ADDR"].split(",")[0]
+    base = base.rstrip("/") if "://" in base else f"http://{base}"
+    task = instance.task_id if instance.callback else env["QUORATE_TASK"]
+    return f"{base}/runs/{env['QUORATE_RUN_ID']}/tasks/{quote(task)}"

@@ -34,9 +34,8 @@ def deferral_codec() -> Any:
 
 
 def fill_caches() -> None:
-    decoding = import_module(task_runner.CommsDecoder.__module__)
-    adapter = vars(decoding)["TypeAdapter"] = cache(pydantic.TypeAdapter)
-    adapter(comms.ToTask)
+    comms.TypeAdapter = cache(comms.TypeAdapter)
+    comms.TypeAdapter(comms.ToTask)
     # Looking up a decorator reads the metadata of every installed provider.
     hasattr(import_module("airflow.sdk").task, "python")
     deferral_codec()
