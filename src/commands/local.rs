@@ -10,6 +10,7 @@ use futures_util::StreamExt as _;
 use quorate_api::client::{Attribution, Client, RunQuery, Start, WorkflowRef};
 use quorate_api::request::UpdateNamespaceRequest;
 use quorate_api::view::{ArtifactView, RunState, RunView};
+use quorate_cli::commands::airflow::run::LocalDags;
 use quorate_cli::commands::runs::describe::plain;
 use quorate_cli::commands::runs::local::{Launch, LocalRun, PartArgs, save_artifact};
 use quorate_cli::commands::runs::logs;
@@ -51,7 +52,14 @@ pub(crate) struct RunArgs {
     /// Workflow file, or - for standard input
     file: String,
     #[command(flatten)]
-    params: ParamArgs,
+    options: RunOptions,
+}
+
+/// The options of a local run.
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct RunOptions {
+    #[command(flatten)]
+    pub(super) params: ParamArgs,
     #[command(flatten)]
     target: TargetArgs,
     #[command(flatten)]
@@ -77,11 +85,40 @@ pub(crate) struct RunArgs {
 pub(crate) async fn run(global: &Global, args: RunArgs) -> anyhow::Result<Exit> {
     let document = document::read(&args.file)?;
     let workflow = project::load(&document)?;
-    // With an address, no context is read. Its namespace would be that of another cluster.
-    let own = Global { address: vec![LISTEN.to_owned()], ..global.clone() };
-    let to = Destination::of_dir(&own, &args.target, document.dir())?;
-    let (parsed, mut declared) =
-        (&workflow.parsed, Declarations::for_local_run(document.dir(), &to)?);
+    let (to, declared) = args.options.settings(global, document.dir())?;
+    let job = Job { document, workflow, to, declared, dags: None };
+    Box::pin(execute(global, args.options, job)).await
+}
+
+impl RunOptions {
+    /// Returns the destination and the declared settings of the files in `dir`.
+    pub(super) fn settings(
+        &self,
+        global: &Global,
+        dir: &Path,
+    ) -> anyhow::Result<(Destination, Declarations)> {
+        // With an address, no context is read. Its namespace would be that of another cluster.
+        let own = Global { address: vec![LISTEN.to_owned()], ..global.clone() };
+        let to = Destination::of_dir(&own, &self.target, dir)?;
+        let declared = Declarations::for_local_run(dir, &to)?;
+        Ok((to, declared))
+    }
+}
+
+/// A workflow to run locally.
+pub(super) struct Job {
+    pub(super) document: document::Document,
+    pub(super) workflow: project::LocalWorkflow,
+    pub(super) to: Destination,
+    pub(super) declared: Declarations,
+    /// Set for `quorate airflow run`.
+    pub(super) dags: Option<LocalDags>,
+}
+
+/// Starts a temporary node, and runs the job on it.
+pub(super) async fn execute(global: &Global, args: RunOptions, job: Job) -> anyhow::Result<Exit> {
+    let Job { document, workflow, to, mut declared, mut dags } = job;
+    let parsed = &workflow.parsed;
     let env = args.params.env()?;
     let params = args.params.read(&args.more_params, &parsed.definition)?;
     let (source, name) = (document.source.clone(), parsed.name.to_string());
@@ -94,13 +131,17 @@ pub(crate) async fn run(global: &Global, args: RunArgs) -> anyhow::Result<Exit> 
     quorate_runtime::logging::init("error");
     let scratch = Scratch::new("quorate-run-")?;
     let mut local = LocalRun::new(args.part.clone(), (&document, workflow), &to, scratch.path())?;
+    local.add_callees(dags.iter_mut().flat_map(|dags| dags.workflows.drain(..)).collect());
     start.vars = local.definitions().flat_map(|one| args.params.vars(&env, one)).collect();
     Box::pin(local.inherit(global, &mut start)).await?;
     let tasks = local.definitions().flat_map(|one| one.tasks.clone()).collect();
     let all = Definition { tasks, ..local.written().clone() };
-    declared.override_connections(&all, &env);
     let mut config = config(&scratch.path().join("node"), &env)?;
     config.venvs = local.venvs();
+    match &dags {
+        Some(dags) => config.task_env.extend(dags.env.clone()),
+        None => declared.override_connections(&all, &env),
+    }
     if let Some(path) = document.python_path() {
         config.task_env.entry("PATH".to_owned()).or_insert(path);
     }
@@ -122,7 +163,7 @@ pub(crate) async fn run(global: &Global, args: RunArgs) -> anyhow::Result<Exit> 
             () = interrupts.next() => return Ok(Exit::Interrupted),
         };
         Box::pin(server.launch(commands, artifacts)).await.map_err(anyhow::Error::msg)?;
-        Box::pin(on_node(&client, run, &local, &args, &mut interrupts)).await
+        Box::pin(on_node(&client, run, &local, &args, dags.is_some(), &mut interrupts)).await
     });
     let outcome = outcome.await;
     // Shut down on errors too, so that no task is left running.
@@ -232,7 +273,8 @@ async fn on_node(
     client: &Client,
     id: RunId,
     local: &LocalRun,
-    args: &RunArgs,
+    args: &RunOptions,
+    is_dag: bool,
     interrupts: &mut Interrupts,
 ) -> anyhow::Result<Exit> {
     // With machine-readable output, keep task logs off stdout.
@@ -269,7 +311,7 @@ async fn on_node(
         if let Err(error) = Box::pin(local.save(client, id)).await {
             eprint_warning(format_args!("could not save the results for later runs: {error:#}"));
         }
-        if cancelled { Ok(()) } else { await_detached(client, shows_logs).await }
+        if cancelled { Ok(()) } else { await_detached(client, shows_logs, is_dag).await }
     };
     tokio::select! {
         finished = Box::pin(finish) => finished?,
@@ -277,16 +319,17 @@ async fn on_node(
     }
     let mut artifacts = collect(client, run.id, local.written(), args.artifacts.as_deref()).await?;
     // The values that Python tasks pass to each other would crowd out the user's files.
-    artifacts.retain(|artifact| !artifact.path.ends_with("_result/value.json"));
+    artifacts.retain(|artifact| !is_dag && !artifact.path.ends_with("_result/value.json"));
     print(args, run, &artifacts)?;
     exit_as(client, run, args.exit_code).await
 }
 
-/// Waits for the sub-workflows with `wait: false`, which would be killed with the node.
-async fn await_detached(client: &Client, shows_logs: bool) -> anyhow::Result<()> {
+/// Waits for the sub-workflows with `wait: false`, and for the runs that a DAG has triggered. They
+/// would be killed with the node.
+async fn await_detached(client: &Client, shows_logs: bool, is_dag: bool) -> anyhow::Result<()> {
     let states = vec![RunState::Queued, RunState::Running];
     let query = RunQuery { states, ..RunQuery::default() };
-    let is_detached = |run: &RunView| run.parent.as_ref().is_some_and(|parent| !parent.wait);
+    let is_detached = |run: &RunView| run.parent.as_ref().map_or(is_dag, |parent| !parent.wait);
     while let Some(mut run) = client.runs(&query).await?.items.into_iter().find(is_detached) {
         eprint_line(format_args!("waiting for sub-workflow {}", run.workflow));
         while !run.state.is_final() {
@@ -317,7 +360,7 @@ async fn explain_failure(client: &Client, run: &RunView) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn print(args: &RunArgs, run: &RunView, artifacts: &[ArtifactView]) -> std::io::Result<()> {
+fn print(args: &RunOptions, run: &RunView, artifacts: &[ArtifactView]) -> std::io::Result<()> {
     let mut out = stdout();
     if args.output.is_machine_readable() {
         print_one(&mut out, &args.output, run, now_ms())?;

@@ -3,6 +3,7 @@
 //! The modules here are the commands that start or open a node, and the help, which describes every
 //! command. The client commands are in [`quorate_cli`].
 
+mod airflow;
 mod at;
 mod ca;
 mod cluster;
@@ -57,6 +58,9 @@ enum Verb {
     Demo(demo::DemoArgs),
     /// Run a workflow file locally, without a server
     Run(local::RunArgs),
+    /// Check, run and apply Airflow 3 DAG files
+    #[command(subcommand)]
+    Airflow(airflow::AirflowVerb),
     /// Start a server
     Server(Box<serve::ServerArgs>),
     /// Start a standalone worker, or drain and manage workers
@@ -165,6 +169,7 @@ fn dispatch(global: &Global, verb: Verb) -> anyhow::Result<Exit> {
         },
         Verb::Demo(args) => block_on(demo::demo(args)),
         Verb::Run(args) => block_on(local::run(global, args)),
+        Verb::Airflow(verb) => airflow::airflow(global, verb),
         Verb::Secret(verb) => secret::secret(global, verb),
         Verb::Cluster(verb) => cluster::cluster(global, verb),
         Verb::At(args) => at::at(global, args),

@@ -3,5 +3,6 @@
 //! To add a command, write its module, then add a variant and a dispatch arm in `src/cli/verb.rs`.
 
 pub mod admin;
+pub mod airflow;
 pub mod runs;
 pub mod workflows;

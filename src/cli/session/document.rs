@@ -118,9 +118,15 @@ impl Document {
         self
     }
 
-    /// Returns whether the bundle must include the runtime of Python tasks.
-    pub(super) fn needs_python_runtime(&self) -> bool {
-        self.python.as_ref().is_some_and(|python| python.needs_runtime)
+    /// Returns the workflow `source`, which was generated from the Python in `file`.
+    pub(crate) fn generated(file: String, source: String, python: PythonFile) -> Self {
+        let (python, inspection) = (Some(python), OnceLock::new());
+        Self { file, source, python, is_stdin: false, defect: None, inspection }
+    }
+
+    /// Returns the runtime of Python tasks, if the bundle must include it.
+    pub(super) fn python_runtime(&self) -> Option<super::python::Runtime> {
+        self.python.as_ref()?.runtime
     }
 
     /// For a Python workflow, returns a `PATH` that starts with the folder of its interpreter.
@@ -182,7 +188,8 @@ impl Document {
     /// Returns the directory that the workflow's paths are relative to.
     pub fn dir(&self) -> &Path {
         let parent = Path::new(&self.file).parent().filter(|dir| !dir.as_os_str().is_empty());
-        parent.unwrap_or_else(|| Path::new("."))
+        let own = self.python.as_ref().and_then(|python| python.dir.as_deref());
+        own.or(parent).unwrap_or_else(|| Path::new("."))
     }
 
     /// Parses the workflow without its project files, and prints warnings and errors to stderr.

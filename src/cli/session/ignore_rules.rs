@@ -46,6 +46,16 @@ impl IgnoreRules {
         project_dirs(dir).iter().rev().try_fold(Self::default(), |rules, dir| rules.enter(dir))
     }
 
+    /// Adds the lines of `text` as rules of `dir` that all others override.
+    pub(crate) fn with_defaults(mut self, dir: &Path, text: &str) -> anyhow::Result<Self> {
+        let mut builder = GitignoreBuilder::new(dir);
+        for line in text.lines() {
+            builder.add_line(None, line)?;
+        }
+        self.0.insert(0, Arc::new(IgnoreFile { rules: builder.build()?, is_own: true }));
+        Ok(self)
+    }
+
     /// Returns the rules of the subdirectory `dir`.
     ///
     /// # Errors

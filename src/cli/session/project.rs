@@ -39,7 +39,7 @@ const CREDENTIALS: [&str; 8] = [
 ];
 
 /// A valid workflow and its project files.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct LocalWorkflow {
     /// The compiled workflow. Its bundle ID is a placeholder until the files are packed.
     pub parsed: Parsed,
@@ -56,8 +56,8 @@ pub(crate) struct FileCache {
     selections: BTreeMap<SelectionKey, Result<Arc<Selection>, String>>,
 }
 
-/// The entries of a workflow, its folder in the bundle, and whether it has Python tasks.
-type SelectionKey = (BTreeSet<Entry>, String, bool);
+/// The entries of a workflow, its folder in the bundle, and the runtime of its Python tasks.
+type SelectionKey = (BTreeSet<Entry>, String, Option<python::Runtime>);
 
 /// A path or glob that a workflow declares.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -65,6 +65,7 @@ struct Entry {
     dir: PathBuf,
     pattern: String,
     is_one_file: bool,
+    ignored: &'static str,
 }
 
 /// The files of one entry, and their problems.
@@ -83,6 +84,7 @@ impl Scan {
         let add = if entry.is_one_file { Selection::add_file } else { Selection::add };
         let added = Selection::new(&entry.dir).and_then(|empty| {
             files = empty;
+            files.default_rules = entry.ignored;
             add(&mut files, &entry.pattern)?;
             Ok(files.files.keys().try_for_each(|path| bundle::check_path(path))?)
         });
@@ -183,20 +185,22 @@ fn select(
             found.push(uses::missing_error(file));
             continue;
         }
-        let entry = Entry { dir: dir.clone(), pattern, is_one_file: origin != Origin::Files };
+        let ignored = document.python_runtime().unwrap_or_default().ignored;
+        let entry =
+            Entry { dir: dir.clone(), pattern, is_one_file: origin != Origin::Files, ignored };
         let scan = cache.scans.entry(entry.clone()).or_insert_with_key(Scan::of);
         found.extend(scan.error.iter().map(|error| file.diagnostic(Severity::Error, error)));
         entries.insert(entry);
     }
     let scans: Vec<&Scan> = entries.iter().map(|entry| &cache.scans[entry]).collect();
-    let key = (entries, folder, document.needs_python_runtime());
-    let merged = cache.selections.entry(key).or_insert_with_key(|(_, folder, needs_runtime)| {
+    let key = (entries, folder, document.python_runtime());
+    let merged = cache.selections.entry(key).or_insert_with_key(|(_, folder, runtime)| {
         let mut files = Selection::default();
         let mut valid = scans.iter().filter(|scan| scan.error.is_none());
         valid.try_for_each(|scan| files.merge(&scan.files)).map_err(|error| error.to_string())?;
         files.set_folder(folder);
-        if *needs_runtime {
-            python::add_runtime(&mut files)?;
+        if let Some(runtime) = runtime {
+            python::add_runtime(&mut files, *runtime)?;
         }
         Ok(Arc::new(files))
     });

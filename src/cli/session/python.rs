@@ -8,10 +8,10 @@ use std::io::{self, Write as _};
 use std::os::fd::AsRawFd as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::sync::LazyLock;
+use std::sync::{LazyLock, OnceLock};
 
 use anyhow::{Context as _, anyhow, ensure};
-use quorate_api::python::{COMPILER, RUNTIME};
+use quorate_api::python::{MODULES, read_modules};
 use serde::de::DeserializeOwned;
 
 use super::selection::{SelectedFile, Selection};
@@ -28,6 +28,56 @@ runpy.run_module(sys.argv.pop(1), run_name='__main__')
 ";
 
 const ADVICE: &str = "set QUORATE_PYTHON to Python 3.9 or newer";
+
+/// Names a checkout of `api/python` that replaces the embedded package.
+const SOURCE_VARIABLE: &str = "QUORATE_PYTHON_SOURCE";
+
+/// The modules that the tasks of a Python workflow import.
+const TASK_MODULES: [&str; 6] =
+    ["__init__.py", "_api.py", "_runtime.py", "_types.py", "_values.py", "context.py"];
+
+/// The contents of a generated workflow's bundle, as changes to the files that it selects.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Runtime {
+    /// The prefixes of the modules to ship in addition to [`TASK_MODULES`].
+    pub(crate) with: &'static [&'static str],
+    /// The exceptions to `with`.
+    pub(crate) without: &'static [&'static str],
+    /// Ignore rules for the user's files, which the user's own rules override.
+    pub(crate) ignored: &'static str,
+}
+
+impl Runtime {
+    fn has(&self, path: &str) -> bool {
+        let is_in = |prefixes: &[&str]| prefixes.iter().any(|prefix| path.starts_with(prefix));
+        TASK_MODULES.contains(&path) || is_in(self.with) && !is_in(self.without)
+    }
+}
+
+struct Module {
+    path: String,
+    text: String,
+    /// A copy to pack. It has no name, so it vanishes with the process.
+    file: OnceLock<io::Result<File>>,
+}
+
+fn package() -> Result<&'static [Module], String> {
+    static PACKAGE: LazyLock<Result<Vec<Module>, String>> = LazyLock::new(|| {
+        let modules = match std::env::var_os(SOURCE_VARIABLE).filter(|it| !it.is_empty()) {
+            Some(folder) => read_modules(&Path::new(&folder).join("quorate")).map_err(|error| {
+                format!(
+                    "could not read the package in {folder:?}: {error}; unset {SOURCE_VARIABLE}"
+                )
+            })?,
+            None => {
+                MODULES.iter().map(|&(path, text)| (path.to_owned(), text.to_owned())).collect()
+            }
+        };
+        let module = |(path, text)| Module { path, text, file: OnceLock::new() };
+        Ok(modules.into_iter().map(module).collect())
+    });
+    PACKAGE.as_deref().map_err(String::clone)
+}
 
 /// Chooses the user's Python for the files in `dir`.
 pub(crate) fn interpreter(dir: &Path) -> PathBuf {
@@ -52,13 +102,22 @@ pub(crate) fn interpreter(dir: &Path) -> PathBuf {
 ///
 /// Fails if Python cannot start, or ends without a result.
 pub(crate) fn run<T: DeserializeOwned>(module: &str, input: &Path) -> anyhow::Result<T> {
+    run_with(&interpreter(input.parent().unwrap_or(input)), module, input, Stdio::null())
+}
+
+/// Like [`run`], with a given interpreter and standard input.
+pub(crate) fn run_with<T: DeserializeOwned>(
+    python: &Path,
+    module: &str,
+    input: &Path,
+    stdin: Stdio,
+) -> anyhow::Result<T> {
     let scratch = unpack().context("could not unpack the Python package")?;
-    let (python, result) =
-        (interpreter(input.parent().unwrap_or(input)), scratch.path().join("result.json"));
-    let mut command = Command::new(&python);
+    let result = scratch.path().join("result.json");
+    let mut command = Command::new(python);
     command.arg("-Bu").arg(scratch.path().join("launch")).arg(module).arg(input).arg(&result);
     // A loop over a set must give the same workflow each time.
-    command.env("PYTHONHASHSEED", "0").stdin(Stdio::null()).stdout(io::stderr());
+    command.env("PYTHONHASHSEED", "0").stdin(stdin).stdout(io::stderr());
     let python = python.display();
     let status =
         command.status().map_err(|error| anyhow!("could not start {python}: {error}; {ADVICE}"))?;
@@ -72,7 +131,7 @@ pub(crate) fn run<T: DeserializeOwned>(module: &str, input: &Path) -> anyhow::Re
 fn unpack() -> io::Result<tempfile::TempDir> {
     let scratch = tempfile::Builder::new().prefix("quorate-python-").tempdir()?;
     fs::write(scratch.path().join("launch"), LAUNCHER)?;
-    for (path, text) in RUNTIME.iter().chain(COMPILER) {
+    for Module { path, text, .. } in package().map_err(io::Error::other)? {
         let path = scratch.path().join("quorate").join(path);
         path.parent().map(fs::create_dir_all).transpose()?;
         fs::write(path, text)?;
@@ -85,17 +144,13 @@ fn unpack() -> io::Result<tempfile::TempDir> {
 /// # Errors
 ///
 /// Fails if temporary files cannot be written.
-pub(super) fn add_runtime(files: &mut Selection) -> Result<(), String> {
-    // These files have no names, so they vanish with the process.
-    static WRITTEN: LazyLock<io::Result<Vec<File>>> = LazyLock::new(|| {
-        let write = |text: &str| {
+pub(super) fn add_runtime(files: &mut Selection, runtime: Runtime) -> Result<(), String> {
+    for Module { path, text, file } in package()?.iter().filter(|it| runtime.has(&it.path)) {
+        let file = file.get_or_init(|| {
             tempfile::tempfile().and_then(|mut file| file.write_all(text.as_bytes()).map(|()| file))
-        };
-        RUNTIME.iter().map(|(_, text)| write(text)).collect()
-    });
-    let written =
-        WRITTEN.as_ref().map_err(|error| format!("could not write a temporary file: {error}"))?;
-    for ((path, text), file) in RUNTIME.iter().zip(written) {
+        });
+        let file =
+            file.as_ref().map_err(|error| format!("could not write a temporary file: {error}"))?;
         let source = PathBuf::from(format!("/proc/self/fd/{}", file.as_raw_fd()));
         let file = SelectedFile { source, size: text.len() as u64, is_executable: false };
         let key = files.key(&format!("{RUNTIME_FOLDER}/{path}"));

@@ -42,6 +42,8 @@ pub(crate) struct Selection {
     root: PathBuf,
     /// The folder of the workflow in the project, or an empty string for the root.
     folder: String,
+    /// Ignore rules that the project's own rules override.
+    pub(crate) default_rules: &'static str,
     /// The files, by their path in the project.
     pub(crate) files: BTreeMap<String, SelectedFile>,
     /// Sockets and pipes that an entry matches, and links that a glob could not search.
@@ -138,7 +140,8 @@ impl Selection {
         let glob = is_glob.then(|| Pattern::of_project(pattern));
         let glob = glob.transpose().map_err(anyhow::Error::msg)?;
         let (mut search, mut cursor) = (Search::default(), glob.as_ref().map(Pattern::start));
-        let (mut rules, mut dir) = (IgnoreRules::of(&self.root)?, self.root.clone());
+        let mut dir = self.root.clone();
+        let mut rules = IgnoreRules::of(&dir)?.with_defaults(&dir, self.default_rules)?;
         for part in &start {
             dir.push(part);
             cursor = cursor.map(|cursor| cursor.step(&part.to_string_lossy(), Hidden::Match));

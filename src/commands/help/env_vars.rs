@@ -5,14 +5,15 @@ use quorate_cli::render::manual::push_wrapped;
 use crate::daemon::config::{SETTINGS, Setting};
 
 /// Variables that the CLI reads.
-pub(crate) const CLIENT: [(&str, &str); 14] = [
+pub(crate) const CLIENT: [(&str, &str); 15] = [
     ("QUORATE_ADDR", "Server addresses, separated by commas. Same as `--address`."),
     ("QUORATE_CONTEXT", "Context to use. Same as `--context`."),
     ("QUORATE_NAMESPACE", "Namespace to work in, unless `--namespace` or `--target` is given."),
     ("QUORATE_TOKEN", "API token. Same as `--token`."),
     ("QUORATE_CA_CERT", "File with the CA certificate for HTTPS. Same as `--ca-cert`."),
     ("QUORATE_CA_FINGERPRINT", "Fingerprint of the cluster's CA. Same as `--ca-fingerprint`."),
-    ("QUORATE_PYTHON", "Python interpreter that compiles `NAME.quorate.py` files."),
+    ("QUORATE_PYTHON", "Python interpreter that reads `NAME.quorate.py` and Airflow DAG files."),
+    ("QUORATE_PYTHON_SOURCE", "Checkout of `api/python` that replaces the embedded package."),
     ("DOLPHINSCHEDULER_TOKEN", "Access token for `quorate import --from-url`."),
     ("TZ", "Time zone of displayed times, such as `Asia/Shanghai`. Default: the system zone."),
     ("NO_COLOR", "Disables colour."),

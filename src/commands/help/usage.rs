@@ -14,7 +14,7 @@ const EXAMPLES: &str = include_str!("examples.txt");
 
 /// The headings of the top-level help and their commands, in display order.
 pub(crate) const GROUPS: [(&str, &[&str]); 9] = [
-    ("Getting started commands", &["demo", "init", "import", "run"]),
+    ("Getting started commands", &["demo", "init", "import", "airflow", "run"]),
     (
         "Workflow commands",
         &["apply", "validate", "fmt", "diff", "graph", "restore", "delete", "schema", "template"],

@@ -23,7 +23,7 @@ use crate::render::output::{OutputArgs, print_list};
 use crate::render::stdio::{eprint_line, stdout};
 use crate::session::archive::{self, Upload};
 use crate::session::connect::now_ms;
-use crate::session::destination::{self, Destination, TargetArgs};
+use crate::session::destination::{self, Destination, Part, TargetArgs};
 use crate::session::discovery::{self, Found, Recursion};
 use crate::session::document::Document;
 use crate::session::exit::{Exit, Failure};
@@ -86,15 +86,33 @@ pub(crate) async fn apply(global: &Global, args: ApplyArgs) -> anyhow::Result<Ex
     }
     let (projects, workflows) = (take(&mut found.projects), take(&mut found.workflows));
     let mut all = Vec::new();
-    for part in Destination::divide(global, &args.target, projects, workflows)? {
-        let (declared, claim) =
-            (Declarations::load_for(&part.projects, &part.to)?, Claim::of(&part));
-        let (workflows, commits) = load_with_commits(part.workflows, &part.to.namespace)?;
-        let (to, pruned) = (part.to, Vec::new());
-        all.push(Deployment { to, declared, claim, workflows, commits, pruned, client: None });
+    for mut part in Destination::divide(global, &args.target, projects, workflows)? {
+        let declared = Declarations::load_for(&part.projects, &part.to)?;
+        let (workflows, commits) =
+            load_with_commits(take(&mut part.workflows), &part.to.namespace)?;
+        all.push(Deployment::new(part, declared, workflows, commits));
     }
+    let ApplyArgs { prune, selector, dry_run, output, .. } = args;
+    Box::pin(deploy_all(global, &Options { prune, selector, dry_run, output }, all, &found)).await
+}
+
+/// The options of `apply` that do not select files.
+pub(crate) struct Options {
+    pub(crate) prune: bool,
+    pub(crate) selector: Vec<(Name, String)>,
+    pub(crate) dry_run: bool,
+    pub(crate) output: OutputArgs,
+}
+
+/// Checks all deployments against the cluster, and then stores them.
+pub(crate) async fn deploy_all(
+    global: &Global,
+    args: &Options,
+    mut all: Vec<Deployment>,
+    found: &Found,
+) -> anyhow::Result<Exit> {
     for one in &mut all {
-        one.check(global, &args, &found).await?;
+        one.check(global, args, found).await?;
     }
     let claims: Vec<_> = all.iter().map(|one| &one.claim).collect();
     ownership::establish(global, &claims, args.dry_run).await?;
@@ -143,7 +161,7 @@ pub(crate) async fn apply(global: &Global, args: ApplyArgs) -> anyhow::Result<Ex
 }
 
 /// The files for one namespace.
-struct Deployment {
+pub(crate) struct Deployment {
     to: Destination,
     declared: Declarations,
     claim: Claim,
@@ -155,11 +173,21 @@ struct Deployment {
 }
 
 impl Deployment {
+    pub(crate) fn new(
+        part: Part,
+        declared: Declarations,
+        workflows: Vec<LocalWorkflow>,
+        commits: Vec<Option<String>>,
+    ) -> Self {
+        let claim = Claim::of(&part);
+        Self { to: part.to, declared, claim, workflows, commits, pruned: Vec::new(), client: None }
+    }
+
     /// Finds out what the files would replace and delete.
     async fn check(
         &mut self,
         global: &Global,
-        args: &ApplyArgs,
+        args: &Options,
         found: &Found,
     ) -> anyhow::Result<()> {
         self.claim.compare(global).await?;
@@ -290,7 +318,7 @@ pub(crate) fn load_all(
 }
 
 /// Lists the stored workflows that match `selector` and are not among `workflows`.
-async fn undefined(
+pub(crate) async fn undefined(
     client: &Client,
     workflows: &[LocalWorkflow],
     selector: &[(Name, String)],

@@ -84,7 +84,7 @@ pub(crate) async fn report(
 }
 
 /// Lists the settings of a kind that other namespaces share with the client's.
-pub(super) async fn shared_with(client: &Client, kind: &str) -> Result<Vec<Name>, Error> {
+pub(crate) async fn shared_with(client: &Client, kind: &str) -> Result<Vec<Name>, Error> {
     let shares = match client.shares().await {
         Err(error) if error.status() == Some(404) => return Ok(Vec::new()),
         shares => shares?.into_iter().filter(|share| share.kind == kind),

@@ -265,12 +265,12 @@ impl Declarations {
     }
 
     /// Whether a setting of a kind, such as `pool`, is declared.
-    pub(super) fn has(&self, kind: &str, name: &Name) -> bool {
+    pub(crate) fn has(&self, kind: &str, name: &Name) -> bool {
         self.0.iter().any(|it| it.name == *name && it.setting.kind() == kind)
     }
 
     /// Puts the declared environments and connections over the stored ones.
-    pub(super) fn overlay(
+    pub(crate) fn overlay(
         &self,
         environments: &mut BTreeMap<Name, EnvironmentDefinition>,
         connections: &mut BTreeMap<Name, Connection>,

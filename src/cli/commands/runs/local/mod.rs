@@ -14,6 +14,7 @@ mod store;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use anyhow::{anyhow, bail};
 use quorate_api::client::{Client, InlineOptions, Start};
@@ -123,6 +124,13 @@ impl LocalRun {
         Ok(Self { args, name, main, callees, part, cache, store, cluster, inputs, reused })
     }
 
+    /// Adds workflows that tasks may start through the API.
+    pub fn add_callees(&mut self, workflows: Vec<LocalWorkflow>) {
+        let namespace = self.name.namespace();
+        self.callees
+            .extend(workflows.into_iter().map(|it| (namespace.resolve(&it.parsed.name), it)));
+    }
+
     /// Returns the workflow as its file defines it.
     pub fn written(&self) -> &Definition {
         &self.main.parsed.definition
@@ -176,8 +184,11 @@ impl LocalRun {
         inputs.files.insert("(project settings)".to_owned(), digest(&declared.describe_access()));
         let mut commands = Vec::new();
         for (name, callee) in &self.callees {
-            let bundle = archive::ship(client, callee, Upload::Quietly).await?;
-            inputs.files.insert(format!("(files of {name})"), format!("{bundle:?}"));
+            let (mut bundle, both) = (bundle, callee.files.as_ref().zip(self.main.files.as_ref()));
+            if !both.is_some_and(|(own, main)| Arc::ptr_eq(own, main)) {
+                bundle = archive::ship(client, callee, Upload::Quietly).await?;
+                inputs.files.insert(format!("(files of {name})"), format!("{bundle:?}"));
+            }
             let (name, definition) = (name.clone(), self.executed(callee, bundle));
             commands.push(Command::PutWorkflow(PutWorkflow {
                 name,

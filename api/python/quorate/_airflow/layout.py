@@ -1,0 +1,39 @@
+"""Points Airflow at a bundle, in the same way for the parser and for each task."""
+
+from __future__ import annotations
+
+import os
+import sys
+from pathlib import Path
+
+# No file can exist below /dev/null, so code that queries Airflow's database fails.
+NO_DATABASE = "sqlite:////dev/null/quorate-has-no-airflow-database"
+
+
+def dags_folder(root: Path) -> Path:
+    return root / "dags" if (root / "dags").is_dir() else root
+
+
+def environment(root: Path, home: Path) -> dict[str, str]:
+    return {
+        "AIRFLOW_HOME": str(home),
+        "AIRFLOW_CONFIG": str(home / "airflow.cfg"),
+        "AIRFLOW__CORE__DAGS_FOLDER": str(dags_folder(root)),
+        "AIRFLOW__CORE__PLUGINS_FOLDER": str(root / "plugins"),
+        "AIRFLOW__CORE__LOAD_EXAMPLES": "False",
+        "AIRFLOW__DATABASE__SQL_ALCHEMY_CONN": NO_DATABASE,
+    }
+
+
+def import_paths(root: Path) -> list[str]:
+    folders = [root / "config", root / "plugins", dags_folder(root), root]
+    return list(dict.fromkeys(map(str, folders)))
+
+
+def prepare(root: Path, home: Path) -> Path:
+    """Set up this process, which must not have imported Airflow yet. Return the DAG folder."""
+    os.environ.update(environment(root, home))
+    # As in Airflow, a DAG file such as `requests.py` must not hide an installed package.
+    own = import_paths(root)
+    sys.path[:] = [folder for folder in sys.path if folder not in own] + own
+    return dags_folder(root)

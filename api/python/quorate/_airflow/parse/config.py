@@ -1,0 +1,93 @@
+"""Takes the options that change the meaning of a DAG from the user's Airflow configuration.
+
+Airflow itself never sees that configuration, which names the user's database and log folder. The
+options become part of each workflow, so none of them may hold a credential.
+"""
+
+from __future__ import annotations
+
+import configparser
+import os
+import sys
+from pathlib import Path
+from typing import Any
+
+from .report import Fatal
+from .request import Request
+
+OPTIONS = {
+    "core": """allowed_deserialization_classes allowed_deserialization_classes_regexp
+        dag_discovery_safe_mode dag_ignore_file_syntax dag_run_conf_overrides_params
+        dagbag_import_timeout default_impersonation default_task_execution_timeout
+        default_task_retries default_task_retry_delay default_task_weight_rule default_timezone
+        max_active_runs_per_dag max_active_tasks_per_dag max_consecutive_failed_dag_runs_per_dag
+        max_map_length max_task_retry_delay might_contain_dag_callable sensitive_var_conn_names""",
+    "email": "default_email_on_failure default_email_on_retry email_conn_id from_email",
+    "operators": "default_deferrable default_owner default_queue",
+    "scheduler": "catchup_by_default create_cron_data_intervals create_delta_data_intervals",
+    "sensors": "default_timeout",
+}
+
+# Without its backend, `Variable.get` would silently return its default.
+BACKENDS = (("secrets", "backend"), ("workers", "secrets_backend"))
+
+
+def variable(section: str, key: str) -> str:
+    return f"AIRFLOW__{section}__{key}".upper()
+
+
+def find(request: Request) -> Path | None:
+    if request.config:
+        return Path(request.config)
+    home = Path(os.environ.get("AIRFLOW_HOME") or "~/airflow")
+    own = os.environ.get("AIRFLOW_CONFIG") or home / "airflow.cfg"
+    paths = [request.root / "airflow.cfg", request.root / "config/airflow.cfg", own]
+    return next((Path(it) for it in map(os.path.expanduser, map(str, paths)) if os.path.isfile(it)), None)
+
+
+def load(path: Path | None) -> configparser.ConfigParser:
+    parser = configparser.ConfigParser(interpolation=None)
+    try:
+        parser.read_string(path.read_text("utf-8-sig") if path else "")
+    except OSError as error:
+        why = str(error.strerror)
+    except UnicodeError:
+        why = "it is not UTF-8"
+    except configparser.Error as error:
+        # The parser's message quotes the line, which may hold a password.
+        line = getattr(error, "lineno", None) or getattr(error, "errors", [[1]])[0][0]
+        why = f"line {line} is invalid or repeats a name"
+    else:
+        return parser
+    raise Fatal(f"could not read {path}: {why}", "fix it, or name another with --airflow-config")
+
+
+def read(request: Request) -> dict[str, str]:
+    """Return the options that the user has set, as environment variables."""
+    path = find(request)
+    parser = load(path)
+    if path and not request.config:
+        print(f"using the defaults for DAGs in {path}", file=sys.stderr)
+
+    def value(section: str, key: str) -> str | None:
+        name, written = variable(section, key), parser.get(section, key, fallback=None)
+        if name in request.env:
+            return None
+        return os.environ.get(name, written and os.path.expandvars(written.replace("%%", "%")))
+
+    for section, key in BACKENDS:
+        if value(section, key):
+            flag = "--env-file" if request.command == "run" else "--environment"
+            raise Fatal(
+                f"Airflow's option [{section}] {key} is set, but tasks would not get it",
+                f"set {variable(section, key)} and its _KWARGS through {flag}; an empty value "
+                "uses only Quorate's variables and connections",
+            )
+    names = [(section, key) for section, keys in OPTIONS.items() for key in keys.split()]
+    return {variable(*name): text for name in names if (text := value(*name)) is not None}
+
+
+def without_defaults(options: dict[str, str], conf: Any) -> dict[str, str]:
+    """Leave out what a generated airflow.cfg repeats, so that it makes no new version."""
+    default = {name: conf.get_default_value(*name.lower().split("__")[1:]) for name in options}
+    return {name: text for name, text in options.items() if text != (default[name] or "")}

@@ -1,0 +1,146 @@
+"""Finds the DAG files of a folder, and parses each in a process of its own.
+
+A task loads only its own file. In a shared process, one file could change the DAG of another, for
+example by editing the `default_args` of a common module.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import gc
+import os
+import pickle
+import re
+import signal
+import time
+import traceback
+from collections import defaultdict, deque
+from dataclasses import asdict
+from importlib import import_module
+from pathlib import Path
+from typing import Any
+
+from ..._compiler.templates import escape
+from .. import layout
+from . import config, file, installation
+from .report import Dag, Fatal, Problem, Report
+from .request import Request
+from .watch import is_installed
+
+PROCESSES_MAX = 4
+
+# Stops a file that defeats Airflow's own import timeout.
+SECONDS_MAX = 600
+
+AIRFLOW_IMPORT = re.compile(rb"^(?:from|import) (airflow\.[\w.]+)", re.MULTILINE)
+
+
+def parse(request: Request) -> dict[str, Any]:
+    version, shared, options = installation.version(), request.worker_keys(), config.read(request)
+    conf = installation.load(request, options)
+    options = config.without_defaults(options, conf)
+    shared["env"] = {name: escape(text) for name, text in options.items()}
+    whole = Report(local_env=installation.local_env(request) if request.command == "run" else {})
+    folder = layout.dags_folder(request.root)
+    found = import_module("airflow.utils.file").list_py_file_paths(str(folder))
+    paths = sorted(Path(path) for path in found if not is_installed(f"/{request.relative(path)}"))
+    if len(paths) > 1:
+        preload(paths)
+    for report in parse_files(request, paths, shared):
+        whole.dags += report.dags
+        whole.problems += report.problems
+        whole.local_env |= report.local_env
+    if not whole.dags and not whole.problems:
+        advice = "Airflow reads the files that have the words `airflow` and `dag`"
+        raise Fatal(f"found no DAG in {folder}", f"{advice}, unless .airflowignore lists them")
+    if not whole.dags and all(problem.severity != "error" for problem in whole.problems):
+        whole.problems.append(Problem("", None, "found no DAG", "see the warnings above"))
+    refuse_duplicates(whole)
+    if folder != request.root:
+        whole.problems += strays(request.root)
+    return {"airflow": version, **asdict(whole)}
+
+
+def preload(paths: list[Path]) -> None:
+    """Import Airflow's modules once for all files. A file reports its own failure."""
+    names = {name for path in paths for name in AIRFLOW_IMPORT.findall(path.read_bytes())}
+    for name in sorted(names):
+        with contextlib.suppress(Exception), contextlib.redirect_stderr(None):
+            if b"example" not in name:
+                import_module(name.decode())
+    with contextlib.suppress(Exception):
+        # The first use of a decorator reads the metadata of every provider.
+        _ = import_module("airflow.sdk").task.python
+
+
+def parse_files(request: Request, paths: list[Path], shared: dict[str, Any]) -> list[Report]:
+    gc.freeze()
+    reports, running = [], deque[Child]()
+    for number, path in enumerate(paths):
+        if len(running) >= min(PROCESSES_MAX, os.cpu_count() or 1):
+            reports.append(running.popleft().result())
+        running.append(Child(request, path, shared, request.scratch / f"file-{number}"))
+    return reports + [child.result() for child in running]
+
+
+class Child:
+    def __init__(self, request: Request, path: Path, shared: dict[str, Any], output: Path) -> None:
+        self.file, self.output = request.relative(path), output
+        self.deadline = time.monotonic() + SECONDS_MAX
+        self.pid = os.fork()
+        if self.pid:
+            return
+        try:
+            # A file may print the passwords that it looks up.
+            for stream in range(3):
+                os.dup2(os.open(os.devnull, os.O_RDWR), stream)
+            output.write_bytes(pickle.dumps(file.parse(request, path, shared)))
+        except Exception as error:  # noqa: BLE001 - the file's objects may raise anything
+            last = traceback.extract_tb(error.__traceback__)[-1]
+            why = f"{error!r} ({os.path.basename(last.filename)}, line {last.lineno})"
+            output.write_bytes(pickle.dumps(self.failure(why)))
+        finally:
+            os._exit(0)
+
+    def result(self) -> Report:
+        while not (ended := os.waitpid(self.pid, os.WNOHANG))[0]:
+            if time.monotonic() > self.deadline:
+                os.kill(self.pid, signal.SIGKILL)
+                return self.failure(f"it did not load within {SECONDS_MAX} s")
+            time.sleep(0.01)
+        code = os.waitstatus_to_exitcode(ended[1])
+        if code or not self.output.exists():
+            how = f"signal {-code}" if code < 0 else f"exit code {code}"
+            return self.failure(f"it ended Python with {how}")
+        report: Report = pickle.loads(self.output.read_bytes())
+        return report
+
+    def failure(self, why: str) -> Report:
+        advice = "run the file with Python to see its output, or list it in .airflowignore"
+        return Report(problems=[Problem(self.file, 1, f"could not read the DAGs: {why}", advice)])
+
+
+def refuse_duplicates(report: Report) -> None:
+    """Airflow would run whichever definition it parsed last."""
+    own = {(dag.id, dag.file) for dag in report.dags if dag.origin == dag.file}
+    # A file that imports another DAG file seems to define that file's DAGs too.
+    copies = {(dag.id, dag.file) for dag in report.dags if (dag.id, dag.origin) in own} - own
+    report.dags = [dag for dag in report.dags if (dag.id, dag.file) not in copies]
+    report.problems = [it for it in report.problems if (it.dag, it.file) not in copies]
+    by_id: dict[str, list[Dag]] = defaultdict(list)
+    for dag in report.dags:
+        by_id[dag.id].append(dag)
+    for first, *others in by_id.values():
+        for dag in others:
+            first.yaml = dag.yaml = None
+            message = f"{first.file} defines the same id on line {first.line}"
+            advice = "rename one DAG, or list its file in .airflowignore"
+            report.problems.append(Problem(dag.file, dag.line, message, advice, dag=dag.id))
+
+
+def strays(root: Path) -> list[Problem]:
+    """Warn about DAG files beside the folder `dags`."""
+    message, advice = "this file is not parsed, because it is outside dags/", "move it there"
+    paths = [path for path in sorted(root.glob("*.py")) if os.access(path, os.R_OK)]
+    paths = [it for it in paths if it.is_file() and re.search(rb"\bDAG\(|@dag\b", it.read_bytes())]
+    return [Problem(path.name, None, message, advice, "warning") for path in paths]

@@ -1,0 +1,77 @@
+"""Checks the user's Airflow, and imports it without its home and its database."""
+
+from __future__ import annotations
+
+import os
+import re
+import shutil
+import sys
+import traceback
+from importlib import import_module, metadata
+from typing import Any
+
+from .. import layout
+from .report import Fatal
+from .request import Request
+
+OLDEST, NEWEST = (3, 0, 6), (3, 3)
+SUPPORTED = "Airflow 3.0.6 to 3.3"
+ADVICE = f"install {SUPPORTED} with the packages of your DAGs, and name its Python with --python"
+
+
+def version() -> str:
+    for package in ("apache-airflow-core", "apache-airflow"):
+        try:
+            text = metadata.version(package)
+        except metadata.PackageNotFoundError:
+            continue
+        numbers = tuple(map(int, re.findall(r"\d+", text)[:3]))
+        if numbers < OLDEST or numbers[:2] > NEWEST:
+            raise Fatal(f"{sys.executable} has Airflow {text}, which Quorate cannot run", ADVICE)
+        return text
+    raise Fatal(f"{sys.executable} has no Airflow", ADVICE)
+
+
+def local_env(request: Request) -> dict[str, str]:
+    """Return the variables that give the tasks of a local run this Python and these settings."""
+    path = os.environ.get("PATH", os.defpath)
+    path = f"{os.path.dirname(sys.executable)}:{request.env.get('PATH', path)}"
+    found = shutil.which("python3", path=path)
+    if not found or sys.prefix == sys.base_prefix and not os.path.samefile(found, sys.executable):
+        message = f"tasks start python3, which is not the same as {sys.executable}"
+        raise Fatal(message, "install Airflow in a virtual environment")
+    prefixes = ("AIRFLOW_VAR_", "AIRFLOW_CONN_", "PYTHONPATH")
+    return {name: it for name, it in os.environ.items() if name.startswith(prefixes)} | {"PATH": path}
+
+
+def load(request: Request, options: dict[str, str]) -> Any:
+    """Import Airflow, and return its configuration."""
+    for name in [name for name in os.environ if name.startswith("AIRFLOW__")]:
+        del os.environ[name]
+    os.environ.update(
+        options | request.literal_env(),
+        PYTHONDONTWRITEBYTECODE="1",
+        AIRFLOW__CORE__DAGBAG_IMPORT_ERROR_TRACEBACK_DEPTH="2000",
+        AIRFLOW__LOGGING__LOGGING_LEVEL="ERROR",
+    )
+    layout.prepare(request.root, request.scratch / "home")
+    os.chdir(request.root)
+    try:
+        dag_bag()
+        import_module("airflow.sdk.execution_time.task_runner")
+    except Exception as error:  # noqa: BLE001 - the user's local settings may raise anything
+        last = traceback.extract_tb(error.__traceback__)[-1]
+        raise Fatal(
+            f"could not import Airflow: {error!r} ({last.filename}, line {last.lineno})",
+            f"check airflow.cfg, airflow_local_settings.py and the packages of {sys.executable}",
+        ) from None
+    return import_module("airflow.configuration").conf
+
+
+def dag_bag() -> Any:
+    try:
+        return import_module("airflow.dag_processing.dagbag").DagBag
+    except ModuleNotFoundError as error:
+        if error.name != "airflow.dag_processing.dagbag":
+            raise
+        return import_module("airflow.models.dagbag").DagBag

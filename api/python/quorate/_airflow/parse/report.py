@@ -1,0 +1,41 @@
+"""The results of the parser, as `src/cli/commands/airflow/folder.rs` reads them."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+
+
+class Fatal(Exception):
+    """No file can be parsed."""
+
+    def __init__(self, message: str, help: str) -> None:
+        super().__init__(message)
+        self.help = help
+
+
+@dataclass(frozen=True)
+class Problem:
+    file: str  # Relative to the root. Empty for the whole folder.
+    line: int | None
+    message: str
+    help: str | None
+    severity: str = "error"
+    dag: str | None = None
+
+
+@dataclass
+class Dag:
+    id: str
+    file: str
+    line: int
+    origin: str  # Differs from `file` if an imported module created the DAG.
+    yaml: str | None = None
+    lines: list[int] = field(default_factory=list)
+    reads: list[str] = field(default_factory=list)
+
+
+@dataclass
+class Report:
+    dags: list[Dag] = field(default_factory=list)
+    problems: list[Problem] = field(default_factory=list)
+    local_env: dict[str, str] = field(default_factory=dict)

@@ -1,0 +1,49 @@
+"""The inputs of the parser. `Request` in `src/cli/commands/airflow/folder.rs` describes them."""
+
+from __future__ import annotations
+
+import os
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+from ..._compiler.templates import escape
+from .report import Fatal
+
+
+@dataclass
+class Request:
+    root: Path
+    scratch: Path
+    command: str
+    config: str | None
+    workers: dict[str, str | None]
+    env: dict[str, str]
+    settings: list[Any]
+    declared: dict[str, Any]
+
+    def relative(self, path: str | Path) -> str:
+        return os.path.relpath(path, self.root)
+
+    def literal_env(self) -> dict[str, str]:
+        """Return `env` without the templates, whose values only a worker learns."""
+        is_local = self.command == "run"
+        return {name: text for name, text in self.env.items() if is_local or escape(text) == text}
+
+    def worker_keys(self) -> dict[str, Any]:
+        """Return the workflow keys that bring the files and Airflow to a worker."""
+        keys: dict[str, Any] = {"files": "."}
+        keys |= {key: self.workers[key] for key in ("environment", "group") if self.workers[key]}
+        if venv := self.workers["worker_venv"]:
+            if not os.path.isabs(venv) or "bin" in Path(venv).parts[-2:]:
+                message = f"--worker-venv {venv} is not the absolute path of a virtual environment"
+                raise Fatal(message, "name the folder that holds bin/python3, such as /opt/airflow")
+            keys["path"] = str(Path(venv, "bin"))
+        if given := self.workers["requirements"]:
+            paths = [Path(given).resolve(), (self.root / given).resolve()]
+            found = [path for path in paths if path.is_file() and self.root in path.parents]
+            if not found:
+                message = f"--requirements {given} is not a file in {self.root}"
+                raise Fatal(message, "move it there, because workers get only that folder")
+            keys["python"] = {"requirements": self.relative(found[0])}
+        return keys

@@ -1,0 +1,158 @@
+//! `airflow apply`: stores the DAGs of a folder. A refusal stops it before the first change.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use anyhow::Context as _;
+use quorate_api::client::Client;
+use quorate_api::view::EnvironmentDefinition;
+use quorate_model::Name;
+
+use super::folder::{FolderArgs, Request, WorkerArgs};
+use crate::commands::workflows::apply::{Deployment, Options, deploy_all, undefined};
+use crate::commands::workflows::notices::shared_with;
+use crate::commands::workflows::settings::Declarations;
+use crate::render::output::OutputArgs;
+use crate::render::stdio::eprint_warning;
+use crate::session::confirm::confirm;
+use crate::session::destination::{self, Destination, Part, TargetArgs};
+use crate::session::discovery::Found;
+use crate::session::exit::{Exit, Failure};
+use crate::session::git::Commits;
+use crate::session::options::Global;
+use crate::session::project::LocalWorkflow;
+
+/// The label that the parser gives to each workflow.
+const LABEL: (&str, &str) = ("airflow", "dag");
+
+/// Arguments of `quorate airflow apply`.
+#[derive(Debug, clap::Args)]
+pub struct ApplyArgs {
+    #[command(flatten)]
+    folder: FolderArgs,
+    /// Store only this DAG, and ignore the problems of others (repeatable)
+    #[arg(long = "dag", value_name = "DAG_ID")]
+    dags: Vec<String>,
+    #[command(flatten)]
+    workers: WorkerArgs,
+    #[command(flatten)]
+    target: TargetArgs,
+    /// Delete every DAG in the namespace that this folder does not define; other workflows stay
+    #[arg(long, conflicts_with = "dags")]
+    prune: bool,
+    /// Show what would change, without changing anything
+    #[arg(long)]
+    dry_run: bool,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+/// Stores the settings of the folder's project file, and then the DAGs.
+///
+/// # Errors
+///
+/// Fails if a DAG is refused, a pool is missing, or the cluster rejects a workflow.
+pub async fn apply(global: &Global, args: ApplyArgs) -> anyhow::Result<Exit> {
+    let (dir, projects) = (args.folder.dir()?, args.folder.projects()?);
+    let to = Destination::of_dir(global, &args.target, dir)?;
+    let (declared, client) = (Declarations::load_for(&projects, &to)?, to.client(global).await?);
+    let mut folder = args.folder.parse(&Request {
+        command: "apply",
+        env: environment(Some(&client), &args.workers, &declared).await?,
+        workers: args.workers.clone(),
+        settings: Vec::new(),
+        declared: declared.variables(),
+    })?;
+    folder.choose(&args.dags, dir)?;
+    folder.report(dir);
+    if folder.is_refused() {
+        let failure = Failure::new(Exit::Error, "nothing was applied, because of the errors above");
+        let hint = "fix them, list their files in .airflowignore, or choose other DAGs with --dag";
+        return Err(failure.hint(hint).into());
+    }
+    let (documents, mut workflows): (Vec<_>, Vec<_>) =
+        folder.dags.into_iter().filter_map(|dag| dag.accepted).unzip();
+    workflows.iter_mut().for_each(|it| destination::place(&mut it.parsed, &to.namespace));
+    check_pools(&client, &workflows, &declared).await?;
+    let selector = vec![(LABEL.0.parse::<Name>()?, LABEL.1.to_owned())];
+    let replaced = namesakes(&client, &workflows, &selector).await?.join(", ");
+    if !replaced.is_empty() {
+        eprint_warning(format_args!(
+            "DAGs replace these workflows, which are not DAGs: {replaced}"
+        ));
+        if !args.dry_run {
+            confirm(global, "Replace them?")?;
+        }
+    }
+    let commits = {
+        let (mut commits, both) = (Commits::default(), documents.iter().zip(&workflows));
+        both.map(|(document, it)| commits.of(Path::new(&document.file), it.files.as_deref()))
+            .collect()
+    };
+    let part = Part { to, projects, workflows: documents };
+    let all = vec![Deployment::new(part, declared, workflows, commits)];
+    let options =
+        Options { prune: args.prune, selector, dry_run: args.dry_run, output: args.output };
+    Box::pin(deploy_all(global, &options, all, &Found::default())).await
+}
+
+/// Returns the variables of `--environment`. Without a client, only a declared one is known.
+pub(super) async fn environment(
+    client: Option<&Client>,
+    workers: &WorkerArgs,
+    declared: &Declarations,
+) -> anyhow::Result<BTreeMap<String, String>> {
+    let Some(name) = &workers.environment else { return Ok(BTreeMap::new()) };
+    let mut own = BTreeMap::new();
+    declared.overlay(&mut own, &mut BTreeMap::new());
+    if let Some(found) = own.remove(name) {
+        return Ok(found.env);
+    }
+    let client = client.with_context(|| format!("pass --cluster to read environment {name}"))?;
+    let found = client.setting::<EnvironmentDefinition>(name.as_str()).await;
+    Ok(found.with_context(|| format!("could not read environment {name}"))?.content.env)
+}
+
+/// Fails with all missing pools, because their tasks could never start.
+async fn check_pools(
+    client: &Client,
+    workflows: &[LocalWorkflow],
+    declared: &Declarations,
+) -> anyhow::Result<()> {
+    let mut missing = BTreeMap::new();
+    for LocalWorkflow { parsed, .. } in workflows {
+        let pools = parsed.definition.tasks.iter().filter_map(|task| task.demand.pool.as_ref());
+        missing.extend(pools.map(|pool| (pool.name.local(), parsed.name.local_str())));
+    }
+    missing.retain(|name, _| !declared.has("pool", name));
+    if !missing.is_empty() {
+        let (own, shared) = (client.pools().await?, shared_with(client, "pool").await?);
+        for name in own.iter().map(|pool| &pool.name).chain(&shared) {
+            missing.remove(&name.local());
+        }
+    }
+    if missing.is_empty() {
+        return Ok(());
+    }
+    let mut message = "nothing was applied, because the DAGs need these pools:".to_owned();
+    for (name, dag) in missing {
+        let name = client.namespace().resolve(&name);
+        message += &format!("\n  quorate pool set {name} SLOTS    # for {dag}");
+    }
+    let hint = "create them, or copy them with `quorate airflow import --pools FILE`";
+    Err(Failure::new(Exit::Error, message).hint(hint).into())
+}
+
+/// Lists the stored workflows that have the name of a DAG, but not its label.
+async fn namesakes(
+    client: &Client,
+    workflows: &[LocalWorkflow],
+    selector: &[(Name, String)],
+) -> anyhow::Result<Vec<String>> {
+    let (mut all, dags) =
+        (undefined(client, &[], &[]).await?, undefined(client, &[], selector).await?);
+    all.retain(|name| {
+        workflows.iter().any(|it| it.parsed.name.as_str() == name) && !dags.contains(name)
+    });
+    Ok(all)
+}

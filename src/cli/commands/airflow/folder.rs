@@ -1,0 +1,256 @@
+//! Has Python turn a folder of DAGs into workflows, and validates them like any other.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::{Seek as _, Write as _};
+use std::mem::take;
+use std::path::{Path, PathBuf};
+
+use quorate_api::spec::project::PROJECT_FILE;
+use quorate_api::spec::{Code, Diagnostic, Severity};
+use quorate_model::Name;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use super::problem::{Problem, shown};
+use crate::render::stdio::eprint_text;
+use crate::session::document::{self, Document};
+use crate::session::exit::{Exit, Failure};
+use crate::session::project::{self, FileCache, LocalWorkflow};
+use crate::session::python::{self, Runtime};
+use crate::session::python_file::PythonFile;
+
+/// The folder may be an Airflow home. Its state would make a new version at each deploy, and its
+/// configuration and exports hold passwords.
+const NOT_SHIPPED: &str = "__pycache__/
+.*_cache/
+.venv/
+.env
+airflow.cfg
+/venv/
+/logs/
+/airflow.db*
+/airflow-*.pid
+/airflow_settings.yaml
+/webserver_config.py
+/simple_auth_manager_passwords.json*
+/standalone_admin_password.txt
+/docker-compose*.{yaml,yml}
+/connections.{json,yaml,yml,env}
+/variables.json";
+
+const RUNTIME: Runtime = Runtime {
+    with: &["_airflow/", "client/"],
+    without: &["_airflow/__main__.py", "_airflow/parse/", "_airflow/translate/"],
+    ignored: NOT_SHIPPED,
+};
+
+/// How many DAG ids a hint lists.
+const IDS_SHOWN: usize = 20;
+
+/// The arguments that name the DAG files and their Airflow.
+#[derive(Debug, clap::Args)]
+pub struct FolderArgs {
+    /// Folder of DAG files, or a repository with dags/ and plugins/
+    #[arg(value_name = "DIR")]
+    dir: PathBuf,
+    /// Local Python that has Airflow 3 [default: QUORATE_PYTHON, or the virtual environment's]
+    #[arg(long, value_name = "PROGRAM")]
+    python: Option<PathBuf>,
+    /// File with Airflow's defaults for DAGs [default: airflow.cfg in DIR or in the Airflow home]
+    #[arg(long, value_name = "FILE")]
+    airflow_config: Option<PathBuf>,
+}
+
+/// The options that say where tasks find Airflow on a cluster.
+#[derive(Clone, Debug, Default, Serialize, clap::Args)]
+pub(super) struct WorkerArgs {
+    /// Virtual environment with Airflow on the workers [default: python3 on their PATH]
+    #[arg(long, value_name = "PATH")]
+    worker_venv: Option<PathBuf>,
+    /// Requirements file or pyproject.toml in DIR, from which workers install Airflow
+    #[arg(long, value_name = "FILE", conflicts_with = "worker_venv")]
+    requirements: Option<PathBuf>,
+    /// Named set of environment variables for the DAG files and their tasks
+    #[arg(long, value_name = "NAME")]
+    pub(super) environment: Option<Name>,
+    /// Worker group for the tasks that name no queue
+    #[arg(long, value_name = "NAME")]
+    group: Option<String>,
+}
+
+/// The inputs of the parser. `quorate/_airflow/parse/request.py` reads them.
+#[derive(Default, Serialize)]
+pub(super) struct Request {
+    /// `check`, `run` or `apply`.
+    pub(super) command: &'static str,
+    pub(super) workers: WorkerArgs,
+    /// The environment variables that tasks will have.
+    pub(super) env: BTreeMap<String, String>,
+    /// Snapshots of variables and connections. The first that has a name decides.
+    pub(super) settings: Vec<Value>,
+    /// The variables of the project file.
+    pub(super) declared: BTreeMap<Name, Value>,
+}
+
+/// A failure that concerns no single file.
+#[derive(Deserialize)]
+struct Fatal {
+    message: String,
+    help: String,
+}
+
+/// The DAGs of a folder.
+#[derive(Deserialize)]
+pub(super) struct Folder {
+    /// The version of Airflow.
+    pub(super) airflow: String,
+    pub(super) dags: Vec<Dag>,
+    pub(super) problems: Vec<Problem>,
+    /// The environment variables that the tasks of a local run need.
+    pub(super) local_env: BTreeMap<String, String>,
+}
+
+#[derive(Deserialize)]
+pub(super) struct Dag {
+    pub(super) id: String,
+    pub(super) file: PathBuf,
+    pub(super) line: u32,
+    yaml: Option<String>,
+    /// The Python line behind each line of the YAML.
+    lines: Vec<u32>,
+    /// The files of the folder that were read to build the DAG.
+    reads: Vec<String>,
+    /// `None` if the DAG is refused.
+    #[serde(skip)]
+    pub(super) accepted: Option<(Document, LocalWorkflow)>,
+}
+
+impl FolderArgs {
+    /// Returns the folder.
+    ///
+    /// # Errors
+    ///
+    /// Fails if it is not a directory.
+    pub fn dir(&self) -> anyhow::Result<&Path> {
+        if self.dir.is_dir() {
+            return Ok(&self.dir);
+        }
+        let what = if self.dir.exists() { "is not a folder" } else { "does not exist" };
+        let failure = Failure::new(Exit::Usage, format!("{} {what}", self.dir.display()));
+        Err(failure.hint("name the folder that holds the DAG files").into())
+    }
+
+    pub(super) fn python(&self) -> PathBuf {
+        self.python.clone().unwrap_or_else(|| python::interpreter(&self.dir))
+    }
+
+    /// Reads the folder's project file, if it has one.
+    pub(super) fn projects(&self) -> anyhow::Result<Vec<Document>> {
+        let path = Some(self.dir()?.join(PROJECT_FILE)).filter(|path| path.is_file());
+        path.iter().map(|path| document::read(&path.to_string_lossy())).collect()
+    }
+
+    /// Executes the DAG files, and compiles the workflows that they become.
+    pub(super) fn parse(&self, request: &Request) -> anyhow::Result<Folder> {
+        let mut request = serde_json::to_value(request)?;
+        request["config"] = json!(self.airflow_config.as_ref().map(|it| it.to_string_lossy()));
+        // The request may hold passwords, so its file has no name.
+        let mut input = tempfile::tempfile()?;
+        input.write_all(request.to_string().as_bytes())?;
+        input.rewind()?;
+        let result: Result<Folder, Fatal> =
+            python::run_with(&self.python(), "quorate._airflow", self.dir()?, input.into())?;
+        let mut folder =
+            result.map_err(|it| Failure::new(Exit::Error, it.message).hint(it.help))?;
+        let (mut cache, mut seen) = (FileCache::default(), BTreeSet::new());
+        for dag in &mut folder.dags {
+            let found = dag.compile(&self.dir, &mut cache).into_iter();
+            let found = found.map(|found| Problem::new(found, &dag.id, &dag.file));
+            folder
+                .problems
+                .extend(found.filter(|it| it.dag.is_some() || seen.insert(it.message.clone())));
+        }
+        Ok(folder)
+    }
+}
+
+impl Dag {
+    /// Sets `accepted` if the workflow is valid and complete, and returns its diagnostics.
+    fn compile(&mut self, dir: &Path, cache: &mut FileCache) -> Vec<Diagnostic> {
+        let Some(yaml) = self.yaml.take() else { return Vec::new() };
+        let python = PythonFile {
+            text: String::new(),
+            runtime: Some(RUNTIME),
+            dir: Some(dir.to_owned()),
+            lines: take(&mut self.lines),
+        };
+        let document = Document::generated(shown(dir, &self.file), yaml, python);
+        let (mut found, workflow) = match project::check(&document, cache) {
+            Ok(workflow) => (self.review(&document, &workflow), Some(workflow)),
+            Err(found) => (found, None),
+        };
+        // Advice on the style of generated YAML is of no use to the author of a DAG.
+        found.retain(|it| it.severity == Severity::Error || it.pointer.starts_with("/files"));
+        document.relocate(&mut found);
+        let is_valid = found.iter().all(|it| it.severity != Severity::Error);
+        self.accepted = workflow.filter(|_| is_valid).map(|workflow| (document, workflow));
+        found
+    }
+
+    /// Each task parses the DAG again. Without one of its files, it might build another DAG.
+    fn review(&self, document: &Document, workflow: &LocalWorkflow) -> Vec<Diagnostic> {
+        let is_shipped =
+            |path: &String| workflow.files.iter().any(|it| it.files.contains_key(path));
+        let missing = self.reads.iter().filter(|path| !is_shipped(path)).map(|path| {
+            let message = format!("it needs {path}, which an ignore rule keeps from the workers");
+            Diagnostic::new(Severity::Error, Code::BadValue, message).with_help(format!(
+                "unless the file holds credentials, add `!{path}` to .quorateignore, and the same \
+                 for its folder if that is ignored"
+            ))
+        });
+        missing
+            .chain(workflow.parsed.warnings.clone())
+            .chain(workflow.size_warning(document))
+            .collect()
+    }
+}
+
+impl Folder {
+    /// Keeps the chosen DAGs and their problems, and returns the others. No choice means all.
+    pub(super) fn choose(&mut self, ids: &[String], dir: &Path) -> Result<Vec<Dag>, Failure> {
+        if ids.is_empty() {
+            return Ok(Vec::new());
+        }
+        if let Some(id) = ids.iter().find(|id| self.dags.iter().all(|dag| dag.id != **id)) {
+            // A file that failed to load may define it.
+            self.problems.retain(|it| it.dag.is_none());
+            self.report(dir);
+            let known: Vec<_> = self.dags.iter().take(IDS_SHOWN).map(|it| it.id.as_str()).collect();
+            let hint = match self.dags.len() {
+                0 => "fix the errors above".to_owned(),
+                1..=IDS_SHOWN => format!("the DAGs that loaded are {}", known.join(", ")),
+                _ => format!("list the DAGs with `quorate airflow check {}`", dir.display()),
+            };
+            let message = format!("found no DAG {id:?} in {}", dir.display());
+            return Err(Failure::new(Exit::Error, message).hint(hint));
+        }
+        let (chosen, others): (Vec<_>, _) =
+            take(&mut self.dags).into_iter().partition(|it| ids.contains(&it.id));
+        self.problems.retain(|it| match &it.dag {
+            Some(id) => ids.contains(id),
+            None => chosen.iter().any(|dag| dag.file.starts_with(&it.file)),
+        });
+        self.dags = chosen;
+        Ok(others)
+    }
+
+    pub(super) fn is_refused(&self) -> bool {
+        self.problems.iter().any(Problem::is_error)
+            || self.dags.iter().any(|it| it.accepted.is_none())
+    }
+
+    /// Prints the problems to stderr.
+    pub(super) fn report(&self, dir: &Path) {
+        self.problems.iter().for_each(|problem| eprint_text(problem.render(dir).trim_end()));
+    }
+}

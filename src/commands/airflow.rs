@@ -1,0 +1,47 @@
+//! `airflow`: dispatches to [`quorate_cli::commands::airflow`], and starts the node of `run`.
+
+use quorate_cli::commands::airflow::folder::FolderArgs;
+use quorate_cli::commands::airflow::run::LocalDags;
+use quorate_cli::commands::airflow::{apply, check};
+use quorate_cli::session::executor::block_on;
+use quorate_cli::session::exit::Exit;
+use quorate_cli::session::options::Global;
+
+use super::local::{self, Job, RunOptions};
+
+#[derive(Debug, clap::Subcommand)]
+pub(crate) enum AirflowVerb {
+    /// Check which DAGs of a folder can run, and explain the others
+    Check(Box<check::CheckArgs>),
+    /// Run a DAG locally, without a server
+    Run(Box<RunArgs>),
+    /// Store the DAGs of a folder as workflows; new schedules start paused
+    Apply(Box<apply::ApplyArgs>),
+}
+
+/// Arguments of `quorate airflow run`.
+#[derive(Debug, clap::Args)]
+pub(crate) struct RunArgs {
+    #[command(flatten)]
+    folder: FolderArgs,
+    /// DAG to run
+    dag_id: String,
+    #[command(flatten)]
+    options: RunOptions,
+}
+
+pub(crate) fn airflow(global: &Global, verb: AirflowVerb) -> anyhow::Result<Exit> {
+    match verb {
+        AirflowVerb::Check(args) => block_on(check::check(global, *args)),
+        AirflowVerb::Run(args) => block_on(run(global, *args)),
+        AirflowVerb::Apply(args) => block_on(apply::apply(global, *args)),
+    }
+}
+
+async fn run(global: &Global, args: RunArgs) -> anyhow::Result<Exit> {
+    let RunArgs { folder, dag_id, options } = args;
+    let (to, declared) = options.settings(global, folder.dir()?)?;
+    let (document, workflow, dags) = LocalDags::load(&folder, &dag_id, &options.params, &declared)?;
+    let job = Job { document, workflow, to, declared, dags: Some(dags) };
+    Box::pin(local::execute(global, options, job)).await
+}
