@@ -42,7 +42,9 @@ def find(request: Request) -> Path | None:
     home = Path(os.environ.get("AIRFLOW_HOME") or "~/airflow")
     own = os.environ.get("AIRFLOW_CONFIG") or home / "airflow.cfg"
     paths = [request.root / "airflow.cfg", request.root / "config/airflow.cfg", own]
-    return next((Path(it) for it in map(os.path.expanduser, map(str, paths)) if os.path.isfile(it)), None)
+    return next(
+        (Path(it) for it in map(os.path.expanduser, map(str, paths)) if os.path.isfile(it)), None
+    )
 
 
 def load(path: Path | None) -> configparser.ConfigParser:

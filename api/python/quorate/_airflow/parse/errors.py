@@ -62,7 +62,9 @@ def advice(message: str, root: Path) -> str:
                 return prefix + fix
     if found := re.search(r"No module named '(\w+)", message):
         places = [root.parent / folder / found[1] for folder in ("", "plugins", "config")]
-        if root.name == "dags" and any(it.is_dir() or it.with_suffix(".py").exists() for it in places):
+        if root.name == "dags" and any(
+            it.is_dir() or it.with_suffix(".py").exists() for it in places
+        ):
             return f"the module is outside this folder; name the whole repository, {root.parent}"
         return f"install its package for {sys.executable}, and on the workers"
     return "fix the file, or list it in .airflowignore"

@@ -48,7 +48,8 @@ def parse(request: Request, path: Path, shared: dict[str, Any]) -> Report:
         result = translate(dag, str(path.relative_to(folder)), watch.line_of)
         for severity, found in (("error", result.refusals), ("warning", result.warnings)):
             report.problems += [
-                Problem(watch.file, it.line, it.message, it.help, severity, entry.id) for it in found
+                Problem(watch.file, it.line, it.message, it.help, severity, entry.id)
+                for it in found
             ]
         if not result.refusals:
             (document,) = result.documents

@@ -11,6 +11,7 @@ from importlib import import_module, metadata
 from typing import Any
 
 from .. import layout
+from ..host.contract import version_problem
 from .report import Fatal
 from .request import Request
 
@@ -40,8 +41,10 @@ def local_env(request: Request) -> dict[str, str]:
     if not found or sys.prefix == sys.base_prefix and not os.path.samefile(found, sys.executable):
         message = f"tasks start python3, which is not the same as {sys.executable}"
         raise Fatal(message, "install Airflow in a virtual environment")
-    prefixes = ("AIRFLOW_VAR_", "AIRFLOW_CONN_", "PYTHONPATH")
-    return {name: it for name, it in os.environ.items() if name.startswith(prefixes)} | {"PATH": path}
+    prefixes = ("AIRFLOW_VAR_", "AIRFLOW_CONN_")
+    return {name: it for name, it in os.environ.items() if name.startswith(prefixes)} | {
+        "PATH": path
+    }
 
 
 def load(request: Request, options: dict[str, str]) -> Any:
@@ -65,6 +68,9 @@ def load(request: Request, options: dict[str, str]) -> Any:
             f"could not import Airflow: {error!r} ({last.filename}, line {last.lineno})",
             f"check airflow.cfg, airflow_local_settings.py and the packages of {sys.executable}",
         ) from None
+    api = import_module("airflow.sdk.api.datamodels._generated").API_VERSION
+    if problem := version_problem(version(), api):
+        raise Fatal(problem, "name the Python of that release with --python")
     return import_module("airflow.configuration").conf
 
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 from importlib import import_module
 from typing import Any
 
@@ -22,7 +21,11 @@ class Lookups:
     def __init__(self, watch: Watch) -> None:
         self.watch, self.request = watch, watch.request
         self.messages = import_module("airflow.sdk.execution_time.comms")
-        self.snapshots = [settings.Snapshot(one) for one in self.request.settings]
+        declared = {name: {"value": value} for name, value in self.request.declared.items()}
+        # `apply` stores the project file over the namespace. In `run`, the flags override it.
+        layers = list(self.request.settings)
+        layers.insert(len(layers) if self.request.command == "run" else 0, {"variables": declared})
+        self.snapshots = [settings.Snapshot(layer) for layer in layers]
 
     def install(self) -> None:
         vars(import_module("airflow.sdk.execution_time.task_runner"))["SUPERVISOR_COMMS"] = self
@@ -34,8 +37,8 @@ class Lookups:
                 return self.variable(msg.key)
             if kind == "GetConnection":
                 return self.connection(msg.conn_id)
-        except settings.Hidden as error:
-            self.watch.add("error", str(error), "a task can read it, for example in a template")
+        except (settings.Hidden, settings.Unsupported) as error:
+            self.watch.add("error", str(error), None)
             raise
         if kind != "MaskSecret":
             message = f"the file sends the request {kind} to Airflow while it loads"
@@ -44,10 +47,6 @@ class Lookups:
         return None
 
     def variable(self, key: str) -> Any:
-        name, declared = settings.stored_name(key), self.request.declared
-        if name in declared:
-            text = declared[name] if isinstance(declared[name], str) else json.dumps(declared[name])
-            return self.messages.VariableResult(key=key, value=text)
         for snapshot in self.snapshots:
             if (text := snapshot.variable(key)) is not None:
                 return self.messages.VariableResult(key=key, value=text)

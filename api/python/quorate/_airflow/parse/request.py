@@ -7,7 +7,6 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from ..._compiler.templates import escape
 from .report import Fatal
 
 
@@ -28,7 +27,7 @@ class Request:
     def literal_env(self) -> dict[str, str]:
         """Return `env` without the templates, whose values only a worker learns."""
         is_local = self.command == "run"
-        return {name: text for name, text in self.env.items() if is_local or escape(text) == text}
+        return {name: text for name, text in self.env.items() if is_local or "${" not in text}
 
     def worker_keys(self) -> dict[str, Any]:
         """Return the workflow keys that bring the files and Airflow to a worker."""

@@ -59,7 +59,7 @@ class Watch:
     def line_of(self, created: object) -> int:
         return self._lines.get(id(created)) or self._lines.get(id(getattr(created, "dag", None)), 1)
 
-    def add(self, severity: str, message: str, help: str, line: int | None = None) -> None:
+    def add(self, severity: str, message: str, help: str | None, line: int | None = None) -> None:
         if all(message != known.message for known in self.problems):
             self.problems.append(Problem(self.file, line or self.line(), message, help, severity))
 
@@ -98,7 +98,11 @@ class Watch:
         is_lookup = str(frame.f_globals.get("__name__")).endswith("secrets.environment_variables")
         # `{**os.environ}` reads every variable, but depends on none.
         is_named = frame is not sys._getframe(2) or name in frame.f_code.co_consts
-        if isinstance(name, str) and is_named and (is_lookup or self.is_own(frame.f_code.co_filename)):
+        if (
+            isinstance(name, str)
+            and is_named
+            and (is_lookup or self.is_own(frame.f_code.co_filename))
+        ):
             self.env_lines.setdefault(name, self.line())
 
     def _note_file(self, event: str, args: tuple[Any, ...]) -> None:
