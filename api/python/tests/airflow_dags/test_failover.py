@@ -18,7 +18,7 @@ SALES = """
     def extract():
         note("extract")
         return [str(n) * 1_000_000 for n in (1, 2)]
-    @task(queue="b")
+    @task(queue="b", retries=1, retry_delay=1)
     def load(text):
         if text[0] == "2":
             wait_for("gate")
