@@ -131,7 +131,9 @@ pub(super) async fn execute(global: &Global, args: RunOptions, job: Job) -> anyh
     quorate_runtime::logging::init("error");
     let scratch = Scratch::new("quorate-run-")?;
     let mut local = LocalRun::new(args.part.clone(), (&document, workflow), &to, scratch.path())?;
-    local.add_callees(dags.iter_mut().flat_map(|dags| dags.workflows.drain(..)).collect());
+    if let Some(dags) = &mut dags {
+        local.add_dags(std::mem::take(&mut dags.workflows));
+    }
     start.vars = local.definitions().flat_map(|one| args.params.vars(&env, one)).collect();
     Box::pin(local.inherit(global, &mut start)).await?;
     let tasks = local.definitions().flat_map(|one| one.tasks.clone()).collect();

@@ -126,7 +126,7 @@ def test_run_uses_the_repository_and_changes_no_file(tmp_path: Path, airflow: Ai
         from lib.words import GREETING
         STAGE, TEAM = os.getenv("STAGE"), Variable.get("team")
         with DAG("main", params={"rows": 1}):
-            @task
+            @task(queue="big", pool="db", pool_slots=2)
             def greet(params, dag):
                 note(GREETING, STAGE, TEAM, params["rows"] + 1, dag.timezone.name)
             greet() >> TriggerDagRunOperator(task_id="start", trigger_dag_id="child")

@@ -71,6 +71,9 @@ def load(request: Request, options: dict[str, str]) -> Any:
     api = import_module("airflow.sdk.api.datamodels._generated").API_VERSION
     if problem := version_problem(version(), api):
         raise Fatal(problem, "name the Python of that release with --python")
+    if not getattr(import_module("airflow.settings").task_instance_mutation_hook, "is_noop", True):
+        message = "the policy task_instance_mutation_hook needs Airflow's scheduler"
+        raise Fatal(message, "make the change in a task_policy instead")
     return import_module("airflow.configuration").conf
 
 

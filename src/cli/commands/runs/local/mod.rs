@@ -86,6 +86,8 @@ pub struct LocalRun {
     inputs: RunInputs,
     /// The run that produced each reused result.
     reused: BTreeMap<Name, RunId>,
+    /// Whether the workflow is an Airflow DAG. Its queues and its Python concern only a cluster.
+    is_dag: bool,
 }
 
 /// The work for the temporary node.
@@ -120,12 +122,13 @@ impl LocalRun {
         let (store, cache) = opened.unzip();
         args.no_cache = store.is_none();
         let store = store.map_or_else(|| Store::open(scratch, &key), Ok)?;
-        let (cluster, inputs, reused) = Default::default();
-        Ok(Self { args, name, main, callees, part, cache, store, cluster, inputs, reused })
+        let (cluster, inputs, reused, is_dag) = Default::default();
+        Ok(Self { args, name, main, callees, part, cache, store, cluster, inputs, reused, is_dag })
     }
 
-    /// Adds workflows that tasks may start through the API.
-    pub fn add_callees(&mut self, workflows: Vec<LocalWorkflow>) {
+    /// Marks the workflow as an Airflow DAG, and adds the DAGs that its tasks may trigger.
+    pub fn add_dags(&mut self, workflows: Vec<LocalWorkflow>) {
+        self.is_dag = true;
         let namespace = self.name.namespace();
         self.callees
             .extend(workflows.into_iter().map(|it| (namespace.resolve(&it.parsed.name), it)));
@@ -281,6 +284,9 @@ impl LocalRun {
         let mut definition = part::adapt(name, definition, self.args.skip_waits);
         definition.bundle.0 = bundle;
         for task in &mut definition.tasks {
+            if self.is_dag {
+                task.demand.labels.clear();
+            }
             if let Action::Workflow(call) = &mut task.action
                 && let Some(version) = call.version.take()
             {

@@ -112,7 +112,7 @@ impl LocalRun {
         // A workflow that was deleted and stored again reuses its version numbers.
         let stored = stored.filter(|stored| stored.index <= run.created_index);
         let old = stored.and_then(|stored| Some((parse(&stored.source)?, stored.bundle)));
-        let Some(((old, bundle), new)) = old.zip(parse(&self.written().source)) else {
+        let Some(((mut old, bundle), mut new)) = old.zip(parse(&self.written().source)) else {
             eprint_warning(format_args!(
                 "could not read the version of run {}, so its tasks may differ from this file",
                 run.id
@@ -121,6 +121,12 @@ impl LocalRun {
         };
         inputs.files.retain(|name, _| name.starts_with('('));
         inputs.files.extend(hashes(client, bundle).await?);
+        for definition in
+            [&mut old.definition, &mut new.definition].into_iter().filter(|_| self.is_dag)
+        {
+            definition.environment = None;
+            definition.tasks.iter_mut().for_each(|task| task.workspace.0 = None);
+        }
         let recipes = |all: &Definition| -> BTreeSet<(Name, String)> {
             all.tasks.iter().map(|task| (task.id.clone(), recipe(all, task))).collect()
         };
