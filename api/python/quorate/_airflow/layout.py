@@ -16,7 +16,10 @@ def dags_folder(root: Path) -> Path:
 
 def environment(root: Path, home: Path) -> dict[str, str]:
     return {
-        "AIRFLOW_HOME": str(home),
+        # DAGs build paths such as $AIRFLOW_HOME/include. Airflow's own files go to `home`.
+        "AIRFLOW_HOME": str(root),
+        "AIRFLOW__LOGGING__BASE_LOG_FOLDER": str(home / "logs"),
+        "AIRFLOW__LOGGING__DAG_PROCESSOR_CHILD_PROCESS_LOG_DIRECTORY": str(home / "logs"),
         "AIRFLOW_CONFIG": str(home / "airflow.cfg"),
         "AIRFLOW__CORE__DAGS_FOLDER": str(dags_folder(root)),
         "AIRFLOW__CORE__PLUGINS_FOLDER": str(root / "plugins"),
