@@ -10,7 +10,7 @@ from .report import Problem
 from .watch import Watch
 
 MESSAGE_MAX = 1000
-FRAME = re.compile(r'^  File "(.*)", line (\d+).*\n(?:  .*\n)*', re.MULTILINE)
+FRAME = re.compile(r'^  File "(.*)", line (\d+).*\n(?:  (?!File ").*\n)*', re.MULTILINE)
 
 # A pattern in the message, and the Airflow 3 form.
 REMOVED = {

@@ -14,6 +14,7 @@ import re
 import signal
 import time
 import traceback
+import warnings
 from collections import defaultdict, deque
 from dataclasses import asdict
 from importlib import import_module
@@ -45,7 +46,8 @@ def parse(request: Request) -> dict[str, Any]:
     found = import_module("airflow.utils.file").list_py_file_paths(str(folder))
     paths = sorted(Path(path) for path in found if not is_installed(f"/{request.relative(path)}"))
     if len(paths) > 1:
-        preload(paths)
+        with warnings.catch_warnings(record=True):
+            preload(paths)
     for report in parse_files(request, paths, shared):
         whole.dags += report.dags
         whole.problems += report.problems
@@ -65,7 +67,7 @@ def preload(paths: list[Path]) -> None:
     """Import Airflow's modules once for all files. A file reports its own failure."""
     names = {name for path in paths for name in AIRFLOW_IMPORT.findall(path.read_bytes())}
     for name in sorted(names):
-        with contextlib.suppress(Exception), contextlib.redirect_stderr(None):
+        with contextlib.suppress(Exception):
             if b"example" not in name:
                 import_module(name.decode())
     with contextlib.suppress(Exception):
