@@ -19,6 +19,7 @@ mod dolphin;
 mod dropped_files;
 mod encryption;
 mod examples;
+mod exit_codes;
 mod fair_shares;
 mod files;
 mod hostile;

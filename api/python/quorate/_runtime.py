@@ -204,7 +204,9 @@ def run(name: str, read: Any, returns: Any = None, **storage: Any) -> None:
 def store(value: Any, kind: Any, file: bool = False, limit: int = 0, secrets: Any = ()) -> None:
     """Write the output `result` unless it exceeds `limit`, and with `file` the artifact."""
     form, data, shown = "plain", value, value
-    task, _, item = os.environ["QUORATE_TASK"].partition(".")
+    task, _, item = os.environ["QUORATE_TASK"].rpartition(".")
+    if not (task and item.isdigit()):
+        task, item = os.environ["QUORATE_TASK"], ""
     if file:
         os.mkdir(f"{START}/{RESULT}")
     if not is_plain(value):

@@ -12,7 +12,7 @@ from . import _api
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     import datetime
-    from typing import Any
+    from typing import Any, NoReturn
 
 _TIMES = {
     "RUN_LOGICAL_TIME": "run.logical_time",
@@ -75,6 +75,26 @@ def idempotency_key() -> str:
 def fencing_token() -> int:
     """Return a number that increases with every attempt."""
     return int(_read("QUORATE_FENCING_TOKEN"))
+
+
+def skip() -> NoReturn:
+    """End the task as skipped."""
+    raise SystemExit(int(_read("QUORATE_EXIT_SKIP", 'add @task(exit_codes={"skip": 99})')))
+
+
+def reschedule(after: str, state: str | None = None) -> NoReturn:
+    """Free the slot, and call the function again after a delay such as `5m`."""
+    import json
+
+    code = _read("QUORATE_EXIT_RESCHEDULE", 'add @task(exit_codes={"reschedule": 98})')
+    with open(_read("QUORATE_OUTPUT"), "w", encoding="utf-8") as file:
+        json.dump({"after": after, "state": state}, file)
+    raise SystemExit(int(code))
+
+
+def saved_state() -> str | None:
+    """Return the latest state that the task passed to `reschedule` since its last failure."""
+    return os.environ.get("QUORATE_STATE")
 
 
 def secret(name: str) -> str:

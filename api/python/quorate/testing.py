@@ -42,6 +42,9 @@ def task_context(
         "QUORATE_IDEMPOTENCY_KEY": "test/task",
         "QUORATE_ATTEMPT": str(attempt),
         "QUORATE_FENCING_TOKEN": str(attempt),
+        "QUORATE_EXIT_SKIP": "99",
+        "QUORATE_EXIT_RESCHEDULE": "98",
+        "QUORATE_OUTPUT": os.devnull,
         **(secrets or {}),
     }
     for name, given in zip(context._TIMES, [date, interval_start or date, date]):

@@ -141,3 +141,18 @@ def test_retries_reruns_and_repairs_reuse_typed_results(project: Project) -> Non
     assert project.notes() == []
     project.cli(*repair, "--task=load")
     assert project.notes() == ["'load' 1", "'load' 2", "['x', 'x'] [1, 2]"]
+
+
+def test_grouped_functions_skip_and_reschedule(project: Project) -> None:
+    project.write("""
+        @task(id="eu.shops", exit_codes={"reschedule": 98})
+        def shops() -> list[str]:
+            return [context.saved_state() or context.reschedule("1s", "a\\nb"), "closed"]
+        @task(id="eu.visit", exit_codes={"skip": 99})
+        def visit(shop: str) -> None:
+            note(context.skip() if shop == "closed" else shop)
+        @workflow
+        def grouped(): visit.map(shops())
+    """)
+    project.cli("submit", FILE, "--wait")
+    assert project.notes() == [ascii("a\nb")]

@@ -46,6 +46,7 @@ mod duplicate_keys;
 mod duration;
 mod edition;
 mod event;
+mod exit_codes;
 mod exposure;
 mod foreign_syntax;
 mod format;

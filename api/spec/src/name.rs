@@ -40,16 +40,16 @@ pub(crate) fn used_workflow(text: &str) -> Result<Name, String> {
     Name::parse_full(text).map_err(|error| error.to_string())
 }
 
-/// The id of a task. It cannot contain dots, which are separators in templates.
+/// The id of a task. Dots separate the names of its groups.
 pub(crate) fn task(text: &str) -> Result<Name, String> {
     checked(
         text,
         "task id",
-        |_| !text.contains('.'),
+        |_| true,
         || {
             format!(
-                "use 1 to {NAME_CHARS_MAX} letters, digits, '_' or '-', starting with a letter, a \
-             digit or '_'"
+                "use 1 to {NAME_CHARS_MAX} letters, digits, '.', '_' or '-', starting with a \
+                 letter, a digit or '_'"
             )
         },
     )
@@ -183,7 +183,7 @@ mod tests {
         }
         assert!(variable(&long).is_ok() && variable(&format!("{long}a")).is_err());
         assert!(workflow("a.b-c_9").is_ok() && workflow("A").is_ok() && workflow("_a").is_err());
-        assert!(task("A-b_9").is_ok() && task("a.b").is_err() && task("-a").is_err());
+        assert!(task("A-b_9").is_ok() && task("1.b").is_ok() && task("-a").is_err());
         assert!(param("day_2").is_ok() && param("2day").is_err() && param("a-b").is_err());
         assert!(variable("_X9").is_ok() && variable("9X").is_err());
         assert!(variable("QUORATE_RUN_ID").is_err());

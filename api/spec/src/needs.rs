@@ -237,8 +237,29 @@ pub(crate) fn unknown(
 /// The task ids in an Argo dependency expression such as `a && b.Failed`.
 fn ids_within<'t>(text: &'t str, positions: &Positions<'_>) -> Vec<&'t str> {
     let words = text.split(['&', '|', ',', '!', '(', ')', ' ']);
-    let ids = words.filter_map(|word| word.split('.').next());
+    let ids = words.filter_map(|word| {
+        if positions.contains_key(word) { Some(word) } else { word.split('.').next() }
+    });
     ids.filter(|id| positions.contains_key(id)).collect()
+}
+
+/// Reports ids such as `load.3` beside a `for_each` task `load`, whose item has the same name.
+pub(crate) fn check_item_names(
+    reader: &mut Reader<'_>,
+    drafts: &[Draft<'_>],
+    tasks: &[TaskDefinition],
+    positions: &Positions<'_>,
+) {
+    for (at, Draft { id, place, .. }) in drafts.iter().enumerate() {
+        if let Some((task, index)) = id.rsplit_once('.')
+            && index.parse::<usize>().is_ok()
+            && positions.get(task).is_some_and(|&other| tasks[other].for_each.is_some())
+        {
+            let message = format!("`{id}` also names an item of `{task}`; rename one of the tasks");
+            let found = Diagnostic::new(Severity::Error, Code::Conflict, message);
+            reader.report.add(found.at(place.span, format!("/tasks/{at}/id")));
+        }
+    }
 }
 
 /// Reports each cycle with its path and all of its edges.

@@ -110,6 +110,8 @@ pub(crate) fn read<'n>(
     let declared = declared.or(defaults.trigger_rule);
     let has_explicit_rule = declared.is_some();
     let task = TaskDefinition {
+        // Older servers cannot read the source of such a workflow.
+        has_new_action: Since(*task.has_new_action || id.as_str().contains('.')),
         id,
         title: title.to_owned(),
         trigger_rule: declared
@@ -265,6 +267,7 @@ fn worker_settings<'n>(
             .map_or(defaults.on_lost, |item| worker_loss::on_lost(reader, item)),
         on_master_loss,
         disconnect_grace: Since(grace),
+        exit_codes: Since(crate::exit_codes::read(reader, fields).unwrap_or_default()),
         demand: Requirements {
             job: Since(Kind::job(&task.action)),
             ..placement::demand(reader, fields, &defaults.demand)

@@ -47,27 +47,33 @@ pub(crate) fn id<'n>(
     let read = name::task(text);
     if let Some(key) = named.and_then(|named| named.key) {
         let made = slug(text);
-        // Only an ASCII name is used as it is. Others keep the id that they have always had.
-        let found = match (read.is_ok() && text.is_ascii(), name::task(&made)) {
-            (true, _) => {
-                reader.respellings.push(Respelling { key: key.place, canonical: "id", unit: None });
-                let message = "the task has no `id`, so its `name` is used as the id";
-                Diagnostic::new(Severity::Note, Code::OtherSpelling, message)
-            }
-            (false, Ok(name)) => {
-                let message =
-                    format!("the task has no `id`, so `{made}` is derived from its `name`");
-                let found = Diagnostic::new(Severity::Note, Code::OtherSpelling, message);
-                let id = if text.is_ascii() { None } else { name::unicode_slug(text, '_') };
-                let id = id.filter(|id| name::task(id).is_ok());
-                let found = found.with_help(format!("add `id: {}`", id.as_ref().unwrap_or(&made)));
-                reader.report.add(found.at(place.span, item.path.to_string()));
-                return (made.into(), place, name);
-            }
-            (false, Err(_)) => {
-                Diagnostic::new(Severity::Error, Code::MissingKey, "a task needs an `id`")
-            }
-        };
+        // Only an ASCII name without dots is used as it is. Others keep their derived id.
+        let found =
+            match (read.is_ok() && text.is_ascii() && !text.contains('.'), name::task(&made)) {
+                (true, _) => {
+                    reader.respellings.push(Respelling {
+                        key: key.place,
+                        canonical: "id",
+                        unit: None,
+                    });
+                    let message = "the task has no `id`, so its `name` is used as the id";
+                    Diagnostic::new(Severity::Note, Code::OtherSpelling, message)
+                }
+                (false, Ok(name)) => {
+                    let message =
+                        format!("the task has no `id`, so `{made}` is derived from its `name`");
+                    let found = Diagnostic::new(Severity::Note, Code::OtherSpelling, message);
+                    let id = if text.is_ascii() { None } else { name::unicode_slug(text, '_') };
+                    let id = id.filter(|id| name::task(id).is_ok());
+                    let found =
+                        found.with_help(format!("add `id: {}`", id.as_ref().unwrap_or(&made)));
+                    reader.report.add(found.at(place.span, item.path.to_string()));
+                    return (made.into(), place, name);
+                }
+                (false, Err(_)) => {
+                    Diagnostic::new(Severity::Error, Code::MissingKey, "a task needs an `id`")
+                }
+            };
         let help = format!("add `id: {made}`");
         reader.report.add(found.with_help(help).at(place.span, item.path.to_string()));
         return (text.into(), place, read.unwrap_or_else(|_| placeholder()));

@@ -11,8 +11,8 @@ pub(crate) static TASK: Schema = Schema {
         {"required": ["id"], "dependentRequired": {"with": ["uses"]}}
     },
     keys: keys! {
-        /// Task id, unique within the workflow.
-        "id" | "task_id": {"type": "string", "pattern": "^[A-Za-z0-9_ª-ￜ][A-Za-z0-9_ª-ￜ-]{0,127}$"},
+        /// Task id, unique within the workflow. The part before a dot names a task group.
+        "id" | "task_id": {"type": "string", "pattern": "^[A-Za-z0-9_ª-ￜ][A-Za-z0-9._ª-ￜ-]{0,127}$"},
         /// Display name. Defaults to the id.
         "name": {"$ref": "#/$defs/short"},
         /// Upstream tasks that must finish before this task starts. One id or a list.
@@ -131,6 +131,8 @@ pub(crate) static TASK: Schema = Schema {
         /// Turn the script's standard output into outputs: all of it as `stdout`, or the fields of
         /// the JSON object it prints.
         "capture" [Work, Optional, NoWait]: {"enum": ["stdout", "json"]},
+        /// Exit codes with which the script skips the task, or asks to be started again later.
+        "exit_codes" [Single, Work, Optional, NoWait]: {"$ref": "#/$defs/exit_codes"},
         /// Python virtual environment for the script. Replaces the workflow's.
         "python" [Hook, Script, Optional]: {"$ref": "#/$defs/python"},
         /// Python modules to import before the script. The worker imports them once, and forks
@@ -258,6 +260,7 @@ pub(crate) static TASK: Schema = Schema {
         ("output", "use `capture: stdout` and read `tasks.ID.outputs.stdout`"),
         ("start_date", "set `start` in `schedule`, at the top of the file"),
         ("tags", "use `labels` at the top of the file"),
+        ("skip_on_exit_code", "use `exit_codes: {skip: 99}`"),
         ("retry_delay", "use `retry: {limit: 3, delay: 5m}`"),
         ("fail_retry_interval", "use `retry: {limit: 3, delay: 5m}`"),
         ("pool_slots", "use `pool: {name: reports, slots: 2}`"),

@@ -522,6 +522,10 @@ fn near_task(scope: &Scope<'_>, id: &str) -> String {
     {
         return format!("write an id with a dash as `tasks[\"{dashed}\"]`");
     }
+    let group = format!("{id}.");
+    if let Some(dotted) = ids.clone().filter(|other| other.starts_with(&group)).min() {
+        return format!("write an id with a dot as `tasks[\"{dotted}\"]`");
+    }
     match name::nearest(id, ids.by_ref()) {
         Some(near) => format!("did you mean `{near}`?"),
         None => "refer to a task by its `id`".to_owned(),

@@ -84,7 +84,7 @@ pub(crate) static TERM: Schema = Schema {
         "workflow" | "external_dag_id": {"$ref": "#/$defs/workflow_name"},
         /// Wait only for this task of the upstream workflow.
         "task" | "external_task_id": {
-            "type": "string", "pattern": "^[A-Za-z0-9_ª-ￜ][A-Za-z0-9_ª-ￜ-]{0,127}$",
+            "type": "string", "pattern": "^[A-Za-z0-9_ª-ￜ][A-Za-z0-9._ª-ￜ-]{0,127}$",
         },
         /// Logical dates of the upstream runs, relative to this run's logical date. With
         /// `edition: 2`, every scheduled time in the period is required. Otherwise one run for each

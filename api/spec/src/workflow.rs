@@ -78,6 +78,7 @@ pub(crate) fn read<'n>(
     let positions = needs::positions(reader, &drafts);
     needs::resolve(reader, &drafts, &mut tasks, &positions);
     branch::resolve(reader, &drafts, &mut tasks, &positions);
+    needs::check_item_names(reader, &drafts, &tasks, &positions);
     needs::check_cycles(reader, &drafts, &tasks);
     input::resolve(reader, &drafts, &mut tasks, &positions);
     wait::check_own(reader, of, &drafts, &tasks);

@@ -149,7 +149,10 @@ fn declared(run: &ArchivedRun, positions: Range<usize>) -> Vec<Artifact> {
         let last = task.attempts.last()?;
         let is_certain = match last.outcome {
             Outcome::Succeeded { .. } => true,
-            Outcome::Exited { .. } | Outcome::Signalled { .. } => false,
+            Outcome::Exited { .. }
+            | Outcome::Signalled { .. }
+            | Outcome::Skipped(_)
+            | Outcome::Rescheduled(_) => false,
             Outcome::Broken { .. }
             | Outcome::Stopped
             | Outcome::Preempted

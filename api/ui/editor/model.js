@@ -16,7 +16,7 @@ const canonicalAtTop = key => TOP_SPELLINGS.get(fold(key)) ?? canonical(key)
 export const spellingAtTop = (data, key) => spelling(data, key, canonicalAtTop)
 
 export const field = (map, key) => map instanceof Map ? map.get(spelling(map, key)) ?? null : null
-export const isId = text => /^[\p{L}\p{N}_][\p{L}\p{M}\p{N}_-]{0,127}$/u.test(text)
+export const isId = text => /^[\p{L}\p{N}_][\p{L}\p{M}\p{N}._-]{0,127}$/u.test(text)
 export const listOf = value => value === null ? [] : [value].flat()
 const textOf = value => value === null || isCollection(value) ? null : String(value)
 

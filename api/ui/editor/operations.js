@@ -25,7 +25,7 @@ function find(data, id, allowsSingle) {
 
 function checkNewId(data, id) {
   if (typeof id !== 'string' || !isId(id)) {
-    throw new EditError(t('"{id}" is not a valid task id. Use 1 to 128 letters, digits, "_" or "-", and do not start with "-".', id ?? ''))
+    throw new EditError(t('"{id}" is not a valid task id. Use 1 to 128 letters, digits, ".", "_" or "-", and do not start with "." or "-".', id ?? ''))
   }
   if (tasksOf(data).some(task => task.id === id)) throw new EditError(t('A task with the id "{id}" already exists.', id))
 }

@@ -91,6 +91,7 @@ pub use types::connection::{
 pub use types::date::{Date, DateState, DateTask, Staleness};
 pub use types::date_record::{DATE_RUNS_MAX, EXPIRED_RECORDS_MAX, Expiry, Outline, RunRecord};
 pub use types::effect::{Dispatch, Effect, Event};
+pub use types::exit::{ExitCodes, Reschedule, SAVED_STATE_BYTES_MAX};
 pub use types::failure::FailedTask;
 pub use types::id::{
     Attempt, BackfillId, DurationMs, Epoch, FencingToken, Json, LogIndex, MessageId,

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use bytes::Bytes;
 use quorate_model::format::Since;
 use quorate_model::workflow::Limits;
-use quorate_model::{Attempt, BundleId, Checksum, RunId, TaskId, WorkerId};
+use quorate_model::{Attempt, BundleId, Checksum, ExitCodes, RunId, TaskId, WorkerId};
 use serde::{Deserialize, Serialize};
 
 /// The most bytes in a [`FilePart`].
@@ -46,12 +46,20 @@ pub struct Project {
     /// The Python modules to import before the script.
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     pub preload: Since<3, Option<Preload>>,
+    /// The task's exit codes, and what its earlier attempts left.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub script: Since<3, Option<Script>>,
     /// The folder of the workflow file in the bundle, unless it is the root.
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     pub folder: Since<3, Option<String>>,
 }
 
 impl Project {
+    /// Returns the exit codes that are not failures.
+    pub fn exit_codes(&self) -> ExitCodes {
+        self.script.as_ref().map(|script| script.exit_codes).unwrap_or_default()
+    }
+
     /// Returns the workflow's folder in the copy of the bundle at `root`.
     pub fn folder_in(&self, root: impl Into<PathBuf>) -> PathBuf {
         let mut path = root.into();
@@ -69,6 +77,19 @@ pub struct Preload {
     pub constants: Vec<String>,
     /// The named environments of the workflow and the task.
     pub environments: Vec<String>,
+}
+
+/// The progress of a local task, and the ways in which its script can end.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Script {
+    /// The exit codes that are not failures.
+    pub exit_codes: ExitCodes,
+    /// The number of attempts that have failed or timed out.
+    pub failures: u32,
+    /// The number of retries that may follow this attempt.
+    pub retries_left: u32,
+    /// The state that a rescheduled attempt saved.
+    pub state: Option<String>,
 }
 
 /// Identifies an artifact of a finished attempt.

@@ -226,6 +226,8 @@ fn state_of(spec: &TaskDefinition, record: &AttemptRecord) -> (&'static str, boo
         }
         Outcome::Stopped if is_overdue => ("timed_out", true),
         Outcome::Stopped => ("cancelled", false),
+        Outcome::Skipped(_) => ("skipped", false),
+        Outcome::Rescheduled(_) => ("not_ready", false),
         Outcome::Lost => ("lost", true),
         Outcome::Returned => ("returned", false),
         Outcome::Preempted => ("preempted", false),

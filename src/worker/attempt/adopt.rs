@@ -108,7 +108,7 @@ fn adopt(
     protected: Arc<Protected>,
 ) -> Result<Attempt, String> {
     let Memo { dispatch, artifacts, printed, workspace, secrets } = memo;
-    let MemoExtension { workdir, limits, built_in, .. } = extension;
+    let MemoExtension { workdir, limits, built_in, exit_codes, .. } = extension;
     let masks = Masks::new(&secrets);
     masks.set_applied();
     let pipes = pipes.into_iter().map(pipe::Receiver::from_owned_fd);
@@ -124,7 +124,7 @@ fn adopt(
     #[rustfmt::skip]
     let attempt = Attempt {
         dispatch, on_master_loss, artifacts, printed, place, workspace, capture, masks, workdir,
-        protected, limits, built_in, replication: None, saved: None,
+        protected, limits, built_in, exit_codes, replication: None, saved: None,
     };
     Ok(attempt)
 }

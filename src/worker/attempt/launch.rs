@@ -14,9 +14,9 @@ use crate::error::Refusal;
 use crate::task::{find_program, python};
 use crate::workspace::Workspace;
 
-/// Fails the attempt if the setup script exits, even with code 0, since the task has not run.
-const EXIT_TRAP: &str = "trap 'code=$?; echo \"quorate: the setup script of the environment ended \
-     with exit code $code before the task started\" >&2; exit $((code ? code : 1))' EXIT";
+/// Reports that the setup script exited. Even code 0 is a failure, since the task has not run.
+const SETUP_ENDED: &str = "code=$?; echo \"quorate: the setup script of the environment ended \
+     with exit code $code before the task started\" >&2";
 
 /// Builds the commands of attempts.
 #[derive(Debug)]
@@ -72,9 +72,12 @@ impl Launcher {
             // The final `:` keeps a last line such as `test -f x && . x` from failing the script.
             workspace.write(&workspace.setup(), format!("{setup}\n\n:\n"))?;
             let (file, directory) = (quote_path(&workspace.setup()), quote_path(directory));
+            // The code of a failed setup script must not skip the task.
+            let code = if project.exit_codes().is_empty() { "$((code ? code : 1))" } else { "1" };
             // `-a` exports every assignment. Stdout is reserved for the task's outputs.
             lines.push(format!(
-                "{EXIT_TRAP}\nset -ae\n. {file} >&2\ncommand cd {directory}\nset +ae\ntrap - EXIT"
+                "trap '{SETUP_ENDED}; exit {code}' EXIT\nset -ae\n. {file} >&2\n\
+                 command cd {directory}\nset +ae\ntrap - EXIT"
             ));
         }
         if !project.path.is_empty() {

@@ -3,6 +3,7 @@
 mod adopt;
 pub(crate) mod controls;
 pub(crate) mod driver;
+mod exit;
 mod grace;
 mod hint;
 pub(crate) mod launch;
@@ -22,7 +23,7 @@ use std::time::Duration;
 use quorate_model::command::ReportTask;
 use quorate_model::format::Since;
 use quorate_model::workflow::{Limits, OnMasterLoss, SENSOR_KIND};
-use quorate_model::{AttemptFiles, Dispatch, Namespace, Outcome, Usage};
+use quorate_model::{AttemptFiles, Dispatch, ExitCodes, Namespace, Outcome, Usage};
 use quorate_raft::platform;
 use quorate_runtime::protocol::mask::Masks;
 use quorate_runtime::protocol::messages::StartTask;
@@ -135,6 +136,7 @@ pub(crate) struct Attempt {
     workdir: Option<String>,
     limits: Limits,
     built_in: Option<BuiltIn>,
+    exit_codes: ExitCodes,
     /// The paths from which no artifact may be taken.
     protected: Arc<Protected>,
     /// Set if the artifacts must be on another node before the attempt succeeds.
@@ -152,6 +154,8 @@ struct MemoExtension {
     replicate_artifacts: bool,
     #[serde(skip_serializing_if = "Limits::is_empty")]
     limits: Limits,
+    #[serde(skip_serializing_if = "ExitCodes::is_empty")]
+    exit_codes: ExitCodes,
     /// For a collector: the size at which the log is cut. `None` from an older agent.
     #[serde(skip_serializing_if = "Option::is_none")]
     log_bytes_max: Option<u64>,
@@ -271,6 +275,7 @@ fn prepare_with(
     }
     let built_in = BuiltIn::of(&kind, job.as_deref());
     env.put_own(built_in.and_then(BuiltIn::variable).into_iter().collect())?;
+    env.put_own(exit::variables(&project))?;
     let has_secret = told.are_in_params() && invocation.inputs.is_none();
     pass_script(&mut invocation, has_secret, workspace.get(), &mut env)?;
     if let Some(preload) = preload {
@@ -294,11 +299,11 @@ fn prepare_with(
     let directory = directory.to_string_lossy().into_owned();
     let program = keeper::Invocation { argv, env: env.into_variables(), directory };
     let replicate_artifacts = project.replicate_artifacts && !artifacts.is_empty();
-    let (workdir, limits) = (project.workdir, project.limits);
+    let (exit_codes, workdir, limits) = (project.exit_codes(), project.workdir, project.limits);
     let log_bytes_max = Some(host.logs.log_bytes_max);
     #[rustfmt::skip]
     let extension = MemoExtension {
-        workdir, replicate_artifacts, limits, log_bytes_max, hidden, built_in, namespace,
+        workdir, replicate_artifacts, limits, log_bytes_max, hidden, built_in, namespace, exit_codes,
     };
     let printed = invocation.printed;
     let memo = Memo { dispatch, artifacts, printed, workspace: workspace.number(), secrets };
@@ -313,7 +318,7 @@ fn prepare_with(
     #[rustfmt::skip]
     let attempt = Attempt {
         dispatch, on_master_loss, artifacts, printed, place, workspace, capture, masks, workdir,
-        replication, protected, limits: extension.limits, saved: None, built_in,
+        replication, protected, limits: extension.limits, saved: None, built_in, exit_codes,
     };
     Ok(Prepared { spawn, pipes: [stdout_writer, stderr_writer], attempt })
 }
@@ -451,7 +456,10 @@ impl Attempt {
             Termination::KeeperLost => (Outcome::Lost, Usage::default()),
         };
         let Self { dispatch, on_master_loss, place, workspace, capture, replication, .. } = self;
-        let replication = replication.filter(|_| matches!(outcome, Outcome::Succeeded { .. }));
+        let replication = replication.filter(|_| {
+            matches!(outcome, Outcome::Succeeded { .. })
+                || exit::is_declared(&outcome) && place.artifacts().exists()
+        });
         let files = capture.seal(replication.is_some()).await;
         if let Some(replication) = replication {
             let success = job_report(dispatch, outcome.clone(), usage, ending.is_some(), files);
@@ -483,7 +491,7 @@ impl Attempt {
         Ok(Outcome::Succeeded { outputs })
     }
 
-    /// Saves what may explain a failure.
+    /// Saves the artifacts of a process that did not succeed, and interprets its status.
     async fn fail(&mut self, status: Status) -> Outcome {
         if let Some(reason) = self.invalid_poll(status) {
             return broken(reason);
@@ -491,6 +499,7 @@ impl Attempt {
         // The failure of the task is the one to report.
         let _ = self.save_artifacts(artifacts::save_existing).await;
         match status {
+            Status::Code(code) if let Some(outcome) = self.declared_exit(code) => outcome,
             Status::Code(code) => {
                 let work = self.workspace.work();
                 let directory = hint::Directory::of(&work, &work, self.workdir.as_deref());

@@ -90,6 +90,7 @@ impl Files {
             End::Exited(_) | End::Signalled(_) | End::OutOfMemory | End::Stopped => {}
         }
         let mut attempt = Attempt {
+            exit_codes: quorate_model::ExitCodes::default(),
             dispatch: context.dispatch(),
             on_master_loss: context.on_master_loss,
             artifacts: context.artifacts.clone(),

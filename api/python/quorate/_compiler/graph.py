@@ -132,6 +132,8 @@ class Graph:
                 raise Mistake(f"a default of task {name} exists only in a run", advice)
             returns = kinds.of(signature.return_annotation, task.__module__)
         node = self.add(task.settings.get("id", name), task.settings, task.lines)
+        if re.search(r"\.\d+$", node.id):
+            raise Mistake(f"the id {node.id} looks like an item of a map", "end it with a word")
         node.function, node.is_map = f"{module}:{name}", is_map
         declared = getattr(sys.modules[module], name).settings
         node.overrides = {it for it in node.keys if task.settings.get(it) is not declared.get(it)}

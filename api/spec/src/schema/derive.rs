@@ -39,6 +39,7 @@ static WORKFLOW: &[&Schema] = &[
     &hooks::HOOK,
     &alerts::ALERT,
     &retry::RETRY,
+    &crate::exit_codes::EXIT_CODES,
     &params::PARAM,
 ];
 

@@ -16,7 +16,7 @@ defaults:
   timeout: 0s
   env: {A: b}
 tasks:
-  - id: a.b
+  - id: a+b
     run: "true"
   - run: "true"
   - id: c

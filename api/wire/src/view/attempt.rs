@@ -27,7 +27,7 @@ pub enum AttemptState {
     Succeeded,
     /// The process failed or could not be started.
     Failed,
-    /// The worker stopped the attempt on request.
+    /// The worker stopped the attempt on request, or the script skipped or rescheduled its task.
     Stopped,
     /// The worker returned the attempt without starting it.
     Returned,
@@ -137,8 +137,8 @@ pub struct AttemptView {
     /// Number of the signal that ended the process.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub signal: Option<i32>,
-    /// Human-readable reason why the attempt could not start, failed at a resource limit, or had
-    /// its result discarded.
+    /// Human-readable reason why the attempt could not start, failed at a resource limit, had
+    /// its result discarded, or stopped itself.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
     /// Code and arguments of `reason`, unless it is free text.
@@ -226,6 +226,13 @@ impl AttemptView {
             Outcome::Signalled { signal } => (AttemptState::Failed, None, Some(*signal), None),
             Outcome::Broken { .. } => (AttemptState::Failed, None, None, record.reason()),
             Outcome::Stopped => (AttemptState::Stopped, None, None, None),
+            // Released clients cannot read a new state.
+            Outcome::Skipped(code) => {
+                (AttemptState::Stopped, Some(*code), None, Some(Reason::skipped_itself(code)))
+            }
+            Outcome::Rescheduled(request) => {
+                (AttemptState::Stopped, Some(request.code), None, Some(Reason::rescheduled()))
+            }
             Outcome::Returned => (AttemptState::Returned, None, None, None),
             Outcome::Lost => (AttemptState::Lost, None, None, None),
             Outcome::Preempted => (AttemptState::Preempted, None, None, None),

@@ -28,10 +28,9 @@ impl LateResultView {
     pub(super) fn of(task: &Task, record: &AttemptRecord) -> Option<Self> {
         let late = record.late_result.as_ref()?;
         let succeeded = matches!(late.outcome, Outcome::Succeeded { .. });
-        let failure = if let Outcome::Exited { code } = late.outcome { Some(code) } else { None };
         Some(Self {
             succeeded,
-            exit_code: succeeded.then_some(0).or(failure),
+            exit_code: late.outcome.exit_code(),
             at: Time(late.mark.at),
             index: late.mark.index.0,
             repeated: task.has_repeated(record),

@@ -9,14 +9,14 @@ use quorate_model::workflow::{
     TriggerRule,
 };
 use quorate_model::{
-    ArchivedRun, Attempt, BlockedReason, Decision, Json, ManualAction, Name, Pause, PauseScope,
-    Reason, Run, RunEnd, RunId, RunStatus, State, Task, TaskEnd, TaskId, TaskStatus, UnixMs,
-    WorkerId,
+    ArchivedRun, Attempt, BlockedReason, Decision, Json, ManualAction, Name, Outcome, Pause,
+    PauseScope, Reason, Run, RunEnd, RunId, RunStatus, State, Task, TaskEnd, TaskId, TaskStatus,
+    UnixMs, WorkerId,
 };
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::attempt::AttemptView;
+use super::attempt::{AttemptState, AttemptView};
 use super::child::ChildView;
 use super::job::JobView;
 use super::reason::{MessagePart, ReasonView, text_and_code};
@@ -307,6 +307,7 @@ impl AttemptView {
     pub fn is_empty_poll(&self) -> bool {
         // Older servers send no `reason_code`. Only a poll or a limit gives an exit a reason.
         self.exit_code == Some(FOUND_NOTHING)
+            && self.state == AttemptState::Failed
             && self.reason.is_some()
             && self.limit_reached.is_none()
     }
@@ -449,6 +450,11 @@ fn explain(task: &Task, spec: &TaskDefinition, definition: &Definition) -> Optio
     if let Some(reason) = task.reason() {
         return Some(reason);
     }
+    if task.end() == Some(TaskEnd::Skipped)
+        && let Some(Outcome::Skipped(code)) = task.attempts.last().map(|last| &last.outcome)
+    {
+        return Some(Reason::skipped_itself(code));
+    }
     if let Some(origin) = task.reused_from() {
         return Some(Reason::reused(&origin.run));
     }
@@ -520,6 +526,9 @@ fn waits_for(
         }
         TaskStatus::Deciding => plain("its condition to be evaluated"),
         TaskStatus::Ready => plain(&BlockedReason::full(&spec.demand).to_string()),
+        TaskStatus::Delayed { at } if task.attempts_begun > Attempt(0) && spec.poll.is_none() => {
+            timed("its next attempt ", MessagePart::at(*at))
+        }
         TaskStatus::Delayed { at } if task.attempts_begun > Attempt(0) => {
             timed("its sensor condition; next poll ", MessagePart::at(*at))
         }

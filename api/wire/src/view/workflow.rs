@@ -8,7 +8,7 @@ use quorate_model::workflow::{
     OnLost, OnMasterLoss, Param, ParamKind, PoolShare, Requirements, Resources, Retry, RetryCause,
     Switch, TaskDefinition, TriggerRule, Version, Workflow,
 };
-use quorate_model::{AlertKind, AlertRule, BundleId, Json, LogIndex, Name, UnixMs};
+use quorate_model::{AlertKind, AlertRule, BundleId, ExitCodes, Json, LogIndex, Name, UnixMs};
 use quorate_spec::Parsed;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -365,6 +365,9 @@ pub struct TaskDefinitionView {
     pub delay_ms: u64,
     /// Retry policy.
     pub retry: RetryView,
+    /// Exit codes that skip or reschedule the task.
+    #[serde(default, skip_serializing_if = "ExitCodes::is_empty")]
+    pub exit_codes: ExitCodes,
     /// Action when the worker is lost: `retry`, `fail` or `hold`.
     #[serde(default)]
     pub on_lost: OnLost,
@@ -438,6 +441,7 @@ impl TaskDefinitionView {
             poll,
             workspace,
             wait_deadline,
+            exit_codes,
             disconnect_grace,
             past,
             has_strict_script: _,
@@ -464,6 +468,7 @@ impl TaskDefinitionView {
             connections: connections.as_ref().map(|it| it.variables.clone()).unwrap_or_default(),
             delay_ms: delay.0,
             retry: retry.clone().into(),
+            exit_codes: exit_codes.0,
             on_lost: *on_lost,
             on_master_loss: *on_master_loss,
             disconnect_grace: text_and_ms(disconnect_grace.0).0,

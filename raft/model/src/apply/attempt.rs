@@ -1,12 +1,12 @@
 //! Handles the end of an attempt: the task finishes, is retried, or is held.
 
 use crate::apply::output::Output;
-use crate::apply::{alert, job, preemption, propagate, wait};
+use crate::apply::{alert, job, preemption, propagate, reschedule, wait};
 use crate::format::Since;
 use crate::state::State;
 use crate::types::alert::AlertKind;
 use crate::types::effect::Event;
-use crate::types::id::{TaskId, WorkerId};
+use crate::types::id::{DurationMs, TaskId, WorkerId};
 use crate::types::job::JobEnd;
 use crate::types::reason::{Reason, ReasonCode};
 use crate::types::task::{
@@ -129,6 +129,8 @@ fn finish(
         found.outputs = outputs;
         next_step = Disposition::End(end);
     }
+    reschedule::save_state(found, &mut outcome);
+    reschedule::drop_previous(&mut found.attempts, &outcome);
     // Keep only the latest of many sensor checks that found nothing.
     let replaces_last_poll =
         matches!(next_step, Disposition::Absence(_)) && !found.attempts.is_empty();
@@ -155,16 +157,19 @@ pub(crate) fn apply_late_report(
     task: TaskId,
     (mut outcome, usage, error): (Outcome, Usage, Option<String>),
 ) -> bool {
-    let next_step = match outcome {
+    let next_step = match &outcome {
         Outcome::Succeeded { .. } => Disposition::End(TaskEnd::Succeeded),
         Outcome::Exited { .. } | Outcome::Signalled { .. } | Outcome::Broken { .. } => {
             Disposition::Failure(TaskEnd::Failed)
         }
+        Outcome::Skipped(_) => Disposition::End(TaskEnd::Skipped),
+        Outcome::Rescheduled(request) => Disposition::Later(request.after),
         Outcome::Returned => Disposition::Return,
         Outcome::Stopped | Outcome::Preempted | Outcome::Lost => return false,
     };
     let ended = state.stamp();
     let found = state.task_mut(task);
+    reschedule::save_state(found, &mut outcome);
     let Some(record) = found.attempts.last_mut() else { return false };
     if let Outcome::Succeeded { outputs } = &mut outcome {
         found.outputs = outputs.take();
@@ -178,7 +183,11 @@ pub(crate) fn apply_late_report(
 /// Does to a task what the end of its attempt means for it.
 fn apply_disposition(state: &mut State, output: &mut Output, task: TaskId, next_step: Disposition) {
     match next_step {
-        Disposition::End(end) => propagate::end_task(state, output, task, end),
+        Disposition::End(end) => {
+            state.task_mut(task).saved_state.0 = None;
+            propagate::end_task(state, output, task, end);
+        }
+        Disposition::Later(after) => reschedule::delay(state, output, task, after),
         Disposition::Failure(end) => retry_or_fail(state, output, task, end),
         Disposition::Loss(on_lost) => handle_loss(state, output, task, on_lost),
         Disposition::Return => propagate::make_ready(state, output, task),
@@ -216,6 +225,8 @@ enum Disposition {
     Return,
     /// A sensor found nothing yet.
     Absence(Poll),
+    /// The script asked to be started again after this delay.
+    Later(DurationMs),
 }
 
 fn disposition(outcome: &Outcome, stop: Option<StopReason>, on_lost: OnLost) -> Disposition {
@@ -235,6 +246,12 @@ fn disposition(outcome: &Outcome, stop: Option<StopReason>, on_lost: OnLost) -> 
             Disposition::Loss(on_lost)
         }
         (_, Some(StopReason::TimedOut)) => Disposition::Failure(TaskEnd::TimedOut),
+        (Outcome::Skipped(_), Some(StopReason::Preempted) | None) => {
+            Disposition::End(TaskEnd::Skipped)
+        }
+        (Outcome::Rescheduled(request), Some(StopReason::Preempted) | None) => {
+            Disposition::Later(request.after)
+        }
         // The attempt may have failed on its own just before it was preempted.
         (
             Outcome::Exited { .. } | Outcome::Signalled { .. } | Outcome::Broken { .. },
@@ -273,6 +290,7 @@ pub(crate) fn retry_or_fail(state: &mut State, output: &mut Output, task: TaskId
     let now = state.now();
     let found = state.task_mut(task);
     found.failures = found.failures.saturating_add(1);
+    found.saved_state.0 = None;
     let failures = found.failures;
     let outcome = found.attempts.last().map(|last| &last.outcome);
     if failures > retry.limit || !retry.covers(end, outcome) {

@@ -10,11 +10,11 @@ use std::sync::Arc;
 
 use crate::apply::command::report_task::{bounded, record_files};
 use crate::apply::output::Output;
-use crate::apply::{attempt, propagate, reopen, wait};
+use crate::apply::{attempt, propagate, reopen, reschedule, wait};
 use crate::format::{FormatVersion, Since};
 use crate::state::State;
 use crate::types::effect::Event;
-use crate::types::id::TaskId;
+use crate::types::id::{DurationMs, TaskId};
 use crate::types::late_result::{LateReport, LateResult};
 use crate::types::reason::ReasonCode;
 use crate::types::rejection::Rejection;
@@ -31,6 +31,8 @@ enum Change {
     Attempt,
     /// The result decides the task.
     Task(TaskEnd),
+    /// The task starts again after this delay, if its run can still start it.
+    Later(DurationMs),
 }
 
 /// Whether this cluster accepts the outcome late. Other outcomes say no more than "lost".
@@ -39,6 +41,8 @@ pub(super) fn is_result(state: &State, outcome: &Outcome) -> bool {
         && match outcome {
             Outcome::Succeeded { .. }
             | Outcome::Exited { .. }
+            | Outcome::Skipped(_)
+            | Outcome::Rescheduled(_)
             | Outcome::Signalled { .. }
             | Outcome::Broken { .. } => true,
             Outcome::Stopped | Outcome::Returned | Outcome::Lost | Outcome::Preempted => false,
@@ -62,19 +66,21 @@ pub(super) fn accept(
         .ok_or(Rejection::StaleAttempt { task, attempt, current: found.attempts_begun })?;
     let can_continue = found.end().is_none() || reopen::is_possible(state, task);
     output.events.push(Event::Task(task));
-    let (Change::Task(end), true) = (late.change, can_continue) else {
+    let change = late.change;
+    if !can_continue || matches!(change, Change::Note | Change::Attempt) {
         late.write(state.task_mut(task), &report);
         wait::mark_changed(state, output, task.run);
         return Ok(());
-    };
+    }
     undo_loss(state, output, task);
     let found = state.task_mut(task);
     found.attempts[late.position].ended = mark;
     late.write(found, &report);
-    if end == TaskEnd::Succeeded {
-        propagate::end_task(state, output, task, end);
-    } else {
-        attempt::retry_or_fail(state, output, task, end);
+    match change {
+        Change::Task(end) if end.is_failure() => attempt::retry_or_fail(state, output, task, end),
+        Change::Task(end) => propagate::end_task(state, output, task, end),
+        Change::Later(after) => reschedule::delay(state, output, task, after),
+        Change::Note | Change::Attempt => {}
     }
     Ok(())
 }
@@ -86,10 +92,10 @@ fn undo_loss(state: &mut State, output: &mut Output, task: TaskId) {
         propagate::withdraw(state, output, task);
         return;
     }
-    let kept = (found.ready, found.failures, found.losses);
+    let kept = (found.ready, found.failures, found.losses, found.saved_state.0.take());
     reopen::reset(state, output, task);
     let found = state.task_mut(task);
-    (found.ready, found.failures, found.losses) = kept;
+    (found.ready, found.failures, found.losses, found.saved_state.0) = kept;
 }
 
 impl ArchivedRun {
@@ -162,7 +168,15 @@ impl Late {
         } else if task.end() == Some(TaskEnd::Lost)
             || task.status == TaskStatus::Ready && decision.is_none() && !has_timed_out
         {
-            Change::Task(TaskEnd::Failed)
+            if let Outcome::Rescheduled(request) = &outcome {
+                Change::Later(request.after)
+            } else if matches!(outcome, Outcome::Skipped(_)) {
+                Change::Task(TaskEnd::Skipped)
+            } else {
+                Change::Task(TaskEnd::Failed)
+            }
+        } else if matches!(outcome, Outcome::Skipped(_) | Outcome::Rescheduled(_)) {
+            Change::Note
         } else {
             Change::Attempt
         };
@@ -174,10 +188,19 @@ impl Late {
         let Self { position, mut outcome, code, change } = self;
         let outputs =
             if let Outcome::Succeeded { outputs } = &mut outcome { outputs.take() } else { None };
+        let change = match change {
+            Change::Later(_) if task.end().is_some() => Change::Note,
+            Change::Later(_) => {
+                reschedule::save_state(task, &mut outcome);
+                change
+            }
+            Change::Note | Change::Attempt | Change::Task(_) => change,
+        };
         record_files(task, report.attempt, report.files);
         let record = &mut task.attempts[position];
         record.usage = report.usage;
         if change == Change::Note {
+            outcome.take_state();
             record.late_result = Since(Some(Box::new(LateResult { outcome, mark: report.mark })));
             return;
         }

@@ -38,6 +38,7 @@ mod propagate;
 mod quota;
 mod reason;
 mod reopen;
+mod reschedule;
 mod schedule;
 mod schedule_switch;
 mod trigger;

@@ -53,8 +53,8 @@ fn has_same_role(old: &TaskDefinition, new: &TaskDefinition, task: &Task) -> boo
         (Action::Wait(old), Action::Wait(new)) => old.condition == new.condition,
         (old, new) => old == new,
     };
-    let has_same_rules = (&old.when, old.trigger_rule, old.continue_on_failure)
-        == (&new.when, new.trigger_rule, new.continue_on_failure)
+    let has_same_rules = (&old.when, old.exit_codes, old.trigger_rule, old.continue_on_failure)
+        == (&new.when, new.exit_codes, new.trigger_rule, new.continue_on_failure)
         && old.needs.len() == new.needs.len();
     is_same_action
         && (old.hook, old.disabled) == (new.hook, new.disabled)
@@ -81,10 +81,19 @@ fn arms<'a>(
     conditions.zip(switch.all_targets().map(|targets| ids(definition, targets))).collect()
 }
 
-/// Returns the task and the key of each `tasks.TASK.outputs.KEY` in the file.
+/// Returns the task and the key of each `tasks.TASK.outputs.KEY` in the file, also with the task
+/// in brackets.
 fn outputs_read(definition: &Definition) -> BTreeSet<(&str, &str)> {
     let ends_path = |letter: char| !letter.is_alphanumeric() && !"_-.".contains(letter);
     let paths = definition.source.split(ends_path).filter_map(|word| word.strip_prefix("tasks."));
     let pairs = paths.filter_map(|path| path.split_once(".outputs."));
-    pairs.map(|(task, key)| (task, key.split('.').next().unwrap_or(key))).collect()
+    let subscripts = definition.source.split("tasks[").skip(1).filter_map(|rest| {
+        let (task, rest) = rest.split_once(']')?;
+        let key = rest.strip_prefix(".outputs.")?.split(ends_path).next()?;
+        Some((task.trim_matches(['"', '\'', '\\']), key))
+    });
+    pairs
+        .chain(subscripts)
+        .map(|(task, key)| (task, key.split('.').next().unwrap_or(key)))
+        .collect()
 }

@@ -22,7 +22,7 @@ use crate::state::State;
 use crate::types::id::{Json, Name, RunId, TaskId, UnixMs};
 use crate::types::run::{Run, RunStatus};
 use crate::types::setting::SettingKind;
-use crate::types::task::{Outcome as AttemptOutcome, Rendered, Task, TaskEnd, TaskStatus};
+use crate::types::task::{Rendered, Task, TaskEnd, TaskStatus};
 use crate::types::workflow::{Action, Definition, ParamKind, SENSOR_KIND, TaskDefinition};
 
 /// The field of a task's parameters that the worker evaluates against the response it receives. The
@@ -419,17 +419,7 @@ pub(super) fn last_attempt(task: &Task) -> (Option<UnixMs>, Option<i32>) {
         let begun = task.children.last().map(|child| child.begun.at);
         return task.origin.map_or((begun, None), |origin| (origin.started_at, origin.exit_code));
     };
-    let code = match last.outcome {
-        AttemptOutcome::Succeeded { .. } => Some(0),
-        AttemptOutcome::Exited { code } => Some(code),
-        AttemptOutcome::Signalled { .. }
-        | AttemptOutcome::Broken { .. }
-        | AttemptOutcome::Stopped
-        | AttemptOutcome::Returned
-        | AttemptOutcome::Lost
-        | AttemptOutcome::Preempted => None,
-    };
-    (Some(last.assigned_at), code)
+    (Some(last.assigned_at), last.outcome.exit_code())
 }
 
 /// The name of a status, without attempt-specific details.

@@ -166,7 +166,15 @@ pub fn reuse_results(mut work: ChildWork, begun: PartialRun, earlier: &ArchivedR
         (0..).zip(items.iter().zip(before.values.iter())).filter(|(_, (new, old))| new == old);
     let done = same.filter_map(|(at, _)| {
         let done = past.reused(at);
-        if done.end == TaskEnd::Succeeded { Some(done) } else { resumable(earlier, at) }
+        let code = earlier.definition.tasks.get(at as usize)?.exit_codes.skip;
+        let skipped_itself = done.end == TaskEnd::Skipped
+            && code.is_some()
+            && done.origin.is_some_and(|origin| origin.exit_code == code);
+        if done.end == TaskEnd::Succeeded || skipped_itself {
+            Some(done)
+        } else {
+            resumable(earlier, at)
+        }
     });
     let mut bytes = 0;
     // Results beyond the collected output limit need not pass through the log.

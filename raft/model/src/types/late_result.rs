@@ -37,7 +37,7 @@ impl Task {
     #[must_use]
     pub fn has_repeated(&self, record: &AttemptRecord) -> bool {
         let outcome = record.late_result.as_ref().map(|late| &late.outcome);
-        if !matches!(outcome, Some(Outcome::Succeeded { .. } | Outcome::Exited { .. })) {
+        if outcome.and_then(Outcome::exit_code).is_none() {
             return false;
         }
         let latest_job = match self.running_attempt() {

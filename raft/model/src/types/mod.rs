@@ -26,6 +26,7 @@ pub(crate) mod connection;
 pub(crate) mod date;
 pub(crate) mod date_record;
 pub(crate) mod effect;
+pub(crate) mod exit;
 pub(crate) mod failure;
 pub(crate) mod id;
 pub(crate) mod intervention;

@@ -9,6 +9,7 @@ use crate::format::Since;
 use crate::types::checksum::AttemptFiles;
 use crate::types::child::Child;
 use crate::types::connection::AttemptConnections;
+use crate::types::exit::Reschedule;
 use crate::types::id::{
     Attempt, DurationMs, Epoch, FencingToken, Json, LogIndex, UnixMs, WorkerId,
 };
@@ -66,6 +67,9 @@ pub struct Task {
     pub note: Option<String>,
     /// The outputs of the successful attempt, as a JSON object.
     pub outputs: Option<Json>,
+    /// The state that a rescheduled attempt saved for the next one. A failure clears it.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub saved_state: Since<3, Option<Box<str>>>,
     /// The run whose result this task reuses. For an unfinished task, the run that completed some
     /// of its items.
     pub origin: Option<Origin>,
@@ -99,6 +103,7 @@ impl Task {
             branch: None,
             note: None,
             outputs: None,
+            saved_state: Since(None),
             origin: None,
             note_code: ReasonCode::default(),
             past_met: Since(None),
@@ -183,7 +188,7 @@ pub struct LogStamp {
 /// ```
 ///
 /// - An operator can end a task as skipped, succeeded or failed from any status.
-/// - A task with a delay is `Delayed` first.
+/// - A task with a delay is `Delayed` first. So is a rescheduled task between its attempts.
 /// - A task with a condition is `Deciding` before it is `Ready`, while the leader evaluates it.
 /// - A task whose condition is false is skipped. A no-op task ends immediately.
 /// - The late result of a lost attempt still decides its task, unless a later attempt exists.
@@ -502,6 +507,36 @@ pub enum Outcome {
     Lost,
     /// The attempt was preempted. The worker reports this as [`Stopped`](Self::Stopped).
     Preempted,
+    /// The script skipped its task with this exit code.
+    #[serde(serialize_with = "crate::format::since::<3, _, _>")]
+    Skipped(i32),
+    /// The script asked to be started again later.
+    #[serde(serialize_with = "crate::format::since::<3, _, _>")]
+    Rescheduled(Box<Reschedule>),
+}
+
+impl Outcome {
+    /// Returns the exit code, if the process ran to its end.
+    #[must_use]
+    pub fn exit_code(&self) -> Option<i32> {
+        match self {
+            Self::Succeeded { .. } => Some(0),
+            Self::Exited { code } | Self::Skipped(code) => Some(*code),
+            Self::Rescheduled(request) => Some(request.code),
+            Self::Signalled { .. }
+            | Self::Broken { .. }
+            | Self::Stopped
+            | Self::Returned
+            | Self::Lost
+            | Self::Preempted => None,
+        }
+    }
+
+    /// Removes the state from a request to reschedule.
+    pub(crate) fn take_state(&mut self) -> Option<Box<str>> {
+        let Self::Rescheduled(request) = self else { return None };
+        request.state.take().map(String::into_boxed_str)
+    }
 }
 
 /// Maximum size of outputs in bytes, since they are written to the log and kept in memory. Larger

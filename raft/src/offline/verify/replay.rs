@@ -288,10 +288,15 @@ fn change(was: &Task, is: &Task, may_reopen: bool) -> Option<String> {
     }
     // The oldest records are dropped once there are too many.
     let kept = is.attempts.first().map(|first| first.attempt);
+    // So are those in the middle of a series of rescheduled attempts.
+    let is_replaced = |record: &AttemptRecord| {
+        matches!(record.outcome, Outcome::Rescheduled(_))
+            && is.attempts.iter().all(|now| now.attempt != record.attempt)
+    };
     let rewritten = was
         .attempts
         .iter()
-        .filter(|record| kept.is_some_and(|kept| record.attempt >= kept))
+        .filter(|record| kept.is_some_and(|kept| record.attempt >= kept) && !is_replaced(record))
         .find(|record| !is.attempts.iter().any(|now| now == *record || completes(record, now)));
     if let Some(record) = rewritten {
         return Some(format!("the record of {} changed", record.attempt));

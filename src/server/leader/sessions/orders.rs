@@ -13,7 +13,7 @@ use quorate_model::{
 use quorate_raft::{ClusterId, Effects};
 use quorate_runtime::protocol::job::{JobOrder, TRACKED_KINDS, Tracking};
 use quorate_runtime::protocol::messages::{StartTask, ToWorker};
-use quorate_runtime::protocol::project::{Preload, Project, RESUME_VARIABLE};
+use quorate_runtime::protocol::project::{Preload, Project, RESUME_VARIABLE, Script};
 use quorate_runtime::protocol::secret::Secrets;
 use quorate_runtime::protocol::sql::Facts;
 use tokio::sync::broadcast;
@@ -87,6 +87,11 @@ impl Sessions {
         fit_grace(&mut task, format, epoch);
         if format < FormatVersion::V3 && sealed.keys().chain([&task.workflow]).any(Name::is_full) {
             let reason = "the worker is too old for namespaces; upgrade it to 0.3.0 or later";
+            let task = StartTask { secrets: Err(reason.to_owned()), ..refused(task) };
+            return ToWorker::Start(Box::new(task));
+        }
+        if format < FormatVersion::V3 && !drop_script(&mut task) {
+            let reason = "the worker is too old for `exit_codes`; upgrade it to 0.3.0 or later";
             let task = StartTask { secrets: Err(reason.to_owned()), ..refused(task) };
             return ToWorker::Start(Box::new(task));
         }
@@ -254,6 +259,7 @@ fn project(
         limits: workspace.map(|workspace| workspace.limits).unwrap_or_default(),
         setup,
         resumes: Since(false),
+        script: Since(script(state, task)),
         has_inputs: workspace.is_some_and(|workspace| !workspace.inputs.is_empty()),
         replicate_artifacts: state.are_artifacts_taken(task),
         user: workspace.and_then(|workspace| workspace.user.clone()),
@@ -276,6 +282,24 @@ fn preload(state: &State, owner: TaskId, env: &BTreeMap<String, String>) -> Opti
         constants: env.keys().filter(is_constant).cloned().collect(),
         environments: environments.map(ToString::to_string).collect(),
     })
+}
+
+/// Describes the progress of a local task.
+fn script(state: &State, task: TaskId) -> Option<Script> {
+    let (found, spec) = (state.task(task).ok()?, state.task_definition(task).ok()?);
+    (state.cluster_version() >= FormatVersion::V3 && spec.demand.job.is_none()).then(|| Script {
+        exit_codes: *spec.exit_codes,
+        failures: found.failures,
+        retries_left: spec.retry.limit.saturating_sub(found.failures),
+        state: found.saved_state.as_deref().map(str::to_owned),
+    })
+}
+
+/// Removes the [`Script`] for an older worker. Returns whether the task can run without it.
+fn drop_script(task: &mut StartTask) -> bool {
+    let script = task.project.0.as_mut().and_then(|project| project.script.0.take());
+    task.project.0.take_if(|project| **project == Project::default());
+    script.is_none_or(|script| script.exit_codes.is_empty())
 }
 
 /// Removes the grace for a worker that was downgraded after the assignment, and so cannot end it.
@@ -351,6 +375,17 @@ mod tests {
         assert_eq!(sent(FormatVersion::V3, 3), (OnMasterLoss::Continue, true));
         assert_eq!(sent(FormatVersion::V2, 3), (OnMasterLoss::Stop, false));
         assert_eq!(sent(FormatVersion::V2, 4), (OnMasterLoss::Continue, false));
+    }
+
+    #[test]
+    fn old_worker_runs_only_scripts_without_exit_codes() {
+        for skip in [None, Some(99)] {
+            let (mut task, mut script) = (plain(), Script { failures: 1, ..Script::default() });
+            script.exit_codes.skip = skip;
+            task.project.0.get_or_insert_default().script = Since(Some(script));
+            assert_eq!(drop_script(&mut task), skip.is_none());
+            assert_eq!(FormatVersion::required_by(&task), FormatVersion::V1);
+        }
     }
 
     #[test]

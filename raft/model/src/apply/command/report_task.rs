@@ -8,6 +8,7 @@ use crate::apply::{attempt, job, late_result};
 use crate::format::Since;
 use crate::state::State;
 use crate::types::checksum::AttemptFiles;
+use crate::types::exit::SAVED_STATE_BYTES_MAX;
 use crate::types::id::{Attempt, Epoch, FencingToken, TaskId, WorkerId};
 use crate::types::late_result::LateReport;
 use crate::types::reason::Reason;
@@ -131,11 +132,16 @@ pub(crate) fn bounded(outcome: Outcome, bytes_max: usize) -> (Outcome, Option<Re
         Outcome::Succeeded { outputs: Some(outputs) } if outputs.as_str().len() > bytes_max => {
             broken(Reason::outputs_too_large(outputs.as_str().len() as u64, bytes_max as u64))
         }
+        Outcome::Rescheduled(ref request) => match request.state.as_ref().map_or(0, String::len) {
+            0..=SAVED_STATE_BYTES_MAX => (outcome, None),
+            bytes => broken(Reason::outputs_too_large(bytes as u64, SAVED_STATE_BYTES_MAX as u64)),
+        },
         Outcome::Broken { reason } => broken(Reason::text(truncate_reason(reason))),
         // Only the state machine decides whether an attempt was preempted.
         Outcome::Preempted => (Outcome::Stopped, None),
         Outcome::Succeeded { .. }
         | Outcome::Exited { .. }
+        | Outcome::Skipped(_)
         | Outcome::Signalled { .. }
         | Outcome::Stopped
         | Outcome::Returned

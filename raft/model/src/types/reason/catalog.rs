@@ -193,6 +193,8 @@ reasons! {
     outputs_too_large(bytes: Number, limit: Number) =>
         "the outputs are {bytes} bytes, over the limit of {limit}",
         frozen Attempt "the outputs take {bytes} bytes; {limit} is the most";
+    skipped_itself(exit_code: Word) => "the script skipped the task with exit code {exit_code}";
+    rescheduled() => "the script asked to be started again later";
     poll_found_nothing() => "the condition is not met yet";
     exited(exit_code: Word) => "exit code {exit_code}";
     exited_with_error(exit_code: Word, error: Text) => "exit code {exit_code}: {error}";

@@ -65,6 +65,7 @@ fn copy(task: &TaskDefinition) -> TaskDefinition {
     };
     TaskDefinition {
         retry: task.retry.clone(),
+        exit_codes: task.exit_codes,
         on_lost: task.on_lost,
         on_master_loss: task.on_master_loss,
         disconnect_grace: task.disconnect_grace,
@@ -80,7 +81,7 @@ fn copy(task: &TaskDefinition) -> TaskDefinition {
     }
 }
 
-/// Returns a name such as `load.3`. It cannot collide: task ids in a file contain no dot.
+/// Returns a name such as `load.3`. No task of the same file may have that id.
 fn name_of_item(task: &Name, at: usize) -> Name {
     // Stored text: part of format 1, do not reword.
     task.with_suffix(&format!(".{at}"))

@@ -31,6 +31,7 @@ use crate::format::{FormatVersion, Since};
 use crate::types::alert::AlertRule;
 use crate::types::bundle::BundleId;
 use crate::types::connection::ConnectionUse;
+use crate::types::exit::ExitCodes;
 use crate::types::id::{DurationMs, Json, LogIndex, Name, UnixMs};
 use crate::types::intervention::Pause;
 use crate::types::namespace::Namespace;
@@ -330,6 +331,9 @@ pub struct TaskDefinition {
     /// How long a `wait` task may wait before it is marked as late. A late task keeps waiting.
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     pub wait_deadline: Since<2, Option<DurationMs>>,
+    /// The exit codes that skip or reschedule the task.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub exit_codes: Since<3, ExitCodes>,
     /// How long an attempt runs without a leader. Zero means only for the lease, and `None` means
     /// the cluster's setting.
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
@@ -343,7 +347,7 @@ pub struct TaskDefinition {
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     pub has_strict_script: Since<3, bool>,
     /// Keeps the task from workers that lack its action: a copy, a sensor for an `s3://` path, or
-    /// the installation of a `uv.lock`.
+    /// the installation of a `uv.lock`. An id with a dot sets it too, to require format 3.
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     pub has_new_action: Since<3, bool>,
     /// Set if the task needs named connections.
@@ -388,6 +392,7 @@ impl TaskDefinition {
             poll: None,
             workspace: Since(None),
             wait_deadline: Since(None),
+            exit_codes: Since::default(),
             disconnect_grace: Since(None),
             past: Since(None),
             has_strict_script: Since(false),

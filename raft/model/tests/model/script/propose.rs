@@ -458,6 +458,11 @@ pub(super) fn outcome(args: &mut Args<'_>) -> Outcome<Ended> {
             Ended::Broken { reason: args.take_key("because").unwrap_or("no such shell").to_owned() }
         }
         "stopped" => Ended::Stopped,
+        "skipped" => Ended::Skipped(99),
+        "later" => {
+            let (after, state) = (next(args, "delay")?, take(args, "state")?);
+            Ended::Rescheduled(Box::new(quorate_model::Reschedule { code: 98, after, state }))
+        }
         "returned" => Ended::Returned,
         "lost" => Ended::Lost,
         other => return Err(format!("no outcome {other}").into()),

@@ -462,6 +462,10 @@ pub(super) fn task_line(task: &Task) -> String {
     if let Some(origin) = task.reused_from() {
         let _ = write!(out, "; done by {}", origin.run);
     }
+    if let Some(saved) = task.saved_state.as_ref() {
+        out.push_str("; state ");
+        out.push_str(saved);
+    }
     out
 }
 
@@ -472,6 +476,8 @@ fn record(past: &AttemptRecord) -> String {
         Ended::Signalled { signal } => format!("signal {signal}"),
         Ended::Broken { reason } => format!("broken ({reason})"),
         Ended::Stopped => "stopped".to_owned(),
+        Ended::Skipped(code) => format!("skipped {code}"),
+        Ended::Rescheduled(request) => format!("rescheduled {}", request.after),
         Ended::Returned => "returned".to_owned(),
         Ended::Lost => "lost".to_owned(),
         Ended::Preempted => "preempted".to_owned(),

@@ -75,7 +75,11 @@ impl<'a> Downloader<'a> {
                 let workflows = [self.client.run(run).await?, self.client.run(child.run).await?];
                 let [own, called] = workflows.map(|run| run.workflow.namespace());
                 let inner = self.client.tasks(child.run).await?.into_iter().filter_map(|inner| {
-                    let (id, index) = (inner.id.as_str(), inner.id.as_str().rsplit_once('.'));
+                    let id = inner.id.as_str();
+                    // An item that is null looks like no item.
+                    let is_item =
+                        inner.item.is_some() || id == format!("{}.{}", task.id, inner.position);
+                    let index = id.rsplit_once('.').filter(|_| is_item);
                     let folder = format!("{folder}{}/", index.map_or(id, |(_, index)| index));
                     let supplies = own == called && (has_succeeded || index.is_some());
                     supplies.then_some((child.run, inner, folder))

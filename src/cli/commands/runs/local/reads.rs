@@ -109,6 +109,7 @@ pub(super) fn recipe(definition: &Definition, task: &TaskDefinition) -> String {
         (&definition.env, &definition.environment, &definition.timezone),
         (&task.env, &task.environment, &task.connections.0, &task.artifacts, place),
         (names(&task.needs), task.trigger_rule, &task.when, task.continue_on_failure),
+        task.exit_codes.0,
         (&task.for_each.as_ref().map(|each| &each.items), inputs.collect::<Vec<_>>()),
     );
     action + &serde_json::to_string(&all).unwrap_or_default()
