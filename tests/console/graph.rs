@@ -209,3 +209,43 @@ fn dependency_map_appears_changes_color_live_and_fits_a_phone() {
     assert_eq!(open_with(long, "report"), json!([false, 0]));
     assert_eq!(open_with(longer, long), json!([true, 0]));
 }
+
+#[test]
+fn keyboard_folds_nested_groups_and_a_live_update_keeps_them() {
+    let Some((_gate, browser, user, server)) = setup() else { return skipped() };
+    let file = user.home.path().join("file");
+    let script = format!("until [ -e {} ]; do sleep 0.02; done; exit 1", file.display());
+    let text = format!(
+        "name: groups\ntasks:
+  - {{id: start, noop: true}}
+  - {{id: load.plan, needs: start, noop: true}}
+  - {{id: load.eu.orders, needs: load.plan, run: \"{script}\"}}
+  - {{id: load.eu.stock, needs: load.plan, noop: true}}
+  - {{id: load.us.orders, needs: load.plan, noop: true}}
+  - {{id: report, needs: [load.eu.orders, load.us.orders], noop: true}}"
+    );
+    let run = user.run(&format!("quorate submit {}", user.file("groups.yaml", &text)));
+    browser.open(&format!("{}/runs/{}", server.url, run.exits(0).word()));
+    let until_state = |id: &str, state: &str| {
+        browser.until(&format!("document.getElementById('{id}')?.dataset.state === {state}"));
+    };
+    until_state("group-load", "'running'");
+    until_state("node-load.plan", "undefined");
+    browser.value("document.getElementById('group-load').focus()");
+    browser.presses("\u{e007}");
+    until_state("group-load.us", "'succeeded'");
+
+    fs::write(file, "").unwrap();
+    until_state("group-load.eu", "'failed'");
+    until_state("node-load.eu.orders", "undefined");
+    browser.until("document.activeElement.matches('#group-load[aria-expanded=true]')");
+    browser.screenshot("groups");
+    browser.presses(" ");
+    until_state("group-load.eu", "undefined");
+    until_state("group-load", "'failed'");
+
+    browser.open(&format!("{}/workflows/groups", server.url));
+    browser.click("#groups a");
+    until_state("node-load.eu.orders", "''");
+    assert_eq!(browser.check_both_themes("groups-open"), Vec::<String>::new());
+}

@@ -35,6 +35,7 @@ const ASSETS: &[(&str, &str, &str)] = &[
     asset!(JS, "keys.js"),
     asset!(JS, "stream.js"),
     asset!(JS, "picture.js"),
+    asset!(JS, "groups.js"),
     asset!(JS, "log.js"),
     asset!(JS, "bulk.js"),
     asset!(JS, "repair.js"),

@@ -280,4 +280,5 @@ if (zone.form && zone.checked && zone.value !== saved) {
   fetch(zone.form.action, { method: 'POST', body, redirect: 'manual' }).then(() => topic && redraw())
 }
 
+document.addEventListener('stale', redraw)
 if (topic) listen()

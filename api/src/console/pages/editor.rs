@@ -106,7 +106,7 @@ impl Findings {
             Err(Vec::new())
         };
         let tasks = parsed.map(|parsed| WorkflowView::draft(&parsed).tasks).unwrap_or_default();
-        let picture = picture::of_workflow(&context.console.pictures, &tasks).await?;
+        let picture = picture::of_draft(context, &tasks).await?;
         Ok(Self { validity, picture })
     }
 }

@@ -143,7 +143,7 @@ pub(crate) async fn page(Path(id): Path<RunId>, context: PageContext) -> PageRes
     render(&RunPage {
         context: &context,
         run: &run,
-        picture: picture::of_run(&context.console.pictures, id, &tasks).await?,
+        picture: picture::of_run(&context, id, &tasks).await?,
         more: (run.tasks.total as usize).saturating_sub(shown),
         next: None,
         timeline,

@@ -173,7 +173,7 @@ pub(crate) async fn page(Path(name): Path<Name>, context: PageContext) -> PageRe
     render(&WorkflowPage {
         context: &context,
         schedules,
-        picture: picture::of_workflow(&context.console.pictures, &workflow.tasks).await?,
+        picture: picture::of_workflow(&context, &workflow.tasks).await?,
         workflow: &workflow,
         runs: runs.iter().take(LISTED).cloned().collect(),
         grid: Grid::of(&workflow, dates.items, &runs, &context.now),

@@ -82,25 +82,34 @@ pub struct Point {
 /// times out.
 #[must_use]
 pub fn layout(graph: &Graph) -> Layout {
-    let is_small = graph.nodes.len() <= NODES_MAX && graph.edges.len() <= EDGES_MAX;
-    let centres = if is_small { layered(graph) } else { None };
-    place(graph, centres.unwrap_or_else(|| rows(graph)))
+    of_widths(&widths(graph), &graph.edges)
+}
+
+fn widths(graph: &Graph) -> Vec<f64> {
+    graph.nodes.iter().map(|node| size(node).0).collect()
+}
+
+/// Lays out boxes of these widths. The edges must form no cycle.
+pub(super) fn of_widths(widths: &[f64], edges: &[(usize, usize)]) -> Layout {
+    let is_small = widths.len() <= NODES_MAX && edges.len() <= EDGES_MAX;
+    let centres = if is_small { layered(widths, edges) } else { None };
+    place(widths, edges, centres.unwrap_or_else(|| rows(widths, edges)))
 }
 
 /// Returns the width and height of a node's box.
-fn size(node: &Node) -> (f64, f64) {
+pub(super) fn size(node: &Node) -> (f64, f64) {
     // A Chinese character takes two columns.
     let columns = node.label().width();
     ((columns as f64 * CHAR_WIDTH + PADDING).max(WIDTH_MIN), HEIGHT)
 }
 
 /// Computes the center of each box with Sugiyama's algorithm. Returns `None` on panic or timeout.
-fn layered(graph: &Graph) -> Option<Vec<Point>> {
+fn layered(widths: &[f64], edges: &[(usize, usize)]) -> Option<Vec<Point>> {
     let short = |at: usize| u32::try_from(at).ok();
-    let nodes = graph.nodes.iter().enumerate();
+    let nodes = widths.iter().enumerate();
     let nodes: Vec<_> =
-        nodes.map(|(at, node)| Some((short(at)?, size(node)))).collect::<Option<_>>()?;
-    let edges = graph.edges.iter().map(|&(from, to)| Some((short(from)?, short(to)?)));
+        nodes.map(|(at, &width)| Some((short(at)?, (width, HEIGHT)))).collect::<Option<_>>()?;
+    let edges = edges.iter().map(|&(from, to)| Some((short(from)?, short(to)?)));
     let edges: Vec<_> = edges.collect::<Option<_>>()?;
     let (sender, receiver) = mpsc::channel();
     let config = Config { vertex_spacing: GAP, ..Config::default() };
@@ -143,11 +152,11 @@ fn side_by_side(
 
 /// The fallback layout: rows of limited length, with each task below its dependencies. Returns the
 /// center of each box.
-fn rows(graph: &Graph) -> Vec<Point> {
-    let mut depths = vec![0_usize; graph.nodes.len()];
-    let mut needs: Vec<usize> = vec![0; graph.nodes.len()];
-    let mut after: Vec<Vec<usize>> = vec![Vec::new(); graph.nodes.len()];
-    for &(from, to) in &graph.edges {
+fn rows(widths: &[f64], edges: &[(usize, usize)]) -> Vec<Point> {
+    let mut depths = vec![0_usize; widths.len()];
+    let mut needs: Vec<usize> = vec![0; widths.len()];
+    let mut after: Vec<Vec<usize>> = vec![Vec::new(); widths.len()];
+    for &(from, to) in edges {
         after[from].push(to);
         needs[to] += 1;
     }
@@ -166,12 +175,12 @@ fn rows(graph: &Graph) -> Vec<Point> {
     for (at, &depth) in depths.iter().enumerate() {
         layers[depth].push(at);
     }
-    let mut centres = vec![Point::default(); graph.nodes.len()];
+    let mut centres = vec![Point::default(); widths.len()];
     let mut y = 0.0;
     for row in layers.iter().flat_map(|layer| layer.chunks(ROW_MAX)) {
         let mut x = 0.0;
         for &at in row {
-            let (width, _) = size(&graph.nodes[at]);
+            let width = widths[at];
             centres[at] = Point { x: x + width / 2.0, y };
             x += width + GAP;
         }
@@ -181,12 +190,12 @@ fn rows(graph: &Graph) -> Vec<Point> {
 }
 
 /// Builds boxes around the centers, shifts them to start at the margin, and adds the edges.
-fn place(graph: &Graph, centres: Vec<Point>) -> Layout {
-    let boxed = |(centre, node): (Point, &Node)| {
-        let (width, height) = size(node);
+fn place(widths: &[f64], edges: &[(usize, usize)], centres: Vec<Point>) -> Layout {
+    let boxed = |(centre, &width): (Point, &f64)| {
+        let height = HEIGHT;
         Rect { x: centre.x - width / 2.0, y: centre.y - height / 2.0, width, height }
     };
-    let mut nodes: Vec<Rect> = centres.into_iter().zip(&graph.nodes).map(boxed).collect();
+    let mut nodes: Vec<Rect> = centres.into_iter().zip(widths).map(boxed).collect();
     let least = |side: fn(&Rect) -> f64| nodes.iter().map(side).reduce(f64::min).unwrap_or(0.0);
     let (left, top) = (least(|rect| rect.x), least(|rect| rect.y));
     for rect in &mut nodes {
@@ -200,7 +209,7 @@ fn place(graph: &Graph, centres: Vec<Point>) -> Layout {
         let leaves = Point { x: from.x + from.width / 2.0, y: from.y + from.height };
         [leaves, Point { x: to.x + to.width / 2.0, y: to.y }]
     };
-    let edges = graph.edges.iter().map(line).collect();
+    let edges = edges.iter().map(line).collect();
     Layout { width, height, nodes, edges }
 }
 
@@ -274,9 +283,16 @@ mod tests {
     #[test]
     fn oversized_graph_falls_back_to_rows() {
         let graph = fork(NODES_MAX + 1);
-        assert!(layered(&fork(NODES_MAX)).is_some(), "the largest allowed graph timed out");
+        let largest = fork(NODES_MAX);
+        assert!(
+            layered(&widths(&largest), &largest.edges).is_some(),
+            "the largest allowed graph timed out"
+        );
         let found = layout(&graph);
         assert_sound(&graph, &found);
-        assert_eq!(found, place(&graph, rows(&graph)));
+        assert_eq!(
+            found,
+            place(&widths(&graph), &graph.edges, rows(&widths(&graph), &graph.edges))
+        );
     }
 }

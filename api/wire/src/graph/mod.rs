@@ -3,12 +3,15 @@
 //! A graph has task IDs, titles and dependencies. It has no run state.
 
 mod dot;
+mod fold;
+mod group;
 mod layout;
 mod mermaid;
 mod svg;
 
 use std::collections::HashMap;
 
+pub use fold::{Folded, OpenGroups, Shape};
 use layout::TITLE_CHARS_MAX;
 pub use layout::{Layout, Point, Rect, layout};
 pub use svg::curve;
@@ -122,6 +125,34 @@ mod tests {
                         t3[\"Say #lt;#quot;hi#quot; #amp; bye#gt;\"]\n  t0 --> t1\n  t0 --> t2\n  \
                         t1 --> t3\n  t2 --> t3\n";
         assert_eq!(diamond().mermaid(), expected);
+    }
+
+    #[test]
+    fn groups_are_nested_clusters() {
+        let graph = graph(&["g.a", "b", "g.h.c"], &[(0, 1)]);
+        let dot = r#"  subgraph "cluster_g" {
+    label="g";
+    "g.a" [label="a"];
+    subgraph "cluster_g.h" {
+      label="h";
+      "g.h.c" [label="c"];
+    }
+  }
+  "b";
+  "g.a" -> "b";
+"#;
+        assert!(graph.dot("w").contains(dot), "{}", graph.dot("w"));
+        let mermaid = r#"flowchart TB
+  subgraph g0_0["g"]
+    t0["a"]
+    subgraph g2_2["h"]
+      t2["c"]
+    end
+  end
+  t1["b"]
+  t0 --> t1
+"#;
+        assert_eq!(graph.mermaid(), mermaid);
     }
 
     #[test]
