@@ -233,6 +233,31 @@ pub trait Backend: Send + Sync + 'static {
     /// If this node does not have the key.
     fn seal(&self, name: &Name, value: &str) -> Result<Sealed, KeyError>;
 
+    /// Decrypts a secret, or the credentials of a connection.
+    ///
+    /// # Errors
+    ///
+    /// If this node does not have the key. By default, it has none.
+    fn unseal(&self, name: &Name, _sealed: &Sealed) -> Result<String, KeyError> {
+        Err(KeyError(format!("this server cannot decrypt {name}")))
+    }
+
+    /// Returns the token of an attempt under each cluster key. By default, there is no key.
+    fn attempt_tokens(&self, _fence: quorate_model::Fence) -> Vec<String> {
+        Vec::new()
+    }
+
+    /// Finds the attempt that holds an artifact of a task or of one of its items, also in the run
+    /// from which the result was reused. Returns `None` only if the file was never saved.
+    async fn locate_artifact(
+        &self,
+        _task: TaskId,
+        _item: Option<u32>,
+        path: &str,
+    ) -> Result<Option<(TaskId, Attempt)>, ReadError> {
+        Err(ReadError::NotFound(format!("this server cannot locate {path}")))
+    }
+
     /// Checks in constant time whether `tag` is the HMAC-SHA256 of `message` under a secret.
     ///
     /// # Errors

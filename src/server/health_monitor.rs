@@ -302,7 +302,7 @@ async fn commit_or_deliver(
                 namespace: Default::default(),
             };
             let command = Command::RaiseAlert(raise);
-            let request = Request { key: key.clone(), asker: None, command };
+            let request = Request { key: key.clone(), ..command.into() };
             // The quorum is back, and the recovery alert will report the outage.
             if kind == AlertKind::NoQuorum || node.propose(request, DEADLINE).await.is_ok() {
                 return;

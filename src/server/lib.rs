@@ -17,6 +17,7 @@
 )]
 
 pub mod acceptor;
+mod api_access;
 pub mod backend;
 pub mod backups;
 pub mod bundles;

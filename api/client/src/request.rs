@@ -241,9 +241,15 @@ impl Endpoints {
     ) -> Result<Arc<Self>, Error> {
         let urls = urls(&addresses)?;
         let headers = bearer.iter().map(|bearer| (AUTHORIZATION, bearer.clone()));
+        let mut tls = trust.client_config();
+        let of_attempt = format!("Bearer {}", quorate_wire::token::ATTEMPT_PREFIX);
+        if bearer.as_ref().is_some_and(|it| it.as_bytes().starts_with(of_attempt.as_bytes())) {
+            // A task pins the cluster's CA, so it asks for the certificate that other nodes get.
+            tls.alpn_protocols = vec![b"quorate-node/1".to_vec(), b"http/1.1".to_vec()];
+        }
         // Connect to nodes directly: a proxy could not reach a loopback address.
         let http = reqwest::Client::builder()
-            .tls_backend_preconfigured(trust.client_config())
+            .tls_backend_preconfigured(tls)
             .default_headers(headers.collect::<HeaderMap>())
             .connect_timeout(CONNECT_TIMEOUT)
             .no_proxy()

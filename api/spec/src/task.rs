@@ -256,6 +256,7 @@ fn worker_settings<'n>(
     );
     TaskDefinition {
         workspace,
+        api_access: Since(fields.get("api_access").is_some_and(|item| reader.flag(item))),
         connections: Since(crate::connection::keys::of_task(reader, fields, &task.action, index)),
         // At the top of the file, `environment` applies to the workflow.
         environment: fields

@@ -160,6 +160,9 @@ pub(crate) static TASK: Schema = Schema {
         "environment" [Hook, Work]: {"$ref": "#/$defs/environment"},
         /// Secrets, created with `quorate secret set`, to add to the task's environment.
         "secrets" [Hook, Work]: {"$ref": "#/$defs/secrets"},
+        /// Give the script `QUORATE_ADDR` and a `QUORATE_TOKEN` that ends with the attempt, to use
+        /// the variables, connections and runs of its namespace.
+        "api_access" [Hook, Single, Work, Optional, NoWait]: {"type": "boolean", "default": false},
         /// Named connection for a template or script, in the variables `QUORATE_CONNECTION_URL`,
         /// `_HOST`, `_PORT`, `_DATABASE`, `_USER` and `_PASSWORD`.
         "connection" [Hook, Single, Work]: {"$ref": "#/$defs/connection"},

@@ -85,8 +85,11 @@ impl WriteRequest {
             }
         }
         let asker = Some(caller.asker.clone());
-        let request = Request { key: self.key.clone(), asker, command };
-        let Committed { index, answer } = backend.propose(request).await?;
+        let request = Request { key: self.key.clone(), asker, ..command.into() };
+        let Committed { index, answer } = match &caller.attempt {
+            Some(attempt) => attempt.propose(&self.context.app, request).await?,
+            None => backend.propose(request).await?,
+        };
         Applied::new(Some(index), answer)
     }
 

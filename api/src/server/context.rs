@@ -12,6 +12,7 @@ use super::encryption::{NodeClient, NodeTls};
 use super::error::ApiError;
 use super::feed::Feed;
 use super::inflight::Inflight;
+use super::middleware::attempt::AuditedReads;
 use super::middleware::throttle::Throttle;
 use super::password::Hasher;
 use super::refusals::Refusals;
@@ -42,6 +43,7 @@ pub(crate) struct AppState {
     /// Rate limits for failed authentication.
     pub(crate) throttle: Throttle,
     pub(crate) refusals: Refusals,
+    pub(crate) audited_reads: AuditedReads,
     /// Writes in progress, by idempotency key.
     pub(crate) inflight: Arc<Inflight>,
     /// HTTP client for requests to other nodes.
@@ -93,6 +95,7 @@ impl AppState {
             token_use,
             throttle: Throttle::default(),
             refusals: Refusals::default(),
+            audited_reads: AuditedReads::default(),
             inflight,
             nodes: NodeClient::new(node_tls),
             bundles: BundleReader::new(),

@@ -58,7 +58,7 @@ async fn record(app: &Arc<AppState>, key: String, claim: u64, outcome: &Outcome)
     // A separate idempotency key lets the node retry the proposal, for example after a leader
     // change.
     let own = IdempotencyKey { key: format!("deed/{claim:016x}"), request_hash: 0 };
-    let request = Request { key: Some(own), asker: None, command: end };
+    let request = Request { key: Some(own), ..end.into() };
     if let Err(error) = app.backend.propose(request).await {
         tracing::warn!(%error, "cannot record the result of a request");
     }

@@ -15,7 +15,7 @@ impl Caller {
 
     /// Names the caller in a message.
     pub(crate) fn describe(&self) -> String {
-        let kind = if self.session.is_some() { "" } else { "token " };
+        let kind = if self.session.is_some() || self.attempt.is_some() { "" } else { "token " };
         format!("{kind}{}", self.asker.who)
     }
 
@@ -38,7 +38,10 @@ impl Caller {
         let Some(by) = by_of(command) else { return };
         let looks_verified =
             ["user:", "oidc:", "ldap:"].iter().any(|kind| by.trim().starts_with(kind));
-        if self.session.is_some() || (looks_verified && !self.asker.who.is_empty()) {
+        if self.session.is_some()
+            || self.attempt.is_some()
+            || (looks_verified && !self.asker.who.is_empty())
+        {
             by.clone_from(&self.asker.who);
         }
     }

@@ -29,6 +29,17 @@ pub const PARAMETERS: &[Parameter] = &[
         "Block until there is a change after this log index. Use the `Quorate-Index` header of \
          the previous response.",
     ),
+    (
+        "reveal",
+        "bool",
+        "Include the credentials instead of the workflows. Only for a task with `api_access`.",
+    ),
+    (
+        "resolve",
+        "bool",
+        "Follow a reused result to its run, and accept an item such as `load[3]` as `task`. Status \
+         204 then means that the file was never saved, and 404 that it is gone.",
+    ),
     ("max_age", "Span", "Maximum age of a current count, measured from its start."),
     ("wait", "Span", "Maximum time to block when `index` is set, up to `5m`. Default: `30s`."),
     (

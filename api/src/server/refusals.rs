@@ -103,7 +103,7 @@ async fn summarize(app: Weak<AppState>) {
             let (who, from, summary) = (&asker.who, &asker.from, &gist.subject);
             tracing::warn!(who, from, summary, "summary of refused requests");
             let command = Command::NoteDeed(RecordAudit { gist });
-            app.backend.propose(Request { key: None, asker: Some(asker), command })
+            app.backend.propose(Request { asker: Some(asker), ..command.into() })
         });
         if let Some(error) = join_all(proposals).await.into_iter().find_map(Result::err) {
             tracing::warn!(%error, "cannot add refused requests to the audit trail");

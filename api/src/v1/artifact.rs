@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 
-use axum::http::HeaderValue;
+use axum::http::{HeaderValue, StatusCode};
+use axum::response::IntoResponse as _;
 use futures_util::{StreamExt as _, future, stream};
 use quorate_model::{ArchivedRun, Attempt, DurationMs, FormatVersion, Outcome, RunId, TaskId};
 use quorate_wire::error::Code;
@@ -17,7 +18,7 @@ use crate::backend::{READ_BYTES_MAX, ReadFrom};
 use crate::server::context::AppState;
 use crate::server::error::ApiError;
 use crate::server::feed::Topic;
-use crate::server::request::{Paging, Path, RequestContext};
+use crate::server::request::{Paging, Path, RequestContext, bad_query};
 use crate::server::response::{ApiResult, found};
 
 /// Maximum concurrent size lookups. They may all go to one worker, which also has other work.
@@ -56,10 +57,14 @@ pub(super) async fn get(
     Path((id, path)): Path<(RunId, String)>,
     context: RequestContext,
 ) -> ApiResult {
-    let query = context.query(&["task", "stale"])?;
+    let query = context.query(&["task", "stale", "resolve"])?;
     let task = query.one("task")?;
     context.refresh(query).await?;
     let run = run::find(&context.app, id)?;
+    if query.flag("resolve")? {
+        let task = task.ok_or_else(|| bad_query("resolve", "needs the parameter task"))?;
+        return get_resolved(&context, &run, task, &path).await;
+    }
     let name = |file: &Artifact| run.definition.tasks[file.position].id.as_str();
     let named = task.map(|task| run.definition.position(task).map_or(0..0, |at| at..at + 1));
     let mut entries = declared(&run, named.unwrap_or(0..usize::MAX));
@@ -81,6 +86,26 @@ pub(super) async fn get(
             Err(ApiError::new(Code::AmbiguousFile, detail).of_run(id))
         }
     }
+}
+
+/// Sends the artifact behind the result of a task, or of an item such as `load[3]`.
+async fn get_resolved(
+    context: &RequestContext,
+    run: &ArchivedRun,
+    task: &str,
+    path: &str,
+) -> ApiResult {
+    let item = task.strip_suffix(']').and_then(|text| text.rsplit_once('['));
+    let item = item.and_then(|(id, index)| Some((id, Some(index.parse::<u32>().ok()?))));
+    let (id, item) = item.unwrap_or((task, None));
+    let position = run.definition.position(id).ok_or_else(|| {
+        ApiError::new(Code::NoSuchTask, format!("run {} has no task {id}", run.id)).of_run(run.id)
+    })?;
+    let found = context.app.backend.locate_artifact(TaskId::new(run.id, position), item, path);
+    let Some((task, attempt)) = found.await? else {
+        return Ok(StatusCode::NO_CONTENT.into_response());
+    };
+    send(context, Source { task, attempt, artifact: Some(path.to_owned()) }, media(path)).await
 }
 
 /// The start of a page. It names a task, so that no page looks up the files of earlier tasks again.

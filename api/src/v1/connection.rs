@@ -13,7 +13,7 @@ use quorate_model::{
     BundleId, Command, ConnectionUse, Endpoint, Json, Name, PATTERNS_MAX, RunId, Sealed, Setting,
     SettingKind, SettingValue,
 };
-use quorate_spec::connection::{self, Credentials, HIDDEN};
+use quorate_spec::connection::{self, Credentials, EXTRA_BYTES_MAX, HIDDEN};
 use quorate_wire::error::Code;
 use quorate_wire::page::Page;
 use quorate_wire::request::{ConnectionAccess, TestConnectionRequest};
@@ -24,7 +24,7 @@ use uuid::Uuid;
 
 use super::document::{blocking, refused};
 use super::precondition::{Precondition, etag};
-use super::{setting, start};
+use super::{reveal, setting, start};
 use crate::server::body::invalid;
 use crate::server::context::AppState;
 use crate::server::error::ApiError;
@@ -86,6 +86,7 @@ fn view(
         has_credentials: setting.value.sealed().is_some(),
         used_by: readable.take(USERS_MAX).cloned().collect(),
         used_by_total: all.len(),
+        credentials: None,
     })
 }
 
@@ -115,13 +116,16 @@ pub(super) async fn list(context: RequestContext) -> ApiResult {
 }
 
 pub(super) async fn get(Path(name): Path<Name>, context: RequestContext) -> ApiResult {
+    let query = context.query(&[&READ_PARAMETERS[..], &["reveal"]].concat())?;
+    if query.flag("reveal")? {
+        return reveal::connection(&context, &name).await;
+    }
     let fetch = || {
         let setting = stored(&context.app, &name);
         let setting = setting.filter(|it| context.caller.may_see_setting(&name, &it.workflows));
         setting.map(|setting| (setting.changed.index, setting)).ok_or_else(|| no_such(&name))
     };
-    let (index, setting) =
-        context.read(context.query(&READ_PARAMETERS)?, Topic::Settings, fetch).await?;
+    let (index, setting) = context.read(query, Topic::Settings, fetch).await?;
     let view = view(&context, &users(&context.app).await?, (&name, &setting));
     let view = view.ok_or_else(|| no_such(&name))?;
     Ok(([(header::ETAG, etag(setting.tag()))], found(index, &view)).into_response())
@@ -130,7 +134,7 @@ pub(super) async fn get(Path(name): Path<Name>, context: RequestContext) -> ApiR
 pub(super) async fn put(Path(name): Path<Name>, write: WriteRequest) -> ApiResult {
     let write = write.without_body_hash()?;
     write.context.query(&[])?;
-    let (given, ConnectionAccess { password, workflows }) = write.fields()?;
+    let (given, ConnectionAccess { password, extra, workflows }) = write.fields()?;
     let Connection { url, user, secret, jars, driver, options } = given;
     if workflows.as_ref().is_some_and(|patterns| patterns.len() > PATTERNS_MAX) {
         return Err(invalid("workflows", format!("at most {PATTERNS_MAX} patterns are allowed")));
@@ -148,6 +152,7 @@ pub(super) async fn put(Path(name): Path<Name>, write: WriteRequest) -> ApiResul
     app.backend.catch_up().await?;
     let new = quorate_model::Connection { endpoint, secret, sealed: None };
     let sealed = seal(app, &name, &new, &credentials, is_decided);
+    let sealed = sealed.and_then(|sealed| with_extra(app, &name, &new.endpoint, sealed, extra));
     let value = sealed.map(|sealed| {
         SettingValue::Connection(Box::new(quorate_model::Connection { sealed, ..new }))
     });
@@ -193,6 +198,39 @@ fn seal(
         _ => return Ok(None),
     };
     Err(ApiError::new(Code::Validation, reason))
+}
+
+/// Adds the given `extra` to the credentials, or else the stored one, so that a new password does
+/// not drop it. Like a password, it never follows a new URL or user.
+fn with_extra(
+    app: &AppState,
+    name: &Name,
+    new: &Endpoint,
+    sealed: Option<Sealed>,
+    given: Option<String>,
+) -> Result<Option<Sealed>, ApiError> {
+    let kept = || {
+        let old = stored(app, name)?.value.connection()?.clone();
+        let extra = reveal::credentials(app, name, old.sealed.as_ref()?).ok()?.extra?;
+        Some((extra, old.endpoint.url == new.url && old.endpoint.user == new.user))
+    };
+    let Some((extra, fits)) = given.map(|text| (text, true)).or_else(kept) else {
+        return Ok(sealed);
+    };
+    if !fits {
+        let reason = "the stored extra settings are kept only for the same URL and user; pass them \
+                      again with --extra-file, or pass an empty file to remove them";
+        return Err(invalid("extra", reason));
+    } else if extra.len() > EXTRA_BYTES_MAX {
+        return Err(invalid("extra", format!("at most {EXTRA_BYTES_MAX} bytes are allowed")));
+    }
+    let before = sealed.as_ref().map(|sealed| reveal::credentials(app, name, sealed));
+    let before = before.transpose()?.unwrap_or_default();
+    let all = Credentials { extra: Some(extra).filter(|it| !it.is_empty()), ..before.clone() };
+    if all == before {
+        return Ok(sealed);
+    }
+    Ok((!all.is_empty()).then(|| app.backend.seal(name, &json!(all).to_string())).transpose()?)
 }
 
 pub(super) async fn delete(Path(name): Path<Name>, write: WriteRequest) -> ApiResult {

@@ -39,6 +39,7 @@ mod references;
 mod repair;
 mod retention;
 mod retry;
+mod reveal;
 mod run;
 mod safeguard;
 mod schedule;
@@ -418,7 +419,7 @@ routes! {
         list_run_artifacts: get VIEWER [Run] artifact::list => 200 Page<ArtifactView>;
     "/v1/runs/{run}/artifacts/{*path}":
         /// Download an artifact
-        get_run_artifact: get VIEWER [Run] artifact::get => 200 File | 206 File;
+        get_run_artifact: get VIEWER [Run] artifact::get => 200 File | 204 | 206 File;
     "/v1/bulk/runs/retry":
         /// Rerun several finished runs
         ///

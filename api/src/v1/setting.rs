@@ -42,7 +42,9 @@ pub(super) async fn list<T: Content>(context: RequestContext) -> ApiResult {
     let index = context.refresh_list(query, Topic::Settings).await?;
     let settings = context.app.with_state(|state| state.settings(T::KIND));
     let is_visible = |(name, setting): &(&Name, &Setting)| {
+        let attempt = context.caller.attempt.as_ref();
         context.caller.may_see_setting(name, &setting.workflows)
+            || attempt.is_some_and(|it| setting.shared_with.includes(it.workflow.namespace_str()))
     };
     let mut rest = settings.range::<str, _>((after, Bound::Unbounded)).filter(is_visible);
     let items = rest.by_ref().take(limit);
@@ -56,6 +58,9 @@ pub(super) async fn list<T: Content>(context: RequestContext) -> ApiResult {
 }
 
 pub(super) async fn get<T: Content>(Path(name): Path<Name>, context: RequestContext) -> ApiResult {
+    if let (SettingKind::Variable, Some(attempt)) = (T::KIND, &context.caller.attempt) {
+        return Box::pin(super::reveal::variable(&context, attempt, &name)).await;
+    }
     let fetch = || {
         let settings = context.app.with_state(|state| state.settings(T::KIND));
         let view = settings.get(&name).and_then(|setting| SettingView::<T>::of(&name, setting));

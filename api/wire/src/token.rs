@@ -6,9 +6,17 @@
 //! A cluster's first token may also be [plain](is_plain), because tools such as Helm can generate
 //! random text but not the checksum.
 
+use quorate_model::{Attempt, Fence, FencingToken, TaskId};
 use xxhash_rust::xxh3::xxh3_64;
 
 const PREFIX: &str = "qr_";
+
+/// Starts the token of an attempt with `api_access`.
+pub const ATTEMPT_PREFIX: &str = "qra_";
+
+/// The environment variables of such an attempt: the addresses, the token and the CA's fingerprint.
+pub const ATTEMPT_VARIABLES: [&str; 3] =
+    ["QUORATE_ADDR", "QUORATE_TOKEN", "QUORATE_CA_FINGERPRINT"];
 
 /// 256 random bits cannot be guessed.
 const RANDOM_BYTES: usize = 32;
@@ -24,6 +32,23 @@ const CHECK_DIGITS: usize = 8;
 #[must_use]
 pub fn mint() -> String {
     mint_with(PREFIX)
+}
+
+/// Builds the token of an attempt. `sign` returns the authentication tag of a message.
+pub fn of_attempt(fence: Fence, sign: impl FnOnce(&str) -> [u8; 32]) -> String {
+    let Fence { task, attempt, token } = fence;
+    let claim = format!("{}_{}_{}_{}", task.run, task.index, attempt.0, token.0);
+    format!("{ATTEMPT_PREFIX}{}_{claim}", hex::encode(sign(&claim)))
+}
+
+/// Returns the attempt that a token names. This does not verify the token.
+pub fn claimed_attempt(text: &str) -> Option<Fence> {
+    let mut parts = text.strip_prefix(ATTEMPT_PREFIX)?.split('_').skip(1);
+    Some(Fence {
+        task: TaskId { run: parts.next()?.parse().ok()?, index: parts.next()?.parse().ok()? },
+        attempt: Attempt(parts.next()?.parse().ok()?),
+        token: FencingToken(parts.next()?.parse().ok()?),
+    })
 }
 
 /// Generates a secret in the token format, with another prefix.

@@ -53,6 +53,7 @@ pub use format::FormatVersion;
 pub use state::State;
 pub use state::blocker::BlockedReason;
 pub use state::concurrency::QueueBlockers;
+pub use state::fence::Fence;
 pub use state::idempotency::{IdempotencyKey, KEY_BYTES_MAX};
 pub use state::job::JobBlocker;
 pub use state::live_runs::{RunKey, RunPhase, RunSelection};

@@ -32,6 +32,9 @@ pub(super) type LastRun = Option<(RunId, Arc<Run>)>;
 impl NodeBackend {
     /// Reads an attempt's log or artifact.
     pub(crate) async fn find(&self, read: Read) -> Result<Chunk, ReadError> {
+        if let Some(chunk) = self.read_saved(&read).await {
+            return chunk;
+        }
         let found = match self.origin(read.task, read.attempt, &mut None)? {
             Origin::Running(worker) => return self.copies.ask_worker(worker, read).await,
             Origin::Ended(it) if it.files.is_some() => {

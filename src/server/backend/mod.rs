@@ -1,6 +1,7 @@
 //! The API server's backend. Requests are served by this node or forwarded to the leader.
 
 mod files;
+mod locate;
 mod project;
 mod resume;
 mod worker_files;
@@ -20,9 +21,9 @@ use quorate_api::encoding::base64;
 use quorate_api::view::{ClusterView, CopiesView, HistoryDamageView};
 use quorate_model::command::RewrapSecrets;
 use quorate_model::{
-    AlertKind, ArchivedRun, AuditRecord, BundleId, Command, DurationMs, Event, KeyId, LogIndex,
-    Name, Notification, Request, RunId, RunSummary, Sealed, SettingKind, State, Subject, UnixMs,
-    WorkerId,
+    AlertKind, ArchivedRun, Attempt, AuditRecord, BundleId, Command, DurationMs, Event, Fence,
+    KeyId, LogIndex, Name, Notification, Request, RunId, RunSummary, Sealed, SettingKind, State,
+    Subject, TaskId, UnixMs, WorkerId,
 };
 use quorate_raft::{History, HistoryCondition, HistoryQuery, MemberRelease, Node, Release};
 use quorate_runtime::output::saved::SavedArtifacts;
@@ -297,6 +298,24 @@ impl Backend for NodeBackend {
         let key =
             key.map_or_else(|| self.keyring.newest(), Ok).map_err(|error| key_error(&error))?;
         self.keyring.seal(key, name, &Secret::new(value)).map_err(|error| key_error(&error))
+    }
+
+    fn unseal(&self, name: &Name, sealed: &Sealed) -> Result<String, KeyError> {
+        Ok(self.keyring.open(name, sealed).map_err(|error| key_error(&error))?.reveal().to_owned())
+    }
+
+    fn attempt_tokens(&self, fence: Fence) -> Vec<String> {
+        let keys = self.node.security().keys();
+        keys.iter().map(|key| crate::api_access::sign(&self.node, key, fence)).collect()
+    }
+
+    async fn locate_artifact(
+        &self,
+        task: TaskId,
+        item: Option<u32>,
+        path: &str,
+    ) -> Result<Option<(TaskId, Attempt)>, ReadError> {
+        self.locate(task, item, path).await
     }
 
     fn signs(&self, secret: &Name, message: &[u8], tag: &[u8]) -> Result<bool, KeyError> {

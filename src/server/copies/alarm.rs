@@ -45,7 +45,7 @@ impl Alarm {
             namespace: Default::default(),
         };
         let key = Some(IdempotencyKey { key, request_hash: 0 });
-        let request = Request { key, asker: None, command: Command::RaiseAlert(raise) };
+        let request = Request { key, ..Command::RaiseAlert(raise).into() };
         if node.propose(request, DEADLINE).await.is_ok() {
             self.note_reported(count, now);
         }

@@ -76,7 +76,6 @@ fn expiry_alert(node: u64, channel: &Name, now: UnixMs, end: UnixMs) -> Request 
     let raise = RaiseAlert { kind: AlertKind::Certificate, node, detail, namespace };
     Request {
         key: Some(IdempotencyKey { key, request_hash: 0 }),
-        asker: None,
-        command: Command::RaiseAlert(raise),
+        ..Command::RaiseAlert(raise).into()
     }
 }

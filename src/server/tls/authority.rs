@@ -57,6 +57,11 @@ impl Authority {
         Self { issuer: Issuer::new(params, key), certificate, fingerprint }
     }
 
+    /// Returns the fingerprint of a key's CA, without signing its certificate.
+    pub(crate) fn fingerprint_of(key: &ClusterKey) -> Fingerprint {
+        Fingerprint::of_key(&CaKey::derive(key).subject_public_key_info())
+    }
+
     /// Issues a server certificate for host names and IP addresses, with a new key.
     pub(super) fn issue(
         &self,

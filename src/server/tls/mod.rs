@@ -36,8 +36,8 @@ pub use names::names;
 /// The ALPN name of HTTP/1.1.
 const HTTP: &[u8] = b"http/1.1";
 
-/// An ALPN name that a node offers, to get the certificate from the cluster's CA. It is never
-/// selected.
+/// An ALPN name that a node or a task offers, to get the certificate from the cluster's CA. It is
+/// never selected.
 const FROM_NODE: &[u8] = b"quorate-node/1";
 
 /// How often the certificate files and the age of the node's certificate are checked.

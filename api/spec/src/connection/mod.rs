@@ -19,6 +19,9 @@ const TEXT_BYTES_MAX: usize = 4_096;
 /// Maximum size of a password or private key.
 const PASSWORD_BYTES_MAX: usize = 16 * 1024;
 
+/// Maximum size of [`Credentials::extra`].
+pub const EXTRA_BYTES_MAX: usize = 16 * 1024;
+
 /// Maximum number of jars, and of options.
 const ITEMS_MAX: usize = 64;
 
@@ -33,6 +36,9 @@ pub struct Credentials {
     pub password: Option<String>,
     /// The values that [`HIDDEN`] replaces in the URL, in order.
     pub hidden: Vec<String>,
+    /// Free text for tasks with `api_access`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub extra: Option<String>,
 }
 
 impl std::fmt::Debug for Credentials {
@@ -45,7 +51,7 @@ impl Credentials {
     /// Whether there is nothing to protect.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.password.is_none() && self.hidden.is_empty()
+        self.password.is_none() && self.hidden.is_empty() && self.extra.is_none()
     }
 
     /// Puts the hidden values back into a URL.
@@ -82,7 +88,7 @@ pub fn separate(
 ) -> Result<(Endpoint, Credentials), String> {
     endpoint.url = endpoint.url.trim().to_owned();
     check_text("the URL", &endpoint.url)?;
-    let mut credentials = Credentials { password, hidden: Vec::new() };
+    let mut credentials = Credentials { password, ..Credentials::default() };
     url::take_credentials(&mut endpoint, &mut credentials)?;
     check(&endpoint)?;
     check_password(&endpoint, credentials.password.as_deref())?;

@@ -173,7 +173,8 @@ pub(super) fn trace(
     around: &dyn Surroundings,
 ) {
     let env = environment(definition, task, stored);
-    let has_connection = trace_connections(tracer, definition, (at, task), &env, around);
+    let has_connection =
+        trace_connections(tracer, definition, (at, task), &env, around) || *task.api_access;
     for (kind, params) in work_of(task) {
         let exposure = Exposure::of(kind);
         let is_read = |name: &str| match exposure.env {

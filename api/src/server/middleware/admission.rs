@@ -81,6 +81,12 @@ pub(crate) async fn admit(
     parts: &mut Parts,
 ) -> Result<Caller, ApiError> {
     let mut caller = Caller { selection: Selection::of(parts)?, required: rule.role, ..caller };
+    if let Some(attempt) = &caller.attempt {
+        super::attempt::check_route(&parts.method, rule.path)?;
+        if caller.selection == Selection::Unstated {
+            caller.selection = Selection::One(attempt.workflow.namespace());
+        }
+    }
     let request = Admission::of(app, rule, parts).await?;
     if !is_namespaced(rule.path) {
         caller.selection = Selection::Unstated;

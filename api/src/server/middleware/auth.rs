@@ -25,6 +25,7 @@ use quorate_wire::token;
 use quorate_wire::view::read_limit;
 
 use super::admission::{Rule, admit};
+use super::attempt::{self, AttemptCaller};
 use super::csrf::cookie;
 use super::throttle;
 use crate::server::auth_mode::AuthMode;
@@ -56,6 +57,8 @@ pub(crate) struct Caller {
     pub(crate) readable: Vec<WorkflowPattern>,
     /// The session of a signed-in user. `None` for an API token.
     pub(crate) session: Option<Arc<LoginSession>>,
+    /// Set if the caller is a task with `api_access`.
+    pub(crate) attempt: Option<Arc<AttemptCaller>>,
 }
 
 /// The API token or session that a bearer token identifies.
@@ -106,8 +109,13 @@ async fn authorize(
 ) -> Result<Response, ApiError> {
     // Copy these before awaiting: the body is not `Sync`, so the request cannot stay borrowed.
     let (text, from) = (bearer_token(&request), address(&request));
-    let digest = text.as_deref().filter(|_| rule.role.is_some()).map(TokenDigest::of);
+    let is_attempt = text.as_ref().is_some_and(|text| text.starts_with(token::ATTEMPT_PREFIX));
+    let digest =
+        text.as_deref().filter(|_| rule.role.is_some() && !is_attempt).map(TokenDigest::of);
     let caller = match rule.role {
+        Some(role) if is_attempt => {
+            attempt::caller(&app, &text.unwrap_or_default(), from, role).await?
+        }
         Some(_) => Caller::of(&app, text, from).await?,
         None => Caller { asker: Actor { who: String::new(), from }, ..Caller::default() },
     };

@@ -1,6 +1,7 @@
 //! Checks and transformations that run before or after a handler.
 
 pub(crate) mod admission;
+pub(crate) mod attempt;
 pub(crate) mod auth;
 pub(crate) mod compression;
 pub(crate) mod csrf;

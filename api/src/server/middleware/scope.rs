@@ -286,6 +286,9 @@ impl Caller {
             let detail = format!("only an admin may change the variable {name}");
             return Err(ApiError::new(Code::Forbidden, detail));
         }
+        if let Some(attempt) = &self.attempt {
+            attempt.check_secret_change(app, command)?;
+        }
         self.check_changes(app, command).await?;
         match command {
             Command::PutWorkflow(put) => {
@@ -375,6 +378,17 @@ impl Caller {
         name: &Name,
         definition: &Definition,
     ) -> Result<(), ApiError> {
+        let patterns = self.write_patterns();
+        if !patterns.is_empty()
+            && self.has_patterns_in(name.namespace_str())
+            && definition.has_api_access()
+        {
+            return Err(self.refusal(
+                "change",
+                patterns,
+                "the whole namespace, as `api_access` can",
+            ));
+        }
         let readable = self.session.as_ref().map_or(&self.readable, |it| &it.grant.readable);
         if !readable.is_empty() && self.has_patterns_in(name.namespace_str()) {
             self.check_references(&name.namespace(), definition)?;

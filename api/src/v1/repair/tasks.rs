@@ -160,7 +160,12 @@ impl<'a> Selection<'a> {
                 tasks.filter(|(at, spec)| spec.hook.is_some() || self.chosen.contains_key(at));
             let running: Vec<&TaskDefinition> = running.map(|(_, spec)| spec).collect();
             let inputs = running.iter().flat_map(|spec| spec.inputs());
-            let inputs: BTreeSet<usize> = inputs.map(|input| input.task as usize).collect();
+            let mut inputs: BTreeSet<usize> = inputs.map(|input| input.task as usize).collect();
+            // Through the API, a task may read the artifacts of any upstream task.
+            let readers =
+                self.chosen.keys().copied().filter(|&at| *definition.tasks[at].api_access);
+            let readable = self.upstream_of(readers).into_iter();
+            inputs.extend(readable.filter(|&at| !definition.tasks[at].artifacts.is_empty()));
             let text = serde_json::to_string(&(&running, &definition.outputs)).unwrap_or_default();
             for (at, spec) in definition.tasks.iter().enumerate() {
                 let (id, is_input) = (spec.id.as_str(), inputs.contains(&at));

@@ -14,6 +14,10 @@ pub struct ConnectionAccess {
     /// the stored one is kept, which requires the same URL and user.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub password: Option<String>,
+    /// Further settings as free text, which is encrypted. Only tasks with `api_access` can read it.
+    /// It is removed and kept like the password.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub extra: Option<String>,
     /// Names or patterns such as `sales-*`. An empty list means all workflows. By default, an
     /// existing connection keeps its limit and a new one has none.
     #[serde(default, skip_serializing_if = "Option::is_none")]

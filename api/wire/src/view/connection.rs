@@ -55,7 +55,7 @@ impl Content for Connection {
     }
 }
 
-/// A connection and the workflows that use it. Its credentials are never returned.
+/// A connection and the workflows that use it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct ConnectionView {
@@ -69,6 +69,29 @@ pub struct ConnectionView {
     pub used_by: Vec<Name>,
     /// Number of all workflows that name the connection.
     pub used_by_total: usize,
+    /// Present only for a task that asks with `reveal`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub credentials: Option<CredentialsView>,
+}
+
+/// The decrypted parts of a connection.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct CredentialsView {
+    /// URL with the options that are otherwise shown as `***`.
+    pub url: String,
+    /// Password, token or private key.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub password: Option<String>,
+    /// Further settings as free text.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub extra: Option<String>,
+}
+
+impl std::fmt::Debug for CredentialsView {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("CredentialsView").finish_non_exhaustive()
+    }
 }
 
 impl ConnectionView {

@@ -63,7 +63,7 @@ pub use child::{ChildView, ParentView};
 pub use cluster::{
     ClusterView, HistoryDamageView, JoinedView, MemberView, SecretKeyView, VersionView,
 };
-pub use connection::{Connection, ConnectionView};
+pub use connection::{Connection, ConnectionView, CredentialsView};
 pub use copies::CopiesView;
 pub use date::{DateRunView, DateTaskView, DateView, DayDatesView, StaleInputView};
 pub use dependency_map::{DependencyMapView, DependencyView, LatestRunView, MappedWorkflowView};

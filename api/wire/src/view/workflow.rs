@@ -446,6 +446,7 @@ impl TaskDefinitionView {
             past,
             has_strict_script: _,
             has_new_action: _,
+            api_access: _,
             connections,
         } = task;
         let (timeout, timeout_ms) = text_and_ms(*timeout);

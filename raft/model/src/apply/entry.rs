@@ -7,7 +7,9 @@ use serde::{Deserialize, Serialize};
 use crate::apply::command::Command;
 use crate::apply::output::Output;
 use crate::apply::{concurrency, quota};
+use crate::format::Since;
 use crate::state::State;
+use crate::state::fence::Fence;
 use crate::state::idempotency::IdempotencyKey;
 use crate::types::audit::{Actor, AuditRecord};
 use crate::types::date_record::Expiry;
@@ -38,11 +40,14 @@ pub struct Request {
     pub asker: Option<Actor>,
     /// The command to apply.
     pub command: Command,
+    /// The attempt that sent the request. The request is rejected unless that attempt is running.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub fence: Since<3, Option<Box<Fence>>>,
 }
 
 impl From<Command> for Request {
     fn from(command: Command) -> Self {
-        Self { key: None, asker: None, command }
+        Self { key: None, asker: None, command, fence: Since(None) }
     }
 }
 
@@ -107,7 +112,11 @@ impl State {
 
     /// Applies a request, or returns the cached answer if it is a repeat.
     fn answer(&mut self, request: Request, output: &mut Output) -> Answer {
-        let Request { key, asker: actor, command } = request;
+        let Request { key, asker: actor, command, fence } = request;
+        // This rejection is not cached, because the next attempt may use the same key.
+        if let Some(Err(rejection)) = fence.0.map(|fence| self.check_fence(*fence)) {
+            return Answer { reply: Err(rejection), replayed: false };
+        }
         let Some(key) = key else {
             return Answer { reply: self.execute(command, actor, output), replayed: false };
         };

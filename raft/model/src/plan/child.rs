@@ -93,6 +93,17 @@ fn workflow(
     let params = Json::new(&rendering.value(state, task, "workflow.params", params.value())?);
     let env = rendering.child_env(state, task)?;
     if !env.is_empty() {
+        // A variable such as `BASH_ENV` would give the caller the token of the called task.
+        let owner = state.task_project(task).ok().and_then(|it| state.runs().get(&it.owner.run));
+        if definition.has_api_access()
+            && !owner.is_some_and(|run| state.definition(run.definition).has_api_access())
+        {
+            let reason = format!(
+                "workflow {workflow} has `api_access`, so only a workflow that has it too may set \
+                 its environment; pass parameters instead"
+            );
+            return Err(failed("env", reason));
+        }
         let called = definition.called_with(&BTreeMap::new(), &env);
         called.map_err(|error| failed("env", error.to_string()))?;
     }

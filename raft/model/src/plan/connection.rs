@@ -150,6 +150,19 @@ fn current(
     Ok(PinnedConnection { name: name.clone(), connection: connection.clone(), secret })
 }
 
+/// Returns the current value of a connection for a workflow.
+///
+/// # Errors
+///
+/// A message for the user, if the connection or its secret is not available to the workflow.
+pub fn connection_for(
+    state: &State,
+    workflow: &Name,
+    found: (&Name, &Setting),
+) -> Result<PinnedConnection, String> {
+    current(state, found, |_, setting| setting.is_available_to(workflow))
+}
+
 /// Pins the connections of a task whose parameters and environment are rendered.
 pub(super) fn pin(
     state: &State,
@@ -207,7 +220,7 @@ pub fn with_current_credentials(
     let (mut all, namespace) = (connections.clone(), workflow.namespace());
     for (name, pinned) in &mut all.pinned {
         if let Some(found) = state.find_setting(SettingKind::Connection, &namespace, name)
-            && let Ok(now) = current(state, found, |_, it| it.is_available_to(workflow))
+            && let Ok(now) = connection_for(state, workflow, found)
             && now.connection.endpoint == pinned.connection.endpoint
         {
             *pinned = now;
@@ -246,6 +259,7 @@ pub(super) fn check_call(
     let environments = state.settings(SettingKind::Environment);
     let named = connections_named_by(definition, &environments);
     let may_use_any = named.iter().any(|name| is_template(name))
+        || definition.has_api_access()
         || definition.tasks.iter().any(|task| matches!(task.action, Action::Workflow(_)));
     let used = gained.iter().find(|name| may_use_any || named.contains(name.local_str()));
     used.map_or(Ok(()), |name| {

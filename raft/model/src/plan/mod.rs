@@ -38,7 +38,7 @@ pub use backfill::{DueBackfill, Step, dependent_workflows, due_backfills, steps}
 pub use bundle::unused_bundles;
 pub use carry_over::carry_over;
 pub use connection::{
-    CONNECTION, ConnectionPlace, Service, connection_names, connection_places,
+    CONNECTION, ConnectionPlace, Service, connection_for, connection_names, connection_places,
     connection_places_of, connections_named_by, may_use_connection, with_current_credentials,
 };
 pub use dates::{DateSource, Dates, MemoryDates, PREVIOUS, window_ranges};
@@ -57,7 +57,9 @@ pub use rerun::{
 pub use retention::{Finished, PRUNE_MAX, Retention, prunable};
 pub use retention_policy::{RetentionLimits, RetentionPolicy};
 pub use schedule::{DueSchedule, Fire, TICK_DECISIONS_MAX, due_schedules, tick_decisions};
-pub use secret::{check_secret, find_secret, secrets_named_by, stored_secret};
+pub use secret::{
+    SECRET_VARIABLE_PREFIX, check_secret, find_secret, secrets_named_by, stored_secret,
+};
 pub use ticks::Ticks;
 pub use trigger::{ResolvedTrigger, due_triggers, event_of_run, event_seen_from};
 pub use variable::{Variables, run_overrides};

@@ -10,6 +10,9 @@ use crate::types::secret::Sealed;
 use crate::types::setting::{Setting, SettingKind};
 use crate::types::workflow::{Action, Definition, EventSource, ParamKind, Term};
 
+/// Starts the name of a secret that tasks with `api_access` read and write as a variable.
+pub const SECRET_VARIABLE_PREFIX: &str = "SECRET_VAR_";
+
 /// Checks that a workflow may use a secret. A secret that does not exist passes.
 ///
 /// # Errors
@@ -140,7 +143,11 @@ pub(super) fn check_call(
     let may_use_any = definition.params.values().any(|param| param.kind == ParamKind::Secret)
         || environments(definition).any(quorate_expression::is_template)
         || definition.tasks.iter().any(|task| matches!(task.action, Action::Workflow(_)));
-    let used = gained.iter().find(|name| named.contains(name.local_str()));
+    let has_access = definition.has_api_access();
+    let is_used = |name: &str| {
+        named.contains(name) || (has_access && name.starts_with(SECRET_VARIABLE_PREFIX))
+    };
+    let used = gained.iter().find(|name| is_used(name.local_str()));
     let Some(secret) = used.or_else(|| may_use_any.then_some(first)) else { return Ok(()) };
     Err(format!(
         "workflow {caller} may not call {called}, which can use the limited secret {secret}; add \

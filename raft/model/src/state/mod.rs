@@ -15,6 +15,7 @@ pub(crate) mod contest;
 mod date;
 pub(crate) mod deadlock;
 mod delta;
+pub(crate) mod fence;
 mod grace;
 pub(crate) mod handover;
 pub(crate) mod idempotency;

@@ -72,7 +72,7 @@ impl RandomCommands {
             request_hash: self.rng.below(2),
         });
         let asker = self.rng.percent(20).then(Actor::default);
-        Request { key, asker, command: self.command(state) }
+        Request { key, asker, ..self.command(state).into() }
     }
 
     fn command(&mut self, state: &State) -> Command {

@@ -251,7 +251,7 @@ impl Replacement<'_> {
             Request {
                 key: Some(IdempotencyKey { key, request_hash: 0 }),
                 asker: Some(Actor { who: ACTOR.to_owned(), from: leader.to_owned() }),
-                command: Command::NoteDeed(RecordAudit { gist }),
+                ..Command::NoteDeed(RecordAudit { gist }).into()
             }
         };
         removals.chain(is_promoted.then_some(("promote", successor.id))).map(request).collect()

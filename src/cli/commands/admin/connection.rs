@@ -82,6 +82,9 @@ pub struct SetArgs {
     /// Remove the stored password
     #[arg(long, group = "password")]
     no_password: bool,
+    /// File with further settings, which are encrypted, for tasks with `api_access`
+    #[arg(long, value_name = "FILE")]
+    extra_file: Option<std::path::PathBuf>,
     /// File or folder of a JDBC driver, on the worker or in the project (repeatable)
     #[arg(long = "jar", value_name = "PATH")]
     jars: Vec<String>,
@@ -153,6 +156,7 @@ fn set(global: &Global, args: SetArgs) -> anyhow::Result<Exit> {
     let SetArgs { name, mut url, user, secret, jars, driver, options, workflows, output, .. } =
         args;
     let name = checked(&name)?;
+    let extra = args.extra_file.map(crate::session::text_file::read).transpose()?;
     let mut password = args.no_password.then(String::new);
     // Prompt before connecting, so that no timeout runs while the user types.
     if url == "-" && args.password_stdin {
@@ -168,7 +172,7 @@ fn set(global: &Global, args: SetArgs) -> anyhow::Result<Exit> {
     let given =
         Connection { url, user, secret, jars, driver, options: options.into_iter().collect() };
     block_on(async {
-        let access = ConnectionAccess { password, workflows };
+        let access = ConnectionAccess { password, extra, workflows };
         let put = connect::client(global).await?.put_connection(name, &given, &access).await?;
         let url = given.url.trim().to_ascii_lowercase();
         if service(&url).is_none() {

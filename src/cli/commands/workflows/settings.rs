@@ -244,7 +244,8 @@ impl Declarations {
         let named = plan::connections_named_by(definition, &Settings::default());
         let is_needed = |name: &str| {
             !env.contains_key(name)
-                && named.iter().any(|it| it == name || quorate_expression::is_template(it))
+                && (definition.has_api_access()
+                    || named.iter().any(|it| it == name || quorate_expression::is_template(it)))
         };
         self.0.retain(|found| !is_connection(found) || is_needed(found.name.as_str()));
         // A `sql` task reads the variable itself.

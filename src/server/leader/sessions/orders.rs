@@ -79,7 +79,7 @@ impl Sessions {
 
     /// Completes a start order for a worker that supports `format` and holds `epoch`.
     fn unseal(&self, start: SealedStart, format: FormatVersion, epoch: Epoch) -> ToWorker {
-        let SealedStart { mut task, connections, slots, sealed, facts } = start;
+        let SealedStart { mut task, connections, slots, sealed, facts, has_api_access } = start;
         if format < FormatVersion::V3 {
             // An older worker runs the task without checkpoints, and hands a take-over back.
             task.job.0.take_if(|job| job.tracking.0.take().is_some_and(|it| it.state.is_none()));
@@ -105,6 +105,9 @@ impl Sessions {
             sql::fit(&mut task, facts, format).and_then(|()| self.open_secrets(slots, sealed));
         if let Some(connections) = &connections {
             connections::expand(&mut task, connections, &self.keyring, format);
+        }
+        if has_api_access {
+            crate::api_access::grant(&self.node, &mut task);
         }
         if self.tracer.is_some() {
             traces::propagate(&self.node, &mut task);
@@ -137,6 +140,7 @@ struct SealedStart {
     /// An error for a secret that the task cannot have.
     sealed: BTreeMap<Name, Result<Sealed, String>>,
     facts: Facts,
+    has_api_access: bool,
     connections: Option<AttemptConnections>,
 }
 
@@ -205,7 +209,9 @@ fn start_task(state: &State, cluster: ClusterId, effect: &Effect) -> Option<Seal
     };
     let pinned = flight.rendered.as_ref().and_then(|rendered| rendered.connections.as_deref());
     let connections = pinned.map(|all| plan::with_current_credentials(state, &run.workflow, all));
-    Some(SealedStart { task, connections, slots, sealed, facts: sql::facts(state, dispatch.task)? })
+    let (facts, has_api_access) =
+        (sql::facts(state, dispatch.task)?, state.has_api_access(dispatch.task));
+    Some(SealedStart { task, connections, slots, sealed, facts, has_api_access })
 }
 
 /// Describes an attempt's job. A local task that commits checkpoints gets its job with the first.

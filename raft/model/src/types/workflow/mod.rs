@@ -350,6 +350,9 @@ pub struct TaskDefinition {
     /// the installation of a `uv.lock`. An id with a dot sets it too, to require format 3.
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     pub has_new_action: Since<3, bool>,
+    /// Whether each attempt gets a token for the API.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub api_access: Since<3, bool>,
     /// Set if the task needs named connections.
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     pub connections: Since<3, Option<Box<ConnectionUse>>>,
@@ -397,6 +400,7 @@ impl TaskDefinition {
             past: Since(None),
             has_strict_script: Since(false),
             has_new_action: Since(false),
+            api_access: Since(false),
             connections: Since(None),
         }
     }

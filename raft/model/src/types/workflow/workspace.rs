@@ -59,11 +59,19 @@ impl TaskDefinition {
 }
 
 impl Definition {
-    /// Whether a task takes the artifacts of the task at `position` as an input.
+    /// Whether a task takes the artifacts of the task at `position` as an input, or may read
+    /// them through the API.
     #[must_use]
     pub fn is_input(&self, position: u32) -> bool {
         crate::types::work::count(self.tasks.len());
-        self.tasks.iter().flat_map(TaskDefinition::inputs).any(|input| input.task == position)
+        let names = |task: &TaskDefinition| task.inputs().iter().any(|it| it.task == position);
+        self.tasks.iter().any(|task| *task.api_access || names(task))
+    }
+
+    /// Whether any task has `api_access`.
+    #[must_use]
+    pub fn has_api_access(&self) -> bool {
+        self.tasks.iter().any(|task| *task.api_access)
     }
 }
 

@@ -48,7 +48,7 @@ impl Script {
             })
         };
         let key = event.or_else(asked);
-        let request = Request { key, asker: self.asker.take(), command };
+        let request = Request { key, asker: self.asker.take(), ..command.into() };
         if let Some(batch) = &mut self.batch {
             batch.push(request);
             return String::new();

@@ -56,8 +56,13 @@ impl Part {
         let chooses = |at: &u32| needs.contains(at) && spec(at).action.switch().is_some();
         let required =
             upstream.iter().copied().filter(|at| reads.has_task(spec(at)) || chooses(at));
-        let required = required.collect();
-        let taken = running().flat_map(TaskDefinition::inputs).map(|input| input.task).collect();
+        // Through the API, a task may read the artifacts of any upstream task.
+        let has_access = running().any(|task| *task.api_access);
+        let readable =
+            upstream.iter().copied().filter(|at| has_access && !spec(at).artifacts.is_empty());
+        let required = required.chain(readable.clone()).collect();
+        let inputs = running().flat_map(TaskDefinition::inputs);
+        let taken = inputs.map(|input| input.task).chain(readable).collect();
         Ok(Self { first, selected, upstream, required, taken })
     }
 }

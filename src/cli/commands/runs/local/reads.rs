@@ -25,7 +25,7 @@ impl Reads {
         }
         reads.0.extend(ids(definition, &tasks).iter().map(|id| format!("tasks.{id}")));
         // The templates of environments and sub-workflows are not part of the definition.
-        if definition.environment.is_some() || task.environment.is_some() {
+        if definition.environment.is_some() || task.environment.is_some() || *task.api_access {
             reads.0.extend(["params", "vars"].map(str::to_owned));
         } else if task.action.kind() == "workflow" {
             reads.0.insert("vars".to_owned());
