@@ -71,6 +71,7 @@ mod render;
 mod report;
 mod retention;
 mod retry;
+mod rules;
 // For the server, which enforces what the analysis finds. Not a stable interface.
 mod s3;
 #[doc(hidden)]

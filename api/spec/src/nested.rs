@@ -1,6 +1,8 @@
 //! Tasks that start child runs: sub-workflows (`workflow`) and mapped tasks (`for_each`).
 
-use quorate_model::workflow::{Action, Call, ForEach, ITEMS_BYTES_MAX, ITEMS_MAX, TaskDefinition};
+use quorate_model::workflow::{
+    Action, Call, ForEach, ITEMS_BYTES_MAX, ITEMS_MAX, TaskDefinition, TaskRules,
+};
 use quorate_model::{Json, Name};
 use serde_json::{Map, Value as Tree};
 
@@ -9,6 +11,7 @@ use crate::document::Value;
 use crate::report::Path;
 use crate::section::{Item, Reader};
 use crate::table::{Schema, keys, shape};
+use crate::task::Need;
 use crate::template::{AIRFLOW_WORDS, LATER_ROOTS, ROOTS, Role};
 use crate::usage::{Subject, Usage};
 use crate::{kind, name};
@@ -70,10 +73,19 @@ pub(crate) static EACH: Schema = Schema {
         },
         /// Whether the first failure stops the other items.
         "fail_fast" | "fail-fast": {"type": "boolean", "default": false},
+        /// Result of a loop that has no items, or only skipped ones.
+        "on_empty": {"enum": ["succeed", "skip"], "default": "succeed"},
+        /// Upstream loops over the same list. The rules of each item see only the item with the
+        /// same index.
+        "paired_with": {"$ref": "#/$defs/task/properties/needs"},
     },
     later: &[],
     hints: &[("run", "put `run` on the task, next to `for_each`")],
 };
+
+/// The fields of `tasks.ID.item_counts`, which only a loop has.
+pub(crate) const COUNT_FIELDS: [&str; 5] =
+    ["succeeded", "failed", "skipped", "upstream_failed", "with_outputs"];
 
 /// The default template names of the item and its index.
 pub(crate) const ITEM: &str = "item";
@@ -142,6 +154,7 @@ pub(crate) fn for_each<'n>(
     reader: &mut Reader<'n>,
     item: Item<'n, '_>,
     index: usize,
+    rules: &mut TaskRules<Need<'n>>,
 ) -> Option<ForEach> {
     let mut each = ForEach {
         items: Json::list([]),
@@ -162,6 +175,7 @@ pub(crate) fn for_each<'n>(
     if let Some(item) = fields.get("as") {
         each.name = variable(reader, item).unwrap_or(each.name);
     }
+    crate::rules::read_loop(reader, &fields, rules);
     each.fail_fast = fields.get("fail_fast").is_some_and(|item| reader.flag(item));
     if let Some(item) = fields.get("max_parallel") {
         each.parallel = reader.whole(item, u32::try_from(ITEMS_MAX).unwrap_or(u32::MAX));

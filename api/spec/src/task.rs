@@ -5,8 +5,8 @@ use std::sync::LazyLock;
 
 use quorate_model::format::Since;
 use quorate_model::workflow::{
-    Action, Limits, OnLost, OnMasterLoss, Requirements, Retry, TaskDefinition, TriggerRule,
-    WorkspaceSpec,
+    Action, Limits, OnLost, OnMasterLoss, Requirements, Retry, TaskDefinition, TaskRules,
+    TriggerRule, WorkspaceSpec,
 };
 use quorate_model::{DurationMs, Json};
 use serde_json::json;
@@ -76,6 +76,7 @@ pub(crate) struct Draft<'n> {
     pub(crate) has_explicit_needs: bool,
     /// Whether the task or `defaults` sets a trigger rule.
     pub(crate) has_explicit_rule: bool,
+    pub(crate) rules: TaskRules<Need<'n>>,
     /// The position of the `depends_on_past: true` that applies to the task.
     pub(crate) past: Option<Place>,
 }
@@ -104,10 +105,13 @@ pub(crate) fn read<'n>(
     // A name that serves as the id is not also a title.
     let title = fields.get("name").and_then(|item| reader.short(item));
     let title = title.filter(|title| *title != text).unwrap_or("");
-    let (task, targets) = body(reader, &fields, path, index, defaults);
+    let (mut task, targets) = body(reader, &fields, path, index, defaults);
+    task.active_limits.0.per_task = crate::rules::limit(reader, fields.get("max_active"));
     let when = fields.get("when").map(|item| branch::condition(reader, item, index));
     let declared = fields.get("trigger_rule").map(|item| trigger_rule(reader, item));
-    let declared = declared.or(defaults.trigger_rule);
+    let mut rules = crate::rules::read(reader, &fields);
+    let of_teardown = (!rules.teardown_of.is_empty()).then_some(TriggerRule::AllDone);
+    let declared = declared.or(of_teardown).or(defaults.trigger_rule);
     let has_explicit_rule = declared.is_some();
     let task = TaskDefinition {
         // Older servers cannot read the source of such a workflow.
@@ -122,7 +126,9 @@ pub(crate) fn read<'n>(
         continue_on_failure: fields
             .get("continue_on_failure")
             .is_some_and(|item| continue_on_failure(reader, item)),
-        for_each: fields.get("for_each").and_then(|item| nested::for_each(reader, item, index)),
+        for_each: fields
+            .get("for_each")
+            .and_then(|item| nested::for_each(reader, item, index, &mut rules)),
         env: variable::env(reader, &fields, Role::Env(index)),
         ..task
     };
@@ -134,7 +140,16 @@ pub(crate) fn read<'n>(
     let needs = needs.unwrap_or_default();
     let past = past::read(reader, &fields, defaults.past);
     Some((
-        Draft { id: text, place, needs, targets, has_explicit_needs, has_explicit_rule, past },
+        Draft {
+            id: text,
+            place,
+            needs,
+            targets,
+            has_explicit_needs,
+            has_explicit_rule,
+            rules,
+            past,
+        },
         task,
     ))
 }
@@ -459,7 +474,7 @@ fn continue_on_failure<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> bool 
 
 /// `trigger_rule: all_done`.
 pub(crate) fn trigger_rule<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> TriggerRule {
-    const RULES: [(&str, TriggerRule); 8] = [
+    const RULES: [(&str, TriggerRule); 12] = [
         ("all_success", TriggerRule::AllSuccess),
         ("all_done", TriggerRule::AllDone),
         ("one_success", TriggerRule::OneSuccess),
@@ -468,6 +483,10 @@ pub(crate) fn trigger_rule<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> T
         ("none_failed", TriggerRule::NoneFailed),
         ("none_failed_min_one_success", TriggerRule::NoneFailedMinOneSuccess),
         ("always", TriggerRule::Always),
+        ("one_done", TriggerRule::OneDone),
+        ("none_skipped", TriggerRule::NoneSkipped),
+        ("all_skipped", TriggerRule::AllSkipped),
+        ("all_done_min_one_success", TriggerRule::AllDoneMinOneSuccess),
     ];
     reader.one_of(item, &RULES, "trigger rule")
 }

@@ -28,10 +28,21 @@ pub(crate) static TASK: Schema = Schema {
         "trigger_rule" [Defaults]: {
             "enum": [
                 "all_success", "all_done", "one_success", "one_failed", "all_failed", "none_failed",
-                "none_failed_min_one_success", "always",
+                "none_failed_min_one_success", "always", "one_done", "none_skipped", "all_skipped",
+                "all_done_min_one_success",
             ],
             "default": "all_success",
         },
+        /// More trigger rules, each over its own upstream tasks. They are checked in order, before
+        /// `trigger_rule`.
+        "requires": {"type": "array", "maxItems": 16, "items": {"$ref": "#/$defs/prerequisite"}},
+        /// Whether the task's rules count each item of an upstream loop as a task.
+        "count_items": {"type": "boolean", "default": false},
+        /// Setup tasks that this task cleans up after. It runs after any upstream result, if one
+        /// of them succeeded.
+        "teardown_of": {"$ref": "#/$defs/task/properties/needs"},
+        /// Downstream tasks that this task can skip, by listing them in its output `skip`.
+        "may_skip": {"$ref": "#/$defs/task/properties/needs"},
         /// Condition for running the task; if it is false, the task is skipped. With `failure()` or
         /// `always()` the task also runs after a failure, and the run still fails. A condition that
         /// reads `tasks.ID.state` handles the failure of that task.
@@ -241,6 +252,9 @@ pub(crate) static TASK: Schema = Schema {
         "priority" | "priority_weight" [Defaults, Work]: {
             "type": "integer", "minimum": -1000, "maximum": 1000, "default": 0,
         },
+        /// Maximum number of attempts of this task that run at once, over all runs and items.
+        /// Unlimited by default.
+        "max_active" [Work]: {"type": "integer", "minimum": 1, "maximum": 1000000},
         /// How long the task may wait for a worker before it fails. Unlimited by default.
         "dispatch_timeout" [Hook, Single, Defaults, Work]: {"$ref": "#/$defs/timeout"},
         /// Files and folders in the task's working directory to keep with the run. Patterns

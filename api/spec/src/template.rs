@@ -427,7 +427,9 @@ fn check_task(scope: &Scope<'_>, role: Role, id: &str, rest: &[&str]) -> Result<
     let Some(&position) = scope.positions.get(id) else {
         return Err(BadReference::new(format!("unknown task `{id}`"), Some(near_task(scope, id))));
     };
-    if let [field, ..] = rest {
+    if let (["item_counts", count @ ..], Some(_)) = (rest, &scope.tasks[position].for_each) {
+        check_fields("tasks.ID.item_counts", count, &nested::COUNT_FIELDS)?;
+    } else if let [field, ..] = rest {
         check_fields("tasks.ID", &[field], &TASK_FIELDS)?;
     }
     if let ["outputs", output @ ..] = rest {

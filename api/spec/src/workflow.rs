@@ -107,8 +107,9 @@ pub(crate) fn read<'n>(
         source: source.into(), bundle: Since(None), retention: Since(retention.unwrap_or_default()),
         keeps_types: Since(reader.typed.is_used), namespace: Since::default(),
         origin: Since(fields.get("origin").and_then(|item| crate::origin::read(reader, item))),
-        folder: Since::default(),
+        folder: Since::default(), result_from: Since::default(), decides_early: Since(false),
     };
+    crate::rules::resolve(reader, &fields, (&drafts, &positions), &mut definition);
     safeguard::check(reader, &fields, &definition);
     past::resolve(reader, name.as_ref()?, &drafts, &mut definition);
     concurrency::resolve(reader, &fields, &mut definition);
@@ -260,6 +261,7 @@ fn tasks<'n>(
                 targets: Vec::new(),
                 has_explicit_needs: false,
                 has_explicit_rule: false,
+                rules: Default::default(),
                 past: past::read(reader, fields, defaults.past),
             };
             return (vec![draft], vec![only]);

@@ -113,6 +113,13 @@ pub(crate) static FILE: Schema = Schema {
         /// Whether the other tasks continue or are stopped when a task fails and nothing handles
         /// the failure.
         "on_failure": {"enum": ["continue", "stop"], "default": "continue"},
+        /// Tasks that decide the result of a run. By default, any unhandled failure fails the run.
+        "result_from": {"$ref": "#/$defs/task/properties/needs"},
+        /// Whether a task ends as soon as it can no longer start, without waiting to see if another
+        /// upstream task fails.
+        "decide_early": {"type": "boolean", "default": false},
+        /// Maximum number of tasks and loop items of one run that run at once. Unlimited by default.
+        "max_active_tasks": {"type": "integer", "minimum": 1, "maximum": 1000000},
         /// Limit on concurrent runs of the workflow. Unlimited by default. A number sets `limit`.
         "concurrency" | "max_active_runs": {
             "anyOf": [

@@ -118,7 +118,7 @@ fn tasks(
     ] {
         for id in ids {
             let task = start::position(definition, field, id.as_str())?;
-            tasks.push(ReusedTask { task, end, branch: None, outputs: None, origin });
+            tasks.push(ReusedTask::new(task, end, origin));
         }
     }
     Ok(tasks)

@@ -15,7 +15,7 @@ export function editItems(map, key, convert, keepsKey) {
   else map.delete(key)
 }
 
-/** Points `needs`, switches, inputs and `allow_overrides` at `newId`, or drops them without one. */
+/** Points `needs`, switches, inputs, rules and `allow_overrides` at `newId`, or drops them without one. */
 export function retarget(data, id, newId) {
   const tasks = tasksOf(data)
   const resolve = resolver(tasks)
@@ -35,7 +35,12 @@ export function retarget(data, id, newId) {
     editItems(fields, spelling(fields, 'needs'), convertNeed, isSequential(data))
     editItems(fields, spelling(fields, 'inputs'), convertInput)
     for (const [arm, key] of branchesOf(fields)) editItems(arm, key, convert, true)
+    for (const key of ['may_skip', 'teardown_of']) editItems(fields, spelling(fields, key), convert)
+    const loop = field(fields, 'for_each')
+    if (loop instanceof Map) editItems(loop, spelling(loop, 'paired_with'), convert)
+    for (const entry of listOf(field(fields, 'requires'))) if (entry instanceof Map) editItems(entry, spelling(entry, 'tasks'), convert, true)
   }
+  editItems(data, spelling(data, 'result_from'), convert)
   editItems(data, spelling(data, 'allow_overrides'), input => input === `tasks.${id}` ? newId && `tasks.${newId}` : input)
 }
 

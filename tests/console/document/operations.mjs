@@ -113,6 +113,18 @@ edits('keeps JSON valid', doc => doc.batch(() => { addC(doc); doc.addDependency(
   }
 `)
 
+edits('renames a task in the scheduling rules', doc => doc.renameTask('a', 'z'), `
+< result_from: [a]
+> result_from: [z]
+  tasks:
+<   - {id: s, may_skip: a}
+<   - {id: a}
+<   - {id: b, teardown_of: a, requires: [{tasks: [a]}], for_each: {paired_with: a}}
+>   - {id: s, may_skip: z}
+>   - {id: z}
+>   - {id: b, teardown_of: z, requires: [{tasks: [z]}], for_each: {paired_with: z}}
+`)
+
 edits('deletes a task and every reference to it', doc => doc.deleteTask('a'), `
 < allow_overrides: [tasks.a, vars.x]
 > allow_overrides: [vars.x]

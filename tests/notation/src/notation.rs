@@ -6,6 +6,8 @@
 //! - A trigger rule, `noop`, `disabled` or `continue`.
 //! - `retry= delay= backoff= max= jitter=`: the retry policy. `try=exit75,timeout`: its causes.
 //! - `timeout=`, `lost=` and `masterless=`: the timeout, `on_lost` and `on_master_loss`.
+//! - `requires=a,b` (`all_success`), `skips=`, `teardown=` and `active=`: the optional rules.
+//!   `result` adds the task to `result_from`. `early` and `run_active=` apply to the workflow.
 //! - `grace=`: the `disconnect_grace`.
 //! - `wait=`: the start delay. `late=`: the deadline. `offer=`: the dispatch timeout.
 //! - `on=`: a required worker label. `cpu=` in millicores, `memory=` in bytes, `pool=reports/2`
@@ -35,8 +37,9 @@ use std::collections::BTreeMap;
 use quorate_model::format::Since;
 use quorate_model::workflow::{
     Action, Approval, Arm, Call, Definition, Dependency, EventSource, ExpectedResult, ForEach,
-    Input, JobKind, Node, OnTimeout, OnWaitTimeout, Param, ParamKind, Poll, PoolShare, RetryCause,
-    Rules, SlotKind, Switch, TaskDefinition, Term, TriggerDefinition, Wait,
+    Input, JobKind, Node, OnTimeout, OnWaitTimeout, Param, ParamKind, Poll, PoolShare,
+    Prerequisite, RetryCause, Rules, SlotKind, Switch, TaskDefinition, Term, TriggerDefinition,
+    Wait,
 };
 use quorate_model::{DurationMs, Json, Name};
 use serde_json::json;
@@ -48,17 +51,38 @@ pub fn workflow(line: &str) -> Result<Definition, String> {
         return Ok(wide(number(count)?, number(edges)?));
     }
     let mut tasks: Vec<TaskDefinition> = Vec::new();
-    for item in line.split_whitespace() {
+    let (mut definition, mut per_run) = (Definition::default(), None);
+    for (at, item) in (0..).zip(line.split_whitespace()) {
         let mut options = item.split(':');
         let head = options.next().unwrap_or_default();
         let (id, needs) = head.split_once("<-").unwrap_or((head, ""));
         let mut task = task(id, positions(line, needs)?)?;
         for option in options {
-            set(line, &mut task, option)?;
+            match option.split_once('=').unwrap_or((option, "")) {
+                ("result", _) => definition.result_from.0.push(at),
+                ("early", _) => definition.decides_early.0 = true,
+                ("run_active", limit) => per_run = limit.parse().ok(),
+                ("active", limit) => task.active_limits.0.per_task = limit.parse().ok(),
+                ("skips", ids) => {
+                    task.rules.0.get_or_insert_default().may_skip = positions(line, ids)?
+                }
+                ("teardown", ids) => {
+                    task.rules.0.get_or_insert_default().teardown_of = positions(line, ids)?
+                }
+                ("requires", ids) => {
+                    let required =
+                        Prerequisite { tasks: positions(line, ids)?, rule: Default::default() };
+                    task.rules.0.get_or_insert_default().requires.push(required);
+                }
+                _ => set(line, &mut task, option)?,
+            }
         }
         tasks.push(task);
     }
-    Ok(of_tasks(tasks))
+    tasks.iter_mut().for_each(|task| task.active_limits.0.per_run = per_run);
+    definition.tasks = tasks;
+    definition.link_rules();
+    Ok(definition)
 }
 
 /// `count` tasks, each of which needs up to `edges` of those before it.

@@ -75,7 +75,16 @@ impl<'d> Gates<'d> {
         let lenient = Marks::upstream(tasks, lenient);
         let soft = own().filter(|&(gate, _)| is_success_used || lenient.of(gate).is_some());
         let skippable = with_upstream(soft.collect());
-        let is_join = |at: u32| tasks[at as usize].trigger_rule == TriggerRule::OneSuccess;
+        let is_join = |at: u32| {
+            rules_of(&tasks[at as usize]).any(|rule| {
+                matches!(
+                    rule,
+                    TriggerRule::OneSuccess
+                        | TriggerRule::OneDone
+                        | TriggerRule::AllDoneMinOneSuccess
+                )
+            })
+        };
         let mut beside = Marks::upstream(tasks, after.pairs().filter(|&(at, _)| is_join(at)));
         let needed_by_join = after.pairs().filter(|&(at, _)| is_join(at));
         let needed_by_join = needed_by_join
@@ -129,11 +138,22 @@ impl<'d> Gates<'d> {
 
 /// Whether a task may start after a skipped approval, although it would not after a rejected one.
 fn starts_after_a_skip(task: &TaskDefinition) -> bool {
-    match task.trigger_rule {
-        TriggerRule::OneSuccess
+    rules_of(task).any(|rule| match rule {
+        TriggerRule::AllSkipped
+        | TriggerRule::OneSuccess
         | TriggerRule::NoneFailed
         | TriggerRule::NoneFailedMinOneSuccess => true,
-        TriggerRule::AllDone | TriggerRule::Always => task.when.is_some(),
-        TriggerRule::AllSuccess | TriggerRule::OneFailed | TriggerRule::AllFailed => false,
-    }
+        TriggerRule::AllDone | TriggerRule::Always | TriggerRule::OneDone => task.when.is_some(),
+        TriggerRule::AllSuccess
+        | TriggerRule::OneFailed
+        | TriggerRule::AllFailed
+        | TriggerRule::NoneSkipped
+        | TriggerRule::AllDoneMinOneSuccess => false,
+    })
+}
+
+/// Returns every trigger rule that a task must meet.
+fn rules_of(task: &TaskDefinition) -> impl Iterator<Item = TriggerRule> {
+    let of_teardown = task.rules().teardown_of.first().map(|_| TriggerRule::OneSuccess);
+    task.rules().requires.iter().map(|it| it.rule).chain(of_teardown).chain([task.trigger_rule])
 }

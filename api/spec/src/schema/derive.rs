@@ -32,6 +32,7 @@ static WORKFLOW: &[&Schema] = &[
     &approval::APPROVAL,
     &nested::CALL,
     &nested::EACH,
+    &crate::rules::PREREQUISITE,
     &wait::WAIT,
     &wait::TERM,
     &sensor::ARRIVAL,

@@ -166,12 +166,16 @@ impl<'a> Selection<'a> {
                 self.chosen.keys().copied().filter(|&at| *definition.tasks[at].api_access);
             let readable = self.upstream_of(readers).into_iter();
             inputs.extend(readable.filter(|&at| !definition.tasks[at].artifacts.is_empty()));
+            let undone = self.undone_setups();
             let text = serde_json::to_string(&(&running, &definition.outputs)).unwrap_or_default();
             for (at, spec) in definition.tasks.iter().enumerate() {
                 let (id, is_input) = (spec.id.as_str(), inputs.contains(&at));
                 let cause = match self.priors[at] {
                     _ if self.chosen.contains_key(&at) => None,
                     Prior::Unfit(cause) => Some(cause),
+                    Prior::Reusable(_) | Prior::Expired if undone.contains(&at) => {
+                        Some(RepairCause::Stale)
+                    }
                     Prior::Broken(cause, _) => {
                         (is_input || upstream.contains(&at)).then_some(cause)
                     }
@@ -192,11 +196,34 @@ impl<'a> Selection<'a> {
         }
     }
 
+    /// Returns the setup tasks whose teardown may have removed what the chosen tasks need.
+    fn undone_setups(&self) -> BTreeSet<usize> {
+        let may_have_run = |at: usize| {
+            let task = self.date.task(self.definition.tasks[at].id.as_str());
+            !matches!(
+                task.and_then(|task| task.end),
+                None | Some(TaskEnd::Skipped | TaskEnd::UpstreamFailed | TaskEnd::Disabled)
+            )
+        };
+        let setups = |at: usize| &self.definition.tasks[at].rules().teardown_of;
+        let teardowns = self.chosen.keys().copied().filter(|&at| !setups(at).is_empty());
+        let teardowns = teardowns.filter(|&at| self.follows_chosen(at) && may_have_run(at));
+        teardowns.flat_map(setups).map(|&at| at as usize).collect()
+    }
+
     /// Whether leaving a task out, which counts as a plain success, could start the wrong tasks.
     fn steers(&self, at: usize) -> bool {
         let mut after = self.graph.successors(at).iter();
-        (self.definition.tasks[at].action.switch().is_some() || !self.has_succeeded(at))
-            && after.any(|&next| self.chosen.contains_key(&(next as usize)))
+        let spec = &self.definition.tasks[at];
+        let steers_all = spec.action.switch().is_some()
+            || !spec.rules().may_skip.is_empty()
+            || !self.has_succeeded(at);
+        after.any(|&next| {
+            let rules = self.definition.tasks[next as usize].rules();
+            let reads_items = rules.count_items || !rules.paired_with.is_empty();
+            self.chosen.contains_key(&(next as usize))
+                && (steers_all || spec.for_each.is_some() && reads_items)
+        })
     }
 
     fn has_succeeded(&self, at: usize) -> bool {

@@ -33,6 +33,7 @@ mod queued;
 mod reason;
 mod repair;
 mod retention;
+mod retry_policy;
 mod run;
 mod schedule;
 mod search;
@@ -82,6 +83,7 @@ pub use queued::QueuedView;
 pub use reason::{MessagePart, ReasonView};
 pub use repair::{RepairAction, RepairCause, RepairDateView, RepairPlan, RepairTask};
 pub use retention::{NodeRetentionView, RetentionSpecView, RetentionView, size_text};
+pub use retry_policy::RetryView;
 pub use run::{
     Accepted, Preview, RetryOfView, RunState, RunStateError, RunView, Started, TaskCounts,
 };
@@ -106,7 +108,7 @@ pub use wait::PollView;
 pub use worker::{DrainView, Isolation, QuarantineView, WorkerAccepted, WorkerState, WorkerView};
 pub use worker_credential::{NewWorkerCredential, WorkerCredentialView};
 pub use workflow::{
-    ConcurrencyView, ForEachView, ParamView, Put, RetryView, TaskDefinitionView, ValidationResult,
+    ConcurrencyView, ForEachView, ParamView, Put, TaskDefinitionView, ValidationResult,
     VersionSummary, WorkflowAccepted, WorkflowView,
 };
 pub use workflow_summary::{RecentRun, WorkflowSummary};

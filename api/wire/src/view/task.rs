@@ -339,7 +339,7 @@ impl TaskView {
             waits_for_parts: parts.filter(has_time).unwrap_or_default(),
             stuck: false,
             hook: spec.hook,
-            needs: spec.needs.iter().filter_map(id).collect(),
+            needs: spec.direct_needs().filter_map(id).collect(),
             trigger_rule: spec.trigger_rule,
             runs_on: spec.demand.labels.clone(),
             worker_kind: spec.demand.job.as_ref().map(|job| job.kind.clone()),

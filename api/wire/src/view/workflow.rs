@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use quorate_expression::ZONE_DEFAULT;
 use quorate_model::workflow::{
     Action, Call, Concurrency, Definition, DefinitionId, ForEach, Hook, OnConflict, OnFailure,
-    OnLost, OnMasterLoss, Param, ParamKind, PoolShare, Requirements, Resources, Retry, RetryCause,
-    Switch, TaskDefinition, TriggerRule, Version, Workflow,
+    OnLost, OnMasterLoss, Param, ParamKind, PoolShare, Requirements, Resources, Switch,
+    TaskDefinition, TriggerRule, Version, Workflow,
 };
 use quorate_model::{AlertKind, AlertRule, BundleId, ExitCodes, Json, LogIndex, Name, UnixMs};
 use quorate_spec::Parsed;
@@ -16,6 +16,7 @@ use serde_json::{Value, json};
 use super::graph::GraphView;
 use super::intervention::PauseView;
 use super::retention::RetentionSpecView;
+use super::retry_policy::RetryView;
 use super::schedule::{Forecast, ScheduleDefinitionView};
 use super::text_and_ms;
 use super::trigger::TriggerView;
@@ -108,6 +109,15 @@ pub struct WorkflowView {
     /// Whether expressions keep their type in SQL parameters and template inputs.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub keeps_types: bool,
+    /// Tasks that decide the result of a run. Absent if any unhandled failure fails it.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub result_from: Vec<Name>,
+    /// Whether a task ends as soon as it can no longer start.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub decide_early: bool,
+    /// Maximum number of tasks of one run that run at once.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub max_active_tasks: Option<u32>,
     /// Names and codes in DolphinScheduler, if the workflow was imported.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub origin: Option<quorate_model::workflow::WorkflowOrigin>,
@@ -189,10 +199,13 @@ impl WorkflowView {
             bundle,
             retention,
             keeps_types,
+            result_from,
+            decides_early,
             origin,
             folder,
             namespace: _,
         } = spec;
+        let id = |&at: &u32| Some(tasks.get(at as usize)?.id.clone());
         let ((timeout, timeout_ms), (deadline, deadline_ms)) =
             (text_and_ms(*timeout), text_and_ms(*deadline));
         Self {
@@ -224,6 +237,9 @@ impl WorkflowView {
             folder: folder.0.clone(),
             commit: version.commit.as_ref().map(ToString::to_string),
             keeps_types: keeps_types.0,
+            decide_early: decides_early.0,
+            result_from: result_from.iter().filter_map(id).collect(),
+            max_active_tasks: tasks.first().and_then(|task| task.active_limits.per_run),
             origin: origin.as_deref().cloned(),
             retention: RetentionSpecView::of(retention.0),
             source: source.clone(),
@@ -352,6 +368,12 @@ pub struct TaskDefinitionView {
     pub needs: Vec<Name>,
     /// Which upstream results allow the task to run.
     pub trigger_rule: TriggerRule,
+    /// Further scheduling rules, such as `requires` and `may_skip`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rules: Option<quorate_model::workflow::TaskRules<Name>>,
+    /// Maximum number of attempts of the task that run at once, over all runs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub max_active: Option<u32>,
     /// Named environment, applied in addition to the workflow's.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub environment: Option<String>,
@@ -414,40 +436,14 @@ pub struct TaskDefinitionView {
 impl TaskDefinitionView {
     fn of(task: &TaskDefinition, workflow: &Definition) -> Self {
         // Destructure every field, as above. `judges` and `job` are derived from other fields.
+        #[rustfmt::skip]
         let TaskDefinition {
-            id,
-            title,
-            hook,
-            needs,
-            trigger_rule,
-            action,
-            for_each,
-            when,
-            judges: _,
-            disabled,
-            continue_on_failure,
-            environment,
-            env,
-            delay,
-            retry,
-            on_lost,
-            on_master_loss,
-            timeout,
-            deadline,
-            demand: Requirements { labels, resources, pool, job: _ },
-            priority,
-            dispatch_timeout,
-            artifacts,
-            poll,
-            workspace,
-            wait_deadline,
-            exit_codes,
-            disconnect_grace,
-            past,
-            has_strict_script: _,
-            has_new_action: _,
-            api_access: _,
-            connections,
+            id, title, hook, needs: _, rules: _, active_limits, trigger_rule, action, for_each,
+            when, judges: _, disabled, continue_on_failure, environment, env, delay, retry, on_lost,
+            on_master_loss, timeout, deadline, demand: Requirements { labels, resources, pool,
+            job: _ }, priority, dispatch_timeout, artifacts, poll, workspace, wait_deadline,
+            exit_codes, disconnect_grace, past, has_strict_script: _, has_new_action: _,
+            api_access: _, connections,
         } = task;
         let (timeout, timeout_ms) = text_and_ms(*timeout);
         let name = |&need: &u32| workflow.tasks.get(need as usize).map(|need| need.id.clone());
@@ -462,7 +458,9 @@ impl TaskDefinitionView {
             depends_on_past: past.is_some(),
             continue_on_failure: *continue_on_failure,
             hook: *hook,
-            needs: needs.iter().filter_map(name).collect(),
+            needs: task.direct_needs().filter_map(name).collect(),
+            rules: workflow.named_rules(task),
+            max_active: active_limits.per_task,
             trigger_rule: *trigger_rule,
             environment: environment.clone(),
             env: env.clone(),
@@ -549,57 +547,6 @@ impl ForEachView {
         let ForEach { items, name, parallel, fail_fast } = each;
         let (items, name) = (items.value(), name.clone());
         Self { items, name, max_parallel: *parallel, fail_fast: *fail_fast }
-    }
-}
-
-/// The retry policy of a task.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-pub struct RetryView {
-    /// Maximum number of retries after the first attempt.
-    pub limit: u32,
-    /// Delay before the first retry.
-    pub delay: String,
-    /// `delay` in milliseconds.
-    pub delay_ms: u64,
-    /// Backoff factor applied to the delay after each retry, in thousandths.
-    pub backoff_permille: u32,
-    /// Maximum delay between retries.
-    pub max_delay: String,
-    /// `max_delay` in milliseconds.
-    pub max_delay_ms: u64,
-    /// Maximum jitter added to or subtracted from the delay, in thousandths of the delay.
-    #[serde(default)]
-    pub jitter_permille: u32,
-    /// Kinds of failure to retry, as written in the file. Empty means all.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub on: Vec<String>,
-}
-
-/// Formats a retry cause as it is written in the workflow file.
-fn cause(cause: RetryCause) -> String {
-    match cause {
-        RetryCause::ExitCode(code) => format!("exit:{code}"),
-        RetryCause::Exit => "exit".to_owned(),
-        RetryCause::Signal => "signal".to_owned(),
-        RetryCause::Timeout => "timeout".to_owned(),
-        RetryCause::WorkerLost => "worker_lost".to_owned(),
-    }
-}
-
-impl From<Retry> for RetryView {
-    fn from(retry: Retry) -> Self {
-        let Retry { limit, delay, backoff_permille, max_delay, jitter_permille, on } = retry;
-        Self {
-            limit,
-            delay: Span(delay).to_string(),
-            delay_ms: delay.0,
-            backoff_permille,
-            max_delay: Span(max_delay).to_string(),
-            max_delay_ms: max_delay.0,
-            jitter_permille,
-            on: on.into_iter().map(cause).collect(),
-        }
     }
 }
 

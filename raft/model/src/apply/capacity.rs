@@ -56,12 +56,19 @@ pub(crate) struct Claim {
     pool: Option<PoolShare>,
     resources: Resources,
     slot: SlotKind,
+    is_limited: bool,
 }
 
 impl State {
     pub(crate) fn claim(&self, run: &Run, spec: &TaskDefinition) -> Claim {
         let (owner, demand) = (self.shares.position_of(run), &spec.demand);
-        Claim { owner, pool: demand.pool.clone(), resources: demand.resources, slot: demand.slot() }
+        Claim {
+            owner,
+            pool: demand.pool.clone(),
+            resources: demand.resources,
+            slot: demand.slot(),
+            is_limited: spec.active_limits.is_set(),
+        }
     }
 
     /// Reserves the worker resources and pool slots that a task needs.
@@ -71,6 +78,9 @@ impl State {
         }
         if let Some(owner) = self.shares.0.get_mut(claim.owner) {
             owner.running = owner.running.saturating_add(1);
+        }
+        if claim.is_limited {
+            self.count_active(task, 1);
         }
         self.reserve_slot(worker, task, &claim);
     }
@@ -101,6 +111,9 @@ impl State {
         }
         if let Some(owner) = self.shares.0.get_mut(claim.owner) {
             owner.running = owner.running.saturating_sub(1);
+        }
+        if claim.is_limited {
+            self.count_active(task, -1);
         }
         self.release_slot(worker, task, &claim);
     }

@@ -50,6 +50,8 @@ pub(crate) fn end(state: &mut State, output: &mut Output, id: RunId, end: RunEnd
     let (task, is_sub_workflow) = (parent.task, parent.items.is_none());
     let definition = state.definition(run.definition);
     let collected = (!is_sub_workflow && end == RunEnd::Succeeded).then(|| collect_outputs(run));
+    let has_items = !is_sub_workflow && state.cluster_version() >= FormatVersion::V3;
+    let items = has_items.then(|| item_results(run));
     let has_outputs = !definition.outputs.is_empty();
     let (mut why, retires_at) = (summary(state, run, end), run.archives_at());
     let mut cause = failure_cause(state, id, run).filter(|_| end == RunEnd::Failed);
@@ -71,6 +73,9 @@ pub(crate) fn end(state: &mut State, output: &mut Output, id: RunId, end: RunEnd
         return;
     }
     state.set_note(task, why.as_ref());
+    if let Some(end) = items.and_then(|items| record_items(state, task, items, end)) {
+        return propagate::end_task(state, output, task, end);
+    }
     match end {
         RunEnd::Succeeded if has_outputs => {
             // Keep the run live until the leader has evaluated its outputs.
@@ -89,6 +94,41 @@ pub(crate) fn end(state: &mut State, output: &mut Output, id: RunId, end: RunEnd
         RunEnd::Failed | RunEnd::Cancelled => {
             propagate::end_task(state, output, task, TaskEnd::Failed);
         }
+    }
+}
+
+/// Returns the results of a loop's items, and how many items have outputs.
+fn item_results(run: &Run) -> (Box<[TaskEnd]>, u32) {
+    let outputs = run.tasks.iter().filter_map(|item| item.outputs.as_ref());
+    let with_outputs = outputs.map(|outputs| u32::from(outputs.as_str() != "{}")).sum();
+    (run.tasks.iter().filter_map(Task::end).collect(), with_outputs)
+}
+
+/// Stores the results of a loop's items. Returns the loop's result if it differs from that of the
+/// child run.
+fn record_items(
+    state: &mut State,
+    task: TaskId,
+    (ends, with_outputs): (Box<[TaskEnd]>, u32),
+    end: RunEnd,
+) -> Option<TaskEnd> {
+    let skips = state.task_definition(task).ok()?.rules().skips_if_empty
+        && ends.iter().all(|&end| end == TaskEnd::Skipped);
+    let mut failures = ends.iter().filter(|end| end.is_failure()).peekable();
+    if failures.peek().is_none() && end != RunEnd::Succeeded {
+        return None;
+    }
+    let is_blocked = end == RunEnd::Failed && failures.all(|&end| end == TaskEnd::UpstreamFailed);
+    let found = state.task_mut(task);
+    (found.item_ends.0, found.items_with_outputs.0) = (ends, with_outputs);
+    if skips {
+        state.set_note(task, Some(&Reason::loop_empty()));
+        Some(TaskEnd::Skipped)
+    } else if is_blocked {
+        state.set_note(task, None);
+        Some(TaskEnd::UpstreamFailed)
+    } else {
+        None
     }
 }
 
@@ -116,6 +156,7 @@ fn succeed(
     if bytes > bytes_max {
         let reason = Reason::child_outputs_too_large(bytes as u64, bytes_max as u64);
         state.set_note(task, Some(&reason));
+        state.task_mut(task).item_ends = Since::default();
         propagate::end_task(state, output, task, TaskEnd::Failed);
         return;
     }

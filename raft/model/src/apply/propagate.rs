@@ -11,14 +11,16 @@ use crate::apply::output::Output;
 use crate::apply::{alert, child, concurrency, import, job, preemption, wait};
 use crate::format::FormatVersion;
 use crate::state::trigger_rule::{self, Readiness};
-use crate::state::{State, StoredDefinition};
+use crate::state::{State, StoredDefinition, task_rules};
 use crate::types::effect::{Dispatch, Effect, Event};
 use crate::types::id::{Attempt, RunId, TaskId};
 use crate::types::reason::Reason;
 use crate::types::run::{ArchivedRun, Run, RunEnd, RunStatus, RunStop};
 use crate::types::task::{ForcedResult, StopReason, Task, TaskEnd, TaskStatus, UpstreamCounts};
 use crate::types::timer::Timer;
-use crate::types::workflow::{Action, Definition, Graph, Hook, OnFailure, TaskDefinition};
+use crate::types::workflow::{
+    Action, Definition, Graph, Hook, OnFailure, Prerequisite, TaskDefinition, TriggerRule,
+};
 
 /// Creates a run and starts its first tasks, unless the concurrency limit queues it.
 pub(crate) fn create_run(state: &mut State, output: &mut Output, id: RunId, mut run: Run) {
@@ -54,14 +56,23 @@ pub(crate) fn start_first_tasks(state: &mut State, output: &mut Output, run: Run
     for (position, spec) in definition.tasks.iter().enumerate().filter(|_| !is_limited) {
         let task = TaskId::new(run, position);
         let is_late = spec.hook.is_some_and(|hook| hook != Hook::Start);
-        let may_begin = first == Some(task.index)
-            || trigger_rule::evaluate(spec, UpstreamCounts::default()) == Readiness::Ready;
+        let may_begin = first == Some(task.index) || starts_at_once(spec);
         if !is_late && may_begin && state.task(task).is_ok_and(|found| found.end().is_none()) {
             ended.extend(start_task(state, output, task, spec).then_some(task));
         }
     }
     let ended = propagate(state, output, &definition, &graph, ended);
     advance_run(state, output, run, &ended);
+}
+
+/// Whether a task starts before any upstream task has ended.
+fn starts_at_once(spec: &TaskDefinition) -> bool {
+    let rules = spec.rules();
+    let is_free = |it: &Prerequisite| it.tasks.is_empty() || it.rule == TriggerRule::Always;
+    (spec.trigger_rule == TriggerRule::Always || spec.direct_needs().next().is_none())
+        && rules.skipped_by.is_empty()
+        && rules.teardown_of.is_empty()
+        && rules.requires.iter().all(is_free)
 }
 
 pub(crate) fn dag_of(state: &State, run: RunId) -> Option<(Arc<Definition>, Arc<Graph>)> {
@@ -214,6 +225,11 @@ fn propagate(
     mut ended: VecDeque<TaskId>,
 ) -> Vec<TaskId> {
     let mut all = Vec::new();
+    // Skips take precedence over every rule. The tasks that end later in this call have no outputs.
+    for at in 0..ended.len() {
+        let skipped = skip_listed(state, output, definition, ended[at]);
+        ended.extend(skipped);
+    }
     while let Some(before) = ended.pop_front() {
         all.push(before);
         for &after in graph.successors(before.position()) {
@@ -226,9 +242,15 @@ fn propagate(
             let after = TaskId { run: before.run, index: after };
             let TaskStatus::Waiting(counts) = &mut state.task_mut(after).status else { continue };
             counts.count(edge);
+            let counts = *counts;
+            let readiness = if task_rules::is_plain(spec) && !*definition.decides_early {
+                trigger_rule::evaluate(spec, counts)
+            } else {
+                evaluate_with_note(state, definition, after, counts)
+            };
             // End the successor now, not when it is popped. Otherwise a second predecessor in the
             // queue would find it still waiting and propagate its result twice.
-            let has_ended = match trigger_rule::evaluate(spec, *counts) {
+            let has_ended = match readiness {
                 Readiness::Wait => false,
                 Readiness::Ready => start_task(state, output, after, spec),
                 Readiness::Never(end) => {
@@ -240,6 +262,47 @@ fn propagate(
         }
     }
     all
+}
+
+/// Evaluates all rules of a task, and records which one keeps it from ever starting.
+fn evaluate_with_note(
+    state: &mut State,
+    definition: &Definition,
+    task: TaskId,
+    counts: UpstreamCounts,
+) -> Readiness {
+    let Some(run) = state.runs.get(&task.run) else { return Readiness::Wait };
+    let (readiness, reason) = match task_rules::evaluate_early(definition, run, task.index, counts)
+    {
+        Some((end, reason)) => (Readiness::Never(end), reason),
+        None => task_rules::evaluate(definition, run, task.index, counts),
+    };
+    if reason.is_some() {
+        state.set_note(task, reason.as_ref());
+    }
+    readiness
+}
+
+/// Skips and returns the waiting tasks that the output `skip` of a finished task lists.
+fn skip_listed(
+    state: &mut State,
+    output: &mut Output,
+    definition: &Definition,
+    by: TaskId,
+) -> Vec<TaskId> {
+    let spec = definition.tasks.get(by.position()).filter(|spec| spec.rules.is_some());
+    let Some((spec, run)) = spec.and_then(|spec| Some((spec, state.runs.get(&by.run)?))) else {
+        return Vec::new();
+    };
+    let listed = task_rules::skipped_by(definition, run, by.index).into_iter();
+    let mut skipped: Vec<TaskId> = listed.map(|index| TaskId { run: by.run, index }).collect();
+    skipped
+        .retain(|&id| state.task(id).is_ok_and(|it| matches!(it.status, TaskStatus::Waiting(_))));
+    for &task in &skipped {
+        state.set_note(task, Some(&Reason::skipped_by_task(&spec.id)));
+        mark_ended(state, output, task, TaskEnd::Skipped);
+    }
+    skipped
 }
 
 fn mark_ended(state: &mut State, output: &mut Output, task: TaskId, end: TaskEnd) {

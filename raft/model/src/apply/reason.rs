@@ -118,6 +118,7 @@ fn definition_error(error: &DefinitionError) -> String {
              {PATTERN_BYTES_MAX} bytes, and look at it every second at the most"
         ),
         E::BadWait { id, why } => format!("task {id} cannot wait: {why}"),
+        E::BadRules(why) => format!("invalid scheduling rules: {why}"),
         E::BadWorkspace { id, why } => format!("invalid workspace in task {id}: {why}"),
     }
 }
@@ -132,6 +133,9 @@ pub(crate) fn of_dispatch_timeout(blocker: &BlockedReason) -> Reason {
         }
         BlockedReason::PoolTaken { pool, taken, slots } => {
             Reason::dispatch_pool_full(pool, u64::from(*taken), u64::from(*slots))
+        }
+        BlockedReason::ActiveLimit { key, limit, .. } => {
+            Reason::dispatch_active_limit(key, u64::from(*limit))
         }
         BlockedReason::NoWorker => Reason::dispatch_no_worker(),
         BlockedReason::NoLabels { labels } => Reason::dispatch_no_matching_worker(labels),

@@ -1,9 +1,11 @@
 //! Reopens a failed task while its run is still active.
 
+use std::collections::BTreeMap;
+
 use crate::apply::output::Output;
 use crate::apply::{propagate, wait};
-use crate::state::State;
 use crate::state::trigger_rule::{self, Readiness};
+use crate::state::{State, task_rules};
 use crate::types::effect::Event;
 use crate::types::id::TaskId;
 use crate::types::run::RunStatus;
@@ -33,6 +35,7 @@ pub(crate) fn reset(state: &mut State, output: &mut Output, task: TaskId) {
     let at = state.now();
     clear_result(state, output, task, TaskStatus::Delayed { at });
     let mut opened = vec![task];
+    let mut skips: BTreeMap<u32, Vec<u32>> = BTreeMap::new();
     while let Some(before) = opened.pop() {
         for &index in graph.successors(before.position()) {
             let after = TaskId { run: task.run, index };
@@ -44,10 +47,17 @@ pub(crate) fn reset(state: &mut State, output: &mut Output, task: TaskId) {
             let counts = trigger_rule::count_upstream(&definition, run, index);
             let status = TaskStatus::Waiting(counts);
             let Some(found) = run.tasks.get(after.position()) else { continue };
+            let is_skipped_by = |&by: &u32| {
+                let listed = || task_rules::skipped_by(&definition, run, by);
+                skips.entry(by).or_insert_with(listed).binary_search(&index).is_ok()
+            };
             if matches!(found.status, TaskStatus::Waiting(_)) {
                 state.task_mut(after).status = status;
             } else if was_ended_by_rule(found)
-                && trigger_rule::evaluate(spec, counts) == Readiness::Wait
+                && task_rules::evaluate(&definition, run, index, counts).0 == Readiness::Wait
+                && !spec.rules().skipped_by.iter().any(is_skipped_by)
+                && task_rules::evaluate_early(&definition, run, index, counts).map(|it| it.0)
+                    != found.end()
             {
                 clear_result(state, output, after, status);
                 opened.push(after);

@@ -32,6 +32,9 @@ pub fn carry_over(earlier: &ArchivedRun, definition: &Arc<Definition>) -> Archiv
             keys.all(|(_, key)| outputs().get(*key).is_some())
                 && needs(definition, new).is_subset(&needs(old, spec))
                 && has_same_role(spec, new, task)
+                && ids(old, &spec.rules().may_skip) == ids(definition, &new.rules().may_skip)
+                && (task.end() == Some(TaskEnd::Succeeded)
+                    || old.named_rules(spec) == definition.named_rules(new))
                 && arms(old, spec) == arms(definition, new)
         };
         results.get(&new.id).filter(fits).map_or_else(Task::waiting, |(_, task)| (*task).clone())

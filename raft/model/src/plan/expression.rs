@@ -239,12 +239,12 @@ impl<'a> TaskScope<'a> {
 
 /// The combined result of a task's upstream tasks so far.
 fn outcome(state: &State, id: TaskId) -> Outcome {
-    let needs = state.task_definition(id).map_or(&[][..], |task| &task.needs);
+    let mut needs = state.task_definition(id).into_iter().flat_map(TaskDefinition::direct_needs);
     let has_failed = |&need: &u32| {
         let upstream = state.task(TaskId { run: id.run, index: need });
         upstream.is_ok_and(|upstream| upstream.end().is_some_and(TaskEnd::is_failure))
     };
-    if needs.iter().any(has_failed) { Outcome::Failure } else { Outcome::Success }
+    if needs.any(has_failed) { Outcome::Failure } else { Outcome::Success }
 }
 
 /// Renders the outputs of a finished run as a JSON object. Omits outputs that fail to evaluate,
@@ -397,17 +397,34 @@ impl Lookup for Tasks {
     }
 
     fn get_shared(&self, id: &str) -> Option<SharedValue> {
-        let task = self.run.tasks.get(self.definition.position(id)?)?;
+        let position = self.definition.position(id)?;
+        let task = self.run.tasks.get(position)?;
         let outputs = task.outputs.as_ref().map(|outputs| self.cache.parse(self.id, outputs));
         let (assigned_at, exit_code) = last_attempt(task);
         let started_at = assigned_at.map(|at| self.zone.date_time(at.0));
-        Some(SharedValue::map(BTreeMap::from([
+        let mut fields = BTreeMap::from([
             ("state", SharedValue::new(&json!(state_name(&task.status)))),
             ("outputs", outputs.unwrap_or_else(|| SharedValue::new(&json!({})))),
             ("exit_code", SharedValue::new(&json!(exit_code))),
             ("started_at", SharedValue::new(&json!(started_at))),
-        ])))
+        ]);
+        if self.definition.tasks[position].for_each.is_some() {
+            fields.insert("item_counts", SharedValue::new(&item_counts(task)));
+        }
+        Some(SharedValue::map(fields))
     }
+}
+
+fn item_counts(task: &Task) -> Value {
+    let ends = &task.item_ends.0;
+    let [succeeded, skipped, blocked] =
+        [TaskEnd::Succeeded, TaskEnd::Skipped, TaskEnd::UpstreamFailed]
+            .map(|wanted| ends.iter().filter(|&&end| end == wanted).count());
+    let failed = ends.len() - succeeded - skipped - blocked;
+    json!({
+        "succeeded": succeeded, "failed": failed, "skipped": skipped, "upstream_failed": blocked,
+        "with_outputs": succeeded.min(task.items_with_outputs.0 as usize),
+    })
 }
 
 /// The assignment time and exit code of a task's last attempt.

@@ -5,9 +5,9 @@
 
 use crate::apply::command::ReportTask;
 use crate::format::FormatVersion;
-use crate::state::State;
 use crate::state::ready_queue::{QueueKey, ReadyQueue, has_mixed_sizes};
 use crate::state::trigger_rule::{self, Readiness};
+use crate::state::{State, task_rules};
 use crate::types::id::{LogIndex, TaskId};
 use crate::types::task::{AttemptRecord, Outcome, TaskEnd, TaskStatus, UpstreamResult};
 use crate::types::workflow::{Action, Requirements, TaskDefinition};
@@ -47,6 +47,7 @@ impl<'a> Forecast<'a> {
             && (running.token, running.worker) == (report.token, report.worker)
             && state.workers().get(&report.worker)?.running.contains(&report.task)
             && run.can_start_tasks()
+            && !(spec.active_limits.is_set() && state.has_parked_rivals(report.task))
             && run.tasks_open > 1;
         let successors = state.stored(run.definition).graph.successors(report.task.position());
         if !is_plain || successors.len() > SUCCESSORS_MAX {
@@ -56,9 +57,14 @@ impl<'a> Forecast<'a> {
         for &index in successors {
             let id = TaskId { run: report.task.run, index };
             let TaskStatus::Waiting(mut counts) = state.task(id).ok()?.status else { continue };
-            let next = state.task_definition(id).ok()?;
+            let next = state.task_definition(id).ok().filter(|next| task_rules::is_plain(next))?;
             counts.count(UpstreamResult::Succeeded);
             match trigger_rule::evaluate(next, counts) {
+                Readiness::Wait
+                    if counts.skipped > 0 && *state.definition(run.definition).decides_early =>
+                {
+                    return None;
+                }
                 Readiness::Wait => {}
                 Readiness::Ready if needs_only_a_worker(next) => {
                     let key = QueueKey::new(run.priority, next.priority, LogIndex(u64::MAX), id);

@@ -1,6 +1,7 @@
 //! The planner: pure functions that compute the leader's next proposals from an immutable state.
 //! The API server also uses it to prepare reruns.
 
+mod active_room;
 mod all_of;
 mod backfill;
 mod bundle;

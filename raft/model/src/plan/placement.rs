@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use super::active_room::ActiveRoom;
 use super::candidate::{Candidate, Cluster};
 use super::expression::Unrendered;
 use super::forecast::Forecast;
@@ -77,6 +78,7 @@ struct Choice<'s> {
 struct Pass<'s> {
     cluster: Cluster<'s>,
     free: FreeCapacity<'s>,
+    active: ActiveRoom<'s>,
     /// The namespaces that have work, in the same order as `queues`.
     contenders: Vec<Contender<'s>>,
     queues: Vec<Queue<'s>>,
@@ -129,6 +131,7 @@ impl<'s> Pass<'s> {
         Self {
             cluster,
             free,
+            active: ActiveRoom::new(state, forecast),
             contenders,
             queues,
             contests: BTreeMap::new(),
@@ -150,7 +153,7 @@ impl<'s> Pass<'s> {
         stage: Stage,
         contested: Option<WorkerId>,
     ) -> Option<Choice<'s>> {
-        let Self { cluster, free, .. } = self;
+        let Self { cluster, free, active, .. } = self;
         let (queue, contender) = (&mut self.queues[at], &self.contenders[at]);
         while let Some(&orphan) = queue.orphans.front() {
             if let Some(task) = cluster.orphan(orphan)
@@ -165,6 +168,10 @@ impl<'s> Pass<'s> {
             // Preemptible tasks sort last, so no other task follows them.
             if task.is_preemptible() && (stage == Stage::Urgent || self.is_preempting) {
                 break;
+            }
+            if !active.admits(task.task) {
+                free.reserved.pass_on(task.task, queue.ready.advance());
+                continue;
             }
             let (best, pool_has_room) =
                 (free.best_worker(&task, contested), free.pool_has_room(&task));
@@ -254,6 +261,7 @@ impl<'s> Pass<'s> {
                 self.free.take_pool(&pool.name, pool.slots);
             }
             contender.running += 1;
+            self.active.count(task, 1);
             let (grace, after) = (Since(None), Since(self.after));
             let assign = AssignTask { task, worker, epoch, rendered: None, grace, after };
             self.commands.push(Command::AssignTask(assign));

@@ -51,6 +51,7 @@ pub fn rerun_marked(
         let task = Arc::make_mut(&mut assumed.run).tasks.get_mut(at as usize)?;
         task.status = TaskStatus::Ended(TaskEnd::Succeeded);
         task.outputs.clone_from(outputs);
+        task.item_ends.0 = Box::default();
     }
     let past = EarlierRun { earlier: &assumed, graph: Graph::new(&earlier.definition.tasks) };
     let failed = dag(&earlier.definition).filter(|&at| past.needs_rerun(at));
@@ -219,7 +220,10 @@ impl EarlierRun<'_> {
         let is_chosen = |at: u32| chosen.get(at as usize) == Some(&true);
         let has_same_inputs = |at: u32| !needs(definition, at).iter().any(|&need| is_chosen(need));
         let first = match scope {
-            RerunScope::From(first) | RerunScope::Only(first) => Some(first),
+            // The task must wait if its setup task runs again.
+            RerunScope::From(first) | RerunScope::Only(first) => {
+                has_same_inputs(first).then_some(first)
+            }
             // Keep the earlier run's starting task, unless its upstream tasks run this time.
             RerunScope::Failed | RerunScope::All => {
                 run.first.filter(|&first| is_chosen(first) && has_same_inputs(first))
@@ -264,11 +268,26 @@ impl EarlierRun<'_> {
             let Some(mark) = mark else { continue };
             *mark = true;
             open.extend(self.graph.successors(at as usize));
+            open.extend(
+                self.graph.successors(at as usize).iter().flat_map(|&next| self.undone_by(next)),
+            );
             let is_before = |need: u32| before.get(need as usize) == Some(&true);
             let missing = |&need: &u32| self.needs_rerun(need) && !is_before(need);
             open.extend(needs(definition, at).iter().copied().filter(missing));
         }
         chosen
+    }
+
+    /// Returns the setup tasks whose work a teardown task may have removed.
+    fn undone_by(&self, at: u32) -> &[u32] {
+        let ArchivedRun { definition, run, .. } = self.earlier;
+        let task = run.tasks.get(at as usize);
+        let has_run = task.is_some_and(|task| last_attempt(task).0.is_some());
+        definition
+            .tasks
+            .get(at as usize)
+            .filter(|_| has_run)
+            .map_or(&[], |it| &it.rules().teardown_of)
     }
 
     fn end(&self, at: u32) -> Option<TaskEnd> {
@@ -315,7 +334,7 @@ pub(super) fn resumable(earlier: &ArchivedRun, at: u32) -> Option<ReusedTask> {
     let child = task.children.last().map(|child| child.run);
     let run = child.or_else(|| task.origin.map(|origin| origin.run))?;
     let origin = Some(Origin { run, started_at: None, exit_code: None });
-    Some(ReusedTask { task: at, end: TaskEnd::Cancelled, branch: None, outputs: None, origin })
+    Some(ReusedTask::new(at, TaskEnd::Cancelled, origin))
 }
 
 pub(super) fn reused(ArchivedRun { id, run, .. }: &ArchivedRun, at: u32) -> ReusedTask {
@@ -327,11 +346,19 @@ pub(super) fn reused(ArchivedRun { id, run, .. }: &ArchivedRun, at: u32) -> Reus
     let here = Origin { run: *id, started_at, exit_code };
     let origin = (end != TaskEnd::Disabled).then(|| task.origin.unwrap_or(here));
     let (branch, outputs) = (task.branch, task.outputs.clone());
-    ReusedTask { task: at, end, branch, outputs, origin }
+    ReusedTask {
+        task: at,
+        end,
+        branch,
+        outputs,
+        origin,
+        item_ends: task.item_ends.clone(),
+        items_with_outputs: task.items_with_outputs,
+    }
 }
 
 pub(super) fn excluded(at: u32) -> ReusedTask {
-    ReusedTask { task: at, end: TaskEnd::Disabled, branch: None, outputs: None, origin: None }
+    ReusedTask::new(at, TaskEnd::Disabled, None)
 }
 
 /// The positions of all tasks except hooks.

@@ -105,6 +105,15 @@ pub enum BlockedReason {
     },
     /// There is free capacity, but a larger or earlier task is waiting for it.
     Reserved,
+    /// The task's run, or the task in all its runs, has reached a limit on running tasks.
+    ActiveLimit {
+        /// The workflow key that sets the limit.
+        key: &'static str,
+        /// The number of running tasks.
+        running: u32,
+        /// The limit.
+        limit: u32,
+    },
 }
 
 impl BlockedReason {
@@ -142,6 +151,7 @@ impl BlockedReason {
             | Self::NoWorker
             | Self::Spared
             | Self::Reserved
+            | Self::ActiveLimit { .. }
             | Self::Full { .. } => false,
             Self::Job(blocker) => blocker.needs_operator(),
         }
@@ -169,6 +179,9 @@ impl State {
         let is_preemptible = self.runs().get(&task.run).is_some_and(|run| run.is_preemptible());
         let share = self.share_of(task.run);
         let reason = self.blocked_reason_for(demand, &share.namespace, is_preemptible);
+        if let Some(limit) = self.reached_limit(task).filter(|_| !reason.needs_operator()) {
+            return Some(limit);
+        }
         let quota = share.quotas.slots.filter(|slots| share.running >= *slots);
         Some(if let Some(slots) = quota.filter(|_| !reason.needs_operator()) {
             let (namespace, taken) = (share.namespace.clone(), share.running);
@@ -333,6 +346,9 @@ impl fmt::Display for BlockedReason {
                 "a worker for namespace {namespace}; the matching workers are older than 0.3.0 \
                  and run only tasks of `default`. Upgrade a worker"
             ),
+            Self::ActiveLimit { key, running, limit } => {
+                write!(f, "a place under `{key}` ({running} of {limit} running)")
+            }
             Self::Reserved => f.write_str("capacity that is reserved for a larger or earlier task"),
             Self::Spared => {
                 f.write_str("free capacity; the remainder is reserved for higher-priority runs")

@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use crate::state::State;
 use crate::state::concurrency::check_groups;
 use crate::state::trigger_rule::{self, Readiness};
+use crate::state::{State, task_rules};
 use crate::types::alert_outbox::NotificationBatch;
 use crate::types::child::Child;
 use crate::types::id::{Attempt, LogIndex, Name, RunId, TaskId, UnixMs};
@@ -34,6 +34,7 @@ impl State {
         self.check_workers()?;
         self.check_jobs()?;
         self.check_pools()?;
+        self.check_active_limits()?;
         self.check_shares()?;
         self.check_timers()?;
         check_groups(self)?;
@@ -377,7 +378,8 @@ impl State {
             TaskStatus::Ready => {
                 let queued = self.queue_key(id).is_some_and(|(place, spec)| {
                     let queue = self.queue_of(self.share_of(id.run));
-                    queue.contains(&spec.tasks[id.position()].demand, place)
+                    let demand = &spec.tasks[id.position()].demand;
+                    queue.contains(demand, place) != self.is_parked(demand, place)
                 });
                 !stopping
                     && queued == run.can_start_tasks()
@@ -451,9 +453,8 @@ impl State {
     /// Whether the counts match the predecessors, and the trigger rule is still undecided.
     fn is_undecided(&self, id: TaskId, run: &Run, counts: UpstreamCounts) -> bool {
         let definition = self.definition(run.definition);
-        let task = &definition.tasks[id.position()];
         trigger_rule::count_upstream(definition, run, id.index) == counts
-            && trigger_rule::evaluate(task, counts) == Readiness::Wait
+            && task_rules::evaluate(definition, run, id.index, counts).0 == Readiness::Wait
     }
 
     /// Whether an attempt that has a timeout has its timer, or was stopped already.

@@ -9,6 +9,7 @@
 //! such index. Deciding when to change the state is left to the `apply` layer.
 
 pub(crate) mod account;
+pub(crate) mod active_limit;
 pub(crate) mod blocker;
 pub(crate) mod concurrency;
 pub(crate) mod contest;
@@ -33,6 +34,7 @@ pub(crate) mod run;
 pub(crate) mod schedule;
 pub(crate) mod setting;
 pub(crate) mod share;
+pub(crate) mod task_rules;
 pub(crate) mod trigger;
 pub(crate) mod trigger_rule;
 pub(crate) mod usage;
@@ -160,6 +162,8 @@ pub struct State {
     pub(crate) wait_index: Since<3, wait_index::WaitIndex>,
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     pub(crate) shares: Since<3, share::Shares>,
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub(crate) limit_index: Since<3, active_limit::LimitIndex>,
     /// The old versions of each workflow that has any. They hold nothing in `definitions`.
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     packed: Since<3, BTreeMap<Name, Arc<PackedVersions>>>,

@@ -121,7 +121,12 @@ impl State {
     }
 
     /// Changes one line of a share's queue, and updates the indexes of the queues.
-    fn change_line(&mut self, at: usize, demand: &Requirements, change: impl Fn(&mut ReadyQueue)) {
+    pub(super) fn change_line(
+        &mut self,
+        at: usize,
+        demand: &Requirements,
+        change: impl Fn(&mut ReadyQueue),
+    ) {
         let queue = self.queue_mut(at);
         let before = queue.lines.len();
         change(queue);
@@ -194,7 +199,11 @@ impl State {
             return;
         }
         let (owner, demand) = (self.share_position(task.run), &spec.tasks[task.position()].demand);
-        self.change_line(owner, demand, |queue| queue.insert(demand, place));
+        if spec.tasks[task.position()].active_limits.is_set() {
+            self.enter_lane(demand, place);
+        } else {
+            self.change_line(owner, demand, |queue| queue.insert(demand, place));
+        }
         if let Some(at) = self.dispatch_timeout(task).map(|timeout| self.now().after(timeout)) {
             self.set_timer(at, Timer::Offer(task));
             self.task_mut(task).offered_until = Some(at);
@@ -219,6 +228,9 @@ impl State {
         self.deciding.remove(&(place.since, task));
         let demand = &spec.tasks[task.position()].demand;
         self.change_line(owner, demand, |queue| queue.remove(demand, place));
+        if spec.tasks[task.position()].active_limits.is_set() {
+            self.leave_lane(demand, place);
+        }
         if self.task(task).is_ok_and(|found| found.offered_until.is_some())
             && let Some(at) = self.task_mut(task).offered_until.take()
         {

@@ -3,6 +3,7 @@
 //! The invariant checks repeat these evaluations, so they must depend only on the definition and
 //! the current tasks.
 
+use crate::state::task_rules;
 use crate::types::run::Run;
 use crate::types::task::{Task, TaskEnd, UpstreamCounts, UpstreamResult};
 use crate::types::workflow::{Definition, Graph, TaskDefinition, TriggerRule};
@@ -16,7 +17,17 @@ pub(crate) fn upstream_result(
 ) -> Option<UpstreamResult> {
     let task = run.tasks.get(before as usize)?;
     let spec = definition.tasks.get(before as usize)?;
-    Some(match task.end()? {
+    Some(result_of(spec, task, task.end()?, after))
+}
+
+/// Returns how the result of a task, or of one of its items, counts for task `after`.
+pub(super) fn result_of(
+    spec: &TaskDefinition,
+    task: &Task,
+    end: TaskEnd,
+    after: u32,
+) -> UpstreamResult {
+    match end {
         TaskEnd::Succeeded if is_untaken_target(spec, task, after) => UpstreamResult::Untaken,
         TaskEnd::Succeeded | TaskEnd::Disabled if is_switch_target(spec, after) => {
             UpstreamResult::Taken
@@ -29,7 +40,7 @@ pub(crate) fn upstream_result(
         | TaskEnd::Cancelled
         | TaskEnd::UpstreamFailed => UpstreamResult::Failed,
         TaskEnd::Skipped => UpstreamResult::Skipped,
-    })
+    }
 }
 
 /// Whether the task itself failed, as opposed to an upstream task.
@@ -48,6 +59,7 @@ fn is_switch_target(spec: &TaskDefinition, after: u32) -> bool {
 
 /// Whether a task's failure is handled and so does not fail the run. That is the case if the task
 /// continues on failure, or if all its successors handle failures and at least one is not skipped.
+/// With `result_from`, the listed tasks decide in place of the successors.
 pub(crate) fn is_handled(
     definition: &Definition,
     graph: &Graph,
@@ -62,6 +74,9 @@ pub(crate) fn is_handled(
     if is_own_failure(end) && spec.continue_on_failure {
         return true;
     }
+    if !definition.result_from.is_empty() {
+        return task_rules::is_tolerated(definition, run, task);
+    }
     let after = graph.successors(task as usize);
     let asks = |&after: &u32| {
         definition.tasks.get(after as usize).is_some_and(|after| handles_failure(after, task))
@@ -75,14 +90,22 @@ pub(crate) fn is_handled(
 /// Whether `after` handles the failure of `before`. A rule that only allows it to start after a
 /// failure is not enough, because cleanup tasks use such rules.
 fn handles_failure(after: &TaskDefinition, before: u32) -> bool {
+    let rules = after.rules();
+    let mut others =
+        rules.requires.iter().map(|it| &it.tasks).chain([&rules.teardown_of, &rules.indirect]);
+    let is_in_other_rule = others.any(|tasks| tasks.binary_search(&before).is_ok());
     match after.trigger_rule {
-        _ if after.disabled => false,
+        _ if after.disabled || is_in_other_rule => false,
         TriggerRule::OneFailed | TriggerRule::AllFailed => true,
         TriggerRule::AllDone | TriggerRule::Always => after.judges.binary_search(&before).is_ok(),
         TriggerRule::AllSuccess
         | TriggerRule::OneSuccess
         | TriggerRule::NoneFailed
-        | TriggerRule::NoneFailedMinOneSuccess => false,
+        | TriggerRule::NoneFailedMinOneSuccess
+        | TriggerRule::OneDone
+        | TriggerRule::NoneSkipped
+        | TriggerRule::AllSkipped
+        | TriggerRule::AllDoneMinOneSuccess => false,
     }
 }
 
@@ -112,8 +135,9 @@ pub(crate) fn evaluate(task: &TaskDefinition, counts: UpstreamCounts) -> Readine
 
 /// The result does not depend on the order in which the predecessors ended: what is decided
 /// early holds however the rest ends.
-fn evaluate_rule(rule: TriggerRule, counts: UpstreamCounts, needs: u32) -> Readiness {
+pub(super) fn evaluate_rule(rule: TriggerRule, counts: UpstreamCounts, needs: u32) -> Readiness {
     let any_failed = counts.failed > 0;
+    let any_ran = any_failed || counts.succeeded > 0;
     let early = match rule {
         TriggerRule::Always => Some(Readiness::Ready),
         TriggerRule::AllSuccess
@@ -124,6 +148,12 @@ fn evaluate_rule(rule: TriggerRule, counts: UpstreamCounts, needs: u32) -> Readi
             Some(Readiness::Never(TaskEnd::UpstreamFailed))
         }
         TriggerRule::OneSuccess if counts.succeeded > 0 => Some(Readiness::Ready),
+        // The caller counts a task that never ran as skipped.
+        TriggerRule::OneDone if any_ran => Some(Readiness::Ready),
+        TriggerRule::AllSkipped if any_ran => Some(Readiness::Never(TaskEnd::Skipped)),
+        TriggerRule::NoneSkipped | TriggerRule::AllDoneMinOneSuccess if counts.skipped > 0 => {
+            Some(Readiness::Never(TaskEnd::Skipped))
+        }
         TriggerRule::OneFailed if any_failed => Some(Readiness::Ready),
         TriggerRule::AllFailed if counts.ended() > counts.failed.saturating_add(counts.taken) => {
             Some(Readiness::Never(TaskEnd::Skipped))
@@ -134,7 +164,11 @@ fn evaluate_rule(rule: TriggerRule, counts: UpstreamCounts, needs: u32) -> Readi
         | TriggerRule::OneFailed
         | TriggerRule::AllFailed
         | TriggerRule::NoneFailed
-        | TriggerRule::NoneFailedMinOneSuccess => None,
+        | TriggerRule::NoneFailedMinOneSuccess
+        | TriggerRule::OneDone
+        | TriggerRule::NoneSkipped
+        | TriggerRule::AllSkipped
+        | TriggerRule::AllDoneMinOneSuccess => None,
     };
     let late =
         || if counts.ended() < needs { Readiness::Wait } else { evaluate_at_end(rule, counts) };
@@ -153,7 +187,12 @@ fn evaluate_at_end(rule: TriggerRule, counts: UpstreamCounts) -> Readiness {
     }
     match rule {
         TriggerRule::OneSuccess if counts.failed > 0 => Readiness::Never(TaskEnd::UpstreamFailed),
-        TriggerRule::OneSuccess | TriggerRule::OneFailed => Readiness::Never(TaskEnd::Skipped),
+        TriggerRule::AllDoneMinOneSuccess if counts.succeeded == 0 => {
+            Readiness::Never(TaskEnd::UpstreamFailed)
+        }
+        TriggerRule::OneSuccess | TriggerRule::OneFailed | TriggerRule::OneDone => {
+            Readiness::Never(TaskEnd::Skipped)
+        }
         TriggerRule::AllSuccess if counts.skipped > 0 => Readiness::Never(TaskEnd::Skipped),
         TriggerRule::NoneFailedMinOneSuccess if counts.succeeded == 0 => {
             Readiness::Never(TaskEnd::Skipped)
@@ -163,6 +202,9 @@ fn evaluate_at_end(rule: TriggerRule, counts: UpstreamCounts) -> Readiness {
         | TriggerRule::AllFailed
         | TriggerRule::NoneFailed
         | TriggerRule::NoneFailedMinOneSuccess
+        | TriggerRule::NoneSkipped
+        | TriggerRule::AllSkipped
+        | TriggerRule::AllDoneMinOneSuccess
         | TriggerRule::Always => Readiness::Ready,
     }
 }
@@ -171,7 +213,7 @@ fn evaluate_at_end(rule: TriggerRule, counts: UpstreamCounts) -> Readiness {
 mod tests {
     use super::*;
 
-    const RULES: [TriggerRule; 8] = [
+    const RULES: [TriggerRule; 12] = [
         TriggerRule::AllSuccess,
         TriggerRule::AllDone,
         TriggerRule::OneSuccess,
@@ -180,6 +222,10 @@ mod tests {
         TriggerRule::NoneFailed,
         TriggerRule::NoneFailedMinOneSuccess,
         TriggerRule::Always,
+        TriggerRule::OneDone,
+        TriggerRule::NoneSkipped,
+        TriggerRule::AllSkipped,
+        TriggerRule::AllDoneMinOneSuccess,
     ];
 
     const ENDS: [UpstreamResult; 5] = [

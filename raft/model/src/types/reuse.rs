@@ -2,11 +2,12 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::format::Since;
 use crate::types::child::COLLECTED_BYTES_MAX;
 use crate::types::id::{Json, RunId, UnixMs};
 use crate::types::rejection::Rejection;
 use crate::types::task::{LogStamp, OUTPUT_BYTES_MAX, Task, TaskEnd, TaskStatus};
-use crate::types::workflow::Definition;
+use crate::types::workflow::{Definition, ITEMS_MAX};
 
 /// The work that a new run can skip. Computed before the log by
 /// [`plan::rerun`](crate::plan::rerun) or [`plan::select_tasks`](crate::plan::select_tasks).
@@ -34,6 +35,12 @@ pub struct ReusedTask {
     pub outputs: Option<Json>,
     /// The run that executed the task; `None` for an excluded task.
     pub origin: Option<Origin>,
+    /// The results of the items of a finished loop. Empty unless they decided the result.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub item_ends: Since<3, Box<[TaskEnd]>>,
+    /// How many of these items have outputs.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub items_with_outputs: Since<3, u32>,
 }
 
 /// The run that executed a reused task, with the details that expressions can read.
@@ -80,8 +87,22 @@ impl ReusedTasks {
 }
 
 impl ReusedTask {
+    /// Creates a result without a branch, outputs or items.
+    #[must_use]
+    pub fn new(task: u32, end: TaskEnd, origin: Option<Origin>) -> Self {
+        Self {
+            task,
+            end,
+            branch: None,
+            outputs: None,
+            origin,
+            item_ends: Since::default(),
+            items_with_outputs: Since(0),
+        }
+    }
+
     fn is_valid_for(&self, definition: &Definition) -> bool {
-        let Self { task, end, branch, outputs, origin } = self;
+        let Self { task, end, branch, outputs, origin, item_ends, .. } = self;
         let Some(spec) = definition.tasks.get(*task as usize) else { return false };
         let arms = spec.action.switch().map(|switch| switch.arms.len());
         let is_arm = |&arm: &u32| arms.is_some_and(|arms| arm as usize <= arms);
@@ -91,6 +112,7 @@ impl ReusedTask {
             |outputs: &Json| *end == TaskEnd::Succeeded && outputs.as_str().len() <= bytes_max;
         let is_begun = || spec.can_reuse_results() && branch.is_none();
         spec.hook.is_none()
+            && item_ends.len() <= spec.for_each.as_ref().map_or(0, |_| ITEMS_MAX)
             && (*end != TaskEnd::Cancelled || is_begun())
             && (origin.is_some() || *end == TaskEnd::Disabled)
             && branch.as_ref().is_none_or(is_arm)
@@ -98,11 +120,20 @@ impl ReusedTask {
     }
 
     fn into_task(self, now: LogStamp) -> Task {
-        let Self { task: _, end, branch, outputs, origin } = self;
+        let Self { task: _, end, branch, outputs, origin, item_ends, items_with_outputs } = self;
         if end == TaskEnd::Cancelled {
             return Task { origin, ..Task::waiting() };
         }
         let (status, ended) = (TaskStatus::Ended(end), Some(now));
-        Task { status, ended, branch, outputs, origin, ..Task::waiting() }
+        Task {
+            status,
+            ended,
+            branch,
+            outputs,
+            origin,
+            item_ends,
+            items_with_outputs,
+            ..Task::waiting()
+        }
     }
 }

@@ -73,6 +73,12 @@ pub struct Task {
     /// The run whose result this task reuses. For an unfinished task, the run that completed some
     /// of its items.
     pub origin: Option<Origin>,
+    /// The results of the items of a finished loop. Empty unless they decided the result.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub item_ends: Since<3, Box<[TaskEnd]>>,
+    /// How many of these items have outputs.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub items_with_outputs: Since<3, u32>,
     /// The code of `note`; see [`Self::reason()`].
     #[serde(default, skip_serializing_if = "ReasonCode::is_omitted")]
     pub note_code: ReasonCode,
@@ -105,6 +111,8 @@ impl Task {
             outputs: None,
             saved_state: Since(None),
             origin: None,
+            item_ends: Since::default(),
+            items_with_outputs: Since(0),
             note_code: ReasonCode::default(),
             past_met: Since(None),
         }

@@ -17,6 +17,7 @@ mod rng;
 mod script;
 mod shares;
 mod simulation;
+mod task_rules;
 mod testscripts;
 mod versions;
 mod world;

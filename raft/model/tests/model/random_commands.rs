@@ -162,8 +162,6 @@ impl RandomCommands {
         let ends =
             [TaskEnd::Succeeded, TaskEnd::Disabled, TaskEnd::UpstreamFailed, TaskEnd::Cancelled];
         let ended = (0..self.rng.below(4)).map(|_| ReusedTask {
-            task: self.small(),
-            end: *self.rng.pick(&ends),
             branch: self.rng.percent(20).then(|| self.small()),
             outputs: self.rng.percent(20).then(|| Json::new(&json!({"n": 3}))),
             origin: self.rng.percent(80).then(|| Origin {
@@ -171,9 +169,9 @@ impl RandomCommands {
                 started_at: None,
                 exit_code: None,
             }),
+            ..ReusedTask::new(self.small(), *self.rng.pick(&ends), None)
         });
-        let ended = ended.collect();
-        ReusedTasks { ended, first: self.rng.percent(20).then(|| self.small()) }
+        ReusedTasks { ended: ended.collect(), first: self.rng.percent(20).then(|| self.small()) }
     }
 
     /// Picks a ready task, or sometimes an arbitrary one.

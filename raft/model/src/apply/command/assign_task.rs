@@ -67,6 +67,9 @@ impl AssignTask {
         check_worker(task, &spec.demand, (worker, holder))?;
         let grace = Since(spec.grace(*grace, holder.lease));
         check_pool(state, task, &spec.demand)?;
+        if state.reached_limit(task).is_some() {
+            return Err(Rejection::NotReady { task, status: "at its limit".to_owned() });
+        }
         check_scope(state, task, (worker, holder))?;
         let claim = state.claim(run, spec);
         check_quota(&state.all_shares()[claim.owner])?;
@@ -118,13 +121,15 @@ fn overtakes(
     demand: &Requirements,
     worker: (WorkerId, &Worker),
 ) -> bool {
-    let Some((own, _)) = state.queue_key(task) else { return true };
+    let Some((own, spec)) = state.queue_key(task) else { return true };
     let share = state.share_of(task.run);
     let fits = |other: &Requirements| {
         check_worker(task, other, worker).is_ok() && state.pool_has_room(other)
     };
     let mut ahead = state.queue_of(share).lines().filter(|(_, line)| line.first() < Some(&own));
-    let has_quota = share.quotas.slots.is_some();
+    // A limit on running tasks is shared like a quota.
+    let is_limited = spec.tasks[task.position()].active_limits.is_set();
+    let has_quota = is_limited || share.quotas.slots.is_some();
     if ahead.any(|(other, _)| has_quota || other.has_same_pool(demand) || fits(other))
         || has_mixed_sizes(state.special_lines())
     {

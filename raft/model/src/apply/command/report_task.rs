@@ -57,6 +57,7 @@ impl ReportTask {
         let Self { task, attempt, token, worker, epoch, outcome, usage, is_job_over, error, files } =
             self;
         let error = error.0.map(truncate_reason);
+        let outcome = state.with_valid_skips(task, outcome);
         let is_running_or_held = state.task(task).is_ok_and(|found| {
             found.attempts_begun == attempt
                 && matches!(found.status, TaskStatus::Running(_) | TaskStatus::Held)

@@ -9,9 +9,9 @@ use super::PARAMS_BYTES_MAX;
 use crate::apply::output::Output;
 use crate::apply::{attempt, child, reason};
 use crate::format::{FormatVersion, Since};
-use crate::state::State;
 use crate::state::concurrency::{check_admission, inherits_preemptible, is_in_group};
 use crate::state::deadlock::find_deadlock;
+use crate::state::{State, task_rules};
 use crate::types::child::{Items, NESTING_MAX, Parent};
 use crate::types::concurrency::ConcurrencyTicket;
 use crate::types::id::{Attempt, Json, Name, RunId, TaskId};
@@ -20,7 +20,7 @@ use crate::types::rejection::Rejection;
 use crate::types::reply::Reply;
 use crate::types::reuse::{ReusedTask, ReusedTasks};
 use crate::types::run::{Run, Trigger};
-use crate::types::task::TaskEnd;
+use crate::types::task::{TaskEnd, TaskStatus};
 use crate::types::workflow::{
     Action, Call, Concurrency, Definition, ITEMS_BYTES_MAX, ITEMS_MAX, TaskDefinition,
 };
@@ -201,10 +201,16 @@ fn items_run(
     }
     let definition = state.definition(parent_run.definition).for_each(spec, each, items.len());
     let (workflow, version) = (parent_run.workflow.clone(), parent_run.version);
-    let is_over = |done: &&ReusedTask| done.end != TaskEnd::Cancelled;
-    let passed_over = ended.iter().filter(is_over).count();
+    let mut tasks = ReusedTasks { ended, first: None }.tasks(&definition, state.stamp())?;
+    let outer = state.definition(parent_run.definition);
+    for (at, item) in tasks.iter_mut().enumerate().filter(|(_, item)| item.end().is_none()) {
+        if let Some(end) = task_rules::item_end(outer, parent_run, task.index, at) {
+            (item.status, item.ended, item.origin) =
+                (TaskStatus::Ended(end), Some(state.stamp()), None);
+        }
+    }
+    let passed_over = tasks.iter().filter(|item| item.end().is_some()).count();
     let passed_over = u32::try_from(passed_over).unwrap_or(u32::MAX);
-    let tasks = ReusedTasks { ended, first: None }.tasks(&definition, state.stamp())?;
     let new = Run::new(workflow, version, definition.id(), tasks, state.stamp());
     let items =
         Some(Items { values: items.into(), parallel: each.parallel, let_in: 0, passed_over });

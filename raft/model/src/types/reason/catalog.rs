@@ -118,6 +118,11 @@ reasons! {
         "deadlock: run {run} of workflow {workflow} is ahead in the queue and waits for this run",
         frozen Note "run {run} of workflow {workflow} goes first, and waits for this one: neither \
                      would ever end";
+    skipped_by_task(task: Word) => "skipped by {task}";
+    requirement_unmet(number: Number, tasks: Text) =>
+        "entry {number} of `requires` is not met: {tasks}";
+    no_setup_succeeded() => "no setup task succeeded";
+    loop_empty() => "the loop has no items, or only skipped ones";
     reused(run: Word) => "reused from run {run}";
     disabled() => "disabled";
     not_selected() => "not selected";
@@ -145,6 +150,8 @@ reasons! {
         "not started in time: it waited for a slot in pool {pool} ({taken} of {slots} in use)",
         frozen Note "not begun in time: it waited for a slot of the pool {pool}; {taken} of \
                      {slots} are taken";
+    dispatch_active_limit(key: Word, limit: Number) =>
+        "not started in time: it waited for a place under `{key}: {limit}`";
     dispatch_no_worker() => "not started in time: it waited for a worker, but no worker is live",
         frozen Note "not begun in time: it waited for a worker; none is live";
     dispatch_no_matching_worker(requirements: Text) =>

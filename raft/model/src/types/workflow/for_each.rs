@@ -73,6 +73,7 @@ fn copy(task: &TaskDefinition) -> TaskDefinition {
         deadline: task.deadline,
         demand: task.demand.clone(),
         priority: task.priority,
+        active_limits: task.active_limits,
         dispatch_timeout: task.dispatch_timeout,
         artifacts: task.artifacts.clone(),
         poll: task.poll,

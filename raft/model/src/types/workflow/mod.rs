@@ -14,6 +14,7 @@ mod references;
 mod requirements;
 mod retention;
 mod retry;
+mod rules;
 mod schedule;
 mod sub_workflow;
 mod trigger;
@@ -52,6 +53,9 @@ pub use requirements::{
 };
 pub use retention::{RETAINED_RUNS_MAX, RetentionSettings, RetentionSpec};
 pub use retry::{Retry, RetryCause};
+pub use rules::{
+    ACTIVE_LIMIT_MAX, ActiveLimits, PAIRED_NEEDS_MAX, Prerequisite, REQUIRES_MAX, TaskRules,
+};
 pub use schedule::{
     CatchUp, CatchUpMode, ClockChange, RepeatedTime, ScheduleDefinition, SkippedTime, Timing,
 };
@@ -164,6 +168,14 @@ pub struct Definition {
     /// of a template's inputs.
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     pub keeps_types: Since<3, bool>,
+    /// The positions of the tasks that decide the result of a run, ascending. If empty, any
+    /// unhandled failure fails the run.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub result_from: Since<3, Vec<u32>>,
+    /// Whether a task ends as soon as it can no longer start. Its result may then depend on the
+    /// order in which its upstream tasks end.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub decides_early: Since<3, bool>,
     /// The namespace of the workflow, in which the names of settings are looked up. Set it with
     /// [`place_in`](Self::place_in).
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
@@ -281,6 +293,7 @@ pub struct TaskDefinition {
     /// The positions of its predecessors, ascending.
     pub needs: Vec<u32>,
     /// The results that the predecessors must have for the task to start.
+    #[serde(serialize_with = "rules::serialize_rule")]
     pub trigger_rule: TriggerRule,
     /// The action to perform.
     pub action: Action,
@@ -334,6 +347,12 @@ pub struct TaskDefinition {
     /// The exit codes that skip or reschedule the task.
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     pub exit_codes: Since<3, ExitCodes>,
+    /// The optional scheduling rules; see [`Self::rules()`].
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub rules: Since<3, Option<Box<TaskRules>>>,
+    /// The limits on attempts that run at once.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub active_limits: Since<3, ActiveLimits>,
     /// How long an attempt runs without a leader. Zero means only for the lease, and `None` means
     /// the cluster's setting.
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
@@ -396,6 +415,8 @@ impl TaskDefinition {
             workspace: Since(None),
             wait_deadline: Since(None),
             exit_codes: Since::default(),
+            rules: Since(None),
+            active_limits: Since::default(),
             disconnect_grace: Since(None),
             past: Since(None),
             has_strict_script: Since(false),
@@ -447,6 +468,14 @@ pub enum TriggerRule {
     NoneFailedMinOneSuccess,
     /// The task starts immediately, without waiting for its dependencies.
     Always,
+    /// At least one dependency ran, and succeeded or failed. Does not wait for the others.
+    OneDone,
+    /// All dependencies finished and none was skipped.
+    NoneSkipped,
+    /// All dependencies were skipped.
+    AllSkipped,
+    /// All dependencies finished, none was skipped, and at least one succeeded.
+    AllDoneMinOneSuccess,
 }
 
 /// A run event that starts a task outside the DAG. The result of that task does not affect the

@@ -217,6 +217,10 @@ pub enum DefinitionError {
         /// A human-readable reason.
         why: String,
     },
+    /// The scheduling rules or the limits on running tasks are invalid.
+    #[error("invalid scheduling rules: {0}")]
+    #[serde(serialize_with = "crate::format::since::<3, _, _>")]
+    BadRules(String),
 }
 
 impl Definition {
@@ -240,6 +244,7 @@ impl Definition {
         }
         self.concurrency.as_ref().map_or(Ok(()), check_concurrency)?;
         check_hooks(&self.tasks)?;
+        super::rules::check(self)?;
         check_schedules(&self.schedules)?;
         check_triggers(&self.triggers)?;
         for (task, at) in self.tasks.iter().zip(0u32..) {

@@ -366,7 +366,7 @@ fn head_start(args: &mut Args<'_>, definition: &Definition) -> Outcome<ReusedTas
         let (id, end) = item.split_once(':').ok_or("write TASK:END")?;
         let (task, end) = (position(definition, id)?, serde_json::from_value(json!(end))?);
         let origin = Origin { run: RunId::default(), started_at: None, exit_code: None };
-        Ok(ReusedTask { task, end, branch: None, outputs: None, origin: Some(origin) })
+        Ok(ReusedTask::new(task, end, Some(origin)))
     };
     let behind = behind.into_iter().flat_map(|items| items.split(','));
     Ok(ReusedTasks { ended: behind.map(carried).collect::<Result<_, _>>()?, first })

@@ -13,7 +13,7 @@ use quorate_model::{ArchivedRun, DurationMs, Run, RunId, State};
 use crate::rng::Rng;
 use crate::{notation, schedule_notation};
 
-const RULES: [TriggerRule; 8] = [
+pub(super) const RULES: [TriggerRule; 8] = [
     TriggerRule::AllSuccess,
     TriggerRule::AllDone,
     TriggerRule::OneSuccess,

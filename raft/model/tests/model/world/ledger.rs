@@ -299,7 +299,9 @@ enum UpstreamResult {
 fn may_start(state: &State, id: TaskId) -> bool {
     let Ok(task) = state.task_definition(id) else { return false };
     let needs: Vec<Option<UpstreamResult>> =
-        task.needs.iter().map(|&need| upstream_result(state, id, need)).collect();
+        task.direct_needs().map(|&need| upstream_result(state, id, need)).collect();
+    // The reference model in `task_rules` checks the rules that see the items of loops.
+    let sees_items = task.rules().count_items || !task.rules().paired_with.is_empty();
     let has = |seen: UpstreamResult| needs.contains(&Some(seen));
     let workers = || needs.iter().filter(|need| **need != Some(UpstreamResult::Chosen));
     let are = |seen: UpstreamResult| workers().all(|need| *need == Some(seen));
@@ -309,10 +311,13 @@ fn may_start(state: &State, id: TaskId) -> bool {
             .any(has);
     let have_ended = needs.iter().all(Option::is_some);
     let none_failed = have_ended && !has(UpstreamResult::Failure);
+    let has_run = has(UpstreamResult::Success) || has(UpstreamResult::Failure);
+    let none_skipped = have_ended && !has(UpstreamResult::Skip) && !has(UpstreamResult::LeftOut);
     let is_first = state.runs().get(&id.run).is_some_and(|run| run.first == Some(id.index));
     !task.disabled
         && (workers().next().is_none()
             || is_first
+            || sees_items
             || match task.trigger_rule {
                 TriggerRule::AllSuccess => are(UpstreamResult::Success),
                 TriggerRule::AllDone => have_ended && !is_left_out,
@@ -322,6 +327,10 @@ fn may_start(state: &State, id: TaskId) -> bool {
                 TriggerRule::NoneFailed => none_failed && !is_left_out,
                 TriggerRule::NoneFailedMinOneSuccess => none_failed && has(UpstreamResult::Success),
                 TriggerRule::Always => true,
+                TriggerRule::OneDone => has_run,
+                TriggerRule::NoneSkipped => none_skipped,
+                TriggerRule::AllSkipped => have_ended && !has_run && !is_left_out,
+                TriggerRule::AllDoneMinOneSuccess => none_skipped && has(UpstreamResult::Success),
             })
 }
 

@@ -5,6 +5,7 @@ pub(crate) mod dag;
 mod ledger;
 mod node;
 mod operator;
+pub(crate) mod rules;
 
 use std::collections::BTreeSet;
 
@@ -198,6 +199,9 @@ impl World {
         };
         again.unwrap_or_else(|| {
             let mut definition = dag::any(&mut self.rng);
+            if self.replicas.state.cluster_version() >= FormatVersion::V3 && self.rng.percent(50) {
+                rules::add(&mut self.rng, &mut definition);
+            }
             definition.concurrency = self.rng.percent(70).then(|| self.concurrency.clone());
             let source = WorkflowSource::Inline { name: notation::name("w"), definition };
             let priority = self.rng.percent(20).then_some(-PRIORITY_MAX);

@@ -112,7 +112,8 @@ pub(super) fn recipe(definition: &Definition, task: &TaskDefinition) -> String {
         task.exit_codes.0,
         (&task.for_each.as_ref().map(|each| &each.items), inputs.collect::<Vec<_>>()),
     );
-    action + &serde_json::to_string(&all).unwrap_or_default()
+    let rules = definition.named_rules(task).and_then(|it| serde_json::to_string(&it).ok());
+    action + &serde_json::to_string(&all).unwrap_or_default() + &rules.unwrap_or_default()
 }
 
 /// Returns a short hash that can be a file name.

@@ -42,6 +42,7 @@ impl LocalRun {
         for view in views.iter().filter(|view| self.part.selected.contains(&view.position)) {
             let task = &self.written().tasks[view.position as usize];
             let mut result = self.result(run, task, Some(view));
+            add_items(client, task, Some(view), &mut result).await;
             if task.poll.is_some() && view.kind == "noop" {
                 result.end = Err("was skipped by --skip-waits".to_owned());
             }
@@ -81,9 +82,10 @@ impl LocalRun {
                 && let Some(origin) = whole.done_by
                 && let Ok(first) = client.task(origin, task.id.as_str()).await
             {
-                (whole.note, whole.attempts) = (first.note, first.attempts);
+                (whole.note, whole.attempts, whole.runs) = (first.note, first.attempts, first.runs);
             }
             let mut result = self.result(run.id, task, whole.as_ref());
+            add_items(client, task, whole.as_ref(), &mut result).await;
             if changed.contains(&task.id) {
                 result.recipe.clear();
             }
@@ -161,6 +163,8 @@ impl LocalRun {
                 .filter(|_| end == Ok(TaskEnd::Succeeded)),
             end,
             branch,
+            item_ends: Box::default(),
+            items_with_outputs: 0,
             exit_code: last.and_then(|last| last.exit_code),
             started_at: started_at.map(|time| time.0),
             recipe: self.recipe(task),
@@ -181,6 +185,32 @@ impl LocalRun {
             let found = names.filter_map(|id| origins.get_key_value(id));
             result.basis = found.map(|(id, run)| (id.clone(), *run)).collect();
         }
+    }
+}
+
+/// Adds the results of a loop's items, if its child run still exists and has decided the result.
+async fn add_items(
+    client: &Client,
+    task: &TaskDefinition,
+    view: Option<&TaskView>,
+    result: &mut TaskResult,
+) {
+    let child = task.for_each.as_ref().and(view).and_then(|view| view.runs.last());
+    let (Some(child), Ok(end)) = (child, result.end.clone()) else { return };
+    let known = [
+        (TaskState::Succeeded, TaskEnd::Succeeded),
+        (TaskState::Skipped, TaskEnd::Skipped),
+        (TaskState::UpstreamFailed, TaskEnd::UpstreamFailed),
+    ];
+    let end_of = |item: &TaskView| {
+        known.iter().find(|it| it.0 == item.state).map_or(TaskEnd::Failed, |it| it.1)
+    };
+    let items = client.tasks(child.run).await.unwrap_or_default();
+    let ends: Box<[TaskEnd]> = items.iter().map(end_of).collect();
+    if ends.iter().any(|item| item.is_failure()) == end.is_failure() {
+        result.item_ends = ends;
+        let outputs = items.iter().filter_map(|item| item.outputs.as_ref()?.as_object());
+        result.items_with_outputs = outputs.map(|it| u32::from(!it.is_empty())).sum();
     }
 }
 

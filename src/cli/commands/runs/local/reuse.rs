@@ -55,7 +55,7 @@ impl LocalRun {
         let mut warnings: BTreeMap<String, Vec<&str>> = BTreeMap::new();
         for at in dag(self.written()).filter(|at| !self.part.selected.contains(at)) {
             let (id, end) = (&self.task(at).id, TaskEnd::Disabled);
-            let mut task = ReusedTask { task: at, end, branch: None, outputs: None, origin: None };
+            let mut task = ReusedTask::new(at, end, None);
             let found = results.tasks.get(id).ok_or_else(|| "has no saved result".to_owned());
             let found = found.and_then(|result| Ok((result, result.end.clone()?)));
             let is_only_stale = found.is_ok();
@@ -79,7 +79,9 @@ impl LocalRun {
                     let &TaskResult { run, started_at, exit_code, branch, .. } = result;
                     let origin = Some(Origin { run, started_at, exit_code });
                     let outputs = result.outputs.as_ref().map(Json::new);
-                    task = ReusedTask { task: at, end, branch, outputs, origin };
+                    task = ReusedTask { branch, outputs, ..ReusedTask::new(at, end, origin) };
+                    task.item_ends.0.clone_from(&result.item_ends);
+                    task.items_with_outputs.0 = result.items_with_outputs;
                     reuse.origins.insert(id.clone(), run);
                 }
             }

@@ -50,6 +50,11 @@ pub(super) struct TaskResult {
     pub(super) end: Result<TaskEnd, String>,
     pub(super) outputs: Option<Value>,
     pub(super) branch: Option<u32>,
+    /// The results of the items of a loop.
+    #[serde(default)]
+    pub(super) item_ends: Box<[TaskEnd]>,
+    #[serde(default)]
+    pub(super) items_with_outputs: u32,
     pub(super) exit_code: Option<i32>,
     pub(super) started_at: Option<UnixMs>,
     /// The hash of the task's definition.
