@@ -104,6 +104,9 @@ pub(crate) fn hand_over(state: &mut State, output: &mut Output) {
         if raised_limit.is_some() {
             set_raised_limit(state, to, raised_limit);
         }
+        if let Some(turn) = &mut state.run_mut(to).turn {
+            turn.has_lent_place = Since(true);
+        }
         activate(state, output, to);
         settle(state, output);
     }

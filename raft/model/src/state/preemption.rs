@@ -19,7 +19,9 @@ pub(crate) fn is_cleaning_up(state: &State, id: RunId) -> bool {
 pub(crate) fn yields_place(state: &State, id: RunId) -> bool {
     state.runs.get(&id).is_some_and(|run| {
         let is_held_with_another = run.is_held() && state.is_within_preempted(id);
-        is_held_with_another || run.status == RunStatus::Running && run.is_preemptible()
+        // The lender would hand the place back at once, so apply would never end.
+        let is_lent = run.turn.as_ref().is_some_and(|turn| *turn.has_lent_place);
+        is_held_with_another || run.status == RunStatus::Running && run.is_preemptible() && !is_lent
     })
 }
 

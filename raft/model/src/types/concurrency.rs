@@ -35,6 +35,10 @@ pub struct ConcurrencyTicket {
     /// The limit that applies to the run, if it is above that of the run's own version.
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     pub raised_limit: Since<3, Option<u32>>,
+    /// Whether a run that waits for this one has handed it a place. It then keeps that place
+    /// against more urgent runs.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub has_lent_place: Since<3, bool>,
     /// See [`Run::waits_for_quota`](crate::Run::waits_for_quota).
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     pub over_quota: Since<3, bool>,
