@@ -27,6 +27,7 @@ use quorate_model::{AttemptFiles, Dispatch, ExitCodes, Namespace, Outcome, Usage
 use quorate_raft::platform;
 use quorate_runtime::protocol::mask::Masks;
 use quorate_runtime::protocol::messages::StartTask;
+use quorate_runtime::protocol::project::Project;
 use quorate_runtime::protocol::secret::Secret;
 use serde::{Deserialize, Serialize};
 use tokio::net::unix::pipe;
@@ -236,6 +237,19 @@ fn pass_script(
     Ok(())
 }
 
+/// Sets the variables that name project files, and returns the folder in which the task starts.
+fn enter_project(project: &Project, workspace: &Workspace, env: &mut super::env::Env) -> PathBuf {
+    let mut directory = workspace.work();
+    if project.bundle.is_some() {
+        env.put_project_dir(&project.folder_in(&directory));
+    }
+    if *project.resumes {
+        env.put_resume(&directory.join(crate::project::RESUME_FILE));
+    }
+    directory.extend(&project.workdir);
+    directory
+}
+
 fn prepare_with(
     start: StartTask,
     staged: Option<WorkspaceGuard>,
@@ -281,14 +295,7 @@ fn prepare_with(
     if let Some(preload) = preload {
         preload.apply(&mut invocation.argv, workspace.get(), settings.as_mut())?;
     }
-    let mut directory = workspace.get().work();
-    if project.bundle.is_some() {
-        env.put_project_dir(&project.folder_in(&directory));
-    }
-    if *project.resumes {
-        env.put_resume(&directory.join(crate::project::RESUME_FILE));
-    }
-    directory.extend(&project.workdir);
+    let directory = enter_project(&project, workspace.get(), &mut env);
     let argv = host.launcher.wrap(invocation.argv, &project, workspace.get(), &directory, venvs)?;
     let ((stdout, stdout_writer), (stderr, stderr_writer)) = (pipe()?, pipe()?);
     let copies_artifacts = project.workdir.is_some() && !artifacts.is_empty();
@@ -303,7 +310,8 @@ fn prepare_with(
     let log_bytes_max = Some(host.logs.log_bytes_max);
     #[rustfmt::skip]
     let extension = MemoExtension {
-        workdir, replicate_artifacts, limits, log_bytes_max, hidden, built_in, namespace, exit_codes,
+        workdir, replicate_artifacts, limits, log_bytes_max, hidden, built_in, namespace,
+        exit_codes,
     };
     let printed = invocation.printed;
     let memo = Memo { dispatch, artifacts, printed, workspace: workspace.number(), secrets };

@@ -156,13 +156,10 @@ impl Node {
 /// the edges that share a path.
 fn arrow(from: Rect, to: Rect) -> String {
     if to.y <= from.y {
-        // An edge that returns to a group passes on the right of the boxes.
-        let [(x0, y0), (x1, y1)] =
-            [from, to].map(|it| (it.x + it.width + ICON / 2.0, it.y + it.height / 2.0));
-        let x = x0.max(x1) + ICON;
-        return format!(
-            "M{x0:.1} {y0:.1}C{x:.1} {y0:.1} {x:.1} {y1:.1} {x1:.1} {y1:.1}m5-4l-5 4 5 4"
-        );
+        // An edge that returns to a group points up, beside the edges that point down.
+        let from = Point { x: from.x + from.width * 0.8, y: from.y };
+        let to = Point { x: to.x + to.width * 0.8, y: to.y + to.height + ARROW };
+        return format!("{}v-7m-4 5l4-5 4 5", curve(&[from, to]));
     }
     let from = Point { x: from.x + from.width / 2.0, y: from.y + from.height };
     let to = Point { x: to.x + to.width / 2.0, y: to.y };
