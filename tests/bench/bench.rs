@@ -5,6 +5,7 @@
 
 #![allow(clippy::print_stdout, reason = "a benchmark prints its figures")]
 
+mod airflow;
 mod capacity;
 mod compare;
 mod copy;
@@ -183,6 +184,7 @@ async fn measure(id: &str, scale: Scale) -> Result<Vec<Figure>> {
         "L1" => capacity::saturation(scale).await,
         "X1" | "X2" | "X3" | "X4" | "X5" => shapes::measure(id, scale.shape_percent).await,
         "D1" => slow_disk::slow_disk(scale).await,
+        "A1" => airflow::against_airflow(scale).await,
         "N1" => peer::against_nomad(scale).await,
         _ => {
             let setup = |nodes| Setup { nodes, scale, disk: None };

@@ -29,22 +29,35 @@ const TABLE: &str = "create table orders (id bigint, customer int, amount numeri
 const CHECKSUM: &str = "select count(*), sum(id), sum(customer), sum(amount), max(placed), \
      sum(hashtext(note)) from orders";
 
-/// A server that listens only on a socket in its folder. Stopped when dropped.
-struct Postgres {
+/// A server with a socket in its folder. Stopped when dropped.
+pub(crate) struct Postgres {
     programs: PathBuf,
     home: tempfile::TempDir,
 }
 
 impl Postgres {
-    fn start(programs: PathBuf) -> Result<Self> {
+    /// Returns the folder with the programs of an installed version.
+    pub(crate) fn programs() -> Option<PathBuf> {
+        let versions = fs::read_dir("/usr/lib/postgresql").into_iter().flatten().flatten();
+        let programs =
+            versions.map(|it| it.path().join("bin")).filter(|it| it.join("initdb").exists());
+        programs.max()
+    }
+
+    pub(crate) fn pid(&self) -> Result<u32> {
+        let file =
+            fs::read_to_string(self.home.path().join("data/postmaster.pid")).map_err(text)?;
+        file.lines().next().unwrap_or_default().parse().map_err(text)
+    }
+
+    pub(crate) fn start(programs: PathBuf, options: &str) -> Result<Self> {
         let server = Self { programs, home: tempfile::tempdir().map_err(text)? };
         if is_root() {
             chown(server.home.path(), Some(NOBODY), Some(NOBODY)).map_err(text)?;
         }
         output(server.command("initdb").args(["-A", "trust", "-U", "bench", "-E", "UTF8", "-N"]))?;
         let home = server.home.path().display();
-        let options =
-            format!("-c listen_addresses= -c autovacuum=off -c max_wal_size=2GB -k {home}");
+        let options = format!("{options} -k {home}");
         output(server.command("pg_ctl").args(["start", "-w", "-l", "log", "-o", &options]))?;
         Ok(server)
     }
@@ -99,7 +112,7 @@ impl Drop for Postgres {
     }
 }
 
-fn output(command: &mut Command) -> Result<String> {
+pub(crate) fn output(command: &mut Command) -> Result<String> {
     let output = command.output().map_err(text)?;
     if !output.status.success() {
         return Err(String::from_utf8_lossy(&output.stderr).into_owned());
@@ -109,14 +122,13 @@ fn output(command: &mut Command) -> Result<String> {
 
 /// W14: times a whole run, in rounds that alternate with the yardstick.
 pub(crate) async fn between_databases(scale: Scale) -> Result<Vec<Figure>> {
-    let versions = fs::read_dir("/usr/lib/postgresql").into_iter().flatten().flatten();
-    let programs = versions.map(|it| it.path().join("bin")).filter(|it| it.join("initdb").exists());
-    let Some(programs) = programs.max() else {
+    let Some(programs) = Postgres::programs() else {
         println!("W14 is skipped, because PostgreSQL is not installed; see .ci/install");
         return Ok(Vec::new());
     };
     let (rows, rounds) = if scale.is_smoke { (100_000, 1) } else { (5_000_000, 3) };
-    let postgres = Postgres::start(programs)?;
+    let postgres =
+        Postgres::start(programs, "-c listen_addresses= -c autovacuum=off -c max_wal_size=2GB")?;
     let fill = format!(
         "insert into orders select n, n % 9973, n / 100.0, to_timestamp(1767225600 + n), \
          md5(n::text) from generate_series(1, {rows}) n"

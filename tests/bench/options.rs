@@ -62,7 +62,7 @@ impl Options {
 }
 
 fn all_rows() -> Vec<&'static str> {
-    [&TASK_ROWS[..], &SCHEDULE_ROWS, &SCALE_ROWS, &SHAPE_ROWS].concat()
+    [&TASK_ROWS[..], &SCHEDULE_ROWS, &SCALE_ROWS, &SHAPE_ROWS, &["A1"]].concat()
 }
 
 fn rows(list: &str) -> Result<Vec<&'static str>> {
