@@ -113,6 +113,7 @@ pub(crate) fn read<'n>(
     safeguard::check(reader, &fields, &definition);
     past::resolve(reader, name.as_ref()?, &drafts, &mut definition);
     concurrency::resolve(reader, &fields, &mut definition);
+    schedule::pacing::check(reader, &fields, &definition);
     Some((name?, definition))
 }
 

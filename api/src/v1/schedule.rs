@@ -291,7 +291,7 @@ fn outcome_at(
     // Run IDs are derived from the scheduled time, so the run can be found after its record is
     // gone.
     for version in (1..=schedule.version).rev() {
-        let run = id.run(version, at);
+        let run = schedule.schedule.run(id, version, at);
         if app.run(run)?.is_some() {
             return Ok(ScheduleOutcomeView {
                 run: Some(run),

@@ -8,8 +8,8 @@ use quorate_api::spec;
 use quorate_expression::{RunFacts, Zone};
 use quorate_model::command::ResolvedParams;
 use quorate_model::plan::{
-    Budget, DueBackfill, Fire, Step, Variables, due_backfills, due_schedules, due_triggers,
-    repair_steps, steps, turns,
+    Budget, Dates, DueBackfill, DueSchedule, Fire, Step, Variables, due_backfills, due_schedules,
+    due_triggers, repair_steps, steps, turns,
 };
 use quorate_model::workflow::Definition;
 use quorate_model::{Command, Json, Name, Request, RunId, SettingKind, Settings, UnixMs};
@@ -22,6 +22,9 @@ use crate::dates::NodeDates;
 
 /// The longest sleep, so that a wall clock correction is noticed.
 const SLEEP_MAX: Duration = Duration::from_secs(5);
+
+/// How soon a schedule is planned again after the history could not be read.
+const HISTORY_RETRY: Duration = Duration::from_millis(100);
 
 /// Handles due schedules and starts the next runs of backfills, until the term ends.
 ///
@@ -38,7 +41,7 @@ pub(super) async fn run(node: Node, caps: Arc<Caps>, term: u64, stop: Cancellati
         applied.borrow_and_update();
         let now = node.wall_time();
         // Read under the lock, and plan after releasing it.
-        let (schedules, mut backfills, mut due, vars, next) = node.with_state(|state| {
+        let (mut schedules, mut backfills, mut due, vars, next) = node.with_state(|state| {
             let vars = state.settings(SettingKind::Variable);
             let (schedules, backfills) = (due_schedules(state, now), due_backfills(state));
             (schedules, backfills, due_triggers(state), vars, state.next_schedule())
@@ -53,6 +56,7 @@ pub(super) async fn run(node: Node, caps: Arc<Caps>, term: u64, stop: Cancellati
         let is_idle = schedules.is_empty() && backfills.is_empty() && due.is_empty();
         let planner = node.clone();
         let plan = move || {
+            schedules.retain_mut(|due| !due.is_paced() || skip_backfilled(&planner, due, now));
             let mut commands = turns(&schedules, now, &|fire| match &refusal {
                 Some(reason) => Err(reason.clone()),
                 None => complete(&fire.into(), &vars),
@@ -78,6 +82,8 @@ pub(super) async fn run(node: Node, caps: Arc<Caps>, term: u64, stop: Cancellati
         }
         if commands.is_empty() {
             let wait = next.map_or(SLEEP_MAX, |due| Duration::from_millis(due.since(now).0));
+            // A schedule that is due has no command while it waits for the history.
+            let wait = if wait.is_zero() { HISTORY_RETRY } else { wait };
             tokio::select! {
                 () = stop.cancelled() => return,
                 () = tokio::time::sleep(wait.min(SLEEP_MAX)) => {}
@@ -91,6 +97,13 @@ pub(super) async fn run(node: Node, caps: Arc<Caps>, term: u64, stop: Cancellati
             return;
         }
     }
+}
+
+/// Returns whether the history could be read.
+fn skip_backfilled(node: &Node, due: &mut DueSchedule, now: UnixMs) -> bool {
+    let source = NodeDates(node);
+    let read = node.history().decide(|| due.skip_backfilled(&Dates::new(&source), now));
+    matches!(read, Some(Ok(())))
 }
 
 fn advance_repairs(node: &Node, due: &[DueBackfill], vars: &Settings) -> Vec<Command> {

@@ -1,6 +1,6 @@
 //! A one-line notation for schedules.
 
-use quorate_model::workflow::{CatchUp, ScheduleDefinition, Timing};
+use quorate_model::workflow::{CatchUp, Pacing, ScheduleDefinition, Timing};
 use quorate_model::{DurationMs, Json, MAIN, UnixMs};
 use serde_json::json;
 
@@ -12,6 +12,7 @@ use super::notation::name;
 /// name, omitted for the main schedule. The timing is `cron=` with `_` for spaces, `quartz=`,
 /// `every=`, or `at=` with comma-separated times. The options are
 /// `zone= start= end= jitter= calendar= paused= give=NAME/VALUE catchup=none|last|all/WINDOW/LIMIT`.
+/// After `catchup=`, `paced=now` or `paced=from_start` paces it, with `/FIRST_WINDOW` if needed.
 pub fn schedules(line: &str) -> Result<Vec<ScheduleDefinition>, String> {
     line.split(';').map(schedule).collect()
 }
@@ -39,6 +40,12 @@ fn schedule(text: &str) -> Result<ScheduleDefinition, String> {
             "start" => definition.start = Some(UnixMs(number(value)?)),
             "end" => definition.end = Some(UnixMs(number(value)?)),
             "catchup" => definition.catch_up = catch_up(value)?,
+            "paced" => {
+                let window = value.split_once('/').map(|(_, window)| number(window)).transpose()?;
+                let (from_start, first_window) =
+                    (value.starts_with("from_start"), window.map(DurationMs));
+                definition.catch_up.pacing.0 = Some(Pacing { from_start, first_window });
+            }
             "calendar" => definition.calendar = Some(name(value)),
             "jitter" => definition.jitter = DurationMs(number(value)?),
             "paused" => definition.paused.0 = value == "true",
@@ -62,5 +69,5 @@ fn catch_up(text: &str) -> Result<CatchUp, String> {
     let window = numbers.first().copied().filter(|&window| window > 0).map(DurationMs);
     let limit = numbers.get(1).map_or(Ok(CatchUp::LIMIT_DEFAULT), |&limit| u32::try_from(limit));
     let limit = limit.map_err(|error| format!("{text}: {error}"))?;
-    Ok(CatchUp { mode, window, limit })
+    Ok(CatchUp { mode, window, limit, ..CatchUp::default() })
 }

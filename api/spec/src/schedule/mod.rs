@@ -2,6 +2,7 @@
 
 mod cron_advice;
 mod cron_dialect;
+pub(crate) mod pacing;
 
 use std::collections::BTreeMap;
 
@@ -103,6 +104,12 @@ pub(crate) static CATCH_UP: Schema = Schema {
         "window": {"$ref": "#/$defs/duration"},
         /// Maximum number of missed times to run. The most recent ones are kept.
         "limit" | "max": {"type": "integer", "minimum": 0, "maximum": 1000, "default": 100},
+        /// Start a scheduled run only when the concurrency limit has room for it.
+        "paced": {"type": "boolean", "default": false},
+        /// Also catch up the times from before the workflow was stored.
+        "from_start": {"type": "boolean", "default": false},
+        /// Skip the first time of a new schedule if it is older than this.
+        "first_window": {"$ref": "#/$defs/duration"},
     },
     later: &[],
     hints: &[],
@@ -144,6 +151,7 @@ pub(crate) fn catch_up<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> Catch
     if let Some(limit) = fields.get("limit").and_then(|item| reader.whole(item, CATCH_UP_MAX)) {
         catch_up.limit = limit;
     }
+    catch_up.pacing = Since(pacing::read(reader, &fields, catch_up.mode));
     catch_up
 }
 
@@ -488,7 +496,7 @@ fn check_fires(
         return None;
     }
     let now = UnixMs(u64::try_from(jiff::Timestamp::now().as_millisecond()).unwrap_or(0));
-    if is_over(now) {
+    if is_over(now) && !declared.catch_up.is_from_start() {
         let message = "this schedule will not fire again: all its times are in the past";
         let found = Diagnostic::new(Severity::Warning, Code::BadValue, message);
         let found = found.with_help("set a later `at` or `end`, or remove the schedule");

@@ -113,6 +113,16 @@ pub struct ScheduleDefinitionView {
     pub catchup_window: Option<String>,
     /// Maximum number of scheduled times to catch up. The latest ones are used.
     pub catchup_limit: u32,
+    /// Whether scheduled times wait for room under the concurrency limit. If so, `catchup_limit`
+    /// does not apply.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub catchup_paced: bool,
+    /// Whether catch-up includes times from before the version was stored.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub catchup_from_start: bool,
+    /// The schedule's first time is skipped if it is older than this duration.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub catchup_first_window: Option<String>,
     /// Calendar that restricts the days on which the schedule runs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub calendar: Option<Name>,
@@ -132,7 +142,7 @@ impl ScheduleDefinitionView {
             end,
             jitter,
             params,
-            catch_up: CatchUp { mode, window, limit },
+            catch_up: CatchUp { mode, window, limit, pacing },
             calendar,
             paused,
         } = spec.clone();
@@ -161,6 +171,9 @@ impl ScheduleDefinitionView {
             catchup: mode,
             catchup_window: window.map(|window| Span(window).to_string()),
             catchup_limit: limit,
+            catchup_paced: pacing.is_some(),
+            catchup_from_start: spec.catch_up.is_from_start(),
+            catchup_first_window: pacing.0.and_then(|it| Some(Span(it.first_window?).to_string())),
             calendar,
             starts_paused: *paused,
         }

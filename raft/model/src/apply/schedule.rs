@@ -10,8 +10,8 @@ use crate::types::intervention::{Pause, PauseScope};
 use crate::types::reason::Reason;
 use crate::types::schedule::{Next, RemovedSchedule, Schedule, ScheduleId};
 use crate::types::setting::SettingKind;
-use crate::types::workflow::ScheduleDefinition;
 use crate::types::workflow::validate::SCHEDULES_MAX;
+use crate::types::workflow::{ScheduleDefinition, Timing};
 
 impl State {
     /// Makes the leader recompute the schedules that use a changed calendar. Linear in the number
@@ -109,6 +109,9 @@ impl State {
                 self.due_schedules.insert((UnixMs(0), id.clone()));
                 self.change_schedule(&id, |_| {});
             }
+            if schedule.catch_up.is_from_start() {
+                self.reopen_schedule(&id, schedule);
+            }
             let mut old = old.iter().flatten();
             self.sync_declared_pause(&id, old.find(|old| old.name == id.name), schedule);
         }
@@ -118,6 +121,18 @@ impl State {
                 self.removed_schedules.0.remove(workflow);
             }
         }
+    }
+
+    /// Applies a version to past times too. A one-time schedule that has fired is left alone, so
+    /// that moving its time within the past does not run it again.
+    fn reopen_schedule(&mut self, id: &ScheduleId, spec: &ScheduleDefinition) {
+        let is_once = matches!(&spec.timing, Timing::At { instants } if instants.len() == 1);
+        let stamp = self.stamp();
+        self.change_schedule(id, |schedule| {
+            if !is_once || schedule.counts.fired == 0 {
+                schedule.reopen(spec.start.unwrap_or_default(), stamp);
+            }
+        });
     }
 
     /// Pauses a schedule when its file gains `paused: true`, and ends that pause, but no other, when

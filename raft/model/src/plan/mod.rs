@@ -17,6 +17,7 @@ mod forecast;
 mod free_capacity;
 mod heads;
 mod interval;
+mod pacing;
 mod parse_cache;
 mod placement;
 mod preemption;

@@ -40,6 +40,8 @@ pub struct DueSchedule {
     pub before: Vec<(Arc<Definition>, UnixMs)>,
     /// The end of the last data interval, which need not be a time of the latest version.
     pub interval_end: Option<UnixMs>,
+    /// The most runs to start. Only a paced schedule has a limit.
+    pub room: usize,
 }
 
 /// A run that a scheduled time will start, before its parameters are resolved.
@@ -60,8 +62,7 @@ pub struct Fire<'a> {
 /// Up to [`TICK_DECISIONS_MAX`] due schedules, most overdue first.
 #[must_use]
 pub fn due_schedules(state: &State, now: UnixMs) -> Vec<DueSchedule> {
-    let due =
-        state.due_schedules.iter().take_while(|(due, _)| *due <= now).take(TICK_DECISIONS_MAX);
+    let due = state.ready_schedules().take_while(|(due, _)| *due <= now).take(TICK_DECISIONS_MAX);
     due.filter_map(|(_, id)| DueSchedule::find(state, id)).collect()
 }
 
@@ -112,12 +113,19 @@ impl DueSchedule {
             calendars,
             before,
             interval_end: last_interval_end(state, id),
+            room: state.paced_room(id).unwrap_or(usize::MAX),
         })
     }
 
     /// Treats this copy as just resumed, to preview what the schedule would do.
     pub fn simulate_resume(&mut self, now: UnixMs) {
+        self.room = usize::MAX;
+        let is_paced = self.is_paced();
         let schedule = Arc::make_mut(&mut self.schedule);
+        if is_paced {
+            // The first time of a new schedule moves on during a pause.
+            schedule.next = Next::Unknown;
+        }
         if let Some(from) = schedule.rests_since.take() {
             schedule.record_pause(from, now);
         }
@@ -125,6 +133,7 @@ impl DueSchedule {
 
     /// Treats this copy as if the cluster had had no leader since `to`, to preview the catch-up.
     pub fn simulate_outage(&mut self, to: UnixMs) {
+        self.room = usize::MAX;
         let schedule = Arc::make_mut(&mut self.schedule);
         (schedule.cursor, schedule.rests_since, schedule.rested) = (to, None, None);
         schedule.next = Next::Unknown;
@@ -154,7 +163,10 @@ impl DueSchedule {
         self.ticks_of(spec)
     }
 
-    fn ticks_of<'a>(&'a self, spec: &'a ScheduleDefinition) -> Result<Ticks<'a>, String> {
+    pub(super) fn ticks_of<'a>(
+        &'a self,
+        spec: &'a ScheduleDefinition,
+    ) -> Result<Ticks<'a>, String> {
         Ticks::of(spec, spec.calendar.as_ref().and_then(|name| self.calendar(name)))
     }
 
@@ -189,6 +201,15 @@ impl DueSchedule {
         let mut made_up_for = ticks.made_up_for(at).peekable();
         made_up_for.peek()?;
         made_up_for.all(|at| self.schedule.has_fired(at)).then_some(SkipReason::MadeUpFor)
+    }
+
+    /// The reason to skip a time under any catch-up policy.
+    fn exclusion(&self, timeline: &Timeline<'_>, at: UnixMs) -> Option<SkipReason> {
+        timeline
+            .skip_reason(at)
+            .or_else(|| self.calendar_skip(timeline.ticks, at))
+            .or_else(|| self.already_ran(timeline.ticks, at))
+            .or_else(|| self.schedule.not_owed.contains(&at).then_some(SkipReason::HasRun(())))
     }
 
     /// Decides the scheduled times up to `now`, in order. Stops after `turns_max` decisions or once
@@ -226,7 +247,8 @@ impl DueSchedule {
             let jitter = if timeline.is_replaced(at) { DurationMs(0) } else { spec.jitter };
             Upcoming { at, due: at.after(self.jitter(jitter, at)) }
         };
-        let mut next = timeline.next(after).map(upcoming);
+        let begin = self.first_time(&ticks, now).unwrap_or_default();
+        let mut next = timeline.next(after).map(|at| upcoming(at.max(begin)));
         // The time zone rules have changed since the previous leader computed the next time. Record
         // the new time first, or the expected one would appear to have been skipped.
         if let Next::At(expected) = self.schedule.next
@@ -240,24 +262,22 @@ impl DueSchedule {
         // Times that exist only in an earlier version do not determine how far behind the schedule
         // is.
         let first = ticks.next(after).map_or(first, upcoming);
-        let policy = Policy::of(&self.schedule, spec.catch_up, &timeline, first, now);
-        let pass = |at| {
-            let left_out = || self.calendar_skip(&ticks, at);
-            let passes = timeline.skip_reason(at).or_else(left_out);
-            passes
-                .or_else(|| self.already_ran(&ticks, at))
-                .or_else(|| self.schedule.not_owed.contains(&at).then_some(SkipReason::Paused))
-                .or_else(|| policy.skip_reason(upcoming(at)))
-        };
+        let policy = Policy::of(self, spec, &timeline, first, now);
+        let pass = |at| self.exclusion(&timeline, at).or_else(|| policy.skip_reason(upcoming(at)));
         let (mut turns, mut passed, budget) = (Vec::new(), 0, Budget::new());
-        let mut interval_end = self.interval_end;
+        let (mut interval_end, mut room) = (self.interval_end, self.room);
         while let Some(Upcoming { at, due }) = next.filter(|next| next.due <= now)
             && turns.len() < turns_max
             && passed < passed_max
             && budget.has_fuel()
         {
             let (turn, last) = match pass(at) {
-                None => (self.fire(spec, &ticks, (at, interval_end.replace(at)), complete), at),
+                None if room == 0 && turns.is_empty() => return vec![wait(after, next)],
+                None if room == 0 => break,
+                None => {
+                    room -= 1;
+                    (self.fire(spec, &ticks, (at, interval_end.replace(at)), complete), at)
+                }
                 Some(why) => {
                     let has_same_reason =
                         |at: UnixMs| upcoming(at).due <= now && pass(at).as_ref() == Some(&why);
@@ -290,7 +310,7 @@ impl DueSchedule {
         complete: &dyn Fn(&Fire<'_>) -> Result<ResolvedParams, String>,
     ) -> TickDecision {
         let since = interval_end.or_else(|| ticks.previous(at)).unwrap_or(at);
-        let run = self.id.run(self.version, at);
+        let run = self.schedule.run(&self.id, self.version, at);
         match complete(&Fire { due: self, said: spec, run, at, since }) {
             Ok(given) => TickDecision::Fire { at, since, given },
             Err(reason) => TickDecision::Pass {
@@ -415,14 +435,19 @@ struct Policy {
 impl Policy {
     /// The policy for a schedule whose earliest undecided time is `first`.
     fn of(
-        schedule: &Schedule,
-        catch_up: CatchUp,
+        due: &DueSchedule,
+        spec: &ScheduleDefinition,
         timeline: &Timeline<'_>,
         first: Upcoming,
         now: UnixMs,
     ) -> Self {
-        let CatchUp { mode, window, limit } = catch_up;
+        let (schedule, catch_up) = (&due.schedule, spec.catch_up);
+        let CatchUp { mode, window, limit, .. } = catch_up;
         let rested = schedule.rested.filter(|rest| rest.to >= first.at);
+        let (nothing, owed_until) = (now.after(DurationMs(1)), *schedule.owed_until);
+        if let Some(caught_up_from) = due.paced_from(spec, now) {
+            return Self { catch_up, on_time_from: nothing, caught_up_from, rested, owed_until };
+        }
         let ago = |span: DurationMs| UnixMs(now.0.saturating_sub(span.0));
         let on_time_from = ago(ON_TIME_WITHIN);
         let is_behind = first.due < on_time_from || rested.is_some();
@@ -432,9 +457,8 @@ impl Policy {
             CatchUpMode::None | CatchUpMode::Last | CatchUpMode::All => 0,
         };
         let earliest = window.map(ago).unwrap_or_default().max(first.at);
-        let nothing = now.after(DurationMs(1));
         let caught_up_from = timeline.latest(count, earliest, now).unwrap_or(nothing);
-        Self { catch_up, on_time_from, caught_up_from, rested, owed_until: *schedule.owed_until }
+        Self { catch_up, on_time_from, caught_up_from, rested, owed_until }
     }
 
     /// The reason to skip a scheduled time, or `None` if it starts a run.

@@ -20,7 +20,21 @@ impl State {
     /// Returns when the leader next has to process any schedule.
     #[must_use]
     pub fn next_schedule(&self) -> Option<UnixMs> {
-        self.due_schedules.first().map(|&(due, _)| due)
+        self.ready_schedules().next().map(|&(due, _)| due)
+    }
+
+    /// Returns the upcoming schedules, except paced ones that know their next time and have no room.
+    pub(crate) fn ready_schedules(&self) -> impl Iterator<Item = &(UnixMs, ScheduleId)> {
+        self.due_schedules.iter().filter(|(due, id)| due.0 == 0 || self.paced_room(id) != Some(0))
+    }
+
+    /// Returns how many runs a paced schedule may start now. Runs that yield to it do not count.
+    pub(crate) fn paced_room(&self, id: &ScheduleId) -> Option<usize> {
+        let latest = self.definition(self.workflows.get(&id.workflow)?.latest().1.definition);
+        latest.schedules.iter().find(|it| it.name == id.name && it.catch_up.pacing.is_some())?;
+        let limit = latest.concurrency.as_ref()?.limit as usize;
+        let runs = self.groups.of(&id.workflow).flat_map(|(_, group)| group.all());
+        Some(limit - runs.filter(|(place, _)| !place.gives_way).take(limit).count())
     }
 
     /// Returns the upcoming schedules with their due times, soonest first. A calendar may still

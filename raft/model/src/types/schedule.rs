@@ -154,6 +154,10 @@ pub struct Schedule {
     /// The times among those that already have a run, and so are skipped.
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     pub not_owed: Since<3, BTreeSet<UnixMs>>,
+    /// Part of the run ids, unless it is 0. A schedule that starts in the past would otherwise
+    /// repeat the ids of a deleted workflow with the same name.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub generation: Since<3, u64>,
 }
 
 /// The first scheduled time after the cursor.
@@ -259,6 +263,9 @@ pub enum SkipReason {
     /// The time was shifted from an excluded day, but that day had its run before the calendar
     /// excluded it.
     MadeUpFor,
+    /// The date already has a run. The empty field carries the format marker.
+    #[serde(serialize_with = "crate::format::since::<3, _, _>")]
+    HasRun(()),
 }
 
 impl Schedule {
@@ -275,6 +282,29 @@ impl Schedule {
             ticks: Vec::new(),
             owed_until: Since::default(),
             not_owed: Since::default(),
+            generation: Since::default(),
+        }
+    }
+
+    /// Returns the run id for a time of this schedule; see [`ScheduleId::run`].
+    #[must_use]
+    pub fn run(&self, id: &ScheduleId, version: u32, at: UnixMs) -> RunId {
+        match self.generation.0 {
+            0 => id.run(version, at),
+            // Stored text: part of format 3, do not reword.
+            number => instant_id(at, &Sha256::digest(format!("{id}\n{version}\n{at}\n{number}"))),
+        }
+    }
+
+    /// Gives the latest version every time from `start` on that follows the last decided time.
+    pub(crate) fn reopen(&mut self, start: UnixMs, stamp: LogStamp) {
+        let decided = self.ticks.last().map(|tick| tick.last);
+        let before_start = UnixMs(start.0.saturating_sub(1)).min(stamp.at);
+        self.cursor = decided.unwrap_or_default().max(before_start);
+        self.next = Next::Unknown;
+        self.before.clear();
+        if decided.is_none() {
+            self.generation = Since(stamp.index.0);
         }
     }
 
@@ -285,6 +315,7 @@ impl Schedule {
             cursor: self.cursor.max(now),
             pause: self.pause.clone(),
             counts: self.counts,
+            generation: self.generation,
             ticks: self.ticks.clone(),
             ..Self::new(now)
         }
@@ -372,6 +403,7 @@ impl Schedule {
                 | SkipReason::Refused { .. }
                 | SkipReason::LeftOut { .. }
                 | SkipReason::Replaced
+                | SkipReason::HasRun(())
                 | SkipReason::MadeUpFor,
             ) => &mut counts.skipped,
         };

@@ -21,9 +21,14 @@ impl ScheduledTimes {
         for command in commands {
             if let Command::AdvanceSchedule(advance) = command
                 && let Some(schedule) = state.schedule(&advance.schedule)
-                && let Next::At(next) = schedule.next
             {
-                self.next.insert(advance.schedule.clone(), next.at);
+                if let Next::At(next) = schedule.next {
+                    self.next.insert(advance.schedule.clone(), next.at);
+                }
+                // A new schedule that starts in the past may have the name of a deleted one.
+                if *schedule.generation != 0 && schedule.ticks.is_empty() {
+                    self.decided.remove(&advance.schedule);
+                }
             }
         }
     }

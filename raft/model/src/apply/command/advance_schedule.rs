@@ -163,6 +163,7 @@ fn alert_if_missed(
         | SkipReason::BeyondCatchUp
         | SkipReason::LeftOut { .. }
         | SkipReason::Replaced
+        | SkipReason::HasRun(())
         | SkipReason::MadeUpFor => return,
     };
     alert::for_schedule(state, schedule, AlertKind::Missed, span, None, &reason);
@@ -179,7 +180,8 @@ fn fire(
     must_queue: bool,
 ) -> (TickEnd, ReasonCode) {
     let ScheduleId { workflow, name } = schedule.clone();
-    let run = schedule.run(version, at);
+    let found = state.schedule(schedule);
+    let run = found.map_or_else(|| schedule.run(version, at), |it| it.run(schedule, version, at));
     let latest = state.workflows.get(&workflow).map(|found| found.latest().1.definition);
     let labels = latest.map(|id| state.definition(id).labels.clone()).unwrap_or_default();
     let trigger = Trigger::Schedule { schedule: name, since };

@@ -261,6 +261,7 @@ reasons! {
     time_missed() => "the cluster had no leader, and catchup is none";
     time_paused() => "the schedule was paused, and catchup is none";
     time_beyond_catch_up() => "it is outside the catch-up window or limit";
+    time_has_run() => "the date already has a run";
     time_excluded(calendar: Word) => "calendar {calendar} excludes it";
     time_removed() => "a new workflow version removed this scheduled time";
     time_already_run() =>

@@ -92,6 +92,7 @@ impl SkipReason {
             Self::Refused { reason } => Reason::text(reason),
             Self::LeftOut { calendar } => Reason::time_excluded(calendar),
             Self::Replaced => Reason::time_removed(),
+            Self::HasRun(()) => Reason::time_has_run(),
             Self::MadeUpFor => Reason::time_already_run(),
         }
     }

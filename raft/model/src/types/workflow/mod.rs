@@ -57,7 +57,8 @@ pub use rules::{
     ACTIVE_LIMIT_MAX, ActiveLimits, PAIRED_NEEDS_MAX, Prerequisite, REQUIRES_MAX, TaskRules,
 };
 pub use schedule::{
-    CatchUp, CatchUpMode, ClockChange, RepeatedTime, ScheduleDefinition, SkippedTime, Timing,
+    CatchUp, CatchUpMode, ClockChange, Pacing, RepeatedTime, ScheduleDefinition, SkippedTime,
+    Timing,
 };
 pub use trigger::{EventSource, TriggerDefinition};
 pub use wait::{

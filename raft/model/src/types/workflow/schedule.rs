@@ -124,16 +124,40 @@ pub struct CatchUp {
     pub window: Option<DurationMs>,
     /// Run at most this many missed times, keeping the most recent.
     pub limit: u32,
+    /// If set, a time stays undecided while the workflow is at its concurrency limit. `window` and
+    /// `limit` then do not apply.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub pacing: Since<3, Option<Pacing>>,
+}
+
+/// The options of a paced catch-up.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Pacing {
+    /// Whether a version also has the undecided times from before it was stored.
+    pub from_start: bool,
+    /// The first time that the schedule decides is skipped if it is older than this.
+    pub first_window: Option<DurationMs>,
 }
 
 impl CatchUp {
     /// The default catch-up limit: about three months of daily runs.
     pub const LIMIT_DEFAULT: u32 = 100;
+
+    /// See [`Pacing::from_start`].
+    #[must_use]
+    pub fn is_from_start(&self) -> bool {
+        self.pacing.0.is_some_and(|pacing| pacing.from_start)
+    }
 }
 
 impl Default for CatchUp {
     fn default() -> Self {
-        Self { mode: CatchUpMode::default(), window: None, limit: Self::LIMIT_DEFAULT }
+        Self {
+            mode: CatchUpMode::default(),
+            window: None,
+            limit: Self::LIMIT_DEFAULT,
+            pacing: Since(None),
+        }
     }
 }
 

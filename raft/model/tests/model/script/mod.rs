@@ -283,8 +283,9 @@ impl Script {
         for turn in turns {
             if let Command::AdvanceSchedule(turn) = turn
                 && let TickDecision::Fire { at, .. } = turn.turn
+                && let Some(found) = self.replicas.state.schedule(&turn.schedule)
             {
-                self.names.add_fired(turn.schedule.run(turn.version, at));
+                self.names.add_fired(found.run(&turn.schedule, turn.version, at));
             }
         }
     }
