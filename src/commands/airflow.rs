@@ -2,7 +2,7 @@
 
 use quorate_cli::commands::airflow::folder::FolderArgs;
 use quorate_cli::commands::airflow::run::LocalDags;
-use quorate_cli::commands::airflow::{apply, check};
+use quorate_cli::commands::airflow::{apply, check, settings};
 use quorate_cli::session::executor::block_on;
 use quorate_cli::session::exit::Exit;
 use quorate_cli::session::options::Global;
@@ -17,6 +17,8 @@ pub(crate) enum AirflowVerb {
     Run(Box<RunArgs>),
     /// Store the DAGs of a folder as workflows; new schedules start paused
     Apply(Box<apply::ApplyArgs>),
+    /// Store the variables, connections and pools from Airflow's export files
+    Import(Box<settings::ImportArgs>),
 }
 
 /// Arguments of `quorate airflow run`.
@@ -28,6 +30,8 @@ pub(crate) struct RunArgs {
     dag_id: String,
     #[command(flatten)]
     options: RunOptions,
+    #[command(flatten)]
+    exports: settings::ExportArgs,
 }
 
 pub(crate) fn airflow(global: &Global, verb: AirflowVerb) -> anyhow::Result<Exit> {
@@ -35,13 +39,15 @@ pub(crate) fn airflow(global: &Global, verb: AirflowVerb) -> anyhow::Result<Exit
         AirflowVerb::Check(args) => block_on(check::check(global, *args)),
         AirflowVerb::Run(args) => block_on(run(global, *args)),
         AirflowVerb::Apply(args) => block_on(apply::apply(global, *args)),
+        AirflowVerb::Import(args) => block_on(settings::import(global, *args)),
     }
 }
 
 async fn run(global: &Global, args: RunArgs) -> anyhow::Result<Exit> {
-    let RunArgs { folder, dag_id, options } = args;
+    let RunArgs { folder, dag_id, options, exports } = args;
     let (to, declared) = options.settings(global, folder.dir()?)?;
-    let (document, workflow, dags) = LocalDags::load(&folder, &dag_id, &options.params, &declared)?;
+    let (document, workflow, dags) =
+        LocalDags::load(&folder, &dag_id, &options.params, &exports, &declared)?;
     let job = Job { document, workflow, to, declared, dags: Some(dags) };
     Box::pin(local::execute(global, options, job)).await
 }

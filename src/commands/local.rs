@@ -160,6 +160,9 @@ pub(super) async fn execute(global: &Global, args: RunOptions, job: Job) -> anyh
             set_secrets(&client, definition, &start.params, &declared, &env).await?;
         }
         declared.store_all(&client).await?;
+        if let Some(dags) = &dags {
+            Box::pin(dags.exports.store(&client)).await?;
+        }
         let Launch { run, commands, artifacts } = tokio::select! {
             launch = Box::pin(local.plan(&client, &start, &declared, &env)) => launch?,
             () = interrupts.next() => return Ok(Exit::Interrupted),

@@ -21,11 +21,10 @@ SECRET_BYTES_MAX = 32 * 1024
 
 
 def main() -> None:
-    """Read `{KIND: [FILE, TEXT]}`, and print the settings by kind and stored name."""
+    """Read `{KIND: [FILE, TEXT]}`, and write the settings to the file in the last argument."""
     files = json.load(sys.stdin.buffer)
     plan: Json = {
         "variables": {},
-        "secrets": {},
         "connections": {},
         "pools": {},
         "notes": [],
@@ -51,7 +50,8 @@ def main() -> None:
                 plan["errors"].append(f"{file}: {key[:250]!r}: {error}")
             except (TypeError, ValueError, RecursionError):
                 plan["errors"].append(f"{file}: {key[:250]!r} is invalid; export the file again")
-    json.dump(plan, sys.stdout)
+    with open(os.open(sys.argv[-1], os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "w") as result:
+        json.dump(plan, result)
 
 
 def _unique(pairs: Iterable[tuple[str, Any]]) -> Json:
@@ -116,13 +116,12 @@ def _variable(plan: Json, key: str, entry: Any) -> str:
     # An export has parsed the JSON values. This is the form in which Airflow stores them.
     text = entry if isinstance(entry, str) else json.dumps(entry, indent=2)
     name = settings.variable_name(key)
-    if settings.is_sensitive(key, text):
-        name, text = settings.SECRET_PREFIX + name, settings.padded(text)
-        _check_size(text, SECRET_BYTES_MAX)
-        plan["secrets"][name] = {"value": text}
-        return f"the secret {name}"
+    padded, is_sensitive = settings.padded(text), settings.is_sensitive(key, text)
+    plan["variables"][name] = {"value": text, "padded": padded, "is_sensitive": is_sensitive}
+    if is_sensitive:
+        _check_size(padded, SECRET_BYTES_MAX)
+        return f"the secret {settings.SECRET_PREFIX}{name}"
     _check_size(json.dumps(text, ensure_ascii=False), VARIABLE_BYTES_MAX)
-    plan["variables"][name] = {"value": text}
     return name
 
 
@@ -175,3 +174,7 @@ def _pool(plan: Json, key: str, entry: Any) -> str:
     name = settings.stored_name(key)
     plan["pools"][name] = POOL_SLOTS_MAX if slots == -1 else slots
     return name
+
+
+if __name__ == "__main__":
+    main()

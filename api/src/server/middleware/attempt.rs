@@ -23,8 +23,9 @@ use crate::server::context::AppState;
 use crate::server::error::ApiError;
 
 /// The routes that a task may use, with their methods. None of them streams without an end.
-const ALLOWED: [(&str, &[&str]); 16] = [
+const ALLOWED: [(&str, &[&str]); 17] = [
     ("/v1/connections/{name}", &["GET"]),
+    ("/v1/namespaces/{namespace}", &["GET"]),
     ("/v1/runs", &["GET"]),
     ("/v1/runs/{run}", &["GET"]),
     ("/v1/runs/{run}/artifacts", &["GET"]),

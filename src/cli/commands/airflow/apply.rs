@@ -60,7 +60,7 @@ pub async fn apply(global: &Global, args: ApplyArgs) -> anyhow::Result<Exit> {
         command: "apply",
         env: environment(Some(&client), &args.workers, &declared).await?,
         workers: args.workers.clone(),
-        settings: Vec::new(),
+        settings: vec![super::settings::snapshot(&client).await?],
         declared: declared.variables(),
     })?;
     folder.choose(&args.dags, dir)?;

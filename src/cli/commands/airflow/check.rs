@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 use super::apply::environment;
 use super::folder::{Dag, Folder, FolderArgs, Request, WorkerArgs};
 use super::problem::shown;
+use super::settings::{ExportArgs, snapshot};
 use crate::commands::workflows::settings::Declarations;
 use crate::render::output::{BOLD, GREEN, PLAIN, RED, counted, print_json};
 use crate::render::stdio::{eprint_line, stdout};
@@ -28,6 +29,8 @@ pub struct CheckArgs {
     workers: WorkerArgs,
     #[command(flatten)]
     target: TargetArgs,
+    #[command(flatten)]
+    exports: ExportArgs,
     /// Print the generated workflows
     #[arg(long)]
     show: bool,
@@ -58,12 +61,17 @@ pub async fn check(global: &Global, args: CheckArgs) -> anyhow::Result<Exit> {
     let to = Destination::of_dir(global, &args.target, dir)?;
     let declared = Declarations::load_for(&args.folder.projects()?, &to)?;
     let client = if args.cluster { Some(to.client(global).await?) } else { None };
+    let exports = args.exports.read(&args.folder.python())?;
+    let mut settings = vec![exports.snapshot()];
+    if let Some(client) = &client {
+        settings.push(snapshot(client).await?);
+    }
     let mut folder = args.folder.parse(&Request {
         command: "check",
         env: environment(client.as_ref(), &args.workers, &declared).await?,
         workers: args.workers.clone(),
-        settings: Vec::new(),
-        declared: declared.variables(),
+        settings,
+        declared: exports.over(declared.variables()),
     })?;
     folder.choose(&args.dags, dir)?;
     let mut out = stdout();

@@ -8,3 +8,4 @@ pub mod check;
 pub mod folder;
 mod problem;
 pub mod run;
+pub mod settings;

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::folder::{FolderArgs, Request};
+use super::settings::{ExportArgs, Exports};
 use crate::commands::workflows::settings::Declarations;
 use crate::session::document::Document;
 use crate::session::exit::{Exit, Failure};
@@ -15,6 +16,8 @@ pub struct LocalDags {
     pub workflows: Vec<LocalWorkflow>,
     /// The environment variables of tasks.
     pub env: BTreeMap<String, String>,
+    /// The settings from export files and `--var`, which override those of the project file.
+    pub exports: Exports,
 }
 
 impl LocalDags {
@@ -27,11 +30,18 @@ impl LocalDags {
         args: &FolderArgs,
         id: &str,
         params: &ParamArgs,
+        files: &ExportArgs,
         declared: &Declarations,
     ) -> anyhow::Result<(Document, LocalWorkflow, Self)> {
-        let (dir, env, declared) = (args.dir()?, params.env()?, declared.variables());
+        let mut exports = files.read(&args.python())?;
+        for (name, value) in &params.vars {
+            let name = quorate_api::spec::check_identifier(name).map_err(anyhow::Error::msg)?;
+            exports.set_variable(name, value);
+        }
+        let (settings, declared) = (vec![exports.snapshot()], exports.over(declared.variables()));
+        let (dir, env) = (args.dir()?, params.env()?);
         let mut folder =
-            args.parse(&Request { command: "run", env, declared, ..Request::default() })?;
+            args.parse(&Request { command: "run", env, settings, declared, ..Request::default() })?;
         let others = folder.choose(&[id.to_owned()], dir)?;
         folder.report(dir);
         let own = folder.dags.pop().and_then(|dag| dag.accepted).filter(|_| !folder.is_refused());
@@ -39,6 +49,6 @@ impl LocalDags {
             own.ok_or_else(|| Failure::new(Exit::Error, format!("DAG {id} is refused")))?;
         let others = others.into_iter().filter_map(|dag| Some(dag.accepted?.1));
         let workflows = others.chain([workflow.clone()]).collect();
-        Ok((document, workflow, Self { workflows, env: folder.local_env }))
+        Ok((document, workflow, Self { workflows, env: folder.local_env, exports }))
     }
 }
