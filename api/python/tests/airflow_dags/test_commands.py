@@ -80,6 +80,13 @@ def test_check_gives_the_line_reason_and_fix_of_each_problem(
         "good", "import ledger; assert not hasattr(ledger, 'edited')\n" + ONE_TASK.format("'good'")
     )
     user.dag("importer", "import good, os; os.getenv('STAGE')\n" + ONE_TASK.format("'importer'"))
+    source = """
+        import enum
+        Id = enum.Enum("Id", {"A": "a"}, type=str)
+        with DAG("late") as late: first = task(note, task_id=Id.A)()
+        first >> task(note, dag=late)()
+    """
+    user.dag("late", source)
     user.env["STAGE"] = "test"
 
     report = user.json("airflow", "check", "repo", "--show", code=1)
@@ -92,7 +99,7 @@ def test_check_gives_the_line_reason_and_fix_of_each_problem(
         assert found["line"] == line and reason in found["message"] and fix in found["help"], found
     assert any("$STAGE" in it["message"] for it in report["problems"])
     accepted = {it["id"]: it for it in report["dags"] if it["ok"]}
-    assert accepted.keys() == {"good", "importer"}
+    assert accepted.keys() == {"good", "importer", "late"}
     assert "name: good" in accepted["good"]["workflows"][0]["source"]
     assert user.notes() == []
 

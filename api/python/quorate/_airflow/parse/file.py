@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import os
 import sysconfig
 from pathlib import Path
@@ -30,7 +31,8 @@ def parse(request: Request, path: Path, shared: dict[str, Any]) -> Report:
     watch = Watch(request, path)
     Lookups(watch).install()
     known = watch.modules()
-    dags = bag.process_file(str(path), safe_mode=False)
+    # Airflow lists a DAG twice if it changed after its `with` block.
+    dags = {id(dag): dag for dag in bag.process_file(str(path), safe_mode=False)}.values()
     if dags and path.suffix != ".py":
         watch.add("error", "DAGs in a zip file are not supported", "unpack it into the DAG folder")
     local_env = check_environment(watch, inherited)
@@ -52,7 +54,8 @@ def parse(request: Request, path: Path, shared: dict[str, Any]) -> Report:
                 for it in found
             ]
         if not result.refusals:
-            (document,) = result.documents
+            # JSON reduces subclasses, such as an enum that serves as a task id, to plain values.
+            (document,) = json.loads(json.dumps(result.documents))
             comment = f"Generated from the Airflow DAG in {emit.scalar(watch.file)}. Do not edit."
             keys = complete(document, shared, dag, watch)
             entry.yaml, entry.lines = emit.write(comment, keys, entry.line)
