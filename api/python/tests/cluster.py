@@ -35,11 +35,11 @@ class Node:
 
 
 @contextmanager
-def started(data: Path, role: str, *flags: str) -> Iterator[Node]:
+def started(data: Path, role: str, *flags: str, isolation: str = "none") -> Iterator[Node]:
     with socket.create_server(("127.0.0.1", 0)) as probe:
         address = f"127.0.0.1:{probe.getsockname()[1]}"
     log = data.with_suffix(".log")
-    command = [str(BINARY), role, f"--data={data}", "--isolation=none", "--slots=4", *flags]
+    command = [str(BINARY), role, f"--data={data}", f"--isolation={isolation}", "--slots=4", *flags]
     command += [f"--listen={address}"] if role == "server" else []
     with log.open("wb") as out:
         process = subprocess.Popen(command, stdout=out, stderr=out, env={"PATH": os.defpath})
