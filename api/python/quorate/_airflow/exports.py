@@ -66,7 +66,9 @@ def _unique(pairs: Iterable[tuple[str, Any]]) -> Json:
 def _entries(kind: str, file: str, text: str) -> Json:
     name = os.path.basename(file).lower()
     if kind == "connections" and name.endswith(".env"):
-        return _unique(_env_lines(text))
+        if not (lines := _unique(_env_lines(text))):
+            raise Unsupported("the file has no connections; export it again, or leave it out")
+        return lines
     expected = f"expected the output of `airflow {kind} export`"
     expected += ", named *.json, *.yaml or *.env" if kind == "connections" else ""
     try:
@@ -106,7 +108,7 @@ def _env_lines(text: str) -> Iterable[tuple[str, str]]:
             key, _, value = line.partition("=")
             if not value or "://" in key or not line.isprintable():
                 raise Unsupported(f"line {number} is not ID=URI or ID=JSON; export the file again")
-            yield key.strip(), value.strip()
+            yield key.strip(), re.sub(r"""^(['"])(.*)\1$""", r"\2", value.strip())
 
 
 def _variable(plan: Json, key: str, entry: Any) -> str:
@@ -140,9 +142,13 @@ def _connection(plan: Json, key: str, entry: Any) -> str:
     fields = {name: entry.get(name) for name in FIELDS}
     if isinstance(fields["extra"], dict):
         fields["extra"] = json.dumps(fields["extra"])
+    if isinstance(fields["port"], str) and fields["port"].isdecimal():
+        fields["port"] = int(fields["port"])
     for field, value in fields.items():
         if value is not None and type(value) is not (int if field == "port" else str):
-            raise Unsupported(f"`{field}` must be {'a number' if field == 'port' else 'a string'}")
+            raise Unsupported(
+                f"`{field}` must be {'an integer' if field == 'port' else 'a string'}"
+            )
     name = settings.stored_name(key)
     plan["connections"][name] = settings.stored_connection(fields)
     return name

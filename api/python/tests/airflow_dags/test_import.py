@@ -129,6 +129,15 @@ def test_bad_file_changes_nothing(quorate: Quorate, text: str, message: str) -> 
     assert not list(quorate.items("/v1/variables"))
 
 
+def test_edited_env_file_is_read_and_an_empty_one_is_refused(quorate: Quorate) -> None:
+    edited = """a="redis://h:1"\r\nb='{"conn_type": "redis", "host": "h", "port": "1"}'"""
+    write_files(quorate.home, {"edited.env": edited, "empty.env": ""})
+    quorate.cli("airflow", "import", "--connections=edited.env")
+    assert [it["url"] for it in quorate.items("/v1/connections")] == ["airflow+redis://h:1"] * 2
+    with pytest.raises(AssertionError, match="has no connections"):
+        quorate.cli("airflow", "import", "--connections=empty.env")
+
+
 def test_different_keys_get_different_names() -> None:
     keys = ["".join(it) for it in itertools.product(["_", "x", "2E", ".", "é", "x5F"], repeat=5)]
     assert settings.variable_keys(map(settings.variable_name, keys), []) == sorted(keys)
