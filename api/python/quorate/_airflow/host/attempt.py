@@ -73,6 +73,9 @@ class Attempt:
                 notes = self.supervisor.run()
         if notes["stopped"]:
             return _fail({"cause": "the task was stopped by SIGTERM"}, self.log)
+        if notes.get("aborted") == "task":
+            # Another thread of the task may have reported a success before the process ended.
+            me.report = {}
         state = me.report.get("state")
         if state is None and "pause" not in notes:
             notes["cause"] = self._cause(notes)

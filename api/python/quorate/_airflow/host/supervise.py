@@ -122,7 +122,8 @@ class Supervisor:
         except Exception as error:
             if self._process is None:
                 raise
-            self._problem = self._problem or {"aborted": True, **explain(error, self.log)}
+            phase = "callback" if self._process._terminal_state else "task"
+            self._problem = self._problem or {"aborted": phase, **explain(error, self.log)}
             self._process.abort()
             response = Response(404, {"detail": "the attempt was stopped"})
         headers = {"content-type": "application/json", **response.headers}
