@@ -25,6 +25,9 @@ def environment(root: Path, home: Path) -> dict[str, str]:
         "AIRFLOW__CORE__PLUGINS_FOLDER": str(root / "plugins"),
         "AIRFLOW__CORE__LOAD_EXAMPLES": "False",
         "AIRFLOW__DATABASE__SQL_ALCHEMY_CONN": NO_DATABASE,
+        # A task's stdin is a socket. At level 0, `bash -c` would take that for a remote login and
+        # read ~/.bashrc, which may put another Python first on PATH.
+        "SHLVL": "1",
     }
 
 

@@ -126,7 +126,11 @@ def test_run_uses_the_repository_and_changes_no_file(tmp_path: Path, airflow: Ai
     user.add("repo/dags/.airflowignore", "lib/")
     user.dag("lib/words", "assert __name__ == 'lib.words'\nGREETING = 'hello'")
     user.dag("broken", "1 / 0")
-    user.dag("child", ONE_TASK.format("'child'"))
+    user.add(".bashrc", "exit 9")
+    user.dag(
+        "child",
+        f"with DAG('child'): task.bash(lambda: 'echo ran >> {tmp_path}/ledger', task_id='a')()",
+    )
     source = """
         import os
         from airflow.providers.standard.operators.trigger_dagrun import TriggerDagRunOperator

@@ -57,9 +57,7 @@ class Site(User):
         self.env["QUORATE_NAMESPACE"] = "shop"
 
     def start(self, name: str, role: str, *flags: str) -> Node:
-        node = started(
-            self.folder / name, role, f"--name={name}", "--trust-namespace=shop", *flags
-        )
+        node = started(self.folder / name, role, f"--name={name}", "--trust-namespace=shop", *flags)
         return self.stack.enter_context(node)
 
     def add_worker(self, name: str) -> Node:

@@ -59,6 +59,8 @@ def load(request: Request, options: dict[str, str]) -> Any:
     )
     layout.prepare(request.root, request.scratch / "home")
     os.chdir(request.root)
+    extra = request.literal_env().get("PYTHONPATH", "").split(os.pathsep)
+    sys.path[1:1] = [os.path.abspath(folder) for folder in extra if folder]
     try:
         dag_bag()
         import_module("airflow.sdk.execution_time.task_runner")
