@@ -200,8 +200,13 @@ def _cron(timetables: list[Any], bounds: _Bounds) -> Cron:
     cron = Cron(merge(expressions), zone)
     pattern(cron.expression)
     first = bounds.start if bounds.start and bounds.catchup else bounds.now
-    last = min(bounds.now.year + CHECKED_YEARS, bounds.end.year if bounds.end else 9999)
-    change = _irregular_change(cron, expressions, range(first.year, last + 1))
+    last = bounds.now.replace(year=bounds.now.year + CHECKED_YEARS, day=1)
+    if bounds.end:
+        last = min(last, cron.after(bounds.end) or last)
+    # Whole days, so that DAGs with the same pattern share one check.
+    days = range(first.toordinal() - 1, last.toordinal() + 2)
+    has_intervals = type(timetables[0]).__name__ == "CronDataIntervalTimetable"
+    change = _irregular_change(cron, expressions, days, has_intervals)
     if change:
         raise Unsupported(
             f"Airflow does not follow the cron pattern {cron.expression!r} around the clock change "
@@ -212,13 +217,15 @@ def _cron(timetables: list[Any], bounds: _Bounds) -> Cron:
 
 
 @functools.cache
-def _irregular_change(cron: Cron, expressions: tuple[str, ...], years: range) -> datetime | None:
+def _irregular_change(
+    cron: Cron, expressions: tuple[str, ...], days: range, has_intervals: bool
+) -> datetime | None:
     """Return a clock change around which Airflow's times differ from Quorate's."""
     from airflow.timetables.trigger import CronTriggerTimetable
     from pendulum import instance
 
     theirs = [CronTriggerTimetable(it, timezone=cron.zone) for it in expressions]
-    start, end = (datetime(it, 1, 1, tzinfo=UTC) for it in (years.start, years.stop))
+    start, end = (datetime.fromordinal(it).replace(tzinfo=UTC) for it in (days.start, days.stop))
     margin, seen = timedelta(hours=2), set()
     for change in clock_changes(cron.zone, start, end):
         kind = (change.hour, offset(cron.zone, change - margin), offset(cron.zone, change))
@@ -228,6 +235,9 @@ def _irregular_change(cron: Cron, expressions: tuple[str, ...], years: range) ->
         previous = cron.before(change - margin) or change - margin
         for time in cron.times(previous):
             if time != min(plain(it._get_next(instance(previous))) for it in theirs):
+                return change
+            # Airflow realigns the end of each interval, which can move it past the next one.
+            if has_intervals and time != plain(theirs[0]._align_to_prev(instance(time))):
                 return change
             if time > change + margin:
                 break

@@ -1,0 +1,161 @@
+"""Airflow's own examples, read from the installed packages, end as under `dag.test()`."""
+
+from __future__ import annotations
+
+import shutil
+import time
+from pathlib import Path
+
+import pytest
+
+from .harness import Airflow, Quorate, assert_same, refusals, write_files
+
+SAMPLE = ["example_nested_branch_dag.py", "example_setup_teardown_taskflow.py"]
+
+# Files that are never loaded.
+EXCLUDED = {
+    "example_dag_decorator.py": "calls a URL",
+    "example_retry_policy.py": "calls a URL",
+    "tutorial_objectstorage.py": "calls a URL",
+    "example_branch_operator.py": "installs packages",
+    "example_branch_operator_decorator.py": "installs packages",
+    "example_python_decorator.py": "installs packages",
+    "example_python_operator.py": "installs packages",
+    "tutorial_taskflow_api_virtualenv.py": "installs packages",
+    "example_hitl_request_input.py": "waits for a person",
+    "example_kubernetes_executor.py": "needs Kubernetes",
+    "example_local_kubernetes_executor.py": "needs Kubernetes",
+}
+
+# DAGs that must be accepted, but that `dag.test()` cannot finish.
+WITHOUT_ORACLE = {
+    "example_external_task": "waits for the DAG that it triggers, which needs a scheduler",
+    "example_external_task_marker_child": "waits ten minutes for a group that does not exist",
+    "example_sensors": "needs parallel tasks, and a timeout on a deferred task",
+}
+
+# This DAG branches on the hour of the clock.
+BY_THE_HOUR = "example_branch_datetime_operator_2"
+
+# For each version, words of a refusal, and the DAGs or files that get it.
+REFUSED = {
+    "both": {
+        "a schedule on assets": """
+            asset_alias_example_alias_consumer asset_alias_example_alias_consumer_with_no_taskflow
+            asset_consumes_1 asset_consumes_1_and_2 asset_consumes_1_never_scheduled
+            asset_consumes_unknown_never_scheduled asset_s3_bucket_consumer
+            asset_s3_bucket_consumer_with_no_taskflow conditional_asset_and_time_based_timetable
+            consume_1_and_2_with_asset_expressions consume_1_or_2_with_asset_expressions
+            consume_1_or_both_2_and_3_with_asset_expressions consumes_asset_decorator
+            example_asset_with_watchers
+        """,
+        "has assets in": """
+            asset1_producer asset2_producer asset_alias_example_alias_producer
+            asset_alias_example_alias_producer_with_no_taskflow asset_produces_1 asset_produces_2
+            asset_s3_bucket_producer asset_s3_bucket_producer_with_no_taskflow
+            asset_with_extra_by_context asset_with_extra_by_yield
+            asset_with_extra_from_classic_operator read_asset_event read_asset_event_from_classic
+        """,
+        "needs Airflow 3.": "dags/example_asset_sensor.py",
+        "depends_on_past": "example_branch_dop_operator_v3",
+        "custom `weight_rule`": "example_custom_weight",
+        "custom timetable": "example_workday_timetable",
+    },
+    "3.3.2": {
+        "a schedule on assets": """
+            aggregate_regional_sales clean_and_combine_player_stats compute_player_odds
+            daily_inference daily_team_a_rollup example_asset_state_store_consumer
+            monthly_team_a_rollup player_odds_quality_check_wont_ever_to_trigger
+            regional_stats_breakdown scatter_live_region_to_segments
+            segment_region_stats_early_rollup segment_region_stats_rollup
+            summarize_live_region_stats team_ml_consumer trailing_week_inference
+        """,
+        "has assets in": """
+            example_asset_state_store_producer ingest_region_stats ingest_regional_sales
+            ingest_team_a_player_stats live_region_player_stats multi_region_player_stats
+            team_analytics_producer team_b_player_stats team_c_player_stats train_weekly_model
+        """,
+        "human input": "example_hitl_operator",
+    },
+    "3.0.6": {
+        "needs Airflow 3.": "dags/example_hitl_operator.py",
+        "cannot import name": "dags/example_bash_decorator.py",
+    },
+}
+
+# The DAGs name these classes by their package, so a copy of the plugin files would not match.
+PLUGINS = """
+    import importlib
+    import pkgutil
+    from airflow.example_dags import plugins
+
+    for found in pkgutil.iter_modules(plugins.__path__):
+        if "listener" not in found.name:
+            module = importlib.import_module(f"{plugins.__name__}.{found.name}")
+            globals().update({k: v for k, v in vars(module).items() if k.endswith("Plugin")})
+"""
+
+
+def copy_examples(airflow: Airflow, root: Path, only: list[str] | None = None) -> Path:
+    for package in ("airflow/example_dags", "airflow/providers/standard/example_dags"):
+        source = airflow.packages / package
+        shutil.copytree(source / "sql", root / "dags/sql", dirs_exist_ok=True)
+        for file in source.glob("[!_]*.py"):
+            if file.name not in EXCLUDED and (only is None or file.name in only):
+                shutil.copy(file, root / "dags")
+    return root
+
+
+def test_sample_of_examples(airflow: Airflow, quorate: Quorate, tmp_path: Path) -> None:
+    folder = copy_examples(airflow, tmp_path, SAMPLE)
+    quorate.apply(airflow, folder)
+    expected = airflow.dag_test(folder)
+    assert len(expected) == len(SAMPLE)
+    assert_same(expected, quorate.run_all(expected))
+
+
+@pytest.fixture
+def examples(airflow: Airflow, tmp_path: Path) -> Path:
+    return write_files(copy_examples(airflow, tmp_path), {"plugins/examples.py": PLUGINS})
+
+
+@pytest.mark.long
+def test_only_listed_examples_are_refused(airflow: Airflow, examples: Path) -> None:
+    refused = refusals(airflow.check(examples))
+    groups = [*REFUSED["both"].items(), *REFUSED[airflow.version].items()]
+    listed = {it: why for why, names in groups for it in names.split()}
+    assert {it: why for it, why in refused.items() if it not in listed} == {}
+    assert {it: why for it, why in listed.items() if why not in refused.get(it, "")} == {}
+
+
+@pytest.mark.long
+def test_accepted_examples(airflow: Airflow, quorate: Quorate, examples: Path) -> None:
+    accepted = [it["id"] for it in airflow.check(examples)["dags"] if it["ok"]]
+    quorate.apply(airflow, examples, accepted)
+    ids = [it for it in accepted if it not in (*WITHOUT_ORACLE, BY_THE_HOUR)]
+    conf = {"example_trigger_target_dag": {"message": "hello"}}
+    expected = airflow.dag_test(examples, ids, conf=conf)
+    assert_same(expected, quorate.run_all(ids, conf=conf))
+    # Equal failures must not hide a broken installation.
+    assert {dag for dag, it in expected.items() if it.state != "success"} <= {"example_failed_dag"}
+
+
+@pytest.mark.long
+def test_example_that_reads_the_clock(airflow: Airflow, quorate: Quorate, tmp_path: Path) -> None:
+    folder = copy_examples(airflow, tmp_path, ["example_branch_datetime_operator.py"])
+    quorate.apply(airflow, folder)
+    while True:
+        hour = time.gmtime().tm_hour
+        outcomes = airflow.dag_test(folder, [BY_THE_HOUR]), quorate.run_all([BY_THE_HOUR])
+        if time.gmtime().tm_hour == hour:
+            break
+    assert_same(*outcomes)
+
+
+@pytest.mark.long
+def test_example_that_awaits_its_child(airflow: Airflow, quorate: Quorate, tmp_path: Path) -> None:
+    files = [f"example_external_task_{it}_deferrable.py" for it in ("parent", "child")]
+    quorate.apply(airflow, copy_examples(airflow, tmp_path, files))
+    [parent] = quorate.run_all(["example_external_task"]).values()
+    assert set(parent.tasks.values()) == {"success"}, parent.failures
+    assert [it["state"] for it in quorate.items("/v1/runs", workflow="child_dag")] == ["succeeded"]
