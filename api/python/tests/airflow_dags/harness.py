@@ -172,9 +172,12 @@ class Quorate:
         *,
         logical_date: str = LOGICAL_DATE,
         conf: Mapping[str, Json] | None = None,
+        params: Mapping[str, Json] | None = None,
     ) -> dict[str, Outcome]:
         """Start a manual run of each DAG, and wait for all of them."""
-        params = {dag: {"conf": value} for dag, value in (conf or {}).items()}
+        params = dict(params or {})
+        for dag, value in (conf or {}).items():
+            params[dag] = {**params.get(dag, {}), "conf": value}
         runs = {it: self.client.submit(it, params.get(it), logical_time=logical_date) for it in ids}
         return {dag: self.outcome(run) for dag, run in runs.items()}
 

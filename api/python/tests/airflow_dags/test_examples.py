@@ -134,8 +134,9 @@ def test_accepted_examples(airflow: Airflow, quorate: Quorate, examples: Path) -
     quorate.apply(airflow, examples, accepted)
     ids = [it for it in accepted if it not in (*WITHOUT_ORACLE, BY_THE_HOUR)]
     conf = {"example_trigger_target_dag": {"message": "hello"}}
-    expected = airflow.dag_test(examples, ids, conf=conf)
-    assert_same(expected, quorate.run_all(ids, conf=conf))
+    params = {"example_params_ui_tutorial": {"required_field": "a required text"}}
+    expected = airflow.dag_test(examples, ids, conf={**conf, **params})
+    assert_same(expected, quorate.run_all(ids, conf=conf, params=params))
     # Equal failures must not hide a broken installation.
     assert {dag for dag, it in expected.items() if it.state != "success"} <= {"example_failed_dag"}
 
