@@ -8,6 +8,7 @@ from datetime import timedelta
 from typing import Any
 
 from ..host import contract
+from ..settings import stored_name
 from . import text
 from .graph import Graph
 from .report import Keys, Report
@@ -53,10 +54,7 @@ def retry_keys(task: Any, graph: Graph, report: Report) -> Keys:
 def placement_keys(task: Any, report: Report) -> Keys:
     keys: Keys = {}
     if task.pool and task.pool != "default_pool":
-        if not text.is_name(task.pool):
-            fix = "rename the pool; use letters, digits, '_', '-' and '.'"
-            report.refuse(task, f"uses the pool {task.pool!r}, whose name is not valid", fix)
-        keys["pool"] = {"name": task.pool, "slots": task.pool_slots}
+        keys["pool"] = {"name": stored_name(task.pool), "slots": task.pool_slots}
     elif task.pool_slots != 1:
         fix = "name a `pool`; without one, the task takes one slot of its worker"
         report.warn(task, "sets `pool_slots` in the default pool, which Quorate does not have", fix)
