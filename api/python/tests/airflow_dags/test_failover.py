@@ -97,6 +97,7 @@ def site(tmp_path: Path, airflow: Airflow) -> Iterator[Site]:
         yield Site(tmp_path, airflow, stack)
 
 
+@pytest.mark.long
 def test_a_dag_survives_the_loss_of_the_leader_and_can_be_repaired(site: Site) -> None:
     site.run_to_gate()
     members = site.json("cluster", "status")["members"]
