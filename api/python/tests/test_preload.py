@@ -36,6 +36,13 @@ def test_items_and_retries_share_an_import_that_sees_only_constants(project: Pro
     assert project.notes() == ["'a'", "'b'", "'import' 'fast' False"]
 
 
+def test_path_does_not_run_the_bashrc_of_the_worker(project: Project) -> None:
+    project.add(".bashrc", "export MODE=slow\n")
+    write(project, run="pass", path="/usr/bin")
+    project.cli("run", "flow.yaml")
+    assert project.notes() == ["'import' 'fast' False"]
+
+
 def test_a_timeout_stops_a_fork(project: Project) -> None:
     write(project, run="import time; time.sleep(999)", timeout="1s")
     assert "timed out" in project.cli("run", "flow.yaml", code=3)

@@ -91,7 +91,10 @@ impl Launcher {
         let words: Vec<String> = argv.iter().map(|word| quote(word)).collect();
         lines.push(format!("exec {}", words.join(" ")));
         let shell = find_program("bash", &self.path).or_else(|_| find_program("sh", &self.path))?;
-        Ok(vec![shell, "-c".to_owned(), lines.join("\n"), "quorate".to_owned()])
+        // Bash reads `~/.bashrc` if its stdin is a socket, as it is with `preload`.
+        let option = shell.ends_with("bash").then(|| "--norc".to_owned());
+        let script = ["-c".to_owned(), lines.join("\n"), "quorate".to_owned()];
+        Ok([shell].into_iter().chain(option).chain(script).collect())
     }
 }
 
