@@ -34,6 +34,13 @@ WITHOUT_ORACLE = {
     "example_sensors": "needs parallel tasks, and a timeout on a deferred task",
 }
 
+# DAGs that fail in Airflow too. Their task states are compared like the others.
+FAILING = {
+    "example_failed_dag": "fails on purpose",
+    "example_passing_params_via_test_command": "reads a parameter that it does not declare",
+    "example_task_state_store_async": "calls a method that its version of Airflow lacks",
+}
+
 # This DAG branches on the hour of the clock.
 BY_THE_HOUR = "example_branch_datetime_operator_2"
 
@@ -138,7 +145,7 @@ def test_accepted_examples(airflow: Airflow, quorate: Quorate, examples: Path) -
     expected = airflow.dag_test(examples, ids, conf={**conf, **params})
     assert_same(expected, quorate.run_all(ids, conf=conf, params=params))
     # Equal failures must not hide a broken installation.
-    assert {dag for dag, it in expected.items() if it.state != "success"} <= {"example_failed_dag"}
+    assert {dag for dag, it in expected.items() if it.state != "success"} <= FAILING.keys()
 
 
 @pytest.mark.long
