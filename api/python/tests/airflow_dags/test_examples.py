@@ -143,7 +143,8 @@ def test_accepted_examples(airflow: Airflow, quorate: Quorate, examples: Path) -
     conf = {"example_trigger_target_dag": {"message": "hello"}}
     params = {"example_params_ui_tutorial": {"required_field": "a required text"}}
     expected = airflow.dag_test(examples, ids, conf={**conf, **params})
-    assert_same(expected, quorate.run_all(ids, conf=conf, params=params))
+    # One at a time, because waiting for slots counts against a DAG's `dagrun_timeout`.
+    assert_same(expected, {it: quorate.run_all([it], conf=conf, params=params)[it] for it in ids})
     # Equal failures must not hide a broken installation.
     assert {dag for dag, it in expected.items() if it.state != "success"} <= FAILING.keys()
 
