@@ -99,6 +99,7 @@ pub(crate) async fn transitions(nodes: usize, scale: Scale) -> Result<Vec<Figure
 async fn rate(nodes: usize, tasks: u64, (runs, is_spread): (u64, bool)) -> Result<(f64, f64)> {
     let servers = Servers::launch(Launch::of(subject()), nodes, &["--no-worker"]).await?;
     let (client, each) = (servers.client()?, tasks / runs);
+    await_first_count(&client).await?;
     for at in (runs..NAMESPACES).filter(|_| is_spread) {
         create(&client, &format!("idle-{at}")).await?;
     }
@@ -107,7 +108,6 @@ async fn rate(nodes: usize, tasks: u64, (runs, is_spread): (u64, bool)) -> Resul
         let own = if is_spread { create(&client, &name).await? } else { client.clone() };
         start(&own, at * each, each, 0).await?;
     }
-    await_first_count(&client).await?;
     let (leader, own) = session(&servers).await?;
     let timers: Vec<_> = servers.pids().into_iter().map(CpuTimer::start).collect::<Result<_>>()?;
     let rate = per_second(&leader, own, IN_FLIGHT, each * runs).await?;
