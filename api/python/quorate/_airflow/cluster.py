@@ -219,7 +219,8 @@ def _items_from_outputs(loop: Json) -> list[Json]:
     """Describe the items of a loop whose run is elsewhere, as after `quorate run --from`."""
     outputs = loop.get("outputs")
     if not isinstance(outputs, list):
-        if loop["state"] in ("skipped", "upstream_failed"):
+        is_single = isinstance(outputs, dict) or loop["kind"] == "noop"
+        if is_single or loop["state"] in ("skipped", "upstream_failed"):
             return []
         raise Lost(
             f"run {loop['done_by']} had the items of {loop['id']}, and is gone; rerun the task"

@@ -22,7 +22,6 @@ EXCLUDED = {
     "example_python_decorator.py": "installs packages",
     "example_python_operator.py": "installs packages",
     "tutorial_taskflow_api_virtualenv.py": "installs packages",
-    "example_hitl_request_input.py": "waits for a person",
     "example_kubernetes_executor.py": "needs Kubernetes",
     "example_local_kubernetes_executor.py": "needs Kubernetes",
 }
@@ -82,10 +81,10 @@ REFUSED = {
             ingest_team_a_player_stats live_region_player_stats multi_region_player_stats
             team_analytics_producer team_b_player_stats team_c_player_stats train_weekly_model
         """,
-        "human input": "example_hitl_operator",
+        "human input": "example_hitl_operator example_hitl_request_input",
     },
     "3.0.6": {
-        "needs Airflow 3.": "dags/example_hitl_operator.py",
+        "needs Airflow 3.": "dags/example_hitl_operator.py dags/example_hitl_request_input.py",
         "cannot import name": "dags/example_bash_decorator.py",
     },
 }

@@ -9,7 +9,7 @@ import functools
 import inspect
 from typing import Any
 
-from . import database, text
+from . import calls, text
 from .graph import inherits, operator_class
 from .report import Report
 
@@ -91,13 +91,13 @@ def check_task(task: Any, report: Report) -> None:
     if task.executor and not str(task.executor).endswith(_PLAIN_EXECUTORS):
         fix = "remove `executor`, and select workers with `queue`"
         report.refuse(task, f"needs the executor `{task.executor}`", fix)
-    if inherits(operator_class(task), "HITLOperator"):
+    if inherits(operator_class(task), "HITLOperator") or calls.find_use(task, calls.HUMAN_INPUT):
         fix = "move this step to a Quorate workflow with an `approval` task"
         report.refuse(task, "waits for human input, which is not supported", fix)
     if inherits(operator_class(task), "_StubOperator"):
         fix = "start the program with BashOperator"
         report.refuse(task, "is a stub for another language, which is not supported", fix)
-    use = database.find_use(task)
+    use = calls.find_use(task, calls.DATABASE)
     if use:
         fix = "there is no such database; use the task's context or `airflow.sdk`"
         report.refuse(task, f"uses Airflow's database through {use}", fix)

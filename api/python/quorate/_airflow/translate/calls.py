@@ -1,7 +1,7 @@
-"""Finds task code that uses Airflow's metadata database.
+"""Finds task code that uses Airflow's metadata database or asks a person.
 
 The search reads the bytecode of a task's functions and of the user's helpers that they name. A use
-that it misses fails at run time, because tasks get a database URL that cannot be opened.
+that it misses fails at run time, because tasks have neither a database nor a route for input.
 """
 
 from __future__ import annotations
@@ -15,7 +15,8 @@ from typing import Any
 from .graph import operator_class
 
 # The last parts of dotted names in the `airflow` package.
-_ENTRY_POINTS = (
+HUMAN_INPUT = (".hitl.request_input",)
+DATABASE = (
     ".create_session",
     ".provide_session",
     ".settings.Session",
@@ -27,8 +28,8 @@ _ENTRY_POINTS = (
 _SESSION_FILE = "airflow/utils/session.py"
 
 
-def find_use(task: Any) -> str | None:
-    """Returns the first database call that the task's code names, and the function that has it."""
+def find_use(task: Any, entry_points: tuple[str, ...]) -> str | None:
+    """Returns the first entry point that the task's code names, and the function that has it."""
     pending = [getattr(task, "python_callable", None)]
     pending.append(getattr(task, "partial_kwargs", {}).get("python_callable"))
     for base in operator_class(task).__mro__:
@@ -40,7 +41,7 @@ def find_use(task: Any) -> str | None:
         if not isinstance(function, FunctionType) or function in seen:
             continue
         seen.add(function)
-        used, helpers = _inspect(function)
+        used, helpers = _inspect(function, entry_points)
         if used:
             return f"`{used}` in `{function.__name__}`"
         pending += helpers
@@ -48,15 +49,15 @@ def find_use(task: Any) -> str | None:
 
 
 @functools.cache
-def _inspect(function: FunctionType) -> tuple[str | None, list[Any]]:
+def _inspect(function: FunctionType, entry_points: tuple[str, ...]) -> tuple[str | None, list[Any]]:
     file = function.__code__.co_filename
-    if file.endswith(_SESSION_FILE):
+    if file.endswith(_SESSION_FILE) and ".provide_session" in entry_points:
         return "provide_session", []
     helpers = [getattr(function, "__wrapped__", None)]
     if "/lib/python" in file:
         return None, helpers
     for name, value in _names(function.__code__, function.__globals__):
-        for entry in _ENTRY_POINTS:
+        for entry in entry_points:
             if name.startswith("airflow.") and name.endswith(entry):
                 return entry[1:], []
         helpers.append(value)
