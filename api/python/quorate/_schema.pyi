@@ -52,6 +52,9 @@ Catchup = TypedDict("Catchup", {
     "mode": Required[Literal['none', 'last', 'all']],
     "window": Duration,
     "limit": int,
+    "paced": bool,
+    "from_start": bool,
+    "first_window": Duration,
 }, total=False)
 
 Concurrency = TypedDict("Concurrency", {
@@ -108,7 +111,7 @@ DeclaredParam = TypedDict("DeclaredParam", {
 }, total=False)
 
 Defaults = TypedDict("Defaults", {
-    "trigger_rule": Literal['all_success', 'all_done', 'one_success', 'one_failed', 'all_failed', 'none_failed', 'none_failed_min_one_success', 'always'],
+    "trigger_rule": Literal['all_success', 'all_done', 'one_success', 'one_failed', 'all_failed', 'none_failed', 'none_failed_min_one_success', 'always', 'one_done', 'none_skipped', 'all_skipped', 'all_done_min_one_success'],
     "depends_on_past": bool,
     "retry": int | Retry,
     "on_lost": Literal['retry', 'fail', 'hold'],
@@ -138,6 +141,11 @@ Docker = TypedDict("Docker", {
     "privileged": bool,
 }, total=False)
 
+ExitCodes = TypedDict("ExitCodes", {
+    "skip": int,
+    "reschedule": int,
+}, total=False)
+
 Expect = TypedDict("Expect", {
     "status": int | Sequence[int],
     "condition": str,
@@ -148,24 +156,33 @@ ForEach = TypedDict("ForEach", {
     "as": str,
     "max_parallel": int,
     "fail_fast": bool,
+    "on_empty": Literal['succeed', 'skip'],
+    "paired_with": object,
 }, total=False)
 
 FunctionKeys = TypedDict("FunctionKeys", {
     "id": str,
     "name": str,
     "needs": object,
-    "trigger_rule": Literal['all_success', 'all_done', 'one_success', 'one_failed', 'all_failed', 'none_failed', 'none_failed_min_one_success', 'always'],
+    "trigger_rule": Literal['all_success', 'all_done', 'one_success', 'one_failed', 'all_failed', 'none_failed', 'none_failed_min_one_success', 'always', 'one_done', 'none_skipped', 'all_skipped', 'all_done_min_one_success'],
+    "requires": Sequence[Prerequisite],
+    "count_items": bool,
+    "teardown_of": object,
+    "may_skip": object,
     "when": str | int,
     "depends_on_past": bool,
     "disabled": bool,
     "inputs": object,
     "shell": str | Sequence[str],
+    "exit_codes": ExitCodes,
     "python": Python,
+    "preload": str | Sequence[str],
     "workdir": str,
     "path": str | Sequence[str],
     "user": str,
     "environment": str,
     "secrets": str | Sequence[str],
+    "api_access": bool,
     "connection": str,
     "connections": str | Sequence[str] | Mapping[str, str],
     "env": Mapping[str, object],
@@ -183,6 +200,7 @@ FunctionKeys = TypedDict("FunctionKeys", {
     "limits": Limits,
     "pool": str | Pool,
     "priority": int,
+    "max_active": int,
     "dispatch_timeout": Duration,
     "artifacts": str | Sequence[str],
 }, total=False)
@@ -202,11 +220,13 @@ Hook = TypedDict("Hook", {
     "workflow": str | Call,
     "shell": str | Sequence[str],
     "python": Python,
+    "preload": str | Sequence[str],
     "workdir": str,
     "path": str | Sequence[str],
     "user": str,
     "environment": str,
     "secrets": str | Sequence[str],
+    "api_access": bool,
     "connection": str,
     "connections": str | Sequence[str] | Mapping[str, str],
     "env": Mapping[str, object],
@@ -298,6 +318,11 @@ Pool = TypedDict("Pool", {
     "slots": int,
 }, total=False)
 
+Prerequisite = TypedDict("Prerequisite", {
+    "tasks": Required[object],
+    "rule": Literal['all_success', 'all_done', 'one_success', 'one_failed', 'all_failed', 'none_failed', 'none_failed_min_one_success', 'always', 'one_done', 'none_skipped', 'all_skipped', 'all_done_min_one_success'],
+}, total=False)
+
 Python = TypedDict("Python", {
     "requirements": Required[str],
 }, total=False)
@@ -385,7 +410,11 @@ Ssh = TypedDict("Ssh", {
 StepKeys = TypedDict("StepKeys", {
     "name": str,
     "needs": object,
-    "trigger_rule": Literal['all_success', 'all_done', 'one_success', 'one_failed', 'all_failed', 'none_failed', 'none_failed_min_one_success', 'always'],
+    "trigger_rule": Literal['all_success', 'all_done', 'one_success', 'one_failed', 'all_failed', 'none_failed', 'none_failed_min_one_success', 'always', 'one_done', 'none_skipped', 'all_skipped', 'all_done_min_one_success'],
+    "requires": Sequence[Prerequisite],
+    "count_items": bool,
+    "teardown_of": object,
+    "may_skip": object,
     "when": str | int,
     "depends_on_past": bool,
     "disabled": bool,
@@ -409,12 +438,15 @@ StepKeys = TypedDict("StepKeys", {
     "outputs": Mapping[str, str | float | bool | date | Path],
     "shell": str | Sequence[str],
     "capture": Literal['stdout', 'json'],
+    "exit_codes": ExitCodes,
     "python": Python,
+    "preload": str | Sequence[str],
     "workdir": str,
     "path": str | Sequence[str],
     "user": str,
     "environment": str,
     "secrets": str | Sequence[str],
+    "api_access": bool,
     "connection": str,
     "connections": str | Sequence[str] | Mapping[str, str],
     "env": Mapping[str, object],
@@ -432,6 +464,7 @@ StepKeys = TypedDict("StepKeys", {
     "limits": Limits,
     "pool": str | Pool,
     "priority": int,
+    "max_active": int,
     "dispatch_timeout": Duration,
     "artifacts": str | Sequence[str],
 }, total=False)
@@ -510,6 +543,9 @@ WorkflowKeys = TypedDict("WorkflowKeys", {
     "timeout": Duration,
     "deadline": Duration,
     "on_failure": Literal['continue', 'stop'],
+    "result_from": object,
+    "decide_early": bool,
+    "max_active_tasks": int,
     "concurrency": int | Concurrency,
     "priority": int,
     "retention": Duration | Retention,

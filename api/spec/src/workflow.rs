@@ -65,11 +65,7 @@ pub(crate) fn read<'n>(
     let defaults = fields.get("defaults").map(|item| defaults(reader, item)).unwrap_or_default();
     let defaults = Defaults { workspace: workspace::of_workflow(reader, &fields), ..defaults };
     let (mut drafts, mut tasks) = tasks(reader, &fields, &defaults);
-    match fields.get("order").map(|item| order(reader, item)) {
-        Some(Order::Sequential) => needs::in_sequence(&mut drafts, &mut tasks),
-        Some(Order::Dag) => {}
-        None => check_order(reader, &fields, &drafts),
-    }
+    apply_order(reader, &fields, &mut drafts, &mut tasks);
     check_env(reader, &env, &drafts, &tasks);
     if let Some(item) = fields.get("hooks") {
         tasks.extend(hooks::read(reader, item, drafts.len(), &defaults));
@@ -115,6 +111,20 @@ pub(crate) fn read<'n>(
     concurrency::resolve(reader, &fields, &mut definition);
     schedule::pacing::check(reader, &fields, &definition);
     Some((name?, definition))
+}
+
+/// Reads `order`, and adds the dependencies that it implies.
+fn apply_order<'n>(
+    reader: &mut Reader<'n>,
+    fields: &Fields<'n, '_>,
+    drafts: &mut [Draft<'n>],
+    tasks: &mut [TaskDefinition],
+) {
+    match fields.get("order").map(|item| order(reader, item)) {
+        Some(Order::Sequential) => needs::in_sequence(drafts, tasks),
+        Some(Order::Dag) => {}
+        None => check_order(reader, fields, drafts),
+    }
 }
 
 /// Reads `schedule` and `catchup`.

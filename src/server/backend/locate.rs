@@ -45,14 +45,15 @@ impl NodeBackend {
                 let earlier = self.load_run(origin.run)?;
                 // Another version of the workflow may have the task at another position.
                 let moved = earlier.definition.position(spec.id.as_str());
-                (earlier, moved.unwrap_or(id.position()))
+                (earlier, moved.unwrap_or_else(|| id.position()))
             } else if let Some((child, index)) = task.children.last().zip(item.take()) {
                 (self.load_run(child.run)?, index as usize)
             } else {
                 // The success of a lost attempt can arrive after a later attempt has ended.
                 let is_success =
                     |it: &&AttemptRecord| matches!(it.outcome, Outcome::Succeeded { .. });
-                let record = task.attempts.iter().rfind(is_success).or(task.attempts.last());
+                let record =
+                    task.attempts.iter().rfind(is_success).or_else(|| task.attempts.last());
                 let Some(record) = record else { return Ok(None) };
                 return Ok(self.has_saved(id, record, path).await?.then_some((id, record.attempt)));
             };

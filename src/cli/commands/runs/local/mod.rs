@@ -193,12 +193,8 @@ impl LocalRun {
                 inputs.files.insert(format!("(files of {name})"), format!("{bundle:?}"));
             }
             let (name, definition) = (name.clone(), self.executed(callee, bundle));
-            commands.push(Command::PutWorkflow(PutWorkflow {
-                name,
-                definition,
-                expected: None,
-                commit: Since::default(),
-            }));
+            let put = PutWorkflow { name, definition, expected: None, commit: Since::default() };
+            commands.push(Command::PutWorkflow(put));
         }
         let mut vars = declared.variables();
         vars.extend(self.written().vars.iter().map(|(name, value)| (name.clone(), value.value())));
