@@ -543,7 +543,7 @@ WorkflowKeys = TypedDict("WorkflowKeys", {
     "timeout": Duration,
     "deadline": Duration,
     "on_failure": Literal['continue', 'stop'],
-    "result_from": object,
+    "result_from": str | Sequence[str],
     "decide_early": bool,
     "max_active_tasks": int,
     "concurrency": int | Concurrency,

@@ -114,7 +114,12 @@ pub(crate) static FILE: Schema = Schema {
         /// the failure.
         "on_failure": {"enum": ["continue", "stop"], "default": "continue"},
         /// Tasks that decide the result of a run. By default, any unhandled failure fails the run.
-        "result_from": {"$ref": "#/$defs/task/properties/needs"},
+        "result_from": {
+            "anyOf": [
+                {"$ref": "#/$defs/task/properties/id"},
+                {"type": "array", "items": {"$ref": "#/$defs/task/properties/id"}, "minItems": 1},
+            ],
+        },
         /// Whether a task ends as soon as it can no longer start, without waiting to see if another
         /// upstream task fails.
         "decide_early": {"type": "boolean", "default": false},
