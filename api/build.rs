@@ -12,8 +12,12 @@ use std::{env, fs, io};
 const PACKAGE: &str = "python/quorate";
 
 fn main() -> io::Result<()> {
-    println!("cargo::rerun-if-changed={PACKAGE}");
     let out = env::var_os("OUT_DIR").ok_or_else(|| io::Error::other("OUT_DIR is not set"))?;
     let modules = read::read_modules(Path::new(PACKAGE))?;
+    // Watching the folder would rebuild whenever Python writes its caches there. A new module is
+    // noticed when another one starts to import it.
+    for (path, _) in &modules {
+        println!("cargo::rerun-if-changed={PACKAGE}/{path}");
+    }
     fs::write(Path::new(&out).join("python_modules.rs"), format!("&{modules:?}"))
 }
