@@ -42,7 +42,7 @@ const PROCESSES_MAX: usize = 8;
 /// Forks must outlive a warm process that exits, so its sandbox never kills leftovers.
 const CENTURY: DurationMs = DurationMs(100 * 365 * 24 * 3_600_000);
 
-/// The most characters that are kept of a text from a peer.
+/// Maximum length of a text from a peer, in characters.
 const TEXT_MAX: usize = 300;
 
 #[derive(Deserialize)]

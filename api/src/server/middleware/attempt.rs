@@ -140,7 +140,7 @@ impl AttemptCaller {
         Ok(())
     }
 
-    /// Of all secrets, a task may change only the values of the encrypted variables that it may read.
+    /// A task may change a secret only by setting or deleting an encrypted variable it may read.
     pub(super) fn check_secret_change(
         &self,
         app: &AppState,

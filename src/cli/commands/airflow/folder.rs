@@ -1,4 +1,4 @@
-//! Has Python turn a folder of DAGs into workflows, and validates them like any other.
+//! Runs Python to turn a folder of DAGs into workflows, and validates them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{Seek as _, Write as _};
