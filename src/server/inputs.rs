@@ -294,7 +294,7 @@ impl Search<'_> {
     /// Adds the files that a local run brought along. The attempt number identifies the group.
     fn visit_saved(&mut self, task: TaskId, groups: &[SavedFiles], folder: &str) {
         let item = self.item.map(|item| item.to_string());
-        let groups = (0..).zip(groups);
+        let groups = (0..).zip(groups).filter(|(_, it)| !it.is_withheld);
         let groups = groups
             .filter(|(_, it)| item.is_none() || it.folder.split('/').next() == item.as_deref());
         self.producers.extend(groups.map(|(number, group)| Producer {

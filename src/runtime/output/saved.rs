@@ -18,4 +18,7 @@ pub struct SavedFiles {
     pub dir: PathBuf,
     /// The size of each file, by its path in `dir`.
     pub sizes: BTreeMap<String, u64>,
+    /// Set if the task did not succeed. Its files are then no inputs, but the API serves them.
+    #[serde(default)]
+    pub is_withheld: bool,
 }

@@ -21,12 +21,6 @@ impl NodeBackend {
         path: &str,
     ) -> Result<Option<(TaskId, Attempt)>, ReadError> {
         if let Some(groups) = self.saved.get().and_then(|saved| saved.get(&id)) {
-            let started =
-                self.node.with_state(|state| state.task(id).ok()?.reused_from()?.started_at);
-            if groups.is_empty() && item.is_none() && started.is_some() {
-                let reason = "a local run keeps only the artifacts of tasks that succeeded";
-                return Err(ReadError::NotFound(reason.to_owned()));
-            }
             let folder = item.map(|item| format!("{item}/")).unwrap_or_default();
             let found = (0..)
                 .zip(groups)

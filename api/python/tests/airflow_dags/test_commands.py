@@ -182,6 +182,27 @@ def test_a_partial_run_gets_the_saved_xcoms(
 
 
 @pytest.mark.long
+def test_a_partial_run_gets_the_xcoms_of_tasks_that_skipped_themselves(
+    tmp_path: Path, newest_airflow: Airflow, quorate: Quorate
+) -> None:
+    user = User(tmp_path, newest_airflow, quorate)
+    source = """
+        from airflow.exceptions import AirflowSkipException
+        @task
+        def check(n, ti):
+            ti.xcom_push("seen", n)
+            if n > 1: raise AirflowSkipException
+        @task(trigger_rule="none_failed")
+        def last(ti): note(list(ti.xcom_pull("check", key="seen")), ti.xcom_pull("one", key="seen"))
+        with DAG("parts"): [check.expand(n=[1, 2]), check.override(task_id="one")(3)] >> last()
+    """
+    user.dag("parts", source)
+    for part in ([], ["--only=last"]):
+        user.cli("airflow", "run", "repo", "parts", *part)
+        assert user.notes() == ["[1, 2] 3"]
+
+
+@pytest.mark.long
 def test_a_refusal_stops_apply_before_any_change(
     tmp_path: Path, newest_airflow: Airflow, quorate: Quorate
 ) -> None:

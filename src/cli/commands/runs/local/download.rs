@@ -10,6 +10,7 @@ use anyhow::{Context as _, bail, ensure};
 use futures_util::StreamExt as _;
 use quorate_api::client::Client;
 use quorate_api::view::{ArtifactView, AttemptState, TaskState, TaskView};
+use quorate_model::workflow::Definition;
 use quorate_model::{ManualAction, Name, RunId};
 use quorate_runtime::output::saved::SavedFiles;
 
@@ -21,17 +22,25 @@ const TAKEN_MAX: (usize, u64) = (50_000, 10 << 30);
 /// The same for any other task. Its artifacts only serve a task that is yet to be written.
 const SPARE_MAX: (usize, u64) = (200, 64 << 20);
 
-/// The artifacts of one attempt, and their folder among the inputs.
-type Group = (RunId, String, Vec<ArtifactView>);
+/// The artifacts of one attempt.
+struct Group {
+    run: RunId,
+    /// Their folder among the inputs.
+    folder: String,
+    files: Vec<ArtifactView>,
+    is_withheld: bool,
+}
 
 pub(super) struct Downloader<'a> {
     client: &'a Client,
+    /// Through the API, a task can also read the files of tasks that failed or skipped themselves.
+    has_api_access: bool,
     listings: BTreeMap<RunId, BTreeMap<Name, Vec<ArtifactView>>>,
 }
 
 impl<'a> Downloader<'a> {
-    pub(super) fn new(client: &'a Client) -> Self {
-        Self { client, listings: BTreeMap::new() }
+    pub(super) fn new(client: &'a Client, definition: &Definition) -> Self {
+        Self { client, has_api_access: definition.has_api_access(), listings: BTreeMap::new() }
     }
 
     /// Saves the artifacts of a task in a new folder in `store`.
@@ -42,14 +51,14 @@ impl<'a> Downloader<'a> {
         is_taken: bool,
     ) -> anyhow::Result<Vec<SavedFiles>> {
         let groups = self.find(run, task).await?;
-        let files = || groups.iter().flat_map(|(_, _, files)| files);
+        let files = || groups.iter().flat_map(|group| &group.files);
         let (files_max, bytes_max) = if is_taken { TAKEN_MAX } else { SPARE_MAX };
         if files().count() > files_max || files().flat_map(|it| it.size).sum::<u64>() > bytes_max {
             bail!("they exceeded the limit of {files_max} files or {}", size(bytes_max));
         }
         let root = tempfile::Builder::new().prefix("files-").tempdir_in(store)?.keep();
         let mut saved = Vec::new();
-        for (number, (run, folder, files)) in groups.into_iter().enumerate() {
+        for (number, Group { run, folder, files, is_withheld }) in groups.into_iter().enumerate() {
             let (dir, mut sizes) = (root.join(number.to_string()), BTreeMap::new());
             for file in files {
                 let path = &file.path;
@@ -58,7 +67,7 @@ impl<'a> Downloader<'a> {
                 let size = save_artifact(self.client, run, &file, &dir.join(path)).await;
                 sizes.insert(path.clone(), size.with_context(|| format!("could not copy {path}"))?);
             }
-            saved.push(SavedFiles { folder, dir, sizes });
+            saved.push(SavedFiles { folder, dir, sizes, is_withheld });
         }
         Ok(saved)
     }
@@ -85,10 +94,11 @@ impl<'a> Downloader<'a> {
                     supplies.then_some((child.run, inner, folder))
                 });
                 open.extend(inner);
-            } else if has_succeeded {
-                ensure!(!was_marked(&task), "{} was marked as succeeded", task.id);
+            } else if has_succeeded || self.has_api_access {
+                let is_withheld = !has_succeeded;
+                ensure!(is_withheld || !was_marked(&task), "{} was marked as succeeded", task.id);
                 let files = self.listing(run).await?.get(&task.id).cloned();
-                groups.extend(files.map(|files| (run, folder, files)));
+                groups.extend(files.map(|files| Group { run, folder, files, is_withheld }));
             }
         }
         Ok(groups)

@@ -37,7 +37,8 @@ impl LocalRun {
         if self.args.no_cache {
             return Ok(());
         }
-        let (views, mut downloader) = (client.tasks(run).await?, Downloader::new(client));
+        let (views, mut downloader) =
+            (client.tasks(run).await?, Downloader::new(client, self.written()));
         let mut tasks = BTreeMap::new();
         for view in views.iter().filter(|view| self.part.selected.contains(&view.position)) {
             let task = &self.written().tasks[view.position as usize];
@@ -71,7 +72,8 @@ impl LocalRun {
         let changed = self.compare_versions(client, run, &mut inputs).await?;
         let views = client.tasks(run.id).await?.into_iter();
         let views: BTreeMap<Name, TaskView> = views.map(|view| (view.id.clone(), view)).collect();
-        let (mut downloader, mut tasks) = (Downloader::new(client), BTreeMap::new());
+        let (mut downloader, mut tasks) =
+            (Downloader::new(client, self.written()), BTreeMap::new());
         let known = self.store.read().tasks;
         for &at in &self.part.upstream {
             let task = &self.written().tasks[at as usize];
