@@ -313,6 +313,9 @@ pub struct RunView {
     /// ID of the backfill that started the run, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backfill: Option<quorate_model::BackfillId>,
+    /// Whether that backfill is part of a repair.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub repair: bool,
 }
 
 impl RunView {
@@ -368,6 +371,7 @@ impl RunView {
             } else {
                 None
             },
+            repair: *run.is_repair,
         }
     }
 

@@ -26,6 +26,9 @@ pub struct WorkspaceView {
     /// Resource limits that the worker enforces.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub limits: Option<LimitsView>,
+    /// Python modules that are imported before the task starts.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub preload: Vec<String>,
 }
 
 /// The most that all processes of a task may use together.
@@ -59,13 +62,21 @@ pub struct InputView {
 
 impl WorkspaceView {
     pub(super) fn of(workspace: &WorkspaceSpec, workflow: &Definition) -> Self {
-        let WorkspaceSpec { workdir, requirements, path, inputs, user, limits, .. } =
+        let WorkspaceSpec { workdir, requirements, path, inputs, user, limits, preload, .. } =
             workspace.clone();
         let Limits { memory_bytes, cpu_millis, pids } = limits;
         let limits = (!limits.is_empty()).then_some(LimitsView { memory_bytes, cpu_millis, pids });
         let inputs = inputs.into_iter().filter_map(|Input { task, path, to }| {
             Some(InputView { task: workflow.tasks.get(task as usize)?.id.clone(), path, to })
         });
-        Self { workdir, requirements, path, inputs: inputs.collect(), user, limits }
+        Self {
+            workdir,
+            requirements,
+            path,
+            inputs: inputs.collect(),
+            user,
+            limits,
+            preload: preload.0,
+        }
     }
 }

@@ -78,6 +78,9 @@ pub struct Run {
     /// The integer id.
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     pub serial: Since<3, Serial>,
+    /// Whether a repair started the run. Its trigger is then a backfill.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub is_repair: Since<3, bool>,
 }
 
 /// The status of a run.
@@ -281,6 +284,7 @@ impl Run {
             parent: None,
             stop_code: ReasonCode::default(),
             serial: Since::default(),
+            is_repair: Since(false),
         }
     }
 

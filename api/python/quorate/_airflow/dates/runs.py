@@ -52,9 +52,7 @@ def _time(text: str) -> datetime:
     return datetime.fromisoformat(text.replace("Z", "+00:00")).astimezone(UTC)
 
 
-def _original(
-    run: Run, same_date: Callable[[], Iterable[Run]], is_repair: Callable[[], bool]
-) -> Run:
+def _original(run: Run, same_date: Callable[[], Iterable[Run]]) -> Run:
     """Find the run that `run` repeats. Airflow clears a run in place, so its id and dates stay."""
     if run["trigger"] not in ("retry", "backfill"):
         return run
@@ -64,22 +62,20 @@ def _original(
         if run["trigger"] == "retry" and other["id"] == run["retry"]["of"]:
             run = other
         elif run["trigger"] == "backfill":
-            first = _original(other, lambda: older, is_repair)
+            first = _original(other, lambda: older)
             # A manual run at the end of an interval has another logical date than the interval.
-            if first["trigger"] in _RUN_TYPES or not has_interval or is_repair():
+            if first["trigger"] in _RUN_TYPES or not has_interval or run.get("repair"):
                 return first
     return run
 
 
-def of_run(
-    run: Run, same_date: Callable[[], Iterable[Run]] = tuple, reuses: Callable[[], bool] = bool
-) -> RunDates:
+def of_run(run: Run, same_date: Callable[[], Iterable[Run]] = tuple) -> RunDates:
     """Read the dates from the API's view of a run.
 
-    `same_date` lists the workflow's runs that have the same `logical_time`. `reuses` says whether
-    the run keeps a result of an earlier one. Both are called only for reruns and backfills.
+    `same_date` lists the workflow's runs that have the same `logical_time`. It is called only for
+    reruns and backfills.
     """
-    run = _original(run, same_date, reuses)
+    run = _original(run, same_date)
     labels, time = run.get("labels", {}), _time(run["logical_time"])
     run_type = _RUN_TYPES.get(run["trigger"], "manual")
     if run["trigger"] == "retry" and _time(run.get("data_since", run["logical_time"])) < time:

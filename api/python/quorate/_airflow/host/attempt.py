@@ -26,6 +26,7 @@ from .xcoms import RETURN_VALUE
 
 # The engine keeps 16 KiB for a rescheduled task.
 SAVED_BYTES_MAX = 15 * 1024
+PAST_POLL_SECONDS = 15
 
 
 def main(task: str) -> None:
@@ -63,6 +64,9 @@ class Attempt:
         if self._is_skipped_by_branch():
             self.log.write("INFO A branch in the mapped task group has skipped this item.")
             return contract.SKIPPED
+        # The engine itself waits only in a run that has a data interval.
+        if me.depends_on_past and me.is_new and (past := self.api.runs.unfinished_past()):
+            return self._await_past(past.run_id)
         notes = self.supervisor.run()
         while me.report.get("state") == "deferred" and not notes["stopped"]:
             deferred = self._defer()
@@ -143,6 +147,13 @@ class Attempt:
             if _not_chosen(xcoms, {self.me.task_id}):
                 return True
         return False
+
+    def _await_past(self, run_id: str) -> int:
+        self.log.write(f"INFO depends_on_past: waiting until this task succeeds in {run_id}.")
+        self.api.xcoms.write(Path.cwd())
+        self.api.handover.write(Path.cwd())
+        self.me.saved.clear()
+        return self._reschedule(PAST_POLL_SECONDS)
 
     def _defer(self) -> Json:
         deferred, self.me.report = self.me.report, {}

@@ -57,6 +57,8 @@ def group_members(workflow: Json, group: str) -> list[str]:
 def task_keys(task: Any) -> Json:
     """Return the keys that run an operator. A mapped one must also get `for_each`."""
     spec: Json = {"task": task.task_id}
+    if task.depends_on_past:
+        spec["past"] = True
     group = task.get_closest_mapped_task_group()
     for upstream in sorted(task.upstream_list, key=lambda one: one.task_id):
         other = upstream.get_closest_mapped_task_group()

@@ -36,6 +36,7 @@ class Instance:
     # Upstream tasks in this task's mapped group, and in other mapped groups.
     paired: list[str] = field(default_factory=list)
     gathered: list[str] = field(default_factory=list)
+    depends_on_past: bool = False
     conf: Json = field(default_factory=dict)
     # What the previous attempt left when it asked to be started again.
     saved: Json = field(default_factory=dict)
@@ -59,9 +60,15 @@ class Instance:
             callback=task.get("callback"),
             paired=task.get("paired", []),
             gathered=task.get("gathered", []),
+            depends_on_past=task.get("past", False),
             conf=conf_of(_object("DAG_PARAMS"), _object("DAG_PARAM_DEFAULTS"), _object("DAG_CONF")),
             saved={"started": now().isoformat(), **_object("QUORATE_STATE")},
         )
+
+    @property
+    def is_new(self) -> bool:
+        """Whether this attempt begins a try, instead of continuing a sensor or a deferral."""
+        return self.saved.keys() == {"started"}
 
     @property
     def id(self) -> uuid.UUID:

@@ -149,6 +149,17 @@ class Runs:
     def instances_of(self, run: DagRun, task_id: str) -> list[tuple[int, Json]]:
         return self.instances(run, self.cluster.task(run.id, task_id))
 
+    def unfinished_past(self) -> DagRun | None:
+        """Return the scheduled run for which `depends_on_past` makes a manual run wait."""
+        own = self.own
+        if own.dates["run_type"] != "manual" or own.logical_date is None:
+            return None
+        for run in self.before(own.dag_id, own.logical_date):
+            if run.dates["run_type"] != "manual":
+                states = {task_state(it) for _, it in self.instances_of(run, self.instance.task_id)}
+                return run if states - {"success", "skipped"} else None
+        return None
+
     def params(self, run: DagRun) -> Json:
         return dict((self.cluster.run(run.id) or {}).get("params") or {})
 
@@ -181,11 +192,7 @@ class Runs:
         return list(runs.values())
 
     def _convert(self, dag_id: str, view: Json) -> DagRun:
-        facts = dates.of_run(
-            view,
-            same_date=lambda: self._views_at(dag_id, parse_time(view["logical_time"])),
-            reuses=lambda: any(task.get("done_by") for task in self.cluster.tasks(view["id"])),
-        )
+        facts = dates.of_run(view, lambda: self._views_at(dag_id, parse_time(view["logical_time"])))
         return DagRun(dag_id, view, facts.run_id, facts.logical_date, facts.as_json())
 
 

@@ -101,7 +101,7 @@ def _tasks(graph: Graph, catches_up: bool, report: Report) -> list[Keys]:
             keys["for_each"] = mapping.for_each(task, loops[name], report)
             if paired := conditions.paired(name):
                 keys["for_each"]["paired_with"] = sorted(paired)
-        if is_empty(task) and not skips.item_choosers[name]:
+        if is_empty(task) and not skips.item_choosers[name] and not task.depends_on_past:
             keys["noop"] = True
         else:
             keys["priority"] = priorities[name]

@@ -72,10 +72,7 @@ def past_keys(task: Any, catches_up: bool, report: Report) -> Keys:
     """Quorate waits for the previous scheduled time, and Airflow for the previous run."""
     if not task.depends_on_past:
         return {}
-    if catches_up:
-        fix = "use `quorate repair` or a backfill to run a date in order"
-        report.warn(task, "sets `depends_on_past`, which manual runs ignore", fix)
-    else:
+    if not catches_up:
         fix = "set a `schedule` and `catchup=True`, so that every scheduled time has a run"
         report.refuse(task, "sets `depends_on_past` in a DAG that does not catch up", fix)
     return {"depends_on_past": True}

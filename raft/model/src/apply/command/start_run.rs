@@ -260,6 +260,9 @@ impl StartRun {
         let mut new = Run {
             params, vars, labels, priority, trigger, logical_time, turn, pause, first, serial, ..new
         };
+        if let Trigger::Backfill { backfill, .. } = &new.trigger {
+            new.is_repair.0 = state.backfills.get(backfill).is_some_and(|it| it.repair.is_some());
+        }
         if !note.reason.is_empty() {
             let (by, reason) = (truncate_reason(note.by), truncate_reason(note.reason));
             new.note(Intervention { act: InterventionKind::Amend, by, reason, mark: created });
