@@ -117,6 +117,10 @@ async fn rate(nodes: usize, tasks: u64, (runs, is_spread): (u64, bool)) -> Resul
 /// A new leader counts the copies of all logs once, about a second after its election. That would
 /// fall only into the samples whose preparation takes that long.
 async fn await_first_count(client: &Client) -> Result<()> {
+    // A new cluster counts only after its first run has raised its version.
+    let source = "tasks: [{id: first, noop: true}]".to_owned();
+    let start = Start::of(What::Inline { source, name: "first".to_owned() });
+    client.start(&start).await.map_err(text)?;
     for _ in 0..600 {
         if client.copies(None).await.is_ok_and(|count| count.current) {
             return Ok(());
