@@ -149,14 +149,18 @@ impl Invariants {
     }
 }
 
-/// Every process must belong to a running attempt, and the pool's limit must hold.
+/// Every process must belong to a running attempt, and the limits of pools and runs must hold.
 fn check_processes(state: &State, cluster: &Cluster) -> Result<(), String> {
     let alive = cluster.processes.alive();
     let shares = |(_, dispatch): &&(String, Dispatch)| cluster.oracle.shares_slot(dispatch.task);
     if alive.iter().filter(shares).count() > 1 {
         return Err(format!("several tasks run in a pool with one slot: {alive:?}"));
     }
+    let mut limited = BTreeSet::new();
     for (host, dispatch) in alive {
+        if cluster.oracle.runs_alone(dispatch.task) && !limited.insert(dispatch.task.run) {
+            return Err(format!("{dispatch} exceeds its run's limit of one active task"));
+        }
         let flight = state.task(dispatch.task).ok().and_then(|task| task.running_attempt());
         let is_in_flight = flight.is_some_and(|flight| flight.token == dispatch.token);
         // The fencing token is the index of the entry that assigned the attempt.

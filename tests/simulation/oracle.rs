@@ -9,8 +9,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use quorate_model::command::{CancelRun, StartRun, WorkflowSource};
 use quorate_model::format::Since;
 use quorate_model::workflow::{
-    Action, Definition, JobKind, OnLost, OnMasterLoss, PRIORITY_MAX, PoolShare, Requirements,
-    Retry, SlotKind, TaskDefinition, TriggerRule,
+    Action, ActiveLimits, Definition, JobKind, OnLost, OnMasterLoss, PRIORITY_MAX, PoolShare,
+    Requirements, Retry, SlotKind, TaskDefinition, TriggerRule,
 };
 use quorate_model::{
     Command, DurationMs, IdempotencyKey, Json, LogIndex, Name, Request, Run, RunId, State, TaskId,
@@ -185,6 +185,11 @@ impl Oracle {
         self.task_matches(task, |definition| definition.demand.pool.is_some())
     }
 
+    /// Whether a task's run allows only one active task.
+    pub(super) fn runs_alone(&self, task: TaskId) -> bool {
+        self.task_matches(task, |definition| definition.active_limits.per_run == Some(1))
+    }
+
     fn task_matches(&self, task: TaskId, predicate: impl FnOnce(&TaskDefinition) -> bool) -> bool {
         let inner = self.lock();
         let command = inner.runs.get(&task.run).map(|known| &known.request.command);
@@ -248,9 +253,12 @@ impl PendingRequest {
 fn start_run(run: RunId, rng: &mut Rng) -> Request {
     let name = "simulated".parse().expect("the name is valid");
     let count = u32::try_from(rng.within(TASKS)).expect("the count fits");
-    let tasks = (0..count).map(|index| task(index, rng)).collect();
+    let active_limits =
+        Since(ActiveLimits { per_run: rng.percent(15).then_some(1), per_task: None });
+    let tasks = (0..count).map(|at| TaskDefinition { active_limits, ..task(at, rng) }).collect();
     let definition = Definition {
         timeout: rng.percent(5).then(|| DurationMs(rng.within(2_000..=20_000))),
+        decides_early: Since(rng.percent(30)),
         tasks,
         ..Definition::default()
     };
