@@ -161,16 +161,16 @@ impl Session {
 
     /// Revokes the registration and waits until only lasting tasks run. A worker that must register
     /// under a new id kills those too, because they were assigned to the old id.
-    async fn revoke_and_quiesce(&self) -> Result<(), mpsc::error::SendError<AgentCommand>> {
+    ///
+    /// Fails if the agent exits first, because its tasks may then still run.
+    async fn revoke_and_quiesce(&self) -> Result<(), End> {
         if let Err(error) = self.lease_handle.revoke() {
             tracing::debug!(%error, "could not notify the keeper that the registration is invalid");
         }
         let (done, quiet) = oneshot::channel();
         let all = self.identity.known().is_none();
-        self.commands.send(AgentCommand::Quiesce { all, done }).await?;
-        // If the agent has exited, the next command fails.
-        let _ = quiet.await;
-        Ok(())
+        self.commands.send(AgentCommand::Quiesce { all, done }).await.map_err(|_| End::Stopped)?;
+        quiet.await.map_err(|_| End::Stopped)
     }
 
     async fn connect(&self, dial: &mut Dial) -> Option<Link> {
@@ -279,7 +279,7 @@ impl Session {
         let held = self.lease_handle.held(sys::boottime());
         if held.is_none() {
             // The lease may have ended, or a task may have finished, while connecting.
-            self.revoke_and_quiesce().await.map_err(|_| End::Stopped)?;
+            self.revoke_and_quiesce().await?;
         }
         if held.is_none() && !self.is_early_report_refused {
             self.report_before_registering(to_leader, from_leader).await?;
@@ -502,10 +502,14 @@ impl Session {
     }
 }
 
-/// Waits until the flag is set or its sender is dropped.
+/// Waits until the flag is set. A dropped sender does not count: a worker that restarts drops its
+/// handle while tasks run, and must not release their lease (R9). That drop aborts the session.
 async fn wait_until_set(flag: &mut watch::Receiver<bool>) {
     // The returned guard holds a lock, so it must not live across another await.
-    let _ = flag.wait_for(|is_set| *is_set).await.map(drop);
+    let seen = flag.wait_for(|is_set| *is_set).await.map(drop);
+    if seen.is_err() {
+        std::future::pending::<()>().await;
+    }
 }
 
 /// Waits until the containment mode is known or its sender is dropped.

@@ -19,6 +19,7 @@ mod orders;
 mod processes;
 mod project;
 mod results;
+mod shutdown;
 mod warm;
 
 /// Not a test: the entry point of a keeper process.
