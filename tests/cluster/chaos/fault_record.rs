@@ -34,6 +34,19 @@ impl FaultRecord {
         matches!(self.planned.fault, Fault::ClockJump(_, 1.., _))
             && !matches!(self.outcome, Outcome::Skipped(_))
     }
+
+    /// How far this fault can put the times in the log ahead of those in the ledger. They never go
+    /// back after a forward jump. During a backward jump, a node counts time by `/proc/uptime`,
+    /// which has steps of 10 ms.
+    pub(super) fn log_lead_ms(&self) -> u64 {
+        let is_jump = matches!(self.planned.fault, Fault::ClockJump(..))
+            && !matches!(self.outcome, Outcome::Skipped(_));
+        match (self.moved_clock_forward(), is_jump) {
+            (true, _) => u64::MAX,
+            (false, true) => 10,
+            (false, false) => 0,
+        }
+    }
 }
 
 impl fmt::Display for FaultRecord {

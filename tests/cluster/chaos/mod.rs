@@ -94,8 +94,10 @@ fn env_setting<T>(name: &str, read: impl Fn(&str) -> Option<T>) -> Option<T> {
 }
 
 /// Creates a disk per node. If that fails, the faults that need disks are skipped.
-fn disks(place: &Path) -> Result<Vec<Disk>, String> {
-    (0..NODES).map(|number| Disk::create(place, &format!("disk{number}"))).collect()
+fn disks(place: &Path, lasts: Duration) -> Result<Vec<Disk>, String> {
+    // The workload keeps about half a MiB a second, and a leader with a low disk refuses new runs.
+    let extra_mib = lasts.as_secs();
+    (0..NODES).map(|number| Disk::with_room(place, &format!("disk{number}"), extra_mib)).collect()
 }
 
 /// The cluster and its environment. The disks are dropped after the cluster that uses them.
@@ -111,9 +113,9 @@ struct Testbed {
 
 impl Testbed {
     #[track_caller]
-    fn start(network: Network, has_snapshots: bool) -> Self {
+    fn start(network: Network, has_snapshots: bool, lasts: Duration) -> Self {
         let place = folder();
-        let disks = disks(place.path()).unwrap_or_default();
+        let disks = disks(place.path(), lasts).unwrap_or_default();
         let clocks = Clocks::create(place.path());
         let homes = disks.iter().map(|disk| disk.folder().join("data")).collect();
         let mut env = clocks.as_ref().map(Clocks::env).unwrap_or_default();
@@ -148,11 +150,10 @@ impl Testbed {
         history.beat =
             Some(ScheduleHistory { may_pass: clocks, ..schedule.history(cluster, due_to) });
         (history.observations, history.accesses) = (observed.tasks, observed.accesses);
-        if clocks {
-            // Entries carry the leader's time, which never goes backwards. After a forward clock
-            // jump, the log may be ahead of the ledger.
-            let tasks = history.runs.iter_mut().flat_map(|run| run.tasks.values_mut());
-            tasks.flat_map(|task| &mut task.attempts).for_each(|attempt| attempt.assigned_ms = 0);
+        let lead_ms = records.iter().map(FaultRecord::log_lead_ms).fold(0, u64::saturating_add);
+        let tasks = history.runs.iter_mut().flat_map(|run| run.tasks.values_mut());
+        for attempt in tasks.flat_map(|task| &mut task.attempts) {
+            attempt.assigned_ms = attempt.assigned_ms.saturating_sub(lead_ms);
         }
         (history, verify(cluster))
     }
@@ -168,7 +169,7 @@ fn run_chaos(
     evidence: &Evidence,
 ) -> ChaosRun {
     let (began, mut rng) = (Instant::now(), seed.clone());
-    let mut testbed = Testbed::start(network, rng.below(2) == 0);
+    let mut testbed = Testbed::start(network, rng.below(2) == 0, lasts);
     let cluster = &mut testbed.cluster;
     let addresses: Vec<SocketAddr> = cluster.nodes.iter().map(Process::address).collect();
     let (client, stop) = (cluster.client.clone(), AtomicBool::new(false));

@@ -11,7 +11,7 @@ use std::process::Command;
 use super::sys;
 
 /// Leaves room above the 64 MiB at which a node considers its disk low. The image is sparse.
-const SIZE: &str = "200M";
+const SIZE_MIB: u64 = 200;
 
 /// How often to try copying an image between two kernel writes.
 const COPIES_MAX: u32 = 50;
@@ -30,10 +30,15 @@ impl Disk {
     ///
     /// Returns the reason if this machine cannot create one.
     pub(crate) fn create(folder: &Path, name: &str) -> Result<Self, String> {
+        Self::with_room(folder, name, 0)
+    }
+
+    /// Like `create`, with more room.
+    pub(crate) fn with_room(folder: &Path, name: &str, extra_mib: u64) -> Result<Self, String> {
         let (image, mount) = (folder.join(format!("{name}.img")), folder.join(name));
         fs::create_dir_all(&mount).map_err(|error| error.to_string())?;
         let path = text(&image);
-        run("truncate", &["-s", SIZE, path])?;
+        run("truncate", &["-s", &format!("{}M", SIZE_MIB + extra_mib), path])?;
         run("mkfs.ext4", &["-q", "-F", "-E", "lazy_itable_init=1,lazy_journal_init=1", path])?;
         let disk = Self { image, mount };
         disk.mount()?;
