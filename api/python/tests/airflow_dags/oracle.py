@@ -11,8 +11,12 @@ import signal
 import sys
 import time
 import traceback
+from collections.abc import Iterator
+from contextlib import suppress
 from datetime import datetime
+from importlib import metadata
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 DAG_SECONDS_MAX = 600
@@ -77,6 +81,23 @@ def prepare_api_server() -> None:
     supervisor.InProcessTestSupervisor._api_client = staticmethod(with_header)
 
 
+def allow_unexpanded_groups() -> None:
+    """Airflow 3.0 answers 500 to the start of a task behind a mapped group that got no input."""
+    if not metadata.version("apache-airflow-core").startswith("3.0."):
+        return
+    routes: Any = importlib.import_module("airflow.api_fastapi.execution_api.routes.task_instances")
+    find = routes._get_upstream_map_indexes
+
+    def find_known(task: Any, *arguments: Any) -> Iterator[Any]:
+        group = task.get_closest_mapped_task_group
+        for parent in task.upstream_list:
+            edge = SimpleNamespace(get_closest_mapped_task_group=group, upstream_list=[parent])
+            with suppress(routes.NotFullyPopulated):
+                yield from find(edge, *arguments)
+
+    routes._get_upstream_map_indexes = find_known
+
+
 def run_dag(dag: Any, logical_date: datetime, conf: object) -> dict[str, object]:
     def give_up(*_: object) -> None:
         # Airflow would take an exception for the failure of a task.
@@ -106,6 +127,7 @@ def main() -> None:
         sys.exit(f"missing DAGs: {set(ids) - set(bag.dags)}; import errors: {bag.import_errors}")
     shorten_idle_passes()
     prepare_api_server()
+    allow_unexpanded_groups()
     date = datetime.fromisoformat(request["logical_date"])
     results = {it: run_dag(bag.dags[it], date, request["conf"].get(it)) for it in ids}
     Path(sys.argv[2]).write_text(json.dumps(results))
