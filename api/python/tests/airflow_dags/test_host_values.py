@@ -228,3 +228,36 @@ def test_state_store_survives_a_retry(project: Project) -> None:
     """)
     project.finish(project.start("main"))
     assert project.ledger() == {"job": [None, "j1"]}
+
+
+@pytest.mark.long
+def test_a_mapped_group_that_never_ran_gives_what_airflow_gives(project: Project) -> None:
+    folder = project.write("""
+        with DAG("main"):
+            @task
+            def make(value):
+                assert value != "bad"
+                return value
+            @task_group
+            def each(one, other):
+                return make([one, other])
+            @task(trigger_rule="all_done")
+            def gather(name, values):
+                record(name, None if values is None else [type(it).__name__ for it in values])
+            three, broken, partly = make([1, 2, 3]), make("bad"), make.expand(value=[1, "bad", 3])
+            inputs = {
+                "literal": [1], "list": three, "items": partly, "unknown": broken,
+                "zip": three.zip(partly), "concat": three.concat(partly),
+            }
+            for name, given in inputs.items():
+                values = each.override(group_id=name).expand(one=given, other=[1, 2])
+                broken >> values
+                gather(name, values)
+    """)
+    project.airflow.dag_test(folder / "dags", ["main"])
+    expected = project.ledger()
+    assert len(expected) == 6
+    (project.folder / "ledger").write_text("")
+    project.quorate.apply(project.airflow, folder)
+    project.finish(project.start("main"))
+    assert project.ledger() == expected

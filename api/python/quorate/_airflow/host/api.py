@@ -18,6 +18,7 @@ from .contract import API_VERSIONS, Json, group_members
 from .handover import Handover
 from .instance import NotYet, Refused, now, parse_time
 from .launch import Launcher
+from .map_length import map_length
 from .runs import DagRun, Runs, task_state, try_number
 from .xcoms import XComs
 
@@ -100,8 +101,11 @@ class Api:
     def start(self, _: Request) -> Json:
         me, own = self.instance, self.runs.own
         indexes: Json = dict.fromkeys(me.paired, me.map_index)
-        for name in me.gathered:
-            indexes[name] = [index for index, _ in self.runs.instances_of(own, name) if index >= 0]
+        # Airflow 3.0 and 3.1 pass one value for each input of a group, even if it never ran.
+        for name, formula in me.gathered.items():
+            started = sum(index >= 0 for index, _ in self.runs.instances_of(own, name))
+            length = started or map_length(formula, self.xcoms)
+            indexes[name] = None if length is None else list(range(length))
         return {
             "dag_run": self._describe(own),
             "max_tries": me.try_number - 1 + me.retries_left,

@@ -4,9 +4,14 @@ from __future__ import annotations
 
 import hashlib
 import json
-from typing import Any
+from collections.abc import Callable
+from typing import Any, Union
 
 Json = dict[str, Any]
+
+# The length of a mapping: a number, `["length", TASK]` of a task's result, `["items", TASK]` of a
+# mapped task, or `product`, `sum`, `min` or `max` followed by formulas.
+Formula = Union[int, list[Any]]
 
 FAILED = 1
 FAILED_FINALLY = 65
@@ -54,7 +59,7 @@ def group_members(workflow: Json, group: str) -> list[str]:
     return list(spec.get("groups", {}).get(group, prefixed))
 
 
-def task_keys(task: Any) -> Json:
+def task_keys(task: Any, length_of: Callable[[str], Formula]) -> Json:
     """Return the keys that run an operator. A mapped one must also get `for_each`."""
     spec: Json = {"task": task.task_id}
     if task.depends_on_past:
@@ -62,8 +67,12 @@ def task_keys(task: Any) -> Json:
     group = task.get_closest_mapped_task_group()
     for upstream in sorted(task.upstream_list, key=lambda one: one.task_id):
         other = upstream.get_closest_mapped_task_group()
-        if other is not None:
-            spec.setdefault("paired" if other is group else "gathered", []).append(upstream.task_id)
+        if other is None:
+            continue
+        if other is group:
+            spec.setdefault("paired", []).append(upstream.task_id)
+        else:
+            spec.setdefault("gathered", {})[upstream.task_id] = length_of(upstream.task_id)
     return {
         **_script(spec),
         "env": {"DAG_MAP_INDEX": "${{ index }}"} if _is_mapped(task) else {},

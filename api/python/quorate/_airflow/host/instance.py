@@ -8,7 +8,7 @@ import uuid
 from dataclasses import dataclass, field
 from datetime import datetime, timezone
 
-from .contract import Json
+from .contract import Formula, Json
 
 
 class Refused(Exception):
@@ -35,7 +35,7 @@ class Instance:
     callback: str | None = None
     # Upstream tasks in this task's mapped group, and in other mapped groups.
     paired: list[str] = field(default_factory=list)
-    gathered: list[str] = field(default_factory=list)
+    gathered: dict[str, Formula] = field(default_factory=dict)
     depends_on_past: bool = False
     conf: Json = field(default_factory=dict)
     # What the previous attempt left when it asked to be started again.
@@ -59,7 +59,7 @@ class Instance:
             key=env["QUORATE_IDEMPOTENCY_KEY"],
             callback=task.get("callback"),
             paired=task.get("paired", []),
-            gathered=task.get("gathered", []),
+            gathered=task.get("gathered", {}),
             depends_on_past=task.get("past", False),
             conf=conf_of(_object("DAG_PARAMS"), _object("DAG_PARAM_DEFAULTS"), _object("DAG_CONF")),
             saved={"started": now().isoformat(), **_object("QUORATE_STATE")},

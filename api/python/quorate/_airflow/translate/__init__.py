@@ -107,14 +107,14 @@ def _tasks(graph: Graph, catches_up: bool, report: Report) -> list[Keys]:
             keys["priority"] = priorities[name]
             keys.update(execution.retry_keys(task, graph, report))
             keys.update(execution.placement_keys(task, report))
-            keys.update(_invocation(task, skips))
+            keys.update(_invocation(task, loops, skips))
         tasks.append(keys)
     return tasks
 
 
-def _invocation(task: Any, skips: Skips) -> Keys:
+def _invocation(task: Any, loops: mapping.Loops, skips: Skips) -> Keys:
     name = task.task_id
-    keys = contract.task_keys(task)
+    keys = contract.task_keys(task, lambda upstream: loops[upstream].formula)
     if skips.targets[name]:
         keys["may_skip"] = skips.targets[name]
     lists = {"DAG_UNSKIPPABLE": skips.missed[name], "DAG_SKIPPED_BY": skips.item_choosers[name]}

@@ -9,6 +9,7 @@ import math
 from dataclasses import dataclass, field
 from typing import Any
 
+from ..host.contract import Formula
 from . import text
 from .execution import limit
 from .graph import Graph, inherits, is_empty
@@ -23,6 +24,7 @@ class Loop:
     group: str | None
     # A number, or an expression over the results of `sources`.
     length: int | str = 0
+    formula: Formula = 0
     sources: set[str] = field(default_factory=set)
 
     @property
@@ -77,9 +79,10 @@ class _Measure:
             fix = f"map over at most {ITEMS_MAX} batches"
             self.report.refuse(self.task, f"is mapped over {known} items", fix)
         if all(isinstance(it, int) for it in factors):
-            self.loop.length = known
+            self.loop.length = self.loop.formula = known
             return
-        self.loop.length = " * ".join(map(str, factors))
+        self.loop.formula = ["product", *factors]
+        self.loop.length = _expression(self.loop.formula)
         # A source that was skipped before it expanded skips the task, whatever the others hold.
         for name in sorted(self.loop.sources) if len(self.loop.sources) > 1 else ():
             if name in self.loops and not self.loops[name].expands_early:
@@ -87,31 +90,47 @@ class _Measure:
                 total = f"{counts}.succeeded + {counts}.failed + {counts}.skipped"
                 self.loop.length += f" * (1 if {total} > 0 else 0)"
 
-    def _length(self, value: Any) -> int | str:
+    def _length(self, value: Any) -> Formula:
         kind = type(value)
         if inherits(kind, "PlainXComArg"):
             return self._length_of_result(value.operator)
         if inherits(kind, "MapXComArg"):
             return self._length(value.arg)
         if inherits(kind, "ConcatXComArg"):
-            return "(" + " + ".join(str(self._length(it)) for it in value.args) + ")"
+            return ["sum", *map(self._length, value.args)]
         if inherits(kind, "ZipXComArg"):
             choice = "min" if inherits(type(value.fillvalue), "ArgNotSet") else "max"
-            return "([" + ", ".join(str(self._length(it)) for it in value.args) + f"] | {choice})"
+            return [choice, *map(self._length, value.args)]
         if hasattr(kind, "__len__"):
             return len(value)
         fix = "map over a list, a dict or the result of a task"
         self.report.refuse(self.task, f"is mapped over a `{kind.__name__}`", fix)
         return 0
 
-    def _length_of_result(self, source: Any) -> str:
+    def _length_of_result(self, source: Any) -> Formula:
         name = source.task_id
         self.loop.sources.add(name)
         if source.is_mapped:
-            # An item that returns None has no outputs, and Airflow leaves it out.
-            return f"{text.task_ref(name)}.item_counts.with_outputs"
+            return ["items", name]
         if name in self.loops or is_empty(source):
             problem = f"is mapped over `{name}`, for which Airflow records no length"
             fix = "map over a task outside any mapped group that returns the list"
             self.report.refuse(self.task, problem, fix)
-        return f"{text.task_ref(name)}.outputs.length"
+        return ["length", name]
+
+
+def _expression(formula: Formula) -> str:
+    if isinstance(formula, int):
+        return str(formula)
+    operation, *operands = formula
+    if operation == "length":
+        return f"{text.task_ref(operands[0])}.outputs.length"
+    if operation == "items":
+        # An item that returns None has no outputs, and Airflow leaves it out.
+        return f"{text.task_ref(operands[0])}.item_counts.with_outputs"
+    parts = map(_expression, operands)
+    if operation == "product":
+        return " * ".join(parts)
+    if operation == "sum":
+        return "(" + " + ".join(parts) + ")"
+    return "([" + ", ".join(parts) + f"] | {operation})"
