@@ -3,21 +3,20 @@
 
 use std::path::Path;
 
-use futures_util::FutureExt as _;
 use quorate_fuzz::Fuzz;
 use quorate_model::command::ReportTask;
 use quorate_model::workflow::Resources;
 use quorate_model::{
-    Attempt, Containment, Dispatch, DurationMs, Epoch, FencingToken, Json, Outcome, Registration,
-    StopReason, TaskId, Usage, WorkerId,
+    Attempt, Containment, Dispatch, DurationMs, Epoch, FencingToken, FormatVersion, Json, Outcome,
+    Registration, StopReason, TaskId, Usage, WorkerId,
 };
-use quorate_raft::codec::{FrameReader, FrameWriter};
+use quorate_raft::codec::FRAME_BYTES_MAX;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::messages::{FromWorker, RenewalReceipt, ToWorker};
 
-/// The first byte selects the sender, and the rest is the frame's payload.
+/// The first byte selects the sender, and the rest is a frame's payload in any format.
 fn read_message(input: &[u8]) -> String {
     let Some((&sender, payload)) = input.split_first() else { return "nothing".to_owned() };
     let (sender_name, is_understood) = if sender.is_multiple_of(2) {
@@ -33,24 +32,29 @@ fn round_trips<T>(payload: &[u8]) -> bool
 where
     T: Serialize + DeserializeOwned + PartialEq + std::fmt::Debug,
 {
-    let length = u32::try_from(payload.len()).expect("an input is small");
-    let checksum = crc32c::crc32c(payload).to_le_bytes();
-    let frame = [&length.to_le_bytes(), &checksum, payload].concat();
-    let Some(message) = receive::<T>(&frame) else { return false };
-    assert_eq!(receive::<T>(&send(&message)).expect("an encoded message decodes"), message);
-    true
+    let round_trips_in = |format: &FormatVersion| {
+        let Some(message) = format.scope(|| decode::<T>(payload)) else { return false };
+        // Every format reads the variants of later ones, but refuses to write them.
+        let format = FormatVersion::required_by(&message).max(*format);
+        let again = format.scope(|| decode::<T>(&encode(&message)));
+        assert_eq!(again.expect("an encoded message decodes"), message);
+        true
+    };
+    FormatVersion::V1.and_newer().filter(round_trips_in).count() > 0
 }
 
-fn receive<T: DeserializeOwned>(frame: &[u8]) -> Option<T> {
-    let read = FrameReader::new(frame).next::<T>().now_or_never();
-    read.expect("reading from memory never blocks").ok().flatten()
+/// The encoding of a connection. The target `frames` covers the framing.
+fn encoding() -> impl bincode::config::Config {
+    bincode::config::standard().with_limit::<{ 8 * FRAME_BYTES_MAX }>()
 }
 
-fn send<T: Serialize>(message: &T) -> Vec<u8> {
-    let mut frame = Vec::new();
-    let sent = FrameWriter::new(&mut frame).send(message).now_or_never();
-    sent.expect("writing to memory never blocks").expect("the message fits in a frame");
-    frame
+fn decode<T: DeserializeOwned>(payload: &[u8]) -> Option<T> {
+    let (message, length) = bincode::serde::decode_from_slice(payload, encoding()).ok()?;
+    (length == payload.len()).then_some(message)
+}
+
+fn encode<T: Serialize>(message: &T) -> Vec<u8> {
+    bincode::serde::encode_to_vec(message, encoding()).expect("the format holds the message")
 }
 
 fn from_worker() -> Vec<FromWorker> {
@@ -107,11 +111,13 @@ fn to_worker() -> Vec<ToWorker> {
 }
 
 fn seeds() -> Vec<Vec<u8>> {
-    /// The size of a frame header.
-    const HEADER_BYTES: usize = 8;
-    let seed = |sender: u8, frame: Vec<u8>| [&[sender], &frame[HEADER_BYTES..]].concat();
-    let workers = from_worker().into_iter().map(|message| seed(0, send(&message)));
-    workers.chain(to_worker().into_iter().map(|message| seed(1, send(&message)))).collect()
+    let encoded = || {
+        let seed = |sender: u8, payload: Vec<u8>| [vec![sender], payload].concat();
+        let workers = from_worker().into_iter().map(|message| seed(0, encode(&message)));
+        let leaders = to_worker().into_iter().map(|message| seed(1, encode(&message)));
+        workers.chain(leaders).collect::<Vec<_>>()
+    };
+    FormatVersion::V1.and_newer().flat_map(|format| format.scope(encoded)).collect()
 }
 
 #[test]
