@@ -115,7 +115,7 @@ struct Comparison {
 /// ones.
 fn comparisons(expression: &str) -> Vec<Comparison> {
     let words = Tokens::new(expression);
-    let mut found = Vec::new();
+    let mut found: Vec<Comparison> = Vec::new();
     for at in 0..words.all.len() {
         let comparison = || {
             let sign = words.may_begin(at).then(|| words.side(at))??;
@@ -126,7 +126,9 @@ fn comparisons(expression: &str) -> Vec<Comparison> {
             let (left, right) = (words.span(at..sign), words.span(sign + 1..end));
             is_plain.then_some(Comparison { left, right, is_ordering })
         };
-        found.extend(comparison());
+        // A key with the name of a keyword, as in `a.not[0] > 1`, looks like a second beginning.
+        let taken = found.last().map_or(0, |last| last.right.end);
+        found.extend(comparison().filter(|next| next.left.start >= taken));
     }
     found
 }
@@ -265,6 +267,17 @@ mod tests {
         assert_eq!(rendered("${{ 1 }}${% if t.ten > 9 -%} > ${% endif %}"), "1> ");
         let raw = "${% raw %}${{ t.zero > 1 }}${% endraw %}";
         assert_eq!(rendered(raw), "${{ t.zero > 1 }}");
+    }
+
+    #[test]
+    fn a_key_may_have_the_name_of_a_keyword() {
+        for key in ["and", "or", "not", "if", "elif", "else"] {
+            let mut context = Context::default();
+            context.set("list", &json!({key: ["2"]}));
+            context.set("number", &json!({key: 2}));
+            let text = format!("list.{key}[0] < 10 and number.{key} - 1 == '1'");
+            assert!(evaluate_condition(&text, &context).unwrap(), "{text}");
+        }
     }
 
     #[test]

@@ -1,5 +1,6 @@
 //! The template engine's configuration, and the entry points for evaluation and analysis.
 
+use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::sync::LazyLock;
 
@@ -77,9 +78,8 @@ fn has_statement(text: &str) -> bool {
 /// If the template is malformed, refers to an undefined name, or exceeds a limit.
 pub fn render(text: &str, context: &Context) -> Result<String, ExpressionError> {
     let rendered = if is_template(text) {
-        let source =
-            source::prepare_rewritten(text, Form::Template(&ENGINE), coercion::coerce_template);
-        let rendered = sandbox::render(&ENGINE, &source.map_err(too_deep)?, context.item());
+        let source = rewritten(text, Form::Template(&ENGINE), coercion::coerce_template)?;
+        let rendered = sandbox::render(&ENGINE, &source, context.item());
         rendered.map_err(|error| failed(&error, context, || names(text)))?
     } else {
         text.to_owned()
@@ -222,15 +222,25 @@ fn value_of(expression: &str, context: &Context) -> Result<Item, ExpressionError
         return Err(ExpressionError::Failed { reason: too_long(expression) });
     }
     let names = || references_of_condition(expression).unwrap_or_default();
-    let source =
-        source::prepare_rewritten(expression, Form::Expression, coercion::coerce_expression);
+    let source = rewritten(expression, Form::Expression, coercion::coerce_expression)?;
     let failed = |error: &Error| failed(error, context, names);
-    let value = sandbox::evaluate(&ENGINE, &source.map_err(too_deep)?, context.item());
+    let value = sandbox::evaluate(&ENGINE, &source, context.item());
     let value = value.map_err(|error| failed(&error))?;
     if value.is_undefined() {
         return Err(failed(&Error::from(ErrorKind::UndefinedError)));
     }
     Ok(value)
+}
+
+/// Prepares a source for the engine. A panic in the rewrite would leave its task waiting forever.
+fn rewritten<'s>(
+    text: &'s str,
+    form: Form<'_>,
+    rewrite: fn(&str) -> Cow<'_, str>,
+) -> Result<Cow<'s, str>, ExpressionError> {
+    sandbox::without_panic(|| Ok(source::prepare_rewritten(text, form, rewrite)))
+        .map_err(|error| ExpressionError::Failed { reason: error.to_string() })?
+        .map_err(too_deep)
 }
 
 fn too_long(expression: &str) -> String {
