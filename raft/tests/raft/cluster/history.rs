@@ -1,6 +1,7 @@
 //! The run history, snapshots and log compaction.
 
 use std::collections::BTreeMap;
+use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 use std::time::Duration;
 
@@ -17,6 +18,9 @@ use crate::cluster::harness::{
     Cluster, SOON, cancel, has_workflow, propose, put, run_id, start_run, wait_for,
 };
 use crate::cluster::restore::restored;
+
+/// With `snapshots_often`, an idle node takes a snapshot after more than this many entries.
+const IDLE_ENTRIES: u64 = 10;
 
 /// Takes a snapshot every few dozen entries. The second snapshot purges the log.
 fn snapshots_often(options: &mut Options) {
@@ -210,24 +214,46 @@ async fn leader_with_lost_history_does_not_spread_the_loss() {
 /// Otherwise it would resend the snapshot forever, and no node that needs one could catch up.
 #[tokio::test(flavor = "multi_thread")]
 async fn leader_stops_when_sending_corrupt_snapshot() {
-    let mut cluster = Cluster::of_three_with(snapshots_often).await;
+    let mut cluster = Cluster::of_three_with(|options| {
+        snapshots_often(options);
+        // The same node must lead until it stops, also on a slow disk.
+        options.timing.election_min = Duration::from_secs(2);
+        options.timing.election_max = Duration::from_secs(4);
+    })
+    .await;
     let leader = cluster.leader().await;
     let lagging = (leader + 1) % 3;
     cluster.stop(lagging).await;
     purge_log(cluster.node(leader)).await;
+    snapshot_everything(cluster.node(leader)).await;
     for file in files(&cluster.path(leader).join("snapshots")) {
-        damage(&file);
+        // The leader may just be deleting its oldest snapshot.
+        assert!(try_damage(&file).is_ok() || !file.exists());
     }
-    cluster.restart(lagging).await;
+    // The leader reads ahead before it connects. The peer stays down, or it could receive what was
+    // read before the damage.
     let reason = tokio::time::timeout(SOON, cluster.node(leader).stopped()).await.unwrap();
     assert!(reason.contains("reading a snapshot failed"), "{reason}");
     // The third node has its own snapshot to send.
+    cluster.restart(lagging).await;
     cluster.node(lagging).catch_up(SOON).await.unwrap();
     // The old leader's in-memory state was valid and is not lost.
     cluster.kill(leader);
     cluster.restart(leader).await;
     let index = cluster.node(leader).catch_up(SOON).await.unwrap();
     cluster.assert_equal_at(index).await;
+}
+
+/// Writes entries until a snapshot covers the whole log, so that no further one is due.
+async fn snapshot_everything(node: &Node) {
+    for number in 0.. {
+        let last = node.catch_up(SOON).await.unwrap().0;
+        let newest = || Some(node.status().snapshot_index).filter(|at| at + IDLE_ENTRIES >= last);
+        if wait_for("a snapshot", newest).await == last {
+            break;
+        }
+        propose(node, put(&format!("last{number}"))).await;
+    }
 }
 
 /// Otherwise the leader would resend it forever, with no sign of why the node lags.
@@ -402,8 +428,12 @@ fn files(dir: &Path) -> Vec<std::path::PathBuf> {
 
 /// Changes a byte in the middle.
 fn damage(file: &Path) {
-    let mut bytes = std::fs::read(file).unwrap();
-    let middle = bytes.len() / 2;
-    bytes[middle] = bytes[middle].wrapping_add(1);
-    std::fs::write(file, bytes).unwrap();
+    try_damage(file).unwrap();
+}
+
+fn try_damage(path: &Path) -> std::io::Result<()> {
+    let file = std::fs::File::options().read(true).write(true).open(path)?;
+    let (middle, mut byte) = (file.metadata()?.len() / 2, [0]);
+    file.read_exact_at(&mut byte, middle)?;
+    file.write_all_at(&[byte[0].wrapping_add(1)], middle)
 }
