@@ -3,6 +3,7 @@
 //! `kill -9` cannot test this, because the kernel still flushes the process's writes. See
 //! `harness::disk` for how a power cut is simulated.
 
+use std::sync::Mutex;
 use std::sync::atomic::AtomicBool;
 use std::thread;
 
@@ -43,9 +44,14 @@ fn lose_power(victims_of: impl Fn(&mut Seed) -> Vec<usize>) {
     let mut cluster = Cluster::start_in(Gate::heavy(), folder(), 3, &options);
     let client = cluster.client.clone();
     let stop = AtomicBool::new(false);
+    let pause = Mutex::new(());
+    let next = || {
+        drop(pause.lock());
+        task("short", &[], 5)
+    };
     thread::scope(|scope| {
         for _ in 0..CLIENTS {
-            scope.spawn(|| submit_until_stopped(&client, || task("short", &[], 5), &stop));
+            scope.spawn(|| submit_until_stopped(&client, next, &stop));
         }
         let _stopping = StopOnDrop(&stop);
         let mut checked = 0;
@@ -55,7 +61,7 @@ fn lose_power(victims_of: impl Fn(&mut Seed) -> Vec<usize>) {
                 (client.acknowledged().len() >= before + SUBMITS_BETWEEN_CUTS).then_some(())
             });
             let victims = victims_of(&mut seed);
-            checked += cut(&mut cluster, &disks, &victims, checked);
+            checked += cut(&mut cluster, &disks, &victims, checked, &pause);
         }
     });
     cluster.await_all_runs();
@@ -67,7 +73,13 @@ fn lose_power(victims_of: impl Fn(&mut Seed) -> Vec<usize>) {
 /// Cuts the power of some nodes, restarts them, and checks that they have every acknowledged run
 /// after the first `checked`. Returns the number of runs checked.
 #[track_caller]
-fn cut(cluster: &mut Cluster, disks: &[Disk], victims: &[usize], checked: usize) -> usize {
+fn cut(
+    cluster: &mut Cluster,
+    disks: &[Disk],
+    victims: &[usize],
+    checked: usize,
+    pause: &Mutex<()>,
+) -> usize {
     let terms: Vec<u64> = victims.iter().map(|&node| term(cluster, node)).collect();
     victims.iter().for_each(|&node| cluster.nodes[node].freeze());
     // Everything acknowledged so far must already be durable.
@@ -82,6 +94,8 @@ fn cut(cluster: &mut Cluster, disks: &[Disk], victims: &[usize], checked: usize)
     }
     victims.iter().for_each(|&node| cluster.nodes[node].restart());
     cluster.await_voters(3);
+    // Otherwise the clients could add runs faster than they are checked, and each round would grow.
+    let _paused = pause.lock();
     for (&node, before) in victims.iter().zip(terms) {
         let now = term(cluster, node);
         assert!(now >= before, "node{node} was in term {before} and came back in {now}");
