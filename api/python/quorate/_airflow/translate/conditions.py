@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from .graph import Graph
+from .graph import Graph, inherits, is_empty, operator_class
 from .mapping import Loops
 from .report import Keys, Report
 
@@ -13,6 +13,8 @@ EARLY_RULES = ("one_success", "one_failed", "one_done")
 # These end a task as `upstream_failed` at the first failure.
 STRICT_RULES = ("all_success", "none_failed", "none_failed_min_one_success")
 TEARDOWN_RULE = "all_done_setup_success"
+# These never end a task before all of its upstream tasks have ended.
+_PATIENT_RULES = (*EARLY_RULES, "all_done", "always", TEARDOWN_RULE)
 _OTHER_RULES = ("all_done", "all_failed", "all_skipped", "none_skipped", "always")
 _RULES = {*EARLY_RULES, *STRICT_RULES, *_OTHER_RULES, TEARDOWN_RULE, "all_done_min_one_success"}
 
@@ -147,10 +149,48 @@ class Conditions:
         if self._never_expands(name):
             problem = f"never runs, because this Airflow release skips `{rule}` in a mapped group"
             self.report.warn(graph.tasks[name], problem, fix)
-        elif members and rule.endswith("_min_one_success"):
+        elif members and (rule.endswith("_min_one_success") or self._is_decided_whole(name)):
             problem = f"uses `{rule}` in a group that is mapped over the result of a task"
             self.report.refuse(graph.tasks[name], problem, fix)
-        pairs = [(parent, source) for parent in parents - members for source in loop.sources]
-        if rule in EARLY_RULES and any(graph.ends_before(*it) for it in pairs):
-            problem = f"uses `{rule}`, which can start it before its mapped input exists"
-            self.report.refuse(graph.tasks[name], problem, fix)
+        for source in sorted(loop.sources):
+            if self._is_met_before(name, source):
+                problem = f"uses `{rule}`, which can start it before its mapped input exists"
+                repair = fix if rule in EARLY_RULES else f"make it depend directly on `{source}`"
+                self.report.refuse(graph.tasks[name], problem, repair)
+                return
+
+    def _is_decided_whole(self, name: str) -> bool:
+        """Whether Airflow can end all items at once, whatever happened at their own indexes."""
+        rules = ("one_success",) if self.graph.version >= (3, 3) else EARLY_RULES
+        is_paired = bool(self.paired(name) & self.graph.parents[name])
+        return is_paired and self.graph.rules[name] in rules
+
+    def _is_met_before(self, name: str, source: str) -> bool:
+        """Whether a task's rule can hold before `source` starts. Airflow then fails the task."""
+        graph = self.graph
+        rule, parents = graph.rules[name], graph.parents[name]
+        if rule == "all_success" or (source in parents and rule not in EARLY_RULES):
+            return False
+        outside = parents - self._members(name, parents)
+        ended = {it for it in outside if graph.ends_before(it, source)}
+        if not rule.endswith(("one_success", "one_done")):
+            ended |= parents & self._stopped_before(name, source)
+        return bool(ended) if rule in EARLY_RULES else ended == parents
+
+    def _stopped_before(self, name: str, source: str) -> set[str]:
+        """The ancestors of a task that a failure or a skip can end before `source` starts."""
+        graph = self.graph
+        causes = graph.ancestors[source]
+        causes = {it for it in causes if graph.parents[it] or not is_empty(graph.tasks[it])}
+        is_expanded = source in self.loops and self.loops[source].expands_early
+        if graph.rules[source] == "all_success" and not is_expanded:
+            # These end `source` at the same moment, and its state then decides.
+            causes -= graph.parents[source]
+        later = graph.ancestors[name] - graph.ancestors[source] - {source}
+        for it in filter(later.__contains__, graph.tasks):
+            ended = graph.parents[it] & causes
+            waits = graph.rules[it] in _PATIENT_RULES and ended != graph.parents[it]
+            has_branch = any(inherits(operator_class(graph.tasks[up]), "SkipMixin") for up in ended)
+            if has_branch or (ended and not waits):
+                causes.add(it)
+        return causes & later
