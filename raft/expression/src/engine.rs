@@ -565,4 +565,10 @@ mod tests {
         assert_eq!(rendered("${{ {'a': '<&>'} | json }}").unwrap(), r#"{"a":"<&>"}"#);
         assert!(reason("${{ 'nope' | from_json }}").starts_with("from_json: invalid JSON"));
     }
+
+    #[test]
+    fn panic_in_a_rewrite_becomes_an_error() {
+        let found = rewritten("1 > 0", Form::Expression, |_| panic!("a faulty rewrite"));
+        assert!(matches!(found, Err(ExpressionError::Failed { .. })), "{found:?}");
+    }
 }

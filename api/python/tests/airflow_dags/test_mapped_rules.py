@@ -46,7 +46,7 @@ with DAG("boxed"):
     def each(x):
         first = step("first", x)
         with TaskGroup("box"):
-            first >> step("last", rule="one_success")
+            first >> step("last", rule="one_done")
 
     each.expand(x=step("source", ["ok"]))
 """
