@@ -21,8 +21,9 @@ def step(name, x=None, rule="all_success"):
         return x
     return work(x)
 
+dags = {}
 for name in ("early", "repaired", "direct"):
-    with DAG(name):
+    with DAG(name) as dags[name]:
         gate, source = step("gate", "skip"), step("source", ["ok"])
         (gate if name == "direct" else gate >> step("between", rule="all_done")) >> source
 
@@ -61,3 +62,20 @@ def test_rules_before_expansion(each_airflow: Airflow, quorate: Quorate, tmp_pat
     assert_same(each_airflow.dag_test(folder, ids), quorate.run_all(ids))
     assert refused.keys() == {"early", "boxed" if each_airflow.version < "3.3" else "no_success"}
     assert "before its mapped input exists" in refused["early"]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("rule", ["all_done", "all_failed", "all_skipped"])
+def test_advice_lets_the_task_run(airflow: Airflow, rule: str, tmp_path: Path) -> None:
+    """Under the last two rules, an edge from a successful source would always skip the task."""
+    source = SOURCE.replace('"last", rule="all_done"', f'"last", rule="{rule}"')
+    file = write_files(tmp_path, {"a.py": source}) / "a.py"
+    script = f"""
+        import runpy
+        from quorate._airflow.translate import translate
+
+        dag = runpy.run_path("{file}")["dags"]["early"]
+        print(translate(dag, "a.py", lambda _: 1).refusals[0].help)
+    """
+    advice = airflow.script(script).splitlines()[-1]
+    assert advice.startswith("make it depend" if rule == "all_done" else "use `all_success`")

@@ -13,7 +13,7 @@ EARLY_RULES = ("one_success", "one_failed", "one_done")
 # These end a task as `upstream_failed` at the first failure.
 STRICT_RULES = ("all_success", "none_failed", "none_failed_min_one_success")
 TEARDOWN_RULE = "all_done_setup_success"
-# These never end a task before all of its upstream tasks have ended.
+# These never skip or fail a task while one of its upstream tasks is unfinished.
 _PATIENT_RULES = (*EARLY_RULES, "all_done", "always", TEARDOWN_RULE)
 _OTHER_RULES = ("all_done", "all_failed", "all_skipped", "none_skipped", "always")
 _RULES = {*EARLY_RULES, *STRICT_RULES, *_OTHER_RULES, TEARDOWN_RULE, "all_done_min_one_success"}
@@ -155,8 +155,9 @@ class Conditions:
         for source in sorted(loop.sources):
             if self._is_met_before(name, source):
                 problem = f"uses `{rule}`, which can start it before its mapped input exists"
-                repair = fix if rule in EARLY_RULES else f"make it depend directly on `{source}`"
-                self.report.refuse(graph.tasks[name], problem, repair)
+                if rule in ("all_done", "none_failed", TEARDOWN_RULE):
+                    fix = f"make it depend directly on `{source}`"
+                self.report.refuse(graph.tasks[name], problem, fix)
                 return
 
     def _is_decided_whole(self, name: str) -> bool:
