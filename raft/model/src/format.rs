@@ -41,8 +41,10 @@ impl FormatVersion {
     pub const V2: Self = Self(2);
     /// The format of release 0.3.0.
     pub const V3: Self = Self(3);
+    /// The format of release 0.4.0.
+    pub const V4: Self = Self(4);
     /// The newest format that this build reads and writes.
-    pub const LATEST: Self = Self::V3;
+    pub const LATEST: Self = Self::V4;
 
     /// Whether this build can read the format.
     #[must_use]
