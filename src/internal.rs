@@ -1,4 +1,4 @@
-//! The items that `tests/simulation` and `tests/bench` use. They may change in any release.
+//! The items that `tests/simulation` and `tests/cluster` use. They may change in any release.
 
 /// Messages between the leader and workers.
 pub mod protocol {

@@ -1,6 +1,6 @@
 //! The `quorate` executable: connects the CLI, the server and the worker.
 //!
-//! This library is internal. It exists for the executable, the simulation and the benchmarks, and
+//! This library is internal. It exists for the executable and its tests, and
 //! makes no compatibility promise. Programs that talk to a cluster use `quorate-api`.
 //!
 //! | Module | Role |

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use quorate_api::client::{Start, WorkflowRef};
+use quorate_client::{Start, WorkflowRef};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 

@@ -3,9 +3,9 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use quorate_api::client::{Client, DateQuery};
-use quorate_api::time::Time;
+use quorate_client::{Client, DateQuery};
 use quorate_model::{DateState, UnixMs};
+use quorate_wire::time::Time;
 
 use crate::http::{call, get_ms};
 use crate::report::{Figure, Goal, median};

@@ -9,12 +9,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use quorate::internal::protocol::{FromWorker, Link, ToWorker, from_connection};
 use quorate_model::command::ReportTask;
 use quorate_model::workflow::Resources;
 use quorate_model::{Containment, Name, Registration};
 use quorate_raft::codec::{self, Credentials, Service};
 use quorate_raft::machine;
+use quorate_runtime::protocol::link::{Link, from_connection};
+use quorate_runtime::protocol::messages::{FromWorker, ToWorker};
 use serde_json::json;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;

@@ -6,8 +6,8 @@ use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use quorate_api::page::Page;
-use quorate_api::view::RunView;
+use quorate_wire::page::Page;
+use quorate_wire::view::RunView;
 use tokio::time::sleep;
 
 use crate::compare;

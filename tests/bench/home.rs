@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use quorate_api::client::Client;
+use quorate_client::Client;
 
 use crate::compare::in_turn;
 use crate::http::get_ms;

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::fmt::Write as _;
 use std::time::Duration;
 
-use quorate_api::client::{Client, Start, What};
+use quorate_client::{Client, Start, What};
 use quorate_model::workflow::validate::TASKS_MAX;
 use quorate_model::{Namespace, RunId};
 use quorate_raft::codec::Credentials;

@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 use std::time::{Duration, Instant};
 
-use quorate_api::client::{Client, Start, What};
+use quorate_client::{Client, Start, What};
 use quorate_model::RunId;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;

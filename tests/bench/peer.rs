@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
-use quorate_api::client::{Start, What};
+use quorate_client::{Start, What};
 use tokio::task::JoinSet;
 
 use crate::compare::{Samples, binaries};

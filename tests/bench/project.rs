@@ -7,9 +7,9 @@ use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use quorate_api::bundle::Writer;
-use quorate_api::client::{Client, InlineOptions, Start, WorkflowRef};
+use quorate_client::{Client, InlineOptions, Start, WorkflowRef};
 use quorate_model::BundleId;
+use quorate_wire::bundle::Writer;
 
 use crate::report::{Figure, median};
 use crate::servers::Servers;

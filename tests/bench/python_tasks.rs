@@ -5,7 +5,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Instant;
 
-use quorate_api::client::{Client, Start, WorkflowRef};
+use quorate_client::{Client, Start, WorkflowRef};
 
 use crate::compare;
 use crate::report::{Figure, Goal, median};

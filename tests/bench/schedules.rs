@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use quorate_api::client::{Client, RunQuery};
-use quorate_api::page::PAGE_LIMIT_MAX;
-use quorate_api::time::Time;
-use quorate_api::view::{RunState, RunView};
+use quorate_client::{Client, RunQuery};
 use quorate_model::UnixMs;
+use quorate_wire::page::PAGE_LIMIT_MAX;
+use quorate_wire::time::Time;
+use quorate_wire::view::{RunState, RunView};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, interval_at, sleep, sleep_until};
 

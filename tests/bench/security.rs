@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use quorate_api::client::Trust;
+use quorate_client::Trust;
 use quorate_raft::codec::ClusterKey;
 
 use crate::compare::subject;

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Stdio};
 use std::time::{Duration, Instant};
 
-use quorate_api::client::{Client, Trust};
+use quorate_client::{Client, Trust};
 
 use crate::compare::subject;
 use crate::slow_disk::{self, SlowDisk};

@@ -7,12 +7,13 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use quorate::internal::protocol::{FromWorker, Link, ToWorker, from_connection};
 use quorate_model::command::ReportTask;
 use quorate_model::workflow::Resources;
 use quorate_model::{Containment, Dispatch, Outcome, Usage};
 use quorate_raft::codec::{self, Credentials, Service};
 use quorate_raft::machine;
+use quorate_runtime::protocol::link::{Link, from_connection};
+use quorate_runtime::protocol::messages::{FromWorker, ToWorker};
 
 /// Timeout for any response from the leader.
 const TIMEOUT: Duration = Duration::from_secs(30);

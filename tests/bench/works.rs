@@ -6,10 +6,10 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use quorate_api::client::{Client, Start, What};
-use quorate_api::spec;
+use quorate_client::{Client, Start, What};
 use quorate_model::workflow::validate::TASKS_MAX;
 use quorate_raft::codec::{ClusterKey, Credentials};
+use quorate_spec as spec;
 use quorate_test_support::machine::Need;
 use quorate_test_support::skip::lacks;
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorate_api::client::Client;
+use quorate_client::Client;
 
 use super::{Cost, Meter, quorate};
 use crate::servers::{Servers, eventually};

@@ -3,9 +3,9 @@
 use std::fs;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use quorate_api::time::Time;
 use quorate_model::UnixMs;
 use quorate_model::workflow::ITEMS_MAX;
+use quorate_wire::time::Time;
 use serde_json::{Value, json};
 
 use super::{Cost, Meter, quorate};

@@ -9,9 +9,9 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use project::Project;
-use quorate_api::client::{Start, WorkflowRef};
-use quorate_api::page::Page;
-use quorate_api::view::Put;
+use quorate_client::{Start, WorkflowRef};
+use quorate_wire::page::Page;
+use quorate_wire::view::Put;
 
 use crate::compare::{baseline, subject};
 use crate::report::{Figure, Goal, median};
