@@ -5,7 +5,7 @@ use crate::user::{Server, User, until};
 
 #[test]
 fn tokens_grant_access_and_actions_are_audited() {
-    let _gate = Gate::one();
+    let _gate = Gate::light();
     let mut user = User::new();
     let (_server, admin) = Server::strict(&mut user);
     user.run("quorate ls").exits(8).prints_stderr("admin.token token create");
@@ -34,7 +34,7 @@ fn tokens_grant_access_and_actions_are_audited() {
 
 #[test]
 fn login_saves_the_token() {
-    let _gate = Gate::one();
+    let _gate = Gate::light();
     let mut user = User::new();
     let (_server, admin) = Server::strict(&mut user);
     let login = format!("quorate login prod {}", std::mem::take(&mut user.address));

@@ -20,7 +20,7 @@ const SOON: Duration = Duration::from_secs(15);
 
 #[test]
 fn channels_deliver_alerts_and_report_failures() {
-    let _gate = Gate::one();
+    let _gate = Gate::light();
     let mut user = User::new();
     let scripts = user.home.path().join("scripts");
     std::fs::create_dir(&scripts).unwrap();
@@ -110,7 +110,7 @@ fn script_channels_are_validated_and_run(user: &User, payload_file: &std::path::
 
 #[test]
 fn each_service_gets_its_format_and_its_errors_are_reported() {
-    let _gate = Gate::one();
+    let _gate = Gate::light();
     let mut user = User::new();
     let _server = Server::start(&mut user);
     let site = Site::start(|request| match request.path.as_str() {
@@ -223,7 +223,7 @@ fn start_alertmanager(user: &User, name: &str, receiver: &Site) -> Option<(Runni
 
 #[test]
 fn alertmanager_notifies_of_each_failure_and_recovery_and_relearns_firing_alerts() {
-    let _gate = Gate::one();
+    let _gate = Gate::light();
     let mut user = User::new();
     let receiver = Site::start(|_| ok(""));
     let Some((_first, url)) = start_alertmanager(&user, "first", &receiver) else {
@@ -267,7 +267,7 @@ fn alertmanager_notifies_of_each_failure_and_recovery_and_relearns_firing_alerts
 
 #[test]
 fn pagerduty_gets_only_the_missing_events_again_and_resolves_a_failure() {
-    let _gate = Gate::one();
+    let _gate = Gate::light();
     let mut user = User::new();
     let _server = Server::start(&mut user);
     let tries = Arc::new(Mutex::new(Vec::new()));
@@ -307,7 +307,7 @@ fn pagerduty_gets_only_the_missing_events_again_and_resolves_a_failure() {
 
 #[test]
 fn rejected_message_is_dropped_visibly_and_the_next_one_arrives() {
-    let _gate = Gate::one();
+    let _gate = Gate::light();
     let mut user = User::new();
     let server = Server::start(&mut user);
     let site = Site::start(|request| {

@@ -24,7 +24,7 @@ fn produce(user: &mut User) -> Server {
 
 #[test]
 fn artifacts_are_selected_by_task_path_and_folder() {
-    let _gate = Gate::one();
+    let _gate = Gate::light();
     let mut user = User::new();
     let _server = produce(&mut user);
     let listed = |flags: &str| user.run(&format!("quorate artifacts ls {flags}")).exits(0).out;
@@ -58,7 +58,7 @@ fn artifacts_are_selected_by_task_path_and_folder() {
 
 #[test]
 fn a_download_overwrites_only_when_forced_and_never_follows_a_link() {
-    let _gate = Gate::one();
+    let _gate = Gate::light();
     let mut user = User::new();
     let _server = produce(&mut user);
     let [to, elsewhere] = ["to", "elsewhere"].map(|name| user.home.path().join(name));

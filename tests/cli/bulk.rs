@@ -24,7 +24,7 @@ fn wait_for(user: &User, ids: &str, code: i32) {
 
 #[test]
 fn failed_runs_of_one_week_are_rerun_with_one_command() {
-    let _gate = Gate::one();
+    let _gate = Gate::light();
     let mut user = User::new();
     let _server = Server::start(&mut user);
     let mended = user.home.path().join("mended");
@@ -56,7 +56,7 @@ fn failed_runs_of_one_week_are_rerun_with_one_command() {
 
 #[test]
 fn deletion_needs_confirmation_and_a_failed_run_fails_the_command() {
-    let _gate = Gate::one();
+    let _gate = Gate::light();
     let mut user = User::new();
     let _server = Server::start(&mut user);
     let file = user.file("asks.yaml", "name: asks\ntasks: [{id: ok, approval: Go}]\n");

@@ -72,7 +72,7 @@ fn self_signed(user: &User, name: &str, subject: &str) -> (String, String) {
 
 #[test]
 fn cli_needs_the_cluster_ca_and_login_saves_it() {
-    let _gate = Gate::one();
+    let _gate = Gate::light();
     let mut user = User::new();
     let node = Node::start(&user, "one", "--tls");
     let (pin, token) = (node.awaits("--ca-fingerprint "), node.awaits("export QUORATE_TOKEN="));
@@ -121,7 +121,7 @@ fn openssl_accepts_the_certificate_in_strict_mode() {
     if !has_openssl() {
         return skipped();
     }
-    let _gate = Gate::one();
+    let _gate = Gate::light();
     let user = User::new();
     let node = Node::start(&user, "one", "--tls --no-tokens --tls-name api.example,192.0.2.7");
     let connect = format!(
@@ -148,7 +148,7 @@ fn openssl_accepts_the_certificate_in_strict_mode() {
 
 #[test]
 fn https_to_a_plain_server_fails_without_falling_back() {
-    let _gate = Gate::one();
+    let _gate = Gate::light();
     let mut user = User::new();
     let server = Server::start(&mut user);
     let https = server.url.replace("http://", "https://");
@@ -222,7 +222,7 @@ fn use_a_follower(user: &mut User, flags: &str, ca: &str) {
 
 #[test]
 fn follower_forwards_over_tls() {
-    let _gate = Gate::one();
+    let _gate = Gate::light();
     let mut user = User::new();
     let ca = path(&user, "two/ca.pem");
     use_a_follower(&mut user, "--tls", &ca);
@@ -233,7 +233,7 @@ fn follower_forwards_over_tls_with_a_certificate_that_only_clients_trust() {
     if !has_openssl() {
         return skipped();
     }
-    let _gate = Gate::one();
+    let _gate = Gate::light();
     let mut user = User::new();
     let (cert, key) = self_signed(&user, "served", "IP:127.0.0.1");
     use_a_follower(&mut user, &format!("--tls-cert {cert} --tls-key {key}"), &cert);
@@ -256,7 +256,7 @@ done
 
 #[test]
 fn off_loopback_plain_http_is_refused_and_local_commands_switch_to_https() {
-    let _gate = Gate::one();
+    let _gate = Gate::light();
     let user = User::new();
     // The server ends with the PID namespace.
     let private = ["--map-root-user", "--net", "--pid", "--fork", "--kill-child"];

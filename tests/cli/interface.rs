@@ -20,7 +20,7 @@ fn help_groups_commands_and_shows_examples() {
 
 #[test]
 fn accepts_the_forms_of_other_tools() {
-    let _gate = Gate::one();
+    let _gate = Gate::light();
     let mut user = User::new();
     let _server = Server::start(&mut user);
     let [a, b, c] = ["a", "b", "c"].map(|name| user.file(&format!("{name}.yaml"), "run: 'true'\n"));
@@ -58,7 +58,7 @@ fn accepts_the_forms_of_other_tools() {
 
 #[test]
 fn a_server_error_is_printed_once() {
-    let _gate = Gate::one();
+    let _gate = Gate::light();
     let mut user = User::new();
     let _server = Server::start(&mut user);
     let line = "quorate submit examples/hello.quorate.yaml --from nonesuch";
@@ -68,7 +68,7 @@ fn a_server_error_is_printed_once() {
 
 #[test]
 fn retrying_a_task_of_a_finished_run_suggests_only() {
-    let _gate = Gate::one();
+    let _gate = Gate::light();
     let mut user = User::new();
     let _server = Server::start(&mut user);
     let file = user.file("fails.yaml", "run: exit 1\n");
@@ -112,7 +112,7 @@ fn a_mistyped_secret_command_never_echoes_the_value() {
 
 #[test]
 fn last_run_is_remembered_per_cluster() {
-    let _gate = Gate::one();
+    let _gate = Gate::light();
     let (mut user, mut other) = (User::new(), User::new());
     let (one, two) = (Server::start(&mut user), Server::start(&mut other));
     let on = |url: &str, words: &str| user.run(&format!("quorate {words} -q --address {url}"));
@@ -133,7 +133,7 @@ fn last_run_is_remembered_per_cluster() {
 
 #[test]
 fn times_are_shown_in_the_users_zone_and_json_stays_utc() {
-    let _gate = Gate::one();
+    let _gate = Gate::light();
     let mut user = User::new();
     let _server = Server::start(&mut user);
     let file = user.file("day.yaml", "timezone: Asia/Shanghai\nrun: 'true'\n");
@@ -152,7 +152,7 @@ fn times_are_shown_in_the_users_zone_and_json_stays_utc() {
 
 #[test]
 fn backfill_output_shows_logical_dates() {
-    let _gate = Gate::one();
+    let _gate = Gate::light();
     let mut user = User::new();
     let _server = Server::start(&mut user);
     let file = user.file("daily.yaml", "schedule: 0 3 * * *\nrun: exit 1\n");
@@ -175,7 +175,7 @@ fn backfill_output_shows_logical_dates() {
 
 #[test]
 fn a_worker_is_shown_by_its_name() {
-    let _gate = Gate::one();
+    let _gate = Gate::light();
     let mut user = User::new();
     let _server = Server::start(&mut user);
     let file = user.file("twice.yaml", "retry: 1\nrun: exit 1\n");

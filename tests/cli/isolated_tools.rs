@@ -76,7 +76,7 @@ impl Machine {
 
 #[test]
 fn ssh_reads_the_current_system_configuration() {
-    let _gate = Gate::one();
+    let _gate = Gate::light();
     for (isolation, containment) in
         [("namespace", "pidns"), ("namespace", "pgroup"), ("landlock", "pidns"), ("none", "pidns")]
     {
@@ -100,7 +100,7 @@ fn ssh_reads_the_current_system_configuration() {
 
 #[test]
 fn replaced_file_in_etc_stays_readable_under_landlock() {
-    let _gate = Gate::one();
+    let _gate = Gate::light();
     // Without a mount namespace, the hidden folder must move, as the manual says.
     let moved = "mv etc/quorate keys; ln -s \"$PWD/keys\" etc/quorate";
     for (containment, prepare) in [("pidns", ""), ("pgroup", moved)] {

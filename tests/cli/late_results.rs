@@ -82,7 +82,7 @@ impl Scene {
 
 #[test]
 fn work_that_finished_without_an_agent_is_not_repeated() {
-    let _gate = Gate::one();
+    let _gate = Gate::light();
     let scene = Scene::new();
     let (user, worker) = (&scene.user, scene.worker("hand"));
     let [retry, hold, fail] = ["retry", "hold", "fail"].map(|policy| scene.start(policy, policy));
@@ -124,7 +124,7 @@ fn work_that_finished_without_an_agent_is_not_repeated() {
 
 #[test]
 fn repeat_is_shown_when_a_frozen_worker_returns_too_late() {
-    let _gate = Gate::one();
+    let _gate = Gate::light();
     let scene = Scene::new();
     let (user, worker) = (&scene.user, scene.worker("hand"));
     let [archived, live] = ["archived", "live"].map(|name| scene.start(name, "retry"));
@@ -153,7 +153,7 @@ fn repeat_is_shown_when_a_frozen_worker_returns_too_late() {
 
 #[test]
 fn repair_continues_on_another_worker_when_its_worker_is_lost() {
-    let _gate = Gate::one();
+    let _gate = Gate::light();
     let scene = Scene::new();
     let (user, worker) = (&scene.user, scene.worker("hand"));
     let first = scene.start("bills", "retry");

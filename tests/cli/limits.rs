@@ -5,7 +5,7 @@ use crate::user::{Server, User};
 
 #[test]
 fn deep_input_does_not_stop_the_server() {
-    let _gate = Gate::one();
+    let _gate = Gate::light();
     let mut user = User::new();
     let mut server = Server::start(&mut user);
 

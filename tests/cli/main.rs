@@ -61,6 +61,8 @@ use gate::Gate;
 use quorate_test_support::{book, gate, site, user};
 use user::{Running, Server, User, until};
 
+quorate_test_support::overlap_tests!();
+
 /// Compares with a file in `tests/cli`. `UPDATE_GOLDENFILES=1` writes it; read the diff.
 #[track_caller]
 fn assert_golden(name: &str, text: &str) {
@@ -227,7 +229,7 @@ fn a_closed_stdout_is_not_an_error() {
 
 #[test]
 fn runs_a_file_without_a_server() {
-    let _gate = Gate::one();
+    let _gate = Gate::light();
     let user = User::new();
     let hello = user.run("quorate run examples/hello.quorate.yaml").exits(0);
     hello
@@ -250,7 +252,7 @@ fn runs_a_file_without_a_server() {
 
 #[test]
 fn logical_time_sets_the_dates_of_a_run() {
-    let _gate = Gate::one();
+    let _gate = Gate::light();
     let user = User::new();
     user.run("quorate run examples/dates.quorate.yaml --logical-time 2028-02-29 -p region=us")
         .exits(0)
@@ -278,7 +280,7 @@ fn logical_time_sets_the_dates_of_a_run() {
 /// Checks the precedence table in `docs/reference/expressions.md`.
 #[test]
 fn the_most_specific_value_takes_precedence() {
-    let _gate = Gate::one();
+    let _gate = Gate::light();
     let user = User::new();
     let text = r#"
 params: {of_file: file, given: file, twice: file, made: "${{ params.given }} made", var: "${{ vars.b }}"}
@@ -307,7 +309,7 @@ outputs:
 
 #[test]
 fn variables_and_environments_reach_tasks() {
-    let _gate = Gate::one();
+    let _gate = Gate::light();
     let mut user = User::new();
     let _server = Server::start(&mut user);
     let text = "\
@@ -334,7 +336,7 @@ tasks: [{id: a, run: 'echo $HOST'}]
 
 #[test]
 fn the_exit_code_reflects_the_run_result() {
-    let _gate = Gate::one();
+    let _gate = Gate::light();
     let user = User::new();
     let failing = user.file("failing.yaml", "run: echo no luck; exit 7\n");
     user.run(&format!("quorate run {failing}"))
@@ -354,7 +356,7 @@ fn the_exit_code_reflects_the_run_result() {
 
 #[test]
 fn ctrl_c_cancels_a_local_run() {
-    let _gate = Gate::one();
+    let _gate = Gate::light();
     let user = User::new();
     let flag = user.home.path().join("begun");
     let text = format!("tasks: [{{id: a, run: 'touch {}; exec sleep 60'}}]\n", flag.display());
@@ -368,7 +370,7 @@ fn ctrl_c_cancels_a_local_run() {
 
 #[test]
 fn submits_waits_for_and_inspects_a_run() {
-    let _gate = Gate::one();
+    let _gate = Gate::light();
     let mut user = User::new();
     let server = Server::start(&mut user);
     let run = user
@@ -418,7 +420,7 @@ fn submits_waits_for_and_inspects_a_run() {
 
 #[test]
 fn server_errors_have_exit_codes_and_hints() {
-    let _gate = Gate::one();
+    let _gate = Gate::light();
     let mut user = User::new();
     let _server = Server::start(&mut user);
     user.run("quorate describe")
@@ -442,7 +444,7 @@ fn server_errors_have_exit_codes_and_hints() {
 
 #[test]
 fn ctrl_c_detaches_and_wait_reattaches() {
-    let _gate = Gate::one();
+    let _gate = Gate::light();
     let mut user = User::new();
     let _server = Server::start(&mut user);
     let flag = user.home.path().join("begun");

@@ -48,7 +48,7 @@ add `_total` to its name. `quorate_worker_start_seconds`, and the metrics from
 
 #[test]
 fn doctor_checks_the_machine_and_its_node() {
-    let _gate = Gate::one();
+    let _gate = Gate::light();
     let mut user = User::new();
     let data = user.home.path().display().to_string();
     let line = format!("quorate doctor --data {data}/new --listen");
@@ -78,7 +78,7 @@ fn doctor_checks_the_machine_and_its_node() {
 
 #[test]
 fn example_alerts_and_dashboard_use_existing_metrics() {
-    let _gate = Gate::one();
+    let _gate = Gate::light();
     let mut user = User::new();
     let server = Server::start(&mut user);
     let metrics = metrics(&server);
@@ -115,7 +115,7 @@ fn openmetrics_parser_accepts_the_metrics_and_every_histogram_ends_at_infinity()
         missing::<()>("the Python package prometheus_client");
         return skipped();
     }
-    let _gate = Gate::one();
+    let _gate = Gate::light();
     let mut user = User::new();
     let server = Server::start(&mut user);
     user.run("quorate submit examples/hello.quorate.yaml --wait").exits(0);

@@ -40,7 +40,7 @@ fn colour_settings_follow_their_precedence() {
 
 #[test]
 fn a_terminal_gets_colour_unless_disabled() {
-    let _gate = Gate::one();
+    let _gate = Gate::light();
     let user = User::new();
     let is_coloured = |variable: &str| {
         let mut command = std::process::Command::new("script");
@@ -68,7 +68,7 @@ fn a_terminal_gets_colour_unless_disabled() {
 
 #[test]
 fn output_formats_past_state_and_contexts() {
-    let _gate = Gate::one();
+    let _gate = Gate::light();
     let mut user = User::new();
     let _server = Server::start(&mut user);
     let run = user.run("quorate submit examples/hello.quorate.yaml --wait -q").exits(0).word();
@@ -125,7 +125,7 @@ fn output_formats_past_state_and_contexts() {
 
 #[test]
 fn a_watched_list_prints_new_rows() {
-    let _gate = Gate::one();
+    let _gate = Gate::light();
     let mut user = User::new();
     let _server = Server::start(&mut user);
     user.run("quorate submit examples/hello.quorate.yaml --wait").exits(0);

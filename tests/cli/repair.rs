@@ -17,7 +17,7 @@ struct Team {
 
 impl Team {
     fn new() -> Self {
-        let (gate, mut user) = (Gate::one(), User::new());
+        let (gate, mut user) = (Gate::light(), User::new());
         Self { _server: Server::start(&mut user), user, _gate: gate }
     }
 

@@ -7,7 +7,7 @@ use crate::user::{Server, User, until};
 
 #[test]
 fn flags_override_the_config_file() {
-    let _gate = Gate::one();
+    let _gate = Gate::light();
     let mut user = User::new();
     let data = user.home.path().join("told");
     let file = format!(

@@ -73,7 +73,7 @@ fn masked_output(ran: &Ran, home: &str, hides: &str) -> String {
 
 #[test]
 fn every_command_matches_the_transcript() {
-    let _gate = Gate::one();
+    let _gate = Gate::light();
     let mut user = User::new();
     FILES.iter().for_each(|(name, text)| drop(user.file(name, text)));
     let server = Server::start(&mut user);

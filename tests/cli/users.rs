@@ -5,7 +5,7 @@ use crate::user::{Server, User};
 
 #[test]
 fn user_logs_in_changes_the_password_and_logs_out() {
-    let _gate = Gate::one();
+    let _gate = Gate::light();
     let mut user = User::new();
     let (server, admin) = Server::strict(&mut user);
     user.address.clear();

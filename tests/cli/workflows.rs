@@ -5,7 +5,7 @@ use crate::user::{Running, Server, User};
 
 #[test]
 fn a_workflow_is_previewed_updated_restored_and_deleted() {
-    let _gate = Gate::one();
+    let _gate = Gate::light();
     let mut user = User::new();
     let _server = Server::start(&mut user);
     let old = user.file("w.yaml", "name: w\ntasks: [{id: only, run: echo old}]\n");

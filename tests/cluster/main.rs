@@ -51,3 +51,5 @@ mod verify;
 mod worker_credentials;
 
 use quorate_test_support::{book, site};
+
+quorate_test_support::overlap_tests!();

@@ -6,7 +6,6 @@
 mod connections;
 #[cfg(feature = "sql")]
 mod copy;
-mod database;
 mod dolphin_site;
 #[cfg(feature = "sql")]
 mod dolphin_sql;
@@ -31,4 +30,4 @@ mod whole;
 #[cfg(not(feature = "sql"))]
 mod without;
 
-use quorate_test_support::{gate, site, user};
+use quorate_test_support::{database, gate, site, user};

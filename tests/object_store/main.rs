@@ -7,3 +7,5 @@ mod outages;
 mod patterns;
 mod restore;
 mod settings;
+
+quorate_test_support::overlap_tests!();

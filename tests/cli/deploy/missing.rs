@@ -22,7 +22,7 @@ connections:
 
 #[test]
 fn apply_names_each_missing_setting_until_it_is_stored_or_shared() {
-    let _gate = Gate::one();
+    let _gate = Gate::light();
     let files = ["a.quorate.yaml", "b.quorate.yaml"].map(|name| (name, NEEDY));
     let repo = Repo::with_server(&files);
     repo.write("quorate.project.yaml", PROJECT);
@@ -50,7 +50,7 @@ fn apply_names_each_missing_setting_until_it_is_stored_or_shared() {
 
 #[test]
 fn apply_names_all_missing_grants_before_any_change() {
-    let _gate = Gate::one();
+    let _gate = Gate::light();
     let repo = Repo::with_server(&[
         ("a.quorate.yaml", "tasks: [{id: a, workflow: 'sales::load'}]"),
         ("b.quorate.yaml", "triggers: {workflow: 'sales::orders'}\nrun: 'true'"),

@@ -48,7 +48,7 @@ fn version_records_the_commit_that_has_its_files() {
     if lacks(Need::Program("git")) {
         return skipped();
     }
-    let _gate = Gate::one();
+    let _gate = Gate::light();
     let repo = Repo::with_server(&[
         ("etl.quorate.yaml", "files: [lib]\nrun: sh lib/a.sh"),
         ("lib/a.sh", "echo 1"),
@@ -82,7 +82,7 @@ fn version_records_the_commit_that_has_its_files() {
 
 #[test]
 fn console_shows_the_changed_lines_of_scripts_as_text() {
-    let _gate = Gate::one();
+    let _gate = Gate::light();
     let repo = Repo::with_server(&[]);
     for word in ["old", "<new>"] {
         repo.write("etl.quorate.yaml", &format!("files: [lib]\nrun: |\n  date\n  # run {word}\n"));

@@ -208,7 +208,7 @@ impl Team {
 }
 
 fn tour(has_full_names: bool) {
-    let _gate = Gate::one();
+    let _gate = Gate::light();
     let mut team = Team::deploy(has_full_names);
     team.backfill_and_repair();
     team.rerun_and_cancel();

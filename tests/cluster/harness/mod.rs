@@ -7,7 +7,6 @@ pub(crate) mod bundle;
 pub(crate) mod client;
 pub(crate) mod cluster;
 pub(crate) mod disk;
-pub(crate) mod http;
 pub(crate) mod ledger;
 pub(crate) mod network;
 pub(crate) mod node;
@@ -21,6 +20,7 @@ pub(crate) use client::SOON;
 pub(crate) use cluster::{Cluster, LONG_LEASE, Options};
 pub(crate) use http::{NoResponse, Request, Response};
 pub(crate) use quorate_test_support::gate::Gate;
+pub(crate) use quorate_test_support::http;
 pub(crate) use quorate_test_support::skip::{skip, skipped};
 pub(crate) use wait::until;
 

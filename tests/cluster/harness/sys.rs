@@ -1,4 +1,4 @@
-//! The ioctl calls and the default thread count. All unsafe code of the harness is here.
+//! The ioctl calls. All unsafe code of the harness is here.
 
 use std::fs::{File, OpenOptions};
 use std::io;
@@ -47,23 +47,5 @@ pub(super) fn shut_down(root: &File) -> io::Result<()> {
     match unsafe { libc::ioctl(root.as_raw_fd(), SHUT_DOWN, &raw const how) } {
         0 => Ok(()),
         _ => Err(io::Error::last_os_error()),
-    }
-}
-
-/// Runs [`default_test_threads`] before `main`, which is where the test runner reads its settings.
-#[used]
-#[allow(unsafe_code, reason = "the test runner has no per-binary setting for its thread count")]
-#[unsafe(link_section = ".init_array")]
-static BEFORE_MAIN: extern "C" fn() = default_test_threads;
-
-/// Runs six tests at once unless the user chose a number. The default of one per core would leave
-/// the machine idle while tests sleep, and the gate limits the load anyway. Other test binaries
-/// have no gate, so this cannot be set in `.cargo/config.toml`. The number must not exceed the
-/// eight networks that a process can have.
-#[allow(unsafe_code, reason = "the test runner has no per-binary setting for its thread count")]
-extern "C" fn default_test_threads() {
-    if std::env::var_os("RUST_TEST_THREADS").is_none() {
-        // SAFETY: no other thread exists before `main`.
-        unsafe { std::env::set_var("RUST_TEST_THREADS", "6") };
     }
 }

@@ -1,11 +1,11 @@
 //! The table of values as the parameters of a copy, and then as its rows.
 
+use quorate_test_support::database::Postgres;
 use quorate_test_support::skip::skipped;
 use serde_json::{Value, json};
 
 use super::findings::Findings;
 use super::table::{samples, workflow};
-use crate::matrix::backend::database::Postgres;
 use crate::user::User;
 
 /// PostgreSQL is the source, because its `COPY` takes the parameters as literals.

@@ -1,11 +1,11 @@
 //! The table of values as SQL parameters, on every database.
 
+use quorate_test_support::database::{MySql, Postgres};
 use quorate_test_support::skip::skipped;
 use serde_json::{Value, json};
 
 use super::findings::Findings;
 use super::table::{Sample, samples, workflow};
-use crate::matrix::backend::database::{MySql, Postgres};
 use crate::user::User;
 
 /// The differences between the databases.

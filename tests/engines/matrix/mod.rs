@@ -5,9 +5,6 @@
 //! gate of its phase and then injects the fault once. `oracle` judges what the work has written.
 
 pub(crate) mod backend;
-#[allow(dead_code, reason = "the cluster tests use the rest")]
-#[path = "../../cluster/harness/http.rs"]
-mod client;
 mod oracle;
 mod relay;
 mod stage;

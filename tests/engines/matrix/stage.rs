@@ -5,10 +5,10 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use quorate_test_support::environment::binary;
+use quorate_test_support::http::Request;
 use quorate_test_support::ports;
 use serde_json::{Value, json};
 
-use super::client::Request;
 use super::relay::{Flow, Relay};
 use super::table::System;
 use crate::harness::{Rig, Worker};

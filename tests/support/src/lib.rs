@@ -11,9 +11,11 @@
 pub mod book;
 #[cfg(feature = "browser")]
 pub mod browser;
+pub mod database;
 pub mod docker;
 pub mod environment;
 pub mod gate;
+pub mod http;
 #[cfg(feature = "kubernetes")]
 pub mod kubernetes;
 pub mod machine;

@@ -1,10 +1,6 @@
 //! Connects each system to the matrix: its tasks, its gates and its restart.
 
 mod container;
-#[cfg(feature = "sql")]
-#[allow(dead_code, reason = "the tests of the task kinds use the rest")]
-#[path = "../../../kinds/database.rs"]
-pub(crate) mod database;
 mod kubernetes;
 mod local;
 mod queue;

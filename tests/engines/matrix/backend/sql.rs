@@ -3,10 +3,10 @@
 
 use std::net::Ipv4Addr;
 
+use quorate_test_support::database::{MySql, Postgres};
 use serde_json::{Value, json};
 use url::Url;
 
-use super::database::{MySql, Postgres};
 use super::{Backend, Effects, Flow, Phase, Trial, relay};
 
 const POSTGRES: &str = "

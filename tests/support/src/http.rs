@@ -8,56 +8,55 @@ use serde_json::Value;
 
 /// The default request timeout. It exceeds the server's own five-second limit, so that tests see
 /// the server's timeout response.
-pub(crate) const TIMEOUT: Duration = Duration::from_secs(8);
+pub const TIMEOUT: Duration = Duration::from_secs(8);
 
 /// The connect timeout.
 const CONNECT: Duration = Duration::from_secs(1);
 
 /// An HTTP response.
 #[derive(Clone, Debug)]
-pub(crate) struct Response {
+pub struct Response {
     /// The HTTP status.
-    pub(crate) status: u16,
+    pub status: u16,
     /// Names in lower case.
-    pub(crate) headers: Vec<(String, String)>,
+    pub headers: Vec<(String, String)>,
     /// The body with the transfer encoding removed.
-    pub(crate) body: Vec<u8>,
+    pub body: Vec<u8>,
 }
 
 impl Response {
     /// Whether the status is 2xx.
-    pub(crate) fn is_ok(&self) -> bool {
+    pub fn is_ok(&self) -> bool {
         (200..300).contains(&self.status)
     }
 
     /// The value of a header.
-    pub(crate) fn header(&self, name: &str) -> Option<&str> {
+    pub fn header(&self, name: &str) -> Option<&str> {
         let found = self.headers.iter().find(|(found, _)| found == name);
         found.map(|(_, value)| value.as_str())
     }
 
     /// The body as text.
-    pub(crate) fn text(&self) -> String {
+    pub fn text(&self) -> String {
         String::from_utf8_lossy(&self.body).into_owned()
     }
 
     /// The body as JSON.
     #[track_caller]
-    pub(crate) fn json(&self) -> Value {
+    pub fn json(&self) -> Value {
         serde_json::from_slice(&self.body)
             .unwrap_or_else(|error| panic!("{} is not JSON: {error}: {}", self.status, self.text()))
     }
 
     /// The error code of a problem response.
-    pub(crate) fn code(&self) -> String {
+    pub fn code(&self) -> String {
         self.json()["code"].as_str().unwrap_or_default().to_owned()
     }
 }
 
 /// Why a request got no response. Tests match on the variant; the error is only for messages.
 #[derive(Debug)]
-#[expect(dead_code, reason = "printed through Debug when a test fails")]
-pub(crate) enum NoResponse {
+pub enum NoResponse {
     /// The connection failed, so the request had no effect.
     NotReached(io::Error),
     /// The request may have arrived, so its outcome is unknown.
@@ -66,7 +65,7 @@ pub(crate) enum NoResponse {
 
 /// A request to be sent.
 #[derive(Clone, Debug)]
-pub(crate) struct Request {
+pub struct Request {
     method: &'static str,
     path: String,
     headers: Vec<(&'static str, String)>,
@@ -75,45 +74,45 @@ pub(crate) struct Request {
 }
 
 impl Request {
-    pub(crate) fn new(method: &'static str, path: impl Into<String>) -> Self {
+    pub fn new(method: &'static str, path: impl Into<String>) -> Self {
         let (headers, body) = (Vec::new(), Vec::new());
         Self { method, path: path.into(), headers, body, timeout: TIMEOUT }
     }
 
-    pub(crate) fn get(path: impl Into<String>) -> Self {
+    pub fn get(path: impl Into<String>) -> Self {
         Self::new("GET", path)
     }
 
-    pub(crate) fn post(path: impl Into<String>) -> Self {
+    pub fn post(path: impl Into<String>) -> Self {
         Self::new("POST", path)
     }
 
-    pub(crate) fn header(mut self, name: &'static str, value: impl Into<String>) -> Self {
+    pub fn header(mut self, name: &'static str, value: impl Into<String>) -> Self {
         self.headers.push((name, value.into()));
         self
     }
 
-    pub(crate) fn json(self, body: &Value) -> Self {
+    pub fn json(self, body: &Value) -> Self {
         self.header("content-type", "application/json").body(body.to_string())
     }
 
-    pub(crate) fn yaml(self, body: impl Into<String>) -> Self {
+    pub fn yaml(self, body: impl Into<String>) -> Self {
         self.header("content-type", "application/yaml").body(body.into())
     }
 
-    pub(crate) fn body(mut self, body: impl Into<Vec<u8>>) -> Self {
+    pub fn body(mut self, body: impl Into<Vec<u8>>) -> Self {
         self.body = body.into();
         self
     }
 
     /// Sets the timeout for the whole response.
-    pub(crate) fn timeout(mut self, timeout: Duration) -> Self {
+    pub fn timeout(mut self, timeout: Duration) -> Self {
         self.timeout = timeout;
         self
     }
 
     /// Sends the request and waits for the response.
-    pub(crate) fn send(&self, to: SocketAddr) -> Result<Response, NoResponse> {
+    pub fn send(&self, to: SocketAddr) -> Result<Response, NoResponse> {
         let mut stream =
             TcpStream::connect_timeout(&to, CONNECT).map_err(NoResponse::NotReached)?;
         self.exchange(&mut stream, to).map_err(NoResponse::Unknown)

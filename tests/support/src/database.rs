@@ -9,27 +9,27 @@ use std::process::{Child, Command, Output, Stdio};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use quorate_test_support::machine::is_root;
-use quorate_test_support::skip::missing;
-#[cfg(feature = "sql")]
-use quorate_test_support::user::{signal, until};
+use crate::environment::repository;
+use crate::machine::is_root;
+use crate::skip::missing;
+use crate::user::{signal, until};
 
 /// Timeout for a server to start and for a command to finish.
-pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
+pub const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// How often to check whether the server is ready.
-pub(crate) const POLL: Duration = Duration::from_millis(50);
+pub const POLL: Duration = Duration::from_millis(50);
 
 /// The uid of `nobody`, for servers that refuse to run as root.
 const NOBODY: u32 = 65_534;
 
 /// A PostgreSQL server in a temporary directory. Stopped on drop.
-pub(crate) struct Postgres {
-    pub(crate) home: tempfile::TempDir,
+pub struct Postgres {
+    pub home: tempfile::TempDir,
     programs: PathBuf,
     command: fn(&Path) -> Command,
     /// The port, which also names the Unix socket.
-    pub(crate) port: u16,
+    pub port: u16,
     server: Child,
 }
 
@@ -57,7 +57,7 @@ fn programs() -> Option<PathBuf> {
 }
 
 /// A command that runs as the current user, or as `nobody` instead of root.
-pub(crate) fn command(program: &Path) -> Command {
+pub fn command(program: &Path) -> Command {
     let mut command = Command::new(program);
     if is_root() {
         command.uid(NOBODY).gid(NOBODY);
@@ -67,7 +67,6 @@ pub(crate) fn command(program: &Path) -> Command {
 }
 
 /// Like [`command`], for a program in a folder that only the current user may be able to read.
-#[cfg(feature = "sql")]
 fn reading_command(program: &Path) -> Command {
     if !is_root() {
         return command(program);
@@ -81,18 +80,17 @@ fn reading_command(program: &Path) -> Command {
     command
 }
 
-#[cfg(feature = "sql")]
-pub(crate) fn free_port() -> u16 {
-    quorate_test_support::ports::reserve(std::net::Ipv4Addr::LOCALHOST).port()
+pub fn free_port() -> u16 {
+    crate::ports::reserve(std::net::Ipv4Addr::LOCALHOST).port()
 }
 
 /// The path of a test certificate or key.
-pub(crate) fn tls_file(name: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/kinds/tls").join(name)
+pub fn tls_file(name: &str) -> PathBuf {
+    repository().join("tests/kinds/tls").join(name)
 }
 
 /// Creates a directory that the server's user owns.
-pub(crate) fn server_home() -> tempfile::TempDir {
+pub fn server_home() -> tempfile::TempDir {
     let home = tempfile::tempdir().unwrap();
     if is_root() {
         chown(home.path(), Some(NOBODY), Some(NOBODY)).unwrap();
@@ -115,13 +113,12 @@ fn install_certificate(folder: &Path) {
 
 impl Postgres {
     /// Starts a server. Returns `None` if PostgreSQL is not installed.
-    pub(crate) fn start() -> Option<Self> {
+    pub fn start() -> Option<Self> {
         Self::start_at(PORT, &[])
     }
 
     /// Starts a server that also listens on `localhost` with TLS.
-    #[cfg(feature = "sql")]
-    pub(crate) fn start_with_tls() -> Option<Self> {
+    pub fn start_with_tls() -> Option<Self> {
         Self::start_at(free_port(), &["listen_addresses=127.0.0.1", "ssl=on"])
     }
 
@@ -131,9 +128,7 @@ impl Postgres {
     }
 
     /// Starts the PostgreSQL 10 that is installed in `QUORATE_TEST_POSTGRES_10`, with TLS.
-    #[cfg(feature = "sql")]
-    #[allow(dead_code, reason = "not every test binary that includes this file needs it")]
-    pub(crate) fn start_version_10() -> Option<Self> {
+    pub fn start_version_10() -> Option<Self> {
         let Some(prefix) = std::env::var_os("QUORATE_TEST_POSTGRES_10") else {
             return missing("PostgreSQL 10 (set QUORATE_TEST_POSTGRES_10 to its prefix)");
         };
@@ -188,9 +183,7 @@ impl Postgres {
     }
 
     /// Restarts the server. The mode `immediate` is a crash.
-    #[cfg(feature = "sql")]
-    #[allow(dead_code, reason = "not every test binary that includes this file restarts a server")]
-    pub(crate) fn restart(&self, mode: &str) {
+    pub fn restart(&self, mode: &str) {
         let (folder, log) = (self.data(), format!("{}/log", self.data()));
         assert!(
             self.run("pg_ctl", &["restart", "-m", mode, "-l", &log, "-D", &folder])
@@ -216,32 +209,28 @@ impl Postgres {
         psql
     }
 
-    pub(crate) fn sql(&self, options: &str, statement: &str) -> Output {
+    pub fn sql(&self, options: &str, statement: &str) -> Output {
         self.psql(options).args(["-c", statement]).output().unwrap()
     }
 
     /// The connection URL.
-    #[cfg(feature = "sql")]
-    pub(crate) fn url(&self) -> String {
+    pub fn url(&self) -> String {
         format!("postgres://quorate@localhost/postgres?host={}", self.home.path().display())
     }
 
     /// The connection URL with TLS, through a local host name.
-    #[cfg(feature = "sql")]
-    pub(crate) fn url_with_tls(&self, host: &str) -> String {
+    pub fn url_with_tls(&self, host: &str) -> String {
         let ca = tls_file("ca.pem");
         format!("{}?sslmode=verify-full&sslrootcert={}", self.tcp_url(host), ca.display())
     }
 
     /// The connection URL through a local host name, without options.
-    #[cfg(feature = "sql")]
-    pub(crate) fn tcp_url(&self, host: &str) -> String {
+    pub fn tcp_url(&self, host: &str) -> String {
         format!("postgres://quorate@{host}:{}/postgres", self.port)
     }
 
     /// Runs a script with psql, which splits it into statements, and returns its output.
-    #[cfg(feature = "sql")]
-    pub(crate) fn client(&self, options: &str, script: &str) -> String {
+    pub fn client(&self, options: &str, script: &str) -> String {
         let file = self.home.path().join("script.sql");
         fs::write(&file, script).unwrap();
         let output = self.psql(options).stdin(fs::File::open(file).unwrap()).output().unwrap();
@@ -250,7 +239,7 @@ impl Postgres {
     }
 
     /// Runs a query and returns its output.
-    pub(crate) fn query(&self, query: &str) -> String {
+    pub fn query(&self, query: &str) -> String {
         let output = self.sql("", query);
         assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
         String::from_utf8(output.stdout).unwrap().trim().to_owned()
@@ -259,14 +248,12 @@ impl Postgres {
 
 /// A MariaDB or MySQL server. It listens on a Unix socket, and on `localhost` with optional TLS.
 /// Killed on drop.
-#[cfg(feature = "sql")]
-pub(crate) struct MySql {
+pub struct MySql {
     home: tempfile::TempDir,
-    pub(crate) port: u16,
+    pub port: u16,
     server: Child,
 }
 
-#[cfg(feature = "sql")]
 impl Drop for MySql {
     fn drop(&mut self) {
         drop(self.server.kill());
@@ -274,10 +261,9 @@ impl Drop for MySql {
     }
 }
 
-#[cfg(feature = "sql")]
 impl MySql {
     /// Starts MariaDB. Returns `None` if it is not installed.
-    pub(crate) fn start_mariadb() -> Option<Self> {
+    pub fn start_mariadb() -> Option<Self> {
         let (install, server) =
             (Path::new("/usr/bin/mariadb-install-db"), Path::new("/usr/sbin/mariadbd"));
         if !install.is_file() || !server.is_file() {
@@ -288,7 +274,7 @@ impl MySql {
     }
 
     /// Starts the `mysqld` that `QUORATE_TEST_MYSQLD` names. Returns `None` if it is not set.
-    pub(crate) fn start_mysql() -> Option<Self> {
+    pub fn start_mysql() -> Option<Self> {
         let Some(server) = std::env::var_os("QUORATE_TEST_MYSQLD").map(PathBuf::from) else {
             return missing("MySQL (set QUORATE_TEST_MYSQLD to the path of mysqld)");
         };
@@ -342,8 +328,7 @@ impl MySql {
     }
 
     /// Shuts MariaDB down, and starts it again.
-    #[allow(dead_code, reason = "the fault matrix uses it")]
-    pub(crate) fn restart(&mut self) {
+    pub fn restart(&mut self) {
         let server = &mut self.server;
         let line = fs::read_to_string(format!("/proc/{}/cmdline", server.id())).unwrap();
         signal(server, "TERM");
@@ -356,17 +341,17 @@ impl MySql {
     }
 
     /// The connection URL for `root`.
-    pub(crate) fn url(&self, database: &str) -> String {
+    pub fn url(&self, database: &str) -> String {
         format!("mysql://root@localhost/{database}?socket={}/socket", self.home.path().display())
     }
 
     /// The connection URL over TCP, without options. `login` is `USER:PASSWORD`.
-    pub(crate) fn tcp_url(&self, login: &str) -> String {
+    pub fn tcp_url(&self, login: &str) -> String {
         format!("mysql://{login}@localhost:{}/", self.port)
     }
 
     /// Runs a script with MariaDB's own client, and returns its output.
-    pub(crate) fn client(&self, database: &str, script: &str) -> String {
+    pub fn client(&self, database: &str, script: &str) -> String {
         let file = self.home.path().join("script.sql");
         fs::write(&file, script).unwrap();
         let output = Command::new("mariadb")
