@@ -4,19 +4,27 @@
 source .ci/env.sh
 # Incremental state would take several GB, and a fresh clone never reuses it.
 export CARGO_INCREMENTAL=0
-# The summary and the check for warnings read cargo's output.
+# The summary reads cargo's output.
 export CARGO_TERM_COLOR=never
 # A test that cannot run on this machine fails instead of being skipped.
 export QUORATE_TESTS_COMPULSORY=1
 # The console tests save their screenshots here.
 export CI_ARTIFACTS=${CI_ARTIFACTS:-$PWD/target/pictures}
-export QUORATE_RELEASES=${QUORATE_RELEASES:-$PWD/../shared/releases}
+[ -z "${QUORATE_CI_CACHE-}" ] || CARGO_TARGET_DIR=$(realpath -m "$QUORATE_CI_CACHE/target")
+target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
+export CARGO_TARGET_DIR=$target
+# Type checks have a folder of their own, because a build locks its folder against `cargo test`.
+lint_target=$target/lint
 
 logs=$PWD/target/ci
-selected=() rows=()
-declare -A results=() background=()
+selected=()
+declare -A background=()
+
+# Prints the commit of the checkout, or nothing if the files differ from it.
+clean_commit() { [ -n "$(git status --porcelain)" ] || git rev-parse HEAD; }
 
 # begin "ALL STEPS" [STEP...]: selects the given steps, or all. The summary is printed on exit.
+# In a lane, this runs the steps and exits.
 begin() {
     local all name
     read -ra all <<<"$1"
@@ -27,9 +35,14 @@ begin() {
     done
     [ $# -gt 0 ] || set -- "${all[@]}"
     selected=("$@")
+    if [ -n "${QUORATE_CI_LANE-}" ]; then
+        SECONDS=$QUORATE_CI_LANE
+        run "$@"
+        exit 0
+    fi
     rm -rf "$logs"
     mkdir -p "$logs"
-    touch "$logs/tests"
+    touch "$logs/steps"
     trap finish EXIT
     trap 'exit 130' INT
     trap 'exit 143' TERM HUP
@@ -37,20 +50,24 @@ begin() {
     [ -z "${QUORATE_CI_CACHE-}" ] || prepare_cache
 }
 
-# Keeps only third-party crates, because cargo's timestamps cannot tell two clones apart.
+# Cargo's timestamps cannot tell two clones apart, so our own crates are kept only for the same
+# clone at the same commit.
 prepare_cache() {
-    local profile
-    CARGO_TARGET_DIR=$(realpath -m "$QUORATE_CI_CACHE/target")
-    export CARGO_TARGET_DIR
-    [ -d "$CARGO_TARGET_DIR" ] || return 0
+    local profile commit
+    commit=$(clean_commit)
+    mkdir -p "$target"
+    if [ -n "$commit" ] && grep -qsxF "$PWD $commit" "$target/built-from"; then return; fi
     for profile in dev release simulation; do
         cargo clean --locked --quiet --workspace --profile "$profile"
     done
     cargo clean --locked --quiet --workspace --profile fuzz --target "$(rustc --print host-tuple)"
-    if [ "$(du -sm "$CARGO_TARGET_DIR" | cut -f1)" -gt "${QUORATE_CI_CACHE_MAX_MIB:-10240}" ]; then
-        echo "removing $CARGO_TARGET_DIR, which exceeds QUORATE_CI_CACHE_MAX_MIB"
-        rm -rf "$CARGO_TARGET_DIR"
+    cargo clean --locked --quiet --workspace --target-dir "$lint_target"
+    if [ "$(du -sm "$target" | cut -f1)" -gt "${QUORATE_CI_CACHE_MAX_MIB:-10240}" ]; then
+        echo "emptying $target, which exceeds QUORATE_CI_CACHE_MAX_MIB"
+        rm -rf "$target"
+        mkdir "$target"
     fi
+    echo "$PWD $commit" >"$target/built-from"
 }
 
 # Returns whether any of the given steps is selected.
@@ -60,59 +77,81 @@ is_selected() {
     return 1
 }
 
-has_failed() { [ "${results[$1]-}" = FAILED ]; }
-
-# record NAME EXIT_CODE START
+# record NAME EXIT_CODE START. Lanes are separate processes, so the results are in a file.
 record() {
-    if [ "$2" -eq 0 ]; then results[$1]=ok; else results[$1]=FAILED; fi
-    rows+=("$(printf '%6d s  %-7s %s' $((SECONDS - $3)) "${results[$1]}" "$1")")
+    local result=ok
+    [ "$2" -eq 0 ] || result=FAILED
+    printf '%6d s  %-7s %s\n' $((SECONDS - $3)) "$result" "$1" >>"$logs/steps"
 }
+
+# has_result ok|FAILED NAME
+has_result() { grep -qE " s  ($1) +$2\$" "$logs/steps"; }
 
 # Runs the selected ones of the given steps. Never call this in a condition, or before `&&` or `||`:
 # bash would then ignore failed commands inside the steps.
 run() {
-    local name start
-    for name; do
-        is_selected "$name" || continue
+    local step start
+    for step; do
+        is_selected "$step" || continue
         start=$SECONDS
-        printf '\n== %s (at %s s)\n' "$name" "$start"
+        printf '\n== %s (at %s s)\n' "$step" "$start"
         set +e
-        (set -e; "step_$name")
-        record "$name" $? "$start"
+        (set -e; "step_$step")
+        record "$step" $? "$start"
         set -e
     done
 }
 
-# start_job NAME COMMAND...: runs a command in the background, in a session of its own.
+# start_job NAME COMMAND...: runs a command in the background, in a session of its own. Bash would
+# make it ignore SIGINT, which tests send.
 start_job() {
-    setsid bash -c 'time "$@"' "$@" >"$logs/$1" 2>&1 &
+    setsid env --default-signal=INT,QUIT bash -c 'time "$@"' "$@" >"$logs/$1" 2>&1 &
     background[$1]=$!
 }
 
-# Like `start_job`, but the command yields the CPU to all other processes. A kernel with autogroups
-# first divides the CPU between sessions, so the job also lowers the share of its own session.
-start_idle_job() {
+# start_lane [--idle] NAME STEP...: runs the selected ones of the steps as a job, one after another.
+# An idle lane yields the CPU to all other processes. A kernel with autogroups first divides the CPU
+# between sessions, so that lane also lowers the share of its own session.
+start_lane() {
     local lower='[ ! -e /proc/self/autogroup ] || echo 19 >/proc/self/autogroup; exec "$@"'
-    start_job "$1" sh -c "$lower" sh chrt --idle 0 "${@:2}"
+    local step steps=() priority=()
+    if [ "$1" = --idle ]; then priority=(sh -c "$lower" sh chrt --idle 0); shift; fi
+    for step in "${@:2}"; do ! is_selected "$step" || steps+=("$step"); done
+    [ "${#steps[@]}" -gt 0 ] || return 0
+    if [ -n "${QUORATE_CI_SERIAL-}" ]; then
+        run "${steps[@]}"
+    else
+        start_job "$1" "${priority[@]}" env QUORATE_CI_LANE="$SECONDS" \
+            bash ".ci/${0##*/}" "${steps[@]}"
+    fi
 }
 
-# Waits for a job if it was started, and prints its output.
-await_job() {
-    local start=$SECONDS code=0
-    [ -n "${background[$1]-}" ] || return 0
-    printf '\n== wait for %s (at %s s)\n' "$1" "$start"
-    wait "${background[$1]}" || code=$?
-    unset "background[$1]"
-    cat "$logs/$1"
-    record "wait for $1" "$code" "$start"
+# Waits for those of the given jobs that were started, and prints their output.
+await_jobs() {
+    local name start code
+    for name; do
+        [ -n "${background[$name]-}" ] || continue
+        start=$SECONDS code=0
+        printf '\n== wait for %s (at %s s)\n' "$name" "$start"
+        wait "${background[$name]}" || code=$?
+        unset "background[$name]"
+        cat "$logs/$name"
+        record "wait for $name" "$code" "$start"
+    done
 }
 
 # run_tests TIMEOUT COMMAND...: runs tests once, and fails if none ran. A failed test is never
 # retried, because that could hide a real race. By the timeout, the output names any hung test.
 run_tests() {
-    timeout "$@" 2>&1 | tee -a "$logs/tests" | tee "$logs/latest-tests"
-    grep -aq '^test result: ok\. [1-9]' "$logs/latest-tests" ||
+    timeout "$@" 2>&1 | tee "$logs/$step.tests"
+    grep -aq '^test result: ok\. [1-9]' "$logs/$step.tests" ||
         { echo "error: no test ran" >&2; return 1; }
+}
+
+# run_pytest TIMEOUT ARGUMENT...: runs pytest against the binary of `cargo test`.
+run_pytest() {
+    QUORATE_TESTS_BINARY=$target/debug/quorate PYTHONPATH='' PYTHONDONTWRITEBYTECODE=1 \
+        timeout "$1" "$QUORATE_CI_TOOLS/linters/bin/pytest" -q -rsf -p no:cacheprovider "${@:2}"
 }
 
 # A test can start its own binary again, so only the last result of each binary counts.
@@ -139,22 +178,31 @@ print_test_times() {
         }' "$logs/tests"
 }
 
-# People read the end of the log first, and some CI systems keep only the end.
+# People read the end of the log first, and some CI systems keep only the end. A tier can add to the
+# summary with a function `report`.
 finish() {
-    local code=$? name pid
+    local code=$? name
     set +e
-    for pid in "${background[@]}"; do kill -- "-$pid" 2>/dev/null; done
-    for name in "${!results[@]}"; do ! has_failed "$name" || code=1; done
+    for name in "${!background[@]}"; do
+        # `timeout` starts a process group of its own, so the whole session must be ended.
+        pkill --session "${background[$name]}"
+        printf '\n== %s did not finish\n' "$name"
+        tail -n 50 "$logs/$name"
+    done
+    ! has_result FAILED '.*' || code=1
     for name in "${selected[@]}"; do
-        [ -z "${results[$name]-}" ] || continue
-        rows+=("$(printf '%8s  %-7s %s' '' 'NOT RUN' "$name")")
+        ! has_result 'ok|FAILED' "$name" || continue
+        printf '%8s  %-7s %s\n' '' 'NOT RUN' "$name" >>"$logs/steps"
         code=1
     done
     printf '\n== summary\n'
+    cat "$logs"/*.tests >"$logs/tests" 2>/dev/null
     sed -n '/^---- .* stdout ----$/,/^failures:$/p' "$logs/tests" | cut -c1-2000 | head -n 100
     grep -a '^test .* FAILED$' "$logs/tests"
     print_test_times
     record total "$code" 0
-    printf '%s\n' '' steps: "${rows[@]}"
+    printf '\nsteps:\n'
+    cat "$logs/steps"
+    ! declare -F report >/dev/null || report
     exit "$code"
 }
