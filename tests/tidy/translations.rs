@@ -161,7 +161,7 @@ fn templates_have_no_text_outside_of_messages() {
 #[test]
 fn code_in_translated_pages_is_in_their_originals() {
     let mut problems = Vec::new();
-    for original in ["README.md", "docs/migrate/dolphinscheduler.md", "docs/migrate/cut-over.md"] {
+    for original in ["README.md", "docs/migrate/dolphinscheduler.md"] {
         let path = format!("docs/zh/{}", original.rsplit('/').next().unwrap());
         let (english, translation) = (read(original), read(&path));
         let lines = translation.split("```").skip(1).step_by(2).flat_map(str::lines);

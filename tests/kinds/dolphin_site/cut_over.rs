@@ -11,7 +11,7 @@ use serde_json::json;
 use super::stand_in::{EVERY_SECOND, local, now};
 use super::{FINANCE, Rig, SALES, scheduled, workflow, writes};
 
-const RUNBOOK: &str = include_str!("../../../docs/migrate/cut-over.md");
+const RUNBOOK: &str = include_str!("../../../docs/migrate/dolphinscheduler.md");
 
 fn step(heading: &str) -> &'static str {
     fenced(RUNBOOK.split_once(&format!(". {heading}\n")).unwrap().1, "sh")[0]
