@@ -11,10 +11,7 @@ use crate::gate::Gate;
 use crate::user::{Ran, Running, User, until};
 
 const README: &str = include_str!("../../README.md");
-const TUTORIAL: &str = concat!(
-    include_str!("../../docs/start/first-workflow.md"),
-    include_str!("../../docs/start/first-cluster.md"),
-);
+const TUTORIAL: &str = include_str!("../../docs/start/first-workflow.md");
 const SETUP: &str = include_str!("../../docs/operate/cluster.md");
 const SCHEDULES: &str = include_str!("../../docs/guides/schedules.md");
 const OPERATIONS: &str = include_str!("../../docs/operate/nodes.md");
@@ -26,9 +23,8 @@ const NETWORK: &str = "10.0.0.";
 /// The host in that range that replaces the reader's own machine.
 const LOCALHOST: u8 = 8;
 
-/// The only documented commands that are not run: they build the binary and run this test.
-const CARGO: [&str; 2] =
-    [r#"cargo build --release && export PATH="$PWD/target/release:$PATH""#, "cargo test"];
+/// The only documented commands that are not run: they run this test and install the binary.
+const CARGO: [&str; 2] = ["cargo test", "cargo install --locked --path ."];
 
 struct Reader {
     user: User,
@@ -67,6 +63,8 @@ impl Reader {
         command.args(["-c", &format!("{}{line}", self.exports)]).env("PATH", path);
         // Keep servers off the default address, and detect a lost worker quickly.
         command.env("QUORATE_LISTEN", self.address(LOCALHOST)).env("QUORATE_LEASE", "2s");
+        // Keep workers away from the machine's container engines.
+        command.env("QUORATE_KINDS", "none");
         command.current_dir(self.folder()).stdin(Stdio::null());
         command
     }
@@ -108,6 +106,7 @@ impl Reader {
     fn follows(&mut self, lines: &[String]) {
         for line in lines.iter().filter(|line| !CARGO.contains(&line.as_str())) {
             self.followed.insert(line.clone());
+            let line = line.replace("cargo run --", "quorate");
             let line = line.replace("127.0.0.1", &format!("{NETWORK}{LOCALHOST}"));
             let line = line.replace(NETWORK, &self.network);
             if line.starts_with("export ") {
