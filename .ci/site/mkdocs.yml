@@ -39,7 +39,7 @@ plugins:
         api-reference.md: reference/api-reference.md
         architecture.md: internals/architecture.md
         benchmarks.md: internals/benchmarks.md
-        bulk-actions.md: guides/bulk-actions.md
+        bulk-actions.md: guides/dates.md#bulk-actions
         cli.md: reference/cli.md
         concepts.md: start/concepts.md
         configuration.md: reference/configuration.md
@@ -47,18 +47,33 @@ plugins:
         containers.md: tasks/containers.md
         deploying-a-cluster.md: operate/cluster.md
         deploying.md: guides/deploying.md
-        editor.md: guides/editor.md
+        editor.md: guides/console.md#edit-a-workflow
         expressions.md: reference/expressions.md
         files.md: reference/files.md
         guarantees.md: reference/guarantees.md
+        guides/backfill.md: guides/dates.md#backfill
+        guides/bulk-actions.md: guides/dates.md#bulk-actions
+        guides/editor.md: guides/console.md#edit-a-workflow
+        guides/fair-shares.md: guides/namespaces.md#set-weights-and-quotas
+        guides/repair.md: guides/dates.md#repair-dates
+        guides/runs.md: guides/dates.md#control-a-run
+        guides/scheduling-rules.md: reference/scheduling-rules.md
         http.md: tasks/http.md
         installing.md: start/installing.md
         isolation.md: secure/isolation.md
         kubernetes.md: tasks/kubernetes.md
         limits.md: reference/limits.md
+        migrate/airflow-dates.md: migrate/airflow.md#schedules-and-dates
+        migrate/airflow-settings.md: migrate/airflow.md#variables-connections-and-pools
+        migrate/airflow-support.md: reference/airflow.md
+        migrate/cut-over.md: migrate/dolphinscheduler.md#cut-over
+        migrate/dolphinscheduler-api.md: reference/dolphinscheduler.md#open-api
+        migrate/dolphinscheduler-sql.md: reference/dolphinscheduler.md#sql-tasks
+        migrate/dolphinscheduler-tasks.md: reference/dolphinscheduler.md#task-types
         migrating.md: migrate/index.md
         monitoring.md: operate/monitoring.md
         notifications.md: guides/notifications.md
+        operate/copies.md: operate/disks.md#check-the-copies
         operations.md: operate/nodes.md
         projects.md: guides/projects.md
         proxy.md: operate/proxy.md
@@ -67,11 +82,16 @@ plugins:
         retention.md: operate/retention.md
         safeguards.md: secure/safeguards.md
         schedules.md: guides/schedules.md
+        secure/shared-workers.md: guides/namespaces.md#share-or-reserve-workers
         security.md: secure/threat-model.md
         spark.md: tasks/spark.md
         sql.md: tasks/sql.md
         ssh.md: tasks/ssh.md
+        start/first-cluster.md: start/first-workflow.md
         tasks.md: tasks/index.md
+        tasks/approvals.md: tasks/control.md#approvals
+        tasks/noop.md: tasks/control.md#no-op-tasks
+        tasks/switch.md: tasks/control.md#switches
         templates.md: tasks/templates.md
         testing.md: internals/testing.md
         tls.md: secure/tls.md
@@ -80,3 +100,4 @@ plugins:
         upgrading.md: operate/upgrading.md
         workflow-reference.md: reference/workflow-reference.md
         workflows.md: guides/workflows.md
+        zh/cut-over.md: zh/dolphinscheduler.md#切换
