@@ -20,12 +20,18 @@ fn packages(arguments: &[&str]) -> BTreeSet<String> {
 
 #[test]
 fn test_dependencies_add_no_feature_to_the_product() {
-    let shipped = packages(&["--edges=normal,build", "--package=quorate"]);
-    let tested = packages(&["--edges=normal,build,dev"]);
-    assert!(shipped.len() > 100, "found only {shipped:?}");
-    assert_none(shipped.difference(&tested).map(|line| {
-        let package = line.split('[').next().unwrap_or_default();
-        let wanted: Vec<_> = tested.iter().filter(|other| other.starts_with(package)).collect();
-        format!("the product has {line}, but the tests have {wanted:?}; align them in Cargo.toml")
-    }));
+    // Macros and build scripts have their own copy of a library. With them in the list, that copy
+    // could hide a change to the product's.
+    for edges in ["normal,no-proc-macro", "normal,build"] {
+        let shipped = packages(&["--edges", edges, "--package=quorate"]);
+        let tested = packages(&["--edges", &format!("{edges},dev")]);
+        assert!(shipped.len() > 100, "found only {shipped:?}");
+        assert_none(shipped.difference(&tested).map(|line| {
+            let package = line.split('[').next().unwrap_or_default();
+            let other: Vec<_> = tested.iter().filter(|it| it.starts_with(package)).collect();
+            format!(
+                "the product has {line}, but the tests have {other:?}; align them in Cargo.toml"
+            )
+        }));
+    }
 }
