@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import datetime
 import venv
+import shutil
 from pathlib import Path
 
 import pytest
@@ -152,13 +153,18 @@ def test_init_writes_a_file_that_runs(project: Project) -> None:
 
 
 def test_workflows_in_the_docs_are_valid(project: Project) -> None:
-    pages = [(ROOT / f"docs/{part}/python.md").read_text() for part in ("guides", "reference")]
+    paths = [ROOT / "README.md", ROOT / "docs/reference/python.md", *ROOT.glob("docs/guides/*.md")]
+    pages = [path.read_text() for path in paths]
     blocks = [it.split("```")[0] for page in pages for it in page.split("```python\n")[1:]]
     workflows = [block for block in blocks if "@workflow" in block]
-    assert len(workflows) >= 3
-    for number, block in enumerate(workflows):
-        project.add(f"{number}.quorate.py", block)
-    project.cli("validate", "--strict", ".")
+    assert len(workflows) >= 10
+    # The guide on projects ships these folders of the example.
+    for folder in ("data", "scripts"):
+        shutil.copytree(ROOT / "examples/project" / folder, project.folder / folder)
+    # One at a time, because two pages may use the same workflow name.
+    for block in workflows:
+        project.add(FILE, block)
+        project.cli("validate", "--strict", FILE)
 
 
 def test_tasks_are_plain_functions(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
