@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import datetime
-import venv
 import shutil
+import venv
 from pathlib import Path
 
 import pytest
