@@ -7,6 +7,7 @@ mod features;
 mod gate;
 mod imports;
 mod packaging;
+mod resume;
 mod skips;
 mod translations;
 

@@ -138,7 +138,7 @@ fn every_included_file_is_in_the_package_that_includes_it() {
     assert_none(problems);
 }
 
-fn git(folder: &Path, line: &str) -> String {
+pub(super) fn git(folder: &Path, line: &str) -> String {
     let mut command = Command::new("git");
     command.env_clear().env("PATH", std::env::var_os("PATH").unwrap_or_default());
     command.args(["-c", "user.name=test", "-c", "user.email=test@example.com"]);
