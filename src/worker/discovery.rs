@@ -135,7 +135,7 @@ pub(super) fn session_link(connection: FileConnection) -> Link {
             (isolation.0, version.0) = (None, None);
         }
     });
-    Link { to_leader: link.outgoing, from_leader: link.incoming }
+    Link { to_leader: link.outgoing, from_leader: link.incoming, format: link.format }
 }
 
 /// Builds a worker's profile. The name defaults to the hostname, and the default number of slots

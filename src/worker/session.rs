@@ -35,7 +35,7 @@ use super::logs::Logs;
 use super::outbox::Outbox;
 use super::pressure::Shortage;
 use super::remote::Requests;
-use super::servers::{Link, Servers};
+use super::servers::{Link, Servers, complete_order};
 use super::status::Counters;
 use super::sys;
 use crate::sys::BootNs;
@@ -198,7 +198,7 @@ impl Session {
 
     /// Runs the session over one connection, from the handshake until the connection ends.
     async fn run_connection(&mut self, link: Link, dial: &mut Dial) -> End {
-        let Link { to_leader, mut from_leader } = link;
+        let Link { to_leader, mut from_leader, format } = link;
         let span = match self.handshake(&to_leader, &mut from_leader).await {
             Ok(span) => span,
             Err(end) => return end,
@@ -223,7 +223,8 @@ impl Session {
             let Some(lease) = self.lease_handle.held(sys::boottime()) else { return End::Expired };
             tokio::select! {
                 message = from_leader.recv() => {
-                    let Some(message) = message else { return End::Closed };
+                    let Some(mut message) = message else { return End::Closed };
+                    complete_order(&mut message, format);
                     let handled = self.handle_message(message, &to_leader, &mut renewals, &reads);
                     if let Err(end) = handled {
                         return end;

@@ -2,9 +2,11 @@
 //!
 //! The parser resolves each difference into an ordinary field of the definition, so no other code
 //! knows the edition. To add one, add a row to the table and to `docs/reference/editions.md`, and
-//! call [`Reader::has`] only where the file's meaning depends on it.
+//! call [`Reader::has`] only where the file's meaning depends on it. The import order of Python has
+//! no field, so the leader calls [`prefers_shipped_modules`].
 
 use crate::diagnostic::{Code, Diagnostic, Severity};
+use crate::document::{self, Node, Value};
 use crate::section::{Item, Reader};
 
 /// The edition that new files should declare.
@@ -20,9 +22,14 @@ pub(crate) struct Difference {
 }
 
 impl Difference {
-    /// Whether a file with this value of `edition` has the new behaviour.
-    pub(crate) fn is_in(&self, declared: &str) -> bool {
-        declared.parse().is_ok_and(|declared: u32| declared >= self.edition)
+    /// Whether the file with this top-level node has the new behaviour.
+    pub(crate) fn is_in_document(&self, root: &Node<'_>) -> bool {
+        let Value::Map(fields) = &root.value else { return false };
+        let declared = fields.iter().find(|(key, _)| key.text == "edition");
+        let Some(Value::Scalar(declared)) = declared.map(|(_, node)| &node.value) else {
+            return false;
+        };
+        declared.text.parse().is_ok_and(|declared: u32| declared >= self.edition)
     }
 }
 
@@ -62,6 +69,16 @@ differences! {
         => "`<>` refuses a list that has no cast";
     EVERY_SCHEDULED_TIME: 2, "a window requires one run for each of its hours or days"
         => "a window requires every scheduled time of the upstream workflow";
+    SHIPPED_MODULES_FIRST: 2, "a Python script prefers an installed package to a shipped module"
+        => "a Python script prefers a shipped module to an installed package";
+}
+
+/// Whether the Python scripts of a workflow file import its own modules ahead of installed
+/// packages. `source` is the text of the file.
+#[must_use]
+pub fn prefers_shipped_modules(source: &str) -> bool {
+    let Ok(root) = document::read(source) else { return false };
+    SHIPPED_MODULES_FIRST.is_in_document(&root)
 }
 
 /// The edition of the file that is being read.
@@ -109,6 +126,19 @@ impl<'n> Reader<'n> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn import_order_follows_the_top_level_edition() {
+        for (source, expected) in [
+            ("run: x", false),
+            ("edition: 1\nrun: x", false),
+            ("run: |\n  edition: 2\nvars: {edition: 2}", false),
+            ("run: x\nedition: '2'", true),
+            (r#"{"edition": 2, "run": "x"}"#, true),
+        ] {
+            assert_eq!(prefers_shipped_modules(source), expected, "{source}");
+        }
+    }
 
     #[test]
     fn manual_lists_every_difference() {

@@ -111,7 +111,7 @@ pub use arguments::{
 pub use diagnostic::{Code, Diagnostic, Label, Severity, Span, one_line};
 pub use document::{ALIASED_DEPTH_MAX, DEPTH_MAX, DOCUMENT_BYTES_MAX, NODES_MAX};
 pub use duration::{DURATION_MAX, parse_duration};
-pub use edition::EDITION_LATEST;
+pub use edition::{EDITION_LATEST, prefers_shipped_modules};
 pub use event::{Event, run_of_event};
 pub use format::format;
 pub use kind::{ahead_of_workers, job_kinds, prerequisite};

@@ -43,10 +43,15 @@ fn is_identifier(word: &str) -> bool {
         && word.chars().all(|c| c.is_ascii_alphanumeric() || c == '_')
 }
 
+/// Returns the program and the arguments of a `shell`.
+pub(crate) fn words_of(shell: &Value) -> Vec<String> {
+    let words = shell.as_array().map_or_else(|| std::slice::from_ref(shell), Vec::as_slice);
+    words.iter().filter_map(Value::as_str).map(str::to_owned).collect()
+}
+
 /// Reports `preload` on a script that Python does not run. The worker checks an expression.
 pub(crate) fn check_shell(reader: &mut Reader<'_>, item: Item<'_, '_>, shell: &Value) {
-    let words = shell.as_array().map_or_else(|| std::slice::from_ref(shell), Vec::as_slice);
-    let words: Vec<String> = words.iter().filter_map(Value::as_str).map(str::to_owned).collect();
+    let words = words_of(shell);
     if !is_plain_python(&words) && !words.iter().any(|it| quorate_expression::is_template(it)) {
         let message = "`preload` only applies to a Python script".to_owned();
         let help = "set `shell: python`, or name an interpreter with no options but -u, -B and -O";

@@ -453,6 +453,7 @@ fn script<'n>(
     if let Some(item) = fields.get("preload") {
         crate::preload::check_shell(reader, item, &shell);
     }
+    workspace::note_import_order(reader, fields, &shell, &defaults.workspace);
     let mut params = json!({"run": run, "shell": shell});
     if let Some(item) = fields.get("capture") {
         params["capture"] = capture(reader, item).into();

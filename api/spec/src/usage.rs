@@ -110,8 +110,7 @@ impl Usages {
     pub(crate) fn of_source(source: &str) -> Self {
         let (mut usages, mut names) = (Self::default(), Names::default());
         let Ok(root) = document::read(source) else { return usages };
-        let edition = field(&root, |key| key == "edition").and_then(text_of);
-        usages.binds_types = edition.is_some_and(|edition| TYPED_VALUES.is_in(edition));
+        usages.binds_types = TYPED_VALUES.is_in_document(&root);
         usages.scan(&root, Usage::PRINTED, &mut names);
         let params = field(&root, |key| FILE.is_key(key, "params"));
         let typed = params.into_iter().flat_map(entries).filter_map(|(key, node)| {

@@ -89,6 +89,24 @@ pub(crate) fn of_task<'n>(
     (workspace != WorkspaceSpec::default()).then(|| Box::new(workspace))
 }
 
+/// Adds the edition's note to a Python script that may have modules of its own.
+pub(crate) fn note_import_order<'n>(
+    reader: &mut Reader<'n>,
+    fields: &Fields<'n, '_>,
+    shell: &serde_json::Value,
+    shared: &WorkspaceSpec,
+) {
+    let may_have_modules = !reader.declared_files.is_empty()
+        || shared.workdir.is_some()
+        || ["inputs", "workdir", "python"].into_iter().any(|key| fields.get(key).is_some());
+    if may_have_modules
+        && crate::is_plain_python(&crate::preload::words_of(shell))
+        && let Some(item) = fields.get("run")
+    {
+        reader.has(edition::SHIPPED_MODULES_FIRST, item);
+    }
+}
+
 /// Reads `python`, `workdir`, `user` and `path`. The entries of `path` go before the shared ones,
 /// and the other keys replace the shared value.
 fn settings<'n>(

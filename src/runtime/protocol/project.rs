@@ -52,9 +52,17 @@ pub struct Project {
     /// The folder of the workflow file in the bundle, unless it is the root.
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     pub folder: Since<3, Option<String>>,
+    /// Whether a Python script imports installed packages ahead of the task's own modules.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub prefers_installed: Since<4, bool>,
 }
 
 impl Project {
+    /// Whether the task's folders can hold Python modules when it starts.
+    pub fn may_have_modules(&self) -> bool {
+        self.bundle.is_some() || self.has_inputs || self.workdir.is_some()
+    }
+
     /// Returns the exit codes that are not failures.
     pub fn exit_codes(&self) -> ExitCodes {
         self.script.as_ref().map(|script| script.exit_codes).unwrap_or_default()

@@ -8,6 +8,7 @@ mod connections;
 mod credentials;
 mod early;
 mod expiry;
+mod imports;
 mod jobs;
 mod orders;
 mod reads;
@@ -40,6 +41,7 @@ use super::leases::Leases;
 use crate::credential::{Principal, is_revoked, revoked};
 use crate::keyring::Keyring;
 use crate::traces::Tracer;
+use imports::ImportOrders;
 use renewals::Renewal;
 
 /// How long a worker may take to send its first message.
@@ -64,6 +66,7 @@ pub struct Sessions {
     arrivals: watch::Sender<u64>,
     /// Held from the start of a plan until it is applied, so that no two plans use the same slot.
     pub(super) planning: tokio::sync::Mutex<ParseCache>,
+    import_orders: ImportOrders,
 }
 
 #[derive(Debug, Default)]
@@ -128,8 +131,18 @@ impl Sessions {
     pub fn new(node: Node, keyring: Arc<Keyring>, lease: Duration) -> Self {
         let lease = DurationMs(u64::try_from(lease.as_millis()).unwrap_or(u64::MAX));
         let arrivals = watch::Sender::new(0);
-        let (open, planning) = Default::default();
-        Self { node, keyring, lease, grace: None, tracer: None, open, arrivals, planning }
+        let (open, planning, import_orders) = Default::default();
+        Self {
+            node,
+            keyring,
+            lease,
+            grace: None,
+            tracer: None,
+            open,
+            arrivals,
+            planning,
+            import_orders,
+        }
     }
 
     /// Turns tracing on, if there is a tracer.

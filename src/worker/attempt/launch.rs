@@ -48,9 +48,8 @@ impl Launcher {
     ) -> Result<Vec<String>, Refusal> {
         let root = workspace.work();
         let folder = project.folder_in(&root);
-        if project.bundle.is_some() || project.has_inputs || project.workdir.is_some() {
-            python::allow_imports(&mut argv, &workspace.script(), &[directory, &folder, &root]);
-        }
+        let modules = python::module_folders(project, &root, directory);
+        python::allow_imports(&mut argv, &workspace.script(), project, modules);
         if let Some(file) = project.requirements.as_ref().map(|path| root.join(path)) {
             // Local packages are relative to the nearest folder that holds the file.
             let mut above = folder.ancestors();

@@ -66,6 +66,9 @@ def take_stdin() -> socket.socket | None:
 
 def import_all(modules: str, folders: list[str]) -> None:
     at = [folder.endswith("-packages") for folder in [*sys.path, "-packages"]].index(True)
+    # See `LAST` in `task/python/inline.rs`.
+    if any(folder.endswith("//") for folder in folders):
+        at = len(sys.path)
     sys.path[at:at] = folders
     for module in modules.split(","):
         __import__(module)

@@ -17,6 +17,7 @@ use sha2::{Digest as _, Sha256};
 
 use crate::error::Refusal;
 use crate::keeper::TaskSettings;
+use crate::task::python;
 use crate::workspace::Workspace;
 
 const SOURCE: &str = include_str!("preload.py");
@@ -89,6 +90,7 @@ impl Plan {
         if !is_plain_python(argv) {
             return Err(format!("`preload` needs `shell: python`, not {argv:?}").into());
         }
+        argv.extend(["-c".to_owned(), python::with_import_order(project, LOADER)]);
         let cold = self.obstacle(settings.as_deref());
         if let Some(settings) = settings.filter(|_| cold.is_none()) {
             let owner = (namespace, *project.namespace_index, &preload.environments);
@@ -100,16 +102,11 @@ impl Plan {
         // directory, and not give it to another attempt.
         let source = workspace.directory().join("preload");
         workspace.write(&source, SOURCE)?;
-        argv.extend(["-c", LOADER].map(str::to_owned));
         let own = json!({"cold": cold, "options": argv[1..], "private": private}).to_string();
         argv.extend([source.to_string_lossy().into_owned(), own, preload.modules.join(",")]);
-        if project.bundle.is_some() || project.has_inputs || project.workdir.is_some() {
-            let (root, mut directory) = (workspace.work(), workspace.work());
-            directory.extend(&project.workdir);
-            let mut folders = vec![directory, project.folder_in(&root), root];
-            folders.dedup();
-            argv.extend(folders.iter().map(|folder| folder.to_string_lossy().into_owned()));
-        }
+        let mut directory = workspace.work();
+        directory.extend(&project.workdir);
+        argv.extend(python::module_folders(project, &workspace.work(), &directory));
         Ok(())
     }
 

@@ -86,7 +86,7 @@ impl Servers for Lines {
             refuses_reports: true,
         };
         self.0.send(line).map_err(io::Error::other)?;
-        Ok(Link { to_leader, from_leader })
+        Ok(Link { to_leader, from_leader, format: quorate_model::FormatVersion::LATEST })
     }
 
     async fn files(&self, _address: &str) -> io::Result<replicas::FileConnection> {

@@ -21,6 +21,7 @@ use tokio::sync::broadcast::error::RecvError;
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
+use super::imports::ScriptOrigin;
 use super::{Sessions, connections, sql};
 use crate::traces;
 
@@ -79,7 +80,13 @@ impl Sessions {
 
     /// Completes a start order for a worker that supports `format` and holds `epoch`.
     fn unseal(&self, start: SealedStart, format: FormatVersion, epoch: Epoch) -> ToWorker {
-        let SealedStart { mut task, connections, slots, sealed, facts, has_api_access } = start;
+        let SealedStart { mut task, connections, slots, sealed, facts, has_api_access, origin } =
+            start;
+        if let Some((project, origin)) = task.project.0.as_mut().zip(origin) {
+            // An older worker has only the import order of its release.
+            project.prefers_installed.0 =
+                format >= FormatVersion::V4 && self.import_orders.prefers_installed(&origin);
+        }
         if format < FormatVersion::V3 {
             // An older worker runs the task without checkpoints, and hands a take-over back.
             task.job.0.take_if(|job| job.tracking.0.take().is_some_and(|it| it.state.is_none()));
@@ -142,6 +149,7 @@ struct SealedStart {
     facts: Facts,
     has_api_access: bool,
     connections: Option<AttemptConnections>,
+    origin: Option<ScriptOrigin>,
 }
 
 /// Builds the message for a stop effect. The stop of an orphan waits for the take-over.
@@ -211,7 +219,8 @@ fn start_task(state: &State, cluster: ClusterId, effect: &Effect) -> Option<Seal
     let connections = pinned.map(|all| plan::with_current_credentials(state, &run.workflow, all));
     let (facts, has_api_access) =
         (sql::facts(state, dispatch.task)?, state.has_api_access(dispatch.task));
-    Some(SealedStart { task, connections, slots, sealed, facts, has_api_access })
+    let origin = ScriptOrigin::of(state, &task);
+    Some(SealedStart { task, connections, slots, sealed, facts, has_api_access, origin })
 }
 
 /// Describes an attempt's job. A local task that commits checkpoints gets its job with the first.
@@ -265,6 +274,7 @@ fn project(
         limits: workspace.map(|workspace| workspace.limits).unwrap_or_default(),
         setup,
         resumes: Since(false),
+        prefers_installed: Since(false),
         script: Since(script(state, task)),
         has_inputs: workspace.is_some_and(|workspace| !workspace.inputs.is_empty()),
         replicate_artifacts: state.are_artifacts_taken(task),

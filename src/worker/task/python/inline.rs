@@ -2,9 +2,47 @@
 //!
 //! Python searches the folder of the script, which is not among the task's files. `PYTHONPATH`
 //! would let a file such as `email.py` hide the standard library, also from every program that the
-//! script starts. The folders therefore go between the standard library and installed packages.
+//! script starts. The folders therefore go between the standard library and installed packages,
+//! or last if the task prefers installed packages.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
+
+use quorate_runtime::protocol::project::Project;
+
+/// Ends the name of a folder that Python searches last. The loaders below and `preload.py` look for
+/// it. A script that adds the same folder to `sys.path` gets an entry of its own.
+pub(super) const LAST: &str = "//";
+
+/// Precedes a loader if the task prefers installed packages.
+///
+/// The end of `sys.path` is not late enough. A module there would still hide a namespace package,
+/// an editable installation, and a folder that the script appends. A finder tries those first.
+const PREFER_INSTALLED: &str = r#"def prefer_installed():
+    import os, sys
+    del globals()["prefer_installed"]
+    listed = os.environ.get("PYTHONPATH", "").split(":")
+    last = [it for it in listed if it.endswith("//")]
+    moved = {*map(os.path.abspath, last)} - {os.path.abspath(it) for it in listed if it not in last}
+    sys.path[:] = [it for it in sys.path if it and it not in moved] + last
+    from importlib.machinery import PathFinder
+    class InstalledFirst:
+        @classmethod
+        def find_spec(cls, name, path=None, target=None):
+            last = [it for it in sys.path if str(it).endswith("//")]
+            shipped = path is None and PathFinder.find_spec(name, last)
+            if not shipped:
+                return None
+            others = [it for it in sys.path if it not in last]
+            for finder in sys.meta_path[sys.meta_path.index(cls) + 1:]:
+                find = getattr(finder, "find_spec", None)
+                found = find and find(name, others if finder is PathFinder else None, target)
+                if found:
+                    # Python merges the parts of a namespace package, which has no origin.
+                    return found if found.origin or shipped.origin else None
+    if PathFinder in sys.meta_path:
+        sys.meta_path.insert(sys.meta_path.index(PathFinder), InstalledFirst)
+prefer_installed()
+"#;
 
 /// Takes the script and the folders as arguments, and runs the script as `__main__`.
 const LOADER: &str = r#"def load():
@@ -13,6 +51,7 @@ const LOADER: &str = r#"def load():
     del main["load"], sys.argv[0]
     path = [folder for folder in sys.path if folder]
     at = [folder.endswith("-packages") for folder in path + ["-packages"]].index(True)
+    at = len(path) if sys.argv[-1].endswith("//") else at
     sys.path[:] = path[:at] + sys.argv[1:] + path[at:]
     del sys.argv[1:]
     main["__file__"] = sys.argv[0]
@@ -25,18 +64,44 @@ except BaseException as error:
     raise
 "#;
 
+/// Returns the code for `python -c`: `loader`, and before it the project's import order.
+pub(crate) fn with_import_order(project: &Project, loader: &str) -> String {
+    [if *project.prefers_installed { PREFER_INSTALLED } else { "" }, loader].concat()
+}
+
+/// Whether a command has a loader that prefers installed packages.
+pub(super) fn prefers_installed(argv: &[String]) -> bool {
+    argv.iter().any(|argument| argument.starts_with(PREFER_INSTALLED))
+}
+
+/// Returns the folders with the task's modules, as a loader takes them. `root` holds the task's
+/// files, and the task starts in `directory`.
+pub(crate) fn module_folders(project: &Project, root: &Path, directory: &Path) -> Vec<String> {
+    if !project.may_have_modules() {
+        return Vec::new();
+    }
+    let mut folders = vec![directory.to_owned(), project.folder_in(root), root.to_owned()];
+    folders.dedup();
+    let end = if *project.prefers_installed { LAST } else { "" };
+    let name = |folder: &Path| folder.components().collect::<PathBuf>().display().to_string();
+    folders.iter().map(|folder| name(folder) + end).collect()
+}
+
 /// If `argv` passes `script` to Python, makes the modules in `folders` importable.
-pub(crate) fn allow_imports(argv: &mut Vec<String>, script: &Path, folders: &[&Path]) {
+pub(crate) fn allow_imports(
+    argv: &mut Vec<String>,
+    script: &Path,
+    project: &Project,
+    folders: Vec<String>,
+) {
     let [program, options @ .., last] = &argv[..] else { return };
     let version = program.rsplit('/').next().and_then(|name| name.strip_prefix("python3"));
     let is_python = version.is_some_and(|it| it.chars().all(|c| c.is_ascii_digit() || c == '.'));
     let is_plain = options.iter().all(|option| ["-u", "-B", "-O"].contains(&option.as_str()));
-    if !is_python || !is_plain || Path::new(last) != script {
+    if !is_python || !is_plain || Path::new(last) != script || folders.is_empty() {
         return;
     }
-    argv.pop();
-    argv.extend(["-c", LOADER].map(str::to_owned));
-    let mut paths = [&[script], folders].concat();
-    paths.dedup();
-    argv.extend(paths.iter().map(|path| path.to_string_lossy().into_owned()));
+    let at = argv.len() - 1;
+    argv.splice(at..at, ["-c".to_owned(), with_import_order(project, LOADER)]);
+    argv.extend(folders);
 }

@@ -9,7 +9,7 @@ use std::path::Path;
 use std::process::Command;
 
 use super::key::read;
-use super::{Spec, source};
+use super::{Spec, inline, source};
 
 pub(super) const PROJECT: &str = "pyproject.toml";
 const LOCK: &str = "uv.lock";
@@ -70,10 +70,15 @@ pub(super) fn sync(uv: &str, venv: &Path) -> Command {
     command
 }
 
-/// Returns `PYTHONPATH` with the project's own code at the end.
+/// Returns `PYTHONPATH` with the project's own code at the end. If an inline script prefers installed
+/// packages, its loader moves that code behind them.
 pub(super) fn module_path(spec: &Spec) -> io::Result<OsString> {
     let inherited = std::env::var_os("PYTHONPATH").filter(|path| !path.is_empty());
-    let own = [spec.root.join("src"), spec.root.clone()];
+    let end = if inline::prefers_installed(&spec.argv) { inline::LAST } else { "" };
+    let own = [spec.root.join("src"), spec.root.clone()].map(|mut folder| {
+        folder.as_mut_os_string().push(end);
+        folder
+    });
     let folders = inherited.iter().flat_map(std::env::split_paths).chain(own);
     std::env::join_paths(folders).map_err(io::Error::other)
 }

@@ -32,7 +32,7 @@ use super::child::log_line;
 use super::find_program;
 use crate::workspace::remove_all;
 
-pub(crate) use inline::allow_imports;
+pub(crate) use inline::{allow_imports, module_folders, with_import_order};
 
 /// The `KIND` argument of `quorate task`. Workflows cannot name it.
 pub(crate) const KIND: &str = "python";

@@ -1,0 +1,69 @@
+//! Decides whether a Python script prefers installed packages to the task's own modules.
+//!
+//! Edition 1 prefers installed packages, and edition 2 the task's modules. No field of a definition
+//! says which, because earlier releases stored both editions without one, and a new field would
+//! change their ids. The edition is therefore read from the stored source.
+//!
+//! Release 0.3.0 preferred the task's modules in every edition. A definition keeps that order if
+//! only that release can have stored it: it needs format 3, and predates cluster version 4.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use quorate_api::spec::prefers_shipped_modules;
+use quorate_model::workflow::{Definition, DefinitionId};
+use quorate_model::{FormatVersion, State};
+use quorate_runtime::protocol::messages::StartTask;
+
+/// The most definitions that [`ImportOrders`] remembers.
+const CACHED_MAX: usize = 4_096;
+
+/// The definition that declares a Python script.
+pub(super) struct ScriptOrigin {
+    id: DefinitionId,
+    definition: Arc<Definition>,
+    predates_format_4: bool,
+}
+
+impl ScriptOrigin {
+    /// Returns `None` if the task cannot be a Python script with modules of its own.
+    pub(super) fn of(state: &State, task: &StartTask) -> Option<Self> {
+        let has_modules = task.project.as_deref()?.may_have_modules();
+        if !has_modules || !task.params.as_str().contains("python") {
+            return None;
+        }
+        let owner = state.task_project(task.dispatch.task).ok()?.owner;
+        let run = state.runs().get(&owner.run)?;
+        Some(Self {
+            id: run.definition,
+            definition: Arc::clone(state.definition(run.definition)),
+            predates_format_4: state.predates_format_4(run),
+        })
+    }
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Facts {
+    prefers_shipped: bool,
+    needs_format_3: bool,
+}
+
+/// Caches the facts of each definition, since finding them reads all of it.
+#[derive(Debug, Default)]
+pub(super) struct ImportOrders(Mutex<BTreeMap<DefinitionId, Facts>>);
+
+impl ImportOrders {
+    pub(super) fn prefers_installed(&self, origin: &ScriptOrigin) -> bool {
+        let ScriptOrigin { id, definition, predates_format_4 } = origin;
+        let mut cache = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if cache.len() >= CACHED_MAX {
+            cache.clear();
+        }
+        let facts = *cache.entry(*id).or_insert_with(|| Facts {
+            prefers_shipped: prefers_shipped_modules(&definition.source),
+            needs_format_3: FormatVersion::required_by(&**definition) >= FormatVersion::V3,
+        });
+        let is_from_0_3 = facts.needs_format_3 && *predates_format_4;
+        !facts.prefers_shipped && !is_from_0_3
+    }
+}
