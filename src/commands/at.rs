@@ -3,6 +3,7 @@
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 
+use anyhow::Context as _;
 use quorate_api::AuthMode;
 use quorate_cli::commands::admin::raft_log;
 use quorate_cli::session::exit::{Exit, Failure};
@@ -52,7 +53,8 @@ pub(crate) fn at(global: &Global, args: AtArgs) -> anyhow::Result<Exit> {
         let file = scratch.path().join("snapshot");
         fetch(global, Some(entry), &file).await?;
         let folder = scratch.path().join("history");
-        let past = tokio::task::spawn_blocking(move || unpack(&file, &folder)).await??;
+        let past = tokio::task::spawn_blocking(move || unpack(&file, &folder)).await?;
+        let past = past.with_context(|| format!("cannot read the state at entry @{entry}"))?;
         let router = quorate_api::router(Arc::new(SnapshotBackend::new(past)), AuthMode::Loopback);
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
         let address = listener.local_addr()?;

@@ -15,7 +15,8 @@ use quorate_cli::render::stdio::{eprint_line, eprint_warning, stdout};
 use quorate_cli::session::connect;
 use quorate_cli::session::exit::{Exit, Failure};
 use quorate_cli::session::options::{Global, user};
-use quorate_raft::{Backup, inspect, restore_as};
+use quorate_model::FormatVersion;
+use quorate_raft::{Backup, NewerBackup, inspect, inspect_newer, restore_as};
 use quorate_runtime::bucket::S3Settings;
 use quorate_worker::isolation::make_private;
 use serde::Serialize;
@@ -89,6 +90,23 @@ struct View<'a> {
     backup: &'a Backup,
 }
 
+/// The metadata of a backup that this release cannot decode, for output.
+#[derive(Debug, Serialize)]
+struct NewerView<'a> {
+    file: &'a Path,
+    #[serde(flatten)]
+    backup: NewerBackup,
+    /// Always true. It tells a script why the fields of [`View`] are absent.
+    checksums_only: bool,
+}
+
+/// A backup without damage.
+enum Verified {
+    Fully(Backup),
+    /// The format is newer than this release.
+    Checksums(NewerBackup),
+}
+
 /// Runs a `snapshot` subcommand.
 ///
 /// # Errors
@@ -97,13 +115,29 @@ struct View<'a> {
 pub(crate) async fn snapshot(global: &Global, verb: SnapshotVerb) -> anyhow::Result<Exit> {
     let mut out = stdout();
     match verb {
-        SnapshotVerb::Save(args) => {
-            let (file, backup) = save(global, &args).await?;
-            let view = View { file: &file, at: Time(backup.at), backup: &backup };
-            print_id(&mut out, &args.output, "file", &file.display(), &view)?;
-            eprint_line(format_args!("{}", sentence(&backup)));
-            warn_if_incomplete(&backup);
-        }
+        SnapshotVerb::Save(args) => match save(global, &args).await? {
+            (file, Verified::Fully(backup)) => {
+                let view = View { file: &file, at: Time(backup.at), backup: &backup };
+                print_id(&mut out, &args.output, "file", &file.display(), &view)?;
+                eprint_line(format_args!("{}", sentence(&backup)));
+                warn_if_incomplete(&backup);
+            }
+            (file, Verified::Checksums(backup)) => {
+                let view = NewerView { file: &file, backup, checksums_only: true };
+                print_id(&mut out, &args.output, "file", &file.display(), &view)?;
+                eprint_line(format_args!(
+                    "backup at entry @{}: {}",
+                    backup.index,
+                    size(backup.bytes)
+                ));
+                eprint_warning(format_args!(
+                    "{}; its checksums are good, but its contents were not checked, so it may lack \
+                     history or project files; run `quorate snapshot inspect` with the cluster's \
+                     release",
+                    too_new(backup)
+                ));
+            }
+        },
         SnapshotVerb::Inspect(InspectArgs { file, store, output }) => {
             let file = store.fetch(file, S3Settings::default()).await?;
             let backup = inspect_file(file.path(), &file.name).await?;
@@ -118,15 +152,17 @@ pub(crate) async fn snapshot(global: &Global, verb: SnapshotVerb) -> anyhow::Res
 }
 
 /// Downloads a backup to a temporary file next to the target, verifies it, then renames it.
-async fn save(global: &Global, args: &SaveArgs) -> anyhow::Result<(PathBuf, Backup)> {
+async fn save(global: &Global, args: &SaveArgs) -> anyhow::Result<(PathBuf, Verified)> {
     let aim = args.file.clone().unwrap_or_else(|| "quorate.snapshot".into());
     let mut partial = aim.into_os_string();
     partial.push(format!(".{PARTIAL}"));
     let partial = PathBuf::from(partial);
     let taken = async {
         fetch(global, args.at, &partial).await?;
-        let backup = inspect_file(&partial, &partial).await?;
-        let named = || format!("quorate-{}.snapshot", backup.index).into();
+        let backup = verify(&partial, &partial).await?;
+        let (Verified::Fully(Backup { index, .. })
+        | Verified::Checksums(NewerBackup { index, .. })) = &backup;
+        let named = || format!("quorate-{index}.snapshot").into();
         let file = args.file.clone().unwrap_or_else(named);
         fs::rename(&partial, &file)
             .with_context(|| format!("could not rename the backup to {}", file.display()))?;
@@ -159,9 +195,30 @@ pub(crate) async fn fetch(global: &Global, at: Option<u64>, file: &Path) -> anyh
     copy.sync_all().with_context(failed)
 }
 
+fn too_new(backup: NewerBackup) -> String {
+    let (format, latest) = (backup.format, FormatVersion::LATEST);
+    format!("the backup has format {format}, and this release reads up to format {latest}")
+}
+
+/// Verifies a backup that this release must be able to decode.
 async fn inspect_file(file: &Path, name: &Path) -> anyhow::Result<Backup> {
+    match verify(file, name).await? {
+        Verified::Fully(backup) => Ok(backup),
+        Verified::Checksums(backup) => {
+            let message = format!("cannot read {}: {}", name.display(), too_new(backup));
+            let hint = "its checksums are good, so keep it, and use a newer release";
+            Err(Failure::new(Exit::Error, message).hint(hint).into())
+        }
+    }
+}
+
+async fn verify(file: &Path, name: &Path) -> anyhow::Result<Verified> {
     let path = file.to_owned();
-    let looked = tokio::task::spawn_blocking(move || inspect(&path)).await?;
+    let look = move || match inspect_newer(&path)? {
+        Some(backup) => Ok(Verified::Checksums(backup)),
+        None => inspect(&path).map(Verified::Fully),
+    };
+    let looked = tokio::task::spawn_blocking(look).await?;
     looked.map_err(|error| {
         let exit =
             if error.kind() == io::ErrorKind::NotFound { Exit::NotFound } else { Exit::Error };

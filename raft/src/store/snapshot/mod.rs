@@ -31,6 +31,7 @@ use crate::types::{LeaderId, LogId, MemberNode, Membership, SnapshotMeta, Stored
 pub(crate) mod backup;
 #[cfg(test)]
 mod crash;
+pub(crate) mod newer;
 mod reader;
 mod retention;
 

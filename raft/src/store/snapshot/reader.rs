@@ -166,6 +166,12 @@ impl Read for Stream<'_> {
 }
 
 fn read_section(file: &mut impl Read, format: FormatVersion) -> io::Result<Section> {
+    let payload = read_frame(file)?;
+    format.scope(|| codec::decode(&payload)).map_err(broken)
+}
+
+/// Reads the bytes of a section, and verifies their checksum.
+pub(super) fn read_frame(file: &mut impl Read) -> io::Result<Vec<u8>> {
     let mut header = [0; 8];
     file.read_exact(&mut header)?;
     let [l0, l1, l2, l3, c0, c1, c2, c3] = header;
@@ -178,5 +184,5 @@ fn read_section(file: &mut impl Read, format: FormatVersion) -> io::Result<Secti
     if crc32c::crc32c(&payload) != u32::from_le_bytes([c0, c1, c2, c3]) {
         return Err(broken("section checksum mismatch"));
     }
-    format.scope(|| codec::decode(&payload)).map_err(broken)
+    Ok(payload)
 }
