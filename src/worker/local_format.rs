@@ -13,10 +13,8 @@ use serde::de::DeserializeOwned;
 /// Encodes a value in the oldest format that can hold it.
 pub(super) fn encode(value: &impl Serialize) -> Result<Vec<u8>, EncodeError> {
     let encode = || bincode::serde::encode_to_vec(value, bincode::config::standard());
-    FormatVersion::V1
-        .scope(encode)
-        .or_else(|_| FormatVersion::V2.scope(encode))
-        .or_else(|_| FormatVersion::V3.scope(encode))
+    let formats = FormatVersion::V2.and_newer();
+    formats.fold(FormatVersion::V1.scope(encode), |done, next| done.or_else(|_| next.scope(encode)))
 }
 
 /// Decodes a value in the newest format for which it has enough bytes.
@@ -25,8 +23,8 @@ pub(super) fn decode<T: DeserializeOwned>(
     config: impl Config,
 ) -> Result<T, DecodeError> {
     let decode = || bincode::serde::decode_from_slice(bytes, config).map(|(value, _)| value);
-    FormatVersion::V3
-        .scope(decode)
-        .or_else(|_| FormatVersion::V2.scope(decode))
-        .or_else(|_| FormatVersion::V1.scope(decode))
+    let older = (FormatVersion::V1.0..FormatVersion::LATEST.0).rev().map(FormatVersion);
+    older.fold(FormatVersion::LATEST.scope(decode), |done, next| {
+        done.or_else(|_| next.scope(decode))
+    })
 }

@@ -82,6 +82,9 @@ mod tests {
             assert_eq!(check(hello(4, service), v1), Ok(v1));
             assert_eq!(check(hello(5, service), v1), Ok(v2));
             assert_eq!(check(hello(6, service), v1), Ok(v3));
+            assert_eq!(check(hello(7, service), v3), Ok(FormatVersion::V4));
+            let refusal = check(hello(6, service), FormatVersion::V4).unwrap_err();
+            assert!(refusal.contains("supports only version 3: upgrade it"), "{refusal}");
             let refusal = check(hello(4, service), v2).unwrap_err();
             assert!(refusal.contains("supports only version 1: upgrade it"), "{refusal}");
             let refusal = check(hello(5, service), v3).unwrap_err();
@@ -90,6 +93,7 @@ mod tests {
         for service in [Service::Worker, Service::Files] {
             assert_eq!(check(hello(4, service), v3), Ok(v1));
             assert_eq!(check(hello(5, service), v3), Ok(v2));
+            assert_eq!(check(hello(6, service), FormatVersion::V4), Ok(v3));
         }
     }
 }
