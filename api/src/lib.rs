@@ -22,10 +22,7 @@ mod console;
 #[cfg(test)]
 mod fuzz;
 mod language;
-#[doc(hidden)]
-pub mod python;
 mod server;
-mod suggest;
 mod v1;
 
 use std::sync::Arc;
@@ -38,7 +35,7 @@ pub use quorate_wire::header::{
     APPLIED, DEPENDENTS, IDEMPOTENCY_KEY, INDEX, KNOWN_LEADER, LAST_CONTACT, LOG_OFFSET, NODE,
     REPLAYED, REQUEST_ID,
 };
-pub use quorate_wire::request::{WAIT_DEFAULT, WAIT_MAX};
+pub use quorate_wire::request::{BODY_BYTES_MAX, WAIT_DEFAULT, WAIT_MAX};
 pub use quorate_wire::worker_credential;
 pub use quorate_wire::{
     bundle, diff, encoding, error, graph, page, pkce, request, time, token, view,
@@ -52,7 +49,7 @@ pub use server::inflight::PATIENCE;
 pub use server::middleware::proxy::ProxyOptions;
 pub use server::middleware::scope::ReadCheck;
 pub use server::parameter::{PARAMETERS, Parameter};
-pub use server::request::{BODY_BYTES_MAX, BODY_TIME_MAX};
+pub use server::request::BODY_TIME_MAX;
 pub use server::response::HEADER_BYTES_MAX;
 pub use server::sign_in::{
     Directory, IdentityProvider, ProviderError, SESSION_LIFETIME_DEFAULT, SignInOptions,

@@ -19,7 +19,7 @@ use std::path::{Path, PathBuf};
 
 pub use excluded::Excluded;
 pub use pattern::{Cursor, Directories, Hidden, Pattern};
-use quorate_api::artifact_list::has_wildcard;
+use quorate_wire::artifact_list::has_wildcard;
 
 /// Maximum number of matches of [`find_files`], and of files that [`contents`] returns.
 pub(crate) const FILES_MAX: usize = 100_000;

@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
 
-use quorate_api::spec::{Diagnostic, text};
+use quorate_spec::{Diagnostic, text};
 use serde::de::DeserializeOwned;
 
 /// Maximum size of a file whose kind has no limit of its own.

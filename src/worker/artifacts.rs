@@ -8,7 +8,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use quorate_api::artifact_list;
+use quorate_wire::artifact_list;
 
 use super::workspace::{Workspace, remove_all};
 use crate::isolation::Protected;

@@ -6,10 +6,10 @@ use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use quorate_api::worker_credential::WorkerKeys;
 use quorate_raft::codec::{self, FrameError, Service};
 use quorate_runtime::output::replicas::FileConnection;
 use quorate_runtime::protocol::credential::{CredentialProof, CredentialResponse, context};
+use quorate_wire::worker_credential::WorkerKeys;
 use tokio::time::Instant;
 
 use super::discovery;

@@ -126,7 +126,7 @@ pub(super) fn session_link(connection: FileConnection) -> Link {
         {
             // The leader is of an older release, during an upgrade or in another cluster. The
             // question cannot be encoded, and a leader ignores the answer to a read it never made.
-            let result = Err(quorate_api::backend::ReadError::Unavailable(String::new()));
+            let result = Err(quorate_wire::read::ReadError::Unavailable(String::new()));
             *message = FromWorker::ReadDone { request: u64::MAX, result };
         }
         if let FromWorker::Renew { isolation, version, .. } = message

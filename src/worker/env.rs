@@ -132,8 +132,8 @@ fn name_in<'a>(users: &'a str, uid: &str) -> Option<&'a str> {
 /// Rejects invalid and reserved variables. `LD_*` could inject code before the program starts.
 /// `QUORATE_*` identifies the attempt, both to the task and to the keeper that must kill it.
 fn check(name: &str, value: &str) -> Result<(), String> {
-    let is_from_leader = name.starts_with(quorate_api::spec::connection::VARIABLE_PREFIX)
-        || quorate_api::token::ATTEMPT_VARIABLES.contains(&name);
+    let is_from_leader = name.starts_with(quorate_spec::connection::VARIABLE_PREFIX)
+        || quorate_wire::token::ATTEMPT_VARIABLES.contains(&name);
     if name.starts_with("LD_") || (name.starts_with("QUORATE_") && !is_from_leader) {
         return Err(format!("cannot set {name} in `env`: LD_* and QUORATE_* are reserved"));
     }

@@ -319,11 +319,11 @@ mod tests {
     use std::sync::atomic::{AtomicBool, Ordering};
 
     use async_trait::async_trait;
-    use quorate_api::backend::{Read, ReadFrom};
     use quorate_model::DurationMs;
     use quorate_raft::ClusterId;
     use quorate_raft::codec;
     use quorate_runtime::output::replicas::{self, ReplicaStore};
+    use quorate_wire::read::{Read, ReadFrom};
     use tokio::net::{TcpListener, TcpStream};
     use uuid::Uuid;
 

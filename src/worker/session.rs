@@ -19,11 +19,11 @@ mod tracked;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_api::backend::{Read, ReadError};
 use quorate_model::format::Since;
 use quorate_model::{Containment, DurationMs, Epoch, Registration, WorkerId, WorkerKinds};
 use quorate_raft::platform;
 use quorate_runtime::protocol::messages::{FromWorker, ToWorker};
+use quorate_wire::read::{Read, ReadError};
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 
 use super::agent::AgentCommand;

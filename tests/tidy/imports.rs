@@ -1,5 +1,8 @@
 //! Checks that imports go one way: down the layers of each crate, and only to permitted libraries.
 
+use std::collections::BTreeSet;
+
+use super::packaging::manifest;
 use super::{Source, assert_none, root, sources};
 
 /// The layers of each crate, lowest first. A module may import only itself and lower layers, so the
@@ -24,7 +27,7 @@ const LAYERS: &[(&str, &[&[&str]])] = &[
     (
         "api/src/",
         &[
-            &["language", "python", "suggest"],
+            &["language"],
             &["backend", "channel"],
             &["artifact_list", "server"],
             &["v1"],
@@ -319,6 +322,41 @@ fn restricted_libraries_are_not_used() {
             problems
                 .extend(named.map(|never| format!("{} names {never}: {}", source.path, rule.why)));
         }
+    }
+    assert_none(problems);
+}
+
+/// Returns the workspace's crates that the crate in `folder` is built from, also through others.
+fn built_from(folder: &str) -> BTreeSet<String> {
+    let workspace = &manifest(root())["workspace"]["dependencies"];
+    let (mut found, mut open) = (BTreeSet::new(), vec![root().join(folder)]);
+    while let Some(folder) = open.pop() {
+        let own = manifest(&folder);
+        let tables = ["dependencies", "build-dependencies"].map(|table| own[table].as_object());
+        for (name, declared) in tables.into_iter().flatten().flatten() {
+            let inherited = workspace[name]["path"].as_str().map(|path| root().join(path));
+            let path = declared["path"].as_str().map(|path| folder.join(path)).or(inherited);
+            open.extend(path.filter(|_| found.insert(name.clone())));
+        }
+    }
+    found
+}
+
+/// The API server embeds the console's templates, and `quorate-python` the Python package. An edit
+/// to either recompiles every crate that is built from them.
+#[test]
+fn templates_and_python_files_recompile_only_their_users() {
+    let mut problems = Vec::new();
+    for (folder, never) in [
+        ("src/runtime", &["quorate-api", "quorate-python"][..]),
+        ("src/worker", &["quorate-api", "quorate-python"]),
+        ("src/cli", &["quorate-api"]),
+        ("src/server", &["quorate-python"]),
+    ] {
+        let crates = built_from(folder);
+        assert!(crates.contains("quorate-wire"), "found only {crates:?} for {folder}");
+        let found = never.iter().filter(|name| crates.contains(**name));
+        problems.extend(found.map(|name| format!("{folder} must not depend on {name}")));
     }
     assert_none(problems);
 }

@@ -15,7 +15,7 @@ use serde_json::Value;
 
 use super::{Source, assert_none, files, relative, root, sources};
 
-fn manifest(folder: &Path) -> Value {
+pub(super) fn manifest(folder: &Path) -> Value {
     let text = fs::read_to_string(folder.join("Cargo.toml")).expect("the manifest can be read");
     toml::from_str(&text).expect("the manifest is TOML")
 }

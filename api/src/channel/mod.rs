@@ -1,8 +1,8 @@
-//! Notification channel kinds: the options of each kind and the messages it receives. The leader
-//! does the sending, outside this module.
+//! Notification channel kinds: the messages that each kind receives. The leader does the sending,
+//! outside this module.
 //!
 //! Most receivers accept an HTTP request and differ only in the body. Each kind is therefore a row
-//! of [`KINDS`], and a new kind needs only a new row.
+//! of [`KINDS`]. Its options are a row in `quorate-wire`, because the CLI checks them too.
 
 mod payload;
 mod retry;
@@ -12,10 +12,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::time::Duration;
 
-use axum::http::Uri;
-use quorate_expression::{Context, Piece, is_template, pieces, references, secrets};
+use quorate_expression::{Context, secrets};
 use quorate_model::{AlertKind, NOTIFICATIONS_MAX, Notification, UnixMs};
-use quorate_wire::time::Span;
+use quorate_wire::channel::{
+    self as options, BODY, HEADER, LANGUAGE, Options, RESEND, parse_resend,
+};
 use serde_json::Value;
 
 pub use payload::AlertPayload;
@@ -27,7 +28,6 @@ pub use retry::Retry;
 pub use crate::compat::channel::*;
 
 use crate::language::Language;
-use crate::suggest::nearest;
 
 /// A kind of channel.
 #[derive(Clone, Copy, Debug)]
@@ -88,11 +88,6 @@ pub struct RequestTemplate {
     taken: Option<&'static str>,
 }
 
-const URL: &[&str] = &["url"];
-
-/// The option for chat bots that verify a signature.
-const SECRET: &[&str] = &["secret"];
-
 /// Template variable for the signature, which follows the URL or precedes the body's first field.
 pub const SIGNATURE: &str = "signature";
 
@@ -111,40 +106,38 @@ const TEXT_BYTES_MAX: usize = 40_000;
 #[rustfmt::skip]
 pub const KINDS: &[Kind] = &[
     // A generic webhook. `header.NAME` options set headers.
-    http("webhook", URL, &["body"], "${{ channel.url }}",
+    http(options::WEBHOOK, "${{ channel.url }}",
         "${{ message | json }}", None).with_batch_limit(NOTIFICATIONS_MAX),
     // Slack treats `&`, `<` and `>` as markup, as in `<!channel>`.
-    http("slack", URL, &[], "${{ channel.url }}",
+    http(options::SLACK, "${{ channel.url }}",
         r#"{"text": ${{ message.text | replace("&", "&amp;") | replace("<", "&lt;") | replace(">", "&gt;") | json }}}"#, None).with_text_limit(4_000),
-    http("dingtalk", URL, SECRET, "${{ channel.url }}${{ channel.signature | default('') }}",
+    http(options::DINGTALK, "${{ channel.url }}${{ channel.signature | default('') }}",
         TEXT, Some("response.json.errcode == 0")).signed(SignatureScheme::DingTalk)
         .with_text_limit(19_000).with_codes(&retry::DINGTALK),
-    http("wecom", URL, &[], "${{ channel.url }}",
+    http(options::WECOM, "${{ channel.url }}",
         TEXT, Some("response.json.errcode == 0")).with_text_limit(2_048).with_codes(&retry::WECOM),
-    http("feishu", URL, SECRET, "${{ channel.url }}",
+    http(options::FEISHU, "${{ channel.url }}",
         r#"{${{ channel.signature | default('') }}"msg_type": "text", "content": {"text": ${{ ("quorate: " ~ message.text) | json }}}}"#,
         Some("response.json.code | default(response.json.StatusCode) == 0")).signed(SignatureScheme::Feishu)
         .with_text_limit(19_000).with_codes(&retry::FEISHU),
-    http("telegram", &["token", "chat"], URL,
+    http(options::TELEGRAM,
         "${{ channel.url | default('https://api.telegram.org') | trim('/') }}/bot${{ channel.token }}/sendMessage",
         r#"{"chat_id": ${{ channel.chat | json }}, "text": ${{ message.text | json }}}"#,
         Some("response.json.ok")).with_text_limit(4_096),
-    http("pagerduty", &["key"], URL,
+    http(options::PAGERDUTY,
         "${{ channel.url | default('https://events.pagerduty.com') }}",
         r#"{"routing_key": ${{ channel.key | json }}, "event_action": ${{ ("resolve" if message.is_over else "trigger") | json }}, "dedup_key": ${{ message.group | json }}, "payload": {"summary": ${{ message.title | json }}, "source": "quorate", "severity": ${{ message.severity | json }}, "custom_details": ${{ message | json }}}}"#, None)
         .with_path("/v2/enqueue").by_group().with_batch_limit(100),
-    http("alertmanager", URL, &[], "${{ channel.url }}",
+    http(options::ALERTMANAGER, "${{ channel.url }}",
         "${{ message.labelled | json }}", None).with_path("/api/v2/alerts")
-        .with_reminders().with_batch_limit(NOTIFICATIONS_MAX),
-    Kind { name: "email", needs: &["server", "from", "to"], takes: &["user", "password", "tls"], way: Transport::Mail, seal: None, is_by_group: false, notices_max: PAYLOAD_ALERTS_MAX },
-    Kind { name: "script", needs: &["program"], takes: &[], way: Transport::Script, seal: None, is_by_group: false, notices_max: NOTIFICATIONS_MAX },
-    Kind { name: "log", needs: &[], takes: &[], way: Transport::Log, seal: None, is_by_group: false, notices_max: PAYLOAD_ALERTS_MAX },
+        .with_batch_limit(NOTIFICATIONS_MAX),
+    kind(options::EMAIL, Transport::Mail),
+    kind(options::SCRIPT, Transport::Script).with_batch_limit(NOTIFICATIONS_MAX),
+    kind(options::LOG, Transport::Log),
 ];
 
 const fn http(
-    name: &'static str,
-    needs: &'static [&'static str],
-    takes: &'static [&'static str],
+    options: Options,
     url: &'static str,
     body: &'static str,
     taken: Option<&'static str>,
@@ -154,10 +147,14 @@ const fn http(
         path: "",
         body,
         text_max: TEXT_BYTES_MAX,
-        needs_reminders: false,
+        needs_reminders: options.needs_reminders,
         codes: None,
         taken,
     });
+    kind(options, way)
+}
+
+const fn kind(Options { name, needs, takes, .. }: Options, way: Transport) -> Kind {
     Kind {
         name,
         needs,
@@ -169,26 +166,8 @@ const fn http(
     }
 }
 
-/// The option that sets the base URL of links. Every kind accepts it.
-const CONSOLE: &str = "console";
-
-/// The option that sets the language of alerts. Every kind accepts it.
-const LANGUAGE: &str = "language";
-
-/// Prefix of the options that set request headers.
-const HEADER: &str = "header.";
-
-/// The webhook option that holds the body template.
-const BODY: &str = "body";
-
-/// The option that sets how often a receiver gets the firing alerts again.
-const RESEND: &str = "resend";
-
 /// The interval at which Prometheus sends firing alerts again.
 const RESEND_DEFAULT: Duration = Duration::from_secs(60);
-
-/// An alert that was sent again lasts for an hour, so three tries in a row may fail.
-const RESEND_MAX: Duration = Duration::from_secs(15 * 60);
 
 /// A rendered notification request. It may contain secrets, so `Debug` hides its fields.
 #[derive(Clone, PartialEq, Eq)]
@@ -245,13 +224,6 @@ impl Kind {
         self
     }
 
-    const fn with_reminders(mut self) -> Self {
-        if let Transport::Http(template) = &mut self.way {
-            template.needs_reminders = true;
-        }
-        self
-    }
-
     fn needs_reminders(&self) -> bool {
         self.template().is_some_and(|template| template.needs_reminders)
     }
@@ -266,10 +238,9 @@ impl Kind {
     ///
     /// If the kind is unknown. The message suggests valid kinds.
     pub fn named(name: &str) -> Result<Self, String> {
-        let found = KINDS.iter().find(|kind| kind.name == name);
-        let known: Vec<&str> = KINDS.iter().map(|kind| kind.name).collect();
-        let unknown = || format!("unknown channel kind {name:?}{}", nearest(name, &known));
-        found.copied().ok_or_else(unknown)
+        let known = Options::of(name)?;
+        let found = KINDS.iter().find(|kind| kind.name == known.name);
+        found.copied().ok_or_else(|| format!("channel kind {name:?} has no delivery method"))
     }
 
     /// Validates the options of a channel of this kind.
@@ -278,40 +249,9 @@ impl Kind {
     ///
     /// A human-readable description of the invalid option.
     pub fn check(&self, options: &BTreeMap<String, String>) -> Result<(), String> {
-        let is_http = matches!(self.way, Transport::Http(_));
-        if let Some(missing) = self.needs.iter().find(|name| !options.contains_key(**name)) {
-            return Err(format!(
-                "a channel of kind {} requires the option {missing}=...",
-                self.name
-            ));
-        }
-        let mut known: Vec<&str> = [self.needs, self.takes, &[CONSOLE, LANGUAGE]].concat();
-        known.extend(self.needs_reminders().then_some(RESEND));
-        for (name, value) in options {
-            let is_header = is_http && name.starts_with(HEADER);
-            if !is_header && !known.contains(&name.as_str()) {
-                let near = nearest(name, &known);
-                return Err(format!(
-                    "a channel of kind {} has no option {name:?}{near}",
-                    self.name
-                ));
-            }
-            if name == BODY {
-                check_body(value)?;
-            } else if name == LANGUAGE {
-                parse_language(value)?;
-            } else if name == RESEND {
-                parse_resend(value)?;
-            } else if pieces(value)
-                .iter()
-                .any(|piece| matches!(piece, Piece::Text(text) if is_template(text)))
-            {
-                return Err(format!(
-                    "{name}: the only template allowed here is ${{{{ secrets.NAME }}}}"
-                ));
-            }
-        }
-        check_url(options)
+        let (is_http, needs_reminders) = (self.template().is_some(), self.needs_reminders());
+        let Self { name, needs, takes, .. } = *self;
+        Options { name, needs, takes, is_http, needs_reminders }.check(options)
     }
 
     /// Builds the payloads for `count` alerts, of which `notices` are listed; see
@@ -458,59 +398,32 @@ pub fn in_language<T>(options: &BTreeMap<String, String>, build: impl FnOnce() -
     language.unwrap_or_default().sync_scope(build)
 }
 
-fn parse_language(tag: &str) -> Result<Language, String> {
-    let known = Language::ALL.map(Language::tag).join(" or ");
-    Language::parse(tag).ok_or_else(|| format!("{LANGUAGE}: {tag:?} is not supported; use {known}"))
-}
-
-fn parse_resend(text: &str) -> Result<Duration, String> {
-    let span: Span = text.parse().map_err(|error| format!("{RESEND}: {error}"))?;
-    let is_valid = (Duration::from_secs(1)..=RESEND_MAX).contains(&span.duration());
-    let why = || format!("{RESEND}: {text} is out of range; use a duration from 1s to 15m");
-    is_valid.then(|| span.duration()).ok_or_else(why)
-}
-
 fn render(name: &str, text: &str, context: &Context) -> Result<String, String> {
     quorate_expression::render(text, context).map_err(|error| format!("{name}: {error}"))
-}
-
-/// Validates the `url` option. A URL that contains a secret cannot be checked here.
-fn check_url(options: &BTreeMap<String, String>) -> Result<(), String> {
-    let Some(url) = options.get("url").filter(|url| secrets(url).next().is_none()) else {
-        return Ok(());
-    };
-    let uri = url.parse::<Uri>().ok();
-    let is_web = uri.is_some_and(|uri| {
-        uri.host().is_some() && matches!(uri.scheme_str(), Some("http" | "https"))
-    });
-    // The URL is not quoted, because it may be a credential.
-    let why = || "url: invalid URL; use a URL like https://example.com/hook".to_owned();
-    if is_web { Ok(()) } else { Err(why()) }
-}
-
-fn check_body(text: &str) -> Result<(), String> {
-    let names =
-        references(text).map_err(|error| format!("{BODY} is not a valid template: {error}"))?;
-    let is_known = |name: &&String| matches!(name.split('.').next(), Some("message" | "channel"));
-    if let Some(name) = names.iter().find(|name| !is_known(name)) {
-        return Err(format!("{BODY} refers to {name}, but only message and channel are available"));
-    }
-    let letter = AlertPayload::new("", "", "", &[], 0);
-    let fields: Vec<&str> =
-        letter.value().as_object().into_iter().flatten().map(|(name, _)| name.as_str()).collect();
-    let of_message = names.iter().filter_map(|name| name.strip_prefix("message."));
-    let mut of_message = of_message.filter_map(|name| name.split(['.', '[']).next());
-    match of_message.find(|name| !fields.contains(name)) {
-        Some(name) => Err(format!(
-            "{BODY} refers to the unknown field message.{name}{}",
-            nearest(name, &fields)
-        )),
-        None => Ok(()),
-    }
 }
 
 /// Returns the secrets that a channel's options refer to.
 #[must_use]
 pub fn secrets_of(options: &BTreeMap<String, String>) -> BTreeSet<&str> {
     options.values().flat_map(|value| secrets(value)).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_kind_has_options_and_a_delivery_method() {
+        let delivered = KINDS.iter().map(|kind| (kind.name, kind.template().is_some()));
+        let checked = options::KINDS.iter().map(|kind| (kind.name, kind.is_http));
+        assert_eq!(Vec::from_iter(delivered), Vec::from_iter(checked));
+    }
+
+    #[test]
+    fn options_know_every_language_and_every_field_of_a_message() {
+        assert_eq!(Language::ALL.map(Language::tag), options::LANGUAGES);
+        let payload = AlertPayload::new("", "", "", &[], 0);
+        let fields = Vec::from_iter(payload.value().as_object().unwrap().keys());
+        assert_eq!(fields, options::MESSAGE_FIELDS);
+    }
 }

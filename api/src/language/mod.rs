@@ -52,8 +52,8 @@ impl Language {
 
     /// Parses a tag, ignoring its script and region.
     pub(crate) fn parse(tag: &str) -> Option<Self> {
-        let primary = |tag: &str| tag.trim().split(['-', '_']).next().map(str::to_lowercase);
-        Self::ALL.into_iter().find(|known| primary(known.tag()) == primary(tag))
+        let tag = quorate_wire::channel::language(tag)?;
+        Self::ALL.into_iter().find(|known| known.tag() == tag)
     }
 
     pub(crate) fn current() -> Self {

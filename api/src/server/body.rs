@@ -6,13 +6,13 @@ use std::fmt::{self, Display};
 
 use quorate_expression::{loses_digits, quote_numbers};
 use quorate_wire::error::{Code, ValidationIssue};
+use quorate_wire::suggest::nearest;
 use serde::de::value::{MapAccessDeserializer, StrDeserializer};
 use serde::de::{self, DeserializeOwned, DeserializeSeed, Deserializer, MapAccess, Visitor};
 use serde::forward_to_deserialize_any;
 use serde_json::{Map, Value};
 
 use super::error::ApiError;
-use crate::suggest::nearest;
 
 /// Deserializes two types that share a body. A null field is treated as absent.
 pub(crate) fn read<A, B>(body: &[u8]) -> Result<(A, B), ApiError>

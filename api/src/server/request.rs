@@ -17,7 +17,8 @@ use quorate_model::{IdempotencyKey, KEY_BYTES_MAX};
 use quorate_wire::error::Code;
 use quorate_wire::header::IDEMPOTENCY_KEY;
 use quorate_wire::page::{self, PAGE_LIMIT_DEFAULT, PAGE_LIMIT_MAX, Page};
-use quorate_wire::request::Empty;
+use quorate_wire::request::{BODY_BYTES_MAX, Empty};
+use quorate_wire::suggest::nearest;
 use quorate_wire::time::{Span, Time};
 use serde::de::DeserializeOwned;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_128};
@@ -29,10 +30,6 @@ use super::inflight::InflightGuard;
 use super::middleware::auth::Caller;
 use super::roles::creation_of;
 use super::selection::{self, Resolve};
-use crate::suggest::nearest;
-
-/// Maximum body size in bytes. A workflow with 10,000 tasks takes about 2 MB.
-pub const BODY_BYTES_MAX: usize = 4 * 1024 * 1024;
 
 /// How much of an oversized body is drained, so that the client gets to read the error response.
 const BODY_BYTES_DRAINED: usize = 4 * BODY_BYTES_MAX;

@@ -122,8 +122,7 @@ impl ProviderError {
     /// Formats the `error` and `error_description` of an OAuth response as one bounded line.
     #[must_use]
     pub fn describe(code: &str, description: &str) -> String {
-        let separator = if code.is_empty() || description.is_empty() { "" } else { ": " };
-        format!("{code:.64}{separator}{description:.500}").replace(char::is_control, " ")
+        pkce::describe_error(code, description)
     }
 }
 

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use quorate_model::{ArchivedRun, DurationMs, Name, Outcome, RunId, State, TaskId};
+use quorate_wire::suggest::nearest;
 use quorate_wire::time::Time;
 use quorate_wire::view::{LogGap, LogMatch, LogSearchView, LogStream};
 use regex::bytes::{Regex, RegexBuilder};
@@ -16,7 +17,6 @@ use crate::server::error::{ApiError, no_such_workflow};
 use crate::server::log_lines::{Line, Lines};
 use crate::server::request::{Path, Query, RequestContext, bad_query};
 use crate::server::response::{ApiResult, found};
-use crate::suggest::nearest;
 
 const PARAMETERS: [&str; 10] = [
     "text",

@@ -16,6 +16,7 @@ use quorate_model::{
 use quorate_spec::Diagnostic;
 use quorate_wire::error::{Code, ValidationIssue};
 use quorate_wire::request::{InlineWorkflow, StartRunRequest, VersionSelector};
+use quorate_wire::suggest::nearest;
 use quorate_wire::time::now;
 use quorate_wire::view::Started;
 use serde_json::{Map, Value};
@@ -33,7 +34,6 @@ use crate::server::error::{ApiError, no_such_workflow};
 use crate::server::request::{Format, Path, RequestContext, WriteRequest};
 use crate::server::response::ApiResult;
 use crate::server::roles::is_divided;
-use crate::suggest::nearest;
 
 /// Maximum labels per run.
 const LABELS_MAX: usize = 64;

@@ -11,7 +11,11 @@
 //! do not know. This crate has no network code and no async runtime. Routes and handlers are in
 //! `quorate-api`, and the HTTP client is in `quorate-client`.
 
+#[doc(hidden)]
+pub mod artifact_list;
 pub mod bundle;
+#[doc(hidden)]
+pub mod channel;
 pub mod cluster;
 mod compat;
 pub mod diff;
@@ -21,9 +25,13 @@ pub mod graph;
 pub mod header;
 pub mod page;
 pub mod pkce;
+#[doc(hidden)]
+pub mod read;
 pub mod request;
 #[doc(hidden)]
 pub mod stored_text;
+#[doc(hidden)]
+pub mod suggest;
 pub mod time;
 pub mod token;
 pub mod view;

@@ -25,6 +25,14 @@ pub fn verifier() -> String {
     base64url(&random)
 }
 
+/// Formats the `error` and `error_description` of an OAuth response as one bounded line.
+#[doc(hidden)]
+#[must_use]
+pub fn describe_error(code: &str, description: &str) -> String {
+    let separator = if code.is_empty() || description.is_empty() { "" } else { ": " };
+    format!("{code:.64}{separator}{description:.500}").replace(char::is_control, " ")
+}
+
 /// Returns the `S256` challenge for a verifier.
 #[must_use]
 pub fn challenge(verifier: &str) -> String {

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use indicatif::{MultiProgress, ProgressBar, ProgressStyle};
 
-use quorate_api::view::{RunView, TaskState};
+use quorate_wire::view::{RunView, TaskState};
 
 use super::duration;
 use super::output::{BOLD, DIM, PLAIN, counted, padded, paint};

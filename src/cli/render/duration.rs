@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use quorate_api::time::Span;
-pub use quorate_api::time::brief as show;
+use quorate_wire::time::Span;
+pub use quorate_wire::time::brief as show;
 
 /// Parses `90s`, `1h 30m`, `2d` or `PT90S`. A bare number is rejected, because other schedulers
 /// disagree on whether it means seconds or minutes.

@@ -4,7 +4,7 @@ use std::sync::LazyLock;
 
 use jiff::tz::{TimeZone, TimeZoneDatabase};
 use jiff::{Timestamp, Zoned};
-use quorate_api::time::Time;
+use quorate_wire::time::Time;
 
 const SECONDS: &str = "%Y-%m-%d %H:%M:%S %Z";
 const MILLISECONDS: &str = "%Y-%m-%d %H:%M:%S%.3f %Z";

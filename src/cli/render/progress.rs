@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
-use quorate_api::view::{AttemptState, AttemptView, JobState, JobView, TaskState, TaskView};
 use quorate_model::WorkerId;
 use quorate_runtime::escape;
+use quorate_wire::view::{AttemptState, AttemptView, JobState, JobView, TaskState, TaskView};
 use unicode_width::UnicodeWidthStr as _;
 
 use super::duration;

@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 use std::fmt::Display;
 
-use quorate_api::time::Time;
-use quorate_api::view::{
+use quorate_model::UNSAVED_VERSION;
+use quorate_wire::time::Time;
+use quorate_wire::view::{
     ArtifactView, HolderView, MemberView, PauseView, PoolView, Put, QueuedView, RunView, TaskState,
     TaskView, WorkerState, WorkerView, WorkflowSummary, WorkflowView,
 };
-use quorate_model::UNSAVED_VERSION;
 use serde::Serialize;
 
 use super::output::{Cell, Item};

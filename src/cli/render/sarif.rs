@@ -1,6 +1,6 @@
 //! Renders diagnostics as SARIF 2.1.0, for code hosts and editors.
 
-use quorate_api::spec::{Diagnostic, Label, Severity, Span};
+use quorate_spec::{Diagnostic, Label, Severity, Span};
 use serde_json::{Value, json};
 
 /// Builds a SARIF log with one run from files and their diagnostics.
@@ -88,7 +88,7 @@ fn uri(file: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use quorate_api::spec::Code;
+    use quorate_spec::Code;
 
     use super::*;
 

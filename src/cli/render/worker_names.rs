@@ -5,9 +5,9 @@
 
 use std::collections::BTreeMap;
 
-use quorate_api::client::Client;
-use quorate_api::view::{TaskView, WorkerView};
+use quorate_client::Client;
 use quorate_model::WorkerId;
+use quorate_wire::view::{TaskView, WorkerView};
 
 /// The display names of workers.
 #[derive(Clone, Debug, Default)]

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
-use quorate_api::client::{Client, Error, RunQuery};
-use quorate_api::page::Page;
-use quorate_api::view::{RunView, ScheduledTimeView, WorkflowSummary};
+use quorate_client::{Client, Error, RunQuery};
 use quorate_model::Name;
+use quorate_wire::page::Page;
+use quorate_wire::view::{RunView, ScheduledTimeView, WorkflowSummary};
 use serde::Serialize;
 
 use super::local_time;

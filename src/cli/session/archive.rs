@@ -9,11 +9,11 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use anyhow::Context as _;
-use quorate_api::bundle::{self, SIZE_MAX_DEFAULT, Summary, Writer};
-use quorate_api::client::{Client, UploadError};
-use quorate_api::request::{BundlePatch, PatchFile};
-use quorate_api::view::BundleFileView;
+use quorate_client::{Client, UploadError};
 use quorate_model::{BundleId, Name};
+use quorate_wire::bundle::{self, SIZE_MAX_DEFAULT, Summary, Writer};
+use quorate_wire::request::{BundlePatch, PatchFile};
+use quorate_wire::view::BundleFileView;
 
 use super::exit::{Exit, Failure};
 use super::project::{self, LocalWorkflow};

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use axum::http::Method;
-use quorate_api::client::{self, Client, TlsFailure};
+use quorate_client::{self as client, Client, TlsFailure};
 use quorate_model::{Namespace, RunId};
 use quorate_runtime::logging;
 

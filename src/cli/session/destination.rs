@@ -9,10 +9,10 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
 
-use quorate_api::client::Client;
-use quorate_api::spec::project::{PROJECT_FILE, Project, Target, read_project};
-use quorate_api::spec::{Diagnostic, Parsed};
+use quorate_client::Client;
 use quorate_model::{Name, Namespace};
+use quorate_spec::project::{PROJECT_FILE, Project, Target, read_project};
+use quorate_spec::{Diagnostic, Parsed};
 
 use super::connect;
 use super::document::{self, Document, ENDINGS};

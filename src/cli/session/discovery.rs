@@ -11,9 +11,9 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail};
-use quorate_api::spec::project::{FileKind, PROJECT_FILE};
-use quorate_api::spec::{self, DOCUMENT_BYTES_MAX};
 use quorate_import::Format;
+use quorate_spec::project::{FileKind, PROJECT_FILE};
+use quorate_spec::{self as spec, DOCUMENT_BYTES_MAX};
 
 use super::document::{self, Document};
 use super::exit::{Exit, Failure};

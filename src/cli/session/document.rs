@@ -6,9 +6,9 @@ use std::path::Path;
 use std::sync::OnceLock;
 
 use anyhow::Context as _;
-use quorate_api::spec::project::{self, Inspection};
-use quorate_api::spec::{self, Code, DOCUMENT_BYTES_MAX, Diagnostic, Parsed, Severity, text};
 use quorate_import::Format;
+use quorate_spec::project::{self, Inspection};
+use quorate_spec::{self as spec, Code, DOCUMENT_BYTES_MAX, Diagnostic, Parsed, Severity, text};
 
 use super::exit::{Exit, Failure};
 use super::python_file::{self, PythonFile};

@@ -3,10 +3,10 @@
 use std::fmt;
 use std::process::ExitCode;
 
-use quorate_api::client::{self, TlsFailure};
-use quorate_api::error::{Problem, ValidationIssue};
+use quorate_client::{self as client, TlsFailure};
 use quorate_runtime::escape;
 use quorate_runtime::logging::Level;
+use quorate_wire::error::{Problem, ValidationIssue};
 
 use crate::render::output::{PLAIN, RED};
 use crate::render::stdio::eprint_labelled;

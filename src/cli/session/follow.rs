@@ -5,9 +5,9 @@ use std::pin::Pin;
 use std::time::Duration;
 
 use futures_util::{Stream, StreamExt as _};
-use quorate_api::client::{Client, Error, Watch};
-use quorate_api::view::{ChangeView, RunView, TaskView};
+use quorate_client::{Client, Error, Watch};
 use quorate_model::{RunId, WorkerId};
+use quorate_wire::view::{ChangeView, RunView, TaskView};
 
 use super::connect::now_ms;
 use crate::render::display::Display;

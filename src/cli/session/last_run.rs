@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::Context as _;
-use quorate_api::client::{Client, Error};
+use quorate_client::{Client, Error};
 use quorate_model::RunId;
 
 use super::connect::home;

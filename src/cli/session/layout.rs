@@ -3,9 +3,9 @@
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
-use quorate_api::spec::project::layout::{self, beside_python_project};
-use quorate_api::spec::project::{DeclaredFile, Origin, PROJECT_FILE};
-use quorate_api::spec::{Diagnostic, Severity};
+use quorate_spec::project::layout::{self, beside_python_project};
+use quorate_spec::project::{DeclaredFile, Origin, PROJECT_FILE};
+use quorate_spec::{Diagnostic, Severity};
 
 use super::destination::STICKY;
 use super::document::ENDINGS;

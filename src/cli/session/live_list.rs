@@ -5,8 +5,8 @@ use std::io::{IsTerminal as _, Write as _};
 use std::time::Duration;
 
 use futures_util::{FutureExt as _, StreamExt as _};
-use quorate_api::client::{Client, Error, Watch};
-use quorate_api::page::{PAGE_LIMIT_MAX, Page};
+use quorate_client::{Client, Error, Watch};
+use quorate_wire::page::{PAGE_LIMIT_MAX, Page};
 use serde::Serialize;
 use serde_json::Value;
 

@@ -2,9 +2,9 @@
 
 use std::sync::OnceLock;
 
-use quorate_api::client::Client;
-use quorate_api::error::Code;
+use quorate_client::Client;
 use quorate_model::{Name, Namespace};
+use quorate_wire::error::Code;
 
 use super::connect;
 use super::exit::{Exit, Failure};

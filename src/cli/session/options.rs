@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{ArgAction, ColorChoice};
-use quorate_api::client::Fingerprint;
+use quorate_client::Fingerprint;
 
 use crate::render::duration;
 

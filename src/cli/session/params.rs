@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use anyhow::Context as _;
-use quorate_api::spec::{self, Diagnostic};
 use quorate_model::workflow::Definition;
+use quorate_spec::{self as spec, Diagnostic};
 use serde_json::{Map, Value};
 
 use super::exit::{Exit, Failure};

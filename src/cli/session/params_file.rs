@@ -3,9 +3,9 @@
 use std::fmt;
 use std::path::Path;
 
-use quorate_api::spec::{Diagnostic, json_text_of, text};
 use quorate_model::workflow::{Definition, ParamKind};
 use quorate_runtime::text_file::describe;
+use quorate_spec::{Diagnostic, json_text_of, text};
 use serde::Deserializer as _;
 use serde::de::{Error as _, MapAccess, Visitor};
 use serde_json::Value;
@@ -104,7 +104,7 @@ impl<'de> Visitor<'de> for Params<'_> {
 
 #[cfg(test)]
 mod tests {
-    use quorate_api::spec;
+    use quorate_spec as spec;
     use serde_json::json;
 
     use super::*;

@@ -5,12 +5,10 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use quorate_api::bundle::{self, SIZE_MAX_DEFAULT};
-use quorate_api::spec::project::{
-    self, DeclaredFile, Inspection, MentionedPath, Origin, ProjectFiles,
-};
-use quorate_api::spec::{self, Diagnostic, Parsed, Severity, uses};
 use quorate_runtime::text_file;
+use quorate_spec::project::{self, DeclaredFile, Inspection, MentionedPath, Origin, ProjectFiles};
+use quorate_spec::{self as spec, Diagnostic, Parsed, Severity, uses};
+use quorate_wire::bundle::{self, SIZE_MAX_DEFAULT};
 
 use super::document::Document;
 use super::selection::Selection;

@@ -11,7 +11,7 @@ use std::process::{Command, Stdio};
 use std::sync::{LazyLock, OnceLock};
 
 use anyhow::{Context as _, anyhow, ensure};
-use quorate_api::python::{MODULES, read_modules};
+use quorate_python::{MODULES, read_modules};
 use serde::de::DeserializeOwned;
 
 use super::selection::{SelectedFile, Selection};

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use quorate_api::spec::{Code, Diagnostic, Severity, Span};
+use quorate_spec::{Code, Diagnostic, Severity, Span};
 use serde::Deserialize;
 
 use super::python::{self, Runtime};

@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use clap::builder::PossibleValuesParser;
 use jiff::tz::{TimeZone, TimeZoneDatabase};
-use quorate_api::client::{RUN_TRIGGERS, RunQuery, RunSearch};
-use quorate_api::time::{Time, TimeRange};
-use quorate_api::view::RunState;
+use quorate_client::{RUN_TRIGGERS, RunQuery, RunSearch};
 use quorate_model::UnixMs;
+use quorate_wire::time::{Time, TimeRange};
+use quorate_wire::view::RunState;
 
 use super::exit::{Exit, Failure};
 use super::options::key_value;

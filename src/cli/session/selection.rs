@@ -11,9 +11,9 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Component, Path, PathBuf};
 
 use anyhow::{Context as _, bail};
-use quorate_api::bundle::FILES_MAX;
-use quorate_api::spec::project::layout::{FOLDER_FILE, FOLDER_PREFIX, in_bundle};
 use quorate_runtime::glob::{Cursor, Hidden, Pattern};
+use quorate_spec::project::layout::{FOLDER_FILE, FOLDER_PREFIX, in_bundle};
+use quorate_wire::bundle::FILES_MAX;
 
 use super::committed;
 use super::ignore_rules::{GIT, IgnoreRules};

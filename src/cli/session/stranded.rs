@@ -5,11 +5,11 @@ use std::collections::HashMap;
 use std::convert::Infallible;
 use std::time::Duration;
 
-use quorate_api::client::{Client, Error, RunQuery, TaskDecision};
-use quorate_api::request::AbandonJobRequest;
-use quorate_api::view::{JobView, RunState, TaskView};
+use quorate_client::{Client, Error, RunQuery, TaskDecision};
 use quorate_model::{ManualAction, RunId};
 use quorate_runtime::escape;
+use quorate_wire::request::AbandonJobRequest;
+use quorate_wire::view::{JobView, RunState, TaskView};
 use tokio::time::{Instant, sleep};
 
 use crate::render::stdio::eprint_warning;

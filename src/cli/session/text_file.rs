@@ -4,8 +4,8 @@ use std::fs::File;
 use std::path::Path;
 
 use anyhow::Context as _;
-use quorate_api::spec::text;
 use quorate_runtime::text_file::{self, BYTES_MAX};
+use quorate_spec::text;
 
 use crate::render::stdio::eprint_warning;
 

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
-use quorate_api::client::{Fingerprint, Trust};
+use quorate_client::{Fingerprint, Trust};
 
 use super::connect;
 use super::context::Cluster;

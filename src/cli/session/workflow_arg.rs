@@ -1,6 +1,6 @@
 //! Resolves a workflow argument, which is a file or the name of a stored workflow.
 
-use quorate_api::view::WorkflowView;
+use quorate_wire::view::WorkflowView;
 
 use super::exit::{Exit, Failure};
 use super::options::Global;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use quorate_api::artifact_list::has_wildcard;
+use quorate_wire::artifact_list::has_wildcard;
 
 use super::braces::{self, Single};
 use super::name::NamePattern;

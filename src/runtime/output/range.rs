@@ -3,7 +3,7 @@
 use std::fs::File;
 use std::io;
 
-use quorate_api::backend::{Chunk, READ_BYTES_MAX, ReadFrom};
+use quorate_wire::read::{Chunk, READ_BYTES_MAX, ReadFrom};
 
 use crate::protocol::project::{FilePart, PART_BYTES_MAX};
 

@@ -9,9 +9,9 @@
 //! The TLS certificate is not verified. Both proofs sign the TLS exporter instead, so they are
 //! useless on any other connection, such as the second leg of a man-in-the-middle.
 
-use quorate_api::worker_credential::Bytes32;
 use quorate_model::CredentialId;
 use quorate_raft::codec::Unverified;
+use quorate_wire::worker_credential::Bytes32;
 use serde::{Deserialize, Serialize};
 
 /// A node's reason for refusing the copy of an attempt that another credential's worker ran. The

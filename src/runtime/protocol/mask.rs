@@ -10,7 +10,7 @@ use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use quorate_api::encoding::to_base64;
+use quorate_wire::encoding::to_base64;
 use serde_json::Value;
 
 use super::secret::Secret;

@@ -5,8 +5,6 @@
 
 use std::collections::BTreeMap;
 
-use quorate_api::backend::{Chunk, Read, ReadError};
-use quorate_api::view::Isolation;
 use quorate_model::command::{ReportTask, UpdateJob};
 use quorate_model::format::{Since, since};
 use quorate_model::workflow::{OnMasterLoss, Resources};
@@ -15,6 +13,8 @@ use quorate_model::{
     WorkerId, WorkerKinds,
 };
 use quorate_raft::ClusterId;
+use quorate_wire::read::{Chunk, Read, ReadError};
+use quorate_wire::view::Isolation;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 

@@ -8,8 +8,8 @@ use std::fs::{self, FileType};
 use std::io;
 use std::path::{Path, PathBuf};
 
-use quorate_api::artifact_list::{FOLDER_LIST, has_wildcard};
 use quorate_runtime::glob::{Cursor, DIRECTORIES_MAX, Hidden, Pattern};
+use quorate_wire::artifact_list::{FOLDER_LIST, has_wildcard};
 
 use super::{ARTIFACTS_MAX, Origin};
 

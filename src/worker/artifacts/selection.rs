@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-use quorate_api::artifact_list::{self, has_wildcard};
-use quorate_api::backend::READ_BYTES_MAX;
+use quorate_wire::artifact_list::{self, has_wildcard};
+use quorate_wire::read::READ_BYTES_MAX;
 
 use super::search::{self, Found};
 use super::{ARTIFACTS_MAX, Origin, find};

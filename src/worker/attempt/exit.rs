@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use quorate_api::spec::{DURATION_MAX, parse_duration};
 use quorate_model::{Json, Outcome, Reschedule, SAVED_STATE_BYTES_MAX};
 use quorate_runtime::protocol::project::{Project, Script};
+use quorate_spec::{DURATION_MAX, parse_duration};
 use serde_json::Value;
 
 use super::{Attempt, broken};

@@ -5,13 +5,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_api::spec::is_plain_python;
-use quorate_api::view::Isolation;
 use quorate_model::format::Since;
 use quorate_model::workflow::OnMasterLoss;
 use quorate_runtime::protocol::mask::Masks;
 use quorate_runtime::protocol::messages::StartTask;
 use quorate_runtime::protocol::project::Project;
+use quorate_spec::is_plain_python;
+use quorate_wire::view::Isolation;
 use serde_json::json;
 use sha2::{Digest as _, Sha256};
 

@@ -8,8 +8,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::{env, io};
 
-use quorate_api::view::Isolation;
 use quorate_model::Namespace;
+use quorate_wire::view::Isolation;
 
 use super::{Policy, Protected};
 use crate::keeper::SYSTEM_TEMPORARY;

@@ -11,9 +11,9 @@ use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use quorate_api::view::Isolation;
 use quorate_model::Namespace;
 use quorate_runtime::protocol::project::Project;
+use quorate_wire::view::Isolation;
 
 use super::keeper::{Abilities, Confinement, View};
 use super::sys::{self, Account};

@@ -13,9 +13,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use jiff::Timestamp;
-use quorate_api::view::size_text;
 use quorate_model::workflow::Resources;
 use quorate_runtime::protocol::mask::{Masked, Masks};
+use quorate_wire::view::size_text;
 use tokio::net::unix::pipe;
 use tokio::time::Instant;
 

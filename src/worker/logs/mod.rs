@@ -16,12 +16,12 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
-use quorate_api::backend::{Chunk, READ_BYTES_MAX, READ_WAIT_MAX, Read, ReadError, ReadFrom};
 use quorate_model::{Attempt, AttemptFiles, RunId, TaskId};
 use quorate_runtime::output::local_copy::LocalCopy;
 use quorate_runtime::output::manifest::Manifest;
 use quorate_runtime::output::range;
 use quorate_runtime::output::retention::{Part, RunDirectories};
+use quorate_wire::read::{Chunk, READ_BYTES_MAX, READ_WAIT_MAX, Read, ReadError, ReadFrom};
 use tokio::sync::Notify;
 
 use crate::artifacts;

@@ -13,9 +13,9 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime};
 
-use quorate_api::bundle::{self, BundleFile};
 use quorate_model::BundleId;
 use quorate_runtime::output::replicas::ProjectRequest;
+use quorate_wire::bundle::{self, BundleFile};
 use tempfile::NamedTempFile;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;

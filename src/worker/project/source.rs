@@ -5,11 +5,11 @@ use std::io::{self, Write as _};
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_api::backend::ReadError;
 use quorate_runtime::output::replicas::{
     self, FileConnection, FileRequest, PROJECT_ANSWER_MAX, ProjectRequest,
 };
 use quorate_runtime::protocol::project::FilePart;
+use quorate_wire::read::ReadError;
 use serde::de::DeserializeOwned;
 use tempfile::NamedTempFile;
 use tokio::time::Instant;

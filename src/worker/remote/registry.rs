@@ -46,6 +46,6 @@ mod tests {
         let mut kinds: Vec<_> = built_in(&site).iter().map(|engine| engine.kind()).collect();
         kinds.retain(|kind| ![TRACKED_KIND, COPY_KIND].contains(kind));
         kinds.sort_unstable();
-        assert_eq!(kinds, quorate_api::spec::job_kinds());
+        assert_eq!(kinds, quorate_spec::job_kinds());
     }
 }

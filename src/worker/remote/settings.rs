@@ -3,8 +3,8 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use quorate_api::spec::job_kinds;
 use quorate_runtime::http::Network;
+use quorate_spec::job_kinds;
 
 /// The default number of concurrent jobs that only wait for an engine.
 const REMOTE_SLOTS_DEFAULT: u32 = 1_000;

@@ -18,9 +18,9 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 
-use quorate_api::spec::job_kinds;
 use quorate_runtime::http::Network;
 use quorate_runtime::protocol::job::TRACKED_KINDS;
+use quorate_spec::job_kinds;
 use serde_json::Value;
 
 use crate::workspace::{Printed, Workspace};

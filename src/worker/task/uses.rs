@@ -4,7 +4,7 @@
 //! there. A bash script also gets each list or map as an array, such as `input_args`. The code that
 //! builds the arrays names only variables, so no value is ever parsed as code.
 
-use quorate_api::spec::uses::call::{Call, SCRIPT_KIND};
+use quorate_spec::uses::call::{Call, SCRIPT_KIND};
 use serde::Deserialize as _;
 use serde_json::{Value, json};
 

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::fs;
 
-use quorate_api::backend::{ReadError, ReadFrom};
 use quorate_model::{Dispatch, Json, Name, Outcome, SecretPlace, SecretSlot};
 use quorate_runtime::protocol::secret::{Secret, Secrets};
 use quorate_test_support::machine::Need;
 use quorate_test_support::skip::{lacks, skipped};
+use quorate_wire::read::{ReadError, ReadFrom};
 use serde_json::json;
 use tokio::sync::oneshot;
 

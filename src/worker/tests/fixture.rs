@@ -9,7 +9,6 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use quorate_api::backend::{Chunk, Read, ReadError, ReadFrom};
 use quorate_model::command::ReportTask;
 use quorate_model::format::Since;
 use quorate_model::workflow::{OnMasterLoss, Resources};
@@ -23,6 +22,7 @@ use quorate_runtime::protocol::messages::{FromWorker, StartTask, ToWorker};
 use quorate_runtime::protocol::secret::Secrets;
 use quorate_test_support::machine::Need;
 use quorate_test_support::skip::lacks;
+use quorate_wire::read::{Chunk, Read, ReadError, ReadFrom};
 use serde_json::{Value, json};
 use tokio::sync::mpsc;
 use uuid::Uuid;

@@ -2,8 +2,8 @@
 
 use std::fs;
 
-use quorate_api::backend::ReadFrom;
 use quorate_model::{Containment, DurationMs, Epoch, Json, Outcome};
+use quorate_wire::read::ReadFrom;
 use serde_json::json;
 
 use super::attempts::{log, reason};

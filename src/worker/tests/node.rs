@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use bytes::Bytes;
-use quorate_api::backend::ReadError;
-use quorate_api::bundle;
 use quorate_model::format::Since;
 use quorate_model::{BundleId, Containment, Dispatch, DurationMs, Outcome};
 use quorate_raft::{ClusterId, codec};
 use quorate_runtime::output::replicas::{FileRequest, Peer, ProjectRequest};
 use quorate_runtime::protocol::messages::StartTask;
 use quorate_runtime::protocol::project::{FilePart, InputFile, Project};
+use quorate_wire::bundle;
+use quorate_wire::read::ReadError;
 use tokio::net::{TcpListener, TcpStream};
 
 use super::fixture::*;

@@ -3,10 +3,10 @@
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt as _;
 
-use quorate_api::backend::{Read, ReadFrom};
 use quorate_model::{BundleId, DurationMs, Outcome};
 use quorate_runtime::protocol::messages::{FromWorker, StartTask, ToWorker};
 use quorate_runtime::protocol::project::{ArtifactId, InputFile, Project};
+use quorate_wire::read::{Read, ReadFrom};
 
 use super::attempts::reason;
 use super::fixture::*;

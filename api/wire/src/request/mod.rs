@@ -55,6 +55,9 @@ pub use task::{
 };
 pub use worker_credential::{CreateWorkerCredentialRequest, WorkerReservation};
 
+/// Maximum body size in bytes. A workflow with 10,000 tasks takes about 2 MB.
+pub const BODY_BYTES_MAX: usize = 4 * 1024 * 1024;
+
 /// Maximum wait time of a blocking query, as in Nomad.
 pub const WAIT_MAX: Duration = Duration::from_secs(300);
 

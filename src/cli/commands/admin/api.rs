@@ -5,8 +5,8 @@ use std::io::{Read, Write as _};
 
 use anyhow::Context as _;
 use futures_util::StreamExt as _;
-use quorate_api::BODY_BYTES_MAX;
 use quorate_runtime::text_file;
+use quorate_wire::request::BODY_BYTES_MAX;
 
 use crate::render::stdio::data_stdout;
 use crate::session::connect;

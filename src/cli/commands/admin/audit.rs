@@ -2,10 +2,10 @@
 
 use std::io::Write as _;
 
-use quorate_api::client::AuditQuery;
-use quorate_api::time::{Span, Time};
-use quorate_api::view::AuditRecordView;
+use quorate_client::AuditQuery;
 use quorate_model::UnixMs;
+use quorate_wire::time::{Span, Time};
+use quorate_wire::view::AuditRecordView;
 
 use crate::commands::runs::list;
 use crate::render::local_time;

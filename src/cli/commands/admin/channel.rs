@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 use std::io::Write as _;
 
-use quorate_api::page::Page;
-use quorate_api::view::{Channel, ChannelView};
 use quorate_model::AlertKind;
+use quorate_wire::page::Page;
+use quorate_wire::view::{Channel, ChannelView};
 
 use super::setting::{self, RmArgs};
 use crate::render::local_time;

@@ -2,10 +2,10 @@
 
 use std::io::{self, Write};
 
-use quorate_api::backend::{ConsistencyCheck, Storage};
-use quorate_api::client::{Client, Error};
-use quorate_api::page::Page;
-use quorate_api::view::{ClusterView, MemberView, SecretKeyView, UpgradeView};
+use quorate_client::{Client, Error};
+use quorate_wire::cluster::{ConsistencyCheck, Storage};
+use quorate_wire::page::Page;
+use quorate_wire::view::{ClusterView, MemberView, SecretKeyView, UpgradeView};
 
 use super::health;
 use super::upgrade::{self, UpgradeVerb};

@@ -2,7 +2,7 @@
 
 use std::io::Write as _;
 
-use quorate_api::page::Page;
+use quorate_wire::page::Page;
 use serde::Serialize;
 
 use crate::render::output::{Cell, Item, OutputArgs, print_list};

@@ -3,12 +3,12 @@
 use std::io::Write as _;
 use std::time::Duration;
 
-use quorate_api::client::Client;
-use quorate_api::page::Page;
-use quorate_api::request::{ConnectionAccess, TestConnectionRequest};
-use quorate_api::spec::connection::{Parts, service};
-use quorate_api::view::{Connection, ConnectionView, RunState};
+use quorate_client::Client;
 use quorate_model::{Name, WorkflowPattern};
+use quorate_spec::connection::{Parts, service};
+use quorate_wire::page::Page;
+use quorate_wire::request::{ConnectionAccess, TestConnectionRequest};
+use quorate_wire::view::{Connection, ConnectionView, RunState};
 
 use super::secret::prompt_secret;
 use super::setting::version;

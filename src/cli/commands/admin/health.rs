@@ -7,9 +7,9 @@ use std::time::{Duration, Instant};
 use anyhow::Context as _;
 use futures_util::TryStreamExt as _;
 use futures_util::future::try_join_all;
-use quorate_api::client::Client;
-use quorate_api::time::Span;
-use quorate_api::view::{ClusterView, CopiesView, MemberView};
+use quorate_client::Client;
+use quorate_wire::time::Span;
+use quorate_wire::view::{ClusterView, CopiesView, MemberView};
 use serde::Serialize;
 use serde_json::{Value, json};
 

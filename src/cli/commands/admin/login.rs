@@ -1,8 +1,8 @@
 //! `login`: starts a session or verifies an API token, and saves the token in a context.
 
-use quorate_api::client::{Client, Error};
-use quorate_api::request::{CreateSessionRequest, Password};
-use quorate_api::view::CallerView;
+use quorate_client::{Client, Error};
+use quorate_wire::request::{CreateSessionRequest, Password};
+use quorate_wire::view::CallerView;
 
 use super::{login_oidc, secret};
 use crate::render::stdio::eprint_line;

@@ -12,9 +12,9 @@ use anyhow::Context as _;
 use axum::Router;
 use axum::http::{StatusCode, Uri};
 use axum::routing::get;
-use quorate_api::client::Client;
-use quorate_api::request::{CreateSessionRequest, Password};
-use quorate_api::{ProviderError, pkce};
+use quorate_client::Client;
+use quorate_wire::pkce;
+use quorate_wire::request::{CreateSessionRequest, Password};
 use tokio::net::TcpListener;
 use tokio::sync::mpsc;
 use url::{Url, form_urlencoded};
@@ -98,7 +98,7 @@ fn parse(query: &str, state: &str) -> Option<Callback> {
     let [error, description] =
         ["error", "error_description"].map(|it| value(it).unwrap_or_default());
     (value("state")? == state)
-        .then(|| value("code").ok_or_else(|| ProviderError::describe(&error, &description)))
+        .then(|| value("code").ok_or_else(|| pkce::describe_error(&error, &description)))
 }
 
 /// Opens the URL on a desktop. A failure does not matter, because the URL is also printed.

@@ -4,15 +4,15 @@ use std::fmt::Display;
 use std::io::{self, Write};
 
 use clap::builder::{PossibleValuesParser, TypedValueParser as _};
-use quorate_api::client::{Client, Error};
-use quorate_api::page::Page;
-use quorate_api::request::{GrantRequest, ShareRequest, UpdateNamespaceRequest};
-use quorate_api::view::{NamespaceView, ShareView};
+use quorate_client::{Client, Error};
 use quorate_model::workflow::Resources;
 use quorate_model::{
     Access, Member, Namespace, NamespaceGrant, NamespaceUsage, QuotaKind, Role, SettingKind,
     WorkflowPattern,
 };
+use quorate_wire::page::Page;
+use quorate_wire::request::{GrantRequest, ShareRequest, UpdateNamespaceRequest};
+use quorate_wire::view::{NamespaceView, ShareView};
 
 use crate::render::output::{
     Cell, Item, OutputArgs, print_done, print_field, print_id, print_list, print_one, size,

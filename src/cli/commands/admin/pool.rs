@@ -2,7 +2,7 @@
 
 use std::io::Write as _;
 
-use quorate_api::page::Page;
+use quorate_wire::page::Page;
 
 use crate::render::output::{OutputArgs, print_id, print_list, print_one};
 use crate::render::stdio::stdout;

@@ -3,8 +3,8 @@
 use std::io::{self, Write};
 use std::time::Duration;
 
-use quorate_api::page::Page;
-use quorate_api::view::EntryView;
+use quorate_wire::page::Page;
+use quorate_wire::view::EntryView;
 use serde_json::Value;
 
 use crate::commands::runs::list;

@@ -5,9 +5,9 @@ use std::io::{self, Write as _};
 
 use anyhow::Context as _;
 use console::Term;
-use quorate_api::view::{Secret, SecretKeyView, SettingView};
 use quorate_model::WorkflowPattern;
 use quorate_runtime::text_file;
+use quorate_wire::view::{Secret, SecretKeyView, SettingView};
 use serde::Serialize;
 
 use super::setting::{self, RmArgs, version};

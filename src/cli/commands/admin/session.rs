@@ -2,9 +2,9 @@
 
 use std::io::Write as _;
 
-use quorate_api::client::{Client, Error};
-use quorate_api::page::Page;
-use quorate_api::view::{CallerView, SessionView};
+use quorate_client::{Client, Error};
+use quorate_wire::page::Page;
+use quorate_wire::view::{CallerView, SessionView};
 
 use super::user::{groups_cell, role_cell, scope_cells};
 use crate::render::local_time;

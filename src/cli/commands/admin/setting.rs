@@ -3,10 +3,10 @@
 use std::io::Write as _;
 use std::path::PathBuf;
 
-use quorate_api::client::{Client, Error};
-use quorate_api::page::Page;
-use quorate_api::view::{Content, EnvironmentDefinition, SettingView, Variable};
+use quorate_client::{Client, Error};
 use quorate_model::{LogIndex, VersionTag};
+use quorate_wire::page::Page;
+use quorate_wire::view::{Content, EnvironmentDefinition, SettingView, Variable};
 use serde::Serialize;
 use serde_json::Value;
 

@@ -2,10 +2,10 @@
 
 use std::io::Write as _;
 
-use quorate_api::client::CreateTokenRequest;
-use quorate_api::page::Page;
-use quorate_api::view::TokenView;
+use quorate_client::CreateTokenRequest;
 use quorate_model::{Name, Role, WorkflowPattern};
+use quorate_wire::page::Page;
+use quorate_wire::view::TokenView;
 
 use crate::render::local_time;
 use crate::render::output::{Cell, Item, OutputArgs, print_done, print_id, print_list};
@@ -99,7 +99,7 @@ pub(crate) async fn token(global: &Global, verb: TokenVerb) -> anyhow::Result<Ex
                 print_done(&mut out, &output, "token", &name)?;
             }
         }
-        TokenVerb::Generate => writeln!(out, "{}", quorate_api::token::mint())?,
+        TokenVerb::Generate => writeln!(out, "{}", quorate_wire::token::mint())?,
     }
     out.flush()?;
     Ok(Exit::Done)

@@ -4,9 +4,9 @@ use std::io::Write;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use quorate_api::client::{Client, Error};
-use quorate_api::view::{MemberVersionView, MemberView, UpgradeView};
+use quorate_client::{Client, Error};
 use quorate_model::FormatVersion;
+use quorate_wire::view::{MemberVersionView, MemberView, UpgradeView};
 
 use crate::render::output::{Cell, Item, OutputArgs, print_id, print_list};
 use crate::session::connect::{self, now_ms};

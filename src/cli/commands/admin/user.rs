@@ -2,11 +2,11 @@
 
 use std::io::{self, IsTerminal as _, Write as _};
 
-use quorate_api::client::Client;
-use quorate_api::page::Page;
-use quorate_api::request::{CreateUserRequest, Password, SetPasswordRequest, UpdateUserRequest};
-use quorate_api::view::UserView;
+use quorate_client::Client;
 use quorate_model::{Name, Namespace, Role, WorkflowPattern};
+use quorate_wire::page::Page;
+use quorate_wire::request::{CreateUserRequest, Password, SetPasswordRequest, UpdateUserRequest};
+use quorate_wire::view::UserView;
 
 use super::secret::prompt_secret;
 use crate::render::output::{Cell, Item, OutputArgs, print_done, print_list};

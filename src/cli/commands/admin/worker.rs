@@ -3,9 +3,9 @@
 use std::io::Write as _;
 
 use anyhow::bail;
-use quorate_api::client::Client;
-use quorate_api::view::WorkerState;
+use quorate_client::Client;
 use quorate_model::WorkerId;
+use quorate_wire::view::WorkerState;
 
 use super::worker_credential::{self, CredentialVerb};
 use crate::render::output::{OutputArgs, counted, print_done, print_id};

@@ -2,11 +2,11 @@
 
 use std::io::Write as _;
 
-use quorate_api::client::Client;
-use quorate_api::page::Page;
-use quorate_api::request::{CreateWorkerCredentialRequest, WorkerReservation};
-use quorate_api::view::WorkerCredentialView;
+use quorate_client::Client;
 use quorate_model::{Name, Namespace};
+use quorate_wire::page::Page;
+use quorate_wire::request::{CreateWorkerCredentialRequest, WorkerReservation};
+use quorate_wire::view::WorkerCredentialView;
 
 use crate::render::output::{Cell, Item, OutputArgs, print_done, print_id, print_list};
 use crate::render::rows::age;

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use anyhow::Context as _;
-use quorate_api::client::Client;
-use quorate_api::view::EnvironmentDefinition;
+use quorate_client::Client;
 use quorate_model::Name;
+use quorate_wire::view::EnvironmentDefinition;
 
 use super::folder::{FolderArgs, Request, WorkerArgs};
 use crate::commands::workflows::apply::{Deployment, Options, deploy_all, undefined};

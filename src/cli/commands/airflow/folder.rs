@@ -5,9 +5,9 @@ use std::io::{Seek as _, Write as _};
 use std::mem::take;
 use std::path::{Path, PathBuf};
 
-use quorate_api::spec::project::PROJECT_FILE;
-use quorate_api::spec::{Code, Diagnostic, Severity};
 use quorate_model::Name;
+use quorate_spec::project::PROJECT_FILE;
+use quorate_spec::{Code, Diagnostic, Severity};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 

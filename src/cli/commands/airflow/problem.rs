@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use quorate_api::spec::{Code, Diagnostic, Severity, render_ansi};
+use quorate_spec::{Code, Diagnostic, Severity, render_ansi};
 use serde::{Deserialize, Serialize};
 
 use crate::session::python_file::span_of;

@@ -35,7 +35,7 @@ impl LocalDags {
     ) -> anyhow::Result<(Document, LocalWorkflow, Self)> {
         let mut exports = files.read(&args.python())?;
         for (name, value) in &params.vars {
-            let name = quorate_api::spec::check_identifier(name).map_err(anyhow::Error::msg)?;
+            let name = quorate_spec::check_identifier(name).map_err(anyhow::Error::msg)?;
             exports.set_variable(name, value);
         }
         let (settings, declared) = (vec![exports.snapshot()], exports.over(declared.variables()));

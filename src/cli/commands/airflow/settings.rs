@@ -5,12 +5,12 @@ use std::io::{Seek as _, Write as _};
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
-use quorate_api::client::Client;
-use quorate_api::request::ConnectionAccess;
-use quorate_api::spec::connection::{EXTRA_BYTES_MAX, separate};
-use quorate_api::view::{Connection, ConnectionView, Content, Secret, Variable};
+use quorate_client::Client;
 use quorate_model::plan::SECRET_VARIABLE_PREFIX;
 use quorate_model::{Endpoint, Name};
+use quorate_spec::connection::{EXTRA_BYTES_MAX, separate};
+use quorate_wire::request::ConnectionAccess;
+use quorate_wire::view::{Connection, ConnectionView, Content, Secret, Variable};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 

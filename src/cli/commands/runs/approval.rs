@@ -2,7 +2,7 @@
 
 use std::io::Write as _;
 
-use quorate_api::client::ApprovalDecision;
+use quorate_client::ApprovalDecision;
 use serde_json::{Map, Value};
 
 use crate::render::output::{OutputArgs, print_id};

@@ -8,11 +8,11 @@ use std::path::{Component, Path, PathBuf};
 
 use anyhow::{Context as _, bail};
 use futures_util::StreamExt as _;
-use quorate_api::client::Client;
-use quorate_api::page::Page;
-use quorate_api::view::ArtifactView;
+use quorate_client::Client;
 use quorate_model::RunId;
 use quorate_runtime::escape;
+use quorate_wire::page::Page;
+use quorate_wire::view::ArtifactView;
 
 use crate::render::output::{OutputArgs, print_list};
 use crate::render::stdio::{data_stdout, eprint_line, stdout};

@@ -2,10 +2,10 @@
 
 use std::io::Write as _;
 
-use quorate_api::client::{CreateBackfillRequest, Order};
-use quorate_api::request::BackfillTimes;
-use quorate_api::view::{BackfillView, ScheduledTimeView};
+use quorate_client::{CreateBackfillRequest, Order};
 use quorate_model::{BackfillId, Name, ScheduleId};
+use quorate_wire::request::BackfillTimes;
+use quorate_wire::view::{BackfillView, ScheduledTimeView};
 use serde::Serialize;
 use serde_json::Value;
 

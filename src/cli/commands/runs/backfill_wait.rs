@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use quorate_api::client::Client;
-use quorate_api::view::BackfillView;
+use quorate_client::Client;
 use quorate_model::BackfillId;
 use quorate_runtime::escape;
+use quorate_wire::view::BackfillView;
 
 use crate::render::local_time;
 use crate::render::stdio::eprint_line;

@@ -6,10 +6,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write as _;
 
 use anyhow::bail;
-use quorate_api::client::{self, Bulk, BulkAction, Client, RunSearch};
-use quorate_api::request::{BULK_RUNS_MAX, BulkCancelOptions, BulkRetryOptions, RetryScope};
-use quorate_api::time::Span;
-use quorate_api::view::{BulkItem, BulkOutcome, BulkReport, RunState};
+use quorate_client::{self as client, Bulk, BulkAction, Client, RunSearch};
+use quorate_wire::request::{BULK_RUNS_MAX, BulkCancelOptions, BulkRetryOptions, RetryScope};
+use quorate_wire::time::Span;
+use quorate_wire::view::{BulkItem, BulkOutcome, BulkReport, RunState};
 
 use super::control::ReasonArgs;
 use super::retry::Version;

@@ -2,8 +2,8 @@
 
 use std::io::Write as _;
 
-use quorate_api::client::Attribution;
-use quorate_api::time::Span;
+use quorate_client::Attribution;
+use quorate_wire::time::Span;
 
 use super::target::{self, Target};
 use crate::commands::workflows::schedule::report_backlogs;

@@ -2,10 +2,10 @@
 
 use std::io::Write as _;
 
-use quorate_api::client::DateQuery;
-use quorate_api::page::Page;
-use quorate_api::view::{DateTaskView, DateView, TaskState};
+use quorate_client::DateQuery;
 use quorate_model::DateState;
+use quorate_wire::page::Page;
+use quorate_wire::view::{DateTaskView, DateView, TaskState};
 
 use crate::commands::runs::list;
 use crate::render::local_time;

@@ -2,9 +2,9 @@
 
 use std::io::Write as _;
 
-use quorate_api::client::{Attribution, Error, Part, Retry, TaskDecision};
-use quorate_api::request::AbandonJobRequest;
+use quorate_client::{Attribution, Error, Part, Retry, TaskDecision};
 use quorate_model::ManualAction;
+use quorate_wire::request::AbandonJobRequest;
 use serde_json::{Map, Value};
 
 use crate::render::output::{OutputArgs, print_id};

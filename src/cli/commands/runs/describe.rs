@@ -2,13 +2,13 @@
 
 use std::io::{self, Write};
 
-use quorate_api::client::{Client, Error, RunQuery};
-use quorate_api::time::Time;
-use quorate_api::view::{
+use quorate_client::{Client, Error, RunQuery};
+use quorate_model::{AlertRule, BackfillId, BundleId, Name, ScheduleId, UNSAVED_VERSION};
+use quorate_wire::time::Time;
+use quorate_wire::view::{
     AlertView, ArtifactView, BundleFileView, InterventionView, JobState, ParamView, ParentView,
     RetryOfView, RunView, TaskView, WorkerView, WorkflowView,
 };
-use quorate_model::{AlertRule, BackfillId, BundleId, Name, ScheduleId, UNSAVED_VERSION};
 use serde_json::Value;
 
 use super::submit;

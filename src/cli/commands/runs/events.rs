@@ -3,8 +3,8 @@
 use std::io::Write as _;
 
 use futures_util::StreamExt as _;
-use quorate_api::client::Watch;
-use quorate_api::view::ChangeView;
+use quorate_client::Watch;
+use quorate_wire::view::ChangeView;
 
 use crate::commands::admin::raft_log;
 use crate::render::output::{OutputArgs, PLAIN, paint, print_id};

@@ -3,8 +3,8 @@
 use std::io::Write as _;
 
 use clap::ValueEnum;
-use quorate_api::client::Client;
-use quorate_api::view::{Calendar, EnvironmentDefinition, Secret, Variable};
+use quorate_client::Client;
+use quorate_wire::view::{Calendar, EnvironmentDefinition, Secret, Variable};
 use serde::Serialize;
 
 use super::list::{self, Kind, ListOptions, LsArgs};

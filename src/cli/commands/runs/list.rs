@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use quorate_api::client::{Client, Error, RunOrder, RunSearch, RunSortKey};
-use quorate_api::page::{PAGE_LIMIT_DEFAULT, PAGE_LIMIT_MAX, Page};
-use quorate_api::view::{
+use quorate_client::{Client, Error, RunOrder, RunSearch, RunSortKey};
+use quorate_wire::page::{PAGE_LIMIT_DEFAULT, PAGE_LIMIT_MAX, Page};
+use quorate_wire::view::{
     Calendar, Content, EnvironmentDefinition, RunView, Secret, SettingView, Variable,
 };
 use serde::Serialize;

@@ -2,11 +2,11 @@
 
 use std::io::{self, IsTerminal as _, Write as _};
 
-use quorate_api::client::{Client, LogSearch};
-use quorate_api::time::TimeRange;
-use quorate_api::view::{LogGap, LogMatch};
+use quorate_client::{Client, LogSearch};
 use quorate_model::Name;
 use quorate_runtime::escape;
+use quorate_wire::time::TimeRange;
+use quorate_wire::view::{LogGap, LogMatch};
 
 use crate::render::local_time;
 use crate::render::output::counted;

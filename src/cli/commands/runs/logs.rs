@@ -7,10 +7,10 @@ use std::time::{Duration, Instant};
 
 use futures_util::stream::{self, SelectAll};
 use futures_util::{Stream, StreamExt as _};
-use quorate_api::client::{Client, Error, LogQuery};
-use quorate_api::view::{LogLine, LogStream, RunView, TaskView};
+use quorate_client::{Client, Error, LogQuery};
 use quorate_model::RunId;
 use quorate_runtime::escape;
+use quorate_wire::view::{LogLine, LogStream, RunView, TaskView};
 use serde::Serialize;
 
 use super::log_search::{self, SearchArgs, Style};

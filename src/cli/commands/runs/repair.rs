@@ -2,10 +2,10 @@
 
 use std::io::Write as _;
 
-use quorate_api::request::RepairRequest;
-use quorate_api::view::{RepairAction, RepairDateView, RepairPlan};
 use quorate_model::Name;
 use quorate_runtime::escape;
+use quorate_wire::request::RepairRequest;
+use quorate_wire::view::{RepairAction, RepairDateView, RepairPlan};
 
 use super::backfill_wait;
 use super::control::ReasonArgs;

@@ -1,7 +1,7 @@
 //! `retry`: reruns all or part of a finished run, or retries a task in an active run.
 
-use quorate_api::client::{Error, Part, Retry};
-use quorate_api::request::RetryVersion;
+use quorate_client::{Error, Part, Retry};
+use quorate_wire::request::RetryVersion;
 use serde_json::{Map, Value};
 
 use super::control::ReasonArgs;

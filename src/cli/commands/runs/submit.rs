@@ -5,11 +5,11 @@ use std::path::Path;
 use std::str::FromStr;
 use std::time::Duration;
 
-use quorate_api::client::{self, Attribution, Client, InlineOptions, Start, WorkflowRef};
-use quorate_api::error::ValidationIssue;
-use quorate_api::spec::{self, Parsed};
-use quorate_api::view::{DeployedWorkflow, Preview, RunState, RunView, Started};
+use quorate_client::{self as client, Attribution, Client, InlineOptions, Start, WorkflowRef};
 use quorate_model::{Name, RunId, Settings, UNSAVED_VERSION};
+use quorate_spec::{self as spec, Parsed};
+use quorate_wire::error::ValidationIssue;
+use quorate_wire::view::{DeployedWorkflow, Preview, RunState, RunView, Started};
 
 use super::logs;
 use crate::commands::workflows::{notices, target, workflow};

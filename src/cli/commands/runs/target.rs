@@ -1,6 +1,6 @@
 //! Resolves an argument that refers to a run or to a workflow.
 
-use quorate_api::client::{Client, Error};
+use quorate_client::{Client, Error};
 use quorate_model::{Name, RunId};
 
 use crate::render::stdio::eprint_warning;

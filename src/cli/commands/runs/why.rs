@@ -5,14 +5,14 @@
 use std::collections::BTreeSet;
 use std::io::{self, Write};
 
-use quorate_api::client::Client;
-use quorate_api::view::{
-    ClusterView, JobState, RunState, RunView, TaskState, TaskView, Transition, TransitionView,
-    WorkerState, WorkerView,
-};
+use quorate_client::Client;
 use quorate_model::Namespace;
 use quorate_model::workflow::{OnLost, OnMasterLoss};
 use quorate_runtime::escape;
+use quorate_wire::view::{
+    ClusterView, JobState, RunState, RunView, TaskState, TaskView, Transition, TransitionView,
+    WorkerState, WorkerView,
+};
 use serde::Serialize;
 
 use crate::commands::workflows::schedule;

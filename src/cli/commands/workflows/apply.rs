@@ -8,10 +8,10 @@ use std::io::Write as _;
 use std::mem::take;
 use std::path::PathBuf;
 
-use quorate_api::client::Client;
-use quorate_api::page::{PAGE_LIMIT_MAX, Page};
-use quorate_api::view::{Put, WorkflowSummary};
+use quorate_client::Client;
 use quorate_model::{Name, Namespace};
+use quorate_wire::page::{PAGE_LIMIT_MAX, Page};
+use quorate_wire::view::{Put, WorkflowSummary};
 
 use super::deploy::{self, Step};
 use super::ownership::{self, Claim};

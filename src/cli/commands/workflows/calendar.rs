@@ -6,12 +6,12 @@ use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::Context as _;
-use quorate_api::client::{Client, Error};
-use quorate_api::view::{Calendar, SettingView};
+use quorate_client::{Client, Error};
 use quorate_expression::DaySet;
 use quorate_model::format::Since;
 use quorate_model::workflow::Definition;
 use quorate_model::{LogStamp, Name, Setting, SettingValue, Settings, Shift};
+use quorate_wire::view::{Calendar, SettingView};
 use serde::Deserialize;
 
 use crate::commands::admin::setting::{GetArgs, RmArgs, ls, print, rm, version};

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use quorate_api::client::{Client, Error};
-use quorate_api::error::{Code, ValidationIssue};
-use quorate_api::request::{BULK_WORKFLOWS_MAX, NextVersion};
-use quorate_api::view::{DeployedWorkflow, Put};
+use quorate_client::{Client, Error};
 use quorate_model::{BundleId, Name};
+use quorate_wire::error::{Code, ValidationIssue};
+use quorate_wire::request::{BULK_WORKFLOWS_MAX, NextVersion};
+use quorate_wire::view::{DeployedWorkflow, Put};
 
 use super::notices::warn_about_removals;
 use super::workflow::find;

@@ -6,12 +6,12 @@ use std::io::{self, Write};
 use std::path::Path;
 use std::sync::Arc;
 
-use quorate_api::client::Client;
-use quorate_api::diff::{self, Change};
-use quorate_api::page::Page;
-use quorate_api::view::{BundleFileView, WorkflowView};
+use quorate_client::Client;
 use quorate_model::{BundleId, Name, Namespace};
 use quorate_runtime::escape;
+use quorate_wire::diff::{self, Change};
+use quorate_wire::page::Page;
+use quorate_wire::view::{BundleFileView, WorkflowView};
 use serde::Serialize;
 use serde_json::Value;
 use similar::{ChangeTag, TextDiff};

@@ -4,7 +4,7 @@ use std::io::Write as _;
 use std::path::Path;
 
 use anyhow::Context as _;
-use quorate_api::spec::{self, Diagnostic, project, uses};
+use quorate_spec::{self as spec, Diagnostic, project, uses};
 
 use crate::render::stdio::{eprint_line, stdout};
 use crate::session::discovery::{self, Recursion};

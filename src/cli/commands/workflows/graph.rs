@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::io::Write as _;
 
-use quorate_api::graph::{Graph, layout};
-use quorate_api::view::TaskView;
+use quorate_wire::graph::{Graph, layout};
+use quorate_wire::view::TaskView;
 
 use crate::render::progress::TaskNow;
 use crate::render::stdio::data_stdout;

@@ -6,8 +6,8 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
-use quorate_api::spec::name_of_file;
-use quorate_api::spec::project::PROJECT_FILE;
+use quorate_spec::name_of_file;
+use quorate_spec::project::PROJECT_FILE;
 
 use crate::render::stdio::eprint_line;
 use crate::session::exit::{Exit, Failure};
@@ -114,7 +114,7 @@ fn scaffold(template: &str, name: &str, address: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use quorate_api::spec;
+    use quorate_spec as spec;
 
     use super::*;
 

@@ -5,10 +5,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_api::client::{Client, Error};
-use quorate_api::view::{Connection, Content, EnvironmentDefinition, Secret};
+use quorate_client::{Client, Error};
 use quorate_model::workflow::{Definition, EventSource};
 use quorate_model::{Name, NamespaceError, State, plan};
+use quorate_wire::view::{Connection, Content, EnvironmentDefinition, Secret};
 
 use super::notices::shared_with;
 use super::settings::Declarations;

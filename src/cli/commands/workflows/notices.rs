@@ -4,11 +4,11 @@ use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use quorate_api::client::{Client, Error};
-use quorate_api::spec::Parsed;
-use quorate_api::view::{DeployedWorkflow, Secret, forecast};
+use quorate_client::{Client, Error};
 use quorate_model::workflow::{Action, Dependency, EventSource};
 use quorate_model::{Name, PauseScope, ScheduleId, Settings, UnixMs};
+use quorate_spec::Parsed;
+use quorate_wire::view::{DeployedWorkflow, Secret, forecast};
 
 use super::schedule::{print_backlog, recovery_hint};
 use super::{calendar, target, workflow};

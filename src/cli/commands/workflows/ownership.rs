@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 
 use anyhow::Context as _;
-use quorate_api::client::{Client, Error};
-use quorate_api::request::{GrantRequest, UpdateNamespaceRequest};
-use quorate_api::spec::project::read_project;
+use quorate_client::{Client, Error};
 use quorate_model::{Namespace, NamespaceGrant};
+use quorate_spec::project::read_project;
+use quorate_wire::request::{GrantRequest, UpdateNamespaceRequest};
 
 use super::deploy;
 use crate::render::stdio::{eprint_line, eprint_warning};

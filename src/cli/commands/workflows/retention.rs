@@ -2,8 +2,8 @@
 
 use std::io::{self, Write};
 
-use quorate_api::spec::Parsed;
-use quorate_api::view::{
+use quorate_spec::Parsed;
+use quorate_wire::view::{
     DeployedWorkflow, NodeRetentionView, RetentionSpecView, RetentionView, size_text,
 };
 

@@ -3,15 +3,15 @@
 use std::fmt::Display;
 use std::io::Write as _;
 
-use quorate_api::client::{Client, Error};
-use quorate_api::page::Page;
-use quorate_api::spec::{self, Diagnostic, Parsed, Severity};
-use quorate_api::time::Time;
-use quorate_api::view::{
-    BackfilledView, Backlog, ScheduleOutcomeView, ScheduleView, ScheduledTimeView, next_instants,
-};
+use quorate_client::{Client, Error};
 use quorate_expression::Zone;
 use quorate_model::{PauseScope, ScheduleId, Settings, UnixMs};
+use quorate_spec::{self as spec, Diagnostic, Parsed, Severity};
+use quorate_wire::page::Page;
+use quorate_wire::time::Time;
+use quorate_wire::view::{
+    BackfilledView, Backlog, ScheduleOutcomeView, ScheduleView, ScheduledTimeView, next_instants,
+};
 use serde_json::json;
 
 use super::calendar;

@@ -2,7 +2,7 @@
 
 use std::io::Write as _;
 
-use quorate_api::spec::JSON_SCHEMA;
+use quorate_spec::JSON_SCHEMA;
 
 use crate::render::stdio::stdout;
 use crate::session::exit::Exit;

@@ -7,16 +7,16 @@ use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::Context as _;
-use quorate_api::channel::Kind;
-use quorate_api::client::{Client, Error};
-use quorate_api::diff::Change;
-use quorate_api::request::ConnectionAccess;
-use quorate_api::spec::project::{self, PROJECT_FILE, Project};
-use quorate_api::spec::{Code, Diagnostic, Severity, parse_duration};
-use quorate_api::time::Span;
-use quorate_api::view::{Calendar, Channel, Connection, EnvironmentDefinition, Variable};
+use quorate_client::{Client, Error};
 use quorate_model::workflow::Definition;
 use quorate_model::{AlertKind, DurationMs, Name, Settings, plan};
+use quorate_spec::project::{self, PROJECT_FILE, Project};
+use quorate_spec::{Code, Diagnostic, Severity, parse_duration};
+use quorate_wire::channel;
+use quorate_wire::diff::Change;
+use quorate_wire::request::ConnectionAccess;
+use quorate_wire::time::Span;
+use quorate_wire::view::{Calendar, Channel, Connection, EnvironmentDefinition, Variable};
 use serde::Serialize;
 use serde_json::Value;
 
@@ -210,7 +210,8 @@ impl Declarations {
         let mut found = std::mem::take(&mut project.warnings);
         let error = |code, message: String| Diagnostic::new(Severity::Error, code, message);
         for (name, channel) in &project.channels {
-            let checked = Kind::named(&channel.kind).and_then(|kind| kind.check(&channel.options));
+            let checked =
+                channel::Options::of(&channel.kind).and_then(|kind| kind.check(&channel.options));
             let refused = checked.err().map(|reason| error(Code::BadValue, reason));
             found.extend(refused.map(|error| error.at(channel.span, format!("/channels/{name}"))));
         }

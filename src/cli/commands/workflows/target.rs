@@ -1,7 +1,7 @@
 //! Compares a target with its namespace, and turns the namespace's schedules on or off.
 
-use quorate_api::client::{Client, Error};
-use quorate_api::diff::Change;
+use quorate_client::{Client, Error};
+use quorate_wire::diff::Change;
 
 use super::settings::Declarations;
 use crate::render::output::counted;

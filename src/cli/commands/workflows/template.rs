@@ -2,7 +2,7 @@
 
 use std::io::Write as _;
 
-use quorate_api::spec::uses::{self, JSON_SCHEMA, SHIPPED};
+use quorate_spec::uses::{self, JSON_SCHEMA, SHIPPED};
 
 use crate::render::stdio::stdout;
 use crate::session::exit::{Exit, Failure};

@@ -3,13 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write};
 
-use quorate_api::page::Page;
-use quorate_api::spec::project::read_project;
-use quorate_api::spec::uses::{Template, read_template};
-use quorate_api::spec::{Code, Diagnostic, Parsed, Severity, render_ansi};
-use quorate_api::view::{Forecast, forecast};
 use quorate_model::workflow::Definition;
 use quorate_model::{Namespace, Settings, UnixMs};
+use quorate_spec::project::read_project;
+use quorate_spec::uses::{Template, read_template};
+use quorate_spec::{Code, Diagnostic, Parsed, Severity, render_ansi};
+use quorate_wire::page::Page;
+use quorate_wire::view::{Forecast, forecast};
 use serde::Serialize;
 
 use super::settings::Declarations;

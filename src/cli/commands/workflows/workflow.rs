@@ -3,10 +3,10 @@
 use std::io::Write as _;
 use std::path::Path;
 
-use quorate_api::client::{Client, Error};
-use quorate_api::page::Page;
-use quorate_api::view::WorkflowView;
+use quorate_client::{Client, Error};
 use quorate_model::Name;
+use quorate_wire::page::Page;
+use quorate_wire::view::WorkflowView;
 
 use crate::render::output::{OutputArgs, print_done, print_list};
 use crate::render::stdio::{eprint_line, eprint_warning, stdout};

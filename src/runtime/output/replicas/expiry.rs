@@ -44,8 +44,8 @@ impl RunDirectories for ReplicaStore {
 mod tests {
     use std::sync::Arc;
 
-    use quorate_api::backend::{Read, ReadFrom};
     use quorate_model::{Attempt, DurationMs, TaskId};
+    use quorate_wire::read::{Read, ReadFrom};
 
     use super::*;
     use crate::output::replicas::pack::Packer;

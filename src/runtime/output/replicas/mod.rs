@@ -24,10 +24,10 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use quorate_api::backend::{Chunk, Read};
 use quorate_model::{Attempt, BundleId, Dispatch, RunId, TaskId, WorkerId};
 use quorate_raft::codec::{self, Connection, Endpoint, FrameError, Service};
 use quorate_raft::{DiskPressure, DiskUsage, platform};
+use quorate_wire::read::{Chunk, Read};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tempfile::NamedTempFile;
@@ -439,8 +439,8 @@ fn record(index: u32, attempt: Attempt) -> [u8; 8] {
 
 #[cfg(test)]
 mod tests {
-    use quorate_api::backend::ReadFrom;
     use quorate_model::DurationMs;
+    use quorate_wire::read::ReadFrom;
     use uuid::Uuid;
 
     use super::pack::Packer;

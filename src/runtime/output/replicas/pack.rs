@@ -306,7 +306,7 @@ impl Source for Packed<'_> {
 mod tests {
     use std::io::Write as _;
 
-    use quorate_api::backend::ReadFrom;
+    use quorate_wire::read::ReadFrom;
 
     use super::*;
     use crate::output::range;

@@ -20,8 +20,8 @@ use std::os::unix::fs::{MetadataExt as _, fchown, lchown};
 use std::path::{Path, PathBuf};
 use std::process::{self, Command};
 
-use quorate_api::view::Isolation;
 use quorate_model::format::Since;
+use quorate_wire::view::Isolation;
 use serde::{Deserialize, Serialize};
 
 use super::LASTING;

@@ -20,7 +20,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use quorate_api::spec::uses::call::{HOOKS_KIND, Hooks as Scripts};
+use quorate_spec::uses::call::{HOOKS_KIND, Hooks as Scripts};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, sleep};
 

@@ -17,8 +17,8 @@ mod yarn_site;
 
 use std::sync::Arc;
 
-use quorate_api::spec::spark::ClusterManager;
 use quorate_runtime::http::Network;
+use quorate_spec::spark::ClusterManager;
 use tokio::sync::Semaphore;
 
 use self::client::FormerDriver;

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use quorate_api::spec::spark::{self as rules, ClusterManager};
 use quorate_runtime::protocol::mask::Masks;
+use quorate_spec::spark::{self as rules, ClusterManager};
 use serde_json::Value;
 
 /// Spark properties by name.

@@ -12,9 +12,9 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use async_trait::async_trait;
-use quorate_api::spec::spark::MARK_PROPERTY;
 use quorate_runtime::http::Response;
 use quorate_runtime::http::failure::Failure;
+use quorate_spec::spark::MARK_PROPERTY;
 use serde::Deserialize;
 use tokio::sync::OwnedMutexGuard;
 use tokio::time::timeout;

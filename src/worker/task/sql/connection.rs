@@ -6,7 +6,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use quorate_api::spec::sql::Dialect;
+use quorate_spec::sql::Dialect;
 use url::Url;
 
 use super::super::child::Failure;

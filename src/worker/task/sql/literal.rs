@@ -1,6 +1,6 @@
 //! Writes parameters as literals, for servers that cannot bind them.
 
-use quorate_api::spec::sql::{Dialect, Statement};
+use quorate_spec::sql::{Dialect, Statement};
 use serde_json::Value;
 
 use super::session::{Values, text};

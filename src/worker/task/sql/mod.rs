@@ -50,8 +50,8 @@ mod zone;
 
 use std::collections::BTreeMap;
 
-use quorate_api::spec::sql::{self, Dialect, Scanner, Statement};
 use quorate_runtime::protocol::sql::Facts;
+use quorate_spec::sql::{self, Dialect, Scanner, Statement};
 use serde::Deserialize;
 use serde_json::{Value, json};
 

@@ -3,8 +3,8 @@
 use std::fmt::Write as _;
 use std::str::FromStr as _;
 
-use quorate_api::spec::sql::{Dialect, SERVER_ZONE, Statement};
 use quorate_runtime::protocol::sql::Facts;
+use quorate_spec::sql::{Dialect, SERVER_ZONE, Statement};
 use serde_json::{Number, Value};
 use sqlx::mysql::{self, MySqlConnectOptions, MySqlConnection, MySqlQueryResult, MySqlValueRef};
 use sqlx::{

@@ -4,7 +4,7 @@
 //! holder. Some servers, such as TiDB, answer 1 for every other holder. Each session therefore also
 //! holds a witness lock, which has its id in the name.
 
-use quorate_api::spec::sql::Dialect;
+use quorate_spec::sql::Dialect;
 use sha2::{Digest as _, Sha256};
 use sqlx::Error;
 

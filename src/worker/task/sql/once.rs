@@ -8,7 +8,7 @@
 //! On a server without locks, an earlier session cannot be ended. The table's primary key then keeps
 //! two attempts from both committing.
 
-use quorate_api::spec::sql::{Dialect, Statement};
+use quorate_spec::sql::{Dialect, Statement};
 use serde::Deserialize;
 use serde_json::{Value, json};
 

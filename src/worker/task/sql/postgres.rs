@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::str::FromStr as _;
 
 use futures_util::{StreamExt as _, TryStreamExt as _};
-use quorate_api::spec::sql::{Dialect, Statement};
 use quorate_runtime::protocol::sql::Facts;
+use quorate_spec::sql::{Dialect, Statement};
 use serde_json::{Value, json};
 use sqlx::postgres::{PgColumn, PgConnectOptions, PgConnection, PgQueryResult, PgStatement};
 use sqlx::{

@@ -7,7 +7,7 @@
 //!
 //! These queries use the simple protocol, because a prepared statement would stay in the pool.
 
-use quorate_api::spec::sql::{Statement, source};
+use quorate_spec::sql::{Statement, source};
 use sha2::{Digest as _, Sha256};
 use sqlx::Error;
 

@@ -1,10 +1,10 @@
 //! Checks the result of a task's last statement, and turns it into outputs.
 
-use quorate_api::spec::sql::{DOLPHIN_FIELD, HAS_ROWS};
 use quorate_expression::Context;
 use quorate_model::plan::RESPONSE;
 use quorate_model::{Name, OUTPUT_BYTES_MAX};
 use quorate_runtime::protocol::sql::Facts;
+use quorate_spec::sql::{DOLPHIN_FIELD, HAS_ROWS};
 use serde_json::{Value, json};
 
 use super::super::child::{Failure, Outputs, evaluate, log_line};

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use futures_util::TryStreamExt as _;
 use futures_util::stream::BoxStream;
-use quorate_api::spec::sql::{Dialect, Statement};
 use quorate_runtime::protocol::sql::Facts;
+use quorate_spec::sql::{Dialect, Statement};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Number, Value};
 use sqlx::error::BoxDynError;

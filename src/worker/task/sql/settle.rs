@@ -6,8 +6,8 @@
 use std::io::Write as _;
 use std::time::{Duration, Instant};
 
-use quorate_api::spec::sql::Dialect;
 use quorate_model::Doubt;
+use quorate_spec::sql::Dialect;
 use serde_json::json;
 use tokio::signal::unix::Signal;
 use tokio::time::{sleep, timeout};

@@ -5,8 +5,8 @@ use std::str::FromStr as _;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use quorate_api::spec::sql::{Dialect, Statement};
 use quorate_runtime::protocol::sql::Facts;
+use quorate_spec::sql::{Dialect, Statement};
 use serde_json::{Number, Value};
 use sqlx::sqlite::{self, SqliteConnectOptions, SqliteConnection, SqliteValueRef};
 use sqlx::{

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use quorate_api::spec::sql::Statement;
+use quorate_spec::sql::Statement;
 use serde_json::json;
 
 use super::super::child::Failure;

@@ -4,7 +4,7 @@
 //! Both rely on the worker's commit being the first one. A `COMMIT` in the task, or DDL on MySQL,
 //! would make earlier changes permanent before the check and before the completion record.
 
-use quorate_api::spec::sql::{Dialect, Statement};
+use quorate_spec::sql::{Dialect, Statement};
 
 use super::super::child::Failure;
 use super::ability::Abilities;

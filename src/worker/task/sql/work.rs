@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use quorate_api::spec::sql::{Dialect, Statement};
+use quorate_spec::sql::{Dialect, Statement};
 
 use super::super::child::{AttemptIdentity, Failure, Outputs, log_line};
 use super::copy::Loader;

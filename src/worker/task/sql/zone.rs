@@ -1,6 +1,6 @@
 //! Applies a task's `timezone` to its session.
 
-use quorate_api::spec::sql::{Dialect, SERVER_ZONE};
+use quorate_spec::sql::{Dialect, SERVER_ZONE};
 
 use super::super::child::Failure;
 use super::session::Session;

@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-use quorate_api::spec::project::FileKind;
 use quorate_model::workflow::{Action, TaskDefinition};
 use quorate_model::{Name, Namespace};
+use quorate_spec::project::FileKind;
 
 use crate::session::document::{self, Document};
 use crate::session::exit::{Exit, Failure};

@@ -8,11 +8,11 @@ use std::path::Path;
 
 use anyhow::{Context as _, bail, ensure};
 use futures_util::StreamExt as _;
-use quorate_api::client::Client;
-use quorate_api::view::{ArtifactView, AttemptState, TaskState, TaskView};
+use quorate_client::Client;
 use quorate_model::workflow::Definition;
 use quorate_model::{ManualAction, Name, RunId};
 use quorate_runtime::output::saved::SavedFiles;
+use quorate_wire::view::{ArtifactView, AttemptState, TaskState, TaskView};
 
 use crate::render::output::size;
 

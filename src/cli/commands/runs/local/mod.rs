@@ -17,10 +17,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::{anyhow, bail};
-use quorate_api::client::{Client, InlineOptions, Start};
-use quorate_api::spec;
-use quorate_api::time::Time;
-use quorate_api::view::RunView;
+use quorate_client::{Client, InlineOptions, Start};
 use quorate_expression::{RunFacts, Zone};
 use quorate_model::command::{PutWorkflow, ResolvedParams, StartRun, WorkflowSource};
 use quorate_model::format::Since;
@@ -28,6 +25,9 @@ use quorate_model::plan::Variables;
 use quorate_model::workflow::{Action, Definition};
 use quorate_model::{BundleId, Command, Json, Name, RunId, Settings, Trigger};
 use quorate_runtime::output::saved::SavedArtifacts;
+use quorate_spec as spec;
+use quorate_wire::time::Time;
+use quorate_wire::view::RunView;
 use serde_json::Value;
 
 use crate::commands::workflows::settings::Declarations;

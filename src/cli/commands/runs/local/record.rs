@@ -2,11 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_api::client::Client;
-use quorate_api::spec;
-use quorate_api::view::{RunView, TaskState, TaskView};
+use quorate_client::Client;
 use quorate_model::workflow::{Definition, TaskDefinition, TriggerRule};
 use quorate_model::{BundleId, Name, Reason, RunId, TaskEnd};
+use quorate_spec as spec;
+use quorate_wire::view::{RunView, TaskState, TaskView};
 
 use super::download::Downloader;
 use super::reads::{Reads, digest, ids, recipe};

@@ -6,10 +6,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use quorate_api::time::Time;
 use quorate_model::workflow::TaskDefinition;
 use quorate_model::{Json, Name, Origin, ReusedTask, ReusedTasks, RunId, TaskEnd, TaskId, UnixMs};
 use quorate_runtime::output::saved::SavedArtifacts;
+use quorate_wire::time::Time;
 use serde_json::Value;
 
 use super::LocalRun;

@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use console::{Key, Term};
 use futures_util::TryStreamExt as _;
-use quorate_api::client::{Attribution, Client, Error, LogQuery, RunQuery};
-use quorate_api::view::{LogLine, RunState, TaskView};
+use quorate_client::{Attribution, Client, Error, LogQuery, RunQuery};
 use quorate_model::RunId;
 use quorate_runtime::escape;
+use quorate_wire::view::{LogLine, RunState, TaskView};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, MissedTickBehavior};
 

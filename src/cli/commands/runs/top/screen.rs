@@ -3,11 +3,11 @@
 use std::io::{self, Write};
 
 use console::Key;
-use quorate_api::view::{
-    ClusterView, QueuedView, RunState, RunView, TaskView, WorkerState, WorkerView,
-};
 use quorate_model::RunId;
 use quorate_runtime::escape;
+use quorate_wire::view::{
+    ClusterView, QueuedView, RunState, RunView, TaskView, WorkerState, WorkerView,
+};
 use serde::Serialize;
 use tokio::time::Instant;
 

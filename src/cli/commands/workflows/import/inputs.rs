@@ -7,9 +7,9 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use quorate_api::spec::text;
 use quorate_import::{Format, Importer};
 use quorate_runtime::text_file;
+use quorate_spec::text;
 
 use crate::session::transfer;
 

@@ -3,16 +3,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write as _;
 
-use quorate_api::client::{self, Client, DateQuery};
-use quorate_api::page::PAGE_LIMIT_MAX;
-use quorate_api::request::ImportDateRequest;
-use quorate_api::time::Time;
-use quorate_api::view::DateView;
+use quorate_client::{self as client, Client, DateQuery};
 use quorate_expression::Zone;
 use quorate_import::history::{History, Instance};
 use quorate_import::rest;
 use quorate_model::{DateState, Name, UnixMs};
 use quorate_runtime::escape;
+use quorate_wire::page::PAGE_LIMIT_MAX;
+use quorate_wire::request::ImportDateRequest;
+use quorate_wire::time::Time;
+use quorate_wire::view::DateView;
 use serde::Serialize;
 use tokio::runtime::Runtime;
 

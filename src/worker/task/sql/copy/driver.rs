@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use quorate_api::spec::sql::Statement;
+use quorate_spec::sql::Statement;
 
 use super::batch::Batch;
 use super::pipe::{Fault, Inlet, Outlet};

@@ -4,7 +4,7 @@
 
 use std::borrow::Cow;
 
-use quorate_api::spec::sql::{Dialect, Statement};
+use quorate_spec::sql::{Dialect, Statement};
 
 use super::batch::{Batch, Form, bytes_of};
 use super::driver::{Catalog, Driver, Query, Shape};

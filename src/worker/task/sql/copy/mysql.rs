@@ -6,7 +6,7 @@ use std::borrow::Cow;
 use std::ops::Range;
 
 use futures_util::TryStreamExt as _;
-use quorate_api::spec::sql::Dialect;
+use quorate_spec::sql::Dialect;
 use sqlx::error::BoxDynError;
 use sqlx::mysql::{self, MySqlRow, MySqlValueRef};
 use sqlx::{

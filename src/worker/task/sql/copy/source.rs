@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures_util::future::LocalBoxFuture;
-use quorate_api::spec::sql::Dialect;
+use quorate_spec::sql::Dialect;
 use tokio::time::timeout;
 
 use super::csv_source::CsvSource;

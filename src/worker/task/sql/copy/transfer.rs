@@ -3,9 +3,9 @@
 use std::convert::Infallible;
 use std::time::{Duration, Instant};
 
-use quorate_api::spec::sql::Dialect;
 use quorate_expression::{Context, evaluate_condition, with_values};
 use quorate_model::plan::RESPONSE;
+use quorate_spec::sql::Dialect;
 use serde_json::json;
 
 use super::csv_target::Export;

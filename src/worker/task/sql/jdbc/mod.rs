@@ -9,8 +9,8 @@ mod stream;
 mod url;
 mod value;
 
-use quorate_api::spec::sql::{Dialect, SERVER_ZONE, Statement};
 use quorate_runtime::protocol::sql::Facts;
+use quorate_spec::sql::{Dialect, SERVER_ZONE, Statement};
 use serde::Deserialize;
 use serde_json::Value;
 use sqlx::Error;

@@ -1,6 +1,6 @@
 //! Turns a statement and its parameters into a request for the runner.
 
-use quorate_api::spec::sql::{Dialect, Statement};
+use quorate_spec::sql::{Dialect, Statement};
 use serde_json::Value;
 use sqlx::Error;
 

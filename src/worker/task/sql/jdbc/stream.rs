@@ -1,6 +1,6 @@
 //! Streams rows out of and into a JDBC connection.
 
-use quorate_api::spec::sql::Statement;
+use quorate_spec::sql::Statement;
 
 use super::super::super::child::Failure;
 use super::super::session::{Values, failure};

@@ -1,4 +1,6 @@
-//! The Python package that the CLI embeds.
+//! The Python package that the CLI embeds. This crate has no compatibility promise.
+//!
+//! It is a crate of its own, so that an edit to a Python file recompiles only the CLI.
 
 mod read;
 

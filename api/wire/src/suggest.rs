@@ -4,7 +4,8 @@
 const SIMILARITY_MIN: f64 = 0.6;
 
 /// Returns a suffix for an error message: the closest match, or else the list of valid values.
-pub(crate) fn nearest(word: &str, known: &[&str]) -> String {
+#[must_use]
+pub fn nearest(word: &str, known: &[&str]) -> String {
     let scored = known.iter().map(|&known| (strsim::jaro_winkler(word, known), known));
     let near = scored.filter(|&(score, _)| score >= SIMILARITY_MIN);
     match near.max_by(|a, b| a.0.total_cmp(&b.0)) {

@@ -2,14 +2,14 @@
 
 #![allow(clippy::print_stdout, reason = "a build script talks to cargo on stdout")]
 
-#[path = "src/python/read.rs"]
+#[path = "src/read.rs"]
 #[expect(unreachable_pub, reason = "the library exports the same function")]
 mod read;
 
 use std::path::Path;
 use std::{env, fs, io};
 
-const PACKAGE: &str = "python/quorate";
+const PACKAGE: &str = "quorate";
 
 fn main() -> io::Result<()> {
     let out = env::var_os("OUT_DIR").ok_or_else(|| io::Error::other("OUT_DIR is not set"))?;
