@@ -7,6 +7,8 @@
 //! | `language` | Translation of the console and of alerts |
 //! | [`backend`], [`channel`] | The interface to the cluster; notification channel formats |
 //! | `server` | Shared state, extractors, errors and middleware |
+//! | `resource` | Lookups and writes that several handlers share |
+//! | `planning` | Turns requests into runs and repairs, with their safeguards |
 //! | `v1` | The route table and the handlers |
 //! | `console` | HTML pages, which call `v1` as an in-process client |
 //!
@@ -22,6 +24,8 @@ mod console;
 #[cfg(test)]
 mod fuzz;
 mod language;
+mod planning;
+mod resource;
 mod server;
 mod v1;
 

@@ -30,6 +30,8 @@ const LAYERS: &[(&str, &[&[&str]])] = &[
             &["language"],
             &["backend", "channel"],
             &["artifact_list", "server"],
+            &["resource"],
+            &["planning"],
             &["v1"],
             &["console"],
         ],
@@ -385,6 +387,22 @@ fn commands_do_not_import_each_other() {
             if one.names(&format!("super::{}", other.stem())) {
                 problems.push(format!("{} uses {}: move the shared code", one.path, other.path));
             }
+        }
+    }
+    assert_none(problems);
+}
+
+#[test]
+fn handlers_do_not_import_each_other() {
+    const FOLDER: &str = "api/src/v1/";
+    let sources = sources();
+    assert_exists(&sources, FOLDER);
+    let mut problems = Vec::new();
+    for source in sources.iter().filter(|source| source.is_in(FOLDER) && source.stem() != "mod") {
+        let is_shared = imports(source, "api/src/").iter().any(|name| name == "v1");
+        if is_shared || source.names("super::") {
+            let advice = "move the shared code to `resource` or `planning`";
+            problems.push(format!("{} uses another file of {FOLDER}: {advice}", source.path));
         }
     }
     assert_none(problems);

@@ -7,9 +7,8 @@ use quorate_model::{Amendment, ArchivedRun, Command, Name, RunId};
 use quorate_wire::request::{Attribution, UpdateRunRequest, UpdateWorkflowRequest};
 use quorate_wire::view::{Accepted, WorkflowAccepted};
 
-use super::precondition::Precondition;
-use super::run::{explain_not_found, find};
-use super::start::{check_labels, check_priority};
+use crate::resource::precondition::Precondition;
+use crate::resource::run::{check_labels, check_priority, explain_not_found, find};
 use crate::server::error::ApiError;
 use crate::server::request::{Path, WriteRequest, bad_header};
 use crate::server::response::ApiResult;

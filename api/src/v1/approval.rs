@@ -2,19 +2,19 @@
 
 use quorate_expression::Context;
 use quorate_model::command::DecideTask;
-use quorate_model::workflow::{Action, Approval, Definition, ParamKind};
-use quorate_model::{Command, Json, ManualAction, Name, RunId};
-use quorate_spec::Diagnostic;
+use quorate_model::workflow::{Action, Approval, Definition};
+use quorate_model::{Command, Json, ManualAction, RunId};
 use quorate_wire::error::Code;
 use quorate_wire::request::{ApprovalInputs, ApprovalResponse};
 use quorate_wire::view::Accepted;
 use serde_json::{Map, Value};
 
-use super::document::refused;
-use super::safeguard::Safeguard;
-use super::{run, task};
+use crate::planning::approver::check_approver;
+use crate::planning::issue::refused;
+use crate::planning::params::read;
+use crate::planning::safeguard::Safeguard;
+use crate::resource::{run, task};
 use crate::server::error::ApiError;
-use crate::server::middleware::auth::Caller;
 use crate::server::request::{Path, WriteRequest};
 use crate::server::response::ApiResult;
 
@@ -58,24 +58,6 @@ async fn answer(
     Ok(done.on(axum::Json(Accepted { id })))
 }
 
-/// Rejects a caller who is not an approver. Admins of the workflow's namespace may always respond,
-/// since they could create any token. When authentication is off, every caller is an admin.
-pub(super) fn check_approver(
-    approval: &Approval,
-    caller: &Caller,
-    workflow: &Name,
-) -> Result<(), ApiError> {
-    let (who, approvers) = (&caller.asker.who, &approval.approvers);
-    if approvers.is_empty() || caller.is_admin_of(workflow) || caller.is_listed(approvers) {
-        return Ok(());
-    }
-    let detail = format!(
-        "only {} or an admin may respond to this approval, not {who}",
-        approvers.join(", ")
-    );
-    Err(ApiError::new(Code::Forbidden, detail))
-}
-
 /// Validates the inputs, converts them to their types and applies the defaults.
 fn form(approval: Approval, given: Map<String, Value>) -> Result<Json, ApiError> {
     let form = Definition { params: approval.inputs, ..Definition::default() };
@@ -86,22 +68,4 @@ fn form(approval: Approval, given: Map<String, Value>) -> Result<Json, ApiError>
         quorate_spec::suggest_inputs(&form, &mut found);
         refused(found)
     })
-}
-
-/// Converts string values to the declared types of their parameters.
-pub(super) fn read(
-    form: &Definition,
-    given: Map<String, Value>,
-) -> Result<Map<String, Value>, Vec<Diagnostic>> {
-    let read = |(name, value): (String, Value)| {
-        let kind = form.params.get(name.as_str()).map(|input| input.kind);
-        let value = match (&value, kind) {
-            (Value::String(text), Some(kind)) if kind != ParamKind::String => {
-                quorate_spec::coerce(form, &name, text).map_err(|found| vec![found])?
-            }
-            _ => value,
-        };
-        Ok((name, value))
-    };
-    given.into_iter().map(read).collect()
 }

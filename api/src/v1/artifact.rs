@@ -11,10 +11,10 @@ use quorate_wire::error::Code;
 use quorate_wire::page::Page;
 use quorate_wire::view::ArtifactView;
 
-use super::file::{Source, send};
-use super::run;
 use crate::artifact_list::{self, Stored, has_wildcard};
 use crate::backend::{READ_BYTES_MAX, ReadFrom};
+use crate::resource::file::{Source, send};
+use crate::resource::run;
 use crate::server::context::AppState;
 use crate::server::error::ApiError;
 use crate::server::feed::Topic;

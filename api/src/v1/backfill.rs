@@ -25,10 +25,12 @@ use quorate_wire::time::{Span, Time, now};
 use quorate_wire::view::{BackfillAccepted, BackfillView, ScheduledTimeView, zone_of};
 use serde_json::{Map, Value};
 
-use super::document::refused;
-use super::link::Link;
-use super::safeguard::Safeguard;
-use super::schedule::{missing_schedule, no_such_schedule, resolve};
+use crate::planning::issue::refused;
+use crate::planning::link::Link;
+use crate::planning::safeguard::Safeguard;
+use crate::resource::schedule::{
+    missing_schedule, no_such_schedule, point, resolve, workflow_zone,
+};
 use crate::server::body::invalid;
 use crate::server::context::AppState;
 use crate::server::error::ApiError;
@@ -247,10 +249,6 @@ impl Selection {
     }
 }
 
-pub(super) fn workflow_zone(definition: &Definition) -> Zone {
-    definition.timezone.as_deref().and_then(Zone::named).unwrap_or_default()
-}
-
 /// Overrides the default parameters with the requested ones.
 fn merge_params(
     given: Map<String, Value>,
@@ -437,11 +435,6 @@ fn add_intervals(from: UnixMs, count: i64, interval_ms: u64, zone: &Zone) -> Opt
 
 fn past(ticks: &Ticks<'_>, at: UnixMs) -> BackfillTime {
     BackfillTime { at, since: ticks.previous(at).unwrap_or(at) }
-}
-
-pub(super) fn point(name: &str, text: &str, found: Option<u64>) -> Result<UnixMs, ApiError> {
-    let wanted = "use a format like 2026-11-20, 2026-11-20T09:30 or 2026-11-20T09:30:00Z";
-    found.map(UnixMs).ok_or_else(|| invalid(name, format!("invalid time {text:?}; {wanted}")))
 }
 
 /// An inclusive time range in the past.

@@ -28,11 +28,13 @@ use quorate_wire::view::{BulkItem, BulkOutcome, BulkReport, RunState};
 use serde_json::json;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::latest::newer_than;
-use super::listing::{self, FILTER_PARAMETERS, Filter};
-use super::retry::checked_rerun;
-use super::run::{explain_not_found, grace_period};
-use super::safeguard::Safeguard;
+use crate::planning::latest::newer_than;
+use crate::planning::rerun::checked_rerun;
+use crate::planning::safeguard::Safeguard;
+use crate::planning::unmet_wait;
+use crate::resource::date;
+use crate::resource::listing::{self, FILTER_PARAMETERS, Filter};
+use crate::resource::run::{explain_not_found, grace_period};
 use crate::server::body::invalid;
 use crate::server::context::AppState;
 use crate::server::error::{ApiError, mark_replayed};
@@ -245,7 +247,7 @@ impl Batch {
             let runs: Vec<_> = found().map(|found| Arc::clone(&found.run)).collect();
             reruns = read_history(&context.app, move |app| find_reruns(app, &runs)).await?;
             let others = found().filter(|found| !reruns.contains_key(&found.id)).cloned().collect();
-            reruns.extend(super::date::superseded(&context.app, others).await?);
+            reruns.extend(date::superseded(&context.app, others).await?);
         }
         let mut context = context.clone();
         context.headers.remove(IDEMPOTENCY_KEY);
@@ -282,7 +284,7 @@ impl Batch {
             let found = found.as_ref().ok_or_else(|| ApiError::no_such_run(*id));
             let mut command = found.and_then(|found| self.command(found));
             if let Ok(Command::StartRun(start)) = &command {
-                command = super::unmet_wait::check(&self.write.context, start).await.and(command);
+                command = unmet_wait::check(&self.write.context, start).await.and(command);
             }
             let result = match &outage {
                 Some(failure) => Err(failure.clone()),

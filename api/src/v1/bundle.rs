@@ -3,40 +3,27 @@
 use std::fs::File;
 use std::io;
 use std::ops::Bound;
-use std::time::Duration;
 
-use axum::Json;
 use axum::body::Body;
 use axum::http::{HeaderValue, header};
 use axum::response::IntoResponse;
 use bytes::Bytes;
-use futures_util::{StreamExt as _, stream};
-use quorate_model::command::{DeleteBundles, PutBundle};
-use quorate_model::format::Since;
-use quorate_model::{BundleId, Command, FormatVersion, State, UnixMs};
-use quorate_wire::bundle::{BundleFile, MEDIA_TYPE, Summary};
+use futures_util::stream;
+use quorate_model::BundleId;
+use quorate_wire::bundle::{BundleFile, MEDIA_TYPE};
 use quorate_wire::encoding::percent_encode;
 use quorate_wire::error::Code;
 use quorate_wire::page::Page;
-use quorate_wire::time::Span;
 use quorate_wire::view::{BundleFileView, BundleView};
 use tokio::io::AsyncReadExt as _;
-use tokio::sync::mpsc;
-use tokio::time::timeout;
 
-use crate::backend::{BundleError, ProposeError};
+use crate::backend::BundleError;
+use crate::resource::upload;
 use crate::server::bundle::{find, read_blocking, seek_verified};
 use crate::server::context::AppState;
 use crate::server::error::ApiError;
-use crate::server::request::{Path, RequestContext, WriteRequest, read_body_with_timeout};
+use crate::server::request::{Path, RequestContext};
 use crate::server::response::{ApiResult, found};
-use crate::server::roles::creation_of;
-
-/// An upload fails if no data arrives for this long. Its total time is not limited.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
-
-/// Chunks of an upload that may wait for the disk.
-const QUEUED_CHUNKS_MAX: usize = 4;
 
 /// Size of the chunks of a download.
 const CHUNK_BYTES: usize = 128 * 1024;
@@ -77,93 +64,7 @@ pub(super) async fn put(
     context: RequestContext,
     body: Body,
 ) -> ApiResult {
-    if let Err(error) = check_upload(&context).await {
-        // Many clients do not read the response until they have sent everything.
-        drop(read_body_with_timeout(body).await);
-        return Err(error);
-    }
-    let Summary { bytes, files, .. } = store(&context.app, id, body).await?;
-    // The path identifies the content, so the idempotency key need not cover the body.
-    let write = WriteRequest::new(context, Bytes::new()).await?;
-    let owner = write.context.caller.home();
-    let uploader = Since(write.context.app.with_state(|state| creation_of(state, owner)));
-    let done =
-        write.commit(Ok(Command::PutBundle(PutBundle { id, bytes, files, uploader }))).await?;
-    let bundle = find(&*write.context.app.backend, id)?;
-    Ok(done.on(Json(BundleView::of(id, &bundle))))
-}
-
-/// Refuses an upload that cannot succeed, before anything is written.
-async fn check_upload(context: &RequestContext) -> Result<(), ApiError> {
-    context.query(&[])?;
-    let app = &context.app;
-    let length = context.header(&header::CONTENT_LENGTH)?.and_then(|text| text.parse::<u64>().ok());
-    let limit = app.backend.bundle_max_size();
-    if length.is_some_and(|length| length > limit) {
-        return Err(too_large(limit));
-    }
-    if app.with_state(State::cluster_version) >= FormatVersion::V2 {
-        return Ok(());
-    }
-    // The state may be behind, and a new cluster gets its version only with its first entry. A
-    // command that needs version 2 and changes nothing settles it, and its refusal names the nodes.
-    let probe = DeleteBundles { ids: Vec::new(), unused_since: UnixMs(0) };
-    let result = app.backend.propose(Command::DeleteBundles(probe).into()).await;
-    if let Err(ProposeError::UpgradeRequired(reason)) = &result {
-        let detail = format!("cannot store project files: {reason}");
-        return Err(ApiError::new(Code::UpgradeRequired, detail));
-    }
-    Ok(result.map(drop)?)
-}
-
-fn too_large(limit: u64) -> ApiError {
-    let detail = format!(
-        "the bundle exceeds the limit of {limit} bytes; leave large files out, or raise \
-         bundle_max_size on the servers"
-    );
-    ApiError::new(Code::BodyTooLarge, detail)
-}
-
-/// Streams the body to the backend.
-async fn store(app: &AppState, id: BundleId, body: Body) -> Result<Summary, ApiError> {
-    let _permit = app.open_upload()?;
-    let (sender, archive) = mpsc::channel(QUEUED_CHUNKS_MAX);
-    let receive = async move {
-        let received = forward(body, &sender, app.backend.bundle_max_size()).await;
-        if let Err(error) = &received {
-            // The backend may have given up already.
-            drop(sender.send(Err(io::Error::other(error.detail.clone()))).await);
-        }
-        received
-    };
-    let (received, stored) = tokio::join!(receive, app.backend.put_bundle(id, archive));
-    received?;
-    Ok(stored?)
-}
-
-/// Passes the body on until it ends. If the backend gives up, the rest is read and discarded, so
-/// that the client gets to see the backend's error.
-async fn forward(
-    body: Body,
-    sender: &mpsc::Sender<io::Result<Bytes>>,
-    limit: u64,
-) -> Result<(), ApiError> {
-    let (mut chunks, mut bytes) = (body.into_data_stream(), 0);
-    loop {
-        let chunk = timeout(IDLE_TIMEOUT, chunks.next()).await.map_err(|_| {
-            let detail = format!("the upload sent no data for {}", Span::from(IDLE_TIMEOUT));
-            ApiError::new(Code::BodyTimeout, detail)
-        })?;
-        let Some(chunk) = chunk else { return Ok(()) };
-        let chunk = chunk.map_err(|error| {
-            ApiError::new(Code::Syntax, format!("cannot read the request body: {error}"))
-        })?;
-        bytes += chunk.len() as u64;
-        if bytes > limit {
-            return Err(too_large(limit));
-        }
-        drop(sender.send(Ok(chunk)).await);
-    }
+    upload::put(id, context, body).await
 }
 
 pub(super) async fn archive(Path(id): Path<BundleId>, context: RequestContext) -> ApiResult {

@@ -11,7 +11,8 @@ use quorate_wire::bundle::{BundleFile, Writer, check_path};
 use quorate_wire::request::BundlePatch;
 use tokio::sync::mpsc;
 
-use super::document::open_bundle;
+use crate::planning::document::open_bundle;
+use crate::resource::upload;
 use crate::server::body::invalid;
 use crate::server::bundle::{OpenBundle, no_such_bundle};
 use crate::server::error::ApiError;
@@ -43,7 +44,7 @@ pub(super) async fn put(Path(id): Path<BundleId>, write: WriteRequest) -> ApiRes
     // The upload takes over the idempotency key, and would wait for this request to release it.
     drop(write);
     let archive = Body::from_stream(stream::poll_fn(move |task| pieces.poll_recv(task)));
-    super::bundle::put(Path(id), context, archive).await
+    upload::put(id, context, archive).await
 }
 
 fn merge(base: &OpenBundle, patch: BundlePatch) -> Result<BTreeMap<String, Content>, ApiError> {

@@ -15,8 +15,8 @@ use quorate_wire::request::{Attribution, PutChannelRequest};
 use quorate_wire::time::Span;
 use quorate_wire::view::{self, ChannelTested, ChannelView};
 
-use super::setting;
 use crate::channel::{Kind, secrets_of};
+use crate::resource::setting;
 use crate::server::body::invalid;
 use crate::server::error::ApiError;
 use crate::server::feed::Topic;

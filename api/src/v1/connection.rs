@@ -22,9 +22,11 @@ use quorate_wire::view::{Connection, ConnectionView, SettingView};
 use serde_json::json;
 use uuid::Uuid;
 
-use super::document::{blocking, refused};
-use super::precondition::{Precondition, etag};
-use super::{reveal, setting, start};
+use crate::planning::document::blocking;
+use crate::planning::issue::refused;
+use crate::planning::start;
+use crate::resource::precondition::{Precondition, etag};
+use crate::resource::{reveal, setting};
 use crate::server::body::invalid;
 use crate::server::context::AppState;
 use crate::server::error::ApiError;

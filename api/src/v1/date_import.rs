@@ -1,56 +1,23 @@
-//! Records the result that a date had in another scheduler, and finds the dates to catch up.
-
-use std::collections::BTreeSet;
-use std::sync::Arc;
+//! Records the result that a date had in another scheduler.
 
 use axum::Json as Body;
 use axum::http::StatusCode;
 use quorate_model::command::{StartRun, WorkflowSource};
 use quorate_model::workflow::Definition;
-use quorate_model::{
-    Command, Name, Origin, Reply, ReusedTask, RunId, ScheduleId, TaskEnd, Trigger, UnixMs, plan,
-};
+use quorate_model::{Command, Name, Origin, Reply, ReusedTask, RunId, TaskEnd, Trigger, plan};
 use quorate_wire::error::Code;
 use quorate_wire::request::ImportDateRequest;
 use quorate_wire::time::now;
 use quorate_wire::view::Started;
 use uuid::Uuid;
 
-use super::document::refused;
-use super::{date, start};
+use crate::planning::issue::refused;
+use crate::planning::params;
+use crate::resource::{date, workflow};
 use crate::server::body::invalid;
-use crate::server::context::AppState;
 use crate::server::error::ApiError;
 use crate::server::request::{Path, WriteRequest};
 use crate::server::response::ApiResult;
-
-/// The most dates with runs that a catch-up can leave out. They are stored with the schedule.
-const DONE_MAX: usize = 1_000;
-
-/// Returns the unprocessed times of a schedule that have a run, such as a trial during its pause.
-pub(super) async fn done_in_pause(
-    app: &Arc<AppState>,
-    id: &ScheduleId,
-) -> Result<BTreeSet<UnixMs>, ApiError> {
-    app.backend.catch_up().await?;
-    let found = app
-        .with_state(|state| plan::DueSchedule::find(state, &super::schedule::resolve(state, id)));
-    let Some(found) = found else { return Ok(BTreeSet::new()) };
-    let (ScheduleId { workflow, name }, first) = (found.id, found.schedule.cursor.0 + 1);
-    let dates =
-        date::read(app, move |it| it.with_runs(&workflow, UnixMs(first)..now(), DONE_MAX + 1))
-            .await?;
-    if dates.len() > DONE_MAX {
-        let why =
-            format!("more than {DONE_MAX} dates of the pause have runs; use a repair instead");
-        return Err(invalid("catch_up", why));
-    }
-    Ok(dates
-        .iter()
-        .filter(|date| !date.of_schedule(&name).runs.is_empty())
-        .map(|date| date.at)
-        .collect())
-}
 
 pub(super) async fn post(Path(workflow): Path<Name>, write: WriteRequest) -> ApiResult {
     let body: ImportDateRequest = write.read()?;
@@ -70,7 +37,7 @@ async fn plan_run(
     body: ImportDateRequest,
 ) -> Result<StartRun, ApiError> {
     let (app, time, at) = (&write.context.app, body.logical_time, body.logical_time.0);
-    let (version, definition) = start::find(write, name, None)?;
+    let (version, definition) = workflow::find(write, name, None)?;
     if at > now() {
         return Err(invalid("logical_time", format!("{time} is in the future; check the zone")));
     }
@@ -100,7 +67,7 @@ async fn plan_run(
     start.note.reason = format!("imported result {}", body.note).trim_end().to_owned();
     // A rerun takes its parameters from this run.
     let params = spec.and_then(|spec| spec.params.value().as_object().cloned());
-    start::with_params(app, start, &definition, &params.unwrap_or_default()).map_err(refused)
+    params::with_params(app, start, &definition, &params.unwrap_or_default()).map_err(refused)
 }
 
 fn tasks(
@@ -117,7 +84,7 @@ fn tasks(
         ("failed_tasks", &body.failed_tasks, TaskEnd::Failed),
     ] {
         for id in ids {
-            let task = start::position(definition, field, id.as_str())?;
+            let task = params::position(definition, field, id.as_str())?;
             tasks.push(ReusedTask::new(task, end, origin));
         }
     }

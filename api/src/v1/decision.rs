@@ -9,8 +9,9 @@ use quorate_wire::view::Accepted;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use super::safeguard::Safeguard;
-use super::{approval, run, task};
+use crate::planning::approver;
+use crate::planning::safeguard::Safeguard;
+use crate::resource::{run, task};
 use crate::server::error::ApiError;
 use crate::server::request::{Path, WriteRequest};
 use crate::server::response::ApiResult;
@@ -73,7 +74,7 @@ async fn decide<T: DeserializeOwned + Into<TaskOutputs>>(
             && verdict != ManualAction::Retry
         {
             let found = run::find(app, id)?;
-            approval::check_approver(approval, &write.context.caller, &found.run.workflow)?;
+            approver::check_approver(approval, &write.context.caller, &found.run.workflow)?;
         }
         Safeguard::of(&write.context).check_action(task, verdict, has_outputs)?;
         Ok(task)

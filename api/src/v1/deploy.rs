@@ -21,8 +21,9 @@ use quorate_wire::request::{
 };
 use quorate_wire::view::{DeployedWorkflow, Put};
 
-use super::document::{Document, blocking, open_bundle, refused};
-use super::workflow;
+use crate::planning::document::{Document, blocking, open_bundle};
+use crate::planning::issue::refused;
+use crate::planning::references;
 use crate::server::body::invalid;
 use crate::server::bundle::OpenBundle;
 use crate::server::commit::Applied;
@@ -216,7 +217,7 @@ async fn check(write: &WriteRequest, compiled: Compiled) -> Result<Checked, ApiE
     let Compiled { document: Document { name, mut definition, warnings }, latest, commit } =
         compiled;
     let (app, bundle) = (&write.context.app, definition.bundle.0);
-    workflow::check(app, &definition).await?;
+    references::check(app, &definition).await?;
     let expected = latest.as_ref().map(|latest| latest.tag).unwrap_or_default();
     let stored_bundle = latest.as_ref().and_then(|latest| latest.definition.bundle.0);
     definition.bundle.0 = stored_bundle;

@@ -15,9 +15,9 @@ use quorate_wire::view::LogStream;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, sleep};
 
-use super::file::{RETRY_AFTER, Source, UNREACHABLE_MAX, send};
-use super::task::{AttemptSelector, find_attempt};
 use crate::backend::{Chunk, READ_BYTES_MAX, READ_WAIT_MAX, ReadError, ReadFrom};
+use crate::resource::file::{RETRY_AFTER, Source, UNREACHABLE_MAX, send};
+use crate::resource::task::{AttemptSelector, find_attempt};
 use crate::server::context::AppState;
 use crate::server::error::ApiError;
 use crate::server::log_lines::{Line, Lines};

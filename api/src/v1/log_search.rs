@@ -10,9 +10,9 @@ use quorate_wire::view::{LogGap, LogMatch, LogSearchView, LogStream};
 use regex::bytes::{Regex, RegexBuilder};
 use tokio::time::{Instant, timeout};
 
-use super::file::Source;
-use super::listing::{self, Filter};
 use crate::backend::{READ_BYTES_MAX, ReadError, ReadFrom};
+use crate::resource::file::Source;
+use crate::resource::listing::{self, Filter};
 use crate::server::error::{ApiError, no_such_workflow};
 use crate::server::log_lines::{Line, Lines};
 use crate::server::request::{Path, Query, RequestContext, bad_query};

@@ -6,7 +6,7 @@ use quorate_model::{Command, Name, RunId};
 use quorate_wire::request::{Attribution, Empty};
 use quorate_wire::view::{Accepted, WorkflowAccepted};
 
-use super::run::explain_not_found;
+use crate::resource::run::explain_not_found;
 use crate::server::request::{Path, WriteRequest};
 use crate::server::response::ApiResult;
 

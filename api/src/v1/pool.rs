@@ -12,7 +12,7 @@ use quorate_wire::page::Page;
 use quorate_wire::request::PutPoolRequest;
 use quorate_wire::view::{PoolAccepted, PoolView};
 
-use super::precondition::{Precondition, etag, etag_as_of};
+use crate::resource::precondition::{Precondition, etag, etag_as_of};
 use crate::server::error::ApiError;
 use crate::server::feed::Topic;
 use crate::server::long_poll::READ_PARAMETERS;

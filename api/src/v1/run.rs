@@ -3,30 +3,18 @@
 use axum::Json;
 use axum::http::StatusCode;
 use quorate_model::command::CancelRun;
-use quorate_model::{ArchivedRun, Command, DurationMs, LogIndex, RunId};
-use quorate_wire::error::Code;
+use quorate_model::{ArchivedRun, Command, LogIndex, RunId};
 use quorate_wire::page::Page;
 use quorate_wire::request::{Attribution, CancelOptions, WAIT_DEFAULT, WAIT_MAX};
-use quorate_wire::time::{Span, SpanError};
 use quorate_wire::view::{Accepted, RunView, Transition, TransitionKey, TransitionView};
 
-use crate::server::body::invalid;
+use crate::planning::latest;
+use crate::resource::run::{explain_not_found, find_indexed, grace_period};
 use crate::server::context::AppState;
-use crate::server::error::ApiError;
 use crate::server::feed::Topic;
 use crate::server::long_poll::{READ_PARAMETERS, until};
 use crate::server::request::{Paging, Path, RequestContext, WriteRequest};
 use crate::server::response::{ApiResult, found};
-
-/// Returns a run, or a not-found error.
-pub(super) fn find(app: &AppState, id: RunId) -> Result<ArchivedRun, ApiError> {
-    app.run(id)?.ok_or_else(|| ApiError::no_such_run(id))
-}
-
-/// Returns a run with the index of its last change, or a not-found error.
-pub(super) fn find_indexed(app: &AppState, id: RunId) -> Result<(LogIndex, ArchivedRun), ApiError> {
-    find(app, id).map(|found| (found.run.changed.index, found))
-}
 
 pub(super) async fn get(Path(id): Path<RunId>, context: RequestContext) -> ApiResult {
     let query = context.query(&READ_PARAMETERS)?;
@@ -37,7 +25,7 @@ pub(super) async fn get(Path(id): Path<RunId>, context: RequestContext) -> ApiRe
 
 /// Builds the detailed view of a run, including the runs that it waits for.
 fn full(app: &AppState, run: &ArchivedRun) -> RunView {
-    let newer_version = super::latest::newer_than(app, &run.run).filter(|_| run.run.has_ended());
+    let newer_version = latest::newer_than(app, &run.run).filter(|_| run.run.has_ended());
     let view = RunView { newer_version, ..RunView::full(run) };
     app.with_state(|state| view.within(run, state))
 }
@@ -53,18 +41,6 @@ pub(super) async fn wait(Path(id): Path<RunId>, context: RequestContext) -> ApiR
     Ok(found(index, &full(app, &run)))
 }
 
-pub(super) fn grace_period(body: CancelOptions) -> Result<Option<DurationMs>, ApiError> {
-    let Some(text) = body.grace else { return Ok(body.force.then_some(DurationMs(0))) };
-    let Span(grace) = text.parse().map_err(|error: SpanError| invalid("grace", error))?;
-    if body.force && grace != DurationMs(0) {
-        return Err(invalid(
-            "grace",
-            "cannot be combined with `force`, which allows no grace period",
-        ));
-    }
-    Ok(Some(grace))
-}
-
 pub(super) async fn cancel(Path(run): Path<RunId>, write: WriteRequest) -> ApiResult {
     write.context.query(&[])?;
     let (Attribution { by, reason }, options): (_, CancelOptions) = write.fields()?;
@@ -72,18 +48,6 @@ pub(super) async fn cancel(Path(run): Path<RunId>, write: WriteRequest) -> ApiRe
     let committed = write.commit(Ok(Command::CancelRun(command))).await;
     let done = committed.map_err(|failure| explain_not_found(&write.context.app, run, failure))?;
     Ok(done.on((StatusCode::ACCEPTED, Json(Accepted { id: run }))))
-}
-
-/// Turns "run not found" into "run has finished" if the run is in the history. The state machine
-/// knows only live runs.
-pub(super) fn explain_not_found(app: &AppState, run: RunId, failure: ApiError) -> ApiError {
-    let is_finished =
-        failure.code == Code::NoSuchRun && matches!(app.backend.finished_run(run), Ok(Some(_)));
-    if !is_finished {
-        return failure;
-    }
-    let detail = format!("run {run} has already finished");
-    ApiError { code: Code::RunEnded, detail, ..failure }
 }
 
 pub(super) async fn events(Path(id): Path<RunId>, context: RequestContext) -> ApiResult {

@@ -9,7 +9,7 @@ use quorate_expression::Zone;
 use quorate_model::command::{PauseSchedule, ResumeSchedule};
 use quorate_model::plan::DueSchedule;
 use quorate_model::workflow::{Definition, ScheduleDefinition};
-use quorate_model::{Command, LogIndex, MAIN, Name, Next, Pause, ScheduleId, State, Tick, UnixMs};
+use quorate_model::{Command, LogIndex, Name, Next, Pause, ScheduleId, State, Tick, UnixMs};
 use quorate_wire::error::Code;
 use quorate_wire::page::Page;
 use quorate_wire::request::{Attribution, ResumeScheduleRequest};
@@ -19,6 +19,8 @@ use quorate_wire::view::{
     next_instants, next_of, simulate_catch_up,
 };
 
+use crate::resource::date;
+use crate::resource::schedule::{missing_schedule, no_such_schedule, resolve};
 use crate::server::context::AppState;
 use crate::server::error::ApiError;
 use crate::server::feed::Topic;
@@ -144,31 +146,6 @@ fn find_schedule(state: &State, id: &ScheduleId) -> Option<(DueSchedule, Option<
     let pause: Option<&Pause> = found.schedule.pause.as_ref().or(of_workflow);
     let pause = pause.map(PauseView::of);
     Some((found, pause))
-}
-
-pub(super) fn no_such_schedule(id: &ScheduleId) -> ApiError {
-    ApiError::new(Code::NoSuchSchedule, format!("schedule {id} not found"))
-}
-
-/// Resolves a bare workflow name to the workflow's only schedule, whatever that is called.
-pub(super) fn resolve(state: &State, id: &ScheduleId) -> ScheduleId {
-    let schedules = state.workflows().get(&id.workflow).map(|found| &found.schedules);
-    let only = schedules.filter(|all| all.len() == 1).and_then(|all| all.keys().next());
-    let name = only.filter(|_| id.name.as_str() == MAIN).unwrap_or(&id.name);
-    ScheduleId { workflow: id.workflow.clone(), name: name.clone() }
-}
-
-/// Returns the error for a missing schedule. It names the schedules that the workflow does have.
-pub(super) fn missing_schedule(state: &State, id: &ScheduleId) -> ApiError {
-    let names =
-        state.workflows().get(&id.workflow).into_iter().flat_map(|found| found.schedules.keys());
-    let ids = names.map(|name| ScheduleId { workflow: id.workflow.clone(), name: name.clone() });
-    let ids: Vec<String> = ids.map(|id| id.to_string()).collect();
-    if ids.is_empty() {
-        return no_such_schedule(id);
-    }
-    let detail = format!("schedule {id} not found; use {}", ids.join(" or "));
-    ApiError::new(Code::NoSuchSchedule, detail)
 }
 
 /// Commits a command for the schedule named in the path.
@@ -340,7 +317,7 @@ pub(super) async fn pause(Path(schedule): Path<ScheduleId>, write: WriteRequest)
 pub(super) async fn resume(Path(schedule): Path<ScheduleId>, write: WriteRequest) -> ApiResult {
     let ResumeScheduleRequest { catch_up, .. } = write.read()?;
     let done = if catch_up {
-        Some(super::date_import::done_in_pause(&write.context.app, &schedule).await?)
+        Some(date::done_in_pause(&write.context.app, &schedule).await?)
     } else {
         None
     };

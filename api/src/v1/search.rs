@@ -1,26 +1,17 @@
 //! Search by partial name or run ID.
 
-use quorate_model::{SettingKind, State, WorkerId};
+use quorate_model::{State, WorkerId};
 use quorate_wire::encoding::ascii_url;
 use quorate_wire::page::Page;
 use quorate_wire::view::{HitView, RunState, SearchKind};
 
-use super::listing;
+use crate::resource::listing;
+use crate::resource::setting::SETTINGS;
 use crate::server::feed::Topic;
 use crate::server::long_poll::READ_PARAMETERS;
 use crate::server::middleware::auth::Caller;
 use crate::server::request::{RequestContext, bad_query};
 use crate::server::response::{ApiResult, found};
-
-/// Each kind of setting, with its search kind and API path.
-pub(super) const SETTINGS: [(SettingKind, SearchKind, &str); 6] = [
-    (SettingKind::Variable, SearchKind::Variable, "variables"),
-    (SettingKind::Environment, SearchKind::Environment, "environments"),
-    (SettingKind::Secret, SearchKind::Secret, "secrets"),
-    (SettingKind::Calendar, SearchKind::Calendar, "calendars"),
-    (SettingKind::Channel, SearchKind::Channel, "channels"),
-    (SettingKind::Connection, SearchKind::Connection, "connections"),
-];
 
 pub(super) async fn find(context: RequestContext) -> ApiResult {
     let query = context.query(&[

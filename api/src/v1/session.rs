@@ -8,8 +8,7 @@ use axum::http::StatusCode;
 use axum::response::IntoResponse;
 use quorate_model::command::{CreateSession, RevokeSession, VerifiedLogin};
 use quorate_model::{
-    AccountError, Command, FormatVersion, LoginSession, Name, Rejection, Salt, SessionId, State,
-    TokenDigest,
+    AccountError, Command, FormatVersion, LoginSession, Rejection, SessionId, State, TokenDigest,
 };
 use quorate_wire::error::Code;
 use quorate_wire::page::Page;
@@ -18,6 +17,7 @@ use quorate_wire::time::{Span, Time, now};
 use quorate_wire::token::mint;
 use quorate_wire::view::{NewSession, SessionView, SignInMethods, read_limit};
 
+use crate::resource::account::verify_password;
 use crate::server::error::ApiError;
 use crate::server::feed::Topic;
 use crate::server::middleware::auth::Caller;
@@ -111,27 +111,6 @@ async fn with_password(
     }
     let salt = verify_password(context, user, password).await?;
     Ok(user.parse().ok().zip(salt).map(|(name, salt)| VerifiedLogin::Password { name, salt }))
-}
-
-/// Returns the salt of the user's password if `password` is right. An unknown user takes the same
-/// path as a wrong password, and both count against the rate limit.
-pub(super) async fn verify_password(
-    context: &RequestContext,
-    user: &str,
-    password: Password,
-) -> Result<Option<Salt>, ApiError> {
-    let app = &context.app;
-    // Every spelling of a name must share its limit.
-    let name = user.parse::<Name>().ok();
-    let key = name.as_ref().map_or("", Name::as_str);
-    let attempt = app.throttle.begin_sign_in(&context.caller.asker.from, key)?;
-    app.backend.catch_up().await?;
-    let stored = app.with_state(|state| Some(state.users().get(key)?.password.clone()));
-    if !app.hasher.verify(password, stored.as_ref()).await? {
-        return Ok(None);
-    }
-    attempt.succeeded();
-    Ok(stored.map(|hash| hash.salt))
 }
 
 fn may_manage(caller: &Caller, session: &LoginSession) -> bool {

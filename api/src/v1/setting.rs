@@ -3,23 +3,22 @@
 use std::ops::Bound;
 use std::str;
 
-use axum::Json as Body;
 use axum::http::{StatusCode, header};
 use axum::response::IntoResponse;
 use quorate_expression::DaySet;
-use quorate_model::command::{DeleteSetting, PutSetting};
-use quorate_model::format::Since;
+use quorate_model::command::DeleteSetting;
 use quorate_model::{
-    Command, Json, LogIndex, Name, PATTERNS_MAX, Reply, Setting, SettingKind, SettingValue,
-    VersionTag, WorkflowPattern,
+    Command, Json, LogIndex, Name, PATTERNS_MAX, Setting, SettingKind, SettingValue, VersionTag,
 };
 use quorate_spec::{check_identifier, check_variable};
 use quorate_wire::error::Code;
 use quorate_wire::page::Page;
 use quorate_wire::request::{SecretScope, SecretValue};
-use quorate_wire::view::{Calendar, Content, EnvironmentDefinition, Put, SettingView, Variable};
+use quorate_wire::view::{Calendar, Content, EnvironmentDefinition, SettingView, Variable};
 
-use super::precondition::{Precondition, etag};
+use crate::resource::precondition::{Precondition, etag};
+use crate::resource::reveal;
+use crate::resource::setting::{put, put_limited};
 use crate::server::body::invalid;
 use crate::server::error::ApiError;
 use crate::server::feed::Topic;
@@ -59,7 +58,7 @@ pub(super) async fn list<T: Content>(context: RequestContext) -> ApiResult {
 
 pub(super) async fn get<T: Content>(Path(name): Path<Name>, context: RequestContext) -> ApiResult {
     if let (SettingKind::Variable, Some(attempt)) = (T::KIND, &context.caller.attempt) {
-        return Box::pin(super::reveal::variable(&context, attempt, &name)).await;
+        return Box::pin(reveal::variable(&context, attempt, &name)).await;
     }
     let fetch = || {
         let settings = context.app.with_state(|state| state.settings(T::KIND));
@@ -126,55 +125,6 @@ pub(super) async fn put_calendar(Path(name): Path<Name>, write: WriteRequest) ->
     }
     let calendar = quorate_model::Calendar { include, exclude, shift };
     put(&write, name, Ok(SettingValue::Calendar(calendar))).await
-}
-
-/// Stores a setting, subject to the request's precondition headers.
-pub(super) async fn put(
-    write: &WriteRequest,
-    name: Name,
-    value: Result<SettingValue, ApiError>,
-) -> ApiResult {
-    put_limited(write, name, value, None).await
-}
-
-pub(super) async fn put_limited(
-    write: &WriteRequest,
-    name: Name,
-    value: Result<SettingValue, ApiError>,
-    workflows: Option<Vec<WorkflowPattern>>,
-) -> ApiResult {
-    write.context.query(&[])?;
-    let within = |pattern: &WorkflowPattern| pattern.within(&name.namespace());
-    let workflows = workflows.map(|patterns| patterns.iter().map(within).collect());
-    let kind = value.as_ref().map_or(SettingKind::Secret, SettingValue::kind);
-    let expected = match Precondition::of(&write.context)? {
-        Precondition::None => Ok(None),
-        Precondition::Absent => Ok(Some(VersionTag::default())),
-        Precondition::Version(tag) => Ok(Some(tag)),
-        Precondition::Present => {
-            write.context.app.backend.catch_up().await?;
-            let settings = write.context.app.with_state(|state| state.settings(kind));
-            let found = settings.get(&name).map(|found| Some(found.tag()));
-            found.ok_or_else(|| {
-                ApiError::new(Code::NoSuchSetting, format!("{kind} {name} not found"))
-            })
-        }
-    };
-    let command = expected.and_then(|expected| {
-        let name = name.clone();
-        Ok(Command::PutSetting(PutSetting {
-            name,
-            value: value?,
-            expected,
-            workflows: Since(workflows),
-        }))
-    });
-    let done = write.commit(command).await?;
-    let Reply::SettingPut { tag, changed } = done.reply else { return Err(done.unexpected()) };
-    let version = tag.version;
-    let status = if changed && version == 1 { StatusCode::CREATED } else { StatusCode::OK };
-    let view = Put { name, version, changed, warnings: Vec::new() };
-    Ok(done.on((status, [(header::ETAG, etag(tag))], Body(&view))))
 }
 
 pub(super) async fn delete<T: Content>(Path(name): Path<Name>, write: WriteRequest) -> ApiResult {

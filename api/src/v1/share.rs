@@ -8,7 +8,7 @@ use quorate_wire::page::Page;
 use quorate_wire::request::ShareRequest;
 use quorate_wire::view::ShareView;
 
-use super::search::SETTINGS;
+use crate::resource::setting::SETTINGS;
 use crate::server::body::invalid;
 use crate::server::error::ApiError;
 use crate::server::feed::Topic;

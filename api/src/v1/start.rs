@@ -1,45 +1,35 @@
 //! Starting runs.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use axum::Json as Body;
-use axum::http::{HeaderValue, StatusCode, header};
-use quorate_expression::{RunFacts, Zone};
-use quorate_model::command::{ResolvedParams, StartRun, WorkflowSource};
-use quorate_model::plan::{self, Dates, Variables};
-use quorate_model::workflow::{Definition, PRIORITY_MAX};
+use quorate_expression::Zone;
+use quorate_model::command::{StartRun, WorkflowSource};
+use quorate_model::plan::{self, Dates};
+use quorate_model::workflow::Definition;
 use quorate_model::{
-    Attribution, Command, FormatVersion, Json, Name, Reply, ReusedTasks, RunId, ScheduleId,
-    SettingKind, State, Trigger, UnixMs,
+    Attribution, FormatVersion, Json, Name, ReusedTasks, RunId, ScheduleId, Trigger, UnixMs,
 };
-use quorate_spec::Diagnostic;
-use quorate_wire::error::{Code, ValidationIssue};
+use quorate_wire::error::Code;
 use quorate_wire::request::{InlineWorkflow, StartRunRequest, VersionSelector};
-use quorate_wire::suggest::nearest;
 use quorate_wire::time::now;
-use quorate_wire::view::Started;
-use serde_json::{Map, Value};
 use uuid::Uuid;
 
-use super::date::BackendDates;
-use super::document::{Document, refused};
-use super::preview::preview;
-use super::safeguard::Safeguard;
-use super::schedule::{missing_schedule, resolve};
-use super::{references, unmet_wait};
+use crate::planning::document::Document;
+use crate::planning::issue::refused;
+use crate::planning::params::{position, with_params};
+use crate::planning::references;
+use crate::planning::safeguard::Safeguard;
+use crate::planning::start::begin;
+use crate::resource::date::BackendDates;
+use crate::resource::run::{check_labels, check_priority};
+use crate::resource::schedule::{missing_schedule, resolve};
+use crate::resource::workflow::find;
 use crate::server::body::invalid;
 use crate::server::context::AppState;
-use crate::server::error::{ApiError, no_such_workflow};
-use crate::server::request::{Format, Path, RequestContext, WriteRequest};
+use crate::server::error::ApiError;
+use crate::server::request::{Format, Path, WriteRequest};
 use crate::server::response::ApiResult;
 use crate::server::roles::is_divided;
-
-/// Maximum labels per run.
-const LABELS_MAX: usize = 64;
-
-/// Maximum length of a label value, in bytes.
-const LABEL_BYTES_MAX: usize = 256;
 
 /// Name of an inline workflow if neither the file nor the request sets one.
 const INLINE_NAME: &str = "inline";
@@ -59,22 +49,6 @@ pub(super) async fn stored(Path(name): Path<Name>, write: WriteRequest) -> ApiRe
         Err(failure) => Err(failure),
     };
     begin(&write, start, is_dry, name, Vec::new()).await
-}
-
-pub(super) fn find(
-    write: &WriteRequest,
-    name: &Name,
-    version: Option<u32>,
-) -> Result<(u32, Arc<Definition>), ApiError> {
-    write.context.app.with_state(|state: &State| {
-        let workflow = state.workflows().get(name).ok_or_else(|| no_such_workflow(name))?;
-        let number = version.unwrap_or_else(|| workflow.latest().0);
-        let found = state.version_definition(name, number).ok_or_else(|| {
-            let detail = format!("workflow {name} has no version {number}");
-            ApiError::new(Code::NoSuchVersion, detail)
-        })?;
-        Ok((number, found))
-    })
 }
 
 pub(super) async fn of_schedule(Path(id): Path<ScheduleId>, write: WriteRequest) -> ApiResult {
@@ -144,31 +118,6 @@ pub(super) async fn inline(write: WriteRequest) -> ApiResult {
 
 fn or_inline(name: Option<String>) -> String {
     name.unwrap_or_else(|| INLINE_NAME.to_owned())
-}
-
-/// Checks the number and length of a run's labels.
-pub(super) fn check_labels(labels: &BTreeMap<Name, String>) -> Result<(), ApiError> {
-    if labels.len() > LABELS_MAX {
-        return Err(invalid("labels", format!("at most {LABELS_MAX} labels are allowed")));
-    }
-    if labels.values().any(|value| value.len() > LABEL_BYTES_MAX) {
-        return Err(invalid(
-            "labels",
-            format!("a label value must be at most {LABEL_BYTES_MAX} bytes"),
-        ));
-    }
-    Ok(())
-}
-
-/// Checks that a priority is in range.
-pub(super) fn check_priority(priority: Option<i32>) -> Result<(), ApiError> {
-    if priority.is_some_and(|one| !(-PRIORITY_MAX..=PRIORITY_MAX).contains(&one)) {
-        return Err(invalid(
-            "priority",
-            format!("must be between -{PRIORITY_MAX} and {PRIORITY_MAX}"),
-        ));
-    }
-    Ok(())
 }
 
 fn check_request(body: &StartRunRequest) -> Result<(), ApiError> {
@@ -259,28 +208,6 @@ async fn trigger_at(
     Ok(since.map_or(Trigger::Manual, |since| Trigger::ManualAt { since }))
 }
 
-/// Resolves a run's parameters, with their defaults, and its concurrency key. Returns all
-/// diagnostics on failure.
-pub(super) fn with_params(
-    app: &AppState,
-    start: StartRun,
-    definition: &Definition,
-    given: &Map<String, Value>,
-) -> Result<StartRun, Vec<Diagnostic>> {
-    let facts = RunFacts {
-        id: start.run.to_string(),
-        trigger: start.trigger.to_string(),
-        logical_time_ms: start.logical_time.0,
-        data_since_ms: start.trigger.since(start.logical_time).0,
-        zone: definition.timezone.as_deref().and_then(Zone::named).unwrap_or_default(),
-    };
-    let of_all = app.with_state(|state| state.settings(SettingKind::Variable));
-    let vars = Variables::new(of_all, definition, &start.vars);
-    let ResolvedParams { params, concurrency_key } =
-        quorate_spec::given_to_run(start.source.name(), definition, given, &facts, vars)?;
-    Ok(StartRun { params, concurrency_key, ..start })
-}
-
 /// Computes the tasks that a partial run skips.
 fn part(
     definition: &Definition,
@@ -293,55 +220,6 @@ fn part(
         let (from, until) = (from.unwrap_or_default(), until.unwrap_or_default());
         invalid("until", format!("task {until} is not downstream of {from}, so no task would run"))
     })
-}
-
-/// Returns the position of a task that a run may start or end at.
-pub(super) fn position(definition: &Definition, field: &str, id: &str) -> Result<u32, ApiError> {
-    let found = definition.position(id);
-    match found.and_then(|at| Some((u32::try_from(at).ok()?, definition.tasks.get(at)?))) {
-        Some((at, spec)) if spec.hook.is_none() => Ok(at),
-        Some(_) => Err(invalid(
-            field,
-            format!("{id} is a hook and cannot be selected; hooks are part of every run"),
-        )),
-        None => {
-            let known: Vec<&str> = definition.tasks.iter().map(|spec| spec.id.as_str()).collect();
-            Err(invalid(field, format!("unknown task {id:?}{}", nearest(id, &known))))
-        }
-    }
-}
-
-/// Starts a run, or previews it if `is_dry` is set.
-pub(super) async fn begin(
-    write: &WriteRequest,
-    start: Result<StartRun, ApiError>,
-    is_dry: bool,
-    workflow: Name,
-    mut warnings: Vec<ValidationIssue>,
-) -> ApiResult {
-    let guard = Safeguard::of(&write.context);
-    let mut start = start.and_then(|start| guard.check_scripts(&start.source).map(|()| start));
-    if let Ok(planned) = &start {
-        match unmet_wait::check(&write.context, planned).await {
-            Ok(more) => warnings.extend(more),
-            Err(refusal) => start = Err(refusal),
-        }
-    }
-    if is_dry {
-        let (start, RequestContext { app, caller, .. }) = (start?, &write.context);
-        caller.check_readable(&workflow)?;
-        caller.check_source(app, &start.source).await?;
-        return preview(app, start, warnings);
-    }
-    let done = write.commit(start.map(|start| Command::StartRun(Box::new(start)))).await?;
-    let Reply::RunStarted { run, version } = done.reply else {
-        return Err(done.unexpected());
-    };
-    let location = HeaderValue::from_str(&format!("/v1/runs/{run}"));
-    let location = location.expect("a run ID is a valid header value");
-    let view = Started { id: run, workflow, version, warnings };
-    let headers = [(header::LOCATION, location)];
-    Ok(done.on((StatusCode::CREATED, headers, Body(&view))))
 }
 
 /// Checks a run ID that the caller chose.

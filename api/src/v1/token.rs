@@ -10,7 +10,6 @@ use quorate_model::command::{CreateToken, RevokeToken};
 use quorate_model::format::Since;
 use quorate_model::{
     Command, DurationMs, Name, Namespace, Role, SessionId, Token, TokenDigest, UnixMs,
-    WorkflowPattern,
 };
 use quorate_wire::error::Code;
 use quorate_wire::page::Page;
@@ -19,7 +18,8 @@ use quorate_wire::time::{Span, SpanError, Time, now};
 use quorate_wire::token::mint;
 use quorate_wire::view::{CallerView, NewToken, TokenView};
 
-use crate::server::body::{check_plain, invalid, read_three};
+use crate::resource::account::check_patterns;
+use crate::server::body::{invalid, read_three};
 use crate::server::error::ApiError;
 use crate::server::feed::Topic;
 use crate::server::middleware::auth::Caller;
@@ -77,15 +77,6 @@ pub(super) async fn create(write: WriteRequest) -> ApiResult {
     }
     let view = NewToken { name, role, token: text, expires_at: expires_at.map(Time) };
     Ok(done.on((StatusCode::CREATED, Json(view))))
-}
-
-/// The patterns of a token or user apply wherever its own role does, so they name no namespace.
-pub(super) fn check_patterns(
-    workflows: &[WorkflowPattern],
-    readable: &[WorkflowPattern],
-) -> Result<(), ApiError> {
-    workflows.iter().try_for_each(|pattern| check_plain("workflows", pattern))?;
-    readable.iter().try_for_each(|pattern| check_plain("readable", pattern))
 }
 
 /// Returns the namespaces of a new token. A token that a namespace owns works only there.

@@ -7,6 +7,7 @@ use quorate_model::{DurationMs, Name, RunSummary, State, UnixMs};
 use quorate_wire::error::Code;
 use quorate_wire::view::TrendView;
 
+use crate::resource::date;
 use crate::server::error::{ApiError, no_such_workflow};
 use crate::server::request::{Path, RequestContext};
 use crate::server::response::{ApiResult, found};
@@ -30,7 +31,7 @@ pub(super) async fn get(Path(name): Path<Name>, context: RequestContext) -> ApiR
     courses.extend(read.map_err(broken)??);
     courses.sort_unstable_by_key(|course| course.run);
     courses.dedup_by_key(|course| course.run);
-    let dates = super::date::by_day(&context.app, &name).await?;
+    let dates = date::by_day(&context.app, &name).await?;
     Ok(found(index, &TrendView { dates, ..TrendView::of(name, &timezone, courses) }))
 }
 

@@ -21,8 +21,8 @@ use serde_json::{Value, json};
 use uuid::Uuid;
 use xxhash_rust::xxh3::xxh3_128;
 
-use super::document::refused;
-use super::start::begin;
+use crate::planning::issue::refused;
+use crate::planning::start::begin;
 use crate::server::error::ApiError;
 use crate::server::request::{Path, WriteRequest, bad_header};
 use crate::server::response::ApiResult;

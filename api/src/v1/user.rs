@@ -13,8 +13,7 @@ use quorate_wire::request::{
 };
 use quorate_wire::view::UserView;
 
-use super::session::verify_password;
-use super::token::check_patterns;
+use crate::resource::account::{check_patterns, verify_password};
 use crate::server::body::{check_plain, invalid};
 use crate::server::context::AppState;
 use crate::server::error::ApiError;

@@ -21,11 +21,11 @@ use quorate_wire::view::{
     DependentView, GraphView, Put, ValidationResult, VersionSummary, WorkflowSummary, WorkflowView,
 };
 
-use super::document::{Document, refused, validity};
-use super::listing::{Labels, labels, labels_match};
-use super::precondition::{Precondition, etag, etag_as_of};
-use super::{recent, references, start};
-use crate::server::context::AppState;
+use crate::planning::document::{Document, validity};
+use crate::planning::references::check;
+use crate::resource::listing::{Labels, labels, labels_match};
+use crate::resource::precondition::{Precondition, etag, etag_as_of};
+use crate::resource::{recent, workflow};
 use crate::server::error::{ApiError, no_such_workflow};
 use crate::server::feed::Topic;
 use crate::server::long_poll::READ_PARAMETERS;
@@ -149,15 +149,6 @@ async fn expected(
         Precondition::Version(tag) => Ok(Some(tag)),
         Precondition::Present => latest_tag(context, name).await.map(Some),
     }
-}
-
-/// Checks that the workflow's channels and calendars exist.
-pub(super) async fn check(app: &AppState, definition: &Definition) -> Result<(), ApiError> {
-    let mut named = references::channels(definition);
-    named.append(&mut references::calendars(definition));
-    let mut missing = references::missing(app, &definition.namespace, &named).await?;
-    missing.extend(super::safeguard::script_error(app, definition));
-    if missing.is_empty() { Ok(()) } else { Err(refused(missing)) }
 }
 
 async fn commit(
@@ -299,7 +290,7 @@ pub(super) async fn restore(
     let precondition = Precondition::for_existing(&write.context)?;
     let Empty {} = write.read()?;
     write.context.app.backend.catch_up().await?;
-    let (_, definition) = start::find(&write, &name, Some(version))?;
+    let (_, definition) = workflow::find(&write, &name, Some(version))?;
     let definition = Definition::clone(&definition);
     let expected = expected(precondition, &write.context, &name).await;
     let git_commit = write

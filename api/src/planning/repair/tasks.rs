@@ -11,9 +11,9 @@ use quorate_model::{ArchivedRun, Date, DateState, KeptTasks, RunId, TaskEnd};
 use quorate_wire::view::RepairCause;
 
 use super::artifacts::Artifacts;
+use crate::planning::latest::{may_read, text_of};
 use crate::server::context::AppState;
 use crate::server::error::ApiError;
-use crate::v1::latest::{may_read, text_of};
 
 /// The earlier result of a task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

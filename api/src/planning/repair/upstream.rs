@@ -10,10 +10,10 @@ use serde_json::{Map, Value, json};
 
 use super::scope::Workflow;
 use super::unreadable;
+use crate::planning::issue::refused;
+use crate::planning::link::{Link, LinkKind};
 use crate::server::context::AppState;
 use crate::server::error::ApiError;
-use crate::v1::document::refused;
-use crate::v1::link::{Link, LinkKind};
 
 pub(super) struct Upstream<'a> {
     pub(super) app: &'a AppState,

@@ -13,14 +13,14 @@ use quorate_wire::request::RepairRequest;
 use quorate_wire::time::now;
 
 use super::unreadable;
+use crate::planning::link::Link;
+use crate::planning::{latest, params};
+use crate::resource::schedule::{point, workflow_zone};
 use crate::server::body::invalid;
 use crate::server::context::AppState;
 use crate::server::error::{ApiError, no_such_workflow};
 use crate::server::middleware::auth::Caller;
 use crate::server::request::RequestContext;
-use crate::v1::backfill::{point, workflow_zone};
-use crate::v1::link::Link;
-use crate::v1::{latest, start};
 
 /// The latest version of a workflow.
 pub(super) struct Workflow {
@@ -217,7 +217,7 @@ fn selected(
 ) -> Result<BTreeMap<UnixMs, Target>, ApiError> {
     let (zone, name) = (root.zone(), &root.name);
     let position = |field, id: &String| {
-        let at = start::position(&root.definition, field, id)? as usize;
+        let at = params::position(&root.definition, field, id)? as usize;
         if root.definition.tasks[at].disabled {
             return Err(invalid(field, format!("task {id} is disabled; enable it first")));
         }

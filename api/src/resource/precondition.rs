@@ -8,7 +8,7 @@ use crate::server::request::{RequestContext, bad_header};
 
 /// The condition of a conditional write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Precondition {
+pub(crate) enum Precondition {
     /// The write is unconditional.
     None,
     /// `If-None-Match: *`: the resource must not exist.
@@ -21,7 +21,7 @@ pub(super) enum Precondition {
 }
 
 impl Precondition {
-    pub(super) fn of(context: &RequestContext) -> Result<Self, ApiError> {
+    pub(crate) fn of(context: &RequestContext) -> Result<Self, ApiError> {
         let wanted = context.header(&header::IF_MATCH)?;
         let unwanted = context.header(&header::IF_NONE_MATCH)?;
         match (wanted.map(str::trim), unwanted.map(str::trim)) {
@@ -41,7 +41,7 @@ impl Precondition {
     }
 
     /// Parses the precondition of a write to an existing resource.
-    pub(super) fn for_existing(context: &RequestContext) -> Result<Self, ApiError> {
+    pub(crate) fn for_existing(context: &RequestContext) -> Result<Self, ApiError> {
         match Self::of(context)? {
             Self::Absent => {
                 Err(bad_header(&header::IF_NONE_MATCH, "not supported here; use If-Match"))
@@ -60,12 +60,12 @@ fn parse(tag: &str) -> Option<VersionTag> {
 }
 
 /// Returns an `ETag` that includes a log index, for a view that can change without a new version.
-pub(super) fn etag_as_of(tag: VersionTag, entry: u64) -> HeaderValue {
+pub(crate) fn etag_as_of(tag: VersionTag, entry: u64) -> HeaderValue {
     HeaderValue::from_str(&format!("\"{tag}-{entry}\""))
         .expect("a version tag is a valid header value")
 }
 
 /// Returns the `ETag` of a version.
-pub(super) fn etag(tag: VersionTag) -> HeaderValue {
+pub(crate) fn etag(tag: VersionTag) -> HeaderValue {
     HeaderValue::from_str(&format!("\"{tag}\"")).expect("a version tag is a valid header value")
 }

@@ -9,51 +9,26 @@ mod scope;
 mod tasks;
 mod upstream;
 
-use axum::Json;
-use axum::http::StatusCode;
-use axum::response::IntoResponse as _;
 use quorate_model::command::{BackfillSegment, StartBackfill};
 use quorate_model::format::Since;
 use quorate_model::plan::Dates;
-use quorate_model::{Command, DEPENDENTS_MAX, Name, PARALLEL_MAX, Reply, ScheduleId};
+use quorate_model::{Command, DEPENDENTS_MAX, Name, PARALLEL_MAX, ScheduleId};
 use quorate_wire::error::Code;
 use quorate_wire::request::{Attribution, RepairRequest};
-use quorate_wire::view::{BackfillAccepted, RepairPlan};
+use quorate_wire::view::RepairPlan;
 use serde_json::json;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::date::BackendDates;
 use crate::backend::StoreError;
+use crate::resource::date::BackendDates;
 use crate::server::body::invalid;
 use crate::server::error::ApiError;
-use crate::server::request::{Path, RequestContext, WriteRequest};
-use crate::server::response::ApiResult;
+use crate::server::request::RequestContext;
 use planner::{Planner, Step};
 use scope::Scope;
 
-pub(super) async fn create(Path(name): Path<Name>, write: WriteRequest) -> ApiResult {
-    write.context.query(&[])?;
-    let (request, attribution): (RepairRequest, Attribution) = write.fields()?;
-    let (is_dry, context) = (request.dry_run, write.context.clone());
-    context.app.backend.catch_up().await?;
-    let planned = tokio::task::spawn_blocking(move || plan(&context, &name, &request, attribution));
-    let planned = planned.await.map_err(|error| unreadable(error.to_string()))?;
-    if is_dry {
-        let (plan, command) = planned?;
-        if let Some(command) = &command {
-            write.context.caller.check_scope(&write.context.app, command).await?;
-        }
-        return Ok(Json(plan).into_response());
-    }
-    let detail = "no selected date can be repaired; see the plan, or name a task to rerun";
-    let nothing = || ApiError::new(Code::NothingFailed, detail);
-    let done = write.commit(planned.and_then(|(_, command)| command.ok_or_else(nothing))).await?;
-    let Reply::BackfillStarted { backfill } = done.reply else { return Err(done.unexpected()) };
-    Ok(done.on((StatusCode::CREATED, Json(BackfillAccepted { id: backfill }))))
-}
-
 /// Returns the plan, and the command that starts it unless it has no work. Blocks.
-fn plan(
+pub(crate) fn plan(
     context: &RequestContext,
     name: &Name,
     request: &RepairRequest,

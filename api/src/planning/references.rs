@@ -6,12 +6,14 @@ use quorate_model::workflow::Definition;
 use quorate_model::{Name, Namespace, SettingKind, State};
 use quorate_spec::{Code, Diagnostic, Severity};
 
+use super::issue::refused;
+use super::safeguard;
 use crate::server::context::AppState;
 use crate::server::error::ApiError;
 
 /// A reference from a workflow to a cluster resource.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Reference<'a> {
+pub(crate) enum Reference<'a> {
     /// A notification channel.
     Channel(&'a Name),
     /// A calendar used by a schedule.
@@ -44,25 +46,25 @@ impl Reference<'_> {
 }
 
 /// Returns the channels used by the workflow's alerts.
-pub(super) fn channels(definition: &Definition) -> BTreeSet<Reference<'_>> {
+pub(crate) fn channels(definition: &Definition) -> BTreeSet<Reference<'_>> {
     let rules = definition.alerts.iter().flatten();
     rules.flat_map(|rule| &rule.to).map(Reference::Channel).collect()
 }
 
 /// Returns the calendars used by the workflow's schedules.
-pub(super) fn calendars(definition: &Definition) -> BTreeSet<Reference<'_>> {
+pub(crate) fn calendars(definition: &Definition) -> BTreeSet<Reference<'_>> {
     let named = definition.schedules.iter().filter_map(|spec| spec.calendar.as_ref());
     named.map(Reference::Calendar).collect()
 }
 
 /// Returns the pools used by the workflow's tasks.
-pub(super) fn pools(definition: &Definition) -> BTreeSet<Reference<'_>> {
+pub(crate) fn pools(definition: &Definition) -> BTreeSet<Reference<'_>> {
     let shares = definition.tasks.iter().filter_map(|task| task.demand.pool.as_ref());
     shares.map(|share| Reference::Pool(&share.name)).collect()
 }
 
 /// Returns a diagnostic for each missing resource.
-pub(super) async fn missing(
+pub(crate) async fn missing(
     app: &AppState,
     namespace: &Namespace,
     named: &BTreeSet<Reference<'_>>,
@@ -81,7 +83,7 @@ pub(super) async fn missing(
 
 /// Reports tasks that an earlier release stored in a form that no worker can run, so that the run
 /// is rejected at submission and does not fail later.
-pub(super) fn ahead_of_workers(definition: &Definition) -> impl Iterator<Item = Diagnostic> {
+pub(crate) fn ahead_of_workers(definition: &Definition) -> impl Iterator<Item = Diagnostic> {
     quorate_spec::ahead_of_workers(definition).map(|task| {
         let (id, kind) = (&task.id, task.action.kind());
         let message = format!(
@@ -90,4 +92,13 @@ pub(super) fn ahead_of_workers(definition: &Definition) -> impl Iterator<Item = 
         );
         Diagnostic::new(Severity::Error, Code::NotSupportedYet, message)
     })
+}
+
+/// Checks that the workflow's channels and calendars exist.
+pub(crate) async fn check(app: &AppState, definition: &Definition) -> Result<(), ApiError> {
+    let mut named = channels(definition);
+    named.append(&mut calendars(definition));
+    let mut missing = missing(app, &definition.namespace, &named).await?;
+    missing.extend(safeguard::script_error(app, definition));
+    if missing.is_empty() { Ok(()) } else { Err(refused(missing)) }
 }

@@ -20,23 +20,23 @@ use crate::server::request::RequestContext;
 use crate::server::response::ApiResult;
 
 /// How long an open file may be unreachable. This covers several elections and worker reconnects.
-pub(super) const UNREACHABLE_MAX: Duration = Duration::from_secs(30);
+pub(crate) const UNREACHABLE_MAX: Duration = Duration::from_secs(30);
 
 /// Retry delay while the file is unreachable.
-pub(super) const RETRY_AFTER: Duration = Duration::from_millis(200);
+pub(crate) const RETRY_AFTER: Duration = Duration::from_millis(200);
 
 /// A file of an attempt.
 #[derive(Clone, Debug)]
-pub(super) struct Source {
-    pub(super) task: TaskId,
-    pub(super) attempt: Attempt,
+pub(crate) struct Source {
+    pub(crate) task: TaskId,
+    pub(crate) attempt: Attempt,
     /// The artifact's path, or `None` for the log.
-    pub(super) artifact: Option<String>,
+    pub(crate) artifact: Option<String>,
 }
 
 impl Source {
     /// Reads a chunk. Waits up to `wait` if there is no data yet and the file may still grow.
-    pub(super) async fn read(
+    pub(crate) async fn read(
         &self,
         app: &AppState,
         from: ReadFrom,
@@ -48,14 +48,14 @@ impl Source {
     }
 
     /// Returns the current size of the file.
-    pub(super) async fn size(&self, app: &AppState) -> Result<u64, ReadError> {
+    pub(crate) async fn size(&self, app: &AppState) -> Result<u64, ReadError> {
         let chunk = self.read(app, ReadFrom::Offset(0), 0, DurationMs(0)).await?;
         Ok(chunk.size)
     }
 }
 
 /// Responds with the whole file or the requested range.
-pub(super) async fn send(
+pub(crate) async fn send(
     context: &RequestContext,
     source: Source,
     media: HeaderValue,

@@ -30,7 +30,7 @@ fn forbidden(detail: String) -> ApiError {
 }
 
 /// Responds with the encrypted variable of a name, or else with the plain one.
-pub(super) async fn variable(
+pub(crate) async fn variable(
     context: &RequestContext,
     attempt: &AttemptCaller,
     name: &Name,
@@ -53,7 +53,7 @@ pub(super) async fn variable(
 }
 
 /// Decrypts the credentials that a connection stores itself.
-pub(super) fn credentials(
+pub(crate) fn credentials(
     app: &AppState,
     name: &Name,
     sealed: &Sealed,
@@ -65,7 +65,7 @@ pub(super) fn credentials(
 }
 
 /// Responds with a connection and its credentials.
-pub(super) async fn connection(context: &RequestContext, name: &Name) -> ApiResult {
+pub(crate) async fn connection(context: &RequestContext, name: &Name) -> ApiResult {
     let (app, kind) = (&context.app, SettingKind::Connection);
     let attempt = context.caller.attempt.as_deref().ok_or_else(|| {
         forbidden("only a task with `api_access` may read credentials; omit `reveal`".to_owned())

@@ -8,9 +8,9 @@ use tokio::runtime::Handle;
 
 use crate::artifact_list;
 use crate::backend::ReadError;
+use crate::resource::file::Source;
 use crate::server::context::AppState;
 use crate::server::error::ApiError;
-use crate::v1::file::Source;
 
 pub(super) struct Artifacts<'a> {
     app: &'a AppState,

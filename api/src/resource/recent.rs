@@ -19,7 +19,7 @@ const TOTAL_MAX: usize = 2_000;
 const SKIPPED_MAX: usize = 1_000;
 
 /// Parses the `recent_runs` parameter of a list with `limit` workflows per page.
-pub(super) fn wanted(query: Query<'_>, limit: usize) -> Result<usize, ApiError> {
+pub(crate) fn wanted(query: Query<'_>, limit: usize) -> Result<usize, ApiError> {
     let count: usize = query.parsed("recent_runs")?.unwrap_or(0);
     if count.saturating_mul(limit) > TOTAL_MAX {
         let why = format!(
@@ -32,7 +32,7 @@ pub(super) fn wanted(query: Query<'_>, limit: usize) -> Result<usize, ApiError> 
 }
 
 /// Adds up to `count` recent runs to each workflow.
-pub(super) async fn add(
+pub(crate) async fn add(
     app: &Arc<AppState>,
     mut workflows: Vec<WorkflowSummary>,
     count: usize,

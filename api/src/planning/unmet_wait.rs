@@ -10,14 +10,14 @@ use quorate_model::workflow::Definition;
 use quorate_model::{ManualAction, Name, ReusedTask, TaskEnd, Trigger};
 use quorate_wire::error::{Code, ValidationIssue};
 
-use super::date;
-use super::retry::warning;
+use super::issue::warning;
+use crate::resource::date;
 use crate::server::context::AppState;
 use crate::server::error::ApiError;
 use crate::server::request::RequestContext;
 
 /// Refuses a run that would start a task behind an unmet wait. Edition 1 only gets warnings.
-pub(super) async fn check(
+pub(crate) async fn check(
     context: &RequestContext,
     start: &StartRun,
 ) -> Result<Vec<ValidationIssue>, ApiError> {

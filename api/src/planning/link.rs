@@ -12,16 +12,16 @@ const REACH_MS: u64 = 70 * 24 * 3_600_000;
 
 /// A wait or a workflow trigger.
 #[derive(Clone, Debug)]
-pub(super) struct Link {
-    pub(super) upstream: Name,
-    pub(super) window: String,
+pub(crate) struct Link {
+    pub(crate) upstream: Name,
+    pub(crate) window: String,
     timezone: Option<String>,
-    pub(super) wanted: ExpectedResult,
-    pub(super) kind: LinkKind,
+    pub(crate) wanted: ExpectedResult,
+    pub(crate) kind: LinkKind,
 }
 
 #[derive(Clone, Debug)]
-pub(super) enum LinkKind {
+pub(crate) enum LinkKind {
     /// The position of the waiting task, and the upstream task that it names.
     Wait(usize, Option<Name>),
     /// The position of the trigger.
@@ -31,7 +31,7 @@ pub(super) enum LinkKind {
 impl Link {
     /// Lists the links to the workflows that `definition` reads. A trigger on failures reads no
     /// results, so it is left out.
-    pub(super) fn all(definition: &Definition) -> Vec<Self> {
+    pub(crate) fn all(definition: &Definition) -> Vec<Self> {
         let link = |upstream: &Name, window: &str, wanted, kind| {
             let (window, timezone) = (window.to_owned(), definition.timezone.clone());
             Self { upstream: upstream.clone(), window, timezone, wanted, kind }
@@ -57,24 +57,24 @@ impl Link {
         links
     }
 
-    pub(super) fn is_trigger(&self) -> bool {
+    pub(crate) fn is_trigger(&self) -> bool {
         matches!(self.kind, LinkKind::Trigger(_))
     }
 
     /// Returns the upstream times that the date `at` reads. Its data interval starts at `since`.
-    pub(super) fn span(&self, at: UnixMs, since: UnixMs) -> Range<UnixMs> {
+    pub(crate) fn span(&self, at: UnixMs, since: UnixMs) -> Range<UnixMs> {
         let ranges = window_ranges(&self.window, at, since, self.timezone.as_deref());
         let bounds = ranges.first().zip(ranges.last());
         bounds.map_or(UnixMs(0)..UnixMs(0), |(first, last)| first.start..last.end)
     }
 
     /// Whether the date `at` reads one of the upstream `times`.
-    pub(super) fn reads(&self, at: UnixMs, since: UnixMs, times: &BTreeSet<UnixMs>) -> bool {
+    pub(crate) fn reads(&self, at: UnixMs, since: UnixMs, times: &BTreeSet<UnixMs>) -> bool {
         times.range(self.span(at, since)).next().is_some()
     }
 
     /// Returns a range that holds every date which reads one of the upstream `times`.
-    pub(super) fn readers(&self, times: &BTreeSet<UnixMs>) -> Range<UnixMs> {
+    pub(crate) fn readers(&self, times: &BTreeSet<UnixMs>) -> Range<UnixMs> {
         let Some((&first, &last)) = times.first().zip(times.last()) else {
             return UnixMs(0)..UnixMs(0);
         };

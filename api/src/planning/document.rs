@@ -10,6 +10,7 @@ use quorate_wire::error::{Code, ValidationIssue};
 use quorate_wire::time::now;
 use quorate_wire::view::{ValidationResult, forecast};
 
+use super::issue::refused;
 use super::safeguard::script_error;
 use crate::server::bundle::OpenBundle;
 use crate::server::context::AppState;
@@ -21,18 +22,18 @@ const FORECAST: usize = 3;
 
 /// A valid workflow file.
 #[derive(Clone, Debug)]
-pub(super) struct Document {
-    pub(super) name: Name,
-    pub(super) definition: Definition,
-    pub(super) warnings: Vec<ValidationIssue>,
+pub(crate) struct Document {
+    pub(crate) name: Name,
+    pub(crate) definition: Definition,
+    pub(crate) warnings: Vec<ValidationIssue>,
 }
 
 /// A valid workflow file, or all of its errors and warnings.
-pub(super) type Read = Result<Document, Vec<Diagnostic>>;
+pub(crate) type Read = Result<Document, Vec<Diagnostic>>;
 
 impl Document {
     /// Parses the body as a workflow file, and fails if it is invalid.
-    pub(super) async fn of(
+    pub(crate) async fn of(
         write: &WriteRequest,
         default_name: Option<String>,
         bundle: Option<BundleId>,
@@ -41,7 +42,7 @@ impl Document {
     }
 
     /// Fails if the workflow needs project files and the request named no bundle.
-    pub(super) fn with_files(self) -> Result<Self, ApiError> {
+    pub(crate) fn with_files(self) -> Result<Self, ApiError> {
         if self.definition.bundle.0 != Some(MISSING_BUNDLE) {
             return Ok(self);
         }
@@ -54,7 +55,7 @@ impl Document {
     }
 
     /// Parses the body as a workflow file, and returns the diagnostics if it is invalid.
-    pub(super) async fn parse(
+    pub(crate) async fn parse(
         write: &WriteRequest,
         default_name: Option<String>,
         bundle: Option<BundleId>,
@@ -65,7 +66,7 @@ impl Document {
     }
 
     /// Parses a workflow file on a blocking thread, because a large file takes a while.
-    pub(super) async fn read(
+    pub(crate) async fn read(
         write: &WriteRequest,
         text: String,
         default_name: Option<String>,
@@ -88,7 +89,7 @@ impl Document {
     }
 
     /// Compiles a workflow file with its project files. Blocks.
-    pub(super) fn compile(
+    pub(crate) fn compile(
         app: &AppState,
         text: &str,
         (namespace, default_name): (&Namespace, Option<&str>),
@@ -110,7 +111,7 @@ impl Document {
 }
 
 /// Opens the bundle that a request names, if the caller may read it.
-pub(super) async fn open_bundle(
+pub(crate) async fn open_bundle(
     write: &WriteRequest,
     bundle: Option<BundleId>,
 ) -> Result<Option<OpenBundle>, ApiError> {
@@ -124,7 +125,7 @@ pub(super) async fn open_bundle(
 }
 
 /// Compiles or hashes workflows on a blocking thread.
-pub(super) async fn blocking<T: Send + 'static>(
+pub(crate) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, ApiError> {
     tokio::task::spawn_blocking(work).await.map_err(|error| {
@@ -150,23 +151,8 @@ fn unpacked_files(definition: &Definition, bundle: &OpenBundle) -> Vec<Diagnosti
     project::declared_files(source).iter().filter(is_missing).map(warn).collect()
 }
 
-/// Converts diagnostics to an API error.
-pub(super) fn refused(found: Vec<Diagnostic>) -> ApiError {
-    let is_error = |found: &&Diagnostic| found.severity == Severity::Error;
-    let is_syntax = found.iter().any(|found| found.code == quorate_spec::Code::Syntax);
-    let code = if is_syntax { Code::Syntax } else { Code::Validation };
-    let detail = match found.iter().find(is_error) {
-        Some(first) => match found.iter().filter(is_error).count() {
-            1 => first.message.clone(),
-            count => format!("{}, and {} more", first.message, count - 1),
-        },
-        None => code.title().to_owned(),
-    };
-    ApiError::new(code, detail).with_errors(found.into_iter().map(ValidationIssue::from).collect())
-}
-
 /// Builds the validation result for a workflow file.
-pub(super) fn validity(read: Read, calendars: &Settings) -> ValidationResult {
+pub(crate) fn validity(read: Read, calendars: &Settings) -> ValidationResult {
     match read {
         Ok(Document { name, definition, warnings }) => ValidationResult {
             valid: true,

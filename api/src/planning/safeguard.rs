@@ -22,7 +22,8 @@ use quorate_spec::{Diagnostic, Severity};
 use quorate_wire::error::Code;
 use serde_json::{Map, Value};
 
-use super::{approval, bypass, run, start};
+use super::{approver, bypass, issue, params};
+use crate::resource::run;
 use crate::server::context::AppState;
 use crate::server::error::ApiError;
 use crate::server::middleware::auth::Caller;
@@ -33,13 +34,13 @@ use crate::server::request::RequestContext;
 const RERUNS_MAX: usize = 100;
 
 /// The positions of the tasks that a rerun counts as succeeded, with their outputs.
-pub(super) type Marks = BTreeMap<u32, Option<Json>>;
+pub(crate) type Marks = BTreeMap<u32, Option<Json>>;
 
 /// A caller and the cluster that it acts on.
 #[derive(Clone, Copy)]
-pub(super) struct Safeguard<'a> {
-    pub(super) app: &'a AppState,
-    pub(super) caller: &'a Caller,
+pub(crate) struct Safeguard<'a> {
+    pub(crate) app: &'a AppState,
+    pub(crate) caller: &'a Caller,
 }
 
 impl Surroundings for Safeguard<'_> {
@@ -73,12 +74,12 @@ impl Surroundings for Safeguard<'_> {
 }
 
 impl<'a> Safeguard<'a> {
-    pub(super) fn of(context: &'a RequestContext) -> Self {
+    pub(crate) fn of(context: &'a RequestContext) -> Self {
         Self { app: &context.app, caller: &context.caller }
     }
 
     /// Returns a version of a stored workflow; by default the latest.
-    pub(super) fn stored(&self, name: &Name, version: Option<u32>) -> Option<Arc<Definition>> {
+    pub(crate) fn stored(&self, name: &Name, version: Option<u32>) -> Option<Arc<Definition>> {
         self.app.with_state(|state| {
             let workflow = state.workflows().get(name)?;
             state.version_definition(name, version.unwrap_or_else(|| workflow.latest().0))
@@ -86,7 +87,7 @@ impl<'a> Safeguard<'a> {
     }
 
     /// Checks a new run. `earlier` is the run that it repeats, if any.
-    pub(super) fn check_start(
+    pub(crate) fn check_start(
         &self,
         start: &StartRun,
         definition: &Definition,
@@ -113,7 +114,7 @@ impl<'a> Safeguard<'a> {
     }
 
     /// Checks a manual action on a task.
-    pub(super) fn check_action(
+    pub(crate) fn check_action(
         &self,
         task: TaskId,
         verdict: ManualAction,
@@ -127,7 +128,7 @@ impl<'a> Safeguard<'a> {
     }
 
     /// Checks the tasks that a rerun counts as succeeded, like the same actions in an active run.
-    pub(super) fn check_marks(
+    pub(crate) fn check_marks(
         &self,
         marks: &Marks,
         earlier: &ArchivedRun,
@@ -144,7 +145,7 @@ impl<'a> Safeguard<'a> {
         tasks.filter(|(at, _)| !kept.contains(at)).for_each(|(_, task)| *task = Task::waiting());
         for (&index, outputs) in marks {
             if let Action::Approval(approval) = &earlier.definition.tasks[index as usize].action {
-                approval::check_approver(approval, self.caller, &earlier.run.workflow)?;
+                approver::check_approver(approval, self.caller, &earlier.run.workflow)?;
             }
             let (task, verdict) = (TaskId { run: earlier.id, index }, ManualAction::Succeeded);
             self.check_action_in(assumed.clone(), task, verdict, outputs.is_some())?;
@@ -173,7 +174,7 @@ impl<'a> Safeguard<'a> {
 
     /// Refuses outputs from the caller if they would choose where a secret goes, in the task's run
     /// or in a run that waits for it.
-    pub(super) fn check_outputs(&self, mut task: TaskId) -> Result<(), ApiError> {
+    pub(crate) fn check_outputs(&self, mut task: TaskId) -> Result<(), ApiError> {
         let analysis = Analysis::new(self);
         loop {
             let ArchivedRun { run, definition, .. } = run::find(self.app, task.run)?;
@@ -207,7 +208,7 @@ impl<'a> Safeguard<'a> {
     }
 
     /// Refuses a run whose scripts could be injected into, if the cluster is set to do so.
-    pub(super) fn check_scripts(&self, source: &WorkflowSource) -> Result<(), ApiError> {
+    pub(crate) fn check_scripts(&self, source: &WorkflowSource) -> Result<(), ApiError> {
         if !refuses_injection(self.app) {
             return Ok(());
         }
@@ -220,12 +221,12 @@ impl<'a> Safeguard<'a> {
             | WorkflowSource::Executed { definition, .. }
             | WorkflowSource::Unsaved { definition, .. } => find(definition),
         };
-        found.map_or(Ok(()), |found| Err(super::document::refused(vec![injection_error(&found)])))
+        found.map_or(Ok(()), |found| Err(issue::refused(vec![injection_error(&found)])))
     }
 }
 
 /// Returns the error for a workflow that pastes a value into a script, if the cluster refuses that.
-pub(super) fn script_error(app: &AppState, definition: &Definition) -> Option<Diagnostic> {
+pub(crate) fn script_error(app: &AppState, definition: &Definition) -> Option<Diagnostic> {
     let found = refuses_injection(app).then(|| pasted_value(definition)).flatten();
     found.map(|found| injection_error(&found))
 }
@@ -244,11 +245,11 @@ fn injection_error(found: &str) -> Diagnostic {
 }
 
 /// The parameters and variables of a new run.
-pub(super) struct Overrides<'a> {
+pub(crate) struct Overrides<'a> {
     app: &'a AppState,
-    pub(super) start: &'a StartRun,
-    pub(super) definition: &'a Definition,
-    pub(super) params: Map<String, Value>,
+    pub(crate) start: &'a StartRun,
+    pub(crate) definition: &'a Definition,
+    pub(crate) params: Map<String, Value>,
     /// The results of [`Self::find_change`], because thousands of tasks may read the same input.
     changes: RefCell<BTreeMap<(String, bool, bool), Option<String>>>,
     /// Whether the values of schedules count as written by the author, for conditions.
@@ -264,7 +265,7 @@ impl<'a> Overrides<'a> {
 
     /// Whether an input may differ from that of the repeated run, which had the parameters
     /// `before`. A rerun cannot change variables.
-    pub(super) fn is_new(&self, input: &str, before: Option<&Value>) -> bool {
+    pub(crate) fn is_new(&self, input: &str, before: Option<&Value>) -> bool {
         before.is_none_or(|before| {
             let name = input.strip_prefix("params.");
             name.is_some_and(|name| before.get(name) != self.params.get(name))
@@ -272,7 +273,7 @@ impl<'a> Overrides<'a> {
     }
 
     /// Returns the variables with or without the overrides.
-    pub(super) fn variables(&self, is_overridden: bool) -> Variables {
+    pub(crate) fn variables(&self, is_overridden: bool) -> Variables {
         let of_all = self.app.with_state(|state| state.settings(SettingKind::Variable));
         let none = BTreeMap::new();
         Variables::new(
@@ -283,7 +284,7 @@ impl<'a> Overrides<'a> {
     }
 
     /// Resolves the parameters as if the caller had given only those that pass `keep`.
-    pub(super) fn resolved(&self, keep: impl Fn(&str) -> bool, with_vars: bool) -> Option<Value> {
+    pub(crate) fn resolved(&self, keep: impl Fn(&str) -> bool, with_vars: bool) -> Option<Value> {
         let mut given = self.params.clone();
         given.retain(|name, _| keep(name));
         self.resolve(&given, with_vars)
@@ -295,18 +296,18 @@ impl<'a> Overrides<'a> {
         let vars = if with_vars { vars.clone() } else { BTreeMap::new() };
         let (trigger, logical_time) = (trigger.clone(), *logical_time);
         let start = StartRun { trigger, logical_time, vars, ..StartRun::new(*run, source) };
-        let start = start::with_params(self.app, start, self.definition, given).ok()?;
+        let start = params::with_params(self.app, start, self.definition, given).ok()?;
         Some(start.params.value())
     }
 
     /// Returns the input if the run gives it a value that the author did not write.
-    pub(super) fn changed(&self, found: &Sensitive) -> Option<String> {
+    pub(crate) fn changed(&self, found: &Sensitive) -> Option<String> {
         self.cached_change(found, true)
     }
 
     /// Like [`Self::changed`], for a condition of a gate. A schedule's value turns a gate off only
     /// for that schedule's work, so it counts only together with all its other parameters.
-    pub(super) fn changed_condition(&self, found: &Sensitive) -> Option<String> {
+    pub(crate) fn changed_condition(&self, found: &Sensitive) -> Option<String> {
         let is_scheduled = || self.matches_a_schedule() || self.repeats_a_whole_run();
         self.cached_change(found, *self.is_scheduled.get_or_init(is_scheduled))
     }

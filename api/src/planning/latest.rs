@@ -8,17 +8,17 @@ use quorate_model::workflow::{Definition, TaskDefinition};
 use quorate_model::{ArchivedRun, Name, Run, RunId, State, Trigger};
 use serde_json::{Map, Value};
 
-use super::start::with_params;
+use super::params::with_params;
 use crate::server::context::AppState;
 
 /// Returns the latest version of a workflow.
-pub(super) fn find(state: &State, workflow: &Name) -> Option<(u32, Arc<Definition>)> {
+pub(crate) fn find(state: &State, workflow: &Name) -> Option<(u32, Arc<Definition>)> {
     let (number, version) = state.workflows().get(workflow)?.latest();
     Some((number, Arc::clone(state.definition(version.definition))))
 }
 
 /// Returns the latest version, if it differs from the one of `run` and a rerun can use it.
-pub(super) fn newer_than(app: &AppState, run: &Run) -> Option<u32> {
+pub(crate) fn newer_than(app: &AppState, run: &Run) -> Option<u32> {
     app.with_state(|state| {
         let (number, version) = state.workflows().get(&run.workflow)?.latest();
         let is_usable = !run.is_unsaved() && run.parent.is_none();
@@ -27,7 +27,7 @@ pub(super) fn newer_than(app: &AppState, run: &Run) -> Option<u32> {
 }
 
 /// Returns the parameters that a schedule sets, if the version has that schedule.
-pub(super) fn schedule_params(definition: &Definition, name: &Name) -> Option<Map<String, Value>> {
+pub(crate) fn schedule_params(definition: &Definition, name: &Name) -> Option<Map<String, Value>> {
     let schedule = definition.schedules.iter().find(|schedule| schedule.name == *name)?;
     schedule.params.value().as_object().cloned()
 }
@@ -35,7 +35,7 @@ pub(super) fn schedule_params(definition: &Definition, name: &Name) -> Option<Ma
 /// Returns the parameters to give to a run of `latest` that continues `earlier`. A value from the
 /// old file follows the new file. Any other value stays, including a default that would differ
 /// now, such as the run id.
-pub(super) fn params(
+pub(crate) fn params(
     app: &AppState,
     earlier: &ArchivedRun,
     latest: &Definition,
@@ -69,19 +69,19 @@ pub(super) fn params(
 }
 
 /// Returns the labels that a run has in addition to those of its workflow.
-pub(super) fn own_labels(earlier: &ArchivedRun) -> BTreeMap<Name, String> {
+pub(crate) fn own_labels(earlier: &ArchivedRun) -> BTreeMap<Name, String> {
     let mut labels = earlier.run.labels.clone();
     labels.retain(|name, value| earlier.definition.labels.get(name) != Some(value));
     labels
 }
 
 /// Returns the text in which the expressions of a task appear.
-pub(super) fn text_of(definition: &Definition, task: &TaskDefinition) -> String {
+pub(crate) fn text_of(definition: &Definition, task: &TaskDefinition) -> String {
     serde_json::to_string(&(task, &definition.env, &definition.environment)).unwrap_or_default()
 }
 
 /// Whether expressions in `text` may read `root.name`, by name or through all of `root`.
-pub(super) fn may_read(text: &str, root: &str, name: &str) -> bool {
+pub(crate) fn may_read(text: &str, root: &str, name: &str) -> bool {
     let is_word = |letter: char| letter.is_alphanumeric() || letter == '_';
     text.match_indices(root).any(|(at, _)| {
         let rest = &text[at + root.len()..];

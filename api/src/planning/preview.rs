@@ -11,13 +11,13 @@ use quorate_wire::error::ValidationIssue;
 use quorate_wire::time::now;
 use quorate_wire::view::{Preview, RunView, TaskView};
 
-use super::retry::warning;
+use super::issue::warning;
 use crate::server::context::{AppState, live_run};
 use crate::server::error::ApiError;
 use crate::server::response::ApiResult;
 
 /// Previews a run by applying the real command to a scratch state.
-pub(super) fn preview(
+pub(crate) fn preview(
     app: &AppState,
     start: StartRun,
     mut warnings: Vec<ValidationIssue>,

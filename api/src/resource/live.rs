@@ -13,26 +13,26 @@ const VISITED_MAX: usize = 1_000;
 
 /// The filters on live runs that the index applies. An empty list matches everything.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct LiveQuery<'a> {
+pub(crate) struct LiveQuery<'a> {
     /// Only runs that this caller may read.
-    pub(super) caller: &'a Caller,
-    pub(super) workflows: &'a [Name],
-    pub(super) states: &'a [RunState],
+    pub(crate) caller: &'a Caller,
+    pub(crate) workflows: &'a [Name],
+    pub(crate) states: &'a [RunState],
     /// Include child runs that a task of another run waits for.
-    pub(super) children: bool,
+    pub(crate) children: bool,
     /// Only runs with a task that waits for approval or a manual decision.
-    pub(super) asking: bool,
+    pub(crate) asking: bool,
 }
 
 impl LiveQuery<'_> {
     /// Returns the number of matching live runs.
-    pub(super) fn count(self, app: &AppState) -> usize {
+    pub(crate) fn count(self, app: &AppState) -> usize {
         app.with_state(|state| state.count_runs(&self.selection(state)))
     }
 
     /// Calls `visit` for the matching runs that sort before `before`, newest first, until it
     /// breaks. The state may change between batches, but no run is visited twice.
-    pub(super) fn visit(
+    pub(crate) fn visit(
         self,
         app: &AppState,
         mut before: Option<RunKey>,

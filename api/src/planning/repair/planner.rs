@@ -18,12 +18,12 @@ use super::artifacts::Artifacts;
 use super::scope::{Target, Workflow};
 use super::tasks::Selection;
 use super::upstream::{Release, Upstream};
+use crate::planning::link::{Link, LinkKind};
+use crate::planning::safeguard::Safeguard;
+use crate::planning::{latest, params};
 use crate::server::body::invalid;
 use crate::server::error::ApiError;
 use crate::server::request::RequestContext;
-use crate::v1::link::{Link, LinkKind};
-use crate::v1::safeguard::Safeguard;
-use crate::v1::{latest, start};
 
 /// The most dates in a plan. Each stays in memory until the repair has finished.
 const DATES_MAX: usize = 2_000;
@@ -251,7 +251,7 @@ impl<'a> Planner<'a> {
             ..StartRun::new(RunId::default(), source)
         };
         let given = values.params.value().as_object().cloned().unwrap_or_default();
-        let start = start::with_params(self.guard.app, start, &workflow.definition, &given);
+        let start = params::with_params(self.guard.app, start, &workflow.definition, &given);
         let start =
             start.map_err(|found| self.block(workflow, date, &quorate_spec::one_line(found)));
         Ok(start.ok().map(|start| (values, start)))

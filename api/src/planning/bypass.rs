@@ -81,7 +81,7 @@ fn is_run_used(guard: &Safeguard<'_>, run: &Run, definition: &Definition) -> boo
 
 /// Checks a forced result in a child run of the task at position `at`. That result can change the
 /// task's outputs and whether it succeeds, but cannot skip it or start it early.
-pub(super) fn check_action_in_child(
+pub(crate) fn check_action_in_child(
     guard: &Safeguard<'_>,
     analysis: &Analysis<'_>,
     ArchivedRun { run, definition, .. }: &ArchivedRun,
@@ -104,7 +104,7 @@ pub(super) fn check_action_in_child(
 }
 
 /// Checks a manual action on the task at position `at`.
-pub(super) fn check_action(
+pub(crate) fn check_action(
     guard: &Safeguard<'_>,
     analysis: &Analysis<'_>,
     ArchivedRun { run, definition, .. }: &ArchivedRun,
@@ -145,7 +145,7 @@ pub(super) fn check_action(
 }
 
 /// Checks a new run. `earlier` is the run that it repeats, if any.
-pub(super) fn check_start(
+pub(crate) fn check_start(
     guard: &Safeguard<'_>,
     analysis: &Analysis<'_>,
     overrides: &Overrides<'_>,

@@ -1,0 +1,19 @@
+//! Turns a request into the command that stores a workflow, or starts runs and repairs.
+//!
+//! Planning reads the state and the history, and applies the [safeguards](safeguard). The handlers
+//! in `v1` parse the request and call it.
+
+pub(crate) mod approver;
+pub(crate) mod bypass;
+pub(crate) mod document;
+pub(crate) mod issue;
+pub(crate) mod latest;
+pub(crate) mod link;
+pub(crate) mod params;
+pub(crate) mod preview;
+pub(crate) mod references;
+pub(crate) mod repair;
+pub(crate) mod rerun;
+pub(crate) mod safeguard;
+pub(crate) mod start;
+pub(crate) mod unmet_wait;

@@ -1,0 +1,48 @@
+//! The last step of every request that starts a run.
+
+use axum::Json as Body;
+use axum::http::{HeaderValue, StatusCode, header};
+use quorate_model::command::StartRun;
+use quorate_model::{Command, Name, Reply};
+use quorate_wire::error::ValidationIssue;
+use quorate_wire::view::Started;
+
+use super::preview::preview;
+use super::safeguard::Safeguard;
+use super::unmet_wait;
+use crate::server::error::ApiError;
+use crate::server::request::{RequestContext, WriteRequest};
+use crate::server::response::ApiResult;
+
+/// Starts a run, or previews it if `is_dry` is set.
+pub(crate) async fn begin(
+    write: &WriteRequest,
+    start: Result<StartRun, ApiError>,
+    is_dry: bool,
+    workflow: Name,
+    mut warnings: Vec<ValidationIssue>,
+) -> ApiResult {
+    let guard = Safeguard::of(&write.context);
+    let mut start = start.and_then(|start| guard.check_scripts(&start.source).map(|()| start));
+    if let Ok(planned) = &start {
+        match unmet_wait::check(&write.context, planned).await {
+            Ok(more) => warnings.extend(more),
+            Err(refusal) => start = Err(refusal),
+        }
+    }
+    if is_dry {
+        let (start, RequestContext { app, caller, .. }) = (start?, &write.context);
+        caller.check_readable(&workflow)?;
+        caller.check_source(app, &start.source).await?;
+        return preview(app, start, warnings);
+    }
+    let done = write.commit(start.map(|start| Command::StartRun(Box::new(start)))).await?;
+    let Reply::RunStarted { run, version } = done.reply else {
+        return Err(done.unexpected());
+    };
+    let location = HeaderValue::from_str(&format!("/v1/runs/{run}"));
+    let location = location.expect("a run ID is a valid header value");
+    let view = Started { id: run, workflow, version, warnings };
+    let headers = [(header::LOCATION, location)];
+    Ok(done.on((StatusCode::CREATED, headers, Body(&view))))
+}

@@ -1,0 +1,16 @@
+//! The lookups and writes that several handlers, or a handler and the planning, share.
+
+pub(crate) mod account;
+pub(crate) mod date;
+pub(crate) mod file;
+pub(crate) mod listing;
+pub(crate) mod live;
+pub(crate) mod precondition;
+pub(crate) mod recent;
+pub(crate) mod reveal;
+pub(crate) mod run;
+pub(crate) mod schedule;
+pub(crate) mod setting;
+pub(crate) mod task;
+pub(crate) mod upload;
+pub(crate) mod workflow;

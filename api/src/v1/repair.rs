@@ -1,0 +1,36 @@
+//! Repairs of a workflow's dates.
+
+use axum::Json;
+use axum::http::StatusCode;
+use axum::response::IntoResponse as _;
+use quorate_model::{Name, Reply};
+use quorate_wire::error::Code;
+use quorate_wire::request::{Attribution, RepairRequest};
+use quorate_wire::view::BackfillAccepted;
+
+use crate::backend::StoreError;
+use crate::planning::repair::plan;
+use crate::server::error::ApiError;
+use crate::server::request::{Path, WriteRequest};
+use crate::server::response::ApiResult;
+
+pub(super) async fn create(Path(name): Path<Name>, write: WriteRequest) -> ApiResult {
+    write.context.query(&[])?;
+    let (request, attribution): (RepairRequest, Attribution) = write.fields()?;
+    let (is_dry, context) = (request.dry_run, write.context.clone());
+    context.app.backend.catch_up().await?;
+    let planned = tokio::task::spawn_blocking(move || plan(&context, &name, &request, attribution));
+    let planned = planned.await.map_err(|error| StoreError(error.to_string()))?;
+    if is_dry {
+        let (plan, command) = planned?;
+        if let Some(command) = &command {
+            write.context.caller.check_scope(&write.context.app, command).await?;
+        }
+        return Ok(Json(plan).into_response());
+    }
+    let detail = "no selected date can be repaired; see the plan, or name a task to rerun";
+    let nothing = || ApiError::new(Code::NothingFailed, detail);
+    let done = write.commit(planned.and_then(|(_, command)| command.ok_or_else(nothing))).await?;
+    let Reply::BackfillStarted { backfill } = done.reply else { return Err(done.unexpected()) };
+    Ok(done.on((StatusCode::CREATED, Json(BackfillAccepted { id: backfill }))))
+}
