@@ -9,8 +9,7 @@ use quorate_wire::view::{WorkflowSummary, WorkflowView};
 use super::api::PageError;
 use super::clock::{Clock, ZoneChoice};
 use super::context::PageContext;
-use crate::server::error::ApiError;
-use crate::server::request::bad_query;
+use crate::server::error::{ApiError, bad_query};
 
 /// The query parameters that select runs. Only `label` may be repeated.
 pub(crate) const FILTERS: [&str; 7] = ["state", "workflow", "id", "trigger", "from", "to", "label"];

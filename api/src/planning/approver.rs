@@ -4,8 +4,8 @@ use quorate_model::Name;
 use quorate_model::workflow::Approval;
 use quorate_wire::error::Code;
 
+use crate::server::caller::Caller;
 use crate::server::error::ApiError;
-use crate::server::middleware::auth::Caller;
 
 /// Rejects a caller who is not an approver. Admins of the workflow's namespace may always respond,
 /// since they could create any token. When authentication is off, every caller is an admin.

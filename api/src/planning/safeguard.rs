@@ -24,9 +24,9 @@ use serde_json::{Map, Value};
 
 use super::{approver, bypass, issue, params};
 use crate::resource::run;
+use crate::server::caller::Caller;
 use crate::server::context::AppState;
 use crate::server::error::ApiError;
-use crate::server::middleware::auth::Caller;
 use crate::server::middleware::scope::REFUSE_SCRIPT_INJECTION;
 use crate::server::request::RequestContext;
 

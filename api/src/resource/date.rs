@@ -15,8 +15,8 @@ use super::schedule;
 use crate::backend::{Backend, StoreError};
 use crate::server::body::invalid;
 use crate::server::context::AppState;
-use crate::server::error::{ApiError, no_such_workflow};
-use crate::server::request::{Query, bad_query};
+use crate::server::error::{ApiError, bad_query, no_such_workflow};
+use crate::server::request::Query;
 
 /// A request examines at most this many dates: more than a year of hourly ones.
 const EXAMINED_MAX: usize = 10_000;

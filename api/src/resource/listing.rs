@@ -18,14 +18,13 @@ use super::live::LiveQuery;
 use super::run;
 use super::task::awaits_decision;
 use crate::backend::FinishedQuery;
+use crate::server::caller::{Caller, Selection};
 use crate::server::context::{AppState, live_run};
-use crate::server::error::ApiError;
+use crate::server::error::{ApiError, bad_query};
 use crate::server::feed::Topic;
 use crate::server::long_poll::READ_PARAMETERS;
-use crate::server::middleware::auth::Caller;
-use crate::server::request::{Query, RequestContext, bad_query};
+use crate::server::request::{Query, RequestContext};
 use crate::server::response::{ApiResult, found};
-use crate::server::selection::Selection;
 
 /// Finished runs per read when the history cannot apply all filters itself.
 const FINISHED_READ: usize = 500;

@@ -5,8 +5,8 @@ use std::ops::ControlFlow;
 use quorate_model::{Name, Run, RunId, RunKey, RunPhase, RunSelection, State};
 use quorate_wire::view::RunState;
 
+use crate::server::caller::Caller;
 use crate::server::context::AppState;
-use crate::server::middleware::auth::Caller;
 
 /// Live runs visited per lock acquisition. This blocks apply for well under a millisecond.
 const VISITED_MAX: usize = 1_000;

@@ -3,8 +3,8 @@
 use axum::http::{HeaderValue, header};
 use quorate_model::{LogIndex, VersionTag};
 
-use crate::server::error::ApiError;
-use crate::server::request::{RequestContext, bad_header};
+use crate::server::error::{ApiError, bad_header};
+use crate::server::request::RequestContext;
 
 /// The condition of a conditional write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -9,8 +9,8 @@ use quorate_wire::view::{RecentRun, WorkflowSummary};
 
 use crate::backend::FinishedQuery;
 use crate::server::context::AppState;
-use crate::server::error::ApiError;
-use crate::server::request::{Query, bad_query};
+use crate::server::error::{ApiError, bad_query};
+use crate::server::request::Query;
 
 /// Maximum recent runs in one response, over all of its workflows.
 const TOTAL_MAX: usize = 2_000;

@@ -7,9 +7,9 @@ use quorate_spec::connection::Credentials;
 use quorate_wire::error::Code;
 use quorate_wire::view::{ConnectionView, CredentialsView, SettingView, Variable};
 
+use crate::server::caller::AttemptCaller;
 use crate::server::context::AppState;
 use crate::server::error::ApiError;
-use crate::server::middleware::attempt::AttemptCaller;
 use crate::server::request::RequestContext;
 use crate::server::response::{ApiResult, found};
 

@@ -1,8 +1,9 @@
 //! State shared by all handlers.
 
-use std::sync::Arc;
+use std::collections::VecDeque;
+use std::sync::{Arc, Mutex};
 
-use quorate_model::{ArchivedRun, LogIndex, RunId, State};
+use quorate_model::{ArchivedRun, AuditAction, Fence, LogIndex, RunId, State};
 use quorate_wire::error::Code;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
@@ -12,10 +13,10 @@ use super::encryption::{NodeClient, NodeTls};
 use super::error::ApiError;
 use super::feed::Feed;
 use super::inflight::Inflight;
-use super::middleware::attempt::AuditedReads;
 use super::middleware::throttle::Throttle;
 use super::password::Hasher;
 use super::refusals::Refusals;
+use super::shared_backend::SharedBackend;
 use super::sign_in::{Directory, SignInOptions};
 use crate::backend::{Backend, read_state};
 
@@ -42,8 +43,9 @@ pub(crate) struct AppState {
     pub(crate) token_use: Arc<Semaphore>,
     /// Rate limits for failed authentication.
     pub(crate) throttle: Throttle,
-    pub(crate) refusals: Refusals,
-    pub(crate) audited_reads: AuditedReads,
+    pub(crate) refusals: Arc<Refusals>,
+    /// The latest reads of secrets. A task that polls with a connection gets one audit record.
+    pub(crate) audited_reads: Mutex<VecDeque<(Fence, AuditAction)>>,
     /// Writes in progress, by idempotency key.
     pub(crate) inflight: Arc<Inflight>,
     /// HTTP client for requests to other nodes.
@@ -52,23 +54,6 @@ pub(crate) struct AppState {
     uploads: Arc<Semaphore>,
     streams: Arc<Semaphore>,
     waits: Arc<Semaphore>,
-}
-
-/// Wraps the backend so that `AppState` can derive `Debug`.
-#[derive(Clone)]
-pub(crate) struct SharedBackend(Arc<dyn Backend>);
-
-impl std::fmt::Debug for SharedBackend {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("Backend")
-    }
-}
-
-impl std::ops::Deref for SharedBackend {
-    type Target = dyn Backend;
-    fn deref(&self) -> &Self::Target {
-        &*self.0
-    }
 }
 
 impl AppState {
@@ -85,8 +70,10 @@ impl AppState {
         let (streams, waits) = (Arc::new(streams), Arc::new(waits));
         let token_use = Arc::new(Semaphore::new(1));
         let inflight = Arc::default();
+        let backend = SharedBackend(backend);
+        let refusals = Arc::new(Refusals::new(backend.clone()));
         Self {
-            backend: SharedBackend(backend),
+            backend,
             feed,
             auth_mode,
             sign_in,
@@ -94,8 +81,8 @@ impl AppState {
             hasher: Hasher::default(),
             token_use,
             throttle: Throttle::default(),
-            refusals: Refusals::default(),
-            audited_reads: AuditedReads::default(),
+            refusals,
+            audited_reads: Mutex::default(),
             inflight,
             nodes: NodeClient::new(node_tls),
             bundles: BundleReader::new(),

@@ -3,7 +3,9 @@
 //! A handler returns an [`ApiError`]. The outermost layer adds the request's path and ID and
 //! renders it as a [`Problem`] (RFC 9457).
 
-use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
+use std::fmt::Display;
+
+use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use quorate_model::{AccountError, Name, NamespaceError, Rejection, RunId};
 use quorate_wire::error::{Code, Problem, ValidationIssue};
@@ -107,6 +109,14 @@ impl IntoResponse for ApiError {
         response.extensions_mut().insert(self);
         response
     }
+}
+
+pub(crate) fn bad_header(name: &HeaderName, why: impl Display) -> ApiError {
+    ApiError::new(Code::BadHeader, format!("header {name}: {why}"))
+}
+
+pub(crate) fn bad_query(name: &str, why: impl Display) -> ApiError {
+    ApiError::new(Code::BadQuery, format!("parameter {name}: {why}"))
 }
 
 impl From<Rejection> for ApiError {

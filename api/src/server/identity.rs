@@ -5,7 +5,7 @@
 
 use quorate_model::{Command, Identity, Trigger};
 
-use super::middleware::auth::Caller;
+use super::caller::Caller;
 
 impl Caller {
     /// Whether the caller is signed in as this person.

@@ -15,6 +15,7 @@
 pub(crate) mod auth_mode;
 pub(crate) mod body;
 pub(crate) mod bundle;
+pub(crate) mod caller;
 pub(crate) mod commit;
 pub(crate) mod context;
 pub(crate) mod encryption;
@@ -35,4 +36,5 @@ pub(crate) mod request;
 pub(crate) mod response;
 pub(crate) mod roles;
 pub(crate) mod selection;
+pub(crate) mod shared_backend;
 pub(crate) mod sign_in;

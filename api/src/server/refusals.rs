@@ -13,7 +13,7 @@ use quorate_model::command::RecordAudit;
 use quorate_model::{Actor, AuditAction, Command, Request};
 use quorate_wire::error::Code;
 
-use super::context::AppState;
+use super::shared_backend::SharedBackend;
 
 /// The errors that count as refusals.
 const CODES: [Code; 5] = [
@@ -37,8 +37,11 @@ const SOURCES_MAX: usize = 1_000;
 const RECORDS_MAX: usize = 10;
 
 /// The refusals of one node.
-#[derive(Debug, Default)]
-pub(crate) struct Refusals(Mutex<Counts>);
+#[derive(Debug)]
+pub(crate) struct Refusals {
+    backend: SharedBackend,
+    counts: Mutex<Counts>,
+}
 
 #[derive(Debug, Default)]
 struct Counts {
@@ -66,11 +69,16 @@ struct Tally {
 }
 
 /// Counts an error if it is a refusal. `route` must not contain text that the client chose.
-pub(crate) fn record(app: &Arc<AppState>, code: Code, Actor { who, from }: Actor, route: &str) {
+pub(crate) fn record(
+    refusals: &Arc<Refusals>,
+    code: Code,
+    Actor { who, from }: Actor,
+    route: &str,
+) {
     if !CODES.contains(&code) {
         return;
     }
-    let mut counts = app.refusals.counts();
+    let mut counts = refusals.counts();
     *counts.totals.entry(code).or_default() += 1;
     let (source, known) = (Source { who, from, code }, counts.sources.len());
     if let Some(tally) = counts.sources.get_mut(&source) {
@@ -85,17 +93,17 @@ pub(crate) fn record(app: &Arc<AppState>, code: Code, Actor { who, from }: Actor
         counts.others += 1;
     }
     if !std::mem::replace(&mut counts.is_summary_planned, true) {
-        tokio::spawn(summarize(Arc::downgrade(app)));
+        tokio::spawn(summarize(Arc::downgrade(refusals)));
     }
 }
 
 /// Writes summaries until a whole period passes without a refusal.
-async fn summarize(app: Weak<AppState>) {
+async fn summarize(refusals: Weak<Refusals>) {
     let mut delay = FIRST_SUMMARY_AFTER;
     loop {
         tokio::time::sleep(std::mem::replace(&mut delay, SUMMARY_EVERY)).await;
-        let Some(app) = app.upgrade() else { return };
-        let records = app.refusals.take_summary();
+        let Some(refusals) = refusals.upgrade() else { return };
+        let records = refusals.take_summary();
         if records.is_empty() {
             return;
         }
@@ -103,7 +111,7 @@ async fn summarize(app: Weak<AppState>) {
             let (who, from, summary) = (&asker.who, &asker.from, &gist.subject);
             tracing::warn!(who, from, summary, "summary of refused requests");
             let command = Command::NoteDeed(RecordAudit { gist });
-            app.backend.propose(Request { asker: Some(asker), ..command.into() })
+            refusals.backend.propose(Request { asker: Some(asker), ..command.into() })
         });
         if let Some(error) = join_all(proposals).await.into_iter().find_map(Result::err) {
             tracing::warn!(%error, "cannot add refused requests to the audit trail");
@@ -112,8 +120,12 @@ async fn summarize(app: Weak<AppState>) {
 }
 
 impl Refusals {
+    pub(crate) fn new(backend: SharedBackend) -> Self {
+        Self { backend, counts: Mutex::default() }
+    }
+
     fn counts(&self) -> MutexGuard<'_, Counts> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.counts.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Returns the audit records for the refusals since the last summary.

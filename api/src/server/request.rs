@@ -24,10 +24,10 @@ use serde::de::DeserializeOwned;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_128};
 
 use super::body;
+use super::caller::Caller;
 use super::context::AppState;
-use super::error::ApiError;
+use super::error::{ApiError, bad_header, bad_query};
 use super::inflight::InflightGuard;
-use super::middleware::auth::Caller;
 use super::roles::creation_of;
 use super::selection::{self, Resolve};
 
@@ -165,10 +165,6 @@ pub(crate) fn bulk_key(key: &str, part: &str) -> String {
     format!("{scope}bulk/{:032x}", xxh3_128(format!("{part}{key}").as_bytes()))
 }
 
-pub(crate) fn bad_header(name: &HeaderName, why: impl Display) -> ApiError {
-    ApiError::new(Code::BadHeader, format!("header {name}: {why}"))
-}
-
 /// The request for one page of a list.
 #[derive(Debug)]
 pub(crate) struct Paging<'a> {
@@ -284,10 +280,6 @@ impl<'a> Query<'a> {
     pub(crate) fn list_at(path: &str, filters: &[&(String, String)]) -> String {
         format!("{path}?{filters:?}")
     }
-}
-
-pub(crate) fn bad_query(name: &str, why: impl Display) -> ApiError {
-    ApiError::new(Code::BadQuery, format!("parameter {name}: {why}"))
 }
 
 /// A request with its body.

@@ -59,7 +59,7 @@ pub(crate) async fn finalize(
         let actor = response.extensions_mut().remove();
         let actor = actor.unwrap_or(Actor { who: String::new(), from });
         let route = route.as_ref().map_or("unknown route", MatchedPath::as_str);
-        refusals::record(&app, failure.code, actor, route);
+        refusals::record(&app.refusals, failure.code, actor, route);
         response = render_problem(response, failure, path, &id);
     }
     let cluster = app.backend.cluster();

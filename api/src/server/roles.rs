@@ -3,18 +3,14 @@
 //! A token has one role, in the namespaces that it names. A person has the role of the sign-in in
 //! `default`, and other roles as a member of namespaces. An admin of `default` is a cluster admin.
 
-use std::collections::BTreeMap;
-
 use quorate_model::{AuditAction, LogIndex, LoginSession, Name, Namespace, Role, State, Token};
 use quorate_wire::error::Code;
 
+use super::caller::{Caller, Roles};
 use super::error::ApiError;
-use super::middleware::auth::Caller;
 
 /// The most namespaces that an error suggests.
 const SUGGESTED_MAX: usize = 5;
-
-pub(crate) type Roles = BTreeMap<Namespace, Role>;
 
 pub(crate) fn of_cluster_admin() -> Roles {
     [(Namespace::DEFAULT, Role::Admin)].into()

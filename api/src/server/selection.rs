@@ -8,24 +8,13 @@ use axum::http::request::Parts;
 use quorate_model::{BundleId, Name, Namespace, NamespaceError, RunId, ScheduleId};
 use quorate_wire::header::NAMESPACE;
 
-use super::error::ApiError;
-use super::middleware::auth::Caller;
-use super::request::{bad_header, bad_query};
+use super::caller::{Caller, Selection};
+use super::error::{ApiError, bad_header, bad_query};
 
 /// The query parameter that selects a namespace. Every route accepts it.
 pub(crate) const PARAMETER: &str = "namespace";
 
 static DEFAULT: Namespace = Namespace::DEFAULT;
-
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Selection {
-    /// `default`, for a client that may be too old to decode a full name.
-    #[default]
-    Unstated,
-    One(Namespace),
-    /// Lists show every readable namespace, and bare names are in `default`.
-    All,
-}
 
 impl FromStr for Selection {
     type Err = NamespaceError;

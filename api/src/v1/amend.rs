@@ -9,8 +9,8 @@ use quorate_wire::view::{Accepted, WorkflowAccepted};
 
 use crate::resource::precondition::Precondition;
 use crate::resource::run::{check_labels, check_priority, explain_not_found, find};
-use crate::server::error::ApiError;
-use crate::server::request::{Path, WriteRequest, bad_header};
+use crate::server::error::{ApiError, bad_header};
+use crate::server::request::{Path, WriteRequest};
 use crate::server::response::ApiResult;
 
 /// Validates the change against the run.

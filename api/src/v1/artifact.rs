@@ -16,9 +16,9 @@ use crate::backend::{READ_BYTES_MAX, ReadFrom};
 use crate::resource::file::{Source, send};
 use crate::resource::run;
 use crate::server::context::AppState;
-use crate::server::error::ApiError;
+use crate::server::error::{ApiError, bad_query};
 use crate::server::feed::Topic;
-use crate::server::request::{Paging, Path, RequestContext, bad_query};
+use crate::server::request::{Paging, Path, RequestContext};
 use crate::server::response::{ApiResult, found};
 
 /// Maximum concurrent size lookups. They may all go to one worker, which also has other work.

@@ -9,6 +9,7 @@ use quorate_wire::page::Page;
 use quorate_wire::time::Time;
 use quorate_wire::view::AuditRecordView;
 
+use crate::server::caller::Selection;
 use crate::server::context::AppState;
 use crate::server::error::ApiError;
 use crate::server::feed::Topic;
@@ -16,7 +17,6 @@ use crate::server::long_poll::READ_PARAMETERS;
 use crate::server::request::{Query, RequestContext};
 use crate::server::response::{ApiResult, found};
 use crate::server::roles::owner_of;
-use crate::server::selection::Selection;
 
 /// Audit records per read.
 const READ_AT_ONCE: usize = 500;

@@ -37,9 +37,9 @@ use crate::resource::listing::{self, FILTER_PARAMETERS, Filter};
 use crate::resource::run::{explain_not_found, grace_period};
 use crate::server::body::invalid;
 use crate::server::context::AppState;
-use crate::server::error::{ApiError, mark_replayed};
+use crate::server::error::{ApiError, bad_query, mark_replayed};
 use crate::server::refusals;
-use crate::server::request::{Query, RequestContext, WriteRequest, bad_query, bulk_key};
+use crate::server::request::{Query, RequestContext, WriteRequest, bulk_key};
 use crate::server::response::ApiResult;
 
 /// The errors which mean that the action does not apply to a run.
@@ -322,7 +322,12 @@ impl Batch {
         let mut write = self.write.clone();
         write.key = self.key_of(item.id);
         let applied = write.commit(command).await.map_err(|failure| {
-            refusals::record(app, failure.code, caller.asker.clone(), self.action.route());
+            refusals::record(
+                &app.refusals,
+                failure.code,
+                caller.asker.clone(),
+                self.action.route(),
+            );
             // A run that the caller may not read must stay "not found".
             let is_readable = self.runs.contains(&item.id);
             if is_readable { explain_not_found(app, item.id, failure) } else { failure }

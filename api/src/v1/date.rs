@@ -4,8 +4,8 @@ use quorate_model::{Date, DateState, Name};
 use quorate_wire::view::DateView;
 
 use crate::resource::date::{BATCH_DATES_MAX, Cursor, read};
-use crate::server::error::ApiError;
-use crate::server::request::{Path, Query, RequestContext, bad_query};
+use crate::server::error::{ApiError, bad_query};
+use crate::server::request::{Path, Query, RequestContext};
 use crate::server::response::{ApiResult, found};
 
 const STALE: &str = "stale";

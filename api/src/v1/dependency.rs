@@ -16,10 +16,10 @@ use quorate_wire::view::{
 };
 
 use crate::backend::FinishedQuery;
+use crate::server::caller::Caller;
 use crate::server::context::AppState;
-use crate::server::error::{ApiError, no_such_workflow};
-use crate::server::middleware::auth::Caller;
-use crate::server::request::{Query, RequestContext, bad_query};
+use crate::server::error::{ApiError, bad_query, no_such_workflow};
+use crate::server::request::{Query, RequestContext};
 use crate::server::response::{ApiResult, found};
 
 /// Maximum workflows on a map. Each costs one read of the history.

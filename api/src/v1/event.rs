@@ -20,11 +20,11 @@ use quorate_wire::view::{ChangeView, RunView, TaskView, WorkerView};
 use tokio::sync::{OwnedSemaphorePermit, watch};
 use tokio::time::{Instant, timeout_at};
 
+use crate::server::caller::Caller;
 use crate::server::context::{AppState, live_run};
-use crate::server::error::ApiError;
+use crate::server::error::{ApiError, bad_header, bad_query};
 use crate::server::feed::{Cursor, Overrun, Topic};
-use crate::server::middleware::auth::Caller;
-use crate::server::request::{Query, RequestContext, bad_header, bad_query};
+use crate::server::request::{Query, RequestContext};
 use crate::server::response::ApiResult;
 
 /// Keep-alive interval. Proxies close connections that are idle for a minute.

@@ -19,9 +19,9 @@ use crate::backend::{Chunk, READ_BYTES_MAX, READ_WAIT_MAX, ReadError, ReadFrom};
 use crate::resource::file::{RETRY_AFTER, Source, UNREACHABLE_MAX, send};
 use crate::resource::task::{AttemptSelector, find_attempt};
 use crate::server::context::AppState;
-use crate::server::error::ApiError;
+use crate::server::error::{ApiError, bad_query};
 use crate::server::log_lines::{Line, Lines};
-use crate::server::request::{Path, Query, RequestContext, bad_query};
+use crate::server::request::{Path, Query, RequestContext};
 use crate::server::response::ApiResult;
 
 /// Bytes read per step of the binary search for a timestamp: enough for several lines.

@@ -13,9 +13,9 @@ use tokio::time::{Instant, timeout};
 use crate::backend::{READ_BYTES_MAX, ReadError, ReadFrom};
 use crate::resource::file::Source;
 use crate::resource::listing::{self, Filter};
-use crate::server::error::{ApiError, no_such_workflow};
+use crate::server::error::{ApiError, bad_query, no_such_workflow};
 use crate::server::log_lines::{Line, Lines};
-use crate::server::request::{Path, Query, RequestContext, bad_query};
+use crate::server::request::{Path, Query, RequestContext};
 use crate::server::response::{ApiResult, found};
 
 const PARAMETERS: [&str; 10] = [

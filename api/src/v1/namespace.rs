@@ -18,14 +18,13 @@ use quorate_wire::request::{
 use quorate_wire::view::NamespaceView;
 use tokio::time::{Instant, sleep};
 
+use crate::server::caller::{Caller, Selection};
 use crate::server::commit::Applied;
 use crate::server::error::ApiError;
 use crate::server::feed::Topic;
 use crate::server::long_poll::READ_PARAMETERS;
-use crate::server::middleware::auth::Caller;
 use crate::server::request::{Paging, Path, RequestContext, WriteRequest};
 use crate::server::response::{ApiResult, found};
-use crate::server::selection::Selection;
 
 /// How long a deletion waits for the finished runs to be removed, which frees the name.
 const PURGE_WAIT: Duration = Duration::from_secs(2);

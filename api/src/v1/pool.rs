@@ -13,10 +13,10 @@ use quorate_wire::request::PutPoolRequest;
 use quorate_wire::view::{PoolAccepted, PoolView};
 
 use crate::resource::precondition::{Precondition, etag, etag_as_of};
+use crate::server::caller::Caller;
 use crate::server::error::ApiError;
 use crate::server::feed::Topic;
 use crate::server::long_poll::READ_PARAMETERS;
-use crate::server::middleware::auth::Caller;
 use crate::server::request::{Paging, Path, RequestContext, WriteRequest};
 use crate::server::response::{ApiResult, found};
 

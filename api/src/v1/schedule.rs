@@ -22,10 +22,10 @@ use quorate_wire::view::{
 use crate::resource::date;
 use crate::resource::schedule::{missing_schedule, no_such_schedule, resolve};
 use crate::server::context::AppState;
-use crate::server::error::ApiError;
+use crate::server::error::{ApiError, bad_query};
 use crate::server::feed::Topic;
 use crate::server::long_poll::READ_PARAMETERS;
-use crate::server::request::{Paging, Path, RequestContext, WriteRequest, bad_query};
+use crate::server::request::{Paging, Path, RequestContext, WriteRequest};
 use crate::server::response::{ApiResult, found};
 
 /// Maximum and default number of scheduled times per response.

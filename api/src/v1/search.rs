@@ -7,10 +7,11 @@ use quorate_wire::view::{HitView, RunState, SearchKind};
 
 use crate::resource::listing;
 use crate::resource::setting::SETTINGS;
+use crate::server::caller::Caller;
+use crate::server::error::bad_query;
 use crate::server::feed::Topic;
 use crate::server::long_poll::READ_PARAMETERS;
-use crate::server::middleware::auth::Caller;
-use crate::server::request::{RequestContext, bad_query};
+use crate::server::request::RequestContext;
 use crate::server::response::{ApiResult, found};
 
 pub(super) async fn find(context: RequestContext) -> ApiResult {

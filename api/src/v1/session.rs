@@ -18,9 +18,9 @@ use quorate_wire::token::mint;
 use quorate_wire::view::{NewSession, SessionView, SignInMethods, read_limit};
 
 use crate::resource::account::verify_password;
+use crate::server::caller::Caller;
 use crate::server::error::ApiError;
 use crate::server::feed::Topic;
-use crate::server::middleware::auth::Caller;
 use crate::server::request::{Paging, Path, RequestContext, WriteRequest};
 use crate::server::response::{ApiResult, found};
 

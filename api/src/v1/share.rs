@@ -10,9 +10,9 @@ use quorate_wire::view::ShareView;
 
 use crate::resource::setting::SETTINGS;
 use crate::server::body::invalid;
+use crate::server::caller::Caller;
 use crate::server::error::ApiError;
 use crate::server::feed::Topic;
-use crate::server::middleware::auth::Caller;
 use crate::server::request::{Paging, Path, RequestContext, WriteRequest};
 use crate::server::response::{ApiResult, found};
 

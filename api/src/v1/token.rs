@@ -20,9 +20,9 @@ use quorate_wire::view::{CallerView, NewToken, TokenView};
 
 use crate::resource::account::check_patterns;
 use crate::server::body::{invalid, read_three};
+use crate::server::caller::Caller;
 use crate::server::error::ApiError;
 use crate::server::feed::Topic;
-use crate::server::middleware::auth::Caller;
 use crate::server::request::{Paging, Path, RequestContext, WriteRequest};
 use crate::server::response::{ApiResult, found};
 

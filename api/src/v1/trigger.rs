@@ -23,8 +23,8 @@ use xxhash_rust::xxh3::xxh3_128;
 
 use crate::planning::issue::refused;
 use crate::planning::start::begin;
-use crate::server::error::ApiError;
-use crate::server::request::{Path, WriteRequest, bad_header};
+use crate::server::error::{ApiError, bad_header};
+use crate::server::request::{Path, WriteRequest};
 use crate::server::response::ApiResult;
 
 /// Maximum difference between a request's timestamp and this node's clock, in seconds, as

@@ -10,10 +10,10 @@ use quorate_wire::page::Page;
 use quorate_wire::request::{Actor, Attribution};
 use quorate_wire::view::{WorkerAccepted, WorkerView};
 
+use crate::server::caller::Caller;
 use crate::server::error::ApiError;
 use crate::server::feed::Topic;
 use crate::server::long_poll::READ_PARAMETERS;
-use crate::server::middleware::auth::Caller;
 use crate::server::middleware::forward;
 use crate::server::request::{Paging, Path, RequestContext, WriteRequest};
 use crate::server::response::{ApiResult, found};

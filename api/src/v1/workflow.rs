@@ -26,11 +26,11 @@ use crate::planning::references::check;
 use crate::resource::listing::{Labels, labels, labels_match};
 use crate::resource::precondition::{Precondition, etag, etag_as_of};
 use crate::resource::{recent, workflow};
-use crate::server::error::{ApiError, no_such_workflow};
+use crate::server::caller::Caller;
+use crate::server::error::{ApiError, bad_query, no_such_workflow};
 use crate::server::feed::Topic;
 use crate::server::long_poll::READ_PARAMETERS;
-use crate::server::middleware::auth::Caller;
-use crate::server::request::{Paging, Path, Query, RequestContext, WriteRequest, bad_query};
+use crate::server::request::{Paging, Path, Query, RequestContext, WriteRequest};
 use crate::server::response::{ApiResult, found};
 
 /// Maximum names in the [`DEPENDENTS`] header. Proxies limit the size of headers.

@@ -17,9 +17,9 @@ use crate::planning::link::Link;
 use crate::planning::{latest, params};
 use crate::resource::schedule::{point, workflow_zone};
 use crate::server::body::invalid;
+use crate::server::caller::Caller;
 use crate::server::context::AppState;
 use crate::server::error::{ApiError, no_such_workflow};
-use crate::server::middleware::auth::Caller;
 use crate::server::request::RequestContext;
 
 /// The latest version of a workflow.

@@ -9,8 +9,7 @@ use quorate_model::{ArchivedRun, DurationMs, RunId, RunSummary, UnixMs};
 use quorate_wire::request::{RunOrder, RunSortKey};
 
 use super::{FINISHED_READ, FINISHED_READS_MAX, Listing, SortKey};
-use crate::server::error::ApiError;
-use crate::server::request::bad_query;
+use crate::server::error::{ApiError, bad_query};
 
 /// Maximum reads of summaries per page. A page cannot end early, because any run that was not
 /// scanned could come first.

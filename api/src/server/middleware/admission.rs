@@ -18,13 +18,12 @@ use quorate_model::{
 use quorate_wire::error::Code;
 use quorate_wire::header::IDEMPOTENCY_KEY;
 
-use super::auth::Caller;
 use super::scope::{ReadCheck, confirm};
+use crate::server::caller::{Caller, Selection};
 use crate::server::context::AppState;
 use crate::server::error::ApiError;
 use crate::server::request::Path;
 use crate::server::roles;
-use crate::server::selection::Selection;
 
 /// The resources that namespaces own. Any other belongs to the cluster, so a role in a namespace
 /// gives no right to change a new resource until it is listed here.

@@ -3,8 +3,7 @@
 //! Its token is signed with the cluster key and stored nowhere. The token is valid while the
 //! replicated state shows the attempt as running, and apply checks that again for every write.
 
-use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, PoisonError};
 
 use axum::http::Method;
 use quorate_model::command::RecordAudit;
@@ -16,9 +15,9 @@ use quorate_model::{
 use quorate_wire::error::Code;
 use quorate_wire::token;
 
-use super::auth::Caller;
 use crate::backend::Committed;
 use crate::server::auth_mode::AuthMode;
+use crate::server::caller::{AttemptCaller, Caller};
 use crate::server::context::AppState;
 use crate::server::error::ApiError;
 
@@ -45,17 +44,6 @@ const ALLOWED: [(&str, &[&str]); 17] = [
 
 /// How many audited reads a node remembers.
 const AUDITED_MAX: usize = 1_024;
-
-/// The latest reads of secrets. A task that polls with a connection gets one audit record.
-#[derive(Debug, Default)]
-pub(crate) struct AuditedReads(Mutex<VecDeque<(Fence, AuditAction)>>);
-
-/// An attempt that was running when its request arrived.
-#[derive(Debug)]
-pub(crate) struct AttemptCaller {
-    fence: Fence,
-    pub(crate) workflow: Name,
-}
 
 /// Authenticates the token of an attempt. The caller gets exactly the route's `role`, so the
 /// safeguards for operators apply to the runs that it starts.
@@ -129,7 +117,7 @@ impl AttemptCaller {
     ) -> Result<(), ApiError> {
         let workflow = Some(self.workflow.clone());
         let read = (self.fence, AuditAction { workflow, ..AuditAction::new("read", &kind, name) });
-        let audited = || app.audited_reads.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let audited = || app.audited_reads.lock().unwrap_or_else(PoisonError::into_inner);
         if audited().contains(&read) {
             return Ok(());
         }

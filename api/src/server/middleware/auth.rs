@@ -16,23 +16,20 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::MethodRouter;
 use futures_util::StreamExt as _;
 use quorate_model::command::NoteTokenUse;
-use quorate_model::{
-    Actor, Command, DurationMs, LoginSession, Name, Role, Token, TokenDigest, WorkflowPattern,
-};
+use quorate_model::{Actor, Command, DurationMs, LoginSession, Name, Token, TokenDigest};
 use quorate_wire::error::Code;
 use quorate_wire::time::now;
 use quorate_wire::token;
 use quorate_wire::view::read_limit;
 
 use super::admission::{Rule, admit};
-use super::attempt::{self, AttemptCaller};
 use super::csrf::cookie;
-use super::throttle;
+use super::{attempt, throttle};
 use crate::server::auth_mode::AuthMode;
+use crate::server::caller::{Caller, Roles};
 use crate::server::context::AppState;
 use crate::server::error::ApiError;
-use crate::server::roles::{self, Roles};
-use crate::server::selection::Selection;
+use crate::server::roles;
 
 /// Caller name for the node's own token. It is not a valid name for a cluster token.
 const NODE_CALLER: &str = "@node";
@@ -42,24 +39,6 @@ pub(crate) const COOKIE: &str = "quorate_token";
 
 /// Resolution of a token's last-used time.
 const LAST_USED_RESOLUTION: DurationMs = DurationMs(3_600_000);
-
-/// The caller's identity and permissions.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Caller {
-    pub(crate) asker: Actor,
-    pub(crate) roles: Roles,
-    /// The route's minimum role. `None` on a public route, which authorizes the request itself.
-    pub(crate) required: Option<Role>,
-    pub(crate) selection: Selection,
-    /// Workflows that the caller may change. Empty means all that it may read.
-    pub(crate) workflows: Vec<WorkflowPattern>,
-    /// If not empty, the caller may read only these workflows and those in `workflows`.
-    pub(crate) readable: Vec<WorkflowPattern>,
-    /// The session of a signed-in user. `None` for an API token.
-    pub(crate) session: Option<Arc<LoginSession>>,
-    /// Set if the caller is a task with `api_access`.
-    pub(crate) attempt: Option<Arc<AttemptCaller>>,
-}
 
 /// The API token or session that a bearer token identifies.
 enum Credential {
@@ -231,7 +210,7 @@ fn bearer_token(request: &Request) -> Option<String> {
 /// Looks up an API token or a session by digest.
 async fn find(app: &AppState, from: &str, digest: TokenDigest) -> Result<Credential, ApiError> {
     let lookup = |state: &quorate_model::State| Credential::find(state, digest);
-    throttle::find(app, from, digest, lookup).await?.ok_or_else(|| {
+    throttle::find(&app.throttle, &*app.backend, from, digest, lookup).await?.ok_or_else(|| {
         let detail = "unknown token or session; it was revoked, has expired or belongs to another \
                       cluster";
         ApiError::new(Code::Unauthorized, detail)

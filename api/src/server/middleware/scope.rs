@@ -16,13 +16,12 @@ use quorate_model::{
 use quorate_wire::error::{Code, ValidationIssue};
 use quorate_wire::request::CreateBackfillRequest;
 
-use super::auth::Caller;
 use crate::server::bundle::no_such_bundle;
+use crate::server::caller::{Caller, Selection};
 use crate::server::context::AppState;
 use crate::server::error::ApiError;
 use crate::server::identity::plain_command;
 use crate::server::roles::{is_divided, owner_of};
-use crate::server::selection::Selection;
 
 /// How many of the latest audit records are searched for the caller's upload of a bundle.
 const UPLOAD_RECORDS_MAX: usize = 2_000;

@@ -14,7 +14,7 @@ use quorate_model::{State, TokenDigest};
 use quorate_wire::error::Code;
 use tokio::time::Instant;
 
-use crate::server::context::AppState;
+use crate::backend::{Backend, read_state};
 use crate::server::error::ApiError;
 
 /// Buckets per table. Keys that share a bucket share its budget, so memory is fixed and a flood of
@@ -191,22 +191,23 @@ impl SignIn<'_> {
 /// Looks up a token that was sent from the address `from`. On a miss, catches up and retries,
 /// because the token may just have been created through another node.
 pub(crate) async fn find<T>(
-    app: &AppState,
+    throttle: &Throttle,
+    backend: &dyn Backend,
     from: &str,
     digest: TokenDigest,
     lookup: impl Fn(&State) -> Option<T>,
 ) -> Result<Option<T>, ApiError> {
-    if let Some(found) = app.with_state(&lookup) {
+    if let Some(found) = read_state(backend, &lookup) {
         return Ok(Some(found));
     }
-    app.throttle.charge_token(from, digest)?;
-    if !app.throttle.may_look_up(digest)? {
+    throttle.charge_token(from, digest)?;
+    if !throttle.may_look_up(digest)? {
         return Ok(None);
     }
-    app.backend.catch_up().await?;
-    let found = app.with_state(&lookup);
+    backend.catch_up().await?;
+    let found = read_state(backend, &lookup);
     if found.is_none() {
-        app.throttle.remember_unknown(digest);
+        throttle.remember_unknown(digest);
     }
     Ok(found)
 }
