@@ -9,6 +9,7 @@ mod ca;
 mod cluster;
 mod cluster_keys;
 mod credential_file;
+mod demo;
 mod doctor;
 mod help;
 mod local;
@@ -34,7 +35,7 @@ use quorate_cli::session::exit::{self, Exit};
 use quorate_cli::session::namespace;
 use quorate_cli::session::options::Global;
 
-use help::{about, complete, demo, usage};
+use help::{about, complete, usage};
 
 /// Quorate is a highly available workflow scheduler in a single binary.
 #[derive(Debug, Parser)]

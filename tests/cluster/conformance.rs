@@ -1,4 +1,4 @@
-//! Runs the cases in `tests/conformance`. Each has a workflow, commands to run while it is active,
+//! Runs the cases in `tests/cluster/conformance`. Each has a workflow, commands to run while it is active,
 //! and the expected result. They cover the scenarios of DolphinScheduler's integration tests.
 //!
 //! ```text
@@ -86,7 +86,7 @@ impl Case {
 
 /// Returns the cases with commands, and the unattended cases.
 fn cases() -> (Vec<Case>, Vec<Case>) {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/conformance");
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/cluster/conformance");
     let files = fs::read_dir(folder).expect("a folder").map(|entry| entry.expect("a file").path());
     let cases: Vec<Case> = files.filter(|path| path.is_file()).map(Case::read).collect();
     let (scripted, unattended): (Vec<_>, Vec<_>) = cases.into_iter().partition(Case::has_commands);

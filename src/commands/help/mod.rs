@@ -1,8 +1,7 @@
-//! Commands that explain Quorate: help topics, man pages, completion and the demo.
+//! Commands that explain Quorate: help topics, man pages and completion.
 
 pub(crate) mod about;
 pub(crate) mod complete;
-pub(crate) mod demo;
 pub(crate) mod env_vars;
 #[cfg(test)]
 mod pages;

@@ -26,7 +26,7 @@ use super::project::{self, SCRIPTS, WORKFLOW};
 use super::verdict::{self, AttemptRecord, Evidence, Finding, TaskRecord};
 
 /// The workflow's input: the lock file that this binary was built from.
-const CARGO_LOCK: &str = include_str!("../../../../Cargo.lock");
+const CARGO_LOCK: &str = include_str!("../../../Cargo.lock");
 
 /// Seconds that each attempt sleeps first. This leaves time to watch it and to kill it mid-run.
 const PACE_S: f64 = 0.4;

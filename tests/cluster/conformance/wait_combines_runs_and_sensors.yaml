@@ -1,4 +1,4 @@
-#< apply -f tests/conformance/called/load.yaml
+#< apply -f tests/cluster/conformance/called/load.yaml
 #> submit --logical-time 2026-11-20
 #> until load running
 #> touch gate

@@ -8,11 +8,11 @@ use quorate_api::bundle::Writer;
 use quorate_model::BundleId;
 
 /// The workflow file.
-pub(super) const WORKFLOW: &str = include_str!("../../../../examples/crates.quorate.yaml");
+pub(super) const WORKFLOW: &str = include_str!("../../../examples/crates.quorate.yaml");
 
 macro_rules! scripts {
     ($($path:literal),* $(,)?) => {
-        &[$(($path, include_str!(concat!("../../../../examples/", $path)))),*]
+        &[$(($path, include_str!(concat!("../../../examples/", $path)))),*]
     };
 }
 

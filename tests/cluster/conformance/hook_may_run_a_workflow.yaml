@@ -1,4 +1,4 @@
-#< apply -f tests/conformance/called/load.yaml
+#< apply -f tests/cluster/conformance/called/load.yaml
 #> until hook_failure running
 #> touch gate
 #= run failed

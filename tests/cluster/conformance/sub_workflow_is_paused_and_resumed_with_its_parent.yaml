@@ -1,4 +1,4 @@
-#< apply -f tests/conformance/called/gated.yaml
+#< apply -f tests/cluster/conformance/called/gated.yaml
 #> until begins succeeded
 #> until ends running
 #> pause @last

@@ -1,4 +1,4 @@
-#< apply -f tests/conformance/called/load.yaml
+#< apply -f tests/cluster/conformance/called/load.yaml
 #> until load running
 #> touch gate
 #= run succeeded

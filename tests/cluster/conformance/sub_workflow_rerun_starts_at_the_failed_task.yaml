@@ -1,4 +1,4 @@
-#< apply -f tests/conformance/called/half.yaml
+#< apply -f tests/cluster/conformance/called/half.yaml
 #> until load failed
 #> touch gate
 #> retry @last
