@@ -3,12 +3,12 @@
 use serde::{Deserialize, Serialize};
 
 /// A batch is sent when it reaches one of these sizes.
-pub(super) const BATCH_BYTES: usize = 64 * 1024;
+pub(in super::super) const BATCH_BYTES: usize = 64 * 1024;
 const BATCH_CELLS: usize = 8 * 1024;
 
 /// The meaning of a cell's text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum Form {
+pub(in super::super) enum Form {
     Null,
     Text,
     /// An integer or an exact decimal.
@@ -25,44 +25,44 @@ pub(super) enum Form {
 }
 
 impl Form {
-    pub(super) fn is_number(self) -> bool {
+    pub(in super::super) fn is_number(self) -> bool {
         matches!(self, Self::Number | Self::Float)
     }
 }
 
-pub(super) fn hex_text(bytes: &[u8]) -> String {
+pub(in super::super) fn hex_text(bytes: &[u8]) -> String {
     format!("\\x{}", hex::encode(bytes))
 }
 
-pub(super) fn bytes_of(text: &str) -> Option<Vec<u8>> {
+pub(in super::super) fn bytes_of(text: &str) -> Option<Vec<u8>> {
     hex::decode(text.strip_prefix("\\x")?).ok()
 }
 
 /// Consecutive rows. Their cells share one buffer.
 #[derive(Default, Serialize, Deserialize)]
-pub(super) struct Batch {
+pub(in super::super) struct Batch {
     /// The number of rows in earlier batches.
-    pub(super) before: u64,
-    pub(super) rows: usize,
+    pub(in super::super) before: u64,
+    pub(in super::super) rows: usize,
     /// The rows in PostgreSQL's binary format, instead of cells.
-    pub(super) binary: Vec<u8>,
+    pub(in super::super) binary: Vec<u8>,
     text: String,
     /// The form of each cell, and its start and end in `text`.
     cells: Vec<(Form, usize, usize)>,
 }
 
 impl Batch {
-    pub(super) fn push(&mut self, form: Form, text: &str) {
+    pub(in super::super) fn push(&mut self, form: Form, text: &str) {
         self.cells.push((form, self.text.len(), self.text.len() + text.len()));
         self.text.push_str(text);
     }
 
-    pub(super) fn is_full(&self) -> bool {
+    pub(in super::super) fn is_full(&self) -> bool {
         self.text.len() + self.binary.len() >= BATCH_BYTES || self.cells.len() >= BATCH_CELLS
     }
 
     /// Returns the rows, and starts the next batch.
-    pub(super) fn take(&mut self) -> Self {
+    pub(in super::super) fn take(&mut self) -> Self {
         let next = Self {
             before: self.before + self.rows as u64,
             binary: Vec::with_capacity(self.binary.capacity().min(2 * BATCH_BYTES)),
@@ -72,11 +72,11 @@ impl Batch {
     }
 
     /// Returns the number by which messages name a row, counting from 1.
-    pub(super) fn number(&self, row: usize) -> u64 {
+    pub(in super::super) fn number(&self, row: usize) -> u64 {
         self.before + row as u64 + 1
     }
 
-    pub(super) fn row(&self, row: usize) -> impl Iterator<Item = (Form, &str)> {
+    pub(in super::super) fn row(&self, row: usize) -> impl Iterator<Item = (Form, &str)> {
         let width = self.cells.len() / self.rows;
         let cells = self.cells[row * width..][..width].iter();
         cells.map(|&(form, start, end)| (form, &self.text[start..end]))

@@ -11,9 +11,9 @@ use crate::task::child::log_line;
 use crate::task::sql::session::{Session, Values};
 
 /// A query with its parameters.
-pub(super) type Query<'q> = (&'q Statement, &'q Values);
+pub(in super::super) type Query<'q> = (&'q Statement, &'q Values);
 
-pub(super) trait Driver: Session {
+pub(in super::super) trait Driver: Session {
     /// Sets the session up for reading, and returns the columns of a query.
     async fn describe_query(&mut self, query: Query<'_>) -> Result<Vec<Field>, Fault>;
 
@@ -33,17 +33,17 @@ pub(super) trait Driver: Session {
 }
 
 /// A session that answers the copy's own queries, natively or through JDBC.
-pub(super) trait Catalog: Session {
+pub(in super::super) trait Catalog: Session {
     /// Returns the rows of a query as text. A null is empty.
     async fn list(&mut self, sql: &str) -> Result<Vec<Vec<String>>, Fault>;
 }
 
 /// The form in which a source sends its rows.
 #[derive(Clone, Copy)]
-pub(super) struct Shape<'s> {
-    pub(super) fields: &'s [Field],
+pub(in super::super) struct Shape<'s> {
+    pub(in super::super) fields: &'s [Field],
     /// See [`Table::is_binary`].
-    pub(super) is_binary: bool,
+    pub(in super::super) is_binary: bool,
 }
 
 /// The statements that set and release a savepoint around each batch.
@@ -52,7 +52,7 @@ const RELEASE: &str = "RELEASE SAVEPOINT quorate_batch";
 
 /// Loads each batch with one call of `insert`. No server says reliably which row it has rejected,
 /// so a failed batch is undone and repeated row by row.
-pub(super) async fn insert_batches<S: Session>(
+pub(in super::super) async fn insert_batches<S: Session>(
     session: &mut S,
     outlet: &mut Outlet<'_>,
     insert: impl AsyncFn(&mut S, &Batch, Range<usize>) -> Result<(), Fault>,
@@ -78,7 +78,7 @@ pub(super) async fn insert_batches<S: Session>(
 }
 
 /// Warns if the table has taken fewer rows than it was sent.
-pub(super) fn compare_counts(sent: u64, taken: u64) {
+pub(in super::super) fn compare_counts(sent: u64, taken: u64) {
     if taken < sent {
         log_line(format_args!(
             "warning: the table's triggers or conflict rules skipped or redirected {} rows",

@@ -13,7 +13,7 @@ use super::number::{Decimal, is_machine_number, longest_fraction};
 
 /// The values that a column holds unchanged.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Type {
+pub(in super::super) enum Type {
     Bool,
     /// Zero, or a whole number in this range.
     Integer(i128, i128),
@@ -52,7 +52,7 @@ pub(super) enum Type {
 
 /// How a column takes a time with an offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Zone {
+pub(in super::super) enum Zone {
     Kept,
     /// As the time in UTC, without the offset.
     Utc,
@@ -64,15 +64,15 @@ pub(super) enum Zone {
 type Fitted<'t> = Result<(Form, Cow<'t, str>), String>;
 
 impl Type {
-    pub(super) const TEXT: Self = Self::Text { length: None, is_padded: false };
+    pub(in super::super) const TEXT: Self = Self::Text { length: None, is_padded: false };
 
-    pub(super) const DOUBLE: Self = Self::Float { is_single: false, scale: None };
+    pub(in super::super) const DOUBLE: Self = Self::Float { is_single: false, scale: None };
 
-    pub(super) fn signed(bits: u32) -> Self {
+    pub(in super::super) fn signed(bits: u32) -> Self {
         Self::Integer(-(1 << (bits - 1)), (1 << (bits - 1)) - 1)
     }
 
-    pub(super) fn is_number(&self) -> bool {
+    pub(in super::super) fn is_number(&self) -> bool {
         matches!(
             self,
             Self::Integer(..) | Self::Decimal(_) | Self::Float { .. } | Self::MachineNumber
@@ -80,7 +80,7 @@ impl Type {
     }
 
     /// Converts a value that is not null.
-    pub(super) fn fit<'t>(&self, form: Form, text: &'t str) -> Fitted<'t> {
+    pub(in super::super) fn fit<'t>(&self, form: Form, text: &'t str) -> Fitted<'t> {
         if form == Form::Bytes && !matches!(self, Self::Bytes(_) | Self::Any | Self::PrefersNumbers)
         {
             // MySQL returns the result of many string functions as bytes.

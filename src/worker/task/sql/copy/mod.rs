@@ -11,23 +11,18 @@
 //! A copy into a table runs as a `sql` task on the target, whose transaction loads rows instead of
 //! running statements. So `once`, the permit to commit, a cancel and a take-over are those of `sql`.
 
-mod batch;
+pub(super) mod batch;
 mod csv_locale;
 mod csv_records;
 mod csv_source;
 mod csv_target;
-mod driver;
-mod fit;
-mod jdbc;
+pub(super) mod driver;
+pub(super) mod fit;
 mod moment;
-mod mysql;
-mod number;
-mod pipe;
-mod postgres;
-mod postgres_types;
+pub(super) mod number;
+pub(super) mod pipe;
 mod source;
-mod sqlite;
-mod table;
+pub(super) mod table;
 mod transfer;
 
 use std::cell::Cell;

@@ -5,7 +5,7 @@ const EXPONENT_MAX: i64 = 1_000;
 
 /// The number `digits` times ten to the power of `exponent`.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Decimal {
+pub(in super::super) struct Decimal {
     is_negative: bool,
     /// Without leading and trailing zeros, so it is empty for zero.
     digits: String,
@@ -13,7 +13,7 @@ pub(super) struct Decimal {
 }
 
 impl Decimal {
-    pub(super) fn parse(text: &str) -> Option<Self> {
+    pub(in super::super) fn parse(text: &str) -> Option<Self> {
         let unsigned = text.strip_prefix(['-', '+']).unwrap_or(text);
         let (mantissa, exponent) = unsigned.split_once(['e', 'E']).unwrap_or((unsigned, "0"));
         let exponent =
@@ -32,24 +32,24 @@ impl Decimal {
     }
 
     /// Returns whether the number needs at most `scale` digits after the point.
-    pub(super) fn has_scale(&self, scale: i64) -> bool {
+    pub(in super::super) fn has_scale(&self, scale: i64) -> bool {
         self.digits.is_empty() || -self.exponent <= scale
     }
 
     /// Returns whether the number is below ten to the power of `digits`.
-    pub(super) fn has_magnitude(&self, digits: i64) -> bool {
+    pub(in super::super) fn has_magnitude(&self, digits: i64) -> bool {
         self.digits.is_empty() || self.digits.len() as i64 + self.exponent <= digits
     }
 
     /// Returns whether a float has all the digits of this number.
-    pub(super) fn is_kept_by(&self, float: impl std::fmt::LowerExp) -> bool {
+    pub(in super::super) fn is_kept_by(&self, float: impl std::fmt::LowerExp) -> bool {
         let places = self.digits.len().saturating_sub(1);
         let is_same = |text: String| Self::parse(&text).as_ref() == Some(self);
         is_same(format!("{float:e}")) || places < 1_000 && is_same(format!("{float:.places$e}"))
     }
 
     /// Writes the number without an exponent.
-    pub(super) fn plain(&self) -> String {
+    pub(in super::super) fn plain(&self) -> String {
         let (sign, digits) = (if self.is_negative { "-" } else { "" }, &self.digits);
         let shift = usize::try_from(self.exponent.unsigned_abs()).unwrap_or_default();
         if self.exponent >= 0 {
@@ -61,24 +61,24 @@ impl Decimal {
     }
 }
 
-pub(super) fn is_digits(text: &str) -> bool {
+pub(in super::super) fn is_digits(text: &str) -> bool {
     !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit())
 }
 
 /// Returns whether a 64-bit integer or a double holds a number without loss.
-pub(super) fn is_machine_number(text: &str) -> bool {
+pub(in super::super) fn is_machine_number(text: &str) -> bool {
     let as_double = || Some(Decimal::parse(text)?.is_kept_by(text.parse::<f64>().ok()?));
     text.parse::<i64>().is_ok() || as_double() == Some(true)
 }
 
 /// Returns the shortest text that reads back as the same float.
-pub(super) fn float_text(float: impl std::fmt::Debug) -> String {
+pub(in super::super) fn float_text(float: impl std::fmt::Debug) -> String {
     let text = format!("{float:?}");
     text.strip_suffix(".0").unwrap_or(&text).replace("inf", "Infinity")
 }
 
 /// Returns the most digits that follow a point in a text, not counting trailing zeros.
-pub(super) fn longest_fraction(text: &str) -> usize {
+pub(in super::super) fn longest_fraction(text: &str) -> usize {
     let fractions = text.split('.').skip(1).map(|rest| {
         let end = rest.bytes().take_while(u8::is_ascii_digit).count();
         rest[..end].trim_end_matches('0').len()

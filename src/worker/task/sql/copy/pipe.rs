@@ -23,10 +23,10 @@ const BATCHES_AHEAD: usize = 2;
 const SHOWN_CHARS_MAX: usize = 40;
 
 /// A failure, with its place in the source if that is known.
-pub(super) struct Fault {
-    pub(super) row: Option<u64>,
-    pub(super) column: Option<String>,
-    pub(super) failure: Failure,
+pub(in super::super) struct Fault {
+    pub(in super::super) row: Option<u64>,
+    pub(in super::super) column: Option<String>,
+    pub(in super::super) failure: Failure,
 }
 
 impl From<Failure> for Fault {
@@ -42,17 +42,17 @@ impl From<sqlx::Error> for Fault {
 }
 
 /// Returns the same kind of failure with another message.
-pub(super) fn reworded(cause: &Failure, message: String) -> Failure {
+pub(in super::super) fn reworded(cause: &Failure, message: String) -> Failure {
     let new = if cause.is_transient() { Failure::transient } else { Failure::permanent };
     new(message).with_details(cause.details().to_vec())
 }
 
-pub(super) fn prefixed(prefix: &str, cause: &Failure) -> Failure {
+pub(in super::super) fn prefixed(prefix: &str, cause: &Failure) -> Failure {
     reworded(cause, format!("{prefix}: {}", cause.message()))
 }
 
 /// Quotes the start of a value for a message.
-pub(super) fn shown(text: &str) -> String {
+pub(in super::super) fn shown(text: &str) -> String {
     match text.char_indices().nth(SHOWN_CHARS_MAX) {
         Some((end, _)) => format!("{:?}...", &text[..end]),
         None => format!("{text:?}"),
@@ -62,23 +62,26 @@ pub(super) fn shown(text: &str) -> String {
 type Message = Result<Option<Batch>, Fault>;
 
 /// Creates a pipe for rows with these target columns. `count` follows the rows that leave it.
-pub(super) fn pipe<'p>(columns: &'p [Column], count: &'p Cell<u64>) -> (Inlet<'p>, Outlet<'p>) {
+pub(in super::super) fn pipe<'p>(
+    columns: &'p [Column],
+    count: &'p Cell<u64>,
+) -> (Inlet<'p>, Outlet<'p>) {
     let (sender, receiver) = channel(BATCHES_AHEAD);
     let inlet = Inlet { columns, at: 0, batch: Batch::default(), sender };
     (inlet, Outlet { receiver, count, spool: None })
 }
 
 /// The source's end, which converts each value for its column.
-pub(super) struct Inlet<'p> {
-    pub(super) columns: &'p [Column],
+pub(in super::super) struct Inlet<'p> {
+    pub(in super::super) columns: &'p [Column],
     /// The position of the next cell in its row.
     at: usize,
-    pub(super) batch: Batch,
+    pub(in super::super) batch: Batch,
     sender: Sender<Message>,
 }
 
 impl Inlet<'_> {
-    pub(super) fn push(&mut self, form: Form, text: &str) -> Result<(), Fault> {
+    pub(in super::super) fn push(&mut self, form: Form, text: &str) -> Result<(), Fault> {
         let column = self.columns.get(self.at).ok_or_else(changed)?;
         if form == Form::Null {
             if column.rejects_null {
@@ -101,7 +104,7 @@ impl Inlet<'_> {
     }
 
     /// Returns a fault at the next cell.
-    pub(super) fn fault(&self, message: &str) -> Fault {
+    pub(in super::super) fn fault(&self, message: &str) -> Fault {
         Fault {
             row: Some(self.batch.number(self.batch.rows)),
             column: self.columns.get(self.at).map(Column::label),
@@ -109,11 +112,11 @@ impl Inlet<'_> {
         }
     }
 
-    pub(super) fn misfit(&self, text: &str, reason: &str) -> Fault {
+    pub(in super::super) fn misfit(&self, text: &str, reason: &str) -> Fault {
         self.fault(&format!("{} {reason}", shown(text)))
     }
 
-    pub(super) async fn end_row(&mut self) -> Result<(), Fault> {
+    pub(in super::super) async fn end_row(&mut self) -> Result<(), Fault> {
         if std::mem::take(&mut self.at) != self.columns.len() {
             return Err(changed().into());
         }
@@ -124,13 +127,13 @@ impl Inlet<'_> {
         Ok(())
     }
 
-    pub(super) async fn flush(&mut self) {
+    pub(in super::super) async fn flush(&mut self) {
         // If the target has failed, the source is dropped with it.
         drop(self.sender.send(Ok(Some(self.batch.take()))).await);
     }
 
     /// Tells the target how the source has ended.
-    pub(super) async fn close(mut self, ended: Result<(), Fault>) {
+    pub(in super::super) async fn close(mut self, ended: Result<(), Fault>) {
         if ended.is_ok() && (self.batch.rows > 0 || !self.batch.binary.is_empty()) {
             self.flush().await;
         }
@@ -143,7 +146,7 @@ fn changed() -> Failure {
 }
 
 /// The target's end.
-pub(super) struct Outlet<'p> {
+pub(in super::super) struct Outlet<'p> {
     receiver: Receiver<Message>,
     count: &'p Cell<u64>,
     spool: Option<BufReader<File>>,
@@ -151,7 +154,7 @@ pub(super) struct Outlet<'p> {
 
 impl Outlet<'_> {
     /// Returns the next batch, or `None` after the source has confirmed its last row.
-    pub(super) async fn next(&mut self) -> Message {
+    pub(in super::super) async fn next(&mut self) -> Message {
         let batch: Option<Batch> = if let Some(spool) = &mut self.spool {
             decode_from_std_read(spool, standard()).map_err(spool_failure)?
         } else {
@@ -165,7 +168,7 @@ impl Outlet<'_> {
     }
 
     /// Moves all rows to a temporary file, so that the source can release its locks.
-    pub(super) async fn spool(&mut self) -> Result<(), Fault> {
+    pub(in super::super) async fn spool(&mut self) -> Result<(), Fault> {
         let mut writer = BufWriter::new(tempfile::tempfile().map_err(spool_failure)?);
         loop {
             let batch = self.next().await?;

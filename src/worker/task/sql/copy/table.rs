@@ -6,46 +6,46 @@ use super::pipe::shown;
 use crate::task::child::{Failure, log_line};
 
 /// A column of the source.
-pub(super) struct Field {
-    pub(super) name: String,
-    pub(super) form: Form,
+pub(in super::super) struct Field {
+    pub(in super::super) name: String,
+    pub(in super::super) form: Form,
     /// Whether times are in UTC although the driver gives them no offset.
-    pub(super) is_utc: bool,
-    pub(super) wire: Option<Wire>,
+    pub(in super::super) is_utc: bool,
+    pub(in super::super) wire: Option<Wire>,
 }
 
 impl Field {
-    pub(super) fn new(name: &str, form: Form) -> Self {
+    pub(in super::super) fn new(name: &str, form: Form) -> Self {
         Self { name: name.to_owned(), form, is_utc: false, wire: None }
     }
 }
 
 /// A PostgreSQL type whose binary form means the same on every server.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) struct Wire {
-    pub(super) oid: i64,
+pub(in super::super) struct Wire {
+    pub(in super::super) oid: i64,
     /// The length or precision, or -1 for no limit.
-    pub(super) modifier: i64,
+    pub(in super::super) modifier: i64,
 }
 
 /// A column of the target.
 #[derive(Clone)]
-pub(super) struct Column {
-    pub(super) name: String,
+pub(in super::super) struct Column {
+    pub(in super::super) name: String,
     /// The type in the database's words.
-    pub(super) declared: String,
-    pub(super) kind: Type,
+    pub(in super::super) declared: String,
+    pub(in super::super) kind: Type,
     /// Set where the server might replace a null, or reject it without naming the column.
-    pub(super) rejects_null: bool,
-    pub(super) wire: Option<Wire>,
+    pub(in super::super) rejects_null: bool,
+    pub(in super::super) wire: Option<Wire>,
 }
 
 impl Column {
-    pub(super) fn new(name: String, declared: String, kind: Type) -> Self {
+    pub(in super::super) fn new(name: String, declared: String, kind: Type) -> Self {
         Self { name, declared, kind, rejects_null: false, wire: None }
     }
 
-    pub(super) fn label(&self) -> String {
+    pub(in super::super) fn label(&self) -> String {
         match self.declared.as_str() {
             "" => format!("{:?}", self.name),
             declared => format!("{:?} ({declared:.80})", self.name),
@@ -54,27 +54,27 @@ impl Column {
 }
 
 /// A table, with all its columns or with those that a copy fills.
-pub(super) struct Table {
+pub(in super::super) struct Table {
     /// The name for use in SQL.
-    pub(super) name: String,
-    pub(super) columns: Vec<Column>,
+    pub(in super::super) name: String,
+    pub(in super::super) columns: Vec<Column>,
     /// Whether rows pass in PostgreSQL's binary format, because every value is sure to fit.
-    pub(super) is_binary: bool,
+    pub(in super::super) is_binary: bool,
 }
 
 impl Table {
-    pub(super) fn new(name: String, columns: Vec<Column>) -> Self {
+    pub(in super::super) fn new(name: String, columns: Vec<Column>) -> Self {
         Self { name, columns, is_binary: false }
     }
 
     /// Makes the table take rows only as cells.
-    pub(super) fn without_binary(mut self) -> Self {
+    pub(in super::super) fn without_binary(mut self) -> Self {
         self.columns.iter_mut().for_each(|column| column.wire = None);
         self
     }
 
     /// Keeps the column of each field, in the order of the fields.
-    pub(super) fn select(
+    pub(in super::super) fn select(
         self,
         fields: &[Field],
         listed: Option<&[String]>,
@@ -136,22 +136,22 @@ impl Table {
     }
 
     /// Returns the name, followed by the columns in parentheses.
-    pub(super) fn with_columns(&self, quote: &str) -> String {
+    pub(in super::super) fn with_columns(&self, quote: &str) -> String {
         let names: Vec<_> = self.columns.iter().map(|column| quoted(&column.name, quote)).collect();
         format!("{} ({})", self.name, names.join(", "))
     }
 }
 
-pub(super) fn quoted(name: &str, quote: &str) -> String {
+pub(in super::super) fn quoted(name: &str, quote: &str) -> String {
     format!("{quote}{}{quote}", name.replace(quote, &quote.repeat(2)))
 }
 
 /// The parts of a name such as `sales."Orders"`, each with whether it was quoted. The name can come
 /// from a template, so it never reaches the database as written.
-pub(super) struct TableName(pub(super) Vec<(String, bool)>);
+pub(in super::super) struct TableName(pub(in super::super) Vec<(String, bool)>);
 
 impl TableName {
-    pub(super) fn parse(text: &str) -> Result<Self, Failure> {
+    pub(in super::super) fn parse(text: &str) -> Result<Self, Failure> {
         let (mut parts, mut rest) = (Vec::new(), text.trim());
         while let Some((part, after)) = first_part(rest).filter(|_| parts.len() < 3) {
             parts.push(part);
@@ -167,7 +167,7 @@ impl TableName {
     }
 
     /// Writes the name as SQL. `bare` writes a part that had no quotes.
-    pub(super) fn sql(&self, quote: &str, bare: impl Fn(&str) -> String) -> String {
+    pub(in super::super) fn sql(&self, quote: &str, bare: impl Fn(&str) -> String) -> String {
         let parts = self.0.iter();
         let parts =
             parts.map(|(it, is_quoted)| if *is_quoted { quoted(it, quote) } else { bare(it) });
@@ -175,7 +175,7 @@ impl TableName {
     }
 
     /// Returns the schema, if there is one, and the table's own name.
-    pub(super) fn split(&self) -> (Option<&str>, &str) {
+    pub(in super::super) fn split(&self) -> (Option<&str>, &str) {
         let mut parts = self.0.iter().rev().map(|(part, _)| part.as_str());
         let own = parts.next().unwrap_or_default();
         (parts.next(), own)

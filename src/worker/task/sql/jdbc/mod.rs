@@ -3,6 +3,7 @@
 //! PostgreSQL and MySQL get the same locks and commands as with their native drivers. On other
 //! servers the driver controls the transaction, and no other session can find this one.
 
+mod copy;
 mod runner;
 mod statement;
 mod stream;
@@ -15,7 +16,6 @@ use serde::Deserialize;
 use serde_json::Value;
 use sqlx::Error;
 
-pub(super) use self::url::Url;
 use super::super::child::{AttemptIdentity, Failure};
 use super::ability::{Abilities, Channel as _};
 use super::connection::Target;
@@ -23,11 +23,13 @@ use super::session::{
     Canceller, Pending, Reach, Receipt, Rows, Session, StatementResult, Values, failure,
 };
 use super::transaction::{Effect, changes_rows, is_chained, is_query};
-use super::{mysql, mysql_session, postgres, postgres_session};
-pub(super) use runner::Exception;
+use super::{mysql, postgres};
 use runner::{Request, Runner};
-pub(super) use stream::Rejected;
 use value::Part;
+
+pub(super) use self::url::Url;
+pub(super) use runner::Exception;
+pub(super) use stream::Rejected;
 pub(super) use value::{Column, Kind};
 
 /// The drivers that imitate parameters with incomplete escaping, because Hive cannot bind them.
@@ -66,8 +68,8 @@ struct Examined {
 }
 
 enum Family {
-    Postgres(postgres_session::Marks),
-    MySql(mysql_session::Marks),
+    Postgres(postgres::session::Marks),
+    MySql(mysql::session::Marks),
     Other(Examined),
 }
 
@@ -110,10 +112,10 @@ impl Session for Jdbc {
         let (product, mut dialect) = (product.to_lowercase(), target.dialect);
         let family = if dialect == Dialect::Postgres {
             Family::Postgres(
-                postgres_session::Marks::new(&mut runner, identity, &application).await?,
+                postgres::session::Marks::new(&mut runner, identity, &application).await?,
             )
         } else if dialect.is_mysql() {
-            let marks = mysql_session::Marks::new(&mut runner, identity).await?;
+            let marks = mysql::session::Marks::new(&mut runner, identity).await?;
             dialect = marks.dialect;
             Family::MySql(marks)
         } else if NO_TRANSACTIONS.iter().any(|name| product.contains(name)) {
@@ -187,19 +189,19 @@ impl Session for Jdbc {
     async fn pending(&mut self, writes: bool) -> Result<Pending, Error> {
         match &self.family {
             Family::Postgres(marks) => marks.pending(&mut self.runner, writes).await,
-            Family::MySql(_) => Ok(mysql_session::pending(&mut self.runner, writes).await),
+            Family::MySql(_) => Ok(mysql::session::pending(&mut self.runner, writes).await),
             Family::Other(_) if writes || self.has_written => Ok(Pending::Changes(None)),
             Family::Other(_) => Ok(Pending::Nothing),
         }
     }
 
     async fn is_committed(&mut self, receipt: &Receipt) -> Result<Option<bool>, Failure> {
-        postgres_session::is_committed(&mut self.runner, receipt).await
+        postgres::session::is_committed(&mut self.runner, receipt).await
     }
 
     async fn controls_transaction(&mut self, statement: &Statement) -> bool {
         self.dialect == Dialect::Postgres
-            && postgres_session::controls_transaction(&mut self.runner, statement).await
+            && postgres::session::controls_transaction(&mut self.runner, statement).await
     }
 
     fn has_refused_transaction(&self) -> bool {
@@ -212,7 +214,7 @@ impl Session for Jdbc {
 
     async fn once_table(&mut self) -> Result<String, Error> {
         let query = match &self.family {
-            Family::Postgres(_) => return postgres_session::once_table(&mut self.runner).await,
+            Family::Postgres(_) => return postgres::session::once_table(&mut self.runner).await,
             Family::MySql(_) => mysql::ONCE_TABLE,
             Family::Other(found) => {
                 let quote = &self.quote;
@@ -306,7 +308,7 @@ impl Jdbc {
         };
         self.runner.call(request).await.inspect_err(|error| {
             self.has_refused_transaction = self.dialect == Dialect::Postgres
-                && postgres_session::has_code(error, &postgres::NOT_IN_TRANSACTION);
+                && postgres::session::has_code(error, &postgres::NOT_IN_TRANSACTION);
         })
     }
 

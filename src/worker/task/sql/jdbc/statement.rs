@@ -6,9 +6,9 @@ use sqlx::Error;
 
 use super::super::ability::Channel as _;
 use super::super::literal::{inline, is_count};
+use super::super::postgres::session::has_code;
+use super::super::postgres::value::literal;
 use super::super::postgres::{PROBES_MAX, named_parameter};
-use super::super::postgres_session::has_code;
-use super::super::postgres_value::literal;
 use super::super::session::{Values, text};
 use super::runner::Request;
 use super::value::{Kind, UNTYPED};

@@ -8,9 +8,9 @@ use quorate_spec::sql::Dialect;
 use sha2::{Digest as _, Sha256};
 use sqlx::Error;
 
-use super::super::child::AttemptIdentity;
-use super::ability::{Abilities, Channel, optional};
-use super::session::{Pending, Reach, error_number};
+use super::super::super::child::AttemptIdentity;
+use super::super::ability::{Abilities, Channel, optional};
+use super::super::session::{Pending, Reach, error_number};
 
 const HAS_INNODB: &str = "SELECT COUNT(*) > 0 FROM information_schema.engines \
      WHERE engine = 'InnoDB' AND transactions = 'YES'";
@@ -24,9 +24,9 @@ const WRITES: &str = "SHOW SESSION STATUS WHERE Value <> '0' AND (Variable_name 
 const NO_SUCH_THREAD: u16 = 1094;
 
 /// The marks by which a task's session is recognized.
-pub(super) struct Marks {
-    pub(super) abilities: Abilities,
-    pub(super) dialect: Dialect,
+pub(in super::super) struct Marks {
+    pub(in super::super) abilities: Abilities,
+    pub(in super::super) dialect: Dialect,
     id: Option<u64>,
     /// A lock name is limited to 64 characters, which is the length of a SHA-256 hash in hex.
     lock: String,
@@ -36,7 +36,7 @@ pub(super) struct Marks {
 
 impl Marks {
     /// Examines a new connection, and sets it up.
-    pub(super) async fn new(
+    pub(in super::super) async fn new(
         channel: &mut impl Channel,
         identity: &AttemptIdentity,
     ) -> Result<Self, Error> {
@@ -67,16 +67,16 @@ impl Marks {
         })
     }
 
-    pub(super) fn name(&self) -> String {
+    pub(in super::super) fn name(&self) -> String {
         self.id.map_or_else(|| "connection".to_owned(), |id| format!("connection {id}"))
     }
 
     /// The comment that starts each statement on a server without locks.
-    pub(super) fn tag(&self) -> Option<String> {
+    pub(in super::super) fn tag(&self) -> Option<String> {
         (!self.abilities.has_locks).then(|| format!("/* quorate {} */ ", &self.lock[..32]))
     }
 
-    pub(super) async fn claims(&self, channel: &mut impl Channel) -> Result<bool, Error> {
+    pub(in super::super) async fn claims(&self, channel: &mut impl Channel) -> Result<bool, Error> {
         let claim = format!("SELECT GET_LOCK('{}', 0)", self.lock);
         Ok(!self.abilities.has_locks || channel.holds(&claim).await?)
     }
@@ -98,7 +98,11 @@ impl Marks {
         Ok(parsed(channel.probe(&search).await?))
     }
 
-    pub(super) async fn end(&self, channel: &mut impl Channel, reach: Reach) -> Result<(), Error> {
+    pub(in super::super) async fn end(
+        &self,
+        channel: &mut impl Channel,
+        reach: Reach,
+    ) -> Result<(), Error> {
         match self.claimant(channel).await? {
             Some(id) if !self.is_renumbered => kill(channel, id, reach).await,
             _ => Ok(()),
@@ -106,7 +110,10 @@ impl Marks {
     }
 
     /// A handed-over block shows as `Query`, while prepared statements show as `Execute`.
-    pub(super) async fn is_handed_over(&self, channel: &mut impl Channel) -> Result<bool, Error> {
+    pub(in super::super) async fn is_handed_over(
+        &self,
+        channel: &mut impl Channel,
+    ) -> Result<bool, Error> {
         let Some(id) = self.claimant(channel).await? else { return Ok(false) };
         let query = format!(
             "SELECT COUNT(*) FROM information_schema.processlist \
@@ -137,7 +144,11 @@ async fn has_transactions(channel: &mut impl Channel) -> Result<bool, Error> {
     Ok(is_kept)
 }
 
-pub(super) async fn kill(channel: &mut impl Channel, id: u64, reach: Reach) -> Result<(), Error> {
+pub(in super::super) async fn kill(
+    channel: &mut impl Channel,
+    id: u64,
+    reach: Reach,
+) -> Result<(), Error> {
     let what = if reach == Reach::Statement { "QUERY" } else { "CONNECTION" };
     match channel.ask(&format!("KILL {what} {id}")).await {
         Err(error) if error_number(&error) == Some(NO_SUCH_THREAD) => Ok(()),
@@ -145,7 +156,7 @@ pub(super) async fn kill(channel: &mut impl Channel, id: u64, reach: Reach) -> R
     }
 }
 
-pub(super) async fn pending(channel: &mut impl Channel, writes: bool) -> Pending {
+pub(in super::super) async fn pending(channel: &mut impl Channel, writes: bool) -> Pending {
     let is_clean = !writes && channel.ask(WRITES).await.is_ok_and(|row| row.is_none());
     if is_clean { Pending::Nothing } else { Pending::Changes(None) }
 }

@@ -1,5 +1,8 @@
 //! MySQL and MariaDB.
 
+pub(super) mod copy;
+pub(super) mod session;
+
 use std::fmt::Write as _;
 use std::str::FromStr as _;
 
@@ -12,11 +15,11 @@ use sqlx::{
     SqlSafeStr as _, Statement as _, Type, TypeInfo as _, ValueRef as _,
 };
 
+use self::session::Marks;
 use super::super::child::{AttemptIdentity, Failure};
 use super::ability::{Abilities, Channel as _, optional};
 use super::connection::Target;
 use super::literal::inline;
-use super::mysql_session::{self, Marks};
 use super::notice;
 use super::session::{
     Pending, Reach, Rows, Session, StatementResult, Values, bind, collect_rows, error_number,
@@ -121,7 +124,7 @@ impl Session for MySql {
 
     async fn end_claimant(&mut self, _key: &str, reach: Reach) -> Result<(), Error> {
         for id in self.tagged().await? {
-            mysql_session::kill(&mut self.connection, id, reach).await?;
+            session::kill(&mut self.connection, id, reach).await?;
         }
         self.marks.end(&mut self.connection, reach).await
     }
@@ -143,7 +146,7 @@ impl Session for MySql {
     }
 
     async fn pending(&mut self, writes: bool) -> Result<Pending, Error> {
-        Ok(mysql_session::pending(&mut self.connection, writes).await)
+        Ok(session::pending(&mut self.connection, writes).await)
     }
 
     async fn command(&mut self, sql: &str) -> Result<(), Failure> {

@@ -6,21 +6,21 @@ use std::borrow::Cow;
 
 use quorate_spec::sql::{Dialect, Statement};
 
-use super::batch::{Batch, Form, bytes_of};
-use super::driver::{Catalog, Driver, Query, Shape};
-use super::fit::{Type, Zone};
-use super::number::float_text;
-use super::pipe::{Fault, Inlet, Outlet, prefixed};
-use super::table::{Column, Field, Table, TableName, quoted};
-use super::{mysql, postgres};
+use super::{Jdbc, Kind, Rejected};
 use crate::task::child::Failure;
-use crate::task::sql::jdbc::{self, Jdbc, Kind, Rejected};
+use crate::task::sql::copy::batch::{Batch, Form, bytes_of};
+use crate::task::sql::copy::driver::{Catalog, Driver, Query, Shape};
+use crate::task::sql::copy::fit::{Type, Zone};
+use crate::task::sql::copy::number::float_text;
+use crate::task::sql::copy::pipe::{Fault, Inlet, Outlet, prefixed};
+use crate::task::sql::copy::table::{Column, Field, Table, TableName, quoted};
 use crate::task::sql::session::{Session as _, Values};
+use crate::task::sql::{mysql, postgres};
 
 impl Catalog for Jdbc {
     async fn list(&mut self, sql: &str) -> Result<Vec<Vec<String>>, Fault> {
         let columns = self.open_cursor(&Statement::of(&[sql]), &Values::new()).await?;
-        let text = |(cell, column): (Option<String>, &jdbc::Column)| {
+        let text = |(cell, column): (Option<String>, &super::Column)| {
             let cell = cell.unwrap_or_default();
             // MySQL sends parts of its catalog as bytes.
             let bytes = bytes_of(&cell).filter(|_| column.kind == Kind::Bytes);
@@ -46,9 +46,9 @@ impl Driver for Jdbc {
     ) -> Result<Vec<Field>, Fault> {
         let (dialect, mut is_utc) = (self.dialect(), false);
         if dialect.is_mysql() {
-            is_utc = mysql::begin_reading(self).await;
+            is_utc = mysql::copy::begin_reading(self).await;
         } else if dialect == Dialect::Postgres && self.abilities().has_locks {
-            self.command(postgres::BEGIN_READING).await?;
+            self.command(postgres::copy::BEGIN_READING).await?;
         } else {
             self.command(Self::BEGIN).await?;
         }
@@ -93,10 +93,10 @@ impl Driver for Jdbc {
 
     async fn describe_table(&mut self, name: &TableName, _: bool) -> Result<Table, Fault> {
         if self.dialect().is_mysql() {
-            return mysql::describe_table(self, name).await;
+            return mysql::copy::describe_table(self, name).await;
         }
         if self.dialect() == Dialect::Postgres && self.abilities().has_locks {
-            return postgres::describe_table(self, name).await.map(Table::without_binary);
+            return postgres::copy::describe_table(self, name).await.map(Table::without_binary);
         }
         if self.quote.is_empty() && name.0.iter().any(|(_, is_quoted)| *is_quoted) {
             return Err(Failure::permanent("the JDBC driver does not support quoted names").into());
@@ -112,7 +112,7 @@ impl Driver for Jdbc {
 
     async fn write_rows(&mut self, table: &Table, outlet: &mut Outlet<'_>) -> Result<(), Fault> {
         if self.dialect().is_mysql() {
-            return mysql::write_rows(self, table, outlet).await;
+            return mysql::copy::write_rows(self, table, outlet).await;
         }
         let names: Vec<_> = table.columns.iter().map(|it| quoted(&it.name, &self.quote)).collect();
         let columns = self.columns_of(&names.join(", "), &table.name).await?;
@@ -131,14 +131,14 @@ impl Driver for Jdbc {
 }
 
 impl Jdbc {
-    async fn columns_of(&mut self, list: &str, table: &str) -> Result<Vec<jdbc::Column>, Failure> {
+    async fn columns_of(&mut self, list: &str, table: &str) -> Result<Vec<super::Column>, Failure> {
         let query = format!("SELECT {list} FROM {table} WHERE 1 = 0");
         let columns = self.open_cursor(&Statement::of(&[&query]), &Values::new()).await?;
         self.next_rows().await.map(|_| columns)
     }
 }
 
-fn check_mysql_column(column: &jdbc::Column, is_utc: bool) -> Result<(), Failure> {
+fn check_mysql_column(column: &super::Column, is_utc: bool) -> Result<(), Failure> {
     if column.type_name.starts_with("FLOAT") {
         return Err(Failure::permanent(format!(
             "the server would round the FLOAT column {:?} for JDBC; cast it to DOUBLE, or use a \
@@ -146,7 +146,7 @@ fn check_mysql_column(column: &jdbc::Column, is_utc: bool) -> Result<(), Failure
             column.name
         )));
     }
-    mysql::check_zone(&column.name, &column.type_name, is_utc)
+    mysql::copy::check_zone(&column.name, &column.type_name, is_utc)
 }
 
 fn locate(rejected: Rejected, batch: &Batch, table: &Table) -> Fault {
@@ -168,7 +168,7 @@ fn standard<'t>(text: &'t str, field: &Field) -> Cow<'t, str> {
     float.map_or(Cow::Borrowed(text), |float| float_text(float).into())
 }
 
-fn form(column: &jdbc::Column) -> Form {
+fn form(column: &super::Column) -> Form {
     match column.kind {
         Kind::Bool => Form::Bool,
         Kind::Integer | Kind::Decimal => Form::Number,
@@ -180,7 +180,7 @@ fn form(column: &jdbc::Column) -> Form {
     }
 }
 
-fn kind(column: &jdbc::Column) -> Type {
+fn kind(column: &super::Column) -> Type {
     let name = column.type_name.to_ascii_lowercase();
     let (length, digits) =
         (Some(column.precision as usize).filter(|&it| it > 0), column.scale as usize);

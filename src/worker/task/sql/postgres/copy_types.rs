@@ -1,8 +1,8 @@
 //! The types of PostgreSQL's columns.
 
-use super::batch::Form;
-use super::fit::{Type, Zone};
-use super::table::Wire;
+use crate::task::sql::copy::batch::Form;
+use crate::task::sql::copy::fit::{Type, Zone};
+use crate::task::sql::copy::table::Wire;
 
 /// Types with a lower id have the same id on every server.
 const FIXED_OID_LIMIT: i64 = 10_000;
@@ -11,7 +11,7 @@ const FIXED_OID_LIMIT: i64 = 10_000;
 const HEADER_BYTES: i64 = 4;
 
 /// Lists the columns of the table `{table}`. A domain is resolved to its base type.
-pub(super) const COLUMNS: &str = "WITH RECURSIVE found (number, name, declared, type, modifier) AS (\
+pub(in super::super) const COLUMNS: &str = "WITH RECURSIVE found (number, name, declared, type, modifier) AS (\
      SELECT attnum, attname::text, format_type(atttypid, atttypmod), atttypid, atttypmod \
      FROM pg_attribute WHERE attrelid = {table} AND attnum > 0 AND NOT attisdropped \
      UNION ALL SELECT number, name, declared, typbasetype, greatest(modifier, typtypmod) \
@@ -20,14 +20,14 @@ pub(super) const COLUMNS: &str = "WITH RECURSIVE found (number, name, declared, 
      FROM found JOIN pg_type ON pg_type.oid = type WHERE typtype <> 'd' ORDER BY number";
 
 /// Returns the wire type of a target column, unless its bytes depend on the catalog or the locale.
-pub(super) fn wire(name: &str, oid: i64, modifier: i64) -> Option<Wire> {
+pub(in super::super) fn wire(name: &str, oid: i64, modifier: i64) -> Option<Wire> {
     let element = name.trim_start_matches('_');
     let is_local = element.starts_with("reg") || ["money", "aclitem"].contains(&element);
     (oid < FIXED_OID_LIMIT && !is_local).then_some(Wire { oid, modifier })
 }
 
 /// Returns the form of a source's values, given the driver's name for their type.
-pub(super) fn form(name: &str) -> Form {
+pub(in super::super) fn form(name: &str) -> Form {
     match name {
         "BOOL" => Form::Bool,
         "INT2" | "INT4" | "INT8" | "OID" | "NUMERIC" => Form::Number,
@@ -40,7 +40,7 @@ pub(super) fn form(name: &str) -> Form {
 }
 
 /// Returns the type of a target column, given its name in the catalog.
-pub(super) fn kind(name: &str, modifier: i64) -> Type {
+pub(in super::super) fn kind(name: &str, modifier: i64) -> Type {
     let packed = (modifier >= HEADER_BYTES).then_some(modifier - HEADER_BYTES);
     // The scale is a signed number of 11 bits.
     let decimal = packed.map(|it| (it >> 16, ((it & 0x7ff) ^ 0x400) - 0x400));

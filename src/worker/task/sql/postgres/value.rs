@@ -4,12 +4,12 @@ use serde_json::Value;
 use sqlx::TypeInfo as _;
 use sqlx::postgres::{PgTypeInfo, PgTypeKind};
 
-use super::value::{self, decimal, float, format_timestamp, hex};
+use super::super::value::{self, decimal, float, format_timestamp, hex};
 
 const MICROS_PER_DAY: i64 = 86_400_000_000;
 
 /// Returns a value in PostgreSQL's text format, or `None` for null.
-pub(super) fn literal(value: &Value, kind: &str) -> Option<String> {
+pub(in super::super) fn literal(value: &Value, kind: &str) -> Option<String> {
     if value.is_null() {
         return None;
     }
@@ -42,7 +42,7 @@ fn array_literal(items: &[Value], is_json: bool) -> String {
 
 /// The wire format of a value.
 #[derive(Debug, PartialEq)]
-pub(super) enum WireFormat {
+pub(in super::super) enum WireFormat {
     Bool,
     Int,
     Float,
@@ -61,7 +61,7 @@ pub(super) enum WireFormat {
     List(Box<Self>),
 }
 
-pub(super) fn form(kind: &PgTypeInfo) -> Option<WireFormat> {
+pub(in super::super) fn form(kind: &PgTypeInfo) -> Option<WireFormat> {
     match kind.kind() {
         PgTypeKind::Domain(of) => return form(of),
         PgTypeKind::Array(of) => return form(of).map(|of| WireFormat::List(Box::new(of))),
@@ -88,7 +88,7 @@ pub(super) fn form(kind: &PgTypeInfo) -> Option<WireFormat> {
     })
 }
 
-pub(super) fn read(form: &WireFormat, bytes: &[u8]) -> Option<Value> {
+pub(in super::super) fn read(form: &WireFormat, bytes: &[u8]) -> Option<Value> {
     let number = || -> Option<i64> {
         Some(match bytes.len() {
             2 => i16::from_be_bytes(bytes.try_into().ok()?).into(),

@@ -1,5 +1,10 @@
 //! PostgreSQL.
 
+pub(super) mod copy;
+mod copy_types;
+pub(super) mod session;
+pub(super) mod value;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::str::FromStr as _;
 
@@ -13,12 +18,12 @@ use sqlx::{
     SqlSafeStr as _, Statement as _, TypeInfo as _, ValueRef as _,
 };
 
+use self::session::{Marks, has_code, string};
+use self::value::{WireFormat, form, literal, read};
 use super::super::child::{AttemptIdentity, Failure};
 use super::ability::{Abilities, Channel as _};
 use super::connection::Target;
 use super::is_list_item;
-use super::postgres_session::{self, Marks, has_code, string};
-use super::postgres_value::{WireFormat, form, literal, read};
 use super::session::{
     Pending, Reach, Receipt, Rows, Session, StatementResult, Values, collect_rows, failure, text,
 };
@@ -137,11 +142,11 @@ impl Session for Postgres {
     }
 
     async fn is_committed(&mut self, receipt: &Receipt) -> Result<Option<bool>, Failure> {
-        postgres_session::is_committed(&mut self.connection, receipt).await
+        session::is_committed(&mut self.connection, receipt).await
     }
 
     async fn controls_transaction(&mut self, statement: &Statement) -> bool {
-        postgres_session::controls_transaction(&mut self.connection, statement).await
+        session::controls_transaction(&mut self.connection, statement).await
     }
 
     fn has_refused_transaction(&self) -> bool {
@@ -159,7 +164,7 @@ impl Session for Postgres {
     }
 
     async fn once_table(&mut self) -> Result<String, Error> {
-        postgres_session::once_table(&mut self.connection).await
+        session::once_table(&mut self.connection).await
     }
 
     async fn prepare_hand_over(

@@ -11,9 +11,9 @@ use quorate_spec::sql::{Statement, source};
 use sha2::{Digest as _, Sha256};
 use sqlx::Error;
 
-use super::super::child::{AttemptIdentity, Failure};
-use super::ability::{Abilities, Channel, optional};
-use super::session::{Pending, Reach, Receipt, failure};
+use super::super::super::child::{AttemptIdentity, Failure};
+use super::super::ability::{Abilities, Channel, optional};
+use super::super::session::{Pending, Reach, Receipt, failure};
 
 /// Makes the server check every second that the client is still connected, even during a query, and
 /// detect a dead host within 30 s. Unknown settings are skipped; the first needs version 14.
@@ -47,10 +47,10 @@ const ONCE_SCHEMA: &str = "SELECT quote_ident(nspname) FROM pg_namespace WHERE o
 const ENDS_TRANSACTION: &str = r"\m(commit|rollback)\s*(;|and\M|\()";
 
 /// The marks by which a task's session is recognized.
-pub(super) struct Marks {
-    pub(super) is_pooled: bool,
-    pub(super) has_locks: bool,
-    pub(super) has_savepoints: bool,
+pub(in super::super) struct Marks {
+    pub(in super::super) is_pooled: bool,
+    pub(in super::super) has_locks: bool,
+    pub(in super::super) has_savepoints: bool,
     has_transactions: bool,
     has_variables: bool,
     /// Whether the server can tell the status of a transaction.
@@ -62,19 +62,19 @@ pub(super) struct Marks {
 }
 
 /// Returns an expression for a string, which is safe under any setting of the server.
-pub(super) fn string(text: &str) -> String {
+pub(in super::super) fn string(text: &str) -> String {
     format!("convert_from(decode('{}', 'hex'), 'UTF8')", hex::encode(text))
 }
 
 /// Returns whether an error has one of these codes.
-pub(super) fn has_code(error: &Error, codes: &[&str]) -> bool {
+pub(in super::super) fn has_code(error: &Error, codes: &[&str]) -> bool {
     let code = error.as_database_error().and_then(|error| error.code());
     code.is_some_and(|code| codes.contains(&&*code))
 }
 
 impl Marks {
     /// Examines a new connection that logged in as `application`, and sets it up.
-    pub(super) async fn new(
+    pub(in super::super) async fn new(
         connection: &mut impl Channel,
         identity: &AttemptIdentity,
         application: &str,
@@ -110,13 +110,13 @@ impl Marks {
         Ok(marks)
     }
 
-    pub(super) fn abilities(&self) -> Abilities {
+    pub(in super::super) fn abilities(&self) -> Abilities {
         // Redshift, which has no savepoints, commits at `TRUNCATE`.
         let commits_at: &[&str] = if self.has_savepoints { &[] } else { &["truncate"] };
         Abilities { has_transactions: self.has_transactions, has_locks: self.has_locks, commits_at }
     }
 
-    pub(super) fn name(&self) -> String {
+    pub(in super::super) fn name(&self) -> String {
         match &self.process {
             _ if self.is_pooled => "pooled session".to_owned(),
             Some(process) => format!("backend {process}"),
@@ -125,7 +125,7 @@ impl Marks {
     }
 
     /// Sets the variables that let triggers distinguish an older attempt from a newer one.
-    pub(super) fn variables(&self, is_local: bool) -> String {
+    pub(in super::super) fn variables(&self, is_local: bool) -> String {
         format!(
             "SELECT set_config('quorate.fencing_token', {}, {is_local}), \
              set_config('quorate.idempotency_key', {}, {is_local})",
@@ -135,7 +135,7 @@ impl Marks {
     }
 
     /// Marks the open transaction behind a pooler.
-    pub(super) async fn mark_transaction(
+    pub(in super::super) async fn mark_transaction(
         &self,
         connection: &mut impl Channel,
     ) -> Result<(), Error> {
@@ -150,7 +150,7 @@ impl Marks {
 
     /// Returns the tag, unless a lock identifies the statement. `is_marked` says that
     /// [`Self::mark_transaction`] was called.
-    pub(super) fn tag_unless(&self, is_marked: bool) -> String {
+    pub(in super::super) fn tag_unless(&self, is_marked: bool) -> String {
         if self.has_locks && (is_marked || !self.is_pooled) { String::new() } else { self.tag() }
     }
 
@@ -177,7 +177,10 @@ impl Marks {
         )
     }
 
-    pub(super) async fn claims(&self, connection: &mut impl Channel) -> Result<bool, Error> {
+    pub(in super::super) async fn claims(
+        &self,
+        connection: &mut impl Channel,
+    ) -> Result<bool, Error> {
         let is_alone = format!("SELECT count(*) = 0 FROM {}", self.claimants());
         if !self.has_locks {
             Ok(optional(connection.holds(&is_alone).await)? != Some(false))
@@ -188,7 +191,7 @@ impl Marks {
         }
     }
 
-    pub(super) async fn end(
+    pub(in super::super) async fn end(
         &self,
         connection: &mut impl Channel,
         reach: Reach,
@@ -198,7 +201,7 @@ impl Marks {
         connection.ask(&end).await.map(drop)
     }
 
-    pub(super) async fn is_handed_over(
+    pub(in super::super) async fn is_handed_over(
         &self,
         connection: &mut impl Channel,
     ) -> Result<bool, Error> {
@@ -210,7 +213,7 @@ impl Marks {
         Ok(self.has_locks && connection.holds(&query).await?)
     }
 
-    pub(super) async fn pending(
+    pub(in super::super) async fn pending(
         &self,
         connection: &mut impl Channel,
         writes: bool,
@@ -255,12 +258,12 @@ async fn try_transaction(connection: &mut impl Channel) -> Result<(bool, bool), 
 }
 
 /// Returns the qualified name of the table of completion records.
-pub(super) async fn once_table(connection: &mut impl Channel) -> Result<String, Error> {
+pub(in super::super) async fn once_table(connection: &mut impl Channel) -> Result<String, Error> {
     Ok(connection.ask(ONCE_SCHEMA).await?.ok_or(Error::RowNotFound)? + ".quorate_once")
 }
 
 /// Returns whether a transaction was committed, or `None` if the server will never know.
-pub(super) async fn is_committed(
+pub(in super::super) async fn is_committed(
     connection: &mut impl Channel,
     receipt: &Receipt,
 ) -> Result<Option<bool>, Failure> {
@@ -281,7 +284,7 @@ pub(super) async fn is_committed(
 }
 
 /// Returns whether a `DO` block or a called procedure visibly commits or rolls back.
-pub(super) async fn controls_transaction(
+pub(in super::super) async fn controls_transaction(
     connection: &mut impl Channel,
     statement: &Statement,
 ) -> bool {

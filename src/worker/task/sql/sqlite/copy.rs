@@ -13,15 +13,15 @@ use sqlx::{
     SqlSafeStr as _, Statement as _, TypeInfo as _, ValueRef as _,
 };
 
-use super::batch::{Batch, Form, bytes_of, hex_text};
-use super::driver::{Driver, Query, Shape, compare_counts, insert_batches};
-use super::fit::{Type, Zone};
-use super::number::{float_text, is_machine_number};
-use super::pipe::{Fault, Inlet, Outlet};
-use super::table::{Column, Field, Table, TableName, quoted};
+use super::Sqlite;
 use crate::task::child::Failure;
+use crate::task::sql::copy::batch::{Batch, Form, bytes_of, hex_text};
+use crate::task::sql::copy::driver::{Driver, Query, Shape, compare_counts, insert_batches};
+use crate::task::sql::copy::fit::{Type, Zone};
+use crate::task::sql::copy::number::{float_text, is_machine_number};
+use crate::task::sql::copy::pipe::{Fault, Inlet, Outlet};
+use crate::task::sql::copy::table::{Column, Field, Table, TableName, quoted};
 use crate::task::sql::session::{bind, text};
-use crate::task::sql::sqlite::Sqlite;
 
 const COLUMNS: &str = "SELECT name, type, \"notnull\" AND NOT pk FROM pragma_table_info(?, ?)";
 

@@ -14,14 +14,14 @@ use sqlx::{
     TypeInfo as _, ValueRef as _,
 };
 
-use super::batch::{Batch, Form, hex_text};
-use super::driver::{Catalog, Driver, Query, Shape, insert_batches};
-use super::fit::{Type, Zone};
-use super::number::float_text;
-use super::pipe::{Fault, Inlet, Outlet, reworded};
-use super::table::{Column, Field, Table, TableName, quoted};
+use super::{MySql, scale, sql, time};
 use crate::task::child::Failure;
-use crate::task::sql::mysql::{MySql, scale, sql, time};
+use crate::task::sql::copy::batch::{Batch, Form, hex_text};
+use crate::task::sql::copy::driver::{Catalog, Driver, Query, Shape, insert_batches};
+use crate::task::sql::copy::fit::{Type, Zone};
+use crate::task::sql::copy::number::float_text;
+use crate::task::sql::copy::pipe::{Fault, Inlet, Outlet, reworded};
+use crate::task::sql::copy::table::{Column, Field, Table, TableName, quoted};
 use crate::task::sql::session::{Session as _, bind};
 
 /// By default, the server drops a client that takes no row for a minute, as during a long `DELETE`.
@@ -96,7 +96,7 @@ impl Catalog for MySql {
 }
 
 /// Sets a session up for reading. Returns whether its time zone is UTC.
-pub(super) async fn begin_reading(session: &mut impl Catalog) -> bool {
+pub(in super::super) async fn begin_reading(session: &mut impl Catalog) -> bool {
     for setting in SETTINGS_FOR_READING {
         // Not every server with this protocol has them.
         drop(session.command(setting).await);
@@ -110,7 +110,7 @@ async fn is_utc(session: &mut impl Catalog) -> bool {
 }
 
 /// Refuses a column whose instants the server would send as local times.
-pub(super) fn check_zone(name: &str, kind: &str, is_utc: bool) -> Result<(), Failure> {
+pub(in super::super) fn check_zone(name: &str, kind: &str, is_utc: bool) -> Result<(), Failure> {
     if is_utc || kind != "TIMESTAMP" {
         return Ok(());
     }
@@ -120,7 +120,7 @@ pub(super) fn check_zone(name: &str, kind: &str, is_utc: bool) -> Result<(), Fai
     )))
 }
 
-pub(super) async fn describe_table(
+pub(in super::super) async fn describe_table(
     session: &mut impl Catalog,
     name: &TableName,
 ) -> Result<Table, Fault> {
@@ -153,7 +153,7 @@ pub(super) async fn describe_table(
     Ok(Table::new(name, columns.collect()))
 }
 
-pub(super) async fn write_rows<S: Catalog>(
+pub(in super::super) async fn write_rows<S: Catalog>(
     session: &mut S,
     table: &Table,
     outlet: &mut Outlet<'_>,

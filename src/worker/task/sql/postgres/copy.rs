@@ -6,20 +6,20 @@ use futures_util::TryStreamExt as _;
 use sqlx::postgres::{PgColumn, PgDatabaseError, PgRow};
 use sqlx::{AssertSqlSafe, Column as _, Error, Executor as _, Row as _, TypeInfo as _};
 
-use super::batch::{Batch, Form};
-use super::driver::{Catalog, Driver, Query, Shape, compare_counts};
-use super::number::float_text;
-use super::pipe::{Fault, Inlet, Outlet};
-use super::postgres_types::{COLUMNS, form, kind, wire};
-use super::table::{Column, Field, Table, TableName, Wire, quoted};
+use super::copy_types::{COLUMNS, form, kind, wire};
+use super::session::string;
+use super::{Postgres, cast};
 use crate::task::child::Failure;
 use crate::task::sql::ability::Channel as _;
-use crate::task::sql::postgres::{Postgres, cast};
-use crate::task::sql::postgres_session::string;
+use crate::task::sql::copy::batch::{Batch, Form};
+use crate::task::sql::copy::driver::{Catalog, Driver, Query, Shape, compare_counts};
+use crate::task::sql::copy::number::float_text;
+use crate::task::sql::copy::pipe::{Fault, Inlet, Outlet};
+use crate::task::sql::copy::table::{Column, Field, Table, TableName, Wire, quoted};
 use crate::task::sql::session::{Session as _, failure};
 
 /// Fixes the text of values, whatever the server's defaults are.
-pub(super) const BEGIN_READING: &str = "BEGIN READ ONLY; SET LOCAL extra_float_digits = 3; \
+pub(in super::super) const BEGIN_READING: &str = "BEGIN READ ONLY; SET LOCAL extra_float_digits = 3; \
      SET LOCAL bytea_output = hex; SET LOCAL DateStyle = ISO; SET LOCAL IntervalStyle = postgres";
 
 /// The driver reads nothing while it sends rows, so a notice for each row would block both sides.
@@ -151,7 +151,7 @@ impl Catalog for Postgres {
     }
 }
 
-pub(super) async fn describe_table(
+pub(in super::super) async fn describe_table(
     session: &mut impl Catalog,
     name: &TableName,
 ) -> Result<Table, Fault> {

@@ -1,5 +1,7 @@
 //! SQLite. The database is a file, so no session can outlive the task's process.
 
+mod copy;
+
 use std::path::Path;
 use std::str::FromStr as _;
 use std::sync::atomic::{AtomicBool, Ordering};
