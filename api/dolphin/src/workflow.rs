@@ -1,7 +1,7 @@
 //! A stored workflow, seen as a DolphinScheduler definition.
 
 use quorate_model::Name;
-use quorate_model::workflow::OnConflict;
+use quorate_model::workflow::{OnConflict, WorkKind};
 use quorate_wire::view::{TaskDefinitionView, WorkflowView};
 use serde_json::{Value, json};
 
@@ -52,13 +52,13 @@ impl Workflow {
         if let Some(task) = self.posted_tasks().iter().find(|task| task["code"] == code) {
             return task["taskType"].clone();
         }
-        match kind {
-            "run" => "SHELL".into(),
-            "workflow" => call.options.spell("SUB_PROCESS").into(),
-            "wait" => "DEPENDENT".into(),
-            "ssh" => "REMOTESHELL".into(),
-            "kubernetes" => "K8S".into(),
-            other => other.to_uppercase().into(),
+        match (WorkKind::named(kind), kind) {
+            (Some(WorkKind::Run), _) => "SHELL".into(),
+            (Some(WorkKind::Ssh), _) => "REMOTESHELL".into(),
+            (Some(WorkKind::Kubernetes), _) => "K8S".into(),
+            (_, "workflow") => call.options.spell("SUB_PROCESS").into(),
+            (_, "wait") => "DEPENDENT".into(),
+            (_, other) => other.to_uppercase().into(),
         }
     }
 

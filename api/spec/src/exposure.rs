@@ -3,10 +3,10 @@
 //! A *path* is a JSON pointer into the parameters for the worker, in which `*` stands for every
 //! item of a list. It covers all strings at or below that place.
 
+use quorate_model::workflow::WorkKind;
 use serde_json::Value;
 
 use crate::kind::Kind;
-use crate::uses::call::{HOOKS_KIND, SCRIPT_KIND};
 
 /// The ways in which a task's parameters can give its secrets away.
 pub(crate) struct Exposure {
@@ -43,14 +43,14 @@ const SCRIPT: Exposure = Exposure { env: Sent::All, destinations: &[], scripts: 
 const TEMPLATE: Exposure = Exposure { destinations: &[Destination::Variables("/with")], ..SCRIPT };
 
 /// The kinds that the compiler produces without a [`Kind`].
-static BUILT_IN: [(&str, Exposure); 4] = [
-    ("run", SCRIPT),
+static BUILT_IN: [(WorkKind, Exposure); 4] = [
+    (WorkKind::Run, SCRIPT),
     (
-        "file",
+        WorkKind::File,
         Exposure { destinations: &[Destination::Value("/s3/endpoint")], scripts: &[], ..SCRIPT },
     ),
-    (SCRIPT_KIND, TEMPLATE),
-    (HOOKS_KIND, TEMPLATE),
+    (WorkKind::Uses, TEMPLATE),
+    (WorkKind::Hooks, TEMPLATE),
 ];
 
 /// A later release may have stored a kind that this one does not know. Any of its parameters could
@@ -61,7 +61,7 @@ static UNKNOWN: Exposure =
 impl Exposure {
     /// Returns the exposure of a compiled kind.
     pub(crate) fn of(kind: &str) -> &'static Self {
-        let built_in = || BUILT_IN.iter().find(|(name, _)| *name == kind).map(|(_, found)| found);
+        let built_in = || BUILT_IN.iter().find(|(known, _)| known.is(kind)).map(|(_, found)| found);
         Kind::find(kind).map(|kind| &kind.exposure).or_else(built_in).unwrap_or(&UNKNOWN)
     }
 }

@@ -1,7 +1,7 @@
 //! The endpoint and the keys with which a file sensor or trigger lists an `s3://` path.
 
 use quorate_expression::{is_template, secrets};
-use quorate_model::workflow::{Action, Term};
+use quorate_model::workflow::{Action, Term, WorkKind};
 use quorate_model::{Json, Name};
 use serde_json::{Map, Value};
 
@@ -96,8 +96,9 @@ fn is_one_secret(text: &str) -> bool {
 
 /// Returns whether a sensor has a check with these settings.
 pub(crate) fn lists_objects(action: &Action) -> bool {
-    let lists =
-        |kind: &Name, params: &Json| kind.as_str() == "file" && params.value().get(PARAM).is_some();
+    let lists = |kind: &Name, params: &Json| {
+        WorkKind::File.is(kind.as_str()) && params.value().get(PARAM).is_some()
+    };
     let mut terms = action.wait().into_iter().flat_map(|wait| wait.terms());
     matches!(action, Action::Work { kind, params } if lists(kind, params))
         || terms.any(|term| matches!(term, Term::Look { kind, params } if lists(kind, params)))

@@ -3,7 +3,9 @@
 use quorate_model::format::Since;
 use quorate_model::plan::RESPONSE;
 use quorate_model::workflow::validate::{PATTERN_BYTES_MAX, PERIOD_MIN};
-use quorate_model::workflow::{Action, OnLost, OnMasterLoss, Retry, TaskDefinition, Term};
+use quorate_model::workflow::{
+    Action, OnLost, OnMasterLoss, Retry, TaskDefinition, Term, WorkKind,
+};
 use quorate_model::{DurationMs, Json};
 use serde_json::{Value as Tree, json};
 
@@ -95,7 +97,7 @@ pub(crate) fn term<'n>(
     kind: &str,
 ) -> Term {
     let mut params = one(reader, item, None, index, kind);
-    if kind == "sql" {
+    if WorkKind::Sql.is(kind) {
         // Otherwise the check would output its rows, and fail if there are many.
         params[RESPONSE]["outputs"] = json!({});
     }
@@ -124,7 +126,7 @@ fn one<'n>(
     match Kind::find(kind) {
         Some(kind) => {
             let mut values = kind.read(reader, item, outputs, index);
-            if kind.key.name == "sql" && values["response"]["condition"].is_null() {
+            if WorkKind::Sql.is(kind.key.name) && values["response"]["condition"].is_null() {
                 sql_sensor::add_condition(reader, item, &mut values);
             }
             values

@@ -5,10 +5,10 @@ use std::sync::LazyLock;
 
 use quorate_model::format::Since;
 use quorate_model::workflow::{
-    Action, Limits, OnLost, OnMasterLoss, Requirements, Retry, TaskDefinition, TaskRules,
-    TriggerRule, WorkspaceSpec,
+    Action, KindFacts, Limits, OnLost, OnMasterLoss, Requirements, Retry, TaskDefinition,
+    TaskRules, TriggerRule, WorkspaceSpec,
 };
-use quorate_model::{DurationMs, Json};
+use quorate_model::{DurationMs, FormatVersion, Json};
 use serde_json::json;
 
 use crate::branch::{self, Targets};
@@ -19,12 +19,13 @@ use crate::report::Path;
 use crate::section::{Fields, Item, Reader};
 use crate::table::Tag;
 use crate::task_id::{id, id_of_key, placeholder};
-pub(crate) use crate::task_keys::TASK;
 use crate::template::Role;
 use crate::{
     approval, limits, needs, nested, past, placement, retry, sensor, uses, variable, wait,
     worker_loss, workspace,
 };
+
+pub(crate) use crate::task_keys::TASK;
 
 /// The action keys besides those in [`KINDS`]. Each task has exactly one action key.
 pub(crate) const ACTIONS: [&str; 7] =
@@ -298,7 +299,10 @@ fn worker_settings<'n>(
             None => defaults.dispatch_timeout,
         },
         artifacts: copy::with_export(&task.action, artifacts.unwrap_or_default()),
-        has_new_action: Since(copy::is_copy(&task.action) || sql_options::are_used(&task.action)),
+        has_new_action: Since(
+            KindFacts::of(task.action.kind()).format >= FormatVersion::V3
+                || sql_options::are_used(&task.action),
+        ),
         ..task
     }
 }

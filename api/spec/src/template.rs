@@ -6,7 +6,7 @@ use std::sync::LazyLock;
 
 use quorate_expression::{FILTERS, SyntaxError, check_format, is_template};
 use quorate_model::Name;
-use quorate_model::workflow::{Action, Hook, Param, ParamKind, TaskDefinition};
+use quorate_model::workflow::{Action, Hook, Param, ParamKind, TaskDefinition, WorkKind};
 use serde_json::Value as Json;
 
 use crate::ancestors::Ancestors;
@@ -489,7 +489,7 @@ fn check_output(task: &TaskDefinition, output: Option<&str>) -> Result<(), BadRe
             let params = params.value();
             let outputs = params.pointer("/response/outputs").and_then(Json::as_object);
             // By default, a query outputs the columns of its row.
-            if outputs.is_none() && kind.as_str() == "sql" {
+            if outputs.is_none() && WorkKind::Sql.is(kind.as_str()) {
                 return Ok(());
             }
             outputs.into_iter().flatten().map(|(name, _)| name.clone()).collect()

@@ -7,7 +7,7 @@
 use std::collections::HashMap;
 
 use quorate_expression::words::{self, Word};
-use quorate_model::workflow::ParamKind;
+use quorate_model::workflow::{KindFacts, ParamKind};
 
 use crate::document::{self, Key, Node, Value};
 use crate::edition::TYPED_VALUES;
@@ -146,7 +146,7 @@ impl Usages {
                 for (key, node) in fields.iter() {
                     let is_condition = key.text == "condition" || TASK.is_key(&key.text, "when");
                     let binds = self.binds_types
-                        && matches!(&*key.text, "sql" | "copy")
+                        && KindFacts::of(&key.text).has_session
                         && text_of(node).is_none();
                     match text_of(node).filter(|text| is_condition && !text.contains("${{")) {
                         Some(condition) => own.expression(condition, Usage::ANY),

@@ -6,8 +6,8 @@
 use quorate_expression::{WINDOWS, Window, Zone};
 use quorate_model::format::Since;
 use quorate_model::workflow::{
-    Action, Dependency, ExpectedResult, Node, OnWaitTimeout, Poll, TERMS_MAX, TaskDefinition, Term,
-    Wait,
+    Action, Dependency, ExpectedResult, KindFacts, Node, OnWaitTimeout, Poll, TERMS_MAX,
+    TaskDefinition, Term, Wait,
 };
 use quorate_model::{DurationMs, Name};
 
@@ -175,7 +175,7 @@ pub(crate) fn read<'n>(
         wait.on_timeout = reader.one_of(item, &CHOICES, "value for `on_timeout`");
     }
     let outputs = task.get("outputs");
-    let sensor_kind = kind.filter(|kind| matches!(*kind, "file" | "http" | "sql"));
+    let sensor_kind = kind.filter(|kind| KindFacts::of(kind).is_check);
     let action = match sensor_kind.and_then(|kind| Some((kind, fields.get(kind)?))) {
         Some((kind, found)) => {
             refuse(reader, &fields, "on_failure", "`workflow`");
@@ -291,7 +291,9 @@ fn condition<'n>(
         }
         "until" => nodes.extend(until(reader, found, index).map(Node::Term)),
         "workflow" => nodes.extend(runs(reader, found, fields).map(Node::Term)),
-        "file" | "http" | "sql" => nodes.push(Node::Term(sensor::term(reader, found, index, kind))),
+        _ if KindFacts::of(kind).is_check => {
+            nodes.push(Node::Term(sensor::term(reader, found, index, kind)));
+        }
         _ => {
             let Some(parts) = reader.list(found, "a list of conditions") else { return };
             let mut count = 0;

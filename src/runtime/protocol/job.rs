@@ -36,15 +36,6 @@ impl JobOrder {
     }
 }
 
-/// The task kind that commits [checkpoints](quorate_model::Checkpoint).
-pub const TRACKED_KIND: &str = "sql";
-
-/// The kind that copies rows. Its session with the target is tracked in the same way.
-pub const COPY_KIND: &str = "copy";
-
-/// The kinds that have a database session.
-pub const TRACKED_KINDS: [&str; 2] = [TRACKED_KIND, COPY_KIND];
-
 /// The part of a [`JobOrder`] for a local task that commits checkpoints.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Tracking {

@@ -4,18 +4,17 @@
 //! understand. A value that the workflow sets itself is kept.
 
 use quorate_model::Json;
-use quorate_model::workflow::SENSOR_KIND;
+use quorate_model::workflow::WorkKind;
 use quorate_runtime::protocol::messages::StartTask;
 use serde_json::Value;
 
 const VARIABLE: &str = "TRACEPARENT";
 const HEADER: &str = "traceparent";
-const HTTP_KIND: &str = "http";
 
 /// Adds a `traceparent` value to a task's environment, and to the headers of its HTTP requests.
 pub(super) fn inject(task: &mut StartTask, context: &str) {
     task.env.entry(VARIABLE.to_owned()).or_insert_with(|| context.to_owned());
-    if matches!(task.kind.as_str(), HTTP_KIND | SENSOR_KIND) {
+    if matches!(WorkKind::named(task.kind.as_str()), Some(WorkKind::Http | WorkKind::Look)) {
         let mut params = task.params.value();
         add_header(task.kind.as_str(), &mut params, context);
         task.params = Json::new(&params);
@@ -24,7 +23,7 @@ pub(super) fn inject(task: &mut StartTask, context: &str) {
 
 fn add_header(kind: &str, params: &mut Value, context: &str) {
     let Some(params) = params.as_object_mut() else { return };
-    if kind == HTTP_KIND {
+    if WorkKind::Http.is(kind) {
         let headers = params.entry("headers").or_insert_with(|| serde_json::Map::new().into());
         if let Some(headers) = headers.as_object_mut()
             && !headers.keys().any(|name| name.eq_ignore_ascii_case(HEADER))
@@ -32,9 +31,9 @@ fn add_header(kind: &str, params: &mut Value, context: &str) {
             headers.insert(HEADER.to_owned(), context.into());
         }
     } else if let Some(Value::Array(checks)) = params.get_mut("looks") {
-        let requests = checks.iter_mut().filter(|check| check["kind"] == HTTP_KIND);
+        let requests = checks.iter_mut().filter(|check| check["kind"] == WorkKind::Http.name());
         for params in requests.filter_map(|check| check.get_mut("params")) {
-            add_header(HTTP_KIND, params, context);
+            add_header(WorkKind::Http.name(), params, context);
         }
     }
 }
@@ -63,6 +62,6 @@ mod tests {
         let file = json!({"kind": "file", "params": {"path": "/a"}});
         let params = json!({"looks": [file, {"kind": "http", "params": {}}]});
         let http = json!({"kind": "http", "params": {"headers": {"traceparent": "ours"}}});
-        assert_eq!(with_header(SENSOR_KIND, params), json!({"looks": [file, http]}));
+        assert_eq!(with_header("look", params), json!({"looks": [file, http]}));
     }
 }

@@ -12,17 +12,16 @@ mod preload;
 pub(crate) mod remote;
 mod replication;
 
-use std::fs;
-use std::io;
 use std::os::fd::{BorrowedFd, OwnedFd};
 use std::path::PathBuf;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
+use std::{fs, io};
 
 use quorate_model::command::ReportTask;
 use quorate_model::format::Since;
-use quorate_model::workflow::{Limits, OnMasterLoss, SENSOR_KIND};
+use quorate_model::workflow::{KindFacts, Limits, OnMasterLoss, WorkKind};
 use quorate_model::{AttemptFiles, Dispatch, ExitCodes, Namespace, Outcome, Usage};
 use quorate_raft::platform;
 use quorate_runtime::protocol::mask::Masks;
@@ -280,11 +279,12 @@ fn prepare_with(
     let mut env = host.env.complete(&dispatch, &workflow, &id, env)?;
     let is_path_pending = launch::changes_path(&project);
     let context = Context { workspace: workspace.get(), path: env.path(), is_path_pending };
-    let mut invocation = match kind.as_str() {
-        "spark" if job.is_some() => spark_driver(&params, told.are_in_params(), masks, &context)?,
-        kind => host.kinds.prepare(kind, &params, &context)?,
+    let mut invocation = if WorkKind::Spark.is(kind.as_str()) && job.is_some() {
+        spark_driver(&params, told.are_in_params(), masks, &context)?
+    } else {
+        host.kinds.prepare(kind.as_str(), &params, &context)?
     };
-    if matches!(kind.as_str(), "http" | "file" | SENSOR_KIND) {
+    if KindFacts::of(kind.as_str()).uses_proxies {
         env.put_worker_proxies();
     }
     let built_in = BuiltIn::of(&kind, job.as_deref());

@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_model::command::{JobChange, UpdateJob};
-use quorate_model::workflow::SENSOR_KIND;
+use quorate_model::workflow::WorkKind;
 use quorate_model::{Checkpoint, Dispatch, Doubt, Name, OUTPUT_BYTES_MAX, Outcome};
 use quorate_raft::platform;
-use quorate_runtime::protocol::job::{COPY_KIND, JobOrder, JobVerdict, TRACKED_KIND};
+use quorate_runtime::protocol::job::{JobOrder, JobVerdict};
 use quorate_runtime::protocol::mask::Masks;
 use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
@@ -46,16 +46,18 @@ pub(super) enum BuiltIn {
 
 impl BuiltIn {
     pub(super) fn of(kind: &Name, order: Option<&JobOrder>) -> Option<Self> {
-        match (kind.as_str(), order.and_then(|order| order.tracking.as_ref())) {
-            ("http", _) => Some(Self::Http),
-            (SENSOR_KIND | "file", _) => Some(Self::Sensor),
-            (TRACKED_KIND | COPY_KIND, None) => Some(Self::UntrackedSql),
-            (TRACKED_KIND | COPY_KIND, Some(it)) => Some(Self::Sql {
+        let kind = WorkKind::named(kind.as_str())?;
+        let tracking = order.and_then(|order| order.tracking.as_ref());
+        if kind.facts().has_session {
+            return Some(tracking.map_or(Self::UntrackedSql, |it| Self::Sql {
                 output_bytes_max: it.output_bytes_max,
                 is_detached: it.is_detached,
-            }),
-            _ => None,
+            }));
         }
+        if kind == WorkKind::Http {
+            return Some(Self::Http);
+        }
+        (kind == WorkKind::Look || kind.facts().is_check).then_some(Self::Sensor)
     }
 
     /// Returns the variable that makes the task ask for permits.
@@ -114,10 +116,12 @@ impl Attempt {
     /// Returns the error of a poll that can never succeed. A plain exit would be polled again.
     pub(super) fn invalid_poll(&self, status: Status) -> Option<String> {
         let is_invalid = self.built_in.is_some() && status == Status::Code(INVALID_POLL.into());
-        // A setup script may exit with the same code.
-        is_invalid
-            .then(|| error_in(&self.place.log()))?
-            .filter(|error| ["sql: ", "look: ", "file: "].iter().any(|it| error.starts_with(it)))
+        // A setup script may exit with the same code, but it does not tag its error with a kind.
+        let is_own = |error: &String| {
+            let kind = error.split_once(": ").and_then(|(tag, _)| WorkKind::named(tag));
+            matches!(kind, Some(WorkKind::Sql | WorkKind::Look | WorkKind::File))
+        };
+        is_invalid.then(|| error_in(&self.place.log()))?.filter(is_own)
     }
 
     /// Corrects the cause of a built-in task's exit. Returns the session's last word, for

@@ -7,7 +7,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use quorate_model::format::Since;
-use quorate_model::workflow::LimitReached;
+use quorate_model::workflow::{LimitReached, WorkKind};
 use quorate_model::{Outcome, Usage};
 use quorate_raft::platform;
 use tokio_util::sync::CancellationToken;
@@ -159,9 +159,11 @@ fn conclude_script(context: &JobContext, end: End, usage: &mut Usage) -> End {
         context.note("the container got a stop signal before its script had finished");
         return end;
     }
-    let directory = match context.kind.as_str() {
-        "ssh" | "kubernetes" => hint::Directory::Remote,
-        "docker" if ["run", "command", "entrypoint"].iter().any(|key| !params[key].is_null()) => {
+    let directory = match WorkKind::named(context.kind.as_str()) {
+        Some(WorkKind::Ssh | WorkKind::Kubernetes) => hint::Directory::Remote,
+        Some(WorkKind::Docker)
+            if ["run", "command", "entrypoint"].iter().any(|key| !params[key].is_null()) =>
+        {
             let (work, workdir) = (context.workspace().work(), params["workdir"].as_str());
             let workdir = context.project().folder_in("").join(workdir.unwrap_or_default());
             hint::Directory::of(&work, Path::new(CONTAINER_WORK), workdir.to_str())

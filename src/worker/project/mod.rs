@@ -14,6 +14,7 @@ use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use quorate_model::workflow::KindFacts;
 use quorate_model::{BundleId, Dispatch, Namespace};
 use quorate_raft::platform;
 use quorate_runtime::output::replicas::ProjectRequest;
@@ -51,8 +52,7 @@ impl Plan {
     pub(crate) fn of(start: &StartTask) -> Option<Self> {
         // Without its secrets the attempt fails anyway.
         let project = start.project.as_deref().filter(|_| start.secrets.is_ok())?;
-        let reads_files =
-            project.setup.is_some() || !matches!(start.kind.as_str(), "http" | "file");
+        let reads_files = project.setup.is_some() || KindFacts::of(start.kind.as_str()).reads_files;
         let bundle = project.bundle.filter(|_| reads_files);
         let (workdir, has_inputs) = (project.workdir.clone(), project.has_inputs);
         let is_needed = bundle.is_some() || workdir.is_some() || has_inputs || *project.resumes;

@@ -3,21 +3,23 @@
 use std::sync::Arc;
 
 use quorate_model::WorkerKinds;
-use quorate_runtime::protocol::job::{COPY_KIND, TRACKED_KIND};
+use quorate_model::workflow::WorkKind;
 
 use super::{Engine, Settings, Site};
 
 /// Builds every built-in engine. No engine may start a program or use the network here.
 pub(crate) fn built_in(site: &Site) -> Vec<Arc<dyn Engine>> {
-    vec![
+    let mut engines: Vec<Arc<dyn Engine>> = vec![
         Arc::new(super::docker::Docker::new(site)),
         Arc::new(super::hooks::Hooks::new(site)),
         Arc::new(super::kubernetes::Kubernetes::new(site)),
         Arc::new(super::spark::Spark::new(site)),
-        Arc::new(super::sql::Sql(TRACKED_KIND)),
-        Arc::new(super::sql::Sql(COPY_KIND)),
         Arc::new(super::ssh::Ssh::new(site)),
-    ]
+    ];
+    for kind in WorkKind::ALL.iter().filter(|kind| kind.facts().has_session) {
+        engines.push(Arc::new(super::sql::Sql(kind.name())));
+    }
+    engines
 }
 
 /// Returns the kinds to advertise: those that the operator named, or else the detected ones.
@@ -44,7 +46,7 @@ mod tests {
         let (settings, path, http_allow) = Default::default();
         let site = Site { settings, path, dir: dir.path().to_owned(), http_allow };
         let mut kinds: Vec<_> = built_in(&site).iter().map(|engine| engine.kind()).collect();
-        kinds.retain(|kind| ![TRACKED_KIND, COPY_KIND].contains(kind));
+        kinds.retain(|kind| !quorate_model::workflow::KindFacts::of(kind).has_session);
         kinds.sort_unstable();
         assert_eq!(kinds, quorate_spec::job_kinds());
     }

@@ -12,6 +12,7 @@ use std::fs::Metadata;
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
+use quorate_model::workflow::WorkKind;
 use quorate_runtime::bucket::search::{Access, Match};
 use quorate_runtime::glob::{self, Directories, Excluded, Matches};
 use quorate_runtime::http::{Network, Proxies};
@@ -46,7 +47,7 @@ pub(super) struct File {
 
 impl TaskKind for File {
     fn name(&self) -> &'static str {
-        "file"
+        WorkKind::File.name()
     }
 
     fn prepare(&self, params: &Value, context: &Context<'_>) -> Result<Invocation, String> {

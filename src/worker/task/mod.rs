@@ -18,8 +18,8 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 
+use quorate_model::workflow::{KindFacts, WorkKind};
 use quorate_runtime::http::Network;
-use quorate_runtime::protocol::job::TRACKED_KINDS;
 use quorate_spec::job_kinds;
 use serde_json::Value;
 
@@ -103,15 +103,15 @@ impl Invocation {
 
 /// Runs a built-in task in its child process.
 async fn execute(kind: &str, spec: Value, identity: &AttemptIdentity) -> Result<Outputs, Failure> {
-    match kind {
-        "http" => http::execute(spec, identity).await,
-        "file" => file::execute(&spec).await,
-        "look" => sensor::execute(spec, identity).await,
+    match WorkKind::named(kind) {
+        Some(WorkKind::Http) => http::execute(spec, identity).await,
+        Some(WorkKind::File) => file::execute(&spec).await,
+        Some(WorkKind::Look) => sensor::execute(spec, identity).await,
         #[cfg(feature = "sql")]
-        "sql" => sql::execute(spec, identity).await,
+        Some(WorkKind::Sql) => sql::execute(spec, identity).await,
         #[cfg(feature = "sql")]
-        "copy" => Box::pin(sql::copy::execute(spec, identity)).await,
-        other => Err(Failure::permanent(format!("{other:?} is not a built-in task kind"))),
+        Some(WorkKind::Copy) => Box::pin(sql::copy::execute(spec, identity)).await,
+        _ => Err(Failure::permanent(format!("{kind:?} is not a built-in task kind"))),
     }
 }
 
@@ -168,7 +168,7 @@ impl Kinds {
     fn find(&self, kind: &str) -> Result<&dyn TaskKind, String> {
         let found = self.kinds.iter().find(|known| known.name() == kind);
         found.map(Box::as_ref).ok_or_else(|| {
-            if TRACKED_KINDS.contains(&kind) {
+            if KindFacts::of(kind).has_session {
                 return format!(
                     "this worker was built without support for {kind} tasks; rebuild it \
                      with `cargo build --release --features sql`"

@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
+use quorate_model::workflow::{KindFacts, WorkKind};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -69,7 +70,7 @@ impl Sensor {
 
 impl TaskKind for Sensor {
     fn name(&self) -> &'static str {
-        "look"
+        WorkKind::Look.name()
     }
 
     fn prepare(&self, params: &Value, context: &Context<'_>) -> Result<Invocation, String> {
@@ -108,7 +109,8 @@ pub(super) async fn execute(spec: Value, identity: &AttemptIdentity) -> Result<O
     let Spec { looks, condition } =
         Spec::deserialize(spec).map_err(|error| Failure::permanent(error.to_string()))?;
     let mut found: Vec<Option<Result<Outputs, Failure>>> = vec![None; looks.len()];
-    let mut open_queries: Vec<bool> = looks.iter().map(|(kind, _)| kind == "sql").collect();
+    let mut open_queries: Vec<bool> =
+        looks.iter().map(|(kind, _)| KindFacts::of(kind).has_session).collect();
     let looks = looks.into_iter().enumerate().map(async |(at, (kind, spec))| {
         // Give each check its own idempotency key, so that a server can tell them apart.
         let identity = AttemptIdentity {

@@ -10,6 +10,7 @@
 //! - `capture`: `"stdout"` outputs the printed text. `"json"` parses it as a JSON object and
 //!   outputs its fields.
 
+use quorate_model::workflow::WorkKind;
 use serde::Deserialize;
 use serde_json::Value;
 
@@ -71,7 +72,7 @@ fn sh(program: String) -> Vec<String> {
 
 impl TaskKind for Shell {
     fn name(&self) -> &'static str {
-        "run"
+        WorkKind::Run.name()
     }
 
     fn prepare(&self, params: &Value, context: &Context<'_>) -> Result<Invocation, String> {

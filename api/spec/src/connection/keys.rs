@@ -5,11 +5,12 @@ use std::collections::BTreeMap;
 use quorate_expression::{is_template, secrets};
 use quorate_model::ConnectionUse;
 use quorate_model::plan::{CONNECTION, Service, connection_places_of};
-use quorate_model::workflow::Action;
+use quorate_model::workflow::{Action, KindFacts};
 
 use super::VARIABLE_PREFIX;
 use crate::diagnostic::Code;
 use crate::document::Value;
+use crate::kind::KINDS;
 use crate::name;
 use crate::report::Path;
 use crate::section::{Fields, Item, Reader};
@@ -73,8 +74,9 @@ pub(crate) fn of_task<'n>(
     let (single, several) = (fields.get(CONNECTION), fields.get("connections"));
     let mut variables = several.map(|item| by_prefix(reader, item, index)).unwrap_or_default();
     if let Some(item) = single {
-        let kinds = ["sql", "http", "ssh", "copy", "wait"];
-        if let Some(kind) = kinds.into_iter().find(|kind| fields.has(kind)) {
+        let kinds = KINDS.iter().map(|kind| kind.key.name);
+        let kinds = kinds.filter(|kind| !KindFacts::of(kind).connections.is_empty());
+        if let Some(kind) = kinds.chain(["wait"]).find(|kind| fields.has(kind)) {
             reader.bad_value(item, Code::Conflict, format!("`connection` belongs inside `{kind}`"));
         }
         let name = name(reader, item, index);

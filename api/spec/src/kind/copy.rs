@@ -1,6 +1,6 @@
 //! The `copy` task kind.
 
-use quorate_model::workflow::Action;
+use quorate_model::workflow::{Action, WorkKind};
 use serde_json::{Map, Value as Json, json};
 
 use super::sql::{self, BUILT_IN};
@@ -173,15 +173,10 @@ impl Sql<'_, '_> {
     }
 }
 
-/// Returns whether an action is a copy, which workers of format 2 cannot run.
-pub(crate) fn is_copy(action: &Action) -> bool {
-    action.kind() == KIND.key.name
-}
-
 /// Adds the file that a copy writes to the task's artifacts.
 pub(crate) fn with_export(action: &Action, mut artifacts: Vec<String>) -> Vec<String> {
     if let Action::Work { params, .. } = action
-        && is_copy(action)
+        && WorkKind::Copy.is(action.kind())
         && let Some(path) = params.value()["to"]["csv"].as_str()
         && !artifacts.iter().any(|listed| listed == path)
     {

@@ -1,7 +1,7 @@
 //! The `docker` task kind.
 
 use quorate_expression::is_template;
-use quorate_model::workflow::{Action, SlotKind};
+use quorate_model::workflow::{Action, SlotKind, WorkKind};
 use serde_json::{Map, Value as Json, json};
 
 use super::{Kind, Palette, Response, Runs};
@@ -138,9 +138,9 @@ fn read<'n>(
 /// Returns whether a container runs the action's script with the shell of a `run` task.
 pub(crate) fn has_strict_script(action: &Action) -> bool {
     let Action::Work { kind, params } = action else { return false };
-    match kind.as_str() {
-        "docker" => params.value()["strict"] == true,
-        "kubernetes" => params.value()["run"].is_string(),
+    match WorkKind::named(kind.as_str()) {
+        Some(WorkKind::Docker) => params.value()["strict"] == true,
+        Some(WorkKind::Kubernetes) => params.value()["run"].is_string(),
         _ => false,
     }
 }

@@ -23,11 +23,9 @@ use std::collections::BTreeSet;
 
 use quorate_expression::SyntaxError;
 use quorate_model::plan::RESPONSE;
-use quorate_model::workflow::{Action, Definition, JobKind, SlotKind, TaskDefinition};
+use quorate_model::workflow::{Action, Definition, JobKind, SlotKind, TaskDefinition, WorkKind};
 use serde_json::{Map, Value as Json, json};
 
-pub(crate) use self::docker::has_strict_script;
-pub(crate) use self::ssh::is_openssh_option;
 use crate::diagnostic::Code;
 use crate::document::Value;
 use crate::exposure::Exposure;
@@ -39,8 +37,11 @@ use crate::template::Role;
 use crate::usage::{Subject, Usage};
 use crate::uses::call::HOOKS_KIND;
 
+pub(crate) use self::docker::has_strict_script;
+pub(crate) use self::ssh::is_openssh_option;
+
 /// The task kinds besides scripts and templates, in canonical order. To add a kind, add a module
-/// that declares it, and list it here.
+/// that declares it, list it here, and give it a row in [`WorkKind`].
 pub(super) static KINDS: &[&Kind] = &[
     &http::KIND,
     &sql::KIND,
@@ -117,7 +118,7 @@ pub fn job_kinds() -> Vec<&'static str> {
 pub fn prerequisite(kind: &str) -> &'static str {
     match Kind::find(kind).map(|kind| &kind.runs) {
         Some(Runs::Job { prerequisite, .. }) => prerequisite,
-        None if kind == HOOKS_KIND => "release 0.2.0 or later",
+        None if WorkKind::Hooks.is(kind) => "release 0.2.0 or later",
         Some(Runs::Request { .. }) | None => "a release that supports them",
     }
 }
@@ -134,7 +135,7 @@ impl Kind {
     /// The mark of a remote job, if the action is one.
     pub(super) fn job(action: &Action) -> Option<JobKind> {
         let Action::Work { kind, params } = action else { return None };
-        if kind.as_str() == HOOKS_KIND {
+        if WorkKind::Hooks.is(kind.as_str()) {
             return Some(JobKind { kind: kind.clone(), slot: SlotKind::Remote });
         }
         let Runs::Job { slot, .. } = Self::find(kind.as_str())?.runs else { return None };
@@ -295,6 +296,18 @@ pub(super) fn value<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>, role: Role)
                 values.insert(key.text.clone().into_owned(), found);
             }
             values.into()
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_kind_has_a_row_in_the_model() {
+        for kind in KINDS {
+            assert!(WorkKind::named(kind.key.name).is_some(), "{}", kind.key.name);
         }
     }
 }

@@ -1,7 +1,7 @@
 //! The keys of a `sql` task that need a worker of format 3.
 
 use quorate_model::plan::RESPONSE;
-use quorate_model::workflow::{Action, Term};
+use quorate_model::workflow::{Action, Term, WorkKind};
 use quorate_model::{Json, Name};
 use serde_json::{Map, Value, json};
 
@@ -49,7 +49,7 @@ pub(super) fn read<'n>(
 /// Returns whether a task or a sensor uses one of the keys, or a field of `response` that is as new.
 pub(crate) fn are_used(action: &Action) -> bool {
     let uses = |kind: &Name, params: &Json| {
-        if kind.as_str() != "sql" {
+        if !WorkKind::Sql.is(kind.as_str()) {
             return false;
         }
         let params = params.value();

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use quorate_expression::{is_template, secrets, words};
 use quorate_model::Settings;
 use quorate_model::plan::{CONNECTION, connection_names};
-use quorate_model::workflow::{Action, Definition, ParamKind, TaskDefinition, Term};
+use quorate_model::workflow::{Action, Definition, ParamKind, TaskDefinition, Term, WorkKind};
 use serde_json::Value;
 
 use super::inputs::{Tracer, is_web_url, origin};
@@ -99,7 +99,7 @@ fn work_of(task: &TaskDefinition) -> Vec<(&str, Value)> {
     });
     sensors
         .filter(|(kind, params)| {
-            *kind != "file"
+            !WorkKind::File.is(kind)
                 || [crate::s3::PARAM, CONNECTION].iter().any(|key| params.get(key).is_some())
         })
         .collect()

@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 
 use quorate_expression::Zone;
-use quorate_model::workflow::{ParamKind, Rules};
+use quorate_model::workflow::{ParamKind, Rules, WorkKind};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
@@ -16,10 +16,10 @@ use super::spelling::plain;
 use crate::value::{broken, kind_name, of_text};
 
 /// The task kind of a template with a script.
-pub const SCRIPT_KIND: &str = "uses";
+pub const SCRIPT_KIND: &str = WorkKind::Uses.name();
 
 /// The task kind of a template with hooks.
-pub const HOOKS_KIND: &str = "hooks";
+pub const HOOKS_KIND: &str = WorkKind::Hooks.name();
 
 /// Maximum total size of a task's inputs. They are passed in the environment, where the items of a
 /// list or map appear a second time.

@@ -18,14 +18,8 @@ use std::io;
 use std::rc::Rc;
 
 use quorate_expression::is_template;
-use quorate_model::workflow::ParamKind;
+use quorate_model::workflow::{ParamKind, WorkKind};
 use serde_json::{Map, Value as Json};
-
-use call::{Call, HOOKS_KIND, Input, Presence, SCRIPT_KIND};
-use file::DECLARED_MAX;
-pub use file::{Template, read_template};
-
-pub use crate::format::format_template;
 
 use crate::diagnostic::{Code, Diagnostic, Severity};
 use crate::document::{DOCUMENT_BYTES_MAX, Value};
@@ -34,6 +28,12 @@ use crate::report::Path;
 use crate::section::{Fields, Item, Reader};
 use crate::template::Role;
 use crate::{edition, name, workspace};
+use call::{Call, HOOKS_KIND, Input, Presence, SCRIPT_KIND};
+use file::DECLARED_MAX;
+
+pub use file::{Template, read_template};
+
+pub use crate::format::format_template;
 
 /// The JSON Schema of a template file: draft 2020-12.
 pub const JSON_SCHEMA: &str = include_str!("template.schema.json");
@@ -113,9 +113,9 @@ pub fn missing_error(file: &DeclaredFile) -> Diagnostic {
 
 /// The task keys that apply to a task of this compiled kind, if it is a template.
 pub(crate) fn keys(kind: &str) -> Option<&'static [&'static str]> {
-    match kind {
-        SCRIPT_KIND => Some(&KEYS),
-        HOOKS_KIND => Some(&KEYS[..KEYS.len() - 2]),
+    match WorkKind::named(kind) {
+        Some(WorkKind::Uses) => Some(&KEYS),
+        Some(WorkKind::Hooks) => Some(&KEYS[..KEYS.len() - 2]),
         _ => None,
     }
 }

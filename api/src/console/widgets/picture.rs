@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use askama::Template;
 use askama::filters::HtmlSafe;
 use quorate_model::RunId;
+use quorate_model::workflow::WorkKind;
 use quorate_wire::error::Code;
 use quorate_wire::graph::{Folded, Graph, OpenGroups, Point, Rect, Shape, curve};
 use quorate_wire::view::{TaskDefinitionView, TaskView};
@@ -141,7 +142,7 @@ impl Node {
             ("upstream_failed", _) => t!("not run"),
             ("", _) if let Some(group) = self.group => t!("{count} task{s}", group.tasks),
             _ if let Some(group) = self.group => format!("{}/{}", group.done, group.tasks),
-            (_, "run") => String::new(),
+            (_, kind) if WorkKind::Run.is(kind) => String::new(),
             (_, kind) => term(&format!("kind|{kind}")).to_owned(),
         }
     }

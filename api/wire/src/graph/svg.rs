@@ -2,6 +2,8 @@
 
 use std::fmt::{self, Write};
 
+use quorate_model::workflow::WorkKind;
+
 use super::layout::Layout;
 use super::{Graph, Node, Point, Rect};
 
@@ -66,7 +68,7 @@ fn write_node(out: &mut String, node: &Node, rect: Rect) -> fmt::Result {
         escaped(&node.title)
     )?;
     // `run` is the usual kind, so it gets no caption.
-    if node.kind == "run" {
+    if WorkKind::Run.is(&node.kind) {
         write!(out, "<text x=\"{middle:.1}\" y=\"{line:.1}\">{label}</text>")?;
     } else {
         let (upper, lower) = (line - 6.0, line + 8.0);

@@ -1,6 +1,8 @@
 //! Wire types and descriptions for wait conditions and sensors.
 
-use quorate_model::workflow::{Dependency, OnWaitTimeout, Poll, TaskDefinition, Term, Wait};
+use quorate_model::workflow::{
+    Dependency, OnWaitTimeout, Poll, TaskDefinition, Term, Wait, WorkKind,
+};
 use quorate_model::{DependencyWindow, DurationMs, Lookup, Progress, WaitState};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -101,9 +103,9 @@ fn with_lacking_date(text: String, windows: &[DependencyWindow]) -> Vec<MessageP
 
 fn looked_for(term: &Term) -> Option<String> {
     let Term::Look { kind, .. } = term else { return None };
-    let what = match kind.as_str() {
-        "file" => "a file",
-        "http" => "an HTTP response",
+    let what = match WorkKind::named(kind.as_str()) {
+        Some(WorkKind::File) => "a file",
+        Some(WorkKind::Http) => "an HTTP response",
         _ => "SQL rows",
     };
     Some(what.to_owned())

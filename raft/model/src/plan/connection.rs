@@ -12,33 +12,12 @@ use crate::types::connection::{AttemptConnections, PinnedConnection};
 use crate::types::id::Name;
 use crate::types::secret::SecretPlace;
 use crate::types::setting::{Setting, SettingKind, Settings};
-use crate::types::workflow::{Action, Definition, SENSOR_KIND, TaskDefinition, Term};
+use crate::types::workflow::{Action, Definition, KindFacts, TaskDefinition, Term, WorkKind};
+
+pub use crate::types::workflow::kind::Service;
 
 /// The parameter that names a connection.
 pub const CONNECTION: &str = "connection";
-
-/// The kind of server that a connection leads to.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Service {
-    /// A SQL database.
-    Database,
-    /// An HTTP server.
-    Http,
-    /// An SSH server.
-    Ssh,
-    /// An S3 bucket.
-    Bucket,
-}
-
-/// Each task kind that takes a connection, with the mapping that has the parameter.
-const PLACES: [(&str, &str, Service); 6] = [
-    ("sql", "", Service::Database),
-    ("copy", "/from", Service::Database),
-    ("copy", "/to", Service::Database),
-    ("http", "", Service::Http),
-    ("ssh", "", Service::Ssh),
-    ("file", "", Service::Bucket),
-];
 
 /// A `connection` in the parameters of a task.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -54,7 +33,7 @@ pub struct ConnectionPlace {
 /// Lists the `connection` parameters of a task or of a sensor's checks.
 #[must_use]
 pub fn connection_places(kind: &str, params: &Value) -> Vec<ConnectionPlace> {
-    if kind == SENSOR_KIND {
+    if WorkKind::Look.is(kind) {
         let checks = params["looks"].as_array().into_iter().flatten().enumerate();
         let places = checks.flat_map(|(at, check)| {
             let own = connection_places(check["kind"].as_str().unwrap_or(""), &check["params"]);
@@ -65,8 +44,7 @@ pub fn connection_places(kind: &str, params: &Value) -> Vec<ConnectionPlace> {
         });
         return places.collect();
     }
-    let places = PLACES.into_iter().filter(|(of, ..)| *of == kind);
-    let places = places.filter_map(|(_, parent, service)| {
+    let places = KindFacts::of(kind).connections.iter().filter_map(|&(parent, service)| {
         let name = params.pointer(parent)?.get(CONNECTION)?.as_str()?.to_owned();
         Some(ConnectionPlace { parent: parent.to_owned(), service, name })
     });

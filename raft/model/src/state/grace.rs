@@ -2,10 +2,7 @@
 
 use crate::state::State;
 use crate::types::id::{DurationMs, TaskId, WorkerId};
-use crate::types::workflow::{OnMasterLoss, TaskDefinition};
-
-/// The remote jobs that support a grace. Jobs on a cluster engine outlive their worker anyway.
-const JOB_KINDS: [&str; 2] = ["docker", "ssh"];
+use crate::types::workflow::{KindFacts, OnMasterLoss, TaskDefinition};
 
 impl TaskDefinition {
     /// The longest `disconnect_grace`.
@@ -19,7 +16,11 @@ impl TaskDefinition {
     ) -> Option<DurationMs> {
         let applies = self.on_master_loss == OnMasterLoss::Stop
             && self.poll.is_none()
-            && self.demand.job.as_ref().is_none_or(|job| JOB_KINDS.contains(&job.kind.as_str()));
+            && self
+                .demand
+                .job
+                .as_ref()
+                .is_none_or(|job| KindFacts::of(job.kind.as_str()).job_has_grace);
         let grace = self.disconnect_grace.or(default).filter(|grace| applies && grace.0 > 0)?;
         Some(grace.min(Self::GRACE_MAX).max(lease))
     }

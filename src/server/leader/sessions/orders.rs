@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use quorate_model::format::Since;
-use quorate_model::plan::stored_secret;
-use quorate_model::workflow::{Action, OnMasterLoss};
+use quorate_model::plan::{self, stored_secret};
+use quorate_model::workflow::{Action, KindFacts, OnMasterLoss};
 use quorate_model::{
     AttemptConnections, Effect, Epoch, FormatVersion, JobEnd, JobPhase, Name, RunningAttempt,
-    Sealed, SecretSlot, State, Task, TaskId, TaskProject, job_name, plan,
+    Sealed, SecretSlot, State, Task, TaskId, TaskProject, job_name,
 };
 use quorate_raft::{ClusterId, Effects};
-use quorate_runtime::protocol::job::{JobOrder, TRACKED_KINDS, Tracking};
+use quorate_runtime::protocol::job::{JobOrder, Tracking};
 use quorate_runtime::protocol::messages::{StartTask, ToWorker};
 use quorate_runtime::protocol::project::{Preload, Project, RESUME_VARIABLE, Script};
 use quorate_runtime::protocol::secret::Secrets;
@@ -233,7 +233,7 @@ fn job_order(
     let (run, job) = (state.runs().get(&task.run)?, flight.job.as_deref());
     let spec = state.definition(run.definition).tasks.get(task.position())?;
     let is_tracked = state.cluster_version() >= FormatVersion::V3
-        && matches!(&spec.action, Action::Work { kind, .. } if TRACKED_KINDS.contains(&kind.as_str()));
+        && KindFacts::of(spec.action.kind()).has_session;
     let tracking = is_tracked.then(|| Tracking {
         state: job.and_then(|job| job.checkpoint.as_ref()).map(|last| last.state.clone()),
         output_bytes_max: run.output_bytes_max() as u64,

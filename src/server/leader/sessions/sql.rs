@@ -3,9 +3,8 @@
 use std::collections::BTreeMap;
 
 use quorate_api::spec::sql::{Dialect, Scanner};
-use quorate_model::workflow::SENSOR_KIND;
+use quorate_model::workflow::{KindFacts, WorkKind};
 use quorate_model::{COLLECTED_BYTES_MAX, FormatVersion, Json, State, TaskId};
-use quorate_runtime::protocol::job::{TRACKED_KIND, TRACKED_KINDS};
 use quorate_runtime::protocol::messages::StartTask;
 use quorate_runtime::protocol::sql::{FACTS, Facts};
 use serde::Deserialize as _;
@@ -26,8 +25,8 @@ pub(super) fn facts(state: &State, task: TaskId) -> Option<Facts> {
 
 /// Adds the facts for a worker that knows them. Fails if an older worker would misread a list.
 pub(super) fn fit(task: &mut StartTask, facts: Facts, format: FormatVersion) -> Result<(), String> {
-    let is_tracked = TRACKED_KINDS.contains(&task.kind.as_str());
-    if !is_tracked && task.kind.as_str() != SENSOR_KIND {
+    let is_tracked = KindFacts::of(task.kind.as_str()).has_session;
+    if !is_tracked && !WorkKind::Look.is(task.kind.as_str()) {
         return Ok(());
     }
     let mut params = task.params.value();
@@ -36,7 +35,7 @@ pub(super) fn fit(task: &mut StartTask, facts: Facts, format: FormatVersion) -> 
     } else {
         let checks = params.get_mut("looks").and_then(Value::as_array_mut).into_iter().flatten();
         checks
-            .filter(|it| it["kind"] == TRACKED_KIND)
+            .filter(|it| it["kind"].as_str().is_some_and(|kind| KindFacts::of(kind).has_session))
             .filter_map(|it| it.get_mut("params"))
             .collect()
     };

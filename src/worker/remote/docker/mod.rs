@@ -19,6 +19,7 @@ use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use quorate_model::workflow::WorkKind;
 use quorate_raft::platform;
 use serde::Deserialize as _;
 use tokio::time::{Instant, sleep, timeout};
@@ -29,8 +30,9 @@ use super::{
 use access::Mount;
 use choice::Programs;
 use cli::{Cli, Failure, JOB_LABEL, State};
-pub(crate) use create::WORK;
 use create::{ImageConfig, Params, Pull, Variables};
+
+pub(crate) use create::WORK;
 
 /// The label that holds the cluster's id.
 const CLUSTER_LABEL: &str = "quorate.cluster";
@@ -82,7 +84,7 @@ impl Docker {
 #[async_trait]
 impl Engine for Docker {
     fn kind(&self) -> &'static str {
-        "docker"
+        WorkKind::Docker.name()
     }
 
     fn detect(&self) -> Result<(), String> {

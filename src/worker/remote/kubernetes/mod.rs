@@ -20,6 +20,7 @@ use std::sync::{Arc, Mutex, Weak};
 
 use async_trait::async_trait;
 use hyper::Method;
+use quorate_model::workflow::WorkKind;
 use serde_json::json;
 
 use self::api::{Api, Error};
@@ -62,7 +63,7 @@ impl Kubernetes {
 #[async_trait]
 impl Engine for Kubernetes {
     fn kind(&self) -> &'static str {
-        "kubernetes"
+        WorkKind::Kubernetes.name()
     }
 
     fn detect(&self) -> Result<(), String> {

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use quorate_model::JobPhase;
+use quorate_model::workflow::WorkKind;
 use quorate_runtime::protocol::mask::Masks;
 use quorate_runtime::protocol::messages::StartTask;
 use serde_json::Value;
@@ -28,7 +29,7 @@ const GONE: &str = "the driver ended with the attempt that ran it";
 pub(crate) fn starts_spark_driver(start: &StartTask, attempts: &Path) -> bool {
     let dispatch = &start.dispatch;
     let place = || AttemptDir::of(attempts, dispatch.task, dispatch.attempt);
-    start.kind.as_str() == "spark"
+    WorkKind::Spark.is(start.kind.as_str())
         && start.job.as_ref().is_some_and(|it| it.phase == JobPhase::Reserved && it.stop.is_none())
         && start.params.value()["deploy_mode"] != "cluster"
         && !Mark::Engaged.path(&place(), dispatch).exists()

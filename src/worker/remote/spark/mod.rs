@@ -17,12 +17,12 @@ mod yarn_site;
 
 use std::sync::Arc;
 
+use quorate_model::workflow::WorkKind;
 use quorate_runtime::http::Network;
 use quorate_spec::spark::ClusterManager;
 use tokio::sync::Semaphore;
 
 use self::client::FormerDriver;
-pub(crate) use self::client::{spark_driver, starts_spark_driver};
 use self::cluster::ClusterJob;
 use self::launcher::Launcher;
 use self::spec::Spec;
@@ -31,6 +31,8 @@ use self::web::Registry;
 use self::yarn::{ResourceManager, Yarn};
 use super::{Engine, Job, JobContext, Site};
 use crate::task::find_program;
+
+pub(crate) use self::client::{spark_driver, starts_spark_driver};
 
 /// Maximum number of concurrent submissions in cluster mode. Each one is a JVM.
 const SUBMISSIONS_MAX: usize = 4;
@@ -68,7 +70,7 @@ impl Spark {
 
 impl Engine for Spark {
     fn kind(&self) -> &'static str {
-        "spark"
+        WorkKind::Spark.name()
     }
 
     fn detect(&self) -> Result<(), String> {

@@ -15,6 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use quorate_model::workflow::WorkKind;
 use quorate_runtime::protocol::lease::EXTENSION;
 use serde::Deserialize;
 
@@ -89,7 +90,7 @@ impl Ssh {
 #[async_trait]
 impl Engine for Ssh {
     fn kind(&self) -> &'static str {
-        "ssh"
+        WorkKind::Ssh.name()
     }
 
     fn detect(&self) -> Result<(), String> {

@@ -22,6 +22,7 @@ use bytes::Bytes;
 use hyper::header::{CONTENT_LENGTH, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
 use hyper::{Method, StatusCode};
 use quorate_expression::Context as Known;
+use quorate_model::workflow::WorkKind;
 use quorate_runtime::http::{
     HttpRequest, Network, Proxies, RequestOptions, Response, TlsOptions, address,
 };
@@ -137,7 +138,7 @@ impl Http {
 
 impl TaskKind for Http {
     fn name(&self) -> &'static str {
-        "http"
+        WorkKind::Http.name()
     }
 
     fn prepare(&self, params: &Value, context: &Context<'_>) -> Result<Invocation, String> {

@@ -47,6 +47,7 @@ mod zone;
 
 use std::collections::BTreeMap;
 
+use quorate_model::workflow::WorkKind;
 use quorate_runtime::protocol::sql::Facts;
 use quorate_spec::sql::{self, Dialect, Scanner, Statement};
 use serde::Deserialize;
@@ -242,7 +243,7 @@ pub(super) struct Sql;
 
 impl TaskKind for Sql {
     fn name(&self) -> &'static str {
-        "sql"
+        WorkKind::Sql.name()
     }
 
     fn prepare(&self, params: &Value, context: &Context<'_>) -> Result<Invocation, String> {
@@ -260,7 +261,7 @@ pub(super) async fn execute(spec: Value, identity: &AttemptIdentity) -> Result<O
     let mut target = connection::resolve(&params.connection, |name| std::env::var(name).ok())?;
     target.timezone.clone_from(&params.timezone);
     if target.has_own_ca && own_ca::has_system_cas() {
-        return own_ca::run("sql", &spec, identity).await;
+        return own_ca::run(WorkKind::Sql.name(), &spec, identity).await;
     }
     conclude(run_on(&target, &params, identity).await, &params)
 }

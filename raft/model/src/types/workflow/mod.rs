@@ -8,6 +8,7 @@ mod commit;
 mod concurrency;
 mod for_each;
 mod graph;
+pub(crate) mod kind;
 mod limits;
 mod origin;
 mod references;
@@ -46,6 +47,8 @@ pub use commit::GitCommit;
 pub use concurrency::{Concurrency, LIMIT_MAX, OnConflict};
 pub use for_each::{COPIED_BYTES_MAX, ForEach, ITEMS_BYTES_MAX, ITEMS_MAX};
 pub use graph::Graph;
+#[doc(hidden)]
+pub use kind::{KindFacts, WorkKind};
 pub use limits::{LimitReached, Limits};
 pub use origin::WorkflowOrigin;
 pub use requirements::{

@@ -27,7 +27,7 @@ mod transfer;
 
 use std::cell::Cell;
 
-use quorate_runtime::protocol::job::COPY_KIND;
+use quorate_model::workflow::WorkKind;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
@@ -39,6 +39,7 @@ use crate::task::{Context, Invocation, TaskKind};
 use csv_source::Import;
 use csv_target::Export;
 use pipe::prefixed;
+
 pub(super) use transfer::Loader;
 
 /// The two sides of a copy.
@@ -93,7 +94,7 @@ pub(in crate::task) struct CopyRows;
 
 impl TaskKind for CopyRows {
     fn name(&self) -> &'static str {
-        COPY_KIND
+        WorkKind::Copy.name()
     }
 
     fn prepare(&self, params: &Value, context: &Context<'_>) -> Result<Invocation, String> {
@@ -141,7 +142,7 @@ pub(in crate::task) async fn execute(
                  sslrootcert to a file, such as /etc/ssl/certs/ca-certificates.crt",
             ));
         }
-        return own_ca::run(COPY_KIND, &spec, identity).await;
+        return own_ca::run(WorkKind::Copy.name(), &spec, identity).await;
     }
     let reading = Reading { from: sides.from, is_active: Cell::new(false), count: Cell::new(0) };
     let is_take_over = params.take_over.is_some();
