@@ -9,6 +9,7 @@ use quorate_wire::header::INDEX;
 
 use super::error::{ApiError, mark_replayed};
 use super::request::WriteRequest;
+use super::target::Target;
 use crate::backend::Committed;
 
 /// A command that was applied.
@@ -61,17 +62,31 @@ impl WriteRequest {
         &self,
         command: Result<Command, ApiError>,
     ) -> BoxFuture<'_, Result<Applied, ApiError>> {
-        Box::pin(self.propose(command))
+        let target = command.as_ref().ok().and_then(Target::of);
+        self.commit_on(target, command)
     }
 
-    async fn propose(&self, command: Result<Command, ApiError>) -> Result<Applied, ApiError> {
+    /// Like [`Self::commit`], for a command that does not show its target.
+    pub(super) fn commit_on(
+        &self,
+        target: Option<Target>,
+        command: Result<Command, ApiError>,
+    ) -> BoxFuture<'_, Result<Applied, ApiError>> {
+        Box::pin(self.propose(target, command))
+    }
+
+    async fn propose(
+        &self,
+        target: Option<Target>,
+        command: Result<Command, ApiError>,
+    ) -> Result<Applied, ApiError> {
         let (backend, caller) = (&self.context.app.backend, &self.context.caller);
         let mut command = match command {
             Ok(command) => command,
             Err(failure) => return self.replay_or(failure).await,
         };
         caller.attribute(&mut command);
-        match caller.check_scope(&self.context.app, &command).await {
+        match caller.check_scope_on(&self.context.app, &command, target).await {
             Err(failure) if failure.code == Code::NoSuchRun => {
                 return self.replay_or(failure).await;
             }

@@ -14,23 +14,25 @@ use super::context::AppState;
 use super::error::ApiError;
 use super::inflight::in_progress;
 use super::request::WriteRequest;
+use super::target::Target;
 
 /// The result of an operation. A `Rejection` is stored like a success. After an `ApiError`, a
 /// repeated request runs the operation again.
 pub(crate) type Outcome = Result<Result<Reply, Rejection>, ApiError>;
 
 impl WriteRequest {
-    /// Runs an operation once per idempotency key. The validation result `fits` is ignored if the
-    /// same request was accepted earlier.
+    /// Runs an operation on `target` once per idempotency key. The validation result `fits` is
+    /// ignored if the same request was accepted earlier.
     pub(crate) async fn once(
         &self,
+        target: Target,
         gist: AuditAction,
         fits: Result<(), ApiError>,
         deed: impl Future<Output = Outcome> + Send + 'static,
     ) -> Result<Applied, ApiError> {
         let claim = getrandom::u64().expect("the system random number generator works");
-        let begun =
-            self.commit(fits.map(|()| Command::BeginDeed(BeginExternalOp { gist, claim }))).await?;
+        let command = fits.map(|()| Command::BeginDeed(BeginExternalOp { gist, claim }));
+        let begun = self.commit_on(Some(target), command).await?;
         let Reply::DeedBegun { claim: first, .. } = begun.reply else { return Ok(begun) };
         if first != claim {
             return Err(in_progress());

@@ -38,3 +38,4 @@ pub(crate) mod roles;
 pub(crate) mod selection;
 pub(crate) mod shared_backend;
 pub(crate) mod sign_in;
+pub(crate) mod target;

@@ -3,7 +3,7 @@
 //! A token has one role, in the namespaces that it names. A person has the role of the sign-in in
 //! `default`, and other roles as a member of namespaces. An admin of `default` is a cluster admin.
 
-use quorate_model::{AuditAction, LogIndex, LoginSession, Name, Namespace, Role, State, Token};
+use quorate_model::{LogIndex, LoginSession, Name, Namespace, Role, State, Token};
 use quorate_wire::error::Code;
 
 use super::caller::{Caller, Roles};
@@ -49,17 +49,6 @@ pub(crate) fn is_divided(state: &State) -> bool {
 /// same name. It is zero for `default`.
 pub(crate) fn creation_of(state: &State, name: &Namespace) -> LogIndex {
     state.namespace(name.as_str()).map(|record| record.created.index).unwrap_or_default()
-}
-
-/// Returns the namespace that an action changes. Objects of the cluster count as `default`.
-pub(crate) fn owner_of(action: &AuditAction) -> Namespace {
-    let mut words = action.subject.split('/');
-    let (kind, id) = (words.next().unwrap_or_default(), words.next().unwrap_or_default());
-    match &action.workflow {
-        Some(workflow) => workflow.namespace(),
-        None if kind == "namespace" => id.parse().unwrap_or_default(),
-        None => Name::parse_full(id).map(|name| name.namespace()).unwrap_or_default(),
-    }
 }
 
 impl Caller {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use quorate_model::{AuditRecord, LogIndex, Name, Namespace, Role};
+use quorate_model::{AuditAction, AuditRecord, LogIndex, Name, Namespace, Role};
 use quorate_wire::error::Code;
 use quorate_wire::page::Page;
 use quorate_wire::time::Time;
@@ -16,7 +16,6 @@ use crate::server::feed::Topic;
 use crate::server::long_poll::READ_PARAMETERS;
 use crate::server::request::{Query, RequestContext};
 use crate::server::response::{ApiResult, found};
-use crate::server::roles::owner_of;
 
 /// Audit records per read.
 const READ_AT_ONCE: usize = 500;
@@ -166,4 +165,16 @@ fn page(
         }
     }
     Ok((found, before))
+}
+
+/// Returns the namespace of a stored record, which has only text. Objects of the cluster count as
+/// `default`.
+fn owner_of(action: &AuditAction) -> Namespace {
+    let mut words = action.subject.split('/');
+    let (kind, id) = (words.next().unwrap_or_default(), words.next().unwrap_or_default());
+    match &action.workflow {
+        Some(workflow) => workflow.namespace(),
+        None if kind == "namespace" => id.parse().unwrap_or_default(),
+        None => Name::parse_full(id).map(|name| name.namespace()).unwrap_or_default(),
+    }
 }

@@ -23,6 +23,7 @@ use crate::server::feed::Topic;
 use crate::server::long_poll::READ_PARAMETERS;
 use crate::server::request::{Paging, Path, RequestContext, WriteRequest};
 use crate::server::response::{ApiResult, found};
+use crate::server::target::Target;
 
 /// Default minimum interval between messages. A recipient who was alerted a minute ago can wait
 /// that long for the next alert.
@@ -177,6 +178,7 @@ pub(super) async fn test(Path(name): Path<Name>, write: WriteRequest) -> ApiResu
         let refused = |reason| Rejection::ChannelRefused { reason: format!("{channel}: {reason}") };
         Ok(tried.map(|()| Reply::Done).map_err(refused))
     };
-    let done = write.once(AuditAction::new("test", "channel", &name), fits, send).await?;
+    let gist = AuditAction::new("test", "channel", &name);
+    let done = write.once(Target::Namespace(name.namespace()), gist, fits, send).await?;
     Ok(done.on(Json(ChannelTested { channel: name })))
 }

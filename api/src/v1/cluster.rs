@@ -24,6 +24,7 @@ use crate::server::external_op::Outcome;
 use crate::server::middleware::forward;
 use crate::server::request::{Path, RequestContext, WriteRequest};
 use crate::server::response::ApiResult;
+use crate::server::target::Target;
 
 /// The longest address of a member, in bytes: a host name and a port.
 const ADDRESS_BYTES_MAX: usize = 260;
@@ -123,7 +124,7 @@ pub(super) async fn accept_loss(write: WriteRequest) -> ApiResult {
         app.backend.accept_history_loss().await?;
         Ok(Ok(Reply::Done))
     };
-    Ok(write.once(gist, Ok(()), accept).await?.on(StatusCode::NO_CONTENT))
+    Ok(write.once(Target::Cluster, gist, Ok(()), accept).await?.on(StatusCode::NO_CONTENT))
 }
 
 pub(super) async fn members(context: RequestContext) -> ApiResult {
@@ -147,7 +148,7 @@ pub(super) async fn add(write: WriteRequest) -> ApiResult {
         let joined = app.backend.add_member(join).await;
         outcome(joined.map(|Joined { node, .. }| Reply::Minted { id: node }))
     };
-    let done = write.once(gist, Ok(()), add).await?;
+    let done = write.once(Target::Cluster, gist, Ok(()), add).await?;
     let Reply::Minted { id: node } = done.reply else { return Err(done.unexpected()) };
     let cluster = write.context.app.backend.cluster().id;
     Ok(done.on((StatusCode::CREATED, Json(JoinedView { node, cluster }))))
@@ -172,7 +173,7 @@ pub(super) async fn promote(Path(member): Path<u64>, write: WriteRequest) -> Api
     let promote =
         async move { outcome(app.backend.promote_member(member).await.map(|()| Reply::Done)) };
     let gist = AuditAction::new("promote", "member", &member);
-    let done = write.once(gist, is_member(&write, member), promote).await?;
+    let done = write.once(Target::Cluster, gist, is_member(&write, member), promote).await?;
     Ok(done.on(StatusCode::NO_CONTENT))
 }
 
@@ -183,7 +184,9 @@ pub(super) async fn transfer(write: WriteRequest) -> ApiResult {
     let app = Arc::clone(&write.context.app);
     let transfer =
         async move { outcome(app.backend.transfer_leadership(to).await.map(|()| Reply::Done)) };
-    let done = write.once(AuditAction::new("lead", "member", &successor), fits, transfer).await?;
+    let done = write
+        .once(Target::Cluster, AuditAction::new("lead", "member", &successor), fits, transfer)
+        .await?;
     Ok(done.on(StatusCode::NO_CONTENT))
 }
 

@@ -12,4 +12,4 @@ mod variants;
 pub use facts::{Facts, REQUIRED};
 pub use release::{Release, releases};
 pub use schema::{api_facts, input_facts};
-pub use variants::{Pinned, compare};
+pub use variants::{Pinned, compare, samples};

@@ -121,6 +121,12 @@ impl Fixture {
     }
 }
 
+/// Generates values of today's `T` that together reach all its variants. `label` is the type's name.
+#[must_use]
+pub fn samples<T: DeserializeOwned>(label: &'static str) -> Vec<T> {
+    sample::samples(label, &mut sample::Coverage::new())
+}
+
 /// Decodes one sample, compares its rendering, and encodes it again.
 ///
 /// # Errors

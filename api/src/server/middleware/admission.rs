@@ -25,33 +25,20 @@ use crate::server::error::ApiError;
 use crate::server::request::Path;
 use crate::server::roles;
 
-/// The resources that namespaces own. Any other belongs to the cluster, so a role in a namespace
-/// gives no right to change a new resource until it is listed here.
-const OWNED: [&str; 20] = [
-    "audit",
-    "backfills",
-    "bulk",
-    "bundles",
-    "calendars",
-    "channels",
-    "connections",
-    "dependencies",
-    "environments",
-    "events",
-    "pools",
-    "queue",
-    "runs",
-    "schedules",
-    "search",
-    "secrets",
-    "shares",
-    "tokens",
-    "variables",
-    "workflows",
-];
-
-/// The query parameters that name objects, which need not be in the selected namespace.
-const LOOKUPS: [&str; 5] = ["id", "parent", "retry_of", "topics", "workflow"];
+/// The owner of the objects at a path.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Owner {
+    /// Each object belongs to a namespace, and a role there gives access to it.
+    Namespace,
+    /// A role outside `default` gives only the right to read.
+    Cluster,
+    /// Like `Cluster`, but people need no role to manage their own account.
+    Account,
+    /// A worker may be reserved for a namespace, which the check of the command looks up.
+    Workers,
+    /// The namespaces themselves. Their handlers report one that does not exist.
+    Directory,
+}
 
 /// The part of the route table that decides about access.
 #[derive(Clone, Copy, Debug)]
@@ -61,15 +48,16 @@ pub(crate) struct Rule {
     /// The minimum role, or `None` for a public route.
     pub(crate) role: Option<Role>,
     pub(crate) check: ReadCheck,
+    pub(crate) owner: Owner,
+    /// The query parameters of a list that name objects, which need not be in the selected namespace.
+    pub(crate) lookups: &'static [&'static str],
 }
 
-fn resource(path: &str) -> &str {
-    path.split('/').nth(2).unwrap_or_default()
-}
-
-/// Whether the objects of a route belong to namespaces.
-pub(crate) fn is_namespaced(path: &str) -> bool {
-    OWNED.contains(&resource(path))
+impl Rule {
+    /// Whether the objects of the route belong to namespaces.
+    pub(crate) fn is_namespaced(&self) -> bool {
+        self.owner == Owner::Namespace
+    }
 }
 
 /// Checks a request, and returns its caller with the selection and the required role.
@@ -87,7 +75,7 @@ pub(crate) async fn admit(
         }
     }
     let request = Admission::of(app, rule, parts).await?;
-    if !is_namespaced(rule.path) {
+    if !rule.is_namespaced() {
         caller.selection = Selection::Unstated;
     }
     // Other names in the request, such as the one in a workflow file, follow the path.
@@ -127,12 +115,12 @@ impl<'a> Admission<'a> {
             Path::<Vec<(String, String)>>::from_request_parts(parts, &()).await?;
         let pairs = || form_urlencoded::parse(parts.uri.query().unwrap_or_default().as_bytes());
         let (is_read, is_lookup) =
-            (parts.method.is_safe(), pairs().any(|(name, _)| LOOKUPS.contains(&&*name)));
+            (parts.method.is_safe(), pairs().any(|(name, _)| rule.lookups.contains(&&*name)));
         Ok(Self {
             app,
             rule,
             is_stale: is_read && pairs().any(|(name, value)| name == "stale" && value != "false"),
-            is_list: is_read && !is_lookup && parameters.is_empty() && is_namespaced(rule.path),
+            is_list: is_read && !is_lookup && parameters.is_empty() && rule.is_namespaced(),
             may_replay: !is_read && parts.headers.contains_key(IDEMPOTENCY_KEY),
             parameters,
         })
@@ -153,7 +141,7 @@ impl<'a> Admission<'a> {
             Some(text) => text.parse::<ScheduleId>().ok()?.workflow,
             None => Name::parse_full(self.text("name")?).ok()?,
         };
-        is_namespaced(self.rule.path).then(|| caller.resolve(&name))
+        self.rule.is_namespaced().then(|| caller.resolve(&name))
     }
 
     fn named_owner(&self, caller: &Caller) -> Option<Namespace> {
@@ -169,7 +157,7 @@ impl<'a> Admission<'a> {
             || (self.is_list && caller.selection != Selection::All)
         {
             caller.check_role(namespace)?;
-        } else if is_namespaced(self.rule.path) {
+        } else if self.rule.is_namespaced() {
             caller.check_role_anywhere()?;
         } else {
             self.check_cluster(caller)?;
@@ -198,11 +186,9 @@ impl<'a> Admission<'a> {
 
     fn check_cluster(&self, caller: &Caller) -> Result<(), ApiError> {
         let default = Namespace::DEFAULT;
-        match (resource(self.rule.path), self.rule.role) {
-            // People need no role to manage their own account.
-            ("auth" | "sessions" | "users", Some(Role::Viewer)) => {}
-            // A worker may be reserved for a namespace, which the check of the command looks up.
-            ("workers", _) | (_, Some(Role::Viewer)) => caller.check_role_anywhere()?,
+        match (self.rule.owner, self.rule.role) {
+            (Owner::Account, Some(Role::Viewer)) => {}
+            (Owner::Workers, _) | (_, Some(Role::Viewer)) => caller.check_role_anywhere()?,
             _ if caller.role_in(default.as_str()).is_some() => {
                 caller.check_role(default.as_str())?
             }
@@ -217,7 +203,7 @@ impl<'a> Admission<'a> {
     async fn check_exists(&self, namespace: &Namespace) -> Result<(), ApiError> {
         let exists = |state: &State| state.namespace(namespace.as_str()).is_some();
         if namespace.is_default()
-            || resource(self.rule.path) == "namespaces"
+            || self.rule.owner == Owner::Directory
             || confirm(self.app, self.is_stale, || Ok(self.app.with_state(exists))).await?
         {
             return Ok(());

@@ -11,7 +11,7 @@ use quorate_model::format::UPGRADE_HOLD;
 use quorate_model::workflow::{Action, Definition, Wait};
 use quorate_model::{
     AuditAction, BackfillId, BundleId, Command, Name, Namespace, Role, RunId, SettingKind, State,
-    WorkerId, WorkflowPattern, plan,
+    WorkflowPattern, plan,
 };
 use quorate_wire::error::{Code, ValidationIssue};
 use quorate_wire::request::CreateBackfillRequest;
@@ -21,7 +21,8 @@ use crate::server::caller::{Caller, Selection};
 use crate::server::context::AppState;
 use crate::server::error::ApiError;
 use crate::server::identity::plain_command;
-use crate::server::roles::{is_divided, owner_of};
+use crate::server::roles::is_divided;
+use crate::server::target::Target;
 
 /// How many of the latest audit records are searched for the caller's upload of a bundle.
 const UPLOAD_RECORDS_MAX: usize = 2_000;
@@ -281,6 +282,16 @@ impl Caller {
         app: &AppState,
         command: &Command,
     ) -> Result<(), ApiError> {
+        self.check_scope_on(app, command, Target::of(command)).await
+    }
+
+    /// Like [`Self::check_scope`], with a given target. An internal command has none.
+    pub(crate) async fn check_scope_on(
+        &self,
+        app: &AppState,
+        command: &Command,
+        target: Option<Target>,
+    ) -> Result<(), ApiError> {
         if let Some(name) = admin_variable(command).filter(|_| !self.is_cluster_admin()) {
             let detail = format!("only an admin may change the variable {name}");
             return Err(ApiError::new(Code::Forbidden, detail));
@@ -288,7 +299,7 @@ impl Caller {
         if let Some(attempt) = &self.attempt {
             attempt.check_secret_change(app, command)?;
         }
-        self.check_changes(app, command).await?;
+        self.check_changes(app, command, target).await?;
         match command {
             Command::PutWorkflow(put) => {
                 self.check_definition(app, &put.name, &put.definition).await
@@ -319,8 +330,12 @@ impl Caller {
         }
     }
 
-    async fn check_changes(&self, app: &AppState, command: &Command) -> Result<(), ApiError> {
-        let patterns = self.write_patterns();
+    async fn check_changes(
+        &self,
+        app: &AppState,
+        command: &Command,
+        target: Option<Target>,
+    ) -> Result<(), ApiError> {
         // A bundle belongs to no workflow, and has no effect until a version uses it.
         let is_bundle = matches!(command, Command::PutBundle(_));
         // The handlers limit these to the caller's own account.
@@ -328,28 +343,43 @@ impl Caller {
         if self.required.is_none() || self.is_cluster_admin() || is_bundle || is_own {
             return Ok(());
         }
-        let mut all = affected_objects(app, command)?;
-        if all.iter().any(|gist| gist.workflow.is_none() && is_found_by_id(gist)) {
+        let Some(target) = target else { return self.check_cluster_admin("make this change") };
+        let mut target = resolve(app, target)?;
+        if target.is_found_by_id() {
             // The target may not have been applied on this node yet.
             app.backend.catch_up().await?;
-            all = affected_objects(app, command)?;
+            target = resolve(app, target)?;
         }
-        if all.is_empty() {
-            return self.check_cluster_admin("make this change");
+        self.check_target(app, &target, || {
+            let action = app.with_state(|state| command.audit_action(state));
+            action.map(|action| action.subject).unwrap_or_default()
+        })?;
+        let Command::StartBackfill(start) = command else { return Ok(()) };
+        start.dependents.iter().try_for_each(|BackfillSegment { schedule, .. }| {
+            let target = Target::Workflow(schedule.workflow.clone());
+            self.check_target(app, &target, || format!("schedule/{schedule}"))
+        })
+    }
+
+    /// Checks the change of a resolved target. `subject` names it in a refusal.
+    fn check_target(
+        &self,
+        app: &AppState,
+        target: &Target,
+        subject: impl Fn() -> String,
+    ) -> Result<(), ApiError> {
+        let patterns = self.write_patterns();
+        if let Target::Run(run) = target
+            && patterns.is_empty()
+        {
+            return Err(ApiError::no_such_run(*run));
         }
-        for gist in &all {
-            if let Some(run) =
-                run_of(gist).filter(|_| gist.workflow.is_none() && patterns.is_empty())
-            {
-                return Err(ApiError::no_such_run(run));
-            }
-            let is_covered =
-                patterns.is_empty() || gist.workflow.iter().any(|name| covers(patterns, name));
-            for owner in app.with_state(|state| owners(state, gist)) {
-                self.check_role(owner.as_str())?;
-                if !is_covered && self.has_patterns_in(owner.as_str()) {
-                    return Err(self.refusal("change", patterns, &gist.subject));
-                }
+        let is_covered = patterns.is_empty()
+            || matches!(target, Target::Workflow(name) if covers(patterns, name));
+        for owner in app.with_state(|state| target.owners(state)) {
+            self.check_role(owner.as_str())?;
+            if !is_covered && self.has_patterns_in(owner.as_str()) {
+                return Err(self.refusal("change", patterns, &subject()));
             }
         }
         Ok(())
@@ -441,26 +471,6 @@ fn covers<'a>(patterns: impl IntoIterator<Item = &'a WorkflowPattern>, workflow:
     patterns.into_iter().any(|pattern| pattern.covers(&local))
 }
 
-/// Whether only the state knows the owner of an action's object.
-fn is_found_by_id(gist: &AuditAction) -> bool {
-    matches!(gist.subject.split('/').next(), Some("run" | "task" | "backfill" | "worker"))
-}
-
-fn run_of(gist: &AuditAction) -> Option<RunId> {
-    let mut words = gist.subject.split('/');
-    let is_of_run = matches!(words.next(), Some("run" | "task"));
-    words.next().filter(|_| is_of_run)?.parse().ok()
-}
-
-/// Returns the namespaces that an action changes. A reserved worker may belong to several.
-fn owners(state: &State, gist: &AuditAction) -> BTreeSet<Namespace> {
-    let reserved = gist.subject.strip_prefix("worker/").and_then(|id| {
-        let worker = state.workers().get(&id.parse::<WorkerId>().ok()?)?;
-        Some(state.worker_credentials().get(worker.credential.as_ref()?)?.namespaces.0.clone())
-    });
-    reserved.filter(|all| !all.is_empty()).unwrap_or_else(|| [owner_of(gist)].into())
-}
-
 /// Returns the variable that a command changes, if only admins may change it. Removing the upgrade
 /// hold lets the cluster version rise, which cannot be undone.
 fn admin_variable(command: &Command) -> Option<&'static str> {
@@ -475,19 +485,10 @@ fn admin_variable(command: &Command) -> Option<&'static str> {
     found.filter(|_| kind == SettingKind::Variable)
 }
 
-/// Lists the objects that a command changes, each with its workflow.
-fn affected_objects(app: &AppState, command: &Command) -> Result<Vec<AuditAction>, ApiError> {
-    let mut gist = app.with_state(|state| command.audit_action(state));
-    if let Some(gist) = gist.as_mut().filter(|gist| gist.workflow.is_none()) {
-        // The state does not know the workflow of a run that has moved to the history.
-        let found = run_of(gist).map(|run| app.run(run)).transpose()?.flatten();
-        gist.workflow = found.map(|found| found.run.workflow.clone());
-    }
-    let start = if let Command::StartBackfill(start) = command { Some(start) } else { None };
-    let dependents = start.map_or(&[][..], |start| &start.dependents);
-    let dependents = dependents.iter().map(|BackfillSegment { schedule, .. }| AuditAction {
-        workflow: Some(schedule.workflow.clone()),
-        ..AuditAction::new("backfill", "schedule", schedule)
-    });
-    Ok(gist.into_iter().chain(dependents).collect())
+/// Replaces a run or a backfill with its workflow, if this node knows it.
+fn resolve(app: &AppState, target: Target) -> Result<Target, ApiError> {
+    let target = app.with_state(|state| target.resolved(state));
+    let Target::Run(id) = target else { return Ok(target) };
+    // The state does not know the workflow of a run that has moved to the history.
+    Ok(app.run(id)?.map_or(target, |found| Target::Workflow(found.run.workflow.clone())))
 }
