@@ -25,7 +25,7 @@ use quorate_runtime::output::retention::{
 use tokio::sync::Semaphore;
 use tracing::{debug, info, warn};
 
-use super::copies::EVICTED;
+use super::copies::SearchError;
 use super::leader;
 use super::object_store::UploadStatus;
 
@@ -170,16 +170,16 @@ impl Retainer {
     }
 
     /// Adds the namespace's quota, if it has one, to the error about a run's evicted files.
-    pub(super) async fn name_quota(&self, run: RunId, mut error: ReadError) -> ReadError {
+    pub(super) async fn name_quota(&self, run: RunId, error: SearchError) -> ReadError {
         let mut limits = self.limits();
-        if let ReadError::NotFound(text) = &mut error
-            && text.starts_with(EVICTED)
+        if let SearchError::Evicted(text) = &error
             && let Ok(Ok(Some(found))) = platform::blocking(move || limits.of_run(run)).await
             && let Some(bytes) = found.namespace_bytes
         {
-            *text = format!("{text}, and their namespace has a quota of {bytes} stored bytes");
+            let text = format!("{text}, and their namespace has a quota of {bytes} stored bytes");
+            return ReadError::NotFound(text);
         }
-        error
+        error.into()
     }
 
     /// Blocks.

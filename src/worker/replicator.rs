@@ -140,7 +140,8 @@ impl Replicator {
         match others.deliver(task, attempt, place.clone()).await {
             Ok(()) => {}
             // The run was deleted, or the worker has changed its credential since.
-            Err(ReplicationError::Refused(reason)) if reason == FOREIGN_ATTEMPT => {
+            Err(error @ ReplicationError::Foreign) => {
+                let reason = error.to_string();
                 tracing::debug!(%task, %attempt, reason, "task output is not replicated");
                 return Ok(());
             }
@@ -168,12 +169,17 @@ impl Replicator {
 }
 
 /// Why an attempt was not copied.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 enum ReplicationError {
     /// The local files cannot be read, and a retry would not help.
+    #[error("{0}")]
     Unreadable(io::Error),
     /// No node accepted the copy. Holds the last node's reason.
+    #[error("{0}")]
     Refused(String),
+    /// The attempt belongs to another credential, so every node refuses it.
+    #[error("{}", FOREIGN_ATTEMPT)]
+    Foreign,
 }
 
 /// The other nodes during one round.
@@ -245,9 +251,7 @@ impl<'a> PeerSet<'a> {
         let mut refusal = String::new();
         for to in self.ranked(task.run) {
             match self.deliver_to(&to, task, attempt, files.to_vec()).await {
-                Err(ReplicationError::Refused(reason)) if reason != FOREIGN_ATTEMPT => {
-                    refusal = reason
-                }
+                Err(ReplicationError::Refused(reason)) => refusal = reason,
                 settled => return settled,
             }
         }
@@ -273,7 +277,7 @@ impl<'a> PeerSet<'a> {
             } else {
                 FileRequest::Keep { task, attempt, piece }
             };
-            self.send_request(to, &request).await.map_err(ReplicationError::Refused)?;
+            self.send_request(to, &request).await?;
             if is_last {
                 return Ok(());
             }
@@ -287,29 +291,35 @@ impl<'a> PeerSet<'a> {
         for to in self.ranked(run) {
             match self.send_request(&to, request).await {
                 Ok(()) => return Ok(()),
-                Err(reason) => refusal = reason,
+                Err(error) => refusal = error.to_string(),
             }
         }
         Err(refusal)
     }
 
     /// Sends a request to one node. A node that fails is skipped for the rest of the round.
-    async fn send_request(&mut self, to: &Peer, request: &FileRequest) -> Result<(), String> {
+    async fn send_request(
+        &mut self,
+        to: &Peer,
+        request: &FileRequest,
+    ) -> Result<(), ReplicationError> {
         let line = match self.lines.remove(&to.node) {
             Some(known) => known,
             None => self.servers.files(&to.address).await.ok(),
         };
         self.lines.insert(to.node, None);
-        let mut line = line.ok_or_else(|| format!("{} is unavailable", to.address))?;
+        let unavailable = || ReplicationError::Refused(format!("{} is unavailable", to.address));
+        let mut line = line.ok_or_else(unavailable)?;
         let timeout = if self.is_durable { PROJECT_ANSWER_MAX } else { ANSWER_MAX };
         let answer = ask::<Result<(), String>>(&mut line, request, timeout).await;
-        match answer.map_err(|error| error.to_string())? {
-            Err(why) if why != FOREIGN_ATTEMPT => Err(format!("{}: {why}", to.address)),
-            answer => {
-                self.lines.insert(to.node, Some(line));
-                answer
-            }
-        }
+        let answer = match answer.map_err(|error| ReplicationError::Refused(error.to_string()))? {
+            Ok(()) => Ok(()),
+            // The released answer has only text.
+            Err(why) if why == FOREIGN_ATTEMPT => Err(ReplicationError::Foreign),
+            Err(why) => return Err(ReplicationError::Refused(format!("{}: {why}", to.address))),
+        };
+        self.lines.insert(to.node, Some(line));
+        answer
     }
 }
 

@@ -35,7 +35,9 @@ pub(crate) fn preview(
         warnings.extend(refusal.map(|refusal| {
             let message =
                 format!("the run would not start now: {}", ApiError::from(refusal).detail);
-            warning(message, "start it after an active run has ended".to_owned())
+            let help = "start it after an active run has ended".to_owned();
+            let code = ValidationIssue::WOULD_NOT_START.to_owned();
+            ValidationIssue { code, ..warning(message, help) }
         }));
     }
     let command = Command::StartRun(Box::new(start));

@@ -258,8 +258,7 @@ impl From<ProposeError> for ApiError {
 
 impl From<StoreError> for ApiError {
     fn from(error: StoreError) -> Self {
-        // The cause passes through the model as a string, so only its text identifies it.
-        let is_repairing = error.0.contains("is repairing its history");
+        let is_repairing = quorate_model::plan::is_history_repairing(&error.0);
         let code = if is_repairing { Code::HistoryRepairing } else { Code::HistoryUnreadable };
         Self::new(code, error.to_string())
     }

@@ -205,6 +205,10 @@ pub struct ValidationIssue {
 }
 
 impl ValidationIssue {
+    /// The code of a dry run's warning that a concurrency limit would refuse the run.
+    #[doc(hidden)]
+    pub const WOULD_NOT_START: &str = "would_not_start";
+
     /// Creates an error located at a JSON pointer.
     #[must_use]
     pub fn at(pointer: impl Into<String>, message: impl Into<String>) -> Self {

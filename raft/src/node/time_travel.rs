@@ -51,9 +51,9 @@ pub enum LogReadError {
     Propose(#[from] ProposeError),
     /// This node is repairing its history, so its backup would be incomplete.
     #[error(
-        "this node is repairing its history: take \
-         the backup from another node, or try again later; if a member is permanently down, \
-         remove it, because recovery waits for it"
+        "{}: take the backup from another node, or try again later; if a member is permanently \
+         down, remove it, because recovery waits for it",
+        quorate_model::plan::HISTORY_REPAIRING
     )]
     Refilling,
     /// Reading from disk failed.

@@ -81,7 +81,7 @@ impl Schema {
         let key = |(name, property): (&String, &Value)| Key {
             name: name.clone(),
             description: self.description(property),
-            kind: self.kinds(property).join(" or "),
+            kind: either(&self.kinds(property)),
             default: self.member(property, "default").map(shown),
             is_required: required.is_some_and(|all| all.contains(&name.as_str().into())),
         };
@@ -103,27 +103,27 @@ impl Schema {
     }
 
     /// Lists the types that a property accepts.
-    fn kinds(&self, property: &Value) -> Vec<String> {
+    fn kinds(&self, property: &Value) -> Vec<Accepted> {
         if let Some(target) = self.target(property) {
             return match property["$ref"].as_str().and_then(|to| to.strip_prefix("#/$defs/")) {
-                Some("age" | "duration" | "timeout") => vec!["duration".to_owned()],
+                Some("age" | "duration" | "timeout") => vec![Accepted::Type("duration".to_owned())],
                 Some(name) if is_section(target) && !name.contains('/') => {
-                    vec![(self.link)(&name.replace('_', " "))]
+                    vec![Accepted::Type((self.link)(&name.replace('_', " ")))]
                 }
                 Some(_) | None => self.kinds(target),
             };
         }
         if let Some(choices) = property["enum"].as_array() {
             let choices: Vec<_> = choices.iter().map(|one| format!("`{}`", shown(one))).collect();
-            return vec![format!("one of {}", choices.join(", "))];
+            return vec![Accepted::OneOf(choices)];
         }
         let branches = property["anyOf"].as_array().filter(|_| property["properties"].is_null());
-        let found: Vec<String> = match (branches, &property["type"]) {
+        let found: Vec<Accepted> = match (branches, &property["type"]) {
             (Some(branches), _) => branches.iter().flat_map(|one| self.kinds(one)).collect(),
-            (None, Value::String(kind)) => vec![self.kind(kind, property)],
+            (None, Value::String(kind)) => vec![Accepted::Type(self.kind(kind, property))],
             (None, Value::Array(kinds)) => {
                 let kinds = kinds.iter().filter_map(Value::as_str).filter(|kind| *kind != "null");
-                kinds.map(|kind| self.kind(kind, property)).collect()
+                kinds.map(|kind| Accepted::Type(self.kind(kind, property))).collect()
             }
             (None, _) => Vec::new(),
         };
@@ -139,10 +139,25 @@ impl Schema {
         };
         match &self.kinds(items)[..] {
             [] => container.to_owned(),
-            [one] if !one.starts_with("one of") => format!("{container} of {one}"),
-            several => format!("{container} of ({})", several.join(" or ")),
+            [Accepted::Type(one)] => format!("{container} of {one}"),
+            several => format!("{container} of ({})", either(several)),
         }
     }
+}
+
+/// A type, or a choice of values, that a property accepts.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+enum Accepted {
+    Type(String),
+    OneOf(Vec<String>),
+}
+
+fn either(all: &[Accepted]) -> String {
+    let texts = all.iter().map(|one| match one {
+        Accepted::Type(name) => name.clone(),
+        Accepted::OneOf(choices) => format!("one of {}", choices.join(", ")),
+    });
+    texts.collect::<Vec<_>>().join(" or ")
 }
 
 fn entries(value: &Value) -> impl Iterator<Item = (&String, &Value)> {

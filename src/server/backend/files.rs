@@ -40,9 +40,14 @@ impl NodeBackend {
             Origin::Ended(it) if it.files.is_some() => {
                 Box::pin(self.copies.chunk(&it, &read)).await
             }
-            Origin::Ended(record) => Box::pin(self.find_unverified(&record, &read)).await,
+            Origin::Ended(record) => {
+                Box::pin(self.find_unverified(&record, &read)).await.map_err(Into::into)
+            }
         };
-        let Err(missing) = found else { return found };
+        let missing = match found {
+            Ok(chunk) => return Ok(chunk),
+            Err(missing) => missing,
+        };
         let expiry = self.retainer.expiry(read.task.run, Part::of(read.artifact.as_deref())).await;
         let missing = self.retainer.name_quota(read.task.run, missing).await;
         Err(expiry.map_or(missing, ReadError::NotFound))
@@ -72,7 +77,7 @@ impl NodeBackend {
             return Err(missing);
         }
         // There may be a copy in the object store, or on a node that did not respond.
-        let found = self.copies.chunk(record, read).await;
+        let found = self.copies.chunk(record, read).await.map_err(ReadError::from);
         // A lost attempt rarely has a copy, so its readers do not wait for that node.
         found.map_err(|error| match error {
             ReadError::Unavailable(_) if record.outcome != Outcome::Lost && !is_mixed => error,

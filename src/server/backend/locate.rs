@@ -73,7 +73,7 @@ impl NodeBackend {
                     | Outcome::Lost
             ));
         }
-        match self.copies.manifest(&stored).await {
+        match self.copies.manifest(&stored).await.map_err(ReadError::from) {
             Ok(manifest) => Ok(manifest.find(Some(path)).is_some()),
             Err(missing) => {
                 let expiry = self.retainer.expiry(id.run, Part::Artifacts).await;

@@ -148,7 +148,7 @@ impl NodeBackend {
         if let (Some(stored), Some(first)) = (stored, producer.declared.first())
             && stored.checksum.is_some()
         {
-            let found = self.copies.manifest(stored).await;
+            let found = self.copies.manifest(stored).await.map_err(ReadError::from);
             manifest = Some(found.map_err(|error| input.lost(first, error))?);
         }
         let mut paths = Vec::new();

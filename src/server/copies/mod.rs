@@ -41,7 +41,8 @@ use crate::leader::Sessions;
 use crate::retention::Retainer;
 pub(crate) use reader::RANGE_BYTES_MAX;
 pub use scrub::ScrubConfig;
-pub(crate) use search::{EVICTED, is_gone};
+pub use search::SearchError;
+pub(crate) use search::is_gone;
 
 /// The most runs in one response to a poll.
 const SUSPECTS_MAX: usize = 10_000;

@@ -14,7 +14,7 @@ use quorate_runtime::output::manifest::{
 use quorate_runtime::output::retention::Part;
 use quorate_runtime::protocol::project::FilePart;
 
-use super::{Copies, Stored, lock};
+use super::{Copies, SearchError, Stored, lock};
 
 /// The most bytes in one read.
 pub(crate) const RANGE_BYTES_MAX: u32 = 1 << 20;
@@ -66,7 +66,7 @@ impl Content {
 
 impl Copies {
     /// Gets the manifest of a part. Without a committed checksum, the first copy is trusted.
-    pub async fn manifest(&self, stored: &Stored) -> Result<Arc<Manifest>, ReadError> {
+    pub async fn manifest(&self, stored: &Stored) -> Result<Arc<Manifest>, SearchError> {
         let Stored { id, checksum, .. } = *stored;
         let implied = checksum.and_then(|it| Manifest::implied(id.part, it)).map(Arc::new);
         if let Some(known) = implied.or_else(|| lock(&self.manifests).get(id)) {
@@ -93,7 +93,7 @@ impl Copies {
         file: &ListedFile,
         offset: u64,
         bytes_max: u32,
-    ) -> Result<Bytes, ReadError> {
+    ) -> Result<Bytes, SearchError> {
         let end = offset.saturating_add(bytes_max.into()).min(file.size);
         let mut all = Vec::new();
         while offset + (all.len() as u64) < end {
@@ -113,7 +113,7 @@ impl Copies {
         file: &ListedFile,
         from: u64,
         end: u64,
-    ) -> Result<Bytes, ReadError> {
+    ) -> Result<Bytes, SearchError> {
         let offset = from - from % BLOCK;
         let blocks = length(end.next_multiple_of(BLOCK) - offset);
         let range = FileRange { id: stored.id, path: file.path.clone(), offset, length: blocks };
@@ -132,7 +132,7 @@ impl Copies {
         &self,
         stored: &Stored,
         path: Option<&str>,
-    ) -> Result<ListedFile, ReadError> {
+    ) -> Result<ListedFile, SearchError> {
         if stored.checksum.is_some() {
             return self.manifest(stored).await?.find(path).cloned().ok_or_else(|| no_such(path));
         }
@@ -147,7 +147,7 @@ impl Copies {
         &self,
         record: &AttemptRecord,
         read: &Read,
-    ) -> Result<Chunk, ReadError> {
+    ) -> Result<Chunk, SearchError> {
         let path = read.artifact.as_deref();
         let stored = match Stored::of(read.task, record, Part::of(path)) {
             Some(stored) => Some((stored, self.open(&stored, path).await?)),
@@ -180,7 +180,7 @@ impl Copies {
         content: &Content,
         offset: u64,
         bytes_max: u32,
-    ) -> Result<Vec<u8>, ReadError> {
+    ) -> Result<Vec<u8>, SearchError> {
         let mut bytes = match &content.stored {
             Some((stored, file)) => self.read(stored, file, offset, bytes_max).await?.into(),
             None => Vec::new(),
@@ -192,7 +192,7 @@ impl Copies {
     }
 
     /// Returns the offset of the last `lines` lines.
-    async fn last_lines(&self, content: &Content, lines: u64) -> Result<u64, ReadError> {
+    async fn last_lines(&self, content: &Content, lines: u64) -> Result<u64, SearchError> {
         let (mut end, mut left) = (content.size(), lines);
         while end > 0 && lines > 0 {
             let begin = (end - 1) / BLOCK * BLOCK;
@@ -212,6 +212,6 @@ fn length(bytes: u64) -> u32 {
     u32::try_from(bytes).unwrap_or(u32::MAX)
 }
 
-fn no_such(path: Option<&str>) -> ReadError {
-    ReadError::NotFound(format!("artifact {:?} does not exist", path.unwrap_or_default()))
+fn no_such(path: Option<&str>) -> SearchError {
+    ReadError::NotFound(format!("artifact {:?} does not exist", path.unwrap_or_default())).into()
 }

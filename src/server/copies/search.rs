@@ -50,6 +50,26 @@ impl fmt::Display for Place {
     }
 }
 
+/// A failed read of a stored file.
+#[derive(Debug, thiserror::Error)]
+pub enum SearchError {
+    /// Retention has removed the file.
+    #[error("{0}")]
+    Evicted(String),
+    /// Any other failure.
+    #[error(transparent)]
+    Other(#[from] ReadError),
+}
+
+impl From<SearchError> for ReadError {
+    fn from(error: SearchError) -> Self {
+        match error {
+            SearchError::Evicted(text) => Self::NotFound(text),
+            SearchError::Other(error) => error,
+        }
+    }
+}
+
 impl Copies {
     /// Returns the first result of `accept`, which gets each place's version of the range.
     ///
@@ -61,7 +81,7 @@ impl Copies {
         stored: &Stored,
         range: &FileRange,
         accept: &(dyn Fn(FilePart) -> Option<T> + Sync),
-    ) -> Result<T, ReadError> {
+    ) -> Result<T, SearchError> {
         let members = self.peers();
         let mut places = self.places(stored, &members).into_iter();
         let (mut running, mut misses) = (FuturesUnordered::new(), Vec::new());
@@ -92,7 +112,7 @@ impl Copies {
         // A node that is behind the log may not know the worker, or the member that has the copy.
         if Box::pin(self.node.catch_up(ANSWER_MAX)).await.is_err() || self.peers() != members {
             let reason = "found no intact copy, and cannot confirm the list of nodes; try again";
-            return Err(ReadError::Unavailable(reason.to_owned()));
+            return Err(ReadError::Unavailable(reason.to_owned()).into());
         }
         let is_gone = self.node.with_state(|state| is_gone(state, stored.worker, stored.id.task));
         Err(explain(stored, range, &misses, is_gone))
@@ -202,9 +222,6 @@ impl Copies {
     }
 }
 
-/// The start of the error about files that retention has removed.
-pub(crate) const EVICTED: &str = "the cluster no longer has";
-
 /// Whether the worker that ran an attempt of `task` is not expected back. A worker that has
 /// delivered a result after its lease ended is about to register again.
 pub(crate) fn is_gone(state: &State, worker: WorkerId, task: TaskId) -> bool {
@@ -219,7 +236,7 @@ fn explain(
     range: &FileRange,
     misses: &[(Place, Miss)],
     is_gone: bool,
-) -> ReadError {
+) -> SearchError {
     let (kind, file, is) = match (stored.id.part, range.path.as_deref()) {
         (Part::Logs, _) => ("logs", "the log".to_owned(), "is"),
         (Part::Artifacts, Some(path)) if Manifest::named(Some(path)).is_none() => {
@@ -234,7 +251,8 @@ fn explain(
             Miss::Unavailable(reason) => {
                 return ReadError::Unavailable(format!(
                     "cannot read {file}: {place} may have a copy, but does not respond: {reason}"
-                ));
+                ))
+                .into();
             }
             Miss::Damaged => damaged.push(place.to_string()),
             Miss::Absent | Miss::Removed => {}
@@ -247,8 +265,8 @@ fn explain(
         let from = if offset > 0 { format!(" after byte {offset}") } else { String::new() };
         format!("the copy on {places} is damaged{from}, and there is no other copy")
     } else if misses.iter().any(|(_, miss)| *miss == Miss::Removed) {
-        return ReadError::NotFound(format!(
-            "{EVICTED} the {kind} of this run; they expire by age and by total \
+        return SearchError::Evicted(format!(
+            "the cluster no longer has the {kind} of this run; they expire by age and by total \
              size, as `quorate retention` shows"
         ));
     } else if is_gone {
@@ -257,5 +275,5 @@ fn explain(
     } else {
         format!("neither worker {} nor any node has a copy", stored.worker)
     };
-    ReadError::NotFound(format!("{file} {is} lost: {reason}"))
+    ReadError::NotFound(format!("{file} {is} lost: {reason}")).into()
 }

@@ -131,7 +131,8 @@ impl Uploader {
             return Ok(());
         }
         let folder = &layout::part(&self.cluster, part);
-        let manifest = &*Box::pin(self.copies.manifest(part)).await.map_err(Fault::Source)?;
+        let manifest =
+            &*Box::pin(self.copies.manifest(part)).await.map_err(|it| Fault::Source(it.into()))?;
         let Some(total) = manifest.checksum() else { return Ok(()) };
         if layout::implied(part).is_none() {
             let (encoded, step) = (manifest.encode(), length(&(0..SEGMENT_BYTES)) as usize);

@@ -84,6 +84,7 @@ impl DurableCopier {
                 Ok(()) => return Ok(()),
                 Err(ReplicationError::Unreadable(error)) => return Err(unreadable(&error)),
                 Err(ReplicationError::Refused(reason)) => reason,
+                Err(error @ ReplicationError::Foreign) => error.to_string(),
             };
             if deadline.is_none() {
                 tracing::warn!(%dispatch, reason, "cannot replicate artifacts; will retry");

@@ -1,6 +1,7 @@
 //! Stops, pauses and reruns instances.
 
 use axum::http::Method;
+use quorate_wire::error::ValidationIssue;
 use quorate_wire::view::{Preview, RunState, RunView, Started, TaskView};
 use serde_json::{Value, json};
 
@@ -51,7 +52,7 @@ async fn rerun(call: &Call, found: &Instance<'_>, body: Value) -> Result<()> {
     found.workflow.check_online()?;
     // A refusal by the concurrency limit would be stored under the key.
     let mut warnings = preview(call, &found.run, &body).await?.warnings.into_iter();
-    if let Some(refusal) = warnings.find(|it| it.message.starts_with("the run would not start")) {
+    if let Some(refusal) = warnings.find(|it| it.code == ValidationIssue::WOULD_NOT_START) {
         return Err(Status::NotControlled.because(refusal.message));
     }
     let RunView { id, index, .. } = &found.run;

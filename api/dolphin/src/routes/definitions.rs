@@ -14,6 +14,7 @@ use crate::workflow::{OUTLINE, Workflow, text};
 use crate::{codes, run_settings, save};
 
 const TASK_CODES_MAX: usize = 10_000;
+/// Stored text that marks the pauses of this API. Do not reword it.
 const OFFLINE: &str = "set offline through the DolphinScheduler API";
 const STATES: [&str; 2] = ["OFFLINE", "ONLINE"];
 const EXECUTION: [&str; 4] = ["PARALLEL", "SERIAL_WAIT", "SERIAL_DISCARD", "SERIAL_PRIORITY"];

@@ -44,6 +44,8 @@ pub use connection::{
     connection_places_of, connections_named_by, may_use_connection, with_current_credentials,
 };
 pub use dates::{DateSource, Dates, MemoryDates, PREVIOUS, window_ranges};
+#[doc(hidden)]
+pub use dates::{HISTORY_REPAIRING, is_history_repairing};
 pub use decision::{DECISIONS_MAX, decisions};
 pub use draft::Draft;
 pub use expression::{RESPONSE, TemplateError, concurrency_key, missing_outputs, render_outputs};

@@ -5,13 +5,11 @@ use std::fmt;
 use std::sync::{Arc, PoisonError};
 
 use quorate_model::RunId;
+use quorate_model::plan::HISTORY_REPAIRING;
 
 use super::History;
 use crate::error::HistoryError;
 use crate::platform::damage::Findings;
-
-/// The API recognizes this text, and answers 503.
-const REPAIRING: &str = "this node is repairing its history; try again, or use another node";
 
 const ACCEPT: &str = "restore a backup, or run `quorate cluster accept-loss`";
 
@@ -138,5 +136,5 @@ impl History {
 }
 
 pub(crate) fn repairing() -> HistoryError {
-    HistoryError(REPAIRING.to_owned())
+    HistoryError(format!("{HISTORY_REPAIRING}; try again, or use another node"))
 }

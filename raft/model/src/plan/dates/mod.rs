@@ -30,6 +30,18 @@ pub const PREVIOUS: &str = "previous";
 /// A scan holds this many dates in memory at a time.
 const PAGE_DATES: usize = 500;
 
+/// The start of the error of a read while a node repairs its history.
+#[doc(hidden)]
+pub const HISTORY_REPAIRING: &str = "this node is repairing its history";
+
+/// Whether a read failed because of such a repair. The released errors of the history, of the API's
+/// backend and of [`DateSource`] hold only a string, so this is the one place that reads it.
+#[doc(hidden)]
+#[must_use]
+pub fn is_history_repairing(error: &str) -> bool {
+    error.contains(HISTORY_REPAIRING)
+}
+
 /// The live state and the history of one node.
 pub trait DateSource {
     /// Calls `read` once with the applied state.

@@ -6,7 +6,7 @@ use quorate_client::Client;
 use quorate_model::workflow::{Definition, TaskDefinition, TriggerRule};
 use quorate_model::{BundleId, Name, Reason, RunId, TaskEnd};
 use quorate_spec as spec;
-use quorate_wire::view::{RunView, TaskState, TaskView};
+use quorate_wire::view::{ReasonView, RunView, TaskState, TaskView};
 
 use super::download::Downloader;
 use super::reads::{Reads, digest, ids, recipe};
@@ -140,8 +140,8 @@ impl LocalRun {
 
     /// Returns a result without its basis and its artifacts.
     fn result(&self, run: RunId, task: &TaskDefinition, view: Option<&TaskView>) -> TaskResult {
-        let view = view.filter(|view| view.note != Some(Reason::not_selected().to_string()));
-        let branch = view.and_then(|view| branch(self.written(), task, view.note.as_deref()?));
+        let view = view.filter(|view| !has_note(view, &Reason::not_selected()));
+        let branch = view.and_then(|view| branch(self.written(), task, view));
         let is_handled = || task.continue_on_failure || has_handlers(self.written(), task);
         let end = match view.map(|view| view.state).filter(|_| !task.disabled) {
             Some(TaskState::Succeeded) if task.action.switch().is_some() && branch.is_none() => {
@@ -229,8 +229,16 @@ fn has_handlers(definition: &Definition, task: &TaskDefinition) -> bool {
         })
 }
 
+/// Whether a task's note gives this reason. An older server sends the text without its code.
+fn has_note(view: &TaskView, reason: &Reason) -> bool {
+    match &view.note_code {
+        Some(code) => ReasonView::of(reason).as_ref() == Some(code),
+        None => view.note == Some(reason.to_string()),
+    }
+}
+
 /// Finds the arm that a switch chose. The API tells it only in the task's note.
-fn branch(definition: &Definition, task: &TaskDefinition, note: &str) -> Option<u32> {
+fn branch(definition: &Definition, task: &TaskDefinition, view: &TaskView) -> Option<u32> {
     let is_chosen = |targets: &[u32]| {
         let (shown, rest) = targets.split_at(targets.len().min(TARGETS_SHOWN));
         let names = ids(definition, shown).join(", ");
@@ -239,7 +247,7 @@ fn branch(definition: &Definition, task: &TaskDefinition, note: &str) -> Option<
             (_, 0) => Reason::selected(&names),
             (_, more) => Reason::selected_many(&names, more as u64),
         };
-        reason.to_string() == note
+        has_note(view, &reason)
     };
     let mut arms = (0..).zip(task.action.switch()?.all_targets()).filter(|(_, to)| is_chosen(to));
     let (arm, targets) = arms.next()?;
