@@ -1,9 +1,11 @@
 //! The released examples still compile to the definitions that the released binary stored, so
 //! applying an unchanged project after an upgrade creates no version.
 
+use quorate_model::FormatVersion;
+
 use crate::harness::{Sandbox, for_each_release};
 
-/// The examples that use a shipped template whose script was corrected after their release. A
+/// The examples that use a shipped template whose script was corrected in 0.3.0. A
 /// definition contains that script, so these must get a new version to receive the correction.
 const CORRECTED: [&str; 1] = ["examples/templates/warehouse.quorate.yaml"];
 
@@ -27,7 +29,9 @@ fn released_examples_keep_their_definition_ids() {
         for ((path, released), name) in ids.iter().zip(names) {
             let mut versions = state.workflows()[&name].versions.values();
             let is_kept = versions.any(|it| format!("{:032x}", it.definition.0) == *released);
-            assert_eq!(is_kept, !CORRECTED.contains(&path.as_str()), "{path}");
+            let is_corrected =
+                release.format < FormatVersion::V3 && CORRECTED.contains(&path.as_str());
+            assert_eq!(is_kept, !is_corrected, "{path}");
         }
     });
 }

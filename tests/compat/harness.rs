@@ -1,5 +1,7 @@
 //! Runs today's binary on temporary copies of the fixtures.
 
+use std::env;
+use std::ffi::OsStr;
 use std::fs;
 use std::io::{self, Write as _};
 use std::net::TcpStream;
@@ -11,7 +13,7 @@ use std::time::{Duration, Instant};
 
 use quorate_model::{FormatVersion, State};
 use quorate_pinned::{Release, releases};
-use quorate_test_support::environment::isolate;
+use quorate_test_support::environment::{binary, isolate};
 use serde_json::Value;
 
 /// Timeout for anything a test waits for. The usual wait is under a second.
@@ -37,6 +39,15 @@ pub(crate) fn until<T>(what: &str, mut found: impl FnMut() -> Option<T>) -> T {
         assert!(Instant::now() < deadline, "timed out waiting for {what}");
         thread::sleep(Duration::from_millis(50));
     }
+}
+
+/// Runs a command that must succeed, and returns its stdout.
+#[track_caller]
+pub(crate) fn stdout_of(command: &mut Command) -> String {
+    let output = command.output().expect("the program starts");
+    let (args, stderr) = (command.get_args(), String::from_utf8_lossy(&output.stderr));
+    assert!(output.status.success(), "{:?}: {}\n{stderr}", Vec::from_iter(args), output.status);
+    String::from_utf8(output.stdout).expect("the output is UTF-8")
 }
 
 /// A temporary directory with copies of the fixtures, and the processes that run in it.
@@ -98,9 +109,13 @@ impl Sandbox {
 
     /// Starts a server without a worker on the folder `data`, on a free port.
     pub(crate) fn start_server(&mut self) {
+        self.start_server_with("");
+    }
+
+    pub(crate) fn start_server_with(&mut self, more_flags: &str) {
         let flags = "--data data --secret-keys secret.keys --listen 127.0.0.1:0 --no-worker";
         let retention = "--retention-age 3650d --retention-runs 500";
-        let log = self.start(&format!("server {flags} {retention}"));
+        let log = self.start(&format!("server {flags} {retention} {more_flags}"));
         let address = until("the server to listen", || {
             let printed = fs::read_to_string(&log).ok()?;
             let (_, rest) = printed.split_once("listening on http://")?;
@@ -126,10 +141,7 @@ impl Sandbox {
     /// Runs a command that must succeed, and returns its stdout.
     #[track_caller]
     pub(crate) fn run(&self, line: &str) -> String {
-        let output = self.command(line).output().expect("the binary starts");
-        let stderr = String::from_utf8_lossy(&output.stderr);
-        assert!(output.status.success(), "quorate {line}: {}\n{stderr}", output.status);
-        String::from_utf8(output.stdout).expect("the output is UTF-8")
+        stdout_of(&mut self.command(line))
     }
 
     #[track_caller]
@@ -174,16 +186,29 @@ impl Sandbox {
     }
 
     fn command(&self, line: &str) -> Command {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
+        let mut command = self.program(binary());
+        command.args(line.split_whitespace());
+        if self.address.is_some() {
+            command.args(["--timeout", &format!("{}s", DEADLINE.as_secs())]);
+        }
+        command
+    }
+
+    /// Returns a command that reaches the server as its admin, and has today's binary in `PATH`.
+    pub(crate) fn program(&self, name: impl AsRef<OsStr>) -> Command {
+        let mut command = Command::new(name);
+        let folder = binary().with_file_name("");
+        let inherited = env::var_os("PATH").unwrap_or_default();
+        let path = env::join_paths([folder].into_iter().chain(env::split_paths(&inherited)));
+        command.env("PATH", path.expect("no folder has a colon"));
         // The hooks of the stored remote jobs find their engine in the home directory.
         isolate(&mut command, self.dir.path()).env("HOME", self.dir.path());
-        command.args(line.split_whitespace()).current_dir(self.dir.path()).stdin(Stdio::null());
+        command.current_dir(self.dir.path()).stdin(Stdio::null());
         command.env("XDG_STATE_HOME", self.path("state"));
         command.env("XDG_CONFIG_HOME", self.path("config"));
         if let Some(address) = &self.address {
             command.env("QUORATE_ADDR", format!("http://{address}"));
             command.env("QUORATE_TOKEN", "@admin.token");
-            command.args(["--timeout", &format!("{}s", DEADLINE.as_secs())]);
         }
         command
     }

@@ -6,11 +6,15 @@
 
 mod client;
 mod client_2;
+mod client_3;
 mod dates;
 mod definitions;
 mod format_2;
+mod format_3;
 mod harness;
+mod import_order;
 mod interfaces;
+mod newer_backup;
 mod replay;
 mod stored;
 mod variants;

@@ -4,11 +4,14 @@
 use quorate_api::backend::{Chunk, ReadError};
 use quorate_model::FormatVersion;
 use quorate_pinned::{Pinned, compare};
+use quorate_runtime::output::copies::{Holding, Miss, Presence};
+use quorate_runtime::output::manifest::ListedFile;
 use quorate_runtime::output::replicas::{FileRequest, Peer, pack};
 use quorate_runtime::output::retention::Verdicts;
 use quorate_runtime::protocol::credential::{CredentialProof, CredentialResponse};
 use quorate_runtime::protocol::messages::{FromWorker, ToWorker};
 use quorate_runtime::protocol::project::{FilePart, InputFile};
+use quorate_wire::view::CopiesView;
 use quorate_worker::keeper::{KeeperEvent, KeeperRequest};
 use quorate_worker::{attempt, outbox};
 use serde::{Deserialize, Serialize};
@@ -34,6 +37,14 @@ fn stored_types_and_worker_messages_keep_their_bytes() {
     pinned.check_since::<Result<FilePart, ReadError>>(v2, "FilePartResponse");
     pinned.check_since::<Result<Vec<InputFile>, ReadError>>(v2, "InputsResponse");
     pinned.check_since::<Result<Verdicts, String>>(v2, "RetentionResponse");
+    let v3 = FormatVersion::V3;
+    pinned.check_since::<Result<FilePart, Miss>>(v3, "CopyReadResponse");
+    pinned.check_since::<Presence>(v3, "Presence");
+    pinned.check_since::<(u64, Vec<Holding>)>(v3, "InspectResponse");
+    pinned.check_since::<Result<(), ReadError>>(v3, "RepairResponse");
+    pinned.check_since::<Result<Vec<u8>, ReadError>>(v3, "ResumeResponse");
+    pinned.check_since::<CopiesView>(v3, "CountResponse");
+    pinned.check_since::<Vec<ListedFile>>(v3, "Manifest");
     pinned.finish();
 }
 

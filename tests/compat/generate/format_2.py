@@ -84,6 +84,10 @@ tasks:
 }
 
 
+def prologue(server_flags: str, worker_flags: str, runs: dict[str, str]) -> None:
+    """Runs before the main server starts. This format needs no server with other settings."""
+
+
 def set_up(out: Path) -> None:
     (WORK / "engine").mkdir()
     for name, text in FILES.items():

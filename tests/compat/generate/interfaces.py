@@ -126,7 +126,7 @@ def write_interfaces(release: Release, out: Path) -> None:
     def find_in_help(topic: str, pattern: str) -> list[str]:
         return re.findall(pattern, quorate("help", topic), re.MULTILINE)
 
-    (out / "interfaces").mkdir()
+    (out / "interfaces").mkdir(exist_ok=True)
     helps = dict(walk_commands())
     write("commands.txt", render(list_flags(helps)))
     write("arguments.txt", list_arguments(release, helps))

@@ -6,6 +6,7 @@ from pathlib import Path
 
 from interfaces import write_interfaces
 from library import write_library
+from python_api import write_python_api
 from released import BINARY, WORK, find_release
 from stored import write_cluster, write_examples
 
@@ -13,6 +14,7 @@ PARTS = {
     "examples": write_examples,
     "interfaces": write_interfaces,
     "library": write_library,
+    "python": write_python_api,
     "stored": write_cluster,
 }
 
@@ -28,8 +30,10 @@ def main() -> None:
     out.mkdir()
     WORK.mkdir()
     shutil.copy(binary, BINARY)
-    for part in parts or PARTS:
-        PARTS[part](find_release(version), out)
+    release = find_release(version)
+    # The Python package came with format 3.
+    for part in parts or [it for it in PARTS if it != "python" or release.format >= 3]:
+        PARTS[part](release, out)
     shutil.rmtree(WORK)
 
 

@@ -63,8 +63,8 @@ def get(path: str) -> Any:
     return json.loads(quorate("api", quote(path, safe="/?=&")))
 
 
-def until(what: str, condition: Callable[[], object]) -> None:
-    deadline = time.monotonic() + 30
+def until(what: str, condition: Callable[[], object], seconds: int = 30) -> None:
+    deadline = time.monotonic() + seconds
     while not condition():
         if time.monotonic() > deadline:
             sys.exit(f"timed out waiting for {what}")
@@ -83,13 +83,13 @@ def process_tree(pid: int) -> list[int]:
 
 
 @contextlib.contextmanager
-def process(line: str) -> Iterator[None]:
-    """Run a server or worker. It ends as in a crash: it is killed with its keeper and tasks."""
+def process(line: str) -> Iterator[int]:
+    """Run a server or worker, and yield its pid. It is then killed with its keeper and tasks."""
     name = line.split()[0]
     with (WORK / f"{name}.out").open("w") as out, (WORK / f"{name}.err").open("a") as err:
         child = subprocess.Popen([BINARY, *line.split()], env=env, cwd=WORK, stdout=out, stderr=err)
     try:
-        yield
+        yield child.pid
     finally:
         for pid in process_tree(child.pid):
             with contextlib.suppress(ProcessLookupError):
@@ -98,8 +98,8 @@ def process(line: str) -> Iterator[None]:
 
 
 @contextlib.contextmanager
-def server(flags: str) -> Iterator[None]:
-    with process(f"server --name fixture --lease 10m {flags}"):
+def server(flags: str, lease: str = "10m") -> Iterator[None]:
+    with process(f"server --name fixture --lease {lease} {flags}"):
         printed = WORK / "server.out"
         until("the server", lambda: "listening on" in printed.read_text())
         time.sleep(1)
@@ -109,7 +109,7 @@ def server(flags: str) -> Iterator[None]:
         yield
 
 
-def worker(flags: str) -> contextlib.AbstractContextManager[None]:
+def worker(flags: str) -> contextlib.AbstractContextManager[int]:
     return process(
         f"worker --server {address()} --data worker --cluster-key data/cluster.key --name fixture "
         f"--slots 8 --cpu 4 --memory 8Gi --containment pgroup {flags}"

@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Any
 
 import format_2
+import format_3
 from released import (
     WORK,
     Release,
@@ -30,7 +31,7 @@ from released import (
 )
 
 # One module for each format after the first. A release stores the additions of all its formats.
-ADDITIONS = [format_2]
+ADDITIONS = [format_2, format_3]
 
 # Timers use the longest duration that a workflow accepts, so that they do not fire in a test.
 WORKFLOWS = {
@@ -198,6 +199,14 @@ def state_bytes(snapshot: Path) -> bytes:
     return state
 
 
+def save_backup(flags: str) -> None:
+    """Back up the last entry. A download adds audit records, so a copy of the node serves it."""
+    shutil.copytree(WORK / "data", WORK / "copy")
+    last = json.loads(quorate("verify", "--data", "copy", "-o", "json"))["log"]["last"]
+    with server(flags.replace("--data data", "--data copy")):
+        quorate("snapshot", "save", "backup.snapshot", "--at", str(last))
+
+
 def write_cluster(release: Release, out: Path) -> None:
     quorate("secret", "new-key", "secret.keys")
     additions = ADDITIONS[: release.format - 1]
@@ -205,6 +214,8 @@ def write_cluster(release: Release, out: Path) -> None:
     flags = " ".join(it.SERVER_FLAGS for it in additions)
     flags += " --no-worker --data data --secret-keys secret.keys --listen"
     runs: dict[str, str] = {}
+    for addition in additions:
+        addition.prologue(f"{flags} 127.0.0.1:0", worker_flags, runs)
     with contextlib.ExitStack() as last_worker:
         with server(f"{flags} 127.0.0.1:0"):
             set_up()
@@ -229,12 +240,12 @@ def write_cluster(release: Release, out: Path) -> None:
         with server(flags):
             write_log_tail(runs)
             write_json(out / "answers.json", answers([p for it in additions for p in it.PATHS]))
-            quorate("snapshot", "save", "backup.snapshot")
         # The task ends without a server, so its report stays in the outbox.
         (WORK / "go").touch()
         until("the report", lambda: b"rows" in (WORK / "worker/outbox").read_bytes())
         time.sleep(1)
     time.sleep(2)
+    save_backup(flags)
 
     (snapshot,) = WORK.glob("data/snapshots/*.snapshot")
     backup = json.loads(quorate("snapshot", "inspect", "backup.snapshot", "-o", "json"))

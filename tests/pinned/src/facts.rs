@@ -23,8 +23,18 @@ impl Facts {
     /// If the list is missing or malformed.
     #[must_use]
     pub fn released(release: Release, name: &str) -> Self {
+        Self::parse(&release.text(&format!("interfaces/{name}")))
+    }
+
+    /// Reads the text of a list.
+    ///
+    /// # Panics
+    ///
+    /// If the list is malformed.
+    #[must_use]
+    pub fn parse(text: &str) -> Self {
         let mut facts = Self::default();
-        for line in release.text(&format!("interfaces/{name}")).lines() {
+        for line in text.lines() {
             let (subject, rest) = line.split_once(": ").expect("a line is `subject: facts`");
             rest.split(' ').for_each(|fact| facts.add(subject, fact));
         }

@@ -74,6 +74,15 @@ impl Source<'_> {
         index
     }
 
+    /// Generates a field or an item. A `Member` asks for any string, but needs a prefix.
+    fn value<'de, S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<S::Value, Error> {
+        if type_name::<S::Value>().ends_with("::Member") {
+            let member = format!("user:s{}", self.number());
+            return seed.deserialize(de::value::StringDeserializer::new(member));
+        }
+        seed.deserialize(self)
+    }
+
     fn collection<T>(&mut self, visit: impl FnOnce(Items<'_, '_>) -> T) -> T {
         let left = usize::from(self.is_full && self.nesting < NESTING_MAX);
         self.root = None;
@@ -237,7 +246,7 @@ impl<'de> de::SeqAccess<'de> for Items<'_, '_> {
     {
         let Some(left) = self.left.checked_sub(1) else { return Ok(None) };
         self.left = left;
-        seed.deserialize(&mut *self.source).map(Some)
+        self.source.value(seed).map(Some)
     }
 }
 
@@ -252,7 +261,7 @@ impl<'de> de::MapAccess<'de> for Items<'_, '_> {
     }
 
     fn next_value_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<S::Value, Error> {
-        seed.deserialize(&mut *self.source)
+        self.source.value(seed)
     }
 }
 
@@ -279,7 +288,7 @@ impl<'de> de::VariantAccess<'de> for Variant<'_, '_> {
     }
 
     fn newtype_variant_seed<S: DeserializeSeed<'de>>(self, seed: S) -> Result<S::Value, Error> {
-        seed.deserialize(self.source)
+        self.source.value(seed)
     }
 
     fn tuple_variant<V: Visitor<'de>>(self, left: usize, visitor: V) -> Result<V::Value, Error> {
