@@ -69,6 +69,14 @@ class Binary:
     def has_projects(self) -> bool:
         return self.supported_version >= 2
 
+    @property
+    def has_namespaces(self) -> bool:
+        return self.supported_version >= 3
+
+    @property
+    def packs_versions(self) -> bool:
+        return self.supported_version >= 3
+
 
 class Process:
     """A server or a separate worker. Restarts keep its data folder and append to its log."""

@@ -29,6 +29,7 @@ from cluster import (
     expect,
     require,
 )
+from imports import Imports
 from namespaces import Team
 from versions import OldVersions
 from workload import Workload
@@ -67,6 +68,7 @@ class Scenario:
         self.worker = cluster.add_worker("worker", old)
         self.load = Workload(cluster, old, new)
         self.team = Team(cluster, new, self.load.workers)
+        self.imports = Imports(cluster, old, self.load.workers) if old.has_projects else None
 
     def step(self, title: str) -> None:
         print(f"{self.old.version} {time.monotonic() - self.started:4.0f}s  {title}", flush=True)
@@ -87,7 +89,8 @@ class Scenario:
         self.restart(first, new)
         self.lead_mixed_cluster(second)
         self.lead_mixed_cluster(first)
-        self.team.check_refused()
+        if not old.has_namespaces:
+            self.team.check_refused()
 
         for binary in self.between:
             self.step(f"run {binary.version} on server-2, so that each server has another release")
@@ -158,7 +161,7 @@ class Scenario:
             self.team.check_old_cli(binary)
         self.restart(self.cluster.servers[0], self.new)
         self.load.check_progress(self.worker)
-        self.team.check_old_worker()
+        self.team.check_old_worker(self.worker)
 
     def restart(self, process: Process, binary: Binary) -> None:
         process.stop()
@@ -262,6 +265,8 @@ class Scenario:
         self.cluster.make_leader(leader)
         self.load.check_progress(*self.load.workers)
         self.load.check_reasons(self.worker)
+        if self.imports:
+            self.imports.check(leader)
         self.check_versions(held=True)
         done = self.cluster.try_cli(self.new, "cluster", "upgrade", "finalize", via=leader)
         require(done.returncode != 0, f"finalize succeeded with old members, led by {leader}")

@@ -89,7 +89,11 @@ class Team:
         self.cli(*self.apply)
         self.queued_run = self.cli("submit", f"on-{old_worker.name}", "-q")
         self.long_run = self.cli("submit", "short", "-q")
-        cluster.wait("the team's task to start", lambda: expect(self.lines(), "it has not"))
+
+        def check_started() -> None:
+            expect(any(line.startswith(self.long_run) for line in self.lines()), "it has not")
+
+        cluster.wait("the team's task to start", check_started)
 
     def lines(self) -> list[str]:
         return sorted(self.ledger.read_text(encoding="utf-8").splitlines())
@@ -98,7 +102,12 @@ class Team:
         for command in OLD_COMMANDS:
             self.cluster.cli(binary, *command.split())
 
-    def check_old_worker(self) -> None:
+    def check_old_worker(self, worker: Process) -> None:
+        """Checks that the old worker gets the team's task only if it knows namespaces."""
+        if worker.binary.has_namespaces:
+            self.cli("wait", self.queued_run)
+            self.succeeded.append(self.queued_run)
+            return
         (task,) = json.loads(self.cli("ls", "tasks", self.queued_run, "-o", "json"))["items"]
         require(task["state"] == "queued", f"the task for the old worker is {task}")
         self.cli("cancel", self.queued_run)

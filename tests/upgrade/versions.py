@@ -51,6 +51,9 @@ class OldVersions:
         cluster.grow_log(deployed + 2 * SNAPSHOT_AFTER + 20)
         cluster.wait("two snapshots", lambda: expect(cluster.purged_index(server) > deployed, "no"))
         before, listed = self.snapshot_bytes(), cluster.get("/v1/workflows/etl/versions")["items"]
+        if server.binary.packs_versions:
+            # Nothing is left to shrink, so compare with two snapshots of whole versions.
+            before = 2 * VERSIONS * len(PADDING)
 
         server.stop()
         server.start(new)

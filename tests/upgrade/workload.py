@@ -168,7 +168,7 @@ class Workload:
         while token := page.get("next_page_token"):
             page = self.cluster.get(f"/v1/runs?limit=1000&page_token={token}")
             runs += page["items"]
-        return [run for run in runs if run["workflow"] != CANCELLED]
+        return [run for run in runs if run["workflow"] not in (CANCELLED, "imports")]
 
     def finish(self) -> str:
         """Ends the load, checks all of it, and returns a summary."""

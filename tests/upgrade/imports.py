@@ -1,0 +1,39 @@
+"""Checks the import order of an edition 1 script under each mix of leader and worker."""
+
+import json
+import venv
+
+from cluster import Binary, Cluster, Process, require
+
+# The format of 0.3.0, the only release that imports a shipped module ahead of an installed one.
+SHIPPED_FIRST = 3
+
+
+class Imports:
+    """A workflow with one task for each worker, whose module is both shipped and installed."""
+
+    def __init__(self, cluster: Cluster, old: Binary, workers: list[Process]) -> None:
+        self.cluster = cluster
+        self.old = old
+        self.workers = workers
+        project = cluster.root / "imports"
+        venv.create(project / "venv", symlinks=True)
+        (packages,) = project.glob("venv/lib/*/site-packages")
+        (packages / "clash.py").write_text("print('installed')")
+        (project / "clash.py").write_text("print('shipped')")
+        script = {"shell": str(project / "venv/bin/python3"), "run": "import clash"}
+        tasks = [{"id": it.name, "runs_on": {"name": it.name}, **script} for it in workers]
+        (project / "imports.json").write_text(json.dumps({"files": "clash.py", "tasks": tasks}))
+        cluster.cli(old, "apply", "-f", str(project / "imports.json"))
+
+    def check(self, leader: Process) -> None:
+        run = self.cluster.cli(self.old, "submit", "imports", "-q").strip()
+        self.cluster.cli(self.old, "wait", run)
+        for worker in self.workers:
+            own, leaders = worker.binary.supported_version, leader.binary.supported_version
+            is_shipped = own == SHIPPED_FIRST or own > leaders == SHIPPED_FIRST
+            found = self.cluster.cli(self.old, "logs", run, worker.name).strip()
+            require(
+                found == ("shipped" if is_shipped else "installed"),
+                f"{worker} under {leader} imported the {found} module",
+            )
