@@ -10,10 +10,11 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use quorate_api::spec::prefers_shipped_modules;
+use quorate_api::spec::{is_plain_python, prefers_shipped_modules};
 use quorate_model::workflow::{Definition, DefinitionId};
 use quorate_model::{FormatVersion, State};
 use quorate_runtime::protocol::messages::StartTask;
+use serde::Deserialize;
 
 /// The most definitions that [`ImportOrders`] remembers.
 const CACHED_MAX: usize = 4_096;
@@ -29,7 +30,7 @@ impl ScriptOrigin {
     /// Returns `None` if the task cannot be a Python script with modules of its own.
     pub(super) fn of(state: &State, task: &StartTask) -> Option<Self> {
         let has_modules = task.project.as_deref()?.may_have_modules();
-        if !has_modules || !task.params.as_str().contains("python") {
+        if !has_modules || !runs_python(task) {
             return None;
         }
         let owner = state.task_project(task.dispatch.task).ok()?.owner;
@@ -40,6 +41,24 @@ impl ScriptOrigin {
             predates_format_4: state.predates_format_4(run),
         })
     }
+}
+
+/// Whether the task is a script or a template whose `shell` is Python.
+fn runs_python(task: &StartTask) -> bool {
+    #[derive(Deserialize)]
+    struct Script {
+        shell: Shell,
+    }
+    #[derive(Deserialize)]
+    #[serde(untagged)]
+    enum Shell {
+        Program(String),
+        Command(Vec<String>),
+    }
+    serde_json::from_str(task.params.as_str()).is_ok_and(|Script { shell }| match shell {
+        Shell::Program(program) => is_plain_python(&[program]),
+        Shell::Command(command) => is_plain_python(&command),
+    })
 }
 
 #[derive(Clone, Copy, Debug)]
