@@ -4,7 +4,8 @@ global: {scrape_interval: 15s}
 rule_files: [alerts.yml]
 scrape_configs:
   - job_name: quorate
-    # quorate token create prometheus --role viewer > quorate.token
+    # The token sees only the namespaces that it lists:
+    # quorate token create prometheus --role viewer --namespace default,sales > quorate.token
     authorization: {credentials_file: quorate.token}
     # quorate cluster ca > quorate-ca.pem
     # Remove these two lines for servers on loopback or with --insecure.
