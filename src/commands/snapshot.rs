@@ -220,9 +220,14 @@ async fn verify(file: &Path, name: &Path) -> anyhow::Result<Verified> {
     };
     let looked = tokio::task::spawn_blocking(look).await?;
     looked.map_err(|error| {
-        let exit =
-            if error.kind() == io::ErrorKind::NotFound { Exit::NotFound } else { Exit::Error };
-        Failure::new(exit, format!("{} is not a valid backup: {error}", name.display())).into()
+        let kind = error.kind();
+        let exit = if kind == io::ErrorKind::NotFound { Exit::NotFound } else { Exit::Error };
+        let cause = if kind == io::ErrorKind::UnexpectedEof {
+            "it is truncated; save or copy the backup again".to_owned()
+        } else {
+            error.to_string()
+        };
+        Failure::new(exit, format!("{} is not a valid backup: {cause}", name.display())).into()
     })
 }
 

@@ -158,9 +158,9 @@ fn python_workflow_finishes_its_live_run_and_runs_again() {
     });
 }
 
-/// Release 0.3.0 imported the shipped module in all three workflows.
+/// Release 0.3.0 imported the shipped module in all three workflows, so a change must be visible.
 #[test]
-fn stored_scripts_get_the_import_order_that_their_author_saw() {
+fn stored_scripts_get_the_import_order_of_their_edition_and_a_change_is_logged() {
     let Some(()) = python() else { return skipped() };
     let release = quorate_pinned::releases().find(|it| it.format == FormatVersion::V3).unwrap();
     let mut sandbox = Sandbox::with(release, &["data"]);
@@ -168,27 +168,16 @@ fn stored_scripts_get_the_import_order_that_their_author_saw() {
     sandbox.run("cluster upgrade hold");
     sandbox.start_worker_with("--data empty --cluster-key data/cluster.key");
     let check = || {
-        assert_eq!(log_of(&sandbox, "imports-plain", "show"), "installed shipped\n");
-        assert_eq!(log_of(&sandbox, "imports-format-3", "show"), "shipped shipped\n");
+        for workflow in ["imports-plain", "imports-format-3"] {
+            let log = log_of(&sandbox, workflow, "show");
+            assert!(log.lines().any(|line| line == "installed shipped"), "{log}");
+            assert!(log.contains("warning: `import clash` uses "), "{log}");
+        }
         assert_eq!(log_of(&sandbox, "imports-edition-2", "show"), "shipped shipped\n");
     };
     check();
     sandbox.finalize();
     check();
-
-    // An edit after the upgrade has the meaning of its edition.
-    let stored = sandbox.get("/v1/workflows/imports-format-3");
-    fs::write(
-        sandbox.path("imports-format-3.yaml"),
-        format!("# Edited.\n{}", stored["source"].as_str().unwrap()),
-    )
-    .unwrap();
-    for name in ["clash.py", "own.py"] {
-        fs::write(sandbox.path(name), "BY = 'shipped'\n").unwrap();
-    }
-    sandbox.run("apply -f imports-format-3.yaml");
-    assert_eq!(log_of(&sandbox, "imports-format-3", "show"), "installed shipped\n");
-    assert_eq!(log_of(&sandbox, "imports-format-3 --version 1", "show"), "shipped shipped\n");
 }
 
 /// Restores the cluster whose backup is in the object store, and starts it with that store.

@@ -84,6 +84,31 @@ fn edition_selects_the_import_order() {
 }
 
 #[test]
+fn log_warns_only_where_the_edition_decides_an_import() {
+    let Some(()) = python() else { return skipped() };
+    let site = Site::new();
+    for name in ["clash.py", "data/__init__.py"] {
+        site.install(name, "");
+    }
+    for name in ["clash.py", "csv.py", "data/rows.txt"] {
+        site.write(&format!("project/{name}"), "");
+    }
+    for (keys, script, warnings) in [
+        ("", "import clash", 1),
+        ("preload: clash", "import clash", 1),
+        ("edition: 2", "import clash", 0),
+        ("", "import csv, data, own", 0),
+        ("", "import sys; sys.path.insert(0, '.'); import clash", 0),
+    ] {
+        let Ran { out, err, .. } =
+            site.quorate("run", &format!("files: .\n{IN_VENV}\n{keys}"), script);
+        let log = out + &err;
+        assert_eq!(log.matches("quorate: warning: `import ").count(), warnings, "{keys}: {log}");
+        assert_eq!(log.contains("site-packages/clash.py, not the project's"), warnings > 0);
+    }
+}
+
+#[test]
 fn shipped_script_hides_nothing_that_python_can_otherwise_import() {
     let Some(()) = python() else { return skipped() };
     let site = Site::new();

@@ -105,7 +105,7 @@ fn save_refuses_a_damaged_newer_backup_and_keeps_the_previous_file() {
     let mut cases = vec![
         (changed(whole.clone(), FRAMES_AT + 10, |byte| byte ^ 1), "checksum mismatch"),
         (changed(whole.clone(), whole.len() - 12, |byte| byte ^ 1), "checksum mismatch"),
-        (whole[..whole.len() - 1].to_vec(), "is not a valid backup"),
+        (whole[..whole.len() - 1].to_vec(), "is not a valid backup: it is truncated"),
         ([&whole[..], b"\0"].concat(), "is not a valid backup"),
         (file_of(&frames[..frames.len() - 1]), "the end marker is missing"),
         (file_of(&[&frames[..1], &frames[2..]].concat()), "wrong section count"),

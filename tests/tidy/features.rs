@@ -19,7 +19,7 @@ fn packages(arguments: &[&str]) -> BTreeSet<String> {
 }
 
 #[test]
-fn test_dependencies_add_no_feature_to_the_product() {
+fn product_gets_no_feature_from_a_test_dependency() {
     // Macros and build scripts have their own copy of a library. With them in the list, that copy
     // could hide a change to the product's.
     for edges in ["normal,no-proc-macro", "normal,build"] {

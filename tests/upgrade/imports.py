@@ -32,7 +32,8 @@ class Imports:
         for worker in self.workers:
             own, leaders = worker.binary.supported_version, leader.binary.supported_version
             is_shipped = own == SHIPPED_FIRST or own > leaders == SHIPPED_FIRST
-            found = self.cluster.cli(self.old, "logs", run, worker.name).strip()
+            log = self.cluster.cli(self.old, "logs", run, worker.name).splitlines()
+            found = "\n".join(it for it in log if not it.startswith("quorate: warning: `import "))
             require(
                 found == ("shipped" if is_shipped else "installed"),
                 f"{worker} under {leader} imported the {found} module",

@@ -179,9 +179,6 @@ pub struct State {
     /// The last serial number that a run or a task has taken.
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     pub(crate) last_serial: Since<3, u64>,
-    /// The entry that raised the cluster version to 4 or beyond.
-    #[serde(default, skip_serializing_if = "Since::is_omitted")]
-    pub(crate) format_4_index: Since<4, Option<LogIndex>>,
 }
 
 /// A definition, shared by the versions and runs that use it.

@@ -70,16 +70,6 @@ impl State {
         Ok(TaskProject { bundle, workspace, owner })
     }
 
-    /// Whether a run's definition was first stored before the cluster version reached 4. If no
-    /// version has the definition, the start of the run counts.
-    #[must_use]
-    pub fn predates_format_4(&self, run: &Run) -> bool {
-        let versions = self.workflows.get(&run.workflow).map(|found| found.versions.values());
-        let first = versions.into_iter().flatten().find(|it| it.definition == run.definition);
-        let stored = first.map_or(run.created.index, |it| it.created_index.min(run.created.index));
-        self.format_4_index.is_none_or(|raised| stored < raised)
-    }
-
     /// Whether a later task takes this task's artifacts as an input. The consumer may be in the
     /// same run, or name a `for_each` or sub-workflow task of an ancestor that contains this task.
     #[must_use]

@@ -3,16 +3,13 @@
 //! Edition 1 prefers installed packages, and edition 2 the task's modules. No field of a definition
 //! says which, because earlier releases stored both editions without one, and a new field would
 //! change their ids. The edition is therefore read from the stored source.
-//!
-//! Release 0.3.0 preferred the task's modules in every edition. A definition keeps that order if
-//! only that release can have stored it: it needs format 3, and predates cluster version 4.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use quorate_api::spec::{is_plain_python, prefers_shipped_modules};
+use quorate_model::State;
 use quorate_model::workflow::{Definition, DefinitionId};
-use quorate_model::{FormatVersion, State};
 use quorate_runtime::protocol::messages::StartTask;
 use serde::Deserialize;
 
@@ -23,7 +20,6 @@ const CACHED_MAX: usize = 4_096;
 pub(super) struct ScriptOrigin {
     id: DefinitionId,
     definition: Arc<Definition>,
-    predates_format_4: bool,
 }
 
 impl ScriptOrigin {
@@ -35,11 +31,7 @@ impl ScriptOrigin {
         }
         let owner = state.task_project(task.dispatch.task).ok()?.owner;
         let run = state.runs().get(&owner.run)?;
-        Some(Self {
-            id: run.definition,
-            definition: Arc::clone(state.definition(run.definition)),
-            predates_format_4: state.predates_format_4(run),
-        })
+        Some(Self { id: run.definition, definition: Arc::clone(state.definition(run.definition)) })
     }
 }
 
@@ -61,28 +53,17 @@ fn runs_python(task: &StartTask) -> bool {
     })
 }
 
-#[derive(Clone, Copy, Debug)]
-struct Facts {
-    prefers_shipped: bool,
-    needs_format_3: bool,
-}
-
-/// Caches the facts of each definition, since finding them reads all of it.
+/// Caches the order of each definition, since finding it parses the whole source.
 #[derive(Debug, Default)]
-pub(super) struct ImportOrders(Mutex<BTreeMap<DefinitionId, Facts>>);
+pub(super) struct ImportOrders(Mutex<BTreeMap<DefinitionId, bool>>);
 
 impl ImportOrders {
     pub(super) fn prefers_installed(&self, origin: &ScriptOrigin) -> bool {
-        let ScriptOrigin { id, definition, predates_format_4 } = origin;
         let mut cache = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if cache.len() >= CACHED_MAX {
             cache.clear();
         }
-        let facts = *cache.entry(*id).or_insert_with(|| Facts {
-            prefers_shipped: prefers_shipped_modules(&definition.source),
-            needs_format_3: FormatVersion::required_by(&**definition) >= FormatVersion::V3,
-        });
-        let is_from_0_3 = facts.needs_format_3 && *predates_format_4;
-        !facts.prefers_shipped && !is_from_0_3
+        let read = || !prefers_shipped_modules(&origin.definition.source);
+        *cache.entry(origin.id).or_insert_with(read)
     }
 }

@@ -17,6 +17,7 @@ pub(super) const LAST: &str = "//";
 ///
 /// The end of `sys.path` is not late enough. A module there would still hide a namespace package,
 /// an editable installation, and a folder that the script appends. A finder tries those first.
+/// It warns where the other order would have imported the shipped module.
 const PREFER_INSTALLED: &str = r#"def prefer_installed():
     import os, sys
     del globals()["prefer_installed"]
@@ -36,9 +37,19 @@ const PREFER_INSTALLED: &str = r#"def prefer_installed():
             for finder in sys.meta_path[sys.meta_path.index(cls) + 1:]:
                 find = getattr(finder, "find_spec", None)
                 found = find and find(name, others if finder is PathFinder else None, target)
-                if found:
-                    # Python merges the parts of a namespace package, which has no origin.
-                    return found if found.origin or shipped.origin else None
+                if not found:
+                    continue
+                # Python merges the parts of a namespace package, which has no origin.
+                if not shipped.origin:
+                    return found if found.origin else None
+                at = [str(it).endswith("-packages") for it in others + ["-packages"]].index(True)
+                early = PathFinder.find_spec(name, others[:at])
+                if found.origin != shipped.origin and not (early and early.origin):
+                    place = found.origin or next(iter(found.submodule_search_locations or ()), name)
+                    print("quorate: warning: `import %s` uses %s, not the project's %s; to use the "
+                          "project's, add `edition: 2` to the workflow or rename the file"
+                          % (name, place, shipped.origin), file=sys.stderr, flush=True)
+                return found
     if PathFinder in sys.meta_path:
         sys.meta_path.insert(sys.meta_path.index(PathFinder), InstalledFirst)
 prefer_installed()

@@ -32,9 +32,6 @@ impl UpgradeCluster {
             state.packing_backlog = Since(state.workflows.keys().cloned().collect());
             state.pack_backlog();
         }
-        if state.cluster_version() < FormatVersion::V4 && to >= FormatVersion::V4 {
-            state.format_4_index = Since(Some(state.applied()));
-        }
         state.cluster_version = Since(state.cluster_version().max(to));
         state.wait_index = Since(WaitIndex::of(state));
         if release_hold && state.is_upgrade_held() {
