@@ -84,7 +84,8 @@ impl LocalRun {
                 && let Some(origin) = whole.done_by
                 && let Ok(first) = client.task(origin, task.id.as_str()).await
             {
-                (whole.note, whole.attempts, whole.runs) = (first.note, first.attempts, first.runs);
+                (whole.note, whole.note_code) = (first.note, first.note_code);
+                (whole.attempts, whole.runs) = (first.attempts, first.runs);
             }
             let mut result = self.result(run.id, task, whole.as_ref());
             add_items(client, task, whole.as_ref(), &mut result).await;
