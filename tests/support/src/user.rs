@@ -17,6 +17,9 @@ const DEADLINE: Duration = Duration::from_secs(120);
 /// Polling interval.
 const POLL: Duration = Duration::from_millis(5);
 
+/// The longest interval of [`until`].
+const POLL_MAX: Duration = Duration::from_millis(150);
+
 /// A user with a temporary home directory.
 pub struct User {
     pub home: tempfile::TempDir,
@@ -261,13 +264,15 @@ impl Drop for Server {
     }
 }
 
+/// Polls until `poll` returns a value. A long wait polls less often, because a poll that runs a
+/// command would otherwise keep a core busy.
 pub fn until<T>(what: &str, poll: impl Fn() -> Option<T>) -> T {
-    let deadline = Instant::now() + DEADLINE;
-    while Instant::now() < deadline {
+    let begun = Instant::now();
+    while begun.elapsed() < DEADLINE {
         if let Some(seen) = poll() {
             return seen;
         }
-        thread::sleep(POLL);
+        thread::sleep((begun.elapsed() / 5).clamp(POLL, POLL_MAX));
     }
     panic!("timed out after {DEADLINE:?} waiting until: {what}");
 }
