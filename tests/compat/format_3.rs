@@ -171,7 +171,7 @@ fn stored_scripts_get_the_import_order_of_their_edition_and_a_change_is_logged()
         for workflow in ["imports-plain", "imports-format-3"] {
             let log = log_of(&sandbox, workflow, "show");
             assert!(log.lines().any(|line| line == "installed shipped"), "{log}");
-            assert!(log.contains("warning: `import clash` uses "), "{log}");
+            assert!(log.contains("warning: `import clash` finds "), "{log}");
         }
         assert_eq!(log_of(&sandbox, "imports-edition-2", "show"), "shipped shipped\n");
     };

@@ -84,7 +84,7 @@ fn edition_selects_the_import_order() {
 }
 
 #[test]
-fn log_warns_only_where_the_edition_decides_an_import() {
+fn log_warns_once_about_each_module_that_the_edition_decides() {
     let Some(()) = python() else { return skipped() };
     let site = Site::new();
     for name in ["clash.py", "data/__init__.py"] {
@@ -93,18 +93,19 @@ fn log_warns_only_where_the_edition_decides_an_import() {
     for name in ["clash.py", "csv.py", "data/rows.txt"] {
         site.write(&format!("project/{name}"), "");
     }
+    let spawn = "import multiprocessing\ndef child(): import clash\nif __name__ == '__main__':\n \
+                 multiprocessing.get_context('spawn').Process(target=child).start()";
     for (keys, script, warnings) in [
-        ("", "import clash", 1),
+        ("", "import clash, csv, data, own", 1),
+        ("", spawn, 1),
         ("preload: clash", "import clash", 1),
         ("edition: 2", "import clash", 0),
-        ("", "import csv, data, own", 0),
-        ("", "import sys; sys.path.insert(0, '.'); import clash", 0),
     ] {
         let Ran { out, err, .. } =
             site.quorate("run", &format!("files: .\n{IN_VENV}\n{keys}"), script);
         let log = out + &err;
         assert_eq!(log.matches("quorate: warning: `import ").count(), warnings, "{keys}: {log}");
-        assert_eq!(log.contains("site-packages/clash.py, not the project's"), warnings > 0);
+        assert_eq!(log.contains("site-packages/clash.py before the project's"), warnings > 0);
     }
 }
 

@@ -70,6 +70,9 @@ def import_all(modules: str, folders: list[str]) -> None:
     if any(folder.endswith("//") for folder in folders):
         at = len(sys.path)
     sys.path[at:at] = folders
+    for finder in sys.meta_path:
+        if hasattr(finder, "warn_about_hidden_modules"):
+            finder.warn_about_hidden_modules()
     for module in modules.split(","):
         __import__(module)
 

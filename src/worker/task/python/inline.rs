@@ -17,7 +17,8 @@ pub(super) const LAST: &str = "//";
 ///
 /// The end of `sys.path` is not late enough. A module there would still hide a namespace package,
 /// an editable installation, and a folder that the script appends. A finder tries those first.
-/// It warns where the other order would have imported the shipped module.
+/// It warns about each shipped module that the other order would import. The loaders ask for those
+/// warnings before the script starts, because a process that the script spawns has no finder.
 const PREFER_INSTALLED: &str = r#"def prefer_installed():
     import os, sys
     del globals()["prefer_installed"]
@@ -26,7 +27,15 @@ const PREFER_INSTALLED: &str = r#"def prefer_installed():
     moved = {*map(os.path.abspath, last)} - {os.path.abspath(it) for it in listed if it not in last}
     sys.path[:] = [it for it in sys.path if it and it not in moved] + last
     from importlib.machinery import PathFinder
+    warned = set()
     class InstalledFirst:
+        @classmethod
+        def warn_about_hidden_modules(cls):
+            for folder in sys.path:
+                if folder.endswith("//") and os.access(folder, os.R_OK):
+                    for name in sorted({file.partition(".")[0] for file in os.listdir(folder)}):
+                        if name.isidentifier():
+                            cls.find_spec(name)
         @classmethod
         def find_spec(cls, name, path=None, target=None):
             last = [it for it in sys.path if str(it).endswith("//")]
@@ -44,11 +53,13 @@ const PREFER_INSTALLED: &str = r#"def prefer_installed():
                     return found if found.origin else None
                 at = [str(it).endswith("-packages") for it in others + ["-packages"]].index(True)
                 early = PathFinder.find_spec(name, others[:at])
-                if found.origin != shipped.origin and not (early and early.origin):
+                is_hidden = found.origin != shipped.origin and not (early and early.origin)
+                if is_hidden and name not in warned:
+                    warned.add(name)
                     place = found.origin or next(iter(found.submodule_search_locations or ()), name)
-                    print("quorate: warning: `import %s` uses %s, not the project's %s; to use the "
-                          "project's, add `edition: 2` to the workflow or rename the file"
-                          % (name, place, shipped.origin), file=sys.stderr, flush=True)
+                    print("quorate: warning: `import %s` finds %s before the project's %s; to use "
+                          "the project's, add `edition: 2` to the workflow or rename the file"
+                          % (name, place, shipped.origin), file=sys.__stderr__, flush=True)
                 return found
     if PathFinder in sys.meta_path:
         sys.meta_path.insert(sys.meta_path.index(PathFinder), InstalledFirst)
@@ -65,6 +76,9 @@ const LOADER: &str = r#"def load():
     at = len(path) if sys.argv[-1].endswith("//") else at
     sys.path[:] = path[:at] + sys.argv[1:] + path[at:]
     del sys.argv[1:]
+    for finder in sys.meta_path:
+        if hasattr(finder, "warn_about_hidden_modules"):
+            finder.warn_about_hidden_modules()
     main["__file__"] = sys.argv[0]
     with open(sys.argv[0], "rb") as script:
         return script.read()
