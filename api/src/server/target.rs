@@ -156,7 +156,7 @@ mod tests {
     use bincode::config::standard;
     use bincode::serde::{decode_from_slice, encode_to_vec};
     use quorate_model::command::{StartRun, WorkflowSource};
-    use quorate_model::{AuditAction, Entry, LogIndex};
+    use quorate_model::{AuditAction, Entry, FormatVersion, LogIndex};
 
     use super::*;
 
@@ -225,9 +225,11 @@ mod tests {
 
     #[test]
     fn target_of_every_command_agrees_with_its_audit_record() {
-        let samples = quorate_pinned::samples::<Command>("Command");
+        let commands: Vec<Command> = FormatVersion::LATEST.scope(|| {
+            quorate_pinned::samples("Command").into_iter().flat_map(in_namespaces).collect()
+        });
         let (mut in_team, mut of_runs) = (0, 0);
-        for command in samples.into_iter().flat_map(in_namespaces) {
+        for command in commands {
             let target = Target::of(&command);
             // Their audit text is the handler's, which also states the target.
             if matches!(command, Command::NoteDeed(_) | Command::BeginDeed(_)) {
