@@ -110,6 +110,22 @@ fn log_warns_once_about_each_module_that_the_edition_decides() {
 }
 
 #[test]
+fn log_warns_about_a_hidden_module_in_a_namespace_package() {
+    let Some(()) = python() else { return skipped() };
+    let site = Site::new();
+    site.install("ns/deep/clash.py", "BY = 'installed'");
+    for name in ["clash", "own"] {
+        site.write(&format!("project/ns/deep/{name}.py"), "BY = 'shipped'");
+    }
+    let script = "from ns.deep import clash, own; print('found', clash.BY, own.BY)";
+    let Ran { out, err, .. } = site.quorate("run", &format!("files: .\n{IN_VENV}"), script);
+    let log = out + &err;
+    assert!(log.contains("found installed shipped\n"), "{log}");
+    assert!(log.contains("warning: `import ns.deep.clash` finds "), "{log}");
+    assert_eq!(log.matches("quorate: warning: `import ").count(), 1, "{log}");
+}
+
+#[test]
 fn shipped_script_hides_nothing_that_python_can_otherwise_import() {
     let Some(()) = python() else { return skipped() };
     let site = Site::new();

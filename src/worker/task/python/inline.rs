@@ -28,14 +28,28 @@ const PREFER_INSTALLED: &str = r#"def prefer_installed():
     sys.path[:] = [it for it in sys.path if it and it not in moved] + last
     from importlib.machinery import PathFinder
     warned = set()
+    def names_in(folders):
+        files = [file for it in folders if os.access(it, os.R_OK) for file in os.listdir(it)]
+        return sorted(filter(str.isidentifier, {file.partition(".")[0] for file in files}))
+    def warn(name, shipped, found):
+        if not shipped.origin and not found.origin:
+            own, other = [list(it.submodule_search_locations or ()) for it in (shipped, found)]
+            other = [it for it in other if os.path.abspath(it) not in map(os.path.abspath, own)]
+            for part in names_in(own) if other else ():
+                specs = [PathFinder.find_spec(part, it) for it in (own, other)]
+                if all(specs) and bool(specs[0].origin) == bool(specs[1].origin):
+                    warn(name + "." + part, *specs)
+        elif shipped.origin and found.origin != shipped.origin and name not in warned:
+            warned.add(name)
+            place = found.origin or next(iter(found.submodule_search_locations or ()), name)
+            print("quorate: warning: `import %s` finds %s before the project's %s; to use the "
+                  "project's, add `edition: 2` to the workflow or rename the file"
+                  % (name, place, shipped.origin), file=sys.__stderr__, flush=True)
     class InstalledFirst:
         @classmethod
         def warn_about_hidden_modules(cls):
-            for folder in sys.path:
-                if folder.endswith("//") and os.access(folder, os.R_OK):
-                    for name in sorted({file.partition(".")[0] for file in os.listdir(folder)}):
-                        if name.isidentifier():
-                            cls.find_spec(name)
+            for name in names_in([it for it in sys.path if it.endswith("//")]):
+                cls.find_spec(name)
         @classmethod
         def find_spec(cls, name, path=None, target=None):
             last = [it for it in sys.path if str(it).endswith("//")]
@@ -48,19 +62,12 @@ const PREFER_INSTALLED: &str = r#"def prefer_installed():
                 found = find and find(name, others if finder is PathFinder else None, target)
                 if not found:
                     continue
-                # Python merges the parts of a namespace package, which has no origin.
-                if not shipped.origin:
-                    return found if found.origin else None
                 at = [str(it).endswith("-packages") for it in others + ["-packages"]].index(True)
                 early = PathFinder.find_spec(name, others[:at])
-                is_hidden = found.origin != shipped.origin and not (early and early.origin)
-                if is_hidden and name not in warned:
-                    warned.add(name)
-                    place = found.origin or next(iter(found.submodule_search_locations or ()), name)
-                    print("quorate: warning: `import %s` finds %s before the project's %s; to use "
-                          "the project's, add `edition: 2` to the workflow or rename the file"
-                          % (name, place, shipped.origin), file=sys.__stderr__, flush=True)
-                return found
+                if not (early and early.origin):
+                    warn(name, shipped, found)
+                # Python merges the parts of a namespace package, which has no origin.
+                return found if found.origin or shipped.origin else None
     if PathFinder in sys.meta_path:
         sys.meta_path.insert(sys.meta_path.index(PathFinder), InstalledFirst)
 prefer_installed()
