@@ -67,6 +67,7 @@ pub use node::status::{Member, Status};
 pub use node::tasks::divergence::{ConsistencyCheck, StateMismatch};
 pub use node::time_travel::{CommittedEntry, ENTRIES_MAX, LogReadError};
 pub use node::upgrade::{MemberRelease, Release};
+pub use node::vitals::Vitals;
 pub use node::{Node, ask_to_join, ask_to_join_secured};
 pub use offline::restore::{LocalData, RestoredCluster, local_data, recover, restore, restore_as};
 pub use offline::verify::{VerifyReport, verify};

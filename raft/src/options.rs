@@ -72,13 +72,13 @@ pub enum Start {
     Resume,
 }
 
-/// The heartbeat interval and election timeouts. Use the same values on all nodes.
+/// The heartbeat interval and election timeouts on fast machines. Use the same values on all nodes.
 ///
 /// The leader's lease is two thirds of `election_max`. Followers elect nobody else for that long
-/// after they last heard from the leader, and the leader stays in office for that long after it
-/// last heard from a quorum. After the lease, each follower waits a random time between half of
-/// `election_min` and another lease, and then starts an election. With the defaults, that is after
-/// 275 to 400 ms of silence.
+/// after they last heard from the leader. After the lease, each follower waits a random time between
+/// half of `election_min` and another lease, and then starts an election. With the defaults, that is
+/// after 275 to 400 ms of silence. A node lengthens these times when it measures slow disks, distant
+/// peers or late heartbeats.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Timing {
     /// The interval between heartbeats: at most a third of `election_min`.

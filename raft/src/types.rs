@@ -24,7 +24,7 @@ pub type LeaderId = openraft::alias::LeaderIdOf<TypeConfig>;
 /// A log entry as openraft passes it around.
 pub type RaftEntry = openraft::alias::EntryOf<TypeConfig>;
 /// The payload of an entry: nothing, requests, or a new membership.
-pub type Payload = openraft::EntryPayload<LogEntry, u64, MemberNode>;
+pub type Payload = openraft::EntryPayload<LogEntry, Membership>;
 /// The voters and learners of the cluster.
 pub type Membership = openraft::Membership<u64, MemberNode>;
 /// A membership and the id of the entry that set it.

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::cluster::{Cluster, LATENCY_MS};
+use crate::cluster::Cluster;
 use crate::rng::Rng;
 
 /// A fault that lasts until it is healed.
@@ -70,25 +70,25 @@ impl ActiveFault {
 }
 
 impl LinkFault {
-    fn begin(self, a: &str, b: &str, Cluster { sim, machines, .. }: &Cluster) {
+    fn begin(self, a: &str, b: &str, Cluster { sim, machines, latency, .. }: &Cluster) {
         match self {
             Self::Cut => sim.partition(a, b),
             Self::OneWay => sim.partition_oneway(a, b),
             Self::Held => sim.hold(a, b),
-            Self::Slow(latency_max) => sim.set_link_max_message_latency(a, b, latency_max),
+            Self::Slow(more) => sim.set_link_max_message_latency(a, b, *latency + more),
             Self::Throttled => machines.wire(a, b).set_throttled(true),
             Self::Reset => machines.wire(a, b).reset(),
         }
     }
 
-    fn end(self, a: &str, b: &str, Cluster { sim, machines, .. }: &Cluster) {
+    fn end(self, a: &str, b: &str, Cluster { sim, machines, latency, .. }: &Cluster) {
         match self {
             Self::Cut | Self::OneWay | Self::Held => {
                 sim.release(a, b);
                 sim.repair(a, b);
             }
             Self::Slow(_) => {
-                sim.set_link_max_message_latency(a, b, Duration::from_millis(LATENCY_MS[1]));
+                sim.set_link_max_message_latency(a, b, *latency);
             }
             Self::Throttled => machines.wire(a, b).set_throttled(false),
             Self::Reset => {}

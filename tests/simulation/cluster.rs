@@ -11,6 +11,7 @@ use turmoil::Sim;
 
 use crate::disk::SimDisk;
 use crate::engine::RemoteEngine;
+use crate::hardware::{Hardware, Pauses};
 use crate::keeper::{self, Keepers};
 use crate::machines::Machines;
 use crate::oracle::Oracle;
@@ -23,8 +24,8 @@ use crate::server::{PORT, Servers};
 /// run time, so only some seeds use short ones.
 const TICK_MS: [u64; 4] = [2, 5, 5, 10];
 
-/// The latency range of a healthy network.
-pub(super) const LATENCY_MS: [u64; 2] = [1, 5];
+/// How much the latency of a healthy network varies.
+const JITTER: Duration = Duration::from_millis(4);
 
 /// The limit on segments in flight per connection. Exceeding it indicates a simulator bug.
 const SEGMENTS_MAX: usize = 1 << 20;
@@ -52,6 +53,9 @@ pub(super) struct Cluster {
     pub(super) worker_names: Vec<String>,
     pub(super) departures: Departures,
     pub(super) keepers: Keepers,
+    /// The longest latency of a healthy link.
+    pub(super) latency: Duration,
+    pauses: Pauses,
 }
 
 /// Workers that were asked to shut down gracefully and release their leases. Clones share the set.
@@ -72,23 +76,30 @@ impl Departures {
 }
 
 impl Cluster {
-    /// Sets up a random number of servers and workers.
-    pub(super) fn new(seed: u64, machines: Machines, rng: &mut Rng) -> Self {
+    /// Sets up a random number of servers and workers. `faulty_percent` of the workers have a
+    /// clock that drifts too much.
+    pub(super) fn new(
+        machines: Machines,
+        hardware: &Hardware,
+        lease: Duration,
+        faulty_percent: u64,
+        rng: &mut Rng,
+    ) -> Self {
         let server_names: Vec<String> =
             (1..=rng.pick(&[1, 3, 3, 3, 5])).map(|n| format!("m{n}")).collect();
         let worker_names: Vec<String> = (1..=rng.within(1..=5)).map(|n| format!("w{n}")).collect();
+        let latency = hardware.round_trip / 2 + JITTER;
         let mut sim = turmoil::Builder::new()
             .epoch(UNIX_EPOCH)
-            .rng_seed(seed)
+            .rng_seed(rng.roll())
             .tick_duration(Duration::from_millis(rng.pick(&TICK_MS)))
             .simulation_duration(Duration::MAX)
-            .min_message_latency(Duration::from_millis(LATENCY_MS[0]))
-            .max_message_latency(Duration::from_millis(LATENCY_MS[1]))
+            .min_message_latency(hardware.round_trip / 2)
+            .max_message_latency(latency)
             .tcp_capacity(SEGMENTS_MAX)
             .enable_tokio_io()
             .build();
         let oracle = Oracle::new(rng.roll());
-        let lease = rng.ms(1_500..=6_000);
         let processes = Processes::default();
         let servers = Servers::new(
             machines.clone(),
@@ -107,17 +118,17 @@ impl Cluster {
                 machines.clone().run(name.clone(), servers.clone().run(name.clone()))
             });
         }
-        let seeds: Vec<String> =
-            servers.names.iter().map(|name| format!("{name}:{PORT}")).collect();
+        hardware.install(&machines, &servers.names, rng);
+        let pauses = Pauses::new(hardware, &servers.names, Rng::new(rng.roll()));
         for (number, name) in worker_names.iter().enumerate() {
-            let is_faulty = number > 0 && rng.percent(20);
+            let is_faulty = number > 0 && rng.percent(faulty_percent);
             let drift_max = if is_faulty { DRIFT_PPM_MAX } else { DRIFT_ALLOWED_PPM };
             let ppm = i64::try_from(rng.within(0..=2 * drift_max)).expect("the value fits");
             machines.add(name, ppm - i64::try_from(drift_max).expect("the value fits"));
             let worker = Host {
                 name: name.clone(),
                 slots: u32::try_from(rng.within(2..=6)).expect("the value fits"),
-                seeds: seeds.clone(),
+                seed: format!("{}:{PORT}", servers.names[rng.index(servers.names.len())]),
                 departures: departures.clone(),
                 engine: servers.engine.clone(),
             };
@@ -126,7 +137,18 @@ impl Cluster {
                 machines.clone().run(worker.name.clone(), worker.clone().run())
             });
         }
-        Self { sim, machines, servers, processes, oracle, worker_names, departures, keepers }
+        Self {
+            sim,
+            machines,
+            servers,
+            processes,
+            oracle,
+            worker_names,
+            departures,
+            keepers,
+            latency,
+            pauses,
+        }
     }
 
     /// Returns the names of all hosts.
@@ -143,6 +165,7 @@ impl Cluster {
         self.machines.set_elapsed(self.sim.elapsed());
         self.keepers.step(self.sim.elapsed(), |host| self.machines.boottime(host));
         self.servers.engine.step(self.sim.elapsed());
+        self.pauses.step(&self.machines, self.sim.elapsed());
     }
 
     /// Kills a host's process. With `power`, also simulates a power failure.
@@ -214,7 +237,8 @@ impl Cluster {
 struct Host {
     name: String,
     slots: u32,
-    seeds: Vec<String>,
+    /// The one server that the worker is given.
+    seed: String,
     departures: Departures,
     engine: RemoteEngine,
 }
@@ -224,7 +248,7 @@ impl Host {
         let name = self.name.parse().expect("the name is valid");
         let (labels, resources) = (BTreeMap::new(), Resources::default());
         let profile = Profile { name, labels, slots: self.slots, resources };
-        let seeds = Arc::new(SeedServers::new(self.seeds, ClusterId::NONE.into()));
+        let seeds = Arc::new(SeedServers::new(vec![self.seed], ClusterId::NONE.into()));
         let mut options = WorkerOptions::new(self.name.clone(), profile, seeds);
         options.keeper.connector = Some(keeper::connect);
         options.engines = Some(vec![Arc::new(self.engine)]);

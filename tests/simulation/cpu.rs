@@ -29,6 +29,11 @@ impl Cpu {
         self.lock().stops_in.get_or_insert(steps);
     }
 
+    /// Whether the process is paused, or is about to be.
+    pub(super) fn is_stopping(&self) -> bool {
+        self.lock().stops_in.is_some()
+    }
+
     /// Resumes the process.
     pub(super) fn resume(&self, rng: &mut Rng) {
         let mut inner = self.lock();

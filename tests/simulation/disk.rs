@@ -31,6 +31,8 @@ struct Inner {
     unsynced: Vec<(String, Option<Arc<Mutex<Bytes>>>)>,
     /// Added to every sync.
     slowness: Duration,
+    /// The longest time that the hardware adds to a sync. The shortest is half of it.
+    hardware: Duration,
     /// The number of syncs left before they start to fail.
     fails_in: Option<u64>,
 }
@@ -77,8 +79,15 @@ impl SimDisk {
             files: BTreeMap::new(),
             unsynced: Vec::new(),
             slowness: Duration::ZERO,
+            hardware: Duration::ZERO,
             fails_in: None,
         })))
+    }
+
+    /// Makes this a disk whose syncs always take up to `sync_time`.
+    pub(super) fn with_sync_time(self, sync_time: Duration) -> Self {
+        self.lock().hardware = sync_time;
+        self
     }
 
     /// Adds a delay to every sync.
@@ -243,7 +252,8 @@ impl Disk for SimDisk {
     fn sync_time(&self) -> Option<Duration> {
         let mut inner = self.lock();
         let usual = Duration::from_micros(inner.rng.within(SYNC_US));
-        Some(usual + inner.slowness)
+        let percent = u32::try_from(inner.rng.within(50..=100)).unwrap();
+        Some(usual.max(inner.hardware * percent / 100) + inner.slowness)
     }
 }
 

@@ -50,6 +50,10 @@ struct Hardware {
     rate: u64,
     /// How far the wall clock is ahead, in seconds.
     wall_ahead_s: i64,
+    /// The lasting error of the wall clock, on top of that.
+    clock_error_s: i64,
+    follows_past: bool,
+    sync_time: Duration,
     /// The free disk space.
     bytes_free: u64,
     cpu: Cpu,
@@ -78,6 +82,9 @@ impl Machines {
             boottime,
             rate,
             wall_ahead_s: 0,
+            clock_error_s: 0,
+            follows_past: false,
+            sync_time: Duration::ZERO,
             bytes_free: DISK_BYTES,
             cpu,
             disks,
@@ -124,6 +131,26 @@ impl Machines {
 
     pub(super) fn set_wall_clock(&self, host: &str, ahead_s: i64) {
         self.with(host, |hardware| hardware.wall_ahead_s = ahead_s);
+    }
+
+    /// Records the time that a machine's node follows.
+    pub(super) fn note_followed(&self, host: &str, followed: Duration) {
+        let is_behind = followed + Duration::from_secs(10) < self.true_time();
+        self.with(host, |hardware| hardware.follows_past = is_behind);
+    }
+
+    /// Whether a node last followed a time that is in the past.
+    pub(super) fn any_follows_past(&self) -> bool {
+        self.lock().hosts.values().any(|hardware| hardware.follows_past)
+    }
+
+    pub(super) fn set_clock_error(&self, host: &str, ahead_s: i64) {
+        self.with(host, |hardware| hardware.clock_error_s = ahead_s);
+    }
+
+    /// Sets the sync time of the disks that a machine opens from now on.
+    pub(super) fn set_sync_time(&self, host: &str, sync_time: Duration) {
+        self.with(host, |hardware| hardware.sync_time = sync_time);
     }
 
     /// Sets a machine's free disk space. `None` frees the whole disk.
@@ -192,7 +219,7 @@ impl Machine for Machines {
 
     fn wall_clock(&self) -> Duration {
         let true_time = self.true_time();
-        let ahead_s = self.on_this(|hardware| hardware.wall_ahead_s);
+        let ahead_s = self.on_this(|hardware| hardware.wall_ahead_s + hardware.clock_error_s);
         Duration::from_secs(true_time.as_secs().saturating_add_signed(ahead_s))
             + Duration::from_nanos(true_time.subsec_nanos().into())
     }
@@ -219,7 +246,8 @@ impl Machine for Machines {
         let seed = self.random();
         let name = dir.to_string_lossy().into_owned();
         let disk = self.on_this(|hardware| {
-            hardware.disks.entry(name).or_insert_with(|| SimDisk::new(seed)).clone()
+            let new = || SimDisk::new(seed).with_sync_time(hardware.sync_time);
+            hardware.disks.entry(name).or_insert_with(new).clone()
         });
         Ok(Arc::new(disk))
     }

@@ -6,11 +6,14 @@
 //! healed, except for permanent ones that a cluster must tolerate, and every acknowledged run must
 //! finish.
 //!
+//! Each seed draws its [hardware], and first checks the [availability] of a cluster on it.
+//!
 //! Each seed runs in its own process, because some counters are process-wide.
 
 #![expect(clippy::unwrap_used, reason = "a panic fails the test")]
 
 mod active_fault;
+mod availability;
 mod background;
 mod cluster;
 mod cpu;
@@ -19,6 +22,7 @@ mod disk;
 mod engine;
 mod faults;
 mod formation;
+mod hardware;
 mod invariants;
 mod keeper;
 mod machines;

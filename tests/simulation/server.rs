@@ -275,6 +275,7 @@ impl Servers {
                 return Ok(());
             }
         };
+        node.fit_elections_to(self.lease);
         self.lock().old_logs.insert(name.clone(), log);
         self.register_process(&name, &node);
         let sessions = Arc::new(Sessions::new(node.clone(), Arc::default(), self.lease));
@@ -341,7 +342,7 @@ impl Servers {
         loop {
             let seed = self.roll(|rng| self.names[rng.index(self.names.len())].clone());
             let seed = format!("{seed}:{PORT}");
-            match ask_to_join(&seed, None, address, true, JOIN_DEADLINE).await {
+            match ask_to_join(&seed, None, address, true, JOIN_DEADLINE.max(self.lease)).await {
                 Ok(joined) => {
                     return Start::Join { node_id: joined.node, cluster_id: joined.cluster };
                 }
@@ -355,6 +356,7 @@ impl Servers {
     async fn operate(self, name: String, node: Node) {
         loop {
             tokio::time::sleep(OPERATE_EVERY).await;
+            self.machines.note_followed(&name, Duration::from_millis(node.wall_time().0));
             let Some(order) = self.take_order(&name) else { continue };
             match order {
                 OperatorAction::Transfer => {

@@ -7,18 +7,22 @@ use std::time::{Duration, Instant};
 
 use quorate_model::{RunId, State, Task};
 use quorate_raft::platform;
+use tracing::subscriber::DefaultGuard;
 
-use crate::background;
 use crate::cluster::Cluster;
 use crate::faults::Nemesis;
+use crate::hardware::Hardware;
 use crate::invariants::Invariants;
 use crate::machines::Machines;
 use crate::rng::Rng;
 use crate::trace::Trace;
-use crate::wipes;
+use crate::{availability, background, wipes};
 
 /// The length of the fault phase, in milliseconds.
 const FAULT_PHASE_MS: std::ops::RangeInclusive<u64> = 10_000..=40_000;
+
+/// The share of workers whose clock drifts too much during the faults.
+const FAULTY_CLOCKS_PERCENT: u64 = 20;
 
 /// The longest allowed time without progress after healing. It exceeds the sum of the longest task,
 /// retry delay and lease.
@@ -48,14 +52,19 @@ pub(super) struct Verdict {
 
 /// Runs a seed in the empty directory `dir`.
 pub(super) fn judge(seed: u64, dir: &Path) -> Verdict {
-    std::env::set_current_dir(dir).expect("the directory is there");
     let begun = Instant::now();
     let mut rng = Rng::new(seed);
-    let machines = Machines::new(rng.roll());
-    let (trace, _guard) = Trace::start(&machines);
-    platform::simulate(Rc::new(machines.clone()));
-    let mut cluster = Cluster::new(rng.roll(), machines, &mut rng);
-    let mut run = Run { invariants: Invariants::default(), nemesis: None };
+    let hardware = Hardware::draw(&mut rng);
+    let steady = judge_availability(&hardware, &dir.join("availability"), &mut rng);
+    if steady.violation.is_some() {
+        return steady;
+    }
+    let (machines, trace, _guard) = start(&dir.join("faults"), &mut rng);
+    // A short lease makes faults end more leases, but it must outlast a commit.
+    let lease = (rng.ms(1_500..=6_000) + hardware.slowness()).min(availability::LEASE);
+    let mut cluster = Cluster::new(machines, &hardware, lease, FAULTY_CLOCKS_PERCENT, &mut rng);
+    let slowness = hardware.slowness();
+    let mut run = Run { invariants: Invariants::default(), nemesis: None, slowness };
     let outcome = run.go(&mut cluster, &mut rng);
     let (hash, lines) = trace.hash();
     let mut counts = trace.counts();
@@ -73,18 +82,51 @@ pub(super) fn judge(seed: u64, dir: &Path) -> Verdict {
         ("cancels", submissions.cancels),
     ]);
     Verdict {
-        violation: outcome.err().map(|what| format!("{what} (at {:?})", cluster.sim.elapsed())),
-        hash,
-        lines,
-        simulated: cluster.sim.elapsed(),
+        violation: outcome.err().map(|what| describe(&what, &cluster, &hardware)),
+        hash: hash ^ steady.hash,
+        lines: lines + steady.lines,
+        simulated: cluster.sim.elapsed() + steady.simulated,
         took: begun.elapsed(),
         counts,
     }
 }
 
+fn judge_availability(hardware: &Hardware, dir: &Path, rng: &mut Rng) -> Verdict {
+    let begun = Instant::now();
+    let (machines, trace, _guard) = start(dir, rng);
+    let mut cluster = Cluster::new(machines, hardware, availability::LEASE, 0, rng);
+    let outcome = availability::check(&mut cluster, hardware, &trace, rng);
+    let (hash, lines) = trace.hash();
+    Verdict {
+        violation: outcome.err().map(|what| describe(&what, &cluster, hardware)),
+        hash,
+        lines,
+        simulated: cluster.sim.elapsed(),
+        took: begun.elapsed(),
+        counts: BTreeMap::new(),
+    }
+}
+
+/// Creates the machines of a cluster, with their files in the new directory `dir`.
+fn start(dir: &Path, rng: &mut Rng) -> (Machines, Trace, DefaultGuard) {
+    std::fs::create_dir(dir).expect("the parent is there");
+    std::env::set_current_dir(dir).expect("the directory is there");
+    let machines = Machines::new(rng.roll());
+    let (trace, guard) = Trace::start(&machines);
+    platform::simulate(Rc::new(machines.clone()));
+    (machines, trace, guard)
+}
+
+fn describe(violation: &str, cluster: &Cluster, hardware: &Hardware) -> String {
+    let servers = cluster.servers.names.len();
+    format!("{violation} (at {:?}, with {servers} servers on {hardware:?})", cluster.sim.elapsed())
+}
+
 struct Run {
     invariants: Invariants,
     nemesis: Option<Nemesis>,
+    /// What the hardware adds to each step of a recovery.
+    slowness: Duration,
 }
 
 impl Run {
@@ -121,8 +163,8 @@ impl Run {
         let due = cluster.machines.true_time();
         self.wait(cluster, STALL_MAX, "a decision for every scheduled time", |cluster| {
             let nodes = cluster.servers.members();
-            // A node accepts a corrected clock only after several minutes.
-            nodes.iter().any(|node| node.clock_leap().is_some())
+            // A cluster that has followed wrong clocks accepts their correction only after minutes.
+            cluster.machines.any_follows_past()
                 || nodes
                     .iter()
                     .any(|node| node.with_state(|state| background::is_up_to(state, due)))
@@ -159,6 +201,7 @@ impl Run {
         what: &str,
         mut condition: impl FnMut(&Cluster) -> bool,
     ) -> Result<(), String> {
+        let timeout = timeout + 2 * self.slowness;
         let deadline = cluster.sim.elapsed() + timeout;
         let mut ticks: u64 = 0;
         while !ticks.is_multiple_of(50) || !condition(cluster) {

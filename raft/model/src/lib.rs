@@ -57,6 +57,7 @@ pub use state::fence::Fence;
 pub use state::idempotency::{IdempotencyKey, KEY_BYTES_MAX};
 pub use state::job::JobBlocker;
 pub use state::live_runs::{RunKey, RunPhase, RunSelection};
+pub use state::log_time::{CLOCK_TICK, RETENTION_WAIT};
 pub use state::project::TaskProject;
 pub use state::quota::NamespaceUsage;
 pub use state::ready_queue::QueueKey;

@@ -84,11 +84,11 @@ impl Inner {
             return self.stored_bundles().await.ok();
         }
         let address = self.member(member).ok()?.address;
-        let client =
-            RpcClient::open(&address, &self.endpoint, Service::Forward, PROBE_DEADLINE).await;
+        let deadline = self.delays.for_network(PROBE_DEADLINE);
+        let client = RpcClient::open(&address, &self.endpoint, Service::Forward, deadline).await;
         let (client, request) = (client.ok()?, (0_u64, ForwardRequest::Bundles(())));
         let response =
-            client.call::<_, Result<ForwardResponse, ProposeError>>(&request, PROBE_DEADLINE).await;
+            client.call::<_, Result<ForwardResponse, ProposeError>>(&request, deadline).await;
         let Ok(Ok(ForwardResponse::Bundles((node, stored)))) = response else { return None };
         // Another node may have taken over the address of a dead member.
         (node == member).then_some(stored)

@@ -4,6 +4,7 @@
 //! On the wire, a request is `(timeout in ms, ForwardRequest)`.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_model::format::since;
@@ -17,13 +18,16 @@ use crate::error::ProposeError;
 use crate::node::membership::Joined;
 use crate::node::proposals::Committed;
 use crate::node::upgrade::Release;
+use crate::node::vitals::VitalsReport;
 use crate::replica::wall_clock::ClockReading;
 use crate::store::history::{Record, RecordId};
+use crate::transport::delays::Delays;
 use crate::transport::rpc_client::{CallError, RpcClient};
 
+/// How long a nearby node may take to accept a connection.
 const CONNECT_DEADLINE: Duration = Duration::from_millis(500);
 
-/// Time reserved for the response to travel back.
+/// Time reserved for the response of a nearby node to travel back.
 const RESPONSE_MARGIN: Duration = Duration::from_millis(50);
 
 /// A request to the leader, unless the variant says that any node responds.
@@ -76,6 +80,9 @@ pub(crate) enum ForwardRequest {
     /// The bundles on the node's disk. Any node responds.
     #[serde(serialize_with = "since::<2, _, _>")]
     Bundles(()),
+    /// The node's clock and fsync time. Any node responds.
+    #[serde(serialize_with = "since::<4, _, _>")]
+    Vitals(()),
 }
 
 /// The response to a [`ForwardRequest`].
@@ -98,12 +105,16 @@ pub(crate) enum ForwardResponse {
     /// The id and the stored bundles of the responding node.
     #[serde(serialize_with = "since::<2, _, _>")]
     Bundles((u64, BTreeSet<BundleId>)),
+    #[serde(serialize_with = "since::<4, _, _>")]
+    Vitals(VitalsReport),
 }
 
 /// Sends requests over a lazily opened connection, which is reused while the address is the same.
 #[derive(Debug, Default)]
 pub(crate) struct Forwarder {
     cached: Mutex<CachedClient>,
+    /// Without measurements, connecting may take all the time of a request.
+    delays: Option<Arc<Delays>>,
 }
 
 #[derive(Debug, Default)]
@@ -113,6 +124,14 @@ struct CachedClient {
 }
 
 impl Forwarder {
+    pub(crate) fn new(delays: Arc<Delays>) -> Self {
+        Self { cached: Mutex::default(), delays: Some(delays) }
+    }
+
+    fn for_network(&self, base: Duration) -> Option<Duration> {
+        self.delays.as_ref().map(|delays| delays.for_network(base))
+    }
+
     /// Sends a request to the node at `address`, and waits for the response until `until`.
     pub(crate) async fn call(
         &self,
@@ -125,7 +144,8 @@ impl Forwarder {
         let client = self.client_for(endpoint, address, until).await.ok_or_else(no_leader)?;
         let wait = until.saturating_duration_since(Instant::now());
         // The peer times out first, so that a definite "no effect" arrives instead of no response.
-        let remote_wait = wait.saturating_sub(RESPONSE_MARGIN.min(wait / 10));
+        let margin = self.for_network(RESPONSE_MARGIN).unwrap_or(RESPONSE_MARGIN);
+        let remote_wait = wait.saturating_sub(margin.min(wait / 10));
         let wait_ms = u64::try_from(remote_wait.as_millis()).unwrap_or(u64::MAX);
         let response = client
             .call::<_, Result<ForwardResponse, ProposeError>>(&(wait_ms, request), wait)
@@ -163,7 +183,7 @@ impl Forwarder {
             return None;
         }
         let remaining = until.saturating_duration_since(Instant::now());
-        let deadline = remaining.min(CONNECT_DEADLINE);
+        let deadline = remaining.min(self.for_network(CONNECT_DEADLINE).unwrap_or(remaining));
         match RpcClient::open(address, endpoint, Service::Forward, deadline).await {
             Ok(client) => {
                 cached.client = Some((address.to_owned(), client.clone()));

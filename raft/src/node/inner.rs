@@ -4,18 +4,17 @@ use std::collections::BTreeMap;
 use std::future::Future;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Duration;
 
 use tokio::sync::watch;
 use tokio::task::AbortHandle;
 use tokio_util::sync::CancellationToken;
 
 use crate::codec::Endpoint;
+use crate::node::election::Contact;
 use crate::node::forward::Forwarder;
 use crate::node::leadership::Leadership;
 use crate::node::proposals::Proposals;
 use crate::node::reads::Reads;
-use crate::node::status::Contact;
 use crate::node::tasks::divergence::ConsistencyCheck;
 use crate::platform;
 use crate::replica::Raft;
@@ -24,12 +23,15 @@ use crate::store::bundles::BundleStore;
 use crate::store::health::Storage;
 use crate::store::log_store::LogStore;
 use crate::store::peers::Peers;
+use crate::transport::delays::Delays;
+use crate::transport::network::Network;
 
 /// A node, shared by its handles.
 pub(crate) struct Inner {
     pub(crate) id: u64,
     pub(crate) endpoint: Endpoint,
-    pub(crate) election_max: Duration,
+    pub(crate) delays: Arc<Delays>,
+    pub(crate) network: Network,
     pub(crate) raft: Raft,
     pub(crate) replica: Arc<Replica>,
     pub(crate) peers: Arc<Peers>,
@@ -41,7 +43,7 @@ pub(crate) struct Inner {
     pub(crate) reads: Reads,
     pub(crate) forwarder: Forwarder,
     pub(crate) leadership: watch::Sender<Leadership>,
-    pub(crate) contact: Contact,
+    pub(crate) contact: Arc<Contact>,
     pub(crate) agreement: Mutex<ConsistencyCheck>,
     /// The ids of learners added for nodes that have not started yet, by address. Kept only in
     /// memory, so that each id is given to at most one node.
@@ -73,19 +75,19 @@ impl Drop for Inner {
 
 impl Inner {
     pub(crate) fn new(
-        (id, endpoint): (u64, Endpoint),
-        election_max: Duration,
+        id: u64,
+        network: Network,
         raft: Raft,
-        replica: Arc<Replica>,
-        peers: Arc<Peers>,
         log: LogStore,
         bundles: BundleStore,
     ) -> Self {
+        let Network { endpoint, replica, peers, delays, .. } = network.clone();
+        let contact = Arc::new(Contact::new(Arc::clone(&delays)));
         Self {
             id,
             endpoint,
-            election_max,
-            reads: Reads::start(raft.clone()),
+            network,
+            reads: Reads::start(raft.clone(), Arc::clone(&contact), Arc::clone(&delays)),
             raft,
             storage: replica.storage.clone(),
             bundles,
@@ -93,9 +95,10 @@ impl Inner {
             peers,
             log: Mutex::new(Some(log)),
             proposals: Arc::default(),
-            forwarder: Forwarder::default(),
+            forwarder: Forwarder::new(Arc::clone(&delays)),
+            delays,
             leadership: watch::Sender::default(),
-            contact: Contact::new(),
+            contact,
             agreement: Mutex::default(),
             announced: Mutex::default(),
             is_stepping_down: AtomicBool::new(false),
@@ -145,6 +148,7 @@ impl Inner {
         if self.raft.shutdown().await.is_err() {
             tracing::warn!("the Raft core stopped with an error");
         }
+        self.network.close();
         self.leadership.send_modify(|leadership| leadership.leads = false);
         *self.log.lock().unwrap_or_else(PoisonError::into_inner) = None;
         let replica = Arc::clone(&self.replica);

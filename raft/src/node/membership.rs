@@ -205,7 +205,7 @@ impl Inner {
                 return Ok(());
             }
             // Only responses since the start count. This period spans many heartbeats.
-            if started.elapsed() >= 2 * self.election_max {
+            if started.elapsed() >= self.delays.for_network(self.delays.silence_max()) {
                 return Err(ProposeError::Membership(format!(
                     "removing node {node} would leave {remaining} voters with only {reachable} \
                      reachable, which is not a quorum; start the unreachable voters or remove \
@@ -268,7 +268,7 @@ impl Inner {
     }
 
     /// The other voters, each with its matched index.
-    fn other_voters(&self) -> impl Iterator<Item = (u64, Option<u64>)> + use<> {
+    pub(crate) fn other_voters(&self) -> impl Iterator<Item = (u64, Option<u64>)> + use<> {
         let metrics = self.raft.metrics().borrow_watched().clone();
         let matched = metrics.replication.unwrap_or_default();
         let voters: Vec<u64> = metrics.membership_config.voter_ids().collect();
@@ -284,7 +284,7 @@ impl Inner {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
         let membership = metrics.membership_config.membership();
-        let learners: BTreeSet<u64> = membership.learner_ids().collect();
+        let learners: BTreeSet<u64> = membership.non_write_voter_ids().collect();
         let nodes = membership.nodes().filter(|(_, node)| node.address == address);
         nodes.map(|(&id, _)| id).filter(|id| learners.contains(id)).collect()
     }
@@ -351,7 +351,7 @@ impl Inner {
             _ => Instant::now(),
         };
         *joint = now.map(|now| (now, since));
-        if now.is_some() && since.elapsed() > JOINT_CONFIG_MAX {
+        if now.is_some() && since.elapsed() > self.delays.for_disks(JOINT_CONFIG_MAX) {
             tracing::info!("completing an interrupted membership change");
             self.try_change(Change::AddVoterIds(BTreeSet::new())).await;
         }
@@ -361,7 +361,7 @@ impl Inner {
     async fn try_change(&self, change: Change) {
         // The change may also complete a removal, whose node must not stay as a learner.
         let changed = self.raft.change_membership(change, false);
-        match tokio::time::timeout(MAINTENANCE_TIMEOUT, changed).await {
+        match tokio::time::timeout(self.delays.for_disks(MAINTENANCE_TIMEOUT), changed).await {
             Ok(Ok(_)) => {}
             Ok(Err(error)) => tracing::debug!(%error, "membership change postponed"),
             Err(_) => tracing::debug!("no quorum for a membership change"),
@@ -394,7 +394,7 @@ fn ready_learners(raft: &Raft) -> BTreeSet<u64> {
     let address = |id: &u64| membership.get_node(id).map(|node| &node.address);
     let has_own_address =
         |id: &u64| membership.voter_ids().all(|voter| address(&voter) != address(id));
-    let learners = membership.learner_ids().filter(wants_vote);
+    let learners = membership.non_write_voter_ids().filter(wants_vote);
     learners.filter(has_caught_up).filter(has_own_address).collect()
 }
 

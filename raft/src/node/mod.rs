@@ -10,13 +10,16 @@
 //! - [`ProposeError::Unknown`] is the only error after which a request can still commit.
 //! - A node whose storage has failed acknowledges nothing.
 //!
-//! Elections and replication are left to openraft. The caller accepts connections and passes them
+//! Each deadline that a caller gives is for fast machines, and is lengthened by the measured delays.
+//!
+//! Votes and replication are left to openraft. The caller accepts connections and passes them
 //! to [`Node::serve`]. The caller also carries out the effects of applied entries.
 //!
 //! The body of an `async fn` is compiled again in every crate that awaits it. Large bodies
 //! therefore live in `*_boxed` functions, which are never inlined and so are compiled only here.
 
 mod bundles;
+mod election;
 pub(crate) mod formation;
 pub(crate) mod forward;
 mod inner;
@@ -31,6 +34,7 @@ pub(crate) mod status;
 pub(crate) mod tasks;
 pub(crate) mod time_travel;
 pub(crate) mod upgrade;
+pub(crate) mod vitals;
 
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -59,7 +63,13 @@ pub(crate) use inner::Inner;
 const RETRY_PAUSE: Duration = Duration::from_millis(10);
 
 /// Timeout for connecting to the seed node when joining.
-const CONNECT_DEADLINE: Duration = Duration::from_secs(2);
+const CONNECT_DEADLINE: Duration = Duration::from_secs(5);
+
+/// How long a request that can be repeated still waits for a replaced leader, which may be dead.
+const REPLACED_LEADER_WAIT: Duration = Duration::from_millis(100);
+
+/// How long a new leader waits for the clocks of its peers.
+const CLOCKS_DEADLINE: Duration = Duration::from_millis(500);
 
 /// How long a node that shuts down waits for the leadership transfer.
 const HAND_OVER_DEADLINE: Duration = Duration::from_secs(1);
@@ -153,7 +163,7 @@ impl Node {
         deadline: Duration,
     ) -> BoxFuture<'_, Result<Committed, ProposeError>> {
         Box::pin(async move {
-            let until = Instant::now() + deadline;
+            let until = self.until(deadline);
             self.check_format(&request, deadline).await?;
             let response =
                 self.call_leader(&ForwardRequest::Propose(Box::new(request)), until).await?;
@@ -193,7 +203,7 @@ impl Node {
                 return Ok(Vec::new());
             }
             self.inner.admit(requests)?;
-            self.inner.submit(requests, Some(term), Instant::now() + deadline).await
+            self.inner.submit(requests, Some(term), self.until(deadline)).await
         })
     }
 
@@ -212,7 +222,7 @@ impl Node {
     #[inline(never)]
     fn catch_up_boxed(&self, deadline: Duration) -> BoxFuture<'_, Result<LogIndex, ProposeError>> {
         Box::pin(async move {
-            let until = Instant::now() + deadline;
+            let until = self.until(deadline);
             let index = match self.call_leader(&ForwardRequest::ReadIndex, until).await {
                 Ok(ForwardResponse::Index(index)) => index,
                 Ok(other) => return Err(unexpected(&other)),
@@ -253,7 +263,7 @@ impl Node {
         deadline: Duration,
     ) -> BoxFuture<'_, Result<(), ProposeError>> {
         Box::pin(async move {
-            let until = Instant::now() + deadline;
+            let until = self.until(deadline);
             let point = self.inner.reads.point(until).await?;
             if point.term == term && self.inner.wait_applied(point.index, until).await {
                 Ok(())
@@ -275,30 +285,33 @@ impl Node {
         &self.inner.replica.history
     }
 
-    /// The timestamp for a new entry: the wall clock, or the log's time if that is later.
+    /// The timestamp for a new entry: the cluster's time, or the log's time if that is later.
     #[must_use]
     pub fn log_time(&self) -> UnixMs {
         self.inner.replica.log_time()
     }
 
-    /// This node's wall-clock time, with clock jumps filtered out.
+    /// The cluster's time, which follows the wall clocks of a quorum and waits out their jumps.
     #[must_use]
     pub fn wall_time(&self) -> UnixMs {
         self.inner.replica.clock.wall_time()
     }
 
-    /// Compares this node's clock with the other voters' clocks, taking at most half a second. This
-    /// also happens automatically once a minute, but a new leader should not wait for that.
+    /// Waits briefly until this node has read the clocks of a quorum. It does so every few seconds,
+    /// so only a node that has just started has to wait.
     pub async fn compare_clocks(&self) {
         self.compare_clocks_boxed().await
     }
 
     #[inline(never)]
     fn compare_clocks_boxed(&self) -> BoxFuture<'_, ()> {
-        Box::pin(async move { _ = self.inner.compare_clocks().await })
+        let until = self.until(CLOCKS_DEADLINE);
+        Box::pin(async move {
+            _ = tokio::time::timeout_at(until, self.inner.replica.clock.known()).await
+        })
     }
 
-    /// The wall-clock jump that this node is currently ignoring, if any.
+    /// How far this node's clock is from the cluster's time, if that is a minute or more.
     #[must_use]
     pub fn clock_jump(&self) -> Option<ClockJump> {
         self.inner.replica.clock.jump()
@@ -384,7 +397,7 @@ impl Node {
         deadline: Duration,
     ) -> Result<Joined, ProposeError> {
         let request = ForwardRequest::Announce { address: address.to_owned(), voter };
-        let response = self.call_leader(&request, Instant::now() + deadline).await?;
+        let response = self.call_leader(&request, self.until(deadline)).await?;
         let ForwardResponse::Joined(joined) = response else { return Err(unexpected(&response)) };
         Ok(joined)
     }
@@ -396,7 +409,7 @@ impl Node {
     /// See [`ProposeError`].
     pub async fn promote(&self, node: u64, deadline: Duration) -> Result<(), ProposeError> {
         let response =
-            self.call_leader(&ForwardRequest::Promote { node }, Instant::now() + deadline).await?;
+            self.call_leader(&ForwardRequest::Promote { node }, self.until(deadline)).await?;
         expect_done(&response)
     }
 
@@ -408,7 +421,7 @@ impl Node {
     /// See [`ProposeError`].
     pub async fn remove(&self, node: u64, deadline: Duration) -> Result<(), ProposeError> {
         let response =
-            self.call_leader(&ForwardRequest::Remove { node }, Instant::now() + deadline).await?;
+            self.call_leader(&ForwardRequest::Remove { node }, self.until(deadline)).await?;
         expect_done(&response)
     }
 
@@ -423,7 +436,7 @@ impl Node {
         deadline: Duration,
     ) -> Result<(), ProposeError> {
         let response =
-            self.call_leader(&ForwardRequest::Transfer { to }, Instant::now() + deadline).await?;
+            self.call_leader(&ForwardRequest::Transfer { to }, self.until(deadline)).await?;
         expect_done(&response)
     }
 
@@ -438,7 +451,7 @@ impl Node {
         Box::pin(async move {
             let inner = &self.inner;
             if inner.raft.is_leader() {
-                let until = Instant::now() + HAND_OVER_DEADLINE;
+                let until = self.until(HAND_OVER_DEADLINE);
                 if let Err(error) = inner.transfer_as_leader(None, until).await {
                     tracing::info!(%error, "could not transfer leadership");
                 }
@@ -493,8 +506,20 @@ impl Node {
             Some((id, _)) if id == self.inner.id => {
                 self.inner.handle_forwarded(request, until).await
             }
-            Some((_, address)) => {
-                self.inner.forwarder.call(&self.inner.endpoint, &address, request, until).await
+            Some((id, address)) => {
+                let replaced = async {
+                    let is_other =
+                        |now: &Leadership| now.leader.as_ref().is_some_and(|it| it.0 != id);
+                    drop(self.leadership().wait_for(is_other).await);
+                    tokio::time::sleep(self.inner.delays.for_network(REPLACED_LEADER_WAIT)).await;
+                };
+                let call =
+                    self.inner.forwarder.call(&self.inner.endpoint, &address, request, until);
+                tokio::select! {
+                    biased;
+                    response = call => response,
+                    () = replaced, if request.is_idempotent() => Err(ProposeError::Unknown),
+                }
             }
             None => Err(ProposeError::NoLeader { leader: None }),
         }
@@ -512,6 +537,10 @@ impl Node {
         error
     }
 
+    fn until(&self, deadline: Duration) -> Instant {
+        Instant::now() + self.deadline_for(deadline)
+    }
+
     fn leader_address(&self) -> Option<String> {
         self.inner.leadership.borrow().leader.as_ref().map(|(_, address)| address.clone())
     }
@@ -526,6 +555,7 @@ impl ForwardRequest {
             | Self::History { .. }
             | Self::Room
             | Self::Clock
+            | Self::Vitals(())
             | Self::Release(())
             | Self::Bundles(())
             | Self::Digest { .. }

@@ -18,13 +18,12 @@ use crate::node::formation::record::begin_log;
 use crate::node::leadership::watch_leadership;
 use crate::node::proposals::run_batcher;
 use crate::node::tasks::address::announce_address;
-use crate::node::tasks::clock_jump::watch_clock;
 use crate::node::tasks::disk_full::watch_disk_space;
 use crate::node::tasks::divergence::watch_divergence;
 use crate::node::tasks::history_repair::repair_history;
 use crate::node::tasks::maintenance::maintain;
+use crate::node::tasks::probe::probe_peers;
 use crate::node::tasks::timers::drive_timers;
-use crate::node::tasks::watermark::report_watermark;
 use crate::node::{Inner, Node};
 use crate::options::{Options, Start};
 use crate::platform;
@@ -37,11 +36,15 @@ use crate::store::identity::{Identity, IdentityError};
 use crate::store::log_store::LogStore;
 use crate::store::peers::Peers;
 use crate::store::wal::WalOptions;
+use crate::transport::delays::Delays;
 use crate::transport::network::Network;
 use crate::types::{MemberNode, TypeConfig};
 
 /// The id of the node that creates a cluster alone. Log entries allocate all other ids, from 2 up.
 pub(crate) const FIRST_NODE_ID: u64 = 1;
+
+/// openraft's own lease and longest election timeout. No measured timeout reaches it.
+const BACKSTOP: Duration = Duration::from_secs(10);
 
 pub(crate) async fn open(options: Options, security: Security) -> Result<Node, OpenError> {
     let (dir, start) = (options.dir.clone(), options.start);
@@ -70,17 +73,13 @@ pub(crate) async fn open(options: Options, security: Security) -> Result<Node, O
     let (id, cluster) = (identity.node(), identity.cluster());
     let peers = Arc::new(Peers::open(&identity).map_err(|error| refused(&error))?);
     let endpoint = Endpoint { cluster, security };
-    let appended = log.appended();
-    let network =
-        Network::new(endpoint.clone(), Arc::clone(&replica), Arc::clone(&peers), appended);
-    let raft = start_raft(&options, id, log.clone(), network).await?;
+    let delays = Arc::new(Delays::new(options.timing, replica.storage.clone()));
+    let network = Network::new(endpoint, replica, peers, delays, log.appended());
+    let raft = start_raft(&options, id, log.clone(), network.clone()).await?;
     if id == FIRST_NODE_ID {
         bootstrap_cluster(&raft, &options.advertise_address).await?;
     }
-    let election_max = options.timing.election_max;
-    let bundles = BundleStore::new(&options.dir);
-    let inner = Inner::new((id, endpoint), election_max, raft, replica, peers, log, bundles);
-    let inner = Arc::new(inner);
+    let inner = Arc::new(Inner::new(id, network, raft, log, BundleStore::new(&options.dir)));
     start_tasks(&inner, &options);
     tracing::info!(node = id, %cluster, dir = %options.dir.display(), "node opened");
     Ok(Node { inner })
@@ -138,13 +137,14 @@ async fn start_raft(
 
 fn config(options: &Options, cluster: ClusterId) -> Config {
     let millis = |span: Duration| u64::try_from(span.as_millis()).unwrap_or(u64::MAX);
-    // After the last heartbeat, openraft waits for this lease plus a random election timeout.
-    let lease = millis(options.timing.lease());
+    // `election` and `tasks::timers` keep the real timeouts. These only end a failed transfer.
+    let backstop = millis(BACKSTOP.max(4 * options.timing.election_max));
     Config {
         cluster_name: cluster.to_string(),
         heartbeat_interval: millis(options.timing.heartbeat),
-        election_timeout_min: millis(options.timing.election_min / 2),
-        election_timeout_max: lease,
+        election_timeout_min: backstop / 2,
+        election_timeout_max: backstop,
+        enable_tick: false,
         max_payload_entries: 1_000,
         // Send a snapshot only if the entries that a follower needs are purged, never for lag.
         replication_lag_threshold: u64::MAX / 2,
@@ -157,10 +157,9 @@ fn config(options: &Options, cluster: ClusterId) -> Config {
         enable_pre_vote: Some(true),
         // A restarted leader has lost its in-memory state, so it must win a new election.
         enable_leader_restore: Some(false),
-        quorum_loss_probe_interval: Some(2 * lease),
         // Replicate entries in parallel with the local disk write.
         broadcast_submitted_on_append: Some(true),
-        backoff: "20ms 40ms ...400ms".to_owned(),
+        backoff: Some("20ms 40ms ...400ms".to_owned()),
         ..Config::default()
     }
 }
@@ -179,14 +178,18 @@ async fn bootstrap_cluster(raft: &Raft, address: &str) -> Result<(), OpenError> 
 fn start_tasks(inner: &Arc<Inner>, options: &Options) {
     let raft = || inner.raft.clone();
     let replica = Arc::clone(&inner.replica);
-    inner.spawn(run_batcher(Arc::clone(&inner.proposals), raft(), Arc::clone(&replica)));
+    inner.spawn(run_batcher(
+        Arc::clone(&inner.proposals),
+        raft(),
+        Arc::clone(&replica),
+        Arc::clone(&inner.delays),
+    ));
     inner.spawn(watch_leadership(raft(), replica, inner.leadership.clone()));
-    inner.spawn(drive_timers(Arc::downgrade(inner), options.timing));
+    inner.spawn(drive_timers(Arc::downgrade(inner)));
     inner.spawn(repair_history(Arc::downgrade(inner)));
     inner.spawn(watch_disk_space(Arc::downgrade(inner)));
     inner.spawn(watch_divergence(Arc::downgrade(inner)));
-    inner.spawn(watch_clock(Arc::downgrade(inner)));
-    inner.spawn(report_watermark(Arc::downgrade(inner)));
+    inner.spawn(probe_peers(Arc::downgrade(inner)));
     inner.spawn(announce_address(Arc::downgrade(inner), options.advertise_address.clone()));
     let (after_bytes, look_back) = (options.snapshot_after_bytes, options.snapshot_after_entries);
     inner.spawn(maintain(Arc::downgrade(inner), after_bytes, look_back));

@@ -22,9 +22,11 @@ use tokio::time::Instant;
 
 use crate::codec;
 use crate::error::ProposeError;
+use crate::node::election::has_quorum;
 use crate::platform;
 use crate::replica::Raft;
 use crate::replica::state_machine::Replica;
+use crate::transport::delays::Delays;
 use crate::types::{LogEntry, TypeConfig};
 
 /// The maximum encoded size of a request. A definition with 10,000 tasks fits.
@@ -50,7 +52,7 @@ const ENTRY_URGENT_MAX: usize = 750;
 const ENTRY_BYTES_MAX: usize = 512 * 1024;
 
 /// One entry is written to disk while the next is collected.
-const ENTRIES_IN_FLIGHT_MAX: usize = 2;
+const ENTRIES_IN_FLIGHT_MAX: u32 = 2;
 
 /// The result of a committed request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -89,6 +91,8 @@ struct Group {
     bytes: usize,
     /// Whether the group must come in a later entry than the groups before it.
     starts_entry: bool,
+    /// Whether the next entry must wait for this one, which changes the time of all later entries.
+    resets_clock: bool,
     /// The term in which this node must lead.
     term: Option<u64>,
     /// Set by the proposer to withdraw the group, or by the batcher to take it. The first wins.
@@ -151,6 +155,7 @@ impl Proposals {
             format,
             bytes,
             starts_entry,
+            resets_clock: requests.iter().any(|it| matches!(it.command, Command::ResetClock(_))),
             term,
             taken: Arc::clone(&taken),
             answer,
@@ -316,13 +321,28 @@ fn follows_report(request: &Request) -> bool {
 }
 
 /// Proposes queued requests until the future is dropped.
-pub(crate) async fn run_batcher(proposals: Arc<Proposals>, raft: Raft, replica: Arc<Replica>) {
-    let in_flight = Arc::new(Semaphore::new(ENTRIES_IN_FLIGHT_MAX));
+pub(crate) async fn run_batcher(
+    proposals: Arc<Proposals>,
+    raft: Raft,
+    replica: Arc<Replica>,
+    delays: Arc<Delays>,
+) {
+    let in_flight = Arc::new(Semaphore::new(ENTRIES_IN_FLIGHT_MAX as usize));
+    replica.clock.known().await;
     loop {
         let slot = Arc::clone(&in_flight).acquire_owned().await;
         let slot = slot.expect("the semaphore is never closed");
         let groups = proposals.next_batch().await;
+        if raft.is_leader() && !has_quorum(&raft, &delays) {
+            // The entry could not commit now, and its outcome would be unknown.
+            fail(groups, &ProposeError::NoLeader { leader: None });
+            continue;
+        }
+        let resets_clock = groups.iter().any(|group| group.resets_clock);
         propose(&proposals, &raft, &replica, groups, slot).await;
+        if resets_clock {
+            drop(in_flight.acquire_many(ENTRIES_IN_FLIGHT_MAX).await);
+        }
     }
 }
 
@@ -436,6 +456,7 @@ mod tests {
                 format: FormatVersion::V1,
                 bytes,
                 starts_entry: false,
+                resets_clock: false,
                 term: None,
                 taken,
                 answer,

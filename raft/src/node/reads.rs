@@ -4,22 +4,23 @@
 //! cost as many messages as one. They cannot use the round in progress, because it may have been
 //! confirmed before a write that they must see.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use openraft::ReadPolicy;
+use openraft::raft::linearizable_read::LinearizerOption;
 use quorate_model::LogIndex;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
 use crate::error::ProposeError;
+use crate::node::election::Contact;
 use crate::platform;
 use crate::replica::Raft;
+use crate::transport::delays::Delays;
 
 /// The most readers that can wait for a round.
 const READERS_MAX: usize = 10_000;
-
-/// Timeout for a round. A healthy quorum responds in about a millisecond.
-const ROUND_DEADLINE: Duration = Duration::from_secs(1);
 
 /// The read index that a round confirmed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,9 +41,9 @@ pub(crate) struct Reads {
 
 impl Reads {
     /// Starts the task that runs the rounds. It ends when the queue is dropped.
-    pub(crate) fn start(raft: Raft) -> Self {
+    pub(crate) fn start(raft: Raft, contact: Arc<Contact>, delays: Arc<Delays>) -> Self {
         let (readers, waiting) = mpsc::channel(READERS_MAX);
-        platform::spawn(run_rounds(raft, waiting));
+        platform::spawn(run_rounds(raft, contact, delays, waiting));
         Self { readers }
     }
 
@@ -61,10 +62,19 @@ impl Reads {
     }
 }
 
-async fn run_rounds(raft: Raft, mut waiting: mpsc::Receiver<oneshot::Sender<Outcome>>) {
+async fn run_rounds(
+    raft: Raft,
+    contact: Arc<Contact>,
+    delays: Arc<Delays>,
+    mut waiting: mpsc::Receiver<oneshot::Sender<Outcome>>,
+) {
     let mut readers = Vec::new();
     while waiting.recv_many(&mut readers, READERS_MAX).await > 0 {
-        let outcome = round(&raft).await;
+        let outcome = if contact.is_quiet() {
+            Err(ProposeError::NoLeader { leader: None })
+        } else {
+            round(&raft, delays.for_heartbeat(delays.silence_max())).await
+        };
         for reader in readers.drain(..) {
             // The reader may have given up.
             let _ = reader.send(outcome.clone());
@@ -73,12 +83,13 @@ async fn run_rounds(raft: Raft, mut waiting: mpsc::Receiver<oneshot::Sender<Outc
 }
 
 /// Confirms with a quorum that this node is the leader.
-async fn round(raft: &Raft) -> Outcome {
+async fn round(raft: &Raft, deadline: Duration) -> Outcome {
     let no_leader = |leader| ProposeError::NoLeader { leader };
-    let read = raft.get_read_linearizer(ReadPolicy::ReadIndex);
-    match tokio::time::timeout(ROUND_DEADLINE, read).await {
+    let option = LinearizerOption::from(ReadPolicy::ReadIndex).with_wait_timeout(deadline);
+    match tokio::time::timeout(deadline, raft.get_read_linearizer(option)).await {
         Ok(Ok(confirmed)) => {
-            let point = confirmed.read_log_id().log_id();
+            let point = confirmed.read_log_id();
+            let point = point.log_id();
             Ok(ReadPoint { index: LogIndex(point.index), term: point.leader_id.term })
         }
         Ok(Err(error)) => {

@@ -151,6 +151,10 @@ impl PeerSession {
         if !self.is_greeted {
             return false;
         }
+        if let PeerRequest::Stream(append) | PeerRequest::Append(append) = &message {
+            // On arrival, because the answer may wait for this node's disk.
+            inner.contact.note(append.vote, inner.vote());
+        }
         match message.without_later_commit() {
             PeerRequest::Greet(_) | PeerRequest::GreetNode(_) => {}
             PeerRequest::Stream(request) => return self.append_in_order(number, request).await,
@@ -166,10 +170,7 @@ impl PeerSession {
             PeerRequest::Ping => send_response(&self.frames, number, &PeerResponse::Pong).await,
             PeerRequest::Append(request) => self.respond_later(number, async move {
                 let appended = inner.raft.append_entries(request).await;
-                if appended.as_ref().is_ok_and(|response| response.is_success()) {
-                    inner.contact.note();
-                }
-                appended.map(PeerResponse::Append)
+                appended.map(|result| PeerResponse::Append(result.into()))
             }),
             PeerRequest::Forgot(watermark) => {
                 inner.peers.check_own_watermark(&watermark);
@@ -177,11 +178,11 @@ impl PeerSession {
             }
             PeerRequest::Vote(request) => {
                 self.respond_later(number, async move {
-                    inner.raft.vote(request).await.map(PeerResponse::Vote)
+                    inner.answer_vote(request).await.map(PeerResponse::Vote)
                 });
             }
             PeerRequest::PreVote(request) => self.respond_later(number, async move {
-                inner.raft.pre_vote(request).await.map(PeerResponse::Vote)
+                inner.answer_pre_vote(request).await.map(PeerResponse::Vote)
             }),
             PeerRequest::TransferLeader(request) => self.respond_later(number, async move {
                 inner.raft.handle_transfer_leader(request).await.map(PeerResponse::TransferLeader)
@@ -284,10 +285,7 @@ fn start_append_stream(inner: &Arc<Inner>, frames: &Frames) -> AppendStream {
             if inner.storage.has_failed() {
                 return;
             }
-            if result.is_ok() {
-                inner.contact.note();
-            }
-            send_response(&frames, number, &PeerResponse::Stream(result)).await;
+            send_response(&frames, number, &PeerResponse::of_stream(result, frames.format)).await;
         }
     });
     AppendStream { numbers, requests }
@@ -393,6 +391,7 @@ impl Inner {
                 Ok(ForwardResponse::Bundles((self.id, self.stored_bundles().await?)))
             }
             ForwardRequest::Clock => Ok(ForwardResponse::Clock(self.replica.clock.reading())),
+            ForwardRequest::Vitals(()) => Ok(ForwardResponse::Vitals(self.vitals_report())),
             ForwardRequest::Room => {
                 // Disks often fill together, and the last measurement may be a second old.
                 self.storage.refresh_usage();

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use openraft::Instant as _;
 use openraft::async_runtime::WatchReceiver;
-use tokio::time::Instant;
 
 use crate::node::Inner;
 use crate::node::proposals::ProposalCounts;
@@ -91,7 +90,7 @@ impl Inner {
             true => acked,
             false => self.contact.age(),
         };
-        let fresh = last_contact.is_some_and(|age| age <= 2 * self.election_max);
+        let fresh = last_contact.is_some_and(|age| age <= self.delays.silence_max());
         let members = metrics.membership_config.membership().nodes().map(|(&id, node)| {
             let matched = metrics.replication.as_ref().and_then(|all| all.get(&id));
             let responded_at = metrics.heartbeat.as_ref().and_then(|all| all.get(&id)?.as_ref());
@@ -131,31 +130,5 @@ impl Inner {
             storage: self.storage.status(),
             agreement: self.agreement.lock().unwrap_or_else(PoisonError::into_inner).clone(),
         }
-    }
-}
-
-/// When this node last heard from the leader.
-#[derive(Debug)]
-pub(crate) struct Contact {
-    start: Instant,
-    /// Milliseconds since `start`, plus one. 0 means never.
-    last: std::sync::atomic::AtomicU64,
-}
-
-impl Contact {
-    pub(crate) fn new() -> Self {
-        Self { start: Instant::now(), last: std::sync::atomic::AtomicU64::new(0) }
-    }
-
-    /// Records a message from the leader.
-    pub(crate) fn note(&self) {
-        let now = u64::try_from(self.start.elapsed().as_millis()).unwrap_or(u64::MAX - 1);
-        self.last.store(now + 1, std::sync::atomic::Ordering::Relaxed);
-    }
-
-    /// The time since the last message from the leader.
-    pub(crate) fn age(&self) -> Option<Duration> {
-        let last = self.last.load(std::sync::atomic::Ordering::Relaxed).checked_sub(1)?;
-        Some(self.start.elapsed().saturating_sub(Duration::from_millis(last)))
     }
 }

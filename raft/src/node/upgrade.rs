@@ -159,15 +159,15 @@ impl Inner {
 
     /// Uses a new connection, so that the result describes the process that runs there now.
     async fn probe(&self, id: u64, address: &str) -> Option<Release> {
-        let client =
-            RpcClient::open(address, &self.endpoint, Service::Forward, PROBE_DEADLINE).await;
+        let deadline = self.delays.for_network(PROBE_DEADLINE);
+        let client = RpcClient::open(address, &self.endpoint, Service::Forward, deadline).await;
         let client = client.ok()?;
         if client.format() == FormatVersion::V1 {
             return Some(Release::first());
         }
         let request = (0_u64, ForwardRequest::Release(()));
         let response =
-            client.call::<_, Result<ForwardResponse, ProposeError>>(&request, PROBE_DEADLINE).await;
+            client.call::<_, Result<ForwardResponse, ProposeError>>(&request, deadline).await;
         // Another node may have taken over the address of a dead member.
         if let Ok(Ok(ForwardResponse::Release((node, release)))) = response
             && node == id

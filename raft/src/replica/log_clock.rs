@@ -1,47 +1,91 @@
 //! The log clock: the timestamps that a leader puts on entries.
 //!
-//! It follows the wall clock, except for jumps. A new leader's wall clock can be behind the
-//! previous leader's last timestamp. Log time then advances from that timestamp by the monotonic
-//! clock. If it waited for the wall clock instead, every timer would be late by the difference.
+//! It follows the [cluster's time](super::wall_clock). That can be behind the previous leader's
+//! last timestamp. Log time then advances from that timestamp by the monotonic clock. If it waited
+//! for the cluster's time instead, every timer would be late by the difference.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use quorate_model::{DurationMs, UnixMs};
+use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::platform;
-use crate::replica::wall_clock::{ClockJump, ClockReading, WallClock};
+use crate::replica::wall_clock::{ClockJump, ClockReading, Clocks, WallClock};
 
-/// A clock that never goes backwards and never stalls.
+/// How long the reading of a silent peer's clock still counts.
+const READING_KEPT: Duration = Duration::from_secs(10);
+
+/// A reading that took longer is too vague to count.
+const ROUND_TRIP_MAX: Duration = Duration::from_secs(2);
+
+/// A clock that never stalls, and goes back only when the log's time does.
 #[derive(Debug)]
 pub(crate) struct LogClock {
     /// A log time, and the monotonic time at which it was read.
     anchor: Mutex<(UnixMs, Instant)>,
-    wall: Mutex<WallClock>,
+    cluster: Mutex<Cluster>,
+    /// Set once the clocks of a quorum have been read.
+    is_known: watch::Sender<bool>,
+}
+
+/// The clocks of the members, and the time that follows from them.
+#[derive(Debug, Default)]
+struct Cluster {
+    node: u64,
+    voters: BTreeSet<u64>,
+    peers: BTreeMap<u64, PeerClock>,
+    /// The log's time at the last change of `voters` or `peers`.
+    log: UnixMs,
+    wall: WallClock,
+    last: UnixMs,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct PeerClock {
+    reading: ClockReading,
+    is_agreed: bool,
+    at: Instant,
 }
 
 impl Default for LogClock {
     fn default() -> Self {
-        let wall = WallClock::new(raw_wall_time(), platform::boottime());
-        Self { anchor: Mutex::new((UnixMs(0), Instant::now())), wall: Mutex::new(wall) }
+        let anchor = Mutex::new((UnixMs(0), Instant::now()));
+        Self { anchor, cluster: Mutex::default(), is_known: watch::Sender::default() }
     }
 }
 
 impl LogClock {
     /// The current log time. `stamped` is the highest timestamp in the log so far.
     pub(crate) fn now(&self, stamped: UnixMs) -> UnixMs {
-        self.read(stamped, self.wall_time(), Instant::now())
+        match self.cluster_time() {
+            Some(wall) => self.read(stamped, wall, Instant::now()),
+            None => raw_wall_time().max(stamped),
+        }
     }
 
-    /// The wall-clock time, with jumps filtered out.
+    /// The cluster's time, or this node's own until the clocks of a quorum have been read.
     pub(crate) fn wall_time(&self) -> UnixMs {
-        self.wall().read(raw_wall_time(), platform::boottime)
+        self.cluster_time().unwrap_or_else(raw_wall_time)
     }
 
-    /// The wall-clock jump that is currently being ignored, if any.
+    /// Waits until the clocks of a quorum have been read. No entry may be stamped before that.
+    pub(crate) async fn known(&self) {
+        // Cannot fail: `self` owns the sender.
+        let _ = self.is_known.subscribe().wait_for(|is_known| *is_known).await;
+    }
+
+    /// How far this node's clock is from the cluster's time, if that is a jump.
     pub(crate) fn jump(&self) -> Option<ClockJump> {
-        self.wall().jump()
+        ClockJump::between(self.wall_time(), raw_wall_time())
+    }
+
+    /// How many milliseconds the clock of a member is ahead of the cluster's time.
+    pub(crate) fn offset_ms(&self, member: u64) -> Option<i64> {
+        let followed = self.cluster_time()?;
+        self.cluster().shown(member, raw_wall_time())?.0.checked_signed_diff(followed.0)
     }
 
     /// This node's clock, as reported to peers.
@@ -49,21 +93,75 @@ impl LogClock {
         ClockReading { shown: raw_wall_time(), followed: self.wall_time() }
     }
 
-    /// Checks this clock against the readings of peers. `voters` includes this node.
-    pub(crate) fn compare(&self, others: &[ClockReading], voters: usize) {
-        if self.wall().compare(raw_wall_time(), platform::boottime(), others, voters) {
-            // Times read from a wrong clock must not reach the log.
-            let mut anchor = self.anchor.lock().unwrap_or_else(PoisonError::into_inner);
-            *anchor = (UnixMs(0), Instant::now());
-        }
+    /// Whether the cluster's time continues one that a quorum agreed on.
+    pub(crate) fn is_agreed(&self) -> bool {
+        self.cluster().wall.is_agreed()
     }
 
-    fn wall(&self) -> MutexGuard<'_, WallClock> {
-        self.wall.lock().unwrap_or_else(PoisonError::into_inner)
+    /// The time that a quorum of the clocks shows, if there is one.
+    pub(crate) fn agreed_time(&self) -> Option<UnixMs> {
+        self.cluster().clocks().agreed()
+    }
+
+    /// Records whose clocks count. `log` is the time of the last applied entry.
+    pub(crate) fn set_voters(&self, node: u64, voters: BTreeSet<u64>, log: UnixMs) {
+        let mut cluster = self.cluster();
+        (cluster.node, cluster.voters, cluster.log) = (node, voters, log);
+        drop(cluster);
+        self.cluster_time();
+    }
+
+    /// Records a peer's reading, which has just arrived.
+    pub(crate) fn note_peer(
+        &self,
+        peer: u64,
+        reading: ClockReading,
+        is_agreed: bool,
+        round_trip: Duration,
+        log: UnixMs,
+    ) {
+        if round_trip > ROUND_TRIP_MAX {
+            return;
+        }
+        let (mut cluster, now) = (self.cluster(), Instant::now());
+        let at = now.checked_sub(round_trip / 2).unwrap_or(now);
+        cluster.peers.insert(peer, PeerClock { reading, is_agreed, at });
+        cluster.log = log;
+        drop(cluster);
+        self.cluster_time();
+    }
+
+    /// Forgets the wrong time, after an operator has set the log's time back.
+    pub(crate) fn set_back(&self) {
+        let mut cluster = self.cluster();
+        let clocks = cluster.clocks();
+        cluster.wall.accept(&clocks, platform::boottime());
+        self.anchor().0 = UnixMs(0);
+    }
+
+    fn cluster_time(&self) -> Option<UnixMs> {
+        let mut cluster = self.cluster();
+        let clocks = cluster.clocks();
+        let time = cluster.wall.read(&clocks, platform::boottime)?;
+        let last = std::mem::replace(&mut cluster.last, time);
+        if matches!(ClockJump::between(last, time), Some(ClockJump::Back(_))) {
+            // Times that turned out to be wrong must not reach the log.
+            self.anchor().0 = UnixMs(0);
+        }
+        self.is_known.send_if_modified(|is_known| !std::mem::replace(is_known, true));
+        Some(time)
+    }
+
+    fn cluster(&self) -> MutexGuard<'_, Cluster> {
+        self.cluster.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn anchor(&self) -> MutexGuard<'_, (UnixMs, Instant)> {
+        self.anchor.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn read(&self, stamped: UnixMs, wall: UnixMs, now: Instant) -> UnixMs {
-        let mut anchor = self.anchor.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut anchor = self.anchor();
         let (base, since) = *anchor;
         let passed = DurationMs(millis(now.saturating_duration_since(since)));
         let time = base.after(passed).max(wall).max(stamped);
@@ -71,6 +169,33 @@ impl LogClock {
             *anchor = (time, now);
         }
         time
+    }
+}
+
+impl Cluster {
+    fn clocks(&self) -> Clocks {
+        let own = raw_wall_time();
+        let mut shown: Vec<_> = self.voters.iter().filter_map(|&id| self.shown(id, own)).collect();
+        shown.sort_unstable();
+        let vouching = self.peers.values().filter(|peer| peer.is_agreed);
+        let vouched = vouching.filter_map(|peer| peer.advance(peer.reading.followed)).min();
+        Clocks { own, shown, voters: self.voters.len(), vouched, log: self.log }
+    }
+
+    /// The wall clock of a member, when this node's own shows `own`.
+    fn shown(&self, member: u64, own: UnixMs) -> Option<UnixMs> {
+        if member == self.node {
+            return Some(own);
+        }
+        self.peers.get(&member).and_then(|peer| peer.advance(peer.reading.shown))
+    }
+}
+
+impl PeerClock {
+    /// Advances a time of the reading to the present, unless the reading is too old.
+    fn advance(&self, time: UnixMs) -> Option<UnixMs> {
+        let age = self.at.elapsed();
+        (age <= READING_KEPT).then(|| time.after(DurationMs(millis(age))))
     }
 }
 
@@ -137,14 +262,16 @@ mod tests {
     /// five minutes later.
     #[test]
     fn scheduled_times_skipped_by_an_accepted_jump_are_caught_up_once() {
-        let mut wall = WallClock::new(UnixMs(0), Duration::ZERO);
+        let mut wall = WallClock::default();
         let (clock, start) = (LogClock::default(), Instant::now());
         let (name, definition) = ("w".parse().unwrap(), scheduled());
         let put = PutWorkflow { name, definition, expected: None, commit: Default::default() };
         let (mut state, mut commands) = (State::default(), vec![Command::PutWorkflow(put)]);
         for minute in 0..=40 {
             let shown = if (12..26).contains(&minute) { minute + 60 } else { minute };
-            let followed = wall.read(minutes(shown), || minute * MINUTE);
+            let (own, log) = (minutes(shown), UnixMs(0));
+            let clocks = Clocks { own, shown: vec![own], voters: 1, vouched: None, log };
+            let followed = wall.read(&clocks, || minute * MINUTE).unwrap();
             let now = clock.read(state.now(), followed, start + minute * MINUTE);
             let no_params = Json::new(&serde_json::json!({}));
             let due = due_schedules(&state, now);

@@ -67,7 +67,7 @@ pub(crate) struct Replica {
     pub(crate) storage: Storage,
     /// The newest snapshot.
     current: Mutex<Option<(SnapshotMeta, SnapshotFile)>>,
-    pub(crate) clock: LogClock,
+    pub(crate) clock: Arc<LogClock>,
     /// The last entry applied.
     pub(crate) applied: watch::Sender<LogIndex>,
     /// The leader that wrote the last entry applied.
@@ -145,7 +145,7 @@ impl Replica {
         Self {
             applied: watch::Sender::new(live.index()),
             applied_leader: watch::Sender::new(live.last.map(|id| id.leader_id)),
-            clock: LogClock::default(),
+            clock: Arc::default(),
             cluster_version: AtomicU8::new(live.state.cluster_version().0),
             founding_version: FormatVersion::V1,
             marker: FormatMarker::default(),
@@ -249,7 +249,8 @@ impl Replica {
 
     /// The timestamp for a new entry.
     pub(crate) fn log_time(&self) -> UnixMs {
-        self.clock.now(self.with_state(State::now))
+        // The lock keeps a reset of the log time from falling between the two reads.
+        self.with_state(|state| self.clock.now(state.now()))
     }
 
     /// The work applied so far, and the work applied when the last snapshot started.
@@ -326,6 +327,7 @@ impl Replica {
         })?;
         let mut live = self.write();
         live.advance(id);
+        let before = live.state.now();
         // Catch a violated invariant, so that the node stops in an orderly way.
         let apply = AssertUnwindSafe(|| live.state.apply(index, entry));
         let applied = std::panic::catch_unwind(apply);
@@ -339,6 +341,9 @@ impl Replica {
         // made due from the old records.
         for report in &applied.late_reports {
             self.history.accept_late_report(report).map_err(io::Error::other)?;
+        }
+        if live.state.now() < before {
+            self.clock.set_back();
         }
         let version = live.state.cluster_version();
         drop(live);
@@ -381,7 +386,12 @@ impl Replica {
         *self.current() = Some((meta.clone(), file.clone()));
         self.snapshots.retain_from(file)?;
         let last = live.last;
-        *self.write() = live;
+        let mut current = self.write();
+        if live.state.now() < current.state.now() {
+            self.clock.set_back();
+        }
+        *current = live;
+        drop(current);
         if let Some(last) = last {
             self.publish_applied(last);
         }

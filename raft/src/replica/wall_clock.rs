@@ -1,26 +1,31 @@
-//! Filters jumps out of the wall clock.
+//! Derives the cluster's time from the wall clocks of the voters.
 //!
-//! Runs and timeouts that fire an hour early cannot be undone. And if time stood still after the
-//! clock was set back, no timer would fire until it caught up. So a jump is accepted only after it
-//! has persisted for a while, and never while a majority of the voters contradicts it.
+//! Runs and timeouts that fire an hour early cannot be undone, and a clock that is behind stops
+//! every schedule. So no single clock decides:
+//!
+//! - The time stays within the range that a quorum of the clocks allows. With three clocks that is
+//!   the middle one. With two of three, it is anything between them.
+//! - Within that range, the time continues from its last value. After a start, it continues from a
+//!   peer's time, or else from the log.
+//! - A jump is accepted only after a quorum of the clocks has agreed on it for a while.
 
 use std::time::Duration;
 
 use quorate_model::{DurationMs, UnixMs};
 use serde::{Deserialize, Serialize};
 
-/// A change this large means that the clock was or is wrong. Continuous NTP corrections are below
-/// a second.
+/// A change this large means that a clock was or is wrong.
 const JUMP_MIN: DurationMs = DurationMs(60_000);
+
+/// A node uses its own clock while that is this close to the cluster's time. Continuous NTP
+/// corrections, and the error of a peer's reading, are smaller.
+const OWN_WITHIN: DurationMs = DurationMs(1_000);
 
 /// How long one reading of the boot clock is reused. It costs more to read than the wall clock.
 const BOOTTIME_MAX_AGE: DurationMs = DurationMs(10_000);
 
 /// How long a clock jump must persist before it is accepted. This leaves time to fix the clock.
 pub const CLOCK_JUMP_ACCEPTED_AFTER: Duration = Duration::from_secs(300);
-
-/// The fewest voters among which a majority can contradict one node.
-const VOTERS_MIN: usize = 3;
 
 /// How far a wall clock has jumped from the expected time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,7 +38,7 @@ pub enum ClockJump {
 
 impl ClockJump {
     /// The difference between the expected and the shown time, if it is large enough to be a jump.
-    fn between(expected: UnixMs, shown: UnixMs) -> Option<Self> {
+    pub(crate) fn between(expected: UnixMs, shown: UnixMs) -> Option<Self> {
         let (on, back) = (shown.since(expected), expected.since(shown));
         match on.max(back) {
             off if off < JUMP_MIN => None,
@@ -53,109 +58,131 @@ impl ClockJump {
     }
 }
 
-/// A wall clock with jumps filtered out.
-#[derive(Debug)]
-pub(crate) struct WallClock {
-    /// The last trusted wall-clock time, and the boot clock at that moment.
-    anchor: (UnixMs, Duration),
-    /// The jump from that anchor, if there is one.
-    pending: Option<PendingJump>,
-}
-
-/// A jump that is not accepted yet.
-#[derive(Clone, Copy, Debug)]
-struct PendingJump {
-    since: Duration,
-    by: ClockJump,
-    /// A majority of the voters shows another time. The jump is then not accepted until they
-    /// agree, or until there are too few voters for a majority.
-    is_contradicted: bool,
-}
-
 /// A node's report of its clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ClockReading {
     /// The unfiltered wall-clock time.
     pub(crate) shown: UnixMs,
-    /// The filtered time, which the node uses.
+    /// The cluster's time, as the node sees it.
     pub(crate) followed: UnixMs,
 }
 
-impl WallClock {
-    /// Creates a filter that trusts the given time.
-    pub(crate) fn new(wall: UnixMs, boottime: Duration) -> Self {
-        Self { anchor: (wall, boottime), pending: None }
+/// What a node knows about the time at one moment.
+#[derive(Debug)]
+pub(crate) struct Clocks {
+    /// This node's wall clock.
+    pub(crate) own: UnixMs,
+    /// The wall clocks of the voters that are known, earliest first.
+    pub(crate) shown: Vec<UnixMs>,
+    pub(crate) voters: usize,
+    /// The time that a peer follows, if a quorum has agreed on it.
+    pub(crate) vouched: Option<UnixMs>,
+    /// The time of the last entry.
+    pub(crate) log: UnixMs,
+}
+
+impl Clocks {
+    fn quorum(&self) -> usize {
+        self.voters / 2 + 1
     }
 
-    /// Returns `wall` or, while a jump is not accepted, the time expected without the jump.
-    pub(crate) fn read(&mut self, wall: UnixMs, boottime: impl FnOnce() -> Duration) -> UnixMs {
-        let (base, since) = self.anchor;
-        if self.pending.is_none() && base <= wall && wall.since(base) < BOOTTIME_MAX_AGE {
-            return wall;
+    /// The clocks that may be right if only a minority is wrong. `None` without a quorum.
+    fn plausible(&self) -> Option<&[UnixMs]> {
+        self.shown.get(self.shown.len().checked_sub(self.quorum())?..self.quorum())
+    }
+
+    /// The plausible time that is closest to `guide`.
+    fn closest_to(&self, guide: UnixMs) -> Option<UnixMs> {
+        let plausible = self.plausible()?;
+        let time = guide.max(*plausible.first()?).min(*plausible.last()?);
+        Some(if time.0.abs_diff(self.own.0) <= OWN_WITHIN.0 { self.own } else { time })
+    }
+
+    /// The earliest plausible clock that is not behind the log, or else the latest.
+    fn continuing_log(&self) -> Option<UnixMs> {
+        let plausible = self.plausible()?;
+        let continuing = plausible.iter().find(|shown| shown.after(JUMP_MIN) > self.log);
+        self.closest_to(*continuing.or_else(|| plausible.last())?)
+    }
+
+    fn agree_on(&self, time: UnixMs) -> bool {
+        let close = self.shown.iter().filter(|&&shown| ClockJump::between(time, shown).is_none());
+        close.count() >= self.quorum()
+    }
+
+    /// The time that a quorum of the clocks shows, if there is one.
+    pub(crate) fn agreed(&self) -> Option<UnixMs> {
+        self.closest_to(self.own).filter(|&time| self.agree_on(time))
+    }
+}
+
+/// The cluster's time, as one node sees it.
+#[derive(Debug, Default)]
+pub(crate) struct WallClock {
+    /// The last time that was followed, and the boot clock at that moment.
+    anchor: Option<(UnixMs, Duration)>,
+    /// Whether the anchor continues a time that a quorum agreed on. Otherwise it is a guess.
+    is_agreed: bool,
+    /// A jump that a quorum agrees on, and the boot clock when it began.
+    pending: Option<(ClockJump, Duration)>,
+}
+
+impl WallClock {
+    /// Returns the cluster's time, or `None` if the clocks of a quorum were never known.
+    pub(crate) fn read(
+        &mut self,
+        clocks: &Clocks,
+        boottime: impl FnOnce() -> Duration,
+    ) -> Option<UnixMs> {
+        let own = clocks.own;
+        if let Some((base, _)) = self.anchor.filter(|_| self.is_agreed && self.pending.is_none())
+            && base <= own
+            && own.since(base) < BOOTTIME_MAX_AGE
+            && clocks.plausible().is_some_and(|plausible| {
+                plausible.iter().all(|shown| shown.0.abs_diff(own.0) <= OWN_WITHIN.0)
+            })
+        {
+            return Some(own);
         }
         let boottime = boottime();
+        if !self.is_agreed
+            && let Some(time) = clocks.vouched.or_else(|| clocks.continuing_log())
+        {
+            self.anchor = Some((time, boottime));
+            self.is_agreed = clocks.vouched.is_some() || clocks.agree_on(time);
+        }
+        let (base, since) = self.anchor?;
         let passed = boottime.saturating_sub(since).as_millis();
         let expected = base.after(DurationMs(u64::try_from(passed).unwrap_or(u64::MAX)));
-        if let Some(by) = ClockJump::between(expected, wall) {
-            let pending = match self.pending {
-                Some(pending) if pending.by.is_close_to(by) => pending,
-                // The clock was set again, so the waiting period restarts.
-                Some(pending) => PendingJump { since: boottime, by, ..pending },
-                None => PendingJump { since: boottime, by, is_contradicted: false },
-            };
-            self.pending = Some(pending);
-            if pending.is_contradicted
-                || boottime.saturating_sub(pending.since) < CLOCK_JUMP_ACCEPTED_AFTER
+        let time = clocks.closest_to(expected).unwrap_or(expected);
+        if let Some(by) = ClockJump::between(expected, time) {
+            let before = self.pending.filter(|(before, _)| before.is_close_to(by));
+            let pending = before.unwrap_or((by, boottime));
+            self.pending = clocks.agree_on(time).then_some(pending);
+            if self.pending.is_none()
+                || boottime.saturating_sub(pending.1) < CLOCK_JUMP_ACCEPTED_AFTER
             {
-                return expected;
+                return Some(expected);
             }
         }
-        *self = Self::new(wall, boottime);
-        wall
+        self.pending = None;
+        // A new anchor on the same line would only add up rounding errors.
+        if time != expected || time == own {
+            self.anchor = Some((time, boottime));
+        }
+        Some(time)
     }
 
-    /// The jump that is currently being ignored, if any.
-    pub(crate) fn jump(&self) -> Option<ClockJump> {
-        self.pending.map(|pending| pending.by)
+    /// Follows the time that a quorum shows, without the wait after a jump.
+    pub(crate) fn accept(&mut self, clocks: &Clocks, boottime: Duration) {
+        if let Some(time) = clocks.agreed() {
+            *self = Self { anchor: Some((time, boottime)), is_agreed: true, pending: None };
+        }
     }
 
-    /// Checks this clock against the readings of peers. `voters` includes this node. Returns
-    /// whether the clock was newly found to be wrong.
-    pub(crate) fn compare(
-        &mut self,
-        wall: UnixMs,
-        boottime: Duration,
-        others: &[ClockReading],
-        voters: usize,
-    ) -> bool {
-        let is_majority = |count: usize| count > voters / 2;
-        let alike = |one: UnixMs, other: UnixMs| ClockJump::between(one, other).is_none();
-        let show = |time: UnixMs| others.iter().filter(|other| alike(time, other.shown)).count();
-        let follow = others.iter().filter(|other| alike(wall, other.followed)).count();
-        if is_majority(follow + 1) && follow > 0 {
-            // The clock was corrected, or was never wrong.
-            if self.pending.is_some() {
-                *self = Self::new(wall, boottime);
-            }
-            return false;
-        }
-        let majority =
-            others.iter().map(|other| other.shown).find(|&shown| is_majority(show(shown)));
-        if let Some((majority, by)) =
-            majority.and_then(|majority| Some((majority, ClockJump::between(majority, wall)?)))
-        {
-            let was_known = self.pending.is_some_and(|pending| pending.is_contradicted);
-            let pending = PendingJump { since: boottime, by, is_contradicted: true };
-            *self = Self { anchor: (majority, boottime), pending: Some(pending) };
-            return !was_known;
-        }
-        // If a majority agrees, or none is possible, only the waiting period remains.
-        if let Some(pending) = &mut self.pending
-            && (is_majority(show(wall) + 1) || voters < VOTERS_MIN)
-        {
-            pending.is_contradicted = false;
-        }
-        false
+    /// Whether the time continues one that a quorum agreed on.
+    pub(crate) fn is_agreed(&self) -> bool {
+        self.is_agreed
     }
 }
 
@@ -163,118 +190,112 @@ impl WallClock {
 mod tests {
     use super::*;
 
-    const MINUTE: Duration = Duration::from_secs(60);
     const MINUTE_MS: u64 = 60_000;
 
-    #[test]
-    fn a_brief_forward_jump_is_ignored() {
-        let mut wall = WallClock::new(UnixMs(0), MINUTE);
-        assert_eq!(wall.read(UnixMs(MINUTE_MS), || 2 * MINUTE), UnixMs(MINUTE_MS));
-        assert_eq!(wall.jump(), None);
-        assert_eq!(wall.read(UnixMs(62 * MINUTE_MS), || 3 * MINUTE), UnixMs(2 * MINUTE_MS));
-        assert_eq!(wall.jump(), Some(ClockJump::On(DurationMs(60 * MINUTE_MS))));
-        assert_eq!(wall.read(UnixMs(62 * MINUTE_MS), || 3 * MINUTE), UnixMs(2 * MINUTE_MS));
-        assert_eq!(wall.read(UnixMs(3 * MINUTE_MS), || 4 * MINUTE), UnixMs(3 * MINUTE_MS));
+    /// The true time at the start of each test, in minutes.
+    const START: i64 = 100_000;
+
+    /// One node's view of a cluster whose log ends at the start.
+    struct Node {
+        wall: WallClock,
+        voters: usize,
+        vouched: Option<i64>,
     }
 
-    #[test]
-    fn a_lasting_forward_jump_is_accepted_after_the_waiting_period() {
-        let mut wall = WallClock::new(UnixMs(0), MINUTE);
-        let read =
-            |minutes| wall.read(UnixMs((60 + u64::from(minutes)) * MINUTE_MS), || minutes * MINUTE);
-        let read: Vec<u64> = (2..=8_u32).map(read).map(|time| time.0 / MINUTE_MS).collect();
-        assert_eq!(read, [1, 2, 3, 4, 5, 67, 68]);
-    }
-
-    #[test]
-    fn a_second_jump_restarts_the_waiting_period() {
-        let mut wall = WallClock::new(UnixMs(0), MINUTE);
-        let mut read = |shown: u64, minutes: u32| {
-            wall.read(UnixMs(shown * MINUTE_MS), || minutes * MINUTE).0 / MINUTE_MS
-        };
-        assert_eq!((read(120, 2), read(123, 5)), (1, 4));
-        let tomorrow = 24 * 60;
-        assert_eq!((read(tomorrow + 5, 6), read(tomorrow + 8, 9)), (5, 8));
-        assert_eq!(read(tomorrow + 10, 11), tomorrow + 10);
-    }
-
-    #[test]
-    fn a_brief_backward_jump_does_not_stall_time() {
-        let mut wall = WallClock::new(UnixMs(60 * MINUTE_MS), MINUTE);
-        let mut read = |shown: u64, minutes: u32| {
-            let time = wall.read(UnixMs(shown * MINUTE_MS), || minutes * MINUTE);
-            (time.0 / MINUTE_MS, wall.jump())
-        };
-        assert_eq!(read(59, 3), (62, Some(ClockJump::Back(DurationMs(3 * MINUTE_MS)))));
-        // The clock is back at the anchor's time, but it is still wrong.
-        assert_eq!(read(60, 4), (63, Some(ClockJump::Back(DurationMs(3 * MINUTE_MS)))));
-        assert_eq!(read(64, 5), (64, None), "the clock was corrected");
-    }
-
-    #[test]
-    fn a_lasting_backward_jump_is_accepted_after_the_waiting_period() {
-        let mut wall = WallClock::new(UnixMs(60 * MINUTE_MS), MINUTE);
-        let read = |minutes| wall.read(UnixMs(u64::from(minutes) * MINUTE_MS), || minutes * MINUTE);
-        let read: Vec<u64> = (2..=8_u32).map(read).map(|time| time.0 / MINUTE_MS).collect();
-        assert_eq!(read, [61, 62, 63, 64, 65, 7, 8]);
-    }
-
-    #[test]
-    fn small_corrections_are_followed() {
-        let mut wall = WallClock::new(UnixMs(60 * MINUTE_MS), MINUTE);
-        let shown = UnixMs(61 * MINUTE_MS - 500);
-        assert_eq!((wall.read(shown, || 2 * MINUTE), wall.jump()), (shown, None));
-    }
-
-    const HOUR: u64 = 60 * MINUTE_MS;
-
-    fn both(time: u64) -> ClockReading {
-        ClockReading { shown: UnixMs(time), followed: UnixMs(time) }
-    }
-
-    #[test]
-    fn a_clock_that_the_majority_contradicts_is_never_accepted() {
-        let mut wall = WallClock::new(UnixMs(5 * HOUR), MINUTE);
-        let (right, wrong) = (both(2 * HOUR), both(5 * HOUR));
-        assert!(!wall.compare(UnixMs(5 * HOUR), MINUTE, &[right], 3), "one against one");
-        assert!(!wall.compare(UnixMs(5 * HOUR), MINUTE, &[right, wrong], 3), "two against one");
-        assert_eq!(wall.jump(), None);
-        assert!(wall.compare(UnixMs(5 * HOUR), MINUTE, &[right, right], 3));
-        assert!(!wall.compare(UnixMs(5 * HOUR), MINUTE, &[right, right], 3), "already known");
-        for minutes in 1..60 {
-            // One peer is unreachable, so there is no majority.
-            let passed = u64::from(minutes) * MINUTE_MS;
-            let shown = UnixMs(5 * HOUR + passed);
-            let boottime = (minutes + 1) * MINUTE;
-            assert!(!wall.compare(shown, boottime, &[both(2 * HOUR + passed)], 3));
-            assert_eq!(wall.read(shown, || boottime), UnixMs(2 * HOUR + passed));
-            assert_eq!(wall.jump(), Some(ClockJump::On(DurationMs(3 * HOUR))));
+    impl Node {
+        fn among(voters: usize) -> Self {
+            Self { wall: WallClock::default(), voters, vouched: None }
         }
-        let right = UnixMs(3 * HOUR);
-        assert_eq!(wall.read(right, || 61 * MINUTE), right, "the clock was corrected");
-    }
 
-    #[test]
-    fn a_jump_to_the_majoritys_time_is_accepted_at_once() {
-        let mut wall = WallClock::new(UnixMs(5 * HOUR), MINUTE);
-        let shown = UnixMs(2 * HOUR);
-        assert_eq!(wall.read(shown, || MINUTE), UnixMs(5 * HOUR), "the clock jumped back");
-        wall.compare(shown, MINUTE, &[both(2 * HOUR), both(2 * HOUR)], 3);
-        assert_eq!((wall.read(shown, || MINUTE), wall.jump()), (shown, None));
-    }
-
-    #[test]
-    fn a_jump_of_all_clocks_is_accepted_only_after_the_waiting_period() {
-        let mut wall = WallClock::new(UnixMs(2 * HOUR), Duration::ZERO);
-        for minutes in 0..5 {
-            let passed = u64::from(minutes) * MINUTE_MS;
-            let shown = UnixMs(5 * HOUR + passed);
-            let other = ClockReading { shown, followed: UnixMs(2 * HOUR + passed) };
-            let boottime = minutes * MINUTE;
-            assert_eq!(wall.read(shown, || boottime), other.followed);
-            assert!(!wall.compare(shown, boottime, &[other, other], 3));
+        /// The error of the node's time at `minute`, given the errors of the known clocks. Its own
+        /// is the first.
+        fn error(&mut self, minute: u32, errors: &[i64]) -> Option<i64> {
+            let now = START + i64::from(minute);
+            let time = |minutes: i64| UnixMs(minutes.unsigned_abs() * MINUTE_MS);
+            let mut shown: Vec<_> = errors.iter().map(|error| time(now + error)).collect();
+            let (own, vouched) = (shown[0], self.vouched.map(|error| time(now + error)));
+            shown.sort();
+            let clocks = Clocks { own, shown, voters: self.voters, vouched, log: time(START) };
+            let read = self.wall.read(&clocks, || Duration::from_secs(60) * minute)?;
+            Some((read.0 / MINUTE_MS).cast_signed() - now)
         }
-        let shown = UnixMs(5 * HOUR + 5 * MINUTE_MS);
-        assert_eq!(wall.read(shown, || 5 * MINUTE), shown);
+
+        fn errors(&mut self, minutes: std::ops::Range<u32>, errors: &[i64]) -> Vec<i64> {
+            minutes.map(|minute| self.error(minute, errors).unwrap()).collect()
+        }
+    }
+
+    #[test]
+    fn a_single_node_ignores_a_brief_jump() {
+        for by in [60, -60] {
+            let mut node = Node::among(1);
+            assert_eq!(node.errors(0..1, &[0]), [0]);
+            assert_eq!(node.errors(1..4, &[by]), [0; 3]);
+            assert_eq!(node.errors(4..12, &[0]), [0; 8]);
+        }
+    }
+
+    #[test]
+    fn a_lasting_jump_of_a_quorum_is_accepted_after_the_wait() {
+        for by in [60, -60] {
+            for (voters, errors) in [(1, vec![by]), (3, vec![by; 3]), (3, vec![0, by, by])] {
+                let mut node = Node::among(voters);
+                assert_eq!(node.errors(0..1, &vec![0; voters]), [0]);
+                assert_eq!(node.errors(1..8, &errors), [0, 0, 0, 0, 0, by, by]);
+            }
+        }
+    }
+
+    #[test]
+    fn a_second_jump_restarts_the_wait() {
+        let mut node = Node::among(1);
+        assert_eq!(node.errors(0..1, &[0]), [0]);
+        assert_eq!(node.errors(1..5, &[120]), [0; 4]);
+        assert_eq!(node.errors(5..11, &[1_440]), [0, 0, 0, 0, 0, 1_440]);
+    }
+
+    #[test]
+    fn one_wrong_clock_is_never_followed() {
+        for by in [480, -480] {
+            for errors in [&[by, 0, 0][..], &[0, by, 0], &[by, 0], &[0, by], &[by], &[by, 2 * by]] {
+                let mut node = Node::among(3);
+                assert_eq!(node.errors(0..1, &[0, 0, 0]), [0]);
+                assert_eq!(node.errors(1..20, errors), [0; 19], "{errors:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn after_a_start_the_clock_that_continues_the_log_is_followed() {
+        for errors in [[480, 0], [0, 480], [-480, 0], [0, -480]] {
+            let mut node = Node::among(3);
+            assert_eq!(node.error(0, &errors[..1]), None, "no quorum is known");
+            assert_eq!(node.errors(0..20, &errors), [0; 20], "{errors:?}");
+        }
+    }
+
+    #[test]
+    fn a_peer_that_kept_the_time_outweighs_an_old_log() {
+        let mut node = Node { vouched: Some(0), ..Node::among(3) };
+        assert_eq!(node.errors(600..620, &[-480, 0]), [0; 20]);
+    }
+
+    #[test]
+    fn a_guess_gives_way_to_a_quorum_at_once() {
+        let mut node = Node::among(3);
+        assert_eq!(node.error(600, &[-480, 0]), Some(-480), "both clocks continue the log");
+        assert_eq!(node.error(601, &[-480, 0, 0]), Some(0));
+    }
+
+    #[test]
+    fn small_errors_are_outvoted_too() {
+        let mut wall = WallClock::default();
+        for (own, expected) in [(100_400, 100_400), (130_000, 100_020), (70_000, 100_000)] {
+            let mut shown = [own, 100_000, 100_020].map(UnixMs).to_vec();
+            shown.sort();
+            let clocks =
+                Clocks { own: UnixMs(own), shown, voters: 3, vouched: None, log: UnixMs(0) };
+            assert_eq!(wall.read(&clocks, || Duration::ZERO), Some(UnixMs(expected)));
+        }
     }
 }

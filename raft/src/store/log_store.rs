@@ -204,7 +204,14 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     async fn save_vote(&mut self, vote: &Vote) -> Result<(), io::Error> {
         let Vote { leader_id: LeaderId { term, node_id }, committed } = *vote;
         let ballot = Ballot { term, node: node_id, committed };
-        self.wal.save_ballot(ballot).await.map_err(io::Error::other)
+        // Both the winner and its voters would otherwise wait for a second fsync.
+        let saved = if committed && self.wal.ballot() == Some(Ballot { committed: false, ..ballot })
+        {
+            self.wal.confirm_ballot(ballot).await
+        } else {
+            self.wal.save_ballot(ballot).await
+        };
+        saved.map_err(io::Error::other)
     }
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), io::Error> {
@@ -240,7 +247,14 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 
     async fn purge(&mut self, log_id: LogId) -> Result<(), io::Error> {
-        self.wal.purge(to_position(log_id)).await.map_err(io::Error::other)
+        let upto = to_position(log_id);
+        // openraft sends no heartbeat while it waits here.
+        let purged = if self.committed().is_some_and(|committed| upto.index < committed) {
+            self.wal.compact(upto).await
+        } else {
+            self.wal.purge(upto).await
+        };
+        purged.map_err(io::Error::other)
     }
 }
 

@@ -2,7 +2,8 @@
 //!
 //! A data directory restored from an old copy is self-consistent, so its node cannot know that it
 //! has lost votes and acknowledged entries. Members therefore exchange their start count and log
-//! position on every connection and then once a minute, and each stores the latest values durably.
+//! position on every connection and then every few seconds. Each stores a new start before it goes
+//! on, and stores the log positions in the background.
 //! Two things reveal an old copy:
 //!
 //! - Each start has a number and a random mark. A restarted copy uses a number that peers have
@@ -18,9 +19,11 @@
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::io;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
 
 use crate::platform;
 use crate::platform::disk::{Directory, Disk};
@@ -29,6 +32,9 @@ use crate::store::identity::{Identity, IdentityError, REJOIN_ADVICE, replace_fil
 
 const FILE: &str = "peers";
 const HEAD: &str = "quorate peers 1";
+
+/// The shortest time between two writes that only raise floors.
+const FLOORS_EVERY: Duration = Duration::from_secs(30);
 
 /// The progress that a node is known to have reached.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -77,7 +83,16 @@ pub(crate) struct Peers {
     mark: u64,
     disk: Directory,
     storage: Storage,
-    known: Mutex<BTreeMap<u64, PeerWatermark>>,
+    known: Mutex<Known>,
+    /// Held while the file is written.
+    writing: Mutex<()>,
+}
+
+#[derive(Debug)]
+struct Known {
+    latest: BTreeMap<u64, PeerWatermark>,
+    stored: BTreeMap<u64, PeerWatermark>,
+    floors_due: Instant,
 }
 
 impl Peers {
@@ -93,7 +108,12 @@ impl Peers {
             mark: platform::random(),
             disk,
             storage: identity.storage().clone(),
-            known: Mutex::new(known),
+            known: Mutex::new(Known {
+                latest: known.clone(),
+                stored: known,
+                floors_due: Instant::now(),
+            }),
+            writing: Mutex::default(),
         })
     }
 
@@ -109,7 +129,7 @@ impl Peers {
         PeerClaim { node, past: PeerWatermark { incarnation, mark, floor }, last }
     }
 
-    /// Durably records a peer's claim. If the claim contradicts the stored watermark, records
+    /// Records a peer's claim, durably if it shows a new start. If the claim contradicts the stored watermark, records
     /// nothing and returns that watermark.
     pub(crate) async fn record_claim(
         self: &Arc<Self>,
@@ -121,8 +141,8 @@ impl Peers {
     }
 
     fn note(&self, claim: &PeerClaim) -> Result<(), PeerWatermark> {
-        let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
-        let before = known.get(&claim.node).copied();
+        let mut known = self.known();
+        let before = known.latest.get(&claim.node).copied();
         if let Some(past) = before
             && let Some(conflict) = past.conflict_with(claim)
         {
@@ -135,14 +155,43 @@ impl Peers {
         }
         let floor = claim.past.floor.max(before.map_or(0, |past| past.floor));
         let past = PeerWatermark { floor, ..claim.past };
-        if known.insert(claim.node, past) != Some(past) {
-            self.write(&known);
+        known.latest.insert(claim.node, past);
+        let stored = known.stored.get(&claim.node).map(|stored| stored.incarnation);
+        drop(known);
+        if stored != Some(past.incarnation) {
+            self.write();
         }
         Ok(())
     }
 
-    fn write(&self, known: &BTreeMap<u64, PeerWatermark>) {
-        match replace_file(&self.disk, FILE, &render(known)) {
+    /// Stores the floors that have risen, unless that was done recently.
+    pub(crate) async fn save_floors(self: &Arc<Self>) {
+        let is_due = {
+            let mut known = self.known();
+            let is_due = known.latest != known.stored && Instant::now() >= known.floors_due;
+            if is_due {
+                known.floors_due = Instant::now() + FLOORS_EVERY;
+            }
+            is_due
+        };
+        if is_due {
+            let peers = Arc::clone(self);
+            drop(platform::blocking(move || peers.write()).await);
+        }
+    }
+
+    fn known(&self) -> MutexGuard<'_, Known> {
+        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn write(&self) {
+        let _writing = self.writing.lock().unwrap_or_else(PoisonError::into_inner);
+        let latest = self.known().latest.clone();
+        if latest == self.known().stored {
+            return;
+        }
+        match replace_file(&self.disk, FILE, &render(&latest)) {
+            Ok(()) => self.known().stored = latest,
             Err(error) if is_full(&error) => {
                 tracing::warn!(%error, "could not save the peers file");
             }
@@ -153,8 +202,7 @@ impl Peers {
 
     /// The watermark of a node, with its floor set to an index that it acknowledged to this one.
     pub(crate) fn watermark_of(&self, node: u64, acknowledged: u64) -> Option<PeerWatermark> {
-        let known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
-        known.get(&node).map(|past| PeerWatermark { floor: acknowledged, ..*past })
+        self.known().latest.get(&node).map(|past| PeerWatermark { floor: acknowledged, ..*past })
     }
 
     /// Checks a watermark that a peer has for this node. On a conflict this node stops: it has lost

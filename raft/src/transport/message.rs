@@ -3,15 +3,16 @@
 use openraft::EntryPayload;
 use openraft::alias::VoteOf;
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult,
-    TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendError, AppendResult, ConflictHint, SnapshotResponse,
+    StreamAppendResult, TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
+use quorate_model::FormatVersion;
 use quorate_model::format::since;
 use serde::{Deserialize, Serialize};
 
 use crate::store::peers::{PeerClaim, PeerWatermark};
 use crate::store::snapshot::Section;
-use crate::types::TypeConfig;
+use crate::types::{LogId, TypeConfig, Vote};
 
 /// A request to a peer.
 #[derive(Serialize, Deserialize)]
@@ -23,8 +24,8 @@ pub(crate) enum PeerRequest {
     Stream(AppendEntriesRequest<TypeConfig>),
     /// A standalone append, used for heartbeats.
     Append(AppendEntriesRequest<TypeConfig>),
-    Vote(VoteRequest<TypeConfig>),
-    PreVote(VoteRequest<TypeConfig>),
+    Vote(Candidacy),
+    PreVote(Candidacy),
     TransferLeader(TransferLeaderRequest<TypeConfig>),
     /// A snapshot section, sent in order. The last is answered once the snapshot is installed.
     Snapshot(VoteOf<TypeConfig>, Section),
@@ -39,12 +40,63 @@ pub(crate) enum PeerRequest {
     GreetNode((PeerClaim, u64)),
 }
 
+/// A request for a vote, in the layout that every release uses.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(crate) struct Candidacy {
+    pub(crate) vote: Vote,
+    pub(crate) last_log_id: Option<LogId>,
+    /// Whether the leader of the previous term chose this candidate.
+    pub(crate) leadership_transfer: bool,
+}
+
+impl From<VoteRequest<TypeConfig>> for Candidacy {
+    fn from(request: VoteRequest<TypeConfig>) -> Self {
+        let VoteRequest { vote, last_log_id, leadership_transfer_from } = request;
+        Self { vote, last_log_id, leadership_transfer: leadership_transfer_from.is_some() }
+    }
+}
+
+/// The response to a standalone append, in the layout that every release uses.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(crate) enum Appended {
+    Success,
+    PartialSuccess(Option<LogId>),
+    Conflict,
+    HigherVote(Vote),
+}
+
+impl From<AppendResult<TypeConfig>> for Appended {
+    fn from(result: AppendResult<TypeConfig>) -> Self {
+        match result {
+            Ok(_) => Self::Success,
+            Err(AppendError::Conflict { .. }) => Self::Conflict,
+            Err(AppendError::HigherVote(vote)) => Self::HigherVote(vote),
+        }
+    }
+}
+
+impl Appended {
+    /// The result of an append that followed `previous` and ended at `last`. `None` if the response
+    /// is impossible.
+    pub(crate) fn result(
+        self,
+        previous: Option<LogId>,
+        last: Option<LogId>,
+    ) -> Option<AppendResult<TypeConfig>> {
+        Some(match self {
+            Self::Success => Ok(last),
+            Self::PartialSuccess(matching) => Ok(matching),
+            Self::Conflict => Err(AppendError::Conflict { log_id: previous?, hint: None }),
+            Self::HigherVote(vote) => Err(AppendError::HigherVote(vote)),
+        })
+    }
+}
+
 impl PeerRequest {
     /// Removes from an append a commit index that belongs to a later leader than its vote.
     ///
-    /// A stream of openraft 0.10.0-alpha.37 can pair the two if its node is elected again (openraft
-    /// #2245). The follower would commit entries that the later leader has replaced. Both the
-    /// sender and the receiver call this, because either may talk to an older release.
+    /// A leader of release 0.1.0 can pair the two if it is elected again. The follower would commit
+    /// entries that the later leader has replaced.
     pub(crate) fn without_later_commit(mut self) -> Self {
         if let Self::Stream(append) | Self::Append(append) = &mut self {
             append.leader_commit.take_if(|commit| commit.leader_id > append.vote.leader_id);
@@ -95,7 +147,7 @@ pub(crate) enum PeerResponse {
     /// The responder's claim, or its watermark for the caller if the caller's claim contradicts it.
     Greeted(Result<PeerClaim, PeerWatermark>),
     Stream(StreamAppendResult<TypeConfig>),
-    Append(AppendEntriesResponse<TypeConfig>),
+    Append(Appended),
     Vote(VoteResponse<TypeConfig>),
     TransferLeader(TransferLeaderResponse<TypeConfig>),
     /// Ready for the next snapshot section.
@@ -106,4 +158,34 @@ pub(crate) enum PeerResponse {
     /// Like `Greeted`, but the caller is not a member as of this committed entry.
     GreetedAbsent(PeerClaim, u64),
     Pong,
+    /// Like a conflict in `Stream`, with samples of the follower's log. They save the leader a
+    /// binary search for the last entry that matches.
+    #[serde(serialize_with = "since::<4, _, _>")]
+    Diverged((LogId, Vec<LogId>)),
+}
+
+impl PeerResponse {
+    /// The response to a pipelined append, on a connection with this format.
+    pub(crate) fn of_stream(result: AppendResult<TypeConfig>, format: FormatVersion) -> Self {
+        match result {
+            Err(AppendError::Conflict { log_id, hint: Some(hint) })
+                if format >= FormatVersion::V4 =>
+            {
+                Self::Diverged((log_id, hint.log_ids))
+            }
+            result => Self::Stream(result.map_err(Into::into)),
+        }
+    }
+
+    /// The result of a pipelined append, or the response itself if it has another type.
+    pub(crate) fn into_stream(self) -> Result<AppendResult<TypeConfig>, Box<Self>> {
+        if let Self::Diverged((log_id, samples)) = self {
+            return Ok(Err(AppendError::Conflict {
+                log_id,
+                hint: Some(ConflictHint::new(samples)),
+            }));
+        }
+        let Self::Stream(result) = self else { return Err(Box::new(self)) };
+        Ok(result.map_err(Into::into))
+    }
 }

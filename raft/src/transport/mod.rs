@@ -6,13 +6,14 @@
 //! Invariants:
 //!
 //! - No Raft message is sent before both nodes have checked each other for a rollback.
-//! - Every call has a timeout.
+//! - Every call has a timeout, which follows the measured [`delays`].
 //! - Heartbeats and votes never share a connection with entries or snapshots.
 //!
 //! Framing and authentication are in `codec`. Incoming requests are handled in `node::rpc_server`.
 
 mod acknowledged;
 pub(crate) mod connection;
+pub(crate) mod delays;
 pub(crate) mod message;
 pub(crate) mod network;
 mod pipeline;

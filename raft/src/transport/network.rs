@@ -1,13 +1,13 @@
 //! Implements openraft's network traits: the client side of the Raft RPCs.
 //!
-//! openraft creates one client per purpose (replication, heartbeats, snapshots). Each has its own
-//! connection, so bulk data never delays a heartbeat. For votes, openraft creates new clients each
-//! time, and these share one connection. openraft leaves timeouts to us, and every call has one.
+//! Heartbeats and votes share one connection to each peer, which stays open between elections.
+//! Each replication stream and each snapshot has its own, so bulk data never delays a heartbeat.
+//! openraft leaves timeouts to us, and every call has one.
 
 use std::collections::BTreeMap;
-use std::future::{Future, ready};
+use std::future::Future;
 use std::io::ErrorKind;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures_util::stream::{self, BoxStream};
@@ -16,12 +16,14 @@ use openraft::OptionalSend;
 use openraft::alias::{SnapshotOf, VoteOf};
 use openraft::base::BoxFuture;
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
-use openraft::network::{RPCOption, RaftNetworkFactory, RaftNetworkV2};
+use openraft::network::{RPCOption, RaftNetworkFactory, RaftNetworkV2, stream_append_sequential};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendError,
-    StreamAppendResult, TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, TransferLeaderRequest,
+    TransferLeaderResponse, VoteRequest, VoteResponse,
 };
+use quorate_model::FormatVersion;
 use tokio::sync::{Mutex as AsyncMutex, mpsc, watch};
+use tokio::time::Instant;
 
 use crate::codec::Endpoint;
 use crate::platform;
@@ -29,19 +31,25 @@ use crate::replica::state_machine::Replica;
 use crate::store::peers::Peers;
 use crate::store::snapshot::{Section, SnapshotFile, sections_for_peer};
 use crate::transport::acknowledged::Acknowledged;
-use crate::transport::connection::PeerConnection;
+use crate::transport::connection::{PeerConnection, SILENCE_MAX, greet};
+use crate::transport::delays::Delays;
 use crate::transport::message::{PeerRequest, PeerResponse};
-use crate::transport::pipeline::{Linger, Unanswered};
+use crate::transport::pipeline::Linger;
 use crate::transport::rpc_client::{Pending, RpcClient};
 use crate::types::{MemberNode, TypeConfig};
 
-/// How long a peer may take to make entries durable before replication to it restarts. This is far
-/// longer than a slow disk needs, because heartbeats do not depend on it.
+/// How long a fast peer may take to make entries durable before replication to it restarts.
 const APPEND_DEADLINE: Duration = Duration::from_secs(5);
 
-/// The maximum age of the handshake on a connection used for votes: a few elections long. A peer
-/// that has lost data since its handshake must not vote.
-const HANDSHAKE_AGE_MAX: Duration = Duration::from_secs(2);
+/// The maximum age of the greeting on a connection used for votes. A peer that has lost data since
+/// its greeting must not vote.
+const GREETING_AGE_MAX: Duration = Duration::from_secs(3);
+
+/// The time between greetings with a release before 0.4.0, which waits for its disk to answer one.
+const OLD_GREETING_EVERY: Duration = Duration::from_secs(60);
+
+/// How long a voter may take to answer. Its disk may be slower than any that has been measured.
+const VOTE_DEADLINE: Duration = Duration::from_secs(2);
 
 /// Timeouts for one snapshot section, and for installing the snapshot. The quorum may depend on
 /// this peer, so a silent connection must be dropped soon. A section is small enough for a slow
@@ -60,11 +68,22 @@ const SECTIONS_AHEAD: usize = 4;
 pub(crate) struct Network {
     pub(crate) endpoint: Endpoint,
     pub(crate) replica: Arc<Replica>,
-    pub(super) peers: Arc<Peers>,
+    pub(crate) peers: Arc<Peers>,
+    pub(crate) delays: Arc<Delays>,
     acknowledged: Arc<Acknowledged>,
     linger: Linger,
-    /// The shared connections for votes, by peer.
-    vote_connections: Arc<Mutex<BTreeMap<u64, Arc<AsyncMutex<PeerConnection>>>>>,
+    connections: Arc<Mutex<Connections>>,
+}
+
+type Shared = Arc<AsyncMutex<PeerConnection>>;
+
+/// The connections that belong to no client of openraft, by peer.
+#[derive(Debug, Default)]
+struct Connections {
+    /// For heartbeats and votes.
+    control: BTreeMap<u64, Shared>,
+    /// For the replication streams of an election that this node may win, with their start.
+    prepared: BTreeMap<u64, (PeerConnection, Instant)>,
 }
 
 impl Network {
@@ -73,6 +92,7 @@ impl Network {
         endpoint: Endpoint,
         replica: Arc<Replica>,
         peers: Arc<Peers>,
+        delays: Arc<Delays>,
         appended: watch::Receiver<u64>,
     ) -> Self {
         Self {
@@ -80,21 +100,95 @@ impl Network {
             linger: Linger::new(appended, replica.awaited.subscribe()),
             replica,
             peers,
+            delays,
             acknowledged: Arc::default(),
-            vote_connections: Arc::default(),
+            connections: Arc::default(),
         }
     }
 
-    fn vote_connection(&self, peer: u64) -> Arc<AsyncMutex<PeerConnection>> {
-        let mut vote_connections =
-            self.vote_connections.lock().unwrap_or_else(PoisonError::into_inner);
+    /// A copy for a task that a connection owns, and that must not keep that connection alive.
+    pub(super) fn without_connections(&self) -> Self {
+        Self { connections: Arc::default(), ..self.clone() }
+    }
+
+    /// Closes the connections that no client of openraft holds.
+    pub(crate) fn close(&self) {
+        *self.connections() = Connections::default();
+    }
+
+    fn connections(&self) -> MutexGuard<'_, Connections> {
+        self.connections.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn control(&self, peer: u64) -> Shared {
+        let control = &mut self.connections().control;
         // Founders have applied no membership before their first election. Pruning then would abort
         // each handshake that takes longer than one vote request.
         if self.replica.address_of(peer).is_some() {
-            vote_connections.retain(|&id, _| self.replica.address_of(id).is_some());
+            control.retain(|&id, _| self.replica.address_of(id).is_some());
         }
-        let new = || Arc::new(AsyncMutex::new(PeerConnection::new(HANDSHAKE_AGE_MAX)));
-        Arc::clone(vote_connections.entry(peer).or_insert_with(new))
+        Arc::clone(control.entry(peer).or_default())
+    }
+
+    /// The connection for votes, with a greeting no older than `age_max` says for its format.
+    async fn greeted(
+        &self,
+        to: (u64, &str),
+        age_max: impl Fn(FormatVersion) -> Duration,
+    ) -> Result<RpcClient, RPCError<TypeConfig>> {
+        let connection = self.control(to.0);
+        let opened = connection.lock().await.client(to, self).await;
+        let (client, greeted) = opened.map_err(connect_error)?;
+        if greeted.elapsed() > age_max(client.format()) {
+            let started = Instant::now();
+            let greeted = greet(self, &client, to.0, self.delays.for_heartbeat(SILENCE_MAX)).await;
+            connection.lock().await.note_greeting(&client, greeted.is_ok().then_some(started));
+            greeted.map_err(connect_error)?;
+        }
+        Ok(client)
+    }
+
+    /// Opens the connection for votes, or repeats its greeting.
+    pub(crate) async fn keep_ready(&self, peer: u64, address: &str) {
+        self.discard_prepared();
+        let age_max = |format| {
+            if format < FormatVersion::V4 { OLD_GREETING_EVERY } else { GREETING_AGE_MAX / 3 }
+        };
+        if let Err(error) = self.greeted((peer, address), age_max).await {
+            tracing::debug!(peer, %error, "could not greet a voter");
+        }
+    }
+
+    /// Starts to connect to a peer that this node is about to lead.
+    pub(crate) fn prepare_replication(&self, peer: u64, address: &str) {
+        let mut connection = PeerConnection::default();
+        connection.open((peer, address), self);
+        self.connections().prepared.insert(peer, (connection, Instant::now()));
+    }
+
+    /// Closes the connections that were prepared for a lost election.
+    fn discard_prepared(&self) {
+        let age_max = self.delays.election();
+        self.connections().prepared.retain(|_, (_, since)| since.elapsed() <= age_max);
+    }
+
+    /// Requests a vote or a pre-vote.
+    pub(crate) async fn request_vote(
+        &self,
+        peer: u64,
+        address: &str,
+        request: &PeerRequest,
+    ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
+        let age_max = self.delays.for_heartbeat(GREETING_AGE_MAX);
+        let client = self.greeted((peer, address), |_| age_max).await?;
+        let deadline = if matches!(request, PeerRequest::PreVote(_)) {
+            self.delays.for_heartbeat(SILENCE_MAX)
+        } else {
+            self.delays.for_disks(VOTE_DEADLINE)
+        };
+        let reply = client.call(request, deadline).await.map_err(|error| unreachable(&error))?;
+        let PeerResponse::Vote(response) = reply else { return Err(unexpected(&reply)) };
+        Ok(response)
     }
 }
 
@@ -104,45 +198,37 @@ pub(crate) struct Peer {
     id: u64,
     address: String,
     network: Network,
-    connection: PeerConnection,
+    /// The connection for entries or a snapshot, once it is used.
+    connection: Option<PeerConnection>,
+    is_for_heartbeats: bool,
 }
 
 impl RaftNetworkFactory<TypeConfig> for Network {
     type Network = Peer;
 
     async fn new_client(&mut self, id: u64, node: &MemberNode) -> Peer {
-        let address = node.address.clone();
-        Peer { id, address, network: self.clone(), connection: PeerConnection::new(Duration::MAX) }
+        let (address, network) = (node.address.clone(), self.clone());
+        Peer { id, address, network, connection: None, is_for_heartbeats: false }
+    }
+
+    async fn new_heartbeat_client(&mut self, id: u64, node: &MemberNode) -> Peer {
+        Peer { is_for_heartbeats: true, ..self.new_client(id, node).await }
     }
 }
 
 impl Peer {
     async fn client(&mut self) -> Result<RpcClient, RPCError<TypeConfig>> {
-        let client = self.connection.client((self.id, &self.address), &self.network).await;
-        client.map_err(connect_error)
+        let Self { id, address, network, connection, .. } = self;
+        let connection = connection.get_or_insert_with(|| {
+            network.discard_prepared();
+            network.connections().prepared.remove(id).map(|(ready, _)| ready).unwrap_or_default()
+        });
+        Ok(connection.client((*id, address), network).await.map_err(connect_error)?.0)
     }
 
-    async fn call(
-        &mut self,
-        request: &PeerRequest,
-        deadline: Duration,
-    ) -> Result<PeerResponse, RPCError<TypeConfig>> {
-        let reply = self.client().await?.call::<_, PeerResponse>(request, deadline).await;
-        reply.map_err(|error| unreachable(&error))
-    }
-
-    /// Requests a vote or a pre-vote.
-    async fn request_vote(
-        &mut self,
-        request: &PeerRequest,
-        deadline: Duration,
-    ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        let connection = self.network.vote_connection(self.id);
-        let client = connection.lock().await.client((self.id, &self.address), &self.network).await;
-        let reply = client.map_err(connect_error)?.call(request, deadline).await;
-        let reply = reply.map_err(|error| unreachable(&error))?;
-        let PeerResponse::Vote(response) = reply else { return Err(unexpected(&reply)) };
-        Ok(response)
+    /// The connection for heartbeats and votes.
+    async fn control(&self) -> Result<RpcClient, RPCError<TypeConfig>> {
+        self.network.greeted((self.id, &self.address), |_| Duration::MAX).await
     }
 
     fn ack_check(&self, leader: VoteOf<TypeConfig>, client: &RpcClient) -> AckCheck {
@@ -153,9 +239,10 @@ impl Peer {
     async fn install(&mut self, end: &PeerRequest) -> Result<PeerResponse, RPCError<TypeConfig>> {
         let client = self.client().await?;
         let ping = PeerRequest::Ping;
+        let silence_max = self.network.delays.for_network(SECTION_DEADLINE);
         let reply = tokio::select! {
             reply = client.call(end, INSTALL_DEADLINE) => reply,
-            error = client.watch::<_, PeerResponse>(&ping, SECTION_DEADLINE) => Err(error),
+            error = client.watch::<_, PeerResponse>(&ping, silence_max) => Err(error),
         };
         reply.map_err(|error| unreachable(&error))
     }
@@ -174,7 +261,9 @@ impl Peer {
             reply = if last {
                 self.install(&request).await?
             } else {
-                self.call(&request, SECTION_DEADLINE).await?
+                let deadline = self.network.delays.for_disks(SECTION_DEADLINE);
+                let reply = self.client().await?.call(&request, deadline).await;
+                reply.map_err(|error| unreachable(&error))?
             };
             if !matches!(reply, PeerResponse::More) {
                 break;
@@ -208,54 +297,58 @@ impl RaftNetworkV2<TypeConfig> for Peer {
     async fn append_entries(
         &mut self,
         rpc: AppendEntriesRequest<TypeConfig>,
-        option: RPCOption,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
-        let reply = self.call(&PeerRequest::Append(rpc), option.soft_ttl()).await?;
+        _option: RPCOption,
+    ) -> Result<AppendResult<TypeConfig>, RPCError<TypeConfig>> {
+        let (leader, previous, last) = (rpc.vote, rpc.prev_log_id, rpc.last_log_id());
+        let client = self.control().await?;
+        let deadline = self.network.delays.for_heartbeat(SILENCE_MAX);
+        let reply = client.call(&PeerRequest::Append(rpc), deadline).await;
+        let reply = reply.map_err(|error| unreachable(&error))?;
         let PeerResponse::Append(response) = reply else { return Err(unexpected(&reply)) };
-        Ok(response)
+        let result = response.result(previous, last).ok_or_else(|| unexpected(&reply))?;
+        self.ack_check(leader, &client).check(result).await
     }
 
     fn stream_append<'s, S>(
         &'s mut self,
         input: S,
-        _option: RPCOption,
+        option: RPCOption,
     ) -> BoxFuture<
         's,
         Result<
-            BoxStream<'s, Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>>,
+            BoxStream<'s, Result<AppendResult<TypeConfig>, RPCError<TypeConfig>>>,
             RPCError<TypeConfig>,
         >,
     >
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
-        let unanswered = Unanswered::default();
+        if self.is_for_heartbeats {
+            return stream_append_sequential(self, input, option);
+        }
         let linger = self.network.linger.clone();
-        let sender = Sender { peer: self, input, client: None, linger, taken: unanswered.clone() };
+        let sender = Sender { peer: self, input, client: None, linger };
         let sent = stream::unfold(sender, |mut sender| async move {
             sender.send_next().await.map(|sent| (sent, sender))
         });
-        let reply = sent.map(appended).buffered(APPENDS_IN_FLIGHT_MAX).filter(move |reply| {
-            let Ok(Ok(matching)) = reply else { return ready(true) };
-            ready(unanswered.answer(*matching))
-        });
+        let reply = sent.map(appended).buffered(APPENDS_IN_FLIGHT_MAX);
         Box::pin(async move { Ok(until_first_error(reply).boxed()) })
     }
 
     async fn vote(
         &mut self,
         rpc: VoteRequest<TypeConfig>,
-        option: RPCOption,
+        _option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        self.request_vote(&PeerRequest::Vote(rpc), option.soft_ttl()).await
+        self.network.request_vote(self.id, &self.address, &PeerRequest::Vote(rpc.into())).await
     }
 
     async fn pre_vote(
         &mut self,
         rpc: VoteRequest<TypeConfig>,
-        option: RPCOption,
+        _option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        self.request_vote(&PeerRequest::PreVote(rpc), option.soft_ttl()).await
+        self.network.request_vote(self.id, &self.address, &PeerRequest::PreVote(rpc.into())).await
     }
 
     async fn full_snapshot(
@@ -267,7 +360,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
         tracing::info!(peer = self.address, meta = %snapshot.meta, "sending a snapshot");
         // Use a new connection for each attempt, so that the peer discards a partial snapshot.
-        self.connection = PeerConnection::new(Duration::MAX);
+        self.connection = Some(PeerConnection::default());
         let last = snapshot.meta.last_log_id.map(|last| last.index);
         let sent = tokio::select! {
             closed = cancel => return Err(StreamingError::Closed(closed)),
@@ -292,9 +385,11 @@ impl RaftNetworkV2<TypeConfig> for Peer {
     async fn transfer_leader(
         &mut self,
         req: TransferLeaderRequest<TypeConfig>,
-        option: RPCOption,
+        _option: RPCOption,
     ) -> Result<TransferLeaderResponse<TypeConfig>, RPCError<TypeConfig>> {
-        let reply = self.call(&PeerRequest::TransferLeader(req), option.soft_ttl()).await?;
+        let deadline = self.network.delays.for_disks(VOTE_DEADLINE);
+        let reply = self.control().await?.call(&PeerRequest::TransferLeader(req), deadline).await;
+        let reply = reply.map_err(|error| unreachable(&error))?;
         let PeerResponse::TransferLeader(response) = reply else { return Err(unexpected(&reply)) };
         Ok(response)
     }
@@ -307,7 +402,6 @@ struct Sender<'s, S> {
     /// The whole stream uses one connection, and ends if that fails.
     client: Option<RpcClient>,
     linger: Linger,
-    taken: Unanswered,
 }
 
 type Sent = Result<(Pending, AckCheck), RPCError<TypeConfig>>;
@@ -319,7 +413,6 @@ impl<S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> Sender<'_, S> {
         // peer inside this call.
         let request = self.input.next().await?;
         let last_entry = request.entries.last().map(|entry| entry.log_id);
-        self.taken.push(last_entry.or(request.prev_log_id));
         self.linger.note(last_entry.map(|id| id.index));
         Some(self.send(request).await)
     }
@@ -331,18 +424,18 @@ impl<S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> Sender<'_, S> {
         };
         let client = self.client.insert(client);
         let leader = request.vote;
-        let sent = client.send(&PeerRequest::Stream(request).without_later_commit()).await;
+        let sent = client.send(&PeerRequest::Stream(request)).await;
         Ok((sent.map_err(|error| unreachable(&error))?, self.peer.ack_check(leader, client)))
     }
 }
 
 /// Awaits the response to one pipelined append.
-async fn appended(sent: Sent) -> Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>> {
+async fn appended(sent: Sent) -> Result<AppendResult<TypeConfig>, RPCError<TypeConfig>> {
     let (pending, ack_check) = sent?;
-    let reply = pending.response::<PeerResponse>(APPEND_DEADLINE).await;
+    let deadline = ack_check.network.delays.for_disks(APPEND_DEADLINE);
+    let reply = pending.response::<PeerResponse>(deadline).await;
     let reply = reply.map_err(|error| unreachable(&error))?;
-    let PeerResponse::Stream(result) = reply else { return Err(unexpected(&reply)) };
-    ack_check.check(result).await
+    ack_check.check(reply.into_stream().map_err(|reply| unexpected(&reply))?).await
 }
 
 /// Checks a peer's append response against what the peer acknowledged earlier.
@@ -358,18 +451,18 @@ impl AckCheck {
     /// impossible, and would stop this node instead of the faulty one.
     async fn check(
         self,
-        result: StreamAppendResult<TypeConfig>,
-    ) -> Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>> {
+        result: AppendResult<TypeConfig>,
+    ) -> Result<AppendResult<TypeConfig>, RPCError<TypeConfig>> {
         let Network { acknowledged, peers, .. } = &self.network;
         let lost = match &result {
             Ok(Some(last)) => {
                 acknowledged.note(self.peer, self.leader, last.index);
                 None
             }
-            Err(StreamAppendError::Conflict(missing)) => {
+            Err(AppendError::Conflict { log_id: missing, .. }) => {
                 acknowledged.includes(self.peer, self.leader, missing.index)
             }
-            Ok(None) | Err(StreamAppendError::HigherVote(_)) => None,
+            Ok(None) | Err(AppendError::HigherVote(_)) => None,
         };
         let Some(had) = lost else { return Ok(result) };
         tracing::error!(node = self.peer, had, "peer lost entries that it had acknowledged");
@@ -414,6 +507,7 @@ pub(super) fn unexpected(reply: &PeerResponse) -> RPCError<TypeConfig> {
         | PeerResponse::TransferLeader(_)
         | PeerResponse::More
         | PeerResponse::Pong
+        | PeerResponse::Diverged(_)
         | PeerResponse::Installed(_) => "unexpected response type",
     };
     RPCError::Unreachable(Unreachable::from_string(reason))

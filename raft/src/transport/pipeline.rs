@@ -1,16 +1,12 @@
-//! Decides when a replication stream takes its next request, and which responses it reports.
+//! Decides when a replication stream takes its next request.
 //!
 //! After each commit, openraft sends every follower an append without entries, only to announce
 //! the commit index. That doubles the messages of a busy cluster. A stream therefore waits briefly
 //! for the next entry, which carries the commit index anyway.
 
-use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use tokio::sync::watch;
-
-use crate::types::LogId;
 
 /// How long after sending entries a stream waits for more. Until then, a follower may not know that
 /// the entries are committed. It does not delay a request that went through that follower.
@@ -51,54 +47,11 @@ impl Linger {
     }
 }
 
-/// The last log ids of the requests that a stream has taken and that have no response yet.
-///
-/// openraft takes a response to acknowledge every request that ends at or before its log id, and
-/// uses the sending time of the last such request to confirm its leadership. A delayed response
-/// would thus vouch for a later request without entries, which the follower may yet reject. A
-/// deposed leader could then serve a read or renew a lease. Such a response must be dropped; the
-/// response to the later request replaces it.
-#[derive(Clone, Debug, Default)]
-pub(super) struct Unanswered(Arc<Mutex<VecDeque<Option<LogId>>>>);
-
-impl Unanswered {
-    /// Records a request as soon as it is taken from openraft.
-    pub(super) fn push(&self, last: Option<LogId>) {
-        self.requests().push_back(last);
-    }
-
-    /// Records a successful response to the oldest request. Returns whether openraft may see it.
-    pub(super) fn answer(&self, matching: Option<LogId>) -> bool {
-        let mut requests = self.requests();
-        requests.pop_front();
-        requests.front().is_none_or(|&next| next > matching)
-    }
-
-    fn requests(&self) -> MutexGuard<'_, VecDeque<Option<LogId>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use futures_util::FutureExt;
 
     use super::*;
-    use crate::types::LeaderId;
-
-    fn id(index: u64) -> Option<LogId> {
-        Some(LogId { leader_id: LeaderId { term: 1, node_id: 1 }, index })
-    }
-
-    #[test]
-    fn a_response_never_vouches_for_a_later_request() {
-        let unanswered = Unanswered::default();
-        for last in [id(7), id(8), id(8), id(8), id(9)] {
-            unanswered.push(last);
-        }
-        let reported = [7, 8, 8, 8, 9].map(|index| unanswered.answer(id(index)));
-        assert_eq!(reported, [true, false, false, true, true]);
-    }
 
     #[tokio::test]
     async fn lingers_until_an_entry_or_a_waiting_follower() {

@@ -50,7 +50,6 @@ struct Inner {
     frames: mpsc::Sender<Vec<u8>>,
     waiting: Arc<Waiting>,
     last: AtomicU64,
-    opened: Instant,
     format: FormatVersion,
     tasks: [JoinHandle<()>; 2],
 }
@@ -93,18 +92,13 @@ impl RpcClient {
             platform::spawn(dispatch_responses(reader, Arc::clone(&waiting))),
             platform::spawn(write_frames(writer, queued)),
         ];
-        let (last, opened) = (AtomicU64::new(0), Instant::now());
-        Ok(Self { inner: Arc::new(Inner { frames, waiting, last, opened, format, tasks }) })
+        let last = AtomicU64::new(0);
+        Ok(Self { inner: Arc::new(Inner { frames, waiting, last, format, tasks }) })
     }
 
     /// The newest format that both ends support.
     pub(crate) fn format(&self) -> FormatVersion {
         self.inner.format
-    }
-
-    /// The time since the connection was opened.
-    pub(crate) fn age(&self) -> Duration {
-        self.inner.opened.elapsed()
     }
 
     /// Whether the connection has closed or failed.

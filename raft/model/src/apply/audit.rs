@@ -67,6 +67,7 @@ impl Command {
             Self::CreateSession(create) => session("sign-in", SessionId::of(create.digest)),
             Self::RevokeSession(revoke) => session("revoke", revoke.session),
             Self::UpgradeCluster(upgrade) => AuditAction::new("upgrade", "cluster", &upgrade.to),
+            Self::ResetClock(reset) => AuditAction::new("reset-clock", "cluster", &reset.to),
             Self::PutBundle(put) => AuditAction::new("upload", "bundle", &put.id),
             Self::NoteDeed(note) => note.gist.clone(),
             Self::BeginDeed(begin) => begin.gist.clone(),

@@ -235,25 +235,7 @@ impl State {
     /// Each timer still has its cause, and is set to the matching time.
     fn check_timers(&self) -> Result<(), String> {
         for &(at, timer) in &self.timers {
-            let due = match timer {
-                Timer::Ready(task) => self.task(task).ok().and_then(delayed_until),
-                Timer::Offer(task) => self.task(task).ok().and_then(|found| found.offered_until),
-                Timer::Answer(task) => self.task(task).ok().and_then(approval_timeout),
-                Timer::Wait(task) => self.task(task).ok().and_then(wakes_at),
-                Timer::WaitDeadline(task) => self.wait_deadline_at(task),
-                Timer::TaskTimeout(task, attempt) => self.attempt_timeout_at(task, attempt),
-                Timer::TaskDeadline(task, attempt) => self.attempt_deadline_at(task, attempt),
-                Timer::RunTimeout(run) => self.run_timeout_at(run),
-                Timer::RunDeadline(run) => self.pending_run_deadline(run),
-                Timer::Retire(run) => self.runs.get(&run).and_then(|found| found.archives_at()),
-                Timer::ForgetWorker(worker, epoch) => {
-                    let found = self.workers.get(&worker).filter(|found| found.epoch == epoch);
-                    found.and_then(|found| found.removed_at())
-                }
-                Timer::Tell(message) => {
-                    self.outboxes.values().find_map(|found| found.message(message)?.due)
-                }
-            };
+            let due = self.timer_due(timer);
             ensure(due == Some(at), || format!("{timer:?} at {at} should be at {due:?}"))?;
         }
         Ok(())
@@ -305,6 +287,29 @@ impl State {
         }
         let known = self.due_backfills.iter().all(|id| self.backfills.contains_key(id));
         ensure(known, || format!("no such backfills: {:?}", self.due_backfills))
+    }
+
+    /// When a timer should fire, according to the record of its cause.
+    pub(crate) fn timer_due(&self, timer: Timer) -> Option<UnixMs> {
+        match timer {
+            Timer::Ready(task) => self.task(task).ok().and_then(delayed_until),
+            Timer::Offer(task) => self.task(task).ok().and_then(|found| found.offered_until),
+            Timer::Answer(task) => self.task(task).ok().and_then(approval_timeout),
+            Timer::Wait(task) => self.task(task).ok().and_then(wakes_at),
+            Timer::WaitDeadline(task) => self.wait_deadline_at(task),
+            Timer::TaskTimeout(task, attempt) => self.attempt_timeout_at(task, attempt),
+            Timer::TaskDeadline(task, attempt) => self.attempt_deadline_at(task, attempt),
+            Timer::RunTimeout(run) => self.run_timeout_at(run),
+            Timer::RunDeadline(run) => self.pending_run_deadline(run),
+            Timer::Retire(run) => self.runs.get(&run).and_then(|found| found.archives_at()),
+            Timer::ForgetWorker(worker, epoch) => {
+                let found = self.workers.get(&worker).filter(|found| found.epoch == epoch);
+                found.and_then(|found| found.removed_at())
+            }
+            Timer::Tell(message) => {
+                self.outboxes.values().find_map(|found| found.message(message)?.due)
+            }
+        }
     }
 
     fn has_timer(&self, at: UnixMs, timer: Timer) -> bool {

@@ -23,6 +23,7 @@ pub(crate) mod idempotency;
 mod invariants;
 pub(crate) mod job;
 pub(crate) mod live_runs;
+pub(crate) mod log_time;
 mod namespace;
 mod packed;
 pub(crate) mod preemption;
@@ -86,7 +87,7 @@ use crate::types::workflow::{
 /// index keys per live run, and changing a run while a clone exists copies only that run.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct State {
-    /// Log time: the greatest `proposed_at` applied so far. Never decreases.
+    /// Log time: the greatest `proposed_at` applied so far. Only `ResetClock` lowers it.
     now: UnixMs,
     /// The last entry applied.
     applied: LogIndex,
@@ -179,6 +180,9 @@ pub struct State {
     /// The last serial number that a run or a task has taken.
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     pub(crate) last_serial: Since<3, u64>,
+    /// The jumps of the log time that retention does not count yet, oldest first.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    jumps: Since<4, Vec<log_time::Jump>>,
 }
 
 /// A definition, shared by the versions and runs that use it.
@@ -191,12 +195,6 @@ pub(crate) struct StoredDefinition {
 }
 
 impl State {
-    /// Moves to the next log entry. Log time never goes back, even if the leader's clock does.
-    pub(crate) fn advance(&mut self, index: LogIndex, proposed_at: UnixMs) {
-        self.now = self.now.max(proposed_at);
-        self.applied = index;
-    }
-
     /// Allocates the sequence number of an audit record.
     pub(crate) fn next_audit_number(&mut self) -> u64 {
         self.audit_count = self.audit_count.saturating_add(1);

@@ -7,6 +7,7 @@ mod fuzz;
 mod growth;
 mod jobs;
 mod life_cycle;
+mod log_time;
 mod performance;
 mod poison;
 mod project;

@@ -18,7 +18,7 @@ use crate::platform;
 use crate::platform::cluster_id::ClusterId;
 
 /// Timeout for a handshake, and then for the question or the answer.
-const ASK_DEADLINE: Duration = Duration::from_secs(2);
+const ASK_DEADLINE: Duration = Duration::from_secs(3);
 
 /// The most addresses that one name may have.
 const ADDRESSES_MAX: usize = 64;

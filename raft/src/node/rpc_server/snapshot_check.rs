@@ -1,8 +1,8 @@
 //! Compares a received snapshot with the log, before the snapshot is kept or installed.
 //!
-//! openraft 0.10.0-alpha.37 mishandles three kinds of snapshot. One that ends inside the log stalls
-//! the entries after it. One that waits in its command queue can be overtaken by the application of
-//! entries that it replaces. One that is newer than its sender's vote causes a panic.
+//! A kept snapshot is used at the next start, even if openraft never accepted it. It must therefore
+//! come from the current leader, and no entry of the log may conflict with it. openraft also panics
+//! on a snapshot that is newer than its sender's vote, which a leader of release 0.1.0 can send.
 //!
 //! The follower therefore first gives itself the empty append that the snapshot implies: it follows
 //! the snapshot's last entry and commits it. That checks the vote, commits the entries that match,
@@ -10,7 +10,7 @@
 
 use std::io;
 
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse};
+use openraft::raft::{AppendEntriesRequest, AppendError, SnapshotResponse};
 
 use crate::replica::Raft;
 use crate::types::{LogId, TypeConfig, Vote};
@@ -27,8 +27,8 @@ pub(super) async fn answer_from_log(
     let implied =
         AppendEntriesRequest { vote, prev_log_id: last, leader_commit: last, entries: Vec::new() };
     let response = raft.append_entries(implied).await.map_err(io::Error::other)?;
-    if let AppendEntriesResponse::HigherVote(vote) = response {
+    if let Err(AppendError::HigherVote(vote)) = response {
         return Ok(Some(SnapshotResponse { vote }));
     }
-    Ok(response.is_success().then_some(SnapshotResponse { vote }))
+    Ok(response.is_ok().then_some(SnapshotResponse { vote }))
 }

@@ -7,6 +7,7 @@ use super::*;
 use crate::codec::FrameReader;
 use crate::options::{Options, Start};
 use crate::store::snapshot::{SnapshotStore, sections_for_peer};
+use crate::transport::message::Appended;
 use crate::types::{LeaderId, LogId, RaftEntry, SnapshotMeta, StoredMembership, Vote};
 
 const PATIENCE: Duration = Duration::from_secs(20);
@@ -68,7 +69,7 @@ impl Follower {
 
     async fn append(&self, request: AppendEntriesRequest<TypeConfig>) {
         let response = self.call(vec![PeerRequest::Append(request)]).await;
-        assert!(matches!(response, PeerResponse::Append(response) if response.is_success()));
+        assert!(matches!(response, PeerResponse::Append(Appended::Success)));
     }
 
     /// Sends a snapshot as the leader of `term`, and returns whether it was acknowledged.

@@ -45,14 +45,14 @@ pub(crate) async fn announce_address(node: Weak<Inner>, address: String) {
 impl Inner {
     /// Sends the address to each peer in turn, because the leader is not known.
     async fn announce_move(&self, address: &str) -> Result<(), ProposeError> {
-        let until = Instant::now() + DEADLINE;
+        let until = Instant::now() + self.delays.for_disks(DEADLINE);
         if self.raft.is_leader() {
             return self.move_as_leader(self.id, address, until).await;
         }
         let request = ForwardRequest::Move { node: self.id, address: address.to_owned() };
         let mut result = Err(ProposeError::NoLeader { leader: None });
         for peer in self.peer_addresses() {
-            let until = Instant::now() + DEADLINE;
+            let until = Instant::now() + self.delays.for_disks(DEADLINE);
             result =
                 Forwarder::default().call(&self.endpoint, &peer, &request, until).await.map(drop);
             if result.is_ok() {

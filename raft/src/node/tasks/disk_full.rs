@@ -82,7 +82,8 @@ impl Node {
     ///
     /// If this node does not lead in `term`, or no quorum confirms that in time.
     pub async fn confirm_term(&self, term: u64, deadline: Duration) -> Result<(), ProposeError> {
-        let point = self.inner.reads.point(Instant::now() + deadline).await?;
+        let until = Instant::now() + self.inner.delays.for_network(deadline);
+        let point = self.inner.reads.point(until).await?;
         let known = self.inner.leadership.borrow();
         let leads = point.term == term && known.term == term && known.leads;
         if leads { Ok(()) } else { Err(ProposeError::NoLeader { leader: None }) }
@@ -133,14 +134,19 @@ impl Inner {
     async fn step_down_if_full(&self) {
         let others = self.voters_by_progress();
         // A single voter must still elect itself, so that it can serve reads.
-        let is_needed = others.is_empty() || self.contact.age().is_none_or(|age| age > STAND_AFTER);
-        self.raft.runtime_config().elect(self.has_space() || is_needed);
+        let stand_after = STAND_AFTER + self.delays.lease();
+        let is_needed = others.is_empty() || self.contact.age().is_none_or(|age| age > stand_after);
+        let (config, may_stand) = (self.raft.runtime_config(), self.has_space() || is_needed);
+        // Setting it wakes the core, even without a change.
+        if config.is_elect_enabled() != may_stand {
+            config.elect(may_stand);
+        }
         if self.has_space() || !self.raft.is_leader() {
             self.is_stepping_down.store(false, Ordering::Release);
             return;
         }
         for (voter, address) in others {
-            let until = Instant::now() + REQUEST_TIMEOUT;
+            let until = Instant::now() + self.delays.for_network(REQUEST_TIMEOUT);
             let response = Forwarder::default()
                 .call(&self.endpoint, &address, &ForwardRequest::Room, until)
                 .await;
@@ -149,7 +155,7 @@ impl Inner {
                 continue;
             }
             self.is_stepping_down.store(true, Ordering::Release);
-            let until = Instant::now() + TRANSFER_TIMEOUT;
+            let until = Instant::now() + self.delays.for_disks(TRANSFER_TIMEOUT);
             match self.transfer_as_leader(Some(voter), until).await {
                 Ok(()) => tracing::warn!(voter, "disk is full; transferred leadership"),
                 Err(error) => tracing::warn!(voter, %error, "could not transfer leadership"),

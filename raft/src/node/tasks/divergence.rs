@@ -132,7 +132,7 @@ impl Inner {
     }
 
     async fn fetch_digest(&self, address: &str, index: LogIndex) -> Option<u64> {
-        let until = Instant::now() + REQUEST_TIMEOUT;
+        let until = Instant::now() + self.delays.for_network(REQUEST_TIMEOUT);
         let request = ForwardRequest::Digest { index, kind: digest_kind() };
         let response = Forwarder::default().call(&self.endpoint, address, &request, until).await;
         if let Ok(ForwardResponse::Digest(digest)) = response { digest } else { None }

@@ -4,13 +4,12 @@
 //! task keeps a dropped node alive.
 
 pub(super) mod address;
-pub(super) mod clock_jump;
 pub(super) mod disk_full;
 pub(crate) mod divergence;
 pub(super) mod history_repair;
 pub(super) mod maintenance;
 mod pace;
+pub(super) mod probe;
 mod replacement;
 mod snapshots;
 pub(super) mod timers;
-pub(super) mod watermark;

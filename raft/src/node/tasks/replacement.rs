@@ -142,7 +142,7 @@ impl Replacer {
             status: &status,
             membership_index: membership.index,
             watched_for: since.elapsed(),
-            silence: 2 * inner.election_max,
+            silence: inner.delays.silence_max(),
             moved,
             expected,
         };
@@ -267,7 +267,7 @@ impl Inner {
     ) -> Result<(), Obstacle> {
         let Member { id: successor, address, .. } = replacement.successor;
         if *successor != self.id {
-            let reached = connect(&self.endpoint, &self.peers, &self.replica, *successor, address);
+            let reached = connect(&self.network, *successor, address);
             reached.await.map_err(|_| Obstacle::Unconfirmed)?;
         }
         let removes_voter = replacement.stale.iter().any(|member| member.voter);
@@ -286,14 +286,15 @@ impl Inner {
         let examined =
             Precondition::LastMembershipLogId { last_membership_log_id: Some(membership) };
         let changed = self.raft.change_membership_if(replacement.change(), false, [examined]);
-        let changed = tokio::time::timeout(MAINTENANCE_TIMEOUT, changed).await;
+        let changed =
+            tokio::time::timeout(self.delays.for_disks(MAINTENANCE_TIMEOUT), changed).await;
         changed.ok().and_then(Result::ok).ok_or(Obstacle::Uncommitted)?;
         tracing::info!(?stale, successor, voters = ?replacement.voters, "stale member removed");
         Ok(())
     }
 
     async fn audit(&self, replacement: &Replacement<'_>) -> Result<(), ProposeError> {
-        let until = Instant::now() + MAINTENANCE_TIMEOUT;
+        let until = Instant::now() + self.delays.for_disks(MAINTENANCE_TIMEOUT);
         let requests = replacement.audit_requests(&self.member(self.id)?.address);
         let committed = self.submit(&requests, None, until).await?;
         for (request, committed) in requests.into_iter().zip(committed) {

@@ -278,6 +278,11 @@ impl Storage {
         self.shared.syncs.note(took);
     }
 
+    /// The slowest recent fsync of the log.
+    pub(crate) fn recent_sync(&self) -> Duration {
+        self.shared.syncs.recent()
+    }
+
     /// Records the durable bounds of the log.
     pub(crate) fn set_log_bounds(&self, bounds: LogBounds) {
         *self.shared.log.lock().unwrap_or_else(PoisonError::into_inner) = bounds;

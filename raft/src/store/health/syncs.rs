@@ -1,7 +1,9 @@
 //! Fsync latency metrics for the log.
 
 use std::sync::{Mutex, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Duration;
+
+use tokio::time::Instant;
 
 /// The window for the maximum latency: one or two scrape intervals.
 const WINDOW: Duration = Duration::from_secs(60);
@@ -34,7 +36,7 @@ pub struct SyncTimes {
 #[derive(Debug, Default)]
 pub(super) struct Syncs(Mutex<Known>);
 
-#[derive(Debug, Default)]
+#[derive(Clone, Copy, Debug, Default)]
 struct Known {
     counts: Counts,
     total: Duration,
@@ -42,6 +44,7 @@ struct Known {
     before: Duration,
     longest: Duration,
     since: Option<Instant>,
+    last: Duration,
 }
 
 impl Syncs {
@@ -51,13 +54,26 @@ impl Syncs {
         stats.counts[SYNC_BOUNDS.partition_point(|bound| *bound < took)] += 1;
         stats.total += took;
         stats.longest = stats.longest.max(took);
+        stats.last = took;
+    }
+
+    /// The recent maximum, or the last latency if the log is idle.
+    pub(super) fn recent(&self) -> Duration {
+        let stats = self.current();
+        stats.before.max(stats.longest).max(stats.last)
     }
 
     pub(super) fn read(&self) -> SyncTimes {
-        let mut stats = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        stats.rotate(Instant::now());
+        let stats = self.current();
         let longest = stats.before.max(stats.longest);
         SyncTimes { counts: stats.counts, total: stats.total, longest }
+    }
+
+    /// A copy, so that reading changes no deadline.
+    fn current(&self) -> Known {
+        let mut stats = *self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        stats.rotate(Instant::now());
+        stats
     }
 }
 

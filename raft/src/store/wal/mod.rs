@@ -264,6 +264,7 @@ impl Opened {
             segment,
             sealed,
             committed: None,
+            confirmed: None,
             storage: storage.clone(),
             on_floor,
         };
@@ -348,6 +349,17 @@ impl Wal {
         .await
     }
 
+    /// Like [`save_ballot`](Self::save_ballot) for a ballot that only marks the stored vote as won.
+    /// It becomes durable with the next synced write. Until then, the stored vote refuses the same
+    /// candidates and leaders.
+    pub(crate) async fn confirm_ballot(&self, ballot: Ballot) -> Result<(), WalError> {
+        let permit = self.permit().await?;
+        let mut index = self.index();
+        index.state.ballot = Some(ballot);
+        permit.send(Operation { work: Work::Record(Record::Ballot(ballot)), done: None });
+        Ok(())
+    }
+
     /// Removes all entries after `after`, or all entries if `None`. Durable when this returns.
     ///
     /// # Errors
@@ -365,6 +377,18 @@ impl Wal {
     /// If the log has failed.
     pub async fn purge(&self, upto: Position) -> Result<(), WalError> {
         self.record(|index| Ok(index.purge(upto).then_some(Record::Purge(upto)))).await
+    }
+
+    /// Like [`purge`](Self::purge) for an entry of this log, but returns before the fsync. A crash
+    /// can only bring back entries that a snapshot covers.
+    pub(crate) async fn compact(&self, upto: Position) -> Result<(), WalError> {
+        let permit = self.permit().await?;
+        let mut index = self.index();
+        if index.purge(upto) {
+            let work = Work::Record(Record::Purge(upto));
+            permit.send(Operation { work, done: Some(Box::new(drop)) });
+        }
+        Ok(())
     }
 
     /// Records that entries up to `upto` are committed. Becomes durable with the next synced write.

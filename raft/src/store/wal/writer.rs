@@ -12,7 +12,7 @@ use tokio::time::Instant;
 
 use super::WalError;
 use super::index::{Index, Location};
-use super::record::{Entry, Position, Record};
+use super::record::{Ballot, Entry, Position, Record};
 use super::segment::{self, Frame, HEAD_BYTES, Head, Owner};
 use super::state::LogState;
 use crate::platform::disk::{Disk, DiskFile};
@@ -33,7 +33,7 @@ pub(crate) type FloorHook = Box<dyn FnMut(u64) -> io::Result<()> + Send>;
 /// A queued write.
 pub(super) struct Operation {
     pub(super) work: Work,
-    /// `None` for a commit index update, which has no waiter and is not synced.
+    /// `None` for a commit index or a confirmed vote, which wait for the next synced write.
     pub(super) done: Option<Done>,
 }
 
@@ -92,6 +92,8 @@ pub(super) struct Writer {
     /// A commit index that is not durable yet. At most it is written as a hint past the end of the
     /// log.
     pub(super) committed: Option<Position>,
+    /// A confirmed vote that is not durable yet.
+    pub(super) confirmed: Option<Ballot>,
     pub(super) storage: Storage,
     pub(super) on_floor: Option<FloorHook>,
 }
@@ -109,7 +111,10 @@ impl Writer {
         pending.push(&Record::Incarnation(incarnation));
         self.index().state.incarnation = incarnation;
         self.write(&mut pending)?;
-        self.sync(&pending)
+        let started = Instant::now();
+        self.sync(&pending)?;
+        self.storage.synced(started.elapsed());
+        Ok(())
     }
 
     /// Processes the queue until all senders are dropped.
@@ -125,11 +130,16 @@ impl Writer {
     /// Writes `first` and the operations queued after it as one batch.
     async fn commit(&mut self, first: Operation, queue: &mut mpsc::Receiver<Operation>) {
         let mut batch = Batch::new(self.state);
-        batch.add(first);
-        while !batch.is_full()
-            && let Ok(operation) = queue.try_recv()
-        {
+        if let Some(ballot) = self.confirmed {
+            batch.add(Operation { work: Work::Record(Record::Ballot(ballot)), done: None });
+        }
+        let mut next = Some(first);
+        while let Some(operation) = next {
+            if let Work::Record(Record::Ballot(ballot)) = operation.work {
+                self.confirmed = Some(ballot);
+            }
             batch.add(operation);
+            next = if batch.is_full() { None } else { queue.try_recv().ok() };
         }
         let Batch { full, open, waiting, committed } = batch;
         self.committed = committed.or(self.committed);
@@ -137,6 +147,7 @@ impl Writer {
         let result = if waiting.is_empty() {
             self.hint_committed()
         } else {
+            self.confirmed = None;
             self.write_all(full, open).await
         };
         // Acknowledge nothing after a storage failure, even one in another component.

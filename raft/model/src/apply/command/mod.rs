@@ -53,6 +53,7 @@ mod register_worker;
 mod release_task;
 pub(super) mod report_task;
 mod request_approval;
+mod reset_clock;
 mod resolve_date;
 mod resume_run;
 mod resume_schedule;
@@ -144,6 +145,7 @@ pub use register_worker::RegisterWorker;
 pub use release_task::ReleaseTask;
 pub use report_task::ReportTask;
 pub use request_approval::RequestApproval;
+pub use reset_clock::{RESET_MIN, ResetClock};
 pub use resolve_date::ResolveDate;
 pub use resume_run::ResumeRun;
 pub use resume_schedule::ResumeSchedule;
@@ -366,6 +368,9 @@ pub enum Command {
     /// See [`SetWorkerOutdated`].
     #[serde(serialize_with = "crate::format::since::<3, _, _>")]
     SetWorkerOutdated(SetWorkerOutdated),
+    /// See [`ResetClock`].
+    #[serde(serialize_with = "crate::format::since::<4, _, _>")]
+    ResetClock(ResetClock),
 }
 
 /// Maximum size of a stored reason in bytes. Reasons are human-readable and stay in memory with
@@ -440,6 +445,7 @@ impl Command {
             Self::EndLease(c) => c.apply(state, output),
             Self::AdjustLease(c) => c.apply(state, output),
             Self::AdvanceClock(c) => c.apply(state, output),
+            Self::ResetClock(c) => c.apply(state, output),
             Self::PruneHistory(c) => c.apply(output),
             Self::MintNodeId(c) => c.apply(state),
             Self::DecideTask(c) => c.apply(state, output),

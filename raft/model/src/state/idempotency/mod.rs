@@ -134,6 +134,11 @@ impl IdempotencyCache {
         }
     }
 
+    /// Lets the keys that were stored under a later time expire as if they were stored at `to`.
+    pub(crate) fn set_time_back(&mut self, to: UnixMs) {
+        self.generations.iter_mut().for_each(|one| one.begun = one.begun.min(to));
+    }
+
     /// Returns the number of records kept.
     pub(crate) fn count(&self) -> usize {
         self.generations.iter().map(|one| one.records.len()).sum()

@@ -11,8 +11,9 @@ use quorate_model::command::{
     AdvanceBackfill, AdvanceClock, BeginWait, BeginWorkerShutdown, CancelRun, CancelWorkerShutdown,
     ChildWork, DecideTask, DeletePool, DeleteUser, DeleteWorkflow, FailTask, ForgetNamespace,
     ForgetWorker, MintNodeId, NoteTokenUse, PauseRun, PauseSchedule, PauseWorkflow, PreemptTask,
-    PutWorkflow, ReleaseTask, RequestApproval, ResumeRun, ResumeSchedule, ResumeWorkflow,
-    RevokeToken, SkipTask, StartChild, StartRun, TakeBranch, TakeOutputs, WorkflowSource,
+    PutWorkflow, ReleaseTask, RequestApproval, ResetClock, ResumeRun, ResumeSchedule,
+    ResumeWorkflow, RevokeToken, SkipTask, StartChild, StartRun, TakeBranch, TakeOutputs,
+    WorkflowSource,
 };
 use quorate_model::plan::RerunScope;
 use quorate_model::workflow::{Concurrency, Definition, OnFailure, Param, ParamKind, Rules};
@@ -141,6 +142,7 @@ impl Script {
             "abandon" => Command::AbandonJob(self.abandon(args)?),
             "lease" => Command::AdjustLease(self.adjust_lease(args)?),
             "lease_ends" => Command::EndLease(self.lease_ends(args)?),
+            "reset_clock" => Command::ResetClock(ResetClock { to: next(args, "time")? }),
             "tick" => Command::AdvanceClock(AdvanceClock {}),
             "decide" => Command::DecideTask(self.decide(args)?),
             "drain" => Command::SetEligibility(eligibility(args, false)?),

@@ -310,6 +310,7 @@ pub(super) fn plan_line(command: &Command) -> String {
         | Command::ForgetNamespace(_)
         | Command::RefreshWait(_)
         | Command::MintNodeId(_)
+        | Command::ResetClock(_)
         | Command::UpgradeCluster(_)
         | Command::PutBundle(_)
         | Command::SetBundle(_)
