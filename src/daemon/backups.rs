@@ -9,7 +9,7 @@ use tokio_util::sync::CancellationToken;
 use super::{Config, StartError};
 
 /// The subdirectory of the data directory in which a backup is verified before its upload.
-const STAGING: &str = "backup-staging";
+pub(super) const STAGING: &str = "backup-staging";
 
 fn schedule(config: &Config, remote: Option<Remote>) -> Option<BackupSchedule> {
     let dir =

@@ -185,6 +185,7 @@ impl Server {
     ///
     /// Fails if the server cannot listen, join the cluster or open its storage.
     pub(crate) async fn start(config: Config) -> Result<Self, StartError> {
+        quorate_worker::prepare_process();
         config.min_free_disk.into_iter().for_each(DiskUsage::set_min_free);
         let identity = existing_identity(&config).await?;
         let keyring = Arc::new(Keyring::new(config.key_source())?);
@@ -194,8 +195,8 @@ impl Server {
         let (is_loopback, is_known) = (address.ip().is_loopback(), identity.is_some());
         bootstrap_tokens::check_file(&config, is_loopback, !is_known).map_err(StartError::Token)?;
         backups::prepare(&config)?;
-        let bucket =
-            object_store::open(&config, is_known).await.map_err(StartError::ObjectStore)?;
+        let store =
+            object_store::check(&config, is_known).await.map_err(StartError::ObjectStore)?;
         let stop = CancellationToken::new();
         let is_first = config.join.is_empty() && !is_known;
         let security = cluster_key::of_node(&config, is_loopback, is_first)?;
@@ -203,6 +204,8 @@ impl Server {
         let (admission, advertised) = Box::pin(entrant.enter(&listener, address)).await?;
         let access = ClientAccess::new(&config, &security, address, &advertised)?;
         let node = open(&config, identity, admission.start, security, &advertised).await?;
+        let has_joined = !is_known && !is_first && admission.founder.is_none();
+        let bucket = store.map(|url| object_store::open(&config, url, has_joined)).transpose()?;
         let sessions = Sessions::new(node.clone(), Arc::clone(&keyring), config.lease)
             .with_grace(config.disconnect_grace);
         let sessions = Arc::new(sessions.with_tracer(tracer.clone()));

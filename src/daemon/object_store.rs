@@ -2,18 +2,18 @@
 
 use std::fs::DirBuilder;
 use std::os::unix::fs::DirBuilderExt as _;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_runtime::bucket::{Bucket, S3Settings, StoreUrl};
+use quorate_runtime::bucket::{Bucket, Claim, S3Settings, Standing, StoreUrl};
 use quorate_server::backend::{FileStores, NodeBackend};
 use quorate_server::backups::Remote;
 use quorate_server::object_store::attach;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use super::{Config, backups};
+use super::{Config, StartError, backups};
 
 /// How long a new node waits for the store to accept or refuse its keys.
 const PROBE_MAX: Duration = Duration::from_secs(5);
@@ -37,27 +37,56 @@ impl Config {
     }
 }
 
-/// Opens the store, before the worker starts and hides its directory. A refusal stops only a new
-/// node: neither an outage nor an expired key may keep a cluster from restarting.
-pub(super) async fn open(config: &Config, is_known: bool) -> Result<Option<Bucket>, String> {
+/// Checks the store's settings before the node opens. A refusal stops only a new node: neither an
+/// outage nor an expired key may keep a cluster from restarting.
+pub(super) async fn check(config: &Config, is_known: bool) -> Result<Option<StoreUrl>, String> {
     let url = config.object_store.as_deref().map(str::parse::<StoreUrl>).transpose()?;
     let settings = config.s3_settings();
     if !matches!(url, Some(StoreUrl::S3 { .. })) && settings != S3Settings::default() {
         return Err("the other --object-store-* settings need an s3:// URL".to_owned());
     }
     let Some(url) = url else { return Ok(None) };
-    if let StoreUrl::Directory(path) = &url {
-        let created = DirBuilder::new().recursive(true).mode(0o700).create(path);
-        created.map_err(|error| format!("cannot create {}: {error}", path.display()))?;
+    match &url {
+        StoreUrl::Directory(path) if !is_known && config.join.is_empty() => create(path)?,
+        StoreUrl::Directory(_) => return Ok(Some(url)),
+        StoreUrl::S3 { .. } => {}
     }
-    let bucket = Bucket::open(url, &settings)?;
+    let bucket = Bucket::open(url.clone(), &settings)?;
     if !is_known
         && let Ok(Err(failure)) = tokio::time::timeout(PROBE_MAX, bucket.folders("")).await
         && !failure.is_transient()
     {
         return Err(failure.message().to_owned());
     }
-    Ok(Some(bucket))
+    Ok(Some(url))
+}
+
+fn create(path: &Path) -> Result<(), String> {
+    let created = DirBuilder::new().recursive(true).mode(0o700).create(path);
+    created.map_err(|error| format!("cannot create {}: {error}", path.display()))
+}
+
+/// Opens the store, before the worker starts and hides its directory. `has_joined` says that this
+/// start has added the node to an existing cluster.
+pub(super) fn open(config: &Config, url: StoreUrl, has_joined: bool) -> Result<Bucket, StartError> {
+    let standing = if has_joined {
+        Standing::Joined
+    } else if config.data.join(backups::STAGING).exists() {
+        Standing::Upgraded
+    } else {
+        Standing::First
+    };
+    let claim = Claim::load(&config.data, &url, standing).map_err(|error| {
+        let folder = config.data.display();
+        StartError::ObjectStore(format!("cannot use object-store.json in {folder}: {error}"))
+    })?;
+    let StoreUrl::Directory(path) = url else {
+        return Bucket::open(url, &config.s3_settings()).map_err(StartError::ObjectStore);
+    };
+    if claim.standing() == Standing::First {
+        create(&path).map_err(StartError::ObjectStore)?;
+    }
+    Ok(Bucket::claimed(path, claim))
 }
 
 /// Starts the uploads and the backups, if there is a store.

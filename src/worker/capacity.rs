@@ -2,13 +2,11 @@
 
 use std::fs;
 use std::str::FromStr;
-use std::thread;
 
 use quorate_model::workflow::Resources;
 use serde::Deserialize;
 
-/// The cgroup memory limit of this process, in bytes or `max`.
-const CGROUP_LIMIT: &str = "/sys/fs/cgroup/memory.max";
+use crate::keeper::{own_cpu_millis, own_memory_bytes};
 
 /// Cores, in thousandths; written as `4`, `0.5` or `500m`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
@@ -54,7 +52,8 @@ impl TryFrom<String> for Memory {
     }
 }
 
-/// Returns the configured capacity. Unset values default to all that the machine has.
+/// Returns the configured capacity. Unset values default to all that the machine has, or to the
+/// limits of the worker's cgroup if they are lower.
 pub fn offered(cpu: Option<Cores>, memory: Option<Memory>) -> Resources {
     Resources {
         cpu_millis: cpu.map_or_else(all_cores, |Cores(millis)| millis),
@@ -63,16 +62,13 @@ pub fn offered(cpu: Option<Cores>, memory: Option<Memory>) -> Resources {
 }
 
 fn all_cores() -> u32 {
-    let cores = thread::available_parallelism().map_or(1, usize::from);
-    u32::try_from(cores.saturating_mul(1_000)).unwrap_or(u32::MAX)
+    own_cpu_millis().map_or(1_000, |millis| u32::try_from(millis).unwrap_or(u32::MAX))
 }
 
-/// Returns the machine's memory, or the container's limit if that is lower. Returns 0 if unknown.
+/// Returns 0 if the amount is unknown.
 fn all_memory() -> u64 {
     let machine = fs::read_to_string("/proc/meminfo").unwrap_or_default();
-    let container = fs::read_to_string(CGROUP_LIMIT).unwrap_or_default();
-    let limit = container.trim().parse().unwrap_or(u64::MAX);
-    total(&machine).map_or(0, |total| total.min(limit))
+    total(&machine).map_or(0, |total| total.min(own_memory_bytes().unwrap_or(u64::MAX)))
 }
 
 /// Parses `MemTotal: 16384000 kB` into bytes.

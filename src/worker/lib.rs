@@ -40,6 +40,7 @@ pub mod file_limit;
 mod handle;
 mod identity;
 pub mod isolation;
+mod keepalive;
 pub mod keeper;
 pub(crate) mod lease;
 mod lease_handle;
@@ -47,6 +48,7 @@ mod local_format;
 mod logs;
 pub mod outbox;
 mod pressure;
+mod priority;
 mod project;
 pub mod remote;
 mod replicator;
@@ -219,6 +221,12 @@ impl WorkerOptions {
 #[derive(Clone, Copy, Debug)]
 pub struct Worker;
 
+/// Gives this process priority over its tasks, and its connections TCP keepalive.
+pub fn prepare_process() {
+    priority::raise();
+    keepalive::watch_connections();
+}
+
 impl Worker {
     /// Starts a worker. It registers once it has found a leader and no stray processes of an
     /// earlier worker in this directory remain.
@@ -229,6 +237,7 @@ impl Worker {
     ///
     /// If the directory cannot be used, or another worker uses it.
     pub fn start(mut options: WorkerOptions) -> Result<WorkerHandle, StartError> {
+        prepare_process();
         options.dir = create_dir(&options.dir)?;
         options.servers = Arc::new(TrackedServers::new(options.servers));
         let host = options.host()?;

@@ -16,6 +16,8 @@ mod http_standards;
 mod job;
 mod proxy;
 #[cfg(feature = "sql")]
+mod silent_peer;
+#[cfg(feature = "sql")]
 mod sql;
 #[cfg(feature = "sql")]
 mod sql_client;

@@ -1,10 +1,11 @@
 //! Uploads across outages, wrong keys and restarts.
 
 use std::fs;
+use std::os::unix::fs::symlink;
 use std::sync::atomic::Ordering;
 
 use quorate_test_support::gate::Gate;
-use quorate_test_support::minio::{KEY, Minio};
+use quorate_test_support::minio::{KEY, Minio, files_under};
 use quorate_test_support::skip::skipped;
 
 use crate::harness::{Node, Relay, await_uploads, eventually, minio, store_flags};
@@ -50,6 +51,40 @@ fn outage_and_wrong_key_delay_an_upload_without_losing_it() {
     minio.kill();
     let read = node.run(&format!("artifacts get {run} file --stdout --timeout 3s"));
     assert_ne!(read.prints_stderr("the object store may have a copy").code, Some(0));
+}
+
+#[test]
+fn unmounted_directory_is_an_outage() {
+    let _gate = Gate::light();
+    let mut node = Node::new();
+    let [store, disk, bare, new] = ["store", "disk", "bare", "new"].map(|name| node.path(name));
+    let mount = |folder: &std::path::Path| {
+        fs::create_dir_all(folder).unwrap();
+        drop(fs::remove_file(&store));
+        symlink(folder, &store).unwrap();
+    };
+    mount(&disk);
+    let flags = format!("--object-store file://{} --retention-size 1Mi", store.display());
+    node.start(&flags);
+    let (first, content) = produce(&node, 2);
+    assert_only_the_store_has(&node, &first, &content);
+
+    mount(&bare);
+    let (run, content) = produce(&node, 2);
+    node.start(&flags);
+    eventually("the upload is late or has gone astray", || {
+        node.metric("object_store_lag_seconds") > 2.0 || !files_under(&bare).is_empty()
+    });
+    assert_eq!(fs::read_dir(&bare).unwrap().count(), 0);
+    assert!(node.has_files_of(&run));
+    let read = node.run(&format!("artifacts get {first} file --stdout --timeout 1s"));
+    read.prints_stderr("the object store is not mounted");
+    let log = node.log();
+    let (_, fix) = log.split_once("create the empty file ").unwrap();
+
+    mount(&new);
+    fs::write(fix.split(['"', ' ', '\n']).next().unwrap(), "").unwrap();
+    assert_only_the_store_has(&node, &run, &content);
 }
 
 #[test]

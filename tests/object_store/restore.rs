@@ -125,7 +125,12 @@ fn restored_cluster_leaves_the_objects_of_its_running_origin_alone() {
     eventually("a backup exists", || origin.metric("backup_last_success_timestamp_seconds") > 0.0);
     origin.succeed("newer", SMALL);
     await_uploads(&[&origin]);
-    let folder = fs::read_dir(store.path()).unwrap().next().unwrap().unwrap().path();
+    let folder = fs::read_dir(store.path())
+        .unwrap()
+        .flatten()
+        .map(|it| it.path())
+        .find(|it| it.is_dir())
+        .unwrap();
     let before = contents(&folder.join("runs"));
     assert_eq!(before.len(), 9);
 

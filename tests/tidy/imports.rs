@@ -49,10 +49,11 @@ const LAYERS: &[(&str, &[&[&str]])] = &[
         &[
             // System calls, and the types that several layers share.
             &["sys", "error", "local_format", "servers"],
-            &["capacity", "file_limit", "lease", "outbox", "pressure"],
+            &["keepalive", "priority"],
+            &["file_limit", "lease", "outbox", "pressure"],
             // The keeper.
             &["keeper"],
-            &["identity", "lease_handle"],
+            &["capacity", "identity", "lease_handle"],
             // Workspaces, their isolation, and the files that enter and leave them.
             &["workspace"],
             &["isolation"],

@@ -5,6 +5,7 @@
 
 mod address;
 mod credentials;
+mod directory;
 pub mod search;
 mod transport;
 
@@ -15,17 +16,20 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use futures_util::stream::BoxStream;
+use futures_util::stream::{self, BoxStream};
 use futures_util::{StreamExt as _, TryStreamExt as _};
 use object_store::aws::AmazonS3Builder;
 use object_store::local::LocalFileSystem;
 use object_store::path::Path;
 use object_store::prefix::PrefixStore;
 use object_store::{Error, ObjectMeta, ObjectStore, ObjectStoreExt as _};
+use tokio::task::spawn_blocking;
 
 use crate::http::failure::Failure;
 use crate::http::{EVERYWHERE, Proxies, Route, TlsOptions};
 pub use address::{Endpoint, StoreUrl};
+use directory::Root;
+pub use directory::{Claim, PROGRESS, Standing};
 use transport::{Transport, explain};
 
 /// The size of every segment but the last. Stored data depends on this value.
@@ -56,59 +60,125 @@ pub struct S3Settings {
 #[derive(Clone, Debug)]
 pub struct Bucket {
     url: StoreUrl,
+    backend: Backend,
+}
+
+#[derive(Clone, Debug)]
+enum Backend {
+    S3(Arc<dyn ObjectStore>),
+    Directory(PathBuf, Option<Arc<Claim>>),
+}
+
+/// Access to the objects for one operation.
+struct Access {
     objects: Arc<dyn ObjectStore>,
+    /// The open directory, and its configured path.
+    root: Option<(Root, PathBuf)>,
+    marker: Option<String>,
+}
+
+impl Access {
+    /// Names files by their configured paths.
+    fn explain(&self, error: impl std::error::Error + 'static) -> Failure {
+        let Some((root, path)) = &self.root else { return explain(error) };
+        let (open, path) = (root.path(), path.to_string_lossy());
+        Failure::permanent(error.to_string().replace(&*open.to_string_lossy(), &path))
+    }
+
+    fn existing<T>(&self, result: Result<T, Error>) -> Result<Option<T>, Failure> {
+        match result {
+            Err(Error::NotFound { .. }) => Ok(None),
+            result => result.map(Some).map_err(|error| self.explain(error)),
+        }
+    }
 }
 
 impl Bucket {
     /// Checks the settings, and sends no request. A directory must exist.
     pub fn open(url: StoreUrl, settings: &S3Settings) -> Result<Self, String> {
-        let objects: Arc<dyn ObjectStore> = match &url {
+        let backend = match &url {
             StoreUrl::Directory(path) => {
                 path.read_dir().map_err(|error| format!("cannot read {url}: {error}"))?;
-                let files = LocalFileSystem::new_with_prefix(path);
-                Arc::new(files.map_err(|error| error.to_string())?.with_fsync(true))
+                Backend::Directory(path.clone(), None)
             }
             StoreUrl::S3 { bucket, prefix } => {
                 let prefix = Path::parse(prefix).map_err(|error| error.to_string())?;
                 let built = builder(settings)?.with_bucket_name(bucket).build();
-                Arc::new(PrefixStore::new(built.map_err(|error| error.to_string())?, prefix))
+                let built = built.map_err(|error| error.to_string())?;
+                Backend::S3(Arc::new(PrefixStore::new(built, prefix)))
             }
         };
-        Ok(Self { url, objects })
+        Ok(Self { url, backend })
+    }
+
+    /// Returns a node's directory store. Every operation fails while the store is not mounted.
+    pub fn claimed(path: PathBuf, claim: Claim) -> Self {
+        let url = StoreUrl::Directory(path.clone());
+        Self { url, backend: Backend::Directory(path, Some(Arc::new(claim))) }
     }
 
     pub fn url(&self) -> &StoreUrl {
         &self.url
     }
 
+    async fn access(&self, writes: bool) -> Result<Access, Failure> {
+        let (path, claim) = match self.backend.clone() {
+            Backend::S3(objects) => return Ok(Access { objects, root: None, marker: None }),
+            Backend::Directory(path, claim) => (path, claim),
+        };
+        let open = move || {
+            let (root, marker) = Root::open(&path, claim.as_deref(), writes)?;
+            let prefix = Path::from_absolute_path(root.path()).map_err(explain)?;
+            let objects = PrefixStore::new(LocalFileSystem::new().with_fsync(true), prefix);
+            Ok(Access { objects: Arc::new(objects), root: Some((root, path)), marker })
+        };
+        spawn_blocking(open).await.map_err(explain)?
+    }
+
+    /// Returns the node's marker in a directory store. It changes after an outage and with the disk,
+    /// when objects may be missing.
+    pub async fn marker(&self) -> Result<Option<String>, Failure> {
+        Ok(self.access(false).await?.marker)
+    }
+
     /// Writes an object atomically and durably.
     pub async fn put(&self, key: &str, content: Bytes) -> Result<(), Failure> {
-        self.objects.put(&key.into(), content.into()).await.map(drop).map_err(explain)
+        let (access, key) = (self.access(true).await?, Path::from(key));
+        let is_local = access.root.is_some();
+        let put = async move {
+            let written = access.objects.put(&key, content.into()).await;
+            written.map(drop).map_err(|error| access.explain(error))
+        };
+        // A write to a file cannot be cancelled, so its directory must stay open until it ends.
+        if is_local { tokio::spawn(put).await.map_err(explain)? } else { put.await }
     }
 
     /// Reads an object that is no larger than a segment.
     pub async fn get(&self, key: &str) -> Result<Option<Bytes>, Failure> {
-        let Some(found) = existing(self.objects.get(&key.into()).await)? else { return Ok(None) };
+        let access = self.access(false).await?;
+        let found = access.existing(access.objects.get(&key.into()).await)?;
+        let Some(found) = found else { return Ok(None) };
         if found.meta.size > SEGMENT_BYTES {
             return Err(Failure::permanent(format!("{}/{key} is damaged: too large", self.url)));
         }
-        existing(found.bytes().await)
+        access.existing(found.bytes().await)
     }
 
     /// Returns the size of an object.
     pub async fn size(&self, key: &str) -> Result<Option<u64>, Failure> {
-        Ok(existing(self.objects.head(&key.into()).await)?.map(|found| found.size))
+        let access = self.access(false).await?;
+        Ok(access.existing(access.objects.head(&key.into()).await)?.map(|found| found.size))
     }
 
     /// Reads a range of segmented content. The result ends early at a missing or short segment.
     pub async fn read(&self, folder: &str, mut range: Range<u64>) -> Result<Bytes, Failure> {
-        let mut pieces = Vec::new();
+        let (access, mut pieces) = (self.access(false).await?, Vec::new());
         while !range.is_empty() {
             let key = segment_key(folder, range.start / SEGMENT_BYTES);
             let start = range.start % SEGMENT_BYTES;
             let length = (range.end - range.start).min(SEGMENT_BYTES - start);
-            let read = self.objects.get_range(&key.as_str().into(), start..start + length).await;
-            let piece = match existing(read) {
+            let read = access.objects.get_range(&key.as_str().into(), start..start + length).await;
+            let piece = match access.existing(read) {
                 Ok(piece) => piece.unwrap_or_default(),
                 Err(failure) if failure.is_transient() => return Err(failure),
                 // Stores refuse a range that starts past the end.
@@ -127,7 +197,13 @@ impl Bucket {
     /// Streams the key and the size of every object under a folder, in no particular order.
     pub fn list(&self, folder: &str) -> BoxStream<'static, Result<(String, u64), Failure>> {
         let entry = |found: ObjectMeta| (found.location.into(), found.size);
-        self.objects.list(Some(&folder.into())).map_ok(entry).map_err(explain).boxed()
+        let (bucket, folder) = (self.clone(), Path::from(folder));
+        let listed = async move {
+            let access = bucket.access(false).await?;
+            let objects = access.objects.list(Some(&folder)).map_ok(entry);
+            Ok::<_, Failure>(objects.map_err(move |error| access.explain(error)))
+        };
+        stream::once(listed).try_flatten().boxed()
     }
 
     /// Collects [`Self::list`].
@@ -137,24 +213,27 @@ impl Bucket {
 
     /// Lists the names of the folders directly under a folder.
     pub async fn folders(&self, folder: &str) -> Result<Vec<String>, Failure> {
-        let found =
-            self.objects.list_with_delimiter(Some(&folder.into())).await.map_err(explain)?;
+        let access = self.access(false).await?;
+        let found = access.objects.list_with_delimiter(Some(&folder.into())).await;
+        let found = found.map_err(|error| access.explain(error))?;
         Ok(found.common_prefixes.iter().filter_map(Path::filename).map(str::to_owned).collect())
     }
 
     /// Deletes everything under a folder.
     pub async fn remove(&self, folder: &str) -> Result<(), Failure> {
-        if let StoreUrl::Directory(root) = &self.url {
+        let access = self.access(false).await?;
+        if let Some(path) = access.root.as_ref().map(|(root, _)| root.path().join(folder)) {
             // A listing would miss the temporary files that a crash leaves.
-            return match tokio::fs::remove_dir_all(root.join(folder)).await {
-                Err(error) if error.kind() != ErrorKind::NotFound => Err(explain(error)),
+            let remove = move || match std::fs::remove_dir_all(path) {
+                Err(error) if error.kind() != ErrorKind::NotFound => Err(access.explain(error)),
                 _ => Ok(()),
             };
+            return spawn_blocking(remove).await.map_err(explain)?;
         }
-        let keys = self.objects.list(Some(&folder.into())).map_ok(|found| found.location);
-        let mut deleted = self.objects.delete_stream(keys.boxed());
+        let keys = access.objects.list(Some(&folder.into())).map_ok(|found| found.location);
+        let mut deleted = access.objects.delete_stream(keys.boxed());
         while let Some(result) = deleted.next().await {
-            existing(result)?;
+            access.existing(result)?;
         }
         Ok(())
     }
@@ -180,11 +259,4 @@ fn builder(settings: &S3Settings) -> Result<AmazonS3Builder, String> {
         .with_region(&endpoint.region)
         // Not every compatible service has it.
         .with_disable_bulk_delete(true))
-}
-
-fn existing<T>(result: Result<T, Error>) -> Result<Option<T>, Failure> {
-    match result {
-        Err(Error::NotFound { .. }) => Ok(None),
-        result => result.map(Some).map_err(explain),
-    }
 }

@@ -88,6 +88,13 @@ impl Mirror<'_> {
         self.edit(|books| runs.into_iter().for_each(|run| books.queue.add(run, Lane::Backlog)));
     }
 
+    fn request_scan(&self) {
+        self.edit(|books| {
+            books.has_missed_events = true;
+            books.unsure_since.get_or_insert_with(Instant::now);
+        });
+    }
+
     /// Returns `None` if the cluster has forgotten the worker.
     fn is_live(&self, worker: WorkerId) -> Option<bool> {
         self.node.with_state(|state| Some(state.workers().get(&worker)?.is_live()))
@@ -102,10 +109,7 @@ impl Mirror<'_> {
                     self.add_backlog(self.edit(|it| it.absent.remove(&worker)).unwrap_or_default());
                 }
                 Ok(_) => {}
-                Err(RecvError::Lagged(_)) => self.edit(|books| {
-                    books.has_missed_events = true;
-                    books.unsure_since.get_or_insert_with(Instant::now);
-                }),
+                Err(RecvError::Lagged(_)) => self.request_scan(),
                 Err(RecvError::Closed) => return,
             }
         }
@@ -247,10 +251,16 @@ impl Mirror<'_> {
 
     async fn publish(&self) {
         let Uploader { bucket, retainer, .. } = &**self.uploader;
+        let mut marker = None;
         loop {
             let through = self.node.applied().borrow().0;
             // By then, the events up to this index are in the queue.
             sleep(PAUSE).await;
+            if let Ok(now) = bucket.marker().await
+                && marker.replace(now.clone()).is_some_and(|before| before != now)
+            {
+                self.request_scan();
+            }
             let pending = self.edit(|Books { queue, absent, unsure_since, .. }| {
                 let runs = queue.runs().chain(absent.values().flatten().copied());
                 let runs: Vec<RunId> = runs.take(NAMED_RUNS_MAX + 1).collect();

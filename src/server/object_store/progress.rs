@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use quorate_model::{LogIndex, RunId};
-use quorate_runtime::bucket::Bucket;
+use quorate_runtime::bucket::{Bucket, PROGRESS};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
@@ -81,7 +81,7 @@ impl UploadStatus {
 }
 
 pub(super) fn key(retainer: &Retainer) -> String {
-    format!("{}/progress.json", retainer.node().cluster())
+    format!("{}/{PROGRESS}", retainer.node().cluster())
 }
 
 /// Returns the time between two writes, and between two reads.

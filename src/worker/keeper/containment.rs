@@ -37,6 +37,8 @@ pub(super) struct SandboxSettings {
     /// The original file limit, restored for tasks. The keeper raises its own.
     files: FileLimit,
     pub(super) deadline: SharedDeadline,
+    /// The file through which a sandbox joins the cgroup that keeps tasks below a CPU quota.
+    pub(super) pool: Option<PathBuf>,
 }
 
 /// A cgroup owned by this keeper.
@@ -67,7 +69,7 @@ impl SandboxSettings {
         let deadline = SharedDeadline::new()?;
         if wanted == Containment::Pidns {
             for namespaces in [Namespaces::Pid, Namespaces::PidAndUser] {
-                match (Self { namespaces, cgroup: None, files, deadline }).probe() {
+                match (Self { namespaces, cgroup: None, files, deadline, pool: None }).probe() {
                     Ok(found) => return Ok(found),
                     Err(error) => {
                         tracing::debug!(?namespaces, %error, "cannot create a PID namespace");
@@ -80,9 +82,8 @@ impl SandboxSettings {
         }
         let namespaces = Namespaces::None;
         if wanted != Containment::Pgroup {
-            let settings =
-                Cgroup::create().map(|own| Self { namespaces, cgroup: Some(own), files, deadline });
-            match settings.and_then(Self::probe) {
+            let with = |own| Self { namespaces, cgroup: Some(own), files, deadline, pool: None };
+            match Cgroup::create().map(with).and_then(Self::probe) {
                 Ok(found) => return Ok(found),
                 Err(error) => {
                     tracing::warn!(
@@ -93,7 +94,7 @@ impl SandboxSettings {
                 }
             }
         }
-        Self { namespaces, cgroup: None, files, deadline }.probe()
+        Self { namespaces, cgroup: None, files, deadline, pool: None }.probe()
     }
 
     /// Returns the containment mode.
@@ -178,6 +179,10 @@ impl SandboxSettings {
             sys::become_subreaper()?;
         }
         sys::close_all_but(socket.as_fd())?;
+        if let Some(pool) = &self.pool {
+            // Outside the pool, the task still has its lower priority.
+            drop(fs::write(pool, "0"));
+        }
         if self.namespaces == Namespaces::PidAndUser {
             sys::keep_identity(me)?;
         }

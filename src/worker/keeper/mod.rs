@@ -72,6 +72,7 @@ pub(super) use isolation::{FileId, Hidden, SYSTEM_TEMPORARY};
 pub use keepers::LASTING;
 pub(crate) use keepers::{Keepers, Received};
 pub use limits::LimitRequest;
+pub(crate) use limits::{own_cpu_millis, own_memory_bytes};
 #[cfg(test)]
 pub(crate) use link::Keeper;
 pub(crate) use link::KeeperSender;
@@ -211,6 +212,7 @@ impl EventLoop {
     ) -> io::Result<Self> {
         // This fails only if the process already leads a group, and then it is not needed.
         let _ = sys::start_session();
+        crate::priority::raise_session();
         sys::become_subreaper()?;
         sys::ignore_signals(&DEAF_TO)?;
         let files = sys::raise_file_limit()?;

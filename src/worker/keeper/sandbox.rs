@@ -30,6 +30,7 @@ use super::peer::is_retryable;
 use super::wire::{
     Invocation, MESSAGE_BYTES_MAX, Status, TaskSettings, decode, encode, is_shortage,
 };
+use crate::priority::{self, TaskSession};
 use crate::sys::BootNs;
 
 /// How many killed processes are reported by name.
@@ -89,6 +90,7 @@ struct Sandbox {
     containment: Containment,
     isolator: Isolator,
     deadline: SharedDeadline,
+    session: TaskSession,
     task: Option<Task>,
 }
 
@@ -117,7 +119,8 @@ pub(super) fn live(
     flaw: Option<String>,
 ) -> io::Result<()> {
     let children = File::from(sys::child_fd()?);
-    let mut sandbox = Sandbox { socket, children, containment, isolator, deadline, task: None };
+    let (session, task) = (TaskSession::lower(), None);
+    let mut sandbox = Sandbox { socket, children, containment, isolator, deadline, session, task };
     let mut buffer = vec![0; MESSAGE_BYTES_MAX];
     let mut is_open = sandbox.send_or_queue(&FromSandbox::Open { flaw });
     while is_open.is_ok() {
@@ -133,6 +136,7 @@ pub(super) fn live(
         if ready[0] && is_open.is_ok() {
             is_open = sandbox.read_requests(&mut buffer);
         }
+        sandbox.session.retry();
     }
     sandbox.kill_all();
     Ok(())
@@ -193,9 +197,10 @@ impl Sandbox {
         }
     }
 
-    /// Returns the time until processes may have to be killed, or -1 if there is no such deadline.
+    /// Returns the time until the next deadline of the task, or -1 if there is none.
     fn timeout_ms(&self) -> i32 {
-        let deadlines = self.task.iter().flat_map(|task| [task.kill_at, self.deadline.get()]);
+        let of = |task: &Task| [task.kill_at, self.deadline.get(), self.session.due()];
+        let deadlines = self.task.iter().flat_map(of);
         let Some(next) = deadlines.flatten().min() else { return -1 };
         i32::try_from(next.since(sys::boottime()).as_millis() + 1).unwrap_or(i32::MAX)
     }
@@ -313,7 +318,7 @@ fn start(
         return Err(io::Error::other("the lease has expired"));
     }
     let started = sys::boottime();
-    let pid = match command.spawn() {
+    let pid = match priority::as_task(|| command.spawn()) {
         Ok(child) => child.id(),
         Err(error) if settings.isolation.as_ref().is_some_and(|it| it.user.is_some()) => {
             let context = "its `user` must be able to run its program, and to enter its working \

@@ -115,7 +115,7 @@ impl Sandboxes {
         collectors: Collectors,
     ) -> io::Result<Self> {
         let registry = SandboxRegistry::create(dir)?;
-        let (settings, first) = SandboxSettings::find(wanted, files)?;
+        let (mut settings, first) = SandboxSettings::find(wanted, files)?;
         if let Some(group) = settings.group() {
             survivors::note_group(dir, group)?;
         }
@@ -123,6 +123,10 @@ impl Sandboxes {
         let (dying, buffer) = (Vec::new(), vec![0; MESSAGE_BYTES_MAX]);
         let abilities = settings.abilities();
         let limiter = Limiter::new(settings.group());
+        settings.pool = limiter.pool_entrance();
+        if let Some(pool) = &settings.pool {
+            drop(std::fs::write(pool, first.pid.to_string()));
+        }
         let mut new = Self {
             settings,
             abilities,

@@ -44,6 +44,10 @@ const GROUPS_MAX: usize = 65_536;
 #[allow(unsafe_code, reason = "std has no namespaces")]
 pub(crate) fn unshare_mounts(with_users: bool) -> io::Result<()> {
     let flags = libc::CLONE_NEWNS | if with_users { libc::CLONE_NEWUSER } else { 0 };
+    // The kernel refuses while the thread that started the previous task is still exiting.
+    while with_users && std::fs::read_dir("/proc/self/task").is_ok_and(|all| all.count() > 1) {
+        std::thread::sleep(std::time::Duration::from_millis(1));
+    }
     // SAFETY: the call accesses no memory, and these flags leave all descriptors as they are.
     check(unsafe { libc::unshare(flags) }).map(drop)
 }

@@ -7,9 +7,11 @@
 mod cgroup;
 mod clock;
 mod isolation;
+mod priority;
 mod process;
 mod sandbox;
 mod socket;
+mod tcp;
 mod timer;
 
 use std::cell::Cell;
@@ -23,10 +25,12 @@ use rustix::pipe::{SpliceFlags, tee};
 pub(super) use cgroup::*;
 pub use clock::BootNs;
 pub(super) use isolation::*;
+pub(super) use priority::*;
 pub(super) use process::*;
 pub(super) use sandbox::*;
 pub(super) use socket::*;
 pub use socket::{message_pair, receive, send};
+pub(super) use tcp::*;
 pub(super) use timer::*;
 
 /// Reads `CLOCK_BOOTTIME`, which keeps counting during suspend and cannot be set.

@@ -65,6 +65,7 @@ pub fn run(kind: &str, spec: &Path) -> ExitCode {
     if kind == super::python::KIND {
         return super::python::run(spec);
     }
+    crate::keepalive::watch_connections();
     let done = read(spec).and_then(|spec| {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         let runtime = runtime.map_err(|error| Failure::transient(error.to_string()))?;

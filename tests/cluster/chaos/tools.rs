@@ -19,7 +19,7 @@ static MADE: AtomicU32 = AtomicU32::new(0);
 
 /// Injects faults into a process's system calls until dropped.
 #[derive(Debug)]
-pub(super) struct Tracer {
+pub(crate) struct Tracer {
     strace: Child,
     log: PathBuf,
 }
@@ -30,7 +30,7 @@ impl Tracer {
     /// # Errors
     ///
     /// Returns the reason if `strace` cannot attach.
-    pub(super) fn attach(pid: u32, how: &str, folder: &Path) -> Result<Self, String> {
+    pub(crate) fn attach(pid: u32, how: &str, folder: &Path) -> Result<Self, String> {
         let log = folder.join(format!("strace{}", MADE.fetch_add(1, Ordering::Relaxed)));
         let syncs = "fdatasync,fsync,sync_file_range";
         let strace = Command::new("strace")
@@ -58,7 +58,7 @@ impl Tracer {
     }
 
     /// How many calls have been affected.
-    pub(super) fn hits(&self) -> usize {
+    pub(crate) fn hits(&self) -> usize {
         let text = fs::read_to_string(&self.log).unwrap_or_default();
         let marks = ["(INJECTED)", "(DELAYED)", "stopped by"];
         text.lines().filter(|line| marks.iter().any(|mark| line.contains(mark))).count()
@@ -152,6 +152,8 @@ impl Limit {
     ///
     /// Returns the reason if the cgroup cannot be created.
     pub(super) fn memory(processes: &[u32], mib: u32) -> Result<Self, String> {
+        // Otherwise the kernel would kill only tasks, and never the node.
+        processes.iter().for_each(|pid| drop(fs::write(format!("/proc/{pid}/oom_score_adj"), "0")));
         let bytes = (u64::from(mib) << 20).to_string();
         let old = [("memory.limit_in_bytes", bytes.clone())];
         Self::set(processes, "memory", &old, ("memory.max", bytes))
@@ -184,10 +186,14 @@ impl Limit {
 impl Drop for Limit {
     fn drop(&mut self) {
         let _ = within(STRACE, || {
-            let text = fs::read_to_string(self.group.join("cgroup.procs")).unwrap_or_default();
+            // A keeper that starts under a CPU quota creates a cgroup for its tasks.
+            let tasks = self.group.join("quorate-tasks");
+            let read = |group: &Path| fs::read_to_string(group.join("cgroup.procs"));
+            let text = read(&self.group).unwrap_or_default() + &read(&tasks).unwrap_or_default();
             for pid in text.lines().filter_map(|line| line.parse().ok()) {
                 move_to(&self.root, pid);
             }
+            drop(fs::remove_dir(tasks));
             fs::remove_dir(&self.group).is_ok().then_some(())
         });
     }

@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 use quorate_model::workflow::{LimitReached, Limits};
 
 use super::cgroupfs::{Cgroupfs, children, failed};
-use super::delegation;
 use super::hierarchy::Controller;
+use super::{delegation, quota};
 
 /// The start of the name of a task's outer cgroup.
 pub(super) const PREFIX: &str = "quorate-task-";
@@ -77,6 +77,7 @@ impl Group {
             controllers.iter().try_for_each(|one| self.set(cgroupfs, cgroup, *one, limits))
         };
         set(&self.outer)?;
+        quota::set_task_weight(cgroupfs, &self.outer, self.is_v2);
         cgroupfs.create(&self.inner())?;
         set(&self.inner())
     }

@@ -5,7 +5,7 @@ use std::fs;
 use std::io;
 use std::path::{Component, Path, PathBuf};
 
-use super::delegation::without_leaf;
+use super::delegation::{LEAF, without_leaf};
 
 /// A cgroup controller that enforces one of the limits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,6 +50,12 @@ impl Layout {
     pub(super) fn of_this_process() -> io::Result<Self> {
         let read = |path| fs::read(path).map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
         Ok(Self { memberships: read("/proc/self/cgroup")?, mounts: read("/proc/self/mountinfo")? })
+    }
+
+    /// Returns whether this process is in the leaf of its v2 cgroup.
+    pub(super) fn is_in_leaf(&self) -> bool {
+        let mut paths = self.memberships.lines().filter_map(|line| line.strip_prefix("0::"));
+        paths.any(|path| Path::new(path).ends_with(LEAF))
     }
 
     /// Returns the hierarchy that has the controller, or would have it if it were delegated.

@@ -1,4 +1,4 @@
-//! Enforces a task's `limits` with cgroups. A task without limits gets no cgroup.
+//! Enforces a task's `limits` with cgroups. A task without limits gets no cgroup of its own.
 //!
 //! ```text
 //!   the worker's cgroup ─┬─ quorate-worker      the worker's processes (cgroup v2 only)
@@ -9,12 +9,15 @@
 //! program. The sandbox stays outside, so it is neither throttled nor killed with the task. With
 //! `cgroup` containment, a task's v2 cgroup is below the keeper's, so that it dies with the keeper.
 //!
+//! If the worker has a CPU quota, all tasks are in one more cgroup: see [`quota`].
+//!
 //! A keeper locks the cgroups that it uses. At startup it removes those that nobody has locked.
 
 mod cgroupfs;
 mod delegation;
 mod group;
 mod hierarchy;
+mod quota;
 #[cfg(test)]
 mod tests;
 
@@ -37,11 +40,16 @@ use crate::sys::BootNs;
 use cgroupfs::{Cgroupfs, Kernel};
 use group::Group;
 use hierarchy::{Controller, Hierarchy, Layout};
+use quota::Pool;
 
 pub(super) use delegation::{LEAF, without_leaf};
+pub(crate) use quota::{own_cpu_millis, own_memory_bytes};
 
 /// How often to look for an out-of-memory kill in cgroup v1, and to retry a removal.
 const RECHECK: DurationMs = DurationMs(200);
+
+/// How often to look for a change of the worker's CPU quota.
+const QUOTA_RECHECK: DurationMs = DurationMs(1_000);
 
 /// How often a removal is tried before it is left to the next keeper.
 const REMOVALS_MAX: u32 = 150;
@@ -95,6 +103,7 @@ pub(super) struct Limiter {
     cgroupfs: Box<dyn Cgroupfs>,
     /// The v2 cgroup that must contain all tasks, with `cgroup` containment.
     container: Option<PathBuf>,
+    pool: Option<Pool>,
     running: BTreeMap<Key, Running>,
     /// Cgroups that still held a process, each with the number of removals tried.
     busy: Vec<(Group, u32)>,
@@ -111,24 +120,42 @@ struct Running {
 }
 
 impl Limiter {
-    /// Removes the cgroups that dead keepers have left behind.
+    /// Removes the cgroups that dead keepers have left behind, and opens the pool.
     pub(super) fn new(container: Option<&Path>) -> Self {
         let mut limiter = Self::over(Box::new(Kernel), container);
         if let Ok(layout) = Layout::of_this_process() {
             limiter.remove_abandoned(&layout);
+            limiter.open_pool(&layout, sys::usable_cores().unwrap_or(u32::MAX));
         }
         limiter
     }
 
     fn over(cgroupfs: Box<dyn Cgroupfs>, container: Option<&Path>) -> Self {
         let (container, running) = (container.map(Path::to_owned), BTreeMap::new());
-        Self { cgroupfs, container, running, busy: Vec::new(), emptied: None, checked: BootNs(0) }
+        let (pool, busy, emptied) = (None, Vec::new(), None);
+        Self { cgroupfs, container, pool, running, busy, emptied, checked: BootNs(0) }
+    }
+
+    fn open_pool(&mut self, layout: &Layout, cores: u32) {
+        match Pool::open(&*self.cgroupfs, layout, self.container.as_deref(), cores) {
+            Ok(pool) => self.pool = pool,
+            Err(error) => tracing::info!(
+                %error,
+                "tasks share this process's CPU quota, and only their lower priority protects it; \
+                 to reserve a part, give the worker a cgroup"
+            ),
+        }
+    }
+
+    /// Returns the file through which a sandbox joins the pool, if it has to.
+    pub(super) fn pool_entrance(&self) -> Option<PathBuf> {
+        self.pool.as_ref()?.entrance()
     }
 
     fn remove_abandoned(&mut self, layout: &Layout) {
         for Hierarchy { is_v2, own, .. } in Controller::ALL.iter().filter_map(|c| layout.find(*c)) {
             let parents = if is_v2 { vec![own.clone()] } else { Vec::new() };
-            for path in cgroupfs::children(&own) {
+            for path in cgroupfs::children(&own).chain(cgroupfs::children(&own.join(quota::POOL))) {
                 let name = path.file_name().unwrap_or_default().as_bytes();
                 if name.starts_with(group::PREFIX.as_bytes())
                     && let Ok(group) = Group::lock(path, is_v2, parents.clone())
@@ -205,7 +232,11 @@ impl Limiter {
                 parents.push(hierarchy.own.clone());
                 parents.extend(self.container.clone());
             }
-            let outer = parents.last().unwrap_or(&hierarchy.own).join(&name);
+            let pool =
+                self.pool.as_ref().filter(|it| it.hierarchy == hierarchy && !it.is_container);
+            let pool = pool.map(|pool| &pool.path);
+            parents.extend(pool.filter(|_| hierarchy.is_v2).cloned());
+            let outer = pool.or_else(|| parents.last()).unwrap_or(&hierarchy.own).join(&name);
             cgroupfs.create(&outer)?;
             let group = Group::lock(outer, hierarchy.is_v2, parents)?;
             let limited = group.limit(cgroupfs, &controllers, limits);
@@ -240,10 +271,12 @@ impl Limiter {
     /// When [`tick`](Self::tick) has something to do.
     pub(super) fn due(&self) -> Option<BootNs> {
         let is_needed = !self.busy.is_empty() || self.running.values().any(|task| task.is_watched);
-        is_needed.then(|| self.checked.after(RECHECK))
+        let pause = if is_needed { RECHECK } else { self.pool.as_ref().map(|_| QUOTA_RECHECK)? };
+        Some(self.checked.after(pause))
     }
 
-    /// Retries removals. Returns the tasks that ran out of memory and must be killed.
+    /// Retries removals, and follows the worker's quota. Returns the tasks that ran out of memory
+    /// and must be killed.
     pub(super) fn tick(&mut self, now: BootNs) -> Vec<Key> {
         if self.due().is_none_or(|due| now < due) {
             return Vec::new();
@@ -251,6 +284,9 @@ impl Limiter {
         self.checked = now;
         for (group, tries) in std::mem::take(&mut self.busy) {
             self.remove(group, tries);
+        }
+        if let Some(Err(error)) = self.pool.as_ref().map(|pool| pool.refresh(&*self.cgroupfs)) {
+            tracing::debug!(%error, "cannot update the CPU quota of tasks");
         }
         let watched = self.running.iter().filter(|(_, task)| task.is_watched);
         watched
@@ -265,6 +301,9 @@ impl Drop for Limiter {
         let running = self.running.values().flat_map(|task| &task.groups);
         for group in running.chain(self.busy.iter().map(|(group, _)| group)) {
             group.remove(&*self.cgroupfs);
+        }
+        if let Some(pool) = &self.pool {
+            pool.remove(&*self.cgroupfs);
         }
         if let Some(own) = &self.emptied {
             delegation::restore(&*self.cgroupfs, own);

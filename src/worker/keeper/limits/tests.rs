@@ -37,7 +37,7 @@ impl Folder {
         let enabled = list(cgroup.parent().unwrap(), SUBTREE);
         store(cgroup, "cgroup.controllers", &enabled);
         let swap = self.accounts_for_swap.then_some("memory.swap.max");
-        let files = ["memory.max", "memory.oom.group", "cpu.max", "pids.max"];
+        let files = ["memory.max", "memory.oom.group", "cpu.max", "cpu.weight", "pids.max"];
         for file in files.into_iter().chain(swap) {
             if !enabled.iter().any(|name| file.starts_with(name)) {
                 let _ = fs::remove_file(cgroup.join(file));
@@ -308,4 +308,56 @@ fn local_run_goes_on_with_a_warning() {
     reader.read_to_string(&mut warning).unwrap();
     assert!(warning.starts_with("quorate: warning: running without `limits`"), "{warning}");
     assert!(warning.contains("systemd-run --user --scope -p Delegate=yes"), "{warning}");
+}
+
+/// A machine whose worker starts in the leaf, below a quota of a quarter of a core.
+fn machine_with_quota() -> Machine {
+    let mut machine = Machine::new();
+    fs::write(machine.service.join("cpu.max"), "25000 100000\n").unwrap();
+    machine.folder.create(&machine.service.join(LEAF)).unwrap();
+    ["1", "2"].into_iter().for_each(|pid| machine.enter(&machine.service.join(LEAF), pid));
+    machine.layout.memberships = format!("0::/a.service/{LEAF}\n");
+    machine
+}
+
+#[test]
+fn all_tasks_stay_below_the_quota_of_the_worker() {
+    let machine = machine_with_quota();
+    let (mut keeper, pool) = (machine.keeper(), machine.service.join(quota::POOL));
+    keeper.open_pool(&machine.layout, 8);
+    machine.enter(keeper.pool_entrance().unwrap().parent().unwrap(), "3");
+    let inner = machine.open(&mut keeper, 1).unwrap();
+    assert!(inner.starts_with(&pool));
+    assert_limited(&inner);
+    keeper.close(Key(1));
+    machine.keeper().remove_abandoned(&machine.layout);
+    assert_eq!(list(&pool, "cpu.max"), ["5925", "25000"]);
+    assert_eq!(list(&pool, "cpu.weight"), ["10"]);
+
+    for (quota, expected) in [("200000 100000", "47500"), ("max 100000", "max")] {
+        fs::write(machine.service.join("cpu.max"), quota).unwrap();
+        keeper.tick(keeper.due().unwrap());
+        assert_eq!(list(&pool, "cpu.max")[0], expected);
+    }
+    machine.folder.exit("3");
+    drop(keeper);
+    assert!(!pool.exists() && list(&machine.service, SUBTREE).is_empty());
+}
+
+#[test]
+fn quota_of_a_service_without_the_leaf_changes_no_cgroup() {
+    let machine = Machine::new();
+    fs::write(machine.service.join("cpu.max"), "25000 100000\n").unwrap();
+    let mut keeper = machine.keeper();
+    keeper.open_pool(&machine.layout, 8);
+    assert_eq!(keeper.pool_entrance(), None);
+    machine.assert_unchanged();
+}
+
+#[test]
+fn limits_of_the_worker_include_those_of_its_ancestors() {
+    let machine = machine_with_quota();
+    fs::write(machine.folder.root.join("memory.max"), "4096\n").unwrap();
+    let hierarchy = machine.layout.find(Controller::Cpu).unwrap();
+    assert_eq!((hierarchy.cpu_millis(), hierarchy.memory_bytes()), (Some(250), Some(4_096)));
 }

@@ -24,6 +24,9 @@ const STDOUT_BYTES_MAX: usize = 4 << 20;
 /// How much of the end of a command's stderr is kept.
 const STDERR_BYTES_MAX: usize = 64 << 10;
 
+/// The command that starts a container.
+pub(super) const START: &str = "start";
+
 /// The label that holds the job's name.
 pub(super) const JOB_LABEL: &str = "quorate.job";
 
@@ -105,7 +108,16 @@ impl Cli {
 
     pub(super) fn spawn(&self, command: &mut Command) -> Result<Child, Failure> {
         let failed = |error| Failure::Unanswered(format!("cannot run {}: {error}", self.program));
-        command.spawn().map_err(failed)
+        if command.as_std().get_args().next().is_none_or(|verb| verb != START) {
+            return command.spawn().map_err(failed);
+        }
+        // Podman has no daemon, so the container inherits the priority of this command.
+        let runtime = tokio::runtime::Handle::current();
+        let spawned = crate::priority::as_task(|| {
+            let _runtime = runtime.enter();
+            command.spawn()
+        });
+        spawned.map_err(failed)
     }
 
     /// Runs a short command and returns its stdout.

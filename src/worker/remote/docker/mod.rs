@@ -40,8 +40,9 @@ const CLUSTER_LABEL: &str = "quorate.cluster";
 /// The timeout of a pull.
 const PULL_TIMEOUT: Duration = Duration::from_secs(3_600);
 
-/// The timeout of one wait for a container. The driver then repeats the wait.
-const WAIT_TIMEOUT: Duration = Duration::from_secs(30 * 86_400);
+/// The timeout of one wait for a container, which is then repeated. A wait through `ssh://` would
+/// not notice for hours that the engine's host has vanished.
+const WAIT_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// The shortest and the longest pause between two readings of a running container's log.
 const LOG_PAUSE_MIN: Duration = Duration::from_millis(500);
@@ -299,7 +300,7 @@ impl Container {
                 self.share().await?;
                 let _submission = self.context.services.submissions.begin().await;
                 self.mark(STARTED).await?;
-                match self.cli.run(&["start", "--", self.name()]).await {
+                match self.cli.run(&[cli::START, "--", self.name()]).await {
                     Ok(_) => return Ok(None),
                     Err(Failure::Unanswered(reason)) => return Err(reason),
                     Err(Failure::Rejected(reason)) => reason,
@@ -456,11 +457,13 @@ impl Job for Container {
             }
             state = State::Running;
         }
-        if state == State::Running {
+        while state == State::Running {
+            let began = Instant::now();
             let waited = self.stream_during(&["wait", "--", &name], WAIT_TIMEOUT).await;
             state = self.cli.state(&name).await?;
-            if state == State::Running {
+            if state == State::Running && began.elapsed() < WAIT_TIMEOUT {
                 waited?;
+                break;
             }
         }
         match state {

@@ -1,6 +1,9 @@
 import static java.nio.charset.StandardCharsets.UTF_8;
 
 import java.io.*;
+import java.lang.reflect.Constructor;
+import java.lang.reflect.InvocationTargetException;
+import java.lang.reflect.Method;
 import java.math.BigDecimal;
 import java.math.BigInteger;
 import java.net.*;
@@ -39,6 +42,69 @@ final class Runner {
         T call() throws SQLException;
     }
 
+    /**
+     * Breaks a connection whose peer has been silent for 30 s, as explained in the worker's
+     * keepalive.rs. JDBC has no setting for this, and hides the driver's sockets.
+     */
+    private static final class Keepalive {
+        private static final int SOL_SOCKET = 1, SO_KEEPALIVE = 9;
+        private static final int TCP = 6, KEEPIDLE = 4, KEEPINTVL = 5, KEEPCNT = 6, INFO = 11;
+        private static final int USER_TIMEOUT = 18, ESTABLISHED = 1, IDLE_SECONDS = 10;
+
+        private final Constructor<FileDescriptor> descriptor =
+            FileDescriptor.class.getDeclaredConstructor(int.class);
+        private final Class<?> net = Class.forName("sun.nio.ch.Net");
+        private final Method get = net.getDeclaredMethod("getIntOption0",
+            FileDescriptor.class, boolean.class, int.class, int.class);
+        private final Method set = net.getDeclaredMethod("setIntOption0",
+            FileDescriptor.class, boolean.class, int.class, int.class, int.class, boolean.class);
+
+        private Keepalive() throws ReflectiveOperationException {
+            descriptor.setAccessible(true);
+            get.setAccessible(true);
+            set.setAccessible(true);
+        }
+
+        static void watch() {
+            try {
+                for (Keepalive keepalive = null; ; keepalive.scan()) {
+                    Thread.sleep(4000);
+                    keepalive = keepalive == null ? new Keepalive() : keepalive;
+                }
+            } catch (ReflectiveOperationException | RuntimeException | InterruptedException error) {
+                System.out.println("cannot turn on TCP keepalive; set it in the URL: " + error);
+            }
+        }
+
+        private void scan() throws ReflectiveOperationException {
+            String[] open = new File("/proc/self/fd").list();
+            for (String number : open == null ? new String[0] : open) {
+                try {
+                    configure(descriptor.newInstance(Integer.parseInt(number)));
+                } catch (InvocationTargetException notTcp) {
+                    continue;
+                }
+            }
+        }
+
+        private void configure(FileDescriptor fd) throws ReflectiveOperationException {
+            byte[] info = java.nio.ByteBuffer.allocate(4).order(java.nio.ByteOrder.nativeOrder())
+                .putInt((Integer) get.invoke(null, fd, false, TCP, INFO)).array();
+            if (info[0] != ESTABLISHED) {
+                return;
+            }
+            // Some drivers turn keepalive on, but leave the system's idle time of two hours.
+            set.invoke(null, fd, false, SOL_SOCKET, SO_KEEPALIVE, 1, false);
+            if ((Integer) get.invoke(null, fd, false, TCP, KEEPIDLE) > IDLE_SECONDS) {
+                set.invoke(null, fd, false, TCP, KEEPINTVL, 5, false);
+                set.invoke(null, fd, false, TCP, KEEPCNT, 4, false);
+                set.invoke(null, fd, false, TCP, KEEPIDLE, IDLE_SECONDS, false);
+            }
+            boolean isUnanswered = info[2] > 0 || info[3] >= 3;
+            set.invoke(null, fd, false, TCP, USER_TIMEOUT, isUnanswered ? 30_000 : 0, false);
+        }
+    }
+
     private Connection connection;
     private boolean isManual;
     private boolean hasManyResults;
@@ -57,6 +123,7 @@ final class Runner {
         PrintStream out = new PrintStream(new FileOutputStream(FileDescriptor.out), true, UTF_8);
         System.setOut(out);
         System.setErr(out);
+        new Thread(Keepalive::watch).start();
         Runner runner = new Runner();
         ExecutorService worker = Executors.newSingleThreadExecutor();
         BufferedReader in = new BufferedReader(new InputStreamReader(System.in, UTF_8));

@@ -34,14 +34,16 @@ const DETAILS_MAX: usize = 40;
 /// The JVM must survive the task's SIGTERM, in order to cancel its statement.
 const LAUNCH: &str = r#"trap '' TERM; exec "$@" 2>&1"#;
 
-/// For a quick start, a small heap, and the same values on every worker.
-const FLAGS: [&str; 6] = [
+/// For a quick start, a small heap, the same values on every worker, and TCP keepalive.
+const FLAGS: [&str; 8] = [
     "-XX:TieredStopAtLevel=1",
     "-XX:-UsePerfData",
     "-Xms32m",
     "-Duser.language=en",
     "-Duser.country=US",
     "-Dfile.encoding=UTF-8",
+    "--add-opens=java.base/java.io=ALL-UNNAMED",
+    "--add-opens=java.base/sun.nio.ch=ALL-UNNAMED",
 ];
 
 const INSTALL: &str = "install a JDK of version 11 or later on the worker (Debian: \
@@ -230,7 +232,7 @@ impl Runner {
             let text = String::from_utf8_lossy(&line);
             if text.contains("jdk.compiler") {
                 lack = Some("this Java is a JRE, which lacks the compiler that JDBC tasks need");
-            } else if text.contains("main class") {
+            } else if text.contains("main class") || text.contains("option: --add-opens") {
                 lack = Some("this Java is too old for JDBC tasks");
             }
             notice::log("java", &self.masked(text.trim_end()));
